@@ -15,7 +15,7 @@ await_lock 9 cargo-install
 rm -rf "$work"
 mkdir -p "$work/quorate"
 trap 'rm -rf "$work"' EXIT
-# Without the owner: git refuses a folder that is another user's.
+# Do not preserve the owner: git rejects a directory that another user owns.
 rsync -rlp --exclude=/.git --exclude=/target --exclude=/.cache "$here/../" "$work/quorate/"
 cd "$work/quorate"
 git init --quiet

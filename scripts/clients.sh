@@ -1,6 +1,6 @@
 #!/usr/bin/env bash
-# Builds the foreign clients of the end-to-end tests once into the cache: Python environments, Go programs on etcd's own client,
-# those for Node.js, Java and Rust. Also Azurite, a server of Azure's containers for Node.js. Keyed by their inputs; does nothing when they are there.
+# Builds the third-party clients of the end-to-end tests once into the cache: Python environments, Go binaries that use etcd's own client, and the
+# Node.js, Java and Rust clients. Also Azurite, the Azure Storage emulator for Node.js. Each is keyed by its inputs, and skipped if it exists.
 #
 #   scripts/clients.sh          those of `make test`
 #   scripts/clients.sh --long   what only `make test-long` runs

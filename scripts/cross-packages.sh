@@ -1,6 +1,6 @@
 #!/usr/bin/env bash
-# Makes the Debian packages, the tarball and the server's image for the architecture that this machine does not have (arm64 on amd64), without
-# link-time optimisation, and tries them: each program is one for that architecture, and an emulator runs it on the libraries of the image.
+# Builds the Debian packages, the tarball and the server's image for the other architecture (arm64 on amd64), without link-time optimisation, and
+# tests them: each binary must be for that architecture, and an emulator runs it with the image's libraries.
 set -euo pipefail
 export LC_ALL=C # readelf's words are read below
 here=$(cd "$(dirname "$0")" && pwd)
@@ -36,6 +36,6 @@ for folder in installed/usr/bin unpacked image/usr/bin; do
   "$emulator" -L image "$folder/quorate" --version
   "$emulator" -L image "$folder/quoratectl" version
 done
-# All three hold the same programs.
+# All three hold the same binaries.
 "$here/try-programs.sh" image/usr/bin "$emulator" -L image
 echo "cross-packages: done after $SECONDS s"

@@ -25,8 +25,8 @@ install_deny() {
   echo "deny: building cargo-deny $DENY_VERSION once (some 3 minutes on two cores)"
   local work=$QUORATE_CACHE/build/cargo-deny-$DENY_VERSION start=$SECONDS
   rm -rf "$installed" "$installed.part"
-  # Its own profile optimizes over all crates at once, which takes most of the time and saves nothing here. From / no
-  # configuration of this clone applies to it, nor does its toolchain unless it is named.
+  # Its own profile optimizes over all crates together, which takes most of the time and saves nothing here. From / no configuration of this clone
+  # applies to it, nor does its toolchain unless it is named.
   (cd / && RUSTUP_TOOLCHAIN=${RUSTUP_TOOLCHAIN:-$QUORATE_RUST_VERSION} CARGO_TARGET_DIR="$work" \
     CARGO_PROFILE_RELEASE_LTO=off CARGO_PROFILE_RELEASE_CODEGEN_UNITS=16 CARGO_PROFILE_RELEASE_OPT_LEVEL=1 \
     cargo install --quiet --locked --version "=$DENY_VERSION" --root "$installed.part" cargo-deny 9>&-)

@@ -10,12 +10,12 @@ export ROCKSDB_STATIC=1
 # The very version of rust-toolchain.toml.
 QUORATE_RUST_VERSION="1.95.0"
 
-# One target folder for every clone, and one fixed folder that `make test` syncs a clone into (scripts/in-copy).
+# One target directory for every clone, and one fixed directory that `make test` syncs a clone into (scripts/in-copy).
 export CARGO_TARGET_DIR="${CARGO_TARGET_DIR:-$QUORATE_CACHE/target}"
 export QUORATE_SRC="$QUORATE_CACHE/src"
 
 # QUORATE_ARCH=amd64 or arm64 builds for that architecture. Where it is not this machine's, that needs Debian's cross compiler and Rust's standard
-# library for it, which `scripts/setup.sh --for run` gets. QUORATE_TOOLS is what the names of the tools for such programs begin with.
+# library for it, which `scripts/setup.sh --for run` installs. QUORATE_TOOLS is the name prefix of the cross tools.
 export QUORATE_TOOLS=""
 case "${QUORATE_ARCH:-}" in
   "") machine=$(uname -m) ;;
@@ -35,7 +35,7 @@ if [ "$machine" != "$(uname -m)" ]; then
 fi
 unset machine
 
-# Where cargo puts the programs of a profile: that of dev is named debug.
+# The directory for a profile's binaries. Cargo names that of the dev profile debug.
 profile_folder() { printf '%s/%s' "$CARGO_TARGET_DIR${CARGO_BUILD_TARGET:+/$CARGO_BUILD_TARGET}" "${1/#dev/debug}"; }
 
 # Takes the lock of an open file. A second run hears why it waits.
@@ -58,15 +58,15 @@ available_kilobytes() { awk '$1 == "MemAvailable:" {print $2}' /proc/meminfo; }
 # Whether the compilers of Go and of Rust have memory enough to run side by side.
 can_build_beside() { [ "$(available_kilobytes)" -ge 8000000 ]; }
 
-# A test hears of its package in these. A cargo that it starts must not: ring's build script watches them, and would be run anew,
-# with all that stands on it built anew, in that cargo and in the next one outside.
+# Cargo sets these variables for a test. A cargo that the test starts must not see them: ring's build script watches them and would rerun, and
+# everything that depends on ring would be rebuilt, in that cargo and in the next one outside.
 unset "${!CARGO_PKG_@}" "${!CARGO_MANIFEST_@}" "${!CARGO_BIN_@}" CARGO_CRATE_NAME CARGO_PRIMARY_PACKAGE
 
 # C and C++ below the crates are compiled with gcc, so that a machine with another `cc` builds the same.
 export CC="${CC:-gcc}" CXX="${CXX:-g++}"
 
-# mount, ip and nft stand in sbin, which a plain user's PATH lacks. cargo and go stand where their installers put them, which sudo's PATH lacks, and
-# that of a shell from before the installation.
+# mount, ip and nft are in sbin, which a plain user's PATH lacks. cargo and go are where their installers put them, which is missing from sudo's PATH
+# and from that of a shell started before the installation.
 export PATH="$PATH:/usr/local/sbin:/usr/sbin:/sbin:${HOME:-}/.cargo/bin:/usr/local/go/bin"
 # The home of who calls by sudo; empty without it.
 QUORATE_CALLER_HOME=""
@@ -77,7 +77,8 @@ fi
 
 has_toolchain() { ls -d "${RUSTUP_HOME:-$HOME/.rustup}/toolchains/$1-"* >/dev/null 2>&1; }
 
-# That version also where rustup has it only under the name "stable" and may fetch nothing. Where rustup has no "stable" it would fetch it to answer.
+# Use that version also if rustup has it only under the name "stable" and cannot download. If rustup has no "stable", querying it would trigger a
+# download.
 if [ -z "${RUSTUP_TOOLCHAIN:-}" ] && command -v rustup >/dev/null 2>&1 && ! has_toolchain "$QUORATE_RUST_VERSION" && has_toolchain stable; then
   case "$(RUSTUP_TOOLCHAIN=stable rustc --version 2>/dev/null || true)" in
     "rustc $QUORATE_RUST_VERSION "*) export RUSTUP_TOOLCHAIN=stable ;;

@@ -1,10 +1,10 @@
 #!/usr/bin/env bash
-# Runs etcd's own end-to-end tests with Quorate in the place of etcd, each in a network of its own, and ends with the line of cargo's
-# test runner. e2e/clients/etcd-tests/except.txt says which are left out, and why.
+# Runs etcd's own end-to-end tests against Quorate, each in a separate network, and ends with a summary line in the format of cargo's test runner.
+# e2e/clients/etcd-tests/except.txt lists the excluded tests, with reasons.
 #
 #   scripts/etcd-tests.sh [PATTERN]     all, or those whose names match (as in bash: 'TestCtlV3Auth*'), also where they are left out else
 #
-# $QUORATE_BIN is another server, such as a real etcd, which tells whose fault a failure is.
+# $QUORATE_BIN selects another server, such as a real etcd, to check whether Quorate causes a failure.
 set -euo pipefail
 here=$(cd "$(dirname "$0")" && pwd)
 . "$here/env.sh"
@@ -52,7 +52,7 @@ chosen() { # "SUITE NAME" of each test to run
 
 run_one() { # SUITE NAME
   local log="$work/logs/$1-$2" status=0 verdict=ok
-  # Some leave a data directory where they stand, and all look for the certificates beside it.
+  # Some tests leave a data directory in their working directory, and all look for the certificates next to that.
   mkdir -p "$work/tests/$2/here"
   ln -s "$work/fixtures" "$work/tests/$2/fixtures"
   cd "$work/tests/$2/here"

@@ -1,5 +1,5 @@
 #!/usr/bin/env bash
-# Builds the server with its points of failure as `quorate-failpoints`, beside the `quorate` that is released.
+# Builds the server with its failpoints as `quorate-failpoints`, next to the released `quorate`.
 set -euo pipefail
 here=$(cd "$(dirname "$0")" && pwd)
 . "$here/env.sh"

@@ -1,6 +1,6 @@
 #!/usr/bin/env bash
-# `make fuzz`: builds the fuzz targets with coverage counters in our own crates, and runs each for DURATION seconds (default 60).
-# TARGET=name runs one. Corpora and findings stay in the cache's folder `fuzz`.
+# `make fuzz`: builds the fuzz targets with coverage counters in our own crates, and runs each for DURATION seconds (default 60). TARGET=name runs
+# one. Corpora and findings stay in the cache's `fuzz` directory.
 set -euo pipefail
 here=$(cd "$(dirname "$0")" && pwd)
 . "$here/env.sh"

@@ -6,7 +6,7 @@ here=$(cd "$(dirname "$0")" && pwd)
 . "$here/env.sh"
 cd "$here/.."
 
-# The folders that hold generated files, beside others.
+# The directories that hold generated files, among others.
 folders="crds charts config docs operator"
 
 # The rules of an object in config/operator.yaml, of the kind $1 with the name $2, as the Helm chart includes them.
@@ -36,7 +36,7 @@ TEXT
   sed -n '/^groups:$/,$ s/^/  /p' config/monitoring/alerts.yaml
 }
 
-# Writes every generated file below the folder $1, which holds the folders above as the repository does.
+# Writes every generated file below the directory $1, which has the directories above in the repository's layout.
 generate() {
   local role
   rules ClusterRole quorate-operator >"$1/charts/quorate-operator/files/rules.yaml"
@@ -46,7 +46,7 @@ generate() {
   rules Role quorate-operator-lease >"$1/charts/quorate-operator/files/lease-rules.yaml"
   cp config/monitoring/{alerts.yaml,dashboard.json} "$1/charts/quorate-operator/files/"
   prometheus_rule >"$1/config/monitoring/prometheusrule.yaml"
-  # All programs at once, as the later stages need them: for one package alone its dependencies are built anew with fewer features.
+  # Build all binaries together, as the later stages do: building one package alone would rebuild its dependencies with fewer features.
   cargo build --quiet --workspace --bins
   "$CARGO_TARGET_DIR/debug/crdgen" "$1"
   "$CARGO_TARGET_DIR/debug/quorate-docgen" "$1"

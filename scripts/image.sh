@@ -5,9 +5,9 @@
 #
 #   scripts/image.sh [--profile dev|quick|release] [--tag TAG] [--output DIR] [--with PROGRAM] [NAME...]
 #
-# NAMEs are quorate and quorate-operator, both by default; the profile is release, the tags are the workspace's version and
-# dev, and DIR is $QUORATE_CACHE/images. PROGRAM is built with those of the images (scripts/image/build.sh). Prints the archives' paths. Except with
-# the profile release, an archive is left as it is when nothing that it is made of has changed.
+# NAMEs are quorate and quorate-operator, both by default; the profile is release, the tags are the workspace's version and dev, and DIR is
+# $QUORATE_CACHE/images. PROGRAM is built together with the images' binaries (scripts/image/build.sh). Prints the archives' paths. Except with the
+# profile release, an archive is kept if none of its inputs has changed.
 set -euo pipefail
 here=$(cd "$(dirname "$0")" && pwd)
 root=$(dirname "$here")
@@ -44,7 +44,7 @@ ingredients() { # NAME
   stat --format='%n %s %y' "${files[@]}"
 }
 
-# What packs them runs here. So it is built with them only where they are for this machine's architecture.
+# The packer runs on this machine, so it is built together with the images' binaries only if they are for this machine's architecture.
 packer_profile=$profile
 if [ -z "$QUORATE_TOOLS" ]; then
   with+=(--with quorate-image)

@@ -1,6 +1,6 @@
 #!/usr/bin/env bash
-# Prints the licences of all crates that are linked into programs of the workspace, and of the C and C++ in them. Whoever hands on a program
-# has to hand these on, too.
+# Prints the licences of all crates that are linked into the workspace's binaries, and of the C and C++ in them. They must be distributed with the
+# binaries.
 #
 #   scripts/licences.sh PROGRAM ...
 set -euo pipefail
@@ -10,7 +10,7 @@ cd "$here/.."
 export LC_ALL=C # one order everywhere
 [ $# -gt 0 ] || { sed -n 's/^#   \(scripts.*\)/usage: \1/p' "$0" >&2; exit 2; }
 
-# A program has the name of its package.
+# Each binary is named after its package.
 packages=()
 for program in "$@"; do packages+=(-p "$program"); done
 # "NAME-VERSION LICENCE" of each; those of this repository have a path behind the version, and so are left out.
@@ -28,7 +28,7 @@ Linked into $*: Rust's standard library (MIT OR Apache-2.0), and the crates belo
 
 $crates
 TEXT
-# A text that many have stands once, with all whose it is; blanks make no difference.
+# A licence text that several crates share is printed once, with all their names; whitespace differences are ignored.
 find "${folders[@]}" -type f \( -iname 'licen[cs]e*' -o -iname 'unlicense*' -o -iname 'notice*' -o -iname 'copyright*' \) -printf '%H\t%p\n' | sort |
   awk -F'\t' '{
     text = ""

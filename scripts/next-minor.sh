@@ -1,7 +1,7 @@
 #!/usr/bin/env bash
-# Builds the server as the next minor version, for tests of upgrades alone, and packs its image as quorate-next.tar beside those of
-# scripts/image.sh. It knows one more feature level, and uses it for data that this version cannot read (store/core/src/next_minor.rs).
-# The programs of the dev profile must be built already.
+# Builds the server as the next minor version, only for upgrade tests, and packs its image as quorate-next.tar next to those of scripts/image.sh. It
+# knows one more feature level, and uses it for data that this version cannot read (store/core/src/next_minor.rs). The binaries of the dev profile
+# must be built already.
 #
 #   scripts/next-minor.sh [FOLDER]     FOLDER is $QUORATE_CACHE/images; prints the archive's path
 set -euo pipefail

@@ -1,13 +1,13 @@
 #!/usr/bin/env bash
-# Packs Quorate for machines without a clone: Debian packages, a tarball and the server's image, with their checksums beside them.
+# Packs Quorate for machines without a clone: Debian packages, a tarball and the server's image, with their checksums.
 #
 #   scripts/packages.sh [--profile quick|release] [--quick] [--version VERSION] [--output FOLDER]
 #   scripts/packages.sh --programs FOLDER [--quick] [--version VERSION] [--output FOLDER]
 #
-# The first builds the programs, with QUORATE_ARCH (scripts/env.sh) for another architecture than this machine's. The second takes programs that
-# are built already, and makes no image. --quick compresses hardly. The profile is release, FOLDER $QUORATE_CACHE/packages, VERSION the workspace's.
+# The first form builds the binaries, for another architecture if QUORATE_ARCH (scripts/env.sh) is set. The second takes prebuilt binaries, and builds
+# no image. --quick uses minimal compression. Defaults: the release profile, FOLDER $QUORATE_CACHE/packages, and the workspace's VERSION.
 #
-# The same programs give the same packages: SOURCE_DATE_EPOCH is the time of all that is in them.
+# The packages are reproducible from the same binaries: every file in them has the timestamp SOURCE_DATE_EPOCH.
 set -euo pipefail
 export LC_ALL=C # readelf's words are read below, and files have one order everywhere
 here=$(cd "$(dirname "$0")" && pwd)
@@ -64,13 +64,13 @@ work=$(mktemp -d "$output/.work.XXXXXX")
 trap 'rm -rf "$work"' EXIT
 made=()
 
-# Gives all below a folder one time, and modes that do not depend on who builds.
+# Gives everything below a directory the same timestamp, and modes that do not depend on the building user.
 settle() { # FOLDER
   chmod -R u=rwX,go=rX "$1"
   find "$1" -exec touch --no-dereference --date="@$SOURCE_DATE_EPOCH" {} +
 }
 
-# The Debian packages of the shared libraries that a program needs, as new as what it uses of them.
+# The Debian packages of the shared libraries that a binary needs, with the minimum versions for what it uses.
 libraries_of() { # PROGRAM
   local library glibc gcc
   glibc=$(readelf --version-info --wide "$1" | grep -o 'GLIBC_[0-9.]*' | sort -uV | tail -1)
@@ -85,7 +85,7 @@ libraries_of() { # PROGRAM
   done | sort -u | paste -sd, | sed 's/,/, /g'
 }
 
-# Makes a package of what stands in $work/NAME.
+# Builds a package from the contents of $work/NAME.
 deb() { # NAME ARCHITECTURE [PROGRAM]
   local name=$1 tree=$work/$1 file=$1_${debian_version}_$2.deb sources=$root/packaging/debian libraries="" script
   [ -z "${3-}" ] || libraries=$(libraries_of "$3")

@@ -1,7 +1,7 @@
-# Sourced by the scripts that build programs from others' sources: some of these conda-forge has built already. Not everybody has micromamba, which
-# brings them, so each can also be built here.
+# Sourced by the scripts that build third-party binaries: conda-forge has some of them prebuilt. That needs micromamba, which may not be installed, so
+# each can also be built from source.
 
-# Installs packages, and leaves only their programs. Fails where there is no micromamba, or not these versions for this machine.
+# Installs packages, and keeps only their binaries. Fails if micromamba is missing, or if these versions do not exist for this machine.
 take_ready() { # FOLDER PACKAGE=VERSION ...
   local folder=$1 work=$1.part said
   shift

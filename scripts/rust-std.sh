@@ -1,7 +1,7 @@
 #!/usr/bin/env bash
-# Has Rust's standard library for QUORATE_ARCH, where that is not this machine's architecture. `rustup target add` brings it. Where rustup can
-# fetch nothing, it is compiled once into $QUORATE_RUST_STD, from its sources, which conda-forge has too: for programs that end at a panic, as
-# those of the profiles quick and release do.
+# Provides Rust's standard library for QUORATE_ARCH, if that is not this machine's architecture. `rustup target add` installs it. If rustup cannot
+# download, the library is compiled once into $QUORATE_RUST_STD from its sources, which conda-forge also has. That build is for binaries that abort on
+# panic, as those of the profiles quick and release do.
 set -euo pipefail
 here=$(cd "$(dirname "$0")" && pwd)
 . "$here/env.sh"

@@ -24,8 +24,8 @@ case "$purpose" in run | up | test | long | pictures | site) ;; *) sed -n 's/^# 
 RUST_MIN=1.95
 GO_MIN=1.26
 
-# What is looked for, and the Debian and Ubuntu package that brings it.
-# A word with a slash is a file pattern, "python:M" a Python module, anything else a command.
+# Each requirement, and the Debian and Ubuntu package that provides it. A word with a slash is a file pattern, "python:M" a Python module, anything
+# else a command.
 NEEDED="
 make                            make
 gcc                             gcc
@@ -59,7 +59,7 @@ ebtables                        ebtables
 modprobe                        kmod
 socat                           socat
 "
-# What the packages are tried on, the clients' own languages, and shells that complete commands.
+# The environment in which the packages are tested, the clients' languages, and shells for testing command completion.
 case "$purpose" in test | long | pictures) NEEDED+="
 dpkg-deb                        dpkg
 adduser                         adduser
@@ -127,7 +127,7 @@ TEXT
     as_root="sudo"
   fi
   echo "setup: installing $packages(some minutes)"
-  # With PostgreSQL Debian makes a database and serves it from then on. Nobody asked for that: tests make their own.
+  # Debian's PostgreSQL package creates a database and keeps serving it. That is unwanted: tests create their own.
   local no_database=/etc/postgresql-common/createcluster.d/quorate-setup.conf status=0
   case " $packages" in *" postgresql "*)
     $as_root mkdir -p "${no_database%/*}"
@@ -136,7 +136,7 @@ TEXT
   esac
   # A new machine installs its own updates in its first minutes, and apt-get has to wait for that.
   local apt="$as_root env DEBIAN_FRONTEND=noninteractive apt-get -o DPkg::Lock::Timeout=600"
-  # The lists may be old or absent, so a first failure is answered by an update and one more attempt.
+  # The package lists may be stale or absent, so after a first failure, update them and retry once.
   # shellcheck disable=SC2086  # words on purpose
   $apt install -y --no-install-recommends $packages >/dev/null 2>&1 || {
     $apt update -q && $apt install -y --no-install-recommends $packages
@@ -150,7 +150,7 @@ TEXT
 # version_at_least HAVE WANT
 version_at_least() { [ "$(printf '%s\n%s\n' "$2" "$1" | sort -V | head -1)" = "$2" ]; }
 
-# Says at once what this cannot bring, and not after minutes of packages and builds.
+# Reports missing prerequisites that this script cannot install immediately, and not after minutes of packages and builds.
 check_first() {
   local missing=""
   if [ "$purpose" = up ] && [ "$(id -u)" != 0 ]; then

@@ -1,6 +1,6 @@
 #!/usr/bin/env bash
-# `make test` and .ci/run: makes the machine ready, syncs this clone into the fixed source folder and runs the stages there.
-# With arguments only those stages run (scripts/stages.sh lists them); without, all that `make test` means.
+# `make test` and .ci/run: prepares the machine, syncs this clone into the fixed source directory and runs the stages there. With arguments only those
+# stages run (scripts/stages.sh lists them); without, all stages of `make test`.
 set -euo pipefail
 here=$(cd "$(dirname "$0")" && pwd)
 . "$here/env.sh"
@@ -20,7 +20,7 @@ printf '== setup (budget %d s, %s cache)\n' "$budget" "$QUORATE_CACHE_WAS"
 status=0
 purpose=test
 case " $* " in *" long "*) purpose=long ;; esac
-# Each stage waits for the programs in Go that it needs (scripts/stages.sh).
+# Each stage waits for the Go binaries that it needs (scripts/stages.sh).
 "$here/setup.sh" --for "$purpose" --no-tools 2>&1 | tee "$log" || status=$?
 took=$(($(date +%s) - QUORATE_TEST_STARTED))
 if [ "$status" != 0 ]; then
@@ -31,8 +31,8 @@ printf '== setup ok: %d s (budget %d s)\n' "$took" "$budget"
 # The copy has no history; the simulator's log of hours names the commit.
 export QUORATE_COMMIT=${QUORATE_COMMIT:-$(git -C "$here" describe --always --dirty=+ 2>/dev/null || echo unknown)}
 if [ $# = 0 ] && can_build_beside; then
-  # Compilers and tests leave the processors idle for minutes altogether, and these builds take only that time. They have a process group of their own
-  # (-m), so that they end with this script.
+  # Compilers and tests leave the CPUs idle for minutes in total, and these builds use only that time. They have a separate process group (-m), so
+  # that they are stopped with this script.
   set -m
   nice -n 19 "$here/tools.sh" --ready </dev/null >"$QUORATE_CACHE/logs/tools.log" 2>&1 &
   tools=$!

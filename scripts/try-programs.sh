@@ -1,6 +1,6 @@
 #!/usr/bin/env bash
-# Starts a member from a folder of programs, and writes a key and reads it with the client beside it: that they are linked does not show that the
-# database in them works. They talk through socket files, and so need no port.
+# Starts a member from a directory of binaries, and writes and reads a key with the client from the same directory: successful linking does not show
+# that the embedded database works. They use Unix sockets, so no port is needed.
 #
 #   scripts/try-programs.sh FOLDER [EMULATOR ...]     EMULATOR is the command that runs programs of another architecture
 set -euo pipefail

@@ -1,6 +1,6 @@
 #!/usr/bin/env bash
-# `make up`: the parts of Kubernetes and the images from this source, then Kubernetes on this machine, the operator in it and the sample cluster.
-# Runs in the fixed copy (scripts/in-copy). $QUORATE_LOCAL_DIR is the folder of the cluster (default: local in the cache).
+# `make up`: the Kubernetes components and the images from this source, then Kubernetes on this machine, the operator in it and the sample cluster.
+# Runs in the fixed copy (scripts/in-copy). $QUORATE_LOCAL_DIR is the cluster's directory (default: local in the cache).
 #
 #   scripts/up.sh [--nodes N] [--profile dev|quick|release] [--images DIR]
 #
@@ -22,15 +22,15 @@ while [ $# -gt 0 ]; do
   esac
 done
 echo "up: building Kubernetes and the images side by side (some 13 minutes the first time on two cores, seconds after)"
-# Each of the two leaves processors idle at times. Kubernetes has the lower priority (scripts/tools.sh), and a process group of its own (-m), so that it
-# ends with this script.
+# Each of the two leaves CPUs idle at times. Kubernetes has the lower priority (scripts/tools.sh), and a separate process group (-m), so that it is
+# stopped with this script.
 set -m
 scripts/tools.sh --ready pause coredns kubernetes </dev/null &
 tools=$!
 set +m
 trap 'kill -- "-$tools" 2>/dev/null || true' EXIT
 can_build_beside || wait "$tools"
-# With the program that starts Kubernetes.
+# Also builds the binary that starts Kubernetes.
 scripts/image.sh --profile "$profile" --output "$images" --with quorate-local
 wait "$tools" || { echo "up: Kubernetes was not built; 'tools' or 'go' said why above" >&2; exit 1; }
 trap - EXIT

@@ -109,30 +109,27 @@ impl Output {
         named.chain(if end == PAGE { &self.write_page } else { &self.json }).map(PathBuf::as_path)
     }
 
-    /// Refuses at once what would fail when everything is measured.
+    /// Rejects up front any arguments that would only fail after all measurements.
     ///
-    /// # Errors
-    /// The directory of a file does not exist.
+    /// # Errors The directory of a file does not exist.
     pub fn check(&self) -> Result<()> {
-        let lacks_folder = |file: &&Path| !file.with_file_name(".").is_dir();
-        match self.files(PAGE).chain(self.files(FIGURES)).find(lacks_folder) {
+        let lacks_dir = |file: &&Path| !file.with_file_name(".").is_dir();
+        match self.files(PAGE).chain(self.files(FIGURES)).find(lacks_dir) {
             Some(file) => Err(Error::Options(format!("there is no folder for {}: make it first", file.display()))),
             None => Ok(()),
         }
     }
 
-    /// Writes what was asked for.
+    /// Writes the requested files.
     ///
-    /// # Errors
-    /// A file cannot be written.
+    /// # Errors A file cannot be written.
     pub fn write(&self, figures: &impl Serialize, page: impl Fn() -> String) -> Result<()> {
         self.write_all(figures, |_| (page(), Vec::new()))
     }
 
-    /// The same for a page with pictures, whose names begin as the argument says.
+    /// The same for a page with charts, whose names start with the given prefix.
     ///
-    /// # Errors
-    /// A file cannot be written.
+    /// # Errors A file cannot be written.
     pub fn write_all(&self, figures: &impl Serialize, page: impl Fn(&str) -> (String, Vec<Picture>)) -> Result<()> {
         self.write_figures(figures)?;
         self.files(PAGE).try_for_each(|file| write_page(file, &page))
@@ -147,7 +144,7 @@ impl Output {
     }
 }
 
-/// Arguments of `run`. What is not given is as the suite says.
+/// Arguments of `run`. Omitted ones default to the suite's settings.
 #[derive(Debug, clap::Args)]
 pub struct Run {
     /// The suite that provides the defaults of the options below
@@ -427,7 +424,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_file_without_a_folder_is_refused_before_anything_is_measured() {
+    fn a_file_in_a_missing_directory_is_rejected_before_anything_is_measured() {
         let checked = |file: &str| Output { files: vec![file.into()], ..Output::default() }.check();
         assert!(checked("page.md").is_ok() && checked("/tmp/figures.json").is_ok());
         assert!(checked("/nowhere/page.md").unwrap_err().to_string().contains("/nowhere/page.md"));
@@ -498,7 +495,7 @@ mod tests {
     }
 
     #[test]
-    fn what_needs_its_earlier_answers_has_no_fixed_rate() {
+    fn workloads_that_depend_on_earlier_responses_have_no_fixed_rate() {
         for wrong in [["--load", "70%"], ["--beside", "snapshot"]] {
             let refusal =
                 run(&[&["--workload", "keep-alive"][..], &wrong[..]].concat()).plan().unwrap_err().to_string();
@@ -532,7 +529,7 @@ mod tests {
     }
 
     #[test]
-    fn what_cannot_be_measured_is_refused() {
+    fn arguments_that_cannot_be_measured_are_rejected() {
         for wrong in [
             ["--clients", "0"],
             ["--rounds", "0"],

@@ -12,8 +12,8 @@ use tokio::io::{AsyncBufReadExt, AsyncReadExt, BufReader};
 use tokio::process::{Child, ChildStderr};
 
 use crate::error::{Error, Result};
-use crate::folder::Folder;
 use crate::grpc::Endpoint;
+use crate::scratch_dir::ScratchDir;
 
 /// The line that `backup follow` prints once it knows its start revision.
 const BEGUN: &str = "Following cluster";
@@ -22,7 +22,7 @@ const BEGUN: &str = "Following cluster";
 /// window.
 pub struct Backup {
     following: Quoratectl,
-    _folder: Folder,
+    _dir: ScratchDir,
 }
 
 impl Backup {
@@ -30,14 +30,14 @@ impl Backup {
     ///
     /// # Errors
     /// The directory is there already, or `quoratectl` fails.
-    pub async fn begin(program: &Path, endpoint: Endpoint, folder: PathBuf) -> Result<Self> {
-        let folder = Folder::new(folder)?;
-        let path = folder.0.canonicalize().map_err(Error::file(&folder.0))?;
+    pub async fn begin(program: &Path, endpoint: Endpoint, dir: PathBuf) -> Result<Self> {
+        let dir = ScratchDir::new(dir)?;
+        let path = dir.0.canonicalize().map_err(Error::file(&dir.0))?;
         let place = format!("file://{}", path.display());
         Quoratectl::start(program, "create", endpoint, &place)?.succeeds().await?;
         let mut following = Quoratectl::start(program, "follow", endpoint, &place)?;
         following.says(BEGUN).await?;
-        Ok(Self { following, _folder: folder })
+        Ok(Self { following, _dir: dir })
     }
 
     /// Continues for this long, and returns when everything written by then is stored.
@@ -77,7 +77,7 @@ impl Quoratectl {
         Ok(Self { process, stderr, said: String::new() })
     }
 
-    /// Waits until it has said this.
+    /// Waits until it has printed this text.
     async fn says(&mut self, text: &str) -> Result<()> {
         while !self.said.contains(text) {
             if self.stderr.read_line(&mut self.said).await? == 0 {
@@ -113,14 +113,14 @@ mod tests {
     use super::*;
 
     #[tokio::test]
-    async fn a_backup_that_fails_tells_why_and_leaves_nothing() {
+    async fn a_failed_backup_reports_why_and_leaves_nothing() {
         let parent = tempfile::tempdir().unwrap();
-        let folder = parent.path().join("backup");
+        let dir = parent.path().join("backup");
         let endpoint = SocketAddr::from((Ipv4Addr::LOCALHOST, 1)).into();
         // The shell treats the first argument as a script, which does not exist. It opens no connection.
-        let begun = Backup::begin(Path::new("/bin/sh"), endpoint, folder.clone()).await;
+        let begun = Backup::begin(Path::new("/bin/sh"), endpoint, dir.clone()).await;
         let error = begun.map(drop).unwrap_err().to_string();
         assert!(error.contains("No such file"), "{error}");
-        assert!(!folder.exists());
+        assert!(!dir.exists());
     }
 }

@@ -43,7 +43,7 @@ pub struct Taken {
     pub p50_ms: f64,
     pub p99_ms: f64,
     pub slowest_ms: f64,
-    /// The longest time in which no client was answered.
+    /// The longest time in which no client got a response.
     pub silence_ms: f64,
     pub refused: u64,
     pub elections: u64,
@@ -61,10 +61,10 @@ pub struct Report {
     pub taken: Vec<Taken>,
 }
 
-/// Lets the clients write to one server after the other, and writes what the arguments ask for.
+/// Runs the write burst against each server in turn, and writes what the arguments ask for.
 ///
-/// # Errors
-/// [`Error::OutOfBounds`] when Quorate refused a write or elected a leader; others when that could not be found out.
+/// # Errors [`Error::OutOfBounds`] when Quorate rejected a write or elected a leader; others when that could not be
+/// determined.
 pub async fn run(arguments: &Burst) -> Result<()> {
     let Comparison { programs: [quorate, etcd], data, machine, versions } =
         Comparison::prepare(&arguments.servers, [Kind::Quorate, Kind::Etcd], &arguments.command())?;
@@ -84,8 +84,8 @@ pub async fn run(arguments: &Burst) -> Result<()> {
     Ok(())
 }
 
-/// What all clients saw.
-struct Seen {
+/// The observations of all clients.
+struct Observed {
     latencies: RefCell<Histogram<u64>>,
     last: Cell<Instant>,
     silence: Cell<Duration>,
@@ -94,7 +94,7 @@ struct Seen {
     ended: Cell<bool>,
 }
 
-impl Seen {
+impl Observed {
     fn new() -> Self {
         Self {
             latencies: RefCell::new(histogram()),
@@ -124,7 +124,7 @@ fn put(source: &mut Source) -> PutRequest {
     PutRequest { key: key.into(), value: source.bytes(VALUE_BYTES), ..PutRequest::default() }
 }
 
-async fn client(connection: Connection, mut source: Source, seen: Rc<Seen>) -> Result<()> {
+async fn client(connection: Connection, mut source: Source, seen: Rc<Observed>) -> Result<()> {
     while !seen.ended.get() {
         let sent = Instant::now();
         match connection.call::<PutResponse>(Method::Put, &put(&mut source)).await {
@@ -138,13 +138,13 @@ async fn client(connection: Connection, mut source: Source, seen: Rc<Seen>) -> R
     Ok(())
 }
 
-async fn burst(server: Kind, program: &Path, folder: &Path, arguments: &Burst) -> Result<Taken> {
-    let mut cluster = Cluster::start(server, program, &folder.join(server.name())).await?;
+async fn burst(server: Kind, program: &Path, dir: &Path, arguments: &Burst) -> Result<Taken> {
+    let mut cluster = Cluster::start(server, program, &dir.join(server.name())).await?;
     let mut connections = Vec::new();
     for member in cluster.members.iter().cycle().take(CONNECTIONS) {
         connections.push(Connection::open(member.address).await?);
     }
-    let (mut source, seen) = (Source::new(SEED), Rc::new(Seen::new()));
+    let (mut source, seen) = (Source::new(SEED), Rc::new(Observed::new()));
     seen.hear(&connections[0].call(Method::Put, &put(&mut source)).await?);
     let first_term = seen.term.get();
     tokio::time::sleep(Duration::from_secs(arguments.quiet)).await;
@@ -240,8 +240,8 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_longest_time_without_an_answer_is_kept() {
-        let seen = Seen::new();
+    fn the_longest_time_without_a_response_is_kept() {
+        let seen = Observed::new();
         let (began, answer) = (Instant::now(), |raft_term| PutResponse {
             header: Some(ResponseHeader { raft_term, ..ResponseHeader::default() }),
             ..PutResponse::default()

@@ -30,10 +30,10 @@ const GIGABYTE: u64 = 1_000_000_000;
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case")]
 pub enum Load {
-    /// By each client when it has the answer to its last one.
+    /// Closed loop: each client sends a request when it has the response to its previous one.
     #[default]
     Closed,
-    /// At this percentage of the rate that the other server answers at most.
+    /// At this percentage of the other server's maximum throughput.
     Part(u8),
     /// Requests per second.
     Rate(u32),
@@ -66,7 +66,7 @@ impl fmt::Display for Load {
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct Cell {
-    /// What the clients ask for.
+    /// The requests that the clients send.
     pub workload: Workload,
     /// The number of clients; [`Workload::unit`] says what it counts.
     pub clients: u16,
@@ -154,7 +154,7 @@ impl Cell {
         }
     }
 
-    /// As in tables, with only what is not as usual.
+    /// The name used in tables, with only the non-default settings.
     pub fn name(&self) -> String {
         let usual = Self::default();
         let mut parts = vec![self.workload.name().to_owned()];
@@ -202,7 +202,7 @@ mod tests {
     }
 
     #[test]
-    fn a_row_is_named_by_what_is_not_as_usual() {
+    fn a_row_is_named_by_its_non_default_settings() {
         let usual = Cell::default();
         for (cell, name) in [
             (usual, "put, 1 client"),
@@ -228,7 +228,7 @@ mod tests {
     }
 
     #[test]
-    fn large_data_are_kept_and_the_largest_stand_alone() {
+    fn large_data_sets_are_kept_and_the_largest_run_alone() {
         let of = |keys| Cell { keys, value_bytes: 1000, ..Cell::default() };
         assert!(of(100_000).kept().is_none());
         assert!(of(1_000_000).kept().is_some() && of(1_000_000).kept() == Cell { clients: 9, ..of(1_000_000) }.kept());
@@ -237,7 +237,7 @@ mod tests {
     }
 
     #[test]
-    fn the_disk_needs_room_for_the_data_of_both_servers_and_for_what_is_added() {
+    fn the_disk_needs_space_for_the_data_of_both_servers_and_for_its_growth() {
         let of = |keys, beside| Cell { keys, value_bytes: 900, beside, ..Cell::default() }.needed_bytes(20);
         assert_eq!(of(1_000_000, Job::Nothing), 5_500_000_000);
         assert_eq!(of(1_000_000, Job::Return), 7_250_000_000);

@@ -136,7 +136,7 @@ mod tests {
     }
 
     #[test]
-    fn whether_more_is_better_depends_on_the_figure() {
+    fn whether_more_is_better_depends_on_the_metric() {
         assert_eq!([true, false].map(|more| verdict(Some((1.1, 1.2)), more)), ["better", "worse"]);
         assert_eq!([true, false].map(|more| verdict(Some((0.8, 0.9)), more)), ["worse", "better"]);
         assert_eq!(verdict(Some((0.9, 1.1)), true), "not clear");
@@ -144,7 +144,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_nothing_on_both_sides_has_no_row() {
+    fn a_value_that_is_zero_on_both_sides_has_no_row() {
         let table = within(&run(Kind::Baseline, [1.0; 6]));
         assert!(table.rows.iter().all(|row| row[1] != "written B/op"), "{table:?}");
     }

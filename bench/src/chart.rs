@@ -19,7 +19,7 @@ pub struct Picture {
 pub struct Bar {
     /// The bar's label.
     pub name: String,
-    /// How many times better, with the least and the most of all rounds.
+    /// How many times better, with the minimum and maximum of all rounds.
     pub factor: Spread,
 }
 
@@ -155,7 +155,7 @@ mod tests {
     }
 
     #[test]
-    fn a_picture_has_a_row_for_each_bar_and_a_colour_for_each_verdict() {
+    fn a_chart_has_a_row_for_each_bar_and_a_colour_for_each_verdict() {
         let all = [
             bar("list <all>", [2.0, 3.0, 4.0]),
             bar("slower", [0.5, 0.6, 0.7]),
@@ -172,7 +172,7 @@ mod tests {
     }
 
     #[test]
-    fn without_rows_there_is_no_picture() {
+    fn without_rows_there_is_no_chart() {
         assert!(bars("a.svg".into(), "Requests", &[]).is_none());
     }
 }

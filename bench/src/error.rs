@@ -6,20 +6,20 @@ use std::path::PathBuf;
 /// Result of this crate.
 pub type Result<T> = std::result::Result<T, Error>;
 
-/// Each says what to do about it.
+/// Each message includes the remedy.
 #[derive(Debug, thiserror::Error)]
 pub enum Error {
-    /// A server's program is not where it was looked for.
+    /// A server's binary is not at the expected path.
     #[error("{server} is not at {}: {remedy}", path.display())]
     ProgramMissing {
         /// Name of the server.
         server: &'static str,
         /// Where it was looked for.
         path: PathBuf,
-        /// What to do.
+        /// How to fix it.
         remedy: &'static str,
     },
-    /// A server ended or did not answer in time.
+    /// A server exited or did not respond in time.
     #[error("{server} did not serve within {seconds} s; its last words:\n{log}")]
     NotServing {
         /// Name of the server.
@@ -43,7 +43,7 @@ pub enum Error {
         /// Its output.
         said: String,
     },
-    /// A request was not answered in time.
+    /// A request timed out.
     #[error("no answer within {seconds} s")]
     NoAnswer {
         /// How long was waited.
@@ -86,7 +86,7 @@ pub enum Error {
     /// The baseline server's database failed.
     #[error("RocksDB failed: {0}")]
     RocksDb(#[from] rocksdb::Error),
-    /// The server answered with an error.
+    /// The server returned an error.
     #[error("the server refused a request: grpc-status {status}: {message}")]
     Refused {
         /// The gRPC code, or what was received instead.
@@ -94,12 +94,12 @@ pub enum Error {
         /// The server's text.
         message: String,
     },
-    /// The answer is not what the request must get.
+    /// The response is not the expected one.
     #[error("the server answered {operation} wrongly: {found}")]
     WrongAnswer {
         /// The workload.
         operation: &'static str,
-        /// What is wrong with it.
+        /// How the response is wrong.
         found: String,
     },
     /// The requests in flight did not end after the window.
@@ -110,7 +110,7 @@ pub enum Error {
         /// How long was waited.
         seconds: u64,
     },
-    /// No request was answered within the window.
+    /// No request completed within the window.
     #[error("{server} answered nothing within the window of {seconds} s: measure longer with --seconds")]
     NoOperations {
         /// Name of the server.
@@ -118,16 +118,16 @@ pub enum Error {
         /// Length of the window.
         seconds: u64,
     },
-    /// A server refused more than it answered while all was asked of it.
+    /// Under maximum load, a server rejected more requests than it served.
     #[error(
         "{server} answered {answered} requests and refused {refused} when it was loaded as much as it can take, and no rate follows from that: give one with --rate"
     )]
     NoMost {
         /// Name of the server.
         server: &'static str,
-        /// Requests that it answered within the window.
+        /// Requests that it served within the window.
         answered: u64,
-        /// Requests that it refused in the warm-up and within the window.
+        /// Requests that it rejected in the warm-up and within the window.
         refused: u64,
     },
     /// The options do not go together.

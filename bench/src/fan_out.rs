@@ -81,7 +81,7 @@ async fn write(
     Ok(())
 }
 
-/// Reads the events of so many watches, each of which has one of every put.
+/// Reads the events of `watches` watches, each of which gets one event per put.
 async fn follow(mut stream: Stream, watches: u64, turn: Rc<Turn>, shared: Rc<Shared>) -> Result<()> {
     let mut seen = 0;
     loop {

@@ -20,12 +20,12 @@ use crate::tls;
 
 /// Compression flag and length before each message.
 pub(crate) const PREFIX: usize = 5;
-/// Flow-control windows in bytes, so large that no answer waits for one.
+/// Flow-control windows in bytes, so large that no response waits for one.
 pub(crate) const STREAM_WINDOW: u32 = 1 << 20;
 pub(crate) const CONNECTION_WINDOW: u32 = 1 << 24;
-/// The header that tells how a call ended.
+/// The header with a call's final status.
 pub(crate) const STATUS: &str = "grpc-status";
-/// Before a request is sent again that was refused.
+/// The delay before a rejected request is retried.
 pub const AFTER_REFUSAL: Duration = Duration::from_millis(10);
 /// For so long a request is sent again.
 const REFUSALS_LIMIT: Duration = Duration::from_secs(120);
@@ -40,7 +40,7 @@ pub struct Endpoint {
 }
 
 impl Endpoint {
-    /// As other programs take it.
+    /// The URL in the form that other tools accept.
     pub fn url(self) -> String {
         format!("{}://{}", self.scheme(), self.address)
     }
@@ -64,7 +64,7 @@ pub struct Channel {
 }
 
 impl Channel {
-    /// Connects and shakes hands. The connection ends with its last handle.
+    /// Connects and performs the handshake. The connection closes when its last handle is dropped.
     pub async fn open(endpoint: impl Into<Endpoint>) -> Result<Self> {
         let endpoint = endpoint.into();
         let socket = TcpStream::connect(endpoint.address).await?;
@@ -94,7 +94,7 @@ impl Channel {
         parts.build().expect("an address and a constant path are a valid URI")
     }
 
-    /// One call: sends a framed message (see [`frame`]) and returns the message of the answer.
+    /// One call: sends a framed message (see [`frame`]) and returns the message of the response.
     pub async fn call(&mut self, method: &Uri, framed: Bytes) -> Result<Bytes> {
         poll_fn(|context| self.sender.poll_ready(context)).await?;
         let (answer, mut body) = self.sender.send_request(request(method), false)?;
@@ -109,7 +109,8 @@ impl Channel {
         unframe(message)
     }
 
-    /// Like [`Channel::call`], but sends the request again, as clients do, while the server is overloaded or unavailable. `refused` hears of each time.
+    /// Like [`Channel::call`], but retries the request, as clients do, while the server is overloaded or unavailable.
+    /// `refused` is called for each rejection.
     pub async fn call_until_taken(&mut self, method: &Uri, framed: Bytes, refused: impl Fn()) -> Result<Bytes> {
         let mut first = None;
         loop {
@@ -139,7 +140,7 @@ impl Channel {
         Ok(bytes)
     }
 
-    /// A call with one request and any number of answers. It returns when the first of them is under way.
+    /// A call with one request and any number of responses. It returns when the first of them is under way.
     pub async fn stream(&mut self, method: &Uri, framed: Bytes) -> Result<Stream> {
         poll_fn(|context| self.sender.poll_ready(context)).await?;
         let (answer, mut request) = self.sender.send_request(self::request(method), false)?;
@@ -152,7 +153,7 @@ impl Channel {
     }
 }
 
-/// Answers that come one at a time, until this is dropped.
+/// A stream of responses, open until this is dropped.
 pub struct Stream {
     /// The call lasts as long as its client may still send.
     request: SendStream<Bytes>,
@@ -161,7 +162,7 @@ pub struct Stream {
 }
 
 impl Stream {
-    /// Sends a request on the stream, and returns its answer.
+    /// Sends a request on the stream, and returns its response.
     pub async fn ask(&mut self, framed: Bytes) -> Result<Bytes> {
         self.send(framed)?;
         self.next().await
@@ -172,7 +173,7 @@ impl Stream {
         Ok(self.request.send_data(framed, false)?)
     }
 
-    /// The next answer. The end of the call is an error.
+    /// The next response. The end of the call is an error.
     pub async fn next(&mut self) -> Result<Bytes> {
         loop {
             if let Some(message) = first_message(&mut self.received)? {
@@ -278,14 +279,14 @@ mod tests {
     }
 
     #[test]
-    fn a_broken_frame_is_refused() {
+    fn a_malformed_frame_is_rejected() {
         for broken in [&[0, 0, 0][..], &[1, 0, 0, 0, 0], &[0, 0, 0, 0, 2, 9], &[0, 0, 0, 0, 0, 9]] {
             assert!(unframe(Bytes::copy_from_slice(broken)).is_err(), "{broken:?} was taken");
         }
     }
 
     #[test]
-    fn messages_of_a_stream_are_told_apart_however_they_arrive() {
+    fn messages_of_a_stream_are_separated_however_they_arrive() {
         let messages = [7, 300, 0].map(|limit| RangeRequest { key: "a".into(), limit, ..Default::default() });
         let sent: Vec<u8> = messages.iter().flat_map(frame).collect();
         for piece in [1, 7, sent.len()] {
@@ -301,7 +302,7 @@ mod tests {
     }
 
     #[test]
-    fn only_refusals_that_pass_are_worth_another_try() {
+    fn only_transient_rejections_are_retried() {
         for (status, message, expected) in [
             ("8", "etcdserver: too many requests", true),
             ("8", "etcdserver:%20too%20many%20requests", true),

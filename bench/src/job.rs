@@ -52,7 +52,7 @@ pub struct Work<'a> {
     pub payload: u64,
     /// The member that is away.
     pub absent: Option<&'a mut Server>,
-    /// The continuous backup that has begun.
+    /// The running continuous backup.
     pub backup: Option<&'a mut Backup>,
     /// The duration of a job that has no natural end.
     pub length: Duration,
@@ -88,7 +88,8 @@ impl Job {
         }
     }
 
-    /// Rows that each member's data have more for it, when there are so many keys: old revisions, or a copy of all.
+    /// The number of rows that the job adds to each member's data, given the number of keys: old revisions, or a copy
+    /// of all keys.
     pub fn added_rows(self, keys: u64) -> u64 {
         match self {
             Self::ContinuousBackup | Self::Defragmentation | Self::Return => keys,
@@ -96,7 +97,8 @@ impl Job {
         }
     }
 
-    /// Whether it leaves so many old revisions, or so much to tidy up after them, that the next measurement would be another one.
+    /// Whether the job leaves so many old revisions, or so much cleanup work, that it would distort the next
+    /// measurement.
     pub fn spends_data(self) -> bool {
         matches!(self, Self::LateWatcher | Self::Compaction | Self::Return)
     }
@@ -145,7 +147,7 @@ impl Job {
     }
 }
 
-/// Reads an answer, or a stream of them, that must hold all values. It is not kept.
+/// Reads a response, or a stream of them, that must hold all values. It is not kept.
 async fn download(channel: &mut Channel, path: &'static str, request: &impl Message, payload: u64) -> Result<()> {
     let method = channel.method(path);
     match channel.download(&method, frame(request)).await? {
@@ -172,8 +174,7 @@ async fn catch_up(channel: &mut Channel, from: i64, newest: i64) -> Result<()> {
 
 /// The revision of the store.
 ///
-/// # Errors
-/// No answer, or a wrong one.
+/// # Errors No response, or a wrong one.
 pub async fn newest_revision(channel: &mut Channel) -> Result<i64> {
     let method = channel.method(Workload::Get.path());
     let answer = channel.call(&method, frame(&RangeRequest { key: ALL.0.into(), ..Default::default() })).await?;

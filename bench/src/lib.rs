@@ -4,7 +4,7 @@
 //! Reading order:
 //!
 //! - Setup: [`arguments`] selects what to run, and [`suite`] its rows ([`cell`]) and their order. [`comparison`] finds
-//!   both binaries and a directory ([`folder`]) for their data. [`run`] alternates the servers, and [`server`] is one
+//!   both binaries and a directory ([`dir`]) for their data. [`run`] alternates the servers, and [`server`] is one
 //!   process of either.
 //! - Load: [`loader`] sends the requests of [`workload`] over [`grpc`] and [`tls`], in a closed loop or with
 //!   [`open_loop`], [`fan_out`], [`renewals`] or [`expiry`]. The server may run a background [`job`], such as a
@@ -27,7 +27,6 @@ pub mod error;
 pub mod expiry;
 pub mod fan_out;
 pub mod floor;
-pub mod folder;
 pub mod grpc;
 pub mod job;
 pub mod load_generator;
@@ -39,6 +38,7 @@ pub mod process;
 pub mod renewals;
 pub mod report;
 pub mod run;
+pub mod scratch_dir;
 pub mod sections;
 pub mod server;
 pub mod soak;

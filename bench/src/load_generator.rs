@@ -45,7 +45,7 @@ pub async fn prepare(endpoint: Endpoint, source: &Source) -> Result<()> {
     all_well(preparers).await
 }
 
-/// Makes so many revisions, each by a put to a random key.
+/// Creates the given number of revisions, each by a put to a random key.
 pub async fn overwrite(members: &Members, revisions: u64, source: &Source) -> Result<()> {
     let left = Rc::new(Slot::new(revisions));
     let channels = members.connect(CONNECTIONS).await?;

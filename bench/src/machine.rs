@@ -42,25 +42,25 @@ impl Machine {
 }
 
 /// Type of the file system that holds an existing directory.
-pub fn file_system_of(folder: &Path) -> Result<String> {
-    let folder = folder.canonicalize().map_err(Error::file(folder))?;
-    Ok(file_system(&read("/proc/mounts")?, &folder).unwrap_or("unknown").into())
+pub fn file_system_of(dir: &Path) -> Result<String> {
+    let dir = dir.canonicalize().map_err(Error::file(dir))?;
+    Ok(file_system(&read("/proc/mounts")?, &dir).unwrap_or("unknown").into())
 }
 
 /// Bytes that may still be written to an existing directory.
-pub fn free_bytes(folder: &Path) -> Result<u64> {
-    let found = statvfs(folder).map_err(|errno| Error::file(folder)(errno.into()))?;
+pub fn free_bytes(dir: &Path) -> Result<u64> {
+    let found = statvfs(dir).map_err(|errno| Error::file(dir)(errno.into()))?;
     Ok(found.blocks_available() * found.fragment_size())
 }
 
 /// Waits until all writes to a directory's file system are on disk, so that their writeback does not disturb a later
 /// measurement.
-pub fn write_back(folder: &Path) -> Result<()> {
-    let opened = File::open(folder).map_err(Error::file(folder))?;
-    syncfs(&opened).map_err(|errno| Error::file(folder)(errno.into()))
+pub fn write_back(dir: &Path) -> Result<()> {
+    let opened = File::open(dir).map_err(Error::file(dir))?;
+    syncfs(&opened).map_err(|errno| Error::file(dir)(errno.into()))
 }
 
-/// Programs running or waiting for the disk, on average over the last minute.
+/// Processes running or waiting for the disk, on average over the last minute.
 pub fn load_average() -> Result<f64> {
     let content = read("/proc/loadavg")?;
     Ok(content.split_whitespace().next().and_then(|number| number.parse().ok()).unwrap_or(f64::NAN))
@@ -72,10 +72,10 @@ fn processor(cpuinfo: &str) -> Option<&str> {
 }
 
 /// Type of the mount that holds the directory: that of the longest mount point above it, the last mounted of equal ones.
-fn file_system<'a>(mounts: &'a str, folder: &Path) -> Option<&'a str> {
+fn file_system<'a>(mounts: &'a str, dir: &Path) -> Option<&'a str> {
     let fields = mounts.lines().map(|line| line.split_whitespace().skip(1));
     let points = fields.filter_map(|mut fields| Some((fields.next()?, fields.next()?)));
-    let above = points.filter(|(point, _)| folder.starts_with(point));
+    let above = points.filter(|(point, _)| dir.starts_with(point));
     above.max_by_key(|(point, _)| point.len()).map(|(_, kind)| kind)
 }
 
@@ -95,9 +95,9 @@ pub(crate) mod tests {
     }
 
     #[test]
-    fn a_folder_lies_on_the_nearest_mount_above_it() {
+    fn a_directory_is_on_the_nearest_mount_above_it() {
         let mounts = "/dev/vda / ext4 rw 0 0\ntmpfs /tmp tmpfs rw 0 0\nnone /tmp/data xfs rw 0 0\n";
-        let found = |folder| file_system(mounts, Path::new(folder));
+        let found = |dir| file_system(mounts, Path::new(dir));
         assert_eq!(found("/home/data"), Some("ext4"));
         assert_eq!(found("/tmp/other"), Some("tmpfs"));
         assert_eq!(found("/tmp/data/etcd"), Some("xfs"));
@@ -110,7 +110,7 @@ pub(crate) mod tests {
     }
 
     #[test]
-    fn the_processor_is_named_after_the_colon() {
+    fn the_cpu_name_follows_the_colon() {
         assert_eq!(processor("processor\t: 0\nmodel name\t: Some CPU @ 2: GHz\n"), Some("Some CPU @ 2: GHz"));
         assert_eq!(processor("processor : 0\n"), None);
     }

@@ -17,7 +17,7 @@ pub struct Measurement {
     pub round: u16,
     /// True length of the window.
     pub seconds: f64,
-    /// Answered in the window.
+    /// Operations completed in the window.
     pub operations: u64,
     /// Those per second.
     pub operations_per_second: f64,
@@ -38,13 +38,14 @@ pub struct Measurement {
     pub written_bytes_per_operation: f64,
     /// Most memory that the server had resident since its start.
     pub peak_rss_bytes: u64,
-    /// From the start of its processes to the first answer of each, with data if they are kept from round to round. None if they were running.
+    /// From the start of its processes to the first response of each, with data if they are kept from round to round.
+    /// None if they were running.
     #[serde(default)]
     pub start_seconds: Option<f64>,
     /// Bytes of its files when the window ended.
     #[serde(default)]
     pub disk_bytes: u64,
-    /// Requests that it refused and that were sent again.
+    /// Requests that the server rejected and that were retried.
     #[serde(default)]
     pub refused: u64,
     /// Duration of the background job.

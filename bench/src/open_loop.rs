@@ -62,7 +62,7 @@ struct Client {
     channel: Channel,
     method: Uri,
     workload: Workload,
-    /// Knows what a right answer is.
+    /// Knows the correct responses.
     source: Source,
     shared: Rc<Shared>,
     failure: Failure,

@@ -133,7 +133,7 @@ fn ratio(of: Option<Spread>) -> String {
     }
 }
 
-/// How much other programs disturbed, in a sentence.
+/// A sentence that describes the interference from other processes.
 pub fn disturbance(measurements: &[Measurement]) -> String {
     let text = |figure: fn(&Measurement) -> f64| {
         let of = Spread::of(measurements.iter().map(figure));
@@ -147,7 +147,7 @@ pub fn disturbance(measurements: &[Measurement]) -> String {
     )
 }
 
-/// The charts of the section that this run belongs to. Their names begin with `stem`.
+/// The charts of the section that this run belongs to. Their names start with `stem`.
 fn pictures(Report { title, versions, .. }: &Report, summary: &[Summary], stem: &str) -> Vec<Picture> {
     let other = versions.first().and_then(|version| version.split(' ').next()).unwrap_or("the other server");
     let section: String = title.to_lowercase().replace(|c: char| !c.is_ascii_alphanumeric(), "-");
@@ -166,13 +166,13 @@ fn pictures(Report { title, versions, .. }: &Report, summary: &[Summary], stem: 
         row.ratio.cpu_per_operation.map(Spread::inverse)
     });
     let throughput = picture("throughput", format!("Throughput: improvement factor over {other}"), |row| {
-        // At a fixed rate both answer as many.
+        // At a fixed rate both servers have the same throughput.
         row.ratio.operations_per_second.filter(|_| row.cell.load == Load::Closed)
     });
     cpu.into_iter().chain(throughput).chain(latency).collect()
 }
 
-/// The measurements of several runs as those of one: what a later run measures again becomes further rounds.
+/// Merges the measurements of several runs: those that a later run repeats become further rounds.
 fn joined(runs: &[Report]) -> Vec<Measurement> {
     let mut all: Vec<Measurement> = Vec::new();
     for run in runs {
@@ -185,7 +185,7 @@ fn joined(runs: &[Report]) -> Vec<Measurement> {
     all
 }
 
-/// The results of runs with the same title, of which there is at least one, and their pictures.
+/// The results of runs with the same title, of which there is at least one, and their charts.
 fn section(runs: &[Report], stem: &str) -> (String, Vec<Picture>) {
     let measurements = joined(runs);
     let summary = summarize(&measurements);
@@ -225,7 +225,7 @@ fn origin(Report { machine, versions, command, measurements, .. }: &Report) -> S
     )
 }
 
-/// The page for these runs, with its pictures, whose names begin with `stem`.
+/// The page for these runs, with its charts, whose names start with `stem`.
 pub fn render(reports: &[Report], stem: &str) -> (String, Vec<Picture>) {
     let (mut sections, mut all) = (String::new(), Vec::new());
     for runs in reports.chunk_by(|one, next| one.title == next.title) {
@@ -340,7 +340,7 @@ mod tests {
     }
 
     #[test]
-    fn what_ran_beside_has_columns_of_its_own() {
+    fn concurrent_jobs_have_separate_columns() {
         let mut measurements = three_rounds();
         for done in &mut measurements {
             done.cell = Cell { beside: Job::Snapshot, ..done.cell };
@@ -395,7 +395,7 @@ mod tests {
     }
 
     #[test]
-    fn what_failed_or_was_refused_is_on_the_page() {
+    fn failures_and_rejections_are_on_the_page() {
         let mut measurements = three_rounds();
         measurements.iter_mut().for_each(|done| done.refused = 7);
         let failures = vec!["count, etcd, round 2: it ended; its last words:\nout of memory".into()];
@@ -411,7 +411,7 @@ mod tests {
     }
 
     #[test]
-    fn the_floor_is_compared_with_both_servers_and_taken_for_neither() {
+    fn the_baseline_server_is_compared_with_both_servers_and_taken_for_neither() {
         assert!(super::floor(&summarize(&three_rounds())).is_none());
         let floor = |round, system_us_per_operation| Measurement {
             system_us_per_operation,
@@ -423,20 +423,21 @@ mod tests {
     }
 
     #[test]
-    fn other_load_is_told() {
-        let told = disturbance(&three_rounds());
-        assert!(told.contains("load average 3.0 (3.0–3.0)"), "{told}");
-        assert!(told.contains("by other processes 2.0 (1.0–3.0)"), "{told}");
+    fn other_load_is_reported() {
+        let reported = disturbance(&three_rounds());
+        assert!(reported.contains("load average 3.0 (3.0–3.0)"), "{reported}");
+        assert!(reported.contains("by other processes 2.0 (1.0–3.0)"), "{reported}");
     }
 
     #[test]
-    fn the_page_tells_what_was_run_where_and_when_and_shows_its_pictures() {
+    fn the_page_reports_what_was_run_where_and_when_and_shows_its_charts() {
         let (page, pictures) = render(&[report()], "performance");
         let names: Vec<&str> = pictures.iter().map(|picture| picture.name.as_str()).collect();
         let expected = ["cpu", "throughput", "latency"].map(|name| format!("performance-requests-{name}.svg"));
         assert_eq!(names, expected);
-        let told = ["etcd 3 and quorate 0, 2026-01-02", "Some CPU with 2 cores", "3.0 GiB", "2.00×", "--suite quick`"];
-        for part in told.into_iter().chain(names) {
+        let reported =
+            ["etcd 3 and quorate 0, 2026-01-02", "Some CPU with 2 cores", "3.0 GiB", "2.00×", "--suite quick`"];
+        for part in reported.into_iter().chain(names) {
             assert!(page.contains(part), "{part} is missing in:\n{page}");
         }
     }

@@ -56,7 +56,7 @@ impl Usage {
     }
 }
 
-/// Waits until each process takes less than a tenth of a processor, but no longer than `patience`.
+/// Waits until each process uses less than a tenth of a core, but no longer than `patience`.
 pub async fn until_quiet(pids: &[u32], patience: Duration) -> Result<()> {
     const LOOK: Duration = Duration::from_millis(500);
     const QUIET_US: u64 = 50_000;
@@ -72,7 +72,7 @@ pub async fn until_quiet(pids: &[u32], patience: Duration) -> Result<()> {
     Ok(())
 }
 
-/// CPU that all programs of the machine have taken since it started, µs; stolen time counts as taken.
+/// CPU time that all processes have used since boot, µs; steal time counts as used.
 pub fn machine_cpu_us() -> Result<u64> {
     Ok(Processors::now()?.busy() * TICK_US)
 }
@@ -88,7 +88,8 @@ pub fn field(content: &str, name: &str) -> Option<u64> {
     line.split_whitespace().next()?.parse().ok()
 }
 
-/// utime and stime, fields 14 and 15. The name in field 2 may hold blanks and brackets, so counting begins after its last bracket.
+/// utime and stime, fields 14 and 15. The name in field 2 may hold blanks and brackets, so counting starts after its
+/// last bracket.
 fn ticks(stat: &str) -> Option<(u64, u64)> {
     let after_name = stat.rsplit_once(')')?.1;
     let mut fields = after_name.split_whitespace().skip(11);

@@ -1,5 +1,6 @@
-//! Few clients that keep very many leases alive, as a proxy or a large service does. Each sends a batch of keep-alives on its stream, and the next batch
-//! when all are answered. An operation is a keep-alive, and its latency is that of its batch.
+//! Few clients that keep very many leases alive, as a proxy or a large service does. Each sends a batch of keep-alives
+//! on its stream, and the next batch when it has all responses. An operation is a keep-alive, and its latency is that
+//! of its batch.
 
 use std::cell::RefCell;
 use std::rc::Rc;
@@ -19,7 +20,7 @@ use crate::workload::{Source, Workload};
 
 /// Leases of all clients together.
 pub const LEASES: usize = 100_000;
-/// Keep-alives that a client sends before it reads an answer.
+/// Keep-alives that a client sends before it reads a response.
 pub const BATCH: usize = 100;
 /// Their TTL, far longer than a run. They are renewed only because that is measured.
 const LEASE_SECONDS: i64 = 3_600;
@@ -73,7 +74,7 @@ async fn renew(mut channel: Channel, leases: Vec<i64>, mut source: Source, share
     workload.check(stream.next().await?, &source)?;
     for batch in leases.chunks(BATCH).cycle().take_while(|_| !shared.is_over()) {
         let sent = Instant::now();
-        // Each in a frame of its own, as clients send them.
+        // Each in a separate frame, as clients send them.
         batch.iter().try_for_each(|lease| stream.send(workload.request(&mut source, *lease)))?;
         for _ in batch {
             workload.check(stream.next().await?, &source)?;

@@ -27,7 +27,7 @@ pub struct Report {
     /// A row for each cell.
     #[serde(skip_deserializing)]
     pub summary: Vec<Summary>,
-    /// All that the summary is made of.
+    /// The inputs of the summary.
     pub measurements: Vec<Measurement>,
     /// Measurements that failed, and why.
     #[serde(default)]
@@ -88,12 +88,12 @@ pub(crate) mod tests {
 
     #[test]
     fn a_written_report_is_read_back() -> Result<()> {
-        let folder = tempfile::tempdir()?;
-        let file = folder.path().join("results.json");
+        let dir = tempfile::tempdir()?;
+        let file = dir.path().join("results.json");
         let written = serde_json::to_string(&report())?;
         fs::write(&file, &written)?;
         assert_eq!(serde_json::to_string(&Report::read(&file)?)?, written);
-        let against = folder.path().join("against.json");
+        let against = dir.path().join("against.json");
         fs::write(&against, written.replace(r#""server":"etcd""#, r#""server":"baseline""#))?;
         assert_eq!(Report::read_all(&[file.clone(), file.clone()])?.len(), 2);
         assert!(Report::read_all(&[file.clone(), against]).unwrap_err().to_string().contains("only one was measured"));

@@ -11,12 +11,12 @@ use crate::backup::Backup;
 use crate::cell::{Cell, Load};
 use crate::comparison::Comparison;
 use crate::error::{Error, Result};
-use crate::folder::Folder;
 use crate::grpc::Channel;
 use crate::job::{Job, Work, newest_revision};
 use crate::machine::{file_system_of, free_bytes, load_average, write_back};
 use crate::measurement::Measurement;
 use crate::report::Report;
+use crate::scratch_dir::ScratchDir;
 use crate::server::{Kind, Server, client_beside};
 use crate::soak::cluster::{Cluster, Members};
 use crate::soak::reading::Disk;
@@ -48,15 +48,15 @@ pub async fn run(arguments: &Run) -> Result<()> {
     let client = client.map(|client| data.hold("quoratectl", &client)).transpose()?;
     check_room(&plan, false, &data.0)?;
     let memory = match plan.cells.iter().any(|cell| cell.in_memory) {
-        true => Some(memory_folder(&plan, arguments.memory_data.clone())?),
+        true => Some(memory_dir(&plan, arguments.memory_data.clone())?),
         false => None,
     };
     allow_open_files(&plan.cells)?;
-    let folders = [Some(&data), memory.as_ref()].map(|folder| folder.map(|folder| folder.0.clone()));
+    let dirs = [Some(&data), memory.as_ref()].map(|dir| dir.map(|dir| dir.0.clone()));
     let length = Duration::from_secs(plan.seconds);
     let ([other, quorate], kinds) = (programs, [kinds[0], kinds[1], Kind::Floor]);
     let programs = [other, quorate, data.hold(Kind::Floor.name(), &Kind::Floor.program(None)?)?];
-    let mut bench = Bench { kinds, programs, client, folders, length, kept: Default::default(), most: Vec::new() };
+    let mut bench = Bench { kinds, programs, client, dirs, length, kept: Default::default(), most: Vec::new() };
 
     let (summary, measurements, failures) = (Vec::new(), Vec::new(), Vec::new());
     let mut report = Report { title: plan.title, machine, versions, command, summary, measurements, failures };
@@ -98,23 +98,23 @@ pub async fn run(arguments: &Run) -> Result<()> {
     if report.failures.is_empty() { Ok(()) } else { Err(Error::Unmeasured(report.failures)) }
 }
 
-/// Refuses what would fill the disk after an hour.
-fn check_room(Plan { cells, seconds, floor, .. }: &Plan, in_memory: bool, folder: &Path) -> Result<()> {
+/// Rejects up front a plan that would fill the disk an hour into the run.
+fn check_room(Plan { cells, seconds, floor, .. }: &Plan, in_memory: bool, dir: &Path) -> Result<()> {
     let written = cells.iter().filter(|cell| cell.in_memory == in_memory);
     let of_floor = |cell: &Cell| u64::from(*floor && floor::serves(cell)) * u64::from(cell.members) * cell.payload();
     let needed = written.map(|cell| cell.needed_bytes(*seconds) + of_floor(cell)).max().unwrap_or(0);
-    let free = free_bytes(folder)?;
-    if free < needed { Err(Error::NoRoom { path: folder.into(), free, needed }) } else { Ok(()) }
+    let free = free_bytes(dir)?;
+    if free < needed { Err(Error::NoRoom { path: dir.into(), free, needed }) } else { Ok(()) }
 }
 
-fn memory_folder(plan: &Plan, given: Option<PathBuf>) -> Result<Folder> {
-    let folder = Folder::new(given.unwrap_or_else(|| "/dev/shm/quorate-bench".into()))?;
-    let found = file_system_of(&folder.0)?;
+fn memory_dir(plan: &Plan, given: Option<PathBuf>) -> Result<ScratchDir> {
+    let dir = ScratchDir::new(given.unwrap_or_else(|| "/dev/shm/quorate-bench".into()))?;
+    let found = file_system_of(&dir.0)?;
     if found != "tmpfs" {
-        return Err(Error::NotInMemory { path: folder.0.clone(), found });
+        return Err(Error::NotInMemory { path: dir.0.clone(), found });
     }
-    check_room(plan, true, &folder.0)?;
-    Ok(folder)
+    check_room(plan, true, &dir.0)?;
+    Ok(dir)
 }
 
 /// Raises the soft limit on open files, which the servers inherit, and rejects more connections than the hard limit
@@ -140,7 +140,7 @@ struct Bench {
     /// `quoratectl`, if a cell needs it.
     client: Option<PathBuf>,
     /// On the disk, and in memory.
-    folders: [Option<PathBuf>; 2],
+    dirs: [Option<PathBuf>; 2],
     /// The shortest window.
     length: Duration,
     /// A cluster of each server with its data, which is idle while the other is measured.
@@ -151,8 +151,8 @@ struct Bench {
 
 impl Bench {
     /// Where the servers write.
-    fn folder(&self, cell: Cell) -> &Path {
-        self.folders[usize::from(cell.in_memory)].as_ref().expect("it was made for such cells")
+    fn dir(&self, cell: Cell) -> &Path {
+        self.dirs[usize::from(cell.in_memory)].as_ref().expect("it was made for such cells")
     }
 
     async fn take(&mut self, step: Step) -> Result<Measurement> {
@@ -160,7 +160,7 @@ impl Bench {
         self.measure(step, rate).await
     }
 
-    /// At what rate requests are sent; none if the clients wait for their answers.
+    /// The request rate; none if the clients wait for their responses.
     async fn rate(&mut self, cell: Cell) -> Result<Option<u64>> {
         let part = match cell.load {
             Load::Closed => return Ok(None),
@@ -224,11 +224,11 @@ impl Bench {
         let (job, mut backup) = (cell.beside.on(self.kinds[side]), None);
         if job == Job::ContinuousBackup {
             let client = self.client.as_ref().expect("it was found for such cells");
-            backup = Some(Backup::begin(client, endpoint, self.folder(cell).join("backup")).await?);
+            backup = Some(Backup::begin(client, endpoint, self.dir(cell).join("backup")).await?);
         }
 
         // Neither the preparation nor what the other server left to the kernel is measured.
-        write_back(self.folder(cell))?;
+        write_back(self.dir(cell))?;
         let length = self.length;
         let end = async {
             let (began, mut ended) = (Instant::now(), Ended::default());
@@ -270,8 +270,8 @@ impl Bench {
             return Ok((cluster, Some(began.elapsed())));
         }
         let kind = self.kinds[side];
-        let folder = self.folder(cell).join(kind.name());
-        let mut cluster = Cluster::of(cell.shape(), kind, &self.programs[side], &folder).await?;
+        let dir = self.dir(cell).join(kind.name());
+        let mut cluster = Cluster::of(cell.shape(), kind, &self.programs[side], &dir).await?;
         let start = began.elapsed();
         load_generator::prepare(cluster.members[0].endpoint(), source).await?;
         // After this, the members have applied everything that was written.
@@ -379,7 +379,7 @@ mod tests {
     }
 
     #[test]
-    fn a_window_without_an_answer_is_an_error() {
+    fn a_window_without_a_response_is_an_error() {
         assert!(matches!(
             reckon(Kind::Etcd, step(), &window(&[])),
             Err(Error::NoOperations { server: "etcd", seconds: 2 })
@@ -387,17 +387,17 @@ mod tests {
     }
 
     #[test]
-    fn what_would_fill_the_disk_is_refused_before_it_begins() {
-        let folder = tempfile::tempdir().unwrap();
+    fn a_plan_that_would_fill_the_disk_is_rejected_before_it_starts() {
+        let dir = tempfile::tempdir().unwrap();
         let endless = Cell { keys: 1 << 50, value_bytes: 1, ..Cell::default() };
         let plan = Plan { title: String::new(), cells: vec![endless], rounds: 1, seconds: 1, floor: false };
-        let refusal = check_room(&plan, false, folder.path()).unwrap_err().to_string();
+        let refusal = check_room(&plan, false, dir.path()).unwrap_err().to_string();
         assert!(refusal.contains("--gigabytes"), "{refusal}");
-        check_room(&plan, true, folder.path()).unwrap();
+        check_room(&plan, true, dir.path()).unwrap();
     }
 
     #[test]
-    fn more_connections_than_files_may_be_open_are_refused_before_anything_begins() {
+    fn more_connections_than_the_open_file_limit_are_rejected_before_anything_starts() {
         allow_open_files(&[Cell::default()]).unwrap();
         let (_, hard) = getrlimit(Resource::RLIMIT_NOFILE).unwrap();
         let most = allow_open_files(&[Cell { connections: u16::MAX, ..Cell::default() }]);

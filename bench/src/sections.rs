@@ -4,7 +4,7 @@ use clap::ValueEnum;
 
 use crate::suite::{CHOSEN, Suite};
 
-/// What each section of a page begins with.
+/// The prefix of each section of a page.
 const SECTION: &str = "\n## ";
 /// The first section behind the results.
 pub const AFTER_RESULTS: &str = "Comparing two builds";

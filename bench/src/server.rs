@@ -7,10 +7,11 @@ use std::path::{Path, PathBuf};
 use std::process::{Child, Command, Stdio};
 use std::time::{Duration, Instant};
 
+pub use crate::compat::in_server::*;
 use nix::sys::signal::{Signal, kill};
 use nix::unistd::Pid;
 use quorate_api::etcdserverpb::RangeRequest;
-pub use quorate_harness::cache_folder;
+pub use quorate_harness::cache_dir;
 use quorate_harness::tie;
 use serde::{Deserialize, Serialize};
 use tokio::time::timeout;
@@ -51,14 +52,14 @@ impl Kind {
         }
     }
 
-    /// Its program: what the arguments say, else where the project builds it.
+    /// The server's binary: the path from the arguments, or else the project's build output.
     pub fn program(self, given: Option<&PathBuf>) -> Result<PathBuf> {
         let (usual, remedy) = match self {
-            Self::Etcd => (cache_folder().join("tools/bin/etcd"), "run `make setup` or pass --etcd PATH"),
-            Self::Baseline => (target_folder().join("release/quorate"), "pass another build of it as --against PATH"),
+            Self::Etcd => (cache_dir().join("tools/bin/etcd"), "run `make setup` or pass --etcd PATH"),
+            Self::Baseline => (target_dir().join("release/quorate"), "pass another build of it as --against PATH"),
             Self::Quorate => {
                 let remedy = "run `scripts/cargo build --release -p quorate` or pass --quorate PATH";
-                (target_folder().join("release/quorate"), remedy)
+                (target_dir().join("release/quorate"), remedy)
             }
             Self::Floor => {
                 (std::env::current_exe().map_err(Error::file("/proc/self/exe"))?, "start this program again")
@@ -76,8 +77,8 @@ pub fn client_beside(quorate: &Path) -> Result<PathBuf> {
     if path.is_file() { Ok(path) } else { Err(Error::ProgramMissing { server: "quoratectl", path, remedy }) }
 }
 
-fn target_folder() -> PathBuf {
-    std::env::var_os("CARGO_TARGET_DIR").map_or_else(|| cache_folder().join("target"), PathBuf::from)
+fn target_dir() -> PathBuf {
+    std::env::var_os("CARGO_TARGET_DIR").map_or_else(|| cache_dir().join("target"), PathBuf::from)
 }
 
 /// The version that `PROGRAM --version` prints.
@@ -112,7 +113,7 @@ pub fn member_flags(name: &str, data: &str, (client, peer): (&str, &str), cluste
     pairs.into_iter().map(|(name, value)| format!("--{name}={value}")).collect()
 }
 
-/// The words that start a member of the baseline server, after the name of this program.
+/// The arguments that start a member of the baseline server, after this binary's name.
 pub fn floor_flags(
     data: &str,
     client: SocketAddr,
@@ -130,7 +131,7 @@ pub struct Server {
     child: Child,
     program: PathBuf,
     flags: Vec<String>,
-    folder: PathBuf,
+    dir: PathBuf,
     /// Where clients connect.
     pub address: SocketAddr,
     is_secure: bool,
@@ -141,18 +142,18 @@ impl Server {
     pub fn spawn(
         kind: Kind,
         program: &Path,
-        folder: &Path,
+        dir: &Path,
         Endpoint { address, is_secure }: Endpoint,
         flags: Vec<String>,
     ) -> Result<Self> {
-        fs::create_dir_all(folder).map_err(Error::file(folder))?;
-        let child = launch(program, &flags, folder)?;
-        Ok(Self { kind, child, program: program.into(), flags, folder: folder.into(), address, is_secure })
+        fs::create_dir_all(dir).map_err(Error::file(dir))?;
+        let child = launch(program, &flags, dir)?;
+        Ok(Self { kind, child, program: program.into(), flags, dir: dir.into(), address, is_secure })
     }
 
     /// Starts it on its data after [`Server::end`]. It may not serve yet.
     pub fn start_again(&mut self) -> Result<()> {
-        self.child = launch(&self.program, &self.flags, &self.folder)?;
+        self.child = launch(&self.program, &self.flags, &self.dir)?;
         Ok(())
     }
 
@@ -172,7 +173,7 @@ impl Server {
             return Ok(());
         }
         let pid = i32::try_from(self.child.id()).expect("a process id is a positive 32-bit number");
-        // It may end by itself right now; then there is nothing to signal.
+        // It may be exiting right now; then there is nothing to signal.
         let _ = kill(Pid::from_raw(pid), Signal::SIGTERM);
         let deadline = Instant::now() + STOP_LIMIT;
         while self.child.try_wait()?.is_none() {
@@ -187,10 +188,10 @@ impl Server {
 
     /// The directory of its data.
     pub fn data(&self) -> PathBuf {
-        data_of(&self.folder)
+        data_of(&self.dir)
     }
 
-    /// Fails with its last words if it has ended.
+    /// Fails with the tail of its log if it has exited.
     pub fn check(&mut self) -> Result<()> {
         match self.child.try_wait()? {
             None => Ok(()),
@@ -198,7 +199,7 @@ impl Server {
         }
     }
 
-    /// Waits until it answers a linearizable read.
+    /// Waits until it serves a linearizable read.
     pub async fn wait_until_serving(&mut self) -> Result<()> {
         self.wait_for(START_LIMIT).await
     }
@@ -219,27 +220,27 @@ impl Server {
     }
 
     fn last_words(&self) -> String {
-        let log = fs::read_to_string(self.folder.join("log")).unwrap_or_default();
+        let log = fs::read_to_string(self.dir.join("log")).unwrap_or_default();
         log.get(log.len().saturating_sub(LAST_WORDS)..).unwrap_or(&log).to_owned()
     }
 }
 
 impl Drop for Server {
     fn drop(&mut self) {
-        // It has ended already after `stop`; nothing is left to do about what cannot be killed or removed.
+        // It has already exited after `stop`; a failure to kill or remove cannot be handled here.
         drop(self.child.kill());
         drop(self.child.wait());
-        drop(fs::remove_dir_all(&self.folder));
+        drop(fs::remove_dir_all(&self.dir));
     }
 }
 
 /// Starts the process. Its output goes to a file next to its data.
-fn launch(program: &Path, flags: &[String], folder: &Path) -> Result<Child> {
-    let log = File::options().create(true).append(true).open(folder.join("log")).map_err(Error::file(folder))?;
+fn launch(program: &Path, flags: &[String], dir: &Path) -> Result<Child> {
+    let log = File::options().create(true).append(true).open(dir.join("log")).map_err(Error::file(dir))?;
     tie(&mut Command::new(program))
         .args(flags)
         .stdin(Stdio::null())
-        .stdout(log.try_clone().map_err(Error::file(folder))?)
+        .stdout(log.try_clone().map_err(Error::file(dir))?)
         .stderr(log)
         .spawn()
         .map_err(Error::file(program))
@@ -252,8 +253,8 @@ async fn answers(endpoint: Endpoint) -> Result<()> {
 }
 
 /// The data directory of a server in this directory. Its log is next to it.
-pub fn data_of(folder: &Path) -> PathBuf {
-    folder.join("data")
+pub fn data_of(dir: &Path) -> PathBuf {
+    dir.join("data")
 }
 
 /// Free loopback ports, all held until all are known. They are on an address unique to this process, so no other

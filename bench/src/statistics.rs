@@ -47,7 +47,7 @@ pub fn interval(numbers: &[f64]) -> Option<(f64, f64)> {
     let mut sorted = numbers.to_vec();
     sorted.sort_by(f64::total_cmp);
     let count = u32::try_from(sorted.len()).ok()?;
-    // The ways in which so many coins show heads, of all the ways in which `count` coins can fall.
+    // The ways in which `heads` coins show heads, out of all the ways in which `count` coins can fall.
     let (mut ways, mut heads, mut doubt) = (1.0, 0, 0.0);
     while heads < count {
         doubt += 2.0 * ways * 0.5_f64.powi(i32::try_from(count).ok()?);

@@ -15,7 +15,7 @@ const OBJECT_BYTES: u16 = 1024;
 /// job.
 const CALM_RATE: u32 = 1000;
 const GIGABYTE: u64 = 1_000_000_000;
-/// Members that a follower needs that comes back.
+/// The number of members needed to measure a returning follower.
 const MEMBERS_OF_RETURN: u16 = 3;
 
 /// The heading of results whose workloads were chosen by hand. On a page they replace those of no suite.
@@ -54,7 +54,7 @@ impl Suite {
         }
     }
 
-    /// What it measures.
+    /// The groups that the suite measures.
     pub fn groups(self) -> Vec<Group> {
         let (of, many) = (Group::of, Some(vec![256]));
         match self {
@@ -151,7 +151,7 @@ pub struct Group {
     pub loads: Vec<Load>,
     pub besides: Vec<Job>,
     pub keys: Vec<u64>,
-    /// What all have in common.
+    /// The settings that all rows share.
     pub rest: Cell,
 }
 
@@ -189,7 +189,7 @@ impl Group {
             Some(given) if !cell.workload.is_large() => given.as_slice(),
             _ => cell.workload.usual_clients(),
         };
-        // At a fixed rate they only serve to find the most that a server answers.
+        // At a fixed rate they only serve to find a server's maximum throughput.
         let needless = if cell.load == Load::Closed { 0 } else { clients.len().saturating_sub(1) };
         clients.iter().skip(needless).map(|clients| Cell { clients: *clients, ..cell }).collect()
     }
@@ -205,7 +205,7 @@ fn combined<T: Copy>(cells: &[Cell], values: &[T], with: impl Fn(Cell, T) -> Cel
 pub struct Step {
     /// From 1.
     pub round: u16,
-    /// What is measured.
+    /// The configuration to measure.
     pub cell: Cell,
     /// Which of the two servers, or [`FLOOR`].
     pub side: usize,
@@ -256,7 +256,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn every_row_of_a_suite_has_a_name_of_its_own() {
+    fn every_row_of_a_suite_has_a_unique_name() {
         for suite in Suite::value_variants() {
             let mut names: Vec<String> = suite.groups().iter().flat_map(Group::cells).map(|cell| cell.name()).collect();
             let count = names.len();
@@ -296,14 +296,14 @@ mod tests {
     }
 
     #[test]
-    fn the_floor_follows_both_servers_in_the_rows_that_it_serves() {
+    fn the_baseline_server_follows_both_servers_in_the_rows_that_it_serves() {
         let cells = Group::of(&[Workload::Count, Workload::Churn]).cells();
         let sides: Vec<usize> = with_floor(&steps(&cells, 2)).iter().map(|step| step.side).collect();
         assert_eq!(sides, [0, 1, 0, 1, FLOOR, 1, 0, 1, 0, FLOOR]);
     }
 
     #[test]
-    fn the_largest_data_of_one_server_are_gone_before_the_other_begins() {
+    fn the_largest_data_set_of_one_server_is_deleted_before_the_other_starts() {
         let rest = Cell { value_bytes: 4096, ..Cell::default() };
         let keys = vec![keys_of(2, 4096), keys_of(10, 4096)];
         let cells = Group { keys, rest, ..Group::of(&[Workload::Count]) }.cells();

@@ -12,7 +12,7 @@ use crate::statistics::{Spread, float};
 /// Both servers in one cell.
 #[derive(Debug, Clone, Serialize)]
 pub struct Summary {
-    /// What was measured.
+    /// The measured configuration.
     #[serde(flatten)]
     pub cell: Cell,
     /// The other server's results, then Quorate's.
@@ -203,7 +203,7 @@ pub(crate) mod tests {
     }
 
     #[test]
-    fn figures_are_medians_and_ratios_are_made_round_by_round() {
+    fn results_are_medians_and_ratios_are_computed_round_by_round() {
         let mut measurements = three_rounds();
         // The order of the servers changes from round to round.
         measurements.swap(2, 3);

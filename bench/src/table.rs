@@ -47,7 +47,7 @@ mod tests {
     }
 
     #[test]
-    fn names_stand_left_and_figures_right() {
+    fn names_are_left_aligned_and_numbers_right_aligned() {
         assert_eq!(aligned(&table()), "a     server    µs\nlong  x       1.25\n      y         10");
     }
 

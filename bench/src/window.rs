@@ -14,7 +14,7 @@ use crate::tasks::{all_well, first_failure};
 
 /// Load before the window, in which nothing is counted.
 pub const WARM_UP: Duration = Duration::from_secs(1);
-/// How long the last answers may take after the window.
+/// How long the last responses may take after the window.
 const DRAIN_SECONDS: u64 = 60;
 /// Latencies are kept in ns with three digits, up to ten minutes.
 const LATENCY_MAX_NS: u64 = 600_000_000_000;
@@ -26,13 +26,13 @@ pub struct Window {
     pub length: Duration,
     /// Latency of each operation that counts, ns.
     pub latencies: Histogram<u64>,
-    /// Requests that were refused and sent again; their latency counts from the first time.
+    /// Requests that were rejected and retried; their latency counts from the first attempt.
     pub refused: u64,
     /// Duration of the background job, in seconds.
     pub job_seconds: Option<f64>,
     /// The resources that all members together had used at its start and at its end.
     pub server: (Usage, Usage),
-    /// This program's CPU in it, µs.
+    /// The load generator's CPU time in the window, µs.
     pub loader_cpu_us: u64,
     /// The whole machine's CPU in it, µs.
     pub machine_cpu_us: u64,
@@ -64,7 +64,7 @@ impl Default for Shared {
 }
 
 impl Shared {
-    /// Whether what is answered now counts.
+    /// Whether a response that arrives now is counted.
     pub fn is_counted(&self) -> bool {
         self.began.get().is_some() && !self.is_over()
     }
@@ -74,7 +74,7 @@ impl Shared {
         self.ended.get().is_some()
     }
 
-    /// Whether what is due at a moment counts, whenever it is answered.
+    /// Whether a request that is due at this time is counted, regardless of when it completes.
     pub fn holds(&self, due: Instant) -> bool {
         self.began.get().is_some_and(|began| due >= began) && !self.is_behind(due)
     }
@@ -89,12 +89,12 @@ impl Shared {
         self.latencies.borrow_mut().saturating_record_n(nanoseconds(latency), operations);
     }
 
-    /// Counts a refusal of a request that was due then.
+    /// Counts a rejection of a request that was due then.
     pub fn refuse(&self, due: Instant) {
         self.refused.set(self.refused.get() + u64::from(self.holds(due)));
     }
 
-    /// Lets the load run for the warm-up, counts until `end` is over, and waits for the last answers.
+    /// Lets the load run for the warm-up, counts until `end` is over, and waits for the last responses.
     pub async fn observe(
         &self,
         pids: &[u32],
@@ -107,7 +107,7 @@ impl Shared {
         self.began.set(Some(before.at));
         let Ended { job_seconds, joined } = tokio::select! {
             ended = end => ended?,
-            // A failing client ends the run at once, and not after a window without load.
+            // A failing client ends the run immediately, and not after a window without load.
             error = first_failure(&mut load) => return Err(error),
         };
         let pids: Vec<u32> = pids.iter().copied().chain(joined).collect();
@@ -149,7 +149,7 @@ impl Costs {
         })
     }
 
-    /// The window between two moments, with the latencies in it and the number of refused requests.
+    /// The window between two moments, with the latencies in it and the number of rejected requests.
     pub fn window(before: &Self, after: &Self, (latencies, refused): (Histogram<u64>, u64)) -> Window {
         Window {
             length: after.at - before.at,

@@ -16,7 +16,7 @@ use serde::{Deserialize, Serialize};
 use crate::error::{Error, Result};
 use crate::grpc::frame;
 
-/// Keys that exist before a measurement begins and that all requests are spread over.
+/// Keys that exist before a measurement starts and that all requests are spread over.
 pub const KEYS: u64 = 100_000;
 /// Bytes of a value, unless the arguments say otherwise.
 pub const VALUE_BYTES: u16 = 256;
@@ -101,7 +101,7 @@ impl Workload {
         }
     }
 
-    /// What the number of clients counts: one, and several.
+    /// The unit of the client count, in singular and plural.
     pub fn unit(self) -> (&'static str, &'static str) {
         match self {
             Self::Watch => ("stream", "streams"),
@@ -197,8 +197,8 @@ impl Workload {
         }
     }
 
-    /// Checks the answer to a request from this source: a read finds its keys with whole values, a put has a revision, and a lease still
-    /// exists.
+    /// Checks the response to a request from this source: a read finds its keys with whole values, a put has a
+    /// revision, and a lease still exists.
     pub fn check(self, answer: Bytes, source: &Source) -> Result<()> {
         let wrong = |found: String| Error::WrongAnswer { operation: self.name(), found };
         match self {
@@ -254,7 +254,7 @@ impl Workload {
     }
 }
 
-/// Checks that the answer to a write has a revision.
+/// Checks that the response to a write has a revision.
 fn has_revision(header: Option<ResponseHeader>) -> std::result::Result<(), String> {
     let revision = header.map_or(0, |header| header.revision);
     if revision > 1 { Ok(()) } else { Err(format!("revision {revision}")) }
@@ -406,7 +406,7 @@ mod tests {
     }
 
     #[test]
-    fn a_list_must_hold_all_keys_that_were_asked_for_and_tell_how_many_there_are() {
+    fn a_list_must_hold_all_requested_keys_and_report_their_count() {
         let answer = |keys: u64, value: usize, count: u64| {
             let pair = KeyValue { value: vec![1; value].into(), ..Default::default() };
             let kvs = vec![pair; usize::try_from(keys).unwrap()];

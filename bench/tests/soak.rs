@@ -1,5 +1,5 @@
-//! `quorate-bench` with real members of both servers, but so short that it says nothing about their speed. The soak has all that a long one has, only
-//! closer together.
+//! `quorate-bench` with real members of both servers, but so short that it says nothing about their speed. The soak has
+//! all the events of a long one, at shorter intervals.
 #![allow(clippy::unwrap_used)] // clippy's allow-unwrap-in-tests does not reach files in tests/
 
 use std::fs::{self, Permissions};
@@ -28,7 +28,7 @@ const STOOD_STILL_MS: f64 = 1000.0;
 /// For how many seconds the load on Quorate counts, and in how many rows. With the warm-up that is two minutes: fifteen compactions and lives of an
 /// event, and three defragmentations.
 const LENGTH: (&str, usize) = ("105", 10);
-/// Two clusters at once would starve each other on two cores.
+/// Two concurrent clusters would starve each other on two cores.
 static ONE_AT_A_TIME: Mutex<()> = Mutex::new(());
 
 /// `$QUORATE_BIN`, or the server of the same build as this test.
@@ -49,20 +49,20 @@ fn length_for_etcd() -> (&'static str, usize) {
 }
 
 /// A soak or a burst whose data are in the directory.
-fn load(what: &str, folder: &Path, seconds: &str) -> Command {
+fn load(what: &str, dir: &Path, seconds: &str) -> Command {
     let mut command = Command::new(env!("CARGO_BIN_EXE_quorate-bench"));
-    command.args([what, "--seconds", seconds, "--quorate"]).arg(quorate()).arg("--data").arg(folder.join("data"));
+    command.args([what, "--seconds", seconds, "--quorate"]).arg(quorate()).arg("--data").arg(dir.join("data"));
     command
 }
 
-/// `scripts/stages.sh` knows this name: it runs the test beside the comparison with etcd.
+/// `scripts/stages.sh` knows this name: it runs the test concurrently with the comparison with etcd.
 #[test]
 fn two_minutes_of_soak_lose_no_write_and_the_exit_status_tells_the_verdict() {
     let _one = ONE_AT_A_TIME.lock().unwrap_or_else(PoisonError::into_inner);
-    let folder = tempfile::tempdir().unwrap();
-    let (json, page) = (folder.path().join("report.json"), folder.path().join("page.md"));
+    let dir = tempfile::tempdir().unwrap();
+    let (json, page) = (dir.path().join("report.json"), dir.path().join("page.md"));
     let ((seconds, row_count), (etcd_seconds, etcd_row_count)) = (LENGTH, length_for_etcd());
-    let mut command = load("soak", folder.path(), seconds);
+    let mut command = load("soak", dir.path(), seconds);
     command.args(["--etcd-seconds", etcd_seconds, "--rate", "100"]);
     let output = command.arg("--json").arg(&json).arg("--write-page").arg(&page).output().unwrap();
     let said = format!("{}{}", String::from_utf8_lossy(&output.stdout), String::from_utf8_lossy(&output.stderr));
@@ -92,11 +92,12 @@ fn two_minutes_of_soak_lose_no_write_and_the_exit_status_tells_the_verdict() {
         assert!(said.contains(&format!("{}: ", broken["figure"].as_str().unwrap())), "{broken} is not named: {said}");
     }
     assert!(fs::read_to_string(page).unwrap().contains("| elections | 0 |"));
-    assert!(!folder.path().join("data").exists(), "the servers' data are left");
+    assert!(!dir.path().join("data").exists(), "the servers' data are left");
 }
 
-/// What `run` is asked for: rows that have a fixed rate, TLS and something beside, or with QUORATE_TEST_LONG=1 all workloads and jobs as well. Quorate
-/// is not optimised here, so the rates are far below what etcd answers, and a read of all keys ends within the second that counts.
+/// The rows passed to `run`: those with a fixed rate, TLS and a concurrent job, or with QUORATE_TEST_LONG=1 all
+/// workloads and jobs as well. Quorate is not optimised here, so the rates are far below etcd's throughput, and a read
+/// of all keys completes within the measured second.
 fn rows() -> Vec<&'static str> {
     let usual = "--workload put --load 200 --tls --beside snapshot,continuous-backup --keys 10000";
     let long = [
@@ -114,12 +115,12 @@ fn rows() -> Vec<&'static str> {
 fn a_run_shows_both_servers_and_its_file_can_be_compared_and_made_a_page() {
     let _one = ONE_AT_A_TIME.lock().unwrap_or_else(PoisonError::into_inner);
     for row in rows() {
-        let folder = tempfile::tempdir().unwrap();
-        let (json, page) = (folder.path().join("run.json"), folder.path().join("page.md"));
-        // Long enough to answer something also when a leader has just stood still, and another one has to be elected.
-        let mut command = load("run", folder.path(), "4");
+        let dir = tempfile::tempdir().unwrap();
+        let (json, page) = (dir.path().join("run.json"), dir.path().join("page.md"));
+        // Long enough to complete some requests even if the leader has just stalled and another must be elected.
+        let mut command = load("run", dir.path(), "4");
         command.args(row.split(' ')).args(["--rounds", "1", "--memory-data"]);
-        command.arg(Path::new("/dev/shm").join(folder.path().file_name().unwrap())).arg("--output").arg(&json);
+        command.arg(Path::new("/dev/shm").join(dir.path().file_name().unwrap())).arg("--output").arg(&json);
         let output = command.output().unwrap();
         let said = format!("{}{}", String::from_utf8_lossy(&output.stdout), String::from_utf8_lossy(&output.stderr));
         println!("{said}");
@@ -133,23 +134,23 @@ fn a_run_shows_both_servers_and_its_file_can_be_compared_and_made_a_page() {
             let is_of_both = summary["beside"] != "nothing" && summary["beside"] != "continuous-backup";
             assert_eq!(has_job, [is_of_both, summary["beside"] != "nothing"], "{summary}");
         }
-        assert!(!folder.path().join("data").exists(), "the servers' data are left");
+        assert!(!dir.path().join("data").exists(), "the servers' data are left");
 
         let bench = || Command::new(env!("CARGO_BIN_EXE_quorate-bench"));
         let compared = bench().arg("compare").args([&json, &json]).output().unwrap();
         assert!(String::from_utf8_lossy(&compared.stdout).contains("+0.0 %"), "{compared:?}");
         assert!(bench().arg("page").arg(&json).arg("--output").arg(&page).status().unwrap().success());
-        let picture = fs::read_to_string(folder.path().join("page-chosen-workloads-latency.svg")).unwrap();
+        let picture = fs::read_to_string(dir.path().join("page-chosen-workloads-latency.svg")).unwrap();
         assert!(fs::read_to_string(page).unwrap().contains("| quorate |") && picture.ends_with("</svg>\n"));
     }
 }
 
-/// The load generator checks every answer, and waits for every event.
+/// The load generator checks every response, and waits for every event.
 #[test]
-fn the_floor_answers_its_workloads_alone_and_at_each_of_five_members() {
+fn the_baseline_server_serves_its_workloads_alone_and_at_each_of_five_members() {
     let _one = ONE_AT_A_TIME.lock().unwrap_or_else(PoisonError::into_inner);
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().unwrap();
-    let (folder, source) = (tempfile::tempdir().unwrap(), Source::new(1).over(LIST_KEYS, VALUE_BYTES));
+    let (dir, source) = (tempfile::tempdir().unwrap(), Source::new(1).over(LIST_KEYS, VALUE_BYTES));
     let measure = async |members: u16| {
         let cells = Workload::value_variants().iter().map(|workload| Cell {
             workload: *workload,
@@ -159,13 +160,13 @@ fn the_floor_answers_its_workloads_alone_and_at_each_of_five_members() {
         });
         let cells: Vec<Cell> = cells.filter(floor::serves).collect();
         let program = Path::new(env!("CARGO_BIN_EXE_quorate-bench"));
-        let data = folder.path().join(members.to_string());
+        let data = dir.path().join(members.to_string());
         let cluster = Cluster::of(cells[0].shape(), Kind::Floor, program, &data).await.unwrap();
         let (endpoints, pids) = cluster.members.iter().map(|member| (member.endpoint(), member.pid())).unzip();
         let members = Members { endpoints, pids };
         load_generator::prepare(members.endpoints[0], &source).await.unwrap();
         for cell in &cells {
-            // The window is empty: the load is that of the warm-up, and all of it has to be answered.
+            // The window is empty: the load is that of the warm-up, and all of it must complete.
             let window = load_generator::drive(&members, (cell, None), &source, async { Ok(Ended::default()) }).await;
             window.unwrap_or_else(|error| panic!("{}: {error}", cell.name()));
         }
@@ -185,8 +186,8 @@ fn the_floor_answers_its_workloads_alone_and_at_each_of_five_members() {
 #[test]
 fn a_row_that_fails_is_named_and_the_others_are_measured() {
     let _one = ONE_AT_A_TIME.lock().unwrap_or_else(PoisonError::into_inner);
-    let folder = tempfile::tempdir().unwrap();
-    let (broken, json) = (folder.path().join("broken"), folder.path().join("run.json"));
+    let dir = tempfile::tempdir().unwrap();
+    let (broken, json) = (dir.path().join("broken"), dir.path().join("run.json"));
     let script = format!(
         "#!/bin/sh\ncase \"$*\" in *m3=*) echo only alone; exit 1;; esac\nexec '{}' \"$@\"\n",
         quorate().display()
@@ -196,7 +197,7 @@ fn a_row_that_fails_is_named_and_the_others_are_measured() {
     let mut command = Command::new(env!("CARGO_BIN_EXE_quorate-bench"));
     command.args("run --workload get --clients 1 --members 3,1 --keys 10000 --seconds 1 --rounds 1 --floor".split(' '));
     command.arg("--quorate").arg(quorate()).arg("--against").arg(&broken);
-    let output = command.arg("--data").arg(folder.path().join("data")).arg("--output").arg(&json).output().unwrap();
+    let output = command.arg("--data").arg(dir.path().join("data")).arg("--output").arg(&json).output().unwrap();
     assert_eq!(output.status.code(), Some(1), "{output:?}");
     let report: Value = serde_json::from_str(&fs::read_to_string(&json).unwrap()).unwrap();
     let ([row], [failure]) = (&report["summary"].as_array().unwrap()[..], &report["failures"].as_array().unwrap()[..])
@@ -217,8 +218,8 @@ fn lines(pipe: Option<impl Read>) -> impl Iterator<Item = String> {
 #[test]
 fn a_soak_that_found_its_rate_and_is_interrupted_leaves_nothing() {
     let _one = ONE_AT_A_TIME.lock().unwrap_or_else(PoisonError::into_inner);
-    let folder = tempfile::tempdir().unwrap();
-    let mut command = load("soak", folder.path(), "5");
+    let dir = tempfile::tempdir().unwrap();
+    let mut command = load("soak", dir.path(), "5");
     let mut running = Process::spawn(command.stdout(Stdio::piped()).stderr(Stdio::piped()));
     let (mut output, mut progress) = (lines(running.stdout.take()), lines(running.stderr.take()));
     assert!(progress.any(|line| line == "quorate warms up for 6 s"), "it ended before Quorate was loaded");
@@ -226,15 +227,15 @@ fn a_soak_that_found_its_rate_and_is_interrupted_leaves_nothing() {
     assert!(rate.contains(" requests a second for 5 s") && !rate.starts_with("0 "), "{rate}");
     kill(Pid::from_raw(running.id().try_into().unwrap()), Signal::SIGINT).unwrap();
     assert_eq!(running.wait().unwrap().code(), Some(130));
-    assert!(!folder.path().join("data").exists(), "the servers' data are left");
+    assert!(!dir.path().join("data").exists(), "the servers' data are left");
 }
 
 #[test]
-fn a_short_burst_shows_both_servers_and_its_exit_status_tells_whether_all_was_taken() {
+fn a_short_burst_shows_both_servers_and_its_exit_status_shows_whether_all_writes_were_accepted() {
     let _one = ONE_AT_A_TIME.lock().unwrap_or_else(PoisonError::into_inner);
-    let folder = tempfile::tempdir().unwrap();
-    let (json, page) = (folder.path().join("burst.json"), folder.path().join("burst.md"));
-    let mut command = load("burst", folder.path(), "3");
+    let dir = tempfile::tempdir().unwrap();
+    let (json, page) = (dir.path().join("burst.json"), dir.path().join("burst.md"));
+    let mut command = load("burst", dir.path(), "3");
     let output = command.args(["--quiet", "1", "--clients", "64", "--output"]).arg(&json).arg("--output").arg(&page);
     let output = output.output().unwrap();
     let said = format!("{}{}", String::from_utf8_lossy(&output.stdout), String::from_utf8_lossy(&output.stderr));
@@ -246,5 +247,5 @@ fn a_short_burst_shows_both_servers_and_its_exit_status_tells_whether_all_was_ta
     let all_taken = ["refused", "elections"].iter().all(|figure| taken[0][figure] == 0);
     assert_eq!(output.status.success(), all_taken, "{said}");
     assert!(fs::read_to_string(page).unwrap().contains("| quorate |"));
-    assert!(!folder.path().join("data").exists(), "the servers' data are left");
+    assert!(!dir.path().join("data").exists(), "the servers' data are left");
 }

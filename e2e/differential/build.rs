@@ -18,9 +18,9 @@ const PROTOS: [&str; 9] = [
 ];
 
 fn main() -> Result<(), Box<dyn Error>> {
-    let folder = "../../store/api/proto";
-    println!("cargo:rerun-if-changed={folder}");
-    let descriptors = protox::compile(PROTOS, [folder])?;
+    let dir = "../../store/api/proto";
+    println!("cargo:rerun-if-changed={dir}");
+    let descriptors = protox::compile(PROTOS, [dir])?;
     let out = PathBuf::from(std::env::var_os("OUT_DIR").ok_or("cargo sets OUT_DIR")?);
     std::fs::write(out.join("descriptors.bin"), descriptors.encode_to_vec())?;
     Ok(())

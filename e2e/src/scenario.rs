@@ -12,7 +12,7 @@ use quorate_harness::Processors;
 
 pub type Outcome = Result<(), Box<dyn std::error::Error + Send + Sync>>;
 
-/// Scenarios with their names; each begins when the one before it has ended.
+/// Scenarios with their names; each starts when the one before it has ended.
 pub type Lane<'a> = Vec<(&'static str, LocalBoxFuture<'a, Outcome>)>;
 
 /// The results of one test target.
@@ -118,7 +118,7 @@ mod tests {
     use super::*;
 
     #[tokio::test]
-    async fn lanes_go_on_side_by_side_and_their_scenarios_one_by_one() {
+    async fn lanes_run_concurrently_and_their_scenarios_one_at_a_time() {
         let filter = Some("wanted".to_owned());
         let mut runner = Runner { filter, start: Instant::now(), passed: 0, failed: Vec::new(), filtered: 0 };
         let (tell, told) = tokio::sync::oneshot::channel();

@@ -9,13 +9,15 @@ use std::time::{Duration, SystemTime, UNIX_EPOCH};
 use quorate_e2e::chaos::{Kind, Plan, catch_up, cut_off, hours, liveness, rolling, run};
 use quorate_harness::Interrupt;
 
-/// Two clusters with load at the same time would be too slow on two processor cores.
+/// Two clusters with load at the same time would be too slow on two cores.
 static ONE_AT_A_TIME: Mutex<()> = Mutex::new(());
 
-/// Time with faults. The whole run takes three quarters of a minute, with founding, the return of all members, and the end of all leases.
+/// Duration of fault injection. The whole run takes three quarters of a minute, with bootstrap, the recovery of all
+/// members, and the expiry of all leases.
 const STRIKE_FOR: Duration = Duration::from_secs(30);
 
-/// Most machines restart each of three members several times meanwhile. With QUORATE_TEST_LONG=1 (`make test-long`) it goes on for five minutes.
+/// Most machines restart each of three members several times in this time. With QUORATE_TEST_LONG=1 (`make test-long`)
+/// it runs for five minutes.
 fn restart_for() -> Duration {
     Duration::from_secs(if std::env::var_os("QUORATE_TEST_LONG").is_some() { 300 } else { 30 })
 }
@@ -111,8 +113,8 @@ fn a_follower_that_was_away_and_one_that_lost_its_disk_catch_up_under_load() {
     }
 }
 
-/// Peers give up connections on which nothing is acknowledged: the next retransmission would come three quarters of a minute after this cut. The
-/// cluster has no load and mostly waits, so another one may run beside it.
+/// Peers close connections on which nothing is acknowledged: the next retransmission would come three quarters of a
+/// minute after this cut. The cluster has no load and mostly waits, so another one may run concurrently.
 #[test]
 fn a_follower_that_was_cut_off_serves_soon_after_the_network_is_back() {
     let after = cut_off::run(Duration::from_secs(55), 1).unwrap();
@@ -121,7 +123,7 @@ fn a_follower_that_was_cut_off_serves_soon_after_the_network_is_back() {
 }
 
 #[test]
-fn leadership_leaves_a_stalled_disk_and_five_members_go_on_with_two_dead() {
+fn leadership_leaves_a_stalled_disk_and_five_members_serve_with_two_dead() {
     let _one = alone();
     let scenario = liveness::Scenario { stalls: 1, rate: 50, phase: Duration::from_secs(2), seed: 1 };
     let report = liveness::run(scenario, &Interrupt::never(), |line| println!("{line}")).unwrap();

@@ -3,9 +3,9 @@
 use std::fs;
 use std::process::{Command, Output};
 
-fn local(folder: &std::path::Path, arguments: &[&str]) -> Output {
+fn local(dir: &std::path::Path, arguments: &[&str]) -> Output {
     let mut command = Command::new(env!("CARGO_BIN_EXE_quorate-local"));
-    command.args(arguments).arg("--state-dir").arg(folder).output().expect("the program was built for this test")
+    command.args(arguments).arg("--state-dir").arg(dir).output().expect("the program was built for this test")
 }
 
 fn said(output: &Output) -> String {
@@ -13,39 +13,39 @@ fn said(output: &Output) -> String {
 }
 
 #[test]
-fn missing_programs_are_named_with_the_command_that_builds_them() {
-    let folder = tempfile::tempdir().unwrap();
+fn missing_binaries_are_named_with_the_command_that_builds_them() {
+    let dir = tempfile::tempdir().unwrap();
     let mut command = Command::new(env!("CARGO_BIN_EXE_quorate-local"));
-    command.env("QUORATE_CACHE", folder.path()).arg("up").arg("--state-dir").arg(folder.path().join("cluster"));
+    command.env("QUORATE_CACHE", dir.path()).arg("up").arg("--state-dir").arg(dir.path().join("cluster"));
     let output = command.output().unwrap();
     assert!(!output.status.success());
     let said = said(&output);
     assert!(said.contains("kube-apiserver is not in") && said.contains("run `make setup`"), "{said}");
-    assert!(!folder.path().join("cluster").exists(), "nothing was begun");
+    assert!(!dir.path().join("cluster").exists(), "nothing was begun");
 }
 
 #[test]
-fn a_folder_without_a_cluster_has_no_status_and_nothing_to_take_down() {
-    let folder = tempfile::tempdir().unwrap();
-    let status = local(folder.path(), &["status"]);
+fn a_directory_without_a_cluster_has_no_status_and_nothing_to_take_down() {
+    let dir = tempfile::tempdir().unwrap();
+    let status = local(dir.path(), &["status"]);
     assert!(!status.status.success());
     assert!(said(&status).contains("quorate-local up"), "{}", said(&status));
-    let down = local(folder.path(), &["down"]);
+    let down = local(dir.path(), &["down"]);
     assert!(down.status.success());
     assert!(said(&down).contains("no cluster"), "{}", said(&down));
-    let kubectl = local(folder.path(), &["kubeconfig"]);
+    let kubectl = local(dir.path(), &["kubeconfig"]);
     assert!(!kubectl.status.success());
     assert!(said(&kubectl).contains("start one"), "{}", said(&kubectl));
 }
 
 #[test]
-fn somebodys_files_are_neither_used_nor_deleted() {
-    let folder = tempfile::tempdir().unwrap();
-    let file = folder.path().join("thesis.tex");
+fn unrelated_files_are_neither_used_nor_deleted() {
+    let dir = tempfile::tempdir().unwrap();
+    let file = dir.path().join("thesis.tex");
     fs::write(&file, "42").unwrap();
-    let up = local(folder.path(), &["up"]);
+    let up = local(dir.path(), &["up"]);
     assert!(!up.status.success());
     assert!(said(&up).contains("choose an empty folder"), "{}", said(&up));
-    assert!(local(folder.path(), &["down"]).status.success());
+    assert!(local(dir.path(), &["down"]).status.success());
     assert_eq!(fs::read_to_string(&file).unwrap(), "42");
 }

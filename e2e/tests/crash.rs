@@ -54,12 +54,12 @@ async fn three_members_keep_what_they_acknowledged_when_the_power_of_any_or_all_
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_single_member_whose_file_system_turns_read_only_ends_says_why_and_keeps_what_it_acknowledged() {
+async fn a_single_member_whose_file_system_turns_read_only_exits_logs_why_and_keeps_acknowledged_writes() {
     nothing_is_lost(1, Fault::ReadOnly).await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn of_three_members_one_whose_file_system_turns_read_only_ends_and_the_others_go_on() {
+async fn of_three_members_one_whose_file_system_turns_read_only_exits_and_the_others_continue() {
     nothing_is_lost(3, Fault::ReadOnly).await;
 }
 

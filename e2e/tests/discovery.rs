@@ -17,7 +17,7 @@ use quorate_testkit::Process;
 /// A start takes well under a second; a machine that is busy with other tests may need longer.
 const READY_TIMEOUT: Duration = Duration::from_secs(300);
 
-/// What a command may take that is given no limit of its own. Both clients would give up after five seconds.
+/// Timeout for commands that set none. Both clients default to five seconds.
 const COMMAND_TIMEOUT: &str = "--command-timeout=120s";
 
 /// The first of two members is dead; `blue` is another cluster of the same domain.
@@ -43,10 +43,10 @@ const RESOLVER: &str = "nameserver 127.0.0.1\nsearch example.test\noptions timeo
 struct Site {
     /// This is dropped first, because processes in the namespace keep its mounts.
     running: Vec<Process>,
-    /// This stays open, because the DNS server ends when nobody can read its output.
+    /// Kept open, because the DNS server exits when its output has no reader.
     dns_output: Option<BufReader<ChildStdout>>,
     namespace: Namespace,
-    folder: tempfile::TempDir,
+    dir: tempfile::TempDir,
     etcdctl: PathBuf,
     quoratectl: PathBuf,
 }
@@ -71,7 +71,7 @@ impl Site {
             running: Vec::new(),
             dns_output: None,
             namespace: Namespace::create_with_network().unwrap(),
-            folder: tempfile::tempdir().unwrap(),
+            dir: tempfile::tempdir().unwrap(),
             etcdctl: tools.program("etcdctl").unwrap(),
             quoratectl: workspace_program("quoratectl").unwrap(),
         };
@@ -103,7 +103,7 @@ impl Site {
     }
 
     fn write(&self, name: &str, text: &str) -> PathBuf {
-        let path = self.folder.path().join(name);
+        let path = self.dir.path().join(name);
         fs::write(&path, text).unwrap();
         path
     }
@@ -122,7 +122,7 @@ impl Site {
     fn start_member(&mut self, name: &str, url: &str, flags: &[&str]) {
         let peer = "http://127.0.0.1:1";
         let mut command = self.namespace.command(workspace_program("quorate").unwrap());
-        command.arg(format!("--name={name}")).arg("--data-dir").arg(self.folder.path().join(name));
+        command.arg(format!("--name={name}")).arg("--data-dir").arg(self.dir.path().join(name));
         command.args(["--listen-client-urls", url, "--advertise-client-urls", url]);
         command.args(["--listen-peer-urls=http://127.0.0.1:0", "--initial-advertise-peer-urls", peer]);
         command.arg(format!("--initial-cluster={name}={peer}")).args(flags);
@@ -142,7 +142,7 @@ impl Site {
     }
 
     fn client(&self, program: &Path, environment: &[(&str, &str)], arguments: &[&str]) -> Said {
-        let ca = self.folder.path().join("ca").display().to_string();
+        let ca = self.dir.path().join("ca").display().to_string();
         let mut command = self.namespace.command(program);
         if !arguments.iter().any(|argument| argument.starts_with("--command-timeout")) {
             command.arg(COMMAND_TIMEOUT);
@@ -193,7 +193,7 @@ const SECURE: &str = "name\nsecure\n";
 fn endpoints_are_found_by_srv_records_as_etcdctl_finds_them() {
     let site = Site::start();
 
-    // The first member that was found is dead, and what was found replaces --endpoints.
+    // The first discovered member is dead, and the discovered endpoints replace --endpoints.
     assert_eq!(site.both(&[], &["-d", "example.test", "put", "place", "here"]), said(0, "OK\n", ""));
     let elsewhere = ["--discovery-srv=example.test", "--endpoints=127.0.0.1:1", "get", "name"];
     assert_eq!(site.both(&[], &elsewhere), said(0, PLAIN, ""));
@@ -237,7 +237,7 @@ fn tls_and_insecure_discovery_are_as_etcdctls() {
 }
 
 #[test]
-fn a_domain_without_records_is_refused_in_etcdctls_words() {
+fn a_domain_without_records_fails_with_etcdctls_message() {
     let site = Site::start();
     let refused = |domain: &str, reason: &str| {
         let lookup = |service: &str| format!("lookup _{service}._tcp.{domain}{reason}");

@@ -1,5 +1,5 @@
-//! Ends `quorate-chaos` in the middle of a run. If it is asked to stop, it ends in order and reports that. If it is killed, its servers end
-//! with it, and the next run removes the rest.
+//! Interrupts `quorate-chaos` in the middle of a run. If it is asked to stop, it shuts down gracefully and reports
+//! that. If it is killed, its servers exit with it, and the next run removes the rest.
 #![allow(clippy::unwrap_used)] // clippy's allow-unwrap-in-tests does not reach files in tests/
 
 use std::fs;
@@ -11,7 +11,7 @@ use std::process::{Child, ChildStdout, Command, Stdio};
 
 use nix::sys::signal::{Signal, killpg};
 use nix::unistd::Pid;
-use quorate_e2e::kubernetes::cache_folder;
+use quorate_e2e::kubernetes::cache_dir;
 use quorate_fixtures::Footprint;
 use tokio::sync::Mutex;
 
@@ -30,17 +30,18 @@ struct Run {
 }
 
 impl Run {
-    /// Starts a run and waits until its first fault is applied. Everything that it creates is in the folder.
-    fn under_fault(folder: &Path, fault: &str) -> Run {
+    /// Starts a run and waits until its first fault is applied. Everything that it creates is in the directory.
+    fn under_fault(dir: &Path, fault: &str) -> Run {
         let mut command = Command::new(env!("CARGO_BIN_EXE_quorate-chaos"));
         command.args(["run", "--seconds", "600", "--members", "3", "--seed", "1", "--no-tls", "--faults", fault]);
-        // The log of all runs is normally in the cache. Here the run gets a cache of its own, with only the clients in it.
-        let cache = folder.join("cache");
+        // The log of all runs is normally in the cache. Here the run gets a separate cache, with only the clients in
+        // it.
+        let cache = dir.join("cache");
         if !cache.exists() {
             fs::create_dir(&cache).unwrap();
-            symlink(cache_folder().join("clients"), cache.join("clients")).unwrap();
+            symlink(cache_dir().join("clients"), cache.join("clients")).unwrap();
         }
-        command.env("TMPDIR", folder).env("QUORATE_CACHE", cache).stdout(Stdio::piped()).process_group(0);
+        command.env("TMPDIR", dir).env("QUORATE_CACHE", cache).stdout(Stdio::piped()).process_group(0);
         let mut harness = command.spawn().unwrap();
         let output = BufReader::new(harness.stdout.take().unwrap()).lines();
         let mut run = Run { harness, output };
@@ -49,8 +50,8 @@ impl Run {
         run
     }
 
-    fn footprint(&self, folder: &Path) -> Footprint {
-        let footprint = Footprint::of_chaos(self.harness.id(), folder);
+    fn footprint(&self, dir: &Path) -> Footprint {
+        let footprint = Footprint::of_chaos(self.harness.id(), dir);
         footprint.assert_seen(SEEN);
         footprint
     }
@@ -72,41 +73,41 @@ impl Drop for Run {
 }
 
 #[tokio::test]
-async fn a_run_that_is_asked_to_stop_says_what_it_did_and_leaves_nothing() {
+async fn a_run_that_is_asked_to_stop_reports_what_it_did_and_leaves_nothing() {
     let _one = ONE_AT_A_TIME.lock().await;
     for (signal, code) in [(Signal::SIGINT, 130), (Signal::SIGTERM, 143)] {
-        let folder = tempfile::tempdir().unwrap();
-        let run = Run::under_fault(folder.path(), "disk-stall");
-        let footprint = run.footprint(folder.path());
+        let dir = tempfile::tempdir().unwrap();
+        let run = Run::under_fault(dir.path(), "disk-stall");
+        let footprint = run.footprint(dir.path());
         let (ended, said) = run.end(signal);
         assert_eq!(ended, Some(code), "{said}");
         let summary =
             said.lines().find(|line| line.starts_with("chaos: 3 members")).unwrap_or_else(|| panic!("{said}"));
         assert!(summary.contains(&format!("interrupted by {signal}")) && summary.contains("(disk-stall "), "{said}");
         footprint.await_gone().await.unwrap();
-        let left: Vec<_> = fs::read_dir(folder.path()).unwrap().map(|entry| entry.unwrap().path()).collect();
-        assert_eq!(left, [folder.path().join("cache")], "the test's own alone");
+        let left: Vec<_> = fs::read_dir(dir.path()).unwrap().map(|entry| entry.unwrap().path()).collect();
+        assert_eq!(left, [dir.path().join("cache")], "the test's own alone");
     }
 }
 
 #[tokio::test]
-async fn what_a_killed_run_started_ends_with_it_and_the_next_run_removes_the_rest() {
+async fn a_killed_runs_processes_exit_with_it_and_the_next_run_removes_the_rest() {
     let _one = ONE_AT_A_TIME.lock().await;
-    let folder = tempfile::tempdir().unwrap();
+    let dir = tempfile::tempdir().unwrap();
     // A process that waits for a stalled disk cannot die, and the disk stays after its mount is gone.
-    let stalled = Run::under_fault(folder.path(), "disk-stall");
-    let of_stalled = stalled.footprint(folder.path());
+    let stalled = Run::under_fault(dir.path(), "disk-stall");
+    let of_stalled = stalled.footprint(dir.path());
     assert_eq!(stalled.end(Signal::SIGKILL).0, None);
 
-    let parted = Run::under_fault(folder.path(), "partition");
-    let of_parted = parted.footprint(folder.path());
+    let parted = Run::under_fault(dir.path(), "partition");
+    let of_parted = parted.footprint(dir.path());
     assert_eq!(parted.end(Signal::SIGKILL).0, None);
     of_parted.await_dead().await.unwrap();
     of_stalled.await_gone().await.unwrap();
     assert!(!of_parted.remains().is_empty(), "its folder is still there");
 
-    let last = Run::under_fault(folder.path(), "pause");
-    let of_last = last.footprint(folder.path());
+    let last = Run::under_fault(dir.path(), "pause");
+    let of_last = last.footprint(dir.path());
     assert_eq!(last.end(Signal::SIGTERM).0, Some(143));
     of_last.await_gone().await.unwrap();
     of_parted.await_gone().await.unwrap();

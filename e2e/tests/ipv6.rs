@@ -24,7 +24,7 @@ fn host(member: u16) -> String {
     format!("main-{member}.main-peers.team.svc")
 }
 
-/// All members share a network, so each has ports of its own.
+/// All members share a network, so each has different ports.
 fn client_url(host: &str, member: u16) -> String {
     format!("http://{host}:{}", 2_379 + 10 * member)
 }
@@ -34,7 +34,7 @@ fn peer_url(host: &str, member: u16) -> String {
 }
 
 /// A network in which the members' names have addresses of IPv6, and nothing has one of IPv4.
-fn network(folder: &Path) -> Namespace {
+fn network(dir: &Path) -> Namespace {
     let namespace = Namespace::create_with_network().unwrap();
     run(namespace.command("ip").args(["addr", "del", "127.0.0.1/8", "dev", "lo"])).unwrap();
     let mut hosts = String::new();
@@ -43,19 +43,19 @@ fn network(folder: &Path) -> Namespace {
         run(namespace.command("ip").args(["addr", "add", &format!("{address}/128"), "dev", "lo", "nodad"])).unwrap();
         hosts += &format!("{address} {}\n", host(member));
     }
-    let file = folder.join("hosts");
+    let file = dir.join("hosts");
     fs::write(&file, hosts).unwrap();
     run(namespace.command("mount").arg("--bind").arg(file).arg("/etc/hosts")).unwrap();
     namespace
 }
 
-fn start(namespace: &Namespace, folder: &Path, member: u16) -> Process {
+fn start(namespace: &Namespace, dir: &Path, member: u16) -> Process {
     let (name, host) = (format!("main-{member}"), host(member));
     let cluster = MEMBERS.map(|member| format!("main-{member}={}", peer_url(&self::host(member), member))).join(",");
     let mut command: Command = namespace.command(workspace_program("quorate").unwrap());
     command.args([
         format!("--name={name}"),
-        format!("--data-dir={}", folder.join(&name).display()),
+        format!("--data-dir={}", dir.join(&name).display()),
         format!("--listen-client-urls={}", client_url("0.0.0.0", member)),
         format!("--advertise-client-urls={}", client_url(&host, member)),
         format!("--listen-peer-urls={}", peer_url("0.0.0.0", member)),
@@ -71,9 +71,9 @@ fn members_and_clients_find_each_other_without_ipv4() {
         println!("this machine has no IPv6");
         return;
     }
-    let folder = tempfile::tempdir().unwrap();
-    let namespace = network(folder.path());
-    let _members = MEMBERS.map(|member| start(&namespace, folder.path(), member));
+    let dir = tempfile::tempdir().unwrap();
+    let namespace = network(dir.path());
+    let _members = MEMBERS.map(|member| start(&namespace, dir.path(), member));
     let etcdctl = Tools::find().unwrap().program("etcdctl").unwrap();
     let quoratectl = workspace_program("quoratectl").unwrap();
     let deadline = Instant::now() + READY_TIMEOUT;

@@ -20,7 +20,7 @@ use quorate_fixtures::{
 use serde_json::json;
 use tokio::sync::watch;
 
-/// Most waits take a second or two; builds beside them slow that down.
+/// Most waits take a second or two; concurrent builds slow that down.
 const WAIT_LIMIT: Duration = Duration::from_secs(300);
 /// How often the API server's store is killed while objects are written.
 const STORE_KILLS: usize = 5;

@@ -1,5 +1,6 @@
-//! Runs `make up` and `make down`, with images of the dev profile and in a folder of their own. `make up` must bring up a `QuorateCluster`
-//! of three members on three nodes. The commands that it prints for the user must work, and `make down` must remove everything.
+//! Runs `make up` and `make down`, with images of the dev profile and in a dedicated directory. `make up` must bring up
+//! a `QuorateCluster` of three members on three nodes. The commands that it prints for the user must work, and `make
+//! down` must remove everything.
 
 use std::path::{Path, PathBuf};
 use std::process::{Command, ExitCode, Stdio};
@@ -10,11 +11,11 @@ use nix::sys::signal::{Signal, killpg};
 use nix::unistd::Pid;
 use quorate_e2e::kubernetes::{Layout, State, run};
 use quorate_e2e::scenario::{Outcome, Runner};
-use quorate_fixtures::{Error, Footprint, folder, local, machine};
+use quorate_fixtures::{Error, Footprint, dir, local, machine};
 use tokio::io::{AsyncBufReadExt, AsyncWriteExt, BufReader, Lines};
 use tokio::process::{Child, ChildStdin, ChildStdout};
 
-/// A client's first answer through a busy machine comes in a second or two.
+/// On a busy machine, a client gets its first response in a second or two.
 const ANSWER_LIMIT: Duration = Duration::from_secs(300);
 
 /// The output for a put, a get and a watch. It is the last step of `make up` before the hints for the user.
@@ -39,7 +40,7 @@ const TRANSCRIPT: [&str; 14] = [
 async fn main() -> ExitCode {
     let mut runner = Runner::from_arguments();
     let before = machine();
-    let local = Local { folder: folder("up"), images: folder("images") };
+    let local = Local { dir: dir("up"), images: dir("images") };
     let mut hints = Vec::new();
     runner.always("make_up_shows_a_put_a_get_and_a_watch_of_three_members", up(&local, &mut hints).boxed()).await;
     if !hints.is_empty() {
@@ -53,18 +54,18 @@ async fn main() -> ExitCode {
 
 /// The cluster of this test. It is also removed if a step fails.
 struct Local {
-    folder: PathBuf,
+    dir: PathBuf,
     images: PathBuf,
 }
 
 impl Local {
-    /// Runs `make` for a target, with the sources and the programs of this build.
+    /// Runs `make` for a target, with the sources and the binaries of this build.
     fn make(&self, target: &str) -> Command {
         let built = Path::new(env!("CARGO_BIN_EXE_quorate-local")).ancestors().nth(2);
         let mut command = Command::new("make");
         command.args(["--no-print-directory", "-C", concat!(env!("CARGO_MANIFEST_DIR"), "/.."), target]);
         command.args(["NODES=3", "PROFILE=dev", &format!("IMAGES={}", self.images.display())]);
-        command.env("QUORATE_LOCAL_DIR", &self.folder).env("QUORATE_IN_PLACE", "1");
+        command.env("QUORATE_LOCAL_DIR", &self.dir).env("QUORATE_IN_PLACE", "1");
         command.env("CARGO_TARGET_DIR", built.expect("a program stands in target/PROFILE/"));
         // This test may run below `make test`, whose variables must not reach this `make`.
         command.env_remove("MAKEFLAGS").env_remove("MAKELEVEL");
@@ -74,7 +75,7 @@ impl Local {
     }
 
     fn command(&self, name: &str) -> Command {
-        local(&self.folder, name)
+        local(&self.dir, name)
     }
 }
 
@@ -115,7 +116,7 @@ async fn status(local: &Local) -> Outcome {
         lines.next().map(|rest| rest.trim().to_owned()).unwrap_or_default()
     };
     assert_eq!(field("Cluster "), "ready");
-    assert_eq!(field("Folder "), local.folder.display().to_string());
+    assert_eq!(field("Folder "), local.dir.display().to_string());
     assert_eq!(field("Nodes "), "node1: running, node2: running, node3: running");
     assert_eq!(field("Store "), "quorate");
     let programs = shown.lines().filter_map(|line| line.strip_prefix("  ")?.strip_suffix(" running"));
@@ -158,13 +159,13 @@ async fn go_on(local: &Local, hints: &[String]) -> Outcome {
     run(local.command("restart").arg("2"))?;
     let shown = run(&mut local.command("status"))?;
     assert!(shown.contains("node2: running"), "{shown}");
-    // This is how a user ends the forwarding of a port.
+    // This is how a user stops a port forward.
     shell.paste("kill $!", &[]).await?;
     Ok(())
 }
 
 async fn down(local: &Local, hints: &[String], before: Vec<String>) -> Outcome {
-    let layout = Layout::open(&local.folder)?;
+    let layout = Layout::open(&local.dir)?;
     let footprint = Footprint::of(&layout);
     footprint.assert_seen((20, 10));
     let supervisor = State::read(&layout).ok_or("no state in the folder")?.harness;
@@ -176,9 +177,9 @@ async fn down(local: &Local, hints: &[String], before: Vec<String>) -> Outcome {
     assert!(!supervisor.is_alive(), "the supervisor runs on");
     footprint.await_gone().await?;
     assert_eq!(machine(), before, "the machine itself changed");
-    // The last line names the same folder, where there is nothing to stop any more.
+    // The last line names the same directory, where there is nothing to stop any more.
     let line = hints.last().ok_or("nothing was said")?;
-    Shell::start()?.paste(line, &[&format!("There is no cluster in {}", local.folder.display())]).await?;
+    Shell::start()?.paste(line, &[&format!("There is no cluster in {}", local.dir.display())]).await?;
     Ok(())
 }
 

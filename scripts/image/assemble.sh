@@ -1,6 +1,5 @@
 #!/usr/bin/env bash
-# Assembles the root of one image from the programs that build.sh built. A stage of the Dockerfile; scripts/image.sh runs
-# it on this machine.
+# Assembles the root of one image from the binaries that build.sh built. A stage of the Dockerfile; scripts/image.sh runs it on this machine.
 #
 #   scripts/image/assemble.sh quorate|quorate-operator dev|quick|release ROOT
 set -euo pipefail
@@ -30,5 +29,5 @@ fi
 install -D -m 0644 "$here/../../LICENSE" "$root/usr/share/doc/$name/LICENSE"
 # shellcheck disable=SC2086  # words on purpose
 "$here/../licences.sh" $programs >"$root/usr/share/doc/$name/third-party-licences.txt"
-# Names of functions stay for backtraces; tables of lines are most of a dev program.
+# Function names are kept for backtraces; line tables make up most of a dev binary.
 for program in $programs; do "${QUORATE_TOOLS}strip" --strip-debug "$root/usr/bin/$program"; done

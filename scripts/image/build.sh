@@ -1,10 +1,10 @@
 #!/usr/bin/env bash
-# Builds the programs of the images. A stage of the Dockerfile; scripts/image.sh runs it on this machine.
+# Builds the binaries of the images. A stage of the Dockerfile; scripts/image.sh runs it on this machine.
 #
 #   scripts/image/build.sh dev|quick|release [--with PROGRAM]... [NAME...]
 #
-# NAMEs are images, all by default. A PROGRAM of the workspace is built at the same time: cargo gives another selection of packages other features,
-# and so would build most of what both need once more.
+# NAMEs are images, all by default. A PROGRAM of the workspace is built at the same time: cargo enables different features for a different selection
+# of packages, so a separate build would recompile most shared dependencies.
 set -euo pipefail
 here=$(cd "$(dirname "$0")" && pwd)
 . "$here/programs.sh"
@@ -29,10 +29,10 @@ done
 
 selection=()
 for program in "${programs[@]}"; do
-  # A program has the name of its package; only this one has not.
+  # Each binary is named after its package, except this one.
   selection+=(-p "${program/#quorate-local/quorate-e2e}" --bin "$program")
 done
-# The dev profile is that of the tests: the very selection that they build, since any other compiles much of it anew.
+# The tests use the dev profile: build exactly their selection, since any other would recompile much of it.
 [ "$profile" != dev ] || selection=(--workspace --bins)
 cd "$here/../.."
 scripts/cargo build --profile "$profile" "${selection[@]}"

@@ -1,4 +1,4 @@
-# Sourced: which programs an image holds.
+# Sourced: lists the binaries in each image.
 image_programs() { # NAME
   case $1 in
     quorate) echo quorate quoratectl ;;

@@ -1,6 +1,6 @@
 #!/usr/bin/env bash
-# Assembles the root of a minimal image: the programs, the shared libraries they need, CA certificates, a user that is
-# not root, /tmp and an empty data folder. A stage of the Dockerfile; scripts/image.sh runs it on this machine.
+# Assembles the root of a minimal image: the binaries, the shared libraries they need, CA certificates, a non-root user, /tmp and an empty data
+# directory. A stage of the Dockerfile; scripts/image.sh runs it on this machine.
 #
 #   scripts/image/rootfs.sh ROOT PROGRAM...     PROGRAMs land in ROOT/usr/bin
 set -euo pipefail
@@ -23,7 +23,7 @@ copy_library() { # FILE: into the same path of the root, through the links above
   [ -e "$target" ] || install -D -m 0755 "$1" "$target"
 }
 
-# What a program of another architecture needs stands beside its compiler, and lands where its loader looks.
+# The libraries for a binary of another architecture are next to its cross compiler, and are copied to where its loader looks.
 copy_foreign_libraries() { # PROGRAM OR LIBRARY
   local name target
   for name in $(readelf --program-headers --dynamic --wide "$1" | sed -n 's/.*\(interpreter: \|(NEEDED).*\[\)\(.*\)\]/\2/p'); do
@@ -41,7 +41,7 @@ for program in "$@"; do
     copy_foreign_libraries "$program"
     continue
   fi
-  # Prints "name => path (address)" and, for the loader, "path (address)"; nothing of a static program.
+  # Prints "name => path (address)" and, for the loader, "path (address)"; nothing for a static binary.
   while read -r library; do copy_library "$library"; done < <(ldd "$program" 2>/dev/null | grep -o '/[^ ]*')
 done
 

@@ -25,7 +25,7 @@ use crate::soak::connection::read;
 /// The constant TTL of every lease.
 const TTL: i64 = 3_600;
 
-/// Serves all who connect. What fails ends only the call or the connection, and so the measurement.
+/// Serves all connections. A failure ends only the call or the connection, and with it the measurement.
 pub async fn accept(listener: TcpListener, member: Rc<Member>) -> Result<()> {
     loop {
         let (socket, _) = listener.accept().await?;

@@ -2,7 +2,7 @@
 
 use bytes::{Buf, BufMut, Bytes, BytesMut};
 
-/// What a request asks for.
+/// The type of a request.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 #[allow(missing_docs)]
 pub enum Kind {
@@ -18,7 +18,7 @@ const KINDS: [Kind; 3] = [Kind::Range, Kind::Put, Kind::Txn];
 /// One request in a batch.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Command {
-    /// The member that answers it.
+    /// The member that responds to it.
     pub origin: u8,
     /// How it is decoded.
     pub kind: Kind,
@@ -40,7 +40,7 @@ impl Command {
     }
 }
 
-/// Those of a batch, in order.
+/// The commands of a batch, in order.
 pub fn commands(batch: &Bytes) -> impl Iterator<Item = Command> {
     let mut rest = batch.clone();
     std::iter::from_fn(move || {

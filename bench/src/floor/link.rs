@@ -67,7 +67,7 @@ impl Frame {
 pub struct Incoming(OwnedReadHalf);
 
 impl Incoming {
-    /// Hands over each frame, until the connection ends.
+    /// Passes each frame to `take`, until the connection closes.
     pub async fn each(mut self, mut take: impl FnMut(Frame)) -> Result<()> {
         let mut received = BytesMut::new();
         loop {
@@ -96,7 +96,7 @@ impl Outgoing {
         frame.put(&mut self.waiting);
     }
 
-    /// Writes what waits.
+    /// Writes the buffered data.
     pub async fn flush(&mut self) -> Result<()> {
         self.socket.write_all(&self.waiting).await?;
         self.waiting.clear();

@@ -54,8 +54,8 @@ mod tests {
 
     #[test]
     fn the_file_has_what_was_appended_and_never_grows() -> Result<()> {
-        let folder = tempfile::tempdir()?;
-        let path = folder.path().join("log");
+        let dir = tempfile::tempdir()?;
+        let path = dir.path().join("log");
         let mut log = Log::create(&path)?;
         let third = |byte| vec![byte; 6 << 20];
         log.append([&third(1)[..], &third(2)])?;

@@ -45,7 +45,7 @@ impl Member {
         Self { number, is_alone, rows: RefCell::new(rows), watchers, next, waiting, heard, work: Notify::new() }
     }
 
-    /// The call is answered when its request has had its turn.
+    /// The call gets its response once its request has been applied.
     pub fn propose(&self, kind: Kind, request: Bytes, call: SendResponse<Bytes>) {
         Command { origin: self.number, kind, request }.put(&mut self.next.borrow_mut());
         self.waiting.borrow_mut().push_back(call);
@@ -108,7 +108,7 @@ impl Member {
         }
     }
 
-    /// Waits until so many followers have this batch.
+    /// Waits until enough followers have this batch.
     async fn until_durable(&self, number: u64, mut missing: usize) {
         loop {
             let have = self.heard.borrow_mut().drain(..).filter(|frame| *frame == Frame::Durable(number)).count();
@@ -165,7 +165,7 @@ fn has_writes(batch: &Bytes) -> bool {
     commands(batch).any(|command| command.writes())
 }
 
-/// Whether this member answers one of its commands.
+/// Whether this member responds to one of its commands.
 fn is_for(batch: &Bytes, member: u8) -> bool {
     commands(batch).any(|command| command.origin == member)
 }

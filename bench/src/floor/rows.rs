@@ -49,7 +49,7 @@ fn family<'a>(rocks: &'a DB, name: &str) -> &'a ColumnFamily {
 
 impl Rows {
     /// With the rows that are in the directory, if any.
-    pub fn open(folder: &Path) -> Result<Self> {
+    pub fn open(dir: &Path) -> Result<Self> {
         let mut options = Options::default().get_options_from_string(OPTIONS)?;
         options.create_if_missing(true);
         options.create_missing_column_families(true);
@@ -60,7 +60,7 @@ impl Rows {
         table.set_block_size(16 << 10);
         table.set_block_cache(&rocksdb::Cache::new_lru_cache(256 << 20));
         options.set_block_based_table_factory(&table);
-        let rocks = DB::open_cf_with_opts(&options, folder, [KEYS, VALUES, LOG].map(|name| (name, options.clone())))?;
+        let rocks = DB::open_cf_with_opts(&options, dir, [KEYS, VALUES, LOG].map(|name| (name, options.clone())))?;
         let mut without_log = WriteOptions::default();
         without_log.disable_wal(true);
         let stored = rocks.iterator_cf(family(&rocks, VALUES), IteratorMode::End).next().transpose()?;
@@ -69,7 +69,7 @@ impl Rows {
         Ok(Self { rocks, unwritten, without_log, revision: 1, last, scratch })
     }
 
-    /// Returns the answer with its prefix, if it `is_asked` for.
+    /// Returns the response with its prefix, if it `is_asked` for.
     pub fn carry_out(&mut self, Command { kind, request, .. }: &Command, is_asked: bool) -> Result<Option<Bytes>> {
         match kind {
             Kind::Range => is_asked.then(|| self.range(&read(request.clone())?)).transpose(),
@@ -95,7 +95,7 @@ impl Rows {
         frame(&pb::WatchResponse { header: self.header(), events, ..Default::default() })
     }
 
-    /// The answer with its prefix. A range has keys without values; a single key is that of the last put.
+    /// The response with its prefix. A range has keys without values; a single key is that of the last put.
     pub fn range(&mut self, request: &pb::RangeRequest) -> Result<Bytes> {
         let mut answer = pb::RangeResponse { header: self.header(), ..Default::default() };
         if request.range_end.is_empty() {
@@ -118,7 +118,7 @@ impl Rows {
         Some(ResponseHeader { revision: self.revision, ..Default::default() })
     }
 
-    /// Only ranges get an answer of their own.
+    /// Only ranges get a separate response.
     fn txn(&mut self, request: pb::TxnRequest, is_asked: bool) -> Result<Option<Bytes>> {
         let mut responses = Vec::new();
         for operation in request.success.into_iter().filter_map(|operation| operation.request) {
@@ -193,8 +193,8 @@ mod tests {
 
     #[test]
     fn each_change_has_its_rows_and_a_list_has_the_keys_that_are_left() -> Result<()> {
-        let folder = tempfile::tempdir()?;
-        let (mut rows, mut source) = (Rows::open(folder.path())?, Source::new(1));
+        let dir = tempfile::tempdir()?;
+        let (mut rows, mut source) = (Rows::open(dir.path())?, Source::new(1));
         for _ in 0..3 {
             let request = Workload::Churn.request(&mut source, 7).slice(PREFIX..);
             let answer = rows.carry_out(&Command { origin: 0, kind: Kind::Txn, request }, true)?.unwrap();
@@ -207,9 +207,9 @@ mod tests {
 
     #[test]
     fn a_read_finds_a_value_also_after_a_start_on_earlier_rows() -> Result<()> {
-        let (folder, mut source) = (tempfile::tempdir()?, Source::new(1));
+        let (dir, mut source) = (tempfile::tempdir()?, Source::new(1));
         for (workload, kind) in [(Workload::Put, Kind::Put), (Workload::Get, Kind::Range)] {
-            let (mut rows, request) = (Rows::open(folder.path())?, workload.request(&mut source, 0).slice(PREFIX..));
+            let (mut rows, request) = (Rows::open(dir.path())?, workload.request(&mut source, 0).slice(PREFIX..));
             let answer = rows.carry_out(&Command { origin: 0, kind, request }, true)?.unwrap();
             workload.check(answer.slice(PREFIX..), &source)?;
             rows.write()?;

@@ -5,7 +5,7 @@ use crate::workload::mixed;
 /// Revisions as a set, in whatever order they came.
 #[derive(Debug, Default, Clone, Copy, PartialEq, Eq)]
 pub struct Revisions {
-    /// How many.
+    /// The number of changes.
     pub count: u64,
     /// Sum of a hash of each change. Another set is very unlikely to have the same sum.
     sum: u64,
@@ -18,13 +18,13 @@ impl Revisions {
         self.sum = self.sum.wrapping_add(mixed(revision.unsigned_abs()));
     }
 
-    /// These, of which there must be so many.
+    /// These changes, with the expected count.
     pub fn counted(self, count: u64) -> Self {
         Self { count, ..self }
     }
 }
 
-/// What a write did.
+/// The effect of a write.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 #[allow(missing_docs)]
 pub enum Change {
@@ -68,7 +68,7 @@ impl Changes {
     }
 }
 
-/// What one watcher has seen.
+/// The events that one watcher has seen.
 #[derive(Debug, Default)]
 pub struct Seen {
     newest: i64,
@@ -125,14 +125,14 @@ mod tests {
     }
 
     #[test]
-    fn the_keys_of_a_lease_go_in_one_revision_and_in_one_answer() {
+    fn the_keys_of_a_lease_are_deleted_in_one_revision_and_one_response() {
         let expired = [(Delete, 4), (Delete, 4), (Delete, 4)];
         assert_eq!(seen(&[&expired]).unwrap().deletes.count, 3);
         assert!(seen(&[&expired[..2], &expired[2..]]).is_err());
     }
 
     #[test]
-    fn what_is_missing_or_too_much_or_other_is_told() {
+    fn missing_extra_and_different_events_are_reported() {
         let acknowledged = changes(&[(Put, 7), (Put, 3), (Delete, 5)]);
         assert_eq!(acknowledged.difference(&changes(&[(Put, 3), (Delete, 5), (Put, 7)]), 0), None);
         for wrong in [&[(Put, 3), (Delete, 5)][..], &[(Put, 3), (Delete, 5), (Put, 8)], &[(Put, 3), (Put, 5), (Put, 7)]]
@@ -142,7 +142,7 @@ mod tests {
     }
 
     #[test]
-    fn a_write_without_an_answer_may_have_happened_or_not() {
+    fn a_write_without_a_response_may_have_happened_or_not() {
         let acknowledged = changes(&[(Put, 3)]);
         assert_eq!(acknowledged.difference(&changes(&[(Put, 3)]), 1), None);
         assert_eq!(acknowledged.difference(&changes(&[(Put, 3), (Put, 4)]), 1), None);

@@ -81,7 +81,7 @@ mod tests {
         all.map(|(member, of)| Account { member, of, seen: Ok(changes(of)) }).collect()
     }
 
-    fn told(accounts: &[Account], events: u64) -> Vec<String> {
+    fn reported(accounts: &[Account], events: u64) -> Vec<String> {
         // Of events only the puts are acknowledged, which are those of any other prefix.
         let acknowledged = (0..PREFIXES).map(|of| (of, (changes(0), 0))).collect();
         judge(accounts, &acknowledged, events).first
@@ -89,12 +89,12 @@ mod tests {
 
     #[test]
     fn watchers_that_saw_what_was_acknowledged_and_what_expired_are_right() {
-        assert_eq!(told(&accounts(), 1), Vec::<String>::new());
+        assert_eq!(reported(&accounts(), 1), Vec::<String>::new());
     }
 
     #[test]
     fn an_event_that_is_neither_there_nor_deleted_is_noticed() {
-        assert_eq!(told(&accounts(), 0).len(), MEMBERS);
+        assert_eq!(reported(&accounts(), 0).len(), MEMBERS);
     }
 
     #[test]
@@ -102,8 +102,11 @@ mod tests {
         let mut wrong = accounts();
         wrong[PREFIXES + 7].seen = Ok(Changes::default());
         wrong.pop();
-        let told = told(&wrong, 1);
-        assert_eq!(told.len(), 2, "{told:?}");
-        assert!(told[0].starts_with("1 of ") && told[1].starts_with("the watcher of prefix 7 on member 2"), "{told:?}");
+        let reported = reported(&wrong, 1);
+        assert_eq!(reported.len(), 2, "{reported:?}");
+        assert!(
+            reported[0].starts_with("1 of ") && reported[1].starts_with("the watcher of prefix 7 on member 2"),
+            "{reported:?}"
+        );
     }
 }

@@ -20,7 +20,7 @@ pub const MEMORY_BYTES: u64 = 1 << 30;
 /// The parameters of a cluster.
 #[derive(Debug, Clone, Copy)]
 pub struct Shape {
-    /// How many there are.
+    /// The number of members.
     pub members: usize,
     /// Whether clients and members use TLS, with certificates that the members make themselves.
     pub is_secure: bool,
@@ -76,12 +76,12 @@ pub struct Cluster {
 
 impl Cluster {
     /// Starts the usual one and waits until all serve.
-    pub async fn start(kind: Kind, program: &Path, folder: &Path) -> Result<Self> {
-        Self::of(Shape::default(), kind, program, folder).await
+    pub async fn start(kind: Kind, program: &Path, dir: &Path) -> Result<Self> {
+        Self::of(Shape::default(), kind, program, dir).await
     }
 
     /// Starts one of this shape and waits until all serve.
-    pub async fn of(shape: Shape, kind: Kind, program: &Path, folder: &Path) -> Result<Self> {
+    pub async fn of(shape: Shape, kind: Kind, program: &Path, dir: &Path) -> Result<Self> {
         let addresses = free_addresses(2 * shape.members)?;
         let (clients, peers) = addresses.split_at(shape.members);
         let names: Vec<String> = (1..=shape.members).map(|number| format!("m{number}")).collect();
@@ -89,22 +89,22 @@ impl Cluster {
         let all: Vec<String> = names.iter().zip(peers).map(|(name, peer)| format!("{name}={}", url(peer))).collect();
         let mut members = Vec::new();
         for (number, ((name, client), peer)) in names.iter().zip(clients).zip(peers).enumerate() {
-            let folder = folder.join(name);
-            let data = data_of(&folder).display().to_string();
+            let dir = dir.join(name);
+            let data = data_of(&dir).display().to_string();
             let flags = match kind {
                 Kind::Floor => floor_flags(&data, *client, peers[0], (number, shape.members)),
                 _ => [member_flags(name, &data, (&url(client), &url(peer)), &all.join(",")), own_flags(kind, shape)]
                     .concat(),
             };
             let endpoint = Endpoint { address: *client, is_secure: shape.is_secure };
-            members.push(Server::spawn(kind, program, &folder, endpoint, flags)?);
+            members.push(Server::spawn(kind, program, &dir, endpoint, flags)?);
         }
         let mut cluster = Self { members };
         cluster.wait_until_serving().await?;
         Ok(cluster)
     }
 
-    /// Waits until each member answers a linearizable read.
+    /// Waits until each member serves a linearizable read.
     pub async fn wait_until_serving(&mut self) -> Result<()> {
         for member in &mut self.members {
             member.wait_until_serving().await?;

@@ -61,14 +61,14 @@ impl Connection {
         Ok(Self { channel, methods })
     }
 
-    /// One request and its answer.
+    /// One request and its response.
     pub async fn call<Answer: Message + Default>(&self, method: Method, request: &impl Message) -> Result<Answer> {
         let mut channel = self.channel.clone();
         let answer = timeout(method.limit(), channel.call(&self.methods[method as usize], frame(request))).await;
         read(answer.map_err(|_| Error::NoAnswer { seconds: method.limit().as_secs() })??)
     }
 
-    /// One request and any number of answers.
+    /// One request and any number of responses.
     pub async fn stream(&self, method: Method, request: &impl Message) -> Result<Stream> {
         let mut channel = self.channel.clone();
         let stream = timeout(method.limit(), channel.stream(&self.methods[method as usize], frame(request))).await;
@@ -76,12 +76,12 @@ impl Connection {
     }
 }
 
-/// Decodes an answer.
+/// Decodes a response.
 pub fn read<Answer: Message + Default>(answer: bytes::Bytes) -> Result<Answer> {
     Answer::decode(answer).map_err(|error| wrong("a call", error))
 }
 
-/// An answer that cannot be right.
+/// The error for an incorrect response.
 pub fn wrong(operation: &'static str, found: impl ToString) -> Error {
     Error::WrongAnswer { operation, found: found.to_string() }
 }

@@ -10,7 +10,7 @@ use super::row::Row;
 use crate::server::Kind;
 use crate::statistics::float;
 
-/// Requests refused, answers that contradict what was acknowledged, and elections: each of them is one too many.
+/// Rejected requests, responses that contradict acknowledged writes, and elections: none is tolerated.
 const FAILURES_MAX: f64 = 0.0;
 /// The p99 at the end, as a multiple of the one at the beginning.
 const P99_GROWTH_MAX: f64 = 1.2;
@@ -30,9 +30,9 @@ pub struct Soaked {
     pub first_p99_ms: f64,
     /// p99 of all requests in the last sixth of the rows.
     pub last_p99_ms: f64,
-    /// Requests without an answer, or with an error.
+    /// Requests without a response, or with an error.
     pub refused: Complaints,
-    /// Answers, watches and a state that contradict what was acknowledged.
+    /// Responses, watches and a state that contradict what was acknowledged.
     pub wrong: Complaints,
 }
 
@@ -72,7 +72,7 @@ impl fmt::Display for Verdict {
     }
 }
 
-/// Counts are whole, and what is none has two digits.
+/// Formats whole numbers without decimals, and all others with two.
 pub fn number(number: f64) -> String {
     if number.fract() == 0.0 { format!("{number}") } else { format!("{number:.2}") }
 }
@@ -134,7 +134,7 @@ pub(super) mod tests {
     }
 
     #[test]
-    fn figures_at_their_limits_pass() {
+    fn results_at_their_limits_pass() {
         let mut at_limits = with_row(|row| {
             row.disk_over_use = Some(2.5);
             row.resident_bytes = float(MEMORY_BYTES);
@@ -145,7 +145,7 @@ pub(super) mod tests {
     }
 
     #[test]
-    fn each_bound_is_broken_by_its_own_figure_which_is_named_with_its_limit() {
+    fn each_bound_is_broken_by_its_own_metric_which_is_named_with_its_limit() {
         let complaints = Complaints { count: 2, first: Vec::new() };
         for (soaked, expected) in [
             (Soaked { refused: complaints.clone(), ..soaked() }, "requests refused: 2, and the limit is 0"),
@@ -176,7 +176,7 @@ pub(super) mod tests {
     }
 
     #[test]
-    fn what_is_unknown_does_not_pass() {
+    fn an_unknown_value_does_not_pass() {
         let mut unknown = Soaked { first_p99_ms: 0.0, ..soaked() };
         unknown.warm_up.disk_over_use = None;
         unknown.rows.iter_mut().for_each(|row| row.disk_over_use = None);

@@ -52,7 +52,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_key_lies_in_the_range_of_its_prefix_and_in_no_other() {
+    fn a_key_is_in_the_range_of_its_prefix_and_in_no_other() {
         let keys = (0..300).map(|number| (kind(number), object(number)));
         let events = (0..300).map(|number| (EVENTS, event(number)));
         for (of, key) in keys.chain(events).chain((0..PREFIXES).map(|of| (of, closing(of)))) {

@@ -19,7 +19,7 @@ pub struct Object {
     pub revision: i64,
     /// The value of that write.
     pub content: Bytes,
-    /// Whether a later write had no answer: then it may have happened.
+    /// Whether a later write had no response, and so may have been applied.
     pub unsure: bool,
 }
 
@@ -30,13 +30,13 @@ pub type Shared = Rc<Mutex<Object>>;
 #[derive(Debug, Default)]
 pub struct Ledger {
     objects: HashMap<u64, Shared>,
-    /// Acknowledged changes below each prefix, and how many writes had no answer.
+    /// Acknowledged changes below each prefix, and how many writes had no response.
     prefixes: BTreeMap<usize, (Changes, u64)>,
-    /// The newest revision that an answer named.
+    /// The highest revision in any response.
     pub revision: i64,
-    /// The newest term that an answer named.
+    /// The highest term in any response.
     pub term: u64,
-    /// Rows that no read of the newest revision finds: old versions of objects, and what deletions leave.
+    /// Rows that no read of the newest revision finds: old versions of objects, and tombstones.
     pub superseded: u64,
     /// How many of these the last compaction removed.
     pub given_up: u64,
@@ -53,7 +53,7 @@ impl Ledger {
         self.objects.remove(&number);
     }
 
-    /// Takes what every answer says of the store.
+    /// Records the store's state from a response header.
     pub fn hear(&mut self, header: &ResponseHeader) {
         self.revision = self.revision.max(header.revision);
         self.term = self.term.max(header.raft_term);
@@ -64,7 +64,7 @@ impl Ledger {
         self.prefixes.entry(of).or_default().0.add(change, revision);
     }
 
-    /// A write below this prefix had no answer.
+    /// A write below this prefix had no response.
     pub fn lost(&mut self, of: usize) {
         self.prefixes.entry(of).or_default().1 += 1;
     }
@@ -110,19 +110,19 @@ pub fn differences(mut expected: BTreeMap<Bytes, Object>, found: &[KeyValue]) ->
 /// The problems found: all are counted, and the first few are reported.
 #[derive(Debug, Default, Clone, PartialEq, Eq, Serialize)]
 pub struct Complaints {
-    /// How many.
+    /// The total number.
     pub count: u64,
     /// The first ones.
     pub first: Vec<String>,
 }
 
 impl Complaints {
-    const TOLD_MAX: usize = 5;
+    const REPORTED_MAX: usize = 5;
 
     /// Adds one.
     pub fn add(&mut self, complaint: String) {
         self.count += 1;
-        if self.first.len() < Self::TOLD_MAX {
+        if self.first.len() < Self::REPORTED_MAX {
             self.first.push(complaint);
         }
     }
@@ -131,7 +131,7 @@ impl Complaints {
     pub fn join(&mut self, other: Self) {
         self.count += other.count;
         self.first.extend(other.first);
-        self.first.truncate(Self::TOLD_MAX);
+        self.first.truncate(Self::REPORTED_MAX);
     }
 }
 
@@ -147,33 +147,33 @@ mod tests {
         KeyValue { key: key.into(), mod_revision, value: value.into(), ..KeyValue::default() }
     }
 
-    fn told(found: &[KeyValue]) -> Vec<String> {
+    fn reported(found: &[KeyValue]) -> Vec<String> {
         let expected = [("a", written(5, "x")), ("b", Object { unsure: true, ..written(6, "y") })];
         differences(expected.map(|(key, object)| (Bytes::from(key), object)).into(), found).first
     }
 
     #[test]
     fn the_state_is_the_one_that_was_acknowledged() {
-        assert_eq!(told(&[pair("a", 5, "x"), pair("b", 6, "y")]), Vec::<String>::new());
-        assert_eq!(told(&[pair("a", 4, "x")]), ["a has revision 4, and 5 was acknowledged"]);
-        assert_eq!(told(&[pair("a", 5, "z")]), ["a does not hold what revision 5 wrote"]);
-        assert_eq!(told(&[]), ["a is missing, and revision 5 was acknowledged"]);
-        let more = told(&[pair("a", 5, "x"), pair("c", 7, "")]);
+        assert_eq!(reported(&[pair("a", 5, "x"), pair("b", 6, "y")]), Vec::<String>::new());
+        assert_eq!(reported(&[pair("a", 4, "x")]), ["a has revision 4, and 5 was acknowledged"]);
+        assert_eq!(reported(&[pair("a", 5, "z")]), ["a does not hold what revision 5 wrote"]);
+        assert_eq!(reported(&[]), ["a is missing, and revision 5 was acknowledged"]);
+        let more = reported(&[pair("a", 5, "x"), pair("c", 7, "")]);
         assert_eq!(more, ["c is there, and its deletion was acknowledged"]);
     }
 
     #[test]
-    fn an_object_whose_last_write_had_no_answer_may_be_anything() {
+    fn an_object_whose_last_write_had_no_response_may_be_anything() {
         for found in [&[pair("a", 5, "x")][..], &[pair("a", 5, "x"), pair("b", 9, "new")]] {
-            assert_eq!(told(found), Vec::<String>::new());
+            assert_eq!(reported(found), Vec::<String>::new());
         }
     }
 
     #[test]
-    fn all_complaints_are_counted_and_few_are_told() {
+    fn all_complaints_are_counted_and_few_are_reported() {
         let mut complaints = Complaints::default();
         (0..9).for_each(|number| complaints.add(number.to_string()));
         complaints.join(complaints.clone());
-        assert_eq!((complaints.count, complaints.first.len()), (18, Complaints::TOLD_MAX));
+        assert_eq!((complaints.count, complaints.first.len()), (18, Complaints::REPORTED_MAX));
     }
 }

@@ -35,16 +35,16 @@ const CONNECTIONS: usize = 4 * MEMBERS;
 pub const PAGE: i64 = 100;
 /// Transactions in flight while the first objects are written.
 const PREPARERS: usize = 8;
-/// A write is tried again only when an earlier one, which had no answer, turns out to have happened.
+/// A write is retried only when an earlier one, which had no response, turns out to have happened.
 const ATTEMPTS_MAX: usize = 3;
-/// As an API server shares a lease between events: so many at most, and for this part of their life.
+/// An API server shares a lease between events: at most this many, and for this fraction of their lifetime.
 const EVENTS_PER_LEASE: u32 = 1000;
 const LEASE_SHARED_FOR: u32 = 10;
 
 /// The responses since the last row of results.
 #[derive(Debug)]
 pub struct Meter {
-    /// From the moment at which a request was due to its answer, ns.
+    /// From the moment at which a request was due to its response, ns.
     pub latencies: Histogram<u64>,
     /// Transactions that wrote.
     pub writes: u64,
@@ -75,11 +75,11 @@ pub struct Load {
     event_ttl: Duration,
     lease: Mutex<Option<Lease>>,
     meter: RefCell<Meter>,
-    /// What the store acknowledged.
+    /// The writes that the store acknowledged.
     pub ledger: RefCell<Ledger>,
-    /// Requests without an answer, or with an error.
+    /// Requests without a response, or with an error.
     pub refused: RefCell<Complaints>,
-    /// Answers that cannot be right.
+    /// Incorrect responses.
     pub wrong: RefCell<Complaints>,
 }
 

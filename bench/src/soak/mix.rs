@@ -44,14 +44,14 @@ pub enum Operation {
 #[derive(Debug)]
 pub struct Mix {
     source: Source,
-    /// Objects that exist when all requests so far were carried out.
+    /// Objects that exist once all requests so far are applied.
     existing: Vec<u64>,
     created: u64,
     events: u64,
 }
 
 impl Mix {
-    /// Begins with [`OBJECTS`] objects.
+    /// Starts with [`OBJECTS`] objects.
     pub fn new(seed: u64) -> Self {
         Self { source: Source::new(seed), existing: (0..OBJECTS).collect(), created: OBJECTS, events: 0 }
     }
@@ -120,7 +120,7 @@ mod tests {
     }
 
     #[test]
-    fn only_what_exists_is_written_read_or_deleted() {
+    fn only_existing_objects_are_written_read_or_deleted() {
         let mut existing: HashSet<u64> = (0..OBJECTS).collect();
         let mut events = 0;
         for operation in drawn(1, 100_000) {

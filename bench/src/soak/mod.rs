@@ -52,10 +52,10 @@ use crate::table;
 use crate::tasks::all_well;
 use crate::window::histogram;
 
-/// Loads one server after the other, prints a row for each minute and writes what the arguments ask for.
+/// Loads each server in turn, prints a row for each minute and writes what the arguments ask for.
 ///
-/// # Errors
-/// [`Error::OutOfBounds`] when Quorate did not keep its pace; others when that could not be found out.
+/// # Errors [`Error::OutOfBounds`] when Quorate did not sustain its performance; others when that could not be
+/// determined.
 pub async fn run(arguments: &Soak) -> Result<()> {
     let Comparison { programs: [quorate, etcd], data, machine, versions } =
         Comparison::prepare(&arguments.servers, [Kind::Quorate, Kind::Etcd], &arguments.command())?;
@@ -103,8 +103,9 @@ fn seconds_of(kind: Kind, arguments: &Soak) -> u64 {
     }
 }
 
-/// [`PART_OF_MOST`] percent of what etcd answers at most when its history has its full size. Before, it answers more than it can for long.
-async fn find_rate(program: &Path, folder: &Path, arguments: &Soak) -> Result<u64> {
+/// [`PART_OF_MOST`] percent of etcd's maximum throughput once its history has reached full size. Before that, its
+/// throughput is higher than it can sustain.
+async fn find_rate(program: &Path, dir: &Path, arguments: &Soak) -> Result<u64> {
     let (kind, schedule) = (Kind::Etcd, Schedule::of(arguments.seconds));
     let (warm_up, window) = (schedule.warm_up, schedule.window);
     eprintln!(
@@ -114,7 +115,7 @@ async fn find_rate(program: &Path, folder: &Path, arguments: &Soak) -> Result<u6
         warm_up.as_secs(),
         window.as_secs()
     );
-    let (mut observer, load, _watchers) = prepare(kind, program, folder, arguments).await?;
+    let (mut observer, load, _watchers) = prepare(kind, program, dir, arguments).await?;
     let started = Instant::now();
     let mut operator = JoinSet::new();
     operator.spawn_local(upkeep::compact(load.clone(), schedule));
@@ -125,7 +126,7 @@ async fn find_rate(program: &Path, folder: &Path, arguments: &Soak) -> Result<u6
     let (row, latencies) = observer.row(window).await?;
 
     let (answered, refused) = (latencies.len(), load.refused.take());
-    tell(kind, &refused);
+    report(kind, &refused);
     if refused.count >= answered {
         return Err(Error::NoMost { server: kind.name(), answered, refused: refused.count });
     }
@@ -135,21 +136,16 @@ async fn find_rate(program: &Path, folder: &Path, arguments: &Soak) -> Result<u6
 }
 
 /// Starts the members with the initial objects, and all watchers. There is no load yet.
-async fn prepare(
-    kind: Kind,
-    program: &Path,
-    folder: &Path,
-    arguments: &Soak,
-) -> Result<(Observer, Rc<Load>, Watchers)> {
-    let cluster = Cluster::start(kind, program, &folder.join(kind.name())).await?;
+async fn prepare(kind: Kind, program: &Path, dir: &Path, arguments: &Soak) -> Result<(Observer, Rc<Load>, Watchers)> {
+    let cluster = Cluster::start(kind, program, &dir.join(kind.name())).await?;
     let load = Load::prepare(&cluster, arguments.seed, Schedule::of(arguments.seconds).event_ttl).await?;
     let watchers = Watchers::start(&cluster, &load).await?;
     Ok((Observer::start(cluster, load.clone()).await?, load, watchers))
 }
 
-async fn soak(kind: Kind, program: &Path, folder: &Path, (rate, arguments): (u64, &Soak)) -> Result<Soaked> {
+async fn soak(kind: Kind, program: &Path, dir: &Path, (rate, arguments): (u64, &Soak)) -> Result<Soaked> {
     let schedule = Schedule::of(arguments.seconds).cut(seconds_of(kind, arguments));
-    let (mut observer, load, watchers) = prepare(kind, program, folder, arguments).await?;
+    let (mut observer, load, watchers) = prepare(kind, program, dir, arguments).await?;
     eprintln!("{} warms up for {} s", kind.name(), schedule.warm_up.as_secs());
     let counted_from = Instant::now() + schedule.warm_up;
     let (mut clients, mut operator) = (JoinSet::new(), JoinSet::new());
@@ -165,7 +161,7 @@ async fn soak(kind: Kind, program: &Path, folder: &Path, (rate, arguments): (u64
         if number + 1 < schedule.rows {
             observer.wait_until(counted_from + schedule.end_of(number)).await?;
         } else {
-            // The last row has the last answers, too.
+            // The last row has the last responses, too.
             all_well(std::mem::take(&mut clients)).await?;
         }
         let (row, latencies) = observer.row(counted_from.elapsed()).await?;
@@ -187,14 +183,14 @@ async fn soak(kind: Kind, program: &Path, folder: &Path, (rate, arguments): (u64
         Err(error) => load.complain(&error),
     }
     let (refused, wrong) = (load.refused.take(), load.wrong.take());
-    tell(kind, &refused);
-    tell(kind, &wrong);
+    report(kind, &refused);
+    report(kind, &wrong);
     let p99 = |part: &hdrhistogram::Histogram<u64>| milliseconds(part.value_at_quantile(0.99));
     Ok(Soaked { server: kind, warm_up, rows, first_p99_ms: p99(&first), last_p99_ms: p99(&last), refused, wrong })
 }
 
-/// Shows the first of what went wrong.
-fn tell(server: Kind, complaints: &Complaints) {
+/// Prints the first complaints.
+fn report(server: Kind, complaints: &Complaints) {
     for complaint in &complaints.first {
         eprintln!("{}: {complaint}", server.name());
     }

@@ -14,7 +14,7 @@ use super::row::{Interval, Row};
 use crate::error::Result;
 use crate::server::Server;
 
-/// A member that has ended is noticed so soon, and not only when a row is due.
+/// A member's exit is noticed within this time, and not only when a row is due.
 const LOOK_EVERY: Duration = Duration::from_secs(1);
 
 /// A cluster and its last readings. Dropping it stops the members.
@@ -30,7 +30,7 @@ pub struct Observer {
 }
 
 impl Observer {
-    /// The first row begins now.
+    /// The first row starts now.
     pub async fn start(mut cluster: Cluster, load: Rc<Load>) -> Result<Self> {
         let before = read_all(&mut cluster).await?;
         let term = load.ledger.borrow().term;

@@ -17,18 +17,18 @@ pub struct Pace {
 }
 
 impl Pace {
-    /// Begins.
+    /// Starts the timer.
     pub fn start() -> io::Result<Self> {
         let timer = TimerFd::new(ClockId::CLOCK_MONOTONIC, TimerFlags::TFD_NONBLOCK | TimerFlags::TFD_CLOEXEC)?;
         let every = TimeSpec::from_duration(Duration::from_millis(1));
         let started = Instant::now();
         timer.set(Expiration::Interval(every), TimerSetTimeFlags::empty())?;
-        // SAFETY: the descriptor is owned by what it is registered with, and so is open as long.
+        // SAFETY: the `AsyncFd` owns the descriptor, so it stays open for as long as it is registered.
         let timer = unsafe { AsyncFd::register_with_interest(OwnedFd::from(timer), Interest::READABLE) }?;
         Ok(Self { timer, started })
     }
 
-    /// Waits for the next tick, or returns at once when one has passed since the last.
+    /// Waits for the next tick, or returns immediately when one has passed since the last.
     pub async fn tick(&self) -> io::Result<()> {
         let read = |timer: &OwnedFd| -> io::Result<usize> { Ok(nix::unistd::read(timer, &mut [0; 8])?) };
         self.timer.async_io(Interest::READABLE, read).await.map(drop)

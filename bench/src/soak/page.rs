@@ -144,14 +144,14 @@ mod tests {
     }
 
     #[test]
-    fn what_is_above_its_limit_is_marked() {
+    fn a_value_above_its_limit_is_marked() {
         let table = bounds(&both());
         assert_eq!(table.heading, ["metric", "limit", "quorate", "etcd"]);
         assert_eq!(table.rows[3][1..], ["1.20", "1.20", "2 !"]);
     }
 
     #[test]
-    fn the_rows_of_one_time_stand_together() {
+    fn the_rows_of_one_time_are_grouped() {
         let table = minutes(&both());
         let servers: Vec<&str> = table.rows.iter().map(|row| row[1].as_str()).collect();
         assert_eq!(servers, ["quorate", "etcd"].repeat(4));
@@ -160,7 +160,7 @@ mod tests {
     }
 
     #[test]
-    fn the_page_tells_what_was_run_and_what_came_of_it() {
+    fn the_page_reports_what_was_run_and_the_result() {
         let report = Report {
             machine: machine(),
             versions: vec!["quorate 0".into(), "etcd 3".into()],

@@ -12,12 +12,13 @@ use crate::error::Result;
 
 /// Maximum number of requests in flight. Further requests wait here, and the wait counts towards their latency.
 const IN_FLIGHT_MAX: usize = 10_000;
-/// The load of a soak, in percent of what etcd answers at most.
+/// The load of a soak, in percent of etcd's maximum throughput.
 pub const PART_OF_MOST: u64 = 70;
 /// Clients that find the most a server can do.
 pub const CLIENTS: usize = 256;
 
-/// An open loop: so many requests per second for so many whole seconds. Ends when all are answered or given up.
+/// An open loop at the given rate, for a whole number of seconds. Returns when all requests have completed or been
+/// abandoned.
 pub async fn press(load: Rc<Load>, rate: u64, length: Duration) -> Result<()> {
     let mut left = rate * length.as_secs();
     let next = |due| {
@@ -51,7 +52,7 @@ pub async fn keep_rate<Request: Future<Output = ()> + 'static>(
     Ok(())
 }
 
-/// Whether there was a request that has ended.
+/// Whether a request has finished.
 fn sound(ended: Option<std::result::Result<(), JoinError>>) -> bool {
     ended.map(|ended| ended.expect("a request does not panic")).is_some()
 }

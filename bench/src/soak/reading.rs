@@ -34,7 +34,7 @@ pub struct Reading {
     pub written_bytes: u64,
     /// Its disk usage.
     pub disk: Disk,
-    /// Size of the database without what is free in it, as the member says.
+    /// Size of the database excluding free space, as the member reports it.
     pub in_use_bytes: Option<f64>,
     /// Heartbeats that it sent too late.
     pub late_heartbeats: Option<f64>,
@@ -75,7 +75,7 @@ async fn read(member: &mut Server) -> Result<Reading> {
     })
 }
 
-/// By HTTP/1.0, whose answer comes in one piece.
+/// Uses HTTP/1.0, whose response is not chunked.
 async fn metrics(address: SocketAddr) -> std::io::Result<String> {
     let mut stream = TcpStream::connect(address).await?;
     stream.write_all(format!("GET /metrics HTTP/1.0\r\nHost: {address}\r\n\r\n").as_bytes()).await?;
@@ -98,8 +98,8 @@ impl Disk {
     }
 
     /// Adds the files of a directory. Files that disappear during the scan are ignored.
-    fn add(&mut self, folder: &Path, is_log: bool) {
-        for entry in fs::read_dir(folder).into_iter().flatten().flatten() {
+    fn add(&mut self, dir: &Path, is_log: bool) {
+        for entry in fs::read_dir(dir).into_iter().flatten().flatten() {
             let Ok(metadata) = entry.metadata() else { continue };
             if metadata.is_dir() {
                 self.add(&entry.path(), is_log || entry.file_name() == LOG);
@@ -127,17 +127,17 @@ mod tests {
     }
 
     #[test]
-    fn the_log_is_told_from_all_other_files() {
-        let folder = tempfile::tempdir().unwrap();
+    fn the_log_is_distinguished_from_all_other_files() {
+        let dir = tempfile::tempdir().unwrap();
         for (name, length) in [("member/wal/0.wal", 1 << 16), ("member/snap/db", 1 << 17), ("member.json", 1)] {
-            let file = folder.path().join(name);
+            let file = dir.path().join(name);
             fs::create_dir_all(file.parent().unwrap()).unwrap();
             let mut file = fs::File::create(file).unwrap();
             file.write_all(&vec![1; length]).unwrap();
             // Some file systems give a file its blocks only then.
             file.sync_all().unwrap();
         }
-        let disk = Disk::of(folder.path());
+        let disk = Disk::of(dir.path());
         assert!(disk.log >= 1 << 16 && disk.rest > 1 << 17 && disk.log < disk.rest, "{disk:?}");
     }
 }

@@ -20,9 +20,9 @@ pub struct Interval<'a> {
     pub length: Duration,
     /// The clients' responses.
     pub meter: &'a Meter,
-    /// Terms that began.
+    /// Number of new terms.
     pub elections: u64,
-    /// Rows that compactions had given up by its end.
+    /// Rows that compactions had made obsolete by its end.
     pub given_up: u64,
     /// CPU steal time on a virtual machine.
     pub stolen_percent: Option<f64>,
@@ -47,7 +47,7 @@ pub struct Row {
     pub disk_over_use: Option<f64>,
     /// By one member on average.
     pub written_bytes_per_put: Option<f64>,
-    /// Rows that a compaction gave up and a member still has.
+    /// Rows that a compaction made obsolete and that a member still has.
     pub rows_to_sweep: Option<f64>,
     /// Sum over all members.
     pub cpu_us_per_operation: Option<f64>,
@@ -185,12 +185,12 @@ pub(super) mod tests {
     }
 
     #[test]
-    fn the_warm_up_is_no_time_that_counts() {
+    fn the_warm_up_does_not_count_as_measured_time() {
         assert_eq!(Row { end_seconds: 0.0, ..row() }.cells(Kind::Quorate)[..2], ["warm-up", "quorate"]);
     }
 
     #[test]
-    fn what_a_member_does_not_show_is_left_out() {
+    fn values_that_a_member_does_not_expose_are_omitted() {
         let stretch_meter = Meter { latencies: histogram(), writes: 0 };
         let (end, length) = (Duration::from_secs(1), Duration::from_secs(1));
         let stretch = Interval { end, length, meter: &stretch_meter, elections: 0, given_up: 0, stolen_percent: None };

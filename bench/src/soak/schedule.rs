@@ -4,20 +4,20 @@ use std::time::Duration;
 
 /// A longer run has a row for each minute, a shorter one this many rows, if none is shorter than a second.
 const ROWS_MIN: u64 = 10;
-/// The load of the first and of the last of so many parts is compared: ten minutes of an hour.
+/// The load of the first and of the last of this many parts is compared: ten minutes of an hour.
 const PARTS: usize = 6;
 /// As an API server of Kubernetes compacts.
 const COMPACT_EVERY: Duration = Duration::from_secs(300);
 /// Readers and watchers may lag by one compaction interval, and on a busy machine they lag by seconds.
 const COMPACT_EVERY_MIN: Duration = Duration::from_secs(3);
-/// A run has so many intervals between compactions, if they are long enough, and so many between defragmentations.
+/// The minimum numbers of compaction intervals (if these are long enough) and of defragmentation intervals in a run.
 const COMPACTIONS_MIN: u64 = 12;
 const DEFRAGMENTATIONS_MIN: u32 = 4;
 const DEFRAGMENT_EVERY: Duration = Duration::from_secs(900);
-/// A compaction gives up what was old at the one before. So the history grows for so many intervals between them, and from then on it has this size
-/// before each compaction and half of it after.
+/// A compaction discards the revisions that were old at the previous one. So the history grows for this many intervals
+/// between them, and from then on it has this size before each compaction and half of it after.
 const INTERVALS_OF_HISTORY: u32 = 2;
-/// The most that etcd answers is counted over this part of the length, but no less and no more than these seconds.
+/// etcd's maximum throughput is measured over this fraction of the run, clamped to these numbers of seconds.
 const WINDOW_PART: u64 = 20;
 const WINDOW_SECONDS: (u64, u64) = (2, 60);
 /// A lease must outlive the requests that attach events to it, also when the server stumbles.
@@ -30,7 +30,8 @@ pub struct Schedule {
     pub warm_up: Duration,
     /// Duration of the measured load.
     pub length: Duration,
-    /// In which it is counted what etcd answers at most. It follows a warm-up, too, and begins with a compaction.
+    /// The window in which etcd's maximum throughput is measured. It also follows a warm-up, and starts with a
+    /// compaction.
     pub window: Duration,
     /// Number of result rows, which cover equal intervals.
     pub rows: usize,
@@ -43,7 +44,7 @@ pub struct Schedule {
 }
 
 impl Schedule {
-    /// For a load of which so many seconds count.
+    /// The schedule for a load with the given number of measured seconds.
     pub fn of(seconds: u64) -> Self {
         let length = Duration::from_secs(seconds);
         let compact_every = Duration::from_secs(seconds / COMPACTIONS_MIN).clamp(COMPACT_EVERY_MIN, COMPACT_EVERY);
@@ -58,7 +59,7 @@ impl Schedule {
         }
     }
 
-    /// The first part of this schedule: the whole warm-up, and so many seconds that count.
+    /// The first part of this schedule: the whole warm-up, and the given number of measured seconds.
     pub fn cut(self, seconds: u64) -> Self {
         let Self { length, rows, .. } = Self::of(seconds);
         Self { length: length.min(self.length), rows: rows.min(self.rows), ..self }

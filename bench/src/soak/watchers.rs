@@ -18,7 +18,7 @@ use super::load::Load;
 use crate::error::Result;
 use crate::grpc::Stream;
 
-/// How many there are.
+/// The number of watchers.
 pub const WATCHERS: usize = MEMBERS * PREFIXES;
 /// Connections to each member that its watchers share.
 const CONNECTIONS: usize = 4;
@@ -50,7 +50,7 @@ impl Watchers {
             }
             for (of, connection) in (0..PREFIXES).zip(connections.iter().cycle()) {
                 let (key, range_end) = keys::range(of);
-                // An API server wants what was there before, too.
+                // An API server also requests the previous value.
                 let create = WatchCreateRequest {
                     key,
                     range_end,

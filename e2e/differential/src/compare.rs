@@ -11,7 +11,7 @@ use crate::names::{Names, Word};
 use crate::outcome::Outcome;
 use crate::wire;
 
-/// How often each rule changed an answer or kept a request back.
+/// How often each rule changed a response or withheld a request.
 pub type Used = BTreeMap<Rule, u64>;
 
 /// Rounds of seconds and of the way between two questions, in the time that a lease has left.
@@ -31,7 +31,7 @@ pub struct View<'a> {
 }
 
 impl View<'_> {
-    /// Normalises all messages of an answer.
+    /// Normalises all messages of a response.
     pub fn outcome(&self, outcome: &mut Outcome, used: &mut Used) {
         outcome.messages.iter_mut().for_each(|message| self.message(message, used));
     }
@@ -188,8 +188,8 @@ pub fn by_watcher(messages: &[DynamicMessage]) -> ByWatcher {
     watchers
 }
 
-/// Bytes of wanted events after which a message of ours ends at the next revision: `CHUNK_BYTES_MAX` of the store's watch sessions. The
-/// events of all watchers of a stream that are behind count together.
+/// Bytes of wanted events after which a Quorate message ends at the next revision: `CHUNK_BYTES_MAX` of the store's
+/// watch sessions. The events of all watchers of a stream that are unsynced count together.
 const LONG_BYTES_MIN: usize = 1 << 20;
 
 /// The last message of a watcher: its position among the joined messages and among the watcher's, and the stream's byte
@@ -254,8 +254,8 @@ fn goes_on(before: &DynamicMessage, message: &DynamicMessage) -> bool {
     !events(before).is_empty() && !events(message).is_empty() && rest(before) == rest(message)
 }
 
-/// As [`by_watcher`], for watchers that were behind when something was written: where one message ends and the next one begins
-/// depends on when each was sent, and so do the headers. Events, their order and everything else remain.
+/// As [`by_watcher`], for watchers that were behind when something was written: where one message ends and the next one
+/// starts depends on when each was sent, and so do the headers. Events, their order and everything else remain.
 pub fn by_watcher_behind(messages: &[DynamicMessage]) -> ByWatcher {
     let mut watchers = ByWatcher::new();
     for message in messages {

@@ -13,12 +13,13 @@ use std::fmt::Write;
 use std::path::{Path, PathBuf};
 
 use crate::Error;
+pub use crate::compat::in_corpus::*;
 use crate::generate::Sequence;
 use crate::server::Setting;
 use crate::step::Step;
 
 /// The directory of the findings in the source tree.
-pub fn folder() -> PathBuf {
+pub fn dir() -> PathBuf {
     Path::new(env!("CARGO_MANIFEST_DIR")).join("corpus")
 }
 
@@ -26,8 +27,8 @@ pub fn folder() -> PathBuf {
 ///
 /// # Errors
 /// A file cannot be read, or a line is not a valid step.
-pub fn load(folder: &Path) -> Result<Vec<(PathBuf, Sequence)>, Error> {
-    let entries = std::fs::read_dir(folder).map_err(Error::io("read", folder))?;
+pub fn load(dir: &Path) -> Result<Vec<(PathBuf, Sequence)>, Error> {
+    let entries = std::fs::read_dir(dir).map_err(Error::io("read", dir))?;
     let mut paths: Vec<PathBuf> = entries.flatten().map(|entry| entry.path()).collect();
     paths.retain(|path| path.extension().is_some_and(|extension| extension == "txt"));
     paths.sort();
@@ -98,7 +99,7 @@ mod tests {
 
     #[test]
     fn every_finding_is_readable_and_says_what_it_was() {
-        for (path, sequence) in load(&folder()).unwrap() {
+        for (path, sequence) in load(&dir()).unwrap() {
             assert!(std::fs::read_to_string(&path).unwrap().starts_with("# "), "{}", path.display());
             assert!(sequence.steps.len() < 60, "{} is not small", path.display());
         }

@@ -88,7 +88,7 @@ impl Coverage {
         }
     }
 
-    /// Counts an answer on which both servers agree.
+    /// Counts a response on which both servers agree.
     pub fn answered(&mut self, outcome: &Outcome) {
         outcome.messages.iter().for_each(|message| fields(message, &mut self.answers));
         if let Some(error) = &outcome.error {
@@ -137,7 +137,7 @@ impl Coverage {
         missing
     }
 
-    /// The table: what was reached, how often.
+    /// The coverage table: each item, and how often it was reached.
     pub fn table(&self) -> String {
         let mut text = String::new();
         let sections = [
@@ -193,7 +193,7 @@ fn fields(message: &DynamicMessage, counts: &mut Counts) {
     }
 }
 
-/// All that [`fields`] can count of a kind of message.
+/// Everything that [`fields`] can count in a message type.
 fn universe(message: &MessageDescriptor, names: &mut BTreeSet<String>) {
     for field in message.fields() {
         let name = format!("{}.{}", message.name(), field.name());

@@ -27,7 +27,7 @@ pub enum Error {
 }
 
 impl Error {
-    /// For `map_err`: an input or output error with what was being done to which path.
+    /// For `map_err`: adds the operation and the path to an I/O error.
     pub fn io(doing: &'static str, path: impl Into<PathBuf>) -> impl FnOnce(std::io::Error) -> Error {
         let path = path.into();
         move |source| Error::Io { doing, path, source }

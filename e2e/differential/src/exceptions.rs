@@ -67,102 +67,103 @@ impl Rule {
     pub fn text(self) -> (&'static str, &'static str) {
         match self {
             Rule::ChosenIds => (
-                "The value of an id that the server chose (a lease granted without one, an added member)",
-                "it is random; the same name stands for it on both sides",
+                "The value of an ID that the server chose (a lease granted without an ID, an added member)",
+                "the ID is random; the same placeholder replaces it on both sides",
             ),
-            Rule::ClientUrls => ("Client URLs of members", "the servers listen on ports of their own"),
+            Rule::ClientUrls => ("Client URLs of members", "the servers listen on different ports"),
             Rule::StatusNumbers => (
                 "Status: `dbSize`, `dbSizeInUse`, `raftIndex`, `raftAppliedIndex`, except that none may be 0",
-                "the database and the log are different ones",
+                "the servers have different storage engines and Raft logs",
             ),
             Rule::StorageVersion => {
-                ("Status: `storageVersion`", "etcd's follows the version of the cluster some seconds after a start")
+                ("Status: `storageVersion`", "etcd updates it to the cluster version a few seconds after startup")
             }
-            Rule::SpacesInText => {
-                ("Status: two spaces in a text of `errors` count as one", "Go varies them from one build to the next")
-            }
-            Rule::AlarmsOrder => ("Alarm and Status: the order of the alarms", "etcd's is a hash map's"),
-            Rule::TimeLeft => (
-                "TimeToLive: seconds that passed since the grant, up to the length of the sequence",
-                "the servers are asked one after the other",
+            Rule::SpacesInText => (
+                "Status: two consecutive spaces in an entry of `errors` count as one",
+                "Go varies the spacing between builds",
             ),
-            Rule::LeaseKeysOrder => ("TimeToLive: the order of a lease's keys", "etcd's is a hash map's"),
+            Rule::AlarmsOrder => ("Alarm and Status: the order of the alarms", "etcd returns them in hash map order"),
+            Rule::TimeLeft => (
+                "TimeToLive: the seconds elapsed since the grant, up to the duration of the sequence",
+                "the servers are queried one at a time",
+            ),
+            Rule::LeaseKeysOrder => ("TimeToLive: the order of a lease's keys", "etcd returns them in hash map order"),
             Rule::LeasesOrder => (
-                "LeaseLeases: the order among leases of one TTL",
-                "etcd has nanoseconds, and after an election the order of a hash map; Quorate milliseconds, then age",
+                "LeaseLeases: the order of leases with the same TTL",
+                "etcd sorts by nanoseconds, and uses hash map order after an election; Quorate sorts by milliseconds, then by age",
             ),
             Rule::HashOfChosenLease => (
-                "HashKV: `hash`, from when a key was put with a lease whose id the server chose",
-                "the id is in what is hashed",
+                "HashKV: `hash`, once a key has been put with a lease whose ID the server chose",
+                "the lease ID is part of the hashed data",
             ),
             Rule::OrderOfChosenLeases => (
-                "No transaction asks whether a lease is greater or less than one whose id the server chose",
-                "these ids are random, so they differ",
+                "No transaction compares a lease as greater or less than a lease whose ID the server chose",
+                "these IDs are random, so they differ",
             ),
             Rule::HashAfterRestart => (
-                "HashKV is not asked, after a restart, at a revision that was compacted at before",
-                "etcd, killed within 100 ms of the compaction, carries it out once more and has its hash again; Quorate makes it anew",
+                "After a restart, HashKV is not called at a revision that was the target of an earlier compaction",
+                "if killed within 100 ms of the compaction, etcd repeats it and has its cached hash again; Quorate recomputes the hash",
             ),
             Rule::HashOfNothing => (
-                "HashKV is not asked at the newest revision once revision 0 was compacted at",
-                "etcd takes the 0 that stands for the newest for that revision, and answers with the hash of nothing",
+                "HashKV is not called at the latest revision after a compaction at revision 0",
+                "etcd mistakes the 0 that means \"latest\" for the compacted revision 0, and returns the hash of no data",
             ),
             Rule::EnabledDowngrade => (
-                "No downgrade is enabled, only asked for and canceled",
-                "etcd lowers the version of the cluster seconds later, Quorate sooner; `store/server/tests/rpc/downgrade.rs` waits for both",
+                "Downgrades are only validated and canceled, never enabled",
+                "etcd lowers the cluster version seconds later, Quorate sooner; `store/server/tests/rpc/downgrade.rs` waits for both",
             ),
             Rule::TextOfUndecodable => (
-                "The text of the error for a request that does not decode",
-                "it is that of a protobuf library; the code is compared",
+                "The error message for a request that cannot be decoded",
+                "the message comes from a protobuf library; the status code is compared",
             ),
             Rule::AfterCompactionCanceled => (
-                "Nothing more is requested on a watch stream whose watcher was canceled by compaction",
-                "to etcd that watcher keeps its id and stays behind for ever, Quorate forgets it",
+                "No further requests are sent on a watch stream whose watcher was canceled by compaction",
+                "in etcd that watcher keeps its ID and stays unsynced indefinitely; Quorate removes it",
             ),
             Rule::PutBehindDeleteFromKey => (
-                "Nothing is compacted or hashed at the revision of a transaction that deletes with `--from-key` and puts",
-                "etcd loses the put, Quorate keeps it",
+                "No compaction or hash at the revision of a transaction that both deletes with `--from-key` and puts",
+                "etcd loses the put; Quorate keeps it",
             ),
             Rule::IgnoreBehindDelete => (
-                "No transaction deletes and puts with `ignore_value` or `ignore_lease`",
-                "etcd panics when it is the same key, Quorate answers `etcdserver: key not found`",
+                "No transaction both deletes and puts with `ignore_value` or `ignore_lease`",
+                "if both use the same key, etcd panics; Quorate returns `etcdserver: key not found`",
             ),
             Rule::UrlsThatDoNotParse => {
-                ("MemberUpdate is not sent URLs that do not parse", "etcd keeps them, Quorate refuses them")
+                ("MemberUpdate is not called with unparsable URLs", "etcd stores them; Quorate rejects them")
             }
             Rule::RefusedChange => (
-                "No restart after a change of members that was refused for its URLs or as one learner too many",
-                "etcd carries it out when it replays its log; Quorate refuses it again",
+                "No restart after a membership change that was rejected for its URLs or for exceeding the learner limit",
+                "etcd applies the change when it replays its log; Quorate rejects it again",
             ),
             Rule::CompactedAtZero => (
-                "No restart after a compaction at revision 0, until one at a higher revision",
-                "etcd, killed within 100 ms of it, has forgotten it and takes it once more; Quorate keeps it",
+                "No restart after a compaction at revision 0, until a compaction at a higher revision",
+                "if killed within 100 ms of the compaction, etcd loses it and accepts it again; Quorate persists it",
             ),
             Rule::LargeOfBadVersion => (
-                "No request above 500 000 bytes has a client version that is not UTF-8",
-                "etcd refuses it for its size, Quorate for the version, at which it looks first",
+                "No request above 500 000 bytes has a client version that is invalid UTF-8",
+                "etcd rejects it for its size; Quorate rejects it for the version, which it checks first",
             ),
             Rule::UnstableSort => (
-                "No more than 12 keys are sorted by anything but the key",
-                "from there on Go's sort leaves the order of equals open; Quorate keeps that of the keys",
+                "No more than 12 keys are sorted by a field other than the key",
+                "above that, Go's sort is unstable; Quorate keeps equal elements in key order",
             ),
             Rule::OwnCorruption => (
-                "No CORRUPT alarm names the member that is asked, or nobody (0)",
-                "etcd goes on serving its reads; Quorate serves nothing of it until it is rebuilt, and disarms the alarm of member 0 when the members agree",
+                "No CORRUPT alarm names the queried member, or member 0",
+                "etcd continues to serve that member's reads; Quorate serves nothing from it until it is rebuilt, and disarms an alarm for member 0 when the members agree",
             ),
             Rule::WhoAnswers => (
-                "With three members of Quorate: `cluster_id`, `member_id` and `raft_term` of headers",
-                "the cluster has other members, and elections of its own",
+                "With three Quorate members: `cluster_id`, `member_id` and `raft_term` in headers",
+                "the cluster has different members, and holds its own elections",
             ),
             Rule::LongMessages => (
-                "Watch: where messages with events end, when those of a stream are 1 MiB together or more",
-                "etcd sends a watcher from the past up to 1 000 revisions in one message, which a client need not take; Quorate ends it at the next revision",
+                "Watch: the boundaries between event messages, when a stream's messages total 1 MiB or more",
+                "etcd sends an unsynced watcher up to 1 000 revisions in one message, which may exceed the client's limit; Quorate ends the message at the next revision",
             ),
         }
     }
 }
 
-/// RPCs that are not compared here, by name or by the beginning of it, and what compares them instead.
+/// RPCs that are not compared here, by name or name prefix, and the tests that compare them instead.
 pub const ELSEWHERE: [(&str, &str); 8] = [
     ("Auth.User", "it changes who may call: store/server/tests/rpc/users.rs"),
     ("Auth.Role", "it changes who may call: store/server/tests/rpc/users.rs"),
@@ -199,7 +200,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_compared_elsewhere_is_named_by_rpcs_that_exist() {
+    fn the_rpcs_that_are_compared_elsewhere_exist() {
         let found = wire::methods().iter().filter(|method| is_elsewhere(&method.name)).count();
         assert_eq!(found, 13 + 2 + 2 + 5 + 2, "of users and roles, the switches, Lock, Election and Maintenance");
         assert!(!is_elsewhere("Maintenance.HashKV") && !is_elsewhere("Auth.AuthStatus"));

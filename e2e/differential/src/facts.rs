@@ -17,7 +17,7 @@ pub struct Facts {
     /// Revisions that must not be compacted at.
     pub kept: BTreeSet<i64>,
     pub hash_has_chosen: bool,
-    /// A change of members came into the log and was refused there.
+    /// A membership change was appended to the log and rejected when it was applied.
     pub refused_change: bool,
     /// The TTL of each lease, in seconds.
     pub ttls: BTreeMap<i64, i64>,

@@ -1,11 +1,13 @@
-//! Comparison with etcd. It sends the same generated requests to a real etcd and to Quorate, and every answer, error text, header and
-//! watch message must be the same, up to the rules of [`exceptions`].
+//! Comparison with etcd. It sends the same generated requests to a real etcd and to Quorate, and every response, error
+//! text, header and watch message must be the same, up to the rules of [`exceptions`].
 //!
-//! Reading order: [`step`] (a line of a sequence) with [`names`], [`generate`] (sequences from seeds), [`run`] (plays one) with
-//! [`session`] (one side), [`outcome`] (how a call ended), [`watching`] (watch streams) and [`compare`]; [`coverage`] (what was reached),
-//! [`shrink`], [`corpus`] (past findings) and [`suite`] (many sequences, until the time is over).
+//! Reading order: [`step`] (a line of a sequence) with [`names`], [`generate`] (sequences from seeds), [`run`] (plays
+//! one) with [`session`] (one side), [`outcome`] (how a call ended), [`watching`] (watch streams) and [`compare`];
+//! [`coverage`] (what was reached), [`shrink`], [`corpus`] (past findings) and [`suite`] (many sequences, until the
+//! time is over).
 
 pub mod compare;
+mod compat;
 pub mod corpus;
 pub mod coverage;
 mod error;

@@ -4,7 +4,7 @@
 //! In a step's message, such a name is encoded as a number from a reserved range. It is replaced with each server's own
 //! value just before the step is sent, and mapped back in the responses.
 
-/// The distance from `now` and `compacted` that a word can say.
+/// The distance from `now` and `compacted` that a word can express.
 const REACH: i64 = 1_000_000;
 const NOW: i64 = 5_000_000_000_000_000_000;
 const COMPACTED: i64 = 6_000_000_000_000_000_000;
@@ -26,7 +26,7 @@ pub struct Names {
     pub client_urls: Vec<String>,
 }
 
-/// What a number in a step stands for.
+/// The meaning of a number in a step.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Word {
     /// The newest revision, and an offset.
@@ -35,7 +35,7 @@ pub enum Word {
     Compacted(i64),
     /// The n-th lease whose id the server chose, from 1.
     Lease(usize),
-    /// The answering member (0), or the n-th that was added.
+    /// The responding member (0), or the n-th that was added.
     Member(usize),
 }
 

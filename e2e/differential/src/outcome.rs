@@ -2,7 +2,7 @@
 
 use prost_reflect::DynamicMessage;
 
-/// The most characters of an answer that a report shows.
+/// The maximum number of characters of a response that a report shows.
 const SHOWN_MAX: usize = 4_000;
 
 /// How a call ended that did not succeed.
@@ -27,21 +27,21 @@ impl Status {
     }
 }
 
-/// The answer to a call: its messages, one unless it streams, and the error at their end.
+/// The response to a call: its messages (one, unless the call streams) and the final error.
 #[derive(Debug, Clone, PartialEq)]
 pub struct Outcome {
     pub messages: Vec<DynamicMessage>,
     pub error: Option<Status>,
 }
 
-/// Two answers that are not the same.
+/// Two responses that differ.
 pub struct Difference {
     pub what: String,
     pub quorate: String,
     pub etcd: String,
 }
 
-/// A text cut to what a report shows.
+/// Truncates a text to the length that a report shows.
 pub fn shortened(text: String) -> String {
     match text.char_indices().nth(SHOWN_MAX) {
         Some((end, _)) => format!("{}… ({} bytes)", &text[..end], text.len()),

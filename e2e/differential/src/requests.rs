@@ -6,7 +6,7 @@ use quorate_api::etcdserverpb::request_op::Request as Op;
 
 use crate::names::Word;
 
-/// What kinds of comparisons and operations a transaction has, in all its branches.
+/// The kinds of comparisons and operations in a transaction, across all its branches.
 #[derive(Default)]
 pub struct Ops {
     pub put: bool,
@@ -55,7 +55,7 @@ pub fn is_chosen(lease: i64) -> bool {
     matches!(Word::of(lease), Some(Word::Lease(_)))
 }
 
-/// Up to so many, Go sorts by insertion, which leaves equal ones as they were.
+/// Up to this many keys, Go uses insertion sort, which is stable.
 pub const STABLE_KEYS_MAX: i64 = 12;
 
 /// The interval of a range that is sorted by something else than the key, as a range that counts.

@@ -21,7 +21,7 @@ use crate::step::{Act, CLIENTS, Metadata, Step, show};
 use crate::watching::Watching;
 use crate::wire::{self, Method};
 
-/// Below the size that etcd refuses to receive, under the lowest limit of any sequence.
+/// Below etcd's maximum receive size, even with the lowest limit of any sequence.
 const LARGE_BYTES: usize = 500_000;
 /// How long nothing more may come over watch streams at the end.
 const QUIET: Duration = Duration::from_millis(50);
@@ -55,8 +55,7 @@ pub struct Played {
 
 /// Plays the steps up to the first difference.
 ///
-/// # Errors
-/// Those of the judge itself; that a server ends is a difference.
+/// # Errors Failures of the harness itself; a server that exits counts as a difference.
 pub async fn play(programs: &Programs, setting: &Setting, steps: &[Step]) -> Result<Played, Error> {
     let ours_flags = [&setting.flags[..], &setting.quorate_flags[..]].concat();
     let (ours, theirs) = tokio::join!(
@@ -249,7 +248,7 @@ impl Pair {
         }
     }
 
-    /// Whether a range of the step sorts so many keys that the order of equal ones is left open.
+    /// Whether a range of the step sorts so many keys that the order of equal elements is unspecified.
     async fn sorts_many(&self, step: &Step) -> bool {
         let Some(request) = step.request() else { return false };
         let mut intervals = Vec::new();
@@ -324,7 +323,7 @@ impl Pair {
         }
     }
 
-    /// Keeps what later steps need of an answer.
+    /// Saves the parts of a response that later steps need.
     fn learn(
         &mut self,
         method: &Method,

@@ -8,7 +8,7 @@ use std::process::Stdio;
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
-use quorate_harness::{cache_folder, member_flags, tie};
+use quorate_harness::{cache_dir, member_flags, tie};
 use rand::RngExt;
 use tempfile::TempDir;
 use tokio::io::{AsyncBufReadExt, AsyncRead, BufReader};
@@ -32,16 +32,15 @@ pub struct Programs {
 }
 
 impl Programs {
-    /// `quorate` beside the program that runs now (or `$QUORATE_BIN`), etcd from the cache of `make setup`.
+    /// `quorate` next to the running binary (or `$QUORATE_BIN`), etcd from the cache of `make setup`.
     ///
-    /// # Errors
-    /// Either is missing.
+    /// # Errors Either is missing.
     pub fn find() -> Result<Programs, Error> {
         let current = std::env::current_exe().map_err(Error::io("find", "the running program"))?;
         // target/PROFILE/NAME, or target/PROFILE/deps/NAME-HASH for a test
-        let beside = current.ancestors().skip(1).map(|folder| folder.join("quorate")).find(|path| path.is_file());
+        let beside = current.ancestors().skip(1).map(|dir| dir.join("quorate")).find(|path| path.is_file());
         let quorate = std::env::var_os("QUORATE_BIN").map(PathBuf::from).or(beside).unwrap_or_else(|| "quorate".into());
-        let etcd = cache_folder().join("tools/bin/etcd");
+        let etcd = cache_dir().join("tools/bin/etcd");
         for (path, remedy) in [
             (&quorate, "build it with `scripts/cargo build -p quorate --bins`, or set QUORATE_BIN"),
             (&etcd, "run `make setup`"),
@@ -131,22 +130,21 @@ pub struct Server {
 type Log = Arc<Mutex<VecDeque<String>>>;
 
 impl Server {
-    /// Starts the members of a cluster with these flags on each; a single one has the same ids whatever its program is.
+    /// Starts the members of a cluster with these flags on each; a single one has the same ids with either binary.
     ///
-    /// # Errors
-    /// A program that does not start or is not ready in time.
+    /// # Errors A server does not start or is not ready in time.
     pub async fn start_all(
         program: &Path,
         members: usize,
         flags: &[String],
-        folder: &TempDir,
+        dir: &TempDir,
     ) -> Result<Vec<Server>, Error> {
         let peers = if members == 1 { vec![Peer::lonely()] } else { Peer::free(members)? };
         let all: Vec<String> = peers.iter().enumerate().map(|(n, peer)| format!("m{n}={}", peer.advertised)).collect();
         let mut started = Vec::new();
         for (n, peer) in peers.iter().enumerate() {
             let port = Port::reserve()?;
-            let (name, data_dir) = (format!("m{n}"), folder.path().join(format!("m{n}")));
+            let (name, data_dir) = (format!("m{n}"), dir.path().join(format!("m{n}")));
             let mut arguments = member_flags(&name, &data_dir, &port.url(), &peer.listening, &peer.advertised);
             arguments.extend([
                 format!("--initial-cluster={}", all.join(",")),

@@ -21,13 +21,13 @@ use crate::step::{CLIENTS, Metadata, fill};
 use crate::stream::WatchStream;
 use crate::wire::{self, Method, RawCodec};
 
-/// No answer takes longer, also on a busy machine.
+/// Response timeout, sufficient even on a busy machine.
 pub const ANSWER_TIMEOUT: Duration = Duration::from_secs(20);
-/// Between two looks at what a server does in the background.
+/// Polling interval for a server's background work.
 const LOOK_EVERY: Duration = Duration::from_millis(5);
 /// Watchers that are behind, by both servers' metrics.
 const BEHIND: &str = "etcd_debugging_mvcc_slow_watcher_total";
-/// Compactions that an etcd has carried out since it was started.
+/// Compactions that etcd has completed since it was started.
 const COMPACTED: &str = "etcd_debugging_mvcc_db_compaction_total_duration_milliseconds_count";
 
 /// Field 1000, a varint of 1.
@@ -42,7 +42,7 @@ pub struct Session {
     channels: Vec<Channel>,
     pub streams: BTreeMap<usize, WatchStream>,
     pub names: Names,
-    _folder: TempDir,
+    _dir: TempDir,
 }
 
 impl Session {
@@ -51,17 +51,17 @@ impl Session {
     /// # Errors
     /// They do not come up.
     pub async fn start(program: &std::path::Path, members: usize, flags: &[String]) -> Result<Session, Error> {
-        // In memory where the machine has it: neither server syncs, and what is compared is not the disk.
+        // Uses memory if available: neither server syncs, and disk behaviour is not being compared.
         let memory = std::path::Path::new("/dev/shm");
-        let folder = if memory.is_dir() { tempfile::tempdir_in(memory) } else { tempfile::tempdir() };
-        let folder = folder.map_err(Error::io("create a directory in", memory))?;
-        let servers = Server::start_all(program, members, flags, &folder).await?;
+        let dir = if memory.is_dir() { tempfile::tempdir_in(memory) } else { tempfile::tempdir() };
+        let dir = dir.map_err(Error::io("create a directory in", memory))?;
+        let servers = Server::start_all(program, members, flags, &dir).await?;
         let mut session = Session {
             channels: Vec::new(),
             streams: BTreeMap::new(),
             names: Names { client_urls: servers.iter().map(Server::url).collect(), ..Names::default() },
             servers,
-            _folder: folder,
+            _dir: dir,
         };
         session.connect().await?;
         session.introduce().await?;
@@ -125,7 +125,7 @@ impl Session {
         request
     }
 
-    /// Makes a call and waits for all of its answer.
+    /// Makes a call and waits for its complete response.
     pub async fn call(
         &self,
         client: usize,
@@ -213,7 +213,7 @@ impl Session {
         self.wait_while(COMPACTED, |done| done < count).await
     }
 
-    /// Looks at a metric of every server until it is as wanted, for as long as an answer may take at most.
+    /// Polls a metric of every server until it has the expected value, for at most the response timeout.
     async fn wait_while(&self, name: &str, is_unsettled: impl Fn(u64) -> bool) -> Result<(), Error> {
         let started = std::time::Instant::now();
         for server in &self.servers {

@@ -255,7 +255,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_no_step_is_refused_with_its_line() {
+    fn an_invalid_step_is_rejected_with_its_line() {
         for line in ["", "KV.Rang key:\"a\"", "KV.Range kez:\"a\"", "@9 KV.Range", "%nothing KV.Range", "end/77"] {
             assert!(Step::parse(line).is_err(), "{line}");
         }

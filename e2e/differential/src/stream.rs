@@ -13,7 +13,7 @@ use tonic::transport::Channel;
 use crate::outcome::Status;
 use crate::wire::{Method, RawCodec};
 
-/// Requests that wait to be sent: a sequence waits for the answer of each.
+/// Maximum number of queued requests: a sequence waits for the response to each.
 const REQUESTS_MAX: usize = 16;
 
 pub struct WatchStream {

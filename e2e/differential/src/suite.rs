@@ -14,19 +14,19 @@ use crate::generate::{self, Sequence};
 use crate::run::{Divergence, play};
 use crate::server::Programs;
 
-/// What to run.
+/// The options of a run.
 #[derive(Debug, Clone)]
 pub struct Options {
     pub first_seed: u64,
     /// Steps of a sequence, about.
     pub steps: usize,
-    /// No sequence begins after this.
+    /// No sequence starts after this.
     pub duration: Duration,
     /// No more sequences than these, however much time is left.
     pub sequences_max: u64,
     /// Sequences that run at the same time; each has an etcd and a Quorate.
     pub workers: usize,
-    /// After so many differences the run ends.
+    /// The run ends after this many differences.
     pub divergences_max: usize,
 }
 
@@ -65,7 +65,7 @@ pub struct Replayed {
 /// Those of the judge itself.
 pub async fn replay(programs: &Programs) -> Result<Replayed, Error> {
     let mut replayed = Replayed::default();
-    for (path, sequence) in corpus::load(&corpus::folder())? {
+    for (path, sequence) in corpus::load(&corpus::dir())? {
         let played = play(programs, &sequence.setting, &sequence.steps).await?;
         replayed.sequences += 1;
         replayed.coverage.merge(&played.coverage);
@@ -74,10 +74,9 @@ pub async fn replay(programs: &Programs) -> Result<Replayed, Error> {
     Ok(replayed)
 }
 
-/// Plays sequences of rising seeds. Asked to stop, it reports what was compared until then.
+/// Plays sequences with increasing seeds. If asked to stop, it reports what was compared until then.
 ///
-/// # Errors
-/// Those of the judge itself.
+/// # Errors Failures of the harness itself.
 pub async fn run(programs: &Programs, options: &Options, interrupt: &Interrupt) -> Result<Report, Error> {
     let (next, stop) = (AtomicU64::new(options.first_seed), AtomicBool::new(false));
     let began = Instant::now();

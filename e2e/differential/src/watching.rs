@@ -19,7 +19,7 @@ use crate::wire::{self, flag};
 
 /// Until both sides have been sent the same; events come within milliseconds.
 const SAME_TIMEOUT: Duration = Duration::from_secs(10);
-/// For an answer that etcd may leave out.
+/// Timeout for a response that etcd may omit.
 const ANSWER_TIMEOUT: Duration = Duration::from_secs(2);
 /// Steps during which watchers may stay behind.
 const RACE_STEPS_MAX: usize = 6;
@@ -30,12 +30,12 @@ pub struct Watching {
     raced_steps: usize,
 }
 
-/// A stream, by what etcd answered on it.
+/// The state of a stream, derived from etcd's responses on it.
 #[derive(Default)]
 struct State {
     /// Watchers by id, each with the revision that it starts at; 0 is now.
     watchers: BTreeMap<i64, i64>,
-    /// The start of the watcher whose creation is being answered.
+    /// The start revision of the watcher whose creation is awaiting its response.
     creating: i64,
     /// A watcher was canceled by compaction.
     compacted: bool,
@@ -85,7 +85,7 @@ impl Watching {
         self.streams.remove(&stream);
     }
 
-    /// Sends a message on a stream of both sides, and waits for the answer that it must have.
+    /// Sends a message on a stream of both sides, and waits for the expected response.
     pub async fn send(
         &mut self,
         stream: usize,
@@ -116,8 +116,8 @@ impl Watching {
             }
             Some(("progress_request", _)) => {
                 if state.watchers.is_empty() || state.watchers.values().any(|start| *start > facts.now) {
-                    // This request is not answered now, but might be later. So an invalid request follows: its error comes at once, and
-                    // shows that the server has read both.
+                    // This request gets no response now, but might get one later. So an invalid request follows: its
+                    // error comes immediately, and shows that the server has read both.
                     let refused = Step::parse("Watch.Watch/0 create_request { key: \"a\" start_revision: -1 }")
                         .expect("the line is a step");
                     let bytes = Bytes::from(refused.request().map(DynamicMessage::encode_to_vec).unwrap_or_default());
@@ -140,7 +140,7 @@ impl Watching {
                     break;
                 }
                 if tokio::time::timeout_at(deadline, stream.changed()).await.is_err() {
-                    // An answer that only one side gives is found when the streams are compared.
+                    // A response that only one side sends is found when the streams are compared.
                     break;
                 }
             }
@@ -186,8 +186,8 @@ impl Watching {
                 if broken != [None, None] || tokio::time::timeout_at(deadline, more).await.is_err() {
                     let [what_us, what_them] = &broken;
                     let what = format!("watch stream {number} differs");
-                    let quorate = format!("{}{}", what_us.clone().unwrap_or_default(), tell(&us, &taken[0]));
-                    let etcd = format!("{}{}", what_them.clone().unwrap_or_default(), tell(&them, &taken[1]));
+                    let quorate = format!("{}{}", what_us.clone().unwrap_or_default(), describe(&us, &taken[0]));
+                    let etcd = format!("{}{}", what_them.clone().unwrap_or_default(), describe(&them, &taken[1]));
                     return Some(Difference { what, quorate, etcd });
                 }
             }
@@ -202,7 +202,7 @@ impl Watching {
 }
 
 impl State {
-    /// Takes note of what both sides were sent.
+    /// Records what both sides were sent.
     fn agree(&mut self, taken: &[Taken; 2], coverage: &mut Coverage) {
         for message in &taken[1].messages {
             coverage.message(message);
@@ -244,7 +244,7 @@ fn compared(taken: &[Taken; 2], state: &State, both: [&Session; 2], facts: &Fact
     [by_watcher(&join_long(ours, &etcds, used)), etcds]
 }
 
-fn tell(watchers: &ByWatcher, taken: &Taken) -> String {
+fn describe(watchers: &ByWatcher, taken: &Taken) -> String {
     let mut text = String::new();
     for (id, messages) in watchers {
         for message in messages {

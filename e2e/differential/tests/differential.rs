@@ -31,7 +31,7 @@ fn first_seed() -> u64 {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn quorate_answers_as_etcd_and_everything_is_reached() {
+async fn quorate_responds_like_etcd_and_everything_is_covered() {
     let programs = Programs::find().unwrap();
     let past = suite::replay(&programs).await.unwrap();
     assert!(past.again.is_empty(), "findings are back: {:#?}", past.again);
@@ -87,7 +87,7 @@ async fn found_out(quorate_flags: &[&str], sequences: impl Iterator<Item = Seque
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_server_that_takes_smaller_transactions_is_found_out_by_a_single_request() {
-    // Only sequences with one member and without low limits of their own.
+    // Only sequences with one member and without custom low limits.
     let plain =
         (1..).map(|seed| generate::sequence(seed, 150)).filter(|sequence| sequence.setting == Setting::default());
     let (small, said) = found_out(&["--max-txn-ops=2"], plain).await;

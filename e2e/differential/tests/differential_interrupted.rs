@@ -20,9 +20,9 @@ const WITHIN: Duration = Duration::from_secs(60);
 struct Judge(Process);
 
 impl Judge {
-    fn start(folder: &Path) -> Judge {
+    fn start(dir: &Path) -> Judge {
         let mut command = Command::new(env!("CARGO_BIN_EXE_quorate-differential"));
-        command.args(["--duration", "600", "--first-seed", "1"]).env("TMPDIR", folder);
+        command.args(["--duration", "600", "--first-seed", "1"]).env("TMPDIR", dir);
         Judge(Process::spawn(command.stdout(Stdio::piped()).stderr(Stdio::piped())))
     }
 
@@ -53,9 +53,9 @@ async fn wait_until(mut done: impl FnMut() -> bool) {
 }
 
 #[tokio::test]
-async fn a_judge_that_is_asked_to_stop_says_what_it_compared_and_leaves_nothing() {
-    let folder = tempfile::tempdir().unwrap();
-    let mut judge = Judge::start(folder.path());
+async fn a_comparison_that_is_asked_to_stop_reports_what_it_compared_and_leaves_nothing() {
+    let dir = tempfile::tempdir().unwrap();
+    let mut judge = Judge::start(dir.path());
     let mut output = BufReader::new(judge.0.stdout.take().unwrap()).lines();
     assert!(output.any(|line| line.unwrap().starts_with("first seed 1")), "past findings were not replayed");
     let servers = judge.servers().await;
@@ -64,14 +64,14 @@ async fn a_judge_that_is_asked_to_stop_says_what_it_compared_and_leaves_nothing(
     assert_eq!(judge.0.wait().unwrap().code(), Some(143), "{said:?}");
     assert!(said.iter().any(|line| line.ends_with("0 differences, interrupted by SIGTERM")), "{said:?}");
     wait_until(|| !servers.iter().any(Identity::is_alive)).await;
-    let left: Vec<_> = fs::read_dir(folder.path()).unwrap().map(|entry| entry.unwrap().path()).collect();
+    let left: Vec<_> = fs::read_dir(dir.path()).unwrap().map(|entry| entry.unwrap().path()).collect();
     assert!(left.is_empty(), "{left:?}");
 }
 
 #[tokio::test]
-async fn the_servers_of_a_killed_judge_end_with_it() {
-    let folder = tempfile::tempdir().unwrap();
-    let mut judge = Judge::start(folder.path());
+async fn the_servers_of_a_killed_comparison_exit_with_it() {
+    let dir = tempfile::tempdir().unwrap();
+    let mut judge = Judge::start(dir.path());
     let servers = judge.servers().await;
     judge.signal(Signal::SIGKILL);
     judge.0.wait().unwrap();

@@ -17,7 +17,7 @@ impl Identity {
     /// `None` if there is no such process, or it is a zombie.
     pub fn of(pid: u32) -> Option<Self> {
         let stat = fs::read_to_string(format!("/proc/{pid}/stat")).ok()?;
-        // The second field is the program's name in brackets and may hold anything, brackets too.
+        // The second field is the process name in brackets and may hold anything, brackets too.
         let fields: Vec<&str> = stat.rsplit_once(')')?.1.split_whitespace().collect();
         let state = *fields.first()?;
         let started = fields.get(19)?.parse().ok()?;
@@ -77,8 +77,8 @@ mod tests {
 
     #[test]
     fn an_identity_survives_its_file() {
-        let folder = tempfile::tempdir().unwrap();
-        let file = folder.path().join("x.pid");
+        let dir = tempfile::tempdir().unwrap();
+        let file = dir.path().join("x.pid");
         fs::write(&file, Identity::own().to_string()).unwrap();
         assert_eq!(Identity::read(&file), Some(Identity::own()));
         fs::write(&file, "12").unwrap();
@@ -86,7 +86,7 @@ mod tests {
     }
 
     #[test]
-    fn a_name_tells_its_owner_and_others_tell_none() {
+    fn a_name_identifies_its_owner_and_other_names_have_none() {
         let owner = Identity { pid: 12, started: 345 };
         let name = owner.name("quorate-run", "0-m1");
         assert_eq!(name, "quorate-run-12-345-0-m1");

@@ -91,7 +91,7 @@ mod tests {
 
     /// The only test that lets this process be signalled: for the rest of its life, a second signal would end it.
     #[test]
-    fn a_signal_stops_work_that_is_under_way_and_work_that_begins_later() {
+    fn a_signal_stops_running_work_and_work_that_starts_later() {
         let interrupt = Interrupt::listen().unwrap();
         assert_eq!(runtime().block_on(interrupt.or(async { 7 })), Ok(7));
         let asked = || raise(Signal::SIGTERM).unwrap();
@@ -105,7 +105,7 @@ mod tests {
     }
 
     #[test]
-    fn nothing_stops_what_is_never_interrupted() {
+    fn work_that_is_never_interrupted_is_not_stopped() {
         assert_eq!(runtime().block_on(Interrupt::never().or(async { 7 })), Ok(7));
     }
 

@@ -1,11 +1,12 @@
-//! Shared by all programs that start servers, so that none of them leaves processes behind, however it ends.
+//! Process cleanup for all tools that start servers, so that none leaves processes behind, however it exits.
 //!
-//! A harness that is asked to stop ([`Interrupt`]) ends its processes in order, and reports that. A harness that is killed cannot do that.
-//! So the kernel kills its servers with it ([`tie`]), and the next run sees by its [`Identity`] that it is dead, and cleans up. [`Status`]
-//! is what /proc shows of a process, and [`Processors`] what it shows of the machine. [`signal`] returns when a process that was told to stop has
-//! stopped.
+//! A harness that is asked to stop ([`Interrupt`]) shuts its processes down gracefully, and reports that. A killed
+//! harness cannot do that. So the kernel kills its servers with it ([`tie`]), and the next run sees from its
+//! [`Identity`] that it is dead, and cleans up. [`Status`] is what /proc shows of a process, and [`Processors`] what it
+//! shows of the machine. [`signal`] returns once a process that was sent a stop signal has stopped.
 
 mod cache;
+mod compat;
 mod flags;
 mod identity;
 mod interrupt;
@@ -14,7 +15,8 @@ mod signal;
 pub mod status;
 mod tie;
 
-pub use cache::cache_folder;
+pub use cache::cache_dir;
+pub use compat::*;
 pub use flags::member_flags;
 pub use identity::Identity;
 pub use interrupt::{Interrupt, Interrupted};

@@ -44,7 +44,7 @@ impl Processors {
         Some(Self { used: user + nice + system + irq + softirq, idle: idle + iowait, stolen })
     }
 
-    /// All that was not idle.
+    /// All non-idle time.
     pub fn busy(self) -> u64 {
         self.used + self.stolen
     }
@@ -72,7 +72,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn processors_are_busy_when_they_neither_idle_nor_wait_for_a_disk() {
+    fn cpus_are_busy_when_they_are_neither_idle_nor_in_iowait() {
         let ticks = Processors::of("cpu  1 2 4 1000 1000 8 16 32 64 128\ncpu0 9 9 9\n");
         assert_eq!(ticks, Some(Processors { used: 31, idle: 2000, stolen: 32 }));
         assert_eq!(ticks.map(Processors::busy), Some(63));

@@ -7,7 +7,7 @@ use nix::errno::Errno;
 use nix::sys::signal::{Signal, kill};
 use nix::unistd::Pid;
 
-/// Longest wait for a process that was told to stop, which normally takes microseconds.
+/// Longest wait for a process that was sent a stop signal, which normally takes microseconds.
 const STOPPED_WITHIN: Duration = Duration::from_secs(30);
 
 /// Whether every thread of a process is stopped, dead or inside an uninterruptible system call (states T, Z, X and D).
@@ -46,7 +46,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn process_that_was_told_to_stop_stands_still_until_it_goes_on() {
+    fn a_stopped_process_stays_paused_until_it_is_continued() {
         let mut child = Command::new("cat").arg("/dev/zero").stdout(std::process::Stdio::null()).spawn().unwrap();
         let pid = Pid::from_raw(child.id().cast_signed());
         signal(pid, Signal::SIGSTOP).unwrap();

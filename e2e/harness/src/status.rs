@@ -5,10 +5,10 @@ use std::io::ErrorKind;
 
 use nix::sys::signal::Signal;
 
-/// Why it says nothing.
+/// Why the status cannot be read.
 #[derive(Debug, thiserror::Error)]
 pub enum Error {
-    /// The process has ended.
+    /// The process has exited.
     #[error("there is no process {0} any more")]
     Gone(u32),
     /// /proc cannot be read: is it mounted, and is the process one's own?
@@ -19,7 +19,7 @@ pub enum Error {
         /// Why.
         source: std::io::Error,
     },
-    /// The process has ended and waits for its parent, or the kernel does not match the manual page.
+    /// The process has exited and waits for its parent, or the kernel does not match the manual page.
     #[error(
         "/proc/{pid}/status has no readable {field}: the process is a zombie or the kernel's own, or this kernel does not match proc_pid_status(5)"
     )]
@@ -112,7 +112,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_missing_or_torn_is_named() {
+    fn missing_or_truncated_fields_are_named() {
         for text in ["Name:\tkthreadd\n", "VmRSS:\t12\n", "VmRSS:\tmany kB\n"] {
             let said = status(text).resident_bytes().unwrap_err().to_string();
             assert!(said.contains("/proc/42/status") && said.contains("VmRSS"), "{text}: {said}");
@@ -121,14 +121,14 @@ mod tests {
     }
 
     #[test]
-    fn a_process_is_told_from_a_zombie_and_from_none() {
+    fn a_live_process_is_distinguished_from_a_zombie_and_a_missing_one() {
         let own = Status::of(std::process::id()).unwrap();
         assert!(own.resident_bytes().unwrap() > 100_000);
         assert!(own.peak_resident_bytes().unwrap() >= own.resident_bytes().unwrap());
         let mut child = Command::new("true").spawn().unwrap();
         let (pid, mut ended) = (child.id(), false);
         while !ended {
-            // It has no memory once it has ended, and stays a zombie until it is waited for.
+            // It has no memory once it has exited, and stays a zombie until it is waited for.
             ended = matches!(Status::of(pid).unwrap().resident_bytes(), Err(Error::Field { field: "VmRSS", .. }));
         }
         child.wait().unwrap();

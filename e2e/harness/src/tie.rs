@@ -9,12 +9,13 @@ use nix::sys::prctl::set_pdeathsig;
 use nix::sys::signal::Signal;
 use nix::unistd::{getpid, getppid};
 
-/// Makes the kernel kill the child process when **the thread that starts it** ends (PR_SET_PDEATHSIG, prctl(2)). So call `spawn` from a
-/// thread that lives as long as the child should, such as the main thread. Do not call it from a task of an async runtime, whose threads
-/// may end earlier. The child keeps this after `exec`, but its own children do not have it.
+/// Makes the kernel kill the child process when **the thread that starts it** ends (PR_SET_PDEATHSIG, prctl(2)). So
+/// call `spawn` from a thread that lives as long as the child should, such as the main thread. Do not call it from a
+/// task of an async runtime, whose threads may end earlier. The child keeps this after `exec`, but its own children do
+/// not have it.
 ///
-/// The child also gets a process group of its own, so that Ctrl-C in a terminal reaches only the harness, which then ends its servers in
-/// order.
+/// The child also gets a separate process group, so that Ctrl-C in a terminal reaches only the harness, which then
+/// shuts its servers down gracefully.
 pub fn tie(command: &mut Command) -> &mut Command {
     let harness = getpid();
     let tie = move || {
@@ -54,7 +55,7 @@ mod tests {
     }
 
     #[test]
-    fn the_tie_outlives_the_programs_that_become_the_child() {
+    fn the_tie_survives_exec_in_the_child() {
         let start = || tie(Command::new("sh").args(["-c", "exec env sleep 1000"])).spawn().unwrap();
         let mut child = std::thread::spawn(start).join().unwrap();
         assert_eq!(child.wait().unwrap().signal(), Some(Signal::SIGKILL as i32));

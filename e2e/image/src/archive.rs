@@ -1,5 +1,6 @@
-//! An image archive with one layer, as `docker save` writes it: an OCI image layout, and a manifest.json for older programs that names
-//! the same files. `docker load`, `podman load`, `skopeo` and `ctr images import` read it. The same input gives the same bytes.
+//! An image archive with one layer, as `docker save` writes it: an OCI image layout, and a manifest.json for older
+//! tools that names the same files. `docker load`, `podman load`, `skopeo` and `ctr images import` read it. The same
+//! input gives the same bytes.
 
 use std::fs::{self, File};
 use std::io::{self, Read, Seek, SeekFrom, Write};
@@ -39,7 +40,7 @@ pub struct Config {
 /// The content of the layer.
 #[derive(Debug, Clone)]
 pub enum Content {
-    /// One program in the root directory, and an empty `/tmp`.
+    /// One binary in the root directory, and an empty `/tmp`.
     Program(PathBuf),
     /// A directory that becomes the root directory, with its owners and modes.
     Root(PathBuf),
@@ -75,8 +76,8 @@ fn write_layer(path: &Path, content: &Content) -> Result<Layer, Error> {
 }
 
 fn append_program(builder: &mut Builder<impl Write>, program: &Path) -> io::Result<()> {
-    let mut folder = header(EntryType::Directory, 0o1777, 0);
-    builder.append_data(&mut folder, "tmp", io::empty())?;
+    let mut dir = header(EntryType::Directory, 0o1777, 0);
+    builder.append_data(&mut dir, "tmp", io::empty())?;
     let file = File::open(program)?;
     let mut entry = header(EntryType::Regular, 0o755, file.metadata()?.len());
     builder.append_data(&mut entry, program.file_name().unwrap_or_default(), file)
@@ -85,12 +86,12 @@ fn append_program(builder: &mut Builder<impl Write>, program: &Path) -> io::Resu
 /// Appends a directory's entries in the order of their names.
 fn append_tree(builder: &mut Builder<impl Write>, root: &Path, below: &Path) -> Result<(), Error> {
     use std::os::unix::fs::MetadataExt;
-    let folder = root.join(below);
-    let entries = fs::read_dir(&folder).map_err(at(&folder))?.map(|entry| Ok(entry?.file_name()));
-    let mut names = entries.collect::<io::Result<Vec<_>>>().map_err(at(&folder))?;
+    let dir = root.join(below);
+    let entries = fs::read_dir(&dir).map_err(at(&dir))?.map(|entry| Ok(entry?.file_name()));
+    let mut names = entries.collect::<io::Result<Vec<_>>>().map_err(at(&dir))?;
     names.sort();
     for name in names {
-        let (path, inside) = (folder.join(&name), below.join(&name));
+        let (path, inside) = (dir.join(&name), below.join(&name));
         let metadata = fs::symlink_metadata(&path).map_err(at(&path))?;
         let kind = metadata.file_type();
         let mode = metadata.mode() & 0o7777;
@@ -251,12 +252,12 @@ mod tests {
 
     #[test]
     fn both_manifests_lead_to_the_configuration_and_the_layer() {
-        let folder = tempfile::tempdir().unwrap();
-        let program = folder.path().join("hello");
+        let dir = tempfile::tempdir().unwrap();
+        let program = dir.path().join("hello");
         fs::write(&program, "#!/bin/sh\n").unwrap();
         let references = vec!["quorate.local/hello:1".into()];
         let config = Config { references, architecture: "arm64".into(), ..Config::default() };
-        let to = folder.path().join("hello.tar");
+        let to = dir.path().join("hello.tar");
         write(&to, &config, &Content::Program(program)).unwrap();
 
         let found = entries(&to);
@@ -287,15 +288,15 @@ mod tests {
     }
 
     #[test]
-    fn equal_folders_give_equal_archives_whatever_their_times() {
-        let folder = tempfile::tempdir().unwrap();
-        let root = folder.path().join("root");
+    fn equal_directories_give_equal_archives_regardless_of_timestamps() {
+        let dir = tempfile::tempdir().unwrap();
+        let root = dir.path().join("root");
         fs::create_dir_all(root.join("usr/bin")).unwrap();
         fs::write(root.join("usr/bin/quorate"), "program").unwrap();
         std::os::unix::fs::symlink("usr/bin", root.join("bin")).unwrap();
         let config = Config { references: vec!["quorate:1".into()], user: "65532:65532".into(), ..Config::default() };
         let archive = |name: &str| {
-            let to = folder.path().join(name);
+            let to = dir.path().join(name);
             write(&to, &config, &Content::Root(root.clone())).unwrap();
             fs::read(to).unwrap()
         };

@@ -14,7 +14,7 @@ pub struct Pack {
     /// Full name with tag, such as docker.io/library/quorate:0.1.0; may be given several times.
     #[arg(long = "reference", required = true)]
     pub references: Vec<String>,
-    /// Program to run and its first arguments.
+    /// The binary to run and its first arguments.
     #[arg(long, num_args = 1.., required = true)]
     pub entrypoint: Vec<String>,
     /// User and group that it runs as.

@@ -1,5 +1,5 @@
-//! A client with large requests. It writes so many keys that members delete them in several parts (`core/apply/parts`). Then it deletes
-//! them all at once, by their prefix or by revoking the lease to which they are attached.
+//! A client with large requests. It writes so many keys that members delete them in several parts (`core/apply/parts`).
+//! Then it deletes them all in one request, by their prefix or by revoking the lease to which they are attached.
 
 use std::time::Duration;
 

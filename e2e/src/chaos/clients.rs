@@ -26,7 +26,7 @@ where
             .build()
             .map_err(crate::crash::Error::io("start the runtime of", "the clients"))?;
         let done = runtime.block_on(work(clients));
-        // Some watch streams may still be open, although nobody reads them. They are not waited for.
+        // Some watch streams may still be open, although they have no reader. They are not waited for.
         runtime.shutdown_background();
         done
     });
@@ -34,7 +34,8 @@ where
     thread.join().unwrap_or_else(|panic| std::panic::resume_unwind(panic))
 }
 
-/// Like [`in_clients_network`], but when the process is asked to stop, `work` is dropped at once, and its cluster with it.
+/// Like [`in_clients_network`], but when the process is asked to stop, `work` is dropped immediately, and its cluster
+/// with it.
 pub(super) fn until_interrupted<T, F>(
     interrupt: &Interrupt,
     work: impl FnOnce(Namespace) -> F + Send + 'static,

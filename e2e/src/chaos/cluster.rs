@@ -26,8 +26,8 @@ use crate::crash::namespace::Namespace;
 use crate::crash::workspace::Workspace;
 use crate::history::Violation;
 
-/// After the last fault, every member must answer a linearizable read within this time, also on a busy machine. An election takes one or
-/// two seconds; a snapshot and the replay of a log take a few more.
+/// After the last fault, every member must serve a linearizable read within this time, also on a busy machine. An
+/// election takes one or two seconds; a snapshot and the replay of a log take a few more.
 pub const BACK_WITHIN: Duration = Duration::from_secs(120);
 
 /// Time between two checks of a state that is waited for.
@@ -58,7 +58,7 @@ pub struct Cluster {
     pub learning: Vec<Range<SystemTime>>,
     _clients: Namespace,
     tls: bool,
-    /// The certificate of clients that are separate programs.
+    /// The certificate of clients that run as separate processes.
     certificate: Option<longlived::Certificate>,
     workspace: Workspace,
 }
@@ -81,10 +81,10 @@ impl Cluster {
                 Network::Shared | Network::SharedWithDisks => Namespace::create()?,
             });
             holders.push(namespace.holder());
-            let folder = workspace.path().join(&name);
+            let dir = workspace.path().join(&name);
             let disk = match network {
-                Network::Switched | Network::SharedWithDisks => Disk::ext4(folder, Arc::clone(&namespace))?,
-                Network::Shared => Disk::folder(folder)?,
+                Network::Switched | Network::SharedWithDisks => Disk::ext4(dir, Arc::clone(&namespace))?,
+                Network::Shared => Disk::dir(dir)?,
             };
             let mut flags = vec![
                 format!("--initial-cluster={}", initial.join(",")),
@@ -164,23 +164,23 @@ impl Cluster {
         SlowDisk::supported()
     }
 
-    pub fn folder(&self) -> PathBuf {
+    pub fn dir(&self) -> PathBuf {
         self.workspace.path().to_owned()
     }
 
     /// Copies the members' logs to a directory that outlives the run, and returns its path.
     pub fn keep_logs(&self) -> Result<PathBuf, Error> {
         let run = self.workspace.path().file_name().unwrap_or_default().to_string_lossy().into_owned();
-        let folder = env::temp_dir().join(format!("logs-of-{run}"));
-        fs::create_dir_all(&folder).map_err(crate::crash::Error::io("create", &folder))?;
+        let dir = env::temp_dir().join(format!("logs-of-{run}"));
+        fs::create_dir_all(&dir).map_err(crate::crash::Error::io("create", &dir))?;
         for member in &self.members {
-            let kept = folder.join(member.name()).with_extension("log");
+            let kept = dir.join(member.name()).with_extension("log");
             fs::copy(member.log(), &kept).map_err(crate::crash::Error::io("copy the log to", &kept))?;
         }
-        Ok(folder)
+        Ok(dir)
     }
 
-    /// Waits until every member answers a linearizable read and there is no alarm. Returns how long that took.
+    /// Waits until every member serves a linearizable read and there is no alarm. Returns how long that took.
     pub async fn all_back(&mut self) -> Result<Duration, Violation> {
         let started = Instant::now();
         for index in 0..self.members.len() {
@@ -190,9 +190,9 @@ impl Cluster {
         Ok(started.elapsed())
     }
 
-    /// Waits until there is no alarm. The alarm of a full disk ends when the disk has free space again. Alarms belong to the whole cluster,
-    /// so any member can answer. The members are asked in turn, because with a third of all packets lost, the connection to a single one
-    /// may take longer than the whole time limit.
+    /// Waits until there is no alarm. The alarm of a full disk clears when the disk has free space again. Alarms belong
+    /// to the whole cluster, so any member can report them. The members are asked in turn, because with a third of all
+    /// packets lost, the connection to a single one may take longer than the whole time limit.
     async fn without_alarm(&self, started: Instant) -> Result<(), Violation> {
         let mut last = "nothing was asked".to_owned();
         for index in (0..self.members.len()).cycle().take_while(|_| started.elapsed() < BACK_WITHIN) {
@@ -285,7 +285,7 @@ impl Cluster {
             let mut client = cluster.endpoints.cluster(helper);
             let url = url.clone();
             async move {
-                // An earlier attempt may have succeeded although its answer was lost.
+                // An earlier attempt may have succeeded although its response was lost.
                 let list = within(client.member_list(MemberListRequest { linearizable: true })).await?;
                 if let Some(member) = list.members.iter().find(|member| member.peer_ur_ls.contains(&url)) {
                     return Ok(member.id);
@@ -331,7 +331,7 @@ impl Cluster {
 
     /// The error for something that did not happen in time.
     pub(super) fn late(&self, what: impl fmt::Display, waited: Duration) -> Error {
-        let logs = self.keep_logs().unwrap_or_else(|_| self.folder());
+        let logs = self.keep_logs().unwrap_or_else(|_| self.dir());
         Error::Late { what: what.to_string(), waited, logs: logs.display().to_string() }
     }
 
@@ -367,7 +367,7 @@ impl Cluster {
         (0..self.members.len()).find(|index| leader.peer_ur_ls.contains(&peer_url(*index, self.tls)))
     }
 
-    /// The answers of all members to HashKV at one revision.
+    /// The HashKV responses of all members at one revision.
     pub async fn hashes(&self, revision: i64) -> Result<Vec<(String, u32, i64)>, Error> {
         let mut hashes = Vec::new();
         for (index, member) in self.members.iter().enumerate() {
@@ -408,7 +408,7 @@ fn log_end(member: &Member) -> String {
     format!("the end of its log:\n{}", member.log_tail())
 }
 
-/// If the member to remove does not exist, an earlier attempt has removed it, whose answer was lost.
+/// If the member to remove does not exist, an earlier attempt has removed it, whose response was lost.
 fn gone<T>(answer: Result<T, String>) -> Result<(), String> {
     match answer {
         Err(why) if why.ends_with("member not found") => Ok(()),
@@ -424,7 +424,7 @@ fn promoted<T>(answer: Result<T, String>) -> Result<(), String> {
     }
 }
 
-/// Whether a member answers a read.
+/// Whether a member serves a read.
 async fn read(endpoints: &Endpoints, index: usize, serializable: bool) -> Result<(), String> {
     let request = RangeRequest { key: "back".into(), serializable, ..Default::default() };
     within(endpoints.kv(index).range(request)).await.map(|_| ())

@@ -8,11 +8,10 @@ use super::clients::in_clients_network;
 use super::cluster::{BACK_WITHIN, Cluster, Network};
 use super::plan::Plan;
 
-/// Cuts one follower of three members off from the others for the time `cut`. Returns the time from the end of the cut until the follower
-/// answers a linearizable read.
+/// Cuts one follower of three members off from the others for the time `cut`. Returns the time from the end of the cut
+/// until the follower serves a linearizable read.
 ///
-/// # Errors
-/// The harness failed, or the members do not serve before or after.
+/// # Errors The harness failed, or the members do not serve before or after.
 pub fn run(cut: Duration, seed: u64) -> Result<Duration, Error> {
     in_clients_network(move |clients| async move {
         let plan = Plan { members: 3, duration: Duration::ZERO, seed, tls: true, kinds: Vec::new(), go_clients: false };

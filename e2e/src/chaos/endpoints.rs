@@ -15,15 +15,15 @@ use super::switch::address;
 pub const CLIENT_PORT: u16 = 2379;
 pub const PEER_PORT: u16 = 2380;
 
-/// Time limit for an answer. After it, the client does not know the outcome of its request. The limit is longer than an election and
-/// shorter than a long partition.
+/// Time limit for a response. After it, the client does not know the outcome of its request. The limit is longer than
+/// an election and shorter than a long partition.
 pub const REQUEST_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// Limit for opening a connection, including TLS. The kernel also accepts connections for a process that is paused or gone, and if the
 /// network drops packets there is no error at all.
 const CONNECT_TIMEOUT: Duration = Duration::from_millis(800);
 
-/// A connection is closed when its pings get no answer for this long. In a partition nobody else closes it.
+/// A connection is closed when its pings get no response for this long. In a partition nothing else closes it.
 const PING_TIMEOUT: Duration = Duration::from_millis(1_500);
 const PING_EVERY: Duration = Duration::from_millis(500);
 
@@ -40,7 +40,7 @@ impl Endpoints {
         Ok(Endpoints { channels: channels.collect::<Result<Vec<_>, Error>>()?, tls: tls.cloned() })
     }
 
-    /// The same members with new connections, because a used one may hang or belong to a process that has ended.
+    /// The same members with new connections, because a used one may hang or belong to a process that has exited.
     pub fn anew(&self) -> Result<Endpoints, Error> {
         Endpoints::new(self.len(), self.tls.as_ref())
     }

@@ -14,14 +14,14 @@ const HEADING: &str = "date\tcommit\tmembers\tseconds\toperations\tfaults\tviola
 
 /// The path of the log.
 pub fn log_path() -> PathBuf {
-    crate::kubernetes::cache_folder().join("logs/chaos-hours.tsv")
+    crate::kubernetes::cache_dir().join("logs/chaos-hours.tsv")
 }
 
 /// Adds a run to the log. Creates the log if there is none.
 pub fn append(log: &Path, report: &Report) -> Result<(), Error> {
     let io = |doing: &'static str| move |source| crate::crash::Error::Io { doing, path: log.to_owned(), source };
-    if let Some(folder) = log.parent() {
-        fs::create_dir_all(folder).map_err(io("make the folder of"))?;
+    if let Some(dir) = log.parent() {
+        fs::create_dir_all(dir).map_err(io("make the folder of"))?;
     }
     let fresh = !log.exists();
     let line = format!(
@@ -97,8 +97,8 @@ mod tests {
 
     #[test]
     fn the_runs_of_a_log_are_summed_up() {
-        let folder = tempfile::tempdir().unwrap();
-        let log = folder.path().join("hours.tsv");
+        let dir = tempfile::tempdir().unwrap();
+        let log = dir.path().join("hours.tsv");
         let runs = "2026-01-01\taaa\t3\t1800\t10\t2\t0\n2026-01-02\tbbb\t5\t5400\t7\t1\t1\n";
         fs::write(&log, format!("{HEADING}{runs}")).unwrap();
         assert_eq!(totals(&log).unwrap(), "2 runs, 2.0 hours, 17 operations, 3 faults, 1 violations");

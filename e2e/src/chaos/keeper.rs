@@ -26,10 +26,11 @@ const RENEWALS_PER_TTL: u32 = 4;
 
 const RENEWALS_MAX: u32 = 24;
 
-/// The ID of the first lease. The keepers choose the IDs, so they know a lease even if the answer to its grant is lost.
+/// The ID of the first lease. The keepers choose the IDs, so they know a lease even if the response to its grant is
+/// lost.
 const FIRST_LEASE: i64 = 0x1000;
 
-/// The record of what the keepers did.
+/// The record of the keepers' actions.
 #[derive(Default)]
 pub struct Kept {
     pub leases: Vec<Lease>,
@@ -131,7 +132,7 @@ impl Keeper {
             lease.revoked = Some(self.board.now());
             let mut client = self.endpoints.lease(self.member);
             let revoke = client.lease_revoke(LeaseRevokeRequest { id: lease.id });
-            // The outcome does not matter: nobody renews this lease any more.
+            // The outcome does not matter: this lease is no longer renewed.
             let _ = tokio::time::timeout(REQUEST_TIMEOUT, revoke).await;
         } else {
             tokio::time::sleep(lease.ttl).await;

@@ -15,7 +15,7 @@ use super::plan::Plan;
 /// The default election timeout of the servers.
 const ELECTION_TIMEOUT: Duration = Duration::from_secs(1);
 
-/// Leadership must have moved within so many election timeouts.
+/// Leadership must have moved within this many election timeouts.
 const MOVED_WITHIN: u32 = 2;
 
 /// Upper limit for p99 with two of five members dead, divided by p99 with all five.
@@ -33,7 +33,7 @@ const POLL_INTERVAL: Duration = Duration::from_millis(10);
 /// Writes per second that a slow disk can do. With so few, a sync of the log takes most of an election timeout.
 const SLOW_WRITES: u32 = 3;
 
-/// What to measure.
+/// The parameters of the measurement.
 #[derive(Debug, Clone)]
 pub struct Scenario {
     /// How often a leader's disk stalls.
@@ -50,7 +50,7 @@ pub struct Scenario {
 pub struct Outage {
     /// Time from the start of the fault until the other members had another leader; `None` if they never had.
     pub moved: Option<Duration>,
-    /// The longest time without an answered put.
+    /// The longest time without an acknowledged put.
     pub longest_gap: Duration,
 }
 

@@ -1,4 +1,4 @@
-//! Clients that write and read, each with one request at a time, and record every answer. All use the same keys.
+//! Clients that write and read, each with one request at a time, and record every response. All use the same keys.
 
 use std::time::Duration;
 
@@ -12,7 +12,8 @@ use super::endpoints::{Endpoints, REQUEST_TIMEOUT};
 use super::wire;
 use crate::history::{Answer, Operation, Outcome, Put, Request, Write};
 
-/// So many that they conflict on keys and that the server forms batches; so few that two CPU cores still have time for the members.
+/// Enough clients to conflict on keys and to make the server form batches, but few enough that two CPU cores still have
+/// time for the members.
 const CLIENTS: u32 = 10;
 
 /// Keys `k/00` to `k/39`.
@@ -32,7 +33,7 @@ const AFTER_FAILURE: Duration = Duration::from_millis(30);
 /// How many revisions before the newest a read of the past may ask for.
 const PAST_MAX: i64 = 300;
 
-/// The ID of a lease that never exists. A put with it must be refused.
+/// The ID of a lease that never exists. A put with it must be rejected.
 const NO_SUCH_LEASE: i64 = 0x0bad;
 
 /// Running clients.

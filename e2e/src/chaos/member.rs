@@ -47,7 +47,7 @@ pub struct Member {
     settings: Settings,
     disk: Disk,
     namespace: Arc<Namespace>,
-    /// The member's log file. It lies on the machine's disk, so a simulated power cut does not damage it.
+    /// The member's log file. It is on the machine's disk, so a simulated power cut does not corrupt it.
     log: PathBuf,
     process: Option<Process>,
     group: Option<SlowDisk>,

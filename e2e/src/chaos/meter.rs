@@ -1,5 +1,5 @@
-//! A steady load with measured latencies: a fixed number of puts each second, each started on time, whether or not earlier ones have their
-//! answers.
+//! A steady load with measured latencies: a fixed number of puts each second, each started on time, whether or not
+//! earlier ones have completed.
 
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
@@ -27,7 +27,7 @@ const PUT_TIMEOUT: Duration = Duration::from_secs(20);
 /// Time until a put is sent again that no member took.
 const PAUSE: Duration = Duration::from_millis(50);
 
-/// A put that was answered.
+/// A put that was acknowledged.
 #[derive(Debug, Clone, Copy)]
 struct Answered {
     begun: Instant,
@@ -39,7 +39,7 @@ struct Answered {
 pub struct Lap {
     puts: Vec<Answered>,
     pub failed: u64,
-    /// The longest time without an answer to any put.
+    /// The longest time without a response to any put.
     pub longest_gap: Duration,
     last: Option<Instant>,
 }
@@ -57,7 +57,7 @@ impl Lap {
         sorted.get(rank.max(1) - 1).copied().unwrap_or_default()
     }
 
-    /// Latencies, grouped by the second in which the puts began. The first second begins with the first put.
+    /// Latencies, grouped by the second in which the puts started. The first second starts with the first put.
     pub fn by_second(&self) -> Vec<Vec<Duration>> {
         let first = self.puts.iter().map(|put| put.begun).min();
         let mut seconds = Vec::new();
@@ -96,7 +96,7 @@ pub struct Meter {
 }
 
 impl Meter {
-    /// Starts the load. Puts go to the given members in turn. One that gets no answer is sent again, to the next of them.
+    /// Starts the load. Puts go to the given members in turn. One that gets no response is retried on the next of them.
     pub fn start(endpoints: &Endpoints, members: &[usize], per_second: u32, seed: u64) -> Meter {
         let lap = Arc::new(Mutex::new(Lap::default()));
         let load = Load {
@@ -196,7 +196,7 @@ mod tests {
         assert_eq!(Lap::default().percentile(99.0), Duration::ZERO);
     }
     #[test]
-    fn latencies_are_kept_by_the_second_in_which_the_puts_began() {
+    fn latencies_are_grouped_by_the_second_in_which_the_puts_started() {
         let first = Instant::now();
         let ms = Duration::from_millis;
         let put = |begun, latency| Answered { begun: first + ms(begun), latency: ms(latency) };

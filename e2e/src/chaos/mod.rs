@@ -1,10 +1,12 @@
-//! Chaos tests on real processes: 3 or 5 members, each in its own network namespace and on its own disk. Clients put load on them while
-//! faults are applied, which are drawn from a seed. `crate::history` judges everything that the clients saw.
+//! Chaos tests on real processes: 3 or 5 members, each in its own network namespace and on its own disk. Clients put
+//! load on them while faults are applied, which are drawn from a seed. `crate::history` judges everything that the
+//! clients saw.
 //!
-//! Reading order: [`plan`] (the drawn faults), [`run`] (one run), [`clients`] (its thread), [`cluster`] and [`member`] (the servers),
-//! [`switch`] (the network), [`nemesis`] (applying faults), [`load`], [`keeper`], [`bulk`], [`watchers`], [`recorder`] (the clients),
-//! [`longlived`] (programs with etcd's own client), [`report`]. [`rolling`] only restarts members, under these programs alone.
-//! [`catch_up`], [`cut_off`] and [`liveness`] measure and do not judge.
+//! Reading order: [`plan`] (the drawn faults), [`run`] (one run), [`clients`] (its thread), [`cluster`] and [`member`]
+//! (the servers), [`switch`] (the network), [`nemesis`] (applying faults), [`load`], [`keeper`], [`bulk`],
+//! [`watchers`], [`recorder`] (the clients), [`longlived`] (processes that use etcd's own client), [`report`].
+//! [`rolling`] only restarts members, with only these clients. [`catch_up`], [`cut_off`] and [`liveness`] measure and
+//! do not judge.
 
 mod board;
 mod bulk;

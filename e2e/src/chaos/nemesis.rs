@@ -77,11 +77,11 @@ impl Cluster {
         Ok(Ok(()))
     }
 
-    /// Makes the database write to the full disk at once, and not only when its memory is used up. From then on the member holds committed
-    /// entries back.
+    /// Makes the database write to the full disk immediately, and not only when its memory is used up. From then on the
+    /// member holds committed entries back.
     fn flush_into_full_disk(&self, member: usize) {
         let mut client = self.endpoints.maintenance(member);
-        // The flush may last until there is free space, so nobody waits for it.
+        // The flush may last until there is free space, so it is not awaited.
         tokio::spawn(async move { timeout(REQUEST_TIMEOUT, client.defragment(DefragmentRequest {})).await });
     }
 

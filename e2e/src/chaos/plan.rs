@@ -12,7 +12,7 @@ use super::slow_disk::SlowDisk;
 /// Shortest and longest duration of a fault in milliseconds. The range has values below and above the election timeout of one second.
 const HOLD_MS: std::ops::RangeInclusive<u64> = 200..=3_500;
 
-/// One in this many steps has two faults at once.
+/// One in this many steps has two faults concurrently.
 const TWO_AT_ONCE_ONE_IN: u32 = 3;
 
 /// The settings of one run.
@@ -26,7 +26,7 @@ pub struct Plan {
     /// Whether clients and peers use TLS and must show certificates.
     pub tls: bool,
     pub kinds: Vec<Kind>,
-    /// Whether programs with etcd's Go client also run. They hold watches, locks and elections.
+    /// Whether processes that use etcd's Go client also run. They hold watches, locks and elections.
     pub go_clients: bool,
 }
 
@@ -105,9 +105,9 @@ impl Kind {
         matches!(self, Kind::Partition | Kind::OneWay | Kind::Loss | Kind::Delay)
     }
 
-    /// Whether two faults can be applied at once: one must be of the network, the other of a process or disk. Faults that replace or
-    /// restart members wait until the members serve again, and a cluster does not promise that during a partition. So these are not
-    /// combined with partitions.
+    /// Whether two faults can be applied concurrently: one must be of the network, the other of a process or disk.
+    /// Faults that replace or restart members wait until the members serve again, and a cluster does not promise that
+    /// during a partition. So these are not combined with partitions.
     fn goes_with(self, other: Kind) -> bool {
         let waits = |kind| matches!(kind, Kind::Replace | Kind::RollingRestart);
         let parts = |kind| matches!(kind, Kind::Partition | Kind::OneWay);

@@ -23,14 +23,15 @@ pub struct Report {
     pub acknowledged: u64,
     pub refused: u64,
     pub unknown: u64,
-    /// Number of requests that changed tens of thousands of keys at once.
+    /// Number of requests that each changed tens of thousands of keys.
     pub large: u64,
     /// The last revision of the history.
     pub revisions: i64,
-    /// The longest time from the end of a fault until every member answered a linearizable read.
+    /// The longest time from the end of a fault until every member served a linearizable read.
     pub slowest_recovery: Duration,
     pub judged: Judged,
-    /// The totals of the programs with etcd's Go client; `None` if they were not started, or if the run ended before they did.
+    /// The totals of the processes that use etcd's Go client; `None` if they were not started, or if the run ended
+    /// before they did.
     pub go_clients: Option<Summary>,
     pub violations: Vec<Violation>,
     /// The directory with the members' logs, if there was a violation.

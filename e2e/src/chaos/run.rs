@@ -54,15 +54,15 @@ struct Activity {
 }
 
 /// The records of all clients. The recorder still runs, to the end of the history.
-struct Seen {
+struct RunObservations {
     board: Board,
     recorder: Recorder,
     last_asked: HashMap<i64, Duration>,
     observed: Observed,
 }
 
-/// Runs a plan in a new thread, which is in the clients' network. `progress` gets a line for every step. An interrupted run ends in order,
-/// and its report covers the time until then.
+/// Runs a plan in a new thread, which is in the clients' network. `progress` gets a line for every step. An interrupted
+/// run shuts down gracefully, and its report covers the time until then.
 pub fn run(
     plan: Plan,
     interrupt: &Interrupt,
@@ -216,7 +216,7 @@ impl Activity {
     }
 
     /// Waits until all clients have ended, after the board was stopped, and collects their records.
-    async fn end(self, report: &mut Report) -> Seen {
+    async fn end(self, report: &mut Report) -> RunObservations {
         let Activity { board, load, keepers, bulk, watchers, recorder, upkeep } = self;
         upkeep.await.expect("the upkeep neither panics nor is aborted");
         report.large = bulk.end().await;
@@ -225,7 +225,7 @@ impl Activity {
         operations.extend(attached);
         let sessions = watchers.end().await;
         report.count(&operations);
-        Seen { board, recorder, last_asked, observed: Observed { operations, leases, sessions } }
+        RunObservations { board, recorder, last_asked, observed: Observed { operations, leases, sessions } }
     }
 }
 
@@ -249,15 +249,15 @@ async fn upkeep(endpoints: Endpoints, board: Board, seed: u64) {
         if revision > board.compacted() {
             board.compact(revision);
             let request = CompactionRequest { revision, physical: rng.random_ratio(1, 4) };
-            // The outcome does not matter: readers and watchers accept a refusal below this revision in both cases.
+            // The outcome does not matter: readers and watchers accept a rejection below this revision in both cases.
             let _ = tokio::time::timeout(REQUEST_TIMEOUT, endpoints.kv(member).compact(request)).await;
         }
     }
 }
 
 /// Compares the records of all clients with the history. All members of the cluster must serve.
-async fn judge(cluster: &Cluster, seen: Seen, report: &mut Report) -> Result<(), Error> {
-    let Seen { board, recorder, last_asked, observed } = seen;
+async fn judge(cluster: &Cluster, seen: RunObservations, report: &mut Report) -> Result<(), Error> {
+    let RunObservations { board, recorder, last_asked, observed } = seen;
     let deadline = Instant::now() + TTL_MAX + EXPIRY_SLACK;
     while !cluster.is_empty("lease/", "lease0").await? && Instant::now() < deadline {
         tokio::time::sleep(POLL_INTERVAL).await;

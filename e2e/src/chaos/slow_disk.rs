@@ -16,10 +16,10 @@ fn has_io_controller() -> bool {
     controllers.split_whitespace().any(|name| name == "io")
 }
 
-/// The cgroup of one member. It is removed when this value is dropped, after the process has ended.
+/// The cgroup of one member. It is removed when this value is dropped, after the process has exited.
 #[derive(Debug)]
 pub struct SlowDisk {
-    folder: PathBuf,
+    dir: PathBuf,
 }
 
 impl SlowDisk {
@@ -35,18 +35,18 @@ impl SlowDisk {
             let _ = fs::remove_dir(group);
         }
         let name = format!("{workspace}-{name}");
-        let folder = root.join(&name);
+        let dir = root.join(&name);
         let created = match has_io_controller() {
             true => Cgroup::named(&name).create().map_err(std::io::Error::other),
-            false => fs::create_dir(&folder),
+            false => fs::create_dir(&dir),
         };
-        created.map_err(Error::io("create", &folder))?;
-        Ok(SlowDisk { folder })
+        created.map_err(Error::io("create", &dir))?;
+        Ok(SlowDisk { dir })
     }
 
     /// Puts a process into the group, with all its threads and the processes that it starts later.
     pub fn enter(&self, process: u32) -> Result<(), Error> {
-        let path = self.folder.join("cgroup.procs");
+        let path = self.dir.join("cgroup.procs");
         fs::write(&path, process.to_string()).map_err(Error::io("write", path))
     }
 
@@ -57,7 +57,7 @@ impl SlowDisk {
             (true, _) => ("io.max", format!("wiops={writes_per_second}")),
             (false, _) => (V1_LIMIT, writes_per_second.to_string()),
         };
-        let path = self.folder.join(file);
+        let path = self.dir.join(file);
         fs::write(&path, format!("{device} {limit}")).map_err(Error::io("write", path))
     }
 }
@@ -65,6 +65,6 @@ impl SlowDisk {
 impl Drop for SlowDisk {
     fn drop(&mut self) {
         // The group stays while it has a process. A later run removes it.
-        let _ = fs::remove_dir(&self.folder);
+        let _ = fs::remove_dir(&self.dir);
     }
 }

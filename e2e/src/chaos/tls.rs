@@ -12,44 +12,44 @@ use crate::authority::{Authority, Issued};
 
 /// The files of a run's certificates, and the configuration of its clients.
 pub struct Tls {
-    folder: PathBuf,
+    dir: PathBuf,
     pub clients: ClientTlsConfig,
-    /// The certificate of clients that are separate programs.
+    /// The certificate of clients that run as separate processes.
     pub certificate: longlived::Certificate,
 }
 
 impl Tls {
     /// Creates the directory and writes the files for `members` members into it.
-    pub fn make(folder: PathBuf, members: usize) -> Result<Tls, Error> {
-        fs::create_dir(&folder).map_err(crate::crash::Error::io("create", &folder))?;
+    pub fn make(dir: PathBuf, members: usize) -> Result<Tls, Error> {
+        fs::create_dir(&dir).map_err(crate::crash::Error::io("create", &dir))?;
         let (peers, clients) = (Authority::new("chaos peers")?, Authority::new("chaos clients")?);
-        write(&folder.join("peer-ca.crt"), &peers.certificate())?;
-        write(&folder.join("client-ca.crt"), &clients.certificate())?;
+        write(&dir.join("peer-ca.crt"), &peers.certificate())?;
+        write(&dir.join("client-ca.crt"), &clients.certificate())?;
         // In a shared network members connect from each other's addresses, and a real etcd compares these with the certificate. So each
         // certificate has all addresses.
         let all: Vec<String> = (0..members).map(|member| address(member).to_string()).collect();
         for member in 0..members {
             let name = format!("m{}", member + 1);
             let names = vec![address(member).to_string()];
-            write_issued(&folder, &format!("{name}-peer"), &peers.issue(&name, None, all.clone())?)?;
-            write_issued(&folder, &format!("{name}-server"), &clients.issue(&name, None, names)?)?;
+            write_issued(&dir, &format!("{name}-peer"), &peers.issue(&name, None, all.clone())?)?;
+            write_issued(&dir, &format!("{name}-server"), &clients.issue(&name, None, names)?)?;
         }
         let client = clients.issue("chaos", None, Vec::new())?;
-        write_issued(&folder, "clients", &client)?;
+        write_issued(&dir, "clients", &client)?;
         let certificate = longlived::Certificate {
-            authority: folder.join("client-ca.crt"),
-            certificate: folder.join("clients.crt"),
-            key: folder.join("clients.key"),
+            authority: dir.join("client-ca.crt"),
+            certificate: dir.join("clients.crt"),
+            key: dir.join("clients.key"),
         };
         let clients = ClientTlsConfig::new()
             .ca_certificate(Certificate::from_pem(clients.certificate()))
             .identity(Identity::from_pem(&client.certificate, &client.key));
-        Ok(Tls { folder, clients, certificate })
+        Ok(Tls { dir, clients, certificate })
     }
 
     /// The flags that give a member its certificates and make it require those of others.
     pub fn flags(&self, name: &str) -> Vec<String> {
-        let file = |flag: &str, file: String| format!("--{flag}={}", self.folder.join(file).display());
+        let file = |flag: &str, file: String| format!("--{flag}={}", self.dir.join(file).display());
         vec![
             file("cert-file", format!("{name}-server.crt")),
             file("key-file", format!("{name}-server.key")),
@@ -63,9 +63,9 @@ impl Tls {
     }
 }
 
-fn write_issued(folder: &Path, name: &str, issued: &Issued) -> Result<(), Error> {
-    write(&folder.join(format!("{name}.crt")), &issued.certificate)?;
-    write(&folder.join(format!("{name}.key")), &issued.key)
+fn write_issued(dir: &Path, name: &str, issued: &Issued) -> Result<(), Error> {
+    write(&dir.join(format!("{name}.crt")), &issued.certificate)?;
+    write(&dir.join(format!("{name}.key")), &issued.key)
 }
 
 fn write(path: &Path, text: &str) -> Result<(), Error> {

@@ -88,7 +88,7 @@ impl Watcher {
                 next = seen.max(compacted);
                 sessions.push(session);
             } else if next <= self.board.compacted() {
-                // The member refuses a watch that starts below the compact revision.
+                // The member rejects a watch that starts below the compact revision.
                 next = self.board.compacted() + 1;
             }
             tokio::time::sleep(AFTER_END).await;

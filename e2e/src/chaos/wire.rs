@@ -37,7 +37,7 @@ pub fn transaction(write: &Write) -> TxnRequest {
     }
 }
 
-/// How many keys a transaction has deleted according to its answer.
+/// How many keys a transaction has deleted according to its response.
 pub fn deleted(answer: &TxnResponse) -> u64 {
     let deleted = answer.responses.iter().map(|response| match &response.response {
         Some(Response::ResponseDeleteRange(response)) => response.deleted.unsigned_abs(),
@@ -50,14 +50,14 @@ pub fn range(from: &Bytes, end: &Bytes, revision: i64, serializable: bool) -> Ra
     RangeRequest { key: from.clone(), range_end: end.clone(), revision, serializable, ..RangeRequest::default() }
 }
 
-/// Copies a row, so that the whole answer can be freed.
+/// Copies a row, so that the whole response can be freed.
 pub fn seen_row(row: mvccpb::KeyValue) -> SeenRow {
     let key = Bytes::copy_from_slice(&row.key);
     let digest = digest(&key, Some(&row_of(row)));
     SeenRow { key, digest }
 }
 
-/// Copies an event that was received at `seen`, so that the whole answer can be freed.
+/// Copies an event that was received at `seen`, so that the whole response can be freed.
 pub fn event(event: mvccpb::Event, seen: Duration) -> Event {
     let delete = event.r#type() == EventType::Delete;
     let row = event.kv.unwrap_or_default();

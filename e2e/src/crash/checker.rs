@@ -15,7 +15,7 @@ pub struct Holding {
     pub member: String,
     /// Key → value and mod revision.
     pub rows: BTreeMap<Bytes, (Bytes, i64)>,
-    /// HashKV at that revision, with the compact revision of the same answer.
+    /// HashKV at that revision, with the compact revision of the same response.
     pub hash: (u32, i64),
 }
 
@@ -24,9 +24,9 @@ pub struct Holding {
 pub enum Violation {
     /// An acknowledged write is missing, and no other write may have overwritten it.
     Lost { member: String, key: Bytes, revision: i64 },
-    /// The value is there, but not at the revision that the client was told.
+    /// The value is there, but not at the revision that was reported to the client.
     Moved { member: String, key: Bytes, told: i64, found: i64 },
-    /// The answers to two writes named the same revision.
+    /// The responses to two writes named the same revision.
     RevisionTwice { key: Bytes, other: Bytes, revision: i64 },
     /// A row that no client wrote.
     Invented { member: String, key: Bytes, revision: i64 },

@@ -17,7 +17,7 @@ use super::namespace::Namespace;
 use super::plan::{Fault, Plan};
 use super::workspace::Workspace;
 
-/// Limit of rows in one answer when the check reads all data.
+/// Maximum number of rows per response when the check reads all data.
 const PAGE_ROWS: i64 = 2_000;
 
 /// A running cluster. The members are dropped before their directory.
@@ -50,7 +50,7 @@ impl Cluster {
             let place = workspace.path().join(&address.name);
             let log = workspace.path().join(format!("{}.log", address.name));
             let disk = match &namespace {
-                None => Disk::folder(place)?,
+                None => Disk::dir(place)?,
                 Some(namespace) => Disk::ext4(place, Arc::clone(namespace))?,
             };
             members.push(Member::new(address, disk, settings.clone(), log));
@@ -65,7 +65,7 @@ impl Cluster {
         self.members.iter().map(Member::kv).collect()
     }
 
-    /// Waits until every member answers linearizable reads.
+    /// Waits until every member serves linearizable reads.
     pub async fn ready(&mut self) -> Result<(), Refusal> {
         for member in &mut self.members {
             member.ready().await?;
@@ -80,7 +80,8 @@ impl Cluster {
         let revision = newest.header.unwrap_or_default().revision / 2;
         let compact = async || {
             match member.kv().compact(CompactionRequest { revision, physical: false }).await {
-                // In a new cluster, half of the history may have been compacted already, or an attempt without an answer has done it.
+                // In a new cluster, half of the history may have been compacted already, or an attempt without a
+                // response has done it.
                 Err(status) if status.message().contains("has been compacted") => Ok(Response::new(())),
                 other => other.map(|_| Response::new(())),
             }

@@ -1,4 +1,4 @@
-//! Runs the programs with which the harness makes disks and networks.
+//! Runs the external commands with which the harness creates disks and networks.
 
 use std::os::unix::process::CommandExt;
 use std::path::PathBuf;

@@ -13,11 +13,11 @@ use super::Error;
 use super::command::run;
 use super::namespace::Namespace;
 
-/// Size of an image. The file is sparse, so it only takes the space of what is written. There is room for the preallocated log segments and
-/// the database.
+/// Size of an image. The file is sparse, so it only takes the space of what is written. There is enough space for the
+/// preallocated log segments and the database.
 const IMAGE_BYTES: u64 = 2 << 30;
 
-/// `EXT4_GOING_FLAGS_NOLOGFLUSH`: the file system stops at once and its journal is not flushed.
+/// `EXT4_GOING_FLAGS_NOLOGFLUSH`: the file system stops immediately and its journal is not flushed.
 const WITHOUT_LOG_FLUSH: u32 = 2;
 
 mod ioctl {
@@ -54,7 +54,7 @@ pub enum Disk {
 
 impl Disk {
     /// A directory on the machine's own disk.
-    pub fn folder(path: PathBuf) -> Result<Disk, Error> {
+    pub fn dir(path: PathBuf) -> Result<Disk, Error> {
         fs::create_dir(&path).map_err(Error::io("create", &path))?;
         Ok(Disk::Folder(path))
     }
@@ -87,7 +87,7 @@ impl Disk {
         }
     }
 
-    /// Writes all cached data to the disk. The kernel does the same by itself within half a minute.
+    /// Writes all cached data to the disk. The kernel does the same automatically within half a minute.
     pub fn settle(&self) -> Result<(), Error> {
         let Disk::Ext4 { mount, .. } = self else { return Ok(()) };
         run(self.command("sync").arg("--file-system").arg(mount))
@@ -119,7 +119,7 @@ impl Disk {
         fs::write(&trigger, "a test's").map_err(Error::io("write", &trigger))
     }
 
-    /// Makes every write wait, as on a disk that does not answer. Does nothing for a plain directory.
+    /// Makes every write wait, as on an unresponsive disk. Does nothing for a plain directory.
     pub fn stall(&self) -> Result<(), Error> {
         let Disk::Ext4 { mount, namespace, .. } = self else { return Ok(()) };
         let point = File::open(namespace.seen(mount)).map_err(Error::io("open", mount))?;
@@ -156,23 +156,23 @@ impl Disk {
     }
 }
 
-/// Ends the stalls of disks whose images are in `folder` and whose run was killed. The run's namespaces may be gone, but a stalled file
+/// Ends the stalls of disks whose images are in `dir` and whose run was killed. The run's namespaces may be gone, but a stalled file
 /// system stays in the kernel with its loop device. Mounting that device again gives access to the same file system.
-pub(super) fn thaw_abandoned(folder: &Path) {
-    for device in loop_devices(folder) {
+pub(super) fn thaw_abandoned(dir: &Path) {
+    for device in loop_devices(dir) {
         let Ok(namespace) = Namespace::create() else { return };
         // If this fails, the device was freed in the meantime, and nothing is stalled.
-        if run(namespace.command("mount").arg(device).arg(folder)).is_ok() {
-            thaw(&namespace.seen(folder));
+        if run(namespace.command("mount").arg(device).arg(dir)).is_ok() {
+            thaw(&namespace.seen(dir));
         }
     }
 }
 
 /// The loop devices of images in a directory.
-fn loop_devices(folder: &Path) -> Vec<PathBuf> {
+fn loop_devices(dir: &Path) -> Vec<PathBuf> {
     let devices = fs::read_dir("/sys/block").into_iter().flatten().flatten();
     let image = |device: &Path| fs::read_to_string(device.join("loop/backing_file")).unwrap_or_default();
-    let ours = devices.filter(|device| Path::new(&image(&device.path())).starts_with(folder));
+    let ours = devices.filter(|device| Path::new(&image(&device.path())).starts_with(dir));
     ours.map(|device| Path::new("/dev").join(device.file_name())).collect()
 }
 

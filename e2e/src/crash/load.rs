@@ -1,4 +1,5 @@
-//! Clients that write concurrently and record every answer. Each key has a single writer, so the history of a key is one sequence.
+//! Clients that write concurrently and record every response. Each key has a single writer, so the history of a key is
+//! one sequence.
 
 use std::sync::Arc;
 use std::time::Duration;

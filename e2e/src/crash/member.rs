@@ -20,10 +20,10 @@ use super::process::{Process, server_binary, tail};
 /// Time limit of one request by the harness. It is longer than an election on a busy machine.
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(3);
 
-/// A started member must answer a linearizable read within this time. Most of it is for elections on a busy machine.
+/// A started member must serve a linearizable read within this time. Most of it is for elections on a busy machine.
 pub const READY_TIMEOUT: Duration = Duration::from_secs(180);
 
-/// Time between two requests to a member that does not answer yet.
+/// Time between two requests to a member that does not respond yet.
 const LOOK_EVERY: Duration = Duration::from_millis(25);
 
 /// The lowest port of a member, above those that tests choose by number.
@@ -59,7 +59,7 @@ impl Address {
     }
 }
 
-/// A port that this process has not chosen yet. Other programs may listen on one at all addresses.
+/// A port that this process has not chosen yet. Other processes may listen on a port at all addresses.
 fn free_port(host: IpAddr) -> std::io::Result<u16> {
     loop {
         let port = NEXT_PORT.fetch_add(1, Ordering::Relaxed);
@@ -86,7 +86,7 @@ pub struct Member {
     pub address: Address,
     pub disk: Disk,
     settings: Settings,
-    /// The member's log file. It lies on the machine's disk, so a simulated power cut does not damage it.
+    /// The member's log file. It is on the machine's disk, so a simulated power cut does not corrupt it.
     log: PathBuf,
     process: Option<Process>,
     channel: Channel,
@@ -112,8 +112,8 @@ impl Member {
         MaintenanceClient::new(self.channel.clone())
     }
 
-    /// Asks this member to flush and compact its database, so that crashes also hit this work. Nobody waits for the answer, because the
-    /// member may be killed before it sends one.
+    /// Asks this member to flush and compact its database, so that crashes also hit this work. The response is not
+    /// awaited, because the member may be killed before it sends one.
     pub fn defragment(&self) {
         let mut client = self.maintenance();
         tokio::spawn(async move { client.defragment(DefragmentRequest {}).await });
@@ -153,7 +153,7 @@ impl Member {
         }
     }
 
-    /// Waits until this member answers a linearizable read. The error holds the end of its log.
+    /// Waits until this member serves a linearizable read. The error holds the end of its log.
     pub async fn ready(&mut self) -> Result<(), Refusal> {
         let started = Instant::now();
         while started.elapsed() < READY_TIMEOUT {
@@ -198,12 +198,13 @@ impl Member {
         }
     }
 
-    /// Repeats a read until there is an answer.
+    /// Retries a read until it gets a response.
     pub async fn range(&self, request: RangeRequest) -> Result<RangeResponse, Error> {
         self.answer("range", async || self.kv().range(request.clone()).await).await
     }
 
-    /// Repeats a request until there is an answer, because there may be an election at the moment. It must be one that can be carried out twice.
+    /// Retries a request until it gets a response, because an election may be in progress. The request must be
+    /// idempotent.
     pub async fn answer<T>(
         &self,
         what: &'static str,

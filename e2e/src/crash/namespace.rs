@@ -1,8 +1,8 @@
 //! Mount namespaces for the disks of a run, and network namespaces for members that need one.
 //!
-//! Disks are not mounted in the machine's own mount namespace. If another program (a container runtime, for example) copies the mounts at
-//! the wrong moment, it keeps a disk's old file system alive after a simulated power cut. Mounting the image again would then give back
-//! that old file system with its cached data.
+//! Disks are not mounted in the machine's own mount namespace. If another process (a container runtime, for example)
+//! copies the mounts at the wrong moment, it keeps a disk's old file system alive after a simulated power cut. Mounting
+//! the image again would then give back that old file system with its cached data.
 
 use std::io::{BufRead, BufReader};
 use std::os::unix::process::CommandExt;

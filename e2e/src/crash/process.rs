@@ -20,8 +20,8 @@ const LOOK_EVERY: Duration = Duration::from_millis(5);
 /// Number of log lines that an error shows.
 const LOG_TAIL_LINES: usize = 25;
 
-/// A process that is killed when this value is dropped, and also when the thread that started it ends. A run starts its members from the
-/// thread that blocks on the run (see [`quorate_harness::tie`]).
+/// A process that is killed when this value is dropped, and also when the thread that started it exits. A run starts
+/// its members from the thread that blocks on the run (see [`quorate_harness::tie`]).
 #[derive(Debug)]
 pub struct Process {
     name: String,
@@ -49,7 +49,7 @@ impl Process {
         self.child.id()
     }
 
-    /// The exit status, if the process has ended.
+    /// The exit status, if the process has exited.
     pub fn ended(&mut self) -> Option<ExitStatus> {
         self.child.try_wait().ok().flatten()
     }
@@ -59,8 +59,8 @@ impl Process {
         self.end();
     }
 
-    /// Sends SIGTERM and waits until the process ends; `None` if it still runs after `within`. If the process has just been started, the
-    /// signal is sent when the process handles it. Before that, the kernel would simply kill it.
+    /// Sends SIGTERM and waits until the process exits; `None` if it still runs after `within`. If the process has just
+    /// been started, the signal is sent when the process handles it. Before that, the kernel would simply kill it.
     pub async fn terminate(&mut self, within: Duration) -> Option<ExitStatus> {
         let started = Instant::now();
         let mut asked = false;
@@ -76,8 +76,8 @@ impl Process {
         None
     }
 
-    /// Pauses the process. When this returns, none of its threads runs, so it sends no further answer. A system call that has begun may
-    /// still end, but the process does not see the result.
+    /// Pauses the process. When this returns, none of its threads runs, so it sends no further response. A system call
+    /// that is in progress may still complete, but the process does not see the result.
     pub async fn freeze(&self) -> Result<(), Error> {
         // A process that has exited on its own cannot be paused, and this is not needed either.
         if kill(self.pid(), Signal::SIGSTOP).is_err() {
@@ -95,7 +95,7 @@ impl Process {
 
     /// Resumes a paused process.
     pub fn thaw(&self) {
-        // An error means that the process has ended.
+        // An error means that the process has exited.
         let _ = kill(self.pid(), Signal::SIGCONT);
     }
 
@@ -121,15 +121,15 @@ impl Drop for Process {
     }
 }
 
-/// The binary under test: `$QUORATE_BIN`, or `quorate` of the same build as this program or test.
+/// The binary under test: `$QUORATE_BIN`, or `quorate` of the same build as this binary or test.
 pub fn server_binary() -> Result<PathBuf, Error> {
     let path = match std::env::var_os("QUORATE_BIN") {
         Some(path) => PathBuf::from(path),
         None => {
             let this = std::env::current_exe().map_err(Error::io("find", "this program's own binary"))?;
             // target/PROFILE/NAME, or target/PROFILE/deps/NAME-HASH of a test
-            let folder = this.parent().expect("a program stands in a folder");
-            let profile = if folder.ends_with("deps") { folder.parent().unwrap_or(folder) } else { folder };
+            let dir = this.parent().expect("a program stands in a folder");
+            let profile = if dir.ends_with("deps") { dir.parent().unwrap_or(dir) } else { dir };
             profile.join("quorate")
         }
     };

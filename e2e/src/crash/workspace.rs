@@ -54,8 +54,8 @@ impl Drop for Workspace {
 }
 
 /// The files that dead runs left in a directory: every entry whose name starts with the name of a workspace whose process is gone.
-pub(crate) fn abandoned(folder: &Path) -> impl Iterator<Item = PathBuf> {
-    let entries = fs::read_dir(folder).into_iter().flatten().flatten();
+pub(crate) fn abandoned(dir: &Path) -> impl Iterator<Item = PathBuf> {
+    let entries = fs::read_dir(dir).into_iter().flatten().flatten();
     let of_the_dead = |name: &OsStr| {
         let owner = name.to_str().and_then(|name| Identity::owner(name, PREFIX));
         owner.is_some_and(|owner| !owner.is_alive())
@@ -65,10 +65,10 @@ pub(crate) fn abandoned(folder: &Path) -> impl Iterator<Item = PathBuf> {
 
 /// Removes the directories of dead runs. Their servers are gone, except one that waits for a stalled disk.
 fn sweep() {
-    for folder in abandoned(&std::env::temp_dir()) {
-        thaw_abandoned(&folder);
+    for dir in abandoned(&std::env::temp_dir()) {
+        thaw_abandoned(&dir);
         // If a directory cannot be removed now, the next run tries again.
-        let _ = fs::remove_dir_all(&folder);
+        let _ = fs::remove_dir_all(&dir);
     }
 }
 
@@ -77,14 +77,14 @@ mod tests {
     use super::*;
 
     #[test]
-    fn only_what_names_a_dead_owner_is_abandoned() {
-        let folder = tempfile::tempdir().unwrap();
+    fn only_a_name_with_a_dead_owner_is_abandoned() {
+        let dir = tempfile::tempdir().unwrap();
         let own = Identity::own();
         let dead = Identity { started: own.started + 1, ..own };
         for name in [own.name(PREFIX, 0), dead.name(PREFIX, 0), dead.name("somebody-else", 0), format!("{PREFIX}-x")] {
-            fs::create_dir(folder.path().join(name)).unwrap();
+            fs::create_dir(dir.path().join(name)).unwrap();
         }
-        let left: Vec<PathBuf> = abandoned(folder.path()).collect();
-        assert_eq!(left, [folder.path().join(dead.name(PREFIX, 0))]);
+        let left: Vec<PathBuf> = abandoned(dir.path()).collect();
+        assert_eq!(left, [dir.path().join(dead.name(PREFIX, 0))]);
     }
 }

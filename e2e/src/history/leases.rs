@@ -1,5 +1,5 @@
-//! Checks leases. A key with a lease must exist for at least one TTL after the start of the last acknowledged renewal, and must disappear
-//! after nobody renews the lease any more.
+//! Checks leases. A key with a lease must exist for at least one TTL after the start of the last acknowledged renewal,
+//! and must disappear once the lease is no longer renewed.
 
 use std::collections::HashMap;
 use std::time::Duration;

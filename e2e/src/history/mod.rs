@@ -1,9 +1,9 @@
-//! Decides whether a correct store could have given the answers that clients got from a cluster. It does no I/O: it takes records and
-//! returns violations. So tests can also give it wrong histories.
+//! Decides whether a correct store could have given the responses that clients got from a cluster. It does no I/O: it
+//! takes records and returns violations. So tests can also give it wrong histories.
 //!
-//! Everything is compared with the cluster's true history ([`truth`]): every event of every revision, read by one watch that skips no
-//! revision. [`writes`], [`reads`], [`order`], [`watches`] and [`leases`] each compare one kind of record with it. Invariant: every value
-//! is written at most once, so a value identifies the operation that wrote it.
+//! Everything is compared with the cluster's true history ([`truth`]): every event of every revision, read by one watch
+//! that skips no revision. [`writes`], [`reads`], [`order`], [`watches`] and [`leases`] each compare one kind of record
+//! with it. Invariant: every value is written at most once, so a value identifies the operation that wrote it.
 
 pub mod leases;
 pub mod order;

@@ -1,6 +1,6 @@
-//! Checks the order in real time: an operation that begins after the answer to another must come after it. So a write has a higher revision
-//! than everything that was answered before it began. A linearizable read, and a condition that did not hold, have at least the highest of
-//! these revisions.
+//! Checks the order in real time: an operation that starts after the response to another must come after it. So a write
+//! has a higher revision than everything that was acknowledged before it started. A linearizable read, and a condition
+//! that did not hold, have at least the highest of these revisions.
 
 use std::collections::HashMap;
 use std::time::Duration;
@@ -15,7 +15,7 @@ use super::verdict::{Judged, Violation};
 struct Point {
     client: u32,
     start: Duration,
-    /// `None` if there was no answer.
+    /// `None` if there was no response.
     end: Option<Duration>,
     revision: i64,
     bound: Bound,

@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 
-/// One request of one client. `end` is the time at which the client stopped waiting for the answer.
+/// One request of one client. `end` is the time at which the client stopped waiting for the response.
 #[derive(Debug, Clone)]
 pub struct Operation {
     pub client: u32,
@@ -48,17 +48,18 @@ pub struct Put {
 #[derive(Debug, Clone)]
 pub enum Outcome {
     Done(Answer),
-    /// The answer promises that the request was not executed and never will be.
+    /// The response guarantees that the request was not executed and never will be.
     Refused,
-    /// There was no answer, or one that does not tell whether the request was executed. It may still be executed later.
+    /// There was no response, or one that does not show whether the request was executed. It may still be executed
+    /// later.
     Unknown,
 }
 
-/// The content of an answer. `revision` is that of the header.
+/// The content of a response. `revision` is that of the header.
 #[derive(Debug, Clone)]
 pub enum Answer {
-    /// `held` tells whether the condition was true, and `deleted` how many keys were deleted according to the answer. If the write changed
-    /// nothing, `revision` is that of the state that it saw.
+    /// `held` is whether the condition was true, and `deleted` how many keys were deleted according to the response. If
+    /// the write changed nothing, `revision` is that of the state that it saw.
     Written {
         revision: i64,
         held: bool,
@@ -78,7 +79,7 @@ impl Answer {
     }
 }
 
-/// A row of an answer. The digest covers all its fields.
+/// A row of a response. The digest covers all its fields.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct SeenRow {
     pub key: Bytes,

@@ -147,7 +147,7 @@ fn an_acknowledged_write_that_is_not_there_is_lost() {
 }
 
 #[test]
-fn a_refused_write_that_was_done_and_a_write_done_twice_are_found() {
+fn a_rejected_write_that_was_applied_and_a_write_applied_twice_are_found() {
     let mut small = Small::new();
     small.observed.operations[2].outcome = Outcome::Refused;
     small.expect(&[
@@ -166,7 +166,7 @@ fn a_refused_write_that_was_done_and_a_write_done_twice_are_found() {
 }
 
 #[test]
-fn a_delete_that_nobody_asked_for_is_found_and_an_unknown_one_explains_one() {
+fn an_unrequested_delete_is_found_and_a_delete_with_unknown_outcome_explains_one() {
     let mut small = Small::new();
     small.events.push(event(8, "c", None));
     small.expect(&["c at revision 8: nobody asked for this"]);
@@ -176,7 +176,7 @@ fn a_delete_that_nobody_asked_for_is_found_and_an_unknown_one_explains_one() {
 }
 
 #[test]
-fn a_condition_answered_against_the_state_is_found() {
+fn a_condition_result_that_contradicts_the_state_is_found() {
     let mut small = Small::new();
     small.observed.operations.last_mut().unwrap().request =
         Request::Write(Write { only_if: Some((bytes("a"), 3)), ..puts(&[put("a", "never", 0)]) });
@@ -186,7 +186,7 @@ fn a_condition_answered_against_the_state_is_found() {
 #[test]
 fn a_stale_read_and_a_wrong_one_are_found() {
     let mut small = Small::new();
-    // Right for revision 4, but 6 had been answered.
+    // Correct for revision 4, but revision 6 had been acknowledged.
     small.read(8, 9, 4, false, 4);
     small.expect(&["client 2: a read that began at 8s has revision 4, after an answer of 6"]);
     // A serializable one may be old, but not wrong.
@@ -205,12 +205,12 @@ fn a_stale_read_and_a_wrong_one_are_found() {
 #[test]
 fn revisions_against_real_time_are_found() {
     let mut small = Small::new();
-    // Revision 3 began after revision 5 was answered.
+    // Revision 3 started after revision 5 was acknowledged.
     small.observed.operations[1].start = at(6);
     small.observed.operations[1].end = at(7);
     small.observed.operations[1].start += Duration::from_millis(500);
     small.expect(&["client 1: a write that began at 6.5s has revision 3, after an answer of 6"]);
-    // An unknown one that was done began after its place in the history.
+    // A write with an unknown outcome was applied, but started after its position in the history.
     let mut small = Small::new();
     small.observed.operations[2].start = at(9);
     small.expect(&["client 1: a write that began at 9s has revision 4, after an answer of 6"]);
@@ -256,7 +256,7 @@ fn a_history_that_skips_a_revision_or_miscounts_is_found() {
 }
 
 #[test]
-fn a_lease_that_ends_early_or_never_is_found() {
+fn a_lease_that_expires_early_or_never_is_found() {
     let mut small = Small::new();
     small.observed.leases[0].renewed.push(at(11));
     small.expect(&["lease 7: lease/1 went at revision 7, at least 1s before a whole TTL had passed"]);

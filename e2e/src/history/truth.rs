@@ -75,7 +75,7 @@ impl Truth {
         self.last_event(key, revision).and_then(|event| event.row.as_ref()).map_or(0, |row| row.mod_revision)
     }
 
-    /// What a read of this range sees at a revision, in the order of keys.
+    /// The rows that a read of this range sees at a revision, in key order.
     pub fn rows(&self, from: &Bytes, end: &Bytes, revision: i64) -> Vec<SeenRow> {
         let seen = |key: &Bytes| {
             let row = self.last_event(key, revision)?.row.as_ref()?;

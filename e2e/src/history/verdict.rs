@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 
-/// A violation. Its revisions and keys tell where to look.
+/// A violation. Its revisions and keys show where to look.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Violation {
     /// The watch that reads the true history skipped or repeated a revision.
@@ -14,15 +14,15 @@ pub enum Violation {
     CountersWrong { key: Bytes, revision: i64 },
     /// At the revision of an acknowledged write, the history has other events than those of that write.
     Lost { client: u32, key: Bytes, revision: i64 },
-    /// A refused write was executed.
+    /// A rejected write was executed.
     RefusedDone { client: u32, key: Bytes, revision: i64 },
     /// A write was executed twice.
     DoneTwice { client: u32, key: Bytes, revisions: (i64, i64) },
     /// An event that no write and no lease can explain.
     Unexplained { key: Bytes, revision: i64 },
-    /// The answer to a condition contradicts the state before its revision.
+    /// The result of a condition contradicts the state before its revision.
     ConditionWrong { client: u32, key: Bytes, revision: i64, held: bool },
-    /// An operation began after the end of another one, but its revision is before that of the other.
+    /// An operation started after the end of another one, but its revision is before that of the other.
     OutOfOrder { client: u32, what: &'static str, revision: i64, earlier: i64, started: Duration },
     /// A read shows another state than that at its revision.
     WrongRows { client: u32, from: Bytes, revision: i64, serializable: bool, seen: usize, expected: usize },
@@ -34,7 +34,7 @@ pub enum Violation {
     WatchShort { watcher: String, revision: i64, told: i64 },
     /// A key of a lease disappeared earlier than one TTL after an acknowledged renewal.
     ExpiredEarly { lease: i64, key: Bytes, revision: i64, early_by: Duration },
-    /// A key still exists although nobody renewed its lease.
+    /// A key still exists although its lease was not renewed.
     NotExpired { lease: i64, key: Bytes, overdue: Duration },
     /// Members have different data at the same revision.
     HashesDiffer { revision: i64, hashes: Vec<(String, u32, i64)> },

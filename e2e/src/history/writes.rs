@@ -1,5 +1,5 @@
-//! Checks writes. Acknowledged writes must be in the history, and refused ones must not. No write may be there twice, and every event must
-//! have a cause.
+//! Checks writes. Acknowledged writes must be in the history, and rejected ones must not. No write may be there twice,
+//! and every event must have a cause.
 
 use std::collections::{BTreeMap, HashMap, HashSet};
 
@@ -66,8 +66,8 @@ fn matches(events: &[Event], expected: &[Change<'_>]) -> bool {
     found.len() == expected.len() && expected.iter().all(|(key, change)| found.get(key) == Some(change))
 }
 
-/// Checks the answer to a condition. If it was true, it must match the state before the write; if it was false, the state at the revision
-/// of the answer.
+/// Checks the result of a condition. If it was true, it must match the state before the write; if it was false, the
+/// state at the revision of the response.
 fn judge_condition(
     truth: &Truth,
     operation: &Operation,
@@ -83,8 +83,8 @@ fn judge_condition(
     (!right).then(|| Violation::ConditionWrong { client: operation.client, key: key.clone(), revision, held })
 }
 
-/// Searches the history for the values of puts that were not acknowledged. Those of a refused operation must not be there. Those of an
-/// operation with an unknown outcome may be there once, and then all of them.
+/// Searches the history for the values of puts that were not acknowledged. Those of a rejected operation must not be
+/// there. Those of an operation with an unknown outcome may be there once, and then all of them.
 fn open_writes(
     truth: &Truth,
     writes: &[(&Operation, &Write)],

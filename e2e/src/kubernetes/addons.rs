@@ -10,12 +10,12 @@ use super::tools::Tools;
 use crate::image::{self, Config, Content};
 
 const COREDNS_IMAGE: &str = "quorate.local/coredns:1";
-/// The DaemonSet for DNS; [`super::Cluster`] waits until it is ready. Each node answers the queries of its own pods, so the failure of one
-/// node does not affect the DNS of the others.
+/// The DaemonSet for DNS; [`super::Cluster`] waits until it is ready. Each node resolves the queries of its own pods,
+/// so the failure of one node does not affect the DNS of the others.
 pub const COREDNS: &str = "coredns";
 pub const SYSTEM_NAMESPACE: &str = "kube-system";
 
-/// Archives of the images that every node needs. They are made once, and lie in the cache beside the programs.
+/// Archives of the images that every node needs. They are built once, and stored in the cache next to the binaries.
 pub fn images(tools: &Tools) -> Result<Vec<PathBuf>> {
     [("pause", PAUSE_IMAGE), ("coredns", COREDNS_IMAGE)]
         .into_iter()

@@ -74,10 +74,10 @@ impl Attached {
         Ok(())
     }
 
-    /// The programs that this cluster started, and whether each still runs.
+    /// The processes that this cluster started, and whether each still runs.
     pub fn programs(&self) -> Result<Vec<(String, bool)>> {
-        let folder = self.layout.root().join("run");
-        let entries = std::fs::read_dir(&folder).map_err(io("list", &folder))?;
+        let dir = self.layout.root().join("run");
+        let entries = std::fs::read_dir(&dir).map_err(io("list", &dir))?;
         let mut programs: Vec<(String, bool)> = entries
             .filter_map(|entry| Some(entry.ok()?.path()))
             .filter(|file| file.extension().is_some_and(|extension| extension == "pid"))

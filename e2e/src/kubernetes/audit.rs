@@ -9,7 +9,7 @@ use serde::Deserialize;
 use super::error::{Result, io};
 use super::layout::Layout;
 
-/// A request that was answered. Watches are logged when they end.
+/// A completed request. Watches are logged when they end.
 #[derive(Debug, Clone, PartialEq, Eq, Deserialize)]
 #[serde(rename_all = "camelCase")]
 pub struct Request {
@@ -31,7 +31,7 @@ pub struct ObjectRef {
 }
 
 impl Request {
-    /// Namespace of what was asked for.
+    /// The namespace of the requested object.
     pub fn namespace(&self) -> &str {
         self.object_ref.as_ref().map_or("", |object| &object.namespace)
     }
@@ -101,8 +101,8 @@ mod tests {
 
     #[test]
     fn requests_are_read_once_and_only_as_complete_lines() {
-        let folder = tempfile::tempdir().unwrap();
-        let layout = Layout::prepare(folder.path()).unwrap();
+        let dir = tempfile::tempdir().unwrap();
+        let layout = Layout::prepare(dir.path()).unwrap();
         let line = |namespace: &str| {
             format!(
                 "{{\"kind\":\"Event\",\"level\":\"Metadata\",\"verb\":\"get\",\"requestURI\":\"/api\",\

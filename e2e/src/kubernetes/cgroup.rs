@@ -30,14 +30,14 @@ const INOTIFY_INSTANCES_MIN: u32 = 512;
 pub struct Cgroup {
     /// Path below each hierarchy, without a leading slash.
     name: String,
-    folders: Vec<PathBuf>,
+    dirs: Vec<PathBuf>,
 }
 
 impl Cgroup {
     /// Refers to a group by its name, without creating it.
     pub fn named(name: &str) -> Self {
-        let folders = hierarchies().iter().map(|base| base.join(name)).collect();
-        Self { name: name.into(), folders }
+        let dirs = hierarchies().iter().map(|base| base.join(name)).collect();
+        Self { name: name.into(), dirs }
     }
 
     pub fn child(&self, name: &str) -> Self {
@@ -53,15 +53,15 @@ impl Cgroup {
     pub fn create(&self) -> Result<()> {
         for base in hierarchies() {
             vacate_namespace_root(&base)?;
-            let mut folder = base;
+            let mut dir = base;
             for part in Path::new(&self.name) {
-                enable_controllers(&folder)?;
-                let parent = folder.clone();
-                folder.push(part);
-                if !folder.exists() {
-                    fs::create_dir(&folder).map_err(io("make the cgroup", &folder))?;
+                enable_controllers(&dir)?;
+                let parent = dir.clone();
+                dir.push(part);
+                if !dir.exists() {
+                    fs::create_dir(&dir).map_err(io("make the cgroup", &dir))?;
                 }
-                inherit_cpuset(&parent, &folder)?;
+                inherit_cpuset(&parent, &dir)?;
             }
         }
         Ok(())
@@ -69,12 +69,12 @@ impl Cgroup {
 
     /// The files into which a process writes 0 to enter the group.
     pub fn entries(&self) -> Vec<PathBuf> {
-        self.folders.iter().map(|folder| folder.join("cgroup.procs")).collect()
+        self.dirs.iter().map(|dir| dir.join("cgroup.procs")).collect()
     }
 
     /// The processes in the group and below it.
     pub fn processes(&self) -> Vec<i32> {
-        let mut pids: Vec<i32> = self.folders.iter().flat_map(|folder| processes_below(folder)).collect();
+        let mut pids: Vec<i32> = self.dirs.iter().flat_map(|dir| processes_below(dir)).collect();
         pids.sort_unstable();
         pids.dedup();
         pids
@@ -99,14 +99,14 @@ impl Cgroup {
         }
     }
 
-    /// Deletes the group and what is below it. The processes must be gone.
+    /// Deletes the group and its descendants. The processes must be gone.
     pub fn remove(&self) -> Result<()> {
         let start = Instant::now();
-        for folder in self.folders.iter().filter(|folder| folder.exists()) {
+        for dir in self.dirs.iter().filter(|dir| dir.exists()) {
             // The kernel frees a group shortly after its last process.
-            while let Err(error) = remove_tree(folder) {
+            while let Err(error) = remove_tree(dir) {
                 if start.elapsed() > KILL_LIMIT {
-                    return Err(io("delete the cgroup", folder)(error));
+                    return Err(io("delete the cgroup", dir)(error));
                 }
                 std::thread::sleep(KILL_POLL);
             }
@@ -126,21 +126,21 @@ impl Cgroup {
     }
 }
 
-/// The directory of each hierarchy: the single one of v2, or all of v1 and the empty v2 hierarchy beside them, because runc creates groups
-/// there, too.
+/// The directory of each hierarchy: the single one of v2, or all of v1 and the empty v2 hierarchy next to them, because
+/// runc creates groups there, too.
 fn hierarchies() -> Vec<PathBuf> {
     let mount = PathBuf::from(MOUNT);
     if is_v2() {
         return vec![mount];
     }
     let Ok(entries) = fs::read_dir(&mount) else { return Vec::new() };
-    let mut folders: Vec<PathBuf> = entries
+    let mut dirs: Vec<PathBuf> = entries
         .filter_map(|entry| entry.ok()?.path().canonicalize().ok())
-        .filter(|folder| folder.join("cgroup.procs").exists())
+        .filter(|dir| dir.join("cgroup.procs").exists())
         .collect();
-    folders.sort();
-    folders.dedup();
-    folders
+    dirs.sort();
+    dirs.dedup();
+    dirs
 }
 
 /// In a container on cgroup v2, moves the processes of the root cgroup into a leaf. Only the host's root may have both processes and
@@ -193,12 +193,12 @@ fn is_v2() -> bool {
 }
 
 /// For cgroup v1 only: copies the parent's cpuset. A new group has an empty one, and no process can enter it before it is set.
-fn inherit_cpuset(parent: &Path, folder: &Path) -> Result<()> {
-    if folder.join("cgroup.controllers").exists() {
+fn inherit_cpuset(parent: &Path, dir: &Path) -> Result<()> {
+    if dir.join("cgroup.controllers").exists() {
         return Ok(());
     }
     for file in ["cpuset.cpus", "cpuset.mems"] {
-        let target = folder.join(file);
+        let target = dir.join(file);
         let Ok(present) = fs::read_to_string(&target) else { continue };
         if present.trim().is_empty() {
             let value = fs::read_to_string(parent.join(file)).map_err(io("read", parent.join(file)))?;
@@ -208,24 +208,24 @@ fn inherit_cpuset(parent: &Path, folder: &Path) -> Result<()> {
     Ok(())
 }
 
-fn processes_below(folder: &Path) -> Vec<i32> {
-    let own = fs::read_to_string(folder.join("cgroup.procs")).unwrap_or_default();
+fn processes_below(dir: &Path) -> Vec<i32> {
+    let own = fs::read_to_string(dir.join("cgroup.procs")).unwrap_or_default();
     let own = own.lines().filter_map(|line| line.parse().ok());
-    own.chain(children(folder).iter().flat_map(|child| processes_below(child))).collect()
+    own.chain(children(dir).iter().flat_map(|child| processes_below(child))).collect()
 }
 
-fn remove_tree(folder: &Path) -> std::io::Result<()> {
-    for child in children(folder) {
+fn remove_tree(dir: &Path) -> std::io::Result<()> {
+    for child in children(dir) {
         remove_tree(&child)?;
     }
-    match fs::remove_dir(folder) {
+    match fs::remove_dir(dir) {
         Err(error) if error.kind() == std::io::ErrorKind::NotFound => Ok(()),
         other => other,
     }
 }
 
-fn children(folder: &Path) -> Vec<PathBuf> {
-    let Ok(entries) = fs::read_dir(folder) else { return Vec::new() };
+fn children(dir: &Path) -> Vec<PathBuf> {
+    let Ok(entries) = fs::read_dir(dir) else { return Vec::new() };
     entries.filter_map(|entry| Some(entry.ok()?.path())).filter(|path| path.is_dir()).collect()
 }
 
@@ -246,7 +246,7 @@ mod tests {
     }
 
     #[test]
-    fn killing_a_group_ends_what_is_below_it_and_nothing_beside_it() {
+    fn killing_a_group_kills_its_descendants_and_spares_its_siblings() {
         let group = Cgroup::named(&format!("quorate-test-{}", std::process::id()));
         let (below, beside) = (group.child("node1/system"), group.child("node10"));
         below.create().unwrap();

@@ -52,7 +52,7 @@ pub fn down(root: &Path) -> Result<bool> {
     Ok(true)
 }
 
-/// Asks the harness to stop and waits until it has ended; `None` if it is unknown.
+/// Asks the harness to stop and waits until it has exited; `None` if it is unknown.
 fn stop_harness(layout: &Layout) -> Option<Result<()>> {
     let harness = State::read(layout)?.harness;
     Some((|| {

@@ -78,7 +78,7 @@ impl Cluster {
         self.client.clone()
     }
 
-    /// The admin's kubeconfig, for programs in this machine's own namespace.
+    /// The admin's kubeconfig, for processes in this machine's own namespace.
     pub fn kubeconfig(&self) -> PathBuf {
         self.layout().kubeconfig()
     }

@@ -38,7 +38,8 @@ pub fn api_server(tools: &Tools, layout: &Layout) -> Result<Program> {
         "--requestheader-extra-headers-prefix=X-Remote-Extra-".to_owned(),
         format!("--proxy-client-cert-file={}", pki("front-proxy.crt")),
         format!("--proxy-client-key-file={}", pki("front-proxy.key")),
-        // With this, the API server reaches the pods of webhooks and aggregated APIs directly, because no kube-proxy runs beside it.
+        // With this, the API server reaches the pods of webhooks and aggregated APIs directly, because no kube-proxy
+        // runs on its host.
         "--enable-aggregator-routing=true".to_owned(),
     ]))
 }
@@ -79,7 +80,7 @@ fn common(layout: &Layout, user: &str) -> [String; 6] {
         format!("--authentication-kubeconfig={kubeconfig}"),
         format!("--authorization-kubeconfig={kubeconfig}"),
         "--bind-address=127.0.0.1".to_owned(),
-        // There is only one of each program, and waiting for a lease would delay its restart after a crash.
+        // There is only one instance of each component, and waiting for a lease would delay its restart after a crash.
         "--leader-elect=false".to_owned(),
         format!("--cert-dir={}", layout.pki("").display()),
     ]

@@ -50,7 +50,7 @@ impl Layout {
             }
             fs::write(&marker, "").map_err(io("write", &marker))?;
         }
-        layout.make_folders()?;
+        layout.create_dirs()?;
         Ok(layout)
     }
 
@@ -67,10 +67,10 @@ impl Layout {
         self.root.join(MARKER).exists()
     }
 
-    pub fn make_folders(&self) -> Result<()> {
-        for folder in ["pki", "log", "run", "store", "nodes"] {
-            let folder = self.root.join(folder);
-            fs::create_dir_all(&folder).map_err(io("create the directory", &folder))?;
+    pub fn create_dirs(&self) -> Result<()> {
+        for dir in ["pki", "log", "run", "store", "nodes"] {
+            let dir = self.root.join(dir);
+            fs::create_dir_all(&dir).map_err(io("create the directory", &dir))?;
         }
         Ok(())
     }
@@ -131,7 +131,7 @@ impl Layout {
         self.root.join("store")
     }
 
-    /// The admin's kubeconfig for programs in this machine's own network namespace. It uses the relay.
+    /// The admin's kubeconfig for processes in this machine's own network namespace. It uses the relay.
     pub fn kubeconfig(&self) -> PathBuf {
         self.root.join("kubeconfig")
     }
@@ -185,28 +185,28 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_folder_with_somebodys_files_is_refused() {
-        let folder = tempfile::tempdir().unwrap();
-        fs::write(folder.path().join("thesis.tex"), "").unwrap();
-        let refused = Layout::prepare(folder.path());
+    fn a_directory_with_unrelated_files_is_rejected() {
+        let dir = tempfile::tempdir().unwrap();
+        fs::write(dir.path().join("thesis.tex"), "").unwrap();
+        let refused = Layout::prepare(dir.path());
         assert!(matches!(refused, Err(Error::FolderNotOurs { entry, .. }) if entry == "thesis.tex"));
     }
 
     #[test]
-    fn removing_a_cluster_spares_what_somebody_put_beside_it() {
-        let folder = tempfile::tempdir().unwrap();
-        let layout = Layout::prepare(folder.path()).unwrap();
+    fn removing_a_cluster_spares_unrelated_files_next_to_it() {
+        let dir = tempfile::tempdir().unwrap();
+        let layout = Layout::prepare(dir.path()).unwrap();
         fs::write(layout.pki("ca.key"), "").unwrap();
-        fs::write(folder.path().join("thesis.tex"), "").unwrap();
+        fs::write(dir.path().join("thesis.tex"), "").unwrap();
         layout.remove().unwrap();
-        let left: Vec<_> = fs::read_dir(folder.path()).unwrap().map(|entry| entry.unwrap().file_name()).collect();
+        let left: Vec<_> = fs::read_dir(dir.path()).unwrap().map(|entry| entry.unwrap().file_name()).collect();
         assert_eq!(left, ["thesis.tex"]);
     }
 
     #[test]
-    fn a_removed_cluster_takes_its_folder_with_it() {
-        let folder = tempfile::tempdir().unwrap();
-        let root = folder.path().join("cluster");
+    fn removing_a_cluster_removes_its_directory() {
+        let dir = tempfile::tempdir().unwrap();
+        let root = dir.path().join("cluster");
         Layout::prepare(&root).unwrap().remove().unwrap();
         assert!(!root.exists());
     }

@@ -38,6 +38,7 @@ mod tools;
 mod volume;
 mod wait;
 
+pub use crate::compat::in_kubernetes::*;
 pub use attached::Attached;
 pub use audit::{AuditLog, ObjectRef, Request};
 pub use cgroup::Cgroup;
@@ -54,5 +55,5 @@ pub use relay::{Dialer, Relay};
 pub use start::{Builder, Progress};
 pub use state::{Phase, State};
 pub use store::Store;
-pub use tools::{Tools, cache_folder, on_path, workspace_program};
+pub use tools::{Tools, cache_dir, on_path, workspace_program};
 pub use wait::Deadline;

@@ -29,7 +29,7 @@ pub struct Inside {
 }
 
 impl Namespaces {
-    /// Creates a network namespace and runs `set_up` in it before any other program.
+    /// Creates a network namespace and runs `set_up` in it before any other process.
     pub fn network(
         layout: &Layout,
         cgroup: &Cgroup,
@@ -39,7 +39,7 @@ impl Namespaces {
         Self::make(CloneFlags::CLONE_NEWNET, layout, cgroup, holder, set_up)
     }
 
-    /// Creates a network and a mount namespace and runs `set_up` in them before any other program.
+    /// Creates a network and a mount namespace and runs `set_up` in them before any other process.
     pub fn network_and_mounts(
         layout: &Layout,
         cgroup: &Cgroup,
@@ -81,12 +81,12 @@ impl Namespaces {
         self.inside
     }
 
-    /// Starts a program in these namespaces.
+    /// Starts a process in these namespaces.
     pub fn start(&self, program: &Program, layout: &Layout, cgroup: &Cgroup) -> Result<Process> {
         program.start(layout, cgroup, |command| self.enter(|| command.spawn().map_err(io("start", &program.program))))
     }
 
-    /// An error if the holder has ended. The namespaces may then be gone, too.
+    /// An error if the holder has exited. The namespaces may then be gone, too.
     pub fn check_running(&self) -> Result<()> {
         self.lock().check_running()
     }

@@ -15,7 +15,7 @@ use super::tools::{Tools, on_path};
 use super::wait::Deadline;
 use super::{network, node_files, volume};
 
-/// Time limit for the start of containerd. It answers within 0.2 s on an idle machine.
+/// Time limit for the start of containerd. It responds within 0.2 s on an idle machine.
 const CONTAINERD_LIMIT: std::time::Duration = std::time::Duration::from_secs(120);
 
 #[derive(Debug)]
@@ -126,7 +126,7 @@ impl Node {
         running.processes.iter_mut().try_for_each(Process::check_running)
     }
 
-    /// The cgroup of the node's own programs, beside that of the pods.
+    /// The cgroup of the node's own processes, next to that of the pods.
     fn system_cgroup(&self) -> Cgroup {
         self.cgroup.child("system")
     }

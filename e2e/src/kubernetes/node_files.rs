@@ -1,7 +1,8 @@
-//! The first files on a node's disk, and the mounts in its namespace: the settings of containerd, kubelet and kube-proxy.
+//! The first files on a node's disk, and the mounts in its namespace: the settings of containerd, kubelet and
+//! kube-proxy.
 //!
-//! The node's `/var/lib` is its directory, and its `/run` is an empty file system in memory. So every program can use its default paths, two
-//! nodes never use the same files, and a killed node leaves no mounts.
+//! The node's `/var/lib` is its directory, and its `/run` is an empty file system in memory. So every component can use
+//! its default paths, two nodes never use the same files, and a killed node leaves no mounts.
 
 use std::fs::{self, File, OpenOptions};
 use std::os::fd::AsRawFd;
@@ -20,7 +21,7 @@ use super::tools::Tools;
 
 /// Directory of the settings, on the node.
 const SETTINGS: &str = "/var/lib/quorate-node";
-/// Directory of the programs that come from the cache, on the node.
+/// Directory of the binaries that come from the cache, on the node.
 const PROGRAMS: &str = "/run/quorate-node";
 /// Directory of the local volumes, on the node.
 pub const VOLUMES: &str = "/var/lib/quorate-volumes";
@@ -43,7 +44,7 @@ pub fn in_node(file: &str) -> String {
     format!("{SETTINGS}/{file}")
 }
 
-/// Path of a program from the cache as the node sees it.
+/// Path of a binary from the cache as the node sees it.
 pub fn program(name: &str) -> PathBuf {
     Path::new(PROGRAMS).join(name)
 }
@@ -56,8 +57,8 @@ pub fn volumes(layout: &Layout, node: u32) -> PathBuf {
 /// Writes a node's settings onto its disk.
 pub fn write(layout: &Layout, tools: &Tools, cgroup: &Cgroup, node: u32) -> Result<()> {
     let disk = layout.node_disk(node);
-    for folder in [on_disk(&disk, SETTINGS).join("cni"), on_disk(&disk, VOLUMES), disk.join("log"), disk.join("cni")] {
-        fs::create_dir_all(&folder).map_err(io("create the directory", folder))?;
+    for dir in [on_disk(&disk, SETTINGS).join("cni"), on_disk(&disk, VOLUMES), disk.join("log"), disk.join("cni")] {
+        fs::create_dir_all(&dir).map_err(io("create the directory", dir))?;
     }
     let name = node_name(node);
     let files = [
@@ -84,7 +85,7 @@ pub fn write(layout: &Layout, tools: &Tools, cgroup: &Cgroup, node: u32) -> Resu
     Ok(())
 }
 
-/// Mounts the disk, an empty `/run` and the programs; runs in the node's fresh mount namespace.
+/// Mounts the disk, an empty `/run` and the binaries; runs in the node's fresh mount namespace.
 pub fn mount(disk: &Path, programs: &[(&str, PathBuf)]) -> Result<()> {
     let none: Option<&str> = None;
     let set = |flags: MsFlags| mount_call(none, "/", none, flags | MsFlags::MS_REC, none).map_err(mounting("/"));
@@ -110,7 +111,7 @@ pub fn mount(disk: &Path, programs: &[(&str, PathBuf)]) -> Result<()> {
     Ok(())
 }
 
-/// The place on the node's disk of a path below its `/var/lib`.
+/// The location on the node's disk of a path below its `/var/lib`.
 fn on_disk(disk: &Path, path: &str) -> PathBuf {
     disk.join(path.strip_prefix("/var/lib/").expect("the disk is /var/lib"))
 }
@@ -129,8 +130,8 @@ fn bind(from: &File, to: &str) -> Result<()> {
 
 /// Creates a file and its directories. It is the source or the target of a bind mount.
 fn place(path: PathBuf, text: &str) -> Result<String> {
-    if let Some(folder) = path.parent() {
-        fs::create_dir_all(folder).map_err(io("create the directory", folder))?;
+    if let Some(dir) = path.parent() {
+        fs::create_dir_all(dir).map_err(io("create the directory", dir))?;
     }
     fs::write(&path, text).map_err(io("write", &path))?;
     Ok(path.display().to_string())
@@ -182,8 +183,8 @@ fn cni(node: u32) -> String {
     )
 }
 
-/// The settings of kubelet. It looks at each pod again after `syncFrequency` or up to half as much more, and only then brings changed Secrets
-/// into it. The default is a minute.
+/// The settings of kubelet. It resyncs each pod after `syncFrequency` plus up to 50% jitter, and only then updates its
+/// mounted Secrets. The default is a minute.
 fn kubelet(cgroup: &Cgroup, node: u32) -> String {
     let (address, cgroup) = (node_address(node), cgroup.absolute_name());
     format!(

@@ -1,4 +1,4 @@
-//! A program of the cluster. It is started in its cgroup, with a log and a pid file, and ended with SIGKILL.
+//! A process of the cluster. It is started in its cgroup, with a log and a pid file, and stopped with SIGKILL.
 
 use std::fs::{self, File, OpenOptions};
 use std::io::{Read, Seek, SeekFrom};
@@ -15,12 +15,12 @@ use super::layout::Layout;
 /// Bytes from the end of a log that an error shows.
 const TAIL_BYTES: u64 = 1_500;
 
-/// A shell script that enters the cgroups given by its first arguments (the very first is their number) and then becomes the program. So no
-/// process of the cluster is ever outside of its group.
+/// A shell script that enters the cgroups given by its first arguments (the very first is their number) and then execs
+/// the binary. So no process of the cluster is ever outside of its group.
 const ENTER_AND_EXEC: &str =
     r#"n=$1; shift; while [ "$n" -gt 0 ]; do echo 0 > "$1" || exit 125; shift; n=$((n-1)); done; exec "$@""#;
 
-/// A running program. Dropping it leaves the program running: the cgroup ends it.
+/// A running process. Dropping this value leaves it running: it is killed with its cgroup.
 #[derive(Debug)]
 pub struct Process {
     name: String,
@@ -29,7 +29,7 @@ pub struct Process {
     pid_file: PathBuf,
 }
 
-/// The program to start.
+/// The process to start.
 #[derive(Debug, Clone)]
 pub struct Program {
     /// The name of the log and of the pid file.
@@ -54,8 +54,8 @@ impl Program {
         self
     }
 
-    /// Starts the program with `spawn`, which chooses the namespaces of the new process. The log and the pid file are on the caller's side,
-    /// because a node sees other files at their paths.
+    /// Starts the binary with `spawn`, which chooses the namespaces of the new process. The log and the pid file are on
+    /// the caller's side, because a node sees other files at their paths.
     pub fn start(
         &self,
         layout: &Layout,
@@ -78,7 +78,7 @@ impl Program {
             .stdin(Stdio::null())
             .stdout(file)
             .stderr(errors)
-            // Ctrl-C in a terminal must only reach the harness, which then ends its cluster.
+            // Ctrl-C in a terminal must only reach the harness, which then stops its cluster.
             .process_group(0);
         let child = spawn(&mut command)?;
         let pid_file = layout.pid_file(&self.name);
@@ -111,7 +111,7 @@ impl Process {
         }
     }
 
-    /// An error if the program has ended. It has the last part of the log.
+    /// Returns an error, with the tail of the log, if the process has exited.
     pub fn check_running(&mut self) -> Result<()> {
         match self.child.try_wait().map_err(io("wait for", &self.name))? {
             None => Ok(()),

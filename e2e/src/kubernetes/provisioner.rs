@@ -65,7 +65,7 @@ fn report(error: &ControllerError<Error, watcher::Error>) {
 }
 
 impl Provisioner {
-    /// Stops it and waits for its end. So it does not report errors when the API server ends after it.
+    /// Stops the provisioner and waits for it, so that it reports no errors when the API server stops afterwards.
     pub async fn stop(mut self) {
         self.0.abort();
         // The error says that the task was cancelled, as intended.
@@ -136,7 +136,7 @@ async fn provision(claim: &PersistentVolumeClaim, node: &str, size: Quantity, co
     }
 }
 
-/// Works on a volume in a thread that may block, because the work starts programs and waits for devices.
+/// Works on a volume in a thread that may block, because the work runs commands and waits for devices.
 async fn with_volume(
     context: &Context,
     node: u32,

@@ -15,7 +15,7 @@ use super::namespace::Inside;
 
 /// Limit of connections of one relay; further ones wait. Several test clients with a few streams each need tens.
 const CONNECTIONS_MAX: usize = 1_024;
-/// Limit of requests that wait for a socket. The dialer answers each within microseconds.
+/// Limit of requests that wait for a socket. The dialer handles each within microseconds.
 const DIALER_QUEUE: usize = 64;
 /// Time limit for connecting. It is much longer than connecting within one machine takes, and shorter than clients wait.
 const CONNECT_LIMIT: Duration = Duration::from_secs(5);
@@ -32,7 +32,7 @@ impl Dialer {
         let (entered, result) = std::sync::mpsc::sync_channel(1);
         let thread = std::thread::Builder::new().name("dialer".into());
         let dial = move || {
-            // Here and below, sending an answer fails if the caller no longer waits for it.
+            // Here and below, sending a reply fails if the caller no longer waits for it.
             let inside = Inside::network_of(pid).move_thread();
             let failed = inside.is_err();
             let _ = entered.send(inside);

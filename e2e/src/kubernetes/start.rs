@@ -74,7 +74,7 @@ impl Builder {
         self
     }
 
-    /// Has the API server log what this user asks for; see [`Cluster::audit_log`].
+    /// Makes the API server log this user's requests; see [`Cluster::audit_log`].
     pub fn audited(mut self, user: &str) -> Self {
         self.audited = Some(user.to_owned());
         self
@@ -85,8 +85,8 @@ impl Builder {
         self
     }
 
-    /// Starts the cluster. Returns when every node is Ready, pods can be created and DNS answers. After an error, no process is left, and
-    /// the logs are in the directory.
+    /// Starts the cluster. Returns when every node is Ready, pods can be created and DNS responds. After an error, no
+    /// process is left, and the logs are in the directory.
     pub async fn start(self) -> Result<Cluster> {
         if !nix::unistd::geteuid().is_root() {
             return Err(Error::NotRoot);
@@ -100,7 +100,7 @@ impl Builder {
         self.store.command(&tools, &layout)?;
         let lock = Lock::take(&layout)?;
         clean(&layout, &lock)?;
-        layout.make_folders()?;
+        layout.create_dirs()?;
         let cgroup = Cgroup::named(layout.id());
         let state = Status { layout: layout.clone(), builder: self.clone(), start: Instant::now() };
         state.write(Phase::Starting, 0)?;
@@ -125,7 +125,7 @@ struct Status {
 }
 
 impl Status {
-    fn tell(&self, what: &str) {
+    fn report(&self, what: &str) {
         (self.builder.progress)(self.start.elapsed(), what);
     }
 
@@ -145,7 +145,7 @@ async fn start(
 ) -> Result<Cluster> {
     let Builder { nodes, store, port, audited, .. } = builder;
     if let Some(warning) = inotify_warning() {
-        status.tell(&warning);
+        status.report(&warning);
     }
     pki::write(&layout, nodes)?;
     let control_plane = cgroup.child("control-plane");
@@ -155,27 +155,27 @@ async fn start(
     let images = addons::images(&tools)?;
     let dialer = Dialer::start(lan.holder_id())?;
     let fabric = Arc::new(Fabric { tools, layout, lan, nodes });
-    status.tell("certificates and network");
+    status.report("certificates and network");
 
     let booting = tokio::task::spawn_blocking({
         let (fabric, cgroup) = (fabric.clone(), cgroup.clone());
         move || boot_nodes(&fabric, &cgroup, &images)
     });
     let store_process = start_store(store, &fabric, cgroup)?;
-    status.tell(&format!("store ({})", format!("{store:?}").to_lowercase()));
+    status.report(&format!("store ({})", format!("{store:?}").to_lowercase()));
     let begin = |program: Program| fabric.lan.start(&program, &fabric.layout, &control_plane);
     let api_server = control_plane::api_server(&fabric.tools, &fabric.layout)?;
     let mut api_server = begin(api_server.arguments(audit::arguments(&fabric.layout, audited.as_deref())?))?;
     let relay = Relay::start(dialer.clone(), api_address(), port).await?;
     let client = connect(&fabric.layout, &relay).await?;
     await_api_server(&client, &mut api_server, &fabric.layout).await?;
-    status.tell("API server");
+    status.report("API server");
     let others = [
         begin(control_plane::controller_manager(&fabric.tools, &fabric.layout)?)?,
         begin(control_plane::scheduler(&fabric.tools, &fabric.layout)?)?,
     ];
     let mut machines = booting.await.expect("booting returns its errors")?;
-    status.tell(&format!("{nodes} node(s) booted"));
+    status.report(&format!("{nodes} node(s) booted"));
     machines.iter_mut().try_for_each(|node| node.join(&fabric))?;
     await_namespace(&client, &fabric.layout).await?;
     manifests::apply(&client, &addons::manifests()).await?;
@@ -252,7 +252,7 @@ async fn await_nodes(cluster: &Cluster, status: &Status) -> Result<()> {
         deadline.pause_async().await?;
     }
     cluster.route_services_first()?;
-    status.tell("all nodes Ready");
+    status.report("all nodes Ready");
     Ok(())
 }
 
@@ -271,6 +271,6 @@ async fn await_pods_possible(cluster: &Cluster, status: &Status) -> Result<()> {
         cluster.check_running()?;
         deadline.pause_async().await?;
     }
-    status.tell("DNS answers: the cluster is ready");
+    status.report("DNS answers: the cluster is ready");
     Ok(())
 }

@@ -1,5 +1,5 @@
-//! A file in the cluster's directory that tells other processes which harness runs the cluster, and its phase. A lock beside it shows whether
-//! that is still true, because the kernel releases it when the harness dies.
+//! A file in the cluster's directory that tells other processes which harness runs the cluster, and its phase. A lock
+//! next to it shows whether that is still true, because the kernel releases it when the harness dies.
 
 use std::fs::{self, File, OpenOptions};
 use std::io::{Read, Write};
@@ -50,7 +50,8 @@ impl State {
     }
 }
 
-/// The lock of a cluster's directory. Only its holder may run the cluster. The kernel releases it when the process ends.
+/// The lock of a cluster's directory. Only its holder may run the cluster. The kernel releases it when the process
+/// exits.
 #[derive(Debug)]
 pub struct Lock(#[allow(dead_code, reason = "held, never read")] Flock<File>);
 
@@ -68,8 +69,8 @@ impl Lock {
         Ok(Self(lock))
     }
 
-    /// Takes the lock of a harness that is known to be dead. This may have to wait, because the kernel releases the lock only when the last
-    /// thread of that process has ended.
+    /// Takes the lock of a harness that is known to be dead. This may have to wait, because the kernel releases the
+    /// lock only when the last thread of that process has exited.
     pub fn take_from_dead(layout: &Layout) -> Result<Self> {
         let deadline = Deadline::after(LET_GO_LIMIT, "the end of the lock", layout);
         loop {
@@ -95,9 +96,9 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_lock_whose_holder_still_ends_is_awaited() {
-        let folder = tempfile::tempdir().unwrap();
-        let layout = Layout::prepare(folder.path()).unwrap();
+    fn a_lock_whose_holder_is_still_exiting_is_awaited() {
+        let dir = tempfile::tempdir().unwrap();
+        let layout = Layout::prepare(dir.path()).unwrap();
         let held = Lock::take(&layout).unwrap();
         assert!(matches!(Lock::take(&layout), Err(Error::Busy { .. })));
         std::thread::scope(|scope| {

@@ -11,10 +11,10 @@ use super::tools::{Tools, workspace_program};
 
 pub const CLIENT_URL: &str = "https://127.0.0.1:2379";
 const PEER_URL: &str = "https://127.0.0.1:2380";
-/// Both programs log this text when they serve.
+/// Both stores log this text when they serve.
 const READY: &str = "ready to serve client requests";
 
-/// The program that stores the cluster's objects.
+/// The server that stores the cluster's objects.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default, serde::Serialize, serde::Deserialize)]
 #[serde(rename_all = "lowercase")]
 pub enum Store {

@@ -1,13 +1,13 @@
-//! The programs of a cluster. Ours come from the workspace, the others from the cache that `make setup` fills.
+//! The binaries of a cluster. Ours come from the workspace, the others from the cache that `make setup` fills.
 
 use std::path::{Path, PathBuf};
 
-pub use quorate_harness::cache_folder;
+pub use quorate_harness::cache_dir;
 
 use super::error::{Error, Result};
 
-/// Programs in the cache that every cluster needs. scripts/tools.sh builds them from e2e/tools/. etcd is not among them: only a cluster that
-/// stores its objects in it asks for it.
+/// Binaries in the cache that every cluster needs. scripts/tools.sh builds them from e2e/tools/. etcd is not among
+/// them: only a cluster that stores its objects in it asks for it.
 const CACHED: [&str; 8] = [
     "kube-apiserver",
     "kube-controller-manager",
@@ -18,7 +18,7 @@ const CACHED: [&str; 8] = [
     "coredns",
     "pause",
 ];
-/// Programs of the Linux distribution, each with its package.
+/// Binaries from the Linux distribution, each with its package.
 const PACKAGED: [(&str, &str); 6] = [
     ("containerd", "containerd"),
     ("ctr", "containerd"),
@@ -27,10 +27,10 @@ const PACKAGED: [(&str, &str); 6] = [
     ("nft", "nftables"),
     ("iptables", "iptables"),
 ];
-const CNI_FOLDERS: [&str; 2] = ["/usr/lib/cni", "/opt/cni/bin"];
+const CNI_DIRS: [&str; 2] = ["/usr/lib/cni", "/opt/cni/bin"];
 const CNI_PLUGINS: [&str; 4] = ["ptp", "host-local", "portmap", "loopback"];
 
-/// The directories with the programs of a cluster.
+/// The directories with the binaries of a cluster.
 #[derive(Debug, Clone)]
 pub struct Tools {
     cached: PathBuf,
@@ -39,9 +39,9 @@ pub struct Tools {
 }
 
 impl Tools {
-    /// Finds all programs. The error names the first missing one and how to install it.
+    /// Finds all binaries. The error names the first missing one and how to install it.
     pub fn find() -> Result<Self> {
-        let cached = cache_folder().join("tools/bin");
+        let cached = cache_dir().join("tools/bin");
         for program in CACHED {
             if !cached.join(program).exists() {
                 return Err(Error::ToolMissing { program: program.into(), folder: cached });
@@ -52,35 +52,35 @@ impl Tools {
                 return Err(Error::PackageMissing { program: program.into(), package });
             }
         }
-        let whole = |folder: &&&str| CNI_PLUGINS.iter().all(|plugin| Path::new(folder).join(plugin).exists());
-        let cni = CNI_FOLDERS.iter().find(whole).ok_or_else(|| Error::PackageMissing {
+        let whole = |dir: &&&str| CNI_PLUGINS.iter().all(|plugin| Path::new(dir).join(plugin).exists());
+        let cni = CNI_DIRS.iter().find(whole).ok_or_else(|| Error::PackageMissing {
             program: format!("one of the CNI plugins {}", CNI_PLUGINS.join(", ")),
             package: "containernetworking-plugins",
         })?;
         Ok(Self { cached, cni: cni.into() })
     }
 
-    /// The real path of a cached program, because the cache has links to versioned directories.
+    /// The real path of a cached binary, because the cache has links to versioned directories.
     pub fn program(&self, name: &str) -> Result<PathBuf> {
         let link = self.cached.join(name);
         link.canonicalize().map_err(|_| Error::ToolMissing { program: name.into(), folder: self.cached.clone() })
     }
 }
 
-/// Finds a program of the distribution on the search path of root.
+/// Finds a binary from the distribution on the search path of root.
 pub fn on_path(program: &str) -> Option<PathBuf> {
     let path = std::env::var_os("PATH").unwrap_or_default();
     let system = ["/usr/sbin", "/usr/bin", "/sbin", "/bin"].map(PathBuf::from);
-    std::env::split_paths(&path).chain(system).map(|folder| folder.join(program)).find(|file| file.is_file())
+    std::env::split_paths(&path).chain(system).map(|dir| dir.join(program)).find(|file| file.is_file())
 }
 
-/// Finds a program of this workspace, in the directory where cargo put the running program.
+/// Finds a binary of this workspace, in the directory where cargo put the running binary.
 pub fn workspace_program(name: &str) -> Result<PathBuf> {
     let own = std::env::current_exe().unwrap_or_default();
-    // Tests are in target/PROFILE/deps/, programs in target/PROFILE/.
-    let folders: Vec<PathBuf> = own.ancestors().skip(1).take(2).map(Path::to_path_buf).collect();
-    let found = folders.iter().map(|folder| folder.join(name)).find(|file| file.is_file());
-    found.ok_or(Error::NotBuilt { program: name.into(), folders })
+    // Tests are in target/PROFILE/deps/, binaries in target/PROFILE/.
+    let dirs: Vec<PathBuf> = own.ancestors().skip(1).take(2).map(Path::to_path_buf).collect();
+    let found = dirs.iter().map(|dir| dir.join(name)).find(|file| file.is_file());
+    found.ok_or(Error::NotBuilt { program: name.into(), folders: dirs })
 }
 
 #[cfg(test)]
@@ -90,11 +90,12 @@ mod tests {
     use super::*;
 
     #[test]
-    fn make_up_builds_every_program_that_a_cluster_needs() {
+    fn make_up_builds_every_binary_that_a_cluster_needs() {
         let scripts = Path::new(env!("CARGO_MANIFEST_DIR")).join("../scripts");
         let read = |name: &str| fs::read_to_string(scripts.join(name)).unwrap();
         let (up, tools) = (read("up.sh"), read("tools.sh"));
-        // up.sh has tools.sh build the modules; `MODULE) echo PROGRAM ... ;;` in tools.sh names the programs of one that has other names.
+        // up.sh has tools.sh build the modules; `MODULE) echo PROGRAM ... ;;` in tools.sh names a module's binaries if
+        // their names differ from the module's.
         let between = |text: &str, start: &str, end: &str| {
             text.lines().find_map(|line| Some(line.trim().strip_prefix(start)?.strip_suffix(end)?.to_owned()))
         };

@@ -56,8 +56,8 @@ impl<'a> Volume<'a> {
             run(Command::new("mkfs.ext4").args(options).arg(&part))?;
             fs::rename(&part, &file).map_err(io("make the volume", &file))?;
         }
-        let folder = self.folder();
-        fs::create_dir_all(&folder).map_err(io("create the directory", folder))?;
+        let dir = self.dir();
+        fs::create_dir_all(&dir).map_err(io("create the directory", dir))?;
         let holder = self.holder()?;
         if self.device(&holder)?.is_some() {
             return Ok(());
@@ -105,11 +105,11 @@ impl<'a> Volume<'a> {
             let path = self::path(self.name);
             Inside::machine_of(holder.pid).enter(|| run(Command::new("umount").arg(path)).map(drop))?;
         }
-        let folder = self.folder();
-        for removed in [fs::remove_dir(&folder), fs::remove_file(self.file())] {
+        let dir = self.dir();
+        for removed in [fs::remove_dir(&dir), fs::remove_file(self.file())] {
             match removed {
                 Err(error) if error.kind() != std::io::ErrorKind::NotFound => {
-                    return Err(io("delete the volume", folder)(error));
+                    return Err(io("delete the volume", dir)(error));
                 }
                 _ => {}
             }
@@ -117,7 +117,7 @@ impl<'a> Volume<'a> {
         Ok(())
     }
 
-    fn folder(&self) -> PathBuf {
+    fn dir(&self) -> PathBuf {
         volumes(self.layout, self.node).join(self.name)
     }
 
@@ -159,7 +159,7 @@ pub fn mount_all(layout: &Layout) -> Result<()> {
 fn mount(image: &str, path: &str, deadline: &Deadline) -> Result<()> {
     await_free(image, deadline)?;
     run(Command::new("mount").args(["-t", "ext4", "-o", "loop,nosuid,nodev"]).args([image, path]))?;
-    // Pods may run as any user, so everybody can write. kubelet sets the group if a pod asks for one.
+    // Pods may run as any user, so the volume is world-writable. kubelet sets the group if a pod asks for one.
     use std::os::unix::fs::PermissionsExt as _;
     fs::set_permissions(Path::new(path), fs::Permissions::from_mode(0o777)).map_err(io("open up the volume", path))
 }

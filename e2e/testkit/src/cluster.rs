@@ -16,12 +16,12 @@ use tonic::transport::{Channel, Endpoint};
 use crate::flags::STEADY;
 use crate::paths::quorate_path;
 use crate::ports::{Port, free_port};
-use crate::process::{PATIENCE, Process, READY};
+use crate::process::{Process, READY, TIMEOUT};
 
 /// A static cluster of Quorate members, which are addressed by index.
 pub struct Cluster {
     members: Vec<Member>,
-    _folder: TempDir,
+    _dir: TempDir,
 }
 
 struct Member {
@@ -34,13 +34,13 @@ struct Member {
 impl Cluster {
     /// Bootstraps `count` members with these flags. Several members get [`STEADY`], unless a flag overrides it.
     pub fn start(count: usize, flags: &[&str]) -> Cluster {
-        let folder = tempfile::tempdir().expect("the temporary directory is writable");
+        let dir = tempfile::tempdir().expect("the temporary directory is writable");
         let peers: Vec<String> = (0..count).map(|_| format!("http://127.0.0.1:{}", free_port())).collect();
         let all: Vec<String> = (0..count).map(|n| format!("m{n}={}", peers[n])).collect();
         let member = |n: usize| {
             let port = Port::reserve();
             let (client, peer) = (format!("http://{}", port.address()), &peers[n]);
-            let data = folder.path().join(format!("m{n}"));
+            let data = dir.path().join(format!("m{n}"));
             let mut arguments = member_flags(&format!("m{n}"), &data, &client, peer, peer);
             arguments.extend([format!("--initial-cluster={}", all.join(",")), "--socket-reuse-port".to_owned()]);
             if count > 1 {
@@ -51,13 +51,13 @@ impl Cluster {
         };
         let mut members: Vec<Member> = (0..count).map(member).collect();
         let ready: Vec<mpsc::Receiver<()>> = members.iter_mut().map(Member::start).collect();
-        let cluster = Cluster { members, _folder: folder };
+        let cluster = Cluster { members, _dir: dir };
         ready.iter().enumerate().for_each(|(n, ready)| cluster.await_ready(n, ready));
         cluster
     }
 
     fn await_ready(&self, n: usize, ready: &mpsc::Receiver<()>) {
-        if ready.recv_timeout(PATIENCE).is_err() {
+        if ready.recv_timeout(TIMEOUT).is_err() {
             let log = std::fs::read_to_string(&self.members[n].log).unwrap_or_default();
             panic!("member {n} is not ready:\n{log}");
         }
@@ -92,7 +92,7 @@ impl Cluster {
     /// Waits until member `by` reports a leader other than `except`, and returns its index.
     pub async fn leader(&self, by: usize, except: Option<usize>) -> usize {
         let mut asked = MaintenanceClient::new(self.channel(by).await);
-        let until = Instant::now() + PATIENCE;
+        let until = Instant::now() + TIMEOUT;
         loop {
             let status = asked.status(pb::StatusRequest {}).await.expect("the member reports its status").into_inner();
             for n in (0..self.members.len()).filter(|n| Some(*n) != except && self.members[*n].child.is_some()) {

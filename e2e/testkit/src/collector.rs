@@ -1,9 +1,18 @@
-//! An OTLP collector that passes the spans that it receives to the test.
+//! An OTLP collector that passes the spans that it receives to the test, and the real one that can forward to it.
+
+use std::net::TcpStream;
+use std::process::Command;
+use std::time::Instant;
 
 use quorate_api::otlp;
 use quorate_api::otlp::trace_service_server::{TraceService, TraceServiceServer};
+use tempfile::NamedTempFile;
 use tokio::sync::mpsc;
 use tonic::{Request, Response, Status};
+
+use crate::paths::tool_path;
+use crate::ports::free_address;
+use crate::process::{Process, TIMEOUT};
 
 const SPANS_MAX: usize = 1000;
 
@@ -28,5 +37,36 @@ impl TraceService for Collector {
             self.0.try_send(span).expect("the test receives its spans");
         }
         Ok(Response::new(otlp::ExportTraceServiceResponse {}))
+    }
+}
+
+/// The OpenTelemetry Collector, which `make test-long` builds.
+pub struct OtelCollector {
+    /// The address of its OTLP receiver.
+    pub address: String,
+    _process: Process,
+    _config: NamedTempFile,
+}
+
+impl OtelCollector {
+    /// Starts a Collector that exports all spans to `target`, and waits until it listens.
+    pub fn forwarding_to(target: &str) -> OtelCollector {
+        let address = free_address();
+        let config = NamedTempFile::new().expect("the temporary directory is writable");
+        let text = format!(
+            "receivers: {{otlp: {{protocols: {{grpc: {{endpoint: '{address}'}}}}}}}}\n\
+             exporters: {{otlp_grpc: {{endpoint: '{target}', compression: none, tls: {{insecure: true}}}}}}\n\
+             service:\n  telemetry: {{metrics: {{level: none}}}}\n  \
+             pipelines: {{traces: {{receivers: [otlp], exporters: [otlp_grpc]}}}}\n"
+        );
+        std::fs::write(&config, text).expect("the temporary directory is writable");
+        let mut command = Command::new(tool_path("otelcol"));
+        let mut process = Process::spawn(command.arg(format!("--config=file:{}", config.path().display())).env_clear());
+        let deadline = Instant::now() + TIMEOUT;
+        while TcpStream::connect(&address).is_err() {
+            let is_running = matches!(process.try_wait(), Ok(None));
+            assert!(is_running && Instant::now() < deadline, "the Collector does not listen on {address}");
+        }
+        OtelCollector { address, _process: process, _config: config }
     }
 }

@@ -16,12 +16,12 @@ mod server;
 mod small_disk;
 
 pub use cluster::Cluster;
-pub use collector::Collector;
+pub use collector::{Collector, OtelCollector};
 pub use flags::{PEER, STEADY, single_member_flags};
 pub use member::{Member, authorized};
 pub use paths::{binary, cached, etcd_path, quorate_path, repository, target_tmpdir, tool_path};
 pub use ports::{Port, free_address, free_port};
-pub use process::{PATIENCE, Process};
+pub use process::{Process, TIMEOUT};
 pub use quorate_harness::member_flags;
 pub use server::Server;
 pub use small_disk::SmallDisk;

@@ -19,7 +19,7 @@ use tonic::transport::{Channel, Endpoint};
 use crate::flags::STEADY;
 use crate::paths::quorate_path;
 use crate::ports::free_port;
-use crate::process::{PATIENCE, Process};
+use crate::process::{Process, TIMEOUT};
 
 /// No successful call takes this long.
 const ANSWER_MAX: Duration = Duration::from_secs(180);
@@ -35,32 +35,32 @@ pub struct Member {
     flags: Vec<String>,
     environment: Vec<(String, PathBuf)>,
     peer_scheme: &'static str,
-    folder: PathBuf,
+    dir: PathBuf,
     process: Option<Process>,
 }
 
 impl Member {
     /// A member that waits for Found or Admit; not started yet. Its leadership is steady, because only the leader
     /// accepts admin changes, and tests send them to the member that bootstrapped the cluster.
-    pub fn awaiting(folder: &Path, name: &str) -> Member {
-        Member::new(folder, name, &["--initial-cluster-state=await".to_owned(), STEADY.to_owned()])
+    pub fn awaiting(dir: &Path, name: &str) -> Member {
+        Member::new(dir, name, &["--initial-cluster-state=await".to_owned(), STEADY.to_owned()])
     }
 
     /// The members of a static cluster; not started yet. Several members get [`STEADY`], unless a later flag overrides
     /// it.
-    pub fn static_cluster(folder: &Path, count: usize) -> Vec<Member> {
-        Member::listed((1..=count).map(|i| Member::new(folder, &format!("m{i}"), &[])).collect())
+    pub fn static_cluster(dir: &Path, count: usize) -> Vec<Member> {
+        Member::listed((1..=count).map(|i| Member::new(dir, &format!("m{i}"), &[])).collect())
     }
 
     /// Like `static_cluster`, with self-signed peer certificates.
-    pub fn static_cluster_with_peer_auto_tls(folder: &Path, count: usize) -> Vec<Member> {
-        Member::static_cluster_with_peer_tls(folder, count, &["--peer-auto-tls".to_owned()])
+    pub fn static_cluster_with_peer_auto_tls(dir: &Path, count: usize) -> Vec<Member> {
+        Member::static_cluster_with_peer_tls(dir, count, &["--peer-auto-tls".to_owned()])
     }
 
     /// Like `static_cluster`, with the peer TLS that these flags configure.
-    pub fn static_cluster_with_peer_tls(folder: &Path, count: usize, flags: &[String]) -> Vec<Member> {
+    pub fn static_cluster_with_peer_tls(dir: &Path, count: usize, flags: &[String]) -> Vec<Member> {
         let secure = |i| {
-            let mut member = Member::new(folder, &format!("m{i}"), flags);
+            let mut member = Member::new(dir, &format!("m{i}"), flags);
             member.peer_scheme = "https";
             member
         };
@@ -80,23 +80,23 @@ impl Member {
     }
 
     /// A member that learns of its peers only from these flags; not started yet.
-    pub fn with_flags(folder: &Path, name: &str, flags: &[String]) -> Member {
-        Member::new(folder, name, flags)
+    pub fn with_flags(dir: &Path, name: &str, flags: &[String]) -> Member {
+        Member::new(dir, name, flags)
     }
 
     /// A member that joins these, as etcd's users start it after `member add`; not started yet.
-    pub fn existing(folder: &Path, name: &str, others: &[&Member]) -> Member {
-        let mut member = Member::new(folder, name, &["--initial-cluster-state=existing".to_owned()]);
+    pub fn existing(dir: &Path, name: &str, others: &[&Member]) -> Member {
+        let mut member = Member::new(dir, name, &["--initial-cluster-state=existing".to_owned()]);
         let mut list = vec![format!("{name}={}", member.peer_url())];
         list.extend(others.iter().map(|other| format!("{}={}", other.name, other.peer_url())));
         member.flags.push(format!("--initial-cluster={}", list.join(",")));
         member
     }
 
-    fn new(folder: &Path, name: &str, flags: &[String]) -> Member {
-        let folder = folder.join(name);
-        std::fs::create_dir_all(&folder).expect("the test directory is writable");
-        std::fs::write(folder.join("token"), "secret\n").expect("the test directory is writable");
+    fn new(dir: &Path, name: &str, flags: &[String]) -> Member {
+        let dir = dir.join(name);
+        std::fs::create_dir_all(&dir).expect("the test directory is writable");
+        std::fs::write(dir.join("token"), "secret\n").expect("the test directory is writable");
         Member {
             name: name.to_owned(),
             client: free_port(),
@@ -105,7 +105,7 @@ impl Member {
             flags: flags.to_vec(),
             environment: Vec::new(),
             peer_scheme: "http",
-            folder,
+            dir,
             process: None,
         }
     }
@@ -145,7 +145,7 @@ impl Member {
     }
 
     pub fn data_dir(&self) -> PathBuf {
-        self.folder.join("data")
+        self.dir.join("data")
     }
 
     pub fn member_dir(&self) -> PathBuf {
@@ -153,11 +153,11 @@ impl Member {
     }
 
     pub fn log(&self) -> String {
-        std::fs::read_to_string(self.folder.join("log")).unwrap_or_default()
+        std::fs::read_to_string(self.dir.join("log")).unwrap_or_default()
     }
 
     pub fn start(&mut self) {
-        let log = std::fs::File::options().create(true).append(true).open(self.folder.join("log"));
+        let log = std::fs::File::options().create(true).append(true).open(self.dir.join("log"));
         let client = format!("http://127.0.0.1:{}", self.client);
         let mut command = Command::new(quorate_path());
         command
@@ -165,7 +165,7 @@ impl Member {
             .envs(self.environment.iter().map(|(name, value)| (name, value)))
             .args(member_flags(&self.name, &self.data_dir(), &client, &self.peer_url(), &self.peer_url()))
             .arg(format!("--listen-admin-urls=http://127.0.0.1:{}", self.admin))
-            .arg(format!("--admin-token-file={}", self.folder.join("token").display()))
+            .arg(format!("--admin-token-file={}", self.dir.join("token").display()))
             .args(&self.flags)
             .stdin(Stdio::null())
             .stdout(Stdio::null())
@@ -223,19 +223,19 @@ impl Member {
     }
 
     /// Sends SIGTERM, and does not wait.
-    pub fn tell_to_stop(&self) {
+    pub fn request_stop(&self) {
         self.running().signal(Signal::SIGTERM);
     }
 
     /// SIGTERM; returns the exit code.
     pub fn terminate(&mut self) -> Option<i32> {
-        self.tell_to_stop();
+        self.request_stop();
         self.wait()
     }
 
     /// Like [`Member::wait`], without blocking the thread of the test.
     pub async fn until_exit(&mut self) -> Option<i32> {
-        let deadline = Instant::now() + PATIENCE;
+        let deadline = Instant::now() + TIMEOUT;
         let mut process = self.process.take()?;
         while Instant::now() < deadline {
             if let Some(status) = process.try_wait().expect("a child can be awaited") {
@@ -265,7 +265,7 @@ impl Member {
 
     /// Waits until the client listener is bound; from then on connections wait until they are served.
     pub async fn listens(&self) {
-        let deadline = Instant::now() + PATIENCE;
+        let deadline = Instant::now() + TIMEOUT;
         while std::net::TcpStream::connect(("127.0.0.1", self.client)).is_err() {
             assert!(Instant::now() < deadline, "{} does not listen:\n{}", self.name, self.log());
             tokio::time::sleep(LOOK_AGAIN).await;
@@ -317,7 +317,7 @@ impl Member {
 
     /// Waits until the member reports a state that is wanted, and returns it.
     pub async fn until(&self, wanted: impl Fn(&admin::MemberStateResponse) -> bool) -> admin::MemberStateResponse {
-        let deadline = Instant::now() + PATIENCE;
+        let deadline = Instant::now() + TIMEOUT;
         let mut last = None;
         while Instant::now() < deadline {
             if let Ok(state) = self.admin().member_state(authorized(admin::MemberStateRequest {})).await {
@@ -338,7 +338,7 @@ impl Member {
 
     /// Puts a key, and retries until the member serves.
     pub async fn put(&self, key: &str, value: &str) -> pb::PutResponse {
-        let deadline = Instant::now() + PATIENCE;
+        let deadline = Instant::now() + TIMEOUT;
         loop {
             let request = pb::PutRequest {
                 key: key.as_bytes().to_vec().into(),

@@ -2,7 +2,7 @@
 
 use std::path::{Path, PathBuf};
 
-use quorate_harness::cache_folder;
+use quorate_harness::cache_dir;
 
 /// The top of the repository.
 pub fn repository() -> PathBuf {
@@ -21,7 +21,7 @@ pub fn target_tmpdir() -> PathBuf {
 
 /// A file that `make setup` builds, by its path in the cache.
 pub fn cached(path: &str) -> PathBuf {
-    found(cache_folder().join(path), "run `make setup`")
+    found(cache_dir().join(path), "run `make setup`")
 }
 
 /// A Go tool that `make setup` builds.

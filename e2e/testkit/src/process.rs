@@ -8,7 +8,7 @@ use nix::sys::signal::Signal;
 use nix::unistd::Pid;
 
 /// Startup, an election and replay together take far less, even on a machine that is ten times slower than usual.
-pub const PATIENCE: Duration = Duration::from_secs(180);
+pub const TIMEOUT: Duration = Duration::from_secs(180);
 /// Quorate and etcd log this when they start to serve.
 pub(crate) const READY: &str = "ready to serve client requests";
 

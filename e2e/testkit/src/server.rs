@@ -11,7 +11,7 @@ use tempfile::TempDir;
 use crate::flags::single_member_flags;
 use crate::paths::{etcd_path, quorate_path};
 use crate::ports::{Port, free_port};
-use crate::process::{PATIENCE, Process, READY};
+use crate::process::{Process, READY, TIMEOUT};
 
 /// Capacity of the queue of log lines; more than any test makes a server write.
 const LINES_MAX: usize = 1_000_000;
@@ -19,7 +19,7 @@ const LINES_MAX: usize = 1_000_000;
 /// A single member with its own temporary directory.
 pub struct Server {
     child: Process,
-    folder: TempDir,
+    dir: TempDir,
     port: Port,
     lines: mpsc::Receiver<String>,
     log: Vec<String>,
@@ -35,13 +35,13 @@ impl Server {
     }
 
     /// Starts on the existing data directory `data` inside this directory.
-    pub fn quorate_on(folder: TempDir) -> Server {
-        Server::start(&quorate_path(), "http", &[], folder)
+    pub fn quorate_on(dir: TempDir) -> Server {
+        Server::start(&quorate_path(), "http", &[], dir)
     }
 
     /// As `quorate_on`.
-    pub fn etcd_on(folder: TempDir) -> Server {
-        Server::start(&etcd_path(), "http", &[], folder)
+    pub fn etcd_on(dir: TempDir) -> Server {
+        Server::start(&etcd_path(), "http", &[], dir)
     }
 
     /// The etcd that `make setup` builds.
@@ -67,8 +67,8 @@ impl Server {
         Server::spawn(command, "http", &[], new_dir())
     }
 
-    fn start(program: &Path, scheme: &str, flags: &[&str], folder: TempDir) -> Server {
-        Server::spawn(Command::new(program), scheme, flags, folder)
+    fn start(program: &Path, scheme: &str, flags: &[&str], dir: TempDir) -> Server {
+        Server::spawn(Command::new(program), scheme, flags, dir)
     }
 
     /// Two members of a cluster of two, of Quorate or etcd. Their requests time out after 6 s.
@@ -86,26 +86,26 @@ impl Server {
         servers
     }
 
-    fn spawn(command: Command, scheme: &str, flags: &[&str], folder: TempDir) -> Server {
-        let mut server = Server::launch(command, scheme, flags, folder);
+    fn spawn(command: Command, scheme: &str, flags: &[&str], dir: TempDir) -> Server {
+        let mut server = Server::launch(command, scheme, flags, dir);
         server.wait_for(READY);
         server
     }
 
-    fn launch(mut command: Command, scheme: &str, flags: &[&str], folder: TempDir) -> Server {
+    fn launch(mut command: Command, scheme: &str, flags: &[&str], dir: TempDir) -> Server {
         let port = Port::reserve();
         let client = format!("{scheme}://{}", port.address());
-        command.args(single_member_flags(&folder.path().join("data"), &client)).arg("--socket-reuse-port").args(flags);
+        command.args(single_member_flags(&dir.path().join("data"), &client)).arg("--socket-reuse-port").args(flags);
         let mut child = Process::spawn(command.env_clear().stdout(Stdio::null()).stderr(Stdio::piped()));
         let stderr = BufReader::new(child.stderr.take().expect("stderr is piped"));
         let (sender, lines) = mpsc::sync_channel(LINES_MAX);
         std::thread::spawn(move || stderr.lines().map_while(Result::ok).try_for_each(|line| sender.send(line)));
-        Server { child, folder, port, lines, log: Vec::new() }
+        Server { child, dir, port, lines, log: Vec::new() }
     }
 
     fn wait_for(&mut self, text: &str) {
         loop {
-            match self.lines.recv_timeout(PATIENCE) {
+            match self.lines.recv_timeout(TIMEOUT) {
                 Ok(line) => self.log.push(line),
                 Err(error) => panic!("no line with {text:?}: {error}\n{}", self.log.join("\n")),
             }
@@ -119,8 +119,8 @@ impl Server {
         self.port.address()
     }
 
-    pub fn folder(&self) -> &Path {
-        self.folder.path()
+    pub fn dir(&self) -> &Path {
+        self.dir.path()
     }
 
     pub fn pid(&self) -> u32 {
@@ -135,7 +135,7 @@ impl Server {
     /// Stops the process gracefully, and returns its directory.
     pub fn stop_and_keep(mut self) -> TempDir {
         self.end();
-        std::mem::replace(&mut self.folder, new_dir())
+        std::mem::replace(&mut self.dir, new_dir())
     }
 
     fn end(&mut self) -> (Option<i32>, String) {

@@ -1,4 +1,4 @@
-//! Disks that are slow or full, and files that are larger than what they contain.
+//! Disks that are slow or full, and files that are larger than their live data.
 
 use std::time::Duration;
 
@@ -17,21 +17,21 @@ const SLOW: &str = "wal::before_sync=sleep(1200);apply::after_write=sleep(400)";
 const DISK_MEBIBYTES: u64 = 224;
 /// Far more than the others need, which are not on the machine's own disk, because that one may be full.
 const LARGE_DISK_MEBIBYTES: u64 = 1024;
-/// What is left of it.
+/// The space that is left free.
 const LEFT_BYTES: u64 = 1 << 20;
-/// Few of these fill what the log has in reserve.
+/// A few of these fill the log's reserved space.
 const LARGE_VALUE_BYTES: usize = 512 << 10;
-/// Slow enough that the member can take all of it when it has room again.
+/// Slow enough that the member can catch up when it has free space again.
 const LARGE_VALUE_EVERY: Duration = Duration::from_millis(100);
 
-/// Together more than the 100 MiB below which nobody minds.
+/// Together more than 100 MiB, below which the alert does not fire.
 const KEYS: u64 = 110;
 const VALUE_BYTES: usize = 1 << 20;
 /// Two of the three versions are compacted.
 const VERSIONS: u64 = 3;
 
 #[tokio::test]
-async fn a_slow_disk_is_told_until_it_is_fast_again() {
+async fn a_slow_disk_alerts_until_it_is_fast_again() {
     let workspace = Workspace::create().unwrap();
     let mut members = Member::cluster(&workspace, addresses(&workspace, &["m1"]), &[]);
     members[0].start_with_points(SLOW);
@@ -47,7 +47,7 @@ async fn a_slow_disk_is_told_until_it_is_fast_again() {
 
 /// The member's disk is a file system of this thread's own, so everything has to run on this thread.
 #[tokio::test]
-async fn a_full_disk_is_told_before_and_while_its_member_falls_behind() {
+async fn a_full_disk_alerts_before_and_while_its_member_falls_behind() {
     let workspace = Workspace::create().unwrap();
     let mut members = Member::cluster(&workspace, addresses(&workspace, &["m1", "m2", "m3"]), &[]);
     let disk = SmallDisk::mount(&members[0].data, DISK_MEBIBYTES);
@@ -66,7 +66,7 @@ async fn a_full_disk_is_told_before_and_while_its_member_falls_behind() {
 }
 
 #[tokio::test]
-async fn files_that_are_mostly_unused_are_told_until_the_member_is_defragmented() {
+async fn mostly_unused_files_alert_until_the_member_is_defragmented() {
     let workspace = Workspace::create().unwrap();
     let mut members = Member::cluster(&workspace, addresses(&workspace, &["m1"]), &[]);
     members[0].start();
@@ -76,7 +76,7 @@ async fn files_that_are_mostly_unused_are_told_until_the_member_is_defragmented(
             revision = members[0].put(&format!("k{key}"), noise(version * KEYS + key, VALUE_BYTES)).await;
         }
     }
-    // The files keep what is compacted until RocksDB rewrites them, which a member that rests does after five minutes.
+    // The files keep compacted revisions until RocksDB rewrites them, which an idle member does after five minutes.
     members[0].compact(revision).await;
     let prometheus = watch(&workspace, &members).await;
 

@@ -1,4 +1,4 @@
-//! Members that are not what they should be: of another cluster, with a certificate that ends, or with damaged data.
+//! Alerts for members that belong to another cluster, have an expiring certificate, or have corrupt data.
 
 use std::fs::{self, File};
 use std::os::unix::fs::FileExt;
@@ -19,7 +19,7 @@ const KEYS: u64 = 200;
 const VALUE_BYTES: usize = 512;
 
 #[tokio::test]
-async fn a_member_of_another_cluster_is_told_until_it_is_stopped() {
+async fn a_member_of_another_cluster_alerts_until_it_is_stopped() {
     let workspace = Workspace::create().unwrap();
     let found = |name: &str| Member::cluster(&workspace, addresses(&workspace, &[name]), &[]);
     let mut members = [found("m1"), found("stranger")].into_iter().flatten().collect::<Vec<_>>();
@@ -33,7 +33,7 @@ async fn a_member_of_another_cluster_is_told_until_it_is_stopped() {
 }
 
 #[tokio::test]
-async fn a_certificate_near_its_end_is_told_until_there_is_another() {
+async fn an_expiring_certificate_alerts_until_it_is_replaced() {
     let workspace = Workspace::create().unwrap();
     let authority = Authority::new("members").unwrap();
     let file = |name: &str| workspace.path().join(name);
@@ -63,7 +63,7 @@ async fn a_certificate_near_its_end_is_told_until_there_is_another() {
 }
 
 #[tokio::test]
-async fn data_that_a_disk_damaged_are_told_until_the_member_is_rebuilt() {
+async fn disk_corruption_alerts_until_the_member_is_rebuilt() {
     let workspace = Workspace::create().unwrap();
     let flags = ["--scrub-interval=200ms".to_owned()];
     let mut members = Member::cluster(&workspace, addresses(&workspace, &["m1", "m2", "m3"]), &flags);

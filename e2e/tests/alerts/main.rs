@@ -1,8 +1,9 @@
-//! Breaks real members so that each alert of `config/monitoring` fires in a real Prometheus, and mends them so that it ends. The operator's alerts
-//! have their troubles in `operator_lifecycle/alerts.rs`, because these need a Kubernetes.
+//! Breaks real members so that each alert of `config/monitoring` fires in a real Prometheus, and repairs them so that
+//! it resolves. The operator's alerts are triggered in `operator_lifecycle/alerts.rs`, because these need a Kubernetes.
 //!
-//! The rules are those of the repository on a faster clock (`files::hurried_alerts`): what has to last for five minutes lasts for five seconds here.
-//! The limits are the same. It takes some minutes, so `make test-long` runs it. `tests/monitoring` has the quick part.
+//! The rules are those of the repository on a faster clock (`files::hurried_alerts`): a condition that must last five
+//! minutes lasts five seconds here. The thresholds are unchanged. It takes some minutes, so `make test-long` runs it.
+//! `tests/monitoring` has the quick part.
 #![allow(clippy::unwrap_used)] // clippy's allow-unwrap-in-tests does not reach files in tests/
 
 mod disks;

@@ -14,8 +14,8 @@ use quorate_testkit::member_flags;
 use tokio::task::JoinHandle;
 use tonic::transport::{Channel, Endpoint};
 
-/// How long a start and an election may take on a busy machine, and any answer.
-const PATIENCE: Duration = Duration::from_secs(60);
+/// Time limit on a busy machine for startup plus an election, and for any response.
+const TIMEOUT: Duration = Duration::from_secs(60);
 const LOOK_EVERY: Duration = Duration::from_millis(25);
 
 pub struct Member {
@@ -36,7 +36,7 @@ pub fn addresses(workspace: &Workspace, names: &[&str]) -> Vec<Address> {
 }
 
 impl Member {
-    /// The members of one cluster, each with these flags besides; not started yet.
+    /// The members of one cluster, each with these additional flags; not started yet.
     pub fn cluster(workspace: &Workspace, addresses: Vec<Address>, flags: &[String]) -> Vec<Member> {
         let list: Vec<String> = addresses.iter().map(|one| format!("{}={}", one.name, one.peer_url)).collect();
         let mut all_flags = vec![format!("--initial-cluster={}", list.join(","))];
@@ -49,7 +49,7 @@ impl Member {
                 flags: all_flags.clone(),
                 log: workspace.path().join(format!("{}.log", address.name)),
                 process: None,
-                channel: endpoint.timeout(PATIENCE).connect_lazy(),
+                channel: endpoint.timeout(TIMEOUT).connect_lazy(),
                 address,
             }
         };
@@ -97,7 +97,7 @@ impl Member {
         loop {
             match self.kv().put(request.clone()).await {
                 Ok(answer) => return answer.into_inner().header.unwrap().revision,
-                Err(status) => assert!(since.elapsed() < PATIENCE, "{status}: {}", tail(&self.log)),
+                Err(status) => assert!(since.elapsed() < TIMEOUT, "{status}: {}", tail(&self.log)),
             }
             tokio::time::sleep(LOOK_EVERY).await;
         }

@@ -21,7 +21,7 @@ const WRITERS: usize = 10;
 const FAR_MS: u64 = 100;
 
 #[tokio::test]
-async fn elections_without_end_and_members_that_are_lost_are_told_until_all_is_well() {
+async fn repeated_elections_and_lost_members_alert_until_the_cluster_recovers() {
     let workspace = Workspace::create().unwrap();
     let mut members = Member::cluster(&workspace, addresses(&workspace, &["m1", "m2", "m3"]), &[]);
     members.iter_mut().for_each(Member::start);
@@ -58,7 +58,7 @@ async fn lead_in_turn(members: &[Member]) {
             if id == status.leader { leader = Some(member) } else { follower = Some(id) }
         }
         if let (Some(leader), Some(target_id)) = (leader, follower) {
-            // It is refused if there was an election meanwhile.
+            // The request is rejected if there was an election in the meantime.
             let _ = leader.maintenance().move_leader(MoveLeaderRequest { target_id }).await;
         }
         tokio::time::sleep(LOOK_EVERY).await;
@@ -66,7 +66,7 @@ async fn lead_in_turn(members: &[Member]) {
 }
 
 #[tokio::test]
-async fn members_that_are_far_apart_are_told_until_they_are_near_again() {
+async fn members_that_are_far_apart_alert_until_they_are_near_again() {
     let workspace = Workspace::create().unwrap();
     let mut addresses = addresses(&workspace, &["m1", "m2", "door"]);
     let door = addresses.pop().unwrap().peer_url;
@@ -91,7 +91,7 @@ fn host_and_port(url: &str) -> &str {
     url.trim_start_matches("http://")
 }
 
-/// Forwards every connection to `target`, where all bytes arrive late by as many milliseconds as `way` says.
+/// Forwards every connection to `target`, delaying all bytes by `way` milliseconds.
 async fn relay(listener: TcpListener, target: String, way: Arc<AtomicU64>) {
     while let Ok((near, _)) = listener.accept().await {
         // The member may not listen yet; the other one tries again.

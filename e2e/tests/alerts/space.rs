@@ -12,11 +12,11 @@ use crate::watch;
 const QUOTA_BYTES: usize = 8 << 20;
 /// Few of these reach the quota, also where each takes its time.
 const VALUE_BYTES: usize = 64 << 10;
-/// So that the quota lasts for 40 seconds, in which the growth is told before the quota is reached.
+/// Makes the quota last for 40 seconds, so that the growth alert fires before the quota is reached.
 const VALUE_EVERY: Duration = Duration::from_millis(320);
 
 #[tokio::test]
-async fn data_that_reach_the_quota_are_told_until_there_is_room_again() {
+async fn reaching_the_quota_alerts_until_space_is_freed() {
     let workspace = Workspace::create().unwrap();
     let flags = [format!("--quota-backend-bytes={QUOTA_BYTES}")];
     let mut members = Member::cluster(&workspace, addresses(&workspace, &["m1"]), &flags);
@@ -30,7 +30,7 @@ async fn data_that_reach_the_quota_are_told_until_there_is_room_again() {
         "QuorateQuotaNearlyReached",
         "etcdDatabaseQuotaLowSpace",
         "QuorateNoSpace",
-        // Writes are refused.
+        // Writes are rejected.
         "etcdHighNumberOfFailedGRPCRequests",
     ];
     prometheus.begin(&full).await;

@@ -23,10 +23,10 @@ fn blocks<'a>(page: &'a str, language: &str) -> Vec<&'a str> {
 #[test]
 fn every_command_of_the_page_does_what_it_says() {
     let page = fs::read_to_string(Path::new(env!("CARGO_MANIFEST_DIR")).join("../docs/backups.md")).unwrap();
-    let folder = tempfile::tempdir().unwrap();
-    let place = |name: &str| folder.path().join(name);
+    let dir = tempfile::tempdir().unwrap();
+    let place = |name: &str| dir.path().join(name);
     let [begin, cluster, drill] = blocks(&page, "bash")[..] else { panic!("the page has other blocks") };
-    // A line begins with five fields for the time, and one for the user.
+    // A line starts with five fields for the time, and one for the user.
     let cron =
         blocks(&page, "cron")[0].lines().filter_map(|line| line.split_once("quorate  ")).map(|(_, command)| command);
     let cron: Vec<&str> = cron.collect();
@@ -66,7 +66,7 @@ fn every_command_of_the_page_does_what_it_says() {
         "bash",
     ]);
     let path = format!("{}:{}", place("bin").display(), std::env::var("PATH").unwrap());
-    command.arg(script).env("PATH", path).current_dir(folder.path()).stdin(Stdio::null());
+    command.arg(script).env("PATH", path).current_dir(dir.path()).stdin(Stdio::null());
     let output = tie(&mut command).output().unwrap();
     assert!(output.status.success(), "{}; it said:\n{}", output.status, String::from_utf8_lossy(&output.stderr));
 }

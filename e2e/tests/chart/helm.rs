@@ -1,4 +1,4 @@
-//! Helm, with folders of its own, and the objects that it renders.
+//! Runs Helm with private directories, and parses the objects that it renders.
 
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
@@ -14,7 +14,7 @@ pub type Objects = BTreeMap<String, Value>;
 
 pub struct Helm {
     program: PathBuf,
-    /// What a user has set up for Helm must not reach the tests, nor they the user's.
+    /// Isolates the tests from the user's Helm configuration, in both directions.
     home: tempfile::TempDir,
 }
 
@@ -23,14 +23,14 @@ impl Helm {
         Ok(Self { program: Tools::find()?.program("helm")?, home: tempfile::tempdir()? })
     }
 
-    /// A command of Helm; `CHART` among the arguments stands for the chart's folder.
+    /// A Helm command; `CHART` in the arguments is replaced by the chart's directory.
     pub fn command(&self, arguments: &[&str]) -> Command {
         let chart = sources().join("charts/quorate-operator");
         let mut command = Command::new(&self.program);
-        for (variable, folder) in
+        for (variable, dir) in
             [("HELM_CACHE_HOME", "cache"), ("HELM_CONFIG_HOME", "config"), ("HELM_DATA_HOME", "data")]
         {
-            command.env(variable, self.home.path().join(folder));
+            command.env(variable, self.home.path().join(dir));
         }
         for argument in arguments {
             if *argument == "CHART" {
@@ -42,7 +42,7 @@ impl Helm {
         command
     }
 
-    /// What a release of that name in that namespace would consist of.
+    /// The objects that a release of that name in that namespace would consist of.
     pub fn template(&self, release: &str, namespace: &str, arguments: &[&str]) -> Result<Objects, Error> {
         let fixed = ["template", release, "CHART", "--namespace", namespace];
         objects(&run(&mut self.command(&[&fixed, arguments].concat()))?)
@@ -54,7 +54,7 @@ pub fn sources() -> PathBuf {
     Path::new(env!("CARGO_MANIFEST_DIR")).join("..")
 }
 
-/// The documents of a YAML text, in which no key stands twice.
+/// The documents of a YAML text, which must have no duplicate keys.
 pub fn objects(yaml: &str) -> Result<Objects, Error> {
     let mut objects = Objects::new();
     for document in serde_yaml::Deserializer::from_str(yaml) {

@@ -21,7 +21,7 @@ use serde_json::json;
 
 use crate::helm::{Helm, sources};
 
-/// The operator starts in seconds and founds a member in a few more; builds beside it slow both down.
+/// The operator starts in seconds and bootstraps a member in a few more; concurrent builds slow both down.
 const LIMIT: Duration = Duration::from_secs(600);
 const DEFINITION: &str = "quorateclusters.quorate.io";
 /// Of the release.
@@ -67,7 +67,8 @@ pub async fn from_install_to_uninstall(helm: &Helm) -> Outcome {
     Ok(cluster.stop().await?)
 }
 
-/// The operator may use Secrets beside clusters only. Who may view or edit a namespace may do so with its clusters.
+/// The operator may use Secrets only in namespaces with clusters. Users who may view or edit a namespace may do the
+/// same with its clusters.
 async fn check_rights(client: &Client) -> Outcome {
     for (namespace, expected) in [("", false), ("kube-system", false), ("default", true)] {
         assert_eq!(may_get_secrets(client, namespace).await?, expected, "in {namespace:?}");
@@ -95,7 +96,8 @@ async fn may_get_secrets(client: &Client, namespace: &str) -> Result<bool, Error
     Ok(answer.status.is_some_and(|status| status.allowed))
 }
 
-/// Gives the operator that kubectl installed the rights of an earlier one: to Secrets everywhere, by its only role.
+/// Gives the operator that kubectl installed the permissions of an earlier version: a single role, with access to
+/// Secrets in all namespaces.
 fn make_earlier(cluster: &Cluster) -> Outcome {
     let rule = json!({"apiGroups": [""], "resources": ["secrets"], "verbs": ["get", "create", "patch", "delete"]});
     let patch = json!([{"op": "add", "path": "/rules/-", "value": rule}]).to_string();
@@ -104,7 +106,8 @@ fn make_earlier(cluster: &Cluster) -> Outcome {
     Ok(())
 }
 
-/// What kubectl installed becomes a release. It is upgraded and rolled back, while the operator's cluster stays as it is.
+/// Converts a kubectl installation into a release, then upgrades it and rolls it back. The operator's cluster must stay
+/// unchanged.
 pub async fn from_manifests_to_rollback(helm: &Helm) -> Outcome {
     let cluster = start().await?;
     let (client, release) = (cluster.client(), Release { helm, cluster: &cluster });
@@ -167,7 +170,7 @@ impl Release<'_> {
         command
     }
 
-    /// Returns once it is done, with what was said, which must contain this text.
+    /// Waits for the command to finish, and returns its output, which must contain this text.
     fn run(&self, arguments: &[&str], expected: &str) -> Result<String, Error> {
         let shown = run(&mut self.command(arguments))?;
         if shown.contains(expected) { Ok(shown) } else { Err(format!("{arguments:?}: {shown}").into()) }

@@ -1,4 +1,5 @@
-//! What kustomize makes of the bases in `config/`, without a cluster: as they are, and named by a URL from the folder of a user.
+//! Tests the kustomize output of the bases in `config/`, without a cluster: built directly, and referenced by URL from
+//! a user's directory.
 
 use std::fs;
 use std::path::Path;
@@ -41,8 +42,8 @@ pub async fn bases() -> Outcome {
 
 /// A user names the base by a URL, and changes the image and the namespace.
 pub async fn remote() -> Outcome {
-    let folder = tempfile::tempdir()?;
-    let (repository, own) = (folder.path().join("repository"), folder.path().join("own"));
+    let dir = tempfile::tempdir()?;
+    let (repository, own) = (dir.path().join("repository"), dir.path().join("own"));
     for path in [&repository, &own] {
         fs::create_dir(path)?;
     }
@@ -82,7 +83,7 @@ fn move_to(object: &mut Value, namespace: &str) {
     }
 }
 
-/// What `kubectl apply -f crds/ -f config/operator.yaml` applies.
+/// The objects that `kubectl apply -f crds/ -f config/operator.yaml` applies.
 fn applied() -> Result<Objects, Error> {
     let mut all = objects(&fs::read_to_string(sources().join("config/operator.yaml"))?)?;
     for file in fs::read_dir(sources().join("crds"))? {
@@ -109,7 +110,7 @@ fn write_whole(value: &mut Value) {
     }
 }
 
-fn built(folder: &Path) -> Result<Objects, Error> {
+fn built(dir: &Path) -> Result<Objects, Error> {
     let kubectl = Tools::find()?.program("kubectl")?;
-    objects(&run(Command::new(kubectl).arg("kustomize").arg(folder))?)
+    objects(&run(Command::new(kubectl).arg("kustomize").arg(dir))?)
 }

@@ -1,7 +1,8 @@
-//! The Helm chart: what Helm makes of it with and without values, beside `config/` and `crds/`, and a release of it in a
-//! real Kubernetes from its installation to its end. And the bases for kustomize.
+//! Tests the Helm chart: its rendered output with and without values, compared with `config/` and `crds/`, and a
+//! release in a real Kubernetes from installation to removal. Also tests the kustomize bases.
 //!
-//! With QUORATE_TEST_LONG=1 (`make test-long`) a release also takes over what the manifests installed, and is upgraded and rolled back.
+//! With QUORATE_TEST_LONG=1 (`make test-long`) a release also adopts the objects that the manifests installed, and is
+//! upgraded and rolled back.
 
 mod helm;
 mod installed;

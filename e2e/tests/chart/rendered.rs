@@ -1,4 +1,4 @@
-//! What Helm makes of the chart, without a cluster.
+//! Tests the chart's rendered output, without a cluster.
 
 use std::fs;
 
@@ -53,7 +53,7 @@ const MONITORED: [&str; 3] = [
     "--api-versions=monitoring.coreos.com/v1/ServiceMonitor",
 ];
 
-/// The labels by which people find the objects of a release. What `config/` makes has the last one at most.
+/// The labels by which users find the objects of a release. The objects from `config/` have at most the last one.
 const LABELS: [&str; 5] = [
     "helm.sh/chart",
     "app.kubernetes.io/instance",
@@ -89,7 +89,7 @@ pub async fn beside_config(helm: &Helm) -> Outcome {
         take_labels(object, "/metadata");
     }
 
-    // What only a release has: its name beside the program's, and settings, here with the program's own defaults.
+    // Only a release has these: its name next to the application's, and settings, here with the binary's own defaults.
     let deployment = rendered.get_mut("Deployment quorate-system/quorate-operator").ok_or("no Deployment")?;
     let own = config.get_mut("Deployment quorate-system/quorate-operator").ok_or("no Deployment")?;
     let spread = "/spec/template/spec/topologySpreadConstraints/0/labelSelector/matchLabels";
@@ -174,7 +174,7 @@ pub async fn with_values(helm: &Helm) -> Outcome {
     check_monitors(&rendered);
     check_pod(&rendered["Deployment ops/mine"])?;
 
-    // A value that is added to the chart is added here, with what it does, and to the chart's page.
+    // A value that is added to the chart is added here, with its effect, and to the chart's page.
     let keys = |yaml: &str| serde_yaml::from_str::<Value>(yaml).map(|values| keys_of("", &values));
     let chart = sources().join("charts/quorate-operator");
     let listed = keys(&fs::read_to_string(chart.join("values.yaml"))?)?;
@@ -182,14 +182,17 @@ pub async fn with_values(helm: &Helm) -> Outcome {
     let missing: Vec<&String> = listed.iter().filter(|key| !given.iter().any(|one| one.starts_with(*key))).collect();
     assert_eq!(missing, ["resources.requests.cpu", "resources.requests.memory"], "values that this test does not set");
     let page = fs::read_to_string(chart.join("README.md"))?;
-    let is_told = |key: &str| page.contains(&format!("`{key}`"));
-    let untold: Vec<&String> =
-        listed.iter().filter(|key| !is_told(key) && !is_told(key.split('.').next().unwrap_or_default())).collect();
+    let is_documented = |key: &str| page.contains(&format!("`{key}`"));
+    let untold: Vec<&String> = listed
+        .iter()
+        .filter(|key| !is_documented(key) && !is_documented(key.split('.').next().unwrap_or_default()))
+        .collect();
     assert!(untold.is_empty(), "not on the chart's page: {untold:?}");
     Ok(())
 }
 
-/// An upgrade changes the objects of a release that the first version of the chart installed, and makes no others in their place.
+/// An upgrade updates the objects of a release that the first version of the chart installed, and does not replace them
+/// with others.
 pub async fn names(helm: &Helm) -> Outcome {
     let rendered = helm.template("any", "ops", &[&["--set=monitoring.enabled=true"], &MONITORED[..]].concat())?;
     for name in [
@@ -209,11 +212,11 @@ pub async fn names(helm: &Helm) -> Outcome {
     let operator = &rendered["Deployment ops/any"]["spec"];
     let selector = json!({"app.kubernetes.io/name": "quorate-operator", "app.kubernetes.io/instance": "any"});
     assert_eq!(operator["selector"]["matchLabels"], selector, "nobody can change it");
-    // By another lease a second operator would act beside the first one.
+    // With a different lease, a second operator would be active concurrently with the first.
     let lease = json!({"name": "LEASE_NAME", "value": "any"});
     assert!(operator["template"]["spec"]["containers"][0]["env"].as_array().is_some_and(|all| all.contains(&lease)));
 
-    // What looks like a number, or in YAML like `false`, is a name all the same.
+    // A name that looks like a number, or like `false` in YAML, must stay a string.
     let numbers = helm.template("2026", "1e3", &["--set-string=watchNamespaces={7,no}"])?;
     for name in ["Deployment 1e3/2026", "ClusterRole 2026", "RoleBinding 7/2026", "RoleBinding no/2026-secrets"] {
         assert!(numbers.contains_key(name), "{name}: {:?}", numbers.keys());
@@ -223,7 +226,8 @@ pub async fn names(helm: &Helm) -> Outcome {
     Ok(())
 }
 
-/// An operator with rights in some namespaces only cannot keep the definition from being deleted, and with it all clusters. So the chart does.
+/// An operator with permissions in only some namespaces cannot prevent deletion of the CRD, and with it of all
+/// clusters. So the chart does.
 pub async fn protection(helm: &Helm) -> Outcome {
     let name = "any-definition";
     let (policy, binding) =
@@ -238,7 +242,7 @@ pub async fn protection(helm: &Helm) -> Outcome {
     Ok(())
 }
 
-/// Rights are the same however they are bound, and to whichever account.
+/// The permissions are the same regardless of how they are bound, and to which account.
 fn check_rights(helm: &Helm, rendered: &Objects) -> Outcome {
     let plain = helm.template("mine", "ops", &["--set=serviceAccount.annotations.role=reader"])?;
     assert_eq!(plain["ServiceAccount ops/mine"]["metadata"]["annotations"], json!({"role": "reader"}));
@@ -298,7 +302,7 @@ fn check_pod(deployment: &Value) -> Outcome {
     assert_eq!(container["securityContext"], given["securityContext"]);
     assert_eq!(container["image"], format!("registry.example/operator:v9@sha256:{}", "0a".repeat(32)));
     assert_eq!(container["imagePullPolicy"], "Always");
-    // Helm merges maps: what is not said stays as it is.
+    // Helm merges maps: unspecified keys keep their values.
     let resources = json!({"requests": {"cpu": "50m", "memory": "64Mi"}, "limits": {"memory": "1Gi"}});
     assert_eq!(container["resources"], resources);
     let environment = container["env"].as_array().ok_or("no environment")?;
@@ -350,7 +354,7 @@ fn keys_of(path: &str, values: &Value) -> Vec<String> {
     }
 }
 
-/// Takes the labels of a release off all objects but the definitions. Each must have all of them.
+/// Removes the release labels from all objects except the CRDs. Each object must have all of the labels.
 fn without_labels(rendered: &mut Objects) -> Result<(), Error> {
     for (name, object) in rendered {
         if !name.starts_with("CustomResourceDefinition") && take_labels(object, "/metadata") != LABELS.len() {

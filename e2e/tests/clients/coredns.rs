@@ -18,8 +18,8 @@ async fn coredns_serves_the_names_that_are_in_the_store() {
     let members = endpoints(&cluster);
     let host = members[0].split(':').next().unwrap().to_owned();
     let urls = members.join(" http://");
-    let folder = tempfile::tempdir().unwrap();
-    let settings = folder.path().join("Corefile");
+    let dir = tempfile::tempdir().unwrap();
+    let settings = dir.path().join("Corefile");
     let plugin = format!("etcd {{\n    path /skydns\n    endpoint http://{urls}\n  }}");
     std::fs::write(&settings, format!("skydns.test:{PORT} {{\n  bind {host}\n  {plugin}\n  errors\n}}\n")).unwrap();
 

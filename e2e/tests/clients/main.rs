@@ -1,5 +1,6 @@
-//! Programs of other projects on three members, one of which is killed meanwhile. Each program does what its own documentation shows. Our
-//! own command line is tested with leases, too. `tests/programs/main.rs` has the programs that take minutes.
+//! Runs third-party clients against three members, one of which is killed during the run. Each client does what its own
+//! documentation shows. `quoratectl` is tested with leases, too. `tests/programs/main.rs` has the clients that take
+//! minutes.
 #![allow(clippy::unwrap_used)] // clippy's allow-unwrap-in-tests does not reach files in tests/
 
 mod coredns;
@@ -11,11 +12,11 @@ use std::time::Duration;
 
 use quorate_fixtures::trial::{built, holds, three_members};
 
-/// The members' election timeout. Clients do not repeat a write that an election has ended, so there shall be none but that after the loss, also on a
-/// machine that stands still for a moment.
+/// The members' election timeout. Clients do not retry a write that an election aborted, so the only election must be
+/// the one after the kill, even if the machine stalls briefly.
 const ELECTION: Duration = Duration::from_secs(3);
 
-/// A Python program of `e2e/clients/python`.
+/// A Python script in `e2e/clients/python`.
 fn python(script: &str) -> Command {
     let mut command = Command::new(built("python/bin/python"));
     // The generated code of etcd3 is older than protobuf's fast implementation.

@@ -17,14 +17,14 @@ fn quoratectl(endpoint: &str, arguments: &[&str]) -> Command {
     command
 }
 
-/// What a command printed that ended well.
+/// The output of a successful command.
 fn said(endpoint: &str, arguments: &[&str]) -> String {
     let output = quoratectl(endpoint, arguments).output().unwrap();
     assert!(output.status.success(), "{arguments:?}: {}", String::from_utf8_lossy(&output.stderr));
     String::from_utf8(output.stdout).unwrap()
 }
 
-/// The first lines of a command that does not end by itself.
+/// The first lines of a command that does not exit on its own.
 fn first_lines(endpoint: &str, arguments: &[&str], count: usize) -> Vec<String> {
     let mut child = quoratectl(endpoint, arguments).stdout(Stdio::piped()).spawn().unwrap();
     let lines = BufReader::new(child.stdout.take().unwrap()).lines().take(count).collect::<Result<_, _>>().unwrap();
@@ -34,7 +34,7 @@ fn first_lines(endpoint: &str, arguments: &[&str], count: usize) -> Vec<String> 
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_lease_granted_at_one_member_is_kept_told_and_revoked_at_the_others_by_quoratectl() {
+async fn a_lease_granted_at_one_member_is_renewed_queried_and_revoked_at_the_others_by_quoratectl() {
     let cluster = three_members(ELECTION).await;
     let &[one, two, three] = endpoints(&cluster).as_slice() else { panic!("three members") };
 
@@ -45,10 +45,11 @@ async fn a_lease_granted_at_one_member_is_kept_told_and_revoked_at_the_others_by
     assert_eq!(said(three, &["lease", "keep-alive", "--once", &id]), format!("lease {id} keepalived with TTL(600)\n"));
     for endpoint in [one, two, three] {
         assert_eq!(said(endpoint, &["get", "leased"]), "leased\nvalue\n");
-        let told = said(endpoint, &["lease", "timetolive", "--keys", &id]);
-        let remaining = told.strip_prefix(&format!("lease {id} granted with TTL(600s), remaining("));
-        let (seconds, keys) = remaining.and_then(|rest| rest.split_once("s), ")).unwrap_or_else(|| panic!("{told}"));
-        assert!((500..=600).contains(&seconds.parse::<u32>().unwrap()), "{told}");
+        let reported = said(endpoint, &["lease", "timetolive", "--keys", &id]);
+        let remaining = reported.strip_prefix(&format!("lease {id} granted with TTL(600s), remaining("));
+        let (seconds, keys) =
+            remaining.and_then(|rest| rest.split_once("s), ")).unwrap_or_else(|| panic!("{reported}"));
+        assert!((500..=600).contains(&seconds.parse::<u32>().unwrap()), "{reported}");
         assert_eq!(keys, "attached keys([leased])\n");
         assert_eq!(said(endpoint, &["lease", "list"]), format!("found 1 leases\n{id}\n"));
     }
@@ -70,7 +71,7 @@ async fn a_lease_lives_as_long_as_quoratectl_keeps_it_and_takes_its_keys_along()
     let kept = first_lines(three, &["lease", "keep-alive", &id], 5);
     assert_eq!(kept, vec![format!("lease {id} keepalived with TTL(12)"); 5]);
     assert_eq!(said(one, &["get", "leased"]), "leased\nvalue\n");
-    // Nobody keeps it any more.
+    // No client renews the lease any more.
     let watched = first_lines(two, &["watch", "leased", "--rev", "1"], 5);
     assert_eq!(watched, ["PUT", "leased", "value", "DELETE", "leased"]);
     assert_eq!(said(three, &["lease", "timetolive", &id]), format!("lease {id} already expired\n"));

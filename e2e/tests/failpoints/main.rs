@@ -1,9 +1,9 @@
-//! Real servers that end at named points of the code, between any two steps that a crash may part: writing and syncing the log,
-//! its segments, the database's batches and flushes, the sweep, every step of a snapshot and of a recovery. Each is started again and
-//! must hold what it acknowledged.
+//! Real servers that exit at named failpoints, between any two steps that a crash may separate: writing and syncing the
+//! log, its segments, the database's batches and flushes, the sweep, every step of a snapshot and of a recovery. Each
+//! is restarted and must still have every acknowledged write.
 //!
-//! The binary `quorate-failpoints` is the server built with its feature `failpoints` (scripts/stages.sh builds it); the one that is
-//! released has no such points.
+//! The binary `quorate-failpoints` is the server built with its feature `failpoints` (scripts/stages.sh builds it); the
+//! released binary has no failpoints.
 #![allow(clippy::unwrap_used)] // clippy's allow-unwrap-in-tests does not reach files in tests/
 
 mod recovery;
@@ -25,22 +25,22 @@ const COMPACT_EVERY: u64 = 40;
 const KEEP_REVISIONS: i64 = 30;
 /// Between two defragmentations.
 const DEFRAGMENT_EVERY: u64 = 90;
-/// A point must strike within so many writes of the load.
+/// A failpoint must trigger within this many writes of the load.
 const WRITES_MAX: u64 = 4_000;
 
-/// What a client knows of one store.
+/// A client's knowledge of one store.
 #[derive(Default)]
 struct Known {
     /// Key → value and revision of its newest acknowledged write.
     acknowledged: BTreeMap<String, (Vec<u8>, i64)>,
-    /// Key → value of the write that got no answer; it may have happened.
+    /// Key → value of the write that got no response; it may have been applied.
     unknown: BTreeMap<String, Vec<u8>>,
     /// The newest revision that a compaction was acknowledged at.
     compacted: i64,
 }
 
 impl Known {
-    /// Writes a key, which is answered.
+    /// Writes a key; the write must be acknowledged.
     async fn put(&mut self, server: &Server, key: String, value: Vec<u8>) {
         let put = PutRequest { key: key.clone().into(), value: value.clone().into(), ..Default::default() };
         let answer = settled(async || server.kv().put(put.clone()).await).await.unwrap();
@@ -66,7 +66,7 @@ impl Known {
                 let request = CompactionRequest { revision: at, physical: number % 80 == 79 };
                 match settled(async || server.kv().compact(request).await).await {
                     Ok(_) => self.compacted = at,
-                    // An attempt without an answer has done it.
+                    // An earlier attempt that got no response has succeeded.
                     Err(status) if status.message().contains("has been compacted") => self.compacted = at,
                     Err(_) => return server.gone().await,
                 }
@@ -116,7 +116,7 @@ impl Known {
         }
         let at = RangeRequest { revision: self.compacted, ..all };
         let status = settled(async || server.kv().range(at.clone()).await).await;
-        // A compaction that was not answered may have gone further.
+        // A compaction that got no response may have compacted further.
         let further = status.as_ref().is_err_and(|status| status.message().contains("has been compacted"));
         assert!(status.is_ok() || further, "a read at the compaction says {status:?}");
     }
@@ -127,11 +127,11 @@ async fn hash(server: &Server) -> (u32, i64, i64) {
     (answer.hash, answer.hash_revision, answer.compact_revision)
 }
 
-/// One member dies at the point, after the point was passed `passes` times; twice, so that the second run starts from what the
-/// first one left.
+/// One member dies at the failpoint after passing it `passes` times. This runs twice, so that the second run starts
+/// from the state that the first one left.
 async fn a_member_that_dies_at(point: &str, passes: u32, value_bytes: usize) {
-    let folder = Workspace::create().unwrap();
-    let mut server = Server::new(&folder, "alone", None);
+    let dir = Workspace::create().unwrap();
+    let mut server = Server::new(&dir, "alone", None);
     let mut known = Known::default();
     for round in 0..2 {
         server.start(Build::WithPoints, &format!("{point}={}*off->panic", passes + round));
@@ -193,14 +193,14 @@ fn many_keys() -> pb::DeleteRangeRequest {
     pb::DeleteRangeRequest { key: "key-".into(), range_end: "key.".into(), ..Default::default() }
 }
 
-/// Of what is applied.
+/// Counts the keys in the applied state.
 async fn count_many_keys(server: &Server) -> i64 {
     let pb::DeleteRangeRequest { key, range_end, .. } = many_keys();
     let request = RangeRequest { key, range_end, count_only: true, serializable: true, ..Default::default() };
     server.kv().range(request).await.unwrap().into_inner().count
 }
 
-/// The time that the lease has from now on, once the server tells it; 0 = there is none.
+/// The lease's remaining TTL, once the server reports it; 0 if the lease does not exist.
 async fn keep_alive(server: &Server, id: i64) -> i64 {
     loop {
         let requests = futures::stream::iter([pb::LeaseKeepAliveRequest { id }]);
@@ -216,14 +216,14 @@ async fn a_lease_that_is_kept_alive_outlives_a_request_that_takes_longer_than_it
     tokio::join!(a_lease_outlives_a_large_request(true), a_lease_outlives_a_large_request(false));
 }
 
-/// On a member that is alone, or has a learner beside it, so that it has to confirm that it leads.
+/// Runs on a member that is alone, or that has a learner and so must confirm its leadership.
 async fn a_lease_outlives_a_large_request(is_alone: bool) {
-    let folder = Workspace::create().unwrap();
-    let mut server = Server::new(&folder, "first", None);
+    let dir = Workspace::create().unwrap();
+    let mut server = Server::new(&dir, "first", None);
     server.start(Build::WithPoints, "apply::between_parts=sleep(11000)");
     server.ready().await;
     if !is_alone {
-        let learner = Server::new(&folder, "second", Some(&server));
+        let learner = Server::new(&dir, "second", Some(&server));
         let add = pb::MemberAddRequest { peer_ur_ls: vec![learner.peer_url().to_owned()], is_learner: true };
         server.cluster().member_add(add).await.unwrap();
     }
@@ -235,7 +235,7 @@ async fn a_lease_outlives_a_large_request(is_alone: bool) {
     assert_eq!(keep_alive(&server, id).await, ttl, "{}", server.log());
     let mut kv = server.kv();
     let deletes = tokio::spawn(async move { kv.delete_range(many_keys()).await });
-    // On a slow machine its client gives up before all is deleted.
+    // On a slow machine its client times out before all keys are deleted.
     while !deletes.is_finished() || count_many_keys(&server).await > 0 {
         // After that time a client takes the lease for lost.
         let renewed = tokio::time::timeout(Duration::from_secs(ttl.unsigned_abs()), keep_alive(&server, id)).await;
@@ -248,9 +248,9 @@ async fn a_lease_outlives_a_large_request(is_alone: bool) {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_member_that_dies_in_the_middle_of_a_large_delete_carries_out_all_of_it_when_it_is_back() {
-    let folder = Workspace::create().unwrap();
-    let mut server = Server::new(&folder, "alone", None);
+async fn a_member_that_dies_in_the_middle_of_a_large_delete_applies_all_of_it_after_a_restart() {
+    let dir = Workspace::create().unwrap();
+    let mut server = Server::new(&dir, "alone", None);
     server.start(Build::WithPoints, "apply::between_parts=panic");
     server.ready().await;
     put_many_keys(&server).await;
@@ -280,11 +280,11 @@ async fn a_member_holds_what_it_acknowledged_when_it_dies_around_a_step_of_the_s
     }
 }
 
-/// Compaction's apply and its flush are parted by a kill; reads below it must fail all the same.
+/// A kill separates the compaction's apply from its flush; reads below the compact revision must still fail.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_compaction_that_was_answered_and_not_flushed_hides_what_is_below_it_after_a_restart() {
-    let folder = Workspace::create().unwrap();
-    let mut server = Server::new(&folder, "alone", None);
+async fn an_acknowledged_but_unflushed_compaction_hides_older_revisions_after_a_restart() {
+    let dir = Workspace::create().unwrap();
+    let mut server = Server::new(&dir, "alone", None);
     server.start(Build::WithPoints, "backend::before_flush=panic");
     server.ready().await;
     let mut known = Known::default();
@@ -302,8 +302,8 @@ async fn a_compaction_that_was_answered_and_not_flushed_hides_what_is_below_it_a
 
 /// A joiner gets a snapshot, because the log that it wants was cut, and one of the two dies at the point.
 async fn a_joiner_catches_up_although(point: &str, joiner_dies: bool) {
-    let folder = Workspace::create().unwrap();
-    let mut leader = Server::new(&folder, "first", None);
+    let dir = Workspace::create().unwrap();
+    let mut leader = Server::new(&dir, "first", None);
     leader.start(Build::WithPoints, "");
     leader.ready().await;
     let mut known = Known::default();
@@ -318,7 +318,7 @@ async fn a_joiner_catches_up_although(point: &str, joiner_dies: bool) {
         leader.start(Build::WithPoints, &format!("{point}=panic"));
         leader.ready().await;
     }
-    let mut joiner = Server::new(&folder, "second", Some(&leader));
+    let mut joiner = Server::new(&dir, "second", Some(&leader));
     let add = pb::MemberAddRequest { peer_ur_ls: vec![joiner.peer_url().to_owned()], is_learner: true };
     let joiner_id = leader.cluster().member_add(add).await.unwrap().into_inner().member.unwrap().id;
     joiner.start(Build::WithPoints, &if joiner_dies { format!("{point}=panic") } else { String::new() });
@@ -329,7 +329,7 @@ async fn a_joiner_catches_up_although(point: &str, joiner_dies: bool) {
     leader.ready().await;
     let expected = hash(&leader).await;
     joiner.caught_up(expected.1).await;
-    // A learner answers no HashKV.
+    // A learner does not serve HashKV.
     leader.promote(joiner_id).await;
     joiner.ready().await;
     assert_eq!(hash(&joiner).await, expected, "both hold the same");
@@ -356,8 +356,8 @@ async fn a_joiner_catches_up_although_the_leader_dies_while_it_takes_the_snapsho
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn the_server_that_is_released_has_no_points_to_fail_at() {
-    let folder = Workspace::create().unwrap();
-    let mut server = Server::new(&folder, "alone", None);
+    let dir = Workspace::create().unwrap();
+    let mut server = Server::new(&dir, "alone", None);
     server.start(Build::Released, "wal::before_write=panic;apply::before_write=panic");
     server.ready().await;
     server.kv().put(PutRequest { key: "a".into(), value: "b".into(), ..Default::default() }).await.unwrap();

@@ -1,4 +1,4 @@
-//! A survivor that dies at any step of its recovery (`Admin.Recover`) is recovered all the same when it is started again.
+//! A survivor that dies at any step of its recovery (`Admin.Recover`) is recovered when it is restarted.
 
 use std::path::Path;
 use std::process::Command;
@@ -10,8 +10,8 @@ use quorate_e2e::crash::workspace::Workspace;
 use super::server::{Build, Server, authorized};
 use super::{Known, hash};
 
-/// Every step, in order. The first write to the log of a recovering server is the marker; its first flush is before its copy is made,
-/// its second one of what was applied, its third before the copy becomes a snapshot.
+/// Every step, in order. The first write to the log of a recovering server is the marker; its first flush is before its
+/// copy is made, its second holds the applied entries, its third before the copy becomes a snapshot.
 const POINTS: [&str; 17] = [
     "recover::before_copy=panic",
     "backend::before_checkpoint=panic",
@@ -33,12 +33,13 @@ const POINTS: [&str; 17] = [
     "apply::before_write=panic",
 ];
 
-/// A server whose recovery is intended, and has not begun; what it answered before, and what the intent was answered with.
-async fn intended(folder: &Workspace) -> (Server, Known, RecoverResponse) {
-    let mut survivor = Server::new(folder, "survivor", None);
+/// A server whose recovery is requested but has not started, with the writes that it acknowledged earlier and its
+/// response to the request.
+async fn intended(dir: &Workspace) -> (Server, Known, RecoverResponse) {
+    let mut survivor = Server::new(dir, "survivor", None);
     survivor.start(Build::WithPoints, "");
     survivor.ready().await;
-    let mut lost = Server::new(folder, "lost", Some(&survivor));
+    let mut lost = Server::new(dir, "lost", Some(&survivor));
     let add = pb::MemberAddRequest { peer_ur_ls: vec![lost.peer_url().to_owned()], is_learner: false };
     survivor.cluster().member_add(add).await.unwrap();
     lost.start(Build::WithPoints, "");
@@ -78,10 +79,10 @@ fn copy(from: &Path, to: &Path) {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_survivor_that_dies_at_any_step_of_its_recovery_is_recovered_by_the_next_start() {
-    let folder = Workspace::create().unwrap();
-    let (mut server, known, answer) = intended(&folder).await;
+    let dir = Workspace::create().unwrap();
+    let (mut server, known, answer) = intended(&dir).await;
     let data = server.data().to_owned();
-    let saved = folder.path().join("saved");
+    let saved = dir.path().join("saved");
     copy(&data, &saved);
     let mut expected = None;
     for point in POINTS {

@@ -1,4 +1,4 @@
-//! One server process of these tests: on a plain folder, started with points at which it fails.
+//! One server process of these tests, on a plain directory and with failpoints enabled.
 
 use std::path::{Path, PathBuf};
 use std::process::Command;
@@ -18,7 +18,7 @@ use tonic::transport::{Channel, Endpoint};
 use tonic::{Code, Response, Status};
 
 /// How long a start, an end or a catch-up may take on a busy machine.
-const PATIENCE: Duration = Duration::from_secs(180);
+const TIMEOUT: Duration = Duration::from_secs(180);
 const LOOK_EVERY: Duration = Duration::from_millis(25);
 const TOKEN: &str = "secret";
 
@@ -29,8 +29,8 @@ pub fn authorized<T>(message: T) -> tonic::Request<T> {
     request
 }
 
-/// Repeats a request that may be carried out twice, as long as the server says that it could not answer in time: there is an election, or the disk
-/// is slow. A server that has ended says nothing, and that is returned.
+/// Retries an idempotent request for as long as the server reports a timeout, caused by an election or a slow disk. If
+/// the server has exited, that error is returned.
 pub async fn settled<T>(ask: impl AsyncFn() -> Result<Response<T>, Status>) -> Result<T, Status> {
     let since = Instant::now();
     loop {
@@ -38,7 +38,7 @@ pub async fn settled<T>(ask: impl AsyncFn() -> Result<Response<T>, Status>) -> R
             Err(status)
                 if status.code() == Code::Unavailable
                     && status.message().starts_with("etcdserver: ")
-                    && since.elapsed() < PATIENCE =>
+                    && since.elapsed() < TIMEOUT =>
             {
                 tokio::time::sleep(LOOK_EVERY).await;
             }
@@ -70,19 +70,19 @@ pub struct Server {
 
 impl Server {
     /// One that does not run yet; it joins `first` if there is one.
-    pub fn new(folder: &Workspace, name: &str, first: Option<&Server>) -> Server {
-        let address = Address::take(name.to_owned(), folder.host()).unwrap();
+    pub fn new(dir: &Workspace, name: &str, first: Option<&Server>) -> Server {
+        let address = Address::take(name.to_owned(), dir.host()).unwrap();
         let own = format!("{name}={}", address.peer_url);
         let initial_cluster = first.map_or_else(|| own.clone(), |first| format!("{},{own}", first.initial_cluster));
-        let admin_url = Address::take(name.to_owned(), folder.host()).unwrap().client_url;
-        std::fs::write(folder.path().join("token"), TOKEN).unwrap();
+        let admin_url = Address::take(name.to_owned(), dir.host()).unwrap().client_url;
+        std::fs::write(dir.path().join("token"), TOKEN).unwrap();
         let endpoint = Endpoint::from_shared(address.client_url.clone()).unwrap();
-        let channel = endpoint.connect_timeout(Duration::from_millis(500)).timeout(PATIENCE).connect_lazy();
+        let channel = endpoint.connect_timeout(Duration::from_millis(500)).timeout(TIMEOUT).connect_lazy();
         Server {
             admin_url,
-            token_file: folder.path().join("token"),
-            data: folder.path().join(name),
-            log: folder.path().join(format!("{name}.log")),
+            token_file: dir.path().join("token"),
+            data: dir.path().join(name),
+            log: dir.path().join(format!("{name}.log")),
             address,
             initial_cluster,
             joins: first.is_some(),
@@ -149,14 +149,14 @@ impl Server {
         AdminClient::new(Endpoint::from_shared(self.admin_url.clone()).unwrap().connect_lazy())
     }
 
-    /// What it says of itself, once that is as wanted.
+    /// Waits until the member's reported state satisfies `wanted`, and returns it.
     pub async fn state(&self, wanted: impl Fn(&MemberStateResponse) -> bool) -> MemberStateResponse {
         let since = Instant::now();
         loop {
             let answer = self.admin().member_state(authorized(MemberStateRequest {})).await;
             match answer.map(Response::into_inner) {
                 Ok(state) if wanted(&state) => return state,
-                other => assert!(since.elapsed() < PATIENCE, "{other:?}: {}", self.log()),
+                other => assert!(since.elapsed() < TIMEOUT, "{other:?}: {}", self.log()),
             }
             tokio::time::sleep(LOOK_EVERY).await;
         }
@@ -179,7 +179,7 @@ impl Server {
         }
     }
 
-    /// Waits until it answers a linearizable read.
+    /// Waits until it serves a linearizable read.
     pub async fn ready(&mut self) {
         assert!(self.ready_or_gone().await, "{} ended: {}", self.address.name, self.log());
     }
@@ -194,16 +194,16 @@ impl Server {
             if self.kv().range(RangeRequest { key: "ready".into(), ..Default::default() }).await.is_ok() {
                 return true;
             }
-            assert!(since.elapsed() < PATIENCE, "{} does not serve: {}", self.address.name, self.log());
+            assert!(since.elapsed() < TIMEOUT, "{} does not serve: {}", self.address.name, self.log());
             tokio::time::sleep(LOOK_EVERY).await;
         }
     }
 
-    /// Waits until the process has ended by itself.
+    /// Waits until the process has exited on its own.
     pub async fn gone(&mut self) {
         let since = Instant::now();
         while self.process.as_mut().is_some_and(|process| process.ended().is_none()) {
-            assert!(since.elapsed() < PATIENCE, "{} did not end: {}", self.address.name, self.log());
+            assert!(since.elapsed() < TIMEOUT, "{} did not end: {}", self.address.name, self.log());
             tokio::time::sleep(LOOK_EVERY).await;
         }
         self.process = None;
@@ -213,7 +213,7 @@ impl Server {
     pub async fn promote(&self, id: u64) {
         let since = Instant::now();
         while let Err(status) = self.cluster().member_promote(MemberPromoteRequest { id }).await {
-            let waits = status.message().contains("in sync with leader") && since.elapsed() < PATIENCE;
+            let waits = status.message().contains("in sync with leader") && since.elapsed() < TIMEOUT;
             assert!(waits, "{id:x} is not promoted: {status}: {}", self.log());
             tokio::time::sleep(LOOK_EVERY).await;
         }
@@ -228,7 +228,7 @@ impl Server {
             if answer.is_ok_and(|answer| answer.into_inner().header.unwrap().revision >= revision) {
                 return;
             }
-            assert!(since.elapsed() < PATIENCE, "{} does not catch up: {}", self.address.name, self.log());
+            assert!(since.elapsed() < TIMEOUT, "{} does not catch up: {}", self.address.name, self.log());
             tokio::time::sleep(LOOK_EVERY).await;
         }
     }

@@ -1,5 +1,5 @@
-//! Flux's source controller and kustomize controller, as processes on this machine. They have accounts of their own, and the manifests of
-//! `docs/kubernetes.md` tell them what to follow.
+//! Flux's source controller and kustomize controller, as processes on this machine. They have dedicated accounts, and
+//! the manifests of `docs/kubernetes.md` configure what they sync.
 
 use std::fs;
 use std::net::{Ipv4Addr, TcpListener};
@@ -21,26 +21,26 @@ const SOURCE: &str = "source-controller";
 const KUSTOMIZE: &str = "kustomize-controller";
 /// The name of both objects in the manual.
 const NAME: &str = "quorate";
-/// What the manual says, and what this test says in its place: it does not wait for minutes.
+/// The manual's values, and this test's replacements, which avoid waiting for minutes.
 const SOONER: [(&str, &str); 3] =
     [("interval: 1m", "interval: 1s"), ("interval: 10m", "interval: 2s"), ("retryInterval: 2m", "retryInterval: 1s")];
 
-/// Where the source controller serves what it has fetched: a loopback address that nobody else uses, so that a port which is free stays free
-/// until the controller takes it.
+/// The address at which the source controller serves its artifacts: a loopback address that no other process uses, so
+/// that a port which is free stays free until the controller takes it.
 const ARTIFACTS: Ipv4Addr = Ipv4Addr::new(127, 0, 90, 90);
 
 pub struct Flux {
     kustomizations: Api<DynamicObject>,
     _processes: [Process; 2],
-    /// Kubeconfigs, and what the controllers keep.
-    _folder: TempDir,
+    /// Kubeconfigs, and the controllers' state.
+    _dir: TempDir,
 }
 
 impl Flux {
     /// Starts the controllers, and has them follow the repository.
     pub async fn follow(world: &World, repository: &Repository) -> Result<Self, Error> {
         world.cluster.apply(include_str!("rights.yaml")).await?;
-        let (tools, folder) = (Tools::find()?, tempfile::tempdir()?);
+        let (tools, dir) = (Tools::find()?, tempfile::tempdir()?);
         for name in [SOURCE, KUSTOMIZE] {
             let program = tools.program(name).map_err(|_| format!("no {name}: run `scripts/setup.sh --for long`"))?;
             // Both call their role so.
@@ -50,24 +50,23 @@ impl Flux {
         world.cluster.kubectl(["wait", "--for=condition=Established", "--timeout=300s", "--all", "crd"])?;
 
         let address = TcpListener::bind((ARTIFACTS, 0))?.local_addr()?;
-        let storage = folder.path().join("artifacts");
+        let storage = dir.path().join("artifacts");
         fs::create_dir(&storage)?;
         let mut source = Command::new(tools.program(SOURCE)?);
         source.arg(format!("--storage-path={}", storage.display()));
         source.arg(format!("--storage-addr={address}")).arg(format!("--storage-adv-addr={address}"));
         let kustomize = Command::new(tools.program(KUSTOMIZE)?);
-        let processes =
-            [start(world, folder.path(), SOURCE, source)?, start(world, folder.path(), KUSTOMIZE, kustomize)?];
+        let processes = [start(world, dir.path(), SOURCE, source)?, start(world, dir.path(), KUSTOMIZE, kustomize)?];
 
         let manifests = SOONER.iter().fold(manual()?, |text, (said, sooner)| text.replace(said, sooner));
         let manifests = manifests.replace("https://git.example.org/clusters.git", &repository.url());
         world.cluster.apply(&manifests).await?;
         let kind = GroupVersionKind::gvk("kustomize.toolkit.fluxcd.io", "v1", "Kustomization");
         let kustomizations = Api::default_namespaced_with(world.client.clone(), &ApiResource::from_gvk(&kind));
-        Ok(Self { kustomizations, _processes: processes, _folder: folder })
+        Ok(Self { kustomizations, _processes: processes, _dir: dir })
     }
 
-    /// Waits until Flux has applied this revision, and found everything in it as it shall be.
+    /// Waits until Flux has applied this revision, and found all its objects healthy.
     pub async fn await_applied(&self, world: &World, revision: &str) -> Result<(), Error> {
         world
             .await_until(&format!("{revision} applied"), async || {
@@ -76,7 +75,7 @@ impl Flux {
             .await
     }
 
-    /// Waits until Flux has given up to wait for this revision. Returns what it says.
+    /// Waits until Flux has timed out waiting for this revision. Returns its message.
     pub async fn await_failed(&self, world: &World, revision: &str) -> Result<String, Error> {
         let mut said = String::new();
         world
@@ -97,13 +96,13 @@ impl Flux {
 }
 
 /// Starts a controller with its account.
-fn start(world: &World, folder: &Path, name: &str, mut command: Command) -> Result<Process, Error> {
+fn start(world: &World, dir: &Path, name: &str, mut command: Command) -> Result<Process, Error> {
     let token = world.cluster.kubectl(["create", "token", name, "--namespace=flux-system", "--duration=2h"])?;
     let mut config: Value = serde_yaml::from_str(&fs::read_to_string(world.cluster.kubeconfig())?)?;
     config["users"][0]["user"] = json!({"token": token.trim()});
-    let kubeconfig = folder.join(format!("{name}.kubeconfig"));
+    let kubeconfig = dir.join(format!("{name}.kubeconfig"));
     write_secret(&kubeconfig, &config.to_string())?;
-    command.args(["--metrics-addr=0", "--health-addr=0"]).env("KUBECONFIG", kubeconfig).env("TMPDIR", folder);
+    command.args(["--metrics-addr=0", "--health-addr=0"]).env("KUBECONFIG", kubeconfig).env("TMPDIR", dir);
     Ok(Process::start(name, command, &world.cluster.layout().log(name))?)
 }
 

@@ -13,8 +13,8 @@ const NAMING: [&str; 2] = ["index.json", "manifest.json"];
 
 /// Puts the server's image with this tag onto all nodes with another one, too.
 pub fn import_as(world: &World, tag: &str, other: &str) -> Result<(), Error> {
-    let folder = tempfile::tempdir()?;
-    let path = folder.path().join("quorate.tar");
+    let dir = tempfile::tempdir()?;
+    let path = dir.path().join("quorate.tar");
     let mut archive = Archive::new(File::open(images()?.join("quorate.tar"))?);
     let mut builder = Builder::new(File::create(&path)?);
     for entry in archive.entries()? {

@@ -1,5 +1,6 @@
-//! Tests a `QuorateCluster` that Flux keeps as a git repository says, with the manifests of the manual. Commits found the cluster, upgrade it
-//! under load and take it back; what is changed by hand is undone; and a cluster that leaves the repository comes back with its data.
+//! Tests a `QuorateCluster` that Flux syncs from a git repository, with the manifests of the manual. Commits bootstrap
+//! the cluster, upgrade it under load and roll it back; manual changes are reverted; and a cluster that is removed from
+//! the repository comes back with its data.
 
 mod flux;
 mod image;
@@ -35,7 +36,7 @@ fn main() -> ExitCode {
     runtime.expect("a runtime needs only threads").block_on(scenarios())
 }
 
-/// What all scenarios use.
+/// State shared by all scenarios.
 struct Story {
     world: World,
     repository: Repository,
@@ -47,7 +48,7 @@ async fn scenarios() -> ExitCode {
     let (mut slot, mut records) = (None, Vec::new());
     runner.always("flux_runs_with_its_own_rights", start(&mut slot).boxed_local()).await;
     let Some(story) = slot else { return runner.finish() };
-    runner.always("a_commit_founds_a_cluster_and_is_waited_for", founded(&story).boxed_local()).await;
+    runner.always("a_commit_founds_a_cluster_and_is_waited_for", bootstrapped(&story).boxed_local()).await;
     runner
         .run(
             "a_commit_upgrades_a_cluster_under_load_and_a_revert_takes_it_back",
@@ -84,7 +85,7 @@ fn manifest(version: &str, annotation: &str) -> String {
     )
 }
 
-async fn founded(Story { world, repository, flux }: &Story) -> Outcome {
+async fn bootstrapped(Story { world, repository, flux }: &Story) -> Outcome {
     let revision = repository.commit(FILE, &manifest(THIS, ""))?;
     flux.await_applied(world, &revision).await?;
     check_runs(world, THIS).await?;
@@ -128,7 +129,7 @@ async fn upgraded(Story { world, repository, flux }: &Story, records: &mut Vec<R
     Ok(())
 }
 
-/// Somebody takes the version back without a commit. Flux undoes that.
+/// A user reverts the version without a commit. Flux undoes that.
 async fn changed_by_hand(world: &World) -> Outcome {
     let generation = world.clusters().get("main").await?.metadata.generation;
     let patch = format!(r#"{{"spec": {{"version": "{THIS}"}}}}"#);
@@ -157,7 +158,7 @@ async fn pruned(Story { world, repository, flux }: &Story, records: &[Record]) -
     let maps: Api<ConfigMap> = Api::default_namespaced(world.client.clone());
     assert!(maps.get_opt("main-latch").await?.is_some(), "and the record of whose they are");
 
-    // Whoever creates a cluster of the same name has to say that it shall have them.
+    // A new cluster of the same name must explicitly adopt them.
     let revision = repository.revert()?;
     let said = flux.await_failed(world, &revision).await?;
     assert!(said.contains("QuorateCluster/default/main status: 'Failed'"), "{said}");
@@ -176,7 +177,7 @@ async fn pruned(Story { world, repository, flux }: &Story, records: &[Record]) -
     Ok(())
 }
 
-/// The volume claims of the cluster, with their UIDs.
+/// The PVCs of the cluster, with their UIDs.
 async fn claims(world: &World) -> Result<BTreeMap<String, Option<String>>, Error> {
     let claims: Api<PersistentVolumeClaim> = Api::default_namespaced(world.client.clone());
     let claims = claims.list(&ListParams::default().labels("quorate.io/cluster=main")).await?;

@@ -21,9 +21,9 @@ use tokio::task::JoinHandle;
 /// Name of the repository, and the last part of its URL.
 const NAME: &str = "clusters";
 const BRANCH: &str = "main";
-/// Limit of a request. It names revisions, and git reads all of it before it answers.
+/// Maximum request size. It names revisions, and git reads all of it before it responds.
 const REQUEST_BYTES_MAX: usize = 64 << 10;
-/// Ends the headers of an answer.
+/// Ends the headers of a response.
 const END: &[u8] = b"\r\n\r\n";
 /// Whatever this machine's user has configured.
 const SETTINGS: [&str; 3] = ["user.name=Quorate", "user.email=tests@quorate.io", "commit.gpgSign=false"];
@@ -55,7 +55,7 @@ impl Repository {
 
     /// Commits a file with this text. Returns the revision, as Flux calls it.
     pub fn commit(&self, file: &str, text: &str) -> Result<String, Error> {
-        let path = self.folder().join(file);
+        let path = self.dir().join(file);
         fs::create_dir_all(path.parent().ok_or("a file has a folder")?)?;
         fs::write(path, text)?;
         self.git(&["add", "--all"])?;
@@ -82,10 +82,10 @@ impl Repository {
 
     fn git(&self, arguments: &[&str]) -> Result<String, Error> {
         let settings = SETTINGS.iter().flat_map(|setting| ["-c", *setting]);
-        Ok(run(Command::new("git").arg("-C").arg(self.folder()).args(settings).args(arguments))?)
+        Ok(run(Command::new("git").arg("-C").arg(self.dir()).args(settings).args(arguments))?)
     }
 
-    fn folder(&self) -> PathBuf {
+    fn dir(&self) -> PathBuf {
         self.root.path().join(NAME)
     }
 }
@@ -96,7 +96,7 @@ impl Drop for Repository {
     }
 }
 
-/// Has git answer a request. It speaks CGI (RFC 3875): variables, and an answer that begins with its headers.
+/// Passes a request to git. It uses CGI (RFC 3875): variables, and a response that starts with its headers.
 async fn answer(root: &Path, request: Request) -> Result<Response, Error> {
     let (head, body) = request.into_parts();
     let body = to_bytes(body, REQUEST_BYTES_MAX).await?;

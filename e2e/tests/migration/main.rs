@@ -1,5 +1,5 @@
-//! Carries out each code block of `docs/migration.md`, word for word: from a server with data to another one, which must then hold the
-//! same.
+//! Runs each code block of `docs/migration.md` verbatim, migrating from a server with data to another one, which must
+//! then hold the same data.
 #![allow(clippy::unwrap_used)] // clippy's allow-unwrap-in-tests does not reach files in tests/
 
 use std::fs;
@@ -8,7 +8,7 @@ use std::path::Path;
 use std::process::{Command, Stdio};
 
 use quorate_e2e::crash::process::server_binary;
-use quorate_e2e::kubernetes::{cache_folder, workspace_program};
+use quorate_e2e::kubernetes::{cache_dir, workspace_program};
 use quorate_harness::tie;
 
 /// Far above what any block takes on a busy machine.
@@ -21,24 +21,24 @@ fn block(section: &str) -> Option<(&str, &str)> {
     Some((heading, commands))
 }
 
-/// Follows a block in a folder and a network of its own; what went wrong, if anything.
+/// Runs a block in a dedicated directory and network. Returns the failure, if any.
 fn follow(commands: &str) -> Result<(), String> {
-    let folder = tempfile::tempdir().unwrap();
-    let bin = folder.path().join("bin");
+    let dir = tempfile::tempdir().unwrap();
+    let bin = dir.path().join("bin");
     fs::create_dir(&bin).unwrap();
     symlink(server_binary().unwrap(), bin.join("quorate")).unwrap();
     symlink(workspace_program("quoratectl").unwrap(), bin.join("quoratectl")).unwrap();
     for tool in ["etcd", "etcdctl", "etcdutl"] {
-        let built = cache_folder().join("tools/bin").join(tool);
+        let built = cache_dir().join("tools/bin").join(tool);
         assert!(built.exists(), "{} is missing: run `make setup`", built.display());
         symlink(built, bin.join(tool)).unwrap();
     }
-    fs::write(folder.path().join("commands"), commands).unwrap();
+    fs::write(dir.path().join("commands"), commands).unwrap();
     let script = Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/migration/follow.sh");
     let mut command = Command::new("unshare");
     command.args(["--net", "--pid", "--fork", "--kill-child", "--mount-proc", "timeout", SECONDS_MAX, "bash"]);
     let path = format!("{}:{}", bin.display(), std::env::var("PATH").unwrap());
-    command.arg(script).arg("commands").env("PATH", path).current_dir(folder.path()).stdin(Stdio::null());
+    command.arg(script).arg("commands").env("PATH", path).current_dir(dir.path()).stdin(Stdio::null());
     let output = tie(&mut command).output().unwrap();
     match output.status.success() {
         true => Ok(()),

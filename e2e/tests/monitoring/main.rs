@@ -1,7 +1,7 @@
-//! Tests the dashboard and the alerts with a real Prometheus, which scrapes real members as `docs/monitoring.md` says. Every query of the
-//! dashboard must have an answer, also those of public dashboards for etcd, and two alerts must begin and end with their cause. For
-//! `troubles.yaml`, promtool invents the problems of all alerts, and for `harmless.yaml` what must raise none. `tests/alerts` has real ones,
-//! which take minutes.
+//! Tests the dashboard and the alerts with a real Prometheus, which scrapes real members as `docs/monitoring.md` says.
+//! Every query of the dashboard must return data, also those of public dashboards for etcd, and two alerts must fire
+//! and resolve with their cause. For `troubles.yaml`, promtool simulates the causes of all alerts, and for
+//! `harmless.yaml` conditions that must raise none. `tests/alerts` has real ones, which take minutes.
 #![allow(clippy::unwrap_used)] // clippy's allow-unwrap-in-tests does not reach files in tests/
 
 mod operator;
@@ -45,8 +45,8 @@ const OF_THE_MACHINE: [&str; 6] = [
 const ABSENT: [(&str, &str); 1] =
     [("CORRUPT", "an alarm is shown once it was raised, and this one is raised for damage only")];
 
-/// Causes some of everything that is measured, until the task is aborted. Writes may fail, because an alarm is raised and a member is
-/// killed meanwhile.
+/// Generates activity for every metric, until the task is aborted. Writes may fail, because an alarm is raised and a
+/// member is killed during the run.
 fn work(cluster: &Cluster, operator: Operator) -> JoinHandle<()> {
     let mut client = cluster.members[1].kv();
     tokio::spawn(async move {
@@ -62,10 +62,10 @@ fn work(cluster: &Cluster, operator: Operator) -> JoinHandle<()> {
 }
 
 /// A cluster of one member with a certificate, and a listener for metrics without TLS.
-fn secure_member(host: &str, folder: &std::path::Path) -> Process {
+fn secure_member(host: &str, dir: &std::path::Path) -> Process {
     let [clients, metrics, peers] = SECURE;
     let mut command = Command::new(server_binary().unwrap());
-    command.arg("--name=secure").arg("--data-dir").arg(folder.join("secure")).arg("--auto-tls");
+    command.arg("--name=secure").arg("--data-dir").arg(dir.join("secure")).arg("--auto-tls");
     for flag in ["listen-client-urls", "advertise-client-urls"] {
         command.arg(format!("--{flag}=https://{host}:{clients}"));
     }
@@ -73,7 +73,7 @@ fn secure_member(host: &str, folder: &std::path::Path) -> Process {
         command.arg(format!("--{flag}=http://{host}:{peers}"));
     }
     command.arg(format!("--listen-metrics-urls=http://{host}:{metrics}")).arg("--metrics=extensive");
-    Process::start("secure", command, &folder.join("secure.log")).unwrap()
+    Process::start("secure", command, &dir.join("secure.log")).unwrap()
 }
 
 /// The scrape settings of the manual for these members, and more for another single member and an operator.
@@ -92,16 +92,16 @@ async fn alarm(cluster: &Cluster, action: AlarmAction) {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn the_dashboard_is_full_and_alerts_begin_and_end_with_their_trouble() {
+async fn the_dashboard_is_full_and_alerts_fire_and_resolve_with_their_cause() {
     let mut cluster = trial::three_members(ELECTION).await;
     let members = trial::endpoints(&cluster).join(", ");
     let host = members.split(':').next().unwrap().to_owned();
-    let folder = tempfile::tempdir().unwrap();
-    let _secure = secure_member(&host, folder.path());
+    let dir = tempfile::tempdir().unwrap();
+    let _secure = secure_member(&host, dir.path());
     let work = work(&cluster, Operator::serve(format!("{host}:{OPERATOR}").parse().unwrap()));
     let settings = scrape_settings(&members, &format!("{host}:{}", SECURE[1]), &format!("{host}:{OPERATOR}"));
     let address = format!("{host}:{PROMETHEUS}");
-    let prometheus = Prometheus::start(folder.path(), &address, &settings, &files::hasty_alerts()).await;
+    let prometheus = Prometheus::start(dir.path(), &address, &settings, &files::hasty_alerts()).await;
 
     let own = files::dashboard_queries().into_iter().map(|query| ("our dashboard", query));
     let mut queries: Vec<_> = own.chain(public::queries()).collect();

@@ -1,4 +1,4 @@
-//! Tests the numbers of the dashboard that people read at a glance: promtool invents the series, and the queries are those of the panels.
+//! Tests the dashboard's at-a-glance numbers: promtool simulates the series, and the queries are those of the panels.
 
 use std::fs;
 use std::process::Command;
@@ -12,7 +12,7 @@ use serde_json::{Value, json};
 type Case = (u64, &'static [(&'static str, &'static str)], &'static [(&'static str, i32)]);
 
 const CASES: [Case; 6] = [
-    // "Alarms": every member tells of every alarm.
+    // "Alarms": every member reports every alarm.
     (
         4,
         &[
@@ -47,7 +47,8 @@ const CASES: [Case; 6] = [
         ],
         &[(r#"{cluster="main"}"#, -2)],
     ),
-    // "Actions": the first of a kind begins its series. What an operator did before it was scraped is not shown as done now.
+    // "Actions": the first action of a kind starts its series. Actions from before the operator was first scraped are
+    // not shown as current.
     (
         34,
         &[
@@ -59,7 +60,7 @@ const CASES: [Case; 6] = [
         ],
         &[(r#"{action="Found", result="done"}"#, 1)],
     ),
-    // "Days until disk full": the disk of a member in the place of another receives all data at once, which is no pace.
+    // "Days until disk full": a replacement member's disk receives all data in one burst, which is not a growth rate.
     (
         22,
         &[
@@ -87,8 +88,8 @@ const CASES: [Case; 6] = [
 #[test]
 fn numbers_are_those_that_people_need() {
     let tests: Vec<Value> = CASES.iter().map(as_test).collect();
-    let folder = tempfile::tempdir().unwrap();
-    let file = folder.path().join("panels.yaml");
+    let dir = tempfile::tempdir().unwrap();
+    let file = dir.path().join("panels.yaml");
     // Whatever is JSON is YAML, too.
     fs::write(&file, json!({"evaluation_interval": "1m", "tests": tests}).to_string()).unwrap();
     let promtool = Tools::find().unwrap().program("promtool").unwrap();

@@ -1,14 +1,15 @@
-//! What the queries of etcd's alerts and of public dashboards for etcd read: metrics, and the labels by which they select or group them. The
-//! queries of the test are made of these facts.
+//! The metrics that etcd's alerts and public etcd dashboards query, and the labels by which they select or group. The
+//! queries of the test are built from this list.
 //!
-//! Sources: `contrib/mixin` of etcd-io/etcd; revision 3 of "Etcd by Prometheus"; "Etcd Cluster Overview" in the form that Lightstep made of it;
-//! for "Kubernetes / ETCD", of which the file could not be read, the metrics that Azure documents for it. That one also asks the API server
-//! for `rest_client_requests_total`. Of "K8S - ETCD Cluster Health" (12381) nothing could be read.
+//! Sources: `contrib/mixin` of etcd-io/etcd; revision 3 of "Etcd by Prometheus"; "Etcd Cluster Overview" in the form
+//! that Lightstep made of it; for "Kubernetes / ETCD", of which the file could not be read, the metrics that Azure
+//! documents for it. That one also asks the API server for `rest_client_requests_total`. Of "K8S - ETCD Cluster Health"
+//! (12381) nothing could be read.
 
 /// A rate needs two scrapes, one each second.
 const RANGE: &str = "10s";
 
-/// Who asks, and each metric with its labels.
+/// Each source of queries, and its metrics with their labels.
 const READERS: [(&str, &[&str]); 5] = [
     (
         "the alerts of etcd",
@@ -126,7 +127,7 @@ const READERS: [(&str, &[&str]); 5] = [
     ),
 ];
 
-/// A query for each of these metrics, with who asks. It has an answer if there are series with all of the labels.
+/// A query for each of these metrics, with its source. It returns data if there are series with all of the labels.
 pub fn queries() -> Vec<(&'static str, String)> {
     let all = READERS.iter().flat_map(|(reader, metrics)| metrics.iter().map(move |metric| (*reader, query(metric))));
     all.collect()

@@ -8,7 +8,7 @@ set -eu
 ip link set lo up
 mapfile -t commands <"$2"
 . "$1"
-[[ ${commands[0]} == found* ]] || commands=("found m1 m2 m3" "${commands[@]}")
+[[ ${commands[0]} == bootstrap* ]] || commands=("bootstrap m1 m2 m3" "${commands[@]}")
 did() { echo "+ $*" >&2; }
 
 did "${commands[0]}"

@@ -16,7 +16,7 @@ use std::time::Instant;
 use page::{Line, Page};
 use quorate_e2e::chaos::longlived::{self, Treatment, judge};
 use quorate_e2e::crash::process::{server_binary, tail};
-use quorate_e2e::kubernetes::{cache_folder, workspace_program};
+use quorate_e2e::kubernetes::{cache_dir, workspace_program};
 use quorate_harness::tie;
 
 /// Lines at a time: most of a line's time is waiting for elections, and for members to have been connected for five seconds.
@@ -30,15 +30,15 @@ fn client(number: usize) -> PathBuf {
     if number.is_multiple_of(2) {
         return workspace_program("quoratectl").unwrap();
     }
-    let etcdctl = cache_folder().join("tools/bin/etcdctl");
+    let etcdctl = cache_dir().join("tools/bin/etcdctl");
     assert!(etcdctl.exists(), "{} is missing: run `make setup`", etcdctl.display());
     etcdctl
 }
 
-/// Carries out a line in a folder of its own; what went wrong, if anything.
+/// Runs a line in a dedicated directory. Returns the failure, if any.
 fn carry_out(page: &Page, line: &Line) -> Result<String, String> {
-    let folder = tempfile::tempdir().unwrap();
-    let place = |name: &str| folder.path().join(name);
+    let dir = tempfile::tempdir().unwrap();
+    let place = |name: &str| dir.path().join(name);
     fs::create_dir(place("bin")).unwrap();
     fs::create_dir(place("members")).unwrap();
     symlink(server_binary().unwrap(), place("bin/quorate")).unwrap();
@@ -58,7 +58,7 @@ fn carry_out(page: &Page, line: &Line) -> Result<String, String> {
         let said = String::from_utf8_lossy(&output.stderr);
         let _ = writeln!(wrong, "{}; it said:\n{said}", output.status);
     }
-    // Who loses the quorum for good loses leases and locks with it.
+    // A permanent loss of quorum also loses leases and locks.
     let seen = fs::read_to_string(place("members/seen")).unwrap_or_default();
     let seen: Vec<judge::Line> = seen.lines().map(judge::Line::read).collect();
     let (summary, violations) = judge::judge(&seen, Treatment::Restarts);
@@ -86,7 +86,7 @@ fn every_line_of_the_page_does_what_it_says() {
     std::thread::scope(|scope| {
         for _ in 0..AT_ONCE {
             scope.spawn(|| {
-                // The lock is given back before the line is carried out.
+                // The mutex is released before the line is run.
                 let next = || left.lock().unwrap().pop();
                 while let Some(line) = next() {
                     let started = Instant::now();

@@ -10,12 +10,12 @@ pub struct Line {
     pub number: usize,
     pub what: String,
     pub commands: Vec<String>,
-    /// What clients notice.
+    /// The effect on clients.
     pub notice: String,
 }
 
 impl Line {
-    /// Whether it tells clients that they lose what they had.
+    /// Whether the page says that clients lose data.
     pub fn loses_data(&self) -> bool {
         self.notice.contains("is gone")
     }

@@ -1,5 +1,5 @@
-//! Tests the operator's alerts with a real Prometheus that scrapes the installed operator: each fires for its trouble and ends with it. The
-//! rules are on a faster clock, as in `tests/alerts/main.rs`.
+//! Tests the operator's alerts with a real Prometheus that scrapes the installed operator: each fires for its cause and
+//! resolves with it. The rules are on a faster clock, as in `tests/alerts/main.rs`.
 
 use std::net::SocketAddr;
 use std::panic::{AssertUnwindSafe, resume_unwind};
@@ -26,16 +26,17 @@ use crate::backups::{self, Bucket};
 /// Where the operator serves its metrics.
 const METRICS: u16 = 8080;
 const PROMETHEUS: u16 = 9090;
-/// The binding that gives the operator its rights.
+/// The binding that gives the operator its permissions.
 const RIGHTS: &str = "quorate-operator";
 const CHANGE_EVERY: Duration = Duration::from_millis(200);
-/// What Prometheus keeps: series of these clusters, and those of none. A scenario that failed may have left others, whose alerts would not end.
+/// Prometheus keeps the series of these clusters, and those without a cluster. A scenario that failed may have left
+/// others, whose alerts would not resolve.
 const KEPT: &str = "metric_relabel_configs: [{source_labels: [name], regex: 'main|taken|', action: keep}]";
 
 pub async fn of_the_operator(world: &World) -> Outcome {
     let workspace = Workspace::create()?;
-    // Of several operators only the one that leads tells of clusters. Its watches end after five minutes, and without its rights (`failing`) it
-    // could begin none anew, so it is a young one.
+    // Only the leading operator reports cluster metrics. Its watches end after five minutes, and without its
+    // permissions (`failing`) it could not restart them, so a freshly started operator is used.
     world.run_operators(0).await?;
     world.run_operators(1).await?;
     let operator = Relay::start(world.cluster.dialer(), metrics_address(world).await?, 0).await?;
@@ -77,7 +78,7 @@ async fn metrics_address(world: &World) -> Result<SocketAddr, Error> {
     Ok(SocketAddr::new(address.ok_or("the operator has no address")?.parse()?, METRICS))
 }
 
-/// A foreign Service has the name that a cluster needs.
+/// An unrelated Service has the name that a cluster needs.
 async fn stalled(world: &World, prometheus: &Prometheus) -> Outcome {
     let services: Api<Service> = Api::default_namespaced(world.client.clone());
     let spec = json!({"selector": {"app": "taken"}, "ports": [{"port": 80}]});
@@ -91,7 +92,7 @@ async fn stalled(world: &World, prometheus: &Prometheus) -> Outcome {
     world.delete("taken").await
 }
 
-/// Somebody takes the operator's rights away, and it tries to follow changes of a cluster.
+/// The operator's permissions are revoked while it tries to reconcile changes of a cluster.
 async fn failing(world: &World, prometheus: &Prometheus) -> Outcome {
     let failing = ["QuorateOperatorFailing"];
     let bindings: Api<ClusterRoleBinding> = Api::all(world.client.clone());
@@ -115,7 +116,7 @@ async fn failing(world: &World, prometheus: &Prometheus) -> Outcome {
     Ok(())
 }
 
-/// Changes a cluster again and again. Returns if that is refused.
+/// Changes a cluster repeatedly. Returns if a change is rejected.
 async fn change(world: &World) -> Outcome {
     loop {
         world.hurry("main").await?;
@@ -134,7 +135,8 @@ async fn unprotected(world: &World, prometheus: &Prometheus) -> Outcome {
     world.await_ready("main", 3).await
 }
 
-/// Two of three members hang. Nobody scrapes them, as if their pods ran on no node, so only the operator can tell.
+/// Two of three members hang. They are not scraped, as if their pods ran on no node, so only the operator can report
+/// it.
 async fn without_quorum(world: &World, prometheus: &Prometheus) -> Outcome {
     let (insufficient, hanging) = (["etcdInsufficientMembers"], ["main-1", "main-2"]);
     for member in hanging {
@@ -149,13 +151,13 @@ async fn without_quorum(world: &World, prometheus: &Prometheus) -> Outcome {
     world.await_ready("main", 3).await
 }
 
-/// The bucket refuses a cluster, and later it hangs while the cluster is written to.
+/// The bucket denies a cluster access, and later it hangs while the cluster is written to.
 async fn not_backed_up(world: &World, prometheus: &Prometheus) -> Outcome {
     let bucket = Bucket::start(world)?;
     let shop = backups::create(world, 1, "a wrong secret", json!({})).await?;
     let unhealthy = ["QuorateBackupUnhealthy"];
     prometheus.begin(&unhealthy).await;
-    backups::tell_secret(&shop, backups::SECRET).await?;
+    backups::set_secret(&shop, backups::SECRET).await?;
     backups::ask(&shop, "good").await?;
     backups::await_phase(&shop, "good", BackupPhase::Complete).await?;
     prometheus.end(&unhealthy).await;

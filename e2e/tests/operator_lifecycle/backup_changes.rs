@@ -15,7 +15,7 @@ use serde_json::{Value, json};
 
 use crate::backups::{
     Bucket, NAME, NAMESPACE, SECRET, ask, await_healthy, await_phase, backup, backups, cleaned_up, create, is_shipped,
-    tell_secret, with_backups,
+    set_secret, with_backups,
 };
 
 /// They share the bucket's port and the namespace, so they run one at a time.
@@ -60,7 +60,7 @@ pub async fn add_to_secret(shop: &World, data: Value) -> Outcome {
 async fn corrected(world: &World) -> Outcome {
     let bucket = Bucket::start(world)?;
     let shop = world.in_namespace(NAMESPACE).await?;
-    tell_secret(&shop, SECRET).await?;
+    set_secret(&shop, SECRET).await?;
     add_to_secret(&shop, json!({"key": "0a".repeat(32)})).await?;
     shop.create(NAME, 1, json!({})).await?;
     shop.await_ready(NAME, 1).await?;

@@ -1,6 +1,7 @@
-//! Tests backups in a bucket of a real S3 server: one that is refused, one while the bucket hangs, and one by operators that die at any
-//! request. Then the whole namespace is deleted, and the cluster comes back from the bucket alone, with what was written after the last backup. A
-//! new cluster must not take its place there, nor one that is restored from there beside it. The restored one is hibernated after one more backup.
+//! Tests backups in a bucket of a real S3 server: one that is denied, one while the bucket hangs, and one by operators
+//! that crash at any request. Then the whole namespace is deleted, and the cluster is restored from the bucket alone,
+//! including the writes after the last backup. Neither a new cluster nor a second cluster restored from the bucket may
+//! take over its destination. The restored cluster is hibernated after one more backup.
 
 use std::ops::RangeInclusive;
 use std::process::{Child, Command, Stdio};
@@ -13,7 +14,7 @@ use nix::sys::signal::Signal;
 use nix::unistd::Pid;
 use quorate_api::etcdserverpb::RangeRequest;
 use quorate_api::etcdserverpb::kv_client::KvClient;
-use quorate_e2e::kubernetes::{LAN_ADDRESS, cache_folder};
+use quorate_e2e::kubernetes::{LAN_ADDRESS, cache_dir};
 use quorate_e2e::scenario::Outcome;
 use quorate_fixtures::Error;
 use quorate_fixtures::load::Load;
@@ -33,13 +34,13 @@ const BUCKET: &str = "backups";
 const PORT: u16 = 7070;
 const ACCESS: &str = "somebody";
 pub const SECRET: &str = "secret";
-/// The first backup of a schedule begins at once, and the next one of this schedule comes long after the test.
+/// The first backup of a schedule starts immediately, and the next one of this schedule comes long after the test.
 const FIRST_ONLY: &str = "0 0 1 1 *";
-/// Puts that show that nobody waits for the bucket.
+/// Puts that show that writes do not wait for the bucket.
 const PUTS_MEANWHILE: u32 = 200;
 /// The number of requests in the life of an operator. It reads the whole cluster before it looks after its backups.
 const REQUESTS: RangeInclusive<u64> = 35..=85;
-/// What may be lost with all disks.
+/// The RPO: the window of writes that may be lost with all disks.
 const LOST_MAX: Duration = Duration::from_secs(10);
 
 pub async fn lost(world: &World) -> Outcome {
@@ -58,7 +59,7 @@ async fn comes_back(world: &World) -> Outcome {
     let bucket = Bucket::start(world)?;
     let shop = create(world, 1, "a wrong secret", json!({})).await?;
     await_healthy(&shop, "False", "PlaceRefuses").await?;
-    tell_secret(&shop, SECRET).await?;
+    set_secret(&shop, SECRET).await?;
     ask(&shop, "good").await?;
     await_phase(&shop, "good", BackupPhase::Complete).await?;
     await_healthy(&shop, "True", "Verified").await?;
@@ -81,7 +82,7 @@ async fn comes_back(world: &World) -> Outcome {
         Ok(began.elapsed() > 2 * LOST_MAX && late.successes() >= PUTS_MEANWHILE && is_shipped(&shop).await?)
     })
     .await?;
-    // Nothing gets there any more, whoever still runs.
+    // From here on nothing reaches the bucket, even from processes that still run.
     bucket.signal(Signal::SIGSTOP)?;
     let lost_at = Instant::now();
     let late = late.stop().await;
@@ -97,7 +98,7 @@ async fn comes_back(world: &World) -> Outcome {
     record.check_kept(&mut session).await?;
     late.check_kept_until(&mut session, lost_at - LOST_MAX).await?;
     check_revisions(&session, last.revision.ok_or("a backup without a revision")?).await?;
-    // What it writes from now on is in backups of its own.
+    // From now on its writes are in its own backups.
     await_healthy(&shop, "True", "Verified").await?;
     restored_beside_it(&shop).await?;
     hibernated(&shop).await
@@ -109,7 +110,8 @@ pub async fn is_shipped(shop: &World) -> Result<bool, Error> {
     Ok(behind.is_some_and(|behind| behind.behind_seconds == 0 && behind.behind_revisions == Some(0)))
 }
 
-/// Another cluster that begins with the same backups, and shall make its own in the same place, is refused there while this one lives.
+/// A second cluster that is restored from the same backups, and has the same destination, is rejected there while this
+/// one is running.
 async fn restored_beside_it(shop: &World) -> Outcome {
     let load = Load::below("beside/", shop.session(NAME, 0).await?);
     shop.await_until("changes in the bucket", async || Ok(load.successes() > 0 && is_shipped(shop).await?)).await?;
@@ -121,7 +123,7 @@ async fn restored_beside_it(shop: &World) -> Outcome {
     await_phase(shop, "still-there", BackupPhase::Complete).await
 }
 
-/// All members serve until there is a backup of what they hold.
+/// All members serve until there is a backup of their data.
 async fn hibernated(shop: &World) -> Outcome {
     shop.patch(NAME, json!({"spec": {"hibernated": true, "backup": {"beforeHibernation": true}}})).await?;
     shop.await_until("no pod", async || Ok(shop.pod_uids(NAME).await?.is_empty())).await?;
@@ -135,17 +137,17 @@ async fn hibernated(shop: &World) -> Outcome {
 /// A server of S3 in the network of the cluster.
 pub struct Bucket {
     server: Child,
-    folder: TempDir,
+    dir: TempDir,
 }
 
 impl Bucket {
     pub fn start(world: &World) -> Result<Self, Error> {
-        let folder = tempfile::tempdir()?;
-        // Attributes are stored in a folder, because not every file system supports them.
-        let (buckets, attributes) = (folder.path().join("buckets"), folder.path().join("attributes"));
+        let dir = tempfile::tempdir()?;
+        // Attributes are stored in a directory, because not every file system supports them.
+        let (buckets, attributes) = (dir.path().join("buckets"), dir.path().join("attributes"));
         std::fs::create_dir_all(buckets.join(BUCKET))?;
         std::fs::create_dir(&attributes)?;
-        let program = cache_folder().join("tools/bin/versitygw");
+        let program = cache_dir().join("tools/bin/versitygw");
         let start = || {
             let (access, secret) = (format!("--access={ACCESS}"), format!("--secret={SECRET}"));
             let port = format!("{LAN_ADDRESS}:{PORT}");
@@ -154,12 +156,12 @@ impl Bucket {
             command.arg(&attributes).arg(&buckets).env_clear().stdout(Stdio::null()).stderr(Stdio::null());
             Ok(command.spawn())
         };
-        Ok(Self { server: world.cluster.in_lan(start)??, folder })
+        Ok(Self { server: world.cluster.in_lan(start)??, dir })
     }
 
     /// Removes all objects below a prefix in one step.
     pub fn empty(&self, prefix: &str) -> Outcome {
-        let root = self.folder.path();
+        let root = self.dir.path();
         Ok(std::fs::rename(root.join("buckets").join(BUCKET).join(prefix), root.join("removed"))?)
     }
 
@@ -175,10 +177,10 @@ impl Drop for Bucket {
     }
 }
 
-/// Creates the namespace with nothing but a Secret and the cluster, whose spec has this besides.
+/// Creates the namespace with nothing but a Secret and the cluster, whose spec has these additional fields.
 pub async fn create(world: &World, replicas: u32, secret: &str, spec: Value) -> Result<World, Error> {
     let shop = world.in_namespace(NAMESPACE).await?;
-    tell_secret(&shop, secret).await?;
+    set_secret(&shop, secret).await?;
     shop.create(NAME, replicas, json!({"spec": with_backups(spec)})).await?;
     Ok(shop)
 }
@@ -191,7 +193,7 @@ pub fn with_backups(mut spec: Value) -> Value {
     spec
 }
 
-pub async fn tell_secret(shop: &World, secret: &str) -> Outcome {
+pub async fn set_secret(shop: &World, secret: &str) -> Outcome {
     let secrets: Api<Secret> = Api::default_namespaced(shop.client.clone());
     let document = json!({
         "apiVersion": "v1", "kind": "Secret", "metadata": {"name": "bucket"},
@@ -219,7 +221,7 @@ async fn made_by_dying_operators(shop: &World) -> Result<QuorateBackupStatus, Er
     backup(shop, "last").await
 }
 
-/// Revisions go on above the old ones, and nobody can read or watch from an old one.
+/// Revisions continue above the old ones, and no client can read or watch from an old one.
 async fn check_revisions(session: &Session, before: i64) -> Outcome {
     let range = |revision| RangeRequest { key: "kept/1".into(), revision, ..RangeRequest::default() };
     let mut client = KvClient::new(session.channel());

@@ -102,7 +102,7 @@ async fn await_presented(world: &World, desired: &Desired) -> Result<Vec<Certifi
     Ok(leaves)
 }
 
-/// The certificate that a member uses on a port. It is checked against the authority of that port and the name of the member.
+/// The certificate that a member uses on a port. It is checked against the CA of that port and the name of the member.
 async fn presented(
     world: &World,
     desired: &Desired,
@@ -111,7 +111,7 @@ async fn presented(
     port: u16,
 ) -> Result<CertificateDer<'static>, Error> {
     let authority = pair(world, &SecretKind::Authority(plane).name(desired)).await?;
-    // Any certificate of the right authority can be the client's.
+    // Any certificate of the right CA can be the client's.
     let client = match plane {
         Plane::Admin => tls::operator_client(&authority, Timestamp::now())?,
         Plane::Peers => tls::leaf(desired, LeafKind::Peer, &authority, Timestamp::now())?,

@@ -19,7 +19,7 @@ use serde_json::json;
 
 use crate::disruptions::delete_node;
 use crate::five::cordon;
-use crate::orders;
+use crate::requests;
 use crate::trial::Trial;
 
 const SECONDS: u64 = 30 * 60;
@@ -101,7 +101,7 @@ impl Step {
             // The operator may reject it because of the fault.
             Edit::Restart => {
                 let task = json!({"cluster": trial.name, "restart": {"member": trial.pod(0)}});
-                orders::ended(trial.world, "chaos", task).await.map(drop)
+                requests::ended(trial.world, "chaos", task).await.map(drop)
             }
         }
     }

@@ -1,6 +1,6 @@
-//! An operator that dies directly before one of its requests to Kubernetes, or directly after the answer. Its requests to members are
-//! between two of those. So it also dies directly before and after each of them. The operator is this same program, started again with a
-//! limit of requests. It works only for the namespace of its scenario.
+//! An operator that dies directly before one of its requests to Kubernetes, or directly after the response. Its
+//! requests to members are between two of those. So it also dies directly before and after each of them. The operator
+//! is this same binary, started again with a limit of requests. It works only for the namespace of its scenario.
 
 use std::ops::RangeInclusive;
 use std::os::unix::process::ExitStatusExt as _;
@@ -24,7 +24,7 @@ use rand::{RngExt as _, SeedableRng as _};
 use tower::{Layer, Service};
 
 const BUDGET: &str = "QUORATE_E2E_OPERATOR_REQUESTS";
-/// Whether the last request is answered before the operator dies.
+/// Whether the operator receives the response to its last request before it dies.
 const ANSWERED: &str = "QUORATE_E2E_OPERATOR_ANSWERED";
 const NAMESPACE: &str = "QUORATE_E2E_OPERATOR_NAMESPACE";
 /// The number of requests in the life of an operator. It starts with 11 lists, and a round has about 16 requests. So deaths hit every part
@@ -55,7 +55,7 @@ pub async fn operate(requests: u64) -> ExitCode {
     ExitCode::FAILURE
 }
 
-/// Counts requests, and ends the process at the last one.
+/// Counts requests, and exits the process at the last one.
 #[derive(Clone)]
 struct Mortal {
     left: Arc<AtomicU64>,
@@ -108,17 +108,17 @@ where
     }
 }
 
-/// Ends the process at once, without any cleanup.
+/// Exits the process immediately, without any cleanup.
 fn die() {
     nix::sys::signal::kill(nix::unistd::Pid::this(), nix::sys::signal::Signal::SIGKILL).expect("it is ours");
 }
 
-/// Runs dying operators one after the other until the cluster is ready with this size. Returns how many died.
+/// Runs crashing operators one at a time until the cluster is ready with this size. Returns how many died.
 pub async fn until_ready(world: &World, name: &str, replicas: u32, seed: u64) -> Result<u32, Error> {
     until(world, seed, REQUESTS, async || world.is_ready(name, replicas).await).await
 }
 
-/// Runs dying operators one after the other until the condition holds. Returns how many died.
+/// Runs crashing operators one at a time until the condition holds. Returns how many died.
 pub async fn until(
     world: &World,
     seed: u64,

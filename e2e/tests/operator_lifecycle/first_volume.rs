@@ -1,5 +1,5 @@
-//! Tests a first volume that cannot be had: another one is asked for when the spec asks for that, and its claim goes with the cluster, although
-//! volumes are retained by default.
+//! Tests a first volume that cannot be provisioned: another one is requested when the spec changes, and its PVC is
+//! deleted with the cluster, although volumes are retained by default.
 
 use k8s_openapi::api::core::v1::PersistentVolumeClaim;
 use kube::Api;
@@ -20,7 +20,7 @@ pub async fn corrected(world: &World) -> Outcome {
     world.delete("first").await?;
     world.await_no_trace("first").await?;
 
-    // The class of a cluster cannot be changed, so whoever has mistyped it begins anew.
+    // A cluster's storage class is immutable, so a user who mistyped it must recreate the cluster.
     world.create("first", 1, json!({"spec": {"storage": {"storageClassName": "nonexistent"}}})).await?;
     world.await_until("a claim of a class that does not exist", is_asked_for).await?;
     world.delete("first").await?;

@@ -1,5 +1,5 @@
-//! Tests a cluster of five members. It is founded on a single node, comes back on its disks although these members may not be together
-//! there by its rules, moves to other nodes, and serves while two members do not.
+//! Tests a cluster of five members. It is bootstrapped on a single node, restarts on its volumes although its
+//! scheduling rules forbid sharing that node, moves to other nodes, and serves while two members are down.
 
 use k8s_openapi::api::apps::v1::StatefulSet;
 use k8s_openapi::api::core::v1::{Node, PersistentVolumeClaim, Pod};
@@ -15,15 +15,15 @@ use serde_json::{Value, json};
 pub async fn on_one_node(world: &World) -> Outcome {
     let cordoned = world.node_names().await?.split_off(1);
     cordon(world, &cordoned, true).await?;
-    let founded = async {
+    let bootstrapped = async {
         let storage = json!({"retention": {"whenDeleted": "Delete"}});
         let pods = json!({"topologySpreadConstraints": [strict()]});
         world.create("five", 5, json!({"spec": {"pods": pods, "storage": storage}})).await?;
         world.await_ready("five", 5).await
     };
-    let founded = founded.await;
+    let bootstrapped = bootstrapped.await;
     cordon(world, &cordoned, false).await?;
-    founded?;
+    bootstrapped?;
     world
         .await_until("a quorum of three with two to spare", async || {
             let quorum = world.status("five").await?.quorum.ok_or("no quorum is shown")?;
@@ -33,7 +33,7 @@ pub async fn on_one_node(world: &World) -> Outcome {
     world.session("five", 0).await?.put("all", "there").await?;
     world.await_condition("five", "ProtectionReduced", "NodeHoldsQuorum").await?;
     world.pause("five").await?;
-    // Each pod must run on the node of its volume, beside the others, and the rule forbids that.
+    // Each pod must run on the node of its volume, together with the others, and the rule forbids that.
     let (pods, before) = (ListParams::default().labels("quorate.io/cluster=five"), world.pod_uids("five").await?);
     world.pods().delete_collection(&DeleteParams::default(), &pods).await?;
     world
@@ -72,7 +72,8 @@ fn strict() -> Value {
     })
 }
 
-/// Follows the message of `ProtectionReduced`, which must move a member to a node without one. `name` is a cluster of so many members.
+/// Follows the message of `ProtectionReduced`, which must move a member to a node without one. `name` is a cluster with
+/// `members` members.
 pub async fn moved(world: &World, name: &str, members: usize) -> Outcome {
     // It names a pod as soon as the operator has seen that all are back.
     let mut named = None;
@@ -109,7 +110,7 @@ pub async fn cordon(world: &World, names: &[String], cordoned: bool) -> Result<(
 
 pub async fn two_of_five(world: &World) -> Outcome {
     let mut session = world.session("five", 0).await?;
-    // Two members neither answer nor exit. One of them is the leader.
+    // Two members neither respond nor exit. One of them is the leader.
     world.lead("five", "five-4").await?;
     let hanging = ["five-3", "five-4"];
     let before = [world.restarts(hanging[0]).await?, world.restarts(hanging[1]).await?];

@@ -33,7 +33,7 @@ async fn is_hibernated(world: &World) -> Result<bool, Error> {
     Ok(is_done && lost.is_some_and(|one| one.status == "False"))
 }
 
-/// UIDs of the volume claims.
+/// UIDs of the PVCs.
 async fn volumes(world: &World) -> Result<Vec<Option<String>>, Error> {
     let claims: Api<PersistentVolumeClaim> = Api::default_namespaced(world.client.clone());
     let claims = claims.list(&ListParams::default().labels("quorate.io/cluster=main")).await?;

@@ -16,17 +16,17 @@ use quorate_fixtures::world::{Session, World, is_ready};
 const PAUSE: Duration = Duration::from_millis(10);
 /// Number of such requests between two lists of the pods.
 const LOOKS_BETWEEN_LISTS: u32 = 20;
-/// A member that does not answer in this time is asked over a new connection.
-const PATIENCE: Duration = Duration::from_millis(300);
+/// A member that does not respond in this time is queried over a new connection.
+const TIMEOUT: Duration = Duration::from_millis(300);
 
-/// What a member said last, and when it was asked.
+/// A member's last response, and when it was requested.
 struct Said {
     asked: Instant,
     leader: u64,
     term: u64,
 }
 
-/// Runs the work. Also returns the changes of the leader that members of the cluster saw meanwhile.
+/// Runs the work. Also returns the leader changes that members of the cluster saw during the work.
 pub async fn while_recorded<T>(world: &World, name: &str, work: impl Future<Output = T>) -> (T, Vec<Change>) {
     let mut changes = Vec::new();
     let done = {
@@ -80,7 +80,7 @@ async fn connect(
         pod.metadata.deletion_timestamp.is_none() && label.is_some_and(|serves| serves == "true")
     };
     let serving: Vec<&Pod> = pods.iter().filter(serves).collect();
-    // While a member serves nobody, no request can fail there: only what it sees after that counts.
+    // While a member serves no clients, no request can fail there: only what it sees after that counts.
     for (pod, said) in all_said {
         if !serving.iter().any(|one| one.name_any() == *pod) {
             said.asked = Instant::now();
@@ -100,7 +100,7 @@ async fn connect(
 
 async fn ask(session: &Session) -> Option<Said> {
     let (mut client, asked) = (MaintenanceClient::new(session.channel()), Instant::now());
-    let answer = tokio::time::timeout(PATIENCE, client.status(StatusRequest {})).await;
+    let answer = tokio::time::timeout(TIMEOUT, client.status(StatusRequest {})).await;
     let status = answer.ok()?.ok()?.into_inner();
     Some(Said { asked, leader: status.leader, term: status.raft_term })
 }

@@ -39,8 +39,8 @@ async fn compete(world: &World) -> Outcome {
     let acts = first.acts()?;
     world.await_until("the second operator leading", async || Ok(holder(world).await? == "second")).await?;
     second.signal(Signal::SIGSTOP)?;
-    // There is work that nobody does yet. The first operator continues and still believes that it leads. It learns of the work before
-    // anything else.
+    // There is work that no operator has done yet. The first operator resumes and still believes that it leads. It
+    // learns of the work before anything else.
     let replicas = world.statefulset_replicas("main").await?;
     world.scale("main", 1).await?;
     first.signal(Signal::SIGCONT)?;
@@ -57,7 +57,7 @@ async fn compete(world: &World) -> Outcome {
     let mut third = Operator::start(world, "third")?;
     world.await_ready("main", 1).await?;
     assert_eq!(holder(world).await?, "third");
-    // An operator that ends in order releases the lease at once.
+    // An operator that shuts down gracefully releases the lease immediately.
     third.signal(Signal::SIGTERM)?;
     assert_eq!(third.wait(world).await?.code(), Some(0));
     assert_eq!(holder(world).await?, "");

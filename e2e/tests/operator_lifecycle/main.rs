@@ -1,9 +1,10 @@
-//! Tests the whole life of a `QuorateCluster` on a real Kubernetes with three nodes and real members: changes that the API server refuses,
-//! founding, growing and shrinking under load, repairs, a lost node, a lost volume, changes to running members, expiring certificates, an
-//! operator that dies at any request, that has a rival or is missing, kept disks, deletion, and backups.
+//! Tests the whole life of a `QuorateCluster` on a real Kubernetes with three nodes and real members: changes that the
+//! API server rejects, bootstrap, scaling up and down under load, repairs, a lost node, a lost volume, changes to
+//! running members, expiring certificates, an operator that dies at any request, that has a rival or is missing,
+//! retained volumes, deletion, and backups.
 //!
-//! The scenarios depend on each other: the cluster `main` exists during most of them. Those that have clusters of their own go on side by side,
-//! because they mostly wait for pods.
+//! The scenarios depend on each other: the cluster `main` exists during most of them. Those that have dedicated
+//! clusters run concurrently, because they mostly wait for pods.
 
 mod alerts;
 mod backup_changes;
@@ -18,13 +19,13 @@ mod hibernation;
 mod leaders;
 mod lease;
 mod maintenance;
-mod mortal;
 mod nodes;
 mod operations;
-mod orders;
+mod operator_crashes;
 mod platform;
 mod pods;
 mod recovery;
+mod requests;
 mod schema;
 mod serving;
 mod spellings;
@@ -58,7 +59,7 @@ const ELECTION: Duration = Duration::from_millis(2_000);
 fn main() -> ExitCode {
     let runtime = tokio::runtime::Builder::new_multi_thread().worker_threads(2).enable_all().build();
     let runtime = runtime.expect("a runtime needs only threads");
-    // When this program is started again by a test, it is an operator that dies at a request.
+    // When a test re-executes this binary, it acts as an operator that dies at a request.
     match crashing::budget() {
         Some(requests) => runtime.block_on(crashing::operate(requests)),
         None => runtime.block_on(scenarios()),
@@ -82,7 +83,8 @@ async fn scenarios() -> ExitCode {
     runner.run("timers_change_while_members_run", tuning::timers(&world).boxed_local()).await;
     runner.run("a_node_without_power_is_waited_for", nodes::killed_node(&world).boxed_local()).await;
     runner.run("a_node_without_network_is_waited_for", nodes::partitioned_node(&world).boxed_local()).await;
-    // From here on other tests use this machine, too (scripts/stages.sh). What a busy machine could fail belongs before this line.
+    // From here on other tests use this machine, too (scripts/stages.sh). Timing-sensitive scenarios belong before this
+    // line.
     runner.run("limits_change_while_members_run", tuning::limits(&world).boxed_local()).await;
     runner
         .run("members_are_defragmented_in_a_window_the_leader_last", maintenance::defragmentation(&world).boxed_local())
@@ -92,18 +94,18 @@ async fn scenarios() -> ExitCode {
         .await;
     runner.run("one_member_is_updated_first_and_the_rest_when_told", update::canary(&world).boxed_local()).await;
     runner.run("a_paused_update_touches_nobody", update::paused(&world).boxed_local()).await;
-    runner.run("leadership_goes_where_a_person_asks", orders::leader_moved(&world).boxed_local()).await;
+    runner.run("leadership_goes_where_a_person_asks", requests::leader_moved(&world).boxed_local()).await;
     runner
-        .run("a_restart_that_would_cost_the_quorum_is_refused", orders::refused_for_the_quorum(&world).boxed_local())
+        .run("a_restart_that_would_cost_the_quorum_is_refused", requests::refused_for_the_quorum(&world).boxed_local())
         .await;
-    runner.run("a_person_has_a_member_restarted", orders::restarted(&world).boxed_local()).await;
-    runner.run("a_person_has_a_member_replaced_and_not_its_successor", orders::replaced(&world).boxed_local()).await;
-    runner.run("a_fenced_member_serves_nobody_until_that_is_over", orders::fenced(&world).boxed_local()).await;
-    runner.run("what_was_asked_for_once_is_done_and_then_goes", orders::tidied(&world).boxed_local()).await;
+    runner.run("a_person_has_a_member_restarted", requests::restarted(&world).boxed_local()).await;
+    runner.run("a_person_has_a_member_replaced_and_not_its_successor", requests::replaced(&world).boxed_local()).await;
+    runner.run("a_fenced_member_serves_nobody_until_that_is_over", requests::fenced(&world).boxed_local()).await;
+    runner.run("what_was_asked_for_once_is_done_and_then_goes", requests::tidied(&world).boxed_local()).await;
     runner.run("a_deleted_leader_comes_back_on_its_disk", deleted_pod(&world).boxed_local()).await;
     runner.run("a_killed_process_is_restarted_by_the_kubelet", killed_process(&world).boxed_local()).await;
-    // These take minutes: a second server is built, Kubernetes has to give up a node, whole clusters end and come back, and each backup is
-    // restored.
+    // These take minutes: a second server is built, Kubernetes has to declare a node lost, whole clusters are deleted
+    // and recreated, and each backup is restored.
     if std::env::var_os("QUORATE_TEST_LONG").is_some() {
         runner
             .run(
@@ -143,7 +145,7 @@ async fn scenarios() -> ExitCode {
     runner.run("new_connections_work_after_the_old_leaves", certificates::outlived(&world, ends).boxed_local()).await;
     runner.run("members_on_retained_disks_wait_for_adoption", adoption(&world).boxed_local()).await;
     runner.run("three_shrink_to_one_under_load", shrinking(&world).boxed_local()).await;
-    runner.run("the_only_member_is_not_replaced_when_that_is_asked_for", orders::refused(&world).boxed_local()).await;
+    runner.run("the_only_member_is_not_replaced_when_that_is_asked_for", requests::refused(&world).boxed_local()).await;
     runner.run("deletion_leaves_nothing_when_that_is_asked_for", deletion(&world).boxed_local()).await;
     if std::env::var_os("QUORATE_TEST_LONG").is_some() {
         runner.side_by_side(vec![disruptions::scenarios(&world)]).await;
@@ -153,10 +155,10 @@ async fn scenarios() -> ExitCode {
     runner.finish()
 }
 
-/// These start operators of their own, each for one namespace. The first lane begins with three members of `main`, has one in between, and ends
-/// with three.
+/// These start dedicated operators, each for one namespace. The first lane starts with three members of `main`, has one
+/// in between, and ends with three.
 fn without_the_installed_operator(world: &World) -> Vec<Lane<'_>> {
-    let whole_life = mortal::whole_life(world).boxed_local();
+    let whole_life = operator_crashes::whole_life(world).boxed_local();
     vec![
         vec![
             ("of_two_operators_only_the_one_with_the_lease_acts", lease::rivals(world).boxed_local()),
@@ -166,7 +168,8 @@ fn without_the_installed_operator(world: &World) -> Vec<Lane<'_>> {
     ]
 }
 
-/// These leave the operator as it is, and only one uses `main`. In the first lane two nodes take no new pods until five members are founded.
+/// These leave the operator as it is, and only one uses `main`. In the first lane two nodes take no new pods until five
+/// members are bootstrapped.
 fn with_other_clusters(world: &World) -> Vec<Lane<'_>> {
     vec![
         vec![
@@ -191,9 +194,9 @@ async fn start(slot: &mut Option<World>) -> Outcome {
     Ok(())
 }
 
-/// Tests three refusals. A foreign Service has the name of a child. The schema of our resource accepts a toleration that Kubernetes does
-/// not know and refuses in the pod template. And no node has the requested memory. All this happens with the definition of another release,
-/// beside an object that the operator cannot read.
+/// Tests three rejections. An unrelated Service has the name of an owned object. The schema of our resource accepts a
+/// toleration that Kubernetes does not know and rejects in the pod template. And no node has the requested memory. All
+/// this happens with the CRD of another release, and next to an object that the operator cannot read.
 async fn refused(world: &World) -> Outcome {
     schema::of_another_release(world).await?;
     let services: Api<Service> = Api::default_namespaced(world.client.clone());
@@ -231,7 +234,7 @@ async fn refused(world: &World) -> Outcome {
     world.delete("odd").await
 }
 
-/// The operator tries again every few seconds. While the reason for the refusal is the same, it writes nothing.
+/// The operator retries every few seconds. While the reason for the rejection is the same, it writes nothing.
 async fn refusal_stands(world: &World) -> Outcome {
     let (before, tries) = (world.clusters().get("odd").await?, statefulsets_refused(world).await?);
     world.await_until("one more try", async || Ok(statefulsets_refused(world).await? > tries)).await?;
@@ -239,7 +242,7 @@ async fn refusal_stands(world: &World) -> Outcome {
     Ok(())
 }
 
-/// The number of StatefulSets that the API server has refused as invalid since it started.
+/// The number of StatefulSets that the API server has rejected as invalid since it started.
 async fn statefulsets_refused(world: &World) -> Result<u64, Error> {
     let metrics = world.client.request_text(Request::get("/metrics").body(Vec::new())?).await?;
     let refusals = metrics.lines().filter(|line| {
@@ -279,7 +282,7 @@ async fn growing(world: &World) -> Outcome {
     let ((grown, changes), operations) = operations::while_recorded(world, "main", recorded).await?;
     grown?;
     check_all(loads, &changes).await?;
-    // The operations come one after the other. Each is shown with the id that was stored before anything was done for it.
+    // The operations run one at a time. Each is shown with the id that was stored before anything was done for it.
     let mut ids: Vec<String> = operations.iter().filter_map(|one| one.id.clone()).collect();
     ids.dedup();
     assert_eq!(ids.len(), 2, "{operations:?}");
@@ -307,7 +310,7 @@ async fn deleted_pod(world: &World) -> Outcome {
     let (leader, before) = (world.leader("main").await?, world.member_ids("main").await?);
     world.renew_pod("main", &leader, 3).await?;
     assert_eq!(world.member_ids("main").await?, before, "a deleted pod changes no member");
-    // This waits until somebody leads.
+    // This waits until there is a leader.
     world.leader("main").await?;
     world.await_until("a leader in the status", async || Ok(world.status("main").await?.leader.is_some())).await
 }
@@ -440,7 +443,7 @@ async fn adoption(world: &World) -> Outcome {
     let before = world.member_ids("main").await?;
     world.delete("main").await?;
     let maps: Api<ConfigMap> = Api::default_namespaced(world.client.clone());
-    // The record stays after the object is deleted. If the record is also lost, the claims contain the same.
+    // The record stays after the object is deleted. If the record is also lost, the PVCs hold the same information.
     maps.delete("main-latch", &DeleteParams::default()).await?;
     world.create("main", 3, json!({})).await?;
     world.await_condition("main", "Stalled", "DisksOfAnotherCluster").await?;

@@ -19,8 +19,8 @@ const VALUE_BYTES: usize = 30_000;
 /// The smallest `minReclaimable` that is allowed.
 const LEAST_BYTES: i64 = 1 << 20;
 
-/// While no window is open, the cluster stays ready and nothing is defragmented. When one opens, the members are defragmented one after the
-/// other.
+/// While no window is open, the cluster stays ready and nothing is defragmented. When one opens, the members are
+/// defragmented one at a time.
 pub async fn defragmentation(world: &World) -> Outcome {
     let (uids, restarts) = (world.pod_uids("main").await?, world.all_restarts("main").await?);
     waste(world).await?;
@@ -46,7 +46,7 @@ pub async fn defragmentation(world: &World) -> Outcome {
     }
     let messages = defragmentations(world).await?;
     assert_eq!(messages.len(), 3, "{messages:?}");
-    // On a busy machine there can be an election meanwhile.
+    // On a busy machine there can be an election in between.
     let of_leader = format!("defragmenting {leader}:");
     assert!(!changes.is_empty() || messages[2].starts_with(&of_leader), "the leader {leader} is last: {messages:?}");
     assert_eq!(world.pod_uids("main").await?, uids, "without another pod");
@@ -71,8 +71,8 @@ async fn await_condition(world: &World, name: &str, kind: &str, expected: (&str,
 /// More writes than fit into either quota.
 const WRITES_MAX: usize = 100;
 
-/// If the operator may not compact, a larger quota helps. If it may, nobody has to do anything. In both cases the alarm is disarmed
-/// automatically.
+/// If the operator may not compact, a larger quota helps. If it may, no manual action is needed. In both cases the
+/// alarm is disarmed automatically.
 pub async fn reached_quota(world: &World) -> Outcome {
     let storage = json!({"retention": {"whenDeleted": "Delete"}});
     world.create("tight", 1, json!({"spec": {"limits": {"quotaBytes": "16Mi"}, "storage": storage}})).await?;
@@ -96,7 +96,7 @@ pub async fn reached_quota(world: &World) -> Outcome {
     world.delete("tight").await
 }
 
-/// Overwrites a key until a write is refused.
+/// Overwrites a key until a write is rejected.
 async fn fill(session: &mut Session) -> Outcome {
     let value = "x".repeat(1_000_000);
     for _ in 0..WRITES_MAX {

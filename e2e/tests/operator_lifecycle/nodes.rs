@@ -21,7 +21,8 @@ use crate::serving::backends;
 use crate::tuning::while_timed;
 use crate::{ELECTION, five};
 
-/// The number of puts that must succeed while a node is missing. After so many, the new leader has served for a while.
+/// The number of puts that must succeed while a node is missing. After this many, the new leader has served for a
+/// while.
 const PUTS_WITHOUT_THE_NODE: u32 = 200;
 /// Longest time that the client Service leads to a member whose node is gone.
 const IN_SERVICE_MAX: Duration = Duration::from_secs(2);
@@ -50,7 +51,7 @@ pub async fn killed_node(world: &World) -> Outcome {
     gone.and(whole)
 }
 
-/// The node of the leader loses its network: the leader still runs, but no other member hears it.
+/// The node of the leader loses its network: the leader still runs, but cannot reach any other member.
 pub async fn partitioned_node(world: &World) -> Outcome {
     let away = Away::choose(world).await?;
     let restarts = world.restarts(&away.pod).await?;
@@ -62,8 +63,8 @@ pub async fn partitioned_node(world: &World) -> Outcome {
     Ok(())
 }
 
-/// A node fails and is then deleted from Kubernetes. Its member is not replaced before that, and soon afterwards it is, on another node. When
-/// the node is back, a person moves a member there.
+/// A node fails and is then deleted from Kubernetes. Its member is not replaced before that, and soon afterwards it is,
+/// on another node. When the node is back, an administrator moves a member there.
 pub async fn deleted_node(world: &World) -> Outcome {
     let away = Away::choose(world).await?;
     let replaced = away.be_replaced(world).await;
@@ -106,7 +107,8 @@ impl Away {
     async fn be_gone(&self, world: &World, go: impl FnOnce() -> quorate_e2e::kubernetes::Result<()>) -> Outcome {
         let load = Load::start(world.session("main", self.witness).await?);
         world.await_until("the first puts", async || Ok(load.successes() > 10)).await?;
-        // On a busy machine there can have been an election since, and who misses questions is out of service until it answers.
+        // On a busy machine there may have been an election since, and a member that misses probes is out of service
+        // until it responds.
         world.lead("main", &self.pod).await?;
         self.await_in_service(world).await?;
         let witness = world.session("main", self.witness).await?;
@@ -138,9 +140,9 @@ impl Away {
         world.await_until(&what, async || Ok(backends(world).await?.contains(&self.pod))).await
     }
 
-    /// Waits until the client Service does not lead to the member any more. If that takes too long, the error says what the operator has logged
-    /// `since` the node failed, and when it took the label from the pod. While the machine stands still nobody can do anything, so that time does
-    /// not count.
+    /// Waits until the client Service does not route to the member any more. If that takes too long, the error says
+    /// what the operator has logged `since` the node failed, and when it removed the label from the pod. Time during
+    /// which the machine is stalled does not count.
     async fn await_out_of_service(&self, world: &World, since: Timestamp) -> Outcome {
         let gone = Instant::now();
         let mut unlabelled = None;
@@ -169,11 +171,11 @@ impl Away {
         let label = unlabelled
             .map_or_else(|| "it still has its label".to_owned(), |after| format!("its label went after {after:?}"));
         let log = world.operator_log(since).await.unwrap_or_else(|error| error.to_string());
-        // This is an error and no panic, because the node must come back for the next scenarios.
+        // This returns an error instead of panicking, because the node must come back for the next scenarios.
         Err(format!("{late}; {label}; the node failed at {since}, and the operator logged:\n{log}").into())
     }
 
-    /// The node fails and is deleted, and another member takes the place of its member.
+    /// The node fails and is deleted, and its member is replaced.
     async fn be_replaced(&self, world: &World) -> Outcome {
         let ordinal = self.ordinal()?;
         world.patch("main", json!({"spec": {"repair": {"lostNodeSeconds": 10}}})).await?;

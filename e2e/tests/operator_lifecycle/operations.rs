@@ -11,7 +11,7 @@ use quorate_fixtures::Error;
 use quorate_fixtures::world::World;
 use quorate_operator::crd::status::OperationStatus;
 
-/// Runs the work. Also returns every operation that the cluster's status showed since before the work began.
+/// Runs the work. Also returns every operation that the cluster's status showed since before the work started.
 pub async fn while_recorded<T>(
     world: &World,
     name: &str,
@@ -37,7 +37,7 @@ async fn record(
     shown: &mut Vec<OperationStatus>,
 ) -> Result<Infallible, Error> {
     let clusters = world.clusters();
-    // The API server ends every watch after some minutes. The next one goes on behind the last event.
+    // The API server ends every watch after some minutes. The next one resumes after the last event.
     loop {
         let mut events = clusters.watch(&only, &version).await?.boxed();
         while let Some(event) = events.try_next().await? {

@@ -1,4 +1,5 @@
-//! Tests that a cluster goes on with one member after the volumes of a majority were lost for ever, or after all were restored from copies.
+//! Tests that a cluster continues with one member after the volumes of a majority were lost permanently, or after all
+//! were restored from copies.
 
 use k8s_openapi::api::core::v1::{ConfigMap, PersistentVolume, PersistentVolumeClaim};
 use kube::api::{DeleteParams, Patch, PatchParams, PostParams};
@@ -8,12 +9,12 @@ use quorate_fixtures::world::World;
 use quorate_operator::crd::operation::OperationPhase;
 use serde_json::{Value, json};
 
-use crate::orders;
+use crate::requests;
 
 const KEYS: usize = 100;
 
-/// While a majority serves, a person who gives it up is refused. Later the survivor has every write that it acknowledged, and two new members
-/// receive them from it.
+/// While a majority serves, a request to abandon it is rejected. Later the survivor has every write that it
+/// acknowledged, and two new members receive them from it.
 pub async fn lost_majority(world: &World) -> Outcome {
     world.create("vital", 3, json!({})).await?;
     world.await_ready("vital", 3).await?;
@@ -24,7 +25,7 @@ pub async fn lost_majority(world: &World) -> Outcome {
     let (cluster_id, ids) = (world.status("vital").await?.cluster_id, world.member_ids("vital").await?);
     let lost = |ordinal: usize| json!({"member": format!("vital-{ordinal}"), "memberID": ids[ordinal]});
     let task: Value = json!({"cluster": "vital", "recoverQuorum": {"lost": [lost(1), lost(2)]}});
-    let refused = orders::ended(world, "too-early", task.clone()).await?;
+    let refused = requests::ended(world, "too-early", task.clone()).await?;
     assert_eq!((refused.phase, refused.reason.as_str()), (OperationPhase::Failed, "QuorumHeld"));
 
     // The operator would replace the first before the second is lost.
@@ -32,7 +33,7 @@ pub async fn lost_majority(world: &World) -> Outcome {
     world.await_condition("vital", "Stalled", "DisksLost").await?;
     let said = world.condition("vital", "Stalled").await?.map(|condition| condition.message).unwrap_or_default();
     println!("       {said}");
-    orders::done(world, "recover", task).await?;
+    requests::done(world, "recover", task).await?;
     world.await_ready("vital", 3).await?;
     assert_ne!(world.status("vital").await?.cluster_id, cluster_id, "the lost members would be let in again");
     check_keys(world).await
@@ -60,7 +61,8 @@ async fn check_keys(world: &World) -> Outcome {
     Ok(())
 }
 
-/// The volumes of the same cluster come back under other claims, as a tool restores them, and without the record. A new object adopts them.
+/// The volumes of the same cluster reappear under new PVCs, as a tool restores them, and without the record. A new
+/// object adopts them.
 pub async fn restored_copies(world: &World) -> Outcome {
     let cluster_id = world.status("vital").await?.cluster_id.ok_or("no cluster id")?;
     world.delete("vital").await?;
@@ -80,7 +82,8 @@ pub async fn restored_copies(world: &World) -> Outcome {
     world.await_no_trace("vital").await
 }
 
-/// Binds the volume of a claim to a new claim of the same name, with what the operator had written on the old one.
+/// Binds the volume of a PVC to a new PVC of the same name, with the metadata that the operator had written on the old
+/// one.
 async fn restore(world: &World, name: &str) -> Outcome {
     let claims: Api<PersistentVolumeClaim> = Api::default_namespaced(world.client.clone());
     let volumes: Api<PersistentVolume> = Api::all(world.client.clone());

@@ -1,4 +1,4 @@
-//! Tests which objects the API server itself refuses. `operator/tests/cel.rs` runs the same table with the rules alone.
+//! Tests which objects the API server itself rejects. `operator/tests/cel.rs` runs the same table with the rules alone.
 
 use k8s_openapi::apiextensions_apiserver::pkg::apis::apiextensions::v1::CustomResourceDefinition;
 use kube::api::{DeleteParams, DynamicObject, ObjectMeta, Patch, PatchParams, PostParams};
@@ -12,12 +12,12 @@ const DEFINITION: &str = "quorateclusters.quorate.io";
 /// The name of a cluster that only another release can read.
 const STRANGE: &str = "strange";
 
-/// A line of the table: the changed field, its value, and the text of the refusal, if the change is refused.
+/// A line of the table: the changed field, its value, and the error message, if the change is rejected.
 #[derive(serde::Deserialize)]
 struct Case {
     name: String,
     #[serde(default)]
-    founded: bool,
+    bootstrapped: bool,
     /// The size of the log's volume before the change, if it has one.
     #[serde(rename = "walStorage")]
     wal_storage: Option<String>,
@@ -112,15 +112,15 @@ pub async fn refusals(world: &World) -> Outcome {
     // Objects that the operator does not change: new ones, and ones whose status names a cluster; each without and with a volume for the
     // log.
     let names = table.update.iter().map(Case::before).collect::<std::collections::BTreeSet<_>>();
-    for (name, founded, wal_storage) in &names {
-        let (name, founded) = (name.as_str(), *founded);
+    for (name, bootstrapped, wal_storage) in &names {
+        let (name, bootstrapped) = (name.as_str(), *bootstrapped);
         let mut paused = object(name);
         paused["metadata"]["annotations"] = json!({"quorate.io/paused": "true"});
         if let Some(size) = wal_storage {
             paused["spec"]["storage"]["walStorage"] = json!({"size": size});
         }
         api.create(&PostParams::default(), &serde_json::from_value(paused)?).await?;
-        if founded {
+        if bootstrapped {
             let status = Patch::Merge(json!({"status": {
                 "clusterID": "8f3a91c0d2e4b617", "selector": "", "replicas": 0,
                 "storage": {"minCapacity": "768Mi", "minWalCapacity": "768Mi", "resizing": []},
@@ -146,11 +146,11 @@ pub async fn refusals(world: &World) -> Outcome {
 }
 
 impl Case {
-    /// The object to change: its name, whether it is founded, and the size of its log's volume.
+    /// The object to change: its name, whether it is bootstrapped, and the size of its log's volume.
     fn before(&self) -> (String, bool, Option<String>) {
-        let name = if self.founded { "founded" } else { "fresh" };
+        let name = if self.bootstrapped { "founded" } else { "fresh" };
         let suffix = if self.wal_storage.is_some() { "-with-wal" } else { "" };
-        (format!("{name}{suffix}"), self.founded, self.wal_storage.clone())
+        (format!("{name}{suffix}"), self.bootstrapped, self.wal_storage.clone())
     }
 
     fn judge(&self, result: Result<DynamicObject, kube::Error>) -> Result<(), Error> {

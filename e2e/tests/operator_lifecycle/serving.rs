@@ -58,7 +58,8 @@ fn stranger_pod() -> Result<Pod, Error> {
     Ok(serde_json::from_value(pod)?)
 }
 
-/// A member runs on a copy of its disk under another claim. It reports itself as ready, and only the operator knows that this is wrong.
+/// A member runs on a copy of its volume under another PVC. It reports itself as ready, and only the operator knows
+/// that this is wrong.
 pub async fn copied_disk(world: &World) -> Outcome {
     let before = world.member_ids("main").await?;
     world.run_operators(0).await?;
@@ -108,7 +109,7 @@ pub fn data(world: &World, pod: &str) -> Result<PathBuf, Error> {
     Ok(PathBuf::from(format!("/proc/{}/root/var/lib/quorate/data", world.server(pod)?)))
 }
 
-/// Copies a folder into another with owners and modes.
+/// Copies a directory into another with owners and modes.
 pub fn copy_tree(from: &Path, into: &Path) -> Outcome {
     run(Command::new("cp").arg("-a").arg(from).arg(into))?;
     Ok(())

@@ -18,7 +18,7 @@ use crate::ELECTION;
 const HEARTBEAT: Duration = Duration::from_millis(100);
 /// The longest election timeout here: a random one of the profile CrossZone can be twice its default.
 const ELECTION_MAX: Duration = Duration::from_secs(5);
-/// Time between two checks whether the machine stands still.
+/// Interval between checks for a stalled machine.
 const LOOK_EVERY: Duration = Duration::from_millis(10);
 
 /// First slower timers, then faster ones. The first change raises the election timeouts before the heartbeat intervals, the second does the
@@ -31,7 +31,7 @@ pub async fn timers(world: &World) -> Outcome {
     changed?;
     let record = load.stop().await;
     record.check(ELECTION)?;
-    // When a machine stands still for a heartbeat, its members may elect for that reason.
+    // When the machine stalls for a heartbeat, that alone may cause an election.
     let failures = record.failures_apart_from(&halts, ELECTION_MAX);
     assert!(failures.is_empty(), "requests failed by a change of timers: {failures:?}");
     assert_eq!(world.pod_uids("main").await?, uids, "without another pod");
@@ -134,7 +134,7 @@ async fn await_sizes(world: &World, size: &str) -> Outcome {
         .await
 }
 
-/// The size that a claim has.
+/// The capacity of a PVC.
 async fn capacity(claims: &Api<PersistentVolumeClaim>, name: &str) -> Result<Option<String>, Error> {
     let capacity = claims.get(name).await?.status.and_then(|status| status.capacity?.remove("storage"));
     Ok(capacity.map(|size| size.0))

@@ -13,7 +13,7 @@ use crate::{ELECTION_MIN, leaders, session_of_service_at};
 /// Much shorter than the default, but long enough to see that the operator waits for it.
 const SOAK_SECONDS: u32 = 2;
 
-/// The prefix of the keys of each load. They differ, so that each load begins without keys.
+/// The prefix of the keys of each load. They differ, so that each load starts without keys.
 const PREFIXES: [&str; 3] = ["updated/0/", "updated/1/", "updated/2/"];
 
 /// The first change stops after one member, and the other two serve. The second one reaches all three. No acknowledged write is lost, and

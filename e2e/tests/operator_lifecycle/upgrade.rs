@@ -1,7 +1,8 @@
-//! Tests upgrades with two real builds: under load, a cluster goes to the next minor version, back, and there again. When it uses the new
-//! features, only a downgrade opens the way back.
+//! Tests upgrades with two real builds: under load, a cluster goes to the next minor version, back, and there again.
+//! When it uses the new features, only a downgrade allows going back.
 //!
-//! The next version is a build of its own (`scripts/next-minor.sh`). Once it may, it writes a command and a row that this version cannot read.
+//! The next version is a separate build (`scripts/next-minor.sh`). Once permitted, it writes a command and a row that
+//! this version cannot read.
 
 use std::path::{Path, PathBuf};
 use std::process::Command;
@@ -10,14 +11,14 @@ use nix::sys::signal::Signal;
 use quorate_api::etcdserverpb::DowngradeRequest;
 use quorate_api::etcdserverpb::downgrade_request::DowngradeAction;
 use quorate_api::etcdserverpb::maintenance_client::MaintenanceClient;
-use quorate_e2e::kubernetes::{cache_folder, run, workspace_program};
+use quorate_e2e::kubernetes::{cache_dir, run, workspace_program};
 use quorate_e2e::scenario::Outcome;
 use quorate_fixtures::Error;
 use quorate_fixtures::load::Load;
 use quorate_fixtures::world::World;
 use serde_json::json;
 
-use crate::{ELECTION_MIN, leaders, orders, serving};
+use crate::{ELECTION_MIN, leaders, requests, serving};
 
 const NAME: &str = "next";
 const THIS: &str = env!("CARGO_PKG_VERSION");
@@ -25,11 +26,11 @@ const THIS: &str = env!("CARGO_PKG_VERSION");
 /// The prefix of the keys of each load.
 const PREFIXES: [&str; 2] = ["upgraded/0/", "upgraded/1/"];
 
-/// Runs a server without a network, so that it reaches nobody.
+/// Runs a server without a network, so that it reaches no other member.
 const ALONE: &str = "ip link set lo up && exec timeout 60 \"$0\" \"$@\"";
 
-/// Until the upgrade is finalized, members go to either version, and no acknowledged write is lost. After that the previous version is
-/// refused, by the API server and by the disks, until these are prepared for it.
+/// Until the upgrade is finalized, members go to either version, and no acknowledged write is lost. After that the
+/// previous version is rejected, by the API server and by the data directories, until these are prepared for it.
 pub async fn there_and_back(world: &World) -> Outcome {
     world.cluster.import_image(&next_image()?)?;
     let (major, minor) = (env!("CARGO_PKG_VERSION_MAJOR"), env!("CARGO_PKG_VERSION_MINOR").parse::<u32>()?);
@@ -51,7 +52,7 @@ pub async fn there_and_back(world: &World) -> Outcome {
             assert_eq!(world.status(NAME).await?.feature_level, level, "the way back is open");
         }
         let finalize = json!({"cluster": NAME, "finalizeUpgrade": {"version": next}});
-        orders::done(world, "finalize", finalize).await?;
+        requests::done(world, "finalize", finalize).await?;
         world.await_until("the next feature level", async || Ok(world.status(NAME).await?.feature_level > level)).await
     };
     let (upgraded, changes) = leaders::while_recorded(world, NAME, upgraded).await;
@@ -65,7 +66,7 @@ pub async fn there_and_back(world: &World) -> Outcome {
     cannot_be_read(world).await?;
 
     let session = world.session(NAME, 0).await?;
-    // 3.6 stands for the previous version.
+    // 3.6 represents the previous version.
     let downgrade = DowngradeRequest { action: DowngradeAction::Enable.into(), version: "3.6".to_owned() };
     MaintenanceClient::new(session.channel()).downgrade(downgrade).await?;
     let this = format!("{major}.{minor}");
@@ -88,7 +89,7 @@ async fn go(world: &World, version: &str) -> Outcome {
     Ok(())
 }
 
-/// The API server refuses this version, and its message says where the possible ones are.
+/// The API server rejects this version, and its message says where the allowed versions are listed.
 async fn refused(world: &World, version: &str) -> Outcome {
     let error = world.patch(NAME, json!({"spec": {"version": version}})).await.expect_err(version).to_string();
     println!("       {error}");
@@ -115,11 +116,12 @@ async fn cannot_be_read(world: &World) -> Outcome {
     Ok(())
 }
 
-/// The archive with the image of the next minor version. It is built, unless `QUORATE_E2E_IMAGES` names a folder that contains it.
+/// The archive with the image of the next minor version. It is built, unless `QUORATE_E2E_IMAGES` names a directory
+/// that contains it.
 fn next_image() -> Result<PathBuf, Error> {
     let given = std::env::var_os("QUORATE_E2E_IMAGES").map(PathBuf::from);
     if given.is_none() {
         run(&mut Command::new(Path::new(env!("CARGO_MANIFEST_DIR")).join("../scripts/next-minor.sh")))?;
     }
-    Ok(given.unwrap_or_else(|| cache_folder().join("images")).join("quorate-next.tar"))
+    Ok(given.unwrap_or_else(|| cache_dir().join("images")).join("quorate-next.tar"))
 }

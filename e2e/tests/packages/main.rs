@@ -1,5 +1,5 @@
-//! Quorate on machines without a clone: what `make packages` makes is installed, upgraded and removed below a real systemd, unpacked, and
-//! run as docker compose runs it.
+//! Quorate on machines without a clone: the output of `make packages` is installed, upgraded and removed under a real
+//! systemd, unpacked, and run as docker compose runs it.
 #![allow(clippy::unwrap_used)] // clippy's allow-unwrap-in-tests does not reach files in tests/
 
 use std::collections::BTreeSet;
@@ -16,12 +16,12 @@ use serde_yaml::Value;
 /// Far above what any script takes on a busy machine.
 const SECONDS_MAX: &str = "600";
 
-/// What stands at this path in the repository.
+/// The absolute path of this file in the repository.
 fn source(path: &str) -> PathBuf {
     Path::new(env!("CARGO_MANIFEST_DIR")).join("..").join(path)
 }
 
-/// Runs a command that must succeed; what it printed.
+/// Runs a command that must succeed, and returns its output.
 fn run(command: &mut Command) -> String {
     let Output { status, stdout, stderr } = tie(command).stdin(Stdio::null()).output().unwrap();
     let (said, wrong) = (String::from_utf8_lossy(&stdout), String::from_utf8_lossy(&stderr));
@@ -29,7 +29,7 @@ fn run(command: &mut Command) -> String {
     said.into_owned()
 }
 
-/// Packs the programs that were built for this test.
+/// Packs the binaries that were built for this test.
 fn pack(version: &str, output: &Path) {
     let server = server_binary().unwrap();
     let mut command = Command::new(source("scripts/packages.sh"));
@@ -37,7 +37,7 @@ fn pack(version: &str, output: &Path) {
     run(command.arg("--output").arg(output));
 }
 
-/// All processes that a test starts below a systemd of its own; they end with this value.
+/// All processes that a test starts under a private systemd; they are killed when this value is dropped.
 struct Group(Cgroup);
 
 impl Group {
@@ -58,29 +58,29 @@ impl Drop for Group {
 
 #[test]
 fn packages_run_a_member_whose_data_stay_until_they_are_purged() {
-    let folder = tempfile::tempdir().unwrap();
-    pack("1.0.0-rc.1", &folder.path().join("old"));
-    pack("1.0.0", &folder.path().join("new"));
-    fs::copy(source("e2e/tests/packages/installed.sh"), folder.path().join("installed.sh")).unwrap();
+    let dir = tempfile::tempdir().unwrap();
+    pack("1.0.0-rc.1", &dir.path().join("old"));
+    pack("1.0.0", &dir.path().join("new"));
+    fs::copy(source("e2e/tests/packages/installed.sh"), dir.path().join("installed.sh")).unwrap();
     let group = Group::create();
     let mut command = Command::new("bash");
-    command.arg(source("e2e/tests/packages/boot.sh")).arg(folder.path()).arg("installed.sh").args(group.0.entries());
+    command.arg(source("e2e/tests/packages/boot.sh")).arg(dir.path()).arg("installed.sh").args(group.0.entries());
     let status = tie(&mut command).stdin(Stdio::null()).status().unwrap();
-    let said = fs::read_to_string(folder.path().join("said")).unwrap_or_default();
+    let said = fs::read_to_string(dir.path().join("said")).unwrap_or_default();
     assert!(status.success() && said.ends_with("all of it holds\n"), "{status}; it said:\n{said}");
 }
 
-/// The file of checksums in a folder of packages.
+/// The checksum file in a directory of packages.
 fn checksums(packages: &Path) -> PathBuf {
     let mut files = fs::read_dir(packages).unwrap().map(|entry| entry.unwrap().path());
     files.find(|path| path.extension().is_some_and(|end| end == "sha256")).unwrap()
 }
 
 #[test]
-fn the_tarball_holds_programs_that_run_with_their_licence_and_manual() {
-    let folder = tempfile::tempdir().unwrap();
+fn the_tarball_holds_working_binaries_with_their_licence_and_manual() {
+    let dir = tempfile::tempdir().unwrap();
     let [first, second] = ["first", "second"].map(|name| {
-        let output = folder.path().join(name);
+        let output = dir.path().join(name);
         pack("1.2.3", &output);
         checksums(&output)
     });
@@ -104,10 +104,10 @@ fn the_tarball_holds_programs_that_run_with_their_licence_and_manual() {
     }
 }
 
-/// The links in the pages below this folder that lead to no file.
-fn dead_links(folder: &Path) -> Vec<String> {
+/// The links in the pages below this directory that lead to no file.
+fn dead_links(dir: &Path) -> Vec<String> {
     let mut dead = Vec::new();
-    for page in run(Command::new("find").arg(folder).args(["-name", "*.md"])).lines().map(Path::new) {
+    for page in run(Command::new("find").arg(dir).args(["-name", "*.md"])).lines().map(Path::new) {
         let text = fs::read_to_string(page).unwrap();
         let links = text.split("](").skip(1).filter_map(|rest| rest.split([')', '#']).next());
         let is_dead = |link: &&str| !link.contains("://") && !page.parent().unwrap().join(link).exists();
@@ -116,7 +116,7 @@ fn dead_links(folder: &Path) -> Vec<String> {
     dead
 }
 
-/// The services of docker-compose.yml, each with what it shares with the others.
+/// The services of docker-compose.yml, each with the shared settings.
 fn services(compose: &Value) -> Vec<(&str, &Value)> {
     let services = compose["services"].as_mapping().unwrap().iter();
     services.map(|(name, service)| (name.as_str().unwrap(), service)).collect()
@@ -132,21 +132,21 @@ fn the_services_of_the_compose_file_form_a_healthy_cluster() {
     compose.apply_merge().unwrap();
     let services = services(&compose);
     assert_eq!(services.len(), 3);
-    // The program is the image's entry point.
+    // The binary is the image's entry point.
     let dockerfile = fs::read_to_string(source("Dockerfile")).unwrap();
     assert!(dockerfile.contains("AS quorate\n") && dockerfile.contains(r#"ENTRYPOINT ["/usr/bin/quorate"]"#));
     let volumes: BTreeSet<&str> = services.iter().flat_map(|(_, service)| words(&service["volumes"])).collect();
     let own = services.iter().map(|(name, _)| format!("{name}:/var/lib/quorate"));
     assert!(own.eq(volumes), "each has a volume of its name");
 
-    let folder = tempfile::tempdir().unwrap();
-    let bin = folder.path().join("bin");
+    let dir = tempfile::tempdir().unwrap();
+    let bin = dir.path().join("bin");
     fs::create_dir(&bin).unwrap();
     symlink(server_binary().unwrap(), bin.join("quorate")).unwrap();
     symlink(workspace_program("quoratectl").unwrap(), bin.join("etcdctl")).unwrap();
     let lines =
         services.iter().map(|(name, service)| format!("{name} quorate {}\n", words(&service["command"]).join(" ")));
-    fs::write(folder.path().join("services"), lines.collect::<String>()).unwrap();
+    fs::write(dir.path().join("services"), lines.collect::<String>()).unwrap();
 
     let health = words(&services[0].1["healthcheck"]["test"]);
     assert_eq!(health[0], "CMD");
@@ -156,7 +156,7 @@ fn the_services_of_the_compose_file_form_a_healthy_cluster() {
         .args(["timeout", SECONDS_MAX, "bash"])
         .arg(source("e2e/tests/packages/services.sh"))
         .args(&health[1..])
-        .current_dir(folder.path());
+        .current_dir(dir.path());
     command.env("PATH", format!("{}:{}", bin.display(), std::env::var("PATH").unwrap()));
     assert_eq!(run(&mut command), "OK\nhello\n");
 }

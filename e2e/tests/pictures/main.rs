@@ -1,6 +1,6 @@
-//! Takes the pictures of `docs/monitoring.md`: a real Prometheus scrapes real members, which lose their leader and later have to share their disk,
-//! and `e2e/pictures` draws the dashboard with Grafana's own components. `make pictures` says by QUORATE_PICTURES into which folder; otherwise
-//! they are only tried.
+//! Takes the screenshots of `docs/monitoring.md`: a real Prometheus scrapes real members, which lose their leader and
+//! later have to share their disk, and `e2e/pictures` draws the dashboard with Grafana's own components. `make
+//! pictures` sets the output directory with QUORATE_PICTURES; without it, this is only a trial run.
 #![allow(clippy::unwrap_used)] // clippy's allow-unwrap-in-tests does not reach files in tests/
 
 use std::fs::File;
@@ -20,12 +20,12 @@ const PORT: u16 = 9090;
 
 /// The seconds of the run between which the leader is away.
 const AWAY: [u32; 2] = [140, 180];
-/// Between these, another program writes much to the disk of the members.
+/// Between these times, another writer loads the members' disk heavily.
 const BUSY: [u32; 2] = [220, 260];
-/// What that program writes at a time: so much that the others wait noticeably.
+/// The size of each of that writer's writes: large enough to delay the members noticeably.
 const BLOCK_BYTES: usize = 16 << 20;
-/// The length of the run in seconds, and how many of them the pictures show. The first minute is left out, because rates are taken over a minute, and
-/// up to one more in the end, because pictures end in the middle of a minute.
+/// The length of the run in seconds, and how many of them the screenshots show. The first minute is left out, because
+/// rates are taken over a minute, and up to one more at the end, because screenshots end in the middle of a minute.
 const LASTS: u32 = 360;
 const SHOWN: u32 = 240;
 
@@ -38,7 +38,7 @@ fn scrape_settings(members: &[String]) -> String {
     settings
 }
 
-/// Waits until the members have been scraped for so many seconds, those that are away too.
+/// Waits until all members, including those that are down, have been scraped for the given number of seconds.
 async fn scraped(prometheus: &Prometheus, seconds: u32) {
     let query = format!("min(count_over_time(up[1h])) >= {seconds}");
     until_nothing(&format!("{seconds} s are recorded"), || {
@@ -47,7 +47,8 @@ async fn scraped(prometheus: &Prometheus, seconds: u32) {
     .await;
 }
 
-/// Writes the same part of a file again and again, each time down to the disk, while somebody holds `wanted`. So it also ends with a test that fails.
+/// Repeatedly overwrites and syncs the same part of a file for as long as `wanted` is alive, so it also stops when a
+/// test fails.
 fn keep_disk_busy(file: &File, wanted: &Weak<()>) {
     let block = vec![0; BLOCK_BYTES];
     while wanted.strong_count() > 0 {
@@ -60,17 +61,17 @@ fn keep_disk_busy(file: &File, wanted: &Weak<()>) {
 async fn the_dashboard_shows_how_a_cluster_loses_its_leader() {
     let mut cluster = trial::three_members(ELECTION).await;
     let members: Vec<String> = trial::endpoints(&cluster).into_iter().map(str::to_owned).collect();
-    let folder = tempfile::tempdir().unwrap();
+    let dir = tempfile::tempdir().unwrap();
     let _clients = LongLived::start(&members, None).unwrap();
     let address = format!("{}:{PORT}", members[0].split(':').next().unwrap());
-    let prometheus = Prometheus::start(folder.path(), &address, &scrape_settings(&members), "groups: []").await;
+    let prometheus = Prometheus::start(dir.path(), &address, &scrape_settings(&members), "groups: []").await;
 
     scraped(&prometheus, AWAY[0]).await;
     cluster.members[0].kill();
     scraped(&prometheus, AWAY[1]).await;
     cluster.members[0].start().unwrap();
     scraped(&prometheus, BUSY[0]).await;
-    let file = File::create(folder.path().join("busy")).unwrap();
+    let file = File::create(dir.path().join("busy")).unwrap();
     let wanted = Arc::new(());
     let held = Arc::downgrade(&wanted);
     let program = tokio::task::spawn_blocking(move || keep_disk_busy(&file, &held));
@@ -79,7 +80,7 @@ async fn the_dashboard_shows_how_a_cluster_loses_its_leader() {
     program.await.unwrap();
     scraped(&prometheus, LASTS).await;
 
-    let pictures = std::env::var_os("QUORATE_PICTURES").map_or_else(|| folder.path().join("pictures"), PathBuf::from);
+    let pictures = std::env::var_os("QUORATE_PICTURES").map_or_else(|| dir.path().join("pictures"), PathBuf::from);
     let mut take = Command::new("node");
     take.arg(trial::built("pictures/built/take.js")).arg(files::DASHBOARD.path());
     take.args([format!("http://{address}"), SHOWN.to_string()]).arg(&pictures);

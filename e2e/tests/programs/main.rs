@@ -1,4 +1,5 @@
-//! Foreign programs that take minutes or a toolchain of their own, against three members of which they lose one: `make test-long`.
+//! Runs third-party clients that take minutes or need a separate toolchain against three members, one of which is
+//! killed: `make test-long`.
 #![allow(clippy::unwrap_used)] // clippy's allow-unwrap-in-tests does not reach files in tests/
 
 mod patroni;

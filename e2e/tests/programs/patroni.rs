@@ -23,8 +23,8 @@ use tokio::time::sleep;
 const NODES: u16 = 3;
 /// Of the key that the primary holds, in seconds; Patroni takes no less.
 const TTL: u64 = 20;
-/// For how long the primary tries to renew its key before it gives up, in seconds: more than an election takes on a busy machine. With the two seconds
-/// between two rounds, twice this is the most that fits into the life of the key.
+/// How long the primary retries renewing its key, in seconds: more than an election takes on a busy machine. With the
+/// two seconds between two rounds, twice this is the most that fits into the key's TTL.
 const RETRY: u64 = 9;
 /// Initialising, copying and replacing databases on a busy machine.
 const LIMIT: Duration = Duration::from_secs(300);
@@ -32,23 +32,24 @@ const LOOK_EVERY: Duration = Duration::from_millis(200);
 /// The user `nobody`.
 const NOBODY: u32 = 65534;
 
-/// One machine with Patroni and PostgreSQL: what runs on it ends with it.
+/// One machine with Patroni and PostgreSQL: its processes are killed with it.
 struct Node {
     name: String,
     host: String,
     number: u16,
-    folder: PathBuf,
+    dir: PathBuf,
     init: Option<Child>,
 }
 
 impl Node {
     fn start(&mut self) {
-        let log = fs::File::options().create(true).append(true).open(self.folder.join("log")).unwrap();
-        // PostgreSQL refuses to run as root. In a user namespace root is nobody, and still reaches its own files.
+        let log = fs::File::options().create(true).append(true).open(self.dir.join("log")).unwrap();
+        // PostgreSQL refuses to run as root. In a user namespace root is mapped to `nobody`, and still reaches its own
+        // files.
         let mut command = Command::new("unshare");
         command.args(["--user", "--pid", "--fork", "--mount-proc", "--kill-child"]);
         command.arg(format!("--map-user={NOBODY}")).arg(format!("--map-group={NOBODY}"));
-        command.arg(built("patroni/bin/patroni")).arg(self.folder.join("patroni.yml"));
+        command.arg(built("patroni/bin/patroni")).arg(self.dir.join("patroni.yml"));
         command.stdin(Stdio::null()).stdout(log.try_clone().unwrap()).stderr(log);
         self.init = Some(tie(&mut command).spawn().unwrap());
     }
@@ -69,10 +70,10 @@ impl Node {
     }
 
     fn log(&self) -> String {
-        fs::read_to_string(self.folder.join("log")).unwrap_or_default()
+        fs::read_to_string(self.dir.join("log")).unwrap_or_default()
     }
 
-    /// What this node's Patroni knows of all nodes.
+    /// The view that this node's Patroni has of all nodes.
     fn view(&self) -> Option<Vec<Value>> {
         let mut stream = TcpStream::connect((self.host.as_str(), self.patroni_port())).ok()?;
         stream.set_read_timeout(Some(Duration::from_secs(5))).ok()?;
@@ -93,31 +94,31 @@ impl Drop for Node {
 /// A PostgreSQL of [`NODES`] nodes; its store goes last.
 struct Database {
     nodes: Vec<Node>,
-    _folder: tempfile::TempDir,
+    _dir: tempfile::TempDir,
     programs: PathBuf,
     store: Cluster,
 }
 
 impl Database {
-    /// `login` is what Patroni tells the store, as lines of its settings.
+    /// `login` holds Patroni's credentials for the store, as lines of its configuration.
     fn start(store: Cluster, login: &str) -> Database {
         let installed =
             fs::read_dir("/usr/lib/postgresql").expect("PostgreSQL is missing: run `scripts/setup.sh --for long`");
         let programs = installed.map(|version| version.unwrap().path().join("bin")).max().unwrap();
-        let folder = tempfile::tempdir().unwrap();
+        let dir = tempfile::tempdir().unwrap();
         let host = endpoints(&store)[0].split(':').next().unwrap().to_owned();
         let mut nodes = Vec::new();
         for number in 1..=NODES {
             let name = format!("pg{number}");
-            let place = folder.path().join(&name);
+            let place = dir.path().join(&name);
             fs::create_dir(&place).unwrap();
-            let mut node = Node { name, host: host.clone(), number, folder: place, init: None };
+            let mut node = Node { name, host: host.clone(), number, dir: place, init: None };
             let settings = settings(&node, &programs, &endpoints(&store).join(","), login);
-            fs::write(node.folder.join("patroni.yml"), settings).unwrap();
+            fs::write(node.dir.join("patroni.yml"), settings).unwrap();
             node.start();
             nodes.push(node);
         }
-        Database { nodes, _folder: folder, programs, store }
+        Database { nodes, _dir: dir, programs, store }
     }
 
     /// The primary, once all living nodes agree that it is one and the others follow it without a gap.
@@ -165,9 +166,10 @@ fn primary(view: &[Value], nodes: usize) -> Option<String> {
 }
 
 fn settings(node: &Node, programs: &Path, store: &str, login: &str) -> String {
-    let (host, name, folder, programs) = (&node.host, &node.name, node.folder.display(), programs.display());
+    let (host, name, dir, programs) = (&node.host, &node.name, node.dir.display(), programs.display());
     let (patroni, postgres) = (node.patroni_port(), node.postgres_port());
-    // Without fsync, as only processes are killed here. Acknowledged is what another node has too (synchronous_mode).
+    // Without fsync, as only processes are killed here. A write is acknowledged only when another node has it too
+    // (synchronous_mode).
     format!(
         "scope: trial
 name: {name}
@@ -186,11 +188,11 @@ bootstrap:
 postgresql:
   listen: '{host}:{postgres}'
   connect_address: '{host}:{postgres}'
-  data_dir: {folder}/data
+  data_dir: {dir}/data
   bin_dir: {programs}
-  pgpass: {folder}/pgpass
+  pgpass: {dir}/pgpass
   authentication: {{superuser: {{username: postgres}}, replication: {{username: replicator}}}}
-  parameters: {{unix_socket_directories: {folder}}}
+  parameters: {{unix_socket_directories: {dir}}}
   pg_hba: [host all all 127.0.0.0/8 trust, host replication all 127.0.0.0/8 trust]
 "
     )

@@ -1,6 +1,6 @@
-//! Tests how little clusters cost while nothing happens: what an idle one, a paused one and a hibernated one ask of the API server, by its own
-//! audit log, and what the operator needs for fifty. It looks at a cluster the more seldom the longer nothing has happened, so this takes half an
-//! hour (`make test-long`).
+//! Measures the cost of idle clusters: the API requests for an idle, a paused and a hibernated one, from the API
+//! server's audit log, and the operator's resource usage with fifty. The operator checks a cluster less often the
+//! longer it has been idle, so this takes half an hour (`make test-long`).
 
 mod usage;
 
@@ -16,11 +16,11 @@ use quorate_fixtures::world::{self, World};
 use serde_json::json;
 use usage::Usage;
 
-/// Clusters of one member, unless this machine has no memory for so many.
+/// Number of single-member clusters, unless this machine lacks the memory for that many.
 const CLUSTERS: u64 = 50;
 /// Of a member, its pod and its share of the kubelets.
 const MEMBER_BYTES: u64 = 200 << 20;
-/// Clusters that are founded at the same time.
+/// Number of clusters that are bootstrapped concurrently.
 const AT_ONCE: usize = 10;
 /// Namespaces with one cluster each, whose requests are counted.
 const COUNTED: [&str; 3] = ["idle", "paused", "hibernated"];
@@ -31,7 +31,7 @@ const REQUESTS_MAX: u32 = 20;
 const SILENCE: Duration = Duration::from_secs(110);
 /// From the last change until the operator is that silent, and to the end of the period.
 const REST_LIMIT: Duration = Duration::from_secs(1_500);
-/// What the operator may use with all these clusters.
+/// The operator's memory limit with all these clusters.
 const RESIDENT_BYTES_MAX: u64 = 100_000_000;
 const PROCESSOR_PERCENT_MAX: f64 = 2.0;
 
@@ -130,11 +130,11 @@ async fn rest(world: &World) -> Outcome {
     let operator = usage::operator(world.cluster.layout())?;
     let mut log = world.cluster.audit_log()?;
     let mut counts = BTreeMap::from(COUNTED.map(|namespace| (namespace, Count::Silent(Instant::now()))));
-    // From when the first count begins; until then, from now.
+    // Measured from the start of the first count; until then, from now.
     let (mut before, mut all, mut has_begun) = (Usage::of(operator)?, 0_u32, false);
     let (since, began_at) = (Instant::now(), Timestamp::now());
     let deadline = Deadline::after(REST_LIMIT, "few requests for clusters at rest", world.cluster.layout());
-    // What was measured is told also when the time is over.
+    // The measurements are also reported after a timeout.
     let mut in_time = Ok(());
     while in_time.is_ok() && !counts.values().all(|count| matches!(count, Count::Done(_))) {
         in_time = deadline.pause_async().await;
@@ -142,7 +142,7 @@ async fn rest(world: &World) -> Outcome {
             all += 1;
             if let Some(count) = counts.get_mut(request.namespace()) {
                 count.note(&request);
-                // Whatever ends a rest is written somewhere.
+                // Anything that ends an idle period involves a write.
                 if !matches!(request.verb.as_str(), "get" | "list" | "watch") {
                     println!("       after {} s: {} {}", since.elapsed().as_secs(), request.verb, request.uri);
                 }
@@ -165,7 +165,7 @@ async fn rest(world: &World) -> Outcome {
         };
         let requests = asked.values().sum::<u32>();
         println!("       {namespace}: {requests} requests in {minutes} minutes: {asked:?}");
-        // Without any, something else was counted than what the operator asks.
+        // Zero would mean that the operator's requests were not the ones counted.
         if !(1..=REQUESTS_MAX).contains(&requests) {
             wrong.push(*namespace);
         }

@@ -1,4 +1,4 @@
-//! Memory and processor time of the operator's process, as the kernel tells them.
+//! Memory and CPU time of the operator's process, as the kernel reports them.
 
 use std::fs;
 use std::time::Instant;
@@ -6,10 +6,10 @@ use std::time::Instant;
 use quorate_e2e::kubernetes::{Cgroup, Layout};
 use quorate_fixtures::Error;
 
-/// Ticks of a processor in a second, for every program on Linux (USER_HZ).
+/// CPU ticks per second, the same for every process on Linux (USER_HZ).
 const TICKS: f64 = 100.0;
 
-/// What a process has used.
+/// The resource usage of a process.
 #[derive(Debug, Clone, Copy)]
 pub struct Usage {
     at: Instant,
@@ -52,7 +52,7 @@ pub fn operator(layout: &Layout) -> Result<i32, Error> {
     }
 }
 
-/// Memory of this machine that programs can have.
+/// Memory of this machine that is available to processes.
 pub fn available_bytes() -> Result<u64, Error> {
     Ok(kibibytes(&fs::read_to_string("/proc/meminfo")?, "MemAvailable:")? * 1_024)
 }

@@ -84,8 +84,8 @@ fn main() -> Result<ExitCode> {
 fn fuzz(target: &Target, arguments: &Arguments) -> Result<Outcome> {
     let corpus = arguments.work.join("corpus").join(target.name);
     let found = arguments.work.join("findings").join(target.name);
-    for folder in [&corpus, &found] {
-        std::fs::create_dir_all(folder).with_context(|| format!("creating {}", folder.display()))?;
+    for dir in [&corpus, &found] {
+        std::fs::create_dir_all(dir).with_context(|| format!("creating {}", dir.display()))?;
     }
     for (number, seed) in (target.seeds)().iter().enumerate() {
         let path = corpus.join(format!("seed-{number:02}"));
@@ -136,7 +136,7 @@ fn number_after(line: &str, word: &str) -> Option<u64> {
     rest.split_whitespace().next()?.parse().ok()
 }
 
-fn files(folder: &Path) -> Result<Vec<PathBuf>> {
-    let entries = std::fs::read_dir(folder).with_context(|| format!("listing {}", folder.display()))?;
+fn files(dir: &Path) -> Result<Vec<PathBuf>> {
+    let entries = std::fs::read_dir(dir).with_context(|| format!("listing {}", dir.display()))?;
     entries.map(|entry| Ok(entry.context("listing")?.path())).collect()
 }

@@ -40,3 +40,10 @@ pub(crate) mod in_proof {
     pub use crate::proof::LogVerification as Proof;
     pub use crate::proof::verify_log as prove;
 }
+
+impl crate::Destination {
+    /// The former name of [`Self::dirs`].
+    pub async fn folders(&self) -> Result<Vec<String>, crate::destination::Error> {
+        self.dirs().await
+    }
+}

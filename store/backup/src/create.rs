@@ -46,7 +46,7 @@ pub type SourceError = Box<dyn std::error::Error + Send + Sync>;
 /// # Errors
 /// The destination or the stream failed, or the stream ended before the state was complete.
 pub async fn create(
-    place: &Arc<Destination>,
+    destination: &Arc<Destination>,
     key: Option<&Key>,
     time: Timestamp,
     blocks: impl Stream<Item = Result<StateBlock, SourceError>>,
@@ -58,9 +58,9 @@ pub async fn create(
         block.content.ok_or(Error::Unfinished)
     };
     let Content::Begin(begin) = next().await? else { return Err(Error::Unfinished) };
-    let archive = archive_of(place, key, &begin, time).await?;
+    let archive = archive_of(destination, key, &begin, time).await?;
     enter(&archive, &begin).await?;
-    archive.place.remove_leftovers(&archive.path(""), UNUSED_KEPT).await;
+    archive.destination.remove_leftovers(&archive.path(""), UNUSED_KEPT).await;
     let mut writer = Writer::new(archive.clone(), archive.parts().await?);
     let mut oldest = Oldest::default();
     let end = loop {
@@ -78,7 +78,7 @@ pub async fn create(
     let Writer { parts, parts_written, bytes_written, .. } = writer;
     let (mut anchor, mut head, mut taken) = (None, None, Vec::new());
     if let Some((timeline, position)) = Timeline::of(&begin) {
-        let catalog = Catalog::load(place, key).await?;
+        let catalog = Catalog::load(destination, key).await?;
         let generation = catalog.next_generation();
         let (oldest, oldest_revision) = oldest.position.zip(oldest.revision).unwrap_or((position, position.revision));
         anchor = Some(Anchor { timeline, generation, position, oldest, oldest_revision });
@@ -109,7 +109,7 @@ pub async fn create(
     if vanished == 0 {
         // A verification result exists if the same state was backed up in the same second.
         if archive.verification(&name).await?.is_some() {
-            archive.place.delete(&archive.path(&format!("verified/{name}"))).await?;
+            archive.destination.delete(&archive.path(&format!("verified/{name}"))).await?;
         }
         archive.put(&format!("full/{name}"), json).await?;
         if let Some(head) = head {
@@ -147,11 +147,11 @@ impl Oldest {
 /// The number of parts that are missing or corrupt, counted after all running prunes have finished. A prune reads the
 /// manifests first, and may have done so before this manifest was written. A prune that starts now sees this manifest.
 async fn vanished(archive: &Archive, name: &str, manifest: &Manifest) -> Result<usize, Error> {
-    let written = archive.place.list(&archive.path("making")).await?;
+    let written = archive.destination.list(&archive.path("making")).await?;
     let now = written.iter().find(|found| found.name == name).map_or(Timestamp::MAX, |found| found.modified);
     let (began, mut is_reported) = (Instant::now(), false);
     loop {
-        let cleaning = archive.place.list(&archive.path("cleaning")).await?;
+        let cleaning = archive.destination.list(&archive.path("cleaning")).await?;
         // A killed process leaves its marker behind.
         let is_under_way = |since: Timestamp| {
             let ms = u64::try_from(now.as_millisecond() - since.as_millisecond()).unwrap_or(0);
@@ -162,7 +162,7 @@ async fn vanished(archive: &Archive, name: &str, manifest: &Manifest) -> Result<
         }
         if !std::mem::replace(&mut is_reported, true) {
             let minutes = CLEANING_MAX.as_secs() / 60;
-            archive.place.tell(&format!(
+            archive.destination.report(&format!(
                 "Waiting for another process to finish deleting old backups (up to {minutes} minutes if it was \
                  killed)"
             ));
@@ -284,10 +284,10 @@ async fn upload(archive: Archive, stored_parts: Arc<Parts>, index: usize, conten
     let (id, object) = sealed.await??;
     let Some(object) = object else { return Ok(Upload { index, id, written: None }) };
     let bytes = object.len() as u64;
-    archive.place.put(&archive.path(&Archive::part_path(&id)), object).await?;
+    archive.destination.put(&archive.path(&Archive::part_path(&id)), object).await?;
     if stored_parts.damaged.contains(&id) {
         // This also repairs older backups that use this part.
-        archive.place.delete(&archive.path(&format!("damaged/{id}"))).await?;
+        archive.destination.delete(&archive.path(&format!("damaged/{id}"))).await?;
     }
     Ok(Upload { index, id, written: Some(bytes) })
 }

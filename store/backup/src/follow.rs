@@ -151,12 +151,12 @@ pub async fn check_no_gap(archive: &Archive, stored: i64) -> Result<(), Error> {
     if reached.is_some_and(|reached| reached >= stored) || newest_backup(archive).await? != newest {
         return Ok(());
     }
-    Err(Error::Gap { url: archive.place.url().to_owned() })
+    Err(Error::Gap { url: archive.destination.url().to_owned() })
 }
 
 /// The highest revision in the names of the backups.
 async fn newest_backup(archive: &Archive) -> Result<Option<i64>, Error> {
-    let backups = archive.place.list(&archive.path("full")).await?;
+    let backups = archive.destination.list(&archive.path("full")).await?;
     Ok(backups.iter().filter_map(|found| Manifest::read_name(&found.name)).map(|(_, revision)| revision).max())
 }
 

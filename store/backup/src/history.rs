@@ -10,7 +10,7 @@ use jiff::Timestamp;
 use quorate_api::admin::StateBegin;
 use ring::digest;
 
-use crate::archive::{Archive, Folder};
+use crate::archive::{Archive, ArchiveDir};
 use crate::destination::ObjectInfo;
 use crate::restore_plan::CLOCKS_APART_SECONDS;
 use crate::{Destination, Error, Key, Manifest};
@@ -29,8 +29,8 @@ pub(crate) fn disks_of(begin: &StateBegin) -> BTreeSet<String> {
 
 /// Whether an archive with these markers has recorded one of these disks. The directory name contains the first disk
 /// id, and survives a lifecycle rule that deletes the markers, which are as old as the archive.
-pub(crate) fn has_known(folder: &Folder, marks: &[ObjectInfo], disks: &BTreeSet<String>) -> bool {
-    disks.contains(&folder.disk) || marks.iter().any(|found| disks.contains(&found.name))
+pub(crate) fn has_known(dir: &ArchiveDir, marks: &[ObjectInfo], disks: &BTreeSet<String>) -> bool {
+    disks.contains(&dir.disk) || marks.iter().any(|found| disks.contains(&found.name))
 }
 
 /// The archive of the cluster that sent `begin` at this time. It may be a new archive, which [`enter`] creates.
@@ -39,32 +39,32 @@ pub(crate) fn has_known(folder: &Folder, marks: &[ObjectInfo], disks: &BTreeSet<
 /// The destination failed; or there are encrypted archives and no key is given; or a key is given and there are
 /// unencrypted backups; or the archive has held newer revisions than this state for some time.
 pub async fn archive_of(
-    place: &Arc<Destination>,
+    destination: &Arc<Destination>,
     key: Option<&Key>,
     begin: &StateBegin,
     time: Timestamp,
 ) -> Result<Archive, Error> {
     let disks = disks_of(begin);
     let first = disks.first().ok_or(Error::Unfinished)?.clone();
-    let folders: Vec<Folder> = place.folders().await?.iter().filter_map(|name| Folder::parse(name)).collect();
+    let dirs: Vec<ArchiveDir> = destination.dirs().await?.iter().filter_map(|name| ArchiveDir::parse(name)).collect();
     let key_id = key.map(Key::id);
-    let is_encrypted = folders.iter().any(|folder| folder.key.is_some());
-    if is_encrypted && (key_id.is_none() || folders.iter().all(|folder| folder.key != key_id)) {
-        return Err(Error::NoKey { url: place.url().to_owned() });
+    let is_encrypted = dirs.iter().any(|dir| dir.key.is_some());
+    if is_encrypted && (key_id.is_none() || dirs.iter().all(|dir| dir.key != key_id)) {
+        return Err(Error::NoKey { url: destination.url().to_owned() });
     }
-    let ours = folders.iter().filter(|folder| folder.cluster_id == begin.cluster_id && folder.key == key_id);
-    let new = Folder { cluster_id: begin.cluster_id, disk: first, key: key_id.clone() };
-    let (mut archive, mut is_new) = (Archive::in_folder(place, &new, key), true);
-    for folder in ours {
-        let candidate = Archive::in_folder(place, folder, key);
-        let found = place.list(&candidate.path("disks")).await?;
-        if has_known(folder, &found, &disks) {
+    let ours = dirs.iter().filter(|dir| dir.cluster_id == begin.cluster_id && dir.key == key_id);
+    let new = ArchiveDir { cluster_id: begin.cluster_id, disk: first, key: key_id.clone() };
+    let (mut archive, mut is_new) = (Archive::in_dir(destination, &new, key), true);
+    for dir in ours {
+        let candidate = Archive::in_dir(destination, dir, key);
+        let found = destination.list(&candidate.path("disks")).await?;
+        if has_known(dir, &found, &disks) {
             (archive, is_new) = (candidate, false);
             break;
         }
     }
     if is_new && key.is_some() {
-        reject_unencrypted(place, &folders).await?;
+        reject_unencrypted(destination, &dirs).await?;
     }
     // With a change log, hashes show this (`changes::ship`), and a new timeline may have lower revisions.
     if begin.position.is_none() {
@@ -78,23 +78,23 @@ pub async fn archive_of(
 /// # Errors
 /// A request to the destination failed.
 pub async fn enter(archive: &Archive, begin: &StateBegin) -> Result<(), Error> {
-    let known = archive.place.list(&archive.path("disks")).await?;
+    let known = archive.destination.list(&archive.path("disks")).await?;
     let known: BTreeSet<String> = known.into_iter().map(|found| found.name).collect();
     for disk in disks_of(begin).difference(&known) {
-        archive.place.put(&archive.path(&format!("disks/{disk}")), Vec::new()).await?;
+        archive.destination.put(&archive.path(&format!("disks/{disk}")), Vec::new()).await?;
     }
     // Another process that writes below the mount point just as the volume is unmounted does not create this directory
     // there.
-    archive.place.expect(&archive.path("disks"));
+    archive.destination.expect(&archive.path("disks"));
     Ok(())
 }
 
 /// Encrypted backups must start in a destination without unencrypted ones: a `follow` that runs without the key would
 /// keep writing there, and no restore reads both.
-async fn reject_unencrypted(place: &Destination, folders: &[Folder]) -> Result<(), Error> {
-    for folder in folders.iter().filter(|folder| folder.key.is_none()) {
-        if !place.list(&format!("{}/full", folder.cluster())).await?.is_empty() {
-            return Err(Error::Plain { url: place.url().to_owned() });
+async fn reject_unencrypted(destination: &Destination, dirs: &[ArchiveDir]) -> Result<(), Error> {
+    for dir in dirs.iter().filter(|dir| dir.key.is_none()) {
+        if !destination.list(&format!("{}/full", dir.cluster())).await?.is_empty() {
+            return Err(Error::Plain { url: destination.url().to_owned() });
         }
     }
     Ok(())
@@ -106,7 +106,7 @@ async fn reject_unencrypted(place: &Destination, folders: &[Folder]) -> Result<(
 /// # Errors
 /// A request to the destination failed.
 pub async fn note_disk(archive: &Archive, disk: &str) -> Result<(), Error> {
-    Ok(archive.place.put(&archive.path(&format!("disks/{}", hashed(disk))), Vec::new()).await?)
+    Ok(archive.destination.put(&archive.path(&format!("disks/{}", hashed(disk))), Vec::new()).await?)
 }
 
 /// Detects a rollback: at `time`, a cluster cannot have been behind its own older backups unless its data directories
@@ -114,12 +114,14 @@ pub async fn note_disk(archive: &Archive, disk: &str) -> Result<(), Error> {
 /// this check by minutes.
 async fn reject_rollback(archive: &Archive, revision: i64, time: Timestamp) -> Result<(), Error> {
     let until = time.as_second() - CLOCKS_APART_SECONDS;
-    let backups = archive.place.list(&archive.path("full")).await?;
+    let backups = archive.destination.list(&archive.path("full")).await?;
     let backups = backups.iter().filter_map(|found| Manifest::read_name(&found.name));
     let log = archive.log_beyond(revision).await?.into_iter().map(|stretch| (stretch.until, stretch.last));
     let before = backups.chain(log).filter(|(time, _)| time.as_second() < until);
     match before.map(|(_, revision)| revision).max() {
-        Some(held) if held > revision => Err(Error::SetBack { url: archive.place.url().to_owned(), held, revision }),
+        Some(held) if held > revision => {
+            Err(Error::SetBack { url: archive.destination.url().to_owned(), held, revision })
+        }
         _ => Ok(()),
     }
 }

@@ -7,7 +7,7 @@
 //! recovery.
 //!
 //! Backups: [`cut`] (where parts end), [`manifest`], [`create`], [`retention`] (what may be deleted), [`prune`] and [`bump`] (how far a
-//! restore raises revisions). Storage: [`place`] (a bucket or a directory), [`seal`] (compression, checksums, encryption), [`archive`] (the
+//! restore raises revisions). Storage: [`destination`] (a bucket or a directory), [`seal`] (compression, checksums, encryption), [`archive`] (the
 //! backups of one cluster), [`history`] (which archive belongs to a cluster) and [`owner`] (to which cluster a destination belongs).
 //!
 //! A cluster below feature level 6 has no change log. Its **legacy log** is assembled from a watch and the client's clock, and cannot prove

@@ -89,8 +89,8 @@ impl Merger {
         let Some(merged) = self.span.add(written) else { return };
         if let Err(error) = self.write(merged).await {
             self.archive
-                .place
-                .tell(&format!("Cannot merge small log segments for now; restores are not affected: {error}"));
+                .destination
+                .report(&format!("Cannot merge small log segments for now; restores are not affected: {error}"));
         }
     }
 
@@ -129,7 +129,7 @@ impl Merger {
         let archive = &self.archive;
         for inputs in steps {
             let deletes = stream::iter(inputs)
-                .map(|input| async move { archive.place.delete(&archive.path(&input.path())).await })
+                .map(|input| async move { archive.destination.delete(&archive.path(&input.path())).await })
                 .buffered(REQUESTS_MAX);
             deletes.try_collect::<Vec<()>>().await?;
         }

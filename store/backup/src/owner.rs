@@ -15,7 +15,7 @@ use jiff::Timestamp;
 use quorate_api::admin::StateBegin;
 use tokio::time::{sleep, timeout};
 
-use crate::archive::{Archive, Folder};
+use crate::archive::{Archive, ArchiveDir};
 use crate::bump::is_raised;
 use crate::changes::timeline::HEADS;
 use crate::history::{disks_of, has_known};
@@ -54,7 +54,7 @@ impl Heartbeat {
     /// reported.
     pub async fn renew(&self) {
         loop {
-            let _ = self.archive.place.put(&self.archive.path(&self.path), Vec::new()).await;
+            let _ = self.archive.destination.put(&self.archive.path(&self.path), Vec::new()).await;
             sleep(HEARTBEAT_INTERVAL).await;
         }
     }
@@ -62,7 +62,7 @@ impl Heartbeat {
     /// Removes the heartbeat when shipping stops, so that another cluster need not wait.
     pub async fn remove(self) {
         // If the deletion fails, the heartbeat soon expires.
-        let _ = timeout(REMOVING_MAX, self.archive.place.delete(&self.archive.path(&self.path))).await;
+        let _ = timeout(REMOVING_MAX, self.archive.destination.delete(&self.archive.path(&self.path))).await;
     }
 }
 
@@ -78,20 +78,24 @@ struct Other {
 ///
 /// # Errors
 /// `Taken`, or an error of the destination.
-pub async fn check_ownership(place: &Arc<Destination>, begin: &StateBegin, before: Option<&str>) -> Result<(), Error> {
+pub async fn check_ownership(
+    destination: &Arc<Destination>,
+    begin: &StateBegin,
+    before: Option<&str>,
+) -> Result<(), Error> {
     let disks = disks_of(begin);
     // Backups are ordered in two ways: by their creators' clocks, which may be wrong, and by the destination's
     // modification times, which copying resets.
     let (mut own, mut own_stored) = (None, None);
     let (mut others, mut others_stored) = (Vec::new(), None);
-    for folder in place.folders().await?.iter().filter_map(|name| Folder::parse(name)) {
-        let archive = Archive::in_folder(place, &folder, None);
-        let backups = place.list(&archive.path("full")).await?;
+    for dir in destination.dirs().await?.iter().filter_map(|name| ArchiveDir::parse(name)) {
+        let archive = Archive::in_dir(destination, &dir, None);
+        let backups = destination.list(&archive.path("full")).await?;
         let Some(newest) = backups.iter().filter_map(|found| Manifest::read_name(&found.name)).max() else { continue };
         let stored = backups.iter().map(|found| found.modified).max();
-        let known = place.list(&archive.path("disks")).await?;
+        let known = destination.list(&archive.path("disks")).await?;
         // After quorum recovery a cluster has a new id, but still one of its disk ids.
-        if before == Some(archive.cluster()) || has_known(&folder, &known, &disks) {
+        if before == Some(archive.cluster()) || has_known(&dir, &known, &disks) {
             (own, own_stored) = (own.max(Some(newest)), own_stored.max(stored));
         } else {
             others_stored = others_stored.max(stored);
@@ -107,7 +111,7 @@ pub async fn check_ownership(place: &Arc<Destination>, begin: &StateBegin, befor
     if is_free {
         return Ok(());
     }
-    Err(Error::Taken { url: place.url().to_owned(), cluster: last.archive.cluster().to_owned() })
+    Err(Error::Taken { url: destination.url().to_owned(), cluster: last.archive.cluster().to_owned() })
 }
 
 /// Stricter than [`refuse_other`]: fails if the destination has backups of other clusters and none of the cluster that
@@ -115,23 +119,23 @@ pub async fn check_ownership(place: &Arc<Destination>, begin: &StateBegin, befor
 ///
 /// # Errors
 /// `Taken`, or an error of the destination.
-pub async fn check_not_in_use(place: &Destination, begin: &StateBegin) -> Result<(), Error> {
+pub async fn check_not_in_use(destination: &Destination, begin: &StateBegin) -> Result<(), Error> {
     let (disks, mut others) = (disks_of(begin), Vec::new());
-    for name in place.folders().await? {
-        let Some(folder) = Folder::parse(&name) else { continue };
-        let backups = place.list(&format!("{name}/full")).await?;
+    for name in destination.dirs().await? {
+        let Some(dir) = ArchiveDir::parse(&name) else { continue };
+        let backups = destination.list(&format!("{name}/full")).await?;
         if backups.is_empty() {
             continue;
         }
-        let known = place.list(&format!("{name}/disks")).await?;
-        if folder.cluster_id == begin.cluster_id && has_known(&folder, &known, &disks) {
+        let known = destination.list(&format!("{name}/disks")).await?;
+        if dir.cluster_id == begin.cluster_id && has_known(&dir, &known, &disks) {
             return Ok(());
         }
-        others.push((backups.iter().filter_map(|found| Manifest::read_name(&found.name)).max(), folder.cluster()));
+        others.push((backups.iter().filter_map(|found| Manifest::read_name(&found.name)).max(), dir.cluster()));
     }
     // Name the same owner as `refuse_other`, which checks a takeover.
     match others.into_iter().max() {
-        Some((_, cluster)) => Err(Error::Taken { url: place.url().to_owned(), cluster }),
+        Some((_, cluster)) => Err(Error::Taken { url: destination.url().to_owned(), cluster }),
         None => Ok(()),
     }
 }
@@ -143,10 +147,10 @@ async fn is_shipping(other: &Other, pause: Duration) -> Result<bool, Error> {
     if before.is_none_or(|before| now - before.as_second() > SILENT_SECONDS) {
         return Ok(false);
     }
-    let (place, cluster) = (&other.archive.place, other.archive.cluster());
-    place.tell(&format!(
+    let (destination, cluster) = (&other.archive.destination, other.archive.cluster());
+    destination.report(&format!(
         "Cluster {cluster} was recently shipping its changes to {}: waiting up to {} s to see whether it still does",
-        place.url(),
+        destination.url(),
         (pause * POLLS).as_secs()
     ));
     for _ in 0..POLLS {
@@ -162,10 +166,10 @@ async fn is_shipping(other: &Other, pause: Duration) -> Result<bool, Error> {
 /// it.
 async fn shipped_until(other: &Other) -> Result<Option<Timestamp>, Error> {
     let log = other.archive.log_beyond(other.newest.1).await?;
-    let mut heartbeats = other.archive.place.list(&other.archive.path(HEARTBEATS)).await?;
+    let mut heartbeats = other.archive.destination.list(&other.archive.path(HEARTBEATS)).await?;
     if !heartbeats.is_empty() {
         // While changes arrive, a head is renewed more often than a heartbeat.
-        heartbeats.extend(other.archive.place.list(&other.archive.path(HEADS)).await?);
+        heartbeats.extend(other.archive.destination.list(&other.archive.path(HEADS)).await?);
     }
     Ok(log.iter().map(|stretch| stretch.until).chain(heartbeats.iter().map(|found| found.modified)).max())
 }
@@ -189,21 +193,21 @@ mod tests {
 
     /// A destination in a local directory.
     struct Local {
-        folder: TempDir,
-        place: Arc<Destination>,
+        dir: TempDir,
+        destination: Arc<Destination>,
     }
 
     impl Local {
         fn new() -> Local {
-            let folder = tempfile::tempdir().unwrap();
+            let dir = tempfile::tempdir().unwrap();
             let (environment, patience) = (BTreeMap::new(), Duration::from_secs(1));
             let access = Access { environment, instance_credentials: false, patience, tell: |_| {} };
-            let place = Destination::open(&format!("file://{}", folder.path().display()), &access).unwrap();
-            Local { folder, place: Arc::new(place) }
+            let destination = Destination::open(&format!("file://{}", dir.path().display()), &access).unwrap();
+            Local { dir, destination: Arc::new(destination) }
         }
 
         fn write(&self, archive: &Archive, path: &str) -> File {
-            let file = self.folder.path().join(archive.path(path));
+            let file = self.dir.path().join(archive.path(path));
             fs::create_dir_all(file.parent().unwrap()).unwrap();
             File::create(file).unwrap()
         }
@@ -211,7 +215,7 @@ mod tests {
         /// Creates an empty manifest, which other clusters see as a backup. `day` is on the cluster's clock, and `hour`
         /// on the destination's.
         async fn back_up(&self, cluster: &StateBegin, day: u32, hour: u64) -> Archive {
-            let archive = archive_of(&self.place, None, cluster, Timestamp::now()).await.unwrap();
+            let archive = archive_of(&self.destination, None, cluster, Timestamp::now()).await.unwrap();
             enter(&archive, cluster).await.unwrap();
             let file = self.write(&archive, &format!("full/202601{day:02}T000000Z-r{}", cluster.revision));
             file.set_modified(SystemTime::UNIX_EPOCH + Duration::from_secs(hour * 3_600)).unwrap();
@@ -220,7 +224,7 @@ mod tests {
 
         /// The destination's owner, if this cluster is rejected.
         async fn owner(&self, cluster: &StateBegin, before: Option<&Archive>) -> Option<String> {
-            match check_ownership(&self.place, cluster, before.map(Archive::cluster)).await {
+            match check_ownership(&self.destination, cluster, before.map(Archive::cluster)).await {
                 Ok(()) => None,
                 Err(Error::Taken { cluster, .. }) => Some(cluster),
                 Err(error) => panic!("{error}"),
@@ -234,10 +238,10 @@ mod tests {
 
     #[tokio::test]
     async fn ownership_passes_to_the_first_cluster_restored_from_the_destination() {
-        let place = Local::new();
+        let destination = Local::new();
         let first = cluster(1, "a", 900);
-        assert_eq!(place.owner(&first, None).await, None);
-        let made = place.back_up(&first, 1, 1).await;
+        assert_eq!(destination.owner(&first, None).await, None);
+        let made = destination.back_up(&first, 1, 1).await;
         let (restored, twin) = (cluster(2, "b", RAISED + 900), cluster(2, "c", RAISED + 950));
         for (who, expected) in [
             (&first, None),
@@ -246,83 +250,83 @@ mod tests {
             (&restored, None),
             (&twin, None),
         ] {
-            assert_eq!(place.owner(who, None).await.as_deref(), expected, "{who:?}");
+            assert_eq!(destination.owner(who, None).await.as_deref(), expected, "{who:?}");
         }
-        let made = place.back_up(&restored, 2, 2).await;
+        let made = destination.back_up(&restored, 2, 2).await;
         for (who, expected) in [(&restored, None), (&first, Some(made.cluster())), (&twin, Some(made.cluster()))] {
-            assert_eq!(place.owner(who, None).await.as_deref(), expected, "{who:?}");
+            assert_eq!(destination.owner(who, None).await.as_deref(), expected, "{who:?}");
         }
         // Deleting a cluster's backups frees the destination.
-        fs::remove_dir_all(place.folder.path().join(made.cluster())).unwrap();
-        assert_eq!(place.owner(&first, None).await, None);
+        fs::remove_dir_all(destination.dir.path().join(made.cluster())).unwrap();
+        assert_eq!(destination.owner(&first, None).await, None);
     }
 
     #[tokio::test]
     async fn the_owner_is_the_cluster_with_the_newest_backup_regardless_of_names() {
-        let place = Local::new();
-        place.back_up(&cluster(1, "a", 900), 1, 1).await;
-        let owner = place.back_up(&cluster(2, "b", RAISED + 900), 3, 3).await;
-        place.back_up(&cluster(3, "c", 900), 2, 2).await;
-        let refused = check_not_in_use(&place.place, &cluster(4, "d", 5)).await.unwrap_err();
+        let destination = Local::new();
+        destination.back_up(&cluster(1, "a", 900), 1, 1).await;
+        let owner = destination.back_up(&cluster(2, "b", RAISED + 900), 3, 3).await;
+        destination.back_up(&cluster(3, "c", 900), 2, 2).await;
+        let refused = check_not_in_use(&destination.destination, &cluster(4, "d", 5)).await.unwrap_err();
         assert!(matches!(&refused, Error::Taken { cluster, .. } if cluster == owner.cluster()), "{refused}");
     }
 
     #[tokio::test]
     async fn a_cluster_keeps_its_destination_after_quorum_recovery_or_replacement_of_all_disks() {
-        let place = Local::new();
-        let made = place.back_up(&cluster(1, "a", 900), 1, 1).await;
-        assert_eq!(place.owner(&cluster(2, "a", 890), None).await, None, "it has lost the last changes");
+        let destination = Local::new();
+        let made = destination.back_up(&cluster(1, "a", 900), 1, 1).await;
+        assert_eq!(destination.owner(&cluster(2, "a", 890), None).await, None, "it has lost the last changes");
         let replaced = cluster(1, "b", 950);
-        assert_eq!(place.owner(&replaced, None).await.as_deref(), Some(made.cluster()));
-        assert_eq!(place.owner(&replaced, Some(&made)).await, None, "the takeover names the owner");
-        let made_since = place.back_up(&replaced, 2, 2).await;
-        assert_eq!(place.owner(&replaced, None).await, None);
+        assert_eq!(destination.owner(&replaced, None).await.as_deref(), Some(made.cluster()));
+        assert_eq!(destination.owner(&replaced, Some(&made)).await, None, "the takeover names the owner");
+        let made_since = destination.back_up(&replaced, 2, 2).await;
+        assert_eq!(destination.owner(&replaced, None).await, None);
         // Naming the former owner has no effect once the destination has a new owner.
-        assert_eq!(place.owner(&cluster(3, "c", 5), Some(&made)).await.as_deref(), Some(made_since.cluster()));
+        assert_eq!(destination.owner(&cluster(3, "c", 5), Some(&made)).await.as_deref(), Some(made_since.cluster()));
     }
 
     #[tokio::test]
     async fn a_cluster_keeps_its_archive_when_a_lifecycle_rule_deletes_old_markers() {
-        let place = Local::new();
-        let made = place.back_up(&cluster(1, "a", 900), 1, 1).await;
+        let destination = Local::new();
+        let made = destination.back_up(&cluster(1, "a", 900), 1, 1).await;
         let forget = || {
-            let marks = place.folder.path().join(made.path("disks"));
+            let marks = destination.dir.path().join(made.path("disks"));
             fs::remove_dir_all(&marks).unwrap();
             fs::create_dir(marks).unwrap();
         };
         let on = |disks: [&str; 2]| StateBegin { disks: disks.map(str::to_owned).to_vec(), ..cluster(1, "", 950) };
         forget();
-        assert_eq!(place.owner(&on(["a", "b"]), None).await, None);
-        let archive = archive_of(&place.place, None, &on(["a", "b"]), Timestamp::now()).await.unwrap();
+        assert_eq!(destination.owner(&on(["a", "b"]), None).await, None);
+        let archive = archive_of(&destination.destination, None, &on(["a", "b"]), Timestamp::now()).await.unwrap();
         assert_eq!(archive.cluster(), made.cluster());
         forget();
-        assert_eq!(place.owner(&on(["b", "c"]), None).await.as_deref(), Some(made.cluster()));
+        assert_eq!(destination.owner(&on(["b", "c"]), None).await.as_deref(), Some(made.cluster()));
     }
 
     #[tokio::test]
     async fn neither_a_wrong_clock_nor_copying_the_destination_changes_its_owner() {
         for (days, hours) in [([9, 2], [1, 2]), ([1, 2], [2, 1])] {
-            let place = Local::new();
+            let destination = Local::new();
             let (lost, restored) = (cluster(1, "a", 900), cluster(2, "b", RAISED + 900));
-            place.back_up(&lost, days[0], hours[0]).await;
-            place.back_up(&restored, days[1], hours[1]).await;
-            assert_eq!(place.owner(&restored, None).await, None, "{days:?} {hours:?}");
+            destination.back_up(&lost, days[0], hours[0]).await;
+            destination.back_up(&restored, days[1], hours[1]).await;
+            assert_eq!(destination.owner(&restored, None).await, None, "{days:?} {hours:?}");
         }
     }
 
     #[tokio::test]
     async fn a_cluster_that_still_ships_its_log_keeps_its_destination() {
-        let place = Local::new();
+        let destination = Local::new();
         let (alive, restored) = (cluster(1, "a", 900), cluster(2, "b", RAISED + 900));
-        let archive = place.back_up(&alive, 1, 1).await;
+        let archive = destination.back_up(&alive, 1, 1).await;
         let began = Timestamp::now();
         let ship = |number: i64| {
             let until = began + SignedDuration::from_secs(number);
             let stretch = RevisionRange { after: 900 + number, last: 901 + number, until, has_small: false };
-            place.write(&archive, &stretch.path());
+            destination.write(&archive, &stretch.path());
         };
         ship(-SILENT_SECONDS - 1);
-        assert_eq!(place.owner(&restored, None).await, None, "it was silent for long");
+        assert_eq!(destination.owner(&restored, None).await, None, "it was silent for long");
         ship(0);
         let other = Other { archive: archive.clone(), newest: (began, 900) };
         assert!(!is_shipping(&other, Duration::ZERO).await.unwrap(), "it has just stopped");
@@ -337,7 +341,7 @@ mod tests {
             () = shipping => false,
         };
         assert!(is_alive);
-        let quiet = place.back_up(&cluster(3, "c", RAISED * 2 + 900), 2, 2).await;
+        let quiet = destination.back_up(&cluster(3, "c", RAISED * 2 + 900), 2, 2).await;
         let other = Other { archive: quiet.clone(), newest: (began, RAISED * 2 + 900) };
         let sign = Heartbeat::new(&quiet).unwrap();
         assert_eq!(shipped_until(&other).await.unwrap(), None);

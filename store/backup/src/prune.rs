@@ -47,7 +47,7 @@ pub struct Pruned {
 pub async fn prune(archive: &Archive, retention: Retention, stops: &AtomicBool) -> Result<Pruned, Error> {
     let token = token()?;
     let mark = format!("cleaning/{token}");
-    archive.place.put(&archive.path(&mark), Vec::new()).await?;
+    archive.destination.put(&archive.path(&mark), Vec::new()).await?;
     let cleaner = Cleaner { archive, began: Instant::now(), stops };
     let cleaned = cleaner.clean(retention, &token).await;
     archive.unmark(&mark).await;
@@ -83,23 +83,23 @@ struct Cleaner<'a> {
 impl Cleaner<'_> {
     async fn clean(&self, retention: Retention, token: &str) -> Result<Pruned, Error> {
         let archive = self.archive;
-        archive.place.remove_leftovers(&archive.path(""), UNUSED_KEPT).await;
-        let marks = archive.place.list(&archive.path("cleaning")).await?;
+        archive.destination.remove_leftovers(&archive.path(""), UNUSED_KEPT).await;
+        let marks = archive.destination.list(&archive.path("cleaning")).await?;
         // The current time on the destination's clock.
         let Some(now) = marks.iter().find(|found| found.name == token).map(|found| found.modified) else {
             return Ok(Pruned::default());
         };
         // Markers and heartbeats of processes that were killed.
-        let heartbeats = archive.place.list(&archive.path(HEARTBEATS)).await?;
+        let heartbeats = archive.destination.list(&archive.path(HEARTBEATS)).await?;
         let left =
             marks.iter().map(|found| ("cleaning", found)).chain(heartbeats.iter().map(|found| (HEARTBEATS, found)));
         let left = left.filter(|(_, found)| is_old(found.modified, now));
-        let mut abandoned: Vec<String> = left.map(|(folder, found)| format!("{folder}/{}", found.name)).collect();
+        let mut abandoned: Vec<String> = left.map(|(dir, found)| format!("{dir}/{}", found.name)).collect();
         // Read the backups in progress first. One that finishes in between then appears among the finished ones.
         let mut needed = self.parts_in_progress(now, &mut abandoned).await?;
         let (gone, manifests, released) = self.apply_retention(retention, now).await?;
         needed.extend(manifests.iter().flat_map(|manifest| &manifest.parts).map(|part| part.id.clone()));
-        let mut parts = archive.place.list(&archive.path("parts")).await?;
+        let mut parts = archive.destination.list(&archive.path("parts")).await?;
         parts.retain(|found| {
             let id = found.name.rsplit('/').next().unwrap_or_default();
             !needed.contains(id) && (released.contains(id) || is_old(found.modified, now))
@@ -162,7 +162,7 @@ impl Cleaner<'_> {
     /// The parts of backups in progress. Adds the manifests of abandoned backups to `abandoned`.
     async fn parts_in_progress(&self, now: Timestamp, abandoned: &mut Vec<String>) -> Result<HashSet<String>, Error> {
         let (archive, mut needed) = (self.archive, HashSet::new());
-        for found in archive.place.list(&archive.path("making")).await? {
+        for found in archive.destination.list(&archive.path("making")).await? {
             let path = format!("making/{}", found.name);
             if is_old(found.modified, now) {
                 abandoned.push(path);
@@ -250,7 +250,7 @@ impl Cleaner<'_> {
         match self.delete(paths).await {
             Ok(deleted) => deleted.len(),
             Err(error) => {
-                self.archive.place.tell(&format!("Cannot delete unneeded objects for now: {error}"));
+                self.archive.destination.report(&format!("Cannot delete unneeded objects for now: {error}"));
                 0
             }
         }
@@ -265,7 +265,7 @@ impl Cleaner<'_> {
             if left.is_zero() || has_failed.load(Ordering::Relaxed) {
                 return Ok(None);
             }
-            match timeout(left, self.archive.place.delete(&self.archive.path(&path))).await {
+            match timeout(left, self.archive.destination.delete(&self.archive.path(&path))).await {
                 Ok(Ok(())) => Ok(Some(path)),
                 Ok(Err(error)) => {
                     has_failed.store(true, Ordering::Relaxed);

@@ -13,7 +13,7 @@ use quorate_testkit::SmallDisk;
 
 const ROWS: u32 = 500;
 /// A flush is quick, so anything that takes longer has failed.
-const PATIENCE: Duration = Duration::from_secs(120);
+const TIMEOUT: Duration = Duration::from_secs(120);
 
 /// A row that does not compress, with the applied rows that every batch has.
 fn batch(index: u64, value: u8) -> WriteBatch {
@@ -31,9 +31,9 @@ fn batch(index: u64, value: u8) -> WriteBatch {
 
 #[test]
 fn a_flush_waits_for_space_and_the_database_resumes() {
-    let folder = tempfile::tempdir().unwrap();
-    let disk = SmallDisk::mount(folder.path(), 64);
-    let path = folder.path().join("db");
+    let dir = tempfile::tempdir().unwrap();
+    let disk = SmallDisk::mount(dir.path(), 64);
+    let path = dir.path().join("db");
     let options = Options { memory_bytes: 64 << 20, compaction_threads: 1, write_bytes_per_second: 1 << 30 };
     let backend = Arc::new(Backend::open(&path, options).unwrap());
     for index in 1..=u64::from(ROWS) {
@@ -42,7 +42,7 @@ fn a_flush_waits_for_space_and_the_database_resumes() {
     disk.fill(64 << 10);
     let flushing = backend.clone();
     let flush = std::thread::spawn(move || flushing.flush());
-    let deadline = Instant::now() + PATIENCE;
+    let deadline = Instant::now() + TIMEOUT;
     let trouble = loop {
         assert!(Instant::now() < deadline, "nothing was reported");
         if let Some(trouble) = backend.trouble() {
@@ -74,7 +74,7 @@ fn a_flush_waits_for_space_and_the_database_resumes() {
     let copy = Arc::new(copy);
     let flushing = copy.clone();
     let flush = std::thread::spawn(move || flushing.flush());
-    let deadline = Instant::now() + PATIENCE;
+    let deadline = Instant::now() + TIMEOUT;
     while copy.trouble().is_none() {
         assert!(Instant::now() < deadline, "nothing was reported");
         std::thread::yield_now();

@@ -156,7 +156,7 @@ impl Cluster {
         let floor = self.world.floor;
         self.operations.insert(operation, Operation { client, asked, floor, began: self.now, patience });
         match event {
-            Some(event) => self.tell(host, event),
+            Some(event) => self.notify(host, event),
             None => self.serve_read(host, operation),
         }
         if let Some(answer) = early {

@@ -228,7 +228,7 @@ pub struct Cluster {
     /// Number of address changes so far.
     pub(crate) moves: u64,
     /// Log index of the entry that adds the last initial member.
-    pub(crate) founded: u64,
+    pub(crate) bootstrapped: u64,
     /// Applied entries that stay in the log.
     pub(crate) keep_entries: u64,
     /// Whether members scrub their rows.
@@ -290,7 +290,7 @@ impl Cluster {
             next_id: founders.len() as u64 + 1,
             displaced: None,
             moves: 0,
-            founded: founders.len() as u64,
+            bootstrapped: founders.len() as u64,
             scrubs: Chance::new(seed ^ 0x7363_7275).percent(50),
             falls_behind: options.behind
                 || (options.kinds.len() == plan::KINDS.len() && Chance::new(seed ^ 0x6265_6869).percent(20)),
@@ -477,7 +477,7 @@ impl Cluster {
             }),
             What::SnapshotBuilt { id, .. } => self.with(id, Cluster::snapshot_built),
             What::SnapshotSent { id, to, installed, .. } => {
-                self.with(id, |cluster, host| cluster.tell(host, Event::SnapshotSent { id: to, installed }));
+                self.with(id, |cluster, host| cluster.notify(host, Event::SnapshotSent { id: to, installed }));
             }
             What::LogRead { id, range, read, .. } => self.with(id, |cluster, host| {
                 let read = read.unwrap_or_else(|| read_log(host, range));
@@ -485,15 +485,15 @@ impl Cluster {
                     // The follower is sent a snapshot.
                     cluster.world.counts.add("damaged entries met while running");
                 }
-                cluster.tell(host, Event::LogRead { range, read });
+                cluster.notify(host, Event::LogRead { range, read });
             }),
             What::Unreachable { id, to } => {
-                self.with(id, |cluster, host| cluster.tell(host, Event::Unreachable { id: to }));
+                self.with(id, |cluster, host| cluster.notify(host, Event::Unreachable { id: to }));
             }
             What::GivenBack { id, proposals, .. } => {
                 self.with(id, |cluster, host| {
                     let proposals = cluster.keep_wanted(host, proposals);
-                    cluster.tell(host, Event::Refused { proposals });
+                    cluster.notify(host, Event::Refused { proposals });
                 });
             }
             What::HungUp { from, to, line } => self.with(to, |cluster, host| cluster.hung_up(host, from, line)),
@@ -523,7 +523,7 @@ impl Cluster {
             What::Answer { operation, answer } => self.take_answer(operation, answer),
             What::Timeout { operation } => self.time_out(operation),
             What::Withdraw { command } => {
-                self.with(command.member, |cluster, host| cluster.tell(host, Event::Withdraw(command)));
+                self.with(command.member, |cluster, host| cluster.notify(host, Event::Withdraw(command)));
             }
             What::Fault(fault) => self.fault(fault),
             What::Heal { number } => self.heal(number),
@@ -536,7 +536,7 @@ impl Cluster {
         }
     }
 
-    pub(crate) fn tell(&mut self, host: &mut Host, event: Event) {
+    pub(crate) fn notify(&mut self, host: &mut Host, event: Event) {
         let Some(process) = &mut host.process else { return };
         process.events.push(event);
         self.turn(host);
@@ -549,7 +549,7 @@ impl Cluster {
         if let Some(process) = &mut host.process {
             process.tick_due = self.now + host.tick_micros;
         }
-        self.tell(host, Event::Tick);
+        self.notify(host, Event::Tick);
         self.at(self.now + host.tick_micros, What::Tick { id: host.id, boot });
     }
 
@@ -559,6 +559,6 @@ impl Cluster {
         let meta = SnapshotMeta { index: applied.index, term: applied.term, conf_state };
         process.built = Some((meta.clone(), process.live.clone()));
         self.note(host.id, "built a snapshot at {}", [meta.index, 0, 0]);
-        self.tell(host, Event::SnapshotBuilt { meta });
+        self.notify(host, Event::SnapshotBuilt { meta });
     }
 }

@@ -32,7 +32,7 @@ struct Line {
     /// The boot of the process that accepted it.
     boot: u64,
     /// Index of the configuration from which this member's address was last announced.
-    told: Option<Index>,
+    reported: Option<Index>,
     announces_at: u64,
 }
 
@@ -218,7 +218,7 @@ impl Cluster {
         self.lines += 1;
         process.lines.refusers.remove(&to);
         process.lines.takers.insert(to);
-        process.lines.to.insert(to, Line { number: self.lines, boot, told: None, announces_at: self.now });
+        process.lines.to.insert(to, Line { number: self.lines, boot, reported: None, announces_at: self.now });
         true
     }
 
@@ -250,9 +250,9 @@ impl Cluster {
             return;
         };
         let Some(line) = lines.get_mut(&to).filter(|line| line.announces_at <= self.now) else { return };
-        let (number, word) = (line.number, PeerAnnouncement::new(host.id, known, line.told));
+        let (number, word) = (line.number, PeerAnnouncement::new(host.id, known, line.reported));
         line.announces_at = self.now + ANNOUNCE_MICROS;
-        line.told = word.as_ref().map_or(line.told, |word| Some(word.index));
+        line.reported = word.as_ref().map_or(line.reported, |word| Some(word.index));
         if let Some(word) = word
             && !self.send(host.id, to, Packet::Reachable { boot: host.boot, line: number, word })
         {

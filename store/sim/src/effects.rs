@@ -51,7 +51,7 @@ impl Cluster {
                 self.world.violate(format!("member {} leads as a learner", host.id));
             }
         }
-        self.tell_lessor(host);
+        self.notify_lessor(host);
     }
 
     /// Crashes the process, because Raft cannot continue when a log entry is unreadable.

@@ -131,7 +131,7 @@ impl Cluster {
     /// Delivers several ticks in a burst, as a delayed timer would.
     fn jump(&mut self, id: MemberId, ticks: u64) {
         for _ in 0..ticks {
-            self.tell_member(id, Event::Tick);
+            self.notify_member(id, Event::Tick);
         }
         self.world.counts.add("clocks that jump");
     }
@@ -172,7 +172,7 @@ impl Cluster {
         host.log.lock().fill(SPARE_SEGMENTS);
         host.takes_nothing = self.falls_behind && chance.percent(50);
         self.world.counts.add("full disks");
-        self.tell_member(id, Event::DiskFull);
+        self.notify_member(id, Event::DiskFull);
         self.at(at, What::DiskBack { id });
     }
 
@@ -280,13 +280,13 @@ impl Cluster {
     pub(crate) fn hand_over(&mut self, to: MemberId) {
         let Some(leader) = self.leader().map(|leader| leader.id).filter(|leader| *leader != to) else { return };
         self.world.counts.add("leaderships handed over");
-        self.tell_member(leader, Event::Transfer { to });
+        self.notify_member(leader, Event::Transfer { to });
     }
 
-    pub(crate) fn tell_member(&mut self, id: MemberId, event: Event) {
+    pub(crate) fn notify_member(&mut self, id: MemberId, event: Event) {
         let Some(mut host) = self.hosts.remove(&id) else { return };
         if host.paused_until <= self.now {
-            self.tell(&mut host, event);
+            self.notify(&mut host, event);
         }
         self.hosts.insert(id, host);
     }

@@ -144,7 +144,7 @@ impl Cluster {
     }
 
     /// Responds to a query from a member whose disk is full.
-    pub(crate) fn tell_room(&mut self, host: &mut Host, to: MemberId, boot: u64) {
+    pub(crate) fn report_free_space(&mut self, host: &mut Host, to: MemberId, boot: u64) {
         let is_full = host.log.lock().is_full();
         let Some(process) = &mut host.process else { return };
         let (now_ms, leads) = (process.lessor.now_ms(self.now), process.node.status().role == Role::Leader);

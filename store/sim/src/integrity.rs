@@ -202,7 +202,7 @@ impl Cluster {
     }
 
     /// Responds to a hash request.
-    pub(crate) fn tell_hashes(&mut self, host: &mut Host, to: MemberId, boot: u64, asked_ms: u64) {
+    pub(crate) fn report_hashes(&mut self, host: &mut Host, to: MemberId, boot: u64, asked_ms: u64) {
         self.see_truth(host);
         let Some(process) = &host.process else { return };
         let report = process.machine.integrity().report();

@@ -19,7 +19,7 @@ const PROMOTE_LAG_MAX: u64 = 30;
 const LEARNERS_MAX: u32 = 2;
 
 /// The cluster according to the leader's applied state.
-pub(crate) struct Seen {
+pub(crate) struct Observed {
     leader: MemberId,
     membership: Membership,
     level: u32,
@@ -77,7 +77,7 @@ impl Cluster {
         self.propose_change(&seen, Change::AddLearner(fresh));
     }
 
-    pub(crate) fn see(&self) -> Option<Seen> {
+    pub(crate) fn see(&self) -> Option<Observed> {
         let host = self.leader()?;
         let process = host.process.as_ref()?;
         let membership = process.machine.membership().clone();
@@ -89,11 +89,11 @@ impl Cluster {
             progress.is_some_and(|one| one.recently_active && one.match_index + PROMOTE_LAG_MAX >= last)
         };
         let ready = learners.iter().copied().filter(caught_up).collect();
-        Some(Seen { leader: host.id, level: process.machine.feature_level(), membership, voters, learners, ready })
+        Some(Observed { leader: host.id, level: process.machine.feature_level(), membership, voters, learners, ready })
     }
 
     /// Raises the feature level by one if every member supports the next level. Otherwise upgrades an older member.
-    fn raise_level(&mut self, seen: &Seen) {
+    fn raise_level(&mut self, seen: &Observed) {
         let next = seen.level + 1;
         let knows = |id: MemberId| self.hosts.get(&id).is_some_and(|host| host.knows >= next);
         let behind = seen.membership.members().map(|member| member.id).find(|id| !knows(*id));
@@ -118,7 +118,7 @@ impl Cluster {
     }
 
     /// Validates a change like the server does, and proposes it.
-    pub(crate) fn propose_change(&mut self, seen: &Seen, change: Change) {
+    pub(crate) fn propose_change(&mut self, seen: &Observed, change: Change) {
         let proposed = |id| Proposed { id, change: change.clone(), expected_index: None, learners_max: LEARNERS_MAX };
         match seen.membership.check(&proposed(CommandId::default()), seen.level) {
             Err(Refused::FeatureLevel { .. }) => self.world.counts.add("joint changes refused below their level"),
@@ -137,11 +137,11 @@ impl Cluster {
         process.next_counter += 1;
         let id = CommandId { member: leader, boot: process.boot, counter: process.next_counter };
         let proposal = Proposal { id, payload: payload(id), patience_ms: None };
-        self.tell_member(leader, Event::Propose(proposal));
+        self.notify_member(leader, Event::Propose(proposal));
     }
 
-    fn next_change(&mut self, seen: &Seen) -> Option<Change> {
-        let Seen { membership, voters, learners, ready, .. } = seen;
+    fn next_change(&mut self, seen: &Observed) -> Option<Change> {
+        let Observed { membership, voters, learners, ready, .. } = seen;
         if membership.is_joint() {
             // The leader leaves the joint configuration automatically.
             return None;
@@ -227,7 +227,7 @@ impl Cluster {
         }
         for member in after.members().filter(|_| first) {
             match before.get(member.id) {
-                None if index > self.founded => {
+                None if index > self.bootstrapped => {
                     self.world.counts.add("members added");
                     self.add_host(member.id, Membership::seeded(after.members().cloned()));
                 }

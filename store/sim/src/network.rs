@@ -192,12 +192,12 @@ impl Cluster {
                 }
             }
             Packet::Reachable { boot: sender, line, word } => self.heard(host, (from, sender), line, word),
-            Packet::AskHashes { boot: sender, asked_ms } => self.tell_hashes(host, from, sender, asked_ms),
+            Packet::AskHashes { boot: sender, asked_ms } => self.report_hashes(host, from, sender, asked_ms),
             // Responses to an earlier process's requests are ignored.
             Packet::Hashes { boot, asked_ms, report } if boot == host.boot => {
                 self.take_hashes(host, from, asked_ms, report);
             }
-            Packet::AskRoom { boot: sender } => self.tell_room(host, from, sender),
+            Packet::AskRoom { boot: sender } => self.report_free_space(host, from, sender),
             Packet::Room { boot, room } if boot == host.boot => self.take_room(host, from, room),
             Packet::Hashes { .. } | Packet::Room { .. } => {}
         }

@@ -74,7 +74,7 @@ impl Draw {
     fn put_fields(&mut self, ignores: bool) -> String {
         let mut text = format!("key: \"{}\"", self.key());
         let (ignore_value, ignore_lease) = (ignores && self.percent(60), ignores && self.percent(60));
-        // Now and then both the flag and what it says to ignore, which is refused.
+        // Occasionally sets both the flag and the field that it ignores, which is rejected.
         if !ignore_value || self.percent(10) {
             let _ = write!(text, " value: \"{}\"", self.value());
         }
@@ -129,7 +129,7 @@ impl Draw {
     }
 
     pub(super) fn txn(&mut self) -> String {
-        // Either deletes or what a delete before it must not meet.
+        // Generates either deletes, or the operations that must not follow a delete.
         let ignores = self.percent(10);
         let text = self.txn_fields(DEPTH_MAX, ignores);
         if self.percent(1) {

@@ -1,9 +1,10 @@
 //! Generates lease steps. A lease that could expire during the sequence is revoked or awaited immediately, so that it
-//! ends at the same point on both sides.
+//! expires at the same point on both sides.
 
 use super::Draw;
 
-/// It is sent without metadata. If it were refused, the lease would expire some steps later, and at another one on each server.
+/// It is sent without metadata. If it were rejected, the lease would expire some steps later, and at a different step
+/// on each server.
 pub(super) const REVOKE_SHORT: &str = "Lease.LeaseRevoke ID: 201";
 
 impl Draw {

@@ -29,7 +29,7 @@ impl Draw {
         }
     }
 
-    /// An alarm, what it refuses, and its end.
+    /// Raises an alarm, sends requests that it blocks, and disarms it.
     fn alarm(&mut self, lines: &mut Vec<String>) {
         let kind = self.one(&["NOSPACE", "CORRUPT", "NOSPACE", "NONE"]);
         // A member of the other side has another id where Quorate has three.

@@ -16,12 +16,12 @@ use rand_chacha::ChaCha8Rng;
 use crate::server::Setting;
 use crate::step::{CLIENTS, METADATA, Metadata, Step};
 
-/// What kind of sequence a seed makes.
+/// The kind of sequence that a seed generates.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum Kind {
     /// All requests, few keys.
     Mixed,
-    /// Low limits: large requests and transactions are refused, and large watch messages fragmented.
+    /// Low limits: large requests and transactions are rejected, and large watch messages fragmented.
     Limits,
     /// Many keys, for pages and streams of them.
     Many,
@@ -35,14 +35,14 @@ pub struct Draw {
     kind: Kind,
 }
 
-/// A sequence: how its servers are started, and what they are asked.
+/// A sequence: how its servers are started, and the requests that they get.
 #[derive(Debug, Clone)]
 pub struct Sequence {
     pub setting: Setting,
     pub steps: Vec<Step>,
 }
 
-/// The sequence of a seed, with about so many steps.
+/// The sequence of a seed, with about this many steps.
 pub fn sequence(seed: u64, steps: usize) -> Sequence {
     let mut rng = ChaCha8Rng::seed_from_u64(seed);
     let kind = match rng.random_range(0..10) {

@@ -4,7 +4,7 @@ use std::path::PathBuf;
 
 use clap::{Parser, Subcommand, ValueEnum};
 use quorate_e2e::image::Pack;
-use quorate_e2e::kubernetes::{Store, cache_folder};
+use quorate_e2e::kubernetes::{Store, cache_dir};
 
 /// A real Kubernetes on this machine, with Quorate as the API server's store.
 ///
@@ -16,7 +16,7 @@ pub struct Cli {
     #[command(subcommand)]
     pub command: Command,
     /// Directory for all state of the cluster.
-    #[arg(long, global = true, value_name = "DIR", env = "QUORATE_LOCAL_DIR", default_value_os_t = default_folder())]
+    #[arg(long, global = true, value_name = "DIR", env = "QUORATE_LOCAL_DIR", default_value_os_t = default_dir())]
     pub state_dir: PathBuf,
 }
 
@@ -90,7 +90,7 @@ pub struct Demo {
     #[command(flatten)]
     pub up: Up,
     /// Directory with quorate.tar and quorate-operator.tar, as written by scripts/image.sh.
-    #[arg(long, value_name = "DIR", default_value_os_t = cache_folder().join("images"))]
+    #[arg(long, value_name = "DIR", default_value_os_t = cache_dir().join("images"))]
     pub images: PathBuf,
     /// Directory with crds/ and config/.
     #[arg(long, value_name = "DIR", default_value = concat!(env!("CARGO_MANIFEST_DIR"), "/.."))]
@@ -114,6 +114,6 @@ impl From<StoreName> for Store {
     }
 }
 
-pub fn default_folder() -> PathBuf {
-    cache_folder().join("local")
+pub fn default_dir() -> PathBuf {
+    cache_dir().join("local")
 }

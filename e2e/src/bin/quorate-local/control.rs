@@ -16,7 +16,7 @@ const LINE_BYTES_MAX: u64 = 4_096;
 /// Booting a node takes a second or two; a busy machine is slower.
 const ANSWER_LIMIT: Duration = Duration::from_secs(120);
 
-/// What can be done with a node.
+/// The faults that can be applied to a node.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Fault {
     Partition,

@@ -19,7 +19,7 @@ use serde_json::Value;
 use tokio::io::{AsyncBufReadExt, BufReader, Lines};
 use tokio::process::ChildStdout;
 
-use super::arguments::{Demo, default_folder};
+use super::arguments::{Demo, default_dir};
 use super::commands::{self, service_address};
 use super::error::Fallible;
 
@@ -166,7 +166,7 @@ fn hints(attached: &Attached, service: &str, scheme: &str, tls: &[String]) -> Fa
     let local = std::env::current_exe()?;
     let (local, root, port) = (local.display(), attached.layout().root(), free_port()?);
     let node = attached.nodes().min(2);
-    let elsewhere = if default_folder().canonicalize().is_ok_and(|default| default == root) {
+    let elsewhere = if default_dir().canonicalize().is_ok_and(|default| default == root) {
         String::new()
     } else {
         format!(" --state-dir {}", root.display())

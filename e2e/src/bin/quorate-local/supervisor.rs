@@ -1,4 +1,4 @@
-//! The process that runs a cluster in the background: it starts it, keeps relay and provisioner alive, and ends it on
+//! The process that runs a cluster in the background: it starts it, keeps relay and provisioner alive, and stops it on
 //! SIGTERM. Its standard output is a file that `up` shows as it grows.
 
 use std::fs::File;

@@ -47,7 +47,7 @@ impl Scenario {
     }
 }
 
-/// Measures both kinds of return. `progress` gets a line for every phase.
+/// Measures both kinds of catch-up. `progress` gets a line for every phase.
 pub fn run(
     scenario: Scenario,
     interrupt: &Interrupt,
@@ -97,7 +97,8 @@ async fn measure(
     let meter = Meter::start(&cluster.endpoints, &[leader], scenario.rate, scenario.seed);
     // The first puts make connections and fill caches.
     meter.measure(scenario.phase / 4).await;
-    // All members run, and nobody catches up. The comparison needs this phase, because two of three members are faster than three.
+    // All members run, and none is catching up. The comparison needs this phase, because two of three members are
+    // faster than three.
     let before = meter.measure(scenario.phase).await;
     cluster.members[follower].kill();
     if how == How::Away {

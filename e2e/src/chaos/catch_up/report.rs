@@ -6,7 +6,7 @@ use std::time::Duration;
 use super::super::memory::Memory;
 use super::super::meter::Lap;
 
-/// What to measure.
+/// The parameters of the measurement.
 #[derive(Debug, Clone)]
 pub struct Scenario {
     /// Revisions that are written while the follower is away.
@@ -61,12 +61,12 @@ pub struct Report {
 }
 
 impl Return {
-    /// The puts of the phases in which nobody catches up.
+    /// The puts of the phases in which no member is catching up.
     fn quiet(&self) -> Lap {
         [&self.without, &self.after].into_iter().fold(self.before.clone(), Lap::and)
     }
 
-    /// p99 while the follower catches up, divided by p99 while nobody catches up.
+    /// p99 while the follower catches up, divided by p99 while no member does.
     pub fn ratio(&self) -> f64 {
         ratio(&self.during, &self.quiet())
     }
@@ -154,8 +154,8 @@ impl Report {
         ratios.get(ratios.len() / 2).copied().unwrap_or(f64::NAN)
     }
 
-    /// The puts of all rounds together: those while the follower catches up, and those while nobody does. A single pause of the machine
-    /// changes these less than the ratio of the round that it hits.
+    /// The puts of all rounds together: those while the follower catches up, and those while no member does. A single
+    /// pause of the machine changes these less than the ratio of the round that it hits.
     fn pooled(&self, how: How) -> (Lap, Lap) {
         let rounds = self.returns.iter().filter(|back| back.how == how);
         rounds.fold(Default::default(), |(during, quiet): (Lap, Lap), back| {

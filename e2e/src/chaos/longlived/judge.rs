@@ -10,11 +10,12 @@ use serde::Deserialize;
 
 use crate::history::Violation;
 
-/// How much earlier than expected a session may end: the client sent its last renewal a moment before the answer arrived.
+/// How much earlier than expected a session may expire: the client sent its last renewal a moment before the response
+/// arrived.
 const RENEWAL_SECONDS: f64 = 1.0;
 
-/// Errors that a single request may return while members stop and start. Waiting for a lock and campaigning begin with such a request, and
-/// the client must not repeat that by itself.
+/// Errors that a single request may return while members stop and start. Waiting for a lock and campaigning start with
+/// such a request, and the client must not retry it automatically.
 const REQUEST_FAILED: [&str; 11] = [
     // A write while there is no leader.
     "code = DeadlineExceeded desc = context deadline exceeded",
@@ -34,7 +35,7 @@ const REQUEST_FAILED: [&str; 11] = [
 /// The error of a write while a member's disk is full.
 const NO_SPACE: &str = "etcdserver: mvcc: database space exceeded";
 
-/// The error of a watch whose start revision was compacted before it began.
+/// The error of a watch whose start revision was compacted before it started.
 const COMPACTED: &str = "required revision has been compacted";
 
 /// The error of a learner for nearly every call, as in etcd.
@@ -46,10 +47,10 @@ const PROMOTION_SECONDS: f64 = 5.0;
 /// The only message that an observer of an election gets when its channel closes.
 const OBSERVER_CLOSED: &str = "observing: the channel was closed";
 
-/// What happens to the members.
+/// How the test disrupts the members.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Treatment {
-    /// Any fault, also of a majority at once. Compactions go up to just below the newest revision.
+    /// Any fault, even of a majority simultaneously. Compactions go up to just below the newest revision.
     Faults,
     /// One member at a time is restarted, and all serve before the next restart.
     Restarts,
@@ -99,8 +100,8 @@ impl Line {
             "started" | "summary" => true,
             "end" if self.ttl > 0.0 => faults && self.quiet + RENEWAL_SECONDS >= self.ttl,
             "end" if why.contains(COMPACTED) => faults,
-            // etcd's library ends the observer when its member cannot answer for some seconds, or when revisions that it missed are
-            // compacted.
+            // etcd's library ends the observer when its member cannot respond for some seconds, or when revisions that
+            // it missed are compacted.
             "end" if why == OBSERVER_CLOSED => faults,
             // This client asked the server to end its watch when there is no leader.
             "end" if self.client.starts_with("leader-requiring watch") => why == "etcdserver: no leader",
@@ -169,7 +170,7 @@ mod tests {
     }
 
     #[test]
-    fn only_a_member_that_is_being_replaced_may_refuse_as_a_learner() {
+    fn only_a_member_that_is_being_replaced_may_reject_requests_as_a_learner() {
         let time = |seconds| UNIX_EPOCH + std::time::Duration::from_secs(seconds);
         let is_excused = |at, why: &str| {
             let line = Line { at, saw: "end".into(), why: why.into(), ..Line::default() };

@@ -1,6 +1,6 @@
-//! Clients that run as long as the test: programs with etcd's own Go client (`e2e/clients/go/longlived`). They write, watch, hold locks and
-//! take part in elections, and report everything that a user of that client would have noticed. [`judge`] knows what they would also see
-//! with etcd.
+//! Clients that run as long as the test: processes that use etcd's own Go client (`e2e/clients/go/longlived`). They
+//! write, watch, hold locks and take part in elections, and report everything that a user of that client would have
+//! noticed. [`judge`] knows what they would also see with etcd.
 
 pub mod judge;
 
@@ -19,7 +19,7 @@ pub use judge::{Line, Summary, Treatment};
 /// leases.
 const END_WITHIN: Duration = Duration::from_secs(90);
 
-/// Time between two checks whether a process has ended.
+/// Time between two checks whether a process has exited.
 const POLL_INTERVAL: Duration = Duration::from_millis(20);
 
 /// The certificate and key files of a client.
@@ -30,12 +30,11 @@ pub struct Certificate {
     pub key: PathBuf,
 }
 
-/// The program, as `make setup` builds it.
+/// The client binary, as `make setup` builds it.
 ///
-/// # Errors
-/// It is not there.
+/// # Errors It is not there.
 pub fn program() -> Result<PathBuf, Error> {
-    let path = crate::kubernetes::cache_folder().join("clients/go/longlived");
+    let path = crate::kubernetes::cache_dir().join("clients/go/longlived");
     if path.is_file() { Ok(path) } else { Err(Error::NoClients(path)) }
 }
 
@@ -46,10 +45,10 @@ pub struct LongLived {
 }
 
 impl LongLived {
-    /// Starts the clients in the network namespace of the calling thread. `members` are addresses of the form `host:port`.
+    /// Starts the clients in the network namespace of the calling thread. `members` are addresses of the form
+    /// `host:port`.
     ///
-    /// # Errors
-    /// The program is missing or does not start.
+    /// # Errors The binary is missing or does not start.
     pub fn start(members: &[String], certificate: Option<&Certificate>) -> Result<LongLived, Error> {
         let program = program()?;
         let mut command = Command::new(&program);
@@ -81,7 +80,7 @@ impl LongLived {
     }
 
     fn stop(&mut self) -> Vec<Line> {
-        // An error means that the process has ended already.
+        // An error means that the process has exited already.
         let _ = self.process.kill();
         let _ = self.process.wait();
         // The reader ends with the process's output.

@@ -38,8 +38,8 @@ const READS_MAX: usize = 8;
 /// The archive of one cluster. Cheap to clone.
 #[derive(Clone)]
 pub struct Archive {
-    pub(crate) place: Arc<Destination>,
-    folder: String,
+    pub(crate) destination: Arc<Destination>,
+    dir: String,
     cluster: String,
     pub(crate) seal: Seal,
 }
@@ -66,7 +66,7 @@ pub struct Verification {
 
 /// The parsed name of an archive's directory.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(crate) struct Folder {
+pub(crate) struct ArchiveDir {
     pub cluster_id: u64,
     /// Hashed disk id of a member at the time the archive was created. It distinguishes clusters with the same id.
     pub disk: String,
@@ -74,17 +74,17 @@ pub(crate) struct Folder {
     pub key: Option<String>,
 }
 
-impl Folder {
+impl ArchiveDir {
     /// Digits of an id in hexadecimal.
     const ID_DIGITS: usize = 16;
 
     /// `None` if this is not the name of an archive.
-    pub fn parse(name: &str) -> Option<Folder> {
+    pub fn parse(name: &str) -> Option<ArchiveDir> {
         let mut parts = name.splitn(3, '-');
-        let mut id = || parts.next().filter(|id| id.len() == Folder::ID_DIGITS);
+        let mut id = || parts.next().filter(|id| id.len() == ArchiveDir::ID_DIGITS);
         let cluster_id = u64::from_str_radix(id()?, 16).ok()?;
         let disk = id()?.to_owned();
-        Some(Folder { cluster_id, disk, key: parts.next().map(str::to_owned) })
+        Some(ArchiveDir { cluster_id, disk, key: parts.next().map(str::to_owned) })
     }
 
     /// The cluster id, followed by the hashed disk id that makes it unique.
@@ -126,27 +126,32 @@ impl Backup {
 
 impl Archive {
     /// The archive in this directory, which may not exist yet. The key must match the key id in the directory's name.
-    pub(crate) fn in_folder(place: &Arc<Destination>, folder: &Folder, key: Option<&Key>) -> Archive {
-        let cluster = folder.cluster();
-        let suffix = folder.key.as_ref().map_or(String::new(), |key| format!("-{key}"));
-        Archive { place: place.clone(), folder: format!("{cluster}{suffix}"), cluster, seal: Seal(key.cloned()) }
+    pub(crate) fn in_dir(destination: &Arc<Destination>, dir: &ArchiveDir, key: Option<&Key>) -> Archive {
+        let cluster = dir.cluster();
+        let suffix = dir.key.as_ref().map_or(String::new(), |key| format!("-{key}"));
+        Archive {
+            destination: destination.clone(),
+            dir: format!("{cluster}{suffix}"),
+            cluster,
+            seal: Seal(key.cloned()),
+        }
     }
 
     /// All archives that can be read with this key, or without one.
     ///
     /// # Errors
     /// The destination has no archive with this encryption.
-    pub async fn all(place: &Arc<Destination>, key: Option<&Key>) -> Result<Vec<Archive>, Error> {
+    pub async fn all(destination: &Arc<Destination>, key: Option<&Key>) -> Result<Vec<Archive>, Error> {
         let (mut found, mut keys) = (Vec::new(), Vec::new());
-        for folder in place.folders().await?.iter().filter_map(|name| Folder::parse(name)) {
-            if folder.key == key.map(Key::id) {
-                found.push(Archive::in_folder(place, &folder, key));
+        for dir in destination.dirs().await?.iter().filter_map(|name| ArchiveDir::parse(name)) {
+            if dir.key == key.map(Key::id) {
+                found.push(Archive::in_dir(destination, &dir, key));
             } else {
-                keys.push(folder.key.unwrap_or_else(|| "no key".to_owned()));
+                keys.push(dir.key.unwrap_or_else(|| "no key".to_owned()));
             }
         }
         if found.is_empty() {
-            return Err(Error::Empty { url: place.url().to_owned(), keys });
+            return Err(Error::Empty { url: destination.url().to_owned(), keys });
         }
         Ok(found)
     }
@@ -162,18 +167,18 @@ impl Archive {
     }
 
     pub(crate) fn path(&self, path: &str) -> String {
-        format!("{}/{path}", self.folder)
+        format!("{}/{path}", self.dir)
     }
 
     pub(crate) async fn put(&self, path: &str, content: Vec<u8>) -> Result<(), Error> {
         let (seal, at) = (self.seal.clone(), self.path(path));
         let object = tokio::task::spawn_blocking(move || seal.close(&at, &content)).await??;
-        Ok(self.place.put(&self.path(path), object).await?)
+        Ok(self.destination.put(&self.path(path), object).await?)
     }
 
     pub(crate) async fn get(&self, path: &str) -> Result<Vec<u8>, Error> {
         let (seal, at) = (self.seal.clone(), self.path(path));
-        let object = self.place.get(&at).await?;
+        let object = self.destination.get(&at).await?;
         Ok(tokio::task::spawn_blocking(move || seal.open(&at, &object)).await??)
     }
 
@@ -215,20 +220,20 @@ impl Archive {
     /// Deletes a marker. Some destinations deny deletion, temporarily or permanently. Markers expire, so a failure is
     /// only reported.
     pub(crate) async fn unmark(&self, path: &str) {
-        if let Err(error) = self.place.delete(&self.path(path)).await {
-            self.place.tell(&format!("Cannot delete an obsolete marker: {error}"));
+        if let Err(error) = self.destination.delete(&self.path(path)).await {
+            self.destination.report(&format!("Cannot delete an obsolete marker: {error}"));
         }
     }
 
     /// Marks a part or a log segment as corrupt, for the next backup and the next restore.
     pub(crate) async fn note_damage(&self, id: &str) {
         // This fails with read-only credentials.
-        let _ = self.place.put(&self.path(&format!("damaged/{id}")), Vec::new()).await;
+        let _ = self.destination.put(&self.path(&format!("damaged/{id}")), Vec::new()).await;
     }
 
     /// The parts and log segments that are marked as corrupt.
     pub(crate) async fn damaged(&self) -> Result<HashSet<String>, Error> {
-        Ok(self.place.list(&self.path("damaged")).await?.into_iter().map(|found| found.name).collect())
+        Ok(self.destination.list(&self.path("damaged")).await?.into_iter().map(|found| found.name).collect())
     }
 
     /// The parts in the archive.
@@ -236,8 +241,13 @@ impl Archive {
         let id = |found: ObjectInfo| found.name.rsplit('/').next().map(str::to_owned);
         let damaged = self.damaged().await?;
         // An interrupted copy leaves empty files.
-        let whole =
-            self.place.list(&self.path("parts")).await?.into_iter().filter(|found| found.bytes > 0).filter_map(id);
+        let whole = self
+            .destination
+            .list(&self.path("parts"))
+            .await?
+            .into_iter()
+            .filter(|found| found.bytes > 0)
+            .filter_map(id);
         Ok(Parts { whole: whole.filter(|id| !damaged.contains(id)).collect(), damaged })
     }
 
@@ -269,9 +279,9 @@ impl Archive {
     /// # Errors
     /// A request to the destination failed.
     pub async fn backups(&self) -> Result<Vec<Backup>, Error> {
-        let names = self.place.list(&self.path("full")).await?;
+        let names = self.destination.list(&self.path("full")).await?;
         let verified: HashSet<String> =
-            self.place.list(&self.path("verified")).await?.into_iter().map(|found| found.name).collect();
+            self.destination.list(&self.path("verified")).await?.into_iter().map(|found| found.name).collect();
         let damaged = &self.damaged().await?;
         let read = stream::iter(names).map(|found| {
             let is_verified = verified.contains(&found.name);
@@ -295,10 +305,10 @@ impl Archive {
     /// # Errors
     /// A request to the destination failed.
     pub async fn newest(&self) -> Result<Option<(Timestamp, i64)>, Error> {
-        let backups = self.place.list(&self.path("full")).await?;
+        let backups = self.destination.list(&self.path("full")).await?;
         let backup = backups.iter().filter_map(|found| Manifest::read_name(&found.name)).max();
         let log = self.log().await?.into_iter().map(|stretch| (stretch.until, stretch.last));
-        let changes = self.place.list(&self.path(SEGMENTS)).await?;
+        let changes = self.destination.list(&self.path(SEGMENTS)).await?;
         let changes = changes.iter().filter_map(|found| SegmentName::parse_path(&found.name));
         let changes = changes.map(|name| (name.last.time(), name.last.revision));
         Ok(backup.map(|backup| log.chain(changes).fold(backup, Ord::max)))
@@ -362,7 +372,7 @@ impl Archive {
 
     /// The segments of the legacy log.
     pub(crate) async fn log(&self) -> Result<Vec<RevisionRange>, Error> {
-        let found = self.place.list(&self.path("log")).await?;
+        let found = self.destination.list(&self.path("log")).await?;
         Ok(found.iter().filter_map(|found| RevisionRange::parse(&found.name)).collect())
     }
 
@@ -376,7 +386,7 @@ impl Archive {
     /// The segments that start at this revision or later.
     pub(crate) async fn log_from(&self, revision: i64) -> Result<Vec<Listed>, Error> {
         // Names sort by start revision.
-        let found = self.place.list_after(&self.path("log"), &format!("{:016x}", revision.max(0))).await?;
+        let found = self.destination.list_after(&self.path("log"), &format!("{:016x}", revision.max(0))).await?;
         let listed = found.iter().filter_map(|found| {
             let stretch = RevisionRange::parse(&found.name)?;
             Some(Listed { stretch, modified: found.modified, bytes: found.bytes })
@@ -389,14 +399,14 @@ impl Archive {
 ///
 /// # Errors
 /// A request to the destination failed.
-pub async fn highest_revision(place: &Destination) -> Result<i64, Error> {
+pub async fn highest_revision(destination: &Destination) -> Result<i64, Error> {
     let mut highest = 0;
-    for folder in place.folders().await?.iter().filter(|name| Folder::parse(name).is_some()) {
-        let backups = place.list(&format!("{folder}/full")).await?;
+    for dir in destination.dirs().await?.iter().filter(|name| ArchiveDir::parse(name).is_some()) {
+        let backups = destination.list(&format!("{dir}/full")).await?;
         let backups = backups.iter().filter_map(|found| Manifest::read_name(&found.name)).map(|(_, revision)| revision);
-        let log = place.list(&format!("{folder}/log")).await?;
+        let log = destination.list(&format!("{dir}/log")).await?;
         let log = log.iter().filter_map(|found| RevisionRange::parse(&found.name)).map(|stretch| stretch.last);
-        let changes = place.list(&format!("{folder}/{SEGMENTS}")).await?;
+        let changes = destination.list(&format!("{dir}/{SEGMENTS}")).await?;
         let changes = changes.iter().filter_map(|found| SegmentName::parse_path(&found.name));
         highest = backups.chain(log).chain(changes.map(|name| name.last.revision)).fold(highest, i64::max);
     }
@@ -407,10 +417,10 @@ pub async fn highest_revision(place: &Destination) -> Result<i64, Error> {
 ///
 /// # Errors
 /// The destination cannot be listed.
-pub async fn backup_names(place: &Destination) -> Result<Vec<String>, Error> {
+pub async fn backup_names(destination: &Destination) -> Result<Vec<String>, Error> {
     let mut names = Vec::new();
-    for folder in place.folders().await?.iter().filter(|name| Folder::parse(name).is_some()) {
-        names.extend(place.list(&format!("{folder}/full")).await?.into_iter().map(|found| found.name));
+    for dir in destination.dirs().await?.iter().filter(|name| ArchiveDir::parse(name).is_some()) {
+        names.extend(destination.list(&format!("{dir}/full")).await?.into_iter().map(|found| found.name));
     }
     names.retain(|name| Manifest::read_name(name).is_some());
     names.sort();
@@ -427,11 +437,11 @@ fn revision_of(name: &str) -> i64 {
 ///
 /// # Errors
 /// `NoKey`, or an error of the destination.
-pub async fn require_key(place: &Destination, key: Option<&Key>, target: &Target) -> Result<(), Error> {
+pub async fn require_key(destination: &Destination, key: Option<&Key>, target: &Target) -> Result<(), Error> {
     if key.is_none() && !matches!(target, Target::Name(_)) {
-        let folders = place.folders().await?;
-        if folders.iter().filter_map(|name| Folder::parse(name)).any(|folder| folder.key.is_some()) {
-            return Err(Error::NoKey { url: place.url().to_owned() });
+        let dirs = destination.dirs().await?;
+        if dirs.iter().filter_map(|name| ArchiveDir::parse(name)).any(|dir| dir.key.is_some()) {
+            return Err(Error::NoKey { url: destination.url().to_owned() });
         }
     }
     Ok(())
@@ -445,15 +455,15 @@ pub async fn require_key(place: &Destination, key: Option<&Key>, target: &Target
 /// No archive can restore the target; or some archives are encrypted, no key is given, and no backup is named; or the
 /// manifest of the named backup cannot be read.
 pub async fn find(
-    place: &Arc<Destination>,
+    destination: &Arc<Destination>,
     key: Option<&Key>,
     target: &Target,
 ) -> Result<(Archive, RestorePlan), Error> {
     let mut candidates = Vec::new();
-    let archives = Archive::all(place, key).await?;
-    require_key(place, key, target).await?;
+    let archives = Archive::all(destination, key).await?;
+    require_key(destination, key, target).await?;
     for archive in archives {
-        let names = archive.place.list(&archive.path("full")).await?;
+        let names = archive.destination.list(&archive.path("full")).await?;
         let (backups, log) = (archive.fulls().await?, archive.log().await?);
         let revisions = names.iter().map(|found| revision_of(&found.name));
         let last = revisions.chain(log.iter().map(|stretch| stretch.last)).max();

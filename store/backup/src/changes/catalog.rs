@@ -31,8 +31,8 @@ impl Catalog {
     ///
     /// # Errors
     /// A request to the destination failed, or the destination has no such archive.
-    pub async fn load(place: &Arc<Destination>, key: Option<&Key>) -> Result<Catalog, Error> {
-        Catalog::of(&Archive::all(place, key).await?).await
+    pub async fn load(destination: &Arc<Destination>, key: Option<&Key>) -> Result<Catalog, Error> {
+        Catalog::of(&Archive::all(destination, key).await?).await
     }
 
     pub(crate) async fn of(archives: &[Archive]) -> Result<Catalog, Error> {
@@ -78,8 +78,12 @@ impl Catalog {
     async fn add(&mut self, archive: &Archive) -> Result<(), Error> {
         let mut timelines: BTreeMap<TimelineId, Stored> = BTreeMap::new();
         let new = |head: Head| Stored::new(head, archive.cluster());
-        for id in
-            archive.place.list(&archive.path(HEADS)).await?.iter().filter_map(|found| TimelineId::parse(&found.name))
+        for id in archive
+            .destination
+            .list(&archive.path(HEADS))
+            .await?
+            .iter()
+            .filter_map(|found| TimelineId::parse(&found.name))
         {
             timelines.extend(Head::load(archive, id).await?.map(|head| (id, new(head))));
         }
@@ -113,7 +117,7 @@ impl Catalog {
             }
         }
         for name in archive
-            .place
+            .destination
             .list(&archive.path(SEGMENTS))
             .await?
             .iter()

@@ -36,7 +36,7 @@ pub async fn merge(archive: &Archive, timeline: TimelineId, after: u64) -> Resul
         if run.len() >= INPUTS_MIN {
             match merge_run(archive, run.to_vec()).await {
                 Err(error) if error.is_damage() => {
-                    archive.place.tell(&format!("Some segments cannot be merged: {error}"))
+                    archive.destination.report(&format!("Some segments cannot be merged: {error}"))
                 }
                 merged => merged?,
             }
@@ -110,7 +110,7 @@ pub async fn delete_replaced(archive: &Archive, timeline: TimelineId, after: u64
     let young = listed.iter().filter(|listed| now.as_second() - listed.modified.as_second() <= INPUTS_KEPT_SECONDS);
     let next = young.map(|listed| listed.name.after).min().unwrap_or(after);
     let paths = stream::iter(replaced(archive, listed, now).await?);
-    let deletes = paths.map(|path| async move { archive.place.delete(&archive.path(&path)).await });
+    let deletes = paths.map(|path| async move { archive.destination.delete(&archive.path(&path)).await });
     deletes.buffered(READS_MAX).try_collect::<Vec<()>>().await?;
     Ok(next)
 }

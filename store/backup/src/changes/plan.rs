@@ -304,7 +304,7 @@ impl Catalog {
                 format!("\n  --timeline={}: revisions {revisions}, times {times}", stored.timeline.id)
             })
         });
-        described.chain(["\n  any good backup, by its name".to_owned()]).collect()
+        described.chain(["\n  any intact backup, by its name".to_owned()]).collect()
     }
 
     pub(super) fn not_covered(&self, target: &Target, on: Option<&Stored>) -> Error {

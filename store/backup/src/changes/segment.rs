@@ -72,7 +72,7 @@ pub(crate) struct Listed {
 /// The segments of a timeline that end after a sequence number.
 pub(crate) async fn list(archive: &Archive, timeline: TimelineId, after: u64) -> Result<Vec<Listed>, Error> {
     let directory = archive.path(&format!("{SEGMENTS}/{timeline}"));
-    let found = archive.place.list_after(&directory, &format!("{:016x}", after.saturating_add(1))).await?;
+    let found = archive.destination.list_after(&directory, &format!("{:016x}", after.saturating_add(1))).await?;
     let listed = found.iter().filter_map(|found| {
         Some(Listed { name: SegmentName::parse(timeline, &found.name)?, modified: found.modified, bytes: found.bytes })
     });

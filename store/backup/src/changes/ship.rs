@@ -37,13 +37,13 @@ impl Resume {
     /// # Errors
     /// `RolledBack` if the cluster does not have the stored history; or an error of the destination or of `lookup`.
     pub async fn of<E: From<Error>>(
-        place: &Arc<Destination>,
+        destination: &Arc<Destination>,
         key: Option<&Key>,
         begin: &StateBegin,
         lookup: impl AsyncFnOnce(Position) -> Result<Lookup, E>,
     ) -> Result<Option<Resume>, E> {
         let Some((timeline, position)) = Timeline::of(begin) else { return Ok(None) };
-        let catalog = match Catalog::load(place, key).await {
+        let catalog = match Catalog::load(destination, key).await {
             Err(Error::Empty { .. }) => Catalog::default(),
             catalog => catalog?,
         };
@@ -54,9 +54,9 @@ impl Resume {
             Lookup::Found(after) => after,
             // No object holds the cluster's position yet, so the head must not name it.
             Lookup::Compacted => return Ok(Some(restart(Head { tip: stored.tip, ..head }))),
-            Lookup::Diverged => return Err(rolled_back(place, stored.tip).into()),
+            Lookup::Diverged => return Err(rolled_back(destination, stored.tip).into()),
         };
-        let archive = crate::history::archive_of(place, key, begin, jiff::Timestamp::now()).await?;
+        let archive = crate::history::archive_of(destination, key, begin, jiff::Timestamp::now()).await?;
         // A cluster that has lost the destination to another cluster continues in its own archive.
         let current = catalog.timelines.iter().find(|other| other.cluster == archive.cluster());
         let is_restorable = current.is_some_and(|current| current.timeline.id == timeline.id) && stored.is_complete();
@@ -68,8 +68,8 @@ impl Resume {
 }
 
 /// The error for a cluster that has never been at this stored position.
-pub fn rolled_back(place: &Destination, stored: Mark) -> Error {
-    Error::RolledBack { url: place.url().to_owned(), sequence: stored.sequence, revision: stored.revision }
+pub fn rolled_back(destination: &Destination, stored: Mark) -> Error {
+    Error::RolledBack { url: destination.url().to_owned(), sequence: stored.sequence, revision: stored.revision }
 }
 
 /// Checks that the segments after the backup at sequence number `after` are still there. Returns the last position that any process has stored.
@@ -81,14 +81,14 @@ pub async fn audit(archive: &Archive, head: &Head, after: u64) -> Result<Mark, E
     let names: Vec<_> = listed.into_iter().map(|listed| listed.name).collect();
     let reached = chain(&names, after).last().map_or(after, |name| name.last.sequence);
     let tip = names.iter().map(|name| name.last).fold(head.tip, Mark::max);
-    if reached >= head.tip.sequence && !archive.place.list(&archive.path("full")).await?.is_empty() {
+    if reached >= head.tip.sequence && !archive.destination.list(&archive.path("full")).await?.is_empty() {
         return Ok(tip);
     }
     // The segments before a newer backup may have been pruned.
     let catalog = Catalog::of(std::slice::from_ref(archive)).await?;
     match catalog.get(head.timeline.id) {
         Some(stored) if stored.is_complete() && stored.tip.sequence >= head.tip.sequence => Ok(tip),
-        _ => Err(Error::Gap { url: archive.place.url().to_owned() }),
+        _ => Err(Error::Gap { url: archive.destination.url().to_owned() }),
     }
 }
 

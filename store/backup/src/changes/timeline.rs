@@ -150,7 +150,7 @@ impl Head {
     pub async fn store(&self, archive: &Archive) {
         let json = serde_json::to_vec(self).expect("a struct of numbers serialises");
         if let Err(error) = archive.put(&Head::path(self.timeline.id), json).await {
-            archive.place.tell(&format!("Cannot update the head of timeline {}: {error}", self.timeline.id));
+            archive.destination.report(&format!("Cannot update the head of timeline {}: {error}", self.timeline.id));
         }
     }
 

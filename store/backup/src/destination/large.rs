@@ -14,7 +14,7 @@ const PIECES_MAX: usize = 4;
 
 /// An object that is being written. It becomes visible atomically, with [`Upload::finish`].
 pub struct Upload<'a> {
-    place: &'a Destination,
+    destination: &'a Destination,
     path: String,
     writer: WriteMultipart,
     /// `None` for a directory.
@@ -28,7 +28,7 @@ impl Upload<'_> {
     /// A request to the destination failed, as for the other calls.
     pub async fn write(&mut self, bytes: Bytes) -> Result<(), Error> {
         let pieces = if self.link.as_ref().is_none_or(LinkSpeed::is_fast) { PIECES_MAX } else { 1 };
-        self.writer.wait_for_capacity(pieces).await.map_err(|error| self.place.failed(&self.path, error))?;
+        self.writer.wait_for_capacity(pieces).await.map_err(|error| self.destination.failed(&self.path, error))?;
         self.writer.put(bytes);
         Ok(())
     }
@@ -36,11 +36,11 @@ impl Upload<'_> {
     /// # Errors
     /// A request to the destination failed; the object then does not exist.
     pub async fn finish(self) -> Result<(), Error> {
-        let Upload { place, path, writer, .. } = self;
-        place.check().await?;
+        let Upload { destination, path, writer, .. } = self;
+        destination.check().await?;
         let finished = writer.finish().await;
-        place.check().await?;
-        finished.map(|_| ()).map_err(|error| place.failed(&path, error))
+        destination.check().await?;
+        finished.map(|_| ()).map_err(|error| destination.failed(&path, error))
     }
 
     /// Aborts the upload and removes its data. Data that cannot be removed only wastes space.
@@ -63,7 +63,7 @@ impl Destination {
         };
         let begun = begun.map_err(|error| self.failed(path, error))?;
         let writer = WriteMultipart::new_with_chunk_size(begun, PIECE_BYTES);
-        Ok(Upload { place: self, path: path.to_owned(), writer, link: self.bucket.is_some().then_some(link) })
+        Ok(Upload { destination: self, path: path.to_owned(), writer, link: self.bucket.is_some().then_some(link) })
     }
 
     /// The length of an object in bytes.
@@ -96,24 +96,24 @@ mod tests {
 
     #[tokio::test]
     async fn a_multipart_object_is_written_atomically() {
-        let folder = tempfile::tempdir().unwrap();
+        let dir = tempfile::tempdir().unwrap();
         let patience = Duration::from_secs(1);
         let access = Access { environment: BTreeMap::new(), instance_credentials: false, patience, tell: |_| {} };
-        let place = Destination::open(&format!("file://{}", folder.path().display()), &access).unwrap();
+        let destination = Destination::open(&format!("file://{}", dir.path().display()), &access).unwrap();
         let whole: Vec<u8> = (0..PIECE_BYTES * 2 + 5).map(|at| (at % 251) as u8).collect();
-        let mut upload = place.upload("a/large").await.unwrap();
+        let mut upload = destination.upload("a/large").await.unwrap();
         for bytes in whole.chunks(3 << 20) {
             upload.write(Bytes::copy_from_slice(bytes)).await.unwrap();
         }
-        assert!(matches!(place.length("a/large").await, Err(Error::Missing { .. })));
+        assert!(matches!(destination.length("a/large").await, Err(Error::Missing { .. })));
         upload.finish().await.unwrap();
-        let length = place.length("a/large").await.unwrap();
+        let length = destination.length("a/large").await.unwrap();
         assert_eq!(length, whole.len() as u64);
-        let pieces: Vec<Bytes> = place.download("a/large", length).try_collect().await.unwrap();
+        let pieces: Vec<Bytes> = destination.download("a/large", length).try_collect().await.unwrap();
         assert!(pieces.len() == 3 && pieces.concat() == whole);
-        let mut upload = place.upload("a/other").await.unwrap();
+        let mut upload = destination.upload("a/other").await.unwrap();
         upload.write(Bytes::from_static(b"half")).await.unwrap();
         upload.give_up().await;
-        assert!(matches!(place.length("a/other").await, Err(Error::Missing { .. })));
+        assert!(matches!(destination.length("a/other").await, Err(Error::Missing { .. })));
     }
 }

@@ -10,27 +10,27 @@ use super::Error;
 /// The directory of a destination that is not a bucket.
 #[derive(Debug)]
 pub(super) struct Local {
-    pub folder: PathBuf,
+    pub dir: PathBuf,
     /// A subdirectory that is never deleted while the destination is in use.
     known: OnceLock<PathBuf>,
 }
 
 impl Local {
-    pub fn new(folder: PathBuf) -> Local {
-        Local { folder, known: OnceLock::new() }
+    pub fn new(dir: PathBuf) -> Local {
+        Local { dir, known: OnceLock::new() }
     }
 
     /// Requires this subdirectory to exist from now on. Only the first call has an effect.
     pub fn expect(&self, below: &str) {
-        self.known.get_or_init(|| self.folder.join(below));
+        self.known.get_or_init(|| self.dir.join(below));
     }
 
     /// # Errors
     /// `Gone`. Other problems with the directory surface when it is used.
     pub async fn check(&self) -> Result<(), Error> {
-        let folder = self.known.get().unwrap_or(&self.folder);
-        match tokio::fs::metadata(folder).await {
-            Err(error) if error.kind() == ErrorKind::NotFound => Err(Error::Gone { folder: folder.clone() }),
+        let dir = self.known.get().unwrap_or(&self.dir);
+        match tokio::fs::metadata(dir).await {
+            Err(error) if error.kind() == ErrorKind::NotFound => Err(Error::Gone { folder: dir.clone() }),
             _ => Ok(()),
         }
     }
@@ -55,20 +55,20 @@ mod tests {
             let name = |what: &str| root.path().join(format!("{what}{number}"));
             let (volume, unmounted) = (name("volume"), name("unmounted"));
             fs::create_dir_all(volume.join(below)).unwrap();
-            let place = Destination::open(&format!("file://{}", volume.join(below).display()), &access).unwrap();
-            place.put("cluster/disks/a", Vec::new()).await.unwrap();
-            place.expect("cluster/disks");
-            let mut upload = place.upload("cluster/etcd/a.db").await.unwrap();
+            let destination = Destination::open(&format!("file://{}", volume.join(below).display()), &access).unwrap();
+            destination.put("cluster/disks/a", Vec::new()).await.unwrap();
+            destination.expect("cluster/disks");
+            let mut upload = destination.upload("cluster/etcd/a.db").await.unwrap();
             upload.write(Bytes::from_static(b"half")).await.unwrap();
             fs::rename(&volume, &unmounted).unwrap();
             fs::create_dir(&volume).unwrap();
             for failed in [
-                place.put("cluster/log/a", Vec::new()).await,
-                place.delete("cluster/disks/a").await,
-                place.get("cluster/disks/a").await.map(drop),
-                place.list("cluster/log").await.map(drop),
-                place.folders().await.map(drop),
-                place.upload("cluster/etcd/b.db").await.map(drop),
+                destination.put("cluster/log/a", Vec::new()).await,
+                destination.delete("cluster/disks/a").await,
+                destination.get("cluster/disks/a").await.map(drop),
+                destination.list("cluster/log").await.map(drop),
+                destination.dirs().await.map(drop),
+                destination.upload("cluster/etcd/b.db").await.map(drop),
                 upload.finish().await,
             ] {
                 assert!(matches!(failed, Err(Error::Gone { .. })), "{below:?}: {failed:?}");
@@ -76,11 +76,11 @@ mod tests {
             assert_eq!(fs::read_dir(&volume).unwrap().count(), 0, "{below:?}");
             // Simulate a write that was in flight during the unmount.
             fs::create_dir_all(volume.join(below).join("cluster/log")).unwrap();
-            assert!(matches!(place.put("cluster/log/a", Vec::new()).await, Err(Error::Gone { .. })), "{below:?}");
+            assert!(matches!(destination.put("cluster/log/a", Vec::new()).await, Err(Error::Gone { .. })), "{below:?}");
             fs::remove_dir_all(&volume).unwrap();
             fs::rename(&unmounted, &volume).unwrap();
-            place.put("cluster/log/a", Vec::new()).await.unwrap();
-            assert_eq!(place.list("cluster/log").await.unwrap().len(), 1, "{below:?}");
+            destination.put("cluster/log/a", Vec::new()).await.unwrap();
+            assert_eq!(destination.list("cluster/log").await.unwrap().len(), 1, "{below:?}");
         }
     }
 }

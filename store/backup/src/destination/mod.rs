@@ -137,7 +137,7 @@ pub struct Destination {
     root: Path,
     url: String,
     /// The directory, if the destination is not a bucket.
-    folder: Option<Local>,
+    dir: Option<Local>,
     tell: fn(&str),
 }
 
@@ -168,12 +168,12 @@ impl Destination {
         let attempts = Arc::new(Attempts::new(url, access));
         let (store, bucket, root): (Arc<dyn ObjectStore>, _, _) = match parsed.scheme() {
             "file" => {
-                let folder = parsed.to_file_path().map_err(|()| unknown())?;
-                if !folder.is_dir() {
-                    return Err(Error::NoFolder { folder });
+                let dir = parsed.to_file_path().map_err(|()| unknown())?;
+                if !dir.is_dir() {
+                    return Err(Error::NoFolder { folder: dir });
                 }
-                let store = LocalFileSystem::new_with_prefix(&folder);
-                kept_in = Some(folder);
+                let store = LocalFileSystem::new_with_prefix(&dir);
+                kept_in = Some(dir);
                 let store = store.map_err(|source| Error::Settings { url: url.to_owned(), source })?;
                 (Arc::new(store.with_fsync(true)), None, Path::default())
             }
@@ -190,7 +190,7 @@ impl Destination {
             _ => return Err(unknown()),
         };
         let url = url.trim_end_matches('/').to_owned();
-        Ok(Destination { store, bucket, attempts, root, url, folder: kept_in.map(Local::new), tell: access.tell })
+        Ok(Destination { store, bucket, attempts, root, url, dir: kept_in.map(Local::new), tell: access.tell })
     }
 
     pub fn url(&self) -> &str {
@@ -203,21 +203,21 @@ impl Destination {
 
     /// Makes every later call fail if this subdirectory does not exist. Has no effect on a bucket.
     pub(crate) fn expect(&self, below: &str) {
-        if let Some(folder) = &self.folder {
-            folder.expect(below);
+        if let Some(dir) = &self.dir {
+            dir.expect(below);
         }
     }
 
     /// Fails if the destination is a directory whose volume was unmounted.
     async fn check(&self) -> Result<(), Error> {
-        match &self.folder {
-            Some(folder) => folder.check().await,
+        match &self.dir {
+            Some(dir) => dir.check().await,
             None => Ok(()),
         }
     }
 
     /// Shows a notice to the waiting user.
-    pub(crate) fn tell(&self, text: &str) {
+    pub(crate) fn report(&self, text: &str) {
         (self.tell)(text);
     }
 
@@ -232,9 +232,9 @@ impl Destination {
 
     /// Removes incomplete objects that killed processes left below a directory, if they are older than `kept`.
     pub(crate) async fn remove_leftovers(&self, below: &str, kept: Duration) {
-        let Some(folder) = self.folder.as_ref().map(|local| local.folder.join(below)) else { return };
+        let Some(dir) = self.dir.as_ref().map(|local| local.dir.join(below)) else { return };
         // Files that cannot be removed only waste disk space.
-        let _ = tokio::task::spawn_blocking(move || leftovers::remove(&folder, kept)).await;
+        let _ = tokio::task::spawn_blocking(move || leftovers::remove(&dir, kept)).await;
     }
 
     /// Writes an object durably and atomically.
@@ -274,17 +274,17 @@ impl Destination {
     ///
     /// # Errors
     /// A request to the destination failed. A missing directory is not an error: the result is empty.
-    pub async fn list(&self, folder: &str) -> Result<Vec<ObjectInfo>, Error> {
-        self.listed(folder, || self.store.list(Some(&self.path(folder)))).await
+    pub async fn list(&self, dir: &str) -> Result<Vec<ObjectInfo>, Error> {
+        self.listed(dir, || self.store.list(Some(&self.path(dir)))).await
     }
 
     /// Like [`Destination::list`], but only names after this one. Buckets skip the earlier names, however many there are.
     ///
     /// # Errors
     /// As [`Destination::list`].
-    pub(crate) async fn list_after(&self, folder: &str, name: &str) -> Result<Vec<ObjectInfo>, Error> {
-        let after = self.path(&format!("{folder}/{name}"));
-        let mut found = self.listed(folder, || self.store.list_with_offset(Some(&self.path(folder)), &after)).await?;
+    pub(crate) async fn list_after(&self, dir: &str, name: &str) -> Result<Vec<ObjectInfo>, Error> {
+        let after = self.path(&format!("{dir}/{name}"));
+        let mut found = self.listed(dir, || self.store.list_with_offset(Some(&self.path(dir)), &after)).await?;
         // Not every server supports this parameter.
         found.retain(|found| found.name.as_str() > name);
         Ok(found)
@@ -292,10 +292,10 @@ impl Destination {
 
     async fn listed(
         &self,
-        folder: &str,
+        dir: &str,
         objects: impl Fn() -> BoxStream<'static, Result<ObjectMeta, Failure>>,
     ) -> Result<Vec<ObjectInfo>, Error> {
-        let below = self.path(folder);
+        let below = self.path(dir);
         let found = |meta: ObjectMeta| {
             let names = meta.location.prefix_match(&below)?.map(|part| AsRef::<str>::as_ref(&part).to_owned());
             let names: Vec<String> = names.collect();
@@ -305,7 +305,7 @@ impl Destination {
         let list = || objects().try_filter_map(|meta| std::future::ready(Ok(found(meta)))).try_collect();
         let listed: Result<Vec<ObjectInfo>, Failure> = self.attempts.run(list).await;
         self.check().await?;
-        let mut listed = listed.map_err(|error| self.failed(folder, error))?;
+        let mut listed = listed.map_err(|error| self.failed(dir, error))?;
         listed.sort_by(|a, b| a.name.cmp(&b.name));
         Ok(listed)
     }
@@ -314,7 +314,7 @@ impl Destination {
     ///
     /// # Errors
     /// A request to the destination failed.
-    pub async fn folders(&self) -> Result<Vec<String>, Error> {
+    pub async fn dirs(&self) -> Result<Vec<String>, Error> {
         let top = Some(&self.root).filter(|root| root.parts_count() > 0);
         let listed = self.attempts.run(|| self.store.list_with_delimiter(top)).await;
         self.check().await?;
@@ -356,7 +356,7 @@ mod tests {
             ("az://container/prefix", &[account, ("AZURE_STORAGE_SAS_TOKEN", "sv=1&sig=x")], None),
         ] {
             match (Destination::open(url, &access(variables)), lacks) {
-                (Ok(place), None) => assert_eq!(place.url(), url),
+                (Ok(destination), None) => assert_eq!(destination.url(), url),
                 (Err(error @ Error::NoCredentials { .. }), Some(lacks)) => {
                     assert!(error.to_string().contains(lacks), "{error}");
                 }
@@ -403,21 +403,21 @@ mod tests {
 
     #[tokio::test]
     async fn a_directory_stores_lists_and_deletes_objects() {
-        let folder = tempfile::tempdir().unwrap();
-        let place = Destination::open(&format!("file://{}", folder.path().display()), &access(&[])).unwrap();
-        assert_eq!((place.list("a").await.unwrap(), place.folders().await.unwrap()), (vec![], vec![]));
+        let dir = tempfile::tempdir().unwrap();
+        let destination = Destination::open(&format!("file://{}", dir.path().display()), &access(&[])).unwrap();
+        assert_eq!((destination.list("a").await.unwrap(), destination.dirs().await.unwrap()), (vec![], vec![]));
         for name in ["b/2", "b/1", "c"] {
-            place.put(&format!("a/{name}"), name.into()).await.unwrap();
+            destination.put(&format!("a/{name}"), name.into()).await.unwrap();
         }
-        let names: Vec<String> = place.list("a").await.unwrap().into_iter().map(|found| found.name).collect();
+        let names: Vec<String> = destination.list("a").await.unwrap().into_iter().map(|found| found.name).collect();
         assert_eq!(names, ["b/1", "b/2", "c"]);
-        let after = place.list_after("a/b", "1").await.unwrap();
+        let after = destination.list_after("a/b", "1").await.unwrap();
         assert_eq!(after.into_iter().map(|found| found.name).collect::<Vec<_>>(), ["2"]);
-        assert_eq!(place.folders().await.unwrap(), ["a"]);
-        assert_eq!(place.get("a/b/1").await.unwrap(), "b/1");
+        assert_eq!(destination.dirs().await.unwrap(), ["a"]);
+        assert_eq!(destination.get("a/b/1").await.unwrap(), "b/1");
         for _ in 0..2 {
-            place.delete("a/b/1").await.unwrap();
+            destination.delete("a/b/1").await.unwrap();
         }
-        assert!(matches!(place.get("a/b/1").await, Err(Error::Missing { path, .. }) if path == "a/b/1"));
+        assert!(matches!(destination.get("a/b/1").await, Err(Error::Missing { path, .. }) if path == "a/b/1"));
     }
 }

@@ -27,8 +27,9 @@ async fn read(cloud: &str, shown: &Certificate, key: &KeyPair, trusted: Option<&
     let server = Server::start_with(Some(config.into()), |_, request, body| success(request, body)).await;
     let bundle = NamedTempFile::new().unwrap();
     std::fs::write(&bundle, trusted.map(Certificate::pem).unwrap_or_default()).unwrap();
-    let place = server.place_with(cloud, Duration::ZERO, &[("AWS_CA_BUNDLE", bundle.path().to_str().unwrap())]);
-    place.get("a").await.map(drop)
+    let destination =
+        server.destination_with(cloud, Duration::ZERO, &[("AWS_CA_BUNDLE", bundle.path().to_str().unwrap())]);
+    destination.get("a").await.map(drop)
 }
 
 #[tokio::test]

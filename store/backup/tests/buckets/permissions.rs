@@ -20,7 +20,7 @@ fn with_web_identity(bucket: &Server, token: &NamedTempFile, sts: &str, retry_ti
         ("AWS_WEB_IDENTITY_TOKEN_FILE", token.path().to_str().unwrap()),
         ("AWS_ENDPOINT_URL_STS", sts),
     ];
-    bucket.place_with("s3", retry_timeout, &variables)
+    bucket.destination_with("s3", retry_timeout, &variables)
 }
 
 #[tokio::test]
@@ -54,9 +54,13 @@ async fn a_rejected_web_identity_is_reported_without_the_token() {
 }
 
 /// The errors of all ways to read the object `a/b`.
-async fn read_errors(place: &Destination) -> [Error; 3] {
-    let download = place.download("a/b", 1).try_collect::<Vec<_>>();
-    [place.get("a/b").await.unwrap_err(), place.length("a/b").await.unwrap_err(), download.await.unwrap_err()]
+async fn read_errors(destination: &Destination) -> [Error; 3] {
+    let download = destination.download("a/b", 1).try_collect::<Vec<_>>();
+    [
+        destination.get("a/b").await.unwrap_err(),
+        destination.length("a/b").await.unwrap_err(),
+        download.await.unwrap_err(),
+    ]
 }
 
 /// A bucket that denies everything except listings below the prefix, which show these keys.
@@ -70,11 +74,11 @@ async fn listing_only(keys: &'static [&'static str]) -> Server {
 #[tokio::test]
 async fn a_denied_object_is_missing_if_a_listing_does_not_contain_it() {
     for cloud in ["s3", "gs"] {
-        let place = listing_only(&["prefix/a/bc"]).await.place(cloud, LONG);
-        for error in read_errors(&place).await {
+        let destination = listing_only(&["prefix/a/bc"]).await.destination(cloud, LONG);
+        for error in read_errors(&destination).await {
             assert!(matches!(&error, Error::Missing { path, .. } if path == "a/b"), "{cloud}: {error}");
         }
-        place.delete("a/b").await.unwrap();
+        destination.delete("a/b").await.unwrap();
     }
 }
 
@@ -82,15 +86,15 @@ async fn a_denied_object_is_missing_if_a_listing_does_not_contain_it() {
 async fn a_denied_object_is_not_missing_if_it_is_listed_or_the_listing_fails() {
     let denying = Server::start(|_, _, _| async { error(403, "AccessDenied") }).await;
     for server in [listing_only(&["prefix/a/b"]).await, denying] {
-        let place = server.place("s3", LONG);
-        for error in read_errors(&place).await.into_iter().chain([place.delete("a/b").await.unwrap_err()]) {
+        let destination = server.destination("s3", LONG);
+        for error in read_errors(&destination).await.into_iter().chain([destination.delete("a/b").await.unwrap_err()]) {
             assert!(matches!(&error, Error::Refused { path, .. } if path == "a/b"), "{error}");
         }
     }
     let failing = Server::start(|_, request, _| async move {
         if asks(&request, "list-type") { error(503, "SlowDown") } else { error(403, "AccessDenied") }
     });
-    for error in read_errors(&failing.await.place("s3", Duration::ZERO)).await {
+    for error in read_errors(&failing.await.destination("s3", Duration::ZERO)).await {
         assert!(matches!(error, Error::Failed { .. }), "{error}");
     }
 }
@@ -104,7 +108,7 @@ async fn an_object_that_is_created_between_the_read_and_the_listing_is_read() {
             _ => success(request, body).await,
         }
     });
-    assert_eq!(server.await.place("s3", LONG).get("a").await.unwrap(), CONTENT);
+    assert_eq!(server.await.destination("s3", LONG).get("a").await.unwrap(), CONTENT);
 }
 
 #[tokio::test]
@@ -126,7 +130,7 @@ async fn a_deletion_that_azure_denies_names_the_cause_and_the_remedy() {
                 error(403, "AuthorizationPermissionMismatch")
             }
         });
-        let error = server.await.place("az", LONG).delete("a").await.unwrap_err();
+        let error = server.await.destination("az", LONG).delete("a").await.unwrap_err();
         let Error::Refused { answer, .. } = &error else { panic!("{error}") };
         let (status, reason) = status_line.split_once(' ').unwrap();
         assert!(answer.to_string().starts_with(status) && answer.to_string().ends_with(reason), "{error}");
@@ -139,8 +143,8 @@ async fn a_deletion_is_retried_while_azure_is_busy() {
     const BUSY: &str = "503 The server is busy.";
     let server = Server::start(|number, _, _| async move { batch(if number < 3 { BUSY } else { "202 Accepted" }) });
     let server = server.await;
-    let error = server.place("az", Duration::ZERO).delete("a").await.unwrap_err().to_string();
+    let error = server.destination("az", Duration::ZERO).delete("a").await.unwrap_err().to_string();
     assert!(error.contains("failed at a: 503 Service Unavailable, The server is busy.\nRetry when"), "{error}");
-    server.place("az", LONG).delete("a").await.unwrap();
+    server.destination("az", LONG).delete("a").await.unwrap();
     assert_eq!(server.requests(), 4);
 }

@@ -83,12 +83,12 @@ impl Server {
     }
 
     /// The destination `CLOUD://bucket/prefix` on this server.
-    pub fn place(&self, cloud: &str, retry_timeout: Duration) -> Destination {
-        self.place_with(cloud, retry_timeout, &[])
+    pub fn destination(&self, cloud: &str, retry_timeout: Duration) -> Destination {
+        self.destination_with(cloud, retry_timeout, &[])
     }
 
     /// The same with more variables. An empty value removes a variable.
-    pub fn place_with(&self, cloud: &str, retry_timeout: Duration, more: &[(&str, &str)]) -> Destination {
+    pub fn destination_with(&self, cloud: &str, retry_timeout: Duration, more: &[(&str, &str)]) -> Destination {
         let google = r#"{"private_key": "", "private_key_id": "", "client_email": "", "disable_oauth": true}"#;
         let variables = [
             ("AWS_ENDPOINT_URL", self.url.as_str()),

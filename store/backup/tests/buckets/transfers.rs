@@ -36,8 +36,8 @@ async fn stalling_after(bytes: usize, reply: Reply) -> Reply {
     streamed(reply, |body| stream::iter([body.slice(..bytes.min(body.len()))]).chain(stream::pending())).await
 }
 
-async fn upload(place: &Destination, content: Vec<u8>) -> Result<(), Error> {
-    let mut upload = place.upload("a").await?;
+async fn upload(destination: &Destination, content: Vec<u8>) -> Result<(), Error> {
+    let mut upload = destination.upload("a").await?;
     upload.write(content.into()).await?;
     upload.finish().await
 }
@@ -53,8 +53,12 @@ async fn an_upload_takes_as_long_as_the_link_needs() {
             success(request, body).await
         });
         // Without retries, the idle timeout is one second.
-        let place = server.await.place(cloud, Duration::ZERO);
-        let done = if is_multipart { upload(&place, vec![7; size]).await } else { place.put("a", vec![7; size]).await };
+        let destination = server.await.destination(cloud, Duration::ZERO);
+        let done = if is_multipart {
+            upload(&destination, vec![7; size]).await
+        } else {
+            destination.put("a", vec![7; size]).await
+        };
         done.unwrap();
     }))
     .await;
@@ -68,8 +72,8 @@ async fn a_download_takes_as_long_as_the_link_needs() {
             stream::iter(body).zip(ticks).map(|(byte, _)| Bytes::from(vec![byte]))
         };
         let server = Server::start(move |_, request, _| streamed(object(&request, CONTENT), bytewise)).await;
-        let place = server.place(cloud, Duration::ZERO);
-        let (whole, pieces) = tokio::join!(place.get("a"), place.download("a", 26).try_collect::<Vec<_>>());
+        let destination = server.destination(cloud, Duration::ZERO);
+        let (whole, pieces) = tokio::join!(destination.get("a"), destination.download("a", 26).try_collect::<Vec<_>>());
         assert_eq!(whole.unwrap(), CONTENT);
         assert_eq!(pieces.unwrap(), [CONTENT]);
     }))
@@ -90,15 +94,15 @@ async fn every_kind_of_request_is_retried_after_a_stall() {
                 _ => reply,
             }
         });
-        let place = server.await.place(cloud, SECOND);
+        let destination = server.await.destination(cloud, SECOND);
         let done = match kind {
-            "put" => place.put("a", vec![7]).await,
-            "get" => place.get("a").await.map(|content| assert_eq!(content, CONTENT)),
-            "length" => place.length("a").await.map(drop),
-            "delete" => place.delete("a").await,
-            "list" => place.list("a").await.map(drop),
-            "folders" => place.folders().await.map(drop),
-            _ => upload(&place, vec![7]).await,
+            "put" => destination.put("a", vec![7]).await,
+            "get" => destination.get("a").await.map(|content| assert_eq!(content, CONTENT)),
+            "length" => destination.length("a").await.map(drop),
+            "delete" => destination.delete("a").await,
+            "list" => destination.list("a").await.map(drop),
+            "folders" => destination.dirs().await.map(drop),
+            _ => upload(&destination, vec![7]).await,
         };
         assert!(done.is_ok(), "{cloud} {kind} {is_in_body}: {done:?}");
     }))
@@ -120,7 +124,7 @@ async fn an_upload_is_retried_when_the_server_stops_reading_or_fails_after_a_lon
             }
         })
         .await;
-        server.place("s3", SECOND).put("a", vec![7; SIZE]).await.unwrap();
+        server.destination("s3", SECOND).put("a", vec![7; SIZE]).await.unwrap();
         assert_eq!(server.requests(), 2);
     }))
     .await;
@@ -136,7 +140,7 @@ async fn a_download_that_keeps_stalling_resumes_and_never_mixes_two_versions() {
             reply.headers_mut().insert("etag", e_tag.parse().unwrap());
             stalling_after(if number == 0 { 8 } else { 10 }, reply)
         });
-        assert_eq!(server.await.place("s3", SECOND).get("a").await.unwrap(), expected);
+        assert_eq!(server.await.destination("s3", SECOND).get("a").await.unwrap(), expected);
     }))
     .await;
 }
@@ -144,7 +148,7 @@ async fn a_download_that_keeps_stalling_resumes_and_never_mixes_two_versions() {
 #[tokio::test]
 async fn a_server_that_always_stalls_fails_the_request_after_a_retry() {
     let server = Server::start(|_, _, _| pending()).await;
-    let error = server.place("s3", SECOND).get("a").await.unwrap_err();
+    let error = server.destination("s3", SECOND).get("a").await.unwrap_err();
     assert!(matches!(error, Error::Failed { .. }) && error.to_string().contains("no progress for 1 s"), "{error}");
     assert_eq!(server.requests(), 2);
 }
@@ -154,7 +158,7 @@ async fn only_transient_errors_are_retried() {
     for (status, is_retried) in [(500, true), (503, true), (429, true), (408, true), (400, false), (403, false)] {
         let server = Server::start(move |number, _, _| async move { reply(if number < 2 { status } else { 200 }, "") });
         let server = server.await;
-        let done = server.place("s3", LONG).put("a", Vec::new()).await;
+        let done = server.destination("s3", LONG).put("a", Vec::new()).await;
         assert_eq!((done.is_ok(), server.requests()), (is_retried, if is_retried { 3 } else { 1 }), "{status}");
     }
 }

@@ -69,7 +69,7 @@ struct Counts {
 struct World {
     random: ChaCha8Rng,
     directory: TempDir,
-    place: Arc<Destination>,
+    destination: Arc<Destination>,
     clock_ms: i64,
     cluster: Cluster,
     copy: Cluster,
@@ -100,7 +100,8 @@ impl World {
             patience: Duration::ZERO,
             tell: |_| {},
         };
-        let place = Arc::new(Destination::open(&format!("file://{}", directory.path().display()), &access).unwrap());
+        let destination =
+            Arc::new(Destination::open(&format!("file://{}", directory.path().display()), &access).unwrap());
         let clock_ms = 1_700_000_000_000;
         let (cluster, random) = (Cluster::new(0, clock_ms), ChaCha8Rng::seed_from_u64(seed));
         let (copy, followers, histories) = (cluster.clone(), Vec::new(), BTreeMap::new());
@@ -113,7 +114,7 @@ impl World {
         World {
             random,
             directory,
-            place,
+            destination,
             clock_ms,
             cluster,
             copy,
@@ -197,7 +198,7 @@ impl World {
             Err(ReadError::Diverged(_)) => Ok(Lookup::Diverged),
             Err(error) => panic!("{error}"),
         };
-        let resumed = Resume::of(&self.place, None, &self.cluster.begin(self.clock_ms), lookup).await;
+        let resumed = Resume::of(&self.destination, None, &self.cluster.begin(self.clock_ms), lookup).await;
         let stored = self.histories.get(&self.cluster.timeline());
         let is_rolled_back = stored.is_some_and(|stored| !self.cluster.moments.starts_with(&stored.moments));
         match resumed {
@@ -218,7 +219,7 @@ impl World {
 
     async fn create(&mut self) {
         let blocks = stream::iter(self.cluster.blocks(self.clock_ms).into_iter().map(Ok));
-        let created = create(&self.place, None, Timestamp::now(), blocks, |_| {}).await.unwrap();
+        let created = create(&self.destination, None, Timestamp::now(), blocks, |_| {}).await.unwrap();
         self.names.push((created.name, self.cluster.last().clone()));
         let backup = (self.cluster.last().clone(), self.clock_ms);
         self.note_stored().backups.push(backup);
@@ -229,7 +230,7 @@ impl World {
     async fn start_follower(&mut self, counts: &mut Counts) {
         let Some(resume) = self.resume(counts).await else { return };
         let begin = self.cluster.begin(self.clock_ms);
-        let archive = archive_of(&self.place, None, &begin, Timestamp::now()).await.unwrap();
+        let archive = archive_of(&self.destination, None, &begin, Timestamp::now()).await.unwrap();
         enter(&archive, &begin).await.unwrap();
         if !resume.is_restorable {
             resume.head.store(&archive).await;
@@ -271,7 +272,7 @@ impl World {
 
     async fn merge_and_prune(&mut self) {
         let Some((timeline, _)) = self.current else { return };
-        let catalog = Catalog::load(&self.place, None).await.unwrap();
+        let catalog = Catalog::load(&self.destination, None).await.unwrap();
         let stored = catalog.timelines.iter().find(|stored| stored.timeline.id.0 == timeline).unwrap();
         let archive = catalog.archive(stored);
         merge(archive, TimelineId(timeline), 0).await.unwrap();
@@ -283,7 +284,7 @@ impl World {
         assert!(pruned.is_ok() || self.has_lost_objects, "{pruned:?}");
         self.names.clear();
         // A former timeline without backups is forgotten, and its followers are long gone.
-        let catalog = Catalog::load(&self.place, None).await.unwrap();
+        let catalog = Catalog::load(&self.destination, None).await.unwrap();
         self.histories.retain(|id, history| {
             let Some(stored) = catalog.timelines.iter().find(|stored| stored.timeline.id.0 == *id) else {
                 return false;
@@ -316,7 +317,7 @@ impl World {
     }
 
     async fn restore(&self, request: &Request) -> Result<Vec<StateBlock>, Error> {
-        let catalog = Catalog::load(&self.place, None).await?;
+        let catalog = Catalog::load(&self.destination, None).await?;
         let plan = catalog.plan(request)?.ok_or(Error::Unfinished)?;
         Replay::resolve(catalog.archive(plan.stored), plan, request).await?.blocks().try_collect().await
     }
@@ -406,7 +407,7 @@ impl World {
         let Some((current, _)) = self.current else { return };
         let request = Request { target: Target::Newest, timeline: None, allow_incomplete: true };
         let verified = async {
-            let catalog = Catalog::load(&self.place, None).await.ok()?;
+            let catalog = Catalog::load(&self.destination, None).await.ok()?;
             let plan = catalog.plan(&Request { allow_incomplete: false, ..request.clone() }).ok()??;
             let replay = Replay::whole_log(catalog.archive(plan.stored), plan).await.ok()?;
             replay.blocks().try_collect().await.ok().filter(|_| replay.faults.is_empty())

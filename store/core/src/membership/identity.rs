@@ -84,10 +84,10 @@ mod tests {
     #[test]
     fn ids_are_those_that_etcd_gives_for_its_default_flags() {
         // What `etcd` without flags prints: member 8e9e05c52164694d of cluster cdf818194e3a8c32.
-        let founded =
+        let bootstrapped =
             founding(&[("default".into(), vec!["http://localhost:2380".into()], String::new())], "etcd-cluster");
-        assert_eq!(format!("{:x}", founded.cluster_id), "cdf818194e3a8c32");
-        assert_eq!(format!("{:x}", founded.members[0].id), "8e9e05c52164694d");
+        assert_eq!(format!("{:x}", bootstrapped.cluster_id), "cdf818194e3a8c32");
+        assert_eq!(format!("{:x}", bootstrapped.members[0].id), "8e9e05c52164694d");
     }
 
     #[test]

@@ -31,7 +31,7 @@ pub(super) struct Pipeline {
     applied: Index,
     /// The membership change that is being applied.
     barrier: Option<Entry>,
-    /// The membership change that is delayed (`Node::tell_departure`), and since which tick.
+    /// The membership change that is delayed (`Node::notify_of_departure`), and since which tick.
     held: Option<(Index, u64)>,
     /// The database is corrupt: no entries are dispatched until a snapshot replaces it.
     halted: bool,
@@ -192,7 +192,7 @@ impl Node {
 
     /// Announces the commit of the next change to the voters that it removes, as soon as that is safe. Returns whether
     /// raft has messages to send.
-    pub(super) fn tell_departure(&mut self) -> bool {
+    pub(super) fn notify_of_departure(&mut self) -> bool {
         let Some(departure) = self.next_departure() else { return false };
         if self.replica.role() != Role::Leader || self.replica.tells(departure.index) || self.persists.change_commits()
         {

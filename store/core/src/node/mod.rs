@@ -424,7 +424,7 @@ impl Node {
                 self.take_persist(output.messages, output.persist, effects);
                 self.apply.push(output.committed);
             }
-            if !self.tell_departure() {
+            if !self.notify_of_departure() {
                 break;
             }
         }

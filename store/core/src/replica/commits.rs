@@ -21,11 +21,11 @@ impl Replica {
     /// Broadcasts the commit index now, because earlier messages withheld it.
     pub fn tell_commit_again(&mut self) {
         self.commit_deferred = true;
-        self.tell_commit();
+        self.announce_commit();
     }
 
     /// Sends a deferred broadcast. Call it before raft's messages are taken, and before a leadership transfer.
-    pub(super) fn tell_commit(&mut self) {
+    pub(super) fn announce_commit(&mut self) {
         if std::mem::take(&mut self.commit_deferred) && self.role() == Role::Leader {
             self.node.raft.bcast_append();
         }

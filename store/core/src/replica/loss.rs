@@ -114,7 +114,7 @@ impl Replica {
                 let snapshot = message.get_snapshot().get_metadata();
                 (snapshot.index, Some(snapshot.term))
             }
-            // See `tell_ahead`. This member may itself have been rolled back to an old copy since its report.
+            // See `report_ahead`. This member may itself have been rolled back to an old copy since its report.
             MessageType::MsgHeartbeat if message.reject && message.reject_hint < committed => {
                 (message.reject_hint + 1, None)
             }
@@ -155,7 +155,7 @@ impl Replica {
 
     /// Reports the end of this log to such followers in the next heartbeat, in a field that raft uses only in other
     /// messages. The field is never set in a cluster without a loss.
-    pub(super) fn tell_ahead(&mut self, messages: &mut [Message]) {
+    pub(super) fn report_ahead(&mut self, messages: &mut [Message]) {
         if self.log_reports.ahead.is_empty() || self.log_reports.term != self.term() {
             return;
         }

@@ -451,7 +451,7 @@ impl Replica {
 
     /// Transfers leadership. Raft aborts the transfer after one election timeout.
     pub fn transfer_leader(&mut self, to: MemberId) {
-        self.tell_commit();
+        self.announce_commit();
         self.node.transfer_leader(to);
     }
 
@@ -526,12 +526,12 @@ impl Replica {
 
     /// Returns the work that raft requests. Raft can read the entries from now on, but they are durable only after `persisted`.
     pub fn output(&mut self) -> Output {
-        self.tell_commit();
+        self.announce_commit();
         let mut ready = self.node.ready();
         let (mut messages, mut messages_after) = (ready.take_messages(), ready.take_persisted_messages());
         self.withhold(&mut messages);
         self.withhold(&mut messages_after);
-        self.tell_ahead(&mut messages);
+        self.report_ahead(&mut messages);
         let is_own = |message: &raft::eraftpb::Message| message.from == self.id();
         debug_assert!(
             messages.iter().chain(&messages_after).all(is_own),

@@ -24,15 +24,15 @@ impl Source {
 
     /// Whether all of the file is test code: below `tests/` or `benches/`, or a module that exists only under `cfg(test)`.
     fn is_test(&self) -> bool {
-        self.test_only || ["/tests/", "/benches/"].iter().any(|folder| self.path.contains(folder))
+        self.test_only || ["/tests/", "/benches/"].iter().any(|dir| self.path.contains(dir))
     }
 
     /// Where the modules stand that this file declares under `cfg(test)`: each as a file and as a folder.
     fn modules_for_tests(&self) -> Vec<String> {
-        let (folder, file) = self.path.rsplit_once('/').unwrap_or(("", &self.path));
+        let (dir, file) = self.path.rsplit_once('/').unwrap_or(("", &self.path));
         let home = match file.strip_suffix(".rs") {
-            Some("mod" | "lib" | "main") | None => folder.to_owned(),
-            Some(stem) => format!("{folder}/{stem}"),
+            Some("mod" | "lib" | "main") | None => dir.to_owned(),
+            Some(stem) => format!("{dir}/{stem}"),
         };
         let lines: Vec<&str> = self.text.lines().collect();
         let declared = lines.windows(2).filter(|window| window[0].trim() == "#[cfg(test)]").filter_map(|window| {
@@ -105,8 +105,8 @@ fn sources() -> Vec<Source> {
     found
 }
 
-fn walk(top: &Path, folder: &Path, found: &mut Vec<Source>) {
-    let mut entries: Vec<PathBuf> = fs::read_dir(folder).unwrap().map(|entry| entry.unwrap().path()).collect();
+fn walk(top: &Path, dir: &Path, found: &mut Vec<Source>) {
+    let mut entries: Vec<PathBuf> = fs::read_dir(dir).unwrap().map(|entry| entry.unwrap().path()).collect();
     entries.sort();
     for path in entries {
         let name = path.file_name().unwrap().to_string_lossy().into_owned();

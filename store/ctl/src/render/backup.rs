@@ -181,7 +181,7 @@ impl Render for Made {
     fn simple(&self, _: Style, out: &mut Vec<u8>) {
         let Created { name, manifest, parts_written, bytes_written, .. } = &self.created;
         let text = format!(
-            "Made {name}: {} keys at revision {}, {}; {parts_written} of {} parts were new, and took {}\n",
+            "Created {name}: {} keys at revision {}, {}; uploaded {parts_written} of {} parts, {}\n",
             manifest.keys,
             manifest.revision,
             size(manifest.bytes()),

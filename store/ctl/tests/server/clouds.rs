@@ -15,48 +15,52 @@ use quorate_testkit::{Process, free_address, tool_path};
 use serde_json::{Value, json};
 use tempfile::TempDir;
 
-use super::place::{Place, assert_same, revision};
+use super::destination::{TestDestination, assert_same, revision};
 use super::s3::{BUCKET, S3};
 use super::side::{Side, azurite, quoratectl};
 
 /// A bucket, with two misconfigured variants.
 struct Cloud {
-    place: Place,
+    destination: TestDestination,
     /// The same bucket with credentials that the server does not know, and the expected remedy.
-    stranger: (Place, &'static str),
+    stranger: (TestDestination, &'static str),
     /// A bucket that does not exist.
-    nowhere: Place,
+    nowhere: TestDestination,
 }
 
 fn holds_backups(cloud: &Cloud) {
-    let (mut server, place) = (Side::quorate(), &cloud.place);
+    let (mut server, destination) = (Side::quorate(), &cloud.destination);
     server.output(&["put", "a", "1"]);
-    let empty = place.refused(&server, &["list"]);
+    let empty = destination.refused(&server, &["list"]);
     assert!(empty.contains("holds no backups"), "{empty}");
-    let first = place.make(&server, &["--etcd-snapshot"]);
-    place.done(&server, &["verify"]);
+    let first = destination.make(&server, &["--etcd-snapshot"]);
+    destination.done(&server, &["verify"]);
     let (archive, name) = (first["cluster"].as_str().unwrap(), first["name"].as_str().unwrap());
-    let snapshot = Place::at(&format!("{}/{archive}/etcd/{name}.db", place.url), place.variables.clone());
+    let snapshot =
+        TestDestination::at(&format!("{}/{archive}/etcd/{name}.db", destination.url), destination.variables.clone());
     assert_eq!(snapshot.restore(&server, &["--etcd-snapshot"]).output(&["get", "a"]), "a\n1\n");
 
-    let arguments = ["backup", "follow", &place.url, "--interval=100ms"];
-    let follow = server.start_command_with(&quoratectl(), &arguments, &place.variables);
+    let arguments = ["backup", "follow", &destination.url, "--interval=100ms"];
+    let follow = server.start_command_with(&quoratectl(), &arguments, &destination.variables);
     server.output(&["put", "a", "2"]);
     let last = format!("--to-revision={}", revision(&server));
-    let mut restored = place.restore_soon(&server, &[&last, "--bump-revision=0"]);
+    let mut restored = destination.restore_soon(&server, &[&last, "--bump-revision=0"]);
     assert_same(&mut server, &mut restored);
     assert_eq!(follow.end(Signal::SIGTERM).0, Some(0));
 
-    place.make(&server, &[]);
-    place.done(&server, &["verify"]);
-    assert_eq!(place.done(&server, &["prune", "--keep=1"]), format!("Deleted {name}\n"));
-    assert_eq!(place.list(&server).len(), 1);
+    destination.make(&server, &[]);
+    destination.done(&server, &["verify"]);
+    assert_eq!(destination.done(&server, &["prune", "--keep=1"]), format!("Deleted {name}\n"));
+    assert_eq!(destination.list(&server).len(), 1);
     let gone = snapshot.try_restore(&server, &["--etcd-snapshot"]).unwrap_err();
     assert!(gone.contains("is missing in"), "{gone}");
 
     let (stranger, remedy) = &cloud.stranger;
     let refused = stranger.refused(&server, &["create", "--patience=10s"]);
-    assert!(refused.contains(&format!("{} denied a request: ", place.url)) && refused.contains(remedy), "{refused}");
+    assert!(
+        refused.contains(&format!("{} denied a request: ", destination.url)) && refused.contains(remedy),
+        "{refused}"
+    );
     assert!(!refused.contains('<') && refused.lines().count() == 2, "{refused}");
     let missing = cloud.nowhere.refused(&server, &["create", "--patience=10s"]);
     assert!(missing.contains(" failed: ") && missing.contains("Create the bucket, or correct its name"), "{missing}");
@@ -67,23 +71,23 @@ struct Server {
     _process: Process,
     /// Kept open but not read after startup; the server prints little.
     _said: BufReader<ChildStdout>,
-    folder: TempDir,
+    dir: TempDir,
 }
 
 impl Server {
     /// Starts a process that prints where it listens. `command` gets its address and a dedicated directory.
     fn start(command: impl FnOnce(&str, &Path) -> Command) -> (Server, String) {
-        let folder = tempfile::tempdir().unwrap();
+        let dir = tempfile::tempdir().unwrap();
         let address = free_address();
-        let mut command = command(&address, folder.path());
-        let mut process = Process::spawn(command.current_dir(folder.path()).stdout(Stdio::piped()));
+        let mut command = command(&address, dir.path());
+        let mut process = Process::spawn(command.current_dir(dir.path()).stdout(Stdio::piped()));
         let mut said = BufReader::new(process.stdout.take().unwrap());
         let mut line = String::new();
         while !line.contains("listens on") {
             line.clear();
             assert!(said.read_line(&mut line).unwrap() > 0, "{command:?} has ended");
         }
-        (Server { _process: process, _said: said, folder }, address)
+        (Server { _process: process, _said: said, dir }, address)
     }
 }
 
@@ -91,42 +95,45 @@ impl Server {
 fn a_bucket_of_amazon_holds_backups() {
     let s3 = S3::start();
     holds_backups(&Cloud {
-        place: Place::bucket(&s3),
-        stranger: (Place { variables: s3.variables("wrong"), ..Place::bucket(&s3) }, "Correct AWS_ACCESS_KEY_ID"),
-        nowhere: Place::at("s3://nonexistent/x", s3.variables("secret")),
+        destination: TestDestination::bucket(&s3),
+        stranger: (
+            TestDestination { variables: s3.variables("wrong"), ..TestDestination::bucket(&s3) },
+            "Correct AWS_ACCESS_KEY_ID",
+        ),
+        nowhere: TestDestination::at("s3://nonexistent/x", s3.variables("secret")),
     });
 }
 
 #[test]
 fn a_bucket_of_google_holds_backups_and_machines_of_its_cloud_need_no_key() {
-    let (server, address) = Server::start(|address, folder| {
+    let (server, address) = Server::start(|address, dir| {
         let mut command = Command::new(tool_path("fake-gcs-server"));
-        command.args(["-address", address, "-bucket", BUCKET, "-keys"]).arg(folder);
+        command.args(["-address", address, "-bucket", BUCKET, "-keys"]).arg(dir);
         command
     });
     let url = format!("gs://{BUCKET}/some/prefix");
     let with = |key: &str| {
-        let key = server.folder.path().join(key).display().to_string();
+        let key = server.dir.path().join(key).display().to_string();
         vec![("GOOGLE_BASE_URL", format!("http://{address}/")), ("GOOGLE_APPLICATION_CREDENTIALS", key)]
     };
     let cloud = Cloud {
-        place: Place::at(&url, with("account.json")),
-        stranger: (Place::at(&url, with("stranger.json")), "Correct the credentials"),
-        nowhere: Place::at("gs://nonexistent/x", with("account.json")),
+        destination: TestDestination::at(&url, with("account.json")),
+        stranger: (TestDestination::at(&url, with("stranger.json")), "Correct the credentials"),
+        nowhere: TestDestination::at("gs://nonexistent/x", with("account.json")),
     };
     holds_backups(&cloud);
 
     let client = Side::quorate();
     // The key itself may name the server, as those for emulators do.
-    let key = std::fs::read(server.folder.path().join("account.json")).unwrap();
+    let key = std::fs::read(server.dir.path().join("account.json")).unwrap();
     let mut key: Value = serde_json::from_slice(&key).unwrap();
     key["gcs_base_url"] = json!(format!("http://{address}"));
-    let named = Place::at(&url, vec![("GOOGLE_SERVICE_ACCOUNT_KEY", key.to_string())]);
-    assert_eq!(named.list(&client), cloud.place.list(&client));
+    let named = TestDestination::at(&url, vec![("GOOGLE_SERVICE_ACCOUNT_KEY", key.to_string())]);
+    assert_eq!(named.list(&client), cloud.destination.list(&client));
     // The two variables that locate the instance metadata service.
     let machine = ["GCE_METADATA_HOST", "GCE_METADATA_IP"].map(|name| (name, address.clone()));
     let without_key = [("GOOGLE_BASE_URL", format!("http://{address}"))].into_iter().chain(machine).collect();
-    let machine = Place::at(&url, without_key);
+    let machine = TestDestination::at(&url, without_key);
     assert!(machine.refused(&client, &["list"]).contains("no credentials for gs://"));
     assert_eq!(machine.done(&client, &["list", "--instance-credentials"]).lines().count(), 1);
 }
@@ -173,8 +180,8 @@ fn a_container_of_azure_holds_backups() {
         ]
     };
     holds_backups(&Cloud {
-        place: Place::at(&url, with(&keys[0])),
-        stranger: (Place::at(&url, with(&keys[1])), "Correct the credentials"),
-        nowhere: Place::at("az://nonexistent/x", with(&keys[0])),
+        destination: TestDestination::at(&url, with(&keys[0])),
+        stranger: (TestDestination::at(&url, with(&keys[1])), "Correct the credentials"),
+        nowhere: TestDestination::at("az://nonexistent/x", with(&keys[0])),
     });
 }

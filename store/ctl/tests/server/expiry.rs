@@ -11,7 +11,7 @@ use tokio::net::{TcpListener, TcpStream};
 use tokio::time::{Instant, interval, timeout};
 use tonic::Code;
 
-use super::place::PATIENCE;
+use super::destination::TIMEOUT;
 use super::s3::{BUCKET, S3};
 use super::side::quoratectl;
 
@@ -19,7 +19,7 @@ use super::side::quoratectl;
 async fn await_expiry(address: &str) {
     let credentials = Some(Credentials::Password { user: "root".to_owned(), password: "pw".to_owned() });
     let options = Options { credentials, ..Options::new([address]) };
-    let client = Client::connect_until(&options, Instant::now() + PATIENCE, |_| {}).await.unwrap();
+    let client = Client::connect_until(&options, Instant::now() + TIMEOUT, |_| {}).await.unwrap();
     let request = RangeRequest { key: "a".into(), ..RangeRequest::default() };
     let mut polls = interval(Duration::from_millis(100));
     while !client.kv().range(request.clone()).await.is_err_and(|status| status.code() == Code::Unauthenticated) {
@@ -64,7 +64,7 @@ async fn an_etcd_snapshot_is_stored_after_the_token_has_expired_during_the_backu
     let mut create = command(&["backup", "create", &format!("s3://{BUCKET}"), "--etcd-snapshot", "-w=json"]);
     create.args(["--user=root:pw", "--command-timeout=3s"]);
     create.envs(s3.variables("secret")).env("AWS_ENDPOINT_URL", endpoint);
-    let output = timeout(PATIENCE, create.output()).await.unwrap().unwrap();
+    let output = timeout(TIMEOUT, create.output()).await.unwrap().unwrap();
     assert!(output.status.success(), "{output:?}");
     let made: serde_json::Value = serde_json::from_slice(&output.stdout).unwrap();
     let (cluster, name) = (made["cluster"].as_str().unwrap(), made["name"].as_str().unwrap());

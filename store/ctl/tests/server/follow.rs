@@ -11,7 +11,7 @@ use nix::sys::signal::Signal;
 use quorate_testkit::free_address;
 use serde_json::Value;
 
-use super::place::{PATIENCE, Place, revision};
+use super::destination::{TIMEOUT, TestDestination, revision};
 use super::s3::S3;
 use super::side::{Running, Side, quoratectl};
 
@@ -26,7 +26,7 @@ fn fetch(address: &str, path: &str) -> Option<(String, Value)> {
 }
 
 fn await_response(address: &str, path: &str, holds: impl Fn(&str, &Value) -> bool) {
-    let deadline = Instant::now() + PATIENCE;
+    let deadline = Instant::now() + TIMEOUT;
     loop {
         let answer = fetch(address, path);
         if answer.as_ref().is_some_and(|(status, said)| holds(status, said)) {
@@ -37,20 +37,21 @@ fn await_response(address: &str, path: &str, holds: impl Fn(&str, &Value) -> boo
     }
 }
 
-fn start(server: &Side, place: &Place, address: &str) -> Running {
+fn start(server: &Side, destination: &TestDestination, address: &str) -> Running {
     let status = format!("--status-address={address}");
-    let arguments = ["backup", "follow", &place.url, "--interval=100ms", "--patience=10s", "--supervised", &status];
-    server.start_command_with(&quoratectl(), &arguments, &place.variables)
+    let arguments =
+        ["backup", "follow", &destination.url, "--interval=100ms", "--patience=10s", "--supervised", &status];
+    server.start_command_with(&quoratectl(), &arguments, &destination.variables)
 }
 
 #[test]
 fn following_reports_its_lag_and_exits_when_its_credentials_are_rejected() {
     let (server, mut s3) = (Side::quorate(), S3::start());
-    let mut place = Place::bucket(&s3);
+    let mut destination = TestDestination::bucket(&s3);
     server.output(&["put", "a", "before"]);
-    place.make(&server, &[]);
+    destination.make(&server, &[]);
     let address = free_address();
-    let follow = start(&server, &place, &address);
+    let follow = start(&server, &destination, &address);
     await_response(&address, "/readyz", |status, _| status.ends_with("200 OK"));
     server.output(&["put", "a", "shipped"]);
     let newest: i64 = revision(&server).parse().unwrap();
@@ -61,32 +62,33 @@ fn following_reports_its_lag_and_exits_when_its_credentials_are_rejected() {
     server.output(&["put", "a", "refused"]);
     // The signal has no effect: the process exits on its own.
     assert_eq!(follow.end(Signal::SIGCONT).0, Some(1));
-    place.variables = s3.variables("another");
-    let _follow = start(&server, &place, &address);
+    destination.variables = s3.variables("another");
+    let _follow = start(&server, &destination, &address);
     await_response(&address, "/status", |_, said| said["revision"] == newest + 1);
-    assert_eq!(place.restore(&server, &[]).output(&["get", "a"]), "a\nrefused\n");
+    assert_eq!(destination.restore(&server, &[]).output(&["get", "a"]), "a\nrefused\n");
 }
 
 #[test]
 fn following_reports_that_a_clone_took_the_destination_over() {
-    let (original, place) = (Side::quorate(), Place::folder());
+    let (original, destination) = (Side::quorate(), TestDestination::dir());
     original.output(&["put", "k", "v"]);
-    place.make(&original, &[]);
-    let clone = place.restore(&original, &[]);
-    let owner = place.make(&clone, &[])["cluster"].take();
+    destination.make(&original, &[]);
+    let clone = destination.restore(&original, &[]);
+    let owner = destination.make(&clone, &[])["cluster"].take();
     let address = free_address();
-    let _follow = start(&original, &place, &address);
+    let _follow = start(&original, &destination, &address);
     await_response(&address, "/status", |_, status| owner.is_string() && status["inventory"]["takenBy"] == owner);
 }
 
 #[test]
 fn a_time_when_follow_was_not_running_is_restored_unless_it_was_compacted() {
     for is_compacted in [false, true] {
-        let (server, place) = (Side::quorate(), Place::folder());
+        let (server, destination) = (Side::quorate(), TestDestination::dir());
         server.output(&["put", "a", "before"]);
-        let follow = || server.start_command(&quoratectl(), &["backup", "follow", &place.url, "--interval=100ms"]);
+        let follow =
+            || server.start_command(&quoratectl(), &["backup", "follow", &destination.url, "--interval=100ms"]);
         let first = follow();
-        std::fs::remove_dir_all(place.restored_soon(&server, &[])).unwrap();
+        std::fs::remove_dir_all(destination.restored_soon(&server, &[])).unwrap();
         assert_eq!(first.end(Signal::SIGTERM).0, Some(0));
         server.output(&["put", "a", "unheard"]);
         let time = format!("--to-time={}", jiff::Timestamp::now());
@@ -96,12 +98,12 @@ fn a_time_when_follow_was_not_running_is_restored_unless_it_was_compacted() {
             server.output(&["compaction", "--physical", &last]);
         }
         let _second = follow();
-        std::fs::remove_dir_all(place.restored_soon(&server, &[&format!("--to-revision={last}")])).unwrap();
+        std::fs::remove_dir_all(destination.restored_soon(&server, &[&format!("--to-revision={last}")])).unwrap();
         if is_compacted {
-            let refused = place.try_restore(&server, &[&time]).unwrap_err();
+            let refused = destination.try_restore(&server, &[&time]).unwrap_err();
             assert!(refused.contains("cannot be restored on timeline"), "{refused}");
         } else {
-            assert_eq!(place.restore(&server, &[&time]).output(&["get", "a"]), "a\nunheard\n");
+            assert_eq!(destination.restore(&server, &[&time]).output(&["get", "a"]), "a\nunheard\n");
         }
     }
 }
@@ -113,21 +115,21 @@ fn following_exits_when_the_data_directory_was_rolled_back_to_a_copy() {
         assert!(Command::new("cp").arg("-a").args([from, to]).status().unwrap().success());
     };
     let put = |server: &Side, value: &str| {
-        let deadline = Instant::now() + PATIENCE;
+        let deadline = Instant::now() + TIMEOUT;
         while !server.command(&["put", "a", value]).output().unwrap().status.success() {
             assert!(Instant::now() < deadline, "the server is not ready");
         }
     };
-    let (mut server, place, before) = (Side::quorate(), Place::folder(), tempfile::tempdir().unwrap());
+    let (mut server, destination, before) = (Side::quorate(), TestDestination::dir(), tempfile::tempdir().unwrap());
     let before = before.path().join("copy");
     put(&server, "before");
     server.restart_after(|data| copy(data, &before));
     put(&server, "after the copy");
-    let follow = server.start_command(&quoratectl(), &["backup", "follow", &place.url, "--interval=100ms"]);
-    std::fs::remove_dir_all(place.restored_soon(&server, &[])).unwrap();
+    let follow = server.start_command(&quoratectl(), &["backup", "follow", &destination.url, "--interval=100ms"]);
+    std::fs::remove_dir_all(destination.restored_soon(&server, &[])).unwrap();
     put(&server, "shipped");
     let shipped = revision(&server);
-    std::fs::remove_dir_all(place.restored_soon(&server, &[&format!("--to-revision={shipped}")])).unwrap();
+    std::fs::remove_dir_all(destination.restored_soon(&server, &[&format!("--to-revision={shipped}")])).unwrap();
     server.restart_after(|data| copy(&before, data));
     for value in ["other", "changes", "with", "these", "revisions"] {
         put(&server, value);
@@ -138,16 +140,16 @@ fn following_exits_when_the_data_directory_was_rolled_back_to_a_copy() {
 
 #[test]
 fn changes_wait_while_the_destination_volume_is_not_mounted() {
-    let (server, mut place) = (Side::quorate(), Place::folder());
-    let (volume, unmounted) = (place.folder.path().join("volume"), place.folder.path().join("unmounted"));
+    let (server, mut destination) = (Side::quorate(), TestDestination::dir());
+    let (volume, unmounted) = (destination.dir.path().join("volume"), destination.dir.path().join("unmounted"));
     std::fs::create_dir(&volume).unwrap();
-    place.url = format!("file://{}", volume.display());
+    destination.url = format!("file://{}", volume.display());
     server.output(&["put", "a", "before"]);
-    place.make(&server, &[]);
+    destination.make(&server, &[]);
     let only = |directory: &Path| std::fs::read_dir(directory).unwrap().next().unwrap().unwrap().path();
     let head = only(&only(&volume).join("timelines"));
     let (address, before) = (free_address(), std::fs::read(&head).unwrap());
-    let _follow = start(&server, &place, &address);
+    let _follow = start(&server, &destination, &address);
     server.output(&["put", "a", "stored"]);
     let newest: i64 = revision(&server).parse().unwrap();
     // The head is written after the segment. After that, no write to the directory is in flight.
@@ -161,14 +163,14 @@ fn changes_wait_while_the_destination_volume_is_not_mounted() {
     std::fs::remove_dir(&volume).expect("nothing was written there");
     std::fs::rename(&unmounted, &volume).unwrap();
     await_response(&address, "/status", |_, said| said["behindRevisions"] == 0 && said["reason"].is_null());
-    assert_eq!(place.restore(&server, &[]).output(&["get", "a"]), "a\nunmounted\n");
+    assert_eq!(destination.restore(&server, &[]).output(&["get", "a"]), "a\nunmounted\n");
 }
 
 #[test]
 fn a_backup_without_a_user_fails_with_advice_once_authentication_is_enabled() {
-    let (server, place) = (Side::quorate(), Place::folder());
-    let follow = server.command(&["backup", "follow", &place.url, "--interval=100ms"]).spawn().unwrap();
-    std::fs::remove_dir_all(place.restored_soon(&server, &[])).unwrap();
+    let (server, destination) = (Side::quorate(), TestDestination::dir());
+    let follow = server.command(&["backup", "follow", &destination.url, "--interval=100ms"]).spawn().unwrap();
+    std::fs::remove_dir_all(destination.restored_soon(&server, &[])).unwrap();
     let (root, user) = ("root:pw", "--user=root:pw");
     for arguments in [&["user", "add", root][..], &["user", "grant-role", "root", "root"], &["auth", "enable"]] {
         server.output(arguments);
@@ -178,13 +180,13 @@ fn a_backup_without_a_user_fails_with_advice_once_authentication_is_enabled() {
     let Output { status, stderr, .. } = follow.wait_with_output().unwrap();
     let ended = String::from_utf8(stderr).unwrap();
     assert_eq!(status.code(), Some(1), "{ended}");
-    for said in [ended, place.refused(&server, &["create"])] {
+    for said in [ended, destination.refused(&server, &["create"])] {
         let remedy =
             "user name is empty. The cluster has authentication enabled, and backups need a user with the role";
         assert!(said.contains(remedy) && said.contains("--user=NAME:PASSWORD"), "{said}");
     }
     server.output(&["user", "add", "guest:pw", user]);
-    let refused = place.refused(&server, &["create", "--user=guest:pw"]);
+    let refused = destination.refused(&server, &["create", "--user=guest:pw"]);
     assert!(refused.contains("permission denied. The cluster has authentication enabled"), "{refused}");
-    place.make(&server, &[user]);
+    destination.make(&server, &[user]);
 }

@@ -68,10 +68,10 @@ fn compare(name: &str, program: &Path, different: &mut BTreeSet<String>) -> (usi
     let (mut left, mut seen) = (vec![Vec::new()], (0, 0));
     while let Some(path) = left.pop() {
         let (theirs, found) = (help(program, &path), help(&ours, &path));
-        let place = [&[name.to_owned()], &path[..]].concat().join(" ");
+        let destination = [&[name.to_owned()], &path[..]].concat().join(" ");
         let usage = format!("\n  {}", [&["quoratectl".to_owned()], &path[..]].concat().join(" "));
         if !found.contains(&usage) {
-            different.insert(place);
+            different.insert(destination);
             continue;
         }
         seen.0 += 1;
@@ -79,7 +79,7 @@ fn compare(name: &str, program: &Path, different: &mut BTreeSet<String>) -> (usi
         for (flag, expected) in flags(&theirs) {
             seen.1 += 1;
             if flag != "help" && known.get(&flag) != Some(&expected) {
-                different.insert(format!("{place} --{flag}"));
+                different.insert(format!("{destination} --{flag}"));
             }
         }
         left.extend(commands(&theirs).into_iter().map(|command| [&path[..], &[command]].concat()));
@@ -94,7 +94,7 @@ fn every_command_and_flag_of_etcds_tools_is_known() {
     assert!(commands > 50 && flags > 100, "only {commands} commands and {flags} flags were found");
     let (commands, flags) = compare("etcdutl", &tool_path("etcdutl"), &mut different);
     assert!(commands > 8 && flags > 30, "only {commands} commands and {flags} flags were found");
-    let expected: BTreeSet<String> = EXCEPTIONS.iter().map(|(place, _)| (*place).to_owned()).collect();
+    let expected: BTreeSet<String> = EXCEPTIONS.iter().map(|(destination, _)| (*destination).to_owned()).collect();
     assert_eq!(different, expected, "left: the actual differences; right: the known ones");
 }
 

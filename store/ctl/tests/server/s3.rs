@@ -6,7 +6,7 @@ use std::process::{Command, Stdio};
 use std::time::Instant;
 
 use nix::sys::signal::Signal;
-use quorate_testkit::{PATIENCE, Process, free_address, tool_path};
+use quorate_testkit::{Process, TIMEOUT, free_address, tool_path};
 use tempfile::TempDir;
 
 pub const BUCKET: &str = "backups";
@@ -14,35 +14,35 @@ pub const BUCKET: &str = "backups";
 pub struct S3 {
     server: Process,
     pub address: String,
-    folder: TempDir,
+    dir: TempDir,
 }
 
 impl S3 {
     pub fn start() -> S3 {
-        let folder = tempfile::tempdir().unwrap();
+        let dir = tempfile::tempdir().unwrap();
         // Attributes are stored in a directory, because not every file system supports them.
-        std::fs::create_dir_all(folder.path().join("buckets").join(BUCKET)).unwrap();
-        std::fs::create_dir(folder.path().join("attributes")).unwrap();
+        std::fs::create_dir_all(dir.path().join("buckets").join(BUCKET)).unwrap();
+        std::fs::create_dir(dir.path().join("attributes")).unwrap();
         let address = free_address();
-        let server = S3::serve(&address, folder.path(), "secret");
-        S3 { server, address, folder }
+        let server = S3::serve(&address, dir.path(), "secret");
+        S3 { server, address, dir }
     }
 
     /// Starts it again, at the same address and with the same objects, but with another secret.
     pub fn restart(&mut self, secret: &str) {
         self.server.kill();
-        self.server = S3::serve(&self.address, self.folder.path(), secret);
+        self.server = S3::serve(&self.address, self.dir.path(), secret);
     }
 
-    fn serve(address: &str, folder: &Path, secret: &str) -> Process {
+    fn serve(address: &str, dir: &Path, secret: &str) -> Process {
         let mut command = Command::new(tool_path("versitygw"));
         command
             .args(["--access=somebody", &format!("--secret={secret}"), "--quiet", "--port", address, "posix"])
             .arg("--sidecar")
-            .arg(folder.join("attributes"))
-            .arg(folder.join("buckets"));
+            .arg(dir.join("attributes"))
+            .arg(dir.join("buckets"));
         let server = Process::spawn(command.env_clear().stdout(Stdio::null()).stderr(Stdio::null()));
-        let deadline = Instant::now() + PATIENCE;
+        let deadline = Instant::now() + TIMEOUT;
         while TcpStream::connect(address).is_err() {
             assert!(Instant::now() < deadline, "the server of S3 does not listen at {address}");
         }
@@ -60,7 +60,7 @@ impl S3 {
 
     /// The directory with the objects of the bucket.
     pub fn objects(&self) -> PathBuf {
-        self.folder.path().join("buckets").join(BUCKET)
+        self.dir.path().join("buckets").join(BUCKET)
     }
 
     /// Sends a signal, for example SIGSTOP and SIGCONT to make it slow.

@@ -9,16 +9,16 @@ use std::time::Instant;
 use nix::sys::signal::{Signal, kill};
 use nix::unistd::Pid;
 use quorate_testkit::{
-    PATIENCE, Process, cached, etcd_path, free_address, quorate_path, single_member_flags, tool_path,
+    Process, TIMEOUT, cached, etcd_path, free_address, quorate_path, single_member_flags, tool_path,
 };
 
 /// The path of a directory that does not exist yet.
-pub fn new_folder(name: &str) -> PathBuf {
+pub fn new_dir(name: &str) -> PathBuf {
     static STARTED: AtomicU32 = AtomicU32::new(0);
     let number = STARTED.fetch_add(1, Ordering::Relaxed);
-    let folder = Path::new(env!("CARGO_TARGET_TMPDIR")).join(format!("{name}-{}-{number}", std::process::id()));
-    let _ = std::fs::remove_dir_all(&folder);
-    folder
+    let dir = Path::new(env!("CARGO_TARGET_TMPDIR")).join(format!("{name}-{}-{number}", std::process::id()));
+    let _ = std::fs::remove_dir_all(&dir);
+    dir
 }
 
 /// The script of Azurite's blob service, which Node.js runs.
@@ -38,7 +38,7 @@ pub fn etcdctl() -> PathBuf {
 pub struct Side {
     program: PathBuf,
     server: Process,
-    folder: PathBuf,
+    dir: PathBuf,
     client: PathBuf,
     pub address: String,
     /// The lease from the last `lease grant`.
@@ -60,29 +60,29 @@ impl Side {
     }
 
     /// Starts Quorate on the data directory of a restore for a member `a` at [`quorate_testkit::PEER`].
-    pub fn quorate_on(folder: PathBuf) -> Side {
-        Side::start_on("quorate", &quorate_path(), &quoratectl(), folder)
+    pub fn quorate_on(dir: PathBuf) -> Side {
+        Side::start_on("quorate", &quorate_path(), &quoratectl(), dir)
     }
 
     fn start(name: &str, program: &Path, client: &Path) -> Side {
-        Side::start_on(name, program, client, new_folder(name))
+        Side::start_on(name, program, client, new_dir(name))
     }
 
-    fn start_on(name: &str, program: &Path, client: &Path, folder: PathBuf) -> Side {
+    fn start_on(name: &str, program: &Path, client: &Path, dir: PathBuf) -> Side {
         let address = free_address();
-        let server = Side::spawn(program, &folder, &address, &[]);
+        let server = Side::spawn(program, &dir, &address, &[]);
         let (program, client) = (program.to_owned(), client.to_owned());
-        let side = Side { program, server, folder, client, address, lease: String::new() };
-        let deadline = Instant::now() + PATIENCE;
+        let side = Side { program, server, dir, client, address, lease: String::new() };
+        let deadline = Instant::now() + TIMEOUT;
         while !side.command(&["endpoint", "health"]).output().unwrap().status.success() {
             assert!(Instant::now() < deadline, "{name} is not ready");
         }
         side
     }
 
-    fn spawn(program: &Path, folder: &Path, address: &str, flags: &[&str]) -> Process {
+    fn spawn(program: &Path, dir: &Path, address: &str, flags: &[&str]) -> Process {
         let mut command = Command::new(program);
-        command.args(single_member_flags(folder, &format!("http://{address}"))).args(flags);
+        command.args(single_member_flags(dir, &format!("http://{address}"))).args(flags);
         Process::spawn(command.env_clear().stdout(Stdio::null()).stderr(Stdio::null()))
     }
 
@@ -99,13 +99,13 @@ impl Side {
     /// The same with more flags.
     pub fn restart_with(&mut self, flags: &[&str], change: impl FnOnce(&Path)) {
         self.server.kill();
-        change(&self.folder);
-        self.server = Side::spawn(&self.program, &self.folder, &self.address, flags);
+        change(&self.dir);
+        self.server = Side::spawn(&self.program, &self.dir, &self.address, flags);
     }
 
     /// The server's data directory.
-    pub fn folder(&self) -> &Path {
-        &self.folder
+    pub fn dir(&self) -> &Path {
+        &self.dir
     }
 
     pub fn command(&self, arguments: &[&str]) -> Command {
@@ -201,7 +201,7 @@ fn blank_word(word: &str) -> &str {
     let number = word.trim_end_matches('.').trim_end_matches(['m', 'µ', 'n']).trim_end_matches('s');
     let number = number.trim_end_matches(['m', 'µ', 'n']);
     let is_duration = number.len() < word.len() && number.contains('.') && number.parse::<f64>().is_ok();
-    let is_id = word.len() >= 15 && word.chars().all(|c| c.is_ascii_hexdigit());
+    let is_id = word.len() >= 12 && word.chars().all(|c| c.is_ascii_hexdigit());
     match (is_duration, is_id) {
         (true, _) => "TIME",
         (_, true) => "ID",
@@ -212,7 +212,7 @@ fn blank_word(word: &str) -> &str {
 impl Drop for Side {
     fn drop(&mut self) {
         self.server.kill();
-        let _ = std::fs::remove_dir_all(&self.folder);
+        let _ = std::fs::remove_dir_all(&self.dir);
     }
 }
 

@@ -19,8 +19,8 @@ fn said(program: &Path, arguments: &[&str]) -> (Option<i32>, String, String) {
 #[test]
 fn snapshots_are_saved_and_described_as_etcds_tools_do_it() {
     let (mut ours, mut theirs) = (Side::quorate(), Side::etcd());
-    let folder = tempfile::tempdir().unwrap();
-    let file = |name: &str| folder.path().join(name).to_str().unwrap().to_owned();
+    let dir = tempfile::tempdir().unwrap();
+    let file = |name: &str| dir.path().join(name).to_str().unwrap().to_owned();
     for side in [&mut ours, &mut theirs] {
         for key in ["a", "b", "a", "c"] {
             side.run(&["put", key, "value"], "");
@@ -65,9 +65,9 @@ fn snapshots_are_saved_and_described_as_etcds_tools_do_it() {
 #[test]
 fn a_terminal_shows_the_progress_of_a_snapshot() {
     let side = Side::quorate();
-    let folder = tempfile::tempdir().unwrap();
+    let dir = tempfile::tempdir().unwrap();
     let pty = openpty(None, None).unwrap();
-    let file = folder.path().join("saved");
+    let file = dir.path().join("saved");
     let mut save = side.command(&["snapshot", "save", file.to_str().unwrap()]);
     let status = save.stderr(pty.slave).status().unwrap();
     // Close the command's copy of the terminal.
@@ -82,7 +82,7 @@ fn a_terminal_shows_the_progress_of_a_snapshot() {
 #[test]
 fn a_database_that_is_in_use_is_waited_for_and_not_read() {
     let side = Side::etcd();
-    let database = side.folder().join("member/snap/db");
+    let database = side.dir().join("member/snap/db");
     for command in [&["hashkv"][..], &["snapshot", "status"]] {
         let arguments = [command, &[database.to_str().unwrap(), "--timeout=100ms"]].concat();
         let (code, out, error) = said(&quoratectl(), &arguments);

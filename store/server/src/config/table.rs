@@ -47,7 +47,7 @@ const fn ours(name: &'static str, kind: Kind, default: &'static str, help: &'sta
 }
 
 const fn inert(name: &'static str, kind: Kind, default: &'static str, reason: &'static str) -> Flag {
-    Flag { name, kind, default, help: "Accepted for compatibility.", standing: Support::Inert(reason), since: SINCE }
+    Flag { name, kind, default, help: "Has no effect.", standing: Support::Inert(reason), since: SINCE }
 }
 
 const TLS_VERSIONS: &[&str] = &["", "TLS1.2", "TLS1.3"];
@@ -502,7 +502,7 @@ pub const GROUPS: &[Group] = &[
                 "distributed-tracing-sampling-rate",
                 Uint(1_000_000),
                 "0",
-                "Calls per million that are traced, among those whose client sends no sampling decision.",
+                "Calls per million (0 to 1000000) that are traced, among those whose client sends no sampling decision.",
             ),
         ],
     },

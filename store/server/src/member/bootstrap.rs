@@ -118,11 +118,15 @@ pub fn warn_if_alone(founding: &BootstrapMode, membership: &Membership) {
 /// different cluster, or it has re-added the member. A data directory keeps its cluster and member ids, so a wrong flag
 /// must be detected before bootstrap. A cluster that has never had a quorum is ignored, because its own flags may be
 /// the wrong ones.
-fn expecting(configurations: &[admin::Configuration], founded: (u64, MemberId), peer_urls: &[String]) -> Option<u64> {
+fn expecting(
+    configurations: &[admin::Configuration],
+    bootstrapped: (u64, MemberId),
+    peer_urls: &[String],
+) -> Option<u64> {
     let urls = |urls: &[String]| urls.iter().cloned().collect::<BTreeSet<String>>();
     let expects = |configuration: &&admin::Configuration| {
         let members = &configuration.members;
-        let is_another = |member: &admin::Member| (configuration.cluster_id, member.id) != founded;
+        let is_another = |member: &admin::Member| (configuration.cluster_id, member.id) != bootstrapped;
         members.iter().any(|member| !member.client_urls.is_empty())
             && members.iter().any(|member| urls(&member.peer_urls) == urls(peer_urls) && is_another(member))
     };

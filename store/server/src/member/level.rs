@@ -87,7 +87,10 @@ pub async fn follow_versions(store: Store) {
             && may_rise(&store.status())
             && raise(&store, feature::KNOWN).await.is_ok()
         {
-            tracing::info!(level = feature::KNOWN, "all members support this feature level; the cluster now uses it");
+            tracing::info!(
+                feature_level = feature::KNOWN,
+                "all members support this feature level; the cluster now uses it"
+            );
         }
         tokio::time::sleep(CHECK_INTERVAL).await;
     }

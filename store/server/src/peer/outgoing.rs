@@ -58,12 +58,12 @@ async fn keep_connected(peers: &Peers, id: MemberId, urls: &watch::Receiver<Vec<
                 note_verdict(peers, id, &error);
                 if failing.allows(&error.to_string(), Instant::now()) {
                     let (name, help) = (peers.name(id), error.remedy(id));
-                    let meanwhile = if route.path().is_some() {
+                    let effect = if route.path().is_some() {
                         "using the connection that the peer opened"
                     } else {
                         "the peer is unreachable"
                     };
-                    tracing::warn!(remote, name, url, %error, help, meanwhile, "cannot connect to peer");
+                    tracing::warn!(remote, name, url, %error, help, effect, "cannot connect to peer");
                 }
                 route.drop_waiting();
                 if route.has_left() {

@@ -247,7 +247,12 @@ async fn next_frame(
             }
             buffer.reserve(4 + length - buffer.len());
         }
-        if reader.read_buf(buffer).await? == 0 {
+        let read = match reader.read_buf(buffer).await {
+            // Peers close TLS connections without close_notify. The frame lengths reveal a truncation.
+            Err(error) if error.kind() == io::ErrorKind::UnexpectedEof => 0,
+            read => read?,
+        };
+        if read == 0 {
             if buffer.is_empty() {
                 return Ok(None);
             }

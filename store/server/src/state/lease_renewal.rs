@@ -48,10 +48,10 @@ impl Lessor {
         ask(store, here, Call::KeepAlive { id }, there).await
     }
 
-    /// Renews leases in a single-member cluster, where leadership needs no confirmation. Calls `tell` with each id and
+    /// Renews leases in a single-member cluster, where leadership needs no confirmation. Calls `notify` with each id and
     /// its TTL in seconds, or 0 if there is no such lease. Stops at the first lease that has to wait in `keep_alive`,
     /// and returns how many were reported.
-    pub fn keep_alive_alone(&self, store: &Store, ids: &[i64], mut tell: impl FnMut(i64, i64)) -> usize {
+    pub fn keep_alive_alone(&self, store: &Store, ids: &[i64], mut notify: impl FnMut(i64, i64)) -> usize {
         let now_ms = now_ms();
         let Some(term) = store.leads_alone() else { return 0 };
         let (mut told, mut renewed) = (0, 0);
@@ -60,9 +60,9 @@ impl Lessor {
             match state.leases.keep_alive(now_ms, now_ms, term, *id) {
                 Ok(Found::Known(ttl_seconds)) => {
                     renewed += 1;
-                    tell(*id, ttl_seconds);
+                    notify(*id, ttl_seconds);
                 }
-                Ok(Found::Missing) => tell(*id, 0),
+                Ok(Found::Missing) => notify(*id, 0),
                 Ok(Found::Expiring) | Err(OtherTerm { .. }) => break,
             }
             told += 1;

@@ -9,11 +9,11 @@ use tonic::Status;
 use super::disks::until_disks_are_known;
 use super::faults::{all_at, comes_back_by_a_snapshot};
 use super::reload_tls::{Files, ca, leaf, plane};
-use crate::lead::{lead, lose_last};
+use crate::leadership::{lead, lose_last};
 
 /// A serving cluster of three with the first member as leader, and the member ids.
-async fn three(folder: &std::path::Path) -> (Vec<Member>, Vec<u64>) {
-    let mut members = Member::static_cluster(folder, 3);
+async fn three(dir: &std::path::Path) -> (Vec<Member>, Vec<u64>) {
+    let mut members = Member::static_cluster(dir, 3);
     members.iter_mut().for_each(Member::start);
     for member in &members {
         member.put("k", "v").await;
@@ -29,8 +29,8 @@ async fn update(through: &Member, id: u64, url: &str) -> Result<(), Status> {
 
 #[tokio::test]
 async fn a_member_with_a_new_address_and_name_serves_before_its_url_is_updated() {
-    let folder = tempfile::tempdir().unwrap();
-    let (mut members, ids) = three(folder.path()).await;
+    let dir = tempfile::tempdir().unwrap();
+    let (mut members, ids) = three(dir.path()).await;
     members[2].kill();
     members[2].move_elsewhere();
     members[2].name = "renamed".to_owned();
@@ -54,8 +54,8 @@ async fn a_member_with_a_new_address_and_name_serves_before_its_url_is_updated()
 
 #[tokio::test]
 async fn a_wrong_url_of_a_running_member_keeps_the_quorum_and_can_be_reverted() {
-    let folder = tempfile::tempdir().unwrap();
-    let (mut members, ids) = three(folder.path()).await;
+    let dir = tempfile::tempdir().unwrap();
+    let (mut members, ids) = three(dir.path()).await;
     lose_last(&mut members).await;
     let wrong = format!("http://127.0.0.1:{}", free_port());
     update(&members[0], ids[1], &wrong).await.unwrap();
@@ -77,12 +77,12 @@ async fn a_wrong_url_of_a_running_member_keeps_the_quorum_and_can_be_reverted() 
 
 #[tokio::test]
 async fn peer_tls_is_enabled_member_by_member_without_losing_quorum() {
-    let folder = tempfile::tempdir().unwrap();
-    let (mut members, ids) = three(folder.path()).await;
-    let (issuer, bundle) = (ca(), folder.path().join("ca.crt"));
+    let dir = tempfile::tempdir().unwrap();
+    let (mut members, ids) = three(dir.path()).await;
+    let (issuer, bundle) = (ca(), dir.path().join("ca.crt"));
     std::fs::write(&bundle, issuer.pem()).unwrap();
     for (at, id) in ids.into_iter().enumerate() {
-        let files = Files::new(folder.path(), &format!("peer-{at}"));
+        let files = Files::new(dir.path(), &format!("peer-{at}"));
         let (certificate, key) = leaf(&issuer);
         files.write(&certificate, &key);
         members[at].secure_peers(&plane("peer-", &files, &bundle));
@@ -104,8 +104,8 @@ async fn a_follower_that_cannot_be_dialled_fetches_the_snapshot_that_it_needs() 
 /// The member lost its data, and no other member was running to reject it when it started with an empty data directory.
 #[tokio::test]
 async fn a_member_with_another_disk_id_exits_with_instructions() {
-    let folder = tempfile::tempdir().unwrap();
-    let mut members = Member::static_cluster(folder.path(), 2);
+    let dir = tempfile::tempdir().unwrap();
+    let mut members = Member::static_cluster(dir.path(), 2);
     members.iter_mut().for_each(Member::start);
     let disks = until_disks_are_known(&members[0], 2).await;
     let id = members[1].until(|_| true).await.member_id;

@@ -15,9 +15,9 @@ const OWNER: &str = "0f9b7c1e-uid";
 pub async fn found(member: &Member) -> admin::FoundResponse {
     let state = member.until_phase(Phase::AwaitingAdmission).await;
     let request = found_request(member, &state.disk_id);
-    let founded = member.admin().found(authorized(request)).await.unwrap().into_inner();
+    let bootstrapped = member.admin().found(authorized(request)).await.unwrap().into_inner();
     member.until(|state| state.role() == Role::Leader).await;
-    founded
+    bootstrapped
 }
 
 fn found_request(member: &Member, disk_id: &str) -> admin::FoundRequest {
@@ -99,9 +99,9 @@ pub async fn join(leader: &Member, joiner: &Member) -> u64 {
 }
 
 /// A two-member cluster that was bootstrapped on the first member, and the second member's id.
-pub async fn founded_pair(folder: &Path) -> (Member, Member, u64) {
-    let mut a = Member::awaiting(folder, "main-0");
-    let mut b = Member::awaiting(folder, "main-1");
+pub async fn bootstrapped_pair(dir: &Path) -> (Member, Member, u64) {
+    let mut a = Member::awaiting(dir, "main-0");
+    let mut b = Member::awaiting(dir, "main-1");
     a.start();
     b.start();
     found(&a).await;
@@ -111,16 +111,16 @@ pub async fn founded_pair(folder: &Path) -> (Member, Member, u64) {
 
 #[tokio::test]
 async fn a_cluster_is_bootstrapped_grown_to_three_and_shrunk_to_one() {
-    let folder = tempfile::tempdir().unwrap();
-    let mut members: Vec<Member> = (0..3).map(|i| Member::awaiting(folder.path(), &format!("main-{i}"))).collect();
+    let dir = tempfile::tempdir().unwrap();
+    let mut members: Vec<Member> = (0..3).map(|i| Member::awaiting(dir.path(), &format!("main-{i}"))).collect();
     members.iter_mut().for_each(Member::start);
     let [a, b, c] = &members[..] else { unreachable!("three were made") };
-    let founded = found(a).await;
+    let bootstrapped = found(a).await;
     let disk_id = a.until_phase(Phase::Running).await.disk_id;
     let again = a.admin().found(authorized(found_request(a, &disk_id))).await.unwrap().into_inner();
-    assert_eq!(again, founded, "founding again with the same content answers the same");
+    assert_eq!(again, bootstrapped, "founding again with the same content answers the same");
     let first = a.put("k", "1").await.header.unwrap();
-    assert_eq!((first.cluster_id, first.member_id), (founded.cluster_id, founded.member_id));
+    assert_eq!((first.cluster_id, first.member_id), (bootstrapped.cluster_id, bootstrapped.member_id));
     join(a, b).await;
     join(a, c).await;
     let (_, page) = a.get("/metrics");
@@ -154,8 +154,8 @@ async fn a_cluster_is_bootstrapped_grown_to_three_and_shrunk_to_one() {
 
 #[tokio::test]
 async fn an_empty_disk_is_never_admitted_under_the_id_of_another() {
-    let folder = tempfile::tempdir().unwrap();
-    let (a, mut b, id) = founded_pair(folder.path()).await;
+    let dir = tempfile::tempdir().unwrap();
+    let (a, mut b, id) = bootstrapped_pair(dir.path()).await;
     a.put("k", "v").await;
     let configuration = configuration(&a).await;
 
@@ -183,8 +183,8 @@ async fn an_empty_disk_is_never_admitted_under_the_id_of_another() {
 
 #[tokio::test]
 async fn refusals_name_what_is_wrong() {
-    let folder = tempfile::tempdir().unwrap();
-    let mut a = Member::awaiting(folder.path(), "main-0");
+    let dir = tempfile::tempdir().unwrap();
+    let mut a = Member::awaiting(dir.path(), "main-0");
     a.start();
     let disk_id = a.until_phase(Phase::AwaitingAdmission).await.disk_id;
     let good = found_request(&a, &disk_id);
@@ -224,8 +224,8 @@ fn of_owner(member: Member, uid: &str) -> Member {
 
 #[tokio::test]
 async fn a_directory_of_another_owner_runs_no_raft_until_it_is_adopted() {
-    let folder = tempfile::tempdir().unwrap();
-    let mut first = of_owner(Member::awaiting(folder.path(), "main-0"), OWNER);
+    let dir = tempfile::tempdir().unwrap();
+    let mut first = of_owner(Member::awaiting(dir.path(), "main-0"), OWNER);
     first.start();
     let state = first.until_phase(Phase::AwaitingAdmission).await;
     let foreign = admin::FoundRequest { owner_uid: "other".into(), ..found_request(&first, &state.disk_id) };

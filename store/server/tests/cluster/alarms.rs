@@ -7,9 +7,9 @@ use quorate_api::etcdserverpb::alarm_request::AlarmAction;
 use quorate_api::etcdserverpb::{self as pb, AlarmType};
 use quorate_testkit::Member;
 
-use crate::lead::lead;
+use crate::leadership::lead;
 
-const PATIENCE: Duration = Duration::from_secs(180);
+const TIMEOUT: Duration = Duration::from_secs(180);
 const LOOK_AGAIN: Duration = Duration::from_millis(20);
 
 /// The labels and values of the metric's series.
@@ -19,7 +19,7 @@ fn shown(member: &Member) -> Vec<String> {
 }
 
 async fn until_shown(members: &[Member], wanted: &[String]) {
-    let deadline = Instant::now() + PATIENCE;
+    let deadline = Instant::now() + TIMEOUT;
     for member in members {
         member.listens().await;
         while shown(member) != wanted {
@@ -36,7 +36,7 @@ pub async fn raised(member: &Member, kind: AlarmType) -> Option<Vec<u64>> {
 }
 
 pub async fn until_raised(member: &Member, kind: AlarmType, wanted: &[u64]) {
-    let deadline = Instant::now() + PATIENCE;
+    let deadline = Instant::now() + TIMEOUT;
     while raised(member, kind).await.as_deref() != Some(wanted) {
         assert!(Instant::now() < deadline, "{:?}\n{}", raised(member, kind).await, member.log());
         tokio::time::sleep(LOOK_AGAIN).await;
@@ -52,8 +52,8 @@ async fn alarm(member: &Member, action: AlarmAction, member_id: u64) {
 /// restart, and -1 when the alarm is then disarmed.
 #[tokio::test]
 async fn an_alarm_is_1_on_every_member_while_it_is_raised_also_after_a_restart_and_0_when_it_is_disarmed() {
-    let folder = tempfile::tempdir().unwrap();
-    let mut members = Member::static_cluster(folder.path(), 3);
+    let dir = tempfile::tempdir().unwrap();
+    let mut members = Member::static_cluster(dir.path(), 3);
     members.iter_mut().for_each(Member::start);
     members[0].put("key", "v").await;
     until_shown(&members, &[]).await;

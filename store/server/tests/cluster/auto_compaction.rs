@@ -5,13 +5,13 @@ use std::time::{Duration, Instant};
 use quorate_api::etcdserverpb as pb;
 use quorate_testkit::Member;
 
-use crate::lead::lead;
+use crate::leadership::lead;
 
-const PATIENCE: Duration = Duration::from_secs(180);
+const TIMEOUT: Duration = Duration::from_secs(180);
 const LOOK_AGAIN: Duration = Duration::from_millis(20);
 
 async fn until_compacted(member: &Member, revision: i64) {
-    let deadline = Instant::now() + PATIENCE;
+    let deadline = Instant::now() + TIMEOUT;
     let request = pb::RangeRequest { key: "k".into(), revision, serializable: true, ..Default::default() };
     while member.kv().range(request.clone()).await.is_ok() {
         assert!(Instant::now() < deadline, "revision {revision} is still there\n{}", member.log());
@@ -21,8 +21,8 @@ async fn until_compacted(member: &Member, revision: i64) {
 
 #[tokio::test]
 async fn old_revisions_are_compacted_automatically_also_after_a_leadership_transfer() {
-    let folder = tempfile::tempdir().unwrap();
-    let members = Member::static_cluster(folder.path(), 3).into_iter();
+    let dir = tempfile::tempdir().unwrap();
+    let members = Member::static_cluster(dir.path(), 3).into_iter();
     let mut members: Vec<Member> = members.map(|member| member.with_flag("--auto-compaction-retention=1s")).collect();
     members.iter_mut().for_each(Member::start);
     for (leads, value) in ["first", "second"].into_iter().enumerate() {

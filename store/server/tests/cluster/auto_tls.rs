@@ -14,8 +14,8 @@ fn file(member: &Member, name: &str) -> PathBuf {
 
 #[tokio::test]
 async fn three_members_with_peer_auto_tls_replicate_over_tls_and_keep_their_certificates() {
-    let folder = tempfile::tempdir().unwrap();
-    let mut members = Member::static_cluster_with_peer_auto_tls(folder.path(), 3);
+    let dir = tempfile::tempdir().unwrap();
+    let mut members = Member::static_cluster_with_peer_auto_tls(dir.path(), 3);
     members.iter_mut().for_each(Member::start);
     let revision = members[0].put("k", "v").await.header.unwrap().revision;
     for member in &members {
@@ -54,11 +54,11 @@ async fn three_members_with_peer_auto_tls_replicate_over_tls_and_keep_their_cert
 
 #[tokio::test]
 async fn a_member_without_tls_cannot_talk_to_those_with_it() {
-    let folder = tempfile::tempdir().unwrap();
-    let mut members = Member::static_cluster_with_peer_auto_tls(folder.path(), 1);
+    let dir = tempfile::tempdir().unwrap();
+    let mut members = Member::static_cluster_with_peer_auto_tls(dir.path(), 1);
     members[0].start();
     members[0].put("k", "v").await;
-    let mut plain = Member::existing(folder.path(), "plain", &[&members[0]]);
+    let mut plain = Member::existing(dir.path(), "plain", &[&members[0]]);
     plain.start();
     assert_eq!(plain.until_exit().await, Some(1));
     assert!(plain.log().contains("requires TLS"), "{}", plain.log());

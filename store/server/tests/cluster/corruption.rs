@@ -23,7 +23,7 @@ use tonic::Code;
 use crate::alarms::until_raised;
 use crate::users;
 
-const PATIENCE: Duration = Duration::from_secs(180);
+const TIMEOUT: Duration = Duration::from_secs(180);
 const LOOK_AGAIN: Duration = Duration::from_millis(50);
 /// etcd's error while writes are blocked, or it is unknown whose data is correct.
 const CORRUPT: &str = "etcdserver: corrupt cluster";
@@ -32,8 +32,8 @@ const CORRUPT: &str = "etcdserver: corrupt cluster";
 const WRONG: &str = "etcdserver: this member's data is corrupt and is not served; use another endpoint";
 
 /// Three members that run with this flag.
-fn three(folder: &Path, flag: &str) -> Vec<Member> {
-    let members = Member::static_cluster(folder, 3).into_iter();
+fn three(dir: &Path, flag: &str) -> Vec<Member> {
+    let members = Member::static_cluster(dir, 3).into_iter();
     let mut members: Vec<Member> = members.map(|member| member.with_flag(flag)).collect();
     members.iter_mut().for_each(Member::start);
     members
@@ -103,9 +103,9 @@ async fn put_an_interval(member: &Member) -> i64 {
 
 #[tokio::test]
 async fn a_diverged_member_is_identified_quarantined_and_rebuilt_by_one_call() {
-    let folder = tempfile::tempdir().unwrap();
+    let dir = tempfile::tempdir().unwrap();
     // The scrub would find it too.
-    let mut members = three(folder.path(), "--scrub-interval=0");
+    let mut members = three(dir.path(), "--scrub-interval=0");
     let revision = put_an_interval(&members[0]).await;
     let mut kv = members[0].kv();
     let id = members[2].until(|state| state.revision >= revision).await.member_id;
@@ -146,8 +146,8 @@ async fn a_diverged_member_is_identified_quarantined_and_rebuilt_by_one_call() {
 
 #[tokio::test]
 async fn two_diverged_members_serve_nothing_until_the_third_decides() {
-    let folder = tempfile::tempdir().unwrap();
-    let mut members = three(folder.path(), "--scrub-interval=0");
+    let dir = tempfile::tempdir().unwrap();
+    let mut members = three(dir.path(), "--scrub-interval=0");
     let revision = put_an_interval(&members[0]).await;
     let wrong = members[1].until(|state| state.revision >= revision).await.member_id;
     members[2].until(|state| state.revision >= revision).await;
@@ -201,8 +201,8 @@ async fn put_noise(member: &Member) -> i64 {
 
 #[tokio::test]
 async fn a_bit_that_flips_in_a_file_is_found_by_the_scrub_and_nothing_is_served_until_the_member_is_rebuilt() {
-    let folder = tempfile::tempdir().unwrap();
-    let members = three(folder.path(), "--scrub-interval=200ms");
+    let dir = tempfile::tempdir().unwrap();
+    let members = three(dir.path(), "--scrub-interval=200ms");
     let revision = put_noise(&members[0]).await;
     let id = members[2].until(|state| state.revision >= revision).await.member_id;
     members[2].maintenance().defragment(pb::DefragmentRequest {}).await.unwrap();
@@ -251,7 +251,7 @@ fn read_all_and_put() -> pb::TxnRequest {
 
 /// Waits until a member has hit corruption while applying an entry.
 async fn until_halted(member: &Member) {
-    let deadline = Instant::now() + PATIENCE;
+    let deadline = Instant::now() + TIMEOUT;
     while !member.log().contains("no further entries are applied until this member is rebuilt") {
         assert!(Instant::now() < deadline, "{}", member.log());
         tokio::time::sleep(LOOK_AGAIN).await;
@@ -260,8 +260,8 @@ async fn until_halted(member: &Member) {
 
 #[tokio::test]
 async fn a_member_that_hits_corruption_while_applying_keeps_running_and_is_rebuilt_even_after_a_restart() {
-    let folder = tempfile::tempdir().unwrap();
-    let mut members = three(folder.path(), "--scrub-interval=0");
+    let dir = tempfile::tempdir().unwrap();
+    let mut members = three(dir.path(), "--scrub-interval=0");
     let revision = put_noise(&members[0]).await;
     let id = members[2].until(|state| state.revision >= revision).await.member_id;
     members[2].maintenance().defragment(pb::DefragmentRequest {}).await.unwrap();
@@ -280,7 +280,7 @@ async fn a_member_that_hits_corruption_while_applying_keeps_running_and_is_rebui
             members[2].kill();
             members[2].start();
         }
-        let deadline = Instant::now() + PATIENCE;
+        let deadline = Instant::now() + TIMEOUT;
         while !value(&members[2], "after").await.is_err_and(|refused| refused.message() == WRONG) {
             assert!(Instant::now() < deadline, "{}", members[2].log());
             tokio::time::sleep(LOOK_AGAIN).await;
@@ -302,9 +302,9 @@ async fn a_member_that_hits_corruption_while_applying_keeps_running_and_is_rebui
 /// Such a member no longer applies token assignments.
 #[tokio::test]
 async fn a_halted_member_lets_root_log_in_to_rebuild_it() {
-    let folder = tempfile::tempdir().unwrap();
+    let dir = tempfile::tempdir().unwrap();
     let with_flags = |member: Member| member.with_flag("--scrub-interval=0").with_flag("--bcrypt-cost=4");
-    let mut members: Vec<Member> = Member::static_cluster(folder.path(), 3).into_iter().map(with_flags).collect();
+    let mut members: Vec<Member> = Member::static_cluster(dir.path(), 3).into_iter().map(with_flags).collect();
     members.iter_mut().for_each(Member::start);
     let revision = put_noise(&members[0]).await;
     members[2].until(|state| state.revision >= revision).await;
@@ -332,7 +332,7 @@ async fn a_halted_member_lets_root_log_in_to_rebuild_it() {
     }
     assert_eq!(rebuild_with(&repairer, &members[2]).await.unwrap().revision, revision + 1);
     let root = users::log_in(&members[2], "root").await;
-    let deadline = Instant::now() + PATIENCE;
+    let deadline = Instant::now() + TIMEOUT;
     while !users::refusals(&members[2], &root, "after").await.is_empty() {
         assert!(Instant::now() < deadline, "{}", members[2].log());
         tokio::time::sleep(LOOK_AGAIN).await;
@@ -343,8 +343,8 @@ async fn a_halted_member_lets_root_log_in_to_rebuild_it() {
 async fn a_snapshot_stream_fails_if_the_data_is_replaced_during_it() {
     /// 1 MiB each: more than is buffered for a client that does not read.
     const VALUES: usize = 8;
-    let folder = tempfile::tempdir().unwrap();
-    let members = three(folder.path(), "--scrub-interval=0");
+    let dir = tempfile::tempdir().unwrap();
+    let members = three(dir.path(), "--scrub-interval=0");
     let mut revision = 0;
     for i in 0..VALUES {
         revision = members[0].put(&format!("k{i}"), &"v".repeat(1 << 20)).await.header.unwrap().revision;
@@ -370,9 +370,9 @@ async fn a_rebuild_takes_one_snapshot_sends_clients_to_others_and_ends_when_the_
     const ASK_ANOTHER: &str = "there is no connection available";
     /// The error for a write that was in flight when the rebuild started.
     const UNKNOWN: &str = "etcdserver: request timed out, possibly due to connection lost";
-    let folder = tempfile::tempdir().unwrap();
+    let dir = tempfile::tempdir().unwrap();
     // The snapshot takes six seconds, during which the member receives requests.
-    let members = three(folder.path(), "--catch-up-bytes-per-second=524288");
+    let members = three(dir.path(), "--catch-up-bytes-per-second=524288");
     members[0].put("first", "v").await;
     let mut noise = ChaCha8Rng::seed_from_u64(1);
     let mut revision = 0;
@@ -387,7 +387,7 @@ async fn a_rebuild_takes_one_snapshot_sends_clients_to_others_and_ends_when_the_
     let mut kv = members[2].kv();
     let read = || pb::RangeRequest { key: "first".into(), ..Default::default() };
     let sent_away = async {
-        let deadline = Instant::now() + PATIENCE;
+        let deadline = Instant::now() + TIMEOUT;
         loop {
             assert!(Instant::now() < deadline, "{}", members[2].log());
             let write = pb::PutRequest { key: "meanwhile".into(), ..Default::default() };
@@ -417,8 +417,8 @@ async fn a_rebuild_takes_one_snapshot_sends_clients_to_others_and_ends_when_the_
 
 #[tokio::test]
 async fn the_only_voter_cannot_be_rebuilt_and_says_so() {
-    let folder = tempfile::tempdir().unwrap();
-    let mut member = Member::static_cluster(folder.path(), 1).remove(0);
+    let dir = tempfile::tempdir().unwrap();
+    let mut member = Member::static_cluster(dir.path(), 1).remove(0);
     member.start();
     member.put("key", "v").await;
     let refused = rebuild(&member).await.unwrap_err();
@@ -428,8 +428,8 @@ async fn the_only_voter_cannot_be_rebuilt_and_says_so() {
 
 #[tokio::test]
 async fn a_single_member_reports_its_corruption_although_it_cannot_apply_the_alarm() {
-    let folder = tempfile::tempdir().unwrap();
-    let mut member = Member::static_cluster(folder.path(), 1).remove(0).with_flag("--scrub-interval=0");
+    let dir = tempfile::tempdir().unwrap();
+    let mut member = Member::static_cluster(dir.path(), 1).remove(0).with_flag("--scrub-interval=0");
     member.start();
     put_noise(&member).await;
     member.maintenance().defragment(pb::DefragmentRequest {}).await.unwrap();

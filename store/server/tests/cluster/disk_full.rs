@@ -13,12 +13,12 @@ use tonic::Code;
 use tonic::transport::Channel;
 
 use crate::alarms::{raised, until_raised};
-use crate::doors::{ends_clients, watch};
-use crate::lead::lead;
+use crate::leadership::lead;
+use crate::readiness::{ends_clients, watch};
 
 /// Enough for the WAL segments on such a disk (4 and 8 MiB), and for the database.
 const DISK_MEBIBYTES: u64 = 224;
-const PATIENCE: Duration = Duration::from_secs(180);
+const TIMEOUT: Duration = Duration::from_secs(180);
 const LOOK_AGAIN: Duration = Duration::from_millis(50);
 
 /// Puts numbered values until one is refused for lack of space; returns how many were acknowledged.
@@ -27,7 +27,7 @@ async fn put_until_refused(member: &Member, prefix: &str) -> usize {
 }
 
 async fn put_until_refused_over(mut kv: KvClient<Channel>, member: &Member, prefix: &str) -> usize {
-    let deadline = Instant::now() + PATIENCE;
+    let deadline = Instant::now() + TIMEOUT;
     for i in 0.. {
         let key = format!("{prefix}{i:06}");
         let request = pb::PutRequest { key: key.into(), value: vec![b'x'; 32 << 10].into(), ..Default::default() };
@@ -76,8 +76,8 @@ async fn count(member: &Member, prefix: &str, serializable: bool) -> Result<usiz
 
 #[tokio::test]
 async fn a_single_member_rejects_writes_while_its_disk_is_full_and_resumes_automatically() {
-    let folder = tempfile::tempdir().unwrap();
-    let mut member = Member::static_cluster(folder.path(), 1).remove(0);
+    let dir = tempfile::tempdir().unwrap();
+    let mut member = Member::static_cluster(dir.path(), 1).remove(0);
     let disk = SmallDisk::mount(&member.data_dir(), DISK_MEBIBYTES);
     member.start();
     member.put("first", "v").await;
@@ -114,8 +114,8 @@ async fn a_single_member_rejects_writes_while_its_disk_is_full_and_resumes_autom
 
 #[tokio::test]
 async fn a_member_out_of_file_descriptors_rejects_writes_as_on_a_full_disk_and_resumes_automatically() {
-    let folder = tempfile::tempdir().unwrap();
-    let mut member = Member::static_cluster(folder.path(), 1).remove(0);
+    let dir = tempfile::tempdir().unwrap();
+    let mut member = Member::static_cluster(dir.path(), 1).remove(0);
     member.start();
     member.put("first", "v").await;
     // The member cannot accept new connections either.
@@ -138,8 +138,8 @@ async fn a_member_out_of_file_descriptors_rejects_writes_as_on_a_full_disk_and_r
 #[tokio::test]
 async fn a_log_on_a_small_volume_leaves_space_for_the_database() {
     const PUTS: usize = 88;
-    let folder = tempfile::tempdir().unwrap();
-    let mut member = Member::static_cluster(folder.path(), 1).remove(0);
+    let dir = tempfile::tempdir().unwrap();
+    let mut member = Member::static_cluster(dir.path(), 1).remove(0);
     let _disk = SmallDisk::mount(&member.data_dir(), 200);
     member.start();
     member.put("first", "v").await;
@@ -154,8 +154,8 @@ async fn a_log_on_a_small_volume_leaves_space_for_the_database() {
 
 #[tokio::test]
 async fn a_member_starts_on_a_full_disk_with_its_spare_segments_and_accepts_deletes() {
-    let folder = tempfile::tempdir().unwrap();
-    let mut member = Member::static_cluster(folder.path(), 1).remove(0);
+    let dir = tempfile::tempdir().unwrap();
+    let mut member = Member::static_cluster(dir.path(), 1).remove(0);
     let disk = SmallDisk::mount(&member.data_dir(), DISK_MEBIBYTES);
     member.start();
     member.put("first", "v").await;
@@ -179,7 +179,7 @@ async fn a_member_starts_on_a_full_disk_with_its_spare_segments_and_accepts_dele
 
 /// Waits until the WAL has its two spare files. A member creates them while it is already serving, and they take space.
 async fn until_spares(member: &Member) {
-    let deadline = Instant::now() + PATIENCE;
+    let deadline = Instant::now() + TIMEOUT;
     while spares(member).iter().filter(|path| path.extension().is_some_and(|end| end == "tmp")).count() < 2 {
         assert!(Instant::now() < deadline, "{:?}", spares(member));
         tokio::time::sleep(LOOK_AGAIN).await;
@@ -195,36 +195,36 @@ fn spares(member: &Member) -> Vec<PathBuf> {
 
 #[tokio::test]
 async fn a_member_exits_even_if_its_directory_is_gone() {
-    let folder = tempfile::tempdir().unwrap();
-    let mut member = Member::static_cluster(folder.path(), 1).remove(0);
+    let dir = tempfile::tempdir().unwrap();
+    let mut member = Member::static_cluster(dir.path(), 1).remove(0);
     member.start();
     member.put("first", "v").await;
-    std::fs::rename(member.data_dir(), folder.path().join("elsewhere")).unwrap();
-    member.tell_to_stop();
+    std::fs::rename(member.data_dir(), dir.path().join("elsewhere")).unwrap();
+    member.request_stop();
     assert!(member.until_exit().await.is_some(), "{}", member.log());
     assert!(!member.log().contains("shutdown timed out"), "{}", member.log());
 }
 
 #[tokio::test]
 async fn a_second_signal_makes_a_member_exit_immediately() {
-    let folder = tempfile::tempdir().unwrap();
-    let mut members = Member::static_cluster(folder.path(), 3);
+    let dir = tempfile::tempdir().unwrap();
+    let mut members = Member::static_cluster(dir.path(), 3);
     members.iter_mut().for_each(Member::start);
     members[0].put("first", "v").await;
     lead(&members, 0).await;
     // This makes the shutdown wait for the leadership transfer.
     members[1..].iter().for_each(Member::pause);
-    members[0].tell_to_stop();
+    members[0].request_stop();
     until_log(&members[0], 0, "received signal").await;
-    members[0].tell_to_stop();
+    members[0].request_stop();
     assert_eq!(members[0].until_exit().await, Some(0), "{}", members[0].log());
     assert!(members[0].log().contains("received a second signal"), "{}", members[0].log());
 }
 
 #[tokio::test]
 async fn a_member_stops_even_if_its_database_has_no_space() {
-    let folder = tempfile::tempdir().unwrap();
-    let mut member = Member::static_cluster(folder.path(), 1).remove(0);
+    let dir = tempfile::tempdir().unwrap();
+    let mut member = Member::static_cluster(dir.path(), 1).remove(0);
     let disk = SmallDisk::mount(&member.data_dir(), DISK_MEBIBYTES);
     member.start();
     member.put("first", "v").await;
@@ -241,8 +241,8 @@ async fn a_member_stops_even_if_its_database_has_no_space() {
 
 #[tokio::test]
 async fn a_full_disk_alarm_is_disarmed_even_if_the_member_was_killed_before_space_was_freed() {
-    let folder = tempfile::tempdir().unwrap();
-    let mut member = Member::static_cluster(folder.path(), 1).remove(0);
+    let dir = tempfile::tempdir().unwrap();
+    let mut member = Member::static_cluster(dir.path(), 1).remove(0);
     let disk = SmallDisk::mount(&member.data_dir(), DISK_MEBIBYTES);
     member.start();
     let id = member.until(|state| state.leader_id != 0).await.member_id;
@@ -259,8 +259,8 @@ async fn a_full_disk_alarm_is_disarmed_even_if_the_member_was_killed_before_spac
 
 #[tokio::test]
 async fn a_full_disk_alarm_is_disarmed_when_space_is_freed_after_a_restart() {
-    let folder = tempfile::tempdir().unwrap();
-    let mut member = Member::static_cluster(folder.path(), 1).remove(0);
+    let dir = tempfile::tempdir().unwrap();
+    let mut member = Member::static_cluster(dir.path(), 1).remove(0);
     let disk = SmallDisk::mount(&member.data_dir(), DISK_MEBIBYTES);
     member.start();
     let id = member.until(|state| state.leader_id != 0).await.member_id;
@@ -278,8 +278,8 @@ async fn a_full_disk_alarm_is_disarmed_when_space_is_freed_after_a_restart() {
 
 #[tokio::test]
 async fn a_member_that_is_started_on_a_full_disk_waits_for_space() {
-    let folder = tempfile::tempdir().unwrap();
-    let mut member = Member::static_cluster(folder.path(), 1).remove(0);
+    let dir = tempfile::tempdir().unwrap();
+    let mut member = Member::static_cluster(dir.path(), 1).remove(0);
     let disk = SmallDisk::mount(&member.data_dir(), DISK_MEBIBYTES);
     member.start();
     member.put("first", "v").await;
@@ -318,7 +318,7 @@ async fn a_member_that_is_started_on_a_full_disk_waits_for_space() {
 }
 
 async fn until_log(member: &Member, from: usize, wanted: &str) {
-    let deadline = Instant::now() + PATIENCE;
+    let deadline = Instant::now() + TIMEOUT;
     while !member.log()[from..].contains(wanted) {
         assert!(Instant::now() < deadline, "no {wanted:?} in\n{}", &member.log()[from..]);
         tokio::time::sleep(LOOK_AGAIN).await;
@@ -354,8 +354,8 @@ async fn all_agree(members: &[Member], revision: i64) {
 
 /// The first of three members has a full disk, and clients keep writing through the others.
 async fn the_others_continue_without_a_member(leads: bool) {
-    let folder = tempfile::tempdir().unwrap();
-    let mut members = Member::static_cluster(folder.path(), 3);
+    let dir = tempfile::tempdir().unwrap();
+    let mut members = Member::static_cluster(dir.path(), 3);
     let disk = SmallDisk::mount(&members[0].data_dir(), DISK_MEBIBYTES);
     members.iter_mut().for_each(Member::start);
     members[0].put("first", "v").await;
@@ -417,8 +417,8 @@ async fn two_of_three_members_continue_without_a_leader_whose_disk_is_full() {
 
 #[tokio::test]
 async fn with_two_of_three_disks_full_writes_are_rejected_until_one_has_space() {
-    let folder = tempfile::tempdir().unwrap();
-    let mut members = Member::static_cluster(folder.path(), 3);
+    let dir = tempfile::tempdir().unwrap();
+    let mut members = Member::static_cluster(dir.path(), 3);
     let disks = [0, 1].map(|index: usize| SmallDisk::mount(&members[index].data_dir(), DISK_MEBIBYTES));
     members.iter_mut().for_each(Member::start);
     members[0].put("first", "v").await;
@@ -445,8 +445,8 @@ async fn with_two_of_three_disks_full_writes_are_rejected_until_one_has_space() 
 
 #[tokio::test]
 async fn three_members_that_large_writes_have_filled_stay_ready_and_serve_reads() {
-    let folder = tempfile::tempdir().unwrap();
-    let mut members = Member::static_cluster(folder.path(), 3);
+    let dir = tempfile::tempdir().unwrap();
+    let mut members = Member::static_cluster(dir.path(), 3);
     let _disks: Vec<SmallDisk> = members.iter().map(|member| SmallDisk::mount(&member.data_dir(), 200)).collect();
     members.iter_mut().for_each(Member::start);
     members[0].put("first", "v").await;
@@ -482,8 +482,8 @@ async fn three_members_that_large_writes_have_filled_stay_ready_and_serve_reads(
 
 #[tokio::test]
 async fn a_member_that_was_left_behind_still_sends_clients_away_when_another_disk_is_full_too() {
-    let folder = tempfile::tempdir().unwrap();
-    let mut members = Member::static_cluster(folder.path(), 3);
+    let dir = tempfile::tempdir().unwrap();
+    let mut members = Member::static_cluster(dir.path(), 3);
     let disks = [0, 1].map(|index: usize| SmallDisk::mount(&members[index].data_dir(), DISK_MEBIBYTES));
     members.iter_mut().for_each(Member::start);
     members[0].put("first", "v").await;
@@ -509,8 +509,8 @@ async fn a_member_that_was_left_behind_still_sends_clients_away_when_another_dis
 
 #[tokio::test]
 async fn a_member_that_was_left_behind_sends_clients_away_until_it_has_caught_up() {
-    let folder = tempfile::tempdir().unwrap();
-    let mut members = Member::static_cluster(folder.path(), 3);
+    let dir = tempfile::tempdir().unwrap();
+    let mut members = Member::static_cluster(dir.path(), 3);
     let disk = SmallDisk::mount(&members[0].data_dir(), DISK_MEBIBYTES);
     members.iter_mut().for_each(Member::start);
     members[0].put("first", "v").await;
@@ -533,8 +533,8 @@ async fn a_member_that_was_left_behind_sends_clients_away_until_it_has_caught_up
 
 #[tokio::test]
 async fn a_member_on_a_disk_that_became_read_only_exits_with_the_reason() {
-    let folder = tempfile::tempdir().unwrap();
-    let mut member = Member::static_cluster(folder.path(), 1).remove(0);
+    let dir = tempfile::tempdir().unwrap();
+    let mut member = Member::static_cluster(dir.path(), 1).remove(0);
     let _disk = SmallDisk::mount(&member.data_dir(), DISK_MEBIBYTES);
     member.start();
     member.put("first", "v").await;

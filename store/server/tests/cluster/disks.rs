@@ -10,7 +10,7 @@ use quorate_api::etcdserverpb as pb;
 use quorate_core::feature;
 use quorate_testkit::{Member, STEADY};
 
-use crate::lead::{follow_another, lead};
+use crate::leadership::{follow_another, lead};
 
 /// A short election timeout, for tests with repeated elections.
 const QUICK: &str = "--election-timeout=500";
@@ -26,10 +26,10 @@ enum Order {
 }
 
 /// Three members with this election timeout that know each other's disk ids.
-async fn three(folder: &Path, election_timeout: &str) -> Vec<Member> {
+async fn three(dir: &Path, election_timeout: &str) -> Vec<Member> {
     let flags = [election_timeout, "--strict-reconfig-check=false"];
     let configured = |member| flags.iter().fold(member, |member: Member, flag| member.with_flag(flag));
-    let mut members: Vec<Member> = Member::static_cluster(folder, 3).into_iter().map(configured).collect();
+    let mut members: Vec<Member> = Member::static_cluster(dir, 3).into_iter().map(configured).collect();
     members.iter_mut().for_each(Member::start);
     for member in &members {
         until_disks_are_known(member, 3).await;
@@ -62,8 +62,8 @@ async fn the_write_is_kept(leads: usize, order: Order) {
     const AWAY: usize = 0;
     const LOST: usize = 1;
     const LAGGING: usize = 2;
-    let folder = tempfile::tempdir().unwrap();
-    let mut members = three(folder.path(), QUICK).await;
+    let dir = tempfile::tempdir().unwrap();
+    let mut members = three(dir.path(), QUICK).await;
     lead(&members, leads).await;
     members[LAGGING].kill();
     members[AWAY].put("k", "acknowledged").await;
@@ -130,8 +130,8 @@ async fn a_write_survives_when_all_members_come_back_at_once_and_one_of_them_emp
 
 #[tokio::test]
 async fn a_lost_member_is_replaced_as_the_error_advises() {
-    let folder = tempfile::tempdir().unwrap();
-    let mut members = three(folder.path(), STEADY).await;
+    let dir = tempfile::tempdir().unwrap();
+    let mut members = three(dir.path(), STEADY).await;
     members[0].put("k", "v").await;
     let lost = members[2].until(|_| true).await.member_id;
     let [url, other_urls] =
@@ -169,8 +169,8 @@ async fn a_lost_member_is_replaced_as_the_error_advises() {
 
 #[tokio::test]
 async fn disks_outlive_a_recovery_and_restarts() {
-    let folder = tempfile::tempdir().unwrap();
-    let mut members = three(folder.path(), QUICK).await;
+    let dir = tempfile::tempdir().unwrap();
+    let mut members = three(dir.path(), QUICK).await;
     let before = until_disks_are_known(&members[0], 3).await;
     members.iter_mut().for_each(Member::kill);
     members.iter_mut().for_each(Member::start);
@@ -186,8 +186,8 @@ async fn disks_outlive_a_recovery_and_restarts() {
 
 #[tokio::test]
 async fn a_directory_from_before_a_new_bootstrap_stops_none_of_the_new_members() {
-    let folder = tempfile::tempdir().unwrap();
-    let mut members = three(folder.path(), QUICK).await;
+    let dir = tempfile::tempdir().unwrap();
+    let mut members = three(dir.path(), QUICK).await;
     members.iter_mut().for_each(Member::kill);
     let (fresh, old) = members.split_at_mut(2);
     for member in &mut *fresh {

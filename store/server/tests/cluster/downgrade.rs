@@ -8,13 +8,13 @@ use quorate_core::feature;
 use quorate_testkit::Member;
 
 use crate::disks::until_disks_are_known;
-use crate::lead::lose_last;
+use crate::leadership::lose_last;
 use crate::users::{auth, call_as_released, log_in, make_users, with};
 
-const PATIENCE: Duration = Duration::from_secs(180);
+const TIMEOUT: Duration = Duration::from_secs(180);
 
 async fn until_storage_version(member: &Member, version: &str) {
-    let deadline = Instant::now() + PATIENCE;
+    let deadline = Instant::now() + TIMEOUT;
     loop {
         let status = member.maintenance().status(pb::StatusRequest {}).await.unwrap().into_inner();
         if status.storage_version == version {
@@ -32,8 +32,8 @@ async fn downgrade(member: &Member, action: DowngradeAction) -> Result<String, t
 
 #[tokio::test]
 async fn the_previous_version_is_accepted_only_while_a_downgrade_is_enabled() {
-    let folder = tempfile::tempdir().unwrap();
-    let mut members = Member::static_cluster(folder.path(), 3);
+    let dir = tempfile::tempdir().unwrap();
+    let mut members = Member::static_cluster(dir.path(), 3);
     members.iter_mut().for_each(Member::start);
     members[0].put("k", "v").await;
     // Each member wrote its disk id to the log, in a command that the previous version cannot read.
@@ -79,8 +79,8 @@ async fn the_previous_version_is_accepted_only_while_a_downgrade_is_enabled() {
 
 #[tokio::test]
 async fn authentication_prevents_a_downgrade() {
-    let folder = tempfile::tempdir().unwrap();
-    let mut member = Member::static_cluster(folder.path(), 1).remove(0).with_flag("--bcrypt-cost=4");
+    let dir = tempfile::tempdir().unwrap();
+    let mut member = Member::static_cluster(dir.path(), 1).remove(0).with_flag("--bcrypt-cost=4");
     member.start();
     make_users(&member).await;
     let root = log_in(&member, "root").await;

@@ -9,10 +9,10 @@ use quorate_api::etcdserverpb as pb;
 use quorate_testkit::Member;
 
 use crate::disk_full::noise;
-use crate::lead::{lead, lose_last};
+use crate::leadership::{lead, lose_last};
 use crate::peer_metrics::snapshots;
 
-const PATIENCE: Duration = Duration::from_secs(180);
+const TIMEOUT: Duration = Duration::from_secs(180);
 const LOOK_AGAIN: Duration = Duration::from_millis(20);
 
 pub async fn all_at(members: &[Member], revision: i64) {
@@ -28,8 +28,8 @@ pub async fn all_at(members: &[Member], revision: i64) {
 
 #[tokio::test]
 async fn acknowledged_writes_survive_killing_all_members() {
-    let folder = tempfile::tempdir().unwrap();
-    let mut members = Member::static_cluster(folder.path(), 3);
+    let dir = tempfile::tempdir().unwrap();
+    let mut members = Member::static_cluster(dir.path(), 3);
     members.iter_mut().for_each(Member::start);
     let mut revision = 0;
     for i in 0..30 {
@@ -45,8 +45,8 @@ async fn acknowledged_writes_survive_killing_all_members() {
 
 #[tokio::test]
 async fn a_leader_transfers_leadership_on_shutdown_and_exits_cleanly() {
-    let folder = tempfile::tempdir().unwrap();
-    let mut members = Member::static_cluster(folder.path(), 3);
+    let dir = tempfile::tempdir().unwrap();
+    let mut members = Member::static_cluster(dir.path(), 3);
     members.iter_mut().for_each(Member::start);
     members[0].put("k", "1").await;
     let leader = members[0].until(|state| state.leader_id != 0).await.leader_id;
@@ -70,9 +70,9 @@ async fn a_follower_behind_the_truncated_log_gets_a_snapshot() {
 
 /// Three members with these flags. The last is stopped and misses more than the others' logs retain. Also returns the
 /// newest revision.
-async fn one_left_behind(folder: &Path, flags: &[&str]) -> (Vec<Member>, i64) {
+async fn one_left_behind(dir: &Path, flags: &[&str]) -> (Vec<Member>, i64) {
     let with_flags = |member: Member| flags.iter().fold(member, |member, flag| member.with_flag(flag));
-    let mut members: Vec<Member> = Member::static_cluster(folder, 3).into_iter().map(with_flags).collect();
+    let mut members: Vec<Member> = Member::static_cluster(dir, 3).into_iter().map(with_flags).collect();
     members.iter_mut().for_each(Member::start);
     members[0].put("first", "v").await;
     lose_last(&mut members).await;
@@ -87,9 +87,9 @@ async fn one_left_behind(folder: &Path, flags: &[&str]) -> (Vec<Member>, i64) {
 
 /// One of three members is down for longer than the log reaches back, and `change` is applied to it before its restart.
 pub async fn comes_back_by_a_snapshot(change: impl FnOnce(&mut Member)) {
-    let folder = tempfile::tempdir().unwrap();
+    let dir = tempfile::tempdir().unwrap();
     let flags = ["--snapshot-catchup-entries=1", "--wal-keep-bytes=1"];
-    let (mut members, revision) = one_left_behind(folder.path(), &flags).await;
+    let (mut members, revision) = one_left_behind(dir.path(), &flags).await;
     change(&mut members[2]);
     members[2].start();
     all_at(&members, revision).await;
@@ -106,8 +106,8 @@ pub async fn comes_back_by_a_snapshot(change: impl FnOnce(&mut Member)) {
 async fn a_follower_that_the_majority_needs_catches_up_without_a_limit_by_the_log_and_by_a_snapshot() {
     let rate = "--catch-up-bytes-per-second=4096";
     let by = async |flags: &[&str]| {
-        let folder = tempfile::tempdir().unwrap();
-        let (mut members, _) = one_left_behind(folder.path(), flags).await;
+        let dir = tempfile::tempdir().unwrap();
+        let (mut members, _) = one_left_behind(dir.path(), flags).await;
         lead(&members[..2], 0).await;
         for i in 0..5 {
             let request = pb::PutRequest {
@@ -119,7 +119,7 @@ async fn a_follower_that_the_majority_needs_catches_up_without_a_limit_by_the_lo
         }
         members[2].start();
         members[1].kill();
-        let deadline = Instant::now() + PATIENCE;
+        let deadline = Instant::now() + TIMEOUT;
         while members[0].kv().put(pb::PutRequest { key: "after".into(), ..Default::default() }).await.is_err() {
             assert!(Instant::now() < deadline, "nothing is committed\n{}", members[0].log());
             tokio::time::sleep(LOOK_AGAIN).await;
@@ -134,9 +134,9 @@ async fn a_follower_that_the_majority_needs_catches_up_without_a_limit_by_the_lo
 /// its own.
 #[tokio::test]
 async fn the_snapshot_of_a_former_leader_does_not_stay_on_the_disk() {
-    let folder = tempfile::tempdir().unwrap();
+    let dir = tempfile::tempdir().unwrap();
     let flags = ["--snapshot-catchup-entries=1", "--wal-keep-bytes=1048576", "--catch-up-bytes-per-second=1048576"];
-    let (mut members, mut revision) = one_left_behind(folder.path(), &flags).await;
+    let (mut members, mut revision) = one_left_behind(dir.path(), &flags).await;
     // A snapshot takes two seconds.
     for i in 0..2 {
         let value = noise(i, 1 << 20).into();
@@ -146,7 +146,7 @@ async fn the_snapshot_of_a_former_leader_does_not_stay_on_the_disk() {
     members[2].start();
     let db_dir = members[2].member_dir().join("db");
     let databases = || std::fs::read_dir(&db_dir).unwrap().count();
-    let deadline = Instant::now() + PATIENCE;
+    let deadline = Instant::now() + TIMEOUT;
     // On a busy machine the transfer may finish before the test checks.
     while databases() == 1 && !members[2].log().contains("applied snapshot") {
         assert!(Instant::now() < deadline, "no snapshot comes\n{}", members[2].log());
@@ -156,7 +156,7 @@ async fn the_snapshot_of_a_former_leader_does_not_stay_on_the_disk() {
     let leads = usize::from(state.leader_id != state.member_id);
     lead(&members[..2], 1 - leads).await;
     all_at(&members, revision).await;
-    let deadline = Instant::now() + PATIENCE;
+    let deadline = Instant::now() + TIMEOUT;
     while databases() > 1 {
         assert!(Instant::now() < deadline, "{} entries are left\n{}", databases(), members[2].log());
         tokio::time::sleep(LOOK_AGAIN).await;
@@ -165,16 +165,16 @@ async fn the_snapshot_of_a_former_leader_does_not_stay_on_the_disk() {
 
 #[tokio::test]
 async fn a_member_that_was_added_by_etcds_call_joins_and_one_that_was_not_is_refused() {
-    let folder = tempfile::tempdir().unwrap();
-    let mut first = Member::static_cluster(folder.path(), 1).remove(0);
+    let dir = tempfile::tempdir().unwrap();
+    let mut first = Member::static_cluster(dir.path(), 1).remove(0);
     first.start();
     first.put("k", "v").await;
-    let mut stranger = Member::existing(folder.path(), "stranger", &[&first]);
+    let mut stranger = Member::existing(dir.path(), "stranger", &[&first]);
     stranger.start();
     assert_eq!(stranger.wait(), Some(1));
     assert!(stranger.log().contains("has no member with the peer URLs"), "{}", stranger.log());
 
-    let mut joiner = Member::existing(folder.path(), "joiner", &[&first]);
+    let mut joiner = Member::existing(dir.path(), "joiner", &[&first]);
     let request = pb::MemberAddRequest { peer_ur_ls: vec![joiner.peer_url()], is_learner: false };
     let added = first.cluster().member_add(request).await.unwrap().into_inner();
     assert_eq!(added.members.len(), 2);
@@ -187,9 +187,9 @@ async fn a_member_that_was_added_by_etcds_call_joins_and_one_that_was_not_is_ref
 
 #[tokio::test]
 async fn a_read_concurrent_with_a_write_never_waits_for_the_next_write() {
-    let folder = tempfile::tempdir().unwrap();
+    let dir = tempfile::tempdir().unwrap();
     // With this election timeout, a lost read times out after 105 s.
-    let mut member = Member::static_cluster(folder.path(), 1).remove(0).with_flag("--election-timeout=50000");
+    let mut member = Member::static_cluster(dir.path(), 1).remove(0).with_flag("--election-timeout=50000");
     member.start();
     member.put("k", "v").await;
     // Far below that, and far above what a read takes.

@@ -43,8 +43,8 @@ fn pairs(expected: &[(&str, &str)]) -> Vec<(String, String)> {
 
 #[tokio::test]
 async fn a_directory_of_format_1_opens_replays_its_log_and_holds_what_it_held() {
-    let folder = tempfile::tempdir().unwrap();
-    let mut member = Member::static_cluster(folder.path(), 1).remove(0);
+    let dir = tempfile::tempdir().unwrap();
+    let mut member = Member::static_cluster(dir.path(), 1).remove(0);
     unpack("v1/data.tar.gz", &member.data_dir());
     member.start();
     let state = member.until(|state| state.revision == REVISION && state.leader_id != 0).await;
@@ -69,8 +69,8 @@ async fn a_directory_of_format_1_opens_replays_its_log_and_holds_what_it_held() 
 
 #[tokio::test]
 async fn without_automatic_raising_the_feature_level_rises_on_request() {
-    let folder = tempfile::tempdir().unwrap();
-    let mut member = Member::static_cluster(folder.path(), 1).remove(0).with_flag("--raise-feature-level=false");
+    let dir = tempfile::tempdir().unwrap();
+    let mut member = Member::static_cluster(dir.path(), 1).remove(0).with_flag("--raise-feature-level=false");
     unpack("v1/data.tar.gz", &member.data_dir());
     member.start();
     member.put("k9", "v9").await;
@@ -84,8 +84,8 @@ async fn without_automatic_raising_the_feature_level_rises_on_request() {
 /// Like the fixture of format 1, this member was killed after its last write. Authentication is on.
 #[tokio::test]
 async fn a_directory_of_commit_3559fd1b_opens_with_its_keys_lease_and_users() {
-    let folder = tempfile::tempdir().unwrap();
-    let mut member = Member::static_cluster(folder.path(), 1).remove(0);
+    let dir = tempfile::tempdir().unwrap();
+    let mut member = Member::static_cluster(dir.path(), 1).remove(0);
     unpack("3559fd1b/data.tar.gz", &member.data_dir());
     // The first start converts the directory.
     for _ in 0..2 {

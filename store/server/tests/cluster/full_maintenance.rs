@@ -7,7 +7,7 @@ use quorate_testkit::{Member, SmallDisk};
 use tonic::Code;
 
 use crate::disk_full::noise;
-use crate::lead::lead;
+use crate::leadership::lead;
 
 #[tokio::test]
 async fn a_full_database_fails_a_defragmentation_and_never_sends_an_old_snapshot() {

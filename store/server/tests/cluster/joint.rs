@@ -20,8 +20,8 @@ fn replace(with: u64, gone: u64) -> Change {
 }
 
 /// Members 0 to 2 vote, 3 is a caught-up learner.
-async fn three_and_a_learner(folder: &std::path::Path) -> (Vec<Member>, u64) {
-    let mut members: Vec<Member> = (0..4).map(|i| Member::awaiting(folder, &format!("main-{i}"))).collect();
+async fn three_and_a_learner(dir: &std::path::Path) -> (Vec<Member>, u64) {
+    let mut members: Vec<Member> = (0..4).map(|i| Member::awaiting(dir, &format!("main-{i}"))).collect();
     members.iter_mut().for_each(Member::start);
     found(&members[0]).await;
     join(&members[0], &members[1]).await;
@@ -85,8 +85,8 @@ async fn ids(members: &[Member]) -> Vec<u64> {
 
 /// Replaces a follower or the leader by the learner, under writes through members that stay.
 async fn replace_under_writes(leader_goes: bool) {
-    let folder = tempfile::tempdir().unwrap();
-    let (mut members, learner) = three_and_a_learner(folder.path()).await;
+    let dir = tempfile::tempdir().unwrap();
+    let (mut members, learner) = three_and_a_learner(dir.path()).await;
     let ids = ids(&members).await;
     let leading = leader(&members.iter().collect::<Vec<_>>()).await;
     let at = members.iter().position(|member| member.name == leading.name).unwrap();
@@ -129,8 +129,8 @@ async fn the_leader_is_replaced_in_one_step_under_writes() {
 
 #[tokio::test]
 async fn a_replacement_completes_although_the_leaving_member_is_dead_and_another_is_killed_during_it() {
-    let folder = tempfile::tempdir().unwrap();
-    let (mut members, learner) = three_and_a_learner(folder.path()).await;
+    let dir = tempfile::tempdir().unwrap();
+    let (mut members, learner) = three_and_a_learner(dir.path()).await;
     let ids = ids(&members).await;
     let leading = leader(&members.iter().collect::<Vec<_>>()).await;
     let at = members.iter().position(|member| member.name == leading.name).unwrap();

@@ -13,7 +13,7 @@ const KEYS_LONG: usize = 2_000_000;
 const PUTS_TOGETHER: usize = 2_000;
 const LEASE: i64 = 7;
 /// Far more than the longer run takes.
-const PATIENCE: Duration = Duration::from_secs(1_200);
+const TIMEOUT: Duration = Duration::from_secs(1_200);
 const LOOK_AGAIN: Duration = Duration::from_millis(50);
 /// The maximum memory use of a member whose budget is a quarter of this.
 const MEMORY_BYTES: u64 = 1 << 30;
@@ -48,7 +48,7 @@ async fn count(member: &Member) -> Option<(i64, i64)> {
 
 /// Waits until no key is left, which may take longer than the delete's request timeout. Returns the revision.
 async fn until_empty(member: &Member) -> i64 {
-    let deadline = Instant::now() + PATIENCE;
+    let deadline = Instant::now() + TIMEOUT;
     loop {
         match count(member).await {
             Some((0, revision)) => return revision,
@@ -62,9 +62,9 @@ async fn until_empty(member: &Member) -> i64 {
 
 #[tokio::test]
 async fn a_lease_and_a_range_of_any_number_of_keys_are_deleted_in_one_revision_and_in_bounded_memory() {
-    let folder = tempfile::tempdir().unwrap();
+    let dir = tempfile::tempdir().unwrap();
     let budget = format!("--memory-budget-bytes={}", MEMORY_BYTES / 4);
-    let member = Member::static_cluster(folder.path(), 1).remove(0);
+    let member = Member::static_cluster(dir.path(), 1).remove(0);
     let mut member = member.with_flag(&budget).with_flag("--max-txn-ops=4096");
     member.start();
     member.put("first", "v").await;
@@ -97,8 +97,8 @@ async fn is_flushed_after(act: impl AsyncFnOnce(&Member)) {
     const SOON: Duration = Duration::from_secs(60);
     /// The member may write a few rows by itself. The deleted keys take megabytes.
     const LEFT_BYTES_MAX: f64 = 10_000.0;
-    let folder = tempfile::tempdir().unwrap();
-    let mut member = Member::static_cluster(folder.path(), 1).remove(0).with_flag("--max-txn-ops=4096");
+    let dir = tempfile::tempdir().unwrap();
+    let mut member = Member::static_cluster(dir.path(), 1).remove(0).with_flag("--max-txn-ops=4096");
     member.start();
     member.put("first", "v").await;
     fill(&member, 34_000, 0).await;
@@ -132,8 +132,8 @@ async fn many_compacted_versions_leave_the_memory_without_a_further_write() {
 
 #[tokio::test]
 async fn an_oversized_response_is_rejected_with_advice_before_anything_is_changed() {
-    let folder = tempfile::tempdir().unwrap();
-    let member = Member::static_cluster(folder.path(), 1).remove(0);
+    let dir = tempfile::tempdir().unwrap();
+    let member = Member::static_cluster(dir.path(), 1).remove(0);
     let mut member = member.with_flag(&format!("--memory-budget-bytes={}", 16 << 20));
     member.start();
     for number in 0..12 {

@@ -4,7 +4,7 @@ use std::time::{Duration, Instant};
 
 use quorate_testkit::Member;
 
-const PATIENCE: Duration = Duration::from_secs(180);
+const TIMEOUT: Duration = Duration::from_secs(180);
 
 /// The value of a series, if it is shown.
 fn value(page: &str, series: &str) -> Option<f64> {
@@ -13,7 +13,7 @@ fn value(page: &str, series: &str) -> Option<f64> {
 
 /// Waits until a series of this member is as wanted.
 async fn until(member: &Member, series: &str, wanted: impl Fn(f64) -> bool) {
-    let deadline = Instant::now() + PATIENCE;
+    let deadline = Instant::now() + TIMEOUT;
     loop {
         let (_, page) = member.get("/metrics");
         let found = value(&page, series);
@@ -27,8 +27,8 @@ async fn until(member: &Member, series: &str, wanted: impl Fn(f64) -> bool) {
 
 #[tokio::test]
 async fn connections_to_the_others_are_measured_and_their_loss_is_counted() {
-    let folder = tempfile::tempdir().unwrap();
-    let mut members = Member::static_cluster(folder.path(), 3);
+    let dir = tempfile::tempdir().unwrap();
+    let mut members = Member::static_cluster(dir.path(), 3);
     members.iter_mut().for_each(Member::start);
     let mut ids = Vec::new();
     for member in &members {

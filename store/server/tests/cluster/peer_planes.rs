@@ -14,8 +14,8 @@ async fn replicate(members: &mut [Member]) {
 
 #[tokio::test]
 async fn members_on_one_machine_talk_over_socket_files() {
-    let folder = tempfile::tempdir().unwrap();
-    let urls = ["a", "b", "c"].map(|name| format!("unix://{}/{name}.peer", folder.path().display()));
+    let dir = tempfile::tempdir().unwrap();
+    let urls = ["a", "b", "c"].map(|name| format!("unix://{}/{name}.peer", dir.path().display()));
     let list: Vec<String> = ["a", "b", "c"].iter().zip(&urls).map(|(name, url)| format!("{name}={url}")).collect();
     let flags = |url: &String| {
         vec![
@@ -27,7 +27,7 @@ async fn members_on_one_machine_talk_over_socket_files() {
     let mut members: Vec<Member> = ["a", "b", "c"]
         .iter()
         .zip(&urls)
-        .map(|(name, url)| Member::with_flags(folder.path(), name, &flags(url)))
+        .map(|(name, url)| Member::with_flags(dir.path(), name, &flags(url)))
         .collect();
     replicate(&mut members).await;
     // A dead process leaves its file behind.
@@ -38,16 +38,16 @@ async fn members_on_one_machine_talk_over_socket_files() {
 
 #[tokio::test]
 async fn without_a_configured_ca_members_use_the_system_trust_store() {
-    let folder = tempfile::tempdir().unwrap();
+    let dir = tempfile::tempdir().unwrap();
     let issuer = ca();
-    let trusted = folder.path().join("machine.pem");
+    let trusted = dir.path().join("machine.pem");
     std::fs::write(&trusted, issuer.pem()).unwrap();
-    let files = Files::new(folder.path(), "peer");
+    let files = Files::new(dir.path(), "peer");
     let (certificate, key) = leaf(&issuer);
     files.write(&certificate, &key);
     let mut flags = crate::reload_tls::plane("peer-", &files, &trusted);
     flags.retain(|flag| !flag.starts_with("--peer-trusted-ca-file"));
-    let members = Member::static_cluster_with_peer_tls(folder.path(), 3, &flags);
+    let members = Member::static_cluster_with_peer_tls(dir.path(), 3, &flags);
     let mut members: Vec<Member> =
         members.into_iter().map(|member| member.with_environment("SSL_CERT_FILE", &trusted)).collect();
     replicate(&mut members).await;

@@ -15,8 +15,8 @@ use tonic::transport::Channel;
 use tonic::{Code, Status};
 
 use crate::admission::{add_learner, change, configuration, found, join};
-use crate::lead::lead;
-use crate::live::set_timers;
+use crate::leadership::lead;
+use crate::live_settings::set_timers;
 
 const INCIDENT: &str = "lost-on-a-friday";
 
@@ -91,8 +91,8 @@ fn write(kv: &KvClient<Channel>, acknowledged: &Arc<AtomicUsize>) -> tokio::task
 /// Kills two of three members, the second under load. Every write acknowledged in between is then in the survivor's
 /// log, whose end may not be known to be committed. Returns the survivor, the member killed last, and the acknowledged
 /// keys.
-async fn quorum_lost(folder: &Path) -> (Member, Member, Vec<String>) {
-    let mut members = Member::static_cluster(folder, 3);
+async fn quorum_lost(dir: &Path) -> (Member, Member, Vec<String>) {
+    let mut members = Member::static_cluster(dir, 3);
     members.iter_mut().for_each(Member::start);
     // A member that serves has joined. One that had not joined would serve no clients later.
     for member in &members {
@@ -136,8 +136,8 @@ async fn recovered(survivor: &mut Member) -> (MemberStateResponse, RecoverRespon
 
 #[tokio::test]
 async fn a_survivor_keeps_every_acknowledged_write_and_accepts_new_ones_as_a_new_cluster() {
-    let folder = tempfile::tempdir().unwrap();
-    let (mut survivor, mut old, acknowledged) = quorum_lost(folder.path()).await;
+    let dir = tempfile::tempdir().unwrap();
+    let (mut survivor, mut old, acknowledged) = quorum_lost(dir.path()).await;
     let at_first = survivor.until(|state| state.leaderless).await;
     let hash = survivor.hash_kv(at_first.revision).await;
     let (before, answer) = recovered(&mut survivor).await;
@@ -186,10 +186,10 @@ async fn a_survivor_keeps_every_acknowledged_write_and_accepts_new_ones_as_a_new
 
 #[tokio::test]
 async fn an_empty_member_joins_a_recovered_cluster_by_a_snapshot_and_never_sees_the_old_members() {
-    let folder = tempfile::tempdir().unwrap();
-    let (mut survivor, _old, acknowledged) = quorum_lost(folder.path()).await;
+    let dir = tempfile::tempdir().unwrap();
+    let (mut survivor, _old, acknowledged) = quorum_lost(dir.path()).await;
     let (before, answer) = recovered(&mut survivor).await;
-    let mut joiner = Member::awaiting(folder.path(), "joiner");
+    let mut joiner = Member::awaiting(dir.path(), "joiner");
     joiner.start();
     let id = add_learner(&survivor, &joiner).await;
     let change = admin::change_membership_request::Change::Promote(id);
@@ -226,8 +226,8 @@ async fn an_empty_member_joins_a_recovered_cluster_by_a_snapshot_and_never_sees_
 
 #[tokio::test]
 async fn an_unnecessary_or_unsafe_recovery_is_rejected_and_the_member_continues() {
-    let folder = tempfile::tempdir().unwrap();
-    let mut members: Vec<Member> = (0..3).map(|i| Member::awaiting(folder.path(), &format!("main-{i}"))).collect();
+    let dir = tempfile::tempdir().unwrap();
+    let mut members: Vec<Member> = (0..3).map(|i| Member::awaiting(dir.path(), &format!("main-{i}"))).collect();
     members.iter_mut().for_each(Member::start);
     let [a, b, learner] = &members[..] else { unreachable!("three were made") };
     let awaiting = a.until_phase(Phase::AwaitingAdmission).await;
@@ -275,8 +275,8 @@ async fn an_unnecessary_or_unsafe_recovery_is_rejected_and_the_member_continues(
 
 #[tokio::test]
 async fn the_leaderless_state_of_a_fence_survives_a_restart_and_ends_with_the_fence() {
-    let folder = tempfile::tempdir().unwrap();
-    let mut members = Member::static_cluster(folder.path(), 2);
+    let dir = tempfile::tempdir().unwrap();
+    let mut members = Member::static_cluster(dir.path(), 2);
     members.iter_mut().for_each(Member::start);
     members[0].put("k", "v").await;
     members[1].kill();
@@ -309,8 +309,8 @@ async fn the_leaderless_state_of_a_fence_survives_a_restart_and_ends_with_the_fe
 #[tokio::test]
 async fn force_new_cluster_keeps_the_cluster_id_and_what_may_have_been_acknowledged_and_drops_the_others() {
     const FLAG: &str = "--force-new-cluster";
-    let folder = tempfile::tempdir().unwrap();
-    let (mut survivor, mut old, acknowledged) = quorum_lost(folder.path()).await;
+    let dir = tempfile::tempdir().unwrap();
+    let (mut survivor, mut old, acknowledged) = quorum_lost(dir.path()).await;
     let before = survivor.until(|state| state.leaderless).await;
     survivor.kill();
     let mut survivor = survivor.with_flag(FLAG);
@@ -345,8 +345,8 @@ async fn force_new_cluster_keeps_the_cluster_id_and_what_may_have_been_acknowled
 
 #[tokio::test]
 async fn force_new_cluster_is_ignored_when_an_empty_member_bootstraps() {
-    let folder = tempfile::tempdir().unwrap();
-    let members = Member::static_cluster(folder.path(), 2).into_iter();
+    let dir = tempfile::tempdir().unwrap();
+    let members = Member::static_cluster(dir.path(), 2).into_iter();
     let mut members: Vec<Member> = members.map(|member| member.with_flag("--force-new-cluster")).collect();
     members.iter_mut().for_each(Member::start);
     members[0].put("k", "v").await;
@@ -359,11 +359,11 @@ async fn force_new_cluster_is_ignored_when_an_empty_member_bootstraps() {
 #[tokio::test]
 async fn force_new_cluster_that_was_left_in_place_drops_no_member_that_has_joined_since() {
     const FLAG: &str = "--force-new-cluster";
-    let folder = tempfile::tempdir().unwrap();
-    let mut first = Member::static_cluster(folder.path(), 1).remove(0).with_flag(FLAG);
+    let dir = tempfile::tempdir().unwrap();
+    let mut first = Member::static_cluster(dir.path(), 1).remove(0).with_flag(FLAG);
     first.start();
     first.put("k", "v").await;
-    let mut second = Member::existing(folder.path(), "second", &[&first]);
+    let mut second = Member::existing(dir.path(), "second", &[&first]);
     let add = pb::MemberAddRequest { peer_ur_ls: vec![second.peer_url()], is_learner: false };
     first.cluster().member_add(add).await.unwrap();
     second.start();
@@ -389,8 +389,8 @@ async fn force_new_cluster_that_was_left_in_place_drops_no_member_that_has_joine
 
 #[tokio::test]
 async fn a_mistaken_force_new_cluster_breaks_no_quorum_and_invalidates_no_data_directory() {
-    let folder = tempfile::tempdir().unwrap();
-    let mut members = Member::static_cluster(folder.path(), 3);
+    let dir = tempfile::tempdir().unwrap();
+    let mut members = Member::static_cluster(dir.path(), 3);
     members.iter_mut().for_each(Member::start);
     for member in &members {
         member.put("first", "v").await;
@@ -432,8 +432,8 @@ async fn a_mistaken_force_new_cluster_breaks_no_quorum_and_invalidates_no_data_d
 /// The majority elects a leader before it reaches the other member, and two clusters must not coexist.
 #[tokio::test]
 async fn a_majority_that_returns_after_a_forced_new_cluster_exits_when_it_learns_of_it() {
-    let folder = tempfile::tempdir().unwrap();
-    let mut members = Member::static_cluster(folder.path(), 3);
+    let dir = tempfile::tempdir().unwrap();
+    let mut members = Member::static_cluster(dir.path(), 3);
     members.iter_mut().for_each(Member::start);
     for member in &members {
         member.put("first", "v").await;

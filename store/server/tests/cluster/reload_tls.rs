@@ -35,8 +35,8 @@ pub struct Files {
 }
 
 impl Files {
-    pub fn new(folder: &Path, name: &str) -> Files {
-        Files { certificate: folder.join(format!("{name}.crt")), key: folder.join(format!("{name}.key")) }
+    pub fn new(dir: &Path, name: &str) -> Files {
+        Files { certificate: dir.join(format!("{name}.crt")), key: dir.join(format!("{name}.key")) }
     }
 
     pub fn write(&self, certificate: &str, key: &str) {
@@ -89,12 +89,12 @@ async fn reload(member: &Member) -> Result<admin::ReloadTlsResponse, tonic::Stat
 
 #[tokio::test]
 async fn a_new_leaf_is_shown_from_the_next_handshake_on_and_a_broken_one_changes_nothing() {
-    let folder = tempfile::tempdir().unwrap();
+    let dir = tempfile::tempdir().unwrap();
     let issuer = ca();
-    let files = Files::new(folder.path(), "client");
+    let files = Files::new(dir.path(), "client");
     let (first, first_key) = leaf(&issuer);
     files.write(&first, &first_key);
-    let mut member = Member::static_cluster(folder.path(), 1).remove(0);
+    let mut member = Member::static_cluster(dir.path(), 1).remove(0);
     let url = format!("https://127.0.0.1:{}", member.client);
     member = member
         .with_flag(&format!("--listen-client-urls={url}"))
@@ -149,13 +149,13 @@ async fn a_new_leaf_is_shown_from_the_next_handshake_on_and_a_broken_one_changes
 
 #[tokio::test]
 async fn the_leaf_of_the_admin_listener_is_reloaded_too_and_the_current_bundle_is_reported() {
-    let folder = tempfile::tempdir().unwrap();
+    let dir = tempfile::tempdir().unwrap();
     let issuer = ca();
-    let (files, bundle) = (Files::new(folder.path(), "admin"), folder.path().join("ca.crt"));
+    let (files, bundle) = (Files::new(dir.path(), "admin"), dir.path().join("ca.crt"));
     let (first, first_key) = leaf(&issuer);
     files.write(&first, &first_key);
     fs::write(&bundle, issuer.pem()).unwrap();
-    let mut member = Member::static_cluster(folder.path(), 1).remove(0);
+    let mut member = Member::static_cluster(dir.path(), 1).remove(0);
     // A second listener with TLS would need a token of its own: the operator's is asked over TLS alone.
     let admin_url = format!("https://127.0.0.1:{}", member.admin);
     member = with_client_plane(member, &files, &bundle)
@@ -185,16 +185,16 @@ async fn the_leaf_of_the_admin_listener_is_reloaded_too_and_the_current_bundle_i
 
 #[tokio::test]
 async fn the_state_reports_the_current_bundle_of_each_plane_before_and_after_a_reload() {
-    let folder = tempfile::tempdir().unwrap();
+    let dir = tempfile::tempdir().unwrap();
     let issuer = ca();
-    let files = Files::new(folder.path(), "leaf");
+    let files = Files::new(dir.path(), "leaf");
     let (certificate, key) = leaf(&issuer);
     files.write(&certificate, &key);
-    let (clients, peers) = (folder.path().join("clients.crt"), folder.path().join("peers.crt"));
+    let (clients, peers) = (dir.path().join("clients.crt"), dir.path().join("peers.crt"));
     fs::write(&clients, issuer.pem() + &ca().pem()).unwrap();
     fs::write(&peers, issuer.pem()).unwrap();
     let flags = plane("peer-", &files, &peers);
-    let mut member = Member::static_cluster_with_peer_tls(folder.path(), 1, &flags).remove(0);
+    let mut member = Member::static_cluster_with_peer_tls(dir.path(), 1, &flags).remove(0);
     member = with_client_plane(member, &files, &clients);
     member.start();
     let first = member.until(|state| state.leader_id != 0).await;
@@ -208,13 +208,13 @@ async fn the_state_reports_the_current_bundle_of_each_plane_before_and_after_a_r
 
 #[tokio::test]
 async fn a_member_that_awaits_admission_reports_its_bundle_too() {
-    let folder = tempfile::tempdir().unwrap();
+    let dir = tempfile::tempdir().unwrap();
     let issuer = ca();
-    let (files, bundle) = (Files::new(folder.path(), "leaf"), folder.path().join("ca.crt"));
+    let (files, bundle) = (Files::new(dir.path(), "leaf"), dir.path().join("ca.crt"));
     let (certificate, key) = leaf(&issuer);
     files.write(&certificate, &key);
     fs::write(&bundle, issuer.pem()).unwrap();
-    let mut member = Member::awaiting(folder.path(), "a");
+    let mut member = Member::awaiting(dir.path(), "a");
     member = with_client_plane(member, &files, &bundle);
     member.start();
     let state = member.until(|state| state.phase() == admin::Phase::AwaitingAdmission).await;

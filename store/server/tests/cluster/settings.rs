@@ -7,7 +7,7 @@ use quorate_api::admin::Role;
 use quorate_api::etcdserverpb as pb;
 use quorate_testkit::Member;
 
-use crate::lead::follow_another;
+use crate::leadership::follow_another;
 
 /// Starts the member and expects it to fail, with all these texts in its log.
 async fn refused(member: &mut Member, wanted: &[&str]) {
@@ -25,8 +25,8 @@ async fn names(member: &Member) -> Vec<String> {
 
 #[tokio::test]
 async fn a_removed_member_exits_with_the_reason_at_every_start() {
-    let folder = tempfile::tempdir().unwrap();
-    let members = Member::static_cluster(folder.path(), 2).into_iter();
+    let dir = tempfile::tempdir().unwrap();
+    let members = Member::static_cluster(dir.path(), 2).into_iter();
     // Do not require members to have been connected for a while.
     let mut members: Vec<Member> = members.map(|member| member.with_flag("--strict-reconfig-check=false")).collect();
     members.iter_mut().for_each(Member::start);
@@ -42,8 +42,8 @@ async fn a_removed_member_exits_with_the_reason_at_every_start() {
 
 #[tokio::test]
 async fn two_members_with_one_url_are_refused() {
-    let folder = tempfile::tempdir().unwrap();
-    let member = Member::static_cluster(folder.path(), 1).remove(0);
+    let dir = tempfile::tempdir().unwrap();
+    let member = Member::static_cluster(dir.path(), 1).remove(0);
     let list = format!("m1={url},other={url}", url = member.peer_url());
     let mut member = member.with_flag(&format!("--initial-cluster={list}"));
     refused(&mut member, &[&format!("initial cluster {list} has duplicate url")]).await;
@@ -52,8 +52,8 @@ async fn two_members_with_one_url_are_refused() {
 #[tokio::test]
 async fn a_wrong_flag_at_the_first_start_spoils_no_directory() {
     const TYPO: &str = "--initial-cluster-token=typo";
-    let folder = tempfile::tempdir().unwrap();
-    let members = Member::static_cluster(folder.path(), 3).into_iter();
+    let dir = tempfile::tempdir().unwrap();
+    let members = Member::static_cluster(dir.path(), 3).into_iter();
     // Do not require members to have been connected for a while.
     let mut members: Vec<Member> = members.map(|member| member.with_flag("--strict-reconfig-check=false")).collect();
     members[..2].iter_mut().for_each(Member::start);
@@ -83,7 +83,7 @@ async fn a_wrong_flag_at_the_first_start_spoils_no_directory() {
     third.put("k", "x").await;
 
     // And this one is new.
-    let new = Member::with_flags(folder.path(), "fourth", &[]);
+    let new = Member::with_flags(dir.path(), "fourth", &[]);
     let add = pb::MemberAddRequest { peer_ur_ls: vec![new.peer_url()], is_learner: true };
     members[0].cluster().member_add(add).await.unwrap();
     let all = [&members[0], &members[1], &third, &new].map(|member| format!("{}={}", member.name, member.peer_url()));
@@ -96,11 +96,11 @@ async fn a_wrong_flag_at_the_first_start_spoils_no_directory() {
 
 #[tokio::test]
 async fn a_joining_member_must_list_the_members_of_the_cluster() {
-    let folder = tempfile::tempdir().unwrap();
-    let mut first = Member::static_cluster(folder.path(), 1).remove(0);
+    let dir = tempfile::tempdir().unwrap();
+    let mut first = Member::static_cluster(dir.path(), 1).remove(0);
     first.start();
     first.put("k", "v").await;
-    let joiner = Member::existing(folder.path(), "joiner", &[&first]);
+    let joiner = Member::existing(dir.path(), "joiner", &[&first]);
     let (own, other) = (joiner.peer_url(), first.peer_url());
     let add =
         |urls: [&String; 1]| pb::MemberAddRequest { peer_ur_ls: urls.map(Clone::clone).to_vec(), is_learner: true };
@@ -123,8 +123,8 @@ async fn a_joining_member_must_list_the_members_of_the_cluster() {
 
 #[tokio::test]
 async fn a_member_that_is_started_with_another_name_has_that_name() {
-    let folder = tempfile::tempdir().unwrap();
-    let mut member = Member::static_cluster(folder.path(), 1).remove(0);
+    let dir = tempfile::tempdir().unwrap();
+    let mut member = Member::static_cluster(dir.path(), 1).remove(0);
     member.start();
     member.put("k", "v").await;
     assert_eq!(names(&member).await, ["m1"]);
@@ -140,8 +140,8 @@ async fn a_member_that_is_started_with_another_name_has_that_name() {
 async fn a_member_with_existing_data_warns_that_it_is_not_in_the_listed_cluster() {
     const WARNING: &str =
         "--initial-cluster lists 2 members, but according to its data directory this member is a single-member cluster";
-    let folder = tempfile::tempdir().unwrap();
-    let mut member = Member::static_cluster(folder.path(), 1).remove(0);
+    let dir = tempfile::tempdir().unwrap();
+    let mut member = Member::static_cluster(dir.path(), 1).remove(0);
     member.start();
     member.put("k", "v").await;
     member.kill();
@@ -156,8 +156,8 @@ async fn a_member_with_existing_data_warns_that_it_is_not_in_the_listed_cluster(
 async fn a_single_member_serves_before_its_first_heartbeat_interval_has_passed() {
     /// The longest that the flags allow, and far longer than a start takes.
     const HEARTBEAT: Duration = Duration::from_secs(10);
-    let folder = tempfile::tempdir().unwrap();
-    let member = Member::static_cluster(folder.path(), 1).remove(0).with_flag("--election-timeout=50000");
+    let dir = tempfile::tempdir().unwrap();
+    let member = Member::static_cluster(dir.path(), 1).remove(0).with_flag("--election-timeout=50000");
     let mut member = member.with_flag(&format!("--heartbeat-interval={}", HEARTBEAT.as_millis()));
     for start in ["the first start", "a start that replays the log"] {
         let began = Instant::now();

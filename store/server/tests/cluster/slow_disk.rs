@@ -12,7 +12,7 @@ use quorate_api::etcdserverpb as pb;
 use quorate_testkit::Member;
 
 use crate::faults::all_at;
-use crate::lead::lead;
+use crate::leadership::lead;
 
 /// Syncs take 300 ms longer while the file in `SLOW_DISK` exists, and block while the one in `STUCK_DISK` exists.
 const SLOW_SYNCS: &str = r#"
@@ -46,8 +46,8 @@ const VALUE_BYTES: usize = 64 << 10;
 const VALUES_EACH: usize = 9;
 
 /// Builds the library that makes syncs slow.
-fn slow_syncs(folder: &Path) -> PathBuf {
-    let (source, library) = (folder.join("slow_syncs.c"), folder.join("slow_syncs.so"));
+fn slow_syncs(dir: &Path) -> PathBuf {
+    let (source, library) = (dir.join("slow_syncs.c"), dir.join("slow_syncs.so"));
     std::fs::write(&source, SLOW_SYNCS).unwrap();
     let built = Command::new("cc").args(["-shared", "-fPIC", "-o"]).args([&library, &source]).arg("-ldl").status();
     assert!(built.unwrap().success());
@@ -68,11 +68,11 @@ async fn write(member: &Member, writer: usize) -> i64 {
 }
 
 /// Three members with the first as leader, and the file whose existence makes their syncs slow.
-async fn cluster_with_slow_disks(folder: &Path) -> (Vec<Member>, PathBuf) {
-    let (library, slow) = (slow_syncs(folder), folder.join("slow"));
+async fn cluster_with_slow_disks(dir: &Path) -> (Vec<Member>, PathBuf) {
+    let (library, slow) = (slow_syncs(dir), dir.join("slow"));
     let on_slow_disk =
         |member: Member| member.with_environment("LD_PRELOAD", &library).with_environment("SLOW_DISK", &slow);
-    let mut members: Vec<Member> = Member::static_cluster(folder, 3).into_iter().map(on_slow_disk).collect();
+    let mut members: Vec<Member> = Member::static_cluster(dir, 3).into_iter().map(on_slow_disk).collect();
     members.iter_mut().for_each(Member::start);
     members[0].put("first", "v").await;
     lead(&members, 0).await;
@@ -83,8 +83,8 @@ async fn cluster_with_slow_disks(folder: &Path) -> (Vec<Member>, PathBuf) {
 async fn more_writes_than_slow_disks_can_queue_wait_and_cause_no_election() {
     /// Of 200 KiB each: twice what the queue of proposals holds.
     const PUTS: usize = 1_280;
-    let folder = tempfile::tempdir().unwrap();
-    let (members, slow) = cluster_with_slow_disks(folder.path()).await;
+    let dir = tempfile::tempdir().unwrap();
+    let (members, slow) = cluster_with_slow_disks(dir.path()).await;
     let before = members[0].until(|state| state.leader_id != 0).await;
 
     std::fs::write(&slow, "").unwrap();
@@ -112,8 +112,8 @@ async fn more_writes_than_slow_disks_can_queue_wait_and_cause_no_election() {
 
 #[tokio::test]
 async fn heartbeats_wait_for_no_sync_and_no_election_happens_while_each_takes_300_ms() {
-    let folder = tempfile::tempdir().unwrap();
-    let (members, slow) = cluster_with_slow_disks(folder.path()).await;
+    let dir = tempfile::tempdir().unwrap();
+    let (members, slow) = cluster_with_slow_disks(dir.path()).await;
     let before = members[0].until(|state| state.leader_id != 0).await;
     let late = || members[0].metric("etcd_server_heartbeat_send_failures_total");
     let synced = || members[0].metric("etcd_disk_wal_fsync_duration_seconds_count");
@@ -134,9 +134,9 @@ async fn heartbeats_wait_for_no_sync_and_no_election_happens_while_each_takes_30
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_single_member_with_a_stalled_disk_serves_reads_and_fails_its_health_checks() {
-    let folder = tempfile::tempdir().unwrap();
-    let (library, stuck) = (slow_syncs(folder.path()), folder.path().join("stuck"));
-    let member = Member::static_cluster(folder.path(), 1).remove(0);
+    let dir = tempfile::tempdir().unwrap();
+    let (library, stuck) = (slow_syncs(dir.path()), dir.path().join("stuck"));
+    let member = Member::static_cluster(dir.path(), 1).remove(0);
     let member = member.with_environment("LD_PRELOAD", &library).with_environment("STUCK_DISK", &stuck);
     // Requests time out after 5.4 s.
     let mut member = member.with_flag("--heartbeat-interval=20").with_flag("--election-timeout=200");

@@ -12,8 +12,8 @@ const BASE_BYTES: i64 = 20_480;
 /// Enough for ten versions of 1 KB.
 const QUOTA: &str = "--quota-backend-bytes=31000";
 
-async fn serving(folder: &Path, flag: &str) -> Member {
-    let mut member = Member::static_cluster(folder, 1).remove(0).with_flag(flag);
+async fn serving(dir: &Path, flag: &str) -> Member {
+    let mut member = Member::static_cluster(dir, 1).remove(0).with_flag(flag);
     member.start();
     member.put("first", "v").await;
     member
@@ -34,8 +34,8 @@ async fn status(member: &Member) -> pb::StatusResponse {
 
 #[tokio::test]
 async fn a_key_that_is_overwritten_and_compacted_indefinitely_does_not_fill_the_database() {
-    let folder = tempfile::tempdir().unwrap();
-    let mut member = serving(folder.path(), QUOTA).await;
+    let dir = tempfile::tempdir().unwrap();
+    let mut member = serving(dir.path(), QUOTA).await;
     for round in 0..200 {
         let mut revision = 0;
         for _ in 0..5 {
@@ -77,8 +77,8 @@ async fn is_refused_without_a_trace_in_the_log(member: &Member) {
 
 #[tokio::test]
 async fn writes_rejected_by_the_alarm_do_not_grow_the_log_and_deletes_are_accepted() {
-    let folder = tempfile::tempdir().unwrap();
-    let member = serving(folder.path(), QUOTA).await;
+    let dir = tempfile::tempdir().unwrap();
+    let member = serving(dir.path(), QUOTA).await;
     while put(&member).await.is_ok() {}
     let full = status(&member).await;
     is_refused_without_a_trace_in_the_log(&member).await;
@@ -92,8 +92,8 @@ async fn writes_rejected_by_the_alarm_do_not_grow_the_log_and_deletes_are_accept
 
 #[tokio::test]
 async fn a_full_database_takes_writes_again_when_it_is_compacted_and_its_alarm_disarmed() {
-    let folder = tempfile::tempdir().unwrap();
-    let member = serving(folder.path(), QUOTA).await;
+    let dir = tempfile::tempdir().unwrap();
+    let member = serving(dir.path(), QUOTA).await;
     let (mut revision, refused) = loop {
         if let Err(refused) = put(&member).await {
             break (status(&member).await.header.unwrap().revision, refused);
@@ -119,8 +119,8 @@ async fn a_full_database_takes_writes_again_when_it_is_compacted_and_its_alarm_d
 /// As in etcd, so that no alert mistakes the size for exceeding a quota of zero.
 #[tokio::test]
 async fn a_member_without_a_quota_reports_a_negative_quota() {
-    let folder = tempfile::tempdir().unwrap();
-    let member = serving(folder.path(), "--quota-backend-bytes=-1").await;
+    let dir = tempfile::tempdir().unwrap();
+    let member = serving(dir.path(), "--quota-backend-bytes=-1").await;
     assert_eq!(status(&member).await.db_size_quota, -1);
     assert!(member.get("/metrics").1.contains("\netcd_server_quota_backend_bytes -1\n"));
 }
@@ -128,8 +128,8 @@ async fn a_member_without_a_quota_reports_a_negative_quota() {
 /// A client may reach a member that has not applied the change yet.
 #[tokio::test]
 async fn after_a_compaction_and_disarming_the_alarm_every_member_accepts_writes_immediately() {
-    let folder = tempfile::tempdir().unwrap();
-    let members = Member::static_cluster(folder.path(), 3).into_iter();
+    let dir = tempfile::tempdir().unwrap();
+    let members = Member::static_cluster(dir.path(), 3).into_iter();
     let mut members: Vec<Member> = members.map(|member| member.with_flag(QUOTA)).collect();
     members.iter_mut().for_each(Member::start);
     for member in &members {
@@ -150,8 +150,8 @@ async fn after_a_compaction_and_disarming_the_alarm_every_member_accepts_writes_
 
 #[tokio::test]
 async fn the_operator_compacts_disarms_the_alarm_and_sees_the_defragmentation_finish() {
-    let folder = tempfile::tempdir().unwrap();
-    let member = serving(folder.path(), QUOTA).await;
+    let dir = tempfile::tempdir().unwrap();
+    let member = serving(dir.path(), QUOTA).await;
     while put(&member).await.is_ok() {}
     let full = member.until(|state| !state.alarms.is_empty()).await;
     assert_eq!(full.defragmentation, Some(admin::Defragmentation::default()));
@@ -177,8 +177,8 @@ async fn the_operator_compacts_disarms_the_alarm_and_sees_the_defragmentation_fi
 
 #[tokio::test]
 async fn compactions_have_a_lower_priority_than_serving_clients_but_are_not_starved() {
-    let folder = tempfile::tempdir().unwrap();
-    let member = serving(folder.path(), QUOTA).await;
+    let dir = tempfile::tempdir().unwrap();
+    let member = serving(dir.path(), QUOTA).await;
     let (serves, compacts) = (member.nice_of_threads("storage"), member.nice_of_threads("rocksdb:low"));
     assert_eq!(serves.len(), 1);
     assert!(!compacts.is_empty(), "no thread compacts");

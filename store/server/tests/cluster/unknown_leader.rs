@@ -12,8 +12,8 @@ const VALUE_BYTES: usize = 160 << 10;
 const NO_STRICT_CHECK: &str = "--strict-reconfig-check=false";
 
 /// Adds a member with etcd's `MemberAdd`, and waits until it has caught up.
-async fn join(folder: &std::path::Path, name: &str, members: &[&Member], is_learner: bool) -> (Member, u64) {
-    let mut joiner = Member::existing(folder, name, members).with_flag(NO_STRICT_CHECK).with_flag(STEADY);
+async fn join(dir: &std::path::Path, name: &str, members: &[&Member], is_learner: bool) -> (Member, u64) {
+    let mut joiner = Member::existing(dir, name, members).with_flag(NO_STRICT_CHECK).with_flag(STEADY);
     let request = pb::MemberAddRequest { peer_ur_ls: vec![joiner.peer_url()], is_learner };
     // Read first: once the member is added as a voter, reads block until it runs.
     let (_, revision) = members[0].count().await;
@@ -25,18 +25,18 @@ async fn join(folder: &std::path::Path, name: &str, members: &[&Member], is_lear
 
 #[tokio::test]
 async fn a_joiner_answers_a_leader_that_is_no_member_in_the_configurations_that_it_replays() {
-    let folder = tempfile::tempdir().unwrap();
-    let mut first = Member::static_cluster(folder.path(), 1).remove(0).with_flag(NO_STRICT_CHECK).with_flag(STEADY);
+    let dir = tempfile::tempdir().unwrap();
+    let mut first = Member::static_cluster(dir.path(), 1).remove(0).with_flag(NO_STRICT_CHECK).with_flag(STEADY);
     first.start();
     let value = "x".repeat(VALUE_BYTES);
     for i in 0..OLD_ENTRIES {
         first.put(&format!("k{}", i % 8), &value).await;
     }
-    let (second, id) = join(folder.path(), "second", &[&first], false).await;
+    let (second, id) = join(dir.path(), "second", &[&first], false).await;
     second.until(|state| state.role() == Role::Follower).await;
     first.maintenance().move_leader(pb::MoveLeaderRequest { target_id: id }).await.unwrap();
     second.until(|state| state.leader_id == id).await;
 
-    let (third, _) = join(folder.path(), "third", &[&second, &first], true).await;
+    let (third, _) = join(dir.path(), "third", &[&second, &first], true).await;
     assert!(!third.log().contains("applied snapshot"), "it came by a snapshot:\n{}", third.log());
 }

@@ -14,8 +14,8 @@ use tonic::Request;
 use tonic::transport::Channel;
 
 use crate::admission::found;
-use crate::lead::{follow_another, lead};
-use crate::live::set_timers;
+use crate::leadership::{follow_another, lead};
+use crate::live_settings::set_timers;
 
 pub const NOBODY: &str = "etcdserver: user name is empty";
 pub const UNKNOWN: &str = "etcdserver: invalid auth token";
@@ -77,10 +77,10 @@ pub async fn refusals(member: &Member, token: &str, key: &str) -> Vec<String> {
 
 #[tokio::test]
 async fn every_member_requires_authentication_after_snapshots_and_restarts() {
-    let folder = tempfile::tempdir().unwrap();
+    let dir = tempfile::tempdir().unwrap();
     let flags = ["--bcrypt-cost=4", "--snapshot-catchup-entries=1", "--wal-keep-bytes=1"];
     let with_flags = |member| flags.into_iter().fold(member, Member::with_flag);
-    let mut members: Vec<Member> = Member::static_cluster(folder.path(), 3).into_iter().map(with_flags).collect();
+    let mut members: Vec<Member> = Member::static_cluster(dir.path(), 3).into_iter().map(with_flags).collect();
     members.iter_mut().for_each(Member::start);
     members[0].put("first", "v").await;
     // Later, only root may transfer leadership.
@@ -129,8 +129,8 @@ async fn every_member_requires_authentication_after_snapshots_and_restarts() {
 
 #[tokio::test]
 async fn a_cluster_of_an_operator_has_users_too() {
-    let folder = tempfile::tempdir().unwrap();
-    let mut member = Member::awaiting(folder.path(), "main-0").with_flag("--bcrypt-cost=4");
+    let dir = tempfile::tempdir().unwrap();
+    let mut member = Member::awaiting(dir.path(), "main-0").with_flag("--bcrypt-cost=4");
     member.start();
     found(&member).await;
     make_users(&member).await;
@@ -158,8 +158,8 @@ pub fn call_as_released(called: &Member, cluster_id: u64, from: u64, to: u64) ->
 
 #[tokio::test]
 async fn users_cannot_be_added_before_every_member_supports_them() {
-    let folder = tempfile::tempdir().unwrap();
-    let mut members = Member::static_cluster(folder.path(), 3);
+    let dir = tempfile::tempdir().unwrap();
+    let mut members = Member::static_cluster(dir.path(), 3);
     let mut last = members.pop().unwrap().with_flag("--bcrypt-cost=4");
     // The first member becomes the leader, and has seen an older member by then.
     let slow = members.pop().unwrap().with_flag("--bcrypt-cost=4").with_flag("--election-timeout=20000");

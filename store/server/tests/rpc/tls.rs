@@ -74,18 +74,18 @@ fn revocation(ca: &Ca, serial: u64) -> String {
     list.signed_by(ca).unwrap().pem().unwrap()
 }
 
-fn write(folder: &Path, name: &str, text: &str) -> String {
-    let path = folder.join(name);
+fn write(dir: &Path, name: &str, text: &str) -> String {
+    let path = dir.join(name);
     std::fs::write(&path, text).unwrap();
     path.to_str().unwrap().to_owned()
 }
 
 /// Starts a server with a certificate from the CA that it trusts, and writes its files to the directory.
-fn server(folder: &Path, ca: &Ca, more: &[&str]) -> Server {
+fn server(dir: &Path, ca: &Ca, more: &[&str]) -> Server {
     let (certificate, key) = leaf(ca);
-    let certificate = write(folder, "server.crt", &certificate);
-    let key = write(folder, "server.key", &key);
-    let trusted = write(folder, "ca.crt", &ca.pem());
+    let certificate = write(dir, "server.crt", &certificate);
+    let key = write(dir, "server.key", &key);
+    let trusted = write(dir, "ca.crt", &ca.pem());
     let files = ["--cert-file", &certificate, "--key-file", &key, "--trusted-ca-file", &trusted];
     Server::quorate_tls(&[&files, more].concat())
 }
@@ -142,11 +142,11 @@ async fn is_alive(mut stream: impl AsyncRead + AsyncWrite + Unpin) -> bool {
 
 #[tokio::test]
 async fn one_address_serves_with_tls_and_without() {
-    let folder = tempfile::tempdir().unwrap();
-    let (ours, port, file) = (ca(), Port::reserve(), folder.path().join("socket"));
+    let dir = tempfile::tempdir().unwrap();
+    let (ours, port, file) = (ca(), Port::reserve(), dir.path().join("socket"));
     let (address, path) = (port.address(), file.display());
     let urls = format!("--listen-client-urls=http://{address},https://{address},unix://{path},unixs://{path}");
-    let server = server(folder.path(), &ours, &[&urls]);
+    let server = server(dir.path(), &ours, &[&urls]);
     Client::connect(&address).await.put("k", "v").await;
     let tls = ClientTlsConfig::new().ca_certificate(Certificate::from_pem(ours.pem()));
     let (certificate, key) = leaf(&ours);
@@ -170,10 +170,10 @@ async fn can_read(client: Result<Client, tonic::transport::Error>) -> bool {
 
 #[tokio::test]
 async fn only_clients_with_a_certificate_of_the_ca_are_served() {
-    let folder = tempfile::tempdir().unwrap();
+    let dir = tempfile::tempdir().unwrap();
     let (ours, theirs) = (ca(), ca());
-    let server = server(folder.path(), &ours, &["--client-cert-auth"]);
-    assert!(server.folder().join("data").exists());
+    let server = server(dir.path(), &ours, &["--client-cert-auth"]);
+    assert!(server.dir().join("data").exists());
     assert!(can_read(connect(&server, &ours, Some(leaf(&ours))).await).await);
     assert!(!can_read(connect(&server, &ours, None).await).await);
     assert!(!can_read(connect(&server, &ours, Some(leaf(&theirs))).await).await);
@@ -182,9 +182,9 @@ async fn only_clients_with_a_certificate_of_the_ca_are_served() {
 
 #[tokio::test]
 async fn the_common_name_of_a_certificate_identifies_its_user() {
-    let folder = tempfile::tempdir().unwrap();
+    let dir = tempfile::tempdir().unwrap();
     let ours = ca();
-    let server = server(folder.path(), &ours, &["--client-cert-auth", "--bcrypt-cost=4"]);
+    let server = server(dir.path(), &ours, &["--client-cert-auth", "--bcrypt-cost=4"]);
     let as_user = async |name: &str| Side::new(connect(&server, &ours, Some(named_leaf(&ours, name))).await.unwrap());
     assert!(put_json(&server, &ours, named_leaf(&ours, "root")).await.contains("200 OK"));
     as_user("x").await.make_users().await;
@@ -214,11 +214,11 @@ async fn the_common_name_of_a_certificate_identifies_its_user() {
 
 #[tokio::test]
 async fn a_client_whose_certificate_was_revoked_is_not_served() {
-    let folder = tempfile::tempdir().unwrap();
+    let dir = tempfile::tempdir().unwrap();
     let ours = ca();
     let lists = revocation(&ours, 7) + &revocation(&named_ca("other"), 8);
-    let list = write(folder.path(), "crl.pem", &lists);
-    let server = server(folder.path(), &ours, &["--client-crl-file", &list]);
+    let list = write(dir.path(), "crl.pem", &lists);
+    let server = server(dir.path(), &ours, &["--client-crl-file", &list]);
     assert!(can_read(connect(&server, &ours, Some(numbered_leaf(&ours, 8))).await).await);
     assert!(!can_read(connect(&server, &ours, Some(numbered_leaf(&ours, 7))).await).await);
     let (_, log) = server.stop();
@@ -229,7 +229,7 @@ async fn a_client_whose_certificate_was_revoked_is_not_served() {
 #[tokio::test]
 async fn a_server_with_auto_tls_serves_clients_that_trust_its_certificate() {
     let server = Server::quorate_tls(&["--auto-tls", "--self-signed-cert-validity=2"]);
-    let made = server.folder().join("data/fixtures/client");
+    let made = server.dir().join("data/fixtures/client");
     let certificate = std::fs::read_to_string(made.join("cert.pem")).unwrap();
     for name in ["cert.pem", "key.pem"] {
         let mode = std::fs::metadata(made.join(name)).unwrap().permissions().mode();
@@ -252,11 +252,11 @@ async fn a_server_with_auto_tls_serves_clients_that_trust_its_certificate() {
 
 #[tokio::test]
 async fn configured_files_take_precedence_over_auto_tls() {
-    let folder = tempfile::tempdir().unwrap();
+    let dir = tempfile::tempdir().unwrap();
     let ours = ca();
-    let server = server(folder.path(), &ours, &["--auto-tls"]);
+    let server = server(dir.path(), &ours, &["--auto-tls"]);
     assert!(can_read(connect(&server, &ours, Some(leaf(&ours))).await).await);
-    assert!(!server.folder().join("data/fixtures").exists());
+    assert!(!server.dir().join("data/fixtures").exists());
     let (code, log) = server.stop();
     assert_eq!(code, Some(0), "{log}");
     assert!(log.contains("ignoring client auto TLS since certs given"), "{log}");

@@ -19,7 +19,7 @@ use tonic::transport::{Channel, Endpoint};
 use tonic::{Response, Status, Streaming};
 
 /// Anything that takes longer has failed.
-const PATIENCE: Duration = Duration::from_secs(120);
+const TIMEOUT: Duration = Duration::from_secs(120);
 
 #[derive(Clone)]
 pub struct Client {
@@ -32,7 +32,7 @@ pub struct Client {
 
 impl Client {
     pub async fn connect(address: &str) -> Client {
-        let endpoint = Endpoint::try_from(format!("http://{address}")).unwrap().connect_timeout(PATIENCE);
+        let endpoint = Endpoint::try_from(format!("http://{address}")).unwrap().connect_timeout(TIMEOUT);
         Client::over(endpoint.connect().await.unwrap())
     }
 
@@ -146,7 +146,7 @@ impl Watching {
             }
             self.responses.as_mut().expect("it was opened").message().await
         };
-        let next = tokio::time::timeout(PATIENCE, next).await;
+        let next = tokio::time::timeout(TIMEOUT, next).await;
         next.expect("a response comes").unwrap().expect("the stream goes on")
     }
 

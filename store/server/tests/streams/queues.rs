@@ -12,7 +12,7 @@ use tonic::{Request, Response, Status};
 use super::client::{Client, bytes};
 
 /// Anything that takes longer has failed.
-const PATIENCE: Duration = Duration::from_secs(120);
+const TIMEOUT: Duration = Duration::from_secs(120);
 
 /// One client of one server, and the responses that it received.
 struct Session {
@@ -258,7 +258,7 @@ async fn a_retried_lock_request_keeps_its_position_when_the_previous_call_is_can
             tokio::task::yield_now().await;
         }
     };
-    tokio::time::timeout(PATIENCE, is_put_again).await.expect("the second call puts the key again");
+    tokio::time::timeout(TIMEOUT, is_put_again).await.expect("the second call puts the key again");
     let other = wait(3);
     while client.count("l/").await < 3 {
         tokio::task::yield_now().await;
@@ -293,7 +293,7 @@ async fn a_cancelled_waiter_leaves_the_queue_even_while_its_key_is_being_put() {
                 tokio::task::yield_now().await;
             }
         };
-        tokio::time::timeout(PATIENCE, is_alone).await.expect("the key of who gave up is deleted");
+        tokio::time::timeout(TIMEOUT, is_alone).await.expect("the key of who gave up is deleted");
     }
 }
 

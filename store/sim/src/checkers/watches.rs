@@ -238,15 +238,15 @@ mod tests {
         assert!(!may_end(watcher("quiet", 0, 3), 0), "nobody changes its key");
         assert!(may_end(watcher("quiet", 2, 3), 0), "it starts in the past");
         assert!(may_end(watcher("quiet", 0, 3), 5), "its stream was too slow");
-        let mut told = watcher("quiet", 0, 3);
-        told.progress(&model(), 4, &mut Counts::default()).unwrap();
-        assert!(!may_end(told, 4), "it has caught up since");
+        let mut reported = watcher("quiet", 0, 3);
+        reported.progress(&model(), 4, &mut Counts::default()).unwrap();
+        assert!(!may_end(reported, 4), "it has caught up since");
     }
 
     #[test]
     fn a_watcher_of_a_future_revision_gets_no_progress_before_its_start() {
         let mut judge = watcher("quiet", 12, 9);
-        let told = [9, 11, 12].map(|revision| judge.progress(&model(), revision, &mut Counts::default()).is_ok());
-        assert_eq!(told, [false, false, true]);
+        let reported = [9, 11, 12].map(|revision| judge.progress(&model(), revision, &mut Counts::default()).is_ok());
+        assert_eq!(reported, [false, false, true]);
     }
 }

@@ -140,7 +140,7 @@ fn confirm(process: &mut Process) -> u64 {
 
 impl Cluster {
     /// Promotes or demotes the lessor if the node's last turn changed its leadership.
-    pub(crate) fn tell_lessor(&mut self, host: &mut Host) {
+    pub(crate) fn notify_lessor(&mut self, host: &mut Host) {
         let Some(process) = &mut host.process else { return };
         let status = process.node.status();
         let lessor = &mut process.lessor;

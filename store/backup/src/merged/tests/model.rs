@@ -66,7 +66,7 @@ struct World {
     /// When the process received each revision.
     received: BTreeMap<i64, i64>,
     /// Objects, each with the time when it was written.
-    place: BTreeMap<RevisionRange, (Bytes, i64)>,
+    destination: BTreeMap<RevisionRange, (Bytes, i64)>,
     shipped: Vec<Moment>,
     backups: Vec<Moment>,
     readers: Vec<Reader>,
@@ -83,7 +83,7 @@ impl World {
             seed,
             rng: Rng(seed.wrapping_mul(0x9e37_79b9_7f4a_7c15) | 1),
             received: BTreeMap::new(),
-            place: BTreeMap::new(),
+            destination: BTreeMap::new(),
             shipped: Vec::new(),
             backups: vec![now.clone()],
             readers: Vec::new(),
@@ -152,7 +152,7 @@ impl World {
 
     fn put(&mut self, Written { stretch, content }: Written) {
         let stretch = RevisionRange::parse(&stretch.name()).unwrap();
-        let before = self.place.insert(stretch, (content, self.now.ms));
+        let before = self.destination.insert(stretch, (content, self.now.ms));
         assert!(before.is_none(), "seed {}: {stretch:?} was written over", self.seed);
     }
 
@@ -160,11 +160,11 @@ impl World {
     fn restart(&mut self) {
         self.counts.restarts += 1;
         self.now.ms += self.rng.within(100..=900_000);
-        let last = self.place.keys().map(|stretch| stretch.last).max().unwrap_or(1);
+        let last = self.destination.keys().map(|stretch| stretch.last).max().unwrap_or(1);
         (self.segment, self.logged, self.span) = (Segment::after(last), None, Span::default());
         (last + 1..=self.now.revision).for_each(|revision| self.receive(revision));
         for stretch in unmerged(&self.listed(), last) {
-            let content = self.place[&stretch].0.clone();
+            let content = self.destination[&stretch].0.clone();
             if let Some(merged) = self.span.add(Written { stretch, content }) {
                 self.put(merged);
                 self.counts.merged += 1;
@@ -181,14 +181,14 @@ impl World {
 
     fn listed(&self) -> Vec<Listed> {
         let listed =
-            self.place.iter().map(|(stretch, (_, ms))| Listed { stretch: *stretch, modified: at(*ms), bytes: 9 });
+            self.destination.iter().map(|(stretch, (_, ms))| Listed { stretch: *stretch, modified: at(*ms), bytes: 9 });
         listed.collect()
     }
 
     /// Deletes inputs in order. It may stop before all of them are deleted.
     fn clear(&mut self) {
         for (merged, inputs) in due(&self.listed(), at(self.now.ms)).0 {
-            let contents = read(merged, self.place[&merged].0.clone()).unwrap();
+            let contents = read(merged, self.destination[&merged].0.clone()).unwrap();
             let (last, others): (Vec<RevisionRange>, Vec<RevisionRange>) =
                 inputs.into_iter().partition(|input| is_last_input(&merged, input));
             for input in others.into_iter().chain(last) {
@@ -196,7 +196,7 @@ impl World {
                     return;
                 }
                 assert!(contents.iter().any(|(stretch, _)| *stretch == input), "seed {}: {input:?}", self.seed);
-                self.place.remove(&input);
+                self.destination.remove(&input);
                 self.counts.deleted += 1;
             }
         }
@@ -204,7 +204,7 @@ impl World {
 
     fn list(&mut self) {
         let knows_merged = !self.rng.one_in(4);
-        let all: Vec<RevisionRange> = self.place.keys().copied().collect();
+        let all: Vec<RevisionRange> = self.destination.keys().copied().collect();
         let log = if knows_merged { needed(all) } else { all };
         // One of the last two backups.
         let backup = self.backups.len() - 1 - (self.rng.below(2) as usize).min(self.backups.len() - 1);
@@ -220,14 +220,14 @@ impl World {
 
     /// The current contents that a reader finds under a segment name.
     fn found(&mut self, stretch: &RevisionRange, knows_merged: bool) -> Option<Contents> {
-        let content = self.place.get(stretch).map(|(content, _)| content.clone());
+        let content = self.destination.get(stretch).map(|(content, _)| content.clone());
         if !knows_merged {
             return Some(vec![(*stretch, log::read(content?).unwrap())]);
         }
         if let Some(content) = content {
             return read(*stretch, content);
         }
-        let merged = self.place.iter().filter(|(merged, _)| covers(merged, stretch));
+        let merged = self.destination.iter().filter(|(merged, _)| covers(merged, stretch));
         let found = merged
             .flat_map(|(merged, (content, _))| inputs(*merged, content.clone()).unwrap())
             .find(|input| input.stretch == *stretch);

@@ -300,8 +300,8 @@ fn a_response_over_the_memory_limit_is_an_error_and_the_next_response_succeeds()
     let answers: Vec<_> = applied.outcomes.into_iter().map(|outcome| outcome.result).collect();
     let Err(lost) = &answers[0] else { panic!("{:?}", answers[0]) };
     assert!(lost.message().contains("was applied") && lost.message().contains("2000 bytes"), "{lost}");
-    let Ok(Response::Txn(told)) = &answers[1] else { panic!("{:?}", answers[1]) };
-    assert!(matches!(&told.responses[1].response,
+    let Ok(Response::Txn(reported)) = &answers[1] else { panic!("{:?}", answers[1]) };
+    assert!(matches!(&reported.responses[1].response,
         Some(quorate_api::etcdserverpb::response_op::Response::ResponseRange(range)) if range.kvs.len() == 1));
     assert!(answers[2].is_err());
     assert_eq!(store.rows().rows(Family::Keys).count(), 2, "all of them were carried out");
@@ -319,7 +319,7 @@ fn another_members_command_reads_nothing_for_its_response_and_makes_the_same_cha
     let (mut here, mut elsewhere) = (Parted::new(EACH_KEY_ALONE), Parted::new(EACH_KEY_ALONE));
     here.limits.answers_to = Some((1, 1));
     elsewhere.limits.answers_to = Some((2, 1));
-    let ((told, rows), (untold, same)) = (entries(&mut here), entries(&mut elsewhere));
+    let ((reported, rows), (untold, same)) = (entries(&mut here), entries(&mut elsewhere));
     assert_eq!(rows, same);
-    assert_ne!(told, untold, "only one of them read the key");
+    assert_ne!(reported, untold, "only one of them read the key");
 }

@@ -67,7 +67,7 @@ struct Disk {
 }
 
 impl Disk {
-    fn founded(founders: &[MemberId]) -> Disk {
+    fn bootstrapped(founders: &[MemberId]) -> Disk {
         let (hard_state, log) = first_group(founders.iter().copied().map(member));
         Disk { hard_state, log: Arc::new(Mutex::new(log)), ..Disk::default() }
     }
@@ -187,7 +187,7 @@ impl Cluster {
     fn with(seed: u64, founders: &[MemberId], last: MemberId, flush: FlushPolicy) -> Cluster {
         let mut hosts = BTreeMap::new();
         for id in 1..=last {
-            let disk = if founders.contains(&id) { Disk::founded(founders) } else { Disk::default() };
+            let disk = if founders.contains(&id) { Disk::bootstrapped(founders) } else { Disk::default() };
             let mut host = Host {
                 disk,
                 flush,

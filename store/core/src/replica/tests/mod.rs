@@ -441,7 +441,7 @@ fn a_leader_resends_entries_when_a_snapshot_request_covers_uncommitted_ones() {
 #[test]
 fn a_commit_is_sent_with_the_next_entry_and_separately_only_if_there_is_none() {
     let mut replica = leader();
-    let mut told = |next: Option<bytes::Bytes>| {
+    let mut reported = |next: Option<bytes::Bytes>| {
         replica.propose(bytes::Bytes::from_static(b"one")).unwrap();
         let (number, _) = drain(&mut replica);
         replica.persisted(number);
@@ -453,8 +453,8 @@ fn a_commit_is_sent_with_the_next_entry_and_separately_only_if_there_is_none() {
         let sent = sent(&mut replica);
         sent.iter().map(|sent| (sent.get_msg_type(), sent.commit, sent.entries.len())).collect::<Vec<_>>()
     };
-    assert_eq!(told(None), [(MessageType::MsgAppend, 4, 0)]);
-    assert_eq!(told(Some(bytes::Bytes::from_static(b"two"))), [(MessageType::MsgAppend, 5, 1)]);
+    assert_eq!(reported(None), [(MessageType::MsgAppend, 4, 0)]);
+    assert_eq!(reported(Some(bytes::Bytes::from_static(b"two"))), [(MessageType::MsgAppend, 5, 1)]);
 }
 
 #[test]
@@ -471,8 +471,8 @@ fn a_successor_learns_of_the_commit_before_it_is_asked_to_campaign() {
         if !has_to_catch_up {
             replica.transfer_leader(2);
         }
-        let told: Vec<_> = sent(&mut replica).iter().map(|sent| (sent.get_msg_type(), sent.commit)).collect();
-        assert!(told.ends_with(&[(MessageType::MsgAppend, 4), (MessageType::MsgTimeoutNow, 0)]), "{told:?}");
+        let reported: Vec<_> = sent(&mut replica).iter().map(|sent| (sent.get_msg_type(), sent.commit)).collect();
+        assert!(reported.ends_with(&[(MessageType::MsgAppend, 4), (MessageType::MsgTimeoutNow, 0)]), "{reported:?}");
     }
 }
 

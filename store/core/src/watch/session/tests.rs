@@ -381,8 +381,9 @@ fn watchers_with_pending_events_are_canceled_when_the_store_is_rolled_back() {
     let (messages, _) = client.session.deliver(&client.member, 5, client.wanted.take()).unwrap();
     assert!(messages.is_empty(), "{messages:?}");
     let recalled = client.session.recall(&client.member);
-    let told: Vec<_> = recalled.iter().map(|message| (message.head.canceled, message.head.compact_revision)).collect();
-    assert_eq!(told, [(true, 1)]);
+    let reported: Vec<_> =
+        recalled.iter().map(|message| (message.head.canceled, message.head.compact_revision)).collect();
+    assert_eq!(reported, [(true, 1)]);
     assert!(client.session.watchers().is_empty());
 }
 

@@ -353,8 +353,8 @@ proptest! {
         }
         world.stream.request_progress(head);
         world.drain();
-        let all_told = world.watched.values().all(|watched| watched.notified > 0 || watched.start > head);
-        prop_assert!(all_told || world.watched.values().any(|watched| watched.start > head));
+        let all_notified = world.watched.values().all(|watched| watched.notified > 0 || watched.start > head);
+        prop_assert!(all_notified || world.watched.values().any(|watched| watched.start > head));
         let removed = world.stream.close();
         prop_assert_eq!(removed.len(), world.watched.len());
         prop_assert!(world.stream.live.is_empty() && world.stream.lagging.is_empty());
@@ -470,12 +470,12 @@ fn each_revision_is_a_message_until_the_stream_is_far_behind() {
 
 #[test]
 fn a_requested_progress_is_dropped_while_a_watcher_lags_or_starts_in_the_future() {
-    for (start, told) in [(0, true), (8, false), (3, false), (7, false)] {
+    for (start, reported) in [(0, true), (8, false), (3, false), (7, false)] {
         let mut stream = Stream::new(7);
         let request = WatchCreateRequest { start_revision: start, ..request("k", 0) };
         stream.create(stream.admit(request).unwrap(), NOW);
         stream.request_progress(7);
-        let expected: &[Progress] = if told { &[Progress { watch_id: NO_WATCH_ID, revision: 7 }] } else { &[] };
+        let expected: &[Progress] = if reported { &[Progress { watch_id: NO_WATCH_ID, revision: 7 }] } else { &[] };
         assert_eq!(stream.take_progress(), expected, "start {start}");
     }
     let mut empty = Stream::new(7);
@@ -500,10 +500,10 @@ fn a_tick_notifies_only_quiet_watchers_that_requested_progress() {
     stream.create(stream.admit(notify.clone()).unwrap(), NOW);
     stream.create(stream.admit(request("k", 0)).unwrap(), NOW);
     stream.create(stream.admit(WatchCreateRequest { start_revision: 9, ..notify }).unwrap(), NOW);
-    let told = Progress { watch_id: 0, revision: 7 };
+    let reported = Progress { watch_id: 0, revision: 7 };
     for _ in 0..2 {
         stream.tick(7);
-        assert_eq!(stream.take_progress(), [told]);
+        assert_eq!(stream.take_progress(), [reported]);
         assert_eq!(stream.take_progress(), []);
     }
     let kv = KeyValue { key: "k".into(), mod_revision: 8, ..Default::default() };

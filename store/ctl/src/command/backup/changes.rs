@@ -59,9 +59,9 @@ pub async fn lookup(client: &Client, options: &Options, position: Position) -> R
 /// [`Resume::of`] for this cluster.
 pub async fn resume(
     (client, options): (&Client, &Options),
-    place: &Arc<Destination>,
+    destination: &Arc<Destination>,
     key: Option<&Key>,
     begin: &StateBegin,
 ) -> Result<Option<Resume>, Error> {
-    Resume::of(place, key, begin, async |position| lookup(client, options, position).await).await
+    Resume::of(destination, key, begin, async |position| lookup(client, options, position).await).await
 }

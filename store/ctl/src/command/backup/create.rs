@@ -47,7 +47,7 @@ and the owner has stopped.";
 
 /// Creates a backup, and returns the JSON report.
 pub async fn run(context: &Context) -> Result<String, Error> {
-    let (place, key) = opened(context)?;
+    let (destination, key) = opened(context)?;
     let retention = retention(context)?;
     let has_snapshot = context.parsed.bool(&ETCD_SNAPSHOT);
     if has_snapshot && key.is_some() {
@@ -60,11 +60,11 @@ pub async fn run(context: &Context) -> Result<String, Error> {
     let claim = Claim { before, fail_if_in_use: context.parsed.bool(&FAIL_IF_IN_USE) };
     let mut source = Source::connect(context).await?;
     let created = loop {
-        match back_up((&source.client, &source.options), &place, key.as_ref(), Some(claim)).await {
+        match back_up((&source.client, &source.options), &destination, key.as_ref(), Some(claim)).await {
             Ok(created) => break created,
             Err(error) => {
                 if matches!(&error, Error::Backup(error) if error.is_full()) && retention != Retention::default() {
-                    free_space(&source.client, &place, key.as_ref(), retention).await;
+                    free_space(&source.client, &destination, key.as_ref(), retention).await;
                 }
                 source.go_on(error).await?;
             }
@@ -72,7 +72,7 @@ pub async fn run(context: &Context) -> Result<String, Error> {
     };
     let snapshot = has_snapshot.then(|| created.archive.snapshot_path(&created.name));
     if let Some(path) = &snapshot {
-        while let Err(error) = snapshot::store(&source.client, &place, path).await {
+        while let Err(error) = snapshot::store(&source.client, &destination, path).await {
             source.go_on(error).await?;
         }
     }
@@ -80,17 +80,17 @@ pub async fn run(context: &Context) -> Result<String, Error> {
     context.print(&made)?;
     let has_retention = retention != Retention::default();
     let deleted = if has_retention { prune_archive(&archive, retention).await? } else { Vec::new() };
-    let inventory = if report::is_wanted(context) { Inventory::list(&place).await } else { None };
+    let inventory = if report::is_wanted(context) { Inventory::list(&destination).await } else { None };
     Ok(with_deleted(made.object(), &deleted).optional("inventory", inventory.as_ref().map(Inventory::json)).finish())
 }
 
 /// Prunes a full destination, so that the next attempt may have enough space. Otherwise a lower `--keep` would never
 /// free any.
-async fn free_space(client: &Client, place: &Arc<Destination>, key: Option<&Key>, retention: Retention) {
+async fn free_space(client: &Client, destination: &Arc<Destination>, key: Option<&Key>, retention: Retention) {
     let pruned = async {
         let first = state(client, true).await?.next().await;
         if let Some(Ok(StateBlock { content: Some(Content::Begin(begin)) })) = first {
-            prune_archive(&archive_of(place, key, &begin, Timestamp::now()).await?, retention).await?;
+            prune_archive(&archive_of(destination, key, &begin, Timestamp::now()).await?, retention).await?;
         }
         Ok::<_, Error>(())
     };
@@ -128,7 +128,7 @@ pub struct Claim<'a> {
 /// the caller has already checked ownership.
 pub async fn back_up(
     (client, options): (&Client, &Options),
-    place: &Arc<Destination>,
+    destination: &Arc<Destination>,
     key: Option<&Key>,
     claim: Option<Claim<'_>>,
 ) -> Result<Created, Error> {
@@ -139,18 +139,18 @@ pub async fn back_up(
         && let Some(Claim { before, fail_if_in_use }) = claim
     {
         if fail_if_in_use {
-            check_not_in_use(place, begin).await?;
+            check_not_in_use(destination, begin).await?;
         }
-        check_ownership(place, begin, before.of(begin.cluster_id)).await?;
+        check_ownership(destination, begin, before.of(begin.cluster_id)).await?;
     }
     if let Some(Ok(StateBlock { content: Some(Content::Begin(begin)) })) = &first {
         // This fails if the cluster was rolled back.
-        changes::resume((client, options), place, key, begin).await?;
+        changes::resume((client, options), destination, key, begin).await?;
     }
     let blocks = stream::iter(first).chain(blocks);
     let blocks = blocks.map(|block| block.map_err(|status| cut_off(client, status)));
     let mut progress = Progress::default();
-    Ok(create(place, key, time, blocks, |bytes| progress.at(bytes)).await?)
+    Ok(create(destination, key, time, blocks, |bytes| progress.at(bytes)).await?)
 }
 
 /// The stream of a member's state.

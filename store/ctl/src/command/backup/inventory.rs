@@ -23,23 +23,23 @@ pub(super) struct Inventory {
 
 impl Inventory {
     /// `None` if the destination cannot be listed, which does not prove a loss. Writes get and report the same error.
-    pub(super) async fn list(place: &Destination) -> Option<Inventory> {
+    pub(super) async fn list(destination: &Destination) -> Option<Inventory> {
         let started = Instant::now();
-        Some(Inventory { names: backup_names(place).await.ok()?, started, taken_by: None })
+        Some(Inventory { names: backup_names(destination).await.ok()?, started, taken_by: None })
     }
 
     /// Checks whether the cluster of `begin` still owns the destination. Only a new backup can change that, so `owned_at` caches the newest
     /// backup of the last successful check.
     pub(super) async fn check_owner(
         &mut self,
-        place: &Arc<Destination>,
+        destination: &Arc<Destination>,
         begin: &StateBegin,
         owned_at: &mut Option<String>,
     ) {
         if self.names.last() == owned_at.as_ref() {
             return;
         }
-        match check_ownership(place, begin, None).await {
+        match check_ownership(destination, begin, None).await {
             Ok(()) => *owned_at = self.names.last().cloned(),
             Err(Error::Taken { cluster, .. }) => self.taken_by = Some(cluster),
             // The next listing retries.

@@ -163,18 +163,18 @@ fn opened_at(context: &Context, url: &str) -> Result<(Arc<Destination>, Option<K
         "" => None,
         file => Some(Key::read(Path::new(file)).map_err(quorate_backup::Error::from)?),
     };
-    let place = Destination::open(url, &access).map_err(quorate_backup::Error::from)?;
-    Ok((Arc::new(place), key))
+    let destination = Destination::open(url, &access).map_err(quorate_backup::Error::from)?;
+    Ok((Arc::new(destination), key))
 }
 
 async fn list(context: &Context) -> Result<(), Error> {
-    let (place, key) = opened(context)?;
-    let timelines = Timelines(Catalog::load(&place, key.as_ref()).await?.timelines);
+    let (destination, key) = opened(context)?;
+    let timelines = Timelines(Catalog::load(&destination, key.as_ref()).await?.timelines);
     if context.parsed.bool(&TIMELINES) {
         return context.print(&timelines);
     }
     let mut backups = Vec::new();
-    for archive in Archive::all(&place, key.as_ref()).await? {
+    for archive in Archive::all(&destination, key.as_ref()).await? {
         backups.extend(archive.backups().await?.into_iter().map(|backup| (archive.cluster().to_owned(), backup)));
     }
     // Backup names start with the time.

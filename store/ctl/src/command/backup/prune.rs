@@ -57,9 +57,9 @@ pub async fn run(context: &Context) -> Result<String, Error> {
     if retention == Retention::default() {
         return Err(Error::Arguments("missing a retention policy: pass --keep, --keep-for or both"));
     }
-    let (place, key) = opened(context)?;
+    let (destination, key) = opened(context)?;
     let mut deleted = Vec::new();
-    for archive in Archive::all(&place, key.as_ref()).await? {
+    for archive in Archive::all(&destination, key.as_ref()).await? {
         deleted.extend(prune_archive(&archive, retention).await?);
     }
     Ok(with_deleted(Object::new(), &deleted).finish())

@@ -36,7 +36,7 @@ Restores the newest state, including the changes that `backup follow` has stored
 revision. The result is exactly what the cluster had at that point, with leases and users, or the command fails and lists what can be restored.
 It follows the current timeline and its ancestors; --timeline selects another one.
 Existing data is never overwritten. For a multi-member cluster, run it for each member, either with all backup commands stopped or with the
-same --to-revision.
+same --to-revision. For a member that is restored later than the others, also pass the --bump-revision that they used.
 The revision is bumped and all earlier revisions count as compacted, which forces clients to resynchronize. The bump also exceeds the revisions
 of previously restored clusters that have backups in this destination.
 The restored cluster can back up to the same destination once the previous cluster has stopped.
@@ -100,10 +100,10 @@ pub const FLAGS: &[Flag] = &[
 pub const VERIFY: &[Flag] = &[TIMELINE, SCRATCH_DIR];
 
 /// The warning for a restore or verification that reads a log from before feature level 6.
-pub const LEGACY_LOG: &str = "Warning: this log was written without the cluster's change log (feature level 6). Its order and completeness \
+pub const LEGACY_LOG: &str = "Warning: this log was written without the cluster's change log, which needs feature level 6. Its order and completeness \
 cannot be proved: leases and users may be from another moment than the keys, --to-time may include later writes, and a fork of the history is not detected. Check users and roles \
 after a restore.";
-const LEGACY_REWIND: &str = "Warning: this backup was made without the cluster's change log (feature level 6). The keys are those of the \
+const LEGACY_REWIND: &str = "Warning: this backup was made without the cluster's change log, which needs feature level 6. The keys are those of the \
 requested revision, but it cannot be proved that leases and users are: they are those of the backup. Check users and roles after the restore.";
 
 /// The file name that makes the server binary read the state from standard input.
@@ -173,8 +173,12 @@ impl Source {
         Ok(Source { archive, name, manifest: replay.manifest, revision, missing_revision, blocks })
     }
 
-    async fn of_legacy_log(place: &Arc<Destination>, key: Option<&Key>, request: &Request) -> Result<Source, Error> {
-        let (archive, chosen) = find(place, key, &request.target).await?;
+    async fn of_legacy_log(
+        destination: &Arc<Destination>,
+        key: Option<&Key>,
+        request: &Request,
+    ) -> Result<Source, Error> {
+        let (archive, chosen) = find(destination, key, &request.target).await?;
         let manifest = archive.manifest(&chosen.name).await?;
         if let Some(revision) = chosen.unreached {
             let reason =
@@ -202,11 +206,11 @@ pub async fn run(context: &Context) -> Result<String, Error> {
     if context.parsed.bool(&ETCD_SNAPSHOT) {
         return run_snapshot(context).await;
     }
-    let (place, key) = opened(context)?;
+    let (destination, key) = opened(context)?;
     let allow_incomplete = context.parsed.bool(&ALLOW_INCOMPLETE);
     let request = Request { target: target(context)?, timeline: timeline(context)?, allow_incomplete };
-    require_key(&place, key.as_ref(), &request.target).await?;
-    let (mut catalog, mut failure) = (Catalog::load(&place, key.as_ref()).await?, None);
+    require_key(&destination, key.as_ref(), &request.target).await?;
+    let (mut catalog, mut failure) = (Catalog::load(&destination, key.as_ref()).await?, None);
     // Each attempt excludes one backup.
     loop {
         let plan = match (catalog.plan(&request), failure) {
@@ -218,14 +222,14 @@ pub async fn run(context: &Context) -> Result<String, Error> {
             (_, Some(error)) => return Err(Error::Backup(error)),
             (Err(error), None) => return Err(Error::Backup(error.into())),
             (Ok(None), None) => {
-                let source = Source::of_legacy_log(&place, key.as_ref(), &request).await?;
-                return restore(context, (&place, key.as_ref()), &request, source).await;
+                let source = Source::of_legacy_log(&destination, key.as_ref(), &request).await?;
+                return restore(context, (&destination, key.as_ref()), &request, source).await;
             }
         };
         warn_of_caveat(&catalog, plan, &request);
         let attempt = async {
             let source = Source::of_timeline(catalog.archive(plan.stored), plan, &request).await?;
-            restore(context, (&place, key.as_ref()), &request, source).await
+            restore(context, (&destination, key.as_ref()), &request, source).await
         };
         failure = match attempt.await {
             Err(Error::Backup(error)) if error.is_damage() && !matches!(request.target, Target::Name(_)) => Some(error),
@@ -244,19 +248,19 @@ pub fn warn_of_caveat(catalog: &Catalog, plan: Plan<'_>, request: &Request) {
 
 async fn restore(
     context: &Context,
-    (place, key): (&Arc<Destination>, Option<&Key>),
+    (destination, key): (&Arc<Destination>, Option<&Key>),
     request: &Request,
     source: Source,
 ) -> Result<String, Error> {
     let Source { archive, name, manifest, revision, missing_revision, blocks } = source;
     let is_whole = matches!(request.target, Target::Newest | Target::Name(_));
-    let later = check_other_clusters(place, key, &archive).await?.filter(|_| is_whole);
+    let later = check_other_clusters(destination, key, &archive).await?.filter(|_| is_whole);
     if let Some(revision) = later {
         eprintln!("Another cluster has later changes in this destination: --to-revision={revision} restores them");
     }
     let bump = match context.parsed.given(&BUMP_REVISION) {
         true => context.parsed.int(&BUMP_REVISION),
-        false => bump(revision, highest_revision(place).await?),
+        false => bump(revision, highest_revision(destination).await?),
     };
     let arguments = arguments(context, bump)?;
     if !context.parsed.given(&BUMP_REVISION) {
@@ -281,13 +285,13 @@ async fn restore(
 /// changes than this cluster: it is still running or ran longer, and this cluster was restored from the destination
 /// alongside it.
 async fn check_other_clusters(
-    place: &Arc<Destination>,
+    destination: &Arc<Destination>,
     key: Option<&Key>,
     archive: &Archive,
 ) -> Result<Option<i64>, Error> {
     let own = archive.newest().await?.map(|(time, _)| time);
     let mut others = Vec::new();
-    for other in Archive::all(place, key).await? {
+    for other in Archive::all(destination, key).await? {
         if other.cluster() != archive.cluster() {
             others.extend(other.newest().await?);
         }
@@ -305,9 +309,9 @@ async fn run_snapshot(context: &Context) -> Result<String, Error> {
     };
     let url = text(url);
     let split = snapshot::split(&url);
-    let (place, name) =
+    let (destination, name) =
         split.ok_or(Error::Arguments("pass the URL of a snapshot, such as s3://BUCKET/PREFIX/snapshot.db"))?;
-    let (place, _) = opened_at(context, place)?;
+    let (destination, _) = opened_at(context, destination)?;
     let bump = if context.parsed.given(&BUMP_REVISION) { context.parsed.int(&BUMP_REVISION) } else { SNAPSHOT_BUMP };
     let mut arguments = arguments(context, bump)?;
     if context.parsed.bool(&SKIP_HASH_CHECK) {
@@ -318,7 +322,7 @@ async fn run_snapshot(context: &Context) -> Result<String, Error> {
     eprintln!("Reading {url}");
     let mut signals = Signals::listen()?;
     tokio::select! {
-        fetched = snapshot::fetch(&place, name, &file) => fetched?,
+        fetched = snapshot::fetch(&destination, name, &file) => fetched?,
         () = signals.received() => return Err(Error::Interrupted),
     }
     let program = server(file.as_os_str(), arguments, report::is_wanted(context))?;

@@ -33,9 +33,9 @@ fn not_started(status: Status) -> Error {
 ///
 /// # Errors
 /// The member or the destination failed; nothing is stored then.
-pub async fn store(client: &Client, place: &Destination, path: &str) -> Result<(), Error> {
+pub async fn store(client: &Client, destination: &Destination, path: &str) -> Result<(), Error> {
     let mut pieces = client.maintenance().snapshot(SnapshotRequest {}).await.map_err(not_started)?.into_inner();
-    let mut upload = place.upload(path).await.map_err(destination_error)?;
+    let mut upload = destination.upload(path).await.map_err(destination_error)?;
     let sent = async {
         let mut bytes = 0;
         let cut_off = |status| quorate_backup::Error::Source(cut_off(client, status));
@@ -58,18 +58,18 @@ pub async fn store(client: &Client, place: &Destination, path: &str) -> Result<(
 
 /// Splits the URL of a snapshot into the destination and the path in it.
 pub fn split(url: &str) -> Option<(&str, &str)> {
-    let (place, name) = url.rsplit_once('/')?;
-    (!name.is_empty() && place.contains("://") && !place.ends_with("//")).then_some((place, name))
+    let (destination, name) = url.rsplit_once('/')?;
+    (!name.is_empty() && destination.contains("://") && !destination.ends_with("//")).then_some((destination, name))
 }
 
 /// Copies a snapshot to a file.
 ///
 /// # Errors
 /// The destination or the local disk failed.
-pub async fn fetch(place: &Destination, name: &str, file: &Path) -> Result<(), Error> {
-    let length = place.length(name).await.map_err(destination_error)?;
+pub async fn fetch(destination: &Destination, name: &str, file: &Path) -> Result<(), Error> {
+    let length = destination.length(name).await.map_err(destination_error)?;
     let mut file = File::create_new(file)?;
-    let mut pieces = std::pin::pin!(place.download(name, length));
+    let mut pieces = std::pin::pin!(destination.download(name, length));
     while let Some(piece) = pieces.next().await {
         file.write_all(&piece.map_err(destination_error)?)?;
     }

@@ -65,16 +65,18 @@ impl Subject {
 
 /// Verifies, and returns the JSON report.
 pub async fn run(context: &Context) -> Result<String, Error> {
-    let (place, key) = opened(context)?;
+    let (destination, key) = opened(context)?;
     let target = context.args().get(1).map_or(Target::Newest, |name| Target::Name(text(name)));
-    require_key(&place, key.as_ref(), &target).await?;
-    let catalog = Catalog::load(&place, key.as_ref()).await?;
+    require_key(&destination, key.as_ref(), &target).await?;
+    let catalog = Catalog::load(&destination, key.as_ref()).await?;
     // The newest good backup is verified even if the newest state is lost. The replay reports that loss.
     let request = Request { target, timeline: timeline(context)?, allow_incomplete: true };
     let plan = catalog.plan(&request).map_err(Backup::from)?.inspect(|plan| warn_of_caveat(&catalog, *plan, &request));
     let (archive, name) = match plan {
         Some(plan) => (catalog.archive(plan.stored).clone(), plan.base.name.clone()),
-        None => find(&place, key.as_ref(), &request.target).await.map(|(archive, chosen)| (archive, chosen.name))?,
+        None => {
+            find(&destination, key.as_ref(), &request.target).await.map(|(archive, chosen)| (archive, chosen.name))?
+        }
     };
     let subject = match plan {
         Some(plan) => Subject::of_timeline(&archive, plan).await,

@@ -35,7 +35,7 @@ Flags:
         otherwise)
   --initial-memory-map-size uint
         Has no effect: nothing is mapped into memory
-  --once
+  --idempotent, --once
         Start over if an earlier restore into this directory was interrupted; do nothing if it already belongs to this member
 ";
 
@@ -104,7 +104,7 @@ pub fn parse(arguments: impl IntoIterator<Item = String>) -> Result<Option<Argum
             "help" => return Ok(None),
             "skip-hash-check" => skip_hash_check = switch()?,
             "mark-compacted" => mark_compacted = switch()?,
-            "once" => once = switch()?,
+            "idempotent" | "once" => once = switch()?,
             "bump-revision" => {
                 let text = value()?;
                 bump_revision = text.parse().map_err(|_| invalid(&text))?;

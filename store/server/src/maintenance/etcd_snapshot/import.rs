@@ -199,7 +199,7 @@ impl LostLeases {
 pub fn adopt(
     source: &mut impl Source,
     database: &Backend,
-    founding: &BootstrapIds,
+    ids: &BootstrapIds,
     bump: u64,
     mark_compacted: bool,
 ) -> Result<Machine, Error> {
@@ -256,7 +256,7 @@ pub fn adopt(
     turn(database, &mut machine, |turn| Ok(turn.adopt_end(Adopted { scheduled_compaction, bump, mark_compacted })?))?;
     // Apply the entries that start the log of every member of a bootstrapped cluster.
     const FIRST_TERM: u64 = 1;
-    for (index, change) in (1..).zip(founding.changes()) {
+    for (index, change) in (1..).zip(ids.changes()) {
         turn(database, &mut machine, |turn| Ok(turn.change(index, FIRST_TERM, change.encode())?))?;
     }
     database.flush_or_fail()?;

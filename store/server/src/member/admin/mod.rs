@@ -122,8 +122,9 @@ impl Admin for AdminService {
             request.into_inner();
         let owner = Owner { uid: owner_uid, name: owner_name };
         let lifecycle = self.lifecycle.clone();
-        let founded = blocking(move || lifecycle.found(owner, &member_name, peer_urls, expected_cluster_id, &disk_id));
-        let identity = founded.await?.map_err(refused)?;
+        let bootstrapped =
+            blocking(move || lifecycle.found(owner, &member_name, peer_urls, expected_cluster_id, &disk_id));
+        let identity = bootstrapped.await?.map_err(refused)?;
         Ok(Response::new(admin::FoundResponse { cluster_id: identity.cluster_id, member_id: identity.member_id }))
     }
 

@@ -15,18 +15,18 @@ use super::pinned::Pinned;
 pub(super) struct Shared {
     /// The number of visible changes. Incremented when a change becomes visible, before any client is notified of it.
     changes: AtomicU64,
-    last: ArcSwapOption<Seen>,
+    last: ArcSwapOption<Observed>,
 }
 
 /// The snapshot after this number of changes.
-pub(super) struct Seen {
+pub(super) struct Observed {
     pub rocks: Arc<Pinned>,
     changes: u64,
     /// The state in these rows, loaded at its first use.
     state: OnceLock<State>,
 }
 
-impl Seen {
+impl Observed {
     /// The current and the compacted revision. `view` must show the same rows.
     pub fn state(&self, view: &dyn View) -> Result<State, Error> {
         if let Some(state) = self.state.get() {
@@ -36,14 +36,14 @@ impl Seen {
     }
 }
 
-fn address(seen: &Option<Arc<Seen>>) -> Option<*const Seen> {
+fn address(seen: &Option<Arc<Observed>>) -> Option<*const Observed> {
     seen.as_ref().map(Arc::as_ptr)
 }
 
 impl Shared {
     /// Runs `read` on the current snapshot. The read only borrows it, which avoids a reference count that all threads
     /// would contend on.
-    pub fn glance<T>(&self, pin: impl Fn() -> Arc<Pinned>, read: impl FnOnce(&Seen) -> T) -> T {
+    pub fn glance<T>(&self, pin: impl Fn() -> Arc<Pinned>, read: impl FnOnce(&Observed) -> T) -> T {
         let changes = self.changes.load(Ordering::SeqCst);
         let last = self.last.load();
         if let Some(seen) = &*last
@@ -66,7 +66,7 @@ impl Shared {
     /// The snapshot for a read that starts now. It contains all earlier writes.
     ///
     /// Invariant: every read uses the shared snapshot, so no client sees older rows than another client has seen before.
-    pub fn look(&self, pin: impl Fn() -> Arc<Pinned>) -> Arc<Seen> {
+    pub fn look(&self, pin: impl Fn() -> Arc<Pinned>) -> Arc<Observed> {
         loop {
             let changes = self.changes.load(Ordering::SeqCst);
             let last = self.last.load();
@@ -75,7 +75,7 @@ impl Shared {
             {
                 return Arc::clone(seen);
             }
-            let seen = Arc::new(Seen { rocks: pin(), changes, state: OnceLock::new() });
+            let seen = Arc::new(Observed { rocks: pin(), changes, state: OnceLock::new() });
             let before = self.last.compare_and_swap(&last, Some(Arc::clone(&seen)));
             // Otherwise another read or a write won the race: retry with its result.
             if address(&before) == address(&last) {

@@ -10,7 +10,7 @@ use rocksdb::{DB, DBRawIterator, ReadOptions};
 
 use super::Database;
 use super::pinned::Pinned;
-use super::shared::Seen;
+use super::shared::Observed;
 
 /// Sees every write that has returned.
 pub struct Live {
@@ -45,7 +45,7 @@ impl View for Live {
 
 /// A borrowed snapshot for the duration of one read. Only for reads of a few rows.
 pub struct Newest<'a> {
-    seen: &'a Seen,
+    seen: &'a Observed,
     database: &'a Database,
 }
 
@@ -94,7 +94,7 @@ impl View for Newest<'_> {
 #[derive(Clone)]
 pub struct Snapshot {
     /// Invariant: declared before `database`, so that it is released before the database can close.
-    seen: Arc<Seen>,
+    seen: Arc<Observed>,
     database: Arc<Database>,
     /// Whether reads fill the block cache.
     fills_cache: bool,

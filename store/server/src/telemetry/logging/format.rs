@@ -42,6 +42,10 @@ impl Line {
     }
 
     pub fn field(&mut self, name: &'static str, value: Value) {
+        debug_assert!(
+            !["level", "ts", "caller", "msg"].contains(&name),
+            "the JSON line would have the key {name} twice"
+        );
         self.fields.push((name, value));
     }
 

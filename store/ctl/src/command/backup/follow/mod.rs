@@ -98,7 +98,7 @@ const SHUTDOWN_TIMEOUT: Duration = Duration::from_secs(25);
 struct Follower {
     options: Options,
     client: Client,
-    place: Arc<Destination>,
+    destination: Arc<Destination>,
     key: Option<Key>,
     interval: Duration,
     is_supervised: bool,
@@ -118,14 +118,14 @@ struct State {
 }
 
 pub async fn run(context: &Context) -> Result<(), Error> {
-    let (place, key) = opened(context)?;
+    let (destination, key) = opened(context)?;
     let (parsed, shared) = (&context.parsed, SharedLag::default());
     let address = parsed.text(&STATUS_ADDRESS);
     let is_watched = !address.is_empty();
     let cluster = watch::Sender::new(None);
     if is_watched {
         tokio::spawn(status::serve(status::listen(address).await?, shared.clone()));
-        tokio::spawn(status::list_backups(place.clone(), shared.clone(), cluster.subscribe()));
+        tokio::spawn(status::list_backups(destination.clone(), shared.clone(), cluster.subscribe()));
     }
     let options = context.settings.client.clone();
     let mut signals = Signals::listen()?;
@@ -135,7 +135,8 @@ pub async fn run(context: &Context) -> Result<(), Error> {
     };
     let (interval, is_supervised) = (parsed.duration(&INTERVAL), parsed.bool(&SUPERVISED));
     let (end, ends) = watch::channel(false);
-    let follower = Follower { options, client, place, key, interval, is_supervised, shared, is_watched, ends, cluster };
+    let follower =
+        Follower { options, client, destination, key, interval, is_supervised, shared, is_watched, ends, cluster };
     let mut following = pin!(follower.run());
     tokio::select! {
         ended = &mut following => return ended,
@@ -221,12 +222,12 @@ impl Follower {
         if state.begin.position.is_some() {
             return self.follow_timeline(&state.begin, resumes, has_begun).await;
         }
-        let archive = archive_of(&self.place, self.key.as_ref(), &state.begin, time).await?;
+        let archive = archive_of(&self.destination, self.key.as_ref(), &state.begin, time).await?;
         let reached = if resumes { reached(&archive).await? } else { None };
         if reached.is_none() {
             // Check before shipping anything: the log of a cluster without a backup in the destination would never be
             // pruned.
-            check_ownership(&self.place, &state.begin, None).await?;
+            check_ownership(&self.destination, &state.begin, None).await?;
         }
         enter(&archive, &state.begin).await?;
         // Another `follow` may be ahead by now.
@@ -237,14 +238,14 @@ impl Follower {
         if let Some(reached) = reached
             && let Some(last) = Change::last(&archive, reached).await?
         {
-            reject_diverged_history(&self.client, self.place.url(), &last).await?;
+            reject_diverged_history(&self.client, self.destination.url(), &last).await?;
         }
-        eprintln!("Following cluster {} from revision {after} on", archive.cluster());
+        eprintln!("Following cluster {} after revision {after}", archive.cluster());
         *has_begun = true;
         let mut shipper = Shipper::new(archive.clone(), after);
         let merger = shipper.merger();
-        let (client, place, key, shared) =
-            (self.client.clone(), self.place.clone(), self.key.clone(), self.shared.clone());
+        let (client, destination, key, shared) =
+            (self.client.clone(), self.destination.clone(), self.key.clone(), self.shared.clone());
         let options = self.options.clone();
         let polling = poll_revision(client.clone(), options.clone(), shared.clone(), self.is_watched);
         // Segments that are unmerged at exit are merged by the next `follow`.
@@ -255,8 +256,8 @@ impl Follower {
         let begin = async {
             let mut revision = reached.unwrap_or(0);
             while revision < after {
-                let created = back_up((&client, &options), &place, key.as_ref(), None).await?;
-                eprintln!("Made backup {}", created.name);
+                let created = back_up((&client, &options), &destination, key.as_ref(), None).await?;
+                eprintln!("Created backup {}", created.name);
                 revision = created.manifest.revision;
             }
             is_backed_up.set(true);
@@ -279,7 +280,7 @@ impl Follower {
         let all = || Bytes::from_static(&[0]);
         let mut watch = Events::new(&self.client, &self.options, all(), all(), shipper.last() + 1);
         let (sender, mut waiting) = mpsc::channel(WAITING_MAX);
-        let (client, url) = (self.client.clone(), self.place.url().to_owned());
+        let (client, url) = (self.client.clone(), self.destination.url().to_owned());
         let read = async move {
             // The last change, and the number of the stream that delivered it.
             let mut last: Option<(u64, Change)> = None;
@@ -328,7 +329,7 @@ impl Follower {
                         if has_small_changes_only(&shipper, &known) {
                             ship(&mut shipper, &known, &shared, is_supervised).await?;
                         }
-                        eprintln!("Everything up to revision {} is shipped", shipper.last());
+                        eprintln!("Everything up to revision {} is uploaded", shipper.last());
                         return Ok(());
                     }
                 };

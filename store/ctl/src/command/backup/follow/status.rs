@@ -56,16 +56,16 @@ pub async fn listen(address: &str) -> io::Result<TcpListener> {
 
 /// Keeps the inventory in the status current until the process exits. `cluster` identifies the followed cluster, once it has responded.
 pub(super) async fn list_backups(
-    place: Arc<Destination>,
+    destination: Arc<Destination>,
     shared: SharedLag,
     mut cluster: watch::Receiver<Option<StateBegin>>,
 ) {
     let mut owned_at = None;
     loop {
         let begin = cluster.borrow().clone();
-        let mut inventory = Inventory::list(&place).await;
+        let mut inventory = Inventory::list(&destination).await;
         if let Some((inventory, begin)) = inventory.as_mut().zip(begin.as_ref()) {
-            inventory.check_owner(&place, begin, &mut owned_at).await;
+            inventory.check_owner(&destination, begin, &mut owned_at).await;
         }
         shared.lag().inventory = inventory;
         tokio::select! {

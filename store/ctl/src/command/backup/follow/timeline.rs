@@ -42,9 +42,9 @@ impl Follower {
         resumes: bool,
         has_begun: &mut bool,
     ) -> Result<(), Error> {
-        let (place, key) = (&self.place, self.key.as_ref());
-        let archive = archive_of(place, key, begin, Timestamp::now()).await?;
-        let resume = changes::resume((&self.client, &self.options), place, key, begin).await?;
+        let (destination, key) = (&self.destination, self.key.as_ref());
+        let archive = archive_of(destination, key, begin, Timestamp::now()).await?;
+        let resume = changes::resume((&self.client, &self.options), destination, key, begin).await?;
         let (Resume { mut builder, mut is_restorable, head }, position) =
             resume.zip(begin.position).ok_or(Error::TimelineEnded)?;
         if !resumes {
@@ -52,7 +52,7 @@ impl Follower {
         }
         if !is_restorable {
             // The log of a cluster without a backup in the destination would never be pruned.
-            check_ownership(place, begin, None).await?;
+            check_ownership(destination, begin, None).await?;
         }
         enter(&archive, begin).await?;
         if !is_restorable {
@@ -61,7 +61,7 @@ impl Follower {
         let after = builder.committed().revision;
         self.shared.lag().begin(after, is_restorable);
         self.shared.lag().found(begin.revision);
-        eprintln!("Following cluster {} from revision {after} on, timeline {}", archive.cluster(), head.timeline.id);
+        eprintln!("Following cluster {} after revision {after}, timeline {}", archive.cluster(), head.timeline.id);
         *has_begun = true;
         let (stored, heads) = watch::channel(head);
         let (sign, is_backed_up) = (Heartbeat::new(&archive)?, Cell::new(is_restorable));
@@ -75,7 +75,7 @@ impl Follower {
             if !is_restorable {
                 let client =
                     Client::connect(&self.options.clone().for_transfer()).await.unwrap_or_else(|_| self.client.clone());
-                eprintln!("Made backup {}", back_up((&client, &self.options), place, key, None).await?.name);
+                eprintln!("Created backup {}", back_up((&client, &self.options), destination, key, None).await?.name);
                 is_backed_up.set(true);
                 self.shared.lag().backed_up();
             }
@@ -128,7 +128,7 @@ impl Follower {
             match received {
                 Ok(()) => break,
                 Err(Error::Rpc(status)) if is_diverged(&status) => {
-                    return Err(rolled_back(&self.place, builder.committed().into()).into());
+                    return Err(rolled_back(&self.destination, builder.committed().into()).into());
                 }
                 Err(Error::Rpc(status)) if is_transient(&status) || status.code() == Code::ResourceExhausted => {
                     if *ends.borrow() {
@@ -141,7 +141,7 @@ impl Follower {
                 Err(error) => return Err(error),
             }
         }
-        eprintln!("Everything up to revision {} is shipped", builder.committed().revision);
+        eprintln!("Everything up to revision {} is uploaded", builder.committed().revision);
         Ok(())
     }
 
@@ -210,7 +210,7 @@ impl Follower {
             match audit(archive, &head, after).await {
                 Ok(tip) => {
                     if let Ok(Lookup::Diverged) = lookup(&self.client, &self.options, tip.on(head.timeline.id)).await {
-                        return rolled_back(&self.place, tip).into();
+                        return rolled_back(&self.destination, tip).into();
                     }
                 }
                 Err(error @ Backup::Gap { .. }) => return error.into(),

@@ -6,9 +6,9 @@ use std::path::{Path, PathBuf};
 use crate::error::{Error, Result};
 
 /// A directory that exists as long as this value. It must be new, since all in it is removed.
-pub struct Folder(pub PathBuf);
+pub struct ScratchDir(pub PathBuf);
 
-impl Folder {
+impl ScratchDir {
     /// Makes it.
     ///
     /// # Errors
@@ -39,9 +39,9 @@ impl Folder {
     }
 }
 
-impl Drop for Folder {
+impl Drop for ScratchDir {
     fn drop(&mut self) {
-        // Nothing is left to do about what cannot be removed; the next run names it.
+        // A failed removal cannot be handled here; the next run reports the leftover.
         drop(fs::remove_dir_all(&self.0));
     }
 }

@@ -9,11 +9,11 @@ use quorate_api::admin::{self, Phase};
 use quorate_testkit::{Member, authorized, free_port};
 use tonic::Code;
 
-use super::admission::{change, configuration, found, founded_pair, join};
+use super::admission::{bootstrapped_pair, change, configuration, found, join};
 
 /// A member that was bootstrapped, written to, and stopped gracefully.
-async fn stopped(folder: &Path) -> Member {
-    let mut member = Member::awaiting(folder, "main-0");
+async fn stopped(dir: &Path) -> Member {
+    let mut member = Member::awaiting(dir, "main-0");
     member.start();
     found(&member).await;
     member.put("k", "v").await;
@@ -34,23 +34,23 @@ async fn expect_refusal(member: &mut Member, wanted: &[&str]) -> admin::MemberSt
     state
 }
 
-fn first(folder: PathBuf, is_wanted: impl Fn(&str) -> bool) -> PathBuf {
-    let names = fs::read_dir(folder).unwrap().map(|entry| entry.unwrap().path());
+fn first(dir: PathBuf, is_wanted: impl Fn(&str) -> bool) -> PathBuf {
+    let names = fs::read_dir(dir).unwrap().map(|entry| entry.unwrap().path());
     let mut names: Vec<PathBuf> = names.filter(|path| is_wanted(path.file_name().unwrap().to_str().unwrap())).collect();
     names.sort();
     names.remove(0)
 }
 
 /// The name of the first file in a directory with this suffix.
-fn first_name(folder: &Path, end: &str) -> String {
-    let path = first(folder.to_owned(), |name| name.ends_with(end));
+fn first_name(dir: &Path, end: &str) -> String {
+    let path = first(dir.to_owned(), |name| name.ends_with(end));
     path.file_name().unwrap().to_str().unwrap().to_owned()
 }
 
 /// Every file below a directory, with its content.
-fn contents(folder: &Path) -> Vec<(PathBuf, Vec<u8>)> {
+fn contents(dir: &Path) -> Vec<(PathBuf, Vec<u8>)> {
     let mut found = Vec::new();
-    for entry in fs::read_dir(folder).unwrap() {
+    for entry in fs::read_dir(dir).unwrap() {
         let path = entry.unwrap().path();
         match path.is_dir() {
             true => found.extend(contents(&path)),
@@ -63,8 +63,8 @@ fn contents(folder: &Path) -> Vec<(PathBuf, Vec<u8>)> {
 
 #[tokio::test]
 async fn a_directory_of_a_later_version_is_reported_with_file_and_remedy_and_left_untouched() {
-    let folder = tempfile::tempdir().unwrap();
-    let member = stopped(folder.path()).await;
+    let dir = tempfile::tempdir().unwrap();
+    let member = stopped(dir.path()).await;
     fs::write(member.member_dir().join("FORMAT"), "quorate-data 99\n").unwrap();
     let before = contents(&member.member_dir());
     let port = free_port();
@@ -118,8 +118,8 @@ async fn a_directory_of_a_later_version_is_reported_with_file_and_remedy_and_lef
 
 #[tokio::test]
 async fn corruption_is_reported_until_it_is_repaired() {
-    let folder = tempfile::tempdir().unwrap();
-    let mut member = stopped(folder.path()).await;
+    let dir = tempfile::tempdir().unwrap();
+    let mut member = stopped(dir.path()).await;
     let data = member.member_dir();
 
     let file = data.join("member.json");
@@ -142,14 +142,14 @@ async fn corruption_is_reported_until_it_is_repaired() {
     assert!(!state.disk_id.is_empty());
     fs::write(&segment, good).unwrap();
 
-    fs::rename(&log, folder.path().join("kept")).unwrap();
+    fs::rename(&log, dir.path().join("kept")).unwrap();
     expect_refusal(&mut member, &["holds no write-ahead log although this member has written one", "--wal-dir"]).await;
     assert!(!log.exists(), "nothing is made in its place");
-    fs::rename(folder.path().join("kept"), &log).unwrap();
+    fs::rename(dir.path().join("kept"), &log).unwrap();
 
     let database = first(data.join("db"), |_| true);
     let table = first(database, |name| name.ends_with(".sst"));
-    let aside = folder.path().join("table");
+    let aside = dir.path().join("table");
     fs::rename(&table, &aside).unwrap();
     expect_refusal(&mut member, &["is corrupt", table.file_name().unwrap().to_str().unwrap(), "rebuild this member"])
         .await;
@@ -162,10 +162,10 @@ async fn corruption_is_reported_until_it_is_repaired() {
 
 #[tokio::test]
 async fn an_awaiting_member_never_uses_the_log_of_another_and_starts_once_it_is_removed() {
-    let folder = tempfile::tempdir().unwrap();
-    let log = folder.path().join("log");
+    let dir = tempfile::tempdir().unwrap();
+    let log = dir.path().join("log");
     let flag = format!("--wal-dir={}", log.display());
-    let mut first = Member::awaiting(folder.path(), "main-0").with_flag(&flag);
+    let mut first = Member::awaiting(dir.path(), "main-0").with_flag(&flag);
     first.start();
     found(&first).await;
     first.put("k", "v").await;
@@ -174,7 +174,7 @@ async fn an_awaiting_member_never_uses_the_log_of_another_and_starts_once_it_is_
     let segments = || contents(&log).into_iter().filter(|(path, _)| path.extension().is_some_and(|end| end == "wal"));
     let before: Vec<_> = segments().collect();
 
-    let mut new = Member::awaiting(folder.path(), "main-1").with_flag(&flag);
+    let mut new = Member::awaiting(dir.path(), "main-1").with_flag(&flag);
     let segment = first_name(&log, ".wal");
     let wanted = [format!("{segment} has disk id {disk_id}"), format!("{} (which is new)", new.data_dir().display())];
     let wanted: Vec<&str> = wanted.iter().map(String::as_str).chain(["an empty --wal-dir"]).collect();
@@ -182,7 +182,7 @@ async fn an_awaiting_member_never_uses_the_log_of_another_and_starts_once_it_is_
     assert!(state.disk_id.is_empty(), "it is no disk that a learner could be added for: {}", state.disk_id);
     assert!(segments().eq(before), "the log was touched");
 
-    let kept = folder.path().join("kept");
+    let kept = dir.path().join("kept");
     fs::rename(&log, &kept).unwrap();
     new.start();
     let waiting = new.until_phase(Phase::AwaitingAdmission).await.disk_id;
@@ -199,11 +199,11 @@ async fn an_awaiting_member_never_uses_the_log_of_another_and_starts_once_it_is_
 
 #[tokio::test]
 async fn a_lost_or_foreign_log_is_reported() {
-    let folder = tempfile::tempdir().unwrap();
-    let log = |i: u32| folder.path().join(format!("log-{i}"));
+    let dir = tempfile::tempdir().unwrap();
+    let log = |i: u32| dir.path().join(format!("log-{i}"));
     let mut members: Vec<Member> = (0..2)
         .map(|i| {
-            Member::awaiting(folder.path(), &format!("main-{i}")).with_flag(&format!("--wal-dir={}", log(i).display()))
+            Member::awaiting(dir.path(), &format!("main-{i}")).with_flag(&format!("--wal-dir={}", log(i).display()))
         })
         .collect();
     for member in &mut members {
@@ -212,7 +212,7 @@ async fn a_lost_or_foreign_log_is_reported() {
         member.put("k", "v").await;
         assert_eq!(member.terminate(), Some(0), "{}", member.log());
     }
-    let kept = folder.path().join("kept");
+    let kept = dir.path().join("kept");
     fs::rename(log(0), &kept).unwrap();
     let state = expect_refusal(
         &mut members[0],
@@ -233,8 +233,8 @@ async fn a_lost_or_foreign_log_is_reported() {
 
 #[tokio::test]
 async fn an_error_that_a_restart_may_fix_exits_the_process_under_an_operator_too() {
-    let folder = tempfile::tempdir().unwrap();
-    let mut member = Member::awaiting(folder.path(), "main-0");
+    let dir = tempfile::tempdir().unwrap();
+    let mut member = Member::awaiting(dir.path(), "main-0");
     fs::write(member.data_dir(), "").unwrap();
     member.start();
     assert_eq!(member.until_exit().await, Some(1), "{}", member.log());
@@ -243,8 +243,8 @@ async fn an_error_that_a_restart_may_fix_exits_the_process_under_an_operator_too
 
 #[tokio::test]
 async fn the_disk_of_a_removed_member_is_not_refused_and_can_be_set_aside() {
-    let folder = tempfile::tempdir().unwrap();
-    let (a, mut b, id) = founded_pair(folder.path()).await;
+    let dir = tempfile::tempdir().unwrap();
+    let (a, mut b, id) = bootstrapped_pair(dir.path()).await;
     change(&a, Change::Remove(id)).await.unwrap();
     assert_eq!(b.until_exit().await, Some(0), "{}", b.log());
     b.start();

@@ -91,8 +91,8 @@ async fn split_off_leader(members: &mut Vec<Member>) -> Member {
 
 #[tokio::test]
 async fn timers_change_on_running_members_under_writes_and_no_write_fails() {
-    let folder = tempfile::tempdir().unwrap();
-    let mut members = Member::static_cluster(folder.path(), 3);
+    let dir = tempfile::tempdir().unwrap();
+    let mut members = Member::static_cluster(dir.path(), 3);
     members.iter_mut().for_each(Member::start);
     for member in &members {
         member.put("k", "v").await;
@@ -132,8 +132,8 @@ async fn timers_change_on_running_members_under_writes_and_no_write_fails() {
 
 #[tokio::test]
 async fn timers_that_were_pushed_outlive_a_restart_and_flags() {
-    let folder = tempfile::tempdir().unwrap();
-    let mut member = Member::static_cluster(folder.path(), 1).remove(0).with_flag("--heartbeat-interval=50");
+    let dir = tempfile::tempdir().unwrap();
+    let mut member = Member::static_cluster(dir.path(), 1).remove(0).with_flag("--heartbeat-interval=50");
     member.start();
     member.put("k", "v").await;
     set_timers(&member, 4, 30, 300).await.unwrap();
@@ -155,7 +155,7 @@ async fn timers_that_were_pushed_outlive_a_restart_and_flags() {
     assert_eq!(timers(&member).await, (30, 300));
     assert_eq!(member.until(|_| true).await.timers_generation, 4);
 
-    let mut empty = Member::awaiting(folder.path(), "empty");
+    let mut empty = Member::awaiting(dir.path(), "empty");
     empty.start();
     empty.until_phase(Phase::AwaitingAdmission).await;
     set_timers(&empty, 1, 20, 200).await.unwrap();
@@ -175,8 +175,8 @@ async fn page(member: &Member, path: &str) -> (u16, String) {
 
 #[tokio::test]
 async fn a_draining_member_fails_no_requests() {
-    let folder = tempfile::tempdir().unwrap();
-    let mut members = Member::static_cluster(folder.path(), 1);
+    let dir = tempfile::tempdir().unwrap();
+    let mut members = Member::static_cluster(dir.path(), 1);
     members.iter_mut().for_each(Member::start);
     let member = &members[0];
     member.put("k", "v").await;
@@ -197,8 +197,8 @@ async fn a_draining_member_fails_no_requests() {
 
 #[tokio::test]
 async fn a_fenced_leader_steps_down_serves_no_clients_and_rejoins_when_the_fence_is_lifted() {
-    let folder = tempfile::tempdir().unwrap();
-    let mut members = Member::static_cluster(folder.path(), 3);
+    let dir = tempfile::tempdir().unwrap();
+    let mut members = Member::static_cluster(dir.path(), 3);
     members.iter_mut().for_each(Member::start);
     for member in &members {
         member.put("k", "v").await;
@@ -272,8 +272,8 @@ async fn a_fenced_leader_steps_down_serves_no_clients_and_rejoins_when_the_fence
 
 #[tokio::test]
 async fn a_fenced_sole_member_neither_leads_nor_serves_until_the_fence_is_lifted() {
-    let folder = tempfile::tempdir().unwrap();
-    let mut member = Member::static_cluster(folder.path(), 1).remove(0);
+    let dir = tempfile::tempdir().unwrap();
+    let mut member = Member::static_cluster(dir.path(), 1).remove(0);
     member.start();
     let revision = member.put("k", "v").await.header.unwrap().revision;
     fence(&member, 1, true).await.unwrap();
@@ -290,8 +290,8 @@ async fn a_fenced_sole_member_neither_leads_nor_serves_until_the_fence_is_lifted
 #[tokio::test]
 async fn a_log_level_that_was_pushed_holds_after_a_restart() {
     const INFORMED: &str = "listening for peers";
-    let folder = tempfile::tempdir().unwrap();
-    let mut member = Member::static_cluster(folder.path(), 1).remove(0);
+    let dir = tempfile::tempdir().unwrap();
+    let mut member = Member::static_cluster(dir.path(), 1).remove(0);
     member.start();
     member.put("k", "v").await;
     assert!(member.log().contains(INFORMED));
@@ -310,8 +310,8 @@ async fn a_log_level_that_was_pushed_holds_after_a_restart() {
 #[tokio::test]
 async fn limits_that_are_pushed_hold_for_the_next_request_whether_they_rise_or_fall() {
     const MIB: usize = 1 << 20;
-    let folder = tempfile::tempdir().unwrap();
-    let mut member = Member::static_cluster(folder.path(), 1).remove(0);
+    let dir = tempfile::tempdir().unwrap();
+    let mut member = Member::static_cluster(dir.path(), 1).remove(0);
     member.start();
     member.put("k", "v").await;
     let mut kv = member.kv();

@@ -12,32 +12,32 @@ use serde_json::Value;
 use tempfile::TempDir;
 
 use super::s3::{BUCKET, S3};
-use super::side::{Side, new_folder};
+use super::side::{Side, new_dir};
 
 /// Timeout for events that should happen soon, even on a busy machine.
-pub const PATIENCE: Duration = Duration::from_secs(180);
+pub const TIMEOUT: Duration = Duration::from_secs(180);
 
 /// The URL of a destination, and the environment variables for it.
-pub struct Place {
+pub struct TestDestination {
     pub url: String,
     pub variables: Vec<(&'static str, String)>,
     /// The directory of the backups, unless they are in a bucket.
-    pub folder: TempDir,
+    pub dir: TempDir,
 }
 
-impl Place {
-    pub fn folder() -> Place {
-        let folder = tempfile::tempdir().unwrap();
-        Place { url: format!("file://{}", folder.path().display()), variables: Vec::new(), folder }
+impl TestDestination {
+    pub fn dir() -> TestDestination {
+        let dir = tempfile::tempdir().unwrap();
+        TestDestination { url: format!("file://{}", dir.path().display()), variables: Vec::new(), dir }
     }
 
     /// A bucket on a server.
-    pub fn at(url: &str, variables: Vec<(&'static str, String)>) -> Place {
-        Place { url: url.to_owned(), variables, folder: tempfile::tempdir().unwrap() }
+    pub fn at(url: &str, variables: Vec<(&'static str, String)>) -> TestDestination {
+        TestDestination { url: url.to_owned(), variables, dir: tempfile::tempdir().unwrap() }
     }
 
-    pub fn bucket(s3: &S3) -> Place {
-        Place::at(&format!("s3://{BUCKET}/some/prefix"), s3.variables("secret"))
+    pub fn bucket(s3: &S3) -> TestDestination {
+        TestDestination::at(&format!("s3://{BUCKET}/some/prefix"), s3.variables("secret"))
     }
 
     fn run(&self, server: &Side, arguments: &[&str]) -> Output {
@@ -71,12 +71,12 @@ impl Place {
 
     /// Tries to restore into a new directory.
     pub fn try_restore(&self, server: &Side, more: &[&str]) -> Result<PathBuf, String> {
-        let folder = new_folder("restored");
-        let data = format!("--data-dir={}", folder.display());
+        let dir = new_dir("restored");
+        let data = format!("--data-dir={}", dir.display());
         let (cluster, peer) = (format!("--initial-cluster=a={PEER}"), format!("--initial-advertise-peer-urls={PEER}"));
         let member = ["--name=a", &cluster, &peer, &data];
         let Output { status, stderr, .. } = self.run(server, &[&["restore"][..], more, &member].concat());
-        if status.success() { Ok(folder) } else { Err(String::from_utf8(stderr).unwrap()) }
+        if status.success() { Ok(dir) } else { Err(String::from_utf8(stderr).unwrap()) }
     }
 
     /// Restores, and starts a member on the result.
@@ -91,10 +91,10 @@ impl Place {
 
     /// Restores as soon as that is possible, and returns the data directory.
     pub fn restored_soon(&self, server: &Side, more: &[&str]) -> PathBuf {
-        let deadline = Instant::now() + PATIENCE;
+        let deadline = Instant::now() + TIMEOUT;
         loop {
             match self.try_restore(server, more) {
-                Ok(folder) => return folder,
+                Ok(dir) => return dir,
                 Err(error) => assert!(Instant::now() < deadline, "{more:?}: {error}"),
             }
         }
@@ -103,7 +103,7 @@ impl Place {
     /// The files of all parts.
     pub fn parts(&self) -> Vec<PathBuf> {
         let mut parts = Vec::new();
-        files(self.folder.path(), &mut parts);
+        files(self.dir.path(), &mut parts);
         parts.retain(|path| path.components().any(|part| part.as_os_str() == "parts"));
         parts
     }
@@ -111,11 +111,11 @@ impl Place {
     /// The file of the part with the oldest keys of a backup.
     pub fn first_keys(&self, name: &str) -> PathBuf {
         let access =
-            Access { environment: BTreeMap::new(), instance_credentials: false, patience: PATIENCE, tell: |_| {} };
-        let place = Arc::new(quorate_backup::Destination::open(&self.url, &access).unwrap());
+            Access { environment: BTreeMap::new(), instance_credentials: false, patience: TIMEOUT, tell: |_| {} };
+        let destination = Arc::new(quorate_backup::Destination::open(&self.url, &access).unwrap());
         let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().unwrap();
         let manifest = runtime.block_on(async {
-            let archive = Archive::all(&place, None).await.unwrap().remove(0);
+            let archive = Archive::all(&destination, None).await.unwrap().remove(0);
             archive.manifest(name).await.unwrap()
         });
         let id = manifest.parts.into_iter().find(|part| part.bucket == "key").unwrap().id;
@@ -123,8 +123,8 @@ impl Place {
     }
 }
 
-fn files(folder: &Path, found: &mut Vec<PathBuf>) {
-    for entry in std::fs::read_dir(folder).unwrap() {
+fn files(dir: &Path, found: &mut Vec<PathBuf>) {
+    for entry in std::fs::read_dir(dir).unwrap() {
         let path = entry.unwrap().path();
         if path.is_dir() { files(&path, found) } else { found.push(path) }
     }

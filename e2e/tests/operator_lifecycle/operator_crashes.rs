@@ -1,5 +1,6 @@
-//! Tests a whole life of a cluster with operators that die at any request: founding with its certificates, deletion, adoption and growth, a
-//! lost volume, deletion with all data, founding again, and the end. The logs have their own volumes, and the cluster a namespace of its own.
+//! Tests a whole life of a cluster with operators that die at any request: bootstrap with its certificates, deletion,
+//! adoption and growth, a lost volume, deletion with all data, a second bootstrap, and final deletion. The logs have
+//! their own volumes, and the cluster has a dedicated namespace.
 
 use std::path::PathBuf;
 
@@ -23,7 +24,7 @@ pub async fn whole_life(world: &World) -> Outcome {
 }
 
 async fn life(world: &World) -> Outcome {
-    let founded = founding_of_one(world).await?;
+    let bootstrapped = bootstrap_of_one(world).await?;
     let adopted = deletion_and_adoption(world).await?;
     let healed = lost_log(world).await?;
     let ended = deletion(world).await?;
@@ -31,7 +32,7 @@ async fn life(world: &World) -> Outcome {
     world.create(NAME, 3, json!({"spec": {"storage": storage}})).await?;
     let grown = crashing::until_ready(world, NAME, 3, 15).await?;
     assert_eq!(world.session(NAME, 0).await?.get("first").await?, None, "a new cluster");
-    let deaths = [founded, adopted, healed, ended, grown];
+    let deaths = [bootstrapped, adopted, healed, ended, grown];
     println!("       deaths: {deaths:?}");
     assert!(deaths.iter().all(|deaths| *deaths >= 3), "only {deaths:?} deaths prove little");
     deleted(world).await?;
@@ -39,14 +40,14 @@ async fn life(world: &World) -> Outcome {
 }
 
 /// Creates the certificates and the record, and founds the cluster exactly once.
-async fn founding_of_one(world: &World) -> Result<u32, Error> {
+async fn bootstrap_of_one(world: &World) -> Result<u32, Error> {
     world.create(NAME, 1, json!({"spec": {"storage": {"walStorage": {"size": WAL_SIZE}}}})).await?;
     let deaths = crashing::until_ready(world, NAME, 1, 11).await?;
     world.session(NAME, 0).await?.put("first", "1").await?;
     Ok(deaths)
 }
 
-/// The UIDs of a member's claims: of its data and of its log.
+/// The UIDs of a member's data and log PVCs.
 async fn claims(world: &World, ordinal: u32) -> Result<[Option<String>; 2], Error> {
     let claims: Api<PersistentVolumeClaim> = Api::default_namespaced(world.client.clone());
     let uid = async |kind: &str| Ok::<_, kube::Error>(claims.get(&format!("{kind}-{NAME}-{ordinal}")).await?.uid());
@@ -121,7 +122,7 @@ async fn deletion(world: &World) -> Result<u32, Error> {
     Ok(deaths)
 }
 
-/// Deletes the object. Operators die one after the other until it is gone.
+/// Deletes the object. Crashing operators run one at a time until it is gone.
 async fn deleted(world: &World) -> Result<u32, Error> {
     world.clusters().delete(NAME, &DeleteParams::default()).await?;
     crashing::until(world, 12, FEW_REQUESTS, async || Ok(world.clusters().get_opt(NAME).await?.is_none())).await

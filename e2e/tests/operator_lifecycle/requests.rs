@@ -1,4 +1,4 @@
-//! Tests orders (`QuorateOperation`s): they are carried out, or refused with a reason, and deleted later.
+//! Tests `QuorateOperation`s: they are executed, or rejected with a reason, and deleted later.
 
 use kube::api::{Api, DeleteParams, PostParams};
 use nix::sys::signal::Signal;
@@ -17,7 +17,7 @@ pub async fn leader_moved(world: &World) -> Outcome {
     let uids = world.pod_uids("main").await?;
     let [to, _] = followers(world).await?;
     done(world, "lead", json!({"moveLeader": {"to": to}})).await?;
-    // The status of the cluster can be older than that of the order.
+    // The status of the cluster can be older than that of the `QuorateOperation`.
     world
         .await_until(&format!("{to} leading in the status"), async || {
             Ok(world.status("main").await?.leader.as_deref() == Some(to.as_str()))
@@ -27,7 +27,8 @@ pub async fn leader_moved(world: &World) -> Outcome {
     Ok(())
 }
 
-/// While one of three members hangs, no other one is restarted. The order is refused, and the message contains the missing member.
+/// While one of three members hangs, no other one is restarted. The operation is rejected, and the message names the
+/// missing member.
 pub async fn refused_for_the_quorum(world: &World) -> Outcome {
     let (uids, [silent, other]) = (world.pod_uids("main").await?, followers(world).await?);
     world.signal_server(&silent, Signal::SIGSTOP)?;
@@ -67,7 +68,8 @@ pub async fn replaced(world: &World) -> Outcome {
     world.await_ready("main", 3).await
 }
 
-/// A fenced member keeps its pod and its disk, and has all data again when the order is deleted. Meanwhile no second one is fenced.
+/// A fenced member keeps its pod and its volume, and catches up when the operation is deleted. Until then no second
+/// member is fenced.
 pub async fn fenced(world: &World) -> Outcome {
     let (uids, ids) = (world.pod_uids("main").await?, world.member_ids("main").await?);
     let [member, other] = followers(world).await?;
@@ -98,8 +100,8 @@ pub async fn fenced(world: &World) -> Outcome {
     Ok(())
 }
 
-/// The history is compacted, then the disk space is freed. Orders that are kept for a second are deleted, whether they were carried out or
-/// refused.
+/// The history is compacted, then the disk space is freed. Operations that are kept for a second are deleted, whether
+/// they were executed or rejected.
 pub async fn tidied(world: &World) -> Outcome {
     done(world, "compact", json!({"compact": {}})).await?;
     done(world, "defragment", json!({"defragment": {}})).await?;
@@ -164,13 +166,13 @@ async fn create(world: &World, name: &str, task: Value) -> Result<(), Error> {
     Ok(())
 }
 
-/// Creates an order for `main`, or for the cluster in `task`, and waits until it is carried out.
+/// Creates a `QuorateOperation` for `main`, or for the cluster in `task`, and waits until it has completed.
 pub async fn done(world: &World, name: &str, task: Value) -> Outcome {
     let status = ended(world, name, task).await?;
     if status.phase == OperationPhase::Complete { Ok(()) } else { Err(format!("{name}: {}", status.message).into()) }
 }
 
-/// Creates an order, and returns its status at its end. Then the order is deleted, as a person may do.
+/// Creates a `QuorateOperation`, and returns its final status. Then deletes it, as a user may do.
 pub async fn ended(world: &World, name: &str, task: Value) -> Result<QuorateOperationStatus, Error> {
     create(world, name, task).await?;
     let mut ended = None;

@@ -4,7 +4,7 @@
 use std::time::Instant;
 
 use quorate_api::etcdserverpb as pb;
-use quorate_testkit::{Member, PATIENCE};
+use quorate_testkit::{Member, TIMEOUT};
 
 /// Makes the member at `index` the leader, and returns the ids of all members.
 pub async fn lead(members: &[Member], index: usize) -> Vec<u64> {
@@ -12,7 +12,7 @@ pub async fn lead(members: &[Member], index: usize) -> Vec<u64> {
     for member in members {
         ids.push(member.until(|state| state.leader_id != 0).await.member_id);
     }
-    let deadline = Instant::now() + PATIENCE;
+    let deadline = Instant::now() + TIMEOUT;
     loop {
         let mut leaders = Vec::new();
         for member in members {

@@ -6,12 +6,12 @@ use std::time::{Duration, Instant};
 
 use quorate_testkit::Member;
 
-const PATIENCE: Duration = Duration::from_secs(180);
+const TIMEOUT: Duration = Duration::from_secs(180);
 const LOOK_AGAIN: Duration = Duration::from_millis(20);
 
 /// A gracefully stopped member with a log of several segments.
-async fn stopped(folder: &Path) -> Member {
-    let mut member = Member::static_cluster(folder, 1).remove(0).with_flag("--snapshot-catchup-entries=1000000");
+async fn stopped(dir: &Path) -> Member {
+    let mut member = Member::static_cluster(dir, 1).remove(0).with_flag("--snapshot-catchup-entries=1000000");
     member.start();
     let value = "x".repeat(1 << 20);
     for i in 0..14 {
@@ -47,8 +47,8 @@ fn name(path: &Path) -> &str {
 
 #[tokio::test]
 async fn a_log_that_is_corrupt_before_its_end_is_rejected_with_file_and_offset() {
-    let folder = tempfile::tempdir().unwrap();
-    let mut member = stopped(folder.path()).await;
+    let dir = tempfile::tempdir().unwrap();
+    let mut member = stopped(dir.path()).await;
     let damage = |segment: &Path| {
         let good = fs::read(segment).unwrap();
         let mut bytes = good.clone();
@@ -72,24 +72,24 @@ async fn a_log_that_is_corrupt_before_its_end_is_rejected_with_file_and_offset()
 
 #[tokio::test]
 async fn a_log_without_one_of_its_segments_is_refused() {
-    let folder = tempfile::tempdir().unwrap();
-    let mut member = stopped(folder.path()).await;
+    let dir = tempfile::tempdir().unwrap();
+    let mut member = stopped(dir.path()).await;
     let segments = segments(&member);
     // The other segments do not reveal that the newest is missing, but the database has applied more than the remaining
     // log holds.
-    fs::rename(&segments[segments.len() - 1], folder.path().join("kept")).unwrap();
+    fs::rename(&segments[segments.len() - 1], dir.path().join("kept")).unwrap();
     refused(&mut member, &["applied", "rebuild"]);
-    fs::rename(folder.path().join("kept"), &segments[segments.len() - 1]).unwrap();
+    fs::rename(dir.path().join("kept"), &segments[segments.len() - 1]).unwrap();
     fs::remove_dir_all(member.member_dir().join("wal")).unwrap();
     refused(&mut member, &["wal", "--wal-dir"]);
 }
 
 #[tokio::test]
 async fn the_log_of_another_member_is_refused_by_a_new_one() {
-    let folder = tempfile::tempdir().unwrap();
-    let first = stopped(folder.path()).await;
+    let dir = tempfile::tempdir().unwrap();
+    let first = stopped(dir.path()).await;
     let log = first.member_dir().join("wal");
-    let mut new = Member::static_cluster(&folder.path().join("new"), 1).remove(0);
+    let mut new = Member::static_cluster(&dir.path().join("new"), 1).remove(0);
     new = new.with_flag(&format!("--wal-dir={}", log.display()));
     let segment = segments(&first).remove(0);
     refused(&mut new, &[name(&segment), "another data directory", "has disk id", "an empty --wal-dir"]);
@@ -97,8 +97,8 @@ async fn the_log_of_another_member_is_refused_by_a_new_one() {
 
 #[tokio::test]
 async fn formats_of_a_later_version_are_refused() {
-    let folder = tempfile::tempdir().unwrap();
-    let mut member = stopped(folder.path()).await;
+    let dir = tempfile::tempdir().unwrap();
+    let mut member = stopped(dir.path()).await;
     let format = member.member_dir().join("FORMAT");
     let now = fs::read(&format).unwrap();
     fs::write(&format, "quorate-data 99\n").unwrap();
@@ -115,15 +115,15 @@ async fn formats_of_a_later_version_are_refused() {
 
 #[tokio::test]
 async fn a_second_process_waits_for_the_directory_lock_and_can_be_stopped_while_waiting() {
-    let folder = tempfile::tempdir().unwrap();
-    let mut members = Member::static_cluster(folder.path(), 1);
+    let dir = tempfile::tempdir().unwrap();
+    let mut members = Member::static_cluster(dir.path(), 1);
     members[0].start();
     members[0].put("k", "v").await;
-    let mut other = Member::static_cluster(&folder.path().join("other"), 1).remove(0);
+    let mut other = Member::static_cluster(&dir.path().join("other"), 1).remove(0);
     std::os::unix::fs::symlink(members[0].data_dir(), other.data_dir()).unwrap();
     for started in 1..=2 {
         other.start();
-        let deadline = Instant::now() + PATIENCE;
+        let deadline = Instant::now() + TIMEOUT;
         while other.log().matches("waiting for the other process to exit").count() < started {
             assert!(other.is_running() && Instant::now() < deadline, "{}", other.log());
             tokio::time::sleep(LOOK_AGAIN).await;

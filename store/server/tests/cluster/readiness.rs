@@ -10,15 +10,15 @@ use quorate_testkit::{Member, STEADY};
 use tokio_stream::StreamExt;
 use tonic::{Code, Request, Status, Streaming};
 
-use crate::lead::lead;
-use crate::live::set_timers;
+use crate::leadership::lead;
+use crate::live_settings::set_timers;
 
 /// Anything that takes longer has failed.
-const PATIENCE: Duration = Duration::from_secs(180);
+const TIMEOUT: Duration = Duration::from_secs(180);
 
 /// Three members that run with this flag and accept connections.
-async fn three(folder: &std::path::Path, flag: &str) -> Vec<Member> {
-    let members = Member::static_cluster(folder, 3).into_iter();
+async fn three(dir: &std::path::Path, flag: &str) -> Vec<Member> {
+    let members = Member::static_cluster(dir, 3).into_iter();
     let mut members: Vec<Member> = members.map(|member| member.with_flag(flag)).collect();
     members.iter_mut().for_each(Member::start);
     for member in &members {
@@ -58,7 +58,7 @@ pub fn ends_clients(status: &Status) -> bool {
 
 /// Resumes a watch on a member until it gets an event, as the Go client does. Panics where that client would give up.
 async fn resume(member: &Member, key: &str, start_revision: i64) -> pb::WatchResponse {
-    let deadline = Instant::now() + PATIENCE;
+    let deadline = Instant::now() + TIMEOUT;
     while Instant::now() < deadline {
         let status = match watch(member, key, start_revision).await {
             Err(status) => status,
@@ -79,8 +79,8 @@ async fn resume(member: &Member, key: &str, start_revision: i64) -> pb::WatchRes
 
 #[tokio::test]
 async fn a_watch_survives_the_restart_of_its_member() {
-    let folder = tempfile::tempdir().unwrap();
-    let mut members = three(folder.path(), STEADY).await;
+    let dir = tempfile::tempdir().unwrap();
+    let mut members = three(dir.path(), STEADY).await;
     let revision = members[0].put("before", "v").await.header.unwrap().revision;
     let mut stream = watch(&members[1], "k", 0).await.unwrap();
     assert!(stream.message().await.unwrap().unwrap().created);
@@ -95,8 +95,8 @@ async fn a_watch_survives_the_restart_of_its_member() {
 
 #[tokio::test]
 async fn keep_alives_can_resume_elsewhere_and_leases_are_served_after_a_restart() {
-    let folder = tempfile::tempdir().unwrap();
-    let mut members = three(folder.path(), STEADY).await;
+    let dir = tempfile::tempdir().unwrap();
+    let mut members = three(dir.path(), STEADY).await;
     members[0].put("k", "v").await;
     let granted = members[1].lease().lease_grant(pb::LeaseGrantRequest { ttl: 60, id: 0 }).await.unwrap().into_inner();
     let keep_alive = || tokio_stream::once(pb::LeaseKeepAliveRequest { id: granted.id }).chain(tokio_stream::pending());
@@ -121,8 +121,8 @@ async fn keep_alives_can_resume_elsewhere_and_leases_are_served_after_a_restart(
 
 #[tokio::test]
 async fn leases_outlive_a_leader_that_is_killed_while_it_is_asked_for_them() {
-    let folder = tempfile::tempdir().unwrap();
-    let mut members = three(folder.path(), STEADY).await;
+    let dir = tempfile::tempdir().unwrap();
+    let mut members = three(dir.path(), STEADY).await;
     members[0].put("k", "v").await;
     let leader_id = members[0].until(|state| state.leader_id != 0).await.leader_id;
     let mut ids = Vec::new();
@@ -146,8 +146,8 @@ async fn leases_outlive_a_leader_that_is_killed_while_it_is_asked_for_them() {
 
 #[tokio::test]
 async fn a_restarted_member_serves_no_data_older_than_its_restart() {
-    let folder = tempfile::tempdir().unwrap();
-    let mut members = three(folder.path(), STEADY).await;
+    let dir = tempfile::tempdir().unwrap();
+    let mut members = three(dir.path(), STEADY).await;
     members[0].put("k", "old").await;
     // This avoids an election when the third member is killed.
     lead(&members, 0).await;
@@ -165,8 +165,8 @@ async fn a_restarted_member_serves_no_data_older_than_its_restart() {
 
 #[tokio::test]
 async fn without_a_quorum_local_requests_are_served_after_the_timeout() {
-    let folder = tempfile::tempdir().unwrap();
-    let mut members: Vec<Member> = Member::static_cluster(folder.path(), 3)
+    let dir = tempfile::tempdir().unwrap();
+    let mut members: Vec<Member> = Member::static_cluster(dir.path(), 3)
         .into_iter()
         .map(|member| member.with_flag("--wait-cluster-ready-timeout=1s"))
         .collect();
@@ -187,8 +187,8 @@ async fn without_a_quorum_local_requests_are_served_after_the_timeout() {
 
 #[tokio::test]
 async fn a_put_that_timed_out_without_a_leader_is_never_applied() {
-    let folder = tempfile::tempdir().unwrap();
-    let members = three(folder.path(), QUICK).await;
+    let dir = tempfile::tempdir().unwrap();
+    let members = three(dir.path(), QUICK).await;
     members[0].put("other", "v").await;
     members[2].until(|state| state.leader_id != 0).await;
     // Only the third member and its client keep running.
@@ -222,4 +222,23 @@ async fn writes_that_queue_without_a_quorum_time_out_without_waiting_for_their_t
     let codes = futures::future::join_all(puts).await;
     let timeouts = codes.iter().filter(|code| **code != Code::ResourceExhausted).count();
     assert!(failed() - before < timeouts as f64, "all {timeouts} writes were proposed");
+}
+
+#[tokio::test]
+async fn a_stopping_leader_does_not_transfer_leadership_to_a_member_that_has_just_stopped() {
+    let dir = tempfile::tempdir().unwrap();
+    let mut members = three(dir.path(), STEADY).await;
+    let ids = lead(&members, 0).await;
+    members[1].kill();
+    let deadline = Instant::now() + TIMEOUT;
+    while !members[0].log().contains("lost connection to peer") {
+        assert!(Instant::now() < deadline, "{}", members[0].log());
+        tokio::task::yield_now().await;
+    }
+
+    members[0].terminate();
+
+    let log = members[0].log();
+    let transfer = log.lines().find(|line| line.contains("transferring leadership before shutdown"));
+    assert!(transfer.is_some_and(|line| line.contains(&format!("{:x}", ids[2]))), "{log}");
 }

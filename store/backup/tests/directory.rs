@@ -36,8 +36,8 @@ fn dir() -> (TempDir, Arc<Destination>) {
         patience: Duration::from_secs(1),
         tell: |_| {},
     };
-    let place = Destination::open(&format!("file://{}", dir.path().display()), &access).unwrap();
-    (dir, Arc::new(place))
+    let destination = Destination::open(&format!("file://{}", dir.path().display()), &access).unwrap();
+    (dir, Arc::new(destination))
 }
 
 fn row_key(revision: i64) -> Vec<u8> {
@@ -73,17 +73,17 @@ fn blocks(contents: Vec<Content>) -> impl Stream<Item = Result<StateBlock, Sourc
     stream::iter(contents).map(|content| Ok(StateBlock { content: Some(content) }))
 }
 
-async fn make(place: &Arc<Destination>, last: i64, value_bytes: usize) -> Created {
-    create(place, None, Timestamp::now(), blocks(sent(last, value_bytes)), |_| {}).await.unwrap()
+async fn make(destination: &Arc<Destination>, last: i64, value_bytes: usize) -> Created {
+    create(destination, None, Timestamp::now(), blocks(sent(last, value_bytes)), |_| {}).await.unwrap()
 }
 
 /// The blocks that a restore to this target receives: the first block, the buckets in order with their keys, and the
 /// last block.
 async fn restored_blocks(
-    place: &Arc<Destination>,
+    destination: &Arc<Destination>,
     target: Target,
 ) -> (StateBegin, Vec<(String, Vec<Vec<u8>>)>, StateEnd) {
-    let (archive, chosen) = find(place, None, &target).await.unwrap();
+    let (archive, chosen) = find(destination, None, &target).await.unwrap();
     let manifest = archive.manifest(&chosen.name).await.unwrap();
     let blocks: Vec<StateBlock> = state::read(&archive, &manifest, &chosen).await.unwrap().try_collect().await.unwrap();
     let (mut begin, mut end, mut buckets) = (None, None, Vec::<(String, Vec<Vec<u8>>)>::new());
@@ -104,8 +104,8 @@ async fn restored_blocks(
 }
 
 /// The revisions of the keys that a restore receives.
-async fn revisions(place: &Arc<Destination>, target: Target) -> Vec<i64> {
-    let (_, buckets, _) = restored_blocks(place, target).await;
+async fn revisions(destination: &Arc<Destination>, target: Target) -> Vec<i64> {
+    let (_, buckets, _) = restored_blocks(destination, target).await;
     let keys = buckets.into_iter().filter(|(bucket, _)| bucket == "key").flat_map(|(_, keys)| keys);
     keys.map(|key| i64::from_be_bytes(key[..8].try_into().unwrap())).collect()
 }
@@ -137,38 +137,38 @@ fn files(dir: &Path, below: &str) -> Vec<PathBuf> {
 
 #[tokio::test]
 async fn a_state_is_read_back_in_the_order_that_a_restore_expects() {
-    let (_folder, place) = dir();
-    make(&place, 9, 10).await;
-    let (begin, buckets, end) = restored_blocks(&place, Target::Newest).await;
+    let (_dir, destination) = dir();
+    make(&destination, 9, 10).await;
+    let (begin, buckets, end) = restored_blocks(&destination, Target::Newest).await;
     let names: Vec<&str> = buckets.iter().map(|(name, _)| name.as_str()).collect();
     assert_eq!(names, ["meta", "auth", "lease", "key"]);
     assert_eq!((begin.revision, begin.lost_lease_seconds, end.hash_revision, end.hash), (9, 0, 9, 7));
-    assert_eq!(revisions(&place, Target::Newest).await, (2..=9).collect::<Vec<_>>());
+    assert_eq!(revisions(&destination, Target::Newest).await, (2..=9).collect::<Vec<_>>());
     // A state that ends earlier has another hash.
-    let (begin, _, end) = restored_blocks(&place, Target::Revision(5)).await;
+    let (begin, _, end) = restored_blocks(&destination, Target::Revision(5)).await;
     assert_eq!((begin.lost_lease_seconds, end.hash_revision), (60, 0));
-    assert_eq!(revisions(&place, Target::Revision(5)).await, [2, 3, 4, 5]);
+    assert_eq!(revisions(&destination, Target::Revision(5)).await, [2, 3, 4, 5]);
 }
 
 #[tokio::test]
 async fn an_interrupted_backup_is_not_listed_and_the_next_one_reuses_its_parts() {
-    let (dir, place) = dir();
+    let (dir, destination) = dir();
     let mut contents = sent(41, 1 << 20);
     contents.truncate(4);
-    let interrupted = create(&place, None, Timestamp::now(), blocks(contents), |_| {}).await;
+    let interrupted = create(&destination, None, Timestamp::now(), blocks(contents), |_| {}).await;
     assert!(matches!(interrupted, Err(Error::Unfinished)));
-    let archive = Archive::all(&place, None).await.unwrap().remove(0);
+    let archive = Archive::all(&destination, None).await.unwrap().remove(0);
     assert!(archive.backups().await.unwrap().is_empty());
     let written = files(dir.path(), "parts").len();
     assert!(written > 1, "{written}");
-    let made = make(&place, 41, 1 << 20).await;
+    let made = make(&destination, 41, 1 << 20).await;
     assert!(made.manifest.parts.len() - made.parts_written >= written, "{} parts, {written}", made.parts_written);
 }
 
 #[tokio::test]
 async fn parts_deleted_during_a_backup_are_detected() {
-    let (dir, place) = dir();
-    make(&place, 13, 1 << 20).await;
+    let (dir, destination) = dir();
+    make(&destination, 13, 1 << 20).await;
     let path = dir.path().to_owned();
     let last = sent(14, 1 << 20).len() - 1;
     let concurrent = blocks(sent(14, 1 << 20)).enumerate().map(move |(index, block)| {
@@ -177,15 +177,15 @@ async fn parts_deleted_during_a_backup_are_detected() {
         }
         block
     });
-    let made = create(&place, None, Timestamp::now(), concurrent, |_| {}).await;
+    let made = create(&destination, None, Timestamp::now(), concurrent, |_| {}).await;
     assert!(matches!(made, Err(Error::Vanished { .. })), "{:?}", made.map(|made| made.name));
     assert_eq!(files(dir.path(), "full").len(), 1, "the first one alone");
 }
 
 #[tokio::test]
 async fn a_backup_in_progress_protects_its_parts_and_is_listed_only_after_checking_them() {
-    let (dir, place) = dir();
-    let first = make(&place, 12, 1 << 20).await;
+    let (dir, destination) = dir();
+    let first = make(&destination, 12, 1 << 20).await;
     // Another process is deleting, so this one waits.
     let cleaning = archive_dir(dir.path()).join("cleaning");
     std::fs::create_dir_all(&cleaning).unwrap();
@@ -202,15 +202,15 @@ async fn a_backup_in_progress_protects_its_parts_and_is_listed_only_after_checki
         assert_eq!((pruned.parts, files(dir.path(), "full").len()), (0, 1));
         std::fs::remove_file(cleaning.join("other")).unwrap();
     };
-    tokio::join!(make(&place, 30, 1 << 20), concurrent);
+    tokio::join!(make(&destination, 30, 1 << 20), concurrent);
     assert_eq!((files(dir.path(), "making").len(), files(dir.path(), "full").len()), (0, 2));
-    assert_eq!(revisions(&place, Target::Newest).await.len(), 29);
+    assert_eq!(revisions(&destination, Target::Newest).await.len(), 29);
 }
 
 #[tokio::test]
 async fn an_undeletable_marker_does_not_fail_a_backup() {
-    let (dir, place) = dir();
-    make(&place, 9, 10).await;
+    let (dir, destination) = dir();
+    make(&destination, 9, 10).await;
     // Another process is deleting, so this one waits.
     let cleaning = archive_dir(dir.path()).join("cleaning");
     std::fs::create_dir_all(&cleaning).unwrap();
@@ -225,56 +225,56 @@ async fn an_undeletable_marker_does_not_fail_a_backup() {
         std::fs::create_dir(&mark).unwrap();
         std::fs::remove_file(cleaning.join("other")).unwrap();
     };
-    tokio::join!(make(&place, 10, 10), concurrent);
+    tokio::join!(make(&destination, 10, 10), concurrent);
     assert_eq!(files(dir.path(), "full").len(), 2);
-    assert_eq!(revisions(&place, Target::Newest).await.len(), 9);
+    assert_eq!(revisions(&destination, Target::Newest).await.len(), 9);
 }
 
 /// Makes a backup of a cluster on these disks.
-async fn make_on(place: &Arc<Destination>, disks: &[&str], last: i64) -> Result<Created, Error> {
+async fn make_on(destination: &Arc<Destination>, disks: &[&str], last: i64) -> Result<Created, Error> {
     let mut contents = sent(last, 10);
     if let Content::Begin(begin) = &mut contents[0] {
         begin.disks = disks.iter().map(|disk| (*disk).to_owned()).collect();
     }
-    create(place, None, Timestamp::now(), blocks(contents), |_| {}).await
+    create(destination, None, Timestamp::now(), blocks(contents), |_| {}).await
 }
 
 #[tokio::test]
 async fn clusters_with_the_same_id_and_different_disks_get_separate_archives() {
-    let (_folder, place) = dir();
+    let (_dir, destination) = dir();
     let mut clusters = Vec::new();
     // Members are replaced one by one, and then all at once.
     for (disks, last) in [(&["a", "b", "c"][..], 9), (&["b", "c", "d"], 10), (&["d", "e", "f"], 11), (&["g"], 3)] {
-        clusters.push(make_on(&place, disks, last).await.unwrap().archive.cluster().to_owned());
+        clusters.push(make_on(&destination, disks, last).await.unwrap().archive.cluster().to_owned());
     }
     assert!(clusters[..3].iter().all(|cluster| *cluster == clusters[0]) && clusters[3] != clusters[0], "{clusters:?}");
-    assert_eq!(Archive::all(&place, None).await.unwrap().len(), 2);
-    assert_eq!(revisions(&place, Target::Revision(10)).await.len(), 9);
+    assert_eq!(Archive::all(&destination, None).await.unwrap().len(), 2);
+    assert_eq!(revisions(&destination, Target::Revision(10)).await.len(), 9);
 }
 
 #[tokio::test]
 async fn a_destination_with_only_other_clusters_backups_is_in_use() {
-    let (_folder, place) = dir();
+    let (_dir, destination) = dir();
     let begin = |cluster_id, disk: &str| {
         let disks = vec![disk.to_owned()];
         StateBegin { cluster_id, disks, ..StateBegin::default() }
     };
     let (own, new) = (begin(CLUSTER, "disk"), begin(CLUSTER, "another"));
-    check_not_in_use(&place, &new).await.unwrap();
-    let made = make(&place, 9, 10).await;
-    check_not_in_use(&place, &own).await.unwrap();
+    check_not_in_use(&destination, &new).await.unwrap();
+    let made = make(&destination, 9, 10).await;
+    check_not_in_use(&destination, &own).await.unwrap();
     for other in [&new, &begin(1, "disk")] {
-        let refused = check_not_in_use(&place, other).await.unwrap_err();
+        let refused = check_not_in_use(&destination, other).await.unwrap_err();
         assert!(matches!(&refused, Error::Taken { cluster, .. } if cluster == made.archive.cluster()), "{refused}");
     }
-    make_on(&place, &["another"], 9).await.unwrap();
-    check_not_in_use(&place, &new).await.unwrap();
+    make_on(&destination, &["another"], 9).await.unwrap();
+    check_not_in_use(&destination, &new).await.unwrap();
 }
 
 #[tokio::test]
 async fn following_resumes_at_the_end_of_a_log_of_any_length() {
-    let (dir, place) = dir();
-    let archive = make(&place, 9, 10).await.archive;
+    let (dir, destination) = dir();
+    let archive = make(&destination, 9, 10).await.archive;
     assert_eq!(reached(&archive).await.unwrap(), Some(9));
     let log = archive_dir(dir.path()).join("log");
     std::fs::create_dir_all(&log).unwrap();
@@ -290,14 +290,14 @@ async fn following_resumes_at_the_end_of_a_log_of_any_length() {
     if let Content::Begin(begin) = &mut contents[0] {
         begin.revision = 5_000_050;
     }
-    let archive = create(&place, None, Timestamp::now(), blocks(contents), |_| {}).await.unwrap().archive;
+    let archive = create(&destination, None, Timestamp::now(), blocks(contents), |_| {}).await.unwrap().archive;
     assert_eq!(reached(&archive).await.unwrap(), Some(5_000_100));
 }
 
 #[tokio::test]
 async fn a_gap_in_the_log_is_noticed_until_a_backup_covers_it() {
-    let (dir, place) = dir();
-    let archive = make(&place, 9, 10).await.archive;
+    let (dir, destination) = dir();
+    let archive = make(&destination, 9, 10).await.archive;
     ship(&archive, 10..=14, false).await;
     check_no_gap(&archive, 14).await.unwrap();
     let mut log = files(dir.path(), "log");
@@ -305,27 +305,27 @@ async fn a_gap_in_the_log_is_noticed_until_a_backup_covers_it() {
     std::fs::remove_file(&log[2]).unwrap();
     check_no_gap(&archive, 11).await.unwrap();
     assert!(matches!(check_no_gap(&archive, 14).await, Err(Error::Gap { .. })));
-    make(&place, 13, 10).await;
+    make(&destination, 13, 10).await;
     check_no_gap(&archive, 14).await.unwrap();
 }
 
 #[tokio::test]
 async fn a_rolled_back_cluster_is_rejected() {
-    let (dir, place) = dir();
-    make(&place, 9, 10).await;
+    let (dir, destination) = dir();
+    make(&destination, 9, 10).await;
     let log = archive_dir(dir.path()).join("log");
     std::fs::create_dir_all(&log).unwrap();
     let until = Timestamp::from_second(Timestamp::now().as_second() - 3_600).unwrap();
     std::fs::write(log.join(RevisionRange { after: 9, last: 99, until, has_small: false }.name()), "").unwrap();
-    let refused = make_on(&place, &["disk"], 50).await;
+    let refused = make_on(&destination, &["disk"], 50).await;
     assert!(matches!(refused, Err(Error::SetBack { held: 99, revision: 50, .. })));
-    make_on(&place, &["disk"], 99).await.unwrap();
+    make_on(&destination, &["disk"], 99).await.unwrap();
 }
 
 #[tokio::test]
 async fn a_backup_has_the_time_of_its_state_even_with_a_slow_destination() {
-    let (dir, place) = dir();
-    make(&place, 9, 10).await;
+    let (dir, destination) = dir();
+    make(&destination, 9, 10).await;
     let log = archive_dir(dir.path()).join("log");
     std::fs::create_dir_all(&log).unwrap();
     // Another process has shipped newer changes since the state was read.
@@ -333,31 +333,31 @@ async fn a_backup_has_the_time_of_its_state_even_with_a_slow_destination() {
     std::fs::write(log.join(RevisionRange { after: 9, last: 99, until: before(90), has_small: false }.name()), "")
         .unwrap();
     let time = before(120);
-    let made = create(&place, None, time, blocks(sent(50, 10)), |_| {}).await.unwrap();
+    let made = create(&destination, None, time, blocks(sent(50, 10)), |_| {}).await.unwrap();
     assert_eq!(made.manifest.time, time);
 }
 
 #[tokio::test]
 async fn a_backup_is_skipped_once_it_is_known_to_be_corrupt() {
-    let (dir, place) = dir();
-    let first = make(&place, 12, 1 << 20).await;
-    let second = make(&place, 30, 1 << 20).await;
+    let (dir, destination) = dir();
+    let first = make(&destination, 12, 1 << 20).await;
+    let second = make(&destination, 30, 1 << 20).await;
     let old: Vec<&str> = first.manifest.parts.iter().map(|part| part.id.as_str()).collect();
     let new = second.manifest.parts.iter().find(|part| !old.contains(&part.id.as_str())).unwrap();
     let part = files(dir.path(), "parts").into_iter().find(|path| path.ends_with(&new.id)).unwrap();
     std::fs::write(part, "").unwrap();
-    let (archive, chosen) = find(&place, None, &Target::Newest).await.unwrap();
+    let (archive, chosen) = find(&destination, None, &Target::Newest).await.unwrap();
     assert_eq!(chosen.name, second.name);
     let blocks = state::read(&archive, &second.manifest, &chosen).await.unwrap();
     assert!(blocks.try_collect::<Vec<_>>().await.unwrap_err().is_damage());
-    let (_, chosen) = find(&place, None, &Target::Newest).await.unwrap();
+    let (_, chosen) = find(&destination, None, &Target::Newest).await.unwrap();
     assert_eq!((chosen.name, chosen.unreached), (first.name, Some(30)), "the unreached revision is reported");
 }
 
 #[tokio::test]
 async fn an_unreadable_manifest_blocks_pruning_only_while_its_backup_is_retained() {
-    let (dir, place) = dir();
-    let (first, archive) = (make(&place, 9, 10).await.name, make(&place, 10, 10).await.archive);
+    let (dir, destination) = dir();
+    let (first, archive) = (make(&destination, 9, 10).await.name, make(&destination, 10, 10).await.archive);
     std::fs::write(archive_dir(dir.path()).join("full").join(&first), "").unwrap();
     let keep = |count| Retention { count: Some(count), age: None };
     let kept = prune(&archive, keep(2), &NOT_STOPPED).await;
@@ -367,10 +367,10 @@ async fn an_unreadable_manifest_blocks_pruning_only_while_its_backup_is_retained
 
 #[tokio::test]
 async fn parts_are_deleted_with_their_last_backup_and_orphans_after_a_day() {
-    let (dir, place) = dir();
+    let (dir, destination) = dir();
     // No part ends with this row, so the last part is different in the next backup.
-    let first = make(&place, 12, 1 << 20).await;
-    make(&place, 30, 1 << 20).await;
+    let first = make(&destination, 12, 1 << 20).await;
+    make(&destination, 30, 1 << 20).await;
     let orphan = archive_dir(dir.path()).join("parts/aa/aaa");
     std::fs::create_dir_all(orphan.parent().unwrap()).unwrap();
     std::fs::write(&orphan, "").unwrap();
@@ -388,14 +388,14 @@ async fn parts_are_deleted_with_their_last_backup_and_orphans_after_a_day() {
     let pruned = prune(&first.archive, keep_one, &NOT_STOPPED).await.unwrap();
     assert!(pruned.parts == 1 && pruned.backups.is_empty() && !orphan.exists());
     assert_eq!(files(dir.path(), "parts").len(), before - pruned.parts);
-    assert_eq!(revisions(&place, Target::Newest).await.len(), 29);
+    assert_eq!(revisions(&destination, Target::Newest).await.len(), 29);
     assert_eq!(files(dir.path(), "cleaning").len(), 0);
 }
 
 #[tokio::test]
 async fn incomplete_files_of_a_killed_process_are_removed_by_the_next_backup_or_prune() {
-    let (dir, place) = dir();
-    let archive = make(&place, 9, 10).await.archive;
+    let (dir, destination) = dir();
+    let archive = make(&destination, 9, 10).await.archive;
     let parts = archive_dir(dir.path()).join("parts/aa");
     std::fs::create_dir_all(&parts).unwrap();
     let leave = |name: &str, hours: u64| {
@@ -405,7 +405,7 @@ async fn incomplete_files_of_a_killed_process_are_removed_by_the_next_backup_or_
         left
     };
     let (old, young) = (leave("aaa#1", 48), leave("aab#1", 1));
-    make(&place, 10, 10).await;
+    make(&destination, 10, 10).await;
     assert!(!old.exists() && young.exists());
     let old = leave("aaa#1", 48);
     prune(&archive, Retention::default(), &NOT_STOPPED).await.unwrap();
@@ -414,9 +414,9 @@ async fn incomplete_files_of_a_killed_process_are_removed_by_the_next_backup_or_
 
 #[tokio::test]
 async fn an_interrupted_prune_deletes_nothing_more_and_removes_its_marker() {
-    let (dir, place) = dir();
-    make(&place, 9, 10).await;
-    let archive = make(&place, 10, 10).await.archive;
+    let (dir, destination) = dir();
+    make(&destination, 9, 10).await;
+    let archive = make(&destination, 10, 10).await.archive;
     let keep_one = Retention { count: Some(1), age: None };
     assert_eq!(prune(&archive, keep_one, &AtomicBool::new(true)).await.unwrap().backups, [""; 0]);
     assert_eq!((files(dir.path(), "full").len(), files(dir.path(), "cleaning").len()), (2, 0));
@@ -425,8 +425,8 @@ async fn an_interrupted_prune_deletes_nothing_more_and_removes_its_marker() {
 
 #[tokio::test]
 async fn the_log_after_a_backup_is_verified_and_its_faults_are_reported() {
-    let (dir, place) = dir();
-    let Created { archive, name, .. } = make(&place, 9, 10).await;
+    let (dir, destination) = dir();
+    let Created { archive, name, .. } = make(&destination, 9, 10).await;
     let proof = verify_log(&archive, &name).await.unwrap();
     assert_eq!((proof.revision, proof.faults.len(), proof.chosen.log.len()), (9, 0, 0));
     let mut shipper = Shipper::new(archive.clone(), 9);
@@ -437,7 +437,7 @@ async fn the_log_after_a_backup_is_verified_and_its_faults_are_reported() {
     }
     let proof = verify_log(&archive, &name).await.unwrap();
     assert_eq!((proof.revision, proof.faults.len(), proof.chosen.log.len()), (13, 0, 4));
-    assert_eq!(highest_revision(&place).await.unwrap(), 13);
+    assert_eq!(highest_revision(&destination).await.unwrap(), 13);
 
     let segments = files(dir.path(), "log");
     let third = segments.iter().find(|path| path.to_string_lossy().contains("/000000000000000b-")).unwrap();
@@ -454,15 +454,15 @@ async fn the_log_after_a_backup_is_verified_and_its_faults_are_reported() {
         );
     }
     // The log after the next backup does not need it.
-    let next = make(&place, 12, 10).await;
+    let next = make(&destination, 12, 10).await;
     let proof = verify_log(&archive, &next.name).await.unwrap();
     assert_eq!((proof.revision, proof.faults), (13, Vec::<String>::new()));
 }
 
 #[tokio::test]
 async fn repaired_objects_are_used_again_after_a_verification() {
-    let (dir, place) = dir();
-    let Created { archive, name, manifest, .. } = make(&place, 9, 10).await;
+    let (dir, destination) = dir();
+    let Created { archive, name, manifest, .. } = make(&destination, 9, 10).await;
     ship(&archive, 10..=12, false).await;
     let mut taken = Vec::new();
     for path in [files(dir.path(), "parts"), files(dir.path(), "log")].concat() {
@@ -470,20 +470,20 @@ async fn repaired_objects_are_used_again_after_a_verification() {
         std::fs::write(path, "").unwrap();
     }
     assert!(!verify_log(&archive, &name).await.unwrap().faults.is_empty());
-    let (_, chosen) = find(&place, None, &Target::Newest).await.unwrap();
+    let (_, chosen) = find(&destination, None, &Target::Newest).await.unwrap();
     assert!(state::read(&archive, &manifest, &chosen).await.is_err_and(|error| error.is_damage()));
     taken.iter().for_each(|(path, whole)| std::fs::write(path, whole).unwrap());
-    assert!(find(&place, None, &Target::Newest).await.is_err(), "the repaired objects are not verified yet");
+    assert!(find(&destination, None, &Target::Newest).await.is_err(), "the repaired objects are not verified yet");
     archive.note(&name, &Verification { time: Timestamp::now(), seconds: 1.0, damage: None }).await.unwrap();
     let proof = verify_log(&archive, &name).await.unwrap();
     assert_eq!((proof.revision, proof.faults), (12, Vec::<String>::new()));
-    assert_eq!(revisions(&place, Target::Newest).await, (2..=12).collect::<Vec<_>>());
+    assert_eq!(revisions(&destination, Target::Newest).await, (2..=12).collect::<Vec<_>>());
 }
 
 #[tokio::test]
 async fn the_log_restores_any_revision_and_time_after_a_backup() {
-    let (dir, place) = dir();
-    let archive = make(&place, 9, 10).await.archive;
+    let (dir, destination) = dir();
+    let archive = make(&destination, 9, 10).await.archive;
     let event = |revision: i64| {
         let kv = KeyValue { key: "k".into(), mod_revision: revision, ..KeyValue::default() };
         Event { kv: Some(kv), ..Event::default() }
@@ -503,10 +503,10 @@ async fn the_log_restores_any_revision_and_time_after_a_backup() {
         // The log cannot distinguish two moments in the same millisecond.
         while Timestamp::now().as_millisecond() == between.last().unwrap().as_millisecond() {}
     }
-    assert_eq!(revisions(&place, Target::Newest).await, (2..=12).collect::<Vec<_>>());
-    assert_eq!(revisions(&place, Target::Revision(11)).await, (2..=11).collect::<Vec<_>>());
-    assert_eq!(revisions(&place, Target::Time(between[2])).await, (2..=10).collect::<Vec<_>>());
-    let (_, buckets, _) = restored_blocks(&place, Target::Revision(11)).await;
+    assert_eq!(revisions(&destination, Target::Newest).await, (2..=12).collect::<Vec<_>>());
+    assert_eq!(revisions(&destination, Target::Revision(11)).await, (2..=11).collect::<Vec<_>>());
+    assert_eq!(revisions(&destination, Target::Time(between[2])).await, (2..=10).collect::<Vec<_>>());
+    let (_, buckets, _) = restored_blocks(&destination, Target::Revision(11)).await;
     let leases = buckets.into_iter().find(|(bucket, _)| bucket == "lease").unwrap().1;
     assert_eq!(leases, [8_u8, 9, 10, 11].map(|id| vec![id]));
 
@@ -548,8 +548,8 @@ async fn ship(archive: &Archive, revisions: RangeInclusive<i64>, merges: bool) {
 
 #[tokio::test]
 async fn small_segments_are_merged_and_deleted_when_no_longer_needed() {
-    let (dir, place) = dir();
-    let archive = make(&place, 9, 10).await.archive;
+    let (dir, destination) = dir();
+    let archive = make(&destination, 9, 10).await.archive;
     let log = || files(dir.path(), "log");
     // Pretend that the segment was merged two days ago.
     let age = |after: i64, last: i64| {
@@ -559,17 +559,17 @@ async fn small_segments_are_merged_and_deleted_when_no_longer_needed() {
         std::fs::File::options().append(true).open(merged).unwrap().set_modified(long_ago).unwrap();
     };
     ship(&archive, 10..=14, false).await;
-    let (_, listed) = find(&place, None, &Target::Newest).await.unwrap();
+    let (_, listed) = find(&destination, None, &Target::Newest).await.unwrap();
     assert_eq!((log().len(), listed.log.len()), (5, 5));
     // The next process merges the segments that the first one left. Each process starts by logging all users, so its
     // first segment is not merged with later ones.
     ship(&archive, 15..=16, true).await;
     assert_eq!(log().len(), 8);
-    let (_, chosen) = find(&place, None, &Target::Newest).await.unwrap();
+    let (_, chosen) = find(&destination, None, &Target::Newest).await.unwrap();
     let chain: Vec<(i64, i64)> = chosen.log.iter().map(|stretch| (stretch.after, stretch.last)).collect();
     assert_eq!(chain, [(9, 10), (10, 14), (14, 15), (15, 16)]);
     for last in 10..=16 {
-        assert_eq!(revisions(&place, Target::Revision(last)).await, (2..=last).collect::<Vec<_>>());
+        assert_eq!(revisions(&destination, Target::Revision(last)).await, (2..=last).collect::<Vec<_>>());
     }
 
     age(10, 14);
@@ -587,7 +587,7 @@ async fn small_segments_are_merged_and_deleted_when_no_longer_needed() {
     age(17, 21);
     let pruned = prune(&archive, Retention { count: Some(1), age: None }, &NOT_STOPPED).await.unwrap();
     assert_eq!((pruned.segments, log().len()), (4, 6));
-    assert_eq!(revisions(&place, Target::Newest).await, (2..=21).collect::<Vec<_>>());
+    assert_eq!(revisions(&destination, Target::Newest).await, (2..=21).collect::<Vec<_>>());
     let proof = verify_log(&archive, &listed.name).await.unwrap();
     assert_eq!((proof.revision, proof.faults), (21, Vec::<String>::new()));
 }
