@@ -152,8 +152,10 @@ run_long() {
   scripts/etcd-tests.sh || status=1
   QUORATE_TEST_LONG=1 cargo test --workspace --test cluster -- --nocapture any_number_of_keys || status=1
   QUORATE_TEST_LONG=1 cargo test --workspace --test chaos -- --nocapture members_restarted five_members_keep_every_promise || status=1
+  scripts/tools.sh otelcol && QUORATE_TEST_LONG=1 cargo test --workspace --test streams -- traces:: || status=1
   QUORATE_TEST_LONG=1 cargo test --workspace --test model -- --nocapture || status=1
   QUORATE_TEST_LONG=1 cargo test --workspace --lib -- --nocapture plan::model::disruptions || status=1
+  scripts/semver.sh || status=1
   scripts/cross-packages.sh || status=1
   scripts/test-release.sh || status=1 # After cross-packages.sh, which installs the cross compiler.
   scripts/test-dockerfile.sh || status=1
@@ -182,7 +184,7 @@ longest() {
 condensed() {
   case "$1" in
     e2e) grep --line-buffered -E '^ +Running|^test |^error|^tools: .*(waiting|building|built in)' ;;
-    long) grep --line-buffered -E '^ +Running|^test |^error|^seed |^[0-9]+ seeds|^(setup|rust-std|rocksdb|packages|cross-packages|cargo-install|try-programs|matrix|site|test-release|test-dockerfile): ' ;;
+    long) grep --line-buffered -E '^ +Running|^test |^error|^seed |^[0-9]+ seeds|^(setup|rust-std|rocksdb|packages|cross-packages|cargo-install|try-programs|matrix|semver|site|test-release|test-dockerfile): ' ;;
     *) grep --line-buffered -E '^ +Running|^test result|^test .* FAILED|^error' ;;
   esac || true
 }

@@ -1,6 +1,6 @@
 #!/usr/bin/env bash
 # Builds the programs that the end-to-end tests run beside ours (Kubernetes, Helm, etcd, CoreDNS, Prometheus, servers of S3 and of Google's buckets,
-# pause, Flux) from Go modules in e2e/tools/, once for each content of a module, into $QUORATE_CACHE/tools/NAME-HASH/, and links them all in
+# pause, Flux, the OpenTelemetry Collector) from Go modules in e2e/tools/, once for each content of a module, into $QUORATE_CACHE/tools/NAME-HASH/, and links them all in
 # $QUORATE_CACHE/tools/bin. Building again is a no-op.
 #
 #   scripts/tools.sh [NAME ...]   build what is missing of these modules, or of all that `make test` runs
@@ -16,7 +16,7 @@ sources=$here/../e2e/tools
 tools=$QUORATE_CACHE/tools
 # In the order in which the stages of `make test` need them.
 modules="pause etcd etcdctl versitygw fake-gcs-server coredns helm prometheus kubernetes"
-long="source-controller kustomize-controller"
+long="source-controller kustomize-controller otelcol"
 
 tune_go
 
@@ -37,6 +37,7 @@ build_unoptimised() { go build -gcflags="all=-dwarf=false -N -l" -ldflags "-s -w
 build_pause() { go build -ldflags "-s -w" -o "$1/" . ; }
 build_etcd() { go build -ldflags "-s -w" -o "$1/" . ; }
 build_coredns() { build_unoptimised -o "$1/" . ; }
+build_otelcol() { build_unoptimised -o "$1/" . ; }
 build_etcdctl() { go build -ldflags "-s -w" -o "$1/" go.etcd.io/etcd/etcdctl/v3 go.etcd.io/etcd/etcdutl/v3; }
 build_fake-gcs-server() { build_unoptimised -o "$1/" . ; }
 build_versitygw() { build_unoptimised -o "$1/" github.com/versity/versitygw/cmd/versitygw; }
@@ -89,7 +90,7 @@ duration() { # NAME: about how long it takes on two cores, with nothing of it in
   case $1 in
     kubernetes) echo "some 7 minutes" ;;
     source-controller | kustomize-controller) echo "some 4 minutes" ;;
-    coredns | fake-gcs-server | helm | prometheus | versitygw) echo "some 2 minutes" ;;
+    coredns | fake-gcs-server | helm | otelcol | prometheus | versitygw) echo "some 2 minutes" ;;
     *) echo "seconds" ;;
   esac
 }
