@@ -235,6 +235,8 @@ async fn a_stopping_leader_does_not_transfer_leadership_to_a_member_that_has_jus
         assert!(Instant::now() < deadline, "{}", members[0].log());
         tokio::task::yield_now().await;
     }
+    // A linearizable read needs the other follower's response, so the leader counts it as active.
+    members[0].count().await;
 
     members[0].terminate();
 
