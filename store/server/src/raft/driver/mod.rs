@@ -32,7 +32,6 @@ use std::time::{Duration, Instant};
 
 use quorate_core::apply::ChangeOutcome;
 use quorate_core::log::{Index, MemberId, SnapshotMeta};
-use quorate_core::membership;
 use quorate_core::node::{Effect, Event, Node, Status as NodeStatus};
 use quorate_core::replica::Role;
 
@@ -407,13 +406,7 @@ impl Loop {
 
     /// The most caught-up other voter, when this member leads.
     fn successor(&self) -> Option<MemberId> {
-        let store = &self.store;
-        let (membership, status) = (store.membership(), store.status_ref());
-        let this = store.identity().member_id;
-        // Raft counts a member that has just stopped as active for another election timeout.
-        let connected = store.peers().connected();
-        let is_last_choice = |id| status.alarms.is_corrupt(id) || !connected.contains_key(&id);
-        membership::successor(&self.driver.node.progress(), &membership, this, is_last_choice)
+        self.store.successor_among(&self.driver.node.progress())
     }
 
     fn ended(&mut self) -> Option<Ended> {

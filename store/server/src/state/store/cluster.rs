@@ -3,7 +3,7 @@
 
 use quorate_api::Error as ApiError;
 use quorate_api::etcdserverpb as pb;
-use quorate_core::log::{Index, MemberId};
+use quorate_core::log::{Index, MemberId, Progress};
 use quorate_core::membership::{self, Change, Proposed, Refused};
 use quorate_core::node::{Event, Payload, Proposal};
 use tokio::sync::oneshot;
@@ -161,10 +161,16 @@ impl Store {
     /// # Errors
     /// This member is not the leader, or no other member can become the leader.
     pub async fn successor(&self) -> Result<MemberId, ApiError> {
-        let this = self.0.identity.member_id;
-        let progress = self.inspect().await?.progress;
-        let best = membership::successor(&progress, &self.membership(), this, |id| self.is_corrupt(id));
+        let best = self.successor_among(&self.inspect().await?.progress);
         best.ok_or(if self.status().is_leader() { ApiError::BadLeaderTransferee } else { ApiError::NotLeader })
+    }
+
+    /// Chooses the successor from the leader's progress of each member.
+    pub(crate) fn successor_among(&self, progress: &[Progress]) -> Option<MemberId> {
+        // Raft counts a member that has just stopped as active for another election timeout.
+        let connected = self.peers().connected();
+        let is_last_choice = |id| self.is_corrupt(id) || !connected.contains_key(&id);
+        membership::successor(progress, &self.membership(), self.0.identity.member_id, is_last_choice)
     }
 
     /// Queries the driver's state.
