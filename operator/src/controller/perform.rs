@@ -8,7 +8,6 @@ use tokio::time::Instant;
 use crate::act::{self, Context};
 use crate::crd::QuorateCluster;
 use crate::desired::Desired;
-use crate::kubernetes::plain;
 use crate::plan::{Action, MembershipChange};
 use crate::status::events;
 
@@ -52,7 +51,7 @@ pub(super) async fn perform(
             Ok(None)
         }
         Err(error) if error.is_stale() && !(error.is_refused() && applies_the_spec(action)) => {
-            tracing::info!(%cluster, action = name, error = plain(&error), "the observed state is stale; replanning");
+            tracing::info!(%cluster, action = name, %error, "the observed state is stale; replanning");
             shared.metrics.action(name, "stale");
             Ok(Some(Next::requeue(shared.rejections.note(&context.desired.uid, name, &error, Instant::now()))))
         }
@@ -89,7 +88,7 @@ fn target(desired: &Desired, action: &Action) -> Option<String> {
         | Action::ForceDeletePod { ordinal, .. } => desired.pod(*ordinal),
         Action::MarkVolume { claim, ordinal, .. }
         | Action::ResizeVolume { claim, ordinal, .. }
-        | Action::DeleteVolume { claim, ordinal, .. } => format!("{}-{}", claim.name(), desired.pod(*ordinal)),
+        | Action::DeleteVolume { claim, ordinal, .. } => desired.claim(*claim, *ordinal),
         Action::ChangeMembership { change: MembershipChange::AddLearner(member), .. } => {
             format!("member {}", member.id)
         }

@@ -17,8 +17,7 @@ use tokio::sync::{oneshot, watch};
 use tokio::task::JoinHandle;
 use tokio::time::Instant;
 
-use crate::kubernetes::parameters;
-use crate::kubernetes::plain;
+use crate::kubernetes::{parameters, plain};
 use object::{Sighting, Verdict};
 pub use own_lease::OwnLease;
 
@@ -107,7 +106,7 @@ pub async fn acquire(client: Client, settings: &Settings) -> Held {
             }
             Ok(Outcome::Moved) => settings.retry_period(),
             Err(error) => {
-                tracing::warn!(error = plain(&error), lease = settings.lease, "cannot acquire the lease; retrying");
+                tracing::warn!(%error, lease = settings.lease, "cannot acquire the lease; retrying");
                 settings.pause_after(&error)
             }
         };
@@ -142,7 +141,7 @@ impl Held {
         // The task has ended only if the lease was lost, and then there is nothing to release.
         let _ = self.stop.send(());
         if let Err(error) = self.task.await {
-            tracing::warn!(error = plain(&error), "the lease was not released and will expire");
+            tracing::warn!(%error, "the lease was not released and will expire");
         }
     }
 }
@@ -233,7 +232,7 @@ impl Candidate {
                     return false;
                 }
                 Err(error) => {
-                    tracing::warn!(error = plain(&error), "cannot renew the lease; retrying");
+                    tracing::warn!(%error, "cannot renew the lease; retrying");
                     self.settings.pause_after(&error)
                 }
             };

@@ -422,7 +422,7 @@ fn replacement_is_advised_only_if_the_volume_is_unreachable_and_the_others_keep_
     let short_at_home =
         "not scheduled: 0/3 nodes are available: 1 Insufficient memory, 2 node(s) had volume node affinity conflict.";
     let forbidden = "not scheduled: 0/3 nodes are available: 3 node(s) didn't match Pod's node affinity/selector.";
-    for (trouble, voters, is_documented) in [
+    for (trouble, voters, is_advised) in [
         (elsewhere, 3, true),
         (newer_words, 3, true),
         (elsewhere, 1, false),
@@ -436,7 +436,7 @@ fn replacement_is_advised_only_if_the_volume_is_unreachable_and_the_others_keep_
         (pod.node, pod.unschedulable, pod.trouble) = (None, true, trouble.to_owned());
         let message = status(&observed, voters).members[0].message.clone().unwrap();
         assert!(message.starts_with(trouble), "{message}");
-        assert_eq!(message.contains("replaceMember"), is_documented, "{message}");
+        assert_eq!(message.contains("replaceMember"), is_advised, "{message}");
     }
 }
 
