@@ -21,7 +21,7 @@ pub fn log_path() -> PathBuf {
 pub fn append(log: &Path, report: &Report) -> Result<(), Error> {
     let io = |doing: &'static str| move |source| crate::crash::Error::Io { doing, path: log.to_owned(), source };
     if let Some(dir) = log.parent() {
-        fs::create_dir_all(dir).map_err(io("make the folder of"))?;
+        fs::create_dir_all(dir).map_err(io("create the directory of"))?;
     }
     let fresh = !log.exists();
     let line = format!(

@@ -128,7 +128,7 @@ pub fn server_binary() -> Result<PathBuf, Error> {
         None => {
             let this = std::env::current_exe().map_err(Error::io("find", "this program's own binary"))?;
             // target/PROFILE/NAME, or target/PROFILE/deps/NAME-HASH of a test
-            let dir = this.parent().expect("a program stands in a folder");
+            let dir = this.parent().expect("a binary has a parent directory");
             let profile = if dir.ends_with("deps") { dir.parent().unwrap_or(dir) } else { dir };
             profile.join("quorate")
         }

@@ -1,8 +1,6 @@
 //! An OTLP collector that passes the spans that it receives to the test, and the real one that can forward to it.
 
-use std::net::TcpStream;
 use std::process::Command;
-use std::time::Instant;
 
 use quorate_api::otlp;
 use quorate_api::otlp::trace_service_server::{TraceService, TraceServiceServer};
@@ -12,7 +10,7 @@ use tonic::{Request, Response, Status};
 
 use crate::paths::tool_path;
 use crate::ports::free_address;
-use crate::process::{Process, TIMEOUT};
+use crate::process::Process;
 
 const SPANS_MAX: usize = 1000;
 
@@ -61,12 +59,8 @@ impl OtelCollector {
         );
         std::fs::write(&config, text).expect("the temporary directory is writable");
         let mut command = Command::new(tool_path("otelcol"));
-        let mut process = Process::spawn(command.arg(format!("--config=file:{}", config.path().display())).env_clear());
-        let deadline = Instant::now() + TIMEOUT;
-        while TcpStream::connect(&address).is_err() {
-            let is_running = matches!(process.try_wait(), Ok(None));
-            assert!(is_running && Instant::now() < deadline, "the Collector does not listen on {address}");
-        }
+        command.arg(format!("--config=file:{}", config.path().display())).env_clear();
+        let process = Process::listening(&mut command, &address);
         OtelCollector { address, _process: process, _config: config }
     }
 }

@@ -1,8 +1,9 @@
 //! A child process that does not outlive its test.
 
+use std::net::TcpStream;
 use std::ops::{Deref, DerefMut};
 use std::process::{Child, Command};
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use nix::sys::signal::Signal;
 use nix::unistd::Pid;
@@ -23,6 +24,18 @@ impl Process {
             Ok(child) => Process(child),
             Err(error) => panic!("cannot start {command:?}: {error}"),
         }
+    }
+
+    /// Starts a server, and waits until it listens on `address`.
+    #[track_caller]
+    pub fn listening(command: &mut Command, address: &str) -> Process {
+        let mut process = Process::spawn(command);
+        let deadline = Instant::now() + TIMEOUT;
+        while TcpStream::connect(address).is_err() {
+            let is_running = matches!(process.try_wait(), Ok(None));
+            assert!(is_running && Instant::now() < deadline, "{command:?} does not listen on {address}");
+        }
+        process
     }
 
     /// Sends SIGKILL, and waits until the process has exited.

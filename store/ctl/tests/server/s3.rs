@@ -1,12 +1,10 @@
 //! An S3 server for tests, with one bucket in a temporary directory.
 
-use std::net::TcpStream;
 use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
-use std::time::Instant;
 
 use nix::sys::signal::Signal;
-use quorate_testkit::{Process, TIMEOUT, free_address, tool_path};
+use quorate_testkit::{Process, free_address, tool_path};
 use tempfile::TempDir;
 
 pub const BUCKET: &str = "backups";
@@ -41,12 +39,7 @@ impl S3 {
             .arg("--sidecar")
             .arg(dir.join("attributes"))
             .arg(dir.join("buckets"));
-        let server = Process::spawn(command.env_clear().stdout(Stdio::null()).stderr(Stdio::null()));
-        let deadline = Instant::now() + TIMEOUT;
-        while TcpStream::connect(address).is_err() {
-            assert!(Instant::now() < deadline, "the server of S3 does not listen at {address}");
-        }
-        server
+        Process::listening(command.env_clear().stdout(Stdio::null()).stderr(Stdio::null()), address)
     }
 
     /// The environment variables for a client.

@@ -118,7 +118,7 @@ async fn a_cluster_is_bootstrapped_grown_to_three_and_shrunk_to_one() {
     let bootstrapped = found(a).await;
     let disk_id = a.until_phase(Phase::Running).await.disk_id;
     let again = a.admin().found(authorized(found_request(a, &disk_id))).await.unwrap().into_inner();
-    assert_eq!(again, bootstrapped, "founding again with the same content answers the same");
+    assert_eq!(again, bootstrapped, "a repeated bootstrap gets the same response");
     let first = a.put("k", "1").await.header.unwrap();
     assert_eq!((first.cluster_id, first.member_id), (bootstrapped.cluster_id, bootstrapped.member_id));
     join(a, b).await;
