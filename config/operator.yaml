@@ -75,7 +75,7 @@ rules:
 - apiGroups: [""]
   resources: [persistentvolumeclaims]
   verbs: [get, list, watch, create, patch, delete]
-# For spec.repair.lostNodeSeconds: detects that the node of a member's volume was deleted.
+# Recognizes a retained volume under a new PVC. For spec.repair.lostNodeSeconds, detects that a volume's node was deleted.
 - apiGroups: [""]
   resources: [persistentvolumes]
   verbs: [get]

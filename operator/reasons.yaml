@@ -115,7 +115,7 @@ sections:
     InvalidSpec: The spec is invalid. Correct the field that the message names.
     LatchMissing: The ConfigMap `NAME-latch` of an existing cluster is missing. The message says what the operator needs to rebuild it.
     LatchUnusable: The ConfigMap `NAME-latch` is corrupt or was written by a newer operator. If it is corrupt, delete it and the operator rebuilds it; otherwise run the newer operator.
-    MemberUnavailable: A member has been unavailable for at least five minutes. Repair its pod or node, or replace the member as the message describes.
+    MemberUnavailable: A member has been unavailable for at least five minutes. Repair its pod or node. If it will not return, follow the message, which replaces the member or, without a quorum, leads to a recovery.
     MembershipGuard: A member cannot leave safely, because the quorum would be at risk or no other voter can lead. Repair the other members.
     NameConflict: An object that this cluster does not own has a name that the operator needs. Delete that object, or choose another cluster name.
     NoAnswer: A write to the API server timed out. Check the admission webhooks and the API server's log.

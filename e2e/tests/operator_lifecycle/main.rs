@@ -120,6 +120,7 @@ async fn scenarios() -> ExitCode {
         runner
             .run("a_cluster_goes_on_after_a_majority_is_lost_for_ever", recovery::lost_majority(&world).boxed_local())
             .await;
+        runner.run("rebound_volumes_bring_back_a_majority", recovery::rebound_volumes(&world).boxed_local()).await;
         runner.run("a_cluster_restored_from_copies_is_adopted", recovery::restored_copies(&world).boxed_local()).await;
         runner
             .run("a_namespace_that_lost_everything_comes_back_from_a_bucket", backups::lost(&world).boxed_local())

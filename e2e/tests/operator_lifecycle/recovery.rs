@@ -29,7 +29,7 @@ pub async fn lost_majority(world: &World) -> Outcome {
     assert_eq!((refused.phase, refused.reason.as_str()), (OperationPhase::Failed, "QuorumHeld"));
 
     // The operator would replace the first before the second is lost.
-    world.without_operator(lose_two(world)).await?;
+    world.without_operator(lose_two(world, "vital")).await?;
     world.await_condition("vital", "Stalled", "DisksLost").await?;
     let said = world.condition("vital", "Stalled").await?.map(|condition| condition.message).unwrap_or_default();
     println!("       {said}");
@@ -39,10 +39,10 @@ pub async fn lost_majority(world: &World) -> Outcome {
     check_keys(world).await
 }
 
-async fn lose_two(world: &World) -> Outcome {
+async fn lose_two(world: &World, name: &str) -> Outcome {
     let claims: Api<PersistentVolumeClaim> = Api::default_namespaced(world.client.clone());
     for ordinal in [1, 2] {
-        let (claim, pod) = (format!("data-vital-{ordinal}"), format!("vital-{ordinal}"));
+        let (claim, pod) = (format!("data-{name}-{ordinal}"), format!("{name}-{ordinal}"));
         let uid = claims.get(&claim).await?.uid();
         claims.delete(&claim, &DeleteParams::default()).await?;
         world.pods().delete(&pod, &DeleteParams::default()).await?;
@@ -51,6 +51,44 @@ async fn lose_two(world: &World) -> Outcome {
             .await?;
     }
     Ok(())
+}
+
+/// Two of three members lose their PVCs, whose volumes are retained. The manual's procedure brings back the same members.
+pub async fn rebound_volumes(world: &World) -> Outcome {
+    world.create("rebound", 3, json!({"spec": {"storage": {"retention": {"whenDeleted": "Delete"}}}})).await?;
+    world.await_ready("rebound", 3).await?;
+    world.session("rebound", 0).await?.put("kept/key", "1").await?;
+    let ids = world.member_ids("rebound").await?;
+    let claims: Api<PersistentVolumeClaim> = Api::default_namespaced(world.client.clone());
+    let volumes: Api<PersistentVolume> = Api::all(world.client.clone());
+    let mut retained = Vec::new();
+    for claim in ["data-rebound-1", "data-rebound-2"] {
+        retained.push(claims.get(claim).await?.spec.and_then(|spec| spec.volume_name).ok_or("the PVC is not bound")?);
+    }
+    let patch_all = async |spec: Value| -> Outcome {
+        for volume in &retained {
+            volumes.patch(volume, &PatchParams::default(), &Patch::Merge(json!({"spec": spec}))).await?;
+        }
+        Ok(())
+    };
+    patch_all(json!({"persistentVolumeReclaimPolicy": "Retain"})).await?;
+    world.without_operator(lose_two(world, "rebound")).await?;
+    world.await_condition("rebound", "Stalled", "DisksLost").await?;
+    let both_bound = async || {
+        let mut bound = claims.list(&Default::default()).await?.items;
+        bound.retain(|claim| {
+            claim.name_any().contains("rebound") && claim.status.iter().any(|it| it.capacity.is_some())
+        });
+        Ok(bound.len() == 3)
+    };
+    world.await_until("empty volumes", both_bound).await?;
+    patch_all(json!({"claimRef": {"uid": null, "resourceVersion": null}})).await?;
+    world.without_operator(lose_two(world, "rebound")).await?;
+    world.await_ready("rebound", 3).await?;
+    assert_eq!(world.member_ids("rebound").await?, ids, "no member was replaced");
+    assert_eq!(world.session("rebound", 2).await?.keys_below("kept/").await?.len(), 1);
+    patch_all(json!({"persistentVolumeReclaimPolicy": "Delete"})).await?;
+    world.delete("rebound").await
 }
 
 async fn check_keys(world: &World) -> Outcome {

@@ -123,6 +123,7 @@ pub async fn read(
     let deleted_nodes = nodes::deleted(client, desired, &pods, &claims.items).await?;
     let record = record_seen(record);
     let cordoned_nodes = nodes::cordoned(client, desired, &record, &pods).await?;
+    let bound_volumes = volumes::bound(client, desired, &record, &claims.items).await?;
     let ((orders, has_hidden_orders), (backups, unread_backups)) = (orders, backups);
     let observed = Observed {
         refused_pods,
@@ -135,6 +136,7 @@ pub async fn read(
         strangers,
         volumes: volumes::volumes(desired, Claim::Data, &claims.items),
         wal_volumes: volumes::volumes(desired, Claim::Wal, &claims.items),
+        bound_volumes,
         members: BTreeMap::new(),
         configuration: None,
         drift: Vec::new(),

@@ -80,7 +80,7 @@ async fn deleted_node(client: &Client, volume: &str) -> Result<Option<String>, k
 }
 
 /// `None` if the operator lacks permission for this read, for example when it is limited to some namespaces.
-fn allowed<T>(answer: Result<T, kube::Error>) -> Result<Option<T>, kube::Error> {
+pub(super) fn allowed<T>(answer: Result<T, kube::Error>) -> Result<Option<T>, kube::Error> {
     match answer {
         Ok(answer) => Ok(Some(answer)),
         Err(kube::Error::Api(status)) if status.code == 403 => Ok(None),

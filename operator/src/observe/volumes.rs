@@ -2,15 +2,18 @@
 
 use std::collections::BTreeMap;
 
-use k8s_openapi::api::core::v1::{PersistentVolumeClaim, PersistentVolumeClaimSpec};
-use kube::ResourceExt;
+use k8s_openapi::api::core::v1::{PersistentVolume, PersistentVolumeClaim, PersistentVolumeClaimSpec};
+use kube::{Api, Client, ResourceExt};
 
 use crate::crd::{
     ANNOTATION_CLAIM_UID, ANNOTATION_CLUSTER_ID, ANNOTATION_DISK_ID, ANNOTATION_MEMBER_ID, ANNOTATION_RESIZED_AT,
 };
 use crate::desired::Desired;
 use crate::desired::claim::Claim;
-use crate::observed::{ObservedVolume, VolumeAnnotations};
+use crate::observed::{ObservedRecord, ObservedVolume, VolumeAnnotations};
+use crate::record::BoundVolumes;
+
+use super::nodes::allowed;
 
 /// The PVCs of one kind, by ordinal.
 pub fn volumes(desired: &Desired, kind: Claim, claims: &[PersistentVolumeClaim]) -> BTreeMap<u32, ObservedVolume> {
@@ -20,6 +23,27 @@ pub fn volumes(desired: &Desired, kind: Claim, claims: &[PersistentVolumeClaim])
         Some((ordinal, volume_seen(claim)))
     };
     claims.iter().filter_map(of_kind).collect()
+}
+
+/// The PersistentVolumes of the members' PVCs. A binding never changes, so those in the record are not read again.
+pub(super) async fn bound(
+    client: &Client,
+    desired: &Desired,
+    record: &ObservedRecord,
+    claims: &[PersistentVolumeClaim],
+) -> Result<BoundVolumes, kube::Error> {
+    let mut bound = BoundVolumes::new();
+    let Some(record) = record.record() else { return Ok(bound) };
+    let names: Vec<String> = record.members.iter().flat_map(|member| desired.claims(member.ordinal)).collect();
+    let volumes: Api<PersistentVolume> = Api::all(client.clone());
+    for claim in claims.iter().filter(|claim| names.contains(&claim.name_any()) && capacity(claim).is_some()) {
+        let uid = claim.uid().filter(|uid| !record.bound_volumes.contains_key(uid));
+        let name = claim.spec.as_ref().and_then(|spec| spec.volume_name.as_deref());
+        let Some((uid, name)) = uid.zip(name) else { continue };
+        let volume = allowed(volumes.get_metadata_opt(name).await)?.flatten();
+        bound.insert(uid, volume.and_then(|volume| volume.uid()));
+    }
+    Ok(bound)
 }
 
 fn volume_seen(claim: &PersistentVolumeClaim) -> ObservedVolume {

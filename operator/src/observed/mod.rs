@@ -15,7 +15,7 @@ use crate::crd::operation::OperationPhase;
 use crate::crd::raft::Timers;
 use crate::desired::claim::Claim;
 use crate::desired::{Limits, quantity_bytes};
-use crate::record::Record;
+use crate::record::{BoundVolumes, Record};
 
 pub use crate::compat::in_observed::*;
 pub use backups::{
@@ -46,6 +46,8 @@ pub struct Observed {
     pub volumes: BTreeMap<u32, ObservedVolume>,
     /// The members' WAL PVCs, if the WAL has a separate volume.
     pub wal_volumes: BTreeMap<u32, ObservedVolume>,
+    /// The PersistentVolumes of those PVCs of members that the record does not know yet.
+    pub bound_volumes: BoundVolumes,
     pub members: BTreeMap<u32, ObservedMember>,
     /// Pods that have the cluster's label but do not belong to the StatefulSet.
     pub strangers: Vec<ObservedForeignPod>,

@@ -8,7 +8,7 @@ pub(super) fn set_aside(desired: &Desired, ordinal: u32) -> String {
     let (pod, claims) = (desired.pod(ordinal), desired.claims(ordinal).join(" "));
     format!(
         "set persistentVolumeReclaimPolicy to Retain on the volumes of {claims} to keep their data, then run \
-         `kubectl delete pvc {claims} --wait=false` and `kubectl delete pod {pod}`"
+         `kubectl delete pvc {claims} --wait=false` and `kubectl delete pod {pod}` (with `--force` if its node is dead)"
     )
 }
 

@@ -4,12 +4,12 @@
 use crate::record::Record;
 
 use super::facts::has_its_claims;
-use super::{Action, Context, Step, bootstrap};
+use super::{Action, Context, Step, bootstrap, rebind};
 
 /// Precondition: `identity` has checked that the record is ours.
 pub(super) fn next(context: Context<'_>) -> Option<Step> {
     let record = context.observed.record.record()?;
-    tracked(context).or_else(|| unmarked(context, record))
+    tracked(context).or_else(|| unmarked(context, record)).or_else(|| rebind::remember(context))
 }
 
 fn tracked(context: Context<'_>) -> Option<Step> {

@@ -70,6 +70,7 @@ pub(super) fn record(context: Context<'_>, founder: Disk) -> Record {
         postponed: Vec::new(),
         homeless: Vec::new(),
         rebalance: None,
+        bound_volumes: Default::default(),
         editions: TemplateRevisions::default(),
         tuning: Tuning::of_founding(desired.timers, desired.limits),
     }

@@ -86,6 +86,7 @@ pub fn running(desired: &Desired, count: u32) -> Observed {
         postponed: Vec::new(),
         homeless: Vec::new(),
         rebalance: None,
+        bound_volumes: Default::default(),
         editions: TemplateRevisions::default(),
         tuning: Tuning::of_founding(desired.timers, desired.limits),
     };
@@ -137,6 +138,7 @@ pub fn running(desired: &Desired, count: u32) -> Observed {
         trust: ObservedTrust::default(),
         deleted_nodes: BTreeMap::new(),
         cordoned_nodes: BTreeMap::new(),
+        bound_volumes: BTreeMap::new(),
         orders: Vec::new(),
         has_hidden_orders: false,
         backups: Vec::new(),
@@ -283,6 +285,7 @@ pub fn nothing() -> Observed {
         trust: ObservedTrust::default(),
         deleted_nodes: BTreeMap::new(),
         cordoned_nodes: BTreeMap::new(),
+        bound_volumes: BTreeMap::new(),
         orders: Vec::new(),
         has_hidden_orders: false,
         backups: Vec::new(),

@@ -8,7 +8,7 @@ use crate::record::Record;
 
 use super::facts::{answered, has_its_claims};
 use super::guard::{Guard, is_removed};
-use super::{Action, Context, Step, advice, copies, lost_record, version};
+use super::{Action, Context, Step, advice, copies, lost_record, rebind, version};
 
 /// Checks that the volumes and pods belong to this `QuorateCluster`.
 pub(super) fn owner(context: Context<'_>) -> Option<Step> {
@@ -28,7 +28,7 @@ pub(super) fn members(context: Context<'_>) -> Option<Step> {
     if record.copied {
         return foreign_member(context, record).or_else(|| copies::next(context));
     }
-    copied_disk(context, record).or_else(|| foreign_member(context, record))
+    rebind::next(context).or_else(|| copied_disk(context, record)).or_else(|| foreign_member(context, record))
 }
 
 /// Stalls on a foreign StatefulSet with our name, whose pods would be mistaken for ours.

@@ -209,6 +209,7 @@ fn composed(
         postponed: Vec::new(),
         homeless: Vec::new(),
         rebalance: None,
+        bound_volumes: Default::default(),
         tuning,
     }
 }

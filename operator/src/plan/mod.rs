@@ -34,6 +34,7 @@ mod pending;
 mod quorum;
 pub mod raft_profile;
 mod rebalance;
+mod rebind;
 mod record;
 mod remove;
 mod replace;
@@ -121,6 +122,7 @@ pub fn is_at_rest(desired: &Desired, observed: &Observed, now: Timestamp) -> boo
     let (desired, mut observed) = (Desired { paused: false, ..desired.clone() }, observed.clone());
     observed.drift.retain(|drift| drift.conflict.is_some());
     observed.tracked.clear();
+    observed.bound_volumes.clear();
     let volumes = observed.volumes.values_mut().chain(observed.wal_volumes.values_mut());
     volumes.for_each(|volume| volume.names_claim = true);
     matches!(plan(&desired, &observed, now, 0).step, Step::Steady | Step::Hibernated)

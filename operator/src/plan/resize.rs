@@ -13,7 +13,7 @@ use crate::observed::{Observed, ObservedRecord, ObservedVolume};
 use crate::reason::{StallReason, WaitReason};
 use crate::record::Work;
 
-use super::facts::{is_full, state};
+use super::facts::{is_full, state, staying};
 use super::{Action, Context, Step, is_hibernating, restore, terminating};
 
 /// An online expansion takes less time than this.
@@ -68,8 +68,13 @@ fn await_expansion(context: Context<'_>, claim: Claim, ordinal: u32, volume: &Ob
     }
     // A QuorateOperation waits for a joining member, and fails if another volume is full too.
     let (namespace, pod) = (&desired.namespace, desired.pod(ordinal));
+    let others = staying(observed, context.facts).filter(|other| *other != ordinal).count();
+    let cost = match context.facts.voters.contains_key(&ordinal) && others < context.facts.quorum() {
+        true => " The other voters are not a quorum, so a restart also interrupts reads.",
+        false => "",
+    };
     let message = format!(
-        "{message}. {pod} acknowledges no writes now, so restart it directly: `kubectl delete pod -n {namespace} {pod}`"
+        "{message}.{cost} {pod} acknowledges no writes now, so restart it directly: `kubectl delete pod -n {namespace} {pod}`"
     );
     match is_full(observed, ordinal) && volume.resized_at.is_some_and(|at| now.duration_since(at) >= EXPANSION_TIMEOUT)
     {
@@ -247,6 +252,10 @@ mod tests {
         assert!(matches!(plan(&desired, &observed, start, 7).step, Step::Wait { reason: "AwaitResize", .. }));
         let Step::Stall(stall) = plan(&desired, &observed, start + EXPANSION_TIMEOUT, 7).step else { panic!() };
         assert!(stall.message.ends_with(&format!("`kubectl delete pod -n {} main-2`", desired.namespace)), "{stall:?}");
+        assert!(!stall.message.contains("interrupts reads"), "{stall:?}");
+        observed.members.remove(&1);
+        let Step::Stall(stall) = plan(&desired, &observed, start + EXPANSION_TIMEOUT, 7).step else { panic!() };
+        assert!(stall.message.contains("interrupts reads"), "{stall:?}");
     }
 
     #[test]

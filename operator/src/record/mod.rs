@@ -6,6 +6,8 @@
 mod operation;
 mod template_revision;
 
+use std::collections::BTreeMap;
+
 use jiff::Timestamp;
 use serde::{Deserialize, Serialize};
 
@@ -68,9 +70,15 @@ pub struct Record {
     /// Set from a scale-in until the placement of the remaining members was checked. Earlier operators ignore it.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub rebalance: Option<Rebalance>,
+    /// The PersistentVolumes of the members' PVCs. Earlier operators ignore it.
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    pub bound_volumes: BoundVolumes,
     /// The settings that are pushed to running members.
     pub tuning: Tuning,
 }
+
+/// The UID of each PVC's PersistentVolume, by the UID of the PVC; `None` if the operator may not read it.
+pub type BoundVolumes = BTreeMap<String, Option<String>>;
 
 /// The progress of bootstrap.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]

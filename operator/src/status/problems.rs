@@ -79,7 +79,11 @@ fn lost_at_rest(view: &View<'_>) -> Option<Stall> {
 
 fn no_quorum(view: &View<'_>) -> Option<Stall> {
     let is_lost = view.observed.configuration.is_none() && view.observed.record.record().is_some();
-    is_lost.then(|| Stall::new(StallReason::NoQuorum, view.member_count()))
+    let message = match view.facts.healthy.len() >= view.facts.quorum() {
+        true => format!("{}, but linearizable reads fail: they may be electing a leader", view.member_count()),
+        false => view.member_count(),
+    };
+    is_lost.then(|| Stall::new(StallReason::NoQuorum, message))
 }
 
 /// Unhealthy voters, unless the only one is the target of the current operation.

@@ -460,7 +460,7 @@ fn member_count_during_a_scale_in_is_relative_to_the_current_voters() {
     let mut lost = Observed { configuration: None, ..observed };
     lost.members.insert(4, ObservedMember::Silent { reason: "refused".to_owned() });
     let said = self::status(&lost, 3).conditions.into_iter().find(|one| one.type_ == "Ready").unwrap().message;
-    assert_eq!(said, "4 of 5 members are healthy, and the spec asks for 3");
+    assert!(said.starts_with("4 of 5 members are healthy, and the spec asks for 3, but linearizable reads"), "{said}");
 }
 
 #[test]
