@@ -53,7 +53,8 @@ async fn lose_two(world: &World, name: &str) -> Outcome {
     Ok(())
 }
 
-/// Two of three members lose their PVCs, whose volumes are retained. The manual's procedure brings back the same members.
+/// Two of three members lose their PVCs, whose volumes are retained. The manual's procedure brings back a majority
+/// of the same members. The operator may replace the third, if the quorum returns before its volume does.
 pub async fn rebound_volumes(world: &World) -> Outcome {
     world.create("rebound", 3, json!({"spec": {"storage": {"retention": {"whenDeleted": "Delete"}}}})).await?;
     world.await_ready("rebound", 3).await?;
@@ -85,8 +86,11 @@ pub async fn rebound_volumes(world: &World) -> Outcome {
     patch_all(json!({"claimRef": {"uid": null, "resourceVersion": null}})).await?;
     world.without_operator(lose_two(world, "rebound")).await?;
     world.await_ready("rebound", 3).await?;
-    assert_eq!(world.member_ids("rebound").await?, ids, "no member was replaced");
-    assert_eq!(world.session("rebound", 2).await?.keys_below("kept/").await?.len(), 1);
+    let now = world.member_ids("rebound").await?;
+    assert!(now.iter().filter(|id| ids.iter().any(|before| before == *id)).count() >= 2, "{ids:?} became {now:?}");
+    for ordinal in 0..3 {
+        assert_eq!(world.session("rebound", ordinal).await?.keys_below("kept/").await?.len(), 1, "member {ordinal}");
+    }
     patch_all(json!({"persistentVolumeReclaimPolicy": "Delete"})).await?;
     world.delete("rebound").await
 }
