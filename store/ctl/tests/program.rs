@@ -3,7 +3,6 @@
 
 use std::fs::File;
 use std::io::{Read, Write};
-use std::path::Path;
 use std::process::{Command, Stdio};
 
 use nix::pty::openpty;
@@ -131,7 +130,7 @@ fn completion_in_each_shell_offers_what_may_come_next() {
     let zsh = r#"compdef() {}; _describe() { print -rl -- "${(@P)2}" }
         source <("$0" completion zsh); words=("$0" lease g); CURRENT=3; _quoratectl"#;
     let fish = r#"quoratectl completion fish | source; complete -C "quoratectl lease g""#;
-    let program = Path::new(env!("CARGO_BIN_EXE_quoratectl"));
+    let program = std::path::Path::new(env!("CARGO_BIN_EXE_quoratectl"));
     let path = format!("{}:{}", program.parent().unwrap().display(), std::env::var("PATH").unwrap());
     for (shell, script, expected) in [
         (&["bash"][..], bash, "grant\n"),
