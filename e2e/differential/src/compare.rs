@@ -49,6 +49,7 @@ impl View<'_> {
         match message.descriptor().name() {
             "ResponseHeader" if self.cluster => self.header(message, used),
             "AlarmResponse" => alarms(message, used),
+            "RangeResponse" => keys_only(message, used),
             "StatusResponse" => self.status(message, used),
             "LeaseLeasesResponse" => self.leases(message, used),
             "LeaseTimeToLiveResponse" => self.time_to_live(message, used),
@@ -164,6 +165,14 @@ fn members(message: &mut DynamicMessage) -> Option<&mut Vec<Value>> {
 /// The field `ID` of a member or lease.
 fn id(value: &Value) -> u64 {
     value.as_message().map_or(0, |message| wire::number(message, &["ID"]).cast_unsigned())
+}
+
+fn keys_only(response: &mut DynamicMessage, used: &mut Used) {
+    let Some(Value::List(kvs)) = response.get_field_by_name_mut("kvs") else { return };
+    if !kvs.is_empty() && kvs.iter().filter_map(Value::as_message).all(|kv| !kv.has_field_by_name("value")) {
+        kvs.iter_mut().filter_map(Value::as_message_mut).for_each(|kv| kv.clear_field_by_name("lease"));
+        *used.entry(Rule::LeaseOfKeysOnly).or_default() += 1;
+    }
 }
 
 fn alarms(response: &mut DynamicMessage, used: &mut Used) {

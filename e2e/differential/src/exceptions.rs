@@ -31,10 +31,11 @@ pub enum Rule {
     OwnCorruption,
     WhoAnswers,
     LongMessages,
+    LeaseOfKeysOnly,
 }
 
 impl Rule {
-    pub const ALL: [Rule; 26] = [
+    pub const ALL: [Rule; 27] = [
         Rule::ChosenIds,
         Rule::ClientUrls,
         Rule::StatusNumbers,
@@ -61,6 +62,7 @@ impl Rule {
         Rule::OwnCorruption,
         Rule::WhoAnswers,
         Rule::LongMessages,
+        Rule::LeaseOfKeysOnly,
     ];
 
     /// The columns of the rule's row: what is ignored, and why.
@@ -158,6 +160,10 @@ impl Rule {
             Rule::LongMessages => (
                 "Watch: the boundaries between event messages, when a stream's messages total 1 MiB or more",
                 "etcd sends an unsynced watcher up to 1 000 revisions in one message, which may exceed the client's limit; Quorate ends the message at the next revision",
+            ),
+            Rule::LeaseOfKeysOnly => (
+                "Range: `lease`, in a response that has no values",
+                "etcd 3.7 omits the lease from a keys-only response; Quorate keeps it, as etcd 3.6 does",
             ),
         }
     }

@@ -164,7 +164,7 @@ fn put_field(row: &[u8], piece: &mut BytesMut) {
     piece.put_slice(row);
 }
 
-/// A reusable buffer for encoding keys without value and lease.
+/// A reusable buffer for encoding keys without their values.
 #[derive(Default)]
 struct Bare(Vec<u8>);
 

@@ -294,7 +294,7 @@ fn fetch(
     }
 }
 
-/// Like `fetch`, but without values and leases.
+/// Like `fetch`, but without values.
 fn fetch_without_values(
     view: &dyn View,
     state: &State,

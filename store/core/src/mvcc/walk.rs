@@ -50,8 +50,8 @@ pub(crate) fn walk_keys(
     Ok(())
 }
 
-/// Visits the keys that exist at `revision`, until `visit` returns false. Each has its revisions and version, but no
-/// value or lease, because etcd serves keys-only requests from its index, which has neither.
+/// Visits the keys that exist at `revision`, until `visit` returns false. Each has its revisions, version and lease,
+/// but no value.
 pub(super) fn walk_bare(
     view: &dyn View,
     state: &State,
@@ -59,19 +59,20 @@ pub(super) fn walk_bare(
     revision: i64,
     mut visit: impl FnMut(&[u8], KeyValue) -> Result<bool, Error>,
 ) -> Result<(), Error> {
-    let bare = |create_revision, mod_revision, version| KeyValue {
+    let bare = |create_revision, mod_revision, version, lease| KeyValue {
         create_revision,
         mod_revision,
         version,
+        lease,
         ..Default::default()
     };
     if revision == state.revision {
         return walk_keys(view, interval, |key, row| {
-            visit(key, bare(row.create_revision, row.modified.main, row.version))
+            visit(key, bare(row.create_revision, row.modified.main, row.version, row.lease))
         });
     }
     walk_values(view, interval, revision, |row_key, row| match decode_value(row_key, Bytes::copy_from_slice(row))? {
-        Some(kv) => visit(&kv.key, bare(kv.create_revision, kv.mod_revision, kv.version)),
+        Some(kv) => visit(&kv.key, bare(kv.create_revision, kv.mod_revision, kv.version, kv.lease)),
         None => Ok(true),
     })
 }

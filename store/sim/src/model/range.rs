@@ -38,10 +38,6 @@ impl Model {
         if request.count_only {
             return Ok(Answer { numbers: vec![count, 0], ..Answer::default() });
         }
-        if request.keys_only && request.sort_target() != SortTarget::Value {
-            // etcd serves such a request from its index, which has no leases.
-            kvs.iter_mut().for_each(|kv| kv.lease = 0);
-        }
         let limit = usize::try_from(request.limit).unwrap_or(0);
         let ascending_keys = request.sort_order() == SortOrder::None
             || request.sort_target() == SortTarget::Key && request.sort_order() == SortOrder::Ascend;

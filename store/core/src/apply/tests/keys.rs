@@ -165,20 +165,16 @@ fn a_target_without_an_order_sorts_only_the_first_keys() {
 }
 
 #[test]
-fn keys_only_has_no_lease_unless_it_was_sorted_by_value() {
+fn keys_only_keeps_the_lease() {
     let mut store = Store::new();
     store.grant(7);
     store.apply(put_leased("k", 7)).unwrap();
     store.apply(put_leased("k", 7)).unwrap();
-    for (revision, sort_target, lease) in [(0, 0, 0), (2, 0, 0), (0, 4, 7), (2, 4, 7)] {
+    for (revision, sort_target) in [(0, 0), (2, 0), (0, 4), (2, 4)] {
         for end in ["", "\0"] {
             let request = pb::RangeRequest { keys_only: true, revision, sort_target, ..range("k", end) };
             let kv = &store.range(request).unwrap().kvs[0];
-            assert_eq!(
-                (kv.value.len(), kv.lease, kv.create_revision),
-                (0, lease, 2),
-                "{revision} {sort_target} {end:?}"
-            );
+            assert_eq!((kv.value.len(), kv.lease, kv.create_revision), (0, 7, 2), "{revision} {sort_target} {end:?}");
             assert_eq!(kv.version, if revision == 0 { 2 } else { 1 });
         }
     }

@@ -82,9 +82,6 @@ impl Model {
         if default_order && bounds == [(0, 0); 2] && limit > 0 {
             kvs.truncate(limit.saturating_add(1));
         }
-        if request.keys_only && target != 4 {
-            kvs.iter_mut().for_each(|kv| kv.lease = 0);
-        }
         let within = |value: i64, (min, max): (i64, i64)| (min == 0 || value >= min) && (max == 0 || value <= max);
         kvs.retain(|kv| within(kv.mod_revision, bounds[0]) && within(kv.create_revision, bounds[1]));
         let number = |kv: &KeyValue| match target {

@@ -53,17 +53,21 @@ fn every_response_matches_etcds() {
             }),
             "txn" => check(line, request, expected, |request: pb::TxnRequest| {
                 validate::txn(&request, OPS_MAX)?;
-                if mvcc::is_read_only(&request) {
-                    return mvcc::txn_read(&store.rows, &store.state(), &request).map_err(for_client);
-                }
-                match store.apply(Request::Txn(request))? {
-                    Response::Txn(response) => Ok(response),
-                    other => panic!("{other:?}"),
-                }
+                let mut response = match mvcc::is_read_only(&request) {
+                    true => mvcc::txn_read(&store.rows, &store.state(), &request).map_err(for_client)?,
+                    false => match store.apply(Request::Txn(request.clone()))? {
+                        Response::Txn(response) => response,
+                        other => panic!("{other:?}"),
+                    },
+                };
+                txn_as_etcd_3_7(&request, &mut response);
+                Ok(response)
             }),
             "range" => check(line, request, expected, |request: pb::RangeRequest| {
                 validate::range(&request)?;
-                store.range(request).map_err(for_client)
+                let mut response = store.range(request.clone()).map_err(for_client)?;
+                range_as_etcd_3_7(&request, &mut response);
+                Ok(response)
             }),
             "grant" => check(line, request, expected, |request: pb::LeaseGrantRequest| {
                 match store.apply(Request::LeaseGrant(request))? {
@@ -108,6 +112,25 @@ fn every_response_matches_etcds() {
         }
     }
     assert!(hashes > listed && listed > 0, "{hashes} hashes compared, {listed} from etcd's list");
+}
+
+/// etcd 3.7 omits the leases of keys whose values it does not read. Earlier versions and Quorate do not.
+fn range_as_etcd_3_7(request: &pb::RangeRequest, response: &mut pb::RangeResponse) {
+    if request.keys_only && request.sort_target() != pb::range_request::SortTarget::Value {
+        response.kvs.iter_mut().for_each(|kv| kv.lease = 0);
+    }
+}
+
+fn txn_as_etcd_3_7(request: &pb::TxnRequest, response: &mut pb::TxnResponse) {
+    use pb::{request_op::Request as Op, response_op::Response as Done};
+    let branch = if response.succeeded { &request.success } else { &request.failure };
+    for (op, done) in branch.iter().zip(&mut response.responses) {
+        match (&op.request, &mut done.response) {
+            (Some(Op::RequestRange(range)), Some(Done::ResponseRange(done))) => range_as_etcd_3_7(range, done),
+            (Some(Op::RequestTxn(txn)), Some(Done::ResponseTxn(done))) => txn_as_etcd_3_7(txn, done),
+            _ => {}
+        }
+    }
 }
 
 fn for_client(error: mvcc::Error) -> ApiError {
