@@ -28,6 +28,8 @@ const WATCH_PROGRESS_DEFAULT: Duration = Duration::from_secs(600);
 const LOG_MEGABYTES_DEFAULT: u64 = 100;
 /// A larger request limit causes a warning, as in etcd.
 const REQUEST_BYTES_ADVISED: u32 = 10 * 1024 * 1024;
+/// The stages of `--v2-deprecation` in which etcd itself discards the v2 store.
+const V2_DROPPED: [&str; 3] = ["write-only-drop-data", "write-only-skip-check", "gone"];
 
 impl Config {
     pub(super) fn build(mut values: Values) -> Result<Config, Error> {
@@ -116,6 +118,8 @@ impl Config {
             downgrade_check: Some(values.duration("downgrade-check-time")).filter(|interval| !interval.is_zero()),
             unsafe_no_fsync,
             force_new_cluster: values.bool("force-new-cluster"),
+            drop_v2_data: V2_DROPPED.contains(&values.text("v2-deprecation").as_str()),
+            v2_bootstrap: v2_bootstrap(&values),
             gates: gates(&values),
             warnings,
             variables: values.variables(),
@@ -128,8 +132,11 @@ impl Config {
     /// directory.
     ///
     /// # Errors
-    /// [`Error::NameNotInCluster`], [`Error::AdvertisedDiffers`] or [`Error::DuplicateUrl`].
+    /// [`Error::V2Bootstrap`], [`Error::NameNotInCluster`], [`Error::AdvertisedDiffers`] or [`Error::DuplicateUrl`].
     pub fn check_founding(&self) -> Result<(), Error> {
+        if let Some(name) = self.v2_bootstrap {
+            return Err(Error::V2Bootstrap(name));
+        }
         let (BootstrapMode::New { members, .. } | BootstrapMode::Existing { members, .. }) = &self.founding else {
             return Ok(());
         };
@@ -229,6 +236,12 @@ fn origins(values: &Values) -> Result<Origins, Error> {
         Some(wrong) => Err(Error::Origin(wrong.clone())),
         None => Ok(Origins::new(origins)),
     }
+}
+
+/// As in etcd, these flags matter only for an empty data directory. Ignoring them there would bootstrap a separate cluster.
+fn v2_bootstrap(values: &Values) -> Option<&'static str> {
+    let is_proxy = ["on", "readonly"].contains(&values.text("proxy").as_str());
+    is_proxy.then_some("proxy").or(values.is_given("discovery").then_some("discovery"))
 }
 
 fn traces(values: &Values) -> Option<Traces> {
@@ -344,7 +357,7 @@ pub fn initial_cluster(text: &str) -> Result<Vec<InitialMember>, Error> {
 
 fn log(values: &Values) -> Result<Log, Error> {
     let logger = values.text("logger");
-    if logger != "zap" {
+    if !["zap", "capnslog"].contains(&logger.as_str()) {
         return Err(Error::Logger(logger));
     }
     let format = match values.text("log-format").as_str() {
@@ -368,7 +381,8 @@ fn log(values: &Values) -> Result<Log, Error> {
             _ => LogOutput::File(name.into()),
         })
         .collect();
-    let level = values.text("log-level").parse().expect("the table has the same levels");
+    let level = if values.bool("debug") { "debug".to_owned() } else { values.text("log-level") };
+    let level = level.parse().expect("the table has the same levels");
     let rotation = values.bool("enable-log-rotation").then(|| rotation(values, &outputs)).transpose()?;
     Ok(Log { level, format, outputs, rotation })
 }

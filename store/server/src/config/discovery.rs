@@ -62,9 +62,6 @@ pub struct DnsCluster {
 
 /// The discovery method that the flags select, if any.
 pub(super) fn founding(values: &Values) -> Result<Option<BootstrapMode>, Error> {
-    if values.text("discovery-fallback") != "exit" {
-        return Err(Error::DiscoveryFallback);
-    }
     let (domain, token) = (values.text("discovery-srv"), values.text("discovery-token"));
     let endpoints = values.list("discovery-endpoints");
     let ways = [!values.text("initial-cluster").is_empty(), !endpoints.is_empty(), !domain.is_empty()];

@@ -31,6 +31,7 @@ pub enum Error {
     VariablesConflict(String, String),
     #[error("environment variable {0:?} is not valid UTF-8: correct its value")]
     VariableNoText(String),
+    /// Not returned: every gate is accepted.
     #[error("feature gate {name} is not supported: {reason}; leave it at its default ({default})")]
     GateRefused { name: &'static str, reason: &'static str, default: bool },
     #[error("--config-file: {path}: {reason}")]
@@ -106,6 +107,7 @@ pub enum Error {
     TwoBootstraps,
     #[error("both --discovery-token and --discovery-endpoints must be set")]
     DiscoveryHalf,
+    /// Not returned: the flag is ignored.
     #[error("v2 proxy is deprecated, and --discovery-fallback can't be configured as \"proxy\"")]
     DiscoveryFallback,
     #[error("--discovery-endpoints={0} has no host and port: write it as http://host:port")]
@@ -138,6 +140,11 @@ pub enum Error {
     CipherSuitesTls13,
     #[error("min version ({min}) is greater than max version ({max})")]
     TlsVersions { min: &'static str, max: &'static str },
+    #[error(
+        "--{0} needs etcd's v2 API, which Quorate does not have: remove it, and list the members in --initial-cluster, or use \
+         --discovery-endpoints or --discovery-srv"
+    )]
+    V2Bootstrap(&'static str),
 }
 
 impl Error {

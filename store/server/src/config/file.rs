@@ -8,7 +8,8 @@ use std::collections::{BTreeMap, HashMap};
 use serde_yaml::{Mapping, Number, Value as Yaml};
 
 use super::error::Error;
-use super::table::{self, Flag};
+use super::flag::Flag;
+use super::table;
 use super::value::Kind;
 use super::yaml;
 
@@ -69,8 +70,8 @@ const SECTIONS: &[Section] = &[
 /// Name suffixes of the sections with TLS settings and credentials.
 const SECURITY_SECTIONS: [&str; 3] = ["-transport-security", ".secure", ".auth"];
 
-/// Flags that etcd never reads from a file. etcd's own sample file has a value that the flag would reject.
-const NOT_IN_FILES: &[&str] = &["discovery-fallback", "config-file"];
+/// etcd never reads this flag from a file.
+const NOT_IN_FILES: &str = "config-file";
 
 /// Reads a file.
 ///
@@ -109,7 +110,7 @@ fn settings(top: Mapping) -> Result<Settings, Error> {
         if is_unset(&value) {
             continue;
         }
-        match table::find(&key).filter(|flag| !NOT_IN_FILES.contains(&flag.name)) {
+        match table::find(&key).filter(|flag| flag.name != NOT_IN_FILES) {
             Some(flag) => settings.known.push(setting(key, flag, &value)?),
             None => settings.unknown.push(key),
         }
@@ -218,7 +219,7 @@ snapshot-count: 10000
 watch-progress-notify-interval: 5000000000
 log-outputs: [stderr, /var/log/m1]
 proxy: 'off'
-discovery-fallback: proxy
+config-file: other
 client-transport-security: {cert-file: c, allowed-hostname: [a, b], client-cert-auth: true, skip-client-san-verification: false}
 peer-transport-security: {cert-file: p, allowed-cn: [x], auto-tls: false}
 socket-options: {reuse-port: true}
@@ -233,6 +234,7 @@ discovery-config:
             ("snapshot-count", "10000"),
             ("watch-progress-notify-interval", "5000000000ns"),
             ("log-outputs", "stderr,/var/log/m1"),
+            ("proxy", "off"),
             ("cert-file", "c"),
             ("client-cert-allowed-hostname", "a,b"),
             ("client-cert-auth", "true"),
@@ -242,7 +244,7 @@ discovery-config:
             ("socket-reuse-port", "true"),
         ];
         assert_eq!(known, expected);
-        assert_eq!(settings.unknown, ["proxy", "discovery-fallback"]);
+        assert_eq!(settings.unknown, ["config-file"]);
         assert!(read("").unwrap().known.is_empty());
     }
 

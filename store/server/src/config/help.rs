@@ -2,7 +2,8 @@
 
 use std::fmt::Write;
 
-use super::table::{Flag, GROUPS, Support};
+use super::flag::{Flag, Support};
+use super::table::GROUPS;
 
 /// Width of a help line.
 const WIDTH: usize = 120;
@@ -31,7 +32,7 @@ pub fn help() -> String {
         let _ = write!(out, "\n{}:\n", group.title);
         for flag in group.flags.iter().filter(|flag| !is_ignored(flag)) {
             let _ = writeln!(out, "  {}", head(flag));
-            wrap(&mut out, flag.help);
+            wrap(&mut out, &meaning(flag));
         }
     }
     let ignored: Vec<&str> =
@@ -45,13 +46,25 @@ fn is_ignored(flag: &Flag) -> bool {
     matches!(flag.standing, Support::Inert(_))
 }
 
+/// The default of a renamed flag is never used.
+fn has_default(flag: &Flag) -> bool {
+    !flag.default.is_empty() && !matches!(flag.standing, Support::Renamed(_))
+}
+
+fn meaning(flag: &Flag) -> String {
+    match flag.standing {
+        Support::Renamed(successor) => format!("Former name of --{successor}."),
+        _ => flag.help.to_owned(),
+    }
+}
+
 fn head(flag: &Flag) -> String {
     let placeholder = flag.kind.placeholder();
     let mut head = format!("--{}", flag.name);
     if !placeholder.is_empty() {
         let _ = write!(head, " {placeholder}");
     }
-    if !flag.default.is_empty() {
+    if has_default(flag) {
         let _ = write!(head, " (default {})", flag.default);
     }
     head
@@ -97,9 +110,9 @@ pub fn flags_doc() -> String {
         );
         for flag in group.flags {
             let variables: Vec<String> = flag.variables().iter().map(|name| format!("`{name}`")).collect();
-            let default = if flag.default.is_empty() { String::new() } else { format!("`{}`", flag.default) };
+            let default = if has_default(flag) { format!("`{}`", flag.default) } else { String::new() };
             let (standing, meaning) = match flag.standing {
-                Support::Etcd => ("etcd", flag.help.to_owned()),
+                Support::Etcd | Support::Renamed(_) => ("etcd", meaning(flag)),
                 Support::Ours => ("Quorate only", flag.help.to_owned()),
                 Support::Inert(reason) | Support::Replaced(reason) => {
                     ("ignored", format!("{} In Quorate, {reason}.", flag.help))

@@ -9,8 +9,10 @@ mod compaction;
 mod discovery;
 mod error;
 pub(crate) mod file;
+mod flag;
 mod help;
 mod hosts;
+mod legacy;
 mod origins;
 mod parse;
 mod planes;
@@ -133,6 +135,10 @@ pub struct Config {
     pub unsafe_no_fsync: bool,
     /// Starts as the only member of the cluster, removing all others.
     pub force_new_cluster: bool,
+    /// Whether etcd's data directory is converted even if its v2 store has keys.
+    pub drop_v2_data: bool,
+    /// A flag that is set and would start an empty member through etcd's v2 API.
+    pub v2_bootstrap: Option<&'static str>,
     /// etcd's feature gates.
     pub gates: Vec<Gate>,
     /// Logged once logging is initialized.
@@ -366,6 +372,13 @@ pub enum Warning {
         bytes: u32,
     },
     NoFsync,
+    /// The flag has the name that it had in an earlier etcd.
+    Renamed {
+        name: &'static str,
+        successor: &'static str,
+        /// Whether the successor is set too, which takes precedence.
+        is_overridden: bool,
+    },
 }
 
 impl fmt::Display for Warning {
@@ -379,6 +392,10 @@ impl fmt::Display for Warning {
             Warning::Inert { name, reason } => write!(f, "--{name} does nothing: {reason}"),
             Warning::Replaced { name, by } => {
                 write!(f, "--{name} is accepted for etcd compatibility and has no effect: {by}")
+            }
+            Warning::Renamed { name, successor, is_overridden } => {
+                let effect = if *is_overridden { "is overridden by" } else { "now sets" };
+                write!(f, "--{name} is deprecated and {effect} --{successor}; use only the latter")
             }
             Warning::TlsUnused { plane, url } => {
                 write!(

@@ -8,7 +8,8 @@ use std::time::Duration;
 use super::Warning;
 use super::error::Error;
 use super::file;
-use super::table::{self, ALL_ALPHA, ALL_BETA, Flag, GATES, LEGACY, Support};
+use super::flag::{Flag, Support};
+use super::table::{self, ALL_ALPHA, ALL_BETA, GATES, LEGACY};
 use super::url::Url;
 use super::value::{Effect, Gate, Kind, Value};
 
@@ -77,7 +78,8 @@ pub fn parse(
         }
         None => values.read_environment(environment)?,
     }
-    values.check_standing()?;
+    values.move_to_successors();
+    values.warn_of_ignored();
     Ok(ParsedCommand::Serve(values))
 }
 
@@ -177,15 +179,25 @@ impl Values {
         Ok(())
     }
 
-    /// Rejects unsupported settings, and warns about those without effect.
-    fn check_standing(&mut self) -> Result<(), Error> {
+    /// Moves the values of renamed flags to their current names.
+    fn move_to_successors(&mut self) {
+        for Flag { name, standing, .. } in table::all() {
+            let Support::Renamed(successor) = *standing else { continue };
+            let Some(set) = self.set.remove(name) else { continue };
+            self.warnings.push(Warning::Renamed { name, successor, is_overridden: self.set.contains_key(successor) });
+            self.set.entry(successor).or_insert(set);
+        }
+    }
+
+    /// Warns about settings without effect.
+    fn warn_of_ignored(&mut self) {
         for (name, set) in &self.set {
             let flag = flag(name);
             if let Value::Gates(gates) = &set.value {
-                self.warnings.extend(check_gates(gates)?);
+                self.warnings.extend(ignored_gates(gates));
             }
             match flag.standing {
-                Support::Etcd | Support::Ours => {}
+                Support::Etcd | Support::Ours | Support::Renamed(_) => {}
                 Support::Replaced(by) => {
                     self.warnings.push(Warning::Replaced { name: flag.name.to_owned(), by });
                 }
@@ -195,7 +207,6 @@ impl Values {
                 Support::Inert(_) => {}
             }
         }
-        Ok(())
     }
 
     /// Whether command line or environment set the flag.
@@ -303,21 +314,15 @@ fn is_on(gates: &[(String, bool)], gate: &Gate) -> bool {
     given(gates, gate.name).or(all).unwrap_or(gate.default)
 }
 
-/// Rejects gates that cannot be changed, and warns about those without effect.
-fn check_gates(gates: &[(String, bool)]) -> Result<Vec<Warning>, Error> {
-    let mut warnings = Vec::new();
-    for gate in GATES.iter().filter(|gate| is_on(gates, gate) != gate.default) {
-        match gate.effect {
-            Effect::Refused(reason) => {
-                return Err(Error::GateRefused { name: gate.name, reason, default: gate.default });
-            }
-            Effect::Nothing(reason) if given(gates, gate.name).is_some() => {
-                warnings.push(Warning::Inert { name: format!("feature-gates={}", gate.name), reason });
-            }
-            Effect::Nothing(_) | Effect::Works => {}
+/// The warnings about gates that were changed without effect.
+fn ignored_gates(gates: &[(String, bool)]) -> impl Iterator<Item = Warning> {
+    let changed = GATES.iter().filter(|gate| given(gates, gate.name).is_some_and(|is_on| is_on != gate.default));
+    changed.filter_map(|gate| match gate.effect {
+        Effect::Nothing(reason) | Effect::Refused(reason) => {
+            Some(Warning::Inert { name: format!("feature-gates={}", gate.name), reason })
         }
-    }
-    Ok(warnings)
+        Effect::Works => None,
+    })
 }
 
 /// Names the flag that was probably meant.

@@ -1,66 +1,17 @@
 //! The table of all flags, from which the parser, `--help` and `docs/flags.md` are derived.
 //!
-//! It has every flag of etcd 3.7. Flags for components that Quorate lacks are accepted with a warning, so that existing manifests start.
+//! It has every flag of etcd 3.4 to 3.7. Flags for components that Quorate lacks are accepted with a warning, so that existing manifests start.
 
-use super::value::Kind::{self, Bool, Choice, Duration, Gates, Int, Level, List, Text, Uint, Urls};
+use super::flag::{Flag, Group, Support, etcd, inert, ours};
+use super::legacy::{self, COMPARED, DEFRAGMENTED, FULL_TTL, NO_BUFFER};
+use super::value::Kind::{Bool, Choice, Duration, Gates, Int, Level, List, Text, Uint, Urls};
 use super::value::{Effect, Gate};
-
-/// One flag. Its environment variable is derived from its name.
-#[derive(Debug, Clone, Copy)]
-pub struct Flag {
-    pub name: &'static str,
-    pub kind: Kind,
-    /// As it would be written on the command line; empty for none.
-    pub default: &'static str,
-    pub help: &'static str,
-    pub standing: Support,
-    /// The version that introduced the flag.
-    pub since: &'static str,
-}
-
-/// How a flag is supported.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Support {
-    /// An etcd flag that works as in etcd.
-    Etcd,
-    /// A Quorate-only flag. Its variable has only the `QUORATE_` prefix.
-    Ours,
-    /// An etcd flag without effect, accepted with a warning that gives this reason.
-    Inert(&'static str),
-    /// Like `Inert`, but warns even at the default value, because other flags control what the user intends to set.
-    Replaced(&'static str),
-}
-
-pub struct Group {
-    pub title: &'static str,
-    pub flags: &'static [Flag],
-}
-
-const SINCE: &str = "0.1.0";
-
-const fn etcd(name: &'static str, kind: Kind, default: &'static str, help: &'static str) -> Flag {
-    Flag { name, kind, default, help, standing: Support::Etcd, since: SINCE }
-}
-
-const fn ours(name: &'static str, kind: Kind, default: &'static str, help: &'static str) -> Flag {
-    Flag { name, kind, default, help, standing: Support::Ours, since: SINCE }
-}
-
-const fn inert(name: &'static str, kind: Kind, default: &'static str, reason: &'static str) -> Flag {
-    Flag { name, kind, default, help: "Has no effect.", standing: Support::Inert(reason), since: SINCE }
-}
 
 const TLS_VERSIONS: &[&str] = &["", "TLS1.2", "TLS1.3"];
 const NO_BBOLT: &str = "the storage engine is RocksDB, so there is no bbolt file to tune";
 const OWN_CLIENT: &str = "the JSON gateway calls the server in process, without a connection";
 const GROUP_COMMIT: &str =
     "pending writes are committed together as soon as the disk is free, without a timer or a limit";
-
-const COMPARED: &str =
-    "the members compare their data every 5 seconds, and --scrub-interval sets how often each checks its disk";
-
-const FULL_TTL: &str =
-    "only the leader knows a lease's remaining TTL, and a new leader resets every lease to its full TTL";
 
 /// Peers are dialled from the address that this member advertises.
 pub const SET_MEMBER_LOCAL_ADDRESS: &str = "SetMemberLocalAddr";
@@ -81,16 +32,16 @@ pub const GATES: &[Gate] = &[
         "once the leader has confirmed its leadership, it renews a lease without waiting for apply",
     ),
     gate("InitialCorruptCheck", false, COMPARED),
-    Gate { name: "LeaseCheckpoint", default: false, effect: Effect::Refused(FULL_TTL) },
-    Gate { name: "LeaseCheckpointPersist", default: false, effect: Effect::Refused(FULL_TTL) },
+    gate("LeaseCheckpoint", false, FULL_TTL),
+    gate("LeaseCheckpointPersist", false, FULL_TTL),
     gate(
         "PriorityRequest",
         false,
         "a lease's expiry is proposed until it is applied, however many writes are queued before it",
     ),
     Gate { name: SET_MEMBER_LOCAL_ADDRESS, default: false, effect: Effect::Works },
-    gate("StopGRPCServiceOnDefrag", false, "defragmentation runs in the background while clients are served"),
-    gate("TxnModeWriteWithSharedBuffer", true, "a transaction reads the store directly and copies no buffer"),
+    gate("StopGRPCServiceOnDefrag", false, DEFRAGMENTED),
+    gate("TxnModeWriteWithSharedBuffer", true, NO_BUFFER),
 ];
 
 const fn gate(name: &'static str, default: bool, reason: &'static str) -> Gate {
@@ -202,7 +153,7 @@ pub const GROUPS: &[Group] = &[
                 "feature-gates",
                 Gates(GATES),
                 "",
-                "Enable or disable etcd features: Gate=true,Gate2=false. SetMemberLocalAddr works as in etcd; a gate without effect is accepted with a warning. LeaseCheckpoint and LeaseCheckpointPersist are rejected: a new leader resets every lease to its full TTL.",
+                "Enable or disable etcd features: Gate=true,Gate2=false. SetMemberLocalAddr works as in etcd; a gate without effect is accepted with a warning. That includes LeaseCheckpoint: a new leader resets every lease to its full TTL.",
             ),
         ],
     },
@@ -290,13 +241,13 @@ pub const GROUPS: &[Group] = &[
                 "Bootstrap or join the cluster whose members are the targets of the SRV records _etcd-server-ssl._tcp and _etcd-server._tcp of this domain.",
             ),
             etcd("discovery-srv-name", Text, "", "Suffix X, for records such as _etcd-server-ssl-X._tcp."),
+            inert("discovery-fallback", Choice(&["exit", "proxy"]), "exit", "a member exits if discovery fails"),
             etcd(
-                "discovery-fallback",
-                Choice(&["exit", "proxy"]),
-                "exit",
-                "Action when discovery fails. As in etcd, only exit is accepted.",
+                "v2-deprecation",
+                Text,
+                "write-only",
+                "With write-only-drop-data, write-only-skip-check or gone, etcd's data directory is converted even if its v2 store has keys, which are left out.",
             ),
-            inert("v2-deprecation", Text, "write-only", "there never was a v2 store"),
             etcd(
                 "snapshot-catchup-entries",
                 Uint(u64::MAX),
@@ -456,7 +407,7 @@ pub const GROUPS: &[Group] = &[
                 "default",
                 "Log targets: default or stderr (standard error), stdout, systemd/journal, or file paths.",
             ),
-            etcd("logger", Text, "zap", "Only zap is accepted; the log uses its format."),
+            etcd("logger", Text, "zap", "zap, or etcd 3.4's capnslog. The log always uses zap's format."),
             etcd("warning-apply-duration", Duration, "100ms", "Log applies that take longer than this."),
             etcd("warning-unary-request-duration", Duration, "300ms", "Log requests that take longer than this."),
             etcd(
@@ -553,6 +504,7 @@ pub const GROUPS: &[Group] = &[
             ),
         ],
     },
+    Group { title: "Flags of etcd 3.4 to 3.6", flags: legacy::FLAGS },
 ];
 
 /// Every flag of the table.
@@ -562,20 +514,4 @@ pub fn all() -> impl Iterator<Item = &'static Flag> {
 
 pub fn find(name: &str) -> Option<&'static Flag> {
     all().find(|flag| flag.name == name)
-}
-
-impl Flag {
-    /// The flag's name in a variable, without the prefix.
-    fn variable_suffix(&self) -> String {
-        self.name.to_uppercase().replace('-', "_")
-    }
-
-    /// The variables that set the flag, with `QUORATE_` first.
-    pub fn variables(&self) -> Vec<String> {
-        let suffix = self.variable_suffix();
-        match self.standing {
-            Support::Ours => vec![format!("QUORATE_{suffix}")],
-            _ => vec![format!("QUORATE_{suffix}"), format!("ETCD_{suffix}")],
-        }
-    }
 }

@@ -40,7 +40,7 @@ pub enum Effect {
     Works,
     /// No effect, for this reason.
     Nothing(&'static str),
-    /// The gate cannot be changed, for this reason.
+    /// Not used by any gate; treated as `Nothing`.
     Refused(&'static str),
 }
 

@@ -59,7 +59,6 @@ fn invalid_flags_are_rejected_as_by_etcd() {
         &["--log-outputs=default,stdout"],
         &["--initial-cluster=default=http://localhost:2380", "--discovery-srv=example.test"],
         &["--discovery-token=a"],
-        &["--discovery-fallback=proxy"],
     ] {
         let (found, expected) = (run(&quorate_path(), flags), run(&etcd_path(), flags));
         let text = String::from_utf8_lossy(&found.stderr).into_owned();

@@ -17,10 +17,6 @@ fn conflicting_bootstrap_flags_are_rejected_with_etcds_messages() {
         (&["--discovery-endpoints=a:1", "--discovery-srv=d"], conflict),
         (&["--discovery-endpoints=a:1"], half),
         (&["--discovery-token=t"], half),
-        (
-            &["--discovery-fallback=proxy"],
-            "v2 proxy is deprecated, and --discovery-fallback can't be configured as \"proxy\"",
-        ),
     ] {
         assert_eq!(serve(flags, &[]).unwrap_err().to_string(), text, "{flags:?}");
     }

@@ -1,5 +1,6 @@
 //! Table-driven tests of flags, environment variables and errors. Every error text is etcd's where etcd has one.
 
+mod legacy;
 mod members;
 mod planes;
 
@@ -148,9 +149,9 @@ fn invalid_command_lines_are_rejected_with_etcds_texts_and_codes() {
         (&["--foo"][..], 2, "flag provided but not defined: -foo"),
         (&["--data-dri=x"], 2, "flag provided but not defined: -data-dri (did you mean --data-dir?)"),
         (
-            &["--experimental-corrupt-check-time=0s"],
+            &["--experimental-max-learners=2"],
             2,
-            "flag provided but not defined: -experimental-corrupt-check-time (did you mean --corrupt-check-time?)",
+            "flag provided but not defined: -experimental-max-learners (did you mean --max-learners?)",
         ),
         (&["---x"], 2, "bad flag syntax: ---x"),
         (&["--"], 2, "bad flag syntax: --"),
@@ -277,20 +278,8 @@ fn pings_to_clients_are_off_when_either_flag_is_zero() {
 
 #[test]
 fn unsupported_settings_are_rejected_with_a_reason_and_accepted_at_their_defaults() {
-    for (argument, text) in [
-        (
-            "--feature-gates=LeaseCheckpoint=true",
-            "feature gate LeaseCheckpoint is not supported: only the leader knows a lease's remaining TTL",
-        ),
-        (
-            "--feature-gates=AllAlpha=true",
-            "feature gate LeaseCheckpoint is not supported: only the leader knows a lease's remaining TTL",
-        ),
-        ("--compact-hash-check-time=0s", "--compact-hash-check-time must be >0 (set to 0s)"),
-    ] {
-        let error = serve(&[argument], &[]).unwrap_err().to_string();
-        assert!(error.starts_with(text), "{error}");
-    }
+    let error = serve(&["--compact-hash-check-time=0s"], &[]).unwrap_err().to_string();
+    assert_eq!(error, "--compact-hash-check-time must be >0 (set to 0s)");
     let config = serve(
         &[
             "--name=a",
