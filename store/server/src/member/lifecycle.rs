@@ -395,7 +395,11 @@ impl Lifecycle {
         let Some(directory) = &self.directory else { return Ok(()) };
         let Some(identity) = directory.member().identity else { return Ok(()) };
         let index = self.store().map_or(0, |store| store.membership().index());
-        tracing::warn!("this member was removed; its data directory is kept, but will not run raft again");
+        // The error is etcd's text, which the entrypoint of Bitnami's image waits for.
+        tracing::warn!(
+            error = "the member has been permanently removed from the cluster",
+            "this member was removed; its data directory is kept, but will not run raft again"
+        );
         directory.bury(Tombstone {
             cluster_id: identity.cluster_id,
             member_id: identity.member_id,

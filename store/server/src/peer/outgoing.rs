@@ -44,7 +44,13 @@ async fn keep_connected(peers: &Peers, id: MemberId, urls: &watch::Receiver<Vec<
                 failing = RateLimit::default();
                 peers.local().note_disk_refusal(id, None);
                 peers.local().note_removal(id, false);
-                tracing::info!(remote, name = peers.name(id), url, "established connection to peer");
+                // etcd's text, which the entrypoint of Bitnami's image waits for.
+                tracing::info!(
+                    remote,
+                    name = peers.name(id),
+                    url,
+                    "established TCP streaming connection with remote peer"
+                );
                 let ended = peers.carry(exchange_frames(connected, peers.clone(), id, route.clone())).await;
                 if route.has_left() {
                     return;
@@ -64,6 +70,14 @@ async fn keep_connected(peers: &Peers, id: MemberId, urls: &watch::Receiver<Vec<
                         "the peer is unreachable"
                     };
                     tracing::warn!(remote, name, url, %error, help, effect, "cannot connect to peer");
+                    if let connection::Error::Handshake(handshake::Error::Cluster(_)) = error {
+                        // etcd's line, which the entrypoint of Bitnami's image waits for.
+                        tracing::warn!(
+                            remote,
+                            error = "cluster ID mismatch",
+                            "request sent was ignored by remote peer"
+                        );
+                    }
                 }
                 route.drop_waiting();
                 if route.has_left() {

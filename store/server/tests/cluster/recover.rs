@@ -397,7 +397,7 @@ async fn a_mistaken_force_new_cluster_breaks_no_quorum_and_invalidates_no_data_d
     }
     let mut stray = members.remove(2);
     let id = format!("{:x}", stray.until(|_| true).await.member_id);
-    let has_reached_it = |line: &str| line.contains("established connection to peer") && line.contains(&id);
+    let has_reached_it = |line: &str| line.contains("established TCP streaming connection") && line.contains(&id);
     for member in &members {
         member.until(|_| member.log().lines().any(has_reached_it)).await;
     }
