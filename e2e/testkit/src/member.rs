@@ -1,5 +1,6 @@
 //! Quorate members as child processes, each with free loopback ports, an admin listener and its own directory.
 
+use std::ffi::OsStr;
 use std::io::{Read, Write};
 use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
@@ -17,7 +18,7 @@ use quorate_harness::member_flags;
 use tonic::transport::{Channel, Endpoint};
 
 use crate::flags::STEADY;
-use crate::paths::quorate_path;
+use crate::paths::{etcd_path, quorate_path};
 use crate::ports::free_port;
 use crate::process::{Process, TIMEOUT};
 
@@ -157,15 +158,27 @@ impl Member {
     }
 
     pub fn start(&mut self) {
+        let admin = [
+            format!("--listen-admin-urls=http://127.0.0.1:{}", self.admin),
+            format!("--admin-token-file={}", self.dir.join("token").display()),
+        ];
+        self.spawn(&quorate_path(), &admin);
+    }
+
+    /// Starts etcd instead of Quorate, with this member's directory, ports and flags, and these flags too.
+    pub fn start_etcd(&mut self, flags: &[&str]) {
+        self.spawn(&etcd_path(), flags);
+    }
+
+    fn spawn(&mut self, binary: &Path, flags: &[impl AsRef<OsStr>]) {
         let log = std::fs::File::options().create(true).append(true).open(self.dir.join("log"));
         let client = format!("http://127.0.0.1:{}", self.client);
-        let mut command = Command::new(quorate_path());
+        let mut command = Command::new(binary);
         command
             .env_clear()
             .envs(self.environment.iter().map(|(name, value)| (name, value)))
             .args(member_flags(&self.name, &self.data_dir(), &client, &self.peer_url(), &self.peer_url()))
-            .arg(format!("--listen-admin-urls=http://127.0.0.1:{}", self.admin))
-            .arg(format!("--admin-token-file={}", self.dir.join("token").display()))
+            .args(flags)
             .args(&self.flags)
             .stdin(Stdio::null())
             .stdout(Stdio::null())

@@ -6,6 +6,7 @@
 //! released binary has no failpoints.
 #![allow(clippy::unwrap_used)] // clippy's allow-unwrap-in-tests does not reach files in tests/
 
+mod conversion;
 mod recovery;
 mod server;
 

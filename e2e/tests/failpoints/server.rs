@@ -111,6 +111,8 @@ impl Server {
             .arg(format!("--admin-token-file={}", self.token_file.display()))
             .arg("--snapshot-catchup-entries=5")
             .arg("--wal-keep-bytes=1")
+            // The fixture of `conversion` has a v2 key.
+            .arg("--v2-deprecation=write-only-drop-data")
             .env("FAILPOINTS", points);
         self.process = Some(Process::start(&self.address.name, command, &self.log).unwrap());
         self.point = points.to_owned();

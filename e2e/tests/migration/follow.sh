@@ -27,7 +27,7 @@ etcd() { serve etcd "$@"; }
 quorate() { serve quorate "$@"; }
 
 from=
-case ${commands[*]} in *"etcd --data-dir"*) quorate ;; *) etcd ;; esac
+case ${commands[*]} in *"etcd --data-dir=moved"*) quorate ;; *) etcd ;; esac
 from=$!
 serves
 for value in 1 2 3; do etcdctl put key $value >/dev/null; done
@@ -37,11 +37,13 @@ etcdctl del key >/dev/null
 etcdctl put key kept >/dev/null
 hash() { etcdctl endpoint hashkv | cut -d , -f 2; }
 before=$(hash)
-case ${commands[*]} in *skip-hash-check*)
-  # Of an etcd that runs no more; who starts the server on its files is told the same command.
+case ${commands[*]} in *skip-hash-check* | "quorate --data-dir"*) leave ;; esac
+
+case ${commands[*]} in *member/etcd*)
+  quorate --data-dir=default.etcd
+  from=$!
+  serves
   leave
-  ! said=$(command quorate --data-dir=default.etcd 2>&1) || fail "it starts on etcd's files"
-  [[ $said == *"quoratectl snapshot restore default.etcd/member/snap/db --skip-hash-check --data-dir"* ]] || fail "$said"
   ;;
 esac
 

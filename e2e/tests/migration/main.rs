@@ -50,7 +50,7 @@ fn follow(commands: &str) -> Result<(), String> {
 fn every_block_of_the_page_moves_everything() {
     let page = fs::read_to_string(Path::new(env!("CARGO_MANIFEST_DIR")).join("../docs/migration.md")).unwrap();
     let blocks: Vec<_> = page.split("\n## ").skip(1).filter_map(block).collect();
-    assert_eq!(blocks.len(), 5, "{blocks:?}");
+    assert_eq!(blocks.len(), 7, "{blocks:?}");
     // They mostly wait for servers to start and to stop, so all are followed at the same time.
     let wrong: Vec<String> = std::thread::scope(|scope| {
         let following = blocks.iter().map(|(heading, commands)| (heading, scope.spawn(move || follow(commands))));

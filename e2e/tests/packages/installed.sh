@@ -61,7 +61,7 @@ touch /srv/etcd/member/snap/db
 while read -r file setting; do
   printf '# ETCD_DATA_DIR=/nowhere\n%s\n' "$setting" >"$file"
   shown=$(dpkg --install /mnt/new/quorate_*.deb)
-  grep 'restore /srv/etcd/member/snap/db' <<<"$shown"
+  grep 'mv -T /srv/etcd/member ' <<<"$shown"
   [ "$(systemctl is-active quorate)" = inactive ]
   dpkg --purge quorate
   rm "$file"
@@ -72,8 +72,7 @@ done <<'SETTINGS'
 SETTINGS
 
 # In the place of an etcd that has data no empty member starts. It goes on with them after the commands that the installation shows.
-mkdir -p /var/lib/etcd/default/member/snap
-mv /root/backup.db /var/lib/etcd/default/member/snap/db
+/mnt/etcdutl snapshot restore /root/backup.db --data-dir=/var/lib/etcd/default
 shown=$(dpkg --install /mnt/new/*.deb)
 [ "$(systemctl is-active quorate)" = inactive ]
 if systemctl start etcd; then exit 1; fi

@@ -62,6 +62,7 @@ fn packages_run_a_member_whose_data_stay_until_they_are_purged() {
     pack("1.0.0-rc.1", &dir.path().join("old"));
     pack("1.0.0", &dir.path().join("new"));
     fs::copy(source("e2e/tests/packages/installed.sh"), dir.path().join("installed.sh")).unwrap();
+    fs::copy(quorate_e2e::kubernetes::cache_dir().join("tools/bin/etcdutl"), dir.path().join("etcdutl")).unwrap();
     let group = Group::create();
     let mut command = Command::new("bash");
     command.arg(source("e2e/tests/packages/boot.sh")).arg(dir.path()).arg("installed.sh").args(group.0.entries());

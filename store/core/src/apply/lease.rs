@@ -155,7 +155,7 @@ impl Turn<'_> {
         if self.machine.leases.contains_key(&id) {
             return Err(ApiError::LeaseExist.into());
         }
-        let lease = Lease { ttl_seconds: ttl, grant_index: self.machine.applied.index };
+        let lease = Lease { ttl_seconds: ttl, grant_index: self.machine.grant_index() };
         self.machine.leases.insert(id, lease);
         self.rows.put(Family::Lease, row_key(id), lease.encode());
         self.record_lease(id, None, Some(lease));

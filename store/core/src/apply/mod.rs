@@ -11,6 +11,7 @@ mod auth;
 mod changes;
 mod checks;
 mod compact;
+mod conversion;
 mod downgrade;
 mod estimate;
 mod kv;
@@ -41,7 +42,7 @@ use bytes::Bytes;
 use quorate_api::Error as ApiError;
 use quorate_api::etcdserverpb as pb;
 
-use crate::auth::Auth;
+use crate::auth::{Auth, Caller, Change};
 use crate::backend::{self, View, WriteBatch};
 use crate::changes::ChangeLog;
 use crate::command::{self, Command, CommandId, Request};
@@ -446,6 +447,7 @@ impl Turn<'_> {
         self.refuse_newer(&command.request)?;
         self.refuse_by_alarm(&command.request)?;
         self.permit(&command)?;
+        let aligns = self.machine.is_converting() && command.caller() == Caller::MEMBER;
         match command.request {
             Request::Put(request) => self.put(request),
             Request::DeleteRange(request) => self.delete_range(&request),
@@ -454,6 +456,7 @@ impl Turn<'_> {
             Request::LeaseGrant(request) => self.lease_grant(&request),
             Request::LeaseRevoke { id, expiry } => self.lease_revoke(id, expiry),
             Request::Alarm(request) => Ok(self.alarm(&request)),
+            Request::Auth(Change::AuthUserChangePassword(request)) if aligns => self.align_password(request),
             Request::Auth(change) => self.auth(change),
             Request::MemberAttributes { member, name, client_urls } => {
                 let membership = &mut self.machine.membership;
@@ -473,6 +476,7 @@ impl Turn<'_> {
             }
             Request::FeatureLevel(level) if level > feature::KNOWN => Err(Refusal::Level(level)),
             Request::FeatureLevel(level) => {
+                self.end_conversion();
                 self.raise_level(level);
                 Ok(Response::Done)
             }

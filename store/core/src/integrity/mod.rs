@@ -32,6 +32,13 @@ const KEY: &[u8] = b"integrity";
 const FORMAT: u8 = 1;
 const HEAD_BYTES: usize = 25;
 const POINT_BYTES: usize = 16;
+/// The first revision of a chain that hashes nothing until it is resumed.
+const SUSPENDED: i64 = i64::MAX;
+
+/// The first revision to hash for a store that is at `revision` and has no hashes yet.
+fn first_after(revision: i64, interval: i64) -> i64 {
+    if revision <= 1 { 2 } else { (revision / interval + 1) * interval + 1 }
+}
 
 /// The hash of all changes from `Report::since` up to the end of a revision.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -71,7 +78,7 @@ impl Chain {
         match view.get(Family::Meta, KEY)? {
             Some(row) => Chain::decode(&row, revision, interval),
             None => {
-                let since = if revision <= 1 { 2 } else { (revision / interval + 1) * interval + 1 };
+                let since = first_after(revision, interval);
                 Ok(Chain { interval, since, at: revision, hash: 0, points: VecDeque::new(), changed: false })
             }
         }
@@ -102,6 +109,25 @@ impl Chain {
     /// Makes this turn store the hash, even if it changes no key.
     pub(crate) fn begin(&mut self) {
         self.changed = true;
+    }
+
+    /// Discards all hashes, and computes none until [`Chain::resume`].
+    pub(crate) fn suspend(&mut self) {
+        self.restart(SUSPENDED);
+    }
+
+    pub(crate) fn is_suspended(&self) -> bool {
+        self.since == SUSPENDED
+    }
+
+    /// Starts hashing again. `revision` is the store's current revision.
+    pub(crate) fn resume(&mut self, revision: i64) {
+        self.restart(first_after(revision, self.interval));
+    }
+
+    fn restart(&mut self, since: i64) {
+        (self.since, self.hash, self.changed) = (since, 0, true);
+        self.points.clear();
     }
 
     /// Adds a change, given as its row of `log`. Changes must arrive in revision order.

@@ -67,6 +67,18 @@ impl Membership {
         membership
     }
 
+    /// The configuration that etcd has stored. A removed id is not a member, even if etcd still lists it.
+    pub fn imported(members: impl IntoIterator<Item = Member>, removed: BTreeSet<MemberId>) -> Membership {
+        let members = members.into_iter().filter(|member| !removed.contains(&member.id));
+        let members = members.map(|member| (member.id, member)).collect();
+        Membership { members, removed, ..Membership::default() }
+    }
+
+    /// Sets the index of a configuration that was taken over from etcd, which does not record it.
+    pub(crate) fn set_index(&mut self, index: Index) {
+        self.index = index;
+    }
+
     pub fn members(&self) -> impl Iterator<Item = &Member> {
         self.members.values()
     }

@@ -3,7 +3,7 @@
 use super::convert;
 use crate::command::CommandId;
 use crate::log::{Entry, EntryKind, HardState, Term};
-use crate::membership::{Change, Member, Proposed};
+use crate::membership::{Change, Member, Membership, Proposed};
 
 /// Term of the bootstrap entries, as in etcd.
 const BOOTSTRAP_TERM: Term = 1;
@@ -20,6 +20,12 @@ pub fn first_group(initial_members: impl IntoIterator<Item = Member>) -> (HardSt
     let entries: Vec<Entry> = (1..).zip(initial_members).map(entry).collect();
     let term = if entries.is_empty() { 0 } else { BOOTSTRAP_TERM };
     (HardState { term, vote: 0, commit: entries.len() as u64 }, entries)
+}
+
+/// The data of an entry with this change, for a log in which `before` is the configuration at that entry.
+pub fn change_entry_data(proposed: &Proposed, before: &Membership) -> bytes::Bytes {
+    let is_learner = |id| before.get(id).is_some_and(|member| member.learner);
+    convert::encode_change(&proposed.change, is_learner, proposed.encode())
 }
 
 /// The data of a membership entry that is written to the log directly, and not proposed.

@@ -17,7 +17,7 @@ mod tests;
 
 pub use crate::compat::in_replica::*;
 pub use crate::log::Progress;
-pub use bootstrap::{bootstrap_entry_data, first_group};
+pub use bootstrap::{bootstrap_entry_data, change_entry_data, first_group};
 pub use clock::ELECTION_TICKS_MAX;
 pub use departure::Departure;
 pub use fetch::{LOG_READS_MAX, LogRange};

@@ -4,6 +4,7 @@
 pub mod admin;
 mod advertise;
 mod bootstrap;
+mod convert;
 mod discovery;
 mod forced_exit;
 mod join;
@@ -34,6 +35,7 @@ use tokio::signal::unix::{SignalKind, signal};
 
 use crate::api::listen;
 use crate::config::{self, BootstrapMode, Config, Url};
+use crate::maintenance::conversion;
 use crate::net::tls;
 use crate::raft::driver::Ended;
 use crate::raft::fatal::Fatal;
@@ -115,6 +117,8 @@ pub enum Error {
     Fatal(#[from] Fatal),
     #[error("{0}")]
     Panicked(&'static str),
+    #[error("cannot convert etcd's data directory: {0}")]
+    Convert(#[from] conversion::Error),
 }
 
 impl Error {
@@ -134,6 +138,7 @@ impl Error {
         matches!(
             self,
             Error::Directory(datadir::Error::Locked { .. })
+                | Error::Convert(conversion::Error::Running)
                 | Error::Start(StartError::Backend(rocksdb::OpenError::Locked { .. }))
         )
     }
@@ -174,21 +179,24 @@ pub async fn run(mut config: Config, log: logging::Handle) -> Result<(), Error> 
         systemd::stops();
     };
     tokio::pin!(stop);
-    // This runs on another thread, because it waits for a lock, and signals must still be handled.
     let open_directory = async || -> Result<Directory, Error> {
         let (path, log) = (config.data_dir.clone(), config.wal_dir.clone());
-        let opened = tokio::task::spawn_blocking(move || Directory::open(&path, log.as_deref())).await;
-        Ok(opened.unwrap_or_else(|panicked| std::panic::resume_unwind(panicked.into_panic()))?)
+        Ok(wait::on_thread(move || Directory::open(&path, log.as_deref())).await?)
     };
     let open_unlocked = async || wait::for_lock(&open_directory).await;
+    let convert_and_open = async {
+        convert::if_etcd(&config).await?;
+        wait::for_room(open_unlocked, |_| {}).await
+    };
     let opened = tokio::select! {
-        opened = wait::for_room(open_unlocked, |_| {}) => opened,
+        opened = convert_and_open => opened,
         () = &mut stop => return Ok(()),
     };
     let directory = match opened {
         Ok(directory) => directory,
         Err(error) => return refusal::tell(error, &config, log, stop).await,
     };
+    convert::log_kept_files(&directory);
     if let Some(tombstone) = directory.member().tombstone
         && !config.is_for_operator()
     {
@@ -252,12 +260,10 @@ async fn start(
     early: &serve::Early,
 ) -> Result<serve::Serving, Error> {
     let full = &early.metrics().disk.full;
-    // This runs on another thread, because it may take long (undoing a large request, or applying the whole log) and signals must still be
-    // handled.
+    // This may take long: it may undo a large request, or apply the whole log.
     let open_blocking = async || -> Result<Opened, Error> {
         let (config, directory) = (config.clone(), directory.clone());
-        let opened = tokio::task::spawn_blocking(move || open(&config, &directory)).await;
-        opened.unwrap_or_else(|panicked| std::panic::resume_unwind(panicked.into_panic()))
+        wait::on_thread(move || open(&config, &directory)).await
     };
     let note = |is_full: bool| {
         full.set(i64::from(is_full));

@@ -9,6 +9,11 @@ const FULL_DISK_RETRY: Duration = Duration::from_secs(1);
 /// Retry interval while another process holds the lock.
 const LOCK_RETRY: Duration = Duration::from_millis(20);
 
+/// Runs blocking work on another thread, so that signals are still handled.
+pub async fn on_thread<T: Send + 'static>(work: impl FnOnce() -> T + Send + 'static) -> T {
+    tokio::task::spawn_blocking(work).await.unwrap_or_else(|panicked| std::panic::resume_unwind(panicked.into_panic()))
+}
+
 /// Runs `attempt`, which opens something on disk. If the disk is full, logs that once, calls `full(true)`, and retries
 /// every second until the caller drops the future.
 ///

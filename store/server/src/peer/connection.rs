@@ -10,7 +10,7 @@ use prost::Message;
 use quorate_api::admin;
 use quorate_core::log::MemberId;
 use rustls_pki_types::ServerName;
-use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite};
+use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt};
 use tokio::net::{TcpSocket, TcpStream, UnixStream};
 use tokio_rustls::TlsConnector;
 
@@ -33,6 +33,8 @@ const ADDRESSES_MAX: usize = 8;
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(5);
 /// A configuration of a few members is a kilobyte.
 const CONFIGURATION_BYTES_MAX: u32 = 1 << 20;
+/// etcd's version takes 200 bytes with its headers.
+const VERSION_BYTES_MAX: u64 = 4096;
 
 /// Either a plain or a TLS stream.
 pub trait Duplex: AsyncRead + AsyncWrite + Unpin + Send {}
@@ -180,14 +182,35 @@ pub async fn discover(tls: Option<&Plane>, from: Option<IpAddr>, url: &str) -> R
     .await
 }
 
+/// Whether etcd listens at this peer URL. etcd serves its version there over HTTP, even without a quorum, and Quorate does not.
+pub(crate) async fn runs_etcd(tls: Option<&Plane>, from: Option<IpAddr>, url: &str) -> bool {
+    let mut response = Vec::new();
+    // A response counts even if the connection fails after it.
+    let _ = with_timeout(async {
+        let mut stream = open_stream(tls, from, url, Channel::Discover).await?;
+        stream.write_all(b"GET /version HTTP/1.1\r\nHost: localhost\r\nConnection: close\r\n\r\n").await?;
+        stream.flush().await?;
+        Ok(stream.take(VERSION_BYTES_MAX).read_to_end(&mut response).await?)
+    })
+    .await;
+    String::from_utf8_lossy(&response).contains("\"etcdserver\"")
+}
+
 async fn with_timeout<T>(work: impl Future<Output = Result<T, Error>>) -> Result<T, Error> {
     tokio::time::timeout(CONNECT_TIMEOUT, work).await.unwrap_or(Err(Error::Timeout))
 }
 
 async fn open(tls: Option<&Plane>, from: Option<IpAddr>, url: &str, hello: &Hello) -> Result<Connected, Error> {
-    let dialled = tokio::time::timeout(TCP_TIMEOUT, dial(url, from, hello.channel)).await;
+    let mut stream = open_stream(tls, from, url, hello.channel).await?;
+    let acceptance = handshake::call(&mut stream, hello).await?;
+    Ok(Connected { stream, acceptance })
+}
+
+/// Connects to a peer URL, with TLS if its scheme requires it.
+async fn open_stream(tls: Option<&Plane>, from: Option<IpAddr>, url: &str, channel: Channel) -> Result<Stream, Error> {
+    let dialled = tokio::time::timeout(TCP_TIMEOUT, dial(url, from, channel)).await;
     let Dialled { stream, name, is_secure } = dialled.map_err(|_| Error::Unanswered)??;
-    let mut stream: Stream = match (is_secure, tls) {
+    Ok(match (is_secure, tls) {
         (false, _) => stream,
         (true, Some(plane)) => {
             let name = ServerName::try_from(name).map_err(|_| Error::Url(url.to_owned()))?;
@@ -195,9 +218,7 @@ async fn open(tls: Option<&Plane>, from: Option<IpAddr>, url: &str, hello: &Hell
             Box::new(secured.map_err(Error::Tls)?)
         }
         (true, None) => return Err(Error::NoTls(url.to_owned())),
-    };
-    let acceptance = handshake::call(&mut stream, hello).await?;
-    Ok(Connected { stream, acceptance })
+    })
 }
 
 /// A connection before the TLS handshake.

@@ -31,6 +31,7 @@ mod transit;
 
 pub use crate::compat::in_peer::*;
 pub use crate::telemetry::link::Link;
+pub(crate) use connection::runs_etcd;
 pub use connection::{Error as ConnectError, Stream, connect, discover};
 pub use frame::{Call, DecodeError, DiskSpaceReport, Frame, Reply};
 pub use incoming::{PeerListener, serve};

@@ -22,7 +22,7 @@ const REVISION: i64 = 14;
 const COMPACTED: i64 = 6;
 const LEASE: i64 = 0x5ea9_5400_746b_a332;
 
-fn unpack(archive: &str, into: &Path) {
+pub fn unpack(archive: &str, into: &Path) {
     let archive = Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/fixtures").join(archive);
     std::fs::create_dir_all(into).unwrap();
     let done = Command::new("tar").arg("-xzf").arg(&archive).arg("-C").arg(into).status().unwrap();

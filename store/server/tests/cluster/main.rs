@@ -14,6 +14,7 @@ mod disks;
 mod downgrade;
 mod faults;
 mod formats;
+mod from_etcd;
 mod full_maintenance;
 mod handshake;
 mod invalid_datadir;

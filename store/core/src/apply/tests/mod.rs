@@ -2,6 +2,7 @@
 //! naive model.
 
 mod changes;
+mod conversion;
 mod count_index;
 mod downgrade;
 mod etcd;

@@ -126,7 +126,9 @@ impl<'s> Buckets<'s> {
         Ok(Buckets { source, buckets: source.buckets()?.into_iter().collect(), rows: None })
     }
 
-    fn rows(&self, name: &'static str) -> Result<Rows<'s, File>, Error> {
+    /// # Errors
+    /// The bucket is missing or corrupt.
+    pub fn rows(&self, name: &'static str) -> Result<Rows<'s, File>, Error> {
         let bucket = self.buckets.get(name.as_bytes()).ok_or(Error::BucketMissing(name))?;
         Ok(self.source.rows(bucket)?)
     }
@@ -203,12 +205,34 @@ pub fn adopt(
     bump: u64,
     mark_compacted: bool,
 ) -> Result<Machine, Error> {
+    let mut progress = Progress::new("restoring", source.bytes());
+    let mut machine = load(source, database, bump, mark_compacted, |bytes| progress.at(bytes))?;
+    // Apply the entries that start the log of every member of a bootstrapped cluster.
+    const FIRST_TERM: u64 = 1;
+    for (index, change) in (1..).zip(ids.changes()) {
+        turn(database, &mut machine, |turn| Ok(turn.change(index, FIRST_TERM, change.encode())?))?;
+    }
+    database.flush_or_fail()?;
+    Ok(machine)
+}
+
+/// Fills an empty database with the state of `source`, without members or a log position. `progress` gets the bytes that were read of the
+/// current bucket.
+///
+/// # Errors
+/// Same as [`adopt`].
+pub fn load(
+    source: &mut impl Source,
+    database: &Backend,
+    bump: u64,
+    mark_compacted: bool,
+    mut progress: impl FnMut(u64),
+) -> Result<Machine, Error> {
     reject_newer_version(source)?;
     let mut machine = Machine::open(&database.live())?;
     if let Some(revision) = revision(source, "finishedCompactRev")? {
         turn(database, &mut machine, |turn| Ok(turn.adopt_compaction(revision)?))?;
     }
-    let mut progress = Progress::new("restoring", source.bytes());
     let mut last = Revision::default();
     let mut lost = LostLeases { seconds: source.lost_lease_seconds(), known: BTreeSet::new() };
     for name in ["authRoles", "authUsers", "lease", "key"] {
@@ -230,7 +254,7 @@ pub fn adopt(
                 }
                 Ok(())
             })?;
-            progress.at(read_bytes as u64);
+            progress(read_bytes as u64);
         }
     }
     if let Some(Expected { revision, hash: expected }) = source.end()? {
@@ -254,12 +278,6 @@ pub fn adopt(
     })?;
     let scheduled_compaction = revision(source, "scheduledCompactRev")?.unwrap_or(0);
     turn(database, &mut machine, |turn| Ok(turn.adopt_end(Adopted { scheduled_compaction, bump, mark_compacted })?))?;
-    // Apply the entries that start the log of every member of a bootstrapped cluster.
-    const FIRST_TERM: u64 = 1;
-    for (index, change) in (1..).zip(ids.changes()) {
-        turn(database, &mut machine, |turn| Ok(turn.change(index, FIRST_TERM, change.encode())?))?;
-    }
-    database.flush_or_fail()?;
     Ok(machine)
 }
 
@@ -287,7 +305,7 @@ fn adopt_row(
 }
 
 /// Applies one turn and writes it.
-fn turn(
+pub fn turn(
     database: &Backend,
     machine: &mut Machine,
     adopt: impl FnOnce(&mut Turn<'_>) -> Result<(), Error>,
@@ -307,7 +325,7 @@ fn turn(
 }
 
 /// Rejects a newer storage version, which may contain data that this version does not know.
-fn reject_newer_version(source: &impl Source) -> Result<(), Error> {
+pub fn reject_newer_version(source: &impl Source) -> Result<(), Error> {
     // etcd versions before 3.6 do not record a storage version.
     let Some(found) = source.value("meta", "storageVersion")? else { return Ok(()) };
     let found = String::from_utf8_lossy(&found).into_owned();

@@ -25,10 +25,10 @@ pub enum Error {
     )]
     MemberMissing { path: PathBuf },
     #[error(
-        "{path} holds an etcd data directory, which Quorate cannot use directly. To keep its data, stop that \
-         etcd, convert the data with `quoratectl snapshot restore {path}/member/snap/db --skip-hash-check \
-         --data-dir NEW` and this member's --name, --initial-cluster and --initial-advertise-peer-urls, and start \
-         this server with --data-dir NEW",
+        "{path} holds an etcd data directory that cannot be converted in place: it is incomplete or mixed with Quorate's files, \
+         --wal-dir differs from etcd's, or the operator manages this member. To keep the data in its database file, run `quoratectl \
+         snapshot restore {path}/member/snap/db --skip-hash-check --data-dir NEW` with this member's --name, --initial-cluster and \
+         --initial-advertise-peer-urls, and start this server with --data-dir NEW",
         path = .path.display()
     )]
     Etcd { path: PathBuf },
@@ -91,8 +91,8 @@ pub enum Error {
     #[error("{} belongs to member {found:x}, not to {expected:x}: check --data-dir and --name", .path.display())]
     OtherMember { path: PathBuf, expected: u64, found: u64 },
     #[error(
-        "member {member_id:x} was removed from cluster {cluster_id:x}; its directory {} cannot be used in any \
-         cluster again: move it away, add the member again (`quoratectl member add`), and start it with \
+        "the member has been permanently removed from the cluster: member {member_id:x} was removed from cluster \
+         {cluster_id:x}; its directory {} cannot be used in any cluster again: move it away, add the member again (`quoratectl member add`), and start it with \
          --initial-cluster-state=existing",
         .path.display()
     )]
@@ -145,6 +145,11 @@ pub enum Error {
     Disk { operation: &'static str, path: PathBuf, source: io::Error },
     #[error("{operation} of {} failed: {source}", .path.display())]
     Io { operation: &'static str, path: PathBuf, source: io::Error },
+    #[error(
+        "cannot convert etcd's data directory, because {} is left from an earlier conversion: move it out of the data directory",
+        .path.display()
+    )]
+    KeptFiles { path: PathBuf },
 }
 
 impl Error {
@@ -161,6 +166,7 @@ impl Error {
             | Error::Malformed { .. }
             | Error::MemberMissing { .. }
             | Error::Etcd { .. }
+            | Error::KeptFiles { .. }
             | Error::SnapshotCopied { .. }
             | Error::PartialCopy { .. }
             | Error::EtcdNotMoved { .. }

@@ -8,7 +8,7 @@ use super::{Error, FORMAT_FILE, LOG, MEMBER_DIR, atomic, create, names};
 
 /// A directory in `member`. A file with this name stops etcd too, and is left alone.
 pub(super) const SNAP: &str = "snap";
-const DATABASE: &str = "db";
+pub(super) const DATABASE: &str = "db";
 /// The only file in that directory.
 const NOTE: &str = "README";
 

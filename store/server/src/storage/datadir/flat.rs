@@ -141,7 +141,8 @@ fn roll_back(data: &Path) -> Result<(), Error> {
     sync_directory(data)
 }
 
-fn rename(from: &Path, to: &Path, name: &str) -> Result<(), Error> {
+/// Durably moves an entry to another directory.
+pub(super) fn rename(from: &Path, to: &Path, name: &str) -> Result<(), Error> {
     let source = from.join(name);
     std::fs::rename(&source, to.join(name)).map_err(Error::writing("renaming", &source))?;
     sync_directory(to)?;

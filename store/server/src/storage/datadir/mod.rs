@@ -11,6 +11,7 @@
 //! wal/            the write-ahead log, unless it is on another disk
 //! snapshots/      checkpoints being sent (`out/`) and snapshots being received (`in/`)
 //! snap            a file that stops an etcd which is started here by mistake (see `etcd`)
+//! etcd/           the files of an etcd that this member was converted from (see `conversion`)
 //! restore_unfinished   exists while a backup is being restored (see `restore`)
 //! forced_new_cluster   the last start had --force-new-cluster
 //! ```
@@ -21,6 +22,7 @@
 
 mod aside;
 mod atomic;
+mod conversion;
 mod error;
 mod etcd;
 mod flat;
@@ -49,6 +51,7 @@ use crate::storage::wal;
 use crate::sys::clock::{since_1970, unix_seconds};
 
 pub use atomic::{replace, sync_directory};
+pub(crate) use conversion::{EtcdDirectory, kept_files};
 pub use error::Error;
 pub use member::{Admission, Identity, Limits, Member, Origin, Owner, Recovery, Seed, Setting, Timers, Tombstone};
 

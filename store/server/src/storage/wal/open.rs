@@ -211,8 +211,8 @@ fn list(directory: &Path) -> Result<Listing, Error> {
             (Some(segment), _) => listing.segments.push(segment),
             (None, Some(true)) => listing.spares.push(entry.path()),
             (None, Some(false)) => listing.unfinished.push(entry.path()),
-            // The lock file of the data directory, if the log is in another directory.
-            (None, None) if name == "LOCK" => {}
+            // If the log is in another directory: the lock file of the data directory, and the segments of a converted etcd.
+            (None, None) if name == "LOCK" || name == "etcd" => {}
             (None, None) => {
                 tracing::warn!(file = %entry.path().display(), "ignored an unknown file in the WAL directory")
             }

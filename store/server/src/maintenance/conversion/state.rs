@@ -1,0 +1,125 @@
+//! Recovers a member's Raft state from etcd's files, as etcd would at its next start. Nothing is written.
+
+use std::path::Path;
+
+use quorate_core::apply::AppliedIndex;
+use quorate_core::log::{Entry, HardState, Index};
+use quorate_core::membership::{Member, Membership};
+
+use super::database::Database;
+use super::error::Error;
+use super::formats::{self, Metadata, Position};
+use super::log::Log;
+use super::translate::{self, Translator};
+use super::v2::{self, V2Store};
+use crate::config::Config;
+
+/// The state of an etcd member, in Quorate's terms.
+pub struct State {
+    pub ids: Metadata,
+    pub database: Database,
+    /// The position of the database.
+    pub applied: AppliedIndex,
+    /// The configuration at that position.
+    pub membership: Membership,
+    pub hard_state: HardState,
+    /// The translated entries after `applied`, committed or not.
+    pub tail: Vec<Entry>,
+    /// The other members in any configuration from `applied` to the end of the log.
+    pub peers: Vec<Member>,
+}
+
+impl State {
+    /// Reads the files in etcd's `snap` and WAL directories.
+    ///
+    /// # Errors
+    /// etcd is running, the files are inconsistent, or the member cannot continue with Quorate.
+    pub fn read(snap: &Path, wal: &Path, config: &Config) -> Result<State, Error> {
+        let mut database = Database::open(&snap.join("db"))?;
+        let log = Log::read(wal, |entry| entry.index > database.applied || translate::is_beyond_database(entry))?;
+        // etcd does not sync the commit index, so its database may be ahead of it.
+        let commit = log.hard_state.commit.max(database.applied);
+        let mut snapshots: Vec<Position> = log.snapshots.iter().copied().filter(|at| at.index <= commit).collect();
+        snapshots.sort_by_key(|at| at.index);
+        if let Some(newest) = snapshots.last().filter(|newest| newest.index > database.applied) {
+            // etcd was stopped while it installed the leader's snapshot.
+            database = Database::open(&snap.join(format!("{:016x}.snap.db", newest.index)))?;
+        }
+        if commit == 0 {
+            return Err(Error::NeverJoined);
+        }
+        // The first entry only adds a member, so every database reflects it.
+        let index = database.applied.max(1);
+        let term = log.term(index).filter(|term| *term >= database.term);
+        let applied = AppliedIndex { index, term: term.ok_or(Error::DatabaseAhead { applied: index })? };
+        let (base, store) = newest_v2_store(snap, &snapshots)?;
+        let membership = match store.membership().or_else(|| (base == 0).then(Membership::default)) {
+            Some(membership) if !database.owns_members => replay(config, membership, &log, base, index)?,
+            _ => database.membership()?,
+        };
+        if !config.drop_v2_data {
+            reject_v2_data(store, log.after(base))?;
+        }
+        let ids = log.metadata;
+        if membership.is_removed(ids.member_id) {
+            return Err(Error::Removed);
+        }
+        let mut translator = Translator::new(config, membership.clone());
+        let tail =
+            consecutive(&log, index)?.iter().map(|entry| translator.entry(entry)).collect::<Result<Vec<_>, _>>()?;
+        let last = index + tail.len() as u64;
+        if commit > last {
+            return Err(Error::entry(last + 1, "it is committed, but missing"));
+        }
+        let mut peers: Vec<Member> = translator.membership.members().cloned().collect();
+        peers.extend(membership.members().filter(|member| translator.membership.get(member.id).is_none()).cloned());
+        peers.retain(|member| member.id != ids.member_id);
+        let hard_state =
+            hard_state(log.hard_state, tail.last().map_or(applied.term, |entry| entry.term), commit.max(index));
+        Ok(State { ids, database, applied, membership, hard_state, tail, peers })
+    }
+}
+
+/// etcd writes entries and snapshots before the hard state, so a crash may leave the term behind the log. The member has then not voted
+/// in the newer term.
+fn hard_state(stored: formats::HardState, last_term: u64, commit: Index) -> HardState {
+    match stored.term >= last_term {
+        true => HardState { term: stored.term, vote: stored.vote, commit },
+        false => HardState { term: last_term, vote: 0, commit },
+    }
+}
+
+/// The newest snapshot that still has its file, with its index. Without one, the store is empty at index 0.
+fn newest_v2_store(snap: &Path, snapshots: &[Position]) -> Result<(Index, V2Store), Error> {
+    for at in snapshots.iter().rev() {
+        if let Some(store) = V2Store::read(snap, *at)? {
+            return Ok((at.index, store));
+        }
+    }
+    Ok((0, V2Store::default()))
+}
+
+fn reject_v2_data(mut store: V2Store, entries: &[formats::Entry]) -> Result<(), Error> {
+    let normal = entries.iter().filter(|entry| entry.kind == formats::Entry::NORMAL);
+    normal.filter_map(|entry| v2::request(&entry.data)).for_each(|request| store.apply(&request));
+    store.reject_user_data()
+}
+
+/// Brings the configuration from index `from` to index `to`. Up to etcd 3.5, the members in the database may be stale: a restore or
+/// `--force-new-cluster` leaves the old ones there.
+fn replay(config: &Config, membership: Membership, log: &Log, from: Index, to: Index) -> Result<Membership, Error> {
+    let mut translator = Translator::new(config, membership);
+    if from < to {
+        let mut entries = consecutive(log, from)?.iter().take_while(|entry| entry.index <= to);
+        entries.try_for_each(|entry| translator.entry(entry).map(drop))?;
+    }
+    Ok(translator.membership)
+}
+
+/// The entries after `index`, which must start directly after it.
+fn consecutive(log: &Log, index: Index) -> Result<&[formats::Entry], Error> {
+    match log.after(index) {
+        [first, ..] if first.index != index + 1 => Err(Error::entry(index + 1, "it is missing")),
+        entries => Ok(entries),
+    }
+}

@@ -1,0 +1,143 @@
+//! Quorate starts on etcd's data directories, and continues etcd's cluster.
+//!
+//! `fixtures/etcd-3.4/data.tar.gz` is from etcd 3.4.23, with its WAL truncated to 16 KiB. The member was restored from another cluster's
+//! snapshot, so its database still lists that cluster's member. It was killed while the user `alice`, a lease, the last writes and a v2
+//! key were only in its WAL.
+
+use std::path::Path;
+use std::process::Command;
+
+use quorate_api::etcdserverpb as pb;
+use quorate_testkit::{Member, SmallDisk, etcd_path};
+
+use crate::formats::unpack;
+use crate::users::{auth, log_in, with};
+
+/// etcd then keeps writes in its WAL only.
+const NO_COMMITS: [&str; 2] = ["--backend-batch-interval=1h", "--backend-batch-limit=1000000"];
+const DROP_V2: &str = "--v2-deprecation=write-only-drop-data";
+
+/// The names and checksums of all files.
+fn fingerprint(dir: &Path) -> String {
+    let script = "find . | sort; find . -type f -exec cksum {} + | sort";
+    String::from_utf8(Command::new("sh").args(["-c", script]).current_dir(dir).output().unwrap().stdout).unwrap()
+}
+
+async fn members(member: &Member) -> Vec<pb::Member> {
+    let request = pb::MemberListRequest { linearizable: true };
+    member.cluster().member_list(request).await.unwrap().into_inner().members
+}
+
+async fn assert_rejected(member: &mut Member, reason: &str) {
+    let before = fingerprint(&member.data_dir());
+    member.start();
+    assert_eq!(member.until_exit().await, Some(1), "{}", member.log());
+    assert!(member.log().contains(reason), "{}", member.log());
+    assert_eq!(fingerprint(&member.data_dir()), before);
+}
+
+#[tokio::test]
+async fn a_killed_cluster_whose_members_are_at_different_indexes_keeps_every_write() {
+    let dir = tempfile::tempdir().unwrap();
+    let cluster = Member::static_cluster(dir.path(), 3).into_iter();
+    let mut cluster: Vec<Member> = cluster.map(|member| member.with_flag("--election-timeout=2000")).collect();
+    // One member's database is current, one has the writes only in its WAL, and one misses them.
+    cluster[0].start_etcd(&["--backend-batch-limit=1"]);
+    cluster[1].start_etcd(&NO_COMMITS);
+    cluster[2].start_etcd(&[]);
+    cluster[2].put("first", "v").await;
+    assert_rejected_while_peers_run(&mut cluster[2]).await;
+    cluster[0].put("second", "v").await;
+    let lease = cluster[0].lease().lease_grant(pb::LeaseGrantRequest { ttl: 20, id: 0 }).await.unwrap().into_inner().id;
+    let leased = pb::PutRequest { key: "leased".into(), lease, ..Default::default() };
+    cluster[0].kv().put(leased).await.unwrap();
+    for number in 0..20 {
+        cluster[1].put(&format!("key-{}", number % 7), &number.to_string()).await;
+    }
+    let (listed, before) = (members(&cluster[1]).await, cluster[1].hash_kv(0).await);
+    let header = before.header.unwrap();
+    cluster.iter_mut().for_each(Member::kill);
+
+    // The member that is furthest behind has only one other for a majority.
+    cluster[1..].iter_mut().for_each(Member::start);
+    let after = cluster[2].put("third", "v").await.header.unwrap();
+    assert_eq!(after.cluster_id, header.cluster_id);
+    assert!(after.raft_term > header.raft_term && after.revision > header.revision, "{after:?} after {header:?}");
+    cluster[0].start();
+    for member in &cluster {
+        member.put("fourth", "v").await;
+        assert_eq!(member.hash_kv(header.revision).await.hash, before.hash, "{}", member.name);
+        assert_eq!(members(member).await, listed);
+    }
+    // The lease expires on every member, whether it was imported or replayed.
+    let revision = cluster[0].put("last", "v").await.header.unwrap().revision;
+    for member in &cluster {
+        let range = pb::RangeRequest { key: "leased".into(), revision: header.revision, ..Default::default() };
+        assert_eq!(member.kv().range(range).await.unwrap().into_inner().kvs[0].lease, lease);
+        member.until(|state| state.revision > revision).await;
+    }
+}
+
+async fn assert_rejected_while_peers_run(member: &mut Member) {
+    member.kill();
+    assert_rejected(member, "these members still run etcd: m").await;
+}
+
+#[tokio::test]
+async fn a_directory_of_etcd_3_4_is_converted_once_its_v2_keys_may_be_dropped() {
+    let dir = tempfile::tempdir().unwrap();
+    let mut member = Member::with_flags(dir.path(), "m1", &["--bcrypt-cost=4".to_owned()]);
+    unpack("etcd-3.4/data.tar.gz", &member.data_dir());
+    assert_rejected(&mut member, r#"its v2 store has keys (1, such as \"/old\")"#).await;
+
+    let original = fingerprint(&member.member_dir());
+    let mut member = member.with_flag(DROP_V2);
+    member.start();
+    let header = member.put("new", "v").await.header.unwrap();
+    assert_eq!((header.cluster_id, header.member_id), (11_701_000_360_937_476_151, 6_388_509_975_005_204_352));
+    let hash = member.hash_kv(8).await;
+    assert_eq!((header.revision, hash.hash, hash.compact_revision), (9, 3_875_793_268, 3));
+    assert_eq!(members(&member).await.len(), 1);
+    let request = pb::LeaseTimeToLiveRequest { id: 0x0f80_a2be_fd3c_c807, keys: true };
+    assert_eq!(member.lease().lease_time_to_live(request).await.unwrap().into_inner().keys, ["leased"]);
+    auth(&member).auth_enable(with("", pb::AuthEnableRequest {})).await.unwrap();
+    for user in ["root", "alice"] {
+        log_in(&member, user).await;
+    }
+    member.kill();
+
+    assert_eq!(fingerprint(&member.member_dir().join("etcd")), original);
+    member.start_etcd(&[]);
+    assert_ne!(member.until_exit().await, Some(0));
+    assert!(member.log().contains("member/snap/db: is a directory"), "{}", member.log());
+}
+
+#[tokio::test]
+async fn a_restored_directory_with_a_separate_wal_is_converted_once_there_is_space() {
+    let dir = tempfile::tempdir().unwrap();
+    let mut source = Member::static_cluster(&dir.path().join("source"), 1).remove(0);
+    source.start_etcd(&[]);
+    source.put("key", "v").await;
+    let alarm = pb::AlarmRequest { action: 1, member_id: 0, alarm: pb::AlarmType::Nospace.into() };
+    let (snapshot, log) = (dir.path().join("snapshot"), dir.path().join("wal"));
+    let tool = |name: &str| Command::new(etcd_path().with_file_name(name));
+    source.maintenance().alarm(alarm).await.unwrap();
+    let endpoint = format!("--endpoints=127.0.0.1:{}", source.client);
+    assert!(tool("etcdctl").args([&endpoint, "snapshot", "save"]).arg(&snapshot).output().unwrap().status.success());
+
+    let flag = format!("--wal-dir={}", log.display());
+    let mut member = Member::with_flags(dir.path(), "default", std::slice::from_ref(&flag));
+    let disk = SmallDisk::mount(&member.data_dir(), 64);
+    let restored =
+        tool("etcdutl").args(["snapshot", "restore", &flag, "--data-dir"]).args([member.data_dir(), snapshot]).output();
+    assert!(restored.as_ref().unwrap().status.success(), "{restored:?}");
+    disk.fill(0);
+    assert_rejected(&mut member, "bytes of free space in").await;
+    disk.free();
+    member.start();
+    member.until(|state| state.leader_id != 0).await;
+    assert_eq!(member.count().await, (1, 2));
+    let alarms = member.maintenance().alarm(pb::AlarmRequest::default()).await.unwrap().into_inner().alarms;
+    assert_eq!(alarms, [pb::AlarmMember { member_id: 0, alarm: alarm.alarm }]);
+    assert!(log.join("etcd").is_dir() && member.member_dir().join("etcd/snap/db").is_file());
+}
