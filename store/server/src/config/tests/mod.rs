@@ -335,7 +335,7 @@ fn the_flags_of_kubeadms_manifest_are_accepted() {
 fn a_config_file_replaces_flags_and_variables() {
     let dir = tempfile::tempdir().unwrap();
     let path = dir.path().join("etcd.conf.yml").display().to_string();
-    let text = "name: m1\nlisten-client-urls: http://127.0.0.1:1\ngrpc-keepalive-interval: 1000000000\nproxy: 'off'\n";
+    let text = "name: m1\nlisten-client-urls: http://127.0.0.1:1\ngrpc-keepalive-interval: 1000000000\nretired: 'on'\n";
     std::fs::write(&path, text).unwrap();
     let mut by_flag = serve(&["--config-file", &path, "--name=ignored"], &[("ETCD_DATA_DIR", "ignored")]).unwrap();
     let names = vec!["--name".to_owned(), "ETCD_DATA_DIR".to_owned()];
@@ -346,7 +346,7 @@ fn a_config_file_replaces_flags_and_variables() {
         assert_eq!(config.keepalive.interval, Some(Duration::from_secs(1)));
         // With a config file, etcd does not require the advertised address.
         assert_eq!(config.advertise_client_urls, urls("http://localhost:2379"));
-        assert_eq!(config.warnings, [Warning::UnknownKey { key: "proxy".to_owned() }]);
+        assert_eq!(config.warnings, [Warning::UnknownKey { key: "retired".to_owned() }]);
     }
     std::fs::write(&path, "heartbeat-interval: often").unwrap();
     let error = serve(&["--config-file", &path], &[]).unwrap_err().to_string();
