@@ -78,6 +78,21 @@ async fn the_previous_version_is_accepted_only_while_a_downgrade_is_enabled() {
 }
 
 #[tokio::test]
+async fn a_downgrade_becomes_ready_although_writes_follow_it_immediately() {
+    let dir = tempfile::tempdir().unwrap();
+    let mut member = Member::static_cluster(dir.path(), 1).remove(0);
+    member.start();
+    member.put("k", "v").await;
+    let writes = async {
+        for _ in 0..200 {
+            member.put("k", "v").await;
+        }
+    };
+    tokio::join!(writes, downgrade(&member, DowngradeAction::Enable)).1.unwrap();
+    until_storage_version(&member, "3.6.0").await;
+}
+
+#[tokio::test]
 async fn authentication_prevents_a_downgrade() {
     let dir = tempfile::tempdir().unwrap();
     let mut member = Member::static_cluster(dir.path(), 1).remove(0).with_flag("--bcrypt-cost=4");

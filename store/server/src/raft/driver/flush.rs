@@ -72,28 +72,10 @@ impl Loop {
     /// that can be deleted.
     pub(super) fn flushed(&mut self, applied: Index) {
         let status = self.store.status_ref();
-        let unreadable = status.enabled_downgrade().map_or(0, |downgrade| downgrade.unreadable);
+        // The older version cannot read some entries, and their segment also has later ones. So none are kept until it is deleted.
+        let is_blocking = status.enabled_downgrade().is_some_and(|one| self.driver.log.begins_at() <= one.unreadable);
         let within_bytes = (applied + 1).saturating_sub(self.driver.log.first_within(CATCH_UP_BYTES_MAX));
-        let keep_entries = kept(self.driver.catch_up_entries.min(within_bytes), applied, unreadable);
+        let keep_entries = if is_blocking { 0 } else { self.driver.catch_up_entries.min(within_bytes) };
         self.events.push(Event::Flushed { applied, keep_entries });
-    }
-}
-
-/// How many applied entries stay in the log for members that were disconnected. During a downgrade those up to `unreadable` do not stay:
-/// the older version cannot read them.
-fn kept(catch_up_entries: u64, applied: Index, unreadable: Index) -> u64 {
-    catch_up_entries.min(applied.saturating_sub(unreadable))
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn a_downgrade_drops_entries_that_an_older_version_cannot_read_and_keeps_later_ones() {
-        assert_eq!(kept(5_000, 20_000, 0), 5_000);
-        assert_eq!(kept(5_000, 20_000, 20_000), 0);
-        assert_eq!(kept(5_000, 20_000, 19_000), 1_000);
-        assert_eq!(kept(5_000, 20_000, 20_001), 0, "it is applied, and not durable yet");
     }
 }
