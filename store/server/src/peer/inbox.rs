@@ -76,6 +76,8 @@ pub enum Input {
     LogFull(Option<LogShortage>),
     /// The WAL or the database failed, so the process exits.
     Failed(String),
+    /// A peer with this cluster's id has connected, but is not in the configuration.
+    UnknownPeer(quorate_core::log::MemberId),
     /// Queries the driver's state.
     Inspect(oneshot::Sender<Inspection>),
     /// Sweeps until all history compacted up to this revision is deleted. The sweep stops if the caller goes away.

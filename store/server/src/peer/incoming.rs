@@ -179,6 +179,12 @@ async fn accept_handshake(stream: Stream, tls: bool, local: &Arc<Local>) -> Resu
     let hello = handshake::receive(&mut stream).await?;
     let level = u32::try_from(local.feature_level.load(Ordering::Relaxed)).unwrap_or(u32::MAX);
     let decision = hello.check(local.cluster_id, local.member_id, level, &local.membership.load());
+    if decision.is_ok()
+        && hello.channel != handshake::Channel::Discover
+        && local.membership.load().get(hello.from).is_none()
+    {
+        local.inbox.push(super::inbox::Input::UnknownPeer(hello.from));
+    }
     let acceptance = Acceptance {
         protocol: local.protocol_max,
         boot: local.boot,

@@ -24,6 +24,12 @@ pub enum Fatal {
          directory"
     )]
     OtherDisk { refusal: String, member: MemberId },
+    #[error(
+        "member {peer:x} belongs to a cluster with the same ID, but this data directory never had another member. If this member was \
+         wiped, or its volume is not mounted, start it on its original directory, or remove it from that cluster and add it again. If \
+         the cluster was bootstrapped or restored on purpose, stop the old members first"
+    )]
+    UnknownPeer { peer: MemberId },
     /// A message from the thread that hit the error.
     #[error("{0}")]
     Told(String),

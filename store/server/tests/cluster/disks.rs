@@ -128,6 +128,25 @@ async fn a_write_survives_when_all_members_come_back_at_once_and_one_of_them_emp
     }
 }
 
+/// kubeadm's first member lists only itself in `--initial-cluster`.
+#[tokio::test]
+async fn a_wiped_first_member_exits_instead_of_serving_an_empty_cluster_with_the_same_id() {
+    let dir = tempfile::tempdir().unwrap();
+    let mut first = Member::static_cluster(dir.path(), 1).remove(0);
+    first.start();
+    first.put("k", "v").await;
+    let mut second = Member::existing(dir.path(), "second", &[&first]);
+    let add = pb::MemberAddRequest { peer_ur_ls: vec![second.peer_url()], is_learner: false };
+    first.cluster().member_add(add).await.unwrap();
+    second.start();
+    second.put("k", "w").await;
+    first.kill();
+    fs::remove_dir_all(first.data_dir()).unwrap();
+    first.start();
+    assert_eq!(first.until_exit().await, Some(1), "{}", first.log());
+    assert!(first.log().contains("never had another member"), "{}", first.log());
+}
+
 #[tokio::test]
 async fn a_lost_member_is_replaced_as_the_error_advises() {
     let dir = tempfile::tempdir().unwrap();

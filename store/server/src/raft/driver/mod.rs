@@ -250,6 +250,16 @@ impl Loop {
         }
     }
 
+    /// Whether this member's whole log shows that its cluster never had another member. A leader's log is complete.
+    fn has_always_been_alone(&self) -> bool {
+        let status = self.store.status();
+        let membership = self.store.membership();
+        status.is_leader()
+            && status.applied == self.driver.node.last_index()
+            && membership.members().count() == 1
+            && membership.removed().next().is_none()
+    }
+
     fn take(&mut self, input: Input) -> Result<(), Fatal> {
         match input {
             Input::Event(Event::Refused { mut proposals }) => {
@@ -266,6 +276,8 @@ impl Loop {
             Input::Flushed { applied } => self.flushed(applied),
             Input::LogFull(shortage) => self.log_full(shortage),
             Input::Failed(reason) => return Err(Fatal::Told(reason)),
+            Input::UnknownPeer(peer) if self.has_always_been_alone() => return Err(Fatal::UnknownPeer { peer }),
+            Input::UnknownPeer(_) => {}
             Input::Inspect(reply) => {
                 let store = &self.store;
                 let inspection = Inspection {
