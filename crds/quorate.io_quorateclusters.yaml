@@ -2340,6 +2340,44 @@ spec:
                 x-kubernetes-validations:
                 - message: 'replicas must be 1, 3, 5, 7 or 9: an even number adds no fault tolerance, and more members only slow down writes. To stop all pods, set hibernated: true'
                   rule: self in [1, 3, 5, 7, 9]
+              standby:
+                description: |-
+                  Makes a new cluster a standby of another one, until a QuorateOperation promotes it. A cluster that already has data becomes a standby
+                  only when that other cluster is promoted in its place. Changing it starts a rolling update.
+                properties:
+                  caSecret:
+                    description: Name of a Secret whose key ca.crt has the CAs of the source's certificates. Defaults to the image's CAs.
+                    maxLength: 253
+                    minLength: 1
+                    type: string
+                  certificateSecret:
+                    description: Name of a Secret whose keys tls.crt and tls.key have a client certificate for the source.
+                    maxLength: 253
+                    minLength: 1
+                    type: string
+                  endpoints:
+                    description: Client URLs of the source, an etcd or Quorate cluster, such as https://etcd-0.etcd:2379.
+                    items:
+                      maxLength: 270
+                      type: string
+                    maxItems: 9
+                    minItems: 1
+                    type: array
+                    x-kubernetes-validations:
+                    - message: standby.endpoints must be URLs with a scheme and a port, such as https://etcd-0.etcd:2379
+                      rule: self.all(one, one.matches('^https?://([A-Za-z0-9][-A-Za-z0-9.]*|\\[[0-9A-Fa-f:.]+\\]):([1-9][0-9]{0,3}|[1-5][0-9]{4}|6[0-4][0-9]{3}|65[0-4][0-9]{2}|655[0-2][0-9]|6553[0-5])$'))
+                  readOnly:
+                    default: false
+                    description: Rejects writes and lease calls instead of forwarding them to the source. Defaults to false.
+                    type: boolean
+                  userSecret:
+                    description: Name of a Secret whose keys username and password identify a user with the root role in the source.
+                    maxLength: 253
+                    minLength: 1
+                    type: string
+                required:
+                - endpoints
+                type: object
               storage:
                 description: Persistent volumes of the members.
                 properties:
@@ -2866,6 +2904,23 @@ spec:
                 default: ''
                 description: Label selector of the pods, for the scale subresource.
                 type: string
+              standby:
+                description: Replication from the source. Present only with spec.standby, or while the cluster is a standby.
+                properties:
+                  lagSeconds:
+                    description: Age of the newest replicated state of the source, rounded down to a power of two. 0 if it is less than 8 seconds.
+                    format: int64
+                    type: integer
+                  message:
+                    description: Why the source is not followed, or how the data differs from it.
+                    type: string
+                  phase:
+                    description: Seeding, Following, Promoting or Primary.
+                    type: string
+                required:
+                - lagSeconds
+                - phase
+                type: object
               storage:
                 description: Minimum volume sizes, and volume expansions in progress.
                 properties:
@@ -2927,6 +2982,10 @@ spec:
           rule: '!has(self.spec.storage.walStorage) || !has(oldSelf.spec.storage.walStorage) || self.spec.storage.walStorage.size == oldSelf.spec.storage.walStorage.size || !has(self.status) || !has(self.status.storage) || !has(self.status.storage.minWalCapacity) || quantity(string(self.spec.storage.walStorage.size)).compareTo(quantity(self.status.storage.minWalCapacity)) >= 0'
         - message: 'spec.pods.env sets a tracing flag that spec.observability.tracing also sets: remove the variable'
           rule: '!has(self.spec.observability) || !has(self.spec.observability.tracing) || !has(self.spec.pods) || !has(self.spec.pods.env) || self.spec.pods.env.all(one, !one.name.matches(''^(ETCD|QUORATE)_(ENABLE_DISTRIBUTED_TRACING|DISTRIBUTED_TRACING_(ADDRESS|INSTANCE_ID|SAMPLING_RATE))$''))'
+        - message: 'spec.standby cannot be removed while the cluster is a standby: promote it with a QuorateOperation first'
+          rule: has(self.spec.standby) || !has(oldSelf.spec.standby) || !has(self.status) || !has(self.status.standby) || self.status.standby.phase == 'Primary'
+        - message: 'spec.pods.env sets a standby flag, which conflicts with spec.standby: remove the variable'
+          rule: '!has(self.spec.standby) || !has(self.spec.pods) || !has(self.spec.pods.env) || self.spec.pods.env.all(one, !one.name.matches(''^(ETCD|QUORATE)_STANDBY_''))'
     served: true
     storage: true
     subresources:

@@ -94,6 +94,22 @@ spec:
                     minLength: 1
                     type: string
                 type: object
+              promote:
+                description: 'Promotes a standby cluster: fences its source, replicates the last revisions, and then accepts writes.'
+                properties:
+                  allowClients:
+                    default: false
+                    description: Promotes even if clients still read from the source. Defaults to false.
+                    type: boolean
+                  force:
+                    default: false
+                    description: Promotes without the source, which must be permanently stopped. Writes that were not replicated are lost. Defaults to false.
+                    type: boolean
+                  skipHashCheck:
+                    default: false
+                    description: Promotes without comparing HashKV with the source. Defaults to false.
+                    type: boolean
+                type: object
               recoverQuorum:
                 description: |-
                   Recovers from the permanent loss of a majority, by forming a new cluster from the survivor with the newest log. Acknowledged writes
@@ -245,8 +261,8 @@ spec:
         title: QuorateOperation
         type: object
         x-kubernetes-validations:
-        - message: spec must set exactly one of moveLeader, restart, replaceMember, defragment, compact, finalizeUpgrade, fence and recoverQuorum
-          rule: '[has(self.spec.moveLeader), has(self.spec.restart), has(self.spec.replaceMember), has(self.spec.defragment), has(self.spec.compact), has(self.spec.finalizeUpgrade), has(self.spec.fence), has(self.spec.recoverQuorum)].exists_one(one, one)'
+        - message: spec must set exactly one of moveLeader, restart, replaceMember, defragment, compact, finalizeUpgrade, fence, recoverQuorum and promote
+          rule: '[has(self.spec.moveLeader), has(self.spec.restart), has(self.spec.replaceMember), has(self.spec.defragment), has(self.spec.compact), has(self.spec.finalizeUpgrade), has(self.spec.fence), has(self.spec.recoverQuorum), has(self.spec.promote)].exists_one(one, one)'
         - message: 'spec cannot be changed after creation: create another QuorateOperation'
           rule: self.spec == oldSelf.spec
     selectableFields:

@@ -44,6 +44,7 @@ sections:
     AwaitQuorum: Waiting for a majority of the voters to respond. Bring their pods back, and keep their PVCs.
     AwaitResize: Waiting for a volume expansion. Some storage drivers require a pod restart.
     AwaitRestore: Waiting for the Job that restores `spec.bootstrap`.
+    AwaitSeeding: The standby is being seeded from its source, and serves no keys yet.
     AwaitSilence: Quorum recovery waits until the surviving member has had no leader for an election timeout.
     AwaitSoak: An updated member must serve for `spec.update.soakSeconds` before the rolling update continues.
     AwaitTemplate: Waiting for the StatefulSet controller to observe the pod template.
@@ -78,6 +79,7 @@ sections:
     MarkVolume: Annotating a PVC with the identity of its member.
     OwnOrder: Making the cluster the owner of a `QuorateOperation`.
     Promote: Promoting a learner to a voter.
+    PromoteStandby: Starting the promotion of a standby cluster.
     ProposeTemplate: Validating and recording a new pod template revision.
     RaiseFeatureLevel: Finalizing an upgrade, which enables the features of the new version.
     Recover: Starting a new cluster from the data of one surviving member.
@@ -299,6 +301,7 @@ sections:
     NoSuchRevision: "`Failed`. The revision to compact is below 1 or above the current revision."
     NobodyLeft: "`Failed`. No member with intact data is left to recover from. Restore a backup."
     NotConfirmed: "`Failed`. `recoverQuorum` omits a voter that has lost its volume. List every lost member."
+    NotPromoted: "`Failed`. The cluster is not a standby, or its promotion was aborted for the reason in the message."
     NotSupported: "`Failed`. A member's version does not support the operation. Raise the cluster's `spec.version`."
     Paused: "`Waiting`. Reconciliation of the cluster is paused."
     QuorumAtRisk: "`Failed`. The operation would endanger the quorum or the data, or no suitable member can lead. Repair the other members first."
@@ -409,6 +412,7 @@ sections:
     PodForceDeleted: The operator force-deleted a pod that was stuck terminating and was not a member.
     PodInService: A pod was added to the client Service.
     PodOutOfService: A pod was removed from the client Service.
+    Promoting: The promotion of a standby cluster started.
     QuorumLost: "`Warning`. `QuorumLost` became `True`."
     QuorumRecovered: "`Warning`. One member continues under a new cluster ID. Writes that this member had not received are lost."
     Ready: "`Ready` became `True`."

@@ -281,6 +281,22 @@ spec:
         summary: A member is lagging.
         description: 'Cluster {{ with $labels.namespace }}{{ . }}/{{ end }}{{ $labels.cluster }}: {{ $labels.instance }} has not applied {{ $value | humanize }} entries that were committed at least two minutes ago.'
         runbook_url: https://github.com/quorate/quorate/blob/main/docs/monitoring.md#quoratememberlags
+    - alert: QuorateStandbyLags
+      expr: min by (namespace, cluster) (quorate_standby_lag_seconds{job="quorate"}) > 30
+      for: 5m
+      labels: {severity: warning}
+      annotations:
+        summary: A standby is behind its source.
+        description: 'Cluster {{ with $labels.namespace }}{{ . }}/{{ end }}{{ $labels.cluster }}: the standby is {{ $value | humanizeDuration }} behind its source, or cannot reach it.'
+        runbook_url: https://github.com/quorate/quorate/blob/main/docs/monitoring.md#quoratestandbylags
+    - alert: QuorateStandbyDiffers
+      expr: max by (namespace, cluster) (quorate_standby_mismatch{job="quorate"}) == 1
+      for: 0m
+      labels: {severity: critical}
+      annotations:
+        summary: A standby differs from its source.
+        description: 'Cluster {{ with $labels.namespace }}{{ . }}/{{ end }}{{ $labels.cluster }}: the hashes of the standby and its source differ, or the source has lost data.'
+        runbook_url: https://github.com/quorate/quorate/blob/main/docs/monitoring.md#quoratestandbydiffers
     - alert: QuorateMemberInAnotherCluster
       expr: |-
         count by (namespace, cluster) (

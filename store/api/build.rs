@@ -6,7 +6,7 @@ use std::path::PathBuf;
 
 use prost::Message;
 
-const PROTOS: [&str; 19] = [
+const PROTOS: [&str; 20] = [
     "mvccpb/kv.proto",
     "authpb/auth.proto",
     "membershippb/membership.proto",
@@ -24,6 +24,7 @@ const PROTOS: [&str; 19] = [
     "quorate/v1/admin.proto",
     "quorate/v1/backup.proto",
     "quorate/v1/recovery.proto",
+    "quorate/v1/standby.proto",
     "grpc/health/v1/health.proto",
     "opentelemetry/trace.proto",
 ];

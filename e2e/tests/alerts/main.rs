@@ -11,6 +11,7 @@ mod identity;
 mod member;
 mod quorum;
 mod space;
+mod standby;
 
 use quorate_e2e::crash::workspace::Workspace;
 use quorate_fixtures::prometheus::{Prometheus, files};

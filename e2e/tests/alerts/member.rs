@@ -4,6 +4,7 @@ use std::path::PathBuf;
 use std::process::Command;
 use std::time::{Duration, Instant};
 
+use quorate_api::admin::standby_client::StandbyClient;
 use quorate_api::etcdserverpb::kv_client::KvClient;
 use quorate_api::etcdserverpb::maintenance_client::MaintenanceClient;
 use quorate_api::etcdserverpb::{CompactionRequest, PutRequest};
@@ -84,6 +85,10 @@ impl Member {
 
     pub fn kv(&self) -> KvClient<Channel> {
         KvClient::new(self.channel.clone())
+    }
+
+    pub fn standby(&self) -> StandbyClient<Channel> {
+        StandbyClient::new(self.channel.clone())
     }
 
     pub fn maintenance(&self) -> MaintenanceClient<Channel> {

@@ -7,6 +7,7 @@
 #![allow(clippy::unwrap_used)] // clippy's allow-unwrap-in-tests does not reach files in tests/
 
 mod conversion;
+mod promotion;
 mod recovery;
 mod server;
 

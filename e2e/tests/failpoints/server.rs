@@ -5,6 +5,7 @@ use std::process::Command;
 use std::time::{Duration, Instant};
 
 use quorate_api::admin::admin_client::AdminClient;
+use quorate_api::admin::standby_client::StandbyClient;
 use quorate_api::admin::{MemberStateRequest, MemberStateResponse};
 use quorate_api::etcdserverpb::cluster_client::ClusterClient;
 use quorate_api::etcdserverpb::kv_client::KvClient;
@@ -62,6 +63,7 @@ pub struct Server {
     /// As `--initial-cluster` takes it; a joiner names the first member too.
     initial_cluster: String,
     joins: bool,
+    flags: Vec<String>,
     process: Option<Process>,
     channel: Channel,
     point: String,
@@ -86,11 +88,18 @@ impl Server {
             address,
             initial_cluster,
             joins: first.is_some(),
+            flags: Vec::new(),
             process: None,
             channel,
             point: String::new(),
             starts: 0,
         }
+    }
+
+    /// Makes it a standby of `source`.
+    pub fn following(mut self, source: &Server) -> Server {
+        self.flags.push(format!("--standby-source={}", source.address.client_url));
+        self
     }
 
     /// Starts it with these points (as the variable FAILPOINTS takes them; none when empty).
@@ -113,6 +122,7 @@ impl Server {
             .arg("--wal-keep-bytes=1")
             // The fixture of `conversion` has a v2 key.
             .arg("--v2-deprecation=write-only-drop-data")
+            .args(&self.flags)
             .env("FAILPOINTS", points);
         self.process = Some(Process::start(&self.address.name, command, &self.log).unwrap());
         self.point = points.to_owned();
@@ -145,6 +155,10 @@ impl Server {
 
     pub fn cluster(&self) -> ClusterClient<Channel> {
         ClusterClient::new(self.channel.clone())
+    }
+
+    pub fn standby(&self) -> StandbyClient<Channel> {
+        StandbyClient::new(self.channel.clone())
     }
 
     pub fn admin(&self) -> AdminClient<Channel> {

@@ -1,5 +1,5 @@
-//! Runs each code block of `docs/migration.md` verbatim, migrating from a server with data to another one, which must
-//! then hold the same data.
+//! Runs each code block of `docs/migration.md` and `docs/standby.md` verbatim, migrating from a server with data to another one, which
+//! must then hold the same data.
 #![allow(clippy::unwrap_used)] // clippy's allow-unwrap-in-tests does not reach files in tests/
 
 use std::fs;
@@ -22,7 +22,7 @@ fn block(section: &str) -> Option<(&str, &str)> {
 }
 
 /// Runs a block in a dedicated directory and network. Returns the failure, if any.
-fn follow(commands: &str) -> Result<(), String> {
+fn follow(script: &str, commands: &str) -> Result<(), String> {
     let dir = tempfile::tempdir().unwrap();
     let bin = dir.path().join("bin");
     fs::create_dir(&bin).unwrap();
@@ -34,7 +34,7 @@ fn follow(commands: &str) -> Result<(), String> {
         symlink(built, bin.join(tool)).unwrap();
     }
     fs::write(dir.path().join("commands"), commands).unwrap();
-    let script = Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/migration/follow.sh");
+    let script = Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/migration").join(script);
     let mut command = Command::new("unshare");
     command.args(["--net", "--pid", "--fork", "--kill-child", "--mount-proc", "timeout", SECONDS_MAX, "bash"]);
     let path = format!("{}:{}", bin.display(), std::env::var("PATH").unwrap());
@@ -48,12 +48,22 @@ fn follow(commands: &str) -> Result<(), String> {
 
 #[test]
 fn every_block_of_the_page_moves_everything() {
-    let page = fs::read_to_string(Path::new(env!("CARGO_MANIFEST_DIR")).join("../docs/migration.md")).unwrap();
+    follow_page("migration.md", "follow.sh", 7);
+}
+
+#[test]
+fn a_live_migration_leaves_the_standby_as_the_only_primary() {
+    follow_page("standby.md", "standby.sh", 1);
+}
+
+fn follow_page(name: &str, script: &str, count: usize) {
+    let page = fs::read_to_string(Path::new(env!("CARGO_MANIFEST_DIR")).join("../docs").join(name)).unwrap();
     let blocks: Vec<_> = page.split("\n## ").skip(1).filter_map(block).collect();
-    assert_eq!(blocks.len(), 7, "{blocks:?}");
+    assert_eq!(blocks.len(), count, "{blocks:?}");
     // They mostly wait for servers to start and to stop, so all are followed at the same time.
     let wrong: Vec<String> = std::thread::scope(|scope| {
-        let following = blocks.iter().map(|(heading, commands)| (heading, scope.spawn(move || follow(commands))));
+        let following =
+            blocks.iter().map(|(heading, commands)| (heading, scope.spawn(move || follow(script, commands))));
         let following: Vec<_> = following.collect();
         let ended = following.into_iter().map(|(heading, block)| (heading, block.join().unwrap()));
         ended.filter_map(|(heading, followed)| Some(format!("{heading}: {}", followed.err()?))).collect()

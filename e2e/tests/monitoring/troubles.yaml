@@ -91,6 +91,9 @@ tests:
   - {series: 'quorate_rocksdb_live_file_bytes{job="quorate", cluster="loose", instance="a"}', values: 500000000x360}
   - {series: 'etcd_debugging_server_alarms{job="quorate", cluster="no-space", instance="a", server_id="1", alarm_type="NOSPACE"}', values: 1x360}
   - {series: 'etcd_debugging_server_alarms{job="quorate", cluster="corrupt", instance="a", server_id="1", alarm_type="CORRUPT"}', values: 1x360}
+  - {series: 'quorate_standby_lag_seconds{job="quorate", cluster="well", instance="a"}', values: 1x360}
+  - {series: 'quorate_standby_lag_seconds{job="quorate", cluster="cut-off", instance="a"}', values: 0+60x360}
+  - {series: 'quorate_standby_mismatch{job="quorate", cluster="diverged", instance="a"}', values: 1x360}
   - {series: 'quorate_disk_size_bytes{job="quorate", cluster="nearly-full", instance="a", disk="wal"}', values: 1000x360}
   - {series: 'quorate_disk_available_bytes{job="quorate", cluster="nearly-full", instance="a", disk="wal"}', values: 50x360}
   - {series: 'quorate_disk_full{job="quorate", cluster="full", instance="a"}', values: 1x360}
@@ -166,6 +169,8 @@ tests:
     - {labels: '{alertname="QuorateDiskFullSoon", cluster="nearly-full", job="quorate"}', value: 1}
     - {labels: '{alertname="QuorateDiskFull", cluster="full", job="quorate"}', value: 1}
     - {labels: '{alertname="QuorateMemberLags", cluster="lagging", job="quorate"}', value: 1}
+    - {labels: '{alertname="QuorateStandbyLags", cluster="cut-off"}', value: 1}
+    - {labels: '{alertname="QuorateStandbyDiffers", cluster="diverged"}', value: 1}
     - {labels: '{alertname="QuorateMemberInAnotherCluster", cluster="mixed"}', value: 1}
     - {labels: '{alertname="QuorateCertificateEndsSoon", cluster="old", job="quorate"}', value: 1}
     - {labels: '{alertname="QuorateProtectionReduced", name="reduced"}', value: 1}

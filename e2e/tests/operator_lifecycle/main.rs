@@ -29,6 +29,7 @@ mod requests;
 mod schema;
 mod serving;
 mod spellings;
+mod standby;
 mod trial;
 mod tuning;
 mod uninstalled;
@@ -121,6 +122,7 @@ async fn scenarios() -> ExitCode {
             .run("a_cluster_goes_on_after_a_majority_is_lost_for_ever", recovery::lost_majority(&world).boxed_local())
             .await;
         runner.run("rebound_volumes_bring_back_a_majority", recovery::rebound_volumes(&world).boxed_local()).await;
+        runner.run("a_standby_is_promoted_under_load", standby::promoted(&world).boxed_local()).await;
         runner.run("a_cluster_restored_from_copies_is_adopted", recovery::restored_copies(&world).boxed_local()).await;
         runner
             .run("a_namespace_that_lost_everything_comes_back_from_a_bucket", backups::lost(&world).boxed_local())

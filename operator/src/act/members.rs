@@ -87,6 +87,7 @@ async fn perform(context: &Context<'_>, member: &mut Member, action: &Action) ->
         Action::SetLimits { generation, limits, .. } => member.set_limits(*generation, *limits).await,
         Action::Defragment { .. } => member.defragment().await,
         Action::Compact { revision } => member.compact(*revision).await,
+        Action::PromoteStandby { attempt, options } => member.start_promotion(*attempt, *options).await,
         Action::Disarm { member: of } => member.disarm(*of).await,
         Action::RaiseFeatureLevel { level } => member.raise_feature_level(*level).await,
         other => unreachable!("{} is not an action on a member; `act` sends only those here", other.name()),

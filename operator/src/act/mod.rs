@@ -170,6 +170,7 @@ pub async fn act(context: &Context<'_>, action: &Action) -> Result<(), Error> {
         | Action::SetLimits { .. }
         | Action::Defragment { .. }
         | Action::Compact { .. }
+        | Action::PromoteStandby { .. }
         | Action::Disarm { .. }
         | Action::RaiseFeatureLevel { .. } => members::call(context, action).await,
     }

@@ -96,6 +96,7 @@ fn target(desired: &Desired, action: &Action) -> Option<String> {
         | Action::HandOver { to: id }
         | Action::Disarm { member: id } => format!("member {id}"),
         Action::Compact { revision } => format!("revision {revision}"),
+        Action::PromoteStandby { attempt, .. } => format!("attempt {attempt}"),
         Action::RaiseFeatureLevel { level } => format!("feature level {level}"),
         Action::SetServing { pod: name, .. }
         | Action::OwnOrder { name, .. }

@@ -16,6 +16,7 @@ use super::pods::{PodsSpec, QuantityText};
 use super::raft::RaftSpec;
 use super::repair::RepairSpec;
 use super::spelling;
+use super::standby::StandbySpec;
 use super::status::QuorateClusterStatus;
 use super::storage::StorageSpec;
 use super::tls::TlsSpec;
@@ -63,7 +64,11 @@ use super::update::UpdateSpec;
         .message("spec.storage.walStorage.size cannot be less than status.storage.minWalCapacity, the capacity already \
             provisioned: volumes cannot shrink"),
     validation = Rule::new("!has(self.spec.observability) || !has(self.spec.observability.tracing) || !has(self.spec.pods) || !has(self.spec.pods.env) || self.spec.pods.env.all(one, !one.name.matches('^(ETCD|QUORATE)_(ENABLE_DISTRIBUTED_TRACING|DISTRIBUTED_TRACING_(ADDRESS|INSTANCE_ID|SAMPLING_RATE))$'))")
-        .message("spec.pods.env sets a tracing flag that spec.observability.tracing also sets: remove the variable")
+        .message("spec.pods.env sets a tracing flag that spec.observability.tracing also sets: remove the variable"),
+    validation = Rule::new("has(self.spec.standby) || !has(oldSelf.spec.standby) || !has(self.status) || !has(self.status.standby) || self.status.standby.phase == 'Primary'")
+        .message("spec.standby cannot be removed while the cluster is a standby: promote it with a QuorateOperation first"),
+    validation = Rule::new("!has(self.spec.standby) || !has(self.spec.pods) || !has(self.spec.pods.env) || self.spec.pods.env.all(one, !one.name.matches('^(ETCD|QUORATE)_STANDBY_'))")
+        .message("spec.pods.env sets a standby flag, which conflicts with spec.standby: remove the variable")
 )]
 #[serde(rename_all = "camelCase")]
 pub struct QuorateClusterSpec {
@@ -122,6 +127,11 @@ pub struct QuorateClusterSpec {
     /// Defragmentation, history compaction and maintenance windows.
     #[serde(default)]
     pub maintenance: MaintenanceSpec,
+
+    /// Makes a new cluster a standby of another one, until a QuorateOperation promotes it. A cluster that already has data becomes a standby
+    /// only when that other cluster is promoted in its place. Changing it starts a rolling update.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub standby: Option<StandbySpec>,
 
     /// Tracing of the members. Disabled by default.
     #[serde(default, skip_serializing_if = "Option::is_none")]

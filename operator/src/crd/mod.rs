@@ -19,6 +19,7 @@ pub mod repair;
 pub mod schedule;
 pub mod schema;
 mod spelling;
+pub mod standby;
 pub mod status;
 pub mod storage;
 pub mod stored;

@@ -30,9 +30,13 @@ pub struct TracingSpec {
     pub sampling_rate_per_million: i64,
 }
 
+/// A pattern for CEL's `matches`.
+pub(super) const HOST_AND_PORT: &str = concat!(
+    r"([A-Za-z0-9][-A-Za-z0-9.]*|\\[[0-9A-Fa-f:.]+\\])",
+    ":([1-9][0-9]{0,3}|[1-5][0-9]{4}|6[0-4][0-9]{3}|65[0-4][0-9]{2}|655[0-2][0-9]|6553[0-5])"
+);
+
 fn address_rules() -> serde_json::Value {
-    let host = r"([A-Za-z0-9][-A-Za-z0-9.]*|\\[[0-9A-Fa-f:.]+\\])";
-    let port = "([1-9][0-9]{0,3}|[1-5][0-9]{4}|6[0-4][0-9]{3}|65[0-4][0-9]{2}|655[0-2][0-9]|6553[0-5])";
     let message = "observability.tracing.address must be host:port with a port from 1 to 65535 and no scheme, such as otel-collector.monitoring:4317";
-    rules(&[(format!("self.matches('^{host}:{port}$')").as_str(), message)])
+    rules(&[(format!("self.matches('^{HOST_AND_PORT}$')").as_str(), message)])
 }

@@ -6,6 +6,7 @@ use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 use super::cel::rules;
+use super::standby::Promote;
 
 /// The target cluster, and exactly one action. Immutable.
 #[derive(CustomResource, KubeSchema, Serialize, Deserialize, Clone, Debug, PartialEq)]
@@ -25,8 +26,8 @@ use super::cel::rules;
     printcolumn(name = "Phase", type_ = "string", json_path = ".status.phase"),
     printcolumn(name = "Message", type_ = "string", json_path = ".status.message"),
     printcolumn(name = "Age", type_ = "date", json_path = ".metadata.creationTimestamp"),
-    validation = Rule::new("[has(self.spec.moveLeader), has(self.spec.restart), has(self.spec.replaceMember), has(self.spec.defragment), has(self.spec.compact), has(self.spec.finalizeUpgrade), has(self.spec.fence), has(self.spec.recoverQuorum)].exists_one(one, one)")
-        .message("spec must set exactly one of moveLeader, restart, replaceMember, defragment, compact, finalizeUpgrade, fence and recoverQuorum"),
+    validation = Rule::new("[has(self.spec.moveLeader), has(self.spec.restart), has(self.spec.replaceMember), has(self.spec.defragment), has(self.spec.compact), has(self.spec.finalizeUpgrade), has(self.spec.fence), has(self.spec.recoverQuorum), has(self.spec.promote)].exists_one(one, one)")
+        .message("spec must set exactly one of moveLeader, restart, replaceMember, defragment, compact, finalizeUpgrade, fence, recoverQuorum and promote"),
     validation = Rule::new("self.spec == oldSelf.spec")
         .message("spec cannot be changed after creation: create another QuorateOperation")
 )]
@@ -69,6 +70,10 @@ pub struct QuorateOperationSpec {
     /// that no survivor received are lost.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub recover_quorum: Option<RecoverQuorum>,
+
+    /// Promotes a standby cluster: fences its source, replicates the last revisions, and then accepts writes.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub promote: Option<Promote>,
 
     /// Seconds after which a finished QuorateOperation is deleted. Do not set this with GitOps tools, which would recreate and rerun the
     /// operation. By default, it is kept until the cluster is deleted.

@@ -4,6 +4,8 @@ use k8s_openapi::apimachinery::pkg::apis::meta::v1::{Condition, Time};
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
+use super::standby::StandbyStatus;
+
 /// Observed state of the cluster.
 #[derive(JsonSchema, Serialize, Deserialize, Clone, Debug, PartialEq, Default)]
 #[serde(rename_all = "camelCase", default)]
@@ -64,6 +66,9 @@ pub struct QuorateClusterStatus {
     /// Lag of continuous backup: the writes that would be lost if all volumes were lost now.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub continuous_backup: Option<ContinuousBackupStatus>,
+    /// Replication from the source. Present only with spec.standby, or while the cluster is a standby.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub standby: Option<StandbyStatus>,
     /// Status of each member.
     #[schemars(extend("x-kubernetes-list-type" = "map", "x-kubernetes-list-map-keys" = ["name"]))]
     pub members: Vec<MemberStatus>,

@@ -7,6 +7,7 @@ mod invalid;
 mod maintenance;
 pub mod restore;
 mod schedule;
+mod standby;
 mod times;
 mod traces;
 pub mod version;
@@ -24,6 +25,7 @@ use crate::crd::bootstrap::BootstrapSpec;
 use crate::crd::id::{Id, InvalidId};
 use crate::crd::pods::is_reserved;
 use crate::crd::quantity;
+use crate::crd::standby::StandbySpec;
 use crate::crd::{
     ANNOTATION_ADOPT, ANNOTATION_PAUSED, ANNOTATION_PLAINTEXT_PEERS, Finalize, ImageSpec, PodsSpec, QuorateCluster,
     RaftProfile, RaftSpec, TlsMode, TracingSpec, UpdateStrategy, VolumePolicy,
@@ -113,6 +115,8 @@ pub struct Template {
     pub pre_vote: bool,
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub tracing: Option<TracingSpec>,
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub standby: Option<StandbySpec>,
     /// Initial values for an empty data directory. Later changes are pushed to running members.
     pub timers: Timers,
     pub limits: Limits,
@@ -122,10 +126,10 @@ impl Template {
     /// Whether both templates yield equivalent pods. Timers and limits are ignored: they only initialize an empty data
     /// directory, and running members get new values without a restart.
     pub fn is_alike(&self, other: &Self) -> bool {
-        let Self { version, image, pods, snapshot_entries, pre_vote, tracing, timers: _, limits: _ } = self;
+        let Self { version, image, pods, snapshot_entries, pre_vote, tracing, standby, timers: _, limits: _ } = self;
         (version, image, pods) == (&other.version, &other.image, &other.pods)
             && (*snapshot_entries, *pre_vote) == (other.snapshot_entries, other.pre_vote)
-            && *tracing == other.tracing
+            && (tracing, standby) == (&other.tracing, &other.standby)
     }
 
     /// Whether both templates have the same scheduling constraints.
@@ -141,10 +145,11 @@ impl Template {
 
     /// A hash that is equal for equivalent templates, within one operator release.
     pub fn fingerprint(&self) -> String {
-        let Self { version, image, pods, snapshot_entries, pre_vote, tracing, timers: _, limits: _ } = self;
+        let Self { version, image, pods, snapshot_entries, pre_vote, tracing, standby, timers: _, limits: _ } = self;
         let mut inputs = vec![json!(version), json!(image), json!(pods), json!(snapshot_entries), json!(pre_vote)];
-        // Without tracing, the hash is that of earlier releases.
+        // Without these, the hash is that of earlier releases.
         inputs.extend(tracing.as_ref().map(|tracing| json!(tracing)));
+        inputs.extend(standby.as_ref().map(|standby| json!(standby)));
         hash(&inputs.into())
     }
 }
@@ -234,6 +239,10 @@ pub enum Error {
          otel-collector.monitoring:4317"
     )]
     CollectorAddress { address: String },
+    #[error(
+        "spec.standby.endpoints contains {url:?}: use a URL with a scheme and a port, such as https://etcd-0.etcd:2379"
+    )]
+    StandbyEndpoint { url: String },
 }
 
 impl Desired {
@@ -293,6 +302,7 @@ impl Desired {
                 snapshot_entries: spec.raft.snapshot_entries,
                 pre_vote: spec.raft.pre_vote,
                 tracing: traces::parse(spec)?,
+                standby: standby::parse(spec)?,
                 timers,
                 limits,
             },

@@ -20,10 +20,11 @@ use tonic::{Request, Status};
 
 use crate::crd::id::Id;
 use crate::crd::raft::Timers;
+use crate::crd::standby::Promote;
 use crate::desired::Limits;
 use crate::observed::{
     Bundles, Configuration, ConfiguredMember, Defragmentation, EndedDefragmentation, MemberPhase, MemberState,
-    Progress, Role,
+    Progress, Role, Standby, StandbyPhase,
 };
 use crate::plan::MembershipChange;
 use crate::tls::Pair;
@@ -268,6 +269,15 @@ impl Member {
         Ok(())
     }
 
+    /// Starts this attempt to promote a standby.
+    pub(crate) async fn start_promotion(&mut self, number: u32, options: Promote) -> Result<(), Error> {
+        let Promote { force, allow_clients, skip_hash_check } = options;
+        let request = Some(proto::PromoteRequest { force, allow_clients, skip_hash_check });
+        let attempt = proto::Attempt { number, request, ..Default::default() };
+        self.client.start_promotion(timed(attempt, CHANGE_TIMEOUT)).await?;
+        Ok(())
+    }
+
     /// Disarms a member's NOSPACE alarm.
     pub async fn disarm(&mut self, member: Id) -> Result<(), Error> {
         self.client.disarm(timed(proto::DisarmRequest { member_id: member.0 }, CHANGE_TIMEOUT)).await?;
@@ -352,6 +362,7 @@ fn member_state(mut state: proto::MemberStateResponse) -> MemberState {
         log_end: (state.log_term, state.log_index),
         fence_generation: state.fence_generation,
         fenced: state.fenced,
+        standby: standby(state.standby.clone().unwrap_or_default(), state.standby_lag_seconds),
         committed_index: state.committed_index,
         applied_index: state.applied_index,
         lag_entries: state.lag_entries,
@@ -413,6 +424,23 @@ fn phase(phase: proto::Phase) -> MemberPhase {
         proto::Phase::Removed => MemberPhase::Removed,
         proto::Phase::Refused => MemberPhase::Refused,
         proto::Phase::Fenced => MemberPhase::Fenced,
+    }
+}
+
+fn standby(state: proto::StandbyState, lag_seconds: u64) -> Standby {
+    use proto::standby_state::Phase;
+    Standby {
+        phase: match state.phase() {
+            Phase::Primary => StandbyPhase::Primary,
+            Phase::Seeding => StandbyPhase::Seeding,
+            Phase::Following => StandbyPhase::Following,
+            Phase::Checking | Phase::Fencing => StandbyPhase::Promoting,
+        },
+        attempt: state.attempt,
+        failure: state.failure,
+        promoted_at: state.promotion.map(|promotion| promotion.revision),
+        problem: if state.mismatch.is_empty() { state.problem } else { state.mismatch },
+        lag_seconds,
     }
 }
 

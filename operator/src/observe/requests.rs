@@ -81,6 +81,7 @@ fn task(spec: QuorateOperationSpec) -> Option<Task> {
         spec.finalize_upgrade.map(|one| Task::Finalize { version: one.version }),
         spec.fence.map(|one| Task::Fence { member: one.member }),
         spec.recover_quorum.and_then(|one| recovered(one.lost.into_iter().map(lost).collect())),
+        spec.promote.map(Task::Promote),
     ];
     tasks.into_iter().flatten().next()
 }

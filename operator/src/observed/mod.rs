@@ -5,6 +5,7 @@
 mod backups;
 mod child;
 pub(crate) mod report;
+mod standby;
 
 use std::collections::BTreeMap;
 
@@ -13,6 +14,7 @@ use jiff::{SignedDuration, Timestamp};
 use crate::crd::id::Id;
 use crate::crd::operation::OperationPhase;
 use crate::crd::raft::Timers;
+use crate::crd::standby::Promote;
 use crate::desired::claim::Claim;
 use crate::desired::{Limits, quantity_bytes};
 use crate::record::{BoundVolumes, Record};
@@ -24,6 +26,7 @@ pub use backups::{
 };
 pub use child::{Child, Drift};
 pub use report::{Failure, Inventory, Restored, failure};
+pub use standby::{Standby, StandbyPhase};
 
 /// Bytes in a mebibyte.
 pub const MEBIBYTE: i64 = 1 << 20;
@@ -336,6 +339,7 @@ pub enum Task {
     Finalize { version: String },
     Fence { member: String },
     RecoverQuorum { lost: Vec<LostMember> },
+    Promote(Promote),
 }
 
 /// A member that an administrator has declared permanently lost.
@@ -434,6 +438,7 @@ pub struct MemberState {
     pub log_disk_full: bool,
     /// Whether the full disk keeps it from following the leader while the others continue.
     pub left_behind: bool,
+    pub standby: Standby,
     /// Why the member rejects its data directory.
     pub refusal: String,
     /// The leader's replication progress for the other members; empty on followers.

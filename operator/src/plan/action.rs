@@ -215,6 +215,11 @@ pub enum Action {
     Compact {
         revision: i64,
     },
+    /// Starts this attempt to promote a standby; has no effect if it was already started.
+    PromoteStandby {
+        attempt: u32,
+        options: crate::crd::standby::Promote,
+    },
     /// Disarms the alarm NOSPACE of this member.
     Disarm {
         member: Id,
@@ -362,6 +367,7 @@ impl Action {
             Self::SetLimits { .. } => ActionReason::SetLimits,
             Self::Defragment { .. } => ActionReason::Defragment,
             Self::Compact { .. } => ActionReason::Compact,
+            Self::PromoteStandby { .. } => ActionReason::PromoteStandby,
             Self::Disarm { .. } => ActionReason::Disarm,
             Self::RaiseFeatureLevel { .. } => ActionReason::RaiseFeatureLevel,
             Self::SetServing { .. } => ActionReason::SetServing,

@@ -176,3 +176,8 @@ fn disk_is_lost(observed: &Observed, record: &Record, ordinal: u32, id: Id) -> b
 pub(super) fn vacancies(context: Context<'_>) -> impl Iterator<Item = u32> {
     (0..context.desired.replicas).filter(move |ordinal| !context.facts.voters.contains_key(ordinal))
 }
+
+/// The standby state that the leader reports.
+pub(super) fn standby(observed: &Observed) -> Option<&crate::observed::Standby> {
+    answered(observed).find(|(_, state)| state.leads()).map(|(_, state)| &state.standby)
+}

@@ -236,6 +236,7 @@ pub fn state(desired: &Desired, ordinal: u32, count: u32) -> MemberState {
         disk_full: false,
         log_disk_full: false,
         left_behind: false,
+        standby: Default::default(),
         refusal: String::new(),
         progress: if ordinal == 0 { (1..count).map(progress).collect() } else { Vec::new() },
         configuration: None,

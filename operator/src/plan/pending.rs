@@ -1,11 +1,24 @@
-//! Reports the wait of a stuck operation (`stuck`) in a lane of its own, so that it blocks no other operation.
+//! Reports the waits for a stuck operation (`stuck`) and for a standby's data in a lane of their own, so that they block no other
+//! operation.
+
+use crate::observed::StandbyPhase;
+use crate::reason::WaitReason;
 
 use super::stuck::hangs;
-use super::{Context, Step, join, remove};
+use super::{Context, Step, facts, join, remove};
+
+pub(super) fn next(context: Context<'_>) -> Option<Step> {
+    stuck_operation(context).or_else(|| seeding(context))
+}
+
+fn seeding(context: Context<'_>) -> Option<Step> {
+    facts::standby(context.observed).filter(|standby| standby.phase == StandbyPhase::Seeding)?;
+    Some(Step::wait(WaitReason::AwaitSeeding, "the standby is being seeded from its source; see status.standby"))
+}
 
 /// Reports what the current operation waits for. Its actions run in its original lane, where more urgent operations
 /// come first.
-pub(super) fn next(context: Context<'_>) -> Option<Step> {
+fn stuck_operation(context: Context<'_>) -> Option<Step> {
     let operation = context.observed.record.record()?.operation.as_ref()?;
     let step = hangs(context, operation).then(|| join::go_on(context).or_else(|| remove::go_on(context))).flatten();
     step.filter(|step| matches!(step, Step::Wait { .. }))

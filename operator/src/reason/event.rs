@@ -46,6 +46,7 @@ reasons! {
         PodForceDeleted,
         PodInService,
         PodOutOfService,
+        Promoting,
         QuorumLost,
         QuorumRecovered,
         Ready,

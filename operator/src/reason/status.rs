@@ -85,6 +85,7 @@ reasons! {
         NoSuchRevision,
         NobodyLeft,
         NotConfirmed,
+        NotPromoted,
         NotSupported,
         Paused,
         QuorumAtRisk,

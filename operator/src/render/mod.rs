@@ -6,6 +6,7 @@ mod compare;
 pub mod job;
 mod lenient;
 mod service;
+mod standby;
 mod statefulset;
 
 use serde_json::{Value, json};

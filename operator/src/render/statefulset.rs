@@ -174,6 +174,9 @@ fn pod(desired: &Desired, template: &Template) -> Value {
         "containers": [container(desired, template)],
         "volumes": volumes(desired),
     });
+    if let Some(standby) = &template.standby {
+        super::standby::add(&mut spec, standby);
+    }
     let optional = [
         ("nodeSelector", (!pods.node_selector.is_empty()).then(|| json!(pods.node_selector))),
         ("affinity", affinity(desired, pods)),

@@ -137,6 +137,9 @@ pub fn of_action(desired: &Desired, record: &ObservedRecord, action: &Action, wh
             let note = format!("the history before revision {revision} was compacted: {why}");
             normal(EventReason::HistoryCompacted, revision.to_string(), note)
         }
+        Action::PromoteStandby { attempt, .. } => {
+            normal(EventReason::Promoting, attempt.to_string(), format!("promoting the standby: {why}"))
+        }
         Action::Disarm { member } => normal(EventReason::AlarmDisarmed, *member, why.to_owned()),
         Action::RaiseFeatureLevel { level } => {
             let note = format!("all features of the members' version are now enabled (feature level {level}): {why}");

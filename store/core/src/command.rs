@@ -6,6 +6,7 @@
 use bytes::{Buf, BufMut, Bytes, BytesMut};
 use prost::Message;
 use prost::encoding::encoded_len_varint;
+use quorate_api::admin::StandbyStep;
 use quorate_api::etcdserverpb as pb;
 
 use crate::auth::Change;
@@ -79,6 +80,8 @@ pub enum Request {
     CommitTime {
         unix_ms: i64,
     },
+    /// Changes a standby cluster. Requires feature level 7.
+    Standby(Box<StandbyStep>),
 }
 
 impl Request {
@@ -89,6 +92,7 @@ impl Request {
             Request::Auth(_) => feature::USERS,
             Request::Downgrade { .. } => feature::DOWNGRADES,
             Request::CommitTime { .. } => feature::CHANGE_LOG,
+            Request::Standby(_) => feature::STANDBY,
             _ => feature::BASE_LEVEL,
         }
     }
@@ -106,7 +110,10 @@ impl Request {
             Request::Auth(change) => change.name(),
             Request::MemberAttributes { .. } => "ClusterMemberAttrSet",
             Request::Downgrade { .. } => "DowngradeInfoSet",
-            Request::FeatureLevel(_) | Request::MemberDisk { .. } | Request::CommitTime { .. } => return None,
+            Request::FeatureLevel(_)
+            | Request::MemberDisk { .. }
+            | Request::CommitTime { .. }
+            | Request::Standby(_) => return None,
         })
     }
 }
@@ -168,6 +175,8 @@ const KIND_AUTH: u8 = 11;
 const KIND_DOWNGRADE: u8 = 12;
 /// Since feature level 6.
 const KIND_COMMIT_TIME: u8 = 13;
+/// Since feature level 7.
+const KIND_STANDBY: u8 = 14;
 
 /// Bytes before a command's payload: id (24), auth revision (8), kind (1), user length (2), payload length (4).
 const HEAD_BYTES: usize = 39;
@@ -277,6 +286,7 @@ fn kind_and_length(request: &Request) -> (u8, usize) {
         Request::Auth(change) => (KIND_AUTH, change.encoded_len()),
         Request::Downgrade { target } => (KIND_DOWNGRADE, target.len()),
         Request::CommitTime { .. } => (KIND_COMMIT_TIME, 8),
+        Request::Standby(step) => (KIND_STANDBY, step.encoded_len()),
     }
 }
 
@@ -312,6 +322,7 @@ fn encode_payload(request: &Request, data: &mut BytesMut) {
         Request::Auth(change) => change.encode(data),
         Request::Downgrade { target } => data.put_slice(target.as_bytes()),
         Request::CommitTime { unix_ms } => data.put_i64(*unix_ms),
+        Request::Standby(step) => step.encode(data).expect(GROWS),
     }
 }
 
@@ -438,6 +449,7 @@ fn decode_payload(kind: u8, mut payload: Bytes) -> Result<Request, Error> {
         }
         KIND_COMMIT_TIME if payload.len() == 8 => Request::CommitTime { unix_ms: payload.get_i64() },
         KIND_COMMIT_TIME => return Err(Error::Payload { kind, reason: format!("{} bytes, not 8", payload.len()) }),
+        KIND_STANDBY => Request::Standby(message(kind, payload)?),
         kind => return Err(Error::Kind { kind }),
     })
 }
@@ -522,6 +534,13 @@ mod tests {
     fn a_commit_time_keeps_its_encoding() {
         let bytes = [&[0; 32][..], &[13, 0, 0, 0, 0, 0, 8], &[0, 0, 0, 0, 0, 0, 3, 232]].concat();
         assert_eq!((encode(&Command::stamp(1_000)), STAMP_BYTES), (bytes.clone().into(), bytes.len()));
+    }
+
+    #[test]
+    fn a_standby_step_keeps_its_encoding() {
+        let step = StandbyStep { term: 2, kind: Some(quorate_api::admin::standby_step::Kind::Compact(9)) };
+        let command = Command { request: Request::Standby(Box::new(step)), ..Command::stamp(0) };
+        assert_eq!(encode(&command), [&[0; 32][..], &[14, 0, 0, 0, 0, 0, 4], &[0x08, 2, 0x28, 9]].concat());
     }
 
     #[test]

@@ -18,8 +18,10 @@ pub const USERS: u32 = 4;
 pub const DOWNGRADES: u32 = 5;
 /// Adds commit times in entries, and the change log.
 pub const CHANGE_LOG: u32 = 6;
+/// Adds standby clusters.
+pub const STANDBY: u32 = 7;
 /// The last of the levels above.
-const NEWEST: u32 = CHANGE_LOG;
+const NEWEST: u32 = STANDBY;
 /// The highest level that this version supports. The test build that simulates the next minor version supports one
 /// more.
 pub const KNOWN: u32 = if cfg!(feature = "next-minor") { NEWEST + 1 } else { NEWEST };

@@ -31,6 +31,7 @@ pub mod mvcc;
 pub mod next_minor;
 pub mod node;
 pub mod replica;
+pub mod standby;
 pub mod validate;
 pub mod wal_format;
 pub mod watch;

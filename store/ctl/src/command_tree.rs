@@ -2,7 +2,7 @@
 
 use crate::command::{
     backup, check, compaction, defrag, del, elect, endpoint, get, hashkv, lease, lock, make_mirror, member, migrate,
-    put, role, snapshot, txn, user, watch,
+    put, role, snapshot, standby, txn, user, watch,
 };
 use crate::flags::Flag;
 
@@ -91,6 +91,8 @@ pub enum Action {
     SnapshotRestore,
     Version,
     Options,
+    Promote,
+    StandbyStatus,
 }
 
 #[derive(Debug, Clone, Copy)]
@@ -250,6 +252,9 @@ const SNAPSHOT: &[Command] = &[
     leaf("status", "Prints the status of a snapshot file", "<filename>", &[], Action::SnapshotStatus),
 ];
 
+const STANDBY: &[Command] =
+    &[leaf("status", "Prints the phase of a standby, and its lag", "", &[], Action::StandbyStatus)];
+
 /// All top-level commands.
 pub const ALL: &[Command] = &[
     key_value(leaf("compaction", "Compacts the history", "<revision>", compaction::FLAGS, Action::Compaction), ""),
@@ -285,8 +290,22 @@ pub const ALL: &[Command] = &[
     group("member", "Manages cluster membership", &[], MEMBER),
     Command { details: snapshot::DETAILS, ..group("snapshot", "Manages snapshots in etcd's format", &[], SNAPSHOT) },
     leaf("hashkv", "Prints the hash of keys and values of a snapshot", "<filename>", hashkv::FLAGS, Action::HashKv),
-    leaf("migrate", "Explains how to change the version of a data directory", "", migrate::FLAGS, Action::Migrate),
+    Command {
+        details: migrate::DETAILS,
+        ..leaf(
+            "migrate",
+            "Examines a cluster before it is migrated to Quorate",
+            "check",
+            migrate::FLAGS,
+            Action::Migrate,
+        )
+    },
     leaf("move-leader", "Transfers leadership to another member", "<memberID>", &[], Action::MoveLeader),
+    Command {
+        details: standby::PROMOTE_DETAILS,
+        ..leaf("promote", "Makes a standby cluster the primary", "", standby::PROMOTE, Action::Promote)
+    },
+    group("standby", "Inspects a standby cluster", &[], STANDBY),
     concurrency(
         leaf(
             "elect",

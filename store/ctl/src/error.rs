@@ -51,6 +51,11 @@ pub enum Error {
     #[error("{0}")]
     PeerUrl(String),
 
+    #[error("{0}. The standby may have been promoted: run the command again to see the result")]
+    PromotionUnknown(Box<Error>),
+    #[error("this endpoint is etcd, or an older Quorate: set --endpoints to the standby")]
+    NoStandbyService,
+
     #[error("unsupported output format")]
     FormatUnknown,
     #[error("{0} not supported as output format")]
@@ -241,6 +246,8 @@ impl Error {
             | E::EnvironmentShadowed { .. }
             | E::PeerUrl(_)
             | E::Rpc(_)
+            | E::PromotionUnknown(_)
+            | E::NoStandbyService
             | E::Lease { .. }
             | E::ClusterEndpoints(_)
             | E::DeadlineExceeded

@@ -97,7 +97,9 @@ fn find(commands: &'static [Command], name: &str) -> Option<&'static Command> {
     if let Some(exact) = commands.iter().find(|command| command.name == name) {
         return Some(exact);
     }
-    let mut begin = commands.iter().filter(|command| command.name.starts_with(name));
+    // As in etcdctl, `p` is `put`, and `s` is `snapshot`.
+    let is_own = |command: &Command| matches!(command.body, Body::Action(Action::Promote)) || command.name == "standby";
+    let mut begin = commands.iter().filter(|command| command.name.starts_with(name) && !is_own(command));
     begin.next().filter(|_| begin.next().is_none())
 }
 

@@ -1,6 +1,7 @@
 //! The `quorate` binary: parses flags and environment variables, runs one member, and reports a fatal error on one
 //! line.
 
+use std::io::Write;
 use std::process::ExitCode;
 
 use quorate::config::{self, Config, Request};
@@ -18,7 +19,8 @@ fn settings(arguments: impl Iterator<Item = String>) -> Result<Config, ExitCode>
     match config::environment(std::env::vars_os()).and_then(|environment| config::read(arguments, environment)) {
         Ok(Request::Serve(config)) => Ok(*config),
         Ok(Request::Print(text)) => {
-            println!("{}", text.trim_end());
+            // The reader may have closed the pipe, as in `--version | head -1`.
+            let _ = writeln!(std::io::stdout(), "{}", text.trim_end());
             Err(ExitCode::SUCCESS)
         }
         Err(error) => {

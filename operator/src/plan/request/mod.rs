@@ -3,6 +3,7 @@
 //! so an operator that takes over repeats nothing.
 
 pub(super) mod fence;
+mod promotion;
 pub(super) mod recovery;
 pub(super) mod waiting;
 
@@ -153,6 +154,7 @@ impl Request<'_> {
             Task::Finalize { version } => self.finalize(version),
             Task::Fence { member } => self.fence(member),
             Task::RecoverQuorum { lost } => self.recover_quorum(lost),
+            Task::Promote(options) => self.promote(*options),
         }
     }
 

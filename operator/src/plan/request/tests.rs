@@ -16,7 +16,7 @@ fn at(seconds: i64) -> Timestamp {
 }
 
 /// A cluster of this size with one request for each task.
-fn asked(replicas: u32, tasks: impl IntoIterator<Item = Task>) -> (Desired, Observed) {
+pub(super) fn asked(replicas: u32, tasks: impl IntoIterator<Item = Task>) -> (Desired, Observed) {
     let desired = fixture::desired(replicas);
     let mut observed = fixture::running(&desired, replicas);
     let orders = tasks.into_iter().enumerate().map(|(index, task)| OperationRequest {
@@ -34,7 +34,7 @@ fn asked(replicas: u32, tasks: impl IntoIterator<Item = Task>) -> (Desired, Obse
 }
 
 /// The next action other than a status write; `None` if the operator waits or is idle.
-fn act(desired: &Desired, observed: &mut Observed, seconds: i64) -> Option<Action> {
+pub(super) fn act(desired: &Desired, observed: &mut Observed, seconds: i64) -> Option<Action> {
     for _ in 0..10 {
         match plan(desired, observed, at(seconds), 7).step {
             Step::Act { action: Action::WriteOrderStatus { name, status, .. }, .. } => {
@@ -51,7 +51,7 @@ fn act(desired: &Desired, observed: &mut Observed, seconds: i64) -> Option<Actio
 }
 
 /// Phase, reason and message of the first request.
-fn said(observed: &Observed) -> (OperationPhase, &str, &str) {
+pub(super) fn said(observed: &Observed) -> (OperationPhase, &str, &str) {
     let status = observed.orders[0].status.as_ref().unwrap();
     (status.phase, &status.reason, &status.message)
 }

@@ -4,11 +4,14 @@ use jiff::Timestamp;
 use sha2::{Digest as _, Sha256};
 
 use crate::backup;
+use crate::crd::standby::StandbyStatus;
 use crate::crd::status::{CertificateStatus, OperationStatus, QuorumStatus, RaftStatus, StorageStatus};
 use crate::crd::{LABEL_CLUSTER, MemberStatus, QuorateClusterStatus, whole_seconds};
 use crate::desired::claim::Claim;
 use crate::desired::{Desired, quantity_bytes};
-use crate::observed::{Bundles, MEBIBYTE, MemberPhase, MemberState, Observed, ObservedMember, ObservedVolume, Role};
+use crate::observed::{
+    Bundles, MEBIBYTE, MemberPhase, MemberState, Observed, ObservedMember, ObservedVolume, Role, StandbyPhase,
+};
 use crate::plan::{Action, Facts, Lane, LaneStep, Stall, Step, allowed_versions};
 use crate::reason::ConditionReason;
 
@@ -220,10 +223,24 @@ pub fn view(view: &View<'_>) -> QuorateClusterStatus {
         last_backup,
         continuous_backup: backup::continuous::shown(observed, behind_shown)
             .or_else(|| backup::continuous::hibernated_lag(desired, view.previous)),
+        standby: standby(view, leader),
         members: members(view),
         certificates: view.certificates.clone(),
         conditions: conditions::all(view),
     }
+}
+
+/// Without a leader, the previous value is kept, because the API server uses it to protect `spec.standby`.
+fn standby(view: &View<'_>, leader: Option<&MemberState>) -> Option<StandbyStatus> {
+    /// A lower lag is normal, and must not cause status writes.
+    const LAG_SECONDS_MIN: u64 = 8;
+    let Some(standby) = leader.map(|leader| &leader.standby) else { return view.previous?.standby.clone() };
+    let lag = if standby.lag_seconds < LAG_SECONDS_MIN { 0 } else { 1_u64 << standby.lag_seconds.ilog2() };
+    (view.desired.template.standby.is_some() || standby.phase != StandbyPhase::Primary).then(|| StandbyStatus {
+        phase: format!("{:?}", standby.phase),
+        lag_seconds: i64::try_from(lag).unwrap_or(i64::MAX),
+        message: Some(standby.problem.clone()).filter(|problem| !problem.is_empty()),
+    })
 }
 
 /// The minor versions that the spec can be changed to. While no member runs, as during hibernation, none reports its

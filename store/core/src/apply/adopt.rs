@@ -49,7 +49,7 @@ pub struct Adopted {
 }
 
 /// Decodes the key of a row in etcd's database: main revision, `_`, sub-revision, and a `t` for a tombstone.
-fn read_row_key(key: &[u8]) -> Option<(Revision, bool)> {
+pub fn read_row_key(key: &[u8]) -> Option<(Revision, bool)> {
     let (main, rest) = key.split_first_chunk::<8>()?;
     let (sub, tombstone) = rest.strip_prefix(b"_")?.split_first_chunk::<8>()?;
     let main = Some(i64::from_be_bytes(*main)).filter(|main| (1..NEVER_REACHED).contains(main))?;
@@ -59,6 +59,11 @@ fn read_row_key(key: &[u8]) -> Option<(Revision, bool)> {
         b"t" => Some((Revision::new(main, sub.into()), true)),
         _ => None,
     }
+}
+
+/// Whether a put at this revision can have produced `kv`.
+pub(super) fn is_consistent(kv: &KeyValue, revision: i64) -> bool {
+    kv.mod_revision == revision && [kv.create_revision, kv.version].iter().all(|number| (1..=revision).contains(number))
 }
 
 /// The name of a user or role, if it is valid and the same in the row's key and value.
@@ -90,7 +95,7 @@ impl Turn<'_> {
 
     /// Raises the state's revision. The hash chain starts at the first row, and must record this if that row's revision
     /// is greater than 1.
-    fn adopt_revision(&mut self, revision: i64) {
+    pub(super) fn adopt_revision(&mut self, revision: i64) {
         let state = &mut self.machine.core.state;
         if revision > state.revision {
             state.revision = revision;
@@ -180,6 +185,20 @@ impl Turn<'_> {
             // `etcdutl snapshot restore --bump-revision` writes such a row only to record the current revision.
             return if value.is_empty() { Ok(()) } else { Err(bad("it has no key")) };
         }
+        if !tombstone && !is_consistent(&kv, revision.main) {
+            return Err(bad("its revisions and version contradict each other"));
+        }
+        Ok(self.write_version(revision, tombstone, kv, value)?)
+    }
+
+    /// Writes a version that another cluster created. `value` is `kv` in wire format.
+    pub(super) fn write_version(
+        &mut self,
+        revision: Revision,
+        tombstone: bool,
+        kv: KeyValue,
+        value: Bytes,
+    ) -> Result<(), mvcc::Error> {
         let before = read::lookup(&self.rows, &kv.key)?;
         if tombstone {
             // The previous version may already be compacted.
@@ -187,10 +206,6 @@ impl Turn<'_> {
             let gone = KeyRow { modified: gone, create_revision: 0, version: 0, lease: 0, row_bytes: 0 };
             self.writer().delete_version(revision, &kv.key, before.as_ref().unwrap_or(&gone));
             return Ok(());
-        }
-        let numbers = [kv.create_revision, kv.version];
-        if kv.mod_revision != revision.main || !numbers.iter().all(|number| (1..=revision.main).contains(number)) {
-            return Err(bad("its revisions and version contradict each other"));
         }
         let (user_key, lease) = (kv.key.clone(), kv.lease);
         self.writer().put_version(revision, kv, value, before.as_ref());

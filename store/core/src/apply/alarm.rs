@@ -25,6 +25,10 @@ impl Turn<'_> {
             }
             Ok(AlarmAction::Deactivate) if self.machine.alarms.raised.remove(&(alarm, member_id)) => {
                 self.rows.delete(Family::Meta, row_key(alarm, member_id));
+                if crate::standby::is_fence_id(member_id) {
+                    // No lease could be renewed while a standby had fenced this cluster.
+                    self.restart_leases();
+                }
                 self.alarms_changed = true;
                 vec![pb::AlarmMember { member_id, alarm }]
             }

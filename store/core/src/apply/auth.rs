@@ -9,10 +9,11 @@ use quorate_api::etcdserverpb::{self as pb, request_op::Request as Op};
 use super::checks::Refusal;
 use super::lease::each_attached;
 use super::{Response, Turn};
-use crate::auth::{Caller, Change, Proof, Touched};
-use crate::backend::Family;
+use crate::auth::{Auth, Caller, Change, Proof, Touched};
+use crate::backend::{Family, View};
 use crate::command::{Command, Request};
 use crate::log::Index;
+use crate::mvcc;
 
 /// A change to the tokens that members keep in memory.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -41,6 +42,40 @@ fn leases_of(txn: &pb::TxnRequest, leases: &mut BTreeSet<i64>) {
     }
 }
 
+/// Checks a request against these users and roles. The inner result is the client's.
+///
+/// # Errors
+/// The keys of a lease cannot be read.
+pub fn permit(
+    auth: &Auth,
+    view: &dyn View,
+    caller: &Caller,
+    request: &Request,
+) -> Result<Result<(), ApiError>, mvcc::Error> {
+    let mut permitted = auth.permit(caller, request);
+    if permitted.is_err() || auth.permit_root(caller).is_ok() {
+        return Ok(permitted);
+    }
+    let mut leases = BTreeSet::new();
+    match request {
+        Request::Put(put) => _ = leases.insert(put.lease),
+        Request::Txn(txn) => leases_of(txn, &mut leases),
+        Request::LeaseRevoke { id, expiry: None } => _ = leases.insert(*id),
+        _ => {}
+    }
+    // A caller that attaches a key to a lease or revokes it can cause all its keys to be deleted, so it needs write permission on them.
+    for lease in leases.into_iter().filter(|lease| *lease != 0) {
+        each_attached(view, lease, &[], |key| {
+            permitted = auth.permit_write(caller, key, &[]);
+            Ok(permitted.is_ok())
+        })?;
+        if permitted.is_err() {
+            break;
+        }
+    }
+    Ok(permitted)
+}
+
 impl Turn<'_> {
     /// Checks a command against the current users and roles. As in etcd, alarm errors take precedence.
     pub(super) fn permit(&self, command: &Command) -> Result<(), Refusal> {
@@ -48,31 +83,7 @@ impl Turn<'_> {
         if !auth.is_enabled() {
             return Ok(());
         }
-        let caller = command.caller();
-        auth.permit(&caller, &command.request)?;
-        let mut leases = BTreeSet::new();
-        match &command.request {
-            Request::Put(put) => _ = leases.insert(put.lease),
-            Request::Txn(txn) => leases_of(txn, &mut leases),
-            Request::LeaseRevoke { id, expiry: None } => _ = leases.insert(*id),
-            _ => {}
-        }
-        leases.into_iter().filter(|lease| *lease != 0).try_for_each(|lease| self.permit_lease(&caller, lease))
-    }
-
-    /// A caller that attaches a key to a lease or revokes it can cause all its keys to be deleted, so it needs write
-    /// permission on them.
-    fn permit_lease(&self, caller: &Caller, lease: i64) -> Result<(), Refusal> {
-        let auth = &self.machine.auth;
-        if auth.permit_root(caller).is_ok() {
-            return Ok(());
-        }
-        let mut permitted = Ok(());
-        each_attached(&self.rows, lease, &[], |key| {
-            permitted = auth.permit_write(caller, key, &[]);
-            Ok(permitted.is_ok())
-        })?;
-        permitted.map_err(Refusal::from)
+        Ok(permit(auth, &self.rows, &command.caller(), &self.machine.checked(&command.request))??)
     }
 
     pub(super) fn auth(&mut self, change: Change) -> Result<Response, Refusal> {

@@ -103,7 +103,7 @@ impl Turn<'_> {
     }
 
     fn awaits_timeline(&self) -> bool {
-        !self.is_recording() && self.machine.feature_level() >= feature::CHANGE_LOG
+        !self.is_recording() && self.machine.feature_level() >= feature::CHANGE_LOG && !self.machine.is_seeding()
     }
 
     fn record(&mut self, kind: impl FnOnce() -> Kind) {

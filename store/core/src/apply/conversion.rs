@@ -5,16 +5,21 @@
 //! *converting* until the first leader sets the feature level. No client is served before that, and these rules make all members equal:
 //!
 //! - A lease has the grant index 0, like the imported ones.
-//! - The leader replaces each password hash with its own, because every member of etcd 3.4 chose its own salt.
-//! - The index of the configuration, the integrity hash and the change log start at the entry that sets the level.
+//! - Commands follow etcd's rules where Quorate's differ, because other members have applied them in etcd.
+//! - The leader replaces the users and roles with its own. Every member of etcd 3.4 chose its own salt for a password.
+//! - The index of the configuration, the integrity hash and the change log start at the entry that sets the level. The hash starts with a
+//!   digest of the state, so members that differ anyway are found at once.
 
+use std::borrow::Cow;
 use std::sync::Arc;
 
-use quorate_api::etcdserverpb as pb;
+use quorate_api::changes::row_hash;
+use quorate_api::etcdserverpb::{self as pb, request_op::Request as Op};
 
 use super::checks::Refusal;
 use super::{AppliedIndex, Machine, Response, Turn};
 use crate::backend::Family;
+use crate::command::Request;
 use crate::log::Index;
 use crate::membership::Membership;
 use crate::{alarms, mvcc};
@@ -28,6 +33,27 @@ impl Machine {
     /// The grant index of a lease that the current entry grants.
     pub(super) fn grant_index(&self) -> Index {
         if self.is_converting() { 0 } else { self.applied.index }
+    }
+
+    /// The part of a request whose permissions are checked. Older patch releases of etcd check neither nested transactions, nor the lease
+    /// and `prev_kv` of a put in a transaction. The log does not show the release, and a write that etcd acknowledged must not be denied.
+    pub(super) fn checked<'r>(&self, request: &'r Request) -> Cow<'r, Request> {
+        let (Request::Txn(txn), true) = (request, self.is_converting()) else { return Cow::Borrowed(request) };
+        let mut txn = txn.clone();
+        for op in txn.success.iter_mut().chain(&mut txn.failure) {
+            match &mut op.request {
+                Some(Op::RequestPut(put)) => (put.lease, put.prev_kv) = (0, false),
+                Some(Op::RequestTxn(_)) => op.request = None,
+                _ => {}
+            }
+        }
+        Cow::Owned(Request::Txn(txn))
+    }
+
+    /// Hashes the revisions and the ids of the leases. Hashing the keys would block apply for too long.
+    fn digest(&self) -> u64 {
+        let numbers = [self.revision(), self.compact_revision().max(0)].into_iter().chain(self.leases.keys().copied());
+        numbers.fold(0, |hash: u64, number| row_hash("", &hash.to_be_bytes(), &number.to_be_bytes()))
     }
 }
 
@@ -50,18 +76,20 @@ impl Turn<'_> {
         }
     }
 
-    /// Stores the leader's hash of an unchanged password. The auth revision stays the same, so signed tokens remain valid.
-    pub(super) fn align_password(&mut self, request: pb::AuthUserChangePasswordRequest) -> Result<Response, Refusal> {
-        let touched = Arc::make_mut(&mut self.machine.auth).replace_hash(request)?;
+    pub(super) fn grant_permission_as_etcd(
+        &mut self,
+        request: pb::AuthRoleGrantPermissionRequest,
+    ) -> Result<Response, Refusal> {
+        let touched = Arc::make_mut(&mut self.machine.auth).grant_permission_as_etcd(request)?;
         self.store_auth(&touched);
-        Ok(Response::Done)
+        Ok(Response::Auth(self.header()))
     }
 
     /// Ends the conversion, if there is one. All members do this at the same entry.
     pub(super) fn end_conversion(&mut self) {
         if self.machine.is_converting() {
             let machine = &mut *self.machine;
-            machine.integrity.resume(machine.core.state.revision);
+            machine.integrity.resume(machine.revision(), machine.digest());
             machine.membership.set_index(machine.applied.index);
             self.members_changed = true;
         }

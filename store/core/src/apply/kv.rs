@@ -37,7 +37,8 @@ impl Turn<'_> {
             state: self.machine.state(),
             leases,
             deleted: Vec::new(),
-            delete_bytes_left: DELETE_BYTES_MAX,
+            // etcd has no such limit.
+            delete_bytes_left: if self.machine.is_converting() { usize::MAX } else { DELETE_BYTES_MAX },
         }
     }
 }

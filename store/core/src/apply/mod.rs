@@ -21,13 +21,15 @@ mod overlay;
 mod parts;
 mod quota;
 mod recovery;
+mod replay;
+mod standby;
 mod txn;
 mod writer;
 
 pub use crate::alarms::Alarms;
 pub use crate::compat::in_apply::*;
-pub use adopt::{Adopted, Error as AdoptError};
-pub use auth::TokenChange;
+pub use adopt::{Adopted, Error as AdoptError, read_row_key};
+pub use auth::{TokenChange, permit};
 pub use downgrade::{Downgrade, newer_in_use};
 pub use estimate::{admit_response, each_returned_key, reads_ranges, returned_bytes};
 pub use lease::{Lease, attached_keys, each_attached, each_lease};
@@ -42,7 +44,7 @@ use bytes::Bytes;
 use quorate_api::Error as ApiError;
 use quorate_api::etcdserverpb as pb;
 
-use crate::auth::{Auth, Caller, Change};
+use crate::auth::{Auth, Change};
 use crate::backend::{self, View, WriteBatch};
 use crate::changes::ChangeLog;
 use crate::command::{self, Command, CommandId, Request};
@@ -53,6 +55,7 @@ use crate::membership::{Membership, Proposed, Refused, RowError};
 use crate::mvcc::rows::Core;
 use crate::mvcc::size::Superseded;
 use crate::mvcc::{self, Event, LeftOut, State};
+use crate::standby::StandbyState;
 use changes::EntryChanges;
 use checks::Refusal;
 use overlay::Overlay;
@@ -111,6 +114,7 @@ pub struct Machine {
     downgrade: Option<Downgrade>,
     integrity: Chain,
     change_log: ChangeLog,
+    standby: Arc<StandbyState>,
 }
 
 impl Machine {
@@ -144,6 +148,7 @@ impl Machine {
             membership: Membership::load(view)?,
             downgrade: Downgrade::load(view)?,
             change_log: ChangeLog::load(view)?,
+            standby: Arc::new(standby::load(view)?),
         })
     }
 
@@ -239,6 +244,7 @@ impl Machine {
             keys_change: 0,
             compactions: Vec::new(),
             entry: EntryChanges::default(),
+            skips_history: false,
         }
     }
 }
@@ -277,6 +283,7 @@ pub struct Turn<'a> {
     keys_change: i64,
     compactions: Vec<Compaction>,
     entry: EntryChanges,
+    skips_history: bool,
 }
 
 /// The result of one command.
@@ -372,6 +379,8 @@ pub struct Applied {
     pub keys_change: i64,
     /// A write exceeded the quota. The caller must propose a NOSPACE alarm for its member, unless it already has.
     pub no_space: bool,
+    /// A standby was seeded or promoted by force, so `events` are not the consecutive changes that watchers expect.
+    pub skips_history: bool,
 }
 
 impl<'a> Turn<'a> {
@@ -445,9 +454,9 @@ impl Turn<'_> {
 
     fn command(&mut self, command: Command) -> Result<Response, Refusal> {
         self.refuse_newer(&command.request)?;
+        self.refuse_on_standby(&command.request)?;
         self.refuse_by_alarm(&command.request)?;
         self.permit(&command)?;
-        let aligns = self.machine.is_converting() && command.caller() == Caller::MEMBER;
         match command.request {
             Request::Put(request) => self.put(request),
             Request::DeleteRange(request) => self.delete_range(&request),
@@ -456,7 +465,9 @@ impl Turn<'_> {
             Request::LeaseGrant(request) => self.lease_grant(&request),
             Request::LeaseRevoke { id, expiry } => self.lease_revoke(id, expiry),
             Request::Alarm(request) => Ok(self.alarm(&request)),
-            Request::Auth(Change::AuthUserChangePassword(request)) if aligns => self.align_password(request),
+            Request::Auth(Change::AuthRoleGrantPermission(request)) if self.machine.is_converting() => {
+                self.grant_permission_as_etcd(request)
+            }
             Request::Auth(change) => self.auth(change),
             Request::MemberAttributes { member, name, client_urls } => {
                 let membership = &mut self.machine.membership;
@@ -481,6 +492,7 @@ impl Turn<'_> {
                 Ok(Response::Done)
             }
             Request::Downgrade { target } => self.downgrade(target),
+            Request::Standby(step) => self.standby_step(*step).map(|()| Response::Done),
             Request::CommitTime { unix_ms } => {
                 self.set_commit_time(unix_ms);
                 Ok(Response::Done)
@@ -520,6 +532,7 @@ impl Turn<'_> {
             keys_change,
             compactions,
             entry: _,
+            skips_history,
         } = self;
         let EventBuffer { events, put_bytes, left_out, .. } = event_buffer;
         assert!(events.is_sorted_by(|a, b| a.revision < b.revision), "revisions ascend");
@@ -549,6 +562,7 @@ impl Turn<'_> {
             size_peak_bytes,
             keys_change,
             no_space,
+            skips_history,
         }
     }
 }

@@ -200,7 +200,8 @@ fn undo(view: &dyn View, revision: Revision, log: &LogRow<'_>, batch: &mut Write
         LogKind::Delete => 0,
         LogKind::Create | LogKind::Update => version(revision)?.map_or(0, |kv| kv.lease),
     };
-    let before = match log.superseded {
+    // An imported tombstone may supersede a version that was never stored (`adopt`).
+    let before = match log.superseded.filter(|superseded| superseded.row_bytes > 0) {
         None => None,
         Some(superseded) => version(superseded.revision)?.map(|kv| KeyRow {
             modified: superseded.revision,

@@ -56,6 +56,7 @@ impl Turn<'_> {
             | Request::MemberDisk { .. }
             | Request::FeatureLevel(_)
             | Request::CommitTime { .. }
+            | Request::Standby(_)
             | Request::Downgrade { .. } => (false, false),
         };
         if writes && alarms.is_raised(pb::AlarmType::Corrupt) {

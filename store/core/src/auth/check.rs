@@ -172,6 +172,7 @@ impl Auth {
             | Request::MemberAttributes { .. }
             | Request::MemberDisk { .. }
             | Request::CommitTime { .. }
+            | Request::Standby(_)
             | Request::FeatureLevel(_) => Ok(()),
         }
     }

@@ -54,7 +54,7 @@ pub struct User {
     write: Ranges,
 }
 
-/// A role's permissions, sorted by key and then in grant order. No two cover exactly the same range.
+/// A role's permissions, sorted by key and then in grant order. Only a role from etcd has two for exactly the same range.
 type Role = Vec<authpb::Permission>;
 
 impl Default for Auth {

@@ -100,13 +100,28 @@ impl Auth {
 
     /// Grants a permission. It replaces an earlier one for exactly the same keys.
     pub(super) fn grant_permission(&mut self, request: pb::AuthRoleGrantPermissionRequest) -> Result<Touched, Error> {
+        self.grant(request, usize::MAX)
+    }
+
+    /// Like `grant_permission`, but only the first permission with the same start key can be replaced. A role from etcd may therefore have
+    /// several for the same keys.
+    pub(crate) fn grant_permission_as_etcd(
+        &mut self,
+        request: pb::AuthRoleGrantPermissionRequest,
+    ) -> Result<Touched, Error> {
+        self.grant(request, 1)
+    }
+
+    /// `candidates` is how many of the permissions with the same start key may be replaced.
+    fn grant(&mut self, request: pb::AuthRoleGrantPermissionRequest, candidates: usize) -> Result<Touched, Error> {
         let pb::AuthRoleGrantPermissionRequest { name, perm } = request;
         let permission = perm.ok_or(Error::PermissionNotGiven)?;
         if !covers_any_key(&permission) {
             return Err(Error::InvalidAuthMgmt);
         }
         let mut role = self.role(&name)?;
-        match role.iter_mut().find(|known| names(known, &permission.key, &permission.range_end)) {
+        let mut same_start = role.iter_mut().filter(|known| known.key == permission.key).take(candidates);
+        match same_start.find(|known| names(known, &permission.key, &permission.range_end)) {
             Some(known) => *known = permission,
             None => role.insert(role.partition_point(|known| known.key <= permission.key), permission),
         }
@@ -116,8 +131,10 @@ impl Auth {
     pub(super) fn revoke_permission(&mut self, request: pb::AuthRoleRevokePermissionRequest) -> Result<Touched, Error> {
         let pb::AuthRoleRevokePermissionRequest { role: name, key, range_end } = request;
         let mut role = self.role(&name)?;
-        let known = role.iter().position(|known| names(known, &key, &range_end)).ok_or(Error::PermissionNotGranted)?;
-        role.remove(known);
+        // A role from etcd may have several permissions for these keys.
+        if role.extract_if(.., |known| names(known, &key, &range_end)).count() == 0 {
+            return Err(Error::PermissionNotGranted);
+        }
         Ok(self.changed_role(name, role))
     }
 }

@@ -2,6 +2,7 @@
 
 use bytes::{Buf, BufMut, Bytes};
 use prost::Message;
+use quorate_api::admin::SourceUsers;
 use quorate_api::authpb;
 
 use super::{Auth, User};
@@ -99,6 +100,16 @@ impl Auth {
     /// Imports the enabled flag and the revision. Revision 0 means the first revision.
     pub(crate) fn adopt(&mut self, enabled: bool, revision: u64) {
         (self.enabled, self.revision) = (enabled, revision.max(Auth::default().revision));
+    }
+
+    /// All users and roles, for replacing those of another state.
+    pub fn to_message(&self) -> SourceUsers {
+        SourceUsers {
+            enabled: self.enabled,
+            revision: self.revision,
+            roles: self.roles().filter_map(|name| self.to_role(name)).map(|role| role.encode_to_vec().into()).collect(),
+            users: self.users().filter_map(|name| self.to_user(name)).map(|user| user.encode_to_vec().into()).collect(),
+        }
     }
 
     /// A user as etcd stores it.

@@ -96,14 +96,6 @@ impl Auth {
         Ok(self.changed_user(name, User { password, ..user }))
     }
 
-    /// Like a change of the password, but the revision stays the same.
-    pub(crate) fn replace_hash(&mut self, request: pb::AuthUserChangePasswordRequest) -> Result<Touched, Error> {
-        let revision = self.revision;
-        let touched = self.change_password(request)?;
-        self.revision = revision;
-        Ok(touched)
-    }
-
     /// Grants a role. The root role can be granted even if it does not exist.
     fn grant_role(&mut self, request: pb::AuthUserGrantRoleRequest) -> Result<Touched, Error> {
         let pb::AuthUserGrantRoleRequest { user: name, role } = request;

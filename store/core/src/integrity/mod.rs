@@ -35,11 +35,6 @@ const POINT_BYTES: usize = 16;
 /// The first revision of a chain that hashes nothing until it is resumed.
 const SUSPENDED: i64 = i64::MAX;
 
-/// The first revision to hash for a store that is at `revision` and has no hashes yet.
-fn first_after(revision: i64, interval: i64) -> i64 {
-    if revision <= 1 { 2 } else { (revision / interval + 1) * interval + 1 }
-}
-
 /// The hash of all changes from `Report::since` up to the end of a revision.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Point {
@@ -78,7 +73,7 @@ impl Chain {
         match view.get(Family::Meta, KEY)? {
             Some(row) => Chain::decode(&row, revision, interval),
             None => {
-                let since = first_after(revision, interval);
+                let since = if revision <= 1 { 2 } else { (revision / interval + 1) * interval + 1 };
                 Ok(Chain { interval, since, at: revision, hash: 0, points: VecDeque::new(), changed: false })
             }
         }
@@ -113,21 +108,19 @@ impl Chain {
 
     /// Discards all hashes, and computes none until [`Chain::resume`].
     pub(crate) fn suspend(&mut self) {
-        self.restart(SUSPENDED);
+        (self.since, self.hash, self.changed) = (SUSPENDED, 0, true);
+        self.points.clear();
     }
 
     pub(crate) fn is_suspended(&self) -> bool {
         self.since == SUSPENDED
     }
 
-    /// Starts hashing again. `revision` is the store's current revision.
-    pub(crate) fn resume(&mut self, revision: i64) {
-        self.restart(first_after(revision, self.interval));
-    }
-
-    fn restart(&mut self, since: i64) {
-        (self.since, self.hash, self.changed) = (since, 0, true);
-        self.points.clear();
+    /// Starts hashing again at the store's current revision, with a digest of its state. The digest is reported as the hash at revision 1,
+    /// so that members compare it even if their revisions differ.
+    pub(crate) fn resume(&mut self, revision: i64, digest: u64) {
+        (self.since, self.at, self.hash, self.changed) = (2, revision, digest, true);
+        self.points.push_back(Point { revision: 1, hash: digest });
     }
 
     /// Adds a change, given as its row of `log`. Changes must arrive in revision order.

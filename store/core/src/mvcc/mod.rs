@@ -49,7 +49,7 @@ pub use scrub::{Scrub, ScrubLimits, scrub};
 pub use size::{BASE_BYTES, logical_bytes};
 pub use sweep::{Position, Sweep, sweep};
 pub use txn::{is_read_only, is_serializable, txn_read};
-pub use versions::{Version, Wanted, versions};
+pub use versions::{Version, Wanted, recently_put, versions};
 
 use quorate_api::Error as ApiError;
 

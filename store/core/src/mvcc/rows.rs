@@ -60,7 +60,7 @@ impl KeyRow {
         out.put_u32(row_bytes);
     }
 
-    pub(crate) fn decode(key: &[u8], value: &[u8]) -> Result<KeyRow, Error> {
+    pub fn decode(key: &[u8], value: &[u8]) -> Result<KeyRow, Error> {
         let mut body = body(Family::Keys, key, value, KeyRow::BYTES - 1)?;
         let row = KeyRow {
             modified: Revision { main: body.get_i64(), sub: i64::from(body.get_u32()) },

@@ -63,6 +63,27 @@ pub fn versions<E: From<Error>>(
     Ok(())
 }
 
+/// A few keys that were put in the last revisions up to `revision`. It reads a bounded number of rows, so there may be none.
+///
+/// # Errors
+/// A corrupt row, or a store error.
+pub fn recently_put(view: &dyn View, revision: i64) -> Result<Vec<bytes::Bytes>, Error> {
+    const REVISIONS: i64 = 16;
+    const ROWS_MAX: usize = 10_000;
+    const KEYS_MAX: usize = 4;
+    let mut rows = view.cursor(Family::Log, &keys::log_key(Revision::new((revision - REVISIONS).max(0), 0)), None)?;
+    let mut found = std::collections::VecDeque::new();
+    for _ in 0..ROWS_MAX {
+        let Some(row) = rows.next()? else { break };
+        let log = LogRow::decode(row.key, row.value)?;
+        if log.kind != LogKind::Delete {
+            found.push_front(bytes::Bytes::copy_from_slice(log.key));
+            found.truncate(KEYS_MAX);
+        }
+    }
+    Ok(found.into())
+}
+
 fn bad(user_key: &[u8], at: Revision, reason: &'static str) -> Error {
     Error::malformed(Family::Values, &keys::values_key(user_key, at), reason)
 }

@@ -29,6 +29,7 @@ use tonic::transport::Channel;
 use quorate_api::admin::admin_client::AdminClient;
 use quorate_api::admin::backup_client::BackupClient;
 use quorate_api::admin::recovery_client::RecoveryClient;
+use quorate_api::admin::standby_client::StandbyClient;
 use quorate_api::error::innermost;
 use quorate_api::etcdserverpb::auth_client::AuthClient;
 use quorate_api::etcdserverpb::cluster_client::ClusterClient;
@@ -168,6 +169,7 @@ clients! {
     election, ElectionClient;
     health, HealthClient;
     recovery, RecoveryClient;
+    standby, StandbyClient;
     backup, BackupClient;
     /// Members serve this only on the admin address.
     admin, AdminClient;

@@ -23,6 +23,7 @@ mod reader;
 pub mod role;
 mod signals;
 pub mod snapshot;
+pub(crate) mod standby;
 mod turn;
 pub mod txn;
 pub mod user;
@@ -76,7 +77,10 @@ pub async fn run(action: Action, context: &Context) -> Result<(), Error> {
         Action::Backup(action) => backup::run(action, context).await,
         Action::Defrag => defrag::run(context).await,
         Action::HashKv => hashkv::run(context),
+        Action::Migrate if context.args() == ["check"] => migrate::check(context).await,
         Action::Migrate => migrate::run(context),
+        Action::Promote => standby::promote(context).await,
+        Action::StandbyStatus => standby::status(context).await,
         Action::SnapshotSave => snapshot::save(context).await,
         Action::SnapshotStatus => snapshot::status(context),
         Action::SnapshotRestore => snapshot::restore(context),

@@ -9,6 +9,7 @@ pub mod kv;
 pub mod lease;
 pub mod member;
 pub mod snapshot;
+pub(crate) mod standby;
 pub mod table;
 pub mod watch;
 

@@ -11,6 +11,7 @@ use super::discovery;
 use super::error::Error;
 use super::parse::Values;
 use super::planes;
+use super::standby;
 use super::table::{ALL_BETA, SET_MEMBER_LOCAL_ADDRESS};
 use super::url::{self, Url};
 use super::value;
@@ -120,6 +121,7 @@ impl Config {
             force_new_cluster: values.bool("force-new-cluster"),
             drop_v2_data: V2_DROPPED.contains(&values.text("v2-deprecation").as_str()),
             v2_bootstrap: v2_bootstrap(&values),
+            standby: standby::source(&values)?,
             gates: gates(&values),
             warnings,
             variables: values.variables(),

@@ -48,6 +48,13 @@ pub struct RegistryEndpoint {
     pub is_tls: bool,
 }
 
+impl fmt::Display for RegistryEndpoint {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let RegistryEndpoint { host, port, .. } = self;
+        if host.contains(':') { write!(f, "[{host}]:{port}") } else { write!(f, "{host}:{port}") }
+    }
+}
+
 /// Discovery by DNS SRV records.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct DnsCluster {
@@ -84,12 +91,7 @@ pub(super) fn founding(values: &Values) -> Result<Option<BootstrapMode>, Error> 
 }
 
 fn registry(values: &Values, token: String, endpoints: &[String]) -> Result<Registry, Error> {
-    let certificate = match (values.path("discovery-cert"), values.path("discovery-key")) {
-        (Some(certificate), Some(key)) => Some(Pair { certificate, key }),
-        (None, None) => None,
-        (Some(_), None) => return Err(Error::Pair { name: "discovery-cert", missing: "discovery-key" }),
-        (None, Some(_)) => return Err(Error::Pair { name: "discovery-key", missing: "discovery-cert" }),
-    };
+    let certificate = pair(values, "discovery-cert", "discovery-key")?;
     let trusted_ca = values.path("discovery-cacert");
     let any_certificate = values.bool("discovery-insecure-skip-tls-verify");
     let is_secure = certificate.is_some()
@@ -109,8 +111,18 @@ fn registry(values: &Values, token: String, endpoints: &[String]) -> Result<Regi
     })
 }
 
+/// The client certificate that these two flags name.
+pub(super) fn pair(values: &Values, cert: &'static str, key: &'static str) -> Result<Option<Pair>, Error> {
+    match (values.path(cert), values.path(key)) {
+        (Some(certificate), Some(key)) => Ok(Some(Pair { certificate, key })),
+        (None, None) => Ok(None),
+        (Some(_), None) => Err(Error::Pair { name: cert, missing: key }),
+        (None, Some(_)) => Err(Error::Pair { name: key, missing: cert }),
+    }
+}
+
 /// Parses `host:port`, with or without a scheme. Without one, `is_secure` decides whether TLS is used.
-fn endpoint(text: &str, is_secure: bool) -> Result<RegistryEndpoint, Error> {
+pub(super) fn endpoint(text: &str, is_secure: bool) -> Result<RegistryEndpoint, Error> {
     let wrong = || Error::DiscoveryEndpoint(text.to_owned());
     let (is_tls, authority) = match text.split_once("://") {
         Some(("https", authority)) => (true, authority),
@@ -126,7 +138,7 @@ fn endpoint(text: &str, is_secure: bool) -> Result<RegistryEndpoint, Error> {
     }
 }
 
-fn user(name: &str, password: String) -> Option<RegistryUser> {
+pub(super) fn user(name: &str, password: String) -> Option<RegistryUser> {
     let (name, own) = name.split_once(':').unwrap_or((name, ""));
     let password = if password.is_empty() { own.to_owned() } else { password };
     (!name.is_empty()).then(|| RegistryUser { name: name.to_owned(), password })

@@ -145,6 +145,8 @@ pub enum Error {
          --discovery-endpoints or --discovery-srv"
     )]
     V2Bootstrap(&'static str),
+    #[error("--standby-source={0} has no host and port: write it as http://host:port or https://host:port")]
+    StandbyEndpoint(String),
 }
 
 impl Error {

@@ -16,6 +16,7 @@ mod legacy;
 mod origins;
 mod parse;
 mod planes;
+mod standby;
 mod table;
 mod timers;
 pub mod tls;
@@ -39,6 +40,7 @@ pub use help::{USAGE, flags_doc, help};
 pub use hosts::Hosts;
 pub use origins::Origins;
 pub use parse::environment;
+pub use standby::StandbySource;
 pub use timers::Timers;
 pub use url::Url;
 
@@ -139,6 +141,8 @@ pub struct Config {
     pub drop_v2_data: bool,
     /// A flag that is set and would start an empty member through etcd's v2 API.
     pub v2_bootstrap: Option<&'static str>,
+    /// The cluster that this one follows while it is a standby.
+    pub standby: Option<StandbySource>,
     /// etcd's feature gates.
     pub gates: Vec<Gate>,
     /// Logged once logging is initialized.

@@ -384,6 +384,28 @@ pub const GROUPS: &[Group] = &[
         ],
     },
     Group {
+        title: "Standby",
+        flags: &[
+            ours(
+                "standby-source",
+                List,
+                "",
+                "Client endpoints of an etcd or Quorate cluster. A new cluster becomes its standby; a cluster with data does so only when that cluster is promoted in its place.",
+            ),
+            ours("standby-cacert", Text, "", "CAs of the source's certificates (PEM); system CAs when empty."),
+            ours("standby-cert", Text, "", "Client certificate for the source (PEM)."),
+            ours("standby-key", Text, "", "Private key for --standby-cert (PEM)."),
+            ours("standby-user", Text, "", "User with the root role in the source: name, or name:password."),
+            ours("standby-password", Text, "", "Password for --standby-user."),
+            ours(
+                "standby-read-only",
+                Bool,
+                "false",
+                "Reject writes and lease calls instead of forwarding them to the source.",
+            ),
+        ],
+    },
+    Group {
         title: "Auth",
         flags: &[
             etcd(

@@ -18,7 +18,9 @@ pub async fn run(store: Store, keep: Keep) {
     let mut compactor = Compactor::new(keep, now_ms());
     loop {
         let status = store.status();
-        if let Some(revision) = compactor.look(now_ms(), status.revision, status.is_leader()) {
+        // A standby follows the compactions of its source.
+        let compacts = status.is_leader() && !store.standby().is_standby();
+        if let Some(revision) = compactor.look(now_ms(), status.revision, compacts) {
             let compaction = pb::CompactionRequest { revision, physical: false };
             match store.propose_own(Request::Compact(compaction)).await {
                 Ok(_) => {

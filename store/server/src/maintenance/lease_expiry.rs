@@ -124,6 +124,10 @@ impl Lessor {
         let mut more_are_due = false;
         loop {
             in_flight.forget_ended();
+            if store.standby().is_standby() {
+                // The source expires the leases. The promotion resets their deadlines.
+                store.standby().until(|role| !role.is_standby()).await;
+            }
             if in_flight.room() < IN_FLIGHT_MAX / 2 {
                 // Wait until half of the capacity is free, so that one leadership confirmation serves many expiries.
                 in_flight.wait_for_one().await;
@@ -186,7 +190,7 @@ impl Lessor {
         loop {
             // This alarm blocks all writes. Until it is disarmed, retries would only fill the log.
             store.wait_status(|status| !status.alarms.is_raised(AlarmType::Corrupt)).await;
-            if !self.waits_for_outcome(term, due) {
+            if !self.waits_for_outcome(term, due) || store.standby().is_standby() {
                 return;
             }
             match store.propose_own(Request::LeaseRevoke { id: due.id, expiry }).await {

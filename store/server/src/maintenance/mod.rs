@@ -1,4 +1,4 @@
-//! Background work: history compaction, lease expiry, scrubbing, corruption checks, snapshots in etcd's format, and the
+//! Background work: history compaction, lease expiry, scrubbing, corruption checks, snapshots in etcd's format, standbys, and the
 //! conversion of etcd's data directory.
 
 pub mod compactor;
@@ -7,3 +7,4 @@ pub mod corruption_check;
 pub mod etcd_snapshot;
 mod lease_expiry;
 pub mod scrub;
+pub(crate) mod standby;

@@ -138,7 +138,7 @@ impl Error {
         matches!(
             self,
             Error::Directory(datadir::Error::Locked { .. })
-                | Error::Convert(conversion::Error::Running)
+                | Error::Convert(conversion::Error::Running { .. })
                 | Error::Start(StartError::Backend(rocksdb::OpenError::Locked { .. }))
         )
     }
@@ -153,7 +153,7 @@ impl Error {
             Error::Replay(error) => matches!(error, wal::ReadError::Corrupt { .. }),
             Error::Recover(error) => error.is_refusal(),
             Error::State(error) => error.store_failure().is_none_or(|error| rocksdb::is_corruption(&error.reason)),
-            Error::Fatal(Fatal::OtherDisk { .. }) => true,
+            Error::Fatal(Fatal::OtherDisk { .. } | Fatal::UnknownPeer { .. }) => true,
             _ => false,
         }
     }

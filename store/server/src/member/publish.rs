@@ -6,22 +6,18 @@
 
 use std::time::Duration;
 
-use futures::future::try_join_all;
-use quorate_api::Error as ApiError;
-use quorate_api::etcdserverpb as pb;
-use quorate_core::auth::{Change, Proof};
+use quorate_core::auth::Auth;
 use quorate_core::command::Request;
 use quorate_core::feature;
 use quorate_core::log::MemberId;
 use quorate_core::membership::Membership;
+use quorate_core::standby::Step;
 
 use super::level;
 use crate::state::store::Store;
 
 /// Delay before retrying a failed proposal.
 const RETRY: Duration = Duration::from_millis(200);
-/// Concurrent proposals of password hashes: enough to share a sync, and far below the limit of the proposal queue.
-const PASSWORDS_AT_ONCE: usize = 128;
 
 /// The data to publish.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -99,34 +95,16 @@ async fn initial_level(store: &Store) -> Next {
     if store.linearizable().await.is_err() || store.status().feature_level > 0 {
         return Next::Wait;
     }
-    if let Err(error) = align_passwords(store).await {
-        tracing::warn!(%error, "cannot replicate the password hashes yet");
+    // A cluster has users before its feature level only if it was converted from etcd, whose members may differ in them.
+    let auth = store.auth();
+    if *auth != Auth::default()
+        && let Err(error) = store.propose_step(store.status().term, Step::Users(auth.to_message())).await
+    {
+        tracing::warn!(%error, "cannot replicate the users and roles yet");
         tokio::time::sleep(RETRY).await;
         return Next::Retry;
     }
     Next::Propose(Request::FeatureLevel(level::of_new_cluster(store)))
-}
-
-/// Replicates this member's password hashes. A cluster has users before its feature level only if it was converted from etcd, whose
-/// members may have hashed the same password differently (`quorate_core::apply`, `conversion`).
-async fn align_passwords(store: &Store) -> Result<(), ApiError> {
-    let auth = store.auth();
-    let request = |name: &str| {
-        let Proof::Password(hash) = auth.proof(name)? else { return None };
-        let (name, hashed_password) = (name.to_owned(), String::from_utf8(hash.to_vec()).ok()?);
-        let request = pb::AuthUserChangePasswordRequest { name, hashed_password, password: String::new() };
-        Some(Request::Auth(Change::AuthUserChangePassword(request)))
-    };
-    let requests: Vec<Request> = auth.users().filter_map(request).collect();
-    for batch in requests.chunks(PASSWORDS_AT_ONCE) {
-        // After the level is set, users may change their passwords, and a stale hash must not replace a new one.
-        let status = store.status();
-        if !status.is_leader() || status.feature_level > 0 {
-            return Err(ApiError::LeaderChanged);
-        }
-        try_join_all(batch.iter().map(|request| store.propose_own(request.clone()))).await?;
-    }
-    Ok(())
 }
 
 /// How a leader manages the feature level automatically.

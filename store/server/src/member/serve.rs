@@ -37,6 +37,7 @@ use crate::raft::fatal::Fatal;
 use crate::state::auth::Access;
 use crate::state::compaction_hashes::CompactionHashes;
 use crate::state::lease::Lessor;
+use crate::state::standby::{Source, Standby};
 use crate::state::store::{Inner, Limits, NoSpaceAlarm, Status, Store};
 use crate::state::watch::{Settings as WatchSettings, WatchHub};
 use crate::storage::datadir;
@@ -187,6 +188,7 @@ impl Serving {
         let bind = |urls| Listener::bind_all(urls, client, config.socket_reuse_port);
         let (listeners, http) = (bind(&config.listen_client_urls).await?, bind(&config.listen_client_http_urls).await?);
         let (serve_from, threads) = (opened.serve_from, ClientThreads::start().map_err(Error::Thread)?);
+        let downloads = opened.directory.snapshots();
         let (store, driver, runtime, requests) = build(config, opened, lifecycle, metrics.clone())?;
         let peers = listen_for_peers(config, &store, &driver.snapshots, requests).await?;
         let (ended_sender, ended) = watch::channel(false);
@@ -199,6 +201,7 @@ impl Serving {
         tokio::spawn(store.lessor().clone().run(store.clone()));
         tokio::spawn(crate::maintenance::corruption_check::watch(store.clone()));
         tokio::spawn(crate::maintenance::corruption_check::report_own_corruption(store.clone()));
+        tokio::spawn(crate::maintenance::standby::run(store.clone(), downloads));
         if let Some(keep) = config.auto_compaction {
             tokio::spawn(crate::maintenance::compactor::run(store.clone(), keep));
         }
@@ -347,6 +350,7 @@ fn build(
 ) -> Result<(Store, Driver, DriverRuntime, Requests), Error> {
     let Opened { directory, identity, backend, wal, machine, node, membership, serve_from, timers } = opened;
     let member = directory.member();
+    let source = config.standby.as_ref().map(|settings| Source::new(settings, identity.cluster_id)).transpose()?;
     let inbox = Arc::new(Inbox::default());
     let budget = Budget::new(config.memory_budget_bytes);
     let local = Arc::new(Local {
@@ -429,6 +433,7 @@ fn build(
         compacted_views: tokio::sync::broadcast::Sender::new(crate::state::store::COMPACTED_VIEWS_MAX),
         lessor: Lessor::new(leases, timers.election),
         access: Access::new(&config.access, machine.auth().clone(), serve_from)?,
+        standby: Standby::new(source, &machine),
         peers: peers.clone(),
         counter: AtomicU64::new(0),
         budget,

@@ -1,5 +1,6 @@
 //! Sockets and TLS, for clients and peers alike.
 
+pub(crate) mod remote;
 pub(crate) mod rewrite;
 pub mod socket;
 pub mod tls;

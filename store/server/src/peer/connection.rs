@@ -70,9 +70,10 @@ impl Error {
     pub fn remedy(&self, to: MemberId) -> Option<String> {
         let update = |scheme: &str| format!("quoratectl member update {to:x} --peer-urls={scheme}://HOST:PORT");
         match self {
-            Error::Io(_) | Error::Unanswered | Error::Timeout => {
-                Some(format!("start the peer, or update its URL if it has moved: {}", update("http[s]")))
-            }
+            Error::Io(_) | Error::Unanswered | Error::Timeout => Some(format!(
+                "start the peer (with Quorate, if it runs etcd), or update its URL if it has moved: {}",
+                update("http[s]")
+            )),
             Error::Url(_) => Some(format!("correct the URL: {}", update("http[s]"))),
             // With TLS 1.3, the other side checks our certificate only after the handshake has ended here.
             Error::Tls(error) | Error::Handshake(handshake::Error::Io(error))
@@ -90,9 +91,10 @@ impl Error {
                  certificate against this member's --peer-trusted-ca-file",
                 update("http")
             )),
-            Error::Handshake(handshake::Error::Malformed(_) | handshake::Error::Io(_)) => {
-                Some(format!("if the peer listens with TLS, update its URL: {}", update("https")))
-            }
+            Error::Handshake(handshake::Error::Malformed(_) | handshake::Error::Io(_)) => Some(format!(
+                "if the peer runs etcd, start Quorate in its place. If it listens with TLS, update its URL: {}",
+                update("https")
+            )),
             Error::Disk(_) => Some(format!(
                 "one of the two members runs on a data directory that does not belong to the cluster: one that \
                  was replaced, or one from before the cluster was bootstrapped again. It is the member that most \

@@ -261,7 +261,7 @@ pub async fn call(stream: &mut (impl AsyncRead + AsyncWrite + Unpin), hello: &He
     stream.flush().await?;
     if stream.read_u32().await? != MAGIC {
         return Err(Error::Malformed(
-            "its response has the wrong magic number; it may be using TLS or be a different service",
+            "it responded in another protocol; it may be etcd, expect TLS, or be a different service",
         ));
     }
     let status = stream.read_u8().await?;
@@ -283,7 +283,7 @@ pub async fn call(stream: &mut (impl AsyncRead + AsyncWrite + Unpin), hello: &He
 pub async fn receive(stream: &mut (impl AsyncRead + AsyncWrite + Unpin)) -> Result<Hello, Error> {
     if stream.read_u32().await? != MAGIC {
         return Err(Error::Malformed(
-            "its hello has the wrong magic number; it may be using TLS or be a different kind of client",
+            "it connected with another protocol; it may be etcd, use TLS, or be a different kind of client",
         ));
     }
     Hello::decode(read_short(stream).await?.into())

@@ -40,6 +40,11 @@ impl Lessor {
     /// # Errors
     /// The request timed out without a leader, or the server is stopping.
     pub async fn keep_alive(&self, store: &Store, id: i64) -> Result<i64, Error> {
+        if !store.standby().is_ordinary()
+            && let Some(ttl_seconds) = Box::pin(store.ask_source(|source| source.keep_alive(id))).await?
+        {
+            return Ok(ttl_seconds);
+        }
         let here = || self.keep_alive_here(store, id);
         let there = |reply| match reply {
             Reply::KeepAlive { ttl_seconds } => Some(ttl_seconds),
@@ -53,7 +58,7 @@ impl Lessor {
     /// and returns how many were reported.
     pub fn keep_alive_alone(&self, store: &Store, ids: &[i64], mut notify: impl FnMut(i64, i64)) -> usize {
         let now_ms = now_ms();
-        let Some(term) = store.leads_alone() else { return 0 };
+        let Some(term) = store.leads_alone().filter(|_| store.standby().is_ordinary()) else { return 0 };
         let (mut told, mut renewed) = (0, 0);
         let mut state = self.lock();
         for id in ids {
@@ -77,6 +82,16 @@ impl Lessor {
     /// # Errors
     /// The request timed out without a leader, or the server is stopping.
     pub async fn time_to_live(&self, store: &Store, id: i64) -> Result<TimeToLive, Error> {
+        // A fenced primary responds itself, because its standby asks for the leases before it is promoted.
+        if store.standby().is_standby()
+            && let Some(response) = Box::pin(store.ask_source(|source| source.time_to_live(id))).await?
+        {
+            return Ok(TimeToLive {
+                ttl_seconds: response.ttl,
+                granted_seconds: response.granted_ttl,
+                keys: Vec::new(),
+            });
+        }
         let here = || self.time_to_live_here(store, id, false);
         let there = |reply| match reply {
             Reply::TimeToLive { ttl_seconds, granted_seconds, keys } => {

@@ -1,5 +1,5 @@
 //! The state of a running member, which Raft updates and requests read. `store` is its handle. The modules that `store`
-//! holds (`auth`, `watch`, `lease`, `compaction_hashes`, `waiters`) do not depend on it.
+//! holds (`auth`, `watch`, `lease`, `compaction_hashes`, `standby`, `waiters`) do not depend on it.
 
 pub mod auth;
 mod compaction_hasher;
@@ -9,6 +9,7 @@ pub mod downgrade;
 pub mod lease;
 mod lease_renewal;
 pub mod reconfig;
+pub(crate) mod standby;
 pub mod store;
 pub mod throttle;
 pub mod waiters;

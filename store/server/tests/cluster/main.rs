@@ -32,5 +32,6 @@ mod reload_tls;
 mod settings;
 mod slow_disk;
 mod space;
+mod standby;
 mod unknown_leader;
 mod users;

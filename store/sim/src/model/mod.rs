@@ -228,6 +228,7 @@ impl Model {
             | Request::MemberDisk { .. }
             | Request::FeatureLevel(_)
             | Request::CommitTime { .. }
+            | Request::Standby(_)
             | Request::Downgrade { .. } => return Ok(None),
         }))
     }
@@ -307,6 +308,7 @@ pub fn writes(request: &Request) -> bool {
             | Request::MemberDisk { .. }
             | Request::FeatureLevel(_)
             | Request::CommitTime { .. }
+            | Request::Standby(_)
             | Request::Downgrade { .. }
     )
 }

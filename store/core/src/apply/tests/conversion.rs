@@ -1,7 +1,8 @@
 //! Members that were taken over from etcd at different indexes reach the same state.
 
 use prost::Message;
-use quorate_api::etcdserverpb as pb;
+use quorate_api::authpb::permission::Type;
+use quorate_api::etcdserverpb::{self as pb, request_op::Request as Op};
 use quorate_api::{authpb, leasepb};
 
 use super::fixture::*;
@@ -9,7 +10,9 @@ use crate::apply::{AppliedIndex, Limits};
 use crate::auth::{Caller, Change, Proof};
 use crate::command::Request;
 use crate::feature;
+use crate::integrity::{self, Verdict};
 use crate::membership::{Member, Membership};
+use crate::standby::{StandbyStep, Step};
 
 const LEASE: i64 = 7;
 const AUTH_REVISION: u64 = 3;
@@ -33,38 +36,85 @@ fn taken_over(index: u64, salt: &str) -> Store {
     store
 }
 
-fn password(hash: &str) -> Request {
-    let (name, hashed_password) = ("alice".to_owned(), hash.to_owned());
-    let request = pb::AuthUserChangePasswordRequest { name, hashed_password, ..Default::default() };
-    Request::Auth(Change::AuthUserChangePassword(request))
+fn grant_permission(allowed: Type, end: &str) -> Request {
+    let perm = Some(authpb::Permission { perm_type: allowed.into(), key: bytes("k"), range_end: bytes(end) });
+    Request::Auth(Change::AuthRoleGrantPermission(pb::AuthRoleGrantPermissionRequest { name: "r".to_owned(), perm }))
+}
+
+fn verdict(stores: [&Store; 3]) -> Verdict {
+    let reports = (1..).zip(stores).map(|(id, store)| (id, store.machine.integrity().report())).collect();
+    integrity::judge(
+        reports,
+        stores[0].machine.alarms(),
+        &Membership::seeded((1..=3).map(|id| Member { id, ..Default::default() })),
+    )
+    .0
 }
 
 #[test]
 fn members_that_stopped_at_different_indexes_are_equal_once_the_level_is_set() {
     let (mut ahead, mut behind) = (taken_over(11, "one"), taken_over(10, "other"));
     behind.grant(LEASE);
+    let users = StandbyStep { term: 1, kind: Some(Step::Users(ahead.machine.auth().to_message())) };
     for store in [&mut ahead, &mut behind] {
         assert_eq!(store.machine.feature_level(), 0);
-        store.apply_for(&Caller::MEMBER, password("one")).unwrap();
+        store.apply(Request::Standby(Box::new(users.clone()))).unwrap();
         store.apply(Request::FeatureLevel(feature::KNOWN)).unwrap();
+        store.apply(Request::Standby(Box::new(users.clone()))).expect_err("clients may have changed the users");
         store.turn(vec![(0..2_001).map(|_| put("k", "v")).collect()]);
+        store.grant(LEASE + 1);
     }
     assert_eq!(ahead.machine, behind.machine);
     let machine = &behind.machine;
     assert_eq!(machine.auth().revision(), AUTH_REVISION);
     assert_eq!(machine.auth().proof("alice"), Some(Proof::Password(bytes("one"))));
-    assert_eq!(machine.integrity().report().points.len(), 2, "the members' hashes are compared again");
+    assert_eq!(machine.leases().values().map(|lease| lease.grant_index).collect::<Vec<_>>(), [0, 16]);
+    assert_eq!(machine.integrity().report().points.len(), 3, "the digest, and two thousands");
     assert_eq!((machine.conf_state().voters, machine.membership().removed().count()), (vec![1], 2));
     assert_eq!(machine.alarms().iter().count(), 1);
 }
 
 #[test]
-fn a_password_change_in_etcds_log_and_any_later_one_raises_the_auth_revision() {
-    let mut store = taken_over(10, "one");
-    store.apply(password("two")).unwrap();
+fn a_member_with_another_revision_is_found_before_any_write() {
+    let mut stores = [(); 3].map(|()| taken_over(11, "one"));
+    stores[2].put("k", "v");
+    for store in &mut stores {
+        store.apply(Request::FeatureLevel(feature::KNOWN)).unwrap();
+    }
+    assert_eq!(verdict(stores.each_ref()), Verdict::Diverged { revision: 1, members: vec![3] });
+}
+
+#[test]
+fn writes_that_etcd_permits_are_not_denied_in_its_log() {
+    let mut store = taken_over(11, "one");
+    let (root, role) = ("root".to_owned(), "r".to_owned());
+    let grant_role =
+        |user: &str, role: &str| pb::AuthUserGrantRoleRequest { user: user.to_owned(), role: role.to_owned() };
+    let changes = [
+        Change::AuthRoleAdd(pb::AuthRoleAddRequest { name: role.clone() }),
+        Change::AuthUserGrantRole(grant_role("alice", &role)),
+        Change::AuthUserAdd(pb::AuthUserAddRequest { name: root.clone(), ..Default::default() }),
+        Change::AuthUserGrantRole(grant_role(&root, &root)),
+    ];
+    let mut requests = changes.map(Request::Auth).to_vec();
+    // etcd appends the third permission, so the second remains.
+    requests.extend([
+        grant_permission(Type::Read, ""),
+        grant_permission(Type::Readwrite, "kz"),
+        grant_permission(Type::Read, "kz"),
+    ]);
+    requests.push(Request::Auth(Change::AuthEnable(pb::AuthEnableRequest {})));
+    store.turn(vec![requests]);
+    let alice = |store: &Store| Caller { user: "alice".to_owned(), auth_revision: store.machine.auth().revision() };
+    let nested =
+        || Request::Txn(txn(vec![], vec![op(Op::RequestTxn(txn(vec![], vec![op_put("x", "v")], vec![])))], vec![]));
+    store.apply_for(&alice(&store), put("k1", "v")).unwrap();
+    store.apply_for(&alice(&store), nested()).unwrap();
+    store.apply_for(&alice(&store), put("x", "v")).unwrap_err();
+
     store.apply(Request::FeatureLevel(feature::KNOWN)).unwrap();
-    store.apply_for(&Caller::MEMBER, password("three")).unwrap();
-    store.grant(LEASE);
-    assert_eq!(store.machine.auth().revision(), AUTH_REVISION + 2);
-    assert_eq!(store.machine.leases()[&LEASE].grant_index, 14);
+    store.apply_for(&alice(&store), nested()).unwrap_err();
+    let revoke = pb::AuthRoleRevokePermissionRequest { role, key: bytes("k"), range_end: bytes("kz") };
+    store.apply_for(&Caller::MEMBER, Request::Auth(Change::AuthRoleRevokePermission(revoke))).unwrap();
+    assert_eq!(store.machine.auth().permissions_of("r").unwrap().len(), 1, "both permissions are revoked");
 }

@@ -20,5 +20,6 @@ mod recovery;
 mod restart;
 mod scrub;
 mod size;
+mod standby;
 mod txns;
 mod users;

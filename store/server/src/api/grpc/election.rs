@@ -68,7 +68,7 @@ impl election_server::Election for Election {
         request: Request<election::LeaderRequest>,
     ) -> Result<Response<election::LeaderResponse>, Status> {
         let name = request.into_inner().name;
-        self.queues.store().linearizable().await.map_err(queue_error_status)?;
+        self.queues.store().linearizable_keys().await.map_err(queue_error_status)?;
         let user = self.queues.authorize(&name).await.map_err(queue_error_status)?;
         match self.queues.oldest(&user, &name).await.map_err(queue_error_status)? {
             (_, None) => Err(Error::ElectionNoLeader.into()),
@@ -85,7 +85,7 @@ impl election_server::Election for Election {
         &self,
         request: Request<election::LeaderRequest>,
     ) -> Result<Response<Self::ObserveStream>, Status> {
-        self.queues.store().linearizable().await.map_err(queue_error_status)?;
+        self.queues.store().linearizable_keys().await.map_err(queue_error_status)?;
         let (metadata, _, request) = request.into_parts();
         let credentials = Credentials::current();
         let (queues, name) = (self.queues.clone(), request.name);

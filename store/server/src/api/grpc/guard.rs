@@ -29,8 +29,12 @@ const AUTHORIZED_BY_SERVICE: [&str; 8] = [
 const REPAIRS: &str = "/quorate.v1.Recovery/";
 const FOR_USERS: [&str; 2] = ["/etcdserverpb.Cluster/MemberList", "/etcdserverpb.Maintenance/Status"];
 /// Methods that affect all members and are not authorized again when they are applied.
-const CLUSTER_WIDE: [&str; 3] =
-    ["/etcdserverpb.Cluster/", "/etcdserverpb.Maintenance/MoveLeader", "/etcdserverpb.Maintenance/Downgrade"];
+const CLUSTER_WIDE: [&str; 4] = [
+    "/etcdserverpb.Cluster/",
+    "/etcdserverpb.Maintenance/MoveLeader",
+    "/etcdserverpb.Maintenance/Downgrade",
+    "/quorate.v1.Standby/Promote",
+];
 
 /// The authorization that a method requires.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]

@@ -22,6 +22,8 @@ const LEARNER_SERVES: [&str; 5] = [
 const SERVES_DATA: [&str; 5] =
     ["/etcdserverpb.KV/", "/etcdserverpb.Watch/", "/etcdserverpb.Lease/", "/v3lockpb.Lock/", "/v3electionpb.Election/"];
 
+const COPIES_DATA: [&str; 2] = ["/etcdserverpb.Maintenance/Snapshot", "/quorate.v1.Backup/"];
+
 const WATCH: &str = "/etcdserverpb.Watch/Watch";
 
 /// The gate of the client listeners.
@@ -37,6 +39,16 @@ pub fn gate(store: Store) -> Gate {
                     path if store.is_wrong() && store.has_others() => unavailable::refuse(path, unavailable::WRONG),
                     _ => Error::Corrupt.into(),
                 });
+            }
+            if let Err(reason) = store.refuse_seeding() {
+                match call.uri.path() {
+                    path if serves_data(path) => return Err(unavailable::refuse(path, reason.message())),
+                    // After Unavailable, `etcdctl snapshot save` would retry indefinitely.
+                    path if COPIES_DATA.iter().any(|copy| path.starts_with(copy)) => {
+                        return Err(tonic::Status::failed_precondition(reason.message()));
+                    }
+                    _ => {}
+                }
             }
             admit(call, named, &status, |version| {
                 let metrics = store.metrics();

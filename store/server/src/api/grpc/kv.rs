@@ -76,7 +76,7 @@ impl Kv {
             if self.store.is_learner() {
                 return Err(Error::NotSupportedForLearner);
             }
-            self.store.linearizable().await?;
+            self.store.linearizable_keys().await?;
         }
         if let Some(share) = Share::backlogged() {
             Box::pin(share.drained()).await;
@@ -134,7 +134,7 @@ impl Kv {
 
     async fn read_only_txn(&self, request: pb::TxnRequest) -> Result<Read<pb::TxnResponse>, Error> {
         if !mvcc::is_serializable(&request) {
-            self.store.linearizable().await?;
+            self.store.linearizable_keys().await?;
         }
         let permit = self.store.permit(|auth, caller| auth.permit_txn(caller, &request)).await?;
         let read = move |view: &ReadView| mvcc::txn_read(view, &view.state, &request);
@@ -215,7 +215,7 @@ impl Kv {
     ) -> Result<impl Stream<Item = Result<Read<pb::RangeStreamResponse>, Status>> + use<>, Status> {
         range_stream::check(&request)?;
         if !request.serializable {
-            let confirmed = self.store.linearizable().await;
+            let confirmed = self.store.linearizable_keys().await;
             confirmed.map_err(|error| match error {
                 Error::NoConnection => unavailable::refuse(unavailable::RANGE_STREAM, unavailable::BEHIND),
                 error => error.into(),

@@ -133,7 +133,7 @@ impl pb::lease_server::Lease for Lease {
         self.store.require_user().await?;
         let TimeToLive { ttl_seconds, granted_seconds, .. } = self.store.lessor().time_to_live(&self.store, id).await?;
         let found = if keys && ttl_seconds >= 0 {
-            self.store.linearizable().await?;
+            self.store.linearizable_keys().await?;
             // There may be any number of attached keys.
             self.read_pool.answer(&self.store, Store::served_view, move |view| attached_keys(view, id)).await?
         } else {
@@ -150,7 +150,13 @@ impl pb::lease_server::Lease for Lease {
         &self,
         _request: Request<pb::LeaseLeasesRequest>,
     ) -> Result<Response<pb::LeaseLeasesResponse>, Status> {
-        let leases = self.permitted(self.store.lessor().list()).await?;
+        let standby = self.store.standby();
+        let leases = match standby.source().filter(|source| standby.is_standby() && !source.settings().read_only) {
+            // The standby's own list lags by a few seconds.
+            Some(_) => self.store.ask_source(|source| source.leases()).await?,
+            None => None,
+        };
+        let leases = self.permitted(leases.unwrap_or_else(|| self.store.lessor().list())).await?;
         let leases = leases.into_iter().map(|id| pb::LeaseStatus { id }).collect();
         Ok(Response::new(pb::LeaseLeasesResponse { header: Some(self.store.header(0)), leases }))
     }

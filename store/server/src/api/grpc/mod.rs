@@ -33,6 +33,7 @@ mod renewals;
 mod repair;
 mod router;
 mod slow_log;
+mod standby;
 mod unavailable;
 mod watch;
 mod wire;
@@ -41,6 +42,7 @@ use std::sync::Arc;
 
 use quorate_api::admin::backup_server::BackupServer;
 use quorate_api::admin::recovery_server::RecoveryServer;
+use quorate_api::admin::standby_server::StandbyServer;
 use quorate_api::etcdserverpb::auth_server::AuthServer;
 use quorate_api::etcdserverpb::cluster_server::ClusterServer;
 use quorate_api::etcdserverpb::lease_server::LeaseServer;
@@ -95,5 +97,6 @@ pub fn client_router(store: &Store, metrics: &Arc<Metrics>, health: Health, conf
         .with(Bounded::new(election, store, ElectionServer::max_decoding_message_size))
         .with(BackupServer::new(backup::Backup::new(store.clone())))
         .with(RecoveryServer::new(repair::Repair::new(store.clone())))
+        .with(StandbyServer::new(standby::Standby::new(store.clone())))
         .with(HealthServer::new(health))
 }

@@ -232,7 +232,7 @@ impl Queues {
     /// # Errors
     /// The errors of any linearizable read.
     pub async fn confirm(&self, entry: &QueueEntry) -> Result<Option<pb::ResponseHeader>, Error> {
-        self.store.linearizable().await?;
+        self.store.linearizable_keys().await?;
         let request = pb::RangeRequest { key: entry.key.clone(), keys_only: true, ..Default::default() };
         let (revision, found) = self.applied(&entry.user, request).await?;
         let is_there = found.is_some_and(|kv| kv.create_revision == entry.revision);

@@ -45,6 +45,8 @@ impl Probe for Store {
 
     fn linearizable_read(&self) -> BoxFuture<'_, Result<(), Error>> {
         Box::pin(async {
+            self.refuse_seeding()?;
+            self.refuse_mismatch()?;
             self.linearizable_by_round().await?;
             self.serializable_read()
         })

@@ -13,15 +13,15 @@ const REPLACE: &str = "If etcd does not start on this directory either, convert 
 
 #[derive(Debug, thiserror::Error)]
 pub enum Error {
-    #[error("etcd is running on it")]
-    Running,
+    #[error("etcd is running on {}", .path.display())]
+    Running { path: PathBuf },
     #[error(
         "these members still run etcd: {members}. etcd and Quorate cannot form one cluster: stop etcd on all members, and then start \
          Quorate on all of them. The directory is unchanged, so etcd can also be started on it again"
     )]
     PeersRunEtcd { members: String },
     #[error(
-        "its v2 store has keys ({count}, such as {example:?}), and Quorate has no v2 API. Start etcd again and copy them to v3, or set \
+        "its v2 store has keys ({count}, such as {example:?}), and Quorate has no v2 API. Start etcd again and copy them to v3 and delete them, or set \
          --v2-deprecation=write-only-drop-data to continue without them"
     )]
     V2Data { count: usize, example: String },
@@ -44,7 +44,7 @@ pub enum Error {
     #[error(
         "the database has applied entry {applied}, which the WAL does not contain. If the database was copied from another directory or \
          from a snapshot, use `quoratectl snapshot restore --skip-hash-check` on it. Otherwise, start etcd again until the member has \
-         caught up, and stop it with SIGTERM"
+         caught up, and stop it with SIGTERM. If the other members are already converted, remove this member and add it again"
     )]
     DatabaseAhead { applied: Index },
     #[error("{} is corrupt: {reason}. {REPLACE}", .path.display())]
@@ -82,7 +82,7 @@ impl Error {
 impl From<source::Error> for Error {
     fn from(error: source::Error) -> Error {
         match error {
-            source::Error::InUse { .. } => Error::Running,
+            source::Error::InUse { path } => Error::Running { path },
             error => Error::Source(error),
         }
     }

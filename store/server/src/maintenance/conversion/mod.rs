@@ -86,7 +86,7 @@ impl Conversion {
         let revision = built?;
         directory.commit()?;
         let seconds = format!("{:.1}", began.elapsed().as_secs_f64());
-        tracing::info!(revision, seconds, "converted etcd's data directory");
+        tracing::info!(database_revision = revision, seconds, "converted etcd's data directory");
         Ok(())
     }
 }

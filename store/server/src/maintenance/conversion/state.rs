@@ -50,7 +50,7 @@ impl State {
         }
         // The first entry only adds a member, so every database reflects it.
         let index = database.applied.max(1);
-        let term = log.term(index).filter(|term| *term >= database.term);
+        let term = log.term(index).filter(|term| is_applied_entry(index, *term, log.hard_state.commit, database.term));
         let applied = AppliedIndex { index, term: term.ok_or(Error::DatabaseAhead { applied: index })? };
         let (base, store) = newest_v2_store(snap, &snapshots)?;
         let membership = match store.membership().or_else(|| (base == 0).then(Membership::default)) {
@@ -78,6 +78,12 @@ impl State {
             hard_state(log.hard_state, tail.last().map_or(applied.term, |entry| entry.term), commit.max(index));
         Ok(State { ids, database, applied, membership, hard_state, tail, peers })
     }
+}
+
+/// Whether the WAL's entry at the database's index is the one that the database applied. An uncommitted entry may have been replaced
+/// by a later leader. The database's term is only a hint: etcd 3.4 never updates the one that a snapshot of a later version brought along.
+fn is_applied_entry(index: Index, term: u64, commit: Index, database_term: u64) -> bool {
+    index <= commit || term >= database_term
 }
 
 /// etcd writes entries and snapshots before the hard state, so a crash may leave the term behind the log. The member has then not voted
@@ -121,5 +127,17 @@ fn consecutive(log: &Log, index: Index) -> Result<&[formats::Entry], Error> {
     match log.after(index) {
         [first, ..] if first.index != index + 1 => Err(Error::entry(index + 1, "it is missing")),
         entries => Ok(entries),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_term_in_the_database_rejects_only_an_uncommitted_entry() {
+        assert!(is_applied_entry(9, 2, 9, 7));
+        assert!(is_applied_entry(9, 7, 8, 7));
+        assert!(!is_applied_entry(9, 2, 8, 7));
     }
 }

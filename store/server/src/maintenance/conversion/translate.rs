@@ -148,7 +148,7 @@ impl Translator<'_> {
             return String::from_utf8(base64::engine::general_purpose::STANDARD.decode(hashed).map_err(text)?)
                 .map_err(text);
         }
-        // The salt differs between members, as it did in etcd. The first leader replicates its own hashes.
+        // The salt differs between members, as it did in etcd. The first leader replicates its own users.
         let parts = bcrypt::hash_with_result(password, self.config.access.bcrypt_cost).map_err(text)?;
         Ok(parts.format_for_version(bcrypt::Version::TwoA))
     }

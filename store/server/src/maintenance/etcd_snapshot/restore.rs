@@ -6,6 +6,7 @@
 //! cluster id is derived from the restored state, so the others reject a member that was started empty or restored from
 //! another file.
 
+use std::io::Write;
 use std::path::PathBuf;
 use std::process::ExitCode;
 
@@ -78,7 +79,8 @@ impl Error {
 pub fn command(arguments: impl IntoIterator<Item = String>) -> ExitCode {
     match run(arguments) {
         Ok(text) => {
-            println!("{}", text.trim_end());
+            // The reader may have closed the pipe.
+            let _ = writeln!(std::io::stdout(), "{}", text.trim_end());
             ExitCode::SUCCESS
         }
         Err(error) => {

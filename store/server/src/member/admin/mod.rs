@@ -17,6 +17,7 @@ use quorate_core::replica::Role;
 use tonic::{Request, Response, Status};
 
 use crate::config::Timers;
+use crate::maintenance::standby;
 use crate::member::{Lifecycle, Phase, Planes};
 use crate::state::auth::equal_in_constant_time;
 use crate::state::store::{Limits, Store};
@@ -347,6 +348,15 @@ impl Admin for AdminService {
         Ok(Response::new(admin::DisarmResponse {}))
     }
 
+    async fn start_promotion(
+        &self,
+        request: Request<admin::Attempt>,
+    ) -> Result<Response<admin::StartPromotionResponse>, Status> {
+        self.enter(&request)?;
+        standby::start_promotion(&*self.store()?, request.into_inner()).await?;
+        Ok(Response::new(admin::StartPromotionResponse {}))
+    }
+
     async fn set_aside(
         &self,
         request: Request<admin::SetAsideRequest>,
@@ -440,6 +450,8 @@ async fn running_state(store: &Store, state: &mut admin::MemberStateResponse) {
     state.disk_full = status.disk_full.as_ref().map_or_else(String::new, |full| full.reason.clone());
     state.log_disk_full = status.disk_full.as_ref().is_some_and(|full| full.is_log);
     state.left_behind = status.is_left_behind();
+    state.standby = Some(store.standby().role().to_message());
+    state.standby_lag_seconds = store.metrics().standby.lag_seconds.get() as u64;
     let limits = wire_limits(store.limits());
     state.quota_bytes = limits.quota_bytes;
     state.limits = Some(limits);

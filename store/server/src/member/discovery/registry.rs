@@ -1,11 +1,8 @@
 //! etcd v3 discovery: the members of a new cluster register their URLs under a token in another etcd cluster. Once as
 //! many have registered as the `_config/size` key specifies, they bootstrap the cluster. Later members are rejected.
 
-use std::io;
-use std::sync::Arc;
 use std::time::Duration;
 
-use hyper_util::rt::TokioIo;
 use quorate_api::Error as ApiError;
 use quorate_api::error::innermost;
 use quorate_api::etcdserverpb as pb;
@@ -14,19 +11,15 @@ use quorate_api::etcdserverpb::kv_client::KvClient;
 use quorate_api::etcdserverpb::watch_client::WatchClient;
 use quorate_api::etcdserverpb::watch_request::RequestUnion;
 use quorate_core::membership;
-use rustls_pki_types::ServerName;
-use tokio::net::TcpStream;
-use tokio_rustls::TlsConnector;
 use tokio_stream::StreamExt;
 use tonic::metadata::{Ascii, MetadataValue};
-use tonic::transport::{Channel, Endpoint};
+use tonic::transport::Channel;
 use tonic::{Code, Request, Status};
 
 use super::Error;
 use crate::config;
-use crate::config::{Config, InitialMember, Registry, RegistryEndpoint, RegistryUser, Url};
-use crate::net::tls;
-use crate::peer::Stream;
+use crate::config::{Config, InitialMember, Registry, RegistryUser, Url};
+use crate::net::remote::Dialer;
 
 /// Initial delay of the exponential backoff for reaching the discovery cluster. As in etcd, a member retries
 /// indefinitely.
@@ -216,57 +209,16 @@ fn classify_error(status: Status) -> Error {
 }
 
 async fn connect(registry: &Registry) -> Result<Channel, Error> {
-    let tls = match registry.endpoints.iter().any(|endpoint| endpoint.is_tls) {
-        true => {
-            let ca = registry.trusted_ca.clone().or_else(config::tls::machines_ca);
-            let settings = tls::client(registry.certificate.as_ref(), ca.as_deref(), registry.any_certificate)?;
-            Some(TlsConnector::from(Arc::new(settings)))
-        }
-        false => None,
-    };
+    let Registry { endpoints, certificate, trusted_ca, any_certificate, .. } = registry;
+    let dialer = Dialer::new(endpoints, certificate.as_ref(), trusted_ca.as_deref(), *any_certificate)?;
     let mut failures = Vec::new();
-    for endpoint in &registry.endpoints {
-        match open(registry, endpoint, tls.clone()).await {
+    for endpoint in endpoints {
+        match dialer.channel(endpoint, registry.dial_timeout, registry.keepalive).await {
             Ok(channel) => return Ok(channel),
-            Err(error) => failures.push(format!("{}:{}: {}", endpoint.host, endpoint.port, innermost(&error))),
+            Err(error) => failures.push(format!("{endpoint}: {}", innermost(&error))),
         }
     }
     Err(Error::Unavailable(failures.join("; ")))
-}
-
-async fn open(
-    registry: &Registry,
-    endpoint: &RegistryEndpoint,
-    tls: Option<TlsConnector>,
-) -> Result<Channel, tonic::transport::Error> {
-    let RegistryEndpoint { host, port, .. } = endpoint;
-    let authority = if host.contains(':') { format!("[{host}]:{port}") } else { format!("{host}:{port}") };
-    let target = endpoint.clone();
-    let connector = tower::service_fn(move |_: http::Uri| {
-        let (target, tls) = (target.clone(), tls.clone());
-        async move { dial(&target, tls).await.map(TokioIo::new) }
-    });
-    let (interval, timeout) = registry.keepalive;
-    // The connector handles TLS.
-    let channel = Endpoint::from_shared(format!("http://{authority}"))?.connect_timeout(registry.dial_timeout);
-    let channel = match interval {
-        Duration::ZERO => channel,
-        interval => channel.http2_keep_alive_interval(interval).keep_alive_timeout(timeout),
-    };
-    channel.connect_with_connector(connector).await
-}
-
-async fn dial(target: &RegistryEndpoint, tls: Option<TlsConnector>) -> io::Result<Stream> {
-    let tcp = TcpStream::connect((target.host.as_str(), target.port)).await?;
-    tcp.set_nodelay(true)?;
-    let stream: Stream = match tls.filter(|_| target.is_tls) {
-        Some(tls) => {
-            let name = ServerName::try_from(target.host.clone()).map_err(io::Error::other)?;
-            Box::new(tls.connect(name, tcp).await?)
-        }
-        None => Box::new(tcp),
-    };
-    Ok(stream)
 }
 
 #[cfg(test)]

@@ -133,6 +133,9 @@ impl Storage {
         if let Some(auth) = held.applied.auth.take() {
             self.store.access().set(auth);
         }
+        if held.applied.skips_history {
+            self.store.watch_hub().close();
+        }
         fail::fail_point!("apply::before_write");
         let began = Instant::now();
         if !self.backend.try_write(&held.applied.batch)? {
@@ -201,6 +204,7 @@ impl Storage {
             size_peak_bytes: _,
             keys_change,
             no_space,
+            skips_history,
         } = applied;
         let store = &self.store;
         self.key_counter.changed(keys_change);
@@ -218,7 +222,11 @@ impl Storage {
         }
         store.lessor().apply(&leases, took);
         store.access().apply(tokens);
-        store.watch_hub().publish(revision, compact_revision, events, &left_out);
+        if skips_history {
+            self.reset_watches();
+        } else {
+            store.watch_hub().publish(revision, compact_revision, events, &left_out);
+        }
         let level_changed = store.status_ref().feature_level != self.machine.feature_level();
         self.publish(at.index);
         if alarms_changed || members_changed || level_changed {

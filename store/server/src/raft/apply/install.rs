@@ -53,6 +53,9 @@ impl Storage {
         self.peak = Peak::load(&backend.live(), self.machine.size_in_use_bytes()).map_err(apply::Error::from)?;
         self.store.access().reset(self.machine.auth().clone());
         self.store.watch_hub().prepare_reset(self.machine.revision(), self.machine.compact_revision());
+        if self.machine.is_seeding() {
+            self.store.watch_hub().close();
+        }
         self.store.publish_backend(backend.clone());
         let old = std::mem::replace(&mut self.backend, backend);
         old.remove_when_closed();
@@ -68,7 +71,7 @@ impl Storage {
         tracing::info!(index = meta.index, revision = machine.revision(), "applied snapshot");
         self.publish(meta.index);
         store.witness().reset();
-        store.watch_hub().reset(machine.revision(), machine.compact_revision());
+        self.reset_watches();
         store.read_waiters().applied(meta.index);
         store.notify_changes();
         (self.sweeper.swept, self.notes_peak) = (None, false);

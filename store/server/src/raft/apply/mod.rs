@@ -165,6 +165,13 @@ impl Storage {
         self.store.is_stopping()
     }
 
+    /// Makes watchers read what they missed from the database, unless it is an incomplete copy of a standby's source.
+    fn reset_watches(&self) {
+        let hub = self.store.watch_hub();
+        hub.reset(self.machine.revision(), self.machine.compact_revision());
+        if self.machine.is_seeding() { hub.close() } else { hub.reopen() }
+    }
+
     /// Publishes the applied state. This happens before clients get their responses, so that each client sees at least
     /// its own revision in every later header.
     fn publish(&self, applied: Index) {
@@ -185,6 +192,7 @@ impl Storage {
             status.db_size_in_use = machine.size_in_use_bytes();
             status.db_size = self.peak.bytes();
         });
+        self.store.standby().publish(machine);
         self.store.publish_integrity(machine.integrity().report());
     }
 }

@@ -9,6 +9,8 @@ use quorate_core::log::Term;
 use super::{Begun, Store};
 use crate::state::waiters::Confirmed;
 
+const SEEDING: &str = "etcdserver: this standby is being seeded from its source; see `quoratectl standby status`";
+
 impl Store {
     /// After it returns, `view` holds everything that was acknowledged anywhere before the call.
     ///
@@ -73,9 +75,16 @@ impl Store {
         if let Some(reason) = self.closed() {
             return Err(ApiError::Unmapped(reason.to_owned()));
         }
+        self.refuse_seeding()?;
         // Without a quorum, the last confirmed index is used.
         let _ = tokio::time::timeout(timeout, self.confirmed_by_round(false)).await;
         Ok(self.0.read_waiters.heard().map(|heard| heard.saturating_sub(self.status().applied)))
+    }
+
+    /// # Errors
+    /// The cluster is a standby that has no complete copy of its source yet.
+    pub(crate) fn refuse_seeding(&self) -> Result<(), ApiError> {
+        if self.0.standby.is_seeding() { Err(ApiError::Unmapped(SEEDING.to_owned())) } else { Ok(()) }
     }
 
     /// Confirms this member's leadership with a ReadIndex round that starts after the call, and waits until everything

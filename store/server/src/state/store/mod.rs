@@ -26,6 +26,7 @@ use crate::peer::inbox::{Inbox, Input, Offered};
 use crate::state::auth::Access;
 use crate::state::compaction_hashes::CompactionHashes;
 use crate::state::lease::Lessor;
+use crate::state::standby::Standby;
 use crate::state::waiters::{Proposals, ReadWaiters};
 use crate::state::watch::WatchHub;
 use crate::storage::rocksdb::{Backend, Snapshot};
@@ -39,6 +40,7 @@ mod cluster;
 mod confirm;
 mod corruption;
 mod deadline;
+mod forward;
 mod live;
 mod no_space;
 mod publish;
@@ -100,6 +102,7 @@ pub struct Inner {
     pub(crate) compacted_views: broadcast::Sender<Arc<Snapshot>>,
     pub lessor: Lessor,
     pub access: Access,
+    pub(crate) standby: Standby,
     pub peers: Peers,
     pub counter: AtomicU64,
     pub budget: Arc<Budget>,
@@ -237,6 +240,13 @@ impl Store {
             return Err(ApiError::NoConnection);
         }
         let caller = self.authorize(&request).await?;
+        // A new standby's state machine would accept this until the source is reached, and the cluster could then never be seeded.
+        if matches!(request, Request::Auth(_)) && self.0.standby.is_standby() {
+            return Err(quorate_core::standby::rejection());
+        }
+        if self.may_forward(&request) {
+            return Box::pin(self.propose_or_forward(caller, request)).await;
+        }
         self.refuse_over_quota(&request).await?;
         self.propose_unchecked(caller, request).await
     }
@@ -255,7 +265,17 @@ impl Store {
     /// # Errors
     /// As `propose`.
     pub async fn propose_for(&self, caller: Caller, request: Request) -> Result<Response, ApiError> {
+        if self.may_forward(&request) {
+            return Box::pin(self.propose_or_forward(caller, request)).await;
+        }
         self.propose_unchecked(caller, request).await
+    }
+
+    /// Whether the request goes to this member's source if the cluster is a standby. Alarms and logins concern this cluster, and users
+    /// are changed only in the source.
+    fn may_forward(&self, request: &Request) -> bool {
+        self.0.standby.source().is_some()
+            && !matches!(request, Request::Alarm(_) | Request::Auth(_) | Request::Downgrade { .. })
     }
 
     /// The status, for a caller that does not keep it. Cheaper than [`Store::status`].
@@ -302,10 +322,14 @@ impl Store {
         self.refuse_fenced()?;
         let id = self.next_id();
         let Caller { user, auth_revision } = caller;
+        // The source of a standby may allow larger requests than this cluster.
+        let is_limited = !matches!(request, Request::Standby(_));
         // The request is dropped here and not kept while its client waits, because its keys and values share memory with everything else
         // that the connection has read.
         let data = command::encode(&Command { id, user, auth_revision, request });
-        if command::counted_bytes(&data, self.0.identity.member_id) > self.0.limits.load().request_bytes_max {
+        if is_limited
+            && command::counted_bytes(&data, self.0.identity.member_id) > self.0.limits.load().request_bytes_max
+        {
             return Err(ApiError::RequestTooLarge);
         }
         Ok((id, data))

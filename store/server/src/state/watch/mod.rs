@@ -22,7 +22,7 @@ mod task;
 #[cfg(test)]
 mod tests;
 
-use std::sync::atomic::{AtomicI64, AtomicU64, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicI64, AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
@@ -141,6 +141,8 @@ struct Hub {
     stopped: CancellationToken,
     /// Cancels the currently open streams.
     streams: Mutex<CancellationToken>,
+    /// Set while streams are closed although the store did not roll back, so that their clients may resume.
+    is_closed: AtomicBool,
     counters: Arc<Counters>,
     shares: Arc<Shares>,
     send_loop: SendLoop,
@@ -189,6 +191,7 @@ impl WatchHub {
             catch_ups: Arc::new(Semaphore::new(CATCH_UPS_MAX)),
             look_ups: Arc::new(Semaphore::new(LOOK_UPS_MAX)),
             streams: Mutex::new(stopped.child_token()),
+            is_closed: AtomicBool::new(false),
             stopped,
             counters: Arc::default(),
             shares: Arc::new(Shares::new(&budget)),
@@ -273,6 +276,21 @@ impl WatchHub {
         drop(before);
         hub.copies.forget();
         hub.work.notify_one();
+    }
+
+    /// Closes all streams, and those that open before [`WatchHub::reopen`]. Called before a standby writes a history with gaps.
+    pub(crate) fn close(&self) {
+        self.0.is_closed.store(true, Ordering::Release);
+        lock(&self.0.streams).cancel();
+    }
+
+    /// Accepts streams again after [`WatchHub::close`].
+    pub(crate) fn reopen(&self) {
+        let mut streams = lock(&self.0.streams);
+        if streams.is_cancelled() {
+            *streams = self.0.stopped.child_token();
+        }
+        self.0.is_closed.store(false, Ordering::Release);
     }
 
     /// Closes every stream and rejects new ones, for example on shutdown.

@@ -82,7 +82,7 @@ pub(super) struct Member<S> {
 impl<S> Member<S> {
     /// Whether the store rolled back, so that the stream may have reported changes that never happened.
     pub fn went_back(&self) -> bool {
-        self.ends.is_cancelled() && !self.hub.stopped.is_cancelled()
+        self.ends.is_cancelled() && !self.hub.stopped.is_cancelled() && !self.hub.is_closed.load(Ordering::Acquire)
     }
 }
 

@@ -64,7 +64,7 @@ impl EtcdDirectory {
         }
         match log::first_segment(&found.log)? {
             Some(_) => Ok(Some(found)),
-            None => Err(Error::Etcd { path: data.to_owned() }),
+            None => Err(Error::EtcdLogMissing { path: data.to_owned(), log: found.log }),
         }
     }
 

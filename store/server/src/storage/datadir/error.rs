@@ -26,12 +26,19 @@ pub enum Error {
     MemberMissing { path: PathBuf },
     #[error(
         "{path} holds an etcd data directory that cannot be converted in place: it is incomplete or mixed with Quorate's files, \
-         --wal-dir differs from etcd's, or the operator manages this member. To keep the data in its database file, run `quoratectl \
+         or the operator manages this member. To keep the data in its database file, run `quoratectl \
          snapshot restore {path}/member/snap/db --skip-hash-check --data-dir NEW` with this member's --name, --initial-cluster and \
-         --initial-advertise-peer-urls, and start this server with --data-dir NEW",
+         --initial-advertise-peer-urls, and start this server with --data-dir NEW. If that file is missing or empty, move {path}/member away",
         path = .path.display()
     )]
     Etcd { path: PathBuf },
+    #[error(
+        "{path} holds an etcd data directory, but etcd's WAL is not in {}: set --wal-dir as for etcd. Only if the WAL is lost, replace this \
+         member, or run `quoratectl snapshot restore {path}/member/snap/db --skip-hash-check`, which creates a new cluster. If etcd never started here, move {path}/member away",
+        .log.display(),
+        path = .path.display()
+    )]
+    EtcdLogMissing { path: PathBuf, log: PathBuf },
     #[error(
         "{path} was copied to where etcd keeps its database, which restores nothing here. Move the file away; to restore it, use `quoratectl snapshot restore`"
     )]
@@ -166,6 +173,7 @@ impl Error {
             | Error::Malformed { .. }
             | Error::MemberMissing { .. }
             | Error::Etcd { .. }
+            | Error::EtcdLogMissing { .. }
             | Error::KeptFiles { .. }
             | Error::SnapshotCopied { .. }
             | Error::PartialCopy { .. }

@@ -13,6 +13,7 @@ mod process;
 mod registry;
 mod requests;
 mod server;
+mod standby;
 mod stubs;
 
 use prometheus::core::{Collector, Desc};
@@ -48,6 +49,7 @@ pub struct Metrics {
     pub health: Health,
     pub scrapes: Scrapes,
     pub grpc: Grpc,
+    pub(crate) standby: standby::Standby,
     process: process::Process,
 }
 
@@ -73,6 +75,7 @@ impl Metrics {
             health: Health::new(&registry),
             scrapes: Scrapes::new(&registry),
             grpc: Grpc::new(&registry, extensive),
+            standby: standby::Standby::new(&registry),
             process: process::Process::new(&registry),
             registry,
         }

@@ -1,0 +1,152 @@
+//! Copies a source's keys, leases and users into a standby.
+//!
+//! Rows of `meta`: `standby/` ∥ chunk number → a `ReplayChunk` whose batch is not complete yet.
+
+use std::collections::BTreeSet;
+use std::sync::Arc;
+
+use bytes::Bytes;
+use prost::Message;
+use quorate_api::admin::{KeyVersion, ReplayChunk, SourceLeases, SourceUsers, StagedBatch};
+use quorate_api::authpb;
+use quorate_api::mvccpb::KeyValue;
+
+use super::adopt::is_consistent;
+use super::checks::Refusal;
+use super::standby::require;
+use super::{Lease, LeaseChange, TokenChange, Turn, lease};
+use crate::auth::{Auth, Touched};
+use crate::backend::{Family, View};
+use crate::mvcc::rows::NEVER_REACHED;
+use crate::mvcc::{Error, Revision};
+use crate::standby::{Phase, StandbyState};
+use crate::validate::LEASE_TTL_SECONDS_MAX;
+
+/// The TTL of a lease that a key refers to, until the leader has asked the source. It matters only if the source is lost before that.
+const PLACEHOLDER_TTL_SECONDS: i64 = 60;
+
+fn staged_key(chunk: u32) -> Bytes {
+    [&b"standby/"[..], &chunk.to_be_bytes()].concat().into()
+}
+
+/// The content of a version, if it is valid.
+fn decode(version: &KeyVersion) -> Option<KeyValue> {
+    let kv = KeyValue::decode(version.kv.clone()).ok().filter(|kv| !kv.key.is_empty())?;
+    (version.revision < NEVER_REACHED && (version.deleted || is_consistent(&kv, version.revision))).then_some(kv)
+}
+
+impl Turn<'_> {
+    /// Stages a chunk, or applies its batch if it is the last. A snapshot has gaps where it was compacted, but a followed history has none.
+    pub(super) fn replay(&mut self, state: &mut StandbyState, chunk: ReplayChunk) -> Result<(), Refusal> {
+        let (is_seeding, revision) = (state.phase() == Phase::Seeding, self.machine.revision());
+        require(chunk.after == revision && !state.diverged)?;
+        let staged =
+            state.staged.filter(|staged| chunk.chunk > 0 && (staged.id, staged.chunks) == (chunk.batch, chunk.chunk));
+        require(staged.is_some() || chunk.chunk == 0)?;
+        let mut last = staged.map_or((revision, u32::MAX), |staged| (staged.revision, staged.sub));
+        let mut leases = BTreeSet::new();
+        for version in &chunk.versions {
+            let (at, kv) = ((version.revision, version.sub), decode(version));
+            require(kv.is_some() && at > last && (is_seeding || at.0 <= last.0 + 1))?;
+            last = at;
+            leases.extend(kv.map(|kv| kv.lease).filter(|lease| *lease != 0 && !is_seeding));
+        }
+        if chunk.chunk == 0 {
+            self.discard_staged(state);
+        }
+        for id in leases {
+            if !self.machine.leases.contains_key(&id) {
+                self.store_lease(id, PLACEHOLDER_TTL_SECONDS);
+            }
+        }
+        if chunk.more {
+            self.rows.put(Family::Meta, staged_key(chunk.chunk), chunk.encode_to_vec().into());
+            state.staged =
+                Some(StagedBatch { id: chunk.batch, chunks: chunk.chunk + 1, revision: last.0, sub: last.1 });
+            return Ok(());
+        }
+        for key in (0..chunk.chunk).map(staged_key) {
+            let staged =
+                self.rows.get(Family::Meta, &key).map_err(Error::from)?.and_then(|row| ReplayChunk::decode(row).ok());
+            let staged = staged.ok_or_else(|| Error::malformed(Family::Meta, &key, "it is not a staged chunk"))?;
+            self.write_versions(staged.versions)?;
+        }
+        self.discard_staged(state);
+        Ok(self.write_versions(chunk.versions)?)
+    }
+
+    fn write_versions(&mut self, versions: Vec<KeyVersion>) -> Result<(), Error> {
+        for version in versions {
+            let kv =
+                decode(&version).ok_or_else(|| Error::malformed(Family::Meta, b"standby/", "a version is invalid"))?;
+            self.adopt_revision(version.revision);
+            self.write_version(Revision::new(version.revision, version.sub.into()), version.deleted, kv, version.kv)?;
+            self.rows.relieve()?;
+        }
+        Ok(())
+    }
+
+    pub(super) fn discard_staged(&mut self, state: &mut StandbyState) {
+        for chunk in 0..state.staged.take().map_or(0, |staged| staged.chunks) {
+            self.rows.delete(Family::Meta, staged_key(chunk));
+        }
+    }
+
+    /// Adds, corrects and removes leases. The keys of a revoked lease are deleted by the source's revision, not here.
+    pub(super) fn copy_leases(&mut self, leases: SourceLeases) -> Result<(), Refusal> {
+        require(leases.granted.iter().all(|lease| lease.id != 0 && (1..=LEASE_TTL_SECONDS_MAX).contains(&lease.ttl)))?;
+        for lease in leases.granted {
+            self.store_lease(lease.id, lease.ttl);
+        }
+        for id in leases.revoked {
+            let mut has_keys = false;
+            lease::each_attached(&self.rows, id, &[], |_| {
+                has_keys = true;
+                Ok(false)
+            })?;
+            if !has_keys && let Some(before) = self.machine.leases.remove(&id) {
+                self.rows.delete(Family::Lease, lease::row_key(id));
+                self.record_lease(id, Some(before), None);
+                self.leases.push(LeaseChange::Revoked { id });
+            }
+        }
+        Ok(())
+    }
+
+    fn store_lease(&mut self, id: i64, ttl_seconds: i64) {
+        let before = self.machine.leases.get(&id).copied();
+        if before.is_some_and(|lease| lease.ttl_seconds == ttl_seconds) {
+            return;
+        }
+        let lease = Lease { ttl_seconds, grant_index: self.machine.applied.index };
+        self.machine.leases.insert(id, lease);
+        self.rows.put(Family::Lease, lease::row_key(id), lease.encode());
+        self.record_lease(id, before, Some(lease));
+        self.leases.push(LeaseChange::Granted { id, ttl_seconds, grant_index: lease.grant_index });
+    }
+
+    /// Replaces the users and roles, and revokes the tokens that the source's changes have invalidated.
+    pub(super) fn copy_users(&mut self, source: SourceUsers) -> Result<(), Refusal> {
+        let mut auth = Auth::default();
+        let name = |name: &Bytes| String::from_utf8(name.to_vec()).ok().filter(|name| !name.is_empty());
+        let roles = source.roles.into_iter().map(|row| authpb::Role::decode(row).ok());
+        let mut roles = roles.map(|role| role.and_then(|role| Some(auth.adopt_role(name(&role.name)?, role))));
+        require(roles.all(|adopted| adopted.is_some()))?;
+        let users = source.users.into_iter().map(|row| authpb::User::decode(row).ok());
+        let mut users = users.map(|user| user.and_then(|user| Some(auth.adopt_user(name(&user.name)?, user))));
+        require(users.all(|adopted| adopted.is_some()) && i64::try_from(source.revision).is_ok())?;
+        auth.adopt(source.enabled, source.revision);
+        let before = std::mem::replace(&mut self.machine.auth, Arc::new(auth));
+        let after = self.machine.auth.clone();
+        let owned = |names: BTreeSet<&str>| names.into_iter().map(str::to_owned).collect();
+        let (users, roles) =
+            (before.users().chain(after.users()).collect(), before.roles().chain(after.roles()).collect());
+        let touched = Touched { users: owned(users), roles: owned(roles) };
+        self.record_auth(&before, &touched);
+        self.store_auth(&touched);
+        let changed = before.users().filter(|user| before.proof(user) != after.proof(user));
+        self.tokens.extend(changed.map(|user| TokenChange::Revoked { user: user.to_owned() }));
+        self.tokens.extend((!after.is_enabled()).then_some(TokenChange::RevokedAll));
+        Ok(())
+    }
+}

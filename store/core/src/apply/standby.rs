@@ -1,0 +1,226 @@
+//! The phases of a standby cluster. Each step is valid only in certain phases, so a step that is committed late has no effect.
+//!
+//! Row of `meta`: `standby` → `StandbyState`.
+
+use std::sync::Arc;
+
+use bytes::Bytes;
+use prost::Message;
+use quorate_api::Error as ApiError;
+use quorate_api::admin::timeline::Cause;
+use quorate_api::admin::{Attempt, Demotion, HashComparison, Promotion, Seeded};
+use quorate_api::etcdserverpb as pb;
+
+use super::checks::Refusal;
+use super::{LeaseChange, Machine, Turn};
+use crate::auth::{Auth, Change};
+use crate::backend::{Family, View};
+use crate::command::Request;
+use crate::integrity;
+use crate::mvcc::Error;
+use crate::mvcc::rows::{FORMAT, NEVER_REACHED};
+use crate::standby::{self, ATTEMPTS_MAX, FORCED_BUMP, Phase, StandbyState, StandbyStep, Step};
+
+const KEY: &[u8] = b"standby";
+
+pub(super) fn load(view: &dyn View) -> Result<StandbyState, Error> {
+    let Some(row) = view.get(Family::Meta, KEY)? else { return Ok(StandbyState::default()) };
+    let state = row.strip_prefix(&[FORMAT]).and_then(|body| StandbyState::decode(body).ok());
+    let state = state.filter(|state| Phase::try_from(state.phase).is_ok());
+    state.ok_or_else(|| Error::malformed(Family::Meta, KEY, "it is not the state of a standby"))
+}
+
+/// Rejects a step unless `condition` holds. Call it before the step changes anything.
+pub(super) fn require(condition: bool) -> Result<(), Refusal> {
+    match condition {
+        true => Ok(()),
+        false => Err(ApiError::Unmapped("etcdserver: the standby's state has changed; retry".to_owned()).into()),
+    }
+}
+
+impl Machine {
+    pub fn standby(&self) -> &Arc<StandbyState> {
+        &self.standby
+    }
+
+    /// Whether the keys are an incomplete copy of a source, which must not be served.
+    pub fn is_seeding(&self) -> bool {
+        self.standby.phase() == Phase::Seeding
+    }
+
+    /// Whether no client has ever changed the state. Only such a cluster can start as a standby.
+    pub fn is_pristine(&self) -> bool {
+        self.revision() == 1
+            && self.compact_revision() < 0
+            && self.leases.is_empty()
+            && *self.auth == Auth::default()
+            && *self.standby == StandbyState::default()
+    }
+}
+
+impl Turn<'_> {
+    /// Rejects commands that would make a standby differ from its source, or that an older version would not reject.
+    pub(super) fn refuse_on_standby(&self, request: &Request) -> Result<(), ApiError> {
+        if !standby::is_standby(&self.machine.standby) {
+            return Ok(());
+        }
+        match request {
+            Request::Auth(Change::Authenticate(_))
+            | Request::Alarm(_)
+            | Request::MemberAttributes { .. }
+            | Request::MemberDisk { .. }
+            | Request::FeatureLevel(_)
+            | Request::CommitTime { .. }
+            | Request::Standby(_) => Ok(()),
+            Request::Put(_)
+            | Request::DeleteRange(_)
+            | Request::Txn(_)
+            | Request::Compact(_)
+            | Request::LeaseGrant(_)
+            | Request::LeaseRevoke { .. }
+            | Request::Auth(_)
+            | Request::Downgrade { .. } => Err(standby::rejection()),
+        }
+    }
+
+    pub(super) fn standby_step(&mut self, step: StandbyStep) -> Result<(), Refusal> {
+        require(step.term == 0 || step.term == self.machine.applied.term)?;
+        let mut state = StandbyState::clone(&self.machine.standby);
+        let phase = state.phase();
+        match step.kind {
+            Some(Step::Seed(source)) => self.seed(&mut state, source)?,
+            Some(Step::Demote(demotion)) => self.demote(&mut state, demotion)?,
+            Some(Step::Users(users)) if self.machine.is_converting() => self.copy_users(users)?,
+            _ if phase == Phase::Primary => require(false)?,
+            Some(Step::Replay(chunk)) => self.replay(&mut state, chunk)?,
+            Some(Step::Seeded(seeded)) => self.seeded(&mut state, seeded)?,
+            Some(Step::Compact(revision)) => {
+                require(phase != Phase::Seeding)?;
+                self.compact_to(revision)?;
+            }
+            Some(Step::Leases(leases)) => self.copy_leases(leases)?,
+            Some(Step::Users(users)) => self.copy_users(users)?,
+            Some(Step::Compared(HashComparison { revision, mismatch, diverged })) => {
+                if mismatch.is_empty() {
+                    state.verified_revision = revision;
+                }
+                (state.mismatch, state.diverged) = (mismatch, state.diverged || diverged);
+            }
+            Some(Step::Problem(problem)) => state.problem = problem,
+            Some(Step::Request(Attempt { number, request, .. })) => {
+                require(phase == Phase::Following && number == state.attempt + 1 && number <= ATTEMPTS_MAX)?;
+                (state.attempt, state.request, state.failure) = (number, request, String::new());
+                state.set_phase(Phase::Checking);
+            }
+            Some(Step::Fence(Attempt { number, fence_owner, .. })) => {
+                require(phase == Phase::Checking && number == state.attempt)?;
+                if state.fence_owner == 0 {
+                    state.fence_owner = fence_owner;
+                }
+                state.set_phase(Phase::Fencing);
+            }
+            Some(Step::Abort(Attempt { number, failure, .. })) => {
+                require(matches!(phase, Phase::Checking | Phase::Fencing) && number == state.attempt)?;
+                state.failure = failure;
+                state.set_phase(Phase::Following);
+            }
+            Some(Step::Promote(promotion)) => self.promote(&mut state, promotion)?,
+            None => require(false)?,
+        }
+        self.skips_history |= [phase, state.phase()].contains(&Phase::Seeding);
+        if state != *self.machine.standby {
+            self.rows.put(
+                Family::Meta,
+                Bytes::from_static(KEY),
+                [&[FORMAT][..], &state.encode_to_vec()].concat().into(),
+            );
+            self.machine.standby = Arc::new(state);
+        }
+        Ok(())
+    }
+
+    fn seed(&mut self, state: &mut StandbyState, source: u64) -> Result<(), Refusal> {
+        let is_again = matches!(state.phase(), Phase::Seeding | Phase::Following) && source == state.source_cluster_id;
+        require(is_again || self.machine.is_pristine())?;
+        self.leave_timeline();
+        state.source_cluster_id = source;
+        state.set_phase(Phase::Seeding);
+        Ok(())
+    }
+
+    fn seeded(&mut self, state: &mut StandbyState, seeded: Seeded) -> Result<(), Refusal> {
+        let Seeded { revision, compact_revision, unverifiable } = seeded;
+        require(state.phase() == Phase::Seeding && compact_revision <= revision)?;
+        require((self.machine.revision()..NEVER_REACHED).contains(&revision))?;
+        self.adopt_revision(revision);
+        self.compact_to(compact_revision)?;
+        state.unverifiable = unverifiable;
+        state.set_phase(Phase::Following);
+        Ok(())
+    }
+
+    fn promote(&mut self, state: &mut StandbyState, mut promotion: Promotion) -> Result<(), Refusal> {
+        let revision = self.machine.revision();
+        if promotion.forced {
+            require(state.phase() != Phase::Seeding && revision < NEVER_REACHED - FORCED_BUMP)?;
+            self.leave_timeline();
+            self.adopt_revision(revision + FORCED_BUMP);
+            self.compact_to(revision + FORCED_BUMP)?;
+            self.skips_history = true;
+            promotion = Promotion { attempt: state.attempt, revision, ..promotion };
+        } else {
+            require(
+                state.phase() == Phase::Fencing && (promotion.attempt, promotion.revision) == (state.attempt, revision),
+            )?;
+        }
+        self.discard_staged(state);
+        // The source has renewed the leases so far.
+        self.restart_leases();
+        let StandbyState { source_cluster_id, attempt, fence_owner, .. } = *state;
+        promotion.verified_revision = promotion.verified_revision.max(state.verified_revision);
+        *state =
+            StandbyState { source_cluster_id, attempt, fence_owner, promotion: Some(promotion), ..Default::default() };
+        Ok(())
+    }
+
+    /// Gives each lease its full TTL.
+    pub(super) fn restart_leases(&mut self) {
+        self.leases.extend(self.machine.leases.iter().map(|(id, lease)| LeaseChange::Granted {
+            id: *id,
+            ttl_seconds: lease.ttl_seconds,
+            grant_index: lease.grant_index,
+        }));
+    }
+
+    fn demote(&mut self, state: &mut StandbyState, demotion: Demotion) -> Result<(), Refusal> {
+        let Demotion { source_cluster_id, fence, revision } = demotion;
+        require(
+            state.phase() == Phase::Primary
+                && self.machine.alarms.is_corrupt(fence)
+                && revision == self.machine.revision(),
+        )?;
+        self.alarm(&integrity::corrupt(fence, false));
+        *state = StandbyState {
+            source_cluster_id,
+            attempt: state.attempt,
+            fence_owner: state.fence_owner,
+            ..Default::default()
+        };
+        state.set_phase(Phase::Following);
+        Ok(())
+    }
+
+    /// Compacts at this revision, unless the history is already compacted that far.
+    fn compact_to(&mut self, revision: i64) -> Result<(), Refusal> {
+        if revision > self.machine.compact_revision().max(0) {
+            self.compact(&pb::CompactionRequest { revision, physical: false })?;
+        }
+        Ok(())
+    }
+
+    /// Ends the change log's timeline, because the following changes cannot be replayed from it.
+    fn leave_timeline(&mut self) {
+        self.commit_changes();
+        self.end_timeline(Cause::Restore);
+    }
+}

@@ -1,0 +1,69 @@
+//! The rules of standby clusters that both the state machine and the server need (`docs/design/standby.md`).
+//!
+//! A standby changes only through [`StandbyStep`]s, which its leader derives from the source. `batch` cuts the source's history into
+//! steps, and `apply::standby` applies them.
+
+mod batch;
+
+pub use batch::Batcher;
+pub use quorate_api::admin::standby_state::Phase;
+pub use quorate_api::admin::standby_step::Kind as Step;
+pub use quorate_api::admin::{StandbyState, StandbyStep};
+
+use quorate_api::Error as ApiError;
+use quorate_api::etcdserverpb::AlarmType;
+
+use crate::alarms::Alarms;
+use crate::log::MemberId;
+use crate::membership::Membership;
+
+/// A forced promotion skips this many revisions, like a restore, so that no client confuses new revisions with lost ones.
+pub const FORCED_BUMP: i64 = 1_000_000_000;
+/// The attempt's number must fit into the id of its fence.
+pub const ATTEMPTS_MAX: u32 = u16::MAX as u32;
+/// The top 16 bits of a fence's id: "QU".
+const FENCE_TAG: u64 = 0x5155;
+
+const REJECTED: &str = "etcdserver: this cluster is a standby: send the request to its source, or promote it first";
+
+/// The error of a command that a standby does not apply. The command had no effect.
+pub fn rejection() -> ApiError {
+    ApiError::Unmapped(REJECTED.to_owned())
+}
+
+/// Whether the state is that of a standby.
+pub fn is_standby(state: &StandbyState) -> bool {
+    state.phase() != Phase::Primary
+}
+
+/// The member id of the CORRUPT alarm with which the standby with this `fence_owner` fences its source in one attempt. Each attempt has its own id, so
+/// a delayed request to disarm an aborted attempt cannot lift the fence of the next.
+pub fn fence_id(owner: u32, attempt: u32) -> MemberId {
+    FENCE_TAG << 48 | u64::from(owner) << 16 | u64::from(attempt & ATTEMPTS_MAX)
+}
+
+/// Whether some standby may have raised the alarm with this id.
+pub fn is_fence_id(id: MemberId) -> bool {
+    id >> 48 == FENCE_TAG
+}
+
+/// The attempt in which this standby cluster raised the alarm with this id, if it did.
+pub fn attempt_of(owner: u32, id: MemberId) -> Option<u32> {
+    let attempt = (id & u64::from(ATTEMPTS_MAX)) as u32;
+    (fence_id(owner, attempt) == id).then_some(attempt)
+}
+
+/// Whether this attempt can never lead to a promotion any more. That stays true, so it can be decided on an outdated state.
+pub fn is_aborted(state: &StandbyState, attempt: u32) -> bool {
+    match state.phase() {
+        Phase::Primary => false,
+        Phase::Seeding | Phase::Following => attempt <= state.attempt,
+        Phase::Checking | Phase::Fencing => attempt < state.attempt,
+    }
+}
+
+/// The id of the alarm with which a standby has fenced this cluster, if one has.
+pub fn fence(alarms: &Alarms, membership: &Membership) -> Option<MemberId> {
+    let mut ids = alarms.iter().filter(|raised| raised.alarm() == AlarmType::Corrupt).map(|raised| raised.member_id);
+    ids.find(|id| is_fence_id(*id) && membership.get(*id).is_none() && !membership.is_removed(*id))
+}

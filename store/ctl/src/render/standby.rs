@@ -1,0 +1,247 @@
+//! The output of `standby status`, `promote` and `migrate check`.
+
+use prost::Message;
+use quorate_api::admin::standby_state::Phase;
+use quorate_api::admin::{PromoteResponse, Promotion, StandbyState, StandbyStatusResponse};
+use quorate_api::etcdserverpb as pb;
+
+use super::{Render, Style};
+use crate::go::json::{self, Object};
+
+/// The speeds at which a member converts a data directory and a three-member standby is seeded, on two cores (`docs/migration.md`).
+const CONVERT_BYTES_PER_SECOND: u64 = 70_000_000;
+const SEED_BYTES_PER_SECOND: u64 = 20_000_000;
+/// The quota of a cluster without `--quota-backend-bytes`.
+const QUOTA_DEFAULT_BYTES: i64 = 2 << 30;
+
+/// Appends a line for each value that is not empty.
+fn lines<const N: usize>(out: &mut Vec<u8>, lines: [(&str, String); N]) {
+    for (name, value) in lines.into_iter().filter(|(_, value)| !value.is_empty()) {
+        out.extend_from_slice(format!("{name}: {value}\n").as_bytes());
+    }
+}
+
+fn phase(state: &StandbyState) -> String {
+    if state.diverged { "stopped".to_owned() } else { state.phase().as_str_name().to_lowercase() }
+}
+
+fn unless_zero(number: i64) -> String {
+    if number == 0 { String::new() } else { number.to_string() }
+}
+
+fn promotion_json(promotion: &Promotion) -> String {
+    Object::new()
+        .always("revision", promotion.revision)
+        .always("forced", promotion.forced)
+        .number("verified_revision", promotion.verified_revision)
+        .number("pause_ms", promotion.pause_ms)
+        .list("warnings", promotion.warnings.iter().map(|warning| json::string(warning)))
+        .finish()
+}
+
+impl Render for StandbyStatusResponse {
+    fn simple(&self, _: Style, out: &mut Vec<u8>) {
+        let state = self.state.clone().unwrap_or_default();
+        let is_known = self.source_revision > 0 && !state.diverged;
+        let source =
+            if state.source_cluster_id == 0 { String::new() } else { format!("{:x}", state.source_cluster_id) };
+        let verified = if state.unverifiable {
+            "none, because the source was restored with --bump-revision".to_owned()
+        } else {
+            unless_zero(state.verified_revision)
+        };
+        let problem = if state.problem.is_empty() { self.source_error.clone() } else { state.problem.clone() };
+        lines(
+            out,
+            [
+                ("Phase", phase(&state)),
+                (if state.phase() == Phase::Primary { "Former source cluster" } else { "Source cluster" }, source),
+                ("Revision", self.revision.to_string()),
+                ("Source revision", unless_zero(self.source_revision)),
+                (
+                    "Lag",
+                    if is_known {
+                        format!("{} revisions", (self.source_revision - self.revision).max(0))
+                    } else {
+                        String::new()
+                    },
+                ),
+                ("Hashes equal at revision", verified),
+                ("Promoted at revision", unless_zero(state.promotion.map_or(0, |promotion| promotion.revision))),
+                ("Mismatch", state.mismatch),
+                ("Problem", problem),
+                ("Last promotion failed", state.failure),
+            ],
+        );
+    }
+
+    fn json(&self, _: Style) -> String {
+        let state = self.state.clone().unwrap_or_default();
+        Object::new()
+            .text("phase", &phase(&state))
+            .number("source_cluster_id", state.source_cluster_id)
+            .number("revision", self.revision)
+            .number("source_revision", self.source_revision)
+            .number("verified_revision", state.verified_revision)
+            .text("mismatch", &state.mismatch)
+            .text("problem", if state.problem.is_empty() { &self.source_error } else { &state.problem })
+            .text("failure", &state.failure)
+            .optional("promotion", state.promotion.as_ref().map(promotion_json))
+            .finish()
+    }
+
+    fn protobuf(&self) -> Option<Vec<u8>> {
+        Some(self.encode_to_vec())
+    }
+}
+
+impl Render for PromoteResponse {
+    fn simple(&self, _: Style, out: &mut Vec<u8>) {
+        let Promotion { revision, forced, verified_revision, pause_ms, warnings, .. } =
+            self.promotion.clone().unwrap_or_default();
+        let mut text = match forced {
+            true => format!(
+                "Promoted by force. The last replicated revision was {revision}; later writes to the source are lost. The revision was \
+                 bumped by one billion and the history compacted, so watchers must list again.\n"
+            ),
+            false => format!("Promoted at revision {revision}, after pausing writes for {pause_ms} ms.\n"),
+        };
+        text += &match verified_revision {
+            0 => "The hashes were not compared.\n".to_owned(),
+            revision => format!("The hashes were equal at revision {revision}.\n"),
+        };
+        text.extend(warnings.iter().map(|warning| format!("Warning: {warning}\n")));
+        text += match forced {
+            true => "The source is not fenced: make sure that it never starts again with its data.\n",
+            false => {
+                "Stop the source now, unless it has become a standby of this cluster: it may still serve stale reads and watches. Do not \
+                 disarm its CORRUPT alarm yourself.\n"
+            }
+        };
+        out.extend_from_slice(text.as_bytes());
+    }
+
+    fn json(&self, _: Style) -> String {
+        promotion_json(&self.promotion.clone().unwrap_or_default())
+    }
+
+    fn protobuf(&self) -> Option<Vec<u8>> {
+        Some(self.encode_to_vec())
+    }
+}
+
+/// What a cluster's v2 API shows.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum V2 {
+    Keys,
+    Empty,
+    NotServed,
+}
+
+/// The result of `migrate check`.
+pub struct Examined {
+    pub status: pb::StatusResponse,
+    pub members: usize,
+    pub leases: usize,
+    pub is_auth_enabled: bool,
+    pub v2: V2,
+    pub download_bytes_per_second: u64,
+}
+
+impl Examined {
+    fn minor(&self) -> Option<u32> {
+        self.status.version.strip_prefix("3.")?.split('.').next()?.parse().ok()
+    }
+
+    /// What prevents a migration.
+    pub fn obstacles(&self) -> Vec<String> {
+        let mut found: Vec<String> =
+            self.status.errors.iter().map(|error| format!("the member reports {}", error.trim())).collect();
+        if !matches!(self.minor(), Some(4..=7)) {
+            found.push(format!(
+                "etcd {} is not supported: upgrade it to a version from 3.4 to 3.7",
+                self.status.version
+            ));
+        }
+        if self.v2 == V2::Keys {
+            found.push("the v2 store has keys, which are not migrated: copy them to v3, and delete them".to_owned());
+        }
+        found
+    }
+
+    fn notes(&self) -> Vec<String> {
+        let notes = [
+            (
+                self.status.db_size_in_use > QUOTA_DEFAULT_BYTES / 2,
+                "set --quota-backend-bytes for Quorate, whose default is 2 GiB",
+            ),
+            (self.is_auth_enabled, "a standby needs a user with the root role (--standby-user)"),
+            (
+                self.is_auth_enabled && self.minor() == Some(4),
+                "etcd 3.4 does not report changes to users, so a standby copies them only when it is seeded and promoted",
+            ),
+        ];
+        notes.into_iter().filter(|(applies, _)| *applies).map(|(_, note)| note.to_owned()).collect()
+    }
+
+    fn v2(&self) -> &'static str {
+        match self.v2 {
+            V2::Keys => "has keys",
+            V2::Empty => "empty",
+            V2::NotServed if self.minor() >= Some(6) => "none",
+            V2::NotServed => "unknown, because the v2 API is disabled; swapping the binary checks it",
+        }
+    }
+
+    /// The expected seconds for converting a data directory, and for seeding a standby.
+    fn seconds(&self) -> (u64, u64) {
+        let (file, in_use) = (self.status.db_size.unsigned_abs(), self.status.db_size_in_use.unsigned_abs());
+        let download = file.div_ceil(self.download_bytes_per_second.max(1));
+        (in_use.div_ceil(CONVERT_BYTES_PER_SECOND), download + in_use.div_ceil(SEED_BYTES_PER_SECOND))
+    }
+}
+
+impl Render for Examined {
+    fn simple(&self, _: Style, out: &mut Vec<u8>) {
+        let (status, (convert, seed)) = (&self.status, self.seconds());
+        let megabytes = |bytes: i64| format!("{:.1} MB", bytes as f64 / 1e6);
+        lines(
+            out,
+            [
+                ("Version", status.version.clone()),
+                ("Members", self.members.to_string()),
+                ("Revision", status.header.map_or(0, |header| header.revision).to_string()),
+                (
+                    "Size",
+                    format!("{}, of which {} are in use", megabytes(status.db_size), megabytes(status.db_size_in_use)),
+                ),
+                ("Leases", self.leases.to_string()),
+                ("Authentication", if self.is_auth_enabled { "enabled" } else { "disabled" }.to_owned()),
+                ("v2 store", self.v2().to_owned()),
+                ("Swapping the binary", format!("about {convert} s of downtime for the conversion, plus the restart")),
+                ("Seeding a standby", format!("about {seed} s, without downtime")),
+            ],
+        );
+        self.notes().into_iter().for_each(|note| lines(out, [("Note", note)]));
+        self.obstacles().into_iter().for_each(|obstacle| lines(out, [("Problem", obstacle)]));
+    }
+
+    fn json(&self, _: Style) -> String {
+        let (status, (convert, seed)) = (&self.status, self.seconds());
+        let strings = |texts: Vec<String>| texts.into_iter().map(|text| json::string(&text));
+        Object::new()
+            .text("version", &status.version)
+            .always("members", self.members)
+            .always("revision", status.header.map_or(0, |header| header.revision))
+            .always("db_size", status.db_size)
+            .always("db_size_in_use", status.db_size_in_use)
+            .always("leases", self.leases)
+            .always("auth_enabled", self.is_auth_enabled)
+            .text("v2_store", self.v2())
+            .always("convert_seconds", convert)
+            .always("seed_seconds", seed)
+            .list("notes", strings(self.notes()))
+            .list("problems", strings(self.obstacles()))
+            .finish()
+    }
+}

@@ -1,0 +1,155 @@
+//! The side of the member that receives a request for the status or for a promotion.
+
+use std::time::Duration;
+
+use futures::future::join_all;
+use quorate_api::Error as ApiError;
+use quorate_api::admin::{Attempt, PromoteRequest, Promotion, StandbyStatusResponse};
+use quorate_core::standby::{self, ATTEMPTS_MAX, Phase, Step};
+use tokio::time::timeout;
+
+use super::error::Error;
+use super::verify::{Comparison, compare};
+use crate::state::standby::SourceError;
+use crate::state::store::Store;
+
+/// How long a forced promotion waits for a response from the source.
+const PROBE_TIMEOUT: Duration = Duration::from_secs(3);
+
+/// Why a cluster was not promoted.
+#[derive(Debug, thiserror::Error)]
+pub enum NotPromoted {
+    #[error("this cluster is not a standby")]
+    Primary,
+    #[error("the standby is being seeded, so its data is incomplete; see `quoratectl standby status`")]
+    Seeding,
+    #[error("this member has no --standby-source")]
+    NoSource,
+    #[error(
+        "the source still responds, so both clusters would accept writes: promote without --force, or stop all its members first"
+    )]
+    SourceAlive,
+    #[error("this standby has used all {ATTEMPTS_MAX} attempts: recreate it")]
+    Attempts,
+    #[error(
+        "the promotion was aborted: {0}. This cluster remains a standby, and disarms any fence that it has raised as soon as it reaches the source"
+    )]
+    Aborted(String),
+    #[error(transparent)]
+    Api(#[from] ApiError),
+}
+
+/// # Errors
+/// A timeout without a quorum.
+pub async fn status(store: &Store) -> Result<StandbyStatusResponse, ApiError> {
+    store.linearizable().await?;
+    let (role, revision) = (store.standby().role(), store.status().revision);
+    let mut state = role.to_message();
+    if let Some(error) = check_writable(store).err().filter(|_| role.is_standby() && state.problem.is_empty()) {
+        state.problem = error.to_string();
+    }
+    // During a switchover, the source asks for this status while it holds reads.
+    let probed = match store.standby().source().filter(|_| !matches!(role.phase(), Phase::Primary | Phase::Fencing)) {
+        Some(source) => source.revision().await.map_err(|error| error.to_string()),
+        None if role.phase() == Phase::Following => Err(NotPromoted::NoSource.to_string()),
+        None => Ok(0),
+    };
+    let (source_revision, source_error) = probed.map_or_else(|error| (0, error), |revision| (revision, String::new()));
+    Ok(StandbyStatusResponse { state: Some(state), revision, source_revision, source_error })
+}
+
+/// Requests a promotion, or joins one that is in progress, and waits for its result. On a cluster that was promoted, returns that
+/// promotion again.
+///
+/// # Errors
+/// The cluster remains a standby, or the outcome is unknown after a timeout.
+pub async fn promote(store: &Store, request: PromoteRequest) -> Result<Promotion, NotPromoted> {
+    store.linearizable().await?;
+    let role = store.standby().role();
+    let attempt = match role.phase() {
+        Phase::Primary => {
+            return role.state.promotion.clone().filter(|_| role.fence.is_none()).ok_or(NotPromoted::Primary);
+        }
+        Phase::Seeding => return Err(NotPromoted::Seeding),
+        _ if store.standby().source().is_none() => return Err(NotPromoted::NoSource),
+        _ if request.force => return force(store).await,
+        Phase::Following if role.state.attempt == ATTEMPTS_MAX => return Err(NotPromoted::Attempts),
+        Phase::Following => {
+            let number = role.state.attempt + 1;
+            store
+                .propose_step(0, Step::Request(Attempt { number, request: Some(request), ..Default::default() }))
+                .await?;
+            number
+        }
+        Phase::Checking | Phase::Fencing => role.state.attempt,
+    };
+    let ended = store.standby().until(|role| !role.is_standby() || standby::is_aborted(&role.state, attempt));
+    let state = tokio::select! {
+        role = ended => role.state,
+        () = store.lessor().stopped() => return Err(ApiError::Stopped.into()),
+    };
+    let mut promotion = state.promotion.clone().ok_or_else(|| NotPromoted::Aborted(state.failure.clone()))?;
+    // The fenced source does not change any more, so a slow comparison can follow the promotion.
+    if let Some(source) = store
+        .standby()
+        .source()
+        .filter(|_| !request.skip_hash_check && promotion.verified_revision < promotion.revision)
+    {
+        match compare(store, source, promotion.revision).await {
+            Ok(Comparison::Equal(revision)) => promotion.verified_revision = revision,
+            Ok(Comparison::Compacted(_) | Comparison::Moved) => {}
+            Err(error) => promotion.warnings.push(format!("the last revisions were not verified: {error}")),
+        }
+    }
+    Ok(promotion)
+}
+
+/// Requests a promotion without waiting for it. The leader records the result, even of a forced one.
+///
+/// # Errors
+/// A timeout without a quorum, or this attempt cannot start in the current phase.
+pub async fn start_promotion(store: &Store, attempt: Attempt) -> Result<(), ApiError> {
+    match attempt.number <= store.standby().role().state.attempt {
+        true => Ok(()),
+        false => store.propose_step(0, Step::Request(attempt)).await,
+    }
+}
+
+/// Fails if this cluster would reject writes as a primary.
+pub(super) fn check_writable(store: &Store) -> Result<(), Error> {
+    let (status, quota) = (store.status(), store.limits().quota_bytes);
+    if !status.alarms.is_empty() {
+        return Err(Error::NotWritable("it has an alarm; see `quoratectl alarm list`"));
+    }
+    match quota.is_some_and(|quota| status.db_size_in_use >= quota) {
+        true => Err(Error::NotWritable("its data exceeds --quota-backend-bytes")),
+        false => Ok(()),
+    }
+}
+
+/// Whether any member of the source responds, unless the source is known to have lost replicated revisions.
+pub(super) async fn is_source_alive(store: &Store) -> bool {
+    let role = store.standby().role();
+    let Some(source) = store.standby().source().filter(|_| !role.state.diverged) else { return false };
+    match timeout(PROBE_TIMEOUT, source.revision()).await {
+        Ok(Ok(revision)) => revision >= role.revision,
+        // A member without a quorum may regain it.
+        Err(_) | Ok(Err(SourceError::Unreachable(_) | SourceError::Lost(_))) => match source.dialer() {
+            Ok(dialer) => {
+                let endpoints = source.settings().endpoints.iter();
+                let probes = endpoints.map(|endpoint| timeout(PROBE_TIMEOUT, dialer.get(endpoint, "/version")));
+                join_all(probes).await.iter().any(|page| matches!(page, Ok(Ok(_))))
+            }
+            Err(_) => false,
+        },
+        Ok(Err(_)) => true,
+    }
+}
+
+async fn force(store: &Store) -> Result<Promotion, NotPromoted> {
+    if is_source_alive(store).await {
+        return Err(NotPromoted::SourceAlive);
+    }
+    store.propose_step(0, Step::Promote(Promotion { forced: true, ..Default::default() })).await?;
+    store.standby().role().state.promotion.clone().ok_or(NotPromoted::Primary)
+}

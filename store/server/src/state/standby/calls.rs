@@ -1,0 +1,206 @@
+//! The calls that a standby makes to its source. Reads use `Txn` and never `Range`, so that the source's count of `Range` calls shows
+//! whether other clients still read from it.
+
+use std::sync::Arc;
+use std::sync::atomic::Ordering;
+use std::time::Duration;
+
+use quorate_api::admin::standby_client::StandbyClient;
+use quorate_api::admin::{StandbyState, StandbyStatusRequest};
+use quorate_api::etcdserverpb::auth_client::AuthClient;
+use quorate_api::etcdserverpb::cluster_client::ClusterClient;
+use quorate_api::etcdserverpb::kv_client::KvClient;
+use quorate_api::etcdserverpb::lease_client::LeaseClient;
+use quorate_api::etcdserverpb::maintenance_client::MaintenanceClient;
+use quorate_api::etcdserverpb::watch_client::WatchClient;
+use quorate_api::etcdserverpb::watch_request::RequestUnion;
+use quorate_api::etcdserverpb::{self as pb, request_op, response_op};
+use quorate_api::mvccpb::KeyValue;
+use quorate_core::apply::Response as Applied;
+use quorate_core::command::Request as Command;
+use quorate_core::standby;
+use tonic::{Response, Status, Streaming};
+
+use super::source::{Error, Session, Source};
+
+/// Longer than etcd's own request timeout with default flags.
+const CALL_TIMEOUT: Duration = Duration::from_secs(10);
+/// A member of the source that does not report its revision within this time is abandoned.
+const PROBE_TIMEOUT: Duration = Duration::from_secs(3);
+/// HashKV reads etcd's whole database.
+const HASH_TIMEOUT: Duration = Duration::from_secs(600);
+
+const SUPERSEDED: &str = "etcdserver: another standby has fenced the source of this standby: use the promoted cluster";
+
+/// Makes a call with a copy of the request for each try. The source limits the sizes of its responses.
+macro_rules! call {
+    ($source:expr, $timeout:expr, $client:ident.$method:ident($request:expr)) => {
+        $source.call($timeout, |session| {
+            let request = session.request($request);
+            let mut client = $client::new(session.channel.clone()).max_decoding_message_size(usize::MAX);
+            async move { client.$method(request).await }
+        })
+    };
+}
+
+fn revision_of(header: Option<pb::ResponseHeader>) -> i64 {
+    header.map_or(0, |header| header.revision)
+}
+
+/// A transaction that reads nothing.
+fn probe(revision: i64, serializable: bool) -> pb::TxnRequest {
+    txn(pb::RangeRequest { key: "\0".into(), count_only: true, revision, serializable, ..Default::default() })
+}
+
+/// The member id in an entry of a status's errors, if that is a CORRUPT alarm.
+fn corrupt_member(error: &str) -> Option<u64> {
+    let id = error.split_once("memberID:").filter(|_| error.contains("CORRUPT"))?.1;
+    id.split_whitespace().next()?.parse().ok()
+}
+
+fn txn(range: pb::RangeRequest) -> pb::TxnRequest {
+    let success = vec![pb::RequestOp { request: Some(request_op::Request::RequestRange(range)) }];
+    pb::TxnRequest { success, ..Default::default() }
+}
+
+impl Source {
+    /// The source's revision, read linearizably.
+    pub async fn revision(&self) -> Result<i64, Error> {
+        if self.is_superseded.load(Ordering::Relaxed) {
+            return Err(Error::Api(quorate_api::Error::Unmapped(SUPERSEDED.to_owned())));
+        }
+        Ok(revision_of(call!(self, PROBE_TIMEOUT, KvClient.txn(probe(0, false))).await?.header))
+    }
+
+    /// Checks whether another standby than the one with this `fence_owner` has fenced the source. While one has, `revision` fails, because
+    /// etcd 3.6 and later would still serve the reads.
+    pub async fn check_other_fences(&self, owner: impl Fn() -> u32) -> Result<(), Error> {
+        let status = call!(self, PROBE_TIMEOUT, MaintenanceClient.status(pb::StatusRequest {})).await?;
+        let mut ids = status.errors.iter().filter_map(|error| corrupt_member(error));
+        let is_superseded = ids.any(|id| standby::is_fence_id(id) && standby::attempt_of(owner(), id).is_none());
+        self.is_superseded.store(is_superseded, Ordering::Relaxed);
+        Ok(())
+    }
+
+    pub async fn read(&self, range: pb::RangeRequest) -> Result<Vec<KeyValue>, Error> {
+        match call!(self, CALL_TIMEOUT, KvClient.txn(txn(range.clone()))).await?.responses.pop() {
+            Some(pb::ResponseOp { response: Some(response_op::Response::ResponseRange(range)) }) => Ok(range.kvs),
+            _ => Err(Error::Lost("its response is incomplete".to_owned())),
+        }
+    }
+
+    /// Fails with `Compacted` if the source's history starts after this revision.
+    pub async fn read_at(&self, revision: i64) -> Result<(), Error> {
+        call!(self, PROBE_TIMEOUT, KvClient.txn(probe(revision, true))).await.map(drop)
+    }
+
+    /// Executes a client's write. Returns the response, and the revision that it reflects.
+    pub async fn forward(&self, request: &Command) -> Result<(Applied, i64), Error> {
+        macro_rules! forward {
+            ($variant:ident, $client:ident.$method:ident($request:expr)) => {{
+                let response = call!(self, CALL_TIMEOUT, $client.$method($request)).await?;
+                let revision = revision_of(response.header);
+                Ok((Applied::$variant(response), revision))
+            }};
+        }
+        match request {
+            Command::Put(put) => forward!(Put, KvClient.put(put.clone())),
+            Command::DeleteRange(delete) => forward!(DeleteRange, KvClient.delete_range(delete.clone())),
+            Command::Txn(txn) => forward!(Txn, KvClient.txn(txn.clone())),
+            Command::Compact(compact) => {
+                forward!(Compact, KvClient.compact(pb::CompactionRequest { physical: false, ..*compact }))
+            }
+            Command::LeaseGrant(grant) => forward!(LeaseGrant, LeaseClient.lease_grant(*grant)),
+            Command::LeaseRevoke { id, .. } => {
+                forward!(LeaseRevoke, LeaseClient.lease_revoke(pb::LeaseRevokeRequest { id: *id }))
+            }
+            _ => Err(Error::Api(standby::rejection())),
+        }
+    }
+
+    /// Renews a lease. Returns its TTL in seconds, or 0 if it does not exist.
+    pub async fn keep_alive(&self, id: i64) -> Result<i64, Error> {
+        let renew = |session: Arc<Session>| async move {
+            let request = session.request(tokio_stream::once(pb::LeaseKeepAliveRequest { id }));
+            let mut responses = LeaseClient::new(session.channel.clone()).lease_keep_alive(request).await?.into_inner();
+            let response = responses.message().await?.ok_or_else(|| Status::unavailable("the stream ended"))?;
+            // A stream that is dropped before its end is reset, which the source would log.
+            let _ = responses.message().await;
+            Ok(Response::new(response.ttl))
+        };
+        self.call(CALL_TIMEOUT, renew).await
+    }
+
+    pub async fn time_to_live(&self, id: i64) -> Result<pb::LeaseTimeToLiveResponse, Error> {
+        call!(self, CALL_TIMEOUT, LeaseClient.lease_time_to_live(pb::LeaseTimeToLiveRequest { id, keys: false })).await
+    }
+
+    pub async fn leases(&self) -> Result<Vec<i64>, Error> {
+        let response = call!(self, CALL_TIMEOUT, LeaseClient.lease_leases(pb::LeaseLeasesRequest {})).await?;
+        Ok(response.leases.into_iter().map(|lease| lease.id).collect())
+    }
+
+    /// Whether authentication is enabled, and the auth revision. `None` for etcd 3.4, which does not report them.
+    pub async fn auth_status(&self) -> Result<Option<(bool, u64)>, Error> {
+        match call!(self, CALL_TIMEOUT, AuthClient.auth_status(pb::AuthStatusRequest {})).await {
+            Ok(status) => Ok(Some((status.enabled, status.auth_revision.max(1)))),
+            Err(Error::Unimplemented) => Ok(None),
+            Err(error) => Err(error),
+        }
+    }
+
+    pub async fn has_users(&self) -> Result<bool, Error> {
+        Ok(!call!(self, CALL_TIMEOUT, AuthClient.user_list(pb::AuthUserListRequest {})).await?.users.is_empty())
+    }
+
+    /// Returns the affected alarms, and the revision at which the request was applied.
+    pub async fn alarm(&self, request: pb::AlarmRequest) -> Result<(Vec<pb::AlarmMember>, i64), Error> {
+        let alarm = |session: Arc<Session>| async move {
+            let mut client = MaintenanceClient::new(session.channel.clone());
+            let mut response = client.alarm(session.request(request)).await?;
+            // etcd 3.4 sends no header. This member has applied the request, but another one might not have.
+            if revision_of(response.get_ref().header) == 0 {
+                response.get_mut().header =
+                    client.status(session.request(pb::StatusRequest {})).await?.into_inner().header;
+            }
+            Ok(response)
+        };
+        let response = self.call(CALL_TIMEOUT, alarm).await?;
+        Ok((response.alarms, revision_of(response.header)))
+    }
+
+    pub async fn hash_kv(&self, revision: i64) -> Result<pb::HashKvResponse, Error> {
+        call!(self, HASH_TIMEOUT, MaintenanceClient.hash_kv(pb::HashKvRequest { revision })).await
+    }
+
+    pub async fn snapshot(&self) -> Result<Streaming<pb::SnapshotResponse>, Error> {
+        call!(self, HASH_TIMEOUT, MaintenanceClient.snapshot(pb::SnapshotRequest {})).await
+    }
+
+    /// The source's own standby state. That of etcd is the default.
+    pub async fn standby_state(&self) -> Result<StandbyState, Error> {
+        match call!(self, CALL_TIMEOUT, StandbyClient.status(StandbyStatusRequest {})).await {
+            Err(Error::Unimplemented) => Ok(StandbyState::default()),
+            status => Ok(status?.state.unwrap_or_default()),
+        }
+    }
+
+    pub async fn member_count(&self) -> Result<usize, Error> {
+        Ok(call!(self, CALL_TIMEOUT, ClusterClient.member_list(pb::MemberListRequest::default())).await?.members.len())
+    }
+
+    /// Starts a watch. Returns its responses, and the session that they arrive on.
+    pub async fn watch(
+        &self,
+        create: &pb::WatchCreateRequest,
+    ) -> Result<(Streaming<pb::WatchResponse>, Arc<Session>), Error> {
+        let open = |session: Arc<Session>| {
+            let request = pb::WatchRequest { request_union: Some(RequestUnion::CreateRequest(create.clone())) };
+            // The watch outlives its request stream. An open request stream would keep it alive after the responses are dropped.
+            let requests = session.request(tokio_stream::once(request));
+            let mut client = WatchClient::new(session.channel.clone()).max_decoding_message_size(usize::MAX);
+            async move { Ok(client.watch(requests).await?.map(|responses| (responses, session))) }
+        };
+        self.call(CALL_TIMEOUT, open).await
+    }
+}

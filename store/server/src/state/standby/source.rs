@@ -1,0 +1,248 @@
+//! The connection to a standby's source. It uses one endpoint at a time, and moves to the next when that one fails.
+
+use std::sync::atomic::{AtomicBool, AtomicU64, AtomicUsize, Ordering};
+use std::sync::{Arc, Mutex, PoisonError};
+use std::time::Duration;
+
+use quorate_api::Error as ApiError;
+use quorate_api::error::innermost;
+use quorate_api::etcdserverpb as pb;
+use quorate_api::etcdserverpb::auth_client::AuthClient;
+use quorate_api::etcdserverpb::maintenance_client::MaintenanceClient;
+use tonic::metadata::{Ascii, MetadataValue};
+use tonic::transport::Channel;
+use tonic::{Code, Request, Response, Status};
+
+use crate::config::{RegistryEndpoint, RegistryUser, StandbySource};
+use crate::net::remote::Dialer;
+use crate::net::tls;
+
+const DIAL_TIMEOUT: Duration = Duration::from_secs(2);
+/// How long connecting and logging in may take. Checking a password is slow on purpose.
+const CONNECT_TIMEOUT: Duration = Duration::from_secs(5);
+/// The ping interval and timeout. etcd closes a connection that pings more often than every 5 s.
+const KEEPALIVE: (Duration, Duration) = (Duration::from_secs(10), Duration::from_secs(5));
+
+/// Why a call to the source failed.
+#[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
+pub enum Error {
+    /// The request had no effect.
+    #[error("cannot reach the source: {0}")]
+    Unreachable(String),
+    /// The request may have had an effect.
+    #[error("the source did not respond: {0}")]
+    Lost(String),
+    #[error(
+        "the source denies access ({0}): set --standby-user and --standby-password, or --standby-cert, to a user with the root role"
+    )]
+    Denied(ApiError),
+    #[error("the source does not support this call")]
+    Unimplemented,
+    #[error("the source returned an error: {0}")]
+    Api(ApiError),
+}
+
+impl Error {
+    pub fn of(status: &Status) -> Error {
+        let causes = std::iter::successors(std::error::Error::source(status), |error| error.source());
+        if causes.clone().any(|cause| cause.is::<tonic::ConnectError>()) {
+            return Error::Unreachable(innermost(status));
+        }
+        match ApiError::from_message(status.message()) {
+            error @ (ApiError::NoLeader | ApiError::NoConnection | ApiError::NotSupportedForLearner) => {
+                Error::Unreachable(error.to_string())
+            }
+            error @ (ApiError::AuthFailed
+            | ApiError::UserEmpty
+            | ApiError::PermissionDenied
+            | ApiError::InvalidAuthToken
+            | ApiError::AuthOldRevision) => Error::Denied(error),
+            _ if causes.count() > 0 => Error::Lost(innermost(status)),
+            error if matches!(status.code(), Code::Unavailable | Code::Cancelled | Code::DeadlineExceeded) => {
+                Error::Lost(error.to_string())
+            }
+            _ if status.code() == Code::Unimplemented => Error::Unimplemented,
+            error => Error::Api(error),
+        }
+    }
+}
+
+/// A connection to one member of the source.
+#[derive(Debug)]
+pub struct Session {
+    pub channel: Channel,
+    token: Option<MetadataValue<Ascii>>,
+    pub cluster_id: u64,
+}
+
+impl Session {
+    /// A request that a member without a leader rejects, instead of letting it time out.
+    pub fn request<T>(&self, message: T) -> Request<T> {
+        let mut request = Request::new(message);
+        request.metadata_mut().insert("hasleader", MetadataValue::from_static("true"));
+        if let Some(token) = &self.token {
+            request.metadata_mut().insert("token", token.clone());
+        }
+        request
+    }
+}
+
+/// The client for the source.
+pub struct Source {
+    settings: StandbySource,
+    /// The id of this cluster, which cannot be its own source.
+    own_cluster_id: u64,
+    /// The id that the source must have; 0 for any.
+    expected: AtomicU64,
+    session: Mutex<Option<Arc<Session>>>,
+    /// Held while a session is opened, so that concurrent calls share it.
+    connecting: tokio::sync::Mutex<()>,
+    /// Counts the endpoints that were tried.
+    tried: AtomicUsize,
+    /// Whether another standby had fenced the source at the last check.
+    pub(super) is_superseded: AtomicBool,
+}
+
+impl Source {
+    /// # Errors
+    /// The TLS files cannot be used.
+    pub fn new(settings: &StandbySource, own_cluster_id: u64) -> Result<Source, tls::Error> {
+        let source = Source {
+            settings: settings.clone(),
+            own_cluster_id,
+            expected: AtomicU64::new(0),
+            session: Mutex::default(),
+            is_superseded: AtomicBool::new(false),
+            connecting: tokio::sync::Mutex::default(),
+            tried: AtomicUsize::new(rand::random_range(..settings.endpoints.len())),
+        };
+        source.dialer()?;
+        Ok(source)
+    }
+
+    pub fn settings(&self) -> &StandbySource {
+        &self.settings
+    }
+
+    /// Reads the TLS files again, because they may have been renewed.
+    ///
+    /// # Errors
+    /// The TLS files cannot be used.
+    pub fn dialer(&self) -> Result<Dialer, tls::Error> {
+        let StandbySource { endpoints, certificate, trusted_ca, .. } = &self.settings;
+        Dialer::new(endpoints, certificate.as_ref(), trusted_ca.as_deref(), false)
+    }
+
+    pub(super) fn expect_cluster(&self, cluster_id: u64) {
+        self.expected.store(cluster_id, Ordering::Relaxed);
+    }
+
+    /// Makes a call. It is repeated on other endpoints, or after a new login, only if it had no effect.
+    ///
+    /// # Errors
+    /// No endpoint accepts the call, it failed, or it took longer than `timeout`.
+    pub async fn call<T, F: Future<Output = Result<Response<T>, Status>>>(
+        &self,
+        timeout: Duration,
+        call: impl Fn(Arc<Session>) -> F,
+    ) -> Result<T, Error> {
+        let mut retries = self.settings.endpoints.len();
+        loop {
+            let session = self.session().await?;
+            let error = match tokio::time::timeout(timeout, call(session.clone())).await {
+                Ok(Ok(response)) => return Ok(response.into_inner()),
+                Ok(Err(status)) => Error::of(&status),
+                Err(_) => Error::Lost(format!("timeout after {} s", timeout.as_secs())),
+            };
+            if matches!(error, Error::Unreachable(_) | Error::Lost(_) | Error::Denied(_)) {
+                self.abandon(&session);
+            }
+            if retries == 0 || !matches!(error, Error::Unreachable(_) | Error::Denied(_)) {
+                return Err(error);
+            }
+            retries -= 1;
+        }
+    }
+
+    /// The current session, which is opened if there is none.
+    ///
+    /// # Errors
+    /// No endpoint is usable.
+    pub async fn session(&self) -> Result<Arc<Session>, Error> {
+        if let Some(session) = self.current() {
+            return Ok(session);
+        }
+        let _connecting = self.connecting.lock().await;
+        if let Some(session) = self.current() {
+            return Ok(session);
+        }
+        let dialer = self.dialer().map_err(|error| Error::Unreachable(error.to_string()))?;
+        let (endpoints, mut failures) = (&self.settings.endpoints, Vec::new());
+        for _ in endpoints {
+            let endpoint = &endpoints[self.tried.fetch_add(1, Ordering::Relaxed) % endpoints.len()];
+            match tokio::time::timeout(CONNECT_TIMEOUT, self.open(&dialer, endpoint)).await {
+                Ok(Ok(session)) => return Ok(self.lock().insert(Arc::new(session)).clone()),
+                Ok(Err(denied @ Error::Denied(_))) => return Err(denied),
+                Ok(Err(Error::Unreachable(reason) | Error::Lost(reason))) => {
+                    failures.push(format!("{endpoint}: {reason}"))
+                }
+                Ok(Err(error)) => failures.push(format!("{endpoint}: {error}")),
+                Err(_) => failures.push(format!("{endpoint}: no response")),
+            }
+        }
+        failures.sort();
+        Err(Error::Unreachable(failures.join("; ")))
+    }
+
+    /// Whether no call on this session has failed.
+    pub fn is_current(&self, session: &Arc<Session>) -> bool {
+        self.current().is_some_and(|current| Arc::ptr_eq(&current, session))
+    }
+
+    /// Makes the next call use another endpoint, unless this session was already replaced.
+    pub fn abandon(&self, session: &Arc<Session>) {
+        self.lock().take_if(|current| Arc::ptr_eq(current, session));
+    }
+
+    fn current(&self) -> Option<Arc<Session>> {
+        let expected = self.expected.load(Ordering::Relaxed);
+        self.lock().clone().filter(|session| expected == 0 || expected == session.cluster_id)
+    }
+
+    fn lock(&self) -> std::sync::MutexGuard<'_, Option<Arc<Session>>> {
+        self.session.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    async fn open(&self, dialer: &Dialer, endpoint: &RegistryEndpoint) -> Result<Session, Error> {
+        let channel = dialer.channel(endpoint, DIAL_TIMEOUT, KEEPALIVE).await;
+        let mut session = Session {
+            channel: channel.map_err(|error| Error::Unreachable(innermost(&error)))?,
+            token: None,
+            cluster_id: 0,
+        };
+        if let Some(RegistryUser { name, password }) = &self.settings.user {
+            let request = session.request(pb::AuthenticateRequest { name: name.clone(), password: password.clone() });
+            session.token = match AuthClient::new(session.channel.clone()).authenticate(request).await {
+                Ok(response) => response.into_inner().token.parse().ok(),
+                Err(status) if status.message() == ApiError::AuthNotEnabled.message() => None,
+                Err(status) => return Err(Error::of(&status)),
+            };
+        }
+        let status =
+            MaintenanceClient::new(session.channel.clone()).status(session.request(pb::StatusRequest {})).await;
+        let status = status.map_err(|status| Error::of(&status))?.into_inner();
+        session.cluster_id = status.header.map_or(0, |header| header.cluster_id);
+        match (session.cluster_id, self.expected.load(Ordering::Relaxed)) {
+            _ if status.is_learner => Err(Error::Unreachable("it is a learner".to_owned())),
+            (found, _) if found == self.own_cluster_id => Err(Error::Unreachable(
+                "it has this cluster's own ID: correct --standby-source, or bootstrap the standby with another \
+                 --initial-cluster-token"
+                    .to_owned(),
+            )),
+            (found, expected) if expected != 0 && found != expected => Err(Error::Unreachable(format!(
+                "it belongs to cluster {found:x}, but this standby follows cluster {expected:x}"
+            ))),
+            _ => Ok(session),
+        }
+    }
+}
