@@ -13,12 +13,12 @@ pub(super) fn add(pod: &mut Value, standby: &StandbySpec) {
         arguments.push("--standby-read-only=true".to_owned());
     }
     let files = [
-        ("ca", &standby.ca_secret, &[("cacert", "ca.crt")][..]),
-        ("certificate", &standby.certificate_secret, &[("cert", "tls.crt"), ("key", "tls.key")]),
+        ("ca", &standby.ca_secret, &[("--standby-cacert", "ca.crt")][..]),
+        ("certificate", &standby.certificate_secret, &[("--standby-cert", "tls.crt"), ("--standby-key", "tls.key")]),
     ];
     for (dir, secret, flags) in files {
         let Some(secret) = secret else { continue };
-        arguments.extend(flags.iter().map(|(flag, key)| format!("--standby-{flag}={PATH}/{dir}/{key}")));
+        arguments.extend(flags.iter().map(|(flag, key)| format!("{flag}={PATH}/{dir}/{key}")));
         // A CA's Secret may contain its private key.
         let items: Vec<Value> = flags.iter().map(|(_, key)| json!({"key": key, "path": key})).collect();
         let name = format!("standby-{dir}");

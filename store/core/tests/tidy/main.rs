@@ -281,7 +281,8 @@ const CORE_DEPENDENCIES: [&str; 8] = ["bytes", "crc32c", "prost", "quorate-api",
 
 /// What core may use of the standard library. Files, sockets, threads, processes, the environment, clocks and maps in hash
 /// order are left out; who adds a line says with it that what it names gives the same values on every member.
-const CORE_STD: [&str; 14] = [
+const CORE_STD: [&str; 15] = [
+    "borrow::Cow",
     "cell",
     "cmp",
     "collections::BTreeMap",

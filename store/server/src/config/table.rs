@@ -246,7 +246,7 @@ pub const GROUPS: &[Group] = &[
                 "v2-deprecation",
                 Text,
                 "write-only",
-                "With write-only-drop-data, write-only-skip-check or gone, etcd's data directory is converted even if its v2 store has keys, which are left out.",
+                "With write-only-drop-data, write-only-skip-check or gone, etcd's data directory is converted even if its v2 store has keys, which are discarded.",
             ),
             etcd(
                 "snapshot-catchup-entries",

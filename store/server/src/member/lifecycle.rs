@@ -398,7 +398,7 @@ impl Lifecycle {
         // The error is etcd's text, which the entrypoint of Bitnami's image waits for.
         tracing::warn!(
             error = "the member has been permanently removed from the cluster",
-            "this member was removed; its data directory is kept, but will not run raft again"
+            "this member was removed, and its data directory is kept; to rejoin, add the member again with an empty directory"
         );
         directory.bury(Tombstone {
             cluster_id: identity.cluster_id,

@@ -82,7 +82,7 @@ fn send(
     let failure = match write(store, &view, timeout, time_ms, &mut Blocks::new(&client, request)) {
         Ok(None) if !request.without_keys => {
             let seconds = began.elapsed().as_secs_f64();
-            tracing::info!(revision, seconds, "sent the state to a client that makes a backup");
+            tracing::info!(revision, seconds, "sent the data for a backup");
             None
         }
         Ok(refusal) => refusal,
