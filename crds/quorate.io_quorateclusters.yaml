@@ -40,6 +40,10 @@ spec:
     - jsonPath: .status.conditions[?(@.type=='Ready')].reason
       name: Reason
       type: string
+    - jsonPath: .status.standby.phase
+      name: Standby
+      priority: 1
+      type: string
     - jsonPath: .status.lastBackup.time
       name: Last Backup
       priority: 1

@@ -45,6 +45,7 @@ sections:
     AwaitResize: Waiting for a volume expansion. Some storage drivers require a pod restart.
     AwaitRestore: Waiting for the Job that restores `spec.bootstrap`.
     AwaitSeeding: The standby is being seeded from its source, and serves no keys yet.
+    AwaitSource: The standby cannot use its source, or this primary's own standby was promoted.
     AwaitSilence: Quorum recovery waits until the surviving member has had no leader for an election timeout.
     AwaitSoak: An updated member must serve for `spec.update.soakSeconds` before the rolling update continues.
     AwaitTemplate: Waiting for the StatefulSet controller to observe the pod template.
@@ -104,6 +105,7 @@ sections:
   reasons:
     Progressing: "`False`. Nothing is blocked."
     BackupFailed: The backup required before an update or hibernation failed, or backups cannot be listed. Fix the cause, then delete the failed `QuorateBackup` to retry.
+    StandbyDiffers: The standby's data differs from its source's, or the source has lost data. Promote the standby with `force`, or create it again.
     CopiedDisk: A member runs on a copy of its volume, which may lack acknowledged writes. Put the original PVC back, or follow the message.
     DefinitionOutdated: The `QuorateCluster` CRD is older than the operator. Apply the CRDs of the operator's release.
     DirectoryRefused: A member rejects its data directory. The message and the pod's log give the cause.
@@ -127,7 +129,7 @@ sections:
     Overruled: Another controller or a mutating webhook modifies an object that the operator applies. Exempt the object from that controller or webhook.
     QuotaReached: The database has reached its quota and rejects writes. Raise `spec.limits.quotaBytes`, or delete keys and compact the history.
     Refused: The API server rejected an action. Check RBAC permissions, resource quotas and admission policies.
-    RestoreFailed: The restore of `spec.bootstrap` failed or has no destination. A failed Job is retried after ten minutes, or immediately if you delete it or change `spec.bootstrap`.
+    RestoreFailed: The restore of `spec.bootstrap` failed, has no destination, or is combined with `spec.standby`. A failed Job is retried after ten minutes, or immediately if you delete it or change `spec.bootstrap`.
     UnknownMember: The cluster has a member that the operator did not add. Remove it with `quoratectl member remove`.
     UpdateStopped: A pod failed with the new template, so the rolling update stopped. Correct or revert the spec.
     VersionRefused: The requested version skips a minor version, cannot read the members' data, or does not match the image. Choose from `status.versions`, and check `spec.image`.
@@ -145,6 +147,7 @@ sections:
     NoQuorum: "`False`. Linearizable reads fail. Check the members and the operator's network access to them."
     NoRecord: "`False`. The ConfigMap `NAME-latch` cannot be read. See `Stalled`."
     NotFounded: "`False`. The cluster is not bootstrapped yet."
+    NotFollowing: "`False`. The cluster is a standby that is being seeded, cannot follow its source or differs from it, or a primary whose standby was promoted. See `Ready`."
     Resuming: &resuming "`False`. The members are starting after hibernation."
 
 - title: QuorumLost
@@ -302,7 +305,7 @@ sections:
     NobodyLeft: "`Failed`. No member with intact data is left to recover from. Restore a backup."
     NotConfirmed: "`Failed`. `recoverQuorum` omits a voter that has lost its volume. List every lost member."
     NotPromoted: "`Failed`. The cluster is not a standby, or its promotion was aborted for the reason in the message."
-    NotSupported: "`Failed`. A member's version does not support the operation. Raise the cluster's `spec.version`."
+    NotSupported: "`Failed`. A member's version does not support the operation, or a standby was asked to compact. Raise the cluster's `spec.version`, or compact the source."
     Paused: "`Waiting`. Reconciliation of the cluster is paused."
     QuorumAtRisk: "`Failed`. The operation would endanger the quorum or the data, or no suitable member can lead. Repair the other members first."
     QuorumHeld: "`Failed`. The cluster has a quorum and needs no recovery."

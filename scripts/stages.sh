@@ -146,6 +146,7 @@ run_long() {
   # Each suite ends with its summary; a failing seed names the command that replays it.
   scripts/sim.sh --seeds 3000 || status=1
   scripts/sim.sh --seeds 500 --members 5 || status=1
+  scripts/sim.sh --seeds 1000 --standby || status=1
   scripts/failpoints.sh && cargo build --workspace --bins &&
     QUORATE_TEST_LONG=1 cargo test --workspace $(printf -- '--test %s ' $LONG_E2E crash soak one_node operator_lifecycle chart up_and_down) --no-fail-fast -- --nocapture || status=1
   scripts/client-matrix.sh || status=1

@@ -295,7 +295,7 @@ spec:
       labels: {severity: critical}
       annotations:
         summary: A standby differs from its source.
-        description: 'Cluster {{ with $labels.namespace }}{{ . }}/{{ end }}{{ $labels.cluster }}: the hashes of the standby and its source differ, or the source has lost data.'
+        description: 'Cluster {{ with $labels.namespace }}{{ . }}/{{ end }}{{ $labels.cluster }}: the hashes of the standby and its source differ, the source has lost data, or both accept writes.'
         runbook_url: https://github.com/quorate/quorate/blob/main/docs/monitoring.md#quoratestandbydiffers
     - alert: QuorateMemberInAnotherCluster
       expr: |-

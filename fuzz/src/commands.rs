@@ -1,13 +1,17 @@
 //! Fuzzes Raft log entries: batches of commands, which are decoded and applied, and membership changes.
 
 use bytes::Bytes;
+use prost::Message;
+use quorate_api::admin::{Attempt, KeyVersion, Promotion, ReplayChunk, Seeded, SourceLease, SourceLeases, SourceUsers};
 use quorate_api::etcdserverpb as pb;
+use quorate_api::mvccpb::KeyValue;
 use quorate_core::apply::{Limits, Machine};
 use quorate_core::auth;
 use quorate_core::command::{self, BatchBuilder, Command, CommandId, Expiry, Request};
 use quorate_core::feature;
 use quorate_core::membership::{Change, Member, Membership, Proposed};
 use quorate_core::memory::Memory;
+use quorate_core::standby::{StandbyStep, Step};
 use quorate_core::validate;
 
 /// Operations in one transaction, as the server's default.
@@ -113,7 +117,28 @@ pub fn seeds() -> Vec<Vec<u8>> {
     let mut seeds: Vec<Vec<u8>> =
         commands.iter().map(|command| encode(std::slice::from_ref(command)).to_vec()).collect();
     seeds.push(encode(&commands).to_vec());
+    seeds.push(encode(&(1..).zip(standby_steps()).map(command).collect::<Vec<_>>()).to_vec());
     seeds
+}
+
+/// A standby's steps from its seeding to its promotion.
+fn standby_steps() -> impl Iterator<Item = Request> {
+    let kv = KeyValue { key: "a".into(), create_revision: 2, mod_revision: 2, version: 1, lease: 7, value: "1".into() };
+    let versions = vec![KeyVersion { revision: 2, sub: 0, deleted: false, kv: kv.encode_to_vec().into() }];
+    let attempt = Attempt { number: 1, fence_owner: 5, ..Default::default() };
+    let steps = [
+        Step::Seed(1),
+        Step::Users(SourceUsers::default()),
+        Step::Seeded(Seeded { revision: 1, ..Default::default() }),
+        Step::Replay(ReplayChunk { after: 1, batch: 1, chunk: 0, more: true, versions }),
+        Step::Replay(ReplayChunk { after: 1, batch: 1, chunk: 1, ..Default::default() }),
+        Step::Leases(SourceLeases { granted: vec![SourceLease { id: 7, ttl: 5 }], revoked: vec![8] }),
+        Step::Compact(2),
+        Step::Request(attempt.clone()),
+        Step::Fence(attempt),
+        Step::Promote(Promotion { attempt: 1, revision: 2, ..Default::default() }),
+    ];
+    steps.into_iter().map(|step| Request::Standby(Box::new(StandbyStep { term: 0, kind: Some(step) })))
 }
 
 pub fn change_seeds() -> Vec<Vec<u8>> {

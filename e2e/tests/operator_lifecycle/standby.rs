@@ -16,7 +16,17 @@ pub async fn promoted(world: &World) -> Outcome {
     world.await_ready("origin", 1).await?;
     let mut origin = world.session("origin", 0).await?;
     origin.put("before", "1").await?;
-    world.create("copy", 3, json!({"spec": {"standby": standby}})).await?;
+    // A mistyped source is reported, and corrected by a rolling update although no pod is ready.
+    let mut mistyped = standby.clone();
+    mistyped["endpoints"][0] = "https://origin.default.svc:2378".into();
+    world.create("copy", 3, json!({"spec": {"standby": mistyped}})).await?;
+    let is_reported = async || {
+        let status = world.status("copy").await.unwrap_or_default();
+        let problem = status.standby.and_then(|standby| standby.message).unwrap_or_default();
+        Ok(problem.contains(":2378") && status.conditions.iter().any(|condition| condition.reason == "NotFollowing"))
+    };
+    world.await_until("the report of the mistyped source", is_reported).await?;
+    world.patch("copy", json!({"spec": {"standby": standby}})).await?;
     world.await_ready("copy", 3).await?;
     assert_eq!(world.status("copy").await?.standby.map(|standby| standby.phase).as_deref(), Some("Following"));
     let mut copy = world.session("copy", 1).await?;
@@ -32,6 +42,10 @@ pub async fn promoted(world: &World) -> Outcome {
     let load = Load::below("promotion/", world.service_session("copy").await?);
     requests::done(world, "promote", json!({"cluster": "copy", "promote": {}})).await?;
     origin.put_once("late", "1").await.expect_err("the source is fenced");
+    let is_reported = async || {
+        Ok(world.status("origin").await?.conditions.iter().any(|condition| condition.message.contains("has fenced")))
+    };
+    world.await_until("the report of the fence", is_reported).await?;
     world.await_until("the removal of spec.standby", async || Ok(removed().await.is_ok())).await?;
     world.await_ready("copy", 3).await?;
     let record = load.stop().await;

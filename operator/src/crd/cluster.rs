@@ -47,6 +47,7 @@ use super::update::UpdateSpec;
     printcolumn(name = "Version", type_ = "string", json_path = ".status.version"),
     printcolumn(name = "Operation", type_ = "string", json_path = ".status.operation.type"),
     printcolumn(name = "Reason", type_ = "string", json_path = ".status.conditions[?(@.type=='Ready')].reason"),
+    printcolumn(name = "Standby", type_ = "string", json_path = ".status.standby.phase", priority = 1),
     printcolumn(name = "Last Backup", type_ = "date", json_path = ".status.lastBackup.time", priority = 1),
     printcolumn(name = "Age", type_ = "date", json_path = ".metadata.creationTimestamp"),
     validation = Rule::new("size(self.metadata.name) <= 40")

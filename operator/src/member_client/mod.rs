@@ -438,7 +438,9 @@ fn standby(state: proto::StandbyState, lag_seconds: u64) -> Standby {
         },
         attempt: state.attempt,
         failure: state.failure,
+        was_forced: state.promotion.as_ref().is_some_and(|promotion| promotion.forced),
         promoted_at: state.promotion.map(|promotion| promotion.revision),
+        differs: !state.mismatch.is_empty(),
         problem: if state.mismatch.is_empty() { state.problem } else { state.mismatch },
         lag_seconds,
     }

@@ -20,7 +20,25 @@ pub struct Standby {
     pub failure: String,
     /// The last revision from the source, if the cluster was promoted.
     pub promoted_at: Option<i64>,
+    /// Whether that promotion was forced.
+    pub was_forced: bool,
     /// Why the source is not followed, or how the data differs from it.
     pub problem: String,
+    /// Whether the data differs from the source's.
+    pub differs: bool,
     pub lag_seconds: u64,
+}
+
+impl Standby {
+    /// Whether the data must not be served, so that members may fail their readiness probes. A primary has a problem if it was replaced.
+    pub fn is_withheld(&self) -> bool {
+        self.phase == StandbyPhase::Seeding
+            || self.differs
+            || (self.phase == StandbyPhase::Primary && !self.problem.is_empty())
+    }
+
+    /// Whether linearizable reads fail or miss writes, although the cluster has a quorum.
+    pub fn fails_reads(&self) -> bool {
+        self.phase == StandbyPhase::Seeding || !self.problem.is_empty()
+    }
 }

@@ -1,14 +1,22 @@
 //! The health of one member and its pod, as the concerns judge it before they disrupt any member.
 
-use crate::observed::{MemberPhase, Observed};
+use crate::observed::{MemberPhase, MemberState, Observed, ObservedPod};
 use crate::reason::WaitReason;
 
 use super::facts::{has_caught_up, state};
 use super::{Context, Step};
 
+/// A pod that is ready, or would be if its standby cluster had usable data. An update or a repair may be what the cluster needs to get it.
+fn ready_pod(observed: &Observed, ordinal: u32) -> Option<&ObservedPod> {
+    let is_withheld = |state: &MemberState| {
+        state.phase == MemberPhase::Running && state.leader_id.is_some() && state.standby.is_withheld()
+    };
+    observed.pods.get(&ordinal).filter(|pod| pod.ready || state(observed, ordinal).is_some_and(is_withheld))
+}
+
 /// Whether a voter's pod is ready and not terminating.
 pub(super) fn is_ready(context: Context<'_>, ordinal: u32) -> bool {
-    context.observed.pods.get(&ordinal).is_some_and(|pod| pod.ready && !pod.deleting)
+    ready_pod(context.observed, ordinal).is_some_and(|pod| !pod.deleting)
 }
 
 /// Whether a voter is ready, reports itself healthy, and has caught up with the leader.
@@ -22,7 +30,7 @@ pub(super) fn is_whole(context: Context<'_>, ordinal: u32) -> bool {
 /// is not killed immediately.
 pub(super) fn has_soaked(context: Context<'_>, ordinal: u32) -> bool {
     let Context { desired, observed, now, .. } = context;
-    let since = observed.pods.get(&ordinal).filter(|pod| pod.ready).and_then(|pod| pod.readiness_since);
+    let since = ready_pod(observed, ordinal).and_then(|pod| pod.readiness_since);
     since.is_some_and(|since| now.duration_since(since) >= desired.soak)
 }
 

@@ -2,18 +2,28 @@
 //! operation.
 
 use crate::observed::StandbyPhase;
-use crate::reason::WaitReason;
+use crate::reason::{StallReason, WaitReason};
 
 use super::stuck::hangs;
 use super::{Context, Step, facts, join, remove};
 
 pub(super) fn next(context: Context<'_>) -> Option<Step> {
-    stuck_operation(context).or_else(|| seeding(context))
+    stuck_operation(context).or_else(|| standby(context))
 }
 
-fn seeding(context: Context<'_>) -> Option<Step> {
-    facts::standby(context.observed).filter(|standby| standby.phase == StandbyPhase::Seeding)?;
-    Some(Step::wait(WaitReason::AwaitSeeding, "the standby is being seeded from its source; see status.standby"))
+fn standby(context: Context<'_>) -> Option<Step> {
+    let standby = facts::standby(context.observed)?;
+    if standby.differs {
+        let remedy = "stop the source and promote the standby with force, or create the standby again";
+        return Some(Step::stall(StallReason::StandbyDiffers, format!("{}; {remedy}", standby.problem)));
+    }
+    if standby.phase == StandbyPhase::Seeding {
+        return Some(Step::wait(
+            WaitReason::AwaitSeeding,
+            "the standby is being seeded from its source; see status.standby",
+        ));
+    }
+    (!standby.problem.is_empty()).then(|| Step::wait(WaitReason::AwaitSource, standby.problem.clone()))
 }
 
 /// Reports what the current operation waits for. Its actions run in its original lane, where more urgent operations

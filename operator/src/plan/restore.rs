@@ -27,6 +27,11 @@ pub(super) fn next(context: Context<'_>) -> Option<Step> {
     if !matches!(observed.record, ObservedRecord::Absent) {
         return abort(context);
     }
+    if desired.template.standby.is_some() {
+        let message = "a restored cluster is a primary, and a standby is seeded from its source: remove spec.standby, or create the \
+            cluster again without spec.bootstrap";
+        return Some(Step::stall(StallReason::RestoreFailed, message));
+    }
     if restore::source(desired).is_none() {
         let message =
             "spec.bootstrap has no destination, and there is no spec.backup to take one from: set one of them";

@@ -8,7 +8,7 @@ use jiff::{SignedDuration, Timestamp};
 use crate::crd::id::Id;
 use crate::desired::claim::Claim;
 use crate::desired::{Desired, Limits};
-use crate::observed::{MEBIBYTE, MemberPhase, MemberState, Observed, ObservedVolume};
+use crate::observed::{MEBIBYTE, MemberPhase, MemberState, Observed, ObservedVolume, StandbyPhase};
 use crate::reason::ConditionReason;
 
 use super::facts::answered;
@@ -186,7 +186,9 @@ fn of_quota(desired: &Desired, observed: &Observed, facts: &Facts) -> Option<Sho
     if states().filter(votes).all(has_headroom) {
         return Some(Shortage::Disarm { member });
     }
-    let can_compact = desired.maintenance.compacts_when_full && leader.compact_revision < leader.revision;
+    let can_compact = desired.maintenance.compacts_when_full
+        && leader.compact_revision < leader.revision
+        && leader.standby.phase == StandbyPhase::Primary;
     Some(match can_compact {
         true => Shortage::Compact { revision: leader.revision },
         false => Shortage::QuotaReached { member },

@@ -218,7 +218,7 @@ mod tests {
 
     use super::*;
     use crate::desired::Desired;
-    use crate::observed::{Observed, ObservedMember, ObservedPod};
+    use crate::observed::{Observed, ObservedMember, ObservedPod, Standby, StandbyPhase};
     use crate::plan::fixture::{self, state_of};
     use crate::plan::tolerance::AWAY_MAX;
     use crate::plan::{in_force, plan};
@@ -479,6 +479,22 @@ mod tests {
         assert!(matches!(step, Step::Wait { reason: "UpdatePaused", .. }), "{step:?}");
         desired.update_paused = false;
         assert_eq!(run_to_idle(&desired, &mut observed).len(), 5, "the other two");
+    }
+
+    #[test]
+    fn a_standby_without_data_and_a_fenced_primary_are_updated_although_no_pod_is_ready() {
+        let seeding = Standby { phase: StandbyPhase::Seeding, ..Default::default() };
+        for standby in [seeding, Standby { problem: "fenced".to_owned(), ..Default::default() }] {
+            let mut desired = fixture::desired(3);
+            let mut observed = fixture::running(&desired, 3);
+            for ordinal in 0..3 {
+                state_of(&mut observed, ordinal).standby = standby.clone();
+                observed.pods.get_mut(&ordinal).unwrap().ready = false;
+            }
+            desired.template.snapshot_entries += 1;
+            (0..2).for_each(|_| take(&desired, &mut observed, Timestamp::UNIX_EPOCH));
+            assert_eq!(record(&observed).operation.as_ref().map(|operation| operation.ordinal), Some(2));
+        }
     }
 
     #[test]

@@ -38,6 +38,7 @@ reasons! {
         MembersUnhealthy,
         NoMargin,
         NoQuorum,
+        NotFollowing,
         NoRecord,
         NodeHoldsQuorum,
         NotAskedFor,

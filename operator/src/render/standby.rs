@@ -6,7 +6,8 @@ use crate::crd::standby::StandbySpec;
 
 const PATH: &str = "/etc/quorate/standby";
 
-/// Adds the flags, variables and Secrets to the spec of a member's pod.
+/// Adds the flags, variables and Secrets to the spec of a member's pod. The Secrets are optional, because they may be deleted together
+/// with the source, and members must still start then.
 pub(super) fn add(pod: &mut Value, standby: &StandbySpec) {
     let mut arguments = vec![format!("--standby-source={}", standby.endpoints.join(","))];
     if standby.read_only {
@@ -24,7 +25,7 @@ pub(super) fn add(pod: &mut Value, standby: &StandbySpec) {
         let name = format!("standby-{dir}");
         push(
             &mut pod["volumes"],
-            json!({"name": name, "secret": {"secretName": secret, "defaultMode": 0o440, "items": items}}),
+            json!({"name": name, "secret": {"secretName": secret, "defaultMode": 0o440, "items": items, "optional": true}}),
         );
         let mount = json!({"name": name, "mountPath": format!("{PATH}/{dir}"), "readOnly": true});
         push(&mut pod["containers"][0]["volumeMounts"], mount);
@@ -35,7 +36,7 @@ pub(super) fn add(pod: &mut Value, standby: &StandbySpec) {
         for (name, key) in [("QUORATE_STANDBY_USER", "username"), ("QUORATE_STANDBY_PASSWORD", "password")] {
             push(
                 &mut container["env"],
-                json!({"name": name, "valueFrom": {"secretKeyRef": {"name": secret, "key": key}}}),
+                json!({"name": name, "valueFrom": {"secretKeyRef": {"name": secret, "key": key, "optional": true}}}),
             );
         }
     }

@@ -254,7 +254,13 @@ fn available(view: &View<'_>) -> Draft {
     if has_copy && !view.observed.pods.values().any(|pod| pod.serving) {
         return draft(type_::AVAILABLE, false, Reason::CopiedDisk, "no pod is in the client Service; see Stalled");
     }
+    let leader = view.observed.members.values().filter_map(|member| member.state()).find(|state| state.leads());
+    let fails = leader.is_some_and(|leader| leader.standby.fails_reads());
     match (&view.observed.configuration, view.observed.record.record()) {
+        (Some(_), _) if fails => {
+            let message = "the cluster does not have the current data of its primary; see Ready";
+            draft(type_::AVAILABLE, false, Reason::NotFollowing, message)
+        }
         (Some(_), _) => draft(type_::AVAILABLE, true, Reason::LinearizableReadWorks, "linearizable reads succeed"),
         (None, Some(_)) => {
             let (reason, message) = at_rest(view).unwrap_or((Reason::NoQuorum, "linearizable reads fail"));

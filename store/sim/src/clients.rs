@@ -20,6 +20,8 @@ use crate::world::Floor;
 /// Client timeouts, typical of client libraries. After the faults have ended, all clients use the longest.
 const TIMEOUTS_MICROS: [u64; 3] = [300_000, 1_000_000, TIMEOUT_MICROS_MAX];
 const TIMEOUT_MICROS_MAX: u64 = 3_000_000;
+/// The client of the operations that come from outside the cluster's simulation.
+const EXTERNAL: u64 = u64::MAX;
 
 pub(crate) enum Asked {
     Write {
@@ -60,7 +62,7 @@ pub(crate) fn read(process: &Process, request: &pb::RangeRequest) -> Result<Answ
 impl Cluster {
     pub(crate) fn begin_operation(&mut self, client: u64) {
         let calm = self.options.fault_micros + SETTLE_MICROS;
-        if self.now >= calm + CALM_MICROS {
+        if self.now >= calm + CALM_MICROS || client == EXTERNAL {
             return;
         }
         let think = self.chance.between(5_000, 120_000);
@@ -70,18 +72,33 @@ impl Cluster {
             None => self.ask_of_lease(client == self.options.clients),
         };
         let chosen = if is_question(&asked) { self.choose_leader() } else { self.choose_member() };
-        let Some(id) = chosen else { return self.at(self.now + think, What::Client { client }) };
+        if chosen.and_then(|id| self.send_to(id, client, asked)).is_none() {
+            self.at(self.now + think, What::Client { client });
+        }
+    }
+
+    /// Starts an operation for a caller outside this cluster, at a random member unless one is given. Returns its number, if it is accepted.
+    pub(crate) fn submit(&mut self, member: Option<MemberId>, asked: Asked) -> Option<u64> {
+        let id = member.or_else(|| self.choose_member())?;
+        self.send_to(id, EXTERNAL, asked)
+    }
+
+    /// The response to an operation of `submit`, once it has ended. The inner `None` is a timeout.
+    pub(crate) fn response(&self, operation: u64) -> Option<Option<Answer>> {
+        (!self.operations.contains_key(&operation)).then(|| self.responses.get(&operation).cloned())
+    }
+
+    fn send_to(&mut self, id: MemberId, client: u64, asked: Asked) -> Option<u64> {
         let operation = self.next_operation;
         self.next_operation += 1;
         let patience = if self.faults { self.chance.pick(&TIMEOUTS_MICROS) } else { TIMEOUT_MICROS_MAX };
-        let Some(mut host) = self.hosts.remove(&id) else { return };
+        let mut host = self.hosts.remove(&id)?;
         let accepted = self.accept(&mut host, operation, client, asked, patience);
         self.hosts.insert(id, host);
-        if accepted {
+        accepted.then(|| {
             self.at(self.now + patience, What::Timeout { operation });
-        } else {
-            self.at(self.now + think, What::Client { client });
-        }
+            operation
+        })
     }
 
     /// A serving member. After the faults have ended, it must also be a voter according to the leader.
@@ -223,6 +240,9 @@ impl Cluster {
         let Some(Operation { client, asked, floor, began, .. }) = self.operations.remove(&operation) else { return };
         self.note(0, "operation {} answers revision {}", [operation, answer.revision.unsigned_abs(), 0]);
         self.record(&asked, began, Some((self.now, answer.clone())));
+        if client == EXTERNAL {
+            self.responses.insert(operation, answer.clone());
+        }
         let mut think = self.chance.between(5_000, 120_000);
         if let Asked::Write { request: Request::LeaseRevoke { id, .. }, .. } = &asked
             && answer.error.is_none()

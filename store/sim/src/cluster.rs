@@ -197,7 +197,7 @@ pub struct Cluster {
     pub(crate) seed: u64,
     pub(crate) options: Options,
     /// The faults to inject.
-    plan: Vec<Fault>,
+    pub(crate) plan: Vec<Fault>,
     /// Randomness for the clients and the operator.
     pub(crate) chance: Chance,
     /// Randomness for the network.
@@ -243,6 +243,8 @@ pub struct Cluster {
     pub(crate) next_operation: u64,
     /// By client: the lease that it has just revoked, and will query next.
     pub(crate) ended: BTreeMap<u64, i64>,
+    /// The responses to the operations of `submit`.
+    pub(crate) responses: BTreeMap<u64, Answer>,
     /// The clients' requests and responses.
     pub(crate) history: Vec<Call>,
     pub(crate) observers: Vec<Observer>,
@@ -299,6 +301,7 @@ impl Cluster {
             operations: BTreeMap::new(),
             next_operation: 0,
             ended: BTreeMap::new(),
+            responses: BTreeMap::new(),
             history: Vec::new(),
             observers: Observer::all(seed),
             settled_revision: 0,
@@ -356,26 +359,10 @@ impl Cluster {
 
     /// Runs the fault, calm and idle phases. A violation, if any, is stored in the world.
     pub fn run(&mut self) {
-        let calm = self.options.fault_micros;
-        let end = calm + SETTLE_MICROS + CALM_MICROS + REST_MICROS;
-        for fault in std::mem::take(&mut self.plan) {
-            self.at(fault.at_micros, What::Fault(fault));
-        }
-        self.at(500_000, What::Administer);
-        self.at(calm, What::Calm);
-        self.at(calm + REBUILD_MICROS, What::Repair);
-        self.at(calm + YOUNGEST_LEADS_MICROS, What::YoungestLeads);
-        self.at(calm + JOIN_MICROS, What::Join);
-        self.at(self.settled_at(), What::Settled);
-        for client in 0..self.options.clients + KEEPERS {
-            self.at(300_000, What::Client { client });
-        }
-        for number in 0..self.observers.len() {
-            self.at(400_000, What::Observe { number });
-        }
-        self.at(end - REST_MICROS / 2, What::Settle);
+        self.schedule_faults();
+        self.schedule_clients();
         self.prepare_aftermath();
-        self.run_until(end);
+        self.run_until(self.ends_at());
         if !self.world.is_over() {
             self.check_converged();
             self.world.finish();
@@ -386,6 +373,34 @@ impl Cluster {
         if self.world.violation.is_some() {
             self.show_members();
         }
+    }
+
+    /// Schedules the faults, and the repairs after them.
+    pub(crate) fn schedule_faults(&mut self) {
+        let calm = self.options.fault_micros;
+        for fault in std::mem::take(&mut self.plan) {
+            self.at(fault.at_micros, What::Fault(fault));
+        }
+        self.at(500_000, What::Administer);
+        self.at(calm, What::Calm);
+        self.at(calm + REBUILD_MICROS, What::Repair);
+        self.at(calm + YOUNGEST_LEADS_MICROS, What::YoungestLeads);
+        self.at(calm + JOIN_MICROS, What::Join);
+        self.at(self.settled_at(), What::Settled);
+        self.at(self.ends_at() - REST_MICROS / 2, What::Settle);
+    }
+
+    pub(crate) fn schedule_clients(&mut self) {
+        for client in 0..self.options.clients + KEEPERS {
+            self.at(300_000, What::Client { client });
+        }
+        for number in 0..self.observers.len() {
+            self.at(400_000, What::Observe { number });
+        }
+    }
+
+    pub(crate) fn ends_at(&self) -> u64 {
+        self.settled_at() + CALM_MICROS + REST_MICROS
     }
 
     /// Processes all events that are due before this time.

@@ -60,7 +60,9 @@ impl Cluster {
             .collect();
         self.check_at_rest();
         self.check_observers(&members);
-        self.check_history();
+        if !self.world.is_unmodeled {
+            self.check_history();
+        }
         // Later entries may still be in flight, because a lease can expire at any time.
         let settled = self.settled_index;
         for id in members {

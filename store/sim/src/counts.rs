@@ -3,6 +3,8 @@
 
 use std::collections::BTreeMap;
 
+use crate::options::Options;
+
 /// Every fault that a suite must have injected.
 pub const FAULTS: [&str; 70] = [
     "messages lost",
@@ -166,13 +168,34 @@ pub const RARE: [&str; 19] = [
     "integrity: runs given up with too many wrong",
 ];
 
+/// Every fault and check that a suite with a standby must have run.
+pub const STANDBY: [&str; 14] = [
+    "standby: outages of the link",
+    "standby: requests to the source delayed",
+    "standby: faults during a promotion",
+    "standby: steps with two leaders",
+    "standby: chunks staged",
+    "standby: seeded again",
+    "standby: seedings resumed",
+    "standby: attempts aborted",
+    "standby: fences disarmed",
+    "standby: promotions",
+    "standby: forced promotions",
+    "standby: runs that ended as a standby",
+    "standby: keys compared with the source",
+    "standby: HashKV compared with the source",
+];
+
 /// Counts by name.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Counts(BTreeMap<&'static str, u64>);
 
 impl Counts {
     pub fn add(&mut self, name: &'static str) {
-        debug_assert!(FAULTS.iter().chain(&CHECKS).chain(&RARE).any(|listed| *listed == name), "{name} is not listed");
+        debug_assert!(
+            FAULTS.iter().chain(&CHECKS).chain(&RARE).chain(&STANDBY).any(|listed| *listed == name),
+            "{name} is not listed"
+        );
         *self.0.entry(name).or_default() += 1;
     }
 
@@ -183,6 +206,14 @@ impl Counts {
     pub fn merge(&mut self, other: &Counts) {
         for (name, count) in &other.0 {
             *self.0.entry(name).or_default() += count;
+        }
+    }
+
+    /// Like `missing`, for a suite with these options.
+    pub fn missing_with(&self, options: &Options) -> Vec<&'static str> {
+        match options.standby {
+            true => STANDBY.iter().copied().filter(|name| self.get(name) == 0).collect(),
+            false => self.missing(),
         }
     }
 

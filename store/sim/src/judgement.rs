@@ -6,6 +6,7 @@ use quorate_core::apply::Machine;
 use quorate_core::command::{CommandId, Request};
 use quorate_core::log::{Entry, Index, MemberId};
 use quorate_core::memory::Memory;
+use quorate_core::standby::is_fence_id;
 
 use crate::checkers::alarms::AlarmJudge;
 use crate::model::{Answer, grows, writes};
@@ -27,6 +28,10 @@ impl World {
             && alarm.alarm() == pb::AlarmType::Corrupt
         {
             self.corrupt_at = self.now;
+            // Disarming a standby's fence restarts all leases.
+            if alarm.action() == AlarmAction::Deactivate && is_fence_id(alarm.member_id) {
+                self.model.leases.iter().for_each(|(id, lease)| self.leases.granted(self.now, *id, lease.grant_index));
+            }
             return;
         }
         let judged = match request {
@@ -72,6 +77,9 @@ impl World {
 
     /// Checks a member's result for an applied command, even if the client is connected to another member.
     pub fn outcome(&mut self, member: MemberId, id: CommandId, answer: &Answer) {
+        if self.is_unmodeled {
+            return;
+        }
         let Some(executed) = self.executed(id).cloned() else {
             return self.violate(format!("member {member} answers {id:?}, which is not in the history"));
         };
@@ -132,7 +140,7 @@ impl World {
     /// Compares a member's leases, their keys, its alarms and its size with the history, if the member has applied all
     /// of it.
     pub fn compare_state(&mut self, member: MemberId, machine: &Machine, rows: &Memory) {
-        if machine.applied().index != self.last() {
+        if machine.applied().index != self.last() || self.is_unmodeled {
             return;
         }
         self.counts.add("leases, alarms and sizes compared");

@@ -4,7 +4,7 @@
 //!
 //! Reading order: `world` and `model` (what must hold), `cluster` (the event loop), `host` and `effects` (a member,
 //! driven like the server's driver does; every other module about members is one effect or one kind of fault), `log`
-//! and `disk` (the write-ahead log and what survives a crash), `network` and `lines`, `clients`, `faults`.
+//! and `disk` (the write-ahead log and what survives a crash), `network` and `connections`, `clients`, `faults`. `standby` runs two clusters.
 //! `docs/correctness.md` says what is covered and what is not.
 
 mod aftermath;
@@ -51,6 +51,7 @@ mod planted;
 mod readiness;
 mod requests;
 mod shrink;
+mod standby;
 mod storage;
 pub mod suite;
 mod taint;
@@ -63,7 +64,7 @@ pub mod trace;
 mod watchers;
 mod world;
 
-pub use counts::{CHECKS, Counts, FAULTS, RARE};
+pub use counts::{CHECKS, Counts, FAULTS, RARE, STANDBY};
 pub use options::{Bug, Options};
 pub use shrink::Shrunk;
 
@@ -83,6 +84,9 @@ pub struct Report {
 /// trace. A failed assertion in the core also counts as a violation.
 pub fn run(seed: u64, options: &Options) -> Report {
     trace::begin(options.keep);
+    if options.standby {
+        return standby::run(seed, options);
+    }
     let mut cluster = cluster::Cluster::new(seed, options.clone());
     let panicked = guard::catch(|| cluster.run()).err();
     let (world, simulated_micros) = cluster.end();

@@ -7,7 +7,7 @@ use clap::{Parser, Subcommand};
 use quorate_sim::hours::{self, Line};
 use quorate_sim::suite::{Failure, Suite, Summary};
 use quorate_sim::trace::{self, Keep};
-use quorate_sim::{Bug, CHECKS, FAULTS, Options, RARE, run};
+use quorate_sim::{Bug, CHECKS, FAULTS, Options, RARE, STANDBY, run};
 
 /// Simulates whole clusters deterministically from seeds, injects faults, and checks that no acknowledged write is
 /// lost.
@@ -40,6 +40,9 @@ struct Arguments {
     /// Vary the delays while keeping the same fault plan
     #[arg(long, default_value_t = 0)]
     salt: u64,
+    /// Add a standby cluster that follows the first and is promoted, with faults on both sides
+    #[arg(long)]
+    standby: bool,
     /// Plant this bug, to see how the checkers report it
     #[arg(long, value_enum, hide_possible_values = true)]
     bug: Option<Bug>,
@@ -99,6 +102,7 @@ fn options(arguments: &Arguments) -> Options {
         clients: arguments.clients,
         only: arguments.faults.clone().map(|faults| faults.into_iter().collect()),
         salt: arguments.salt,
+        standby: arguments.standby,
         bug: arguments.bug,
         keep: if arguments.trace { Keep::All } else { Keep::Some },
         ..Options::default()
@@ -143,7 +147,7 @@ fn run_suite(arguments: &Arguments) -> Result<bool, hours::Error> {
     if let Some(log) = &arguments.log {
         hours::append(log, &Line::of(&suite, &summary, &arguments.commit))?;
     }
-    let missing = summary.counts.missing();
+    let missing = summary.counts.missing_with(&suite.options);
     conclude(&suite, &summary);
     if summary.failures.is_empty() && !missing.is_empty() {
         println!("never happened: {}; run more seeds (--seeds)", missing.join(", "));
@@ -165,7 +169,10 @@ fn print_failure(failure: &Failure) {
 }
 
 fn conclude(suite: &Suite, summary: &Summary) {
-    for (title, names) in [("Faults", &FAULTS[..]), ("Checks", &CHECKS[..]), ("Rare", &RARE[..])] {
+    let standby = suite.options.standby.then_some(("Standby", &STANDBY[..]));
+    for (title, names) in
+        [("Faults", &FAULTS[..]), ("Checks", &CHECKS[..]), ("Rare", &RARE[..])].into_iter().chain(standby)
+    {
         println!("{title}");
         for name in names {
             println!("  {name:<52} {:>12}", summary.counts.get(name));

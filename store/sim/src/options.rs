@@ -111,6 +111,12 @@ pub enum Bug {
     AlarmAlone,
     /// Skips writes when the member's own database is over its quota.
     QuotaBySize,
+    /// A standby disarms its fence before the abort of the attempt is committed.
+    DisarmBeforeAbort,
+    /// A standby is promoted without copying the fenced source's leases.
+    SkipLastLeases,
+    /// A standby that is seeded again keeps the keys that were deleted in compacted revisions.
+    KeepDeletedKeys,
 }
 
 #[derive(Debug, Clone)]
@@ -135,6 +141,8 @@ pub struct Options {
     pub behind: bool,
     /// Share of such databases' turns that may be written in parts.
     pub parts_percent: u64,
+    /// A second cluster follows the first as a standby, and is promoted.
+    pub standby: bool,
     pub bug: Option<Bug>,
 }
 
@@ -152,6 +160,7 @@ impl Default for Options {
             keep: Keep::Some,
             behind: false,
             parts_percent: 6,
+            standby: false,
             bug: None,
         }
     }
@@ -165,6 +174,9 @@ impl Options {
         let default = Options::default();
         if self.clients != default.clients {
             command += &format!(" --clients {}", self.clients);
+        }
+        if self.standby {
+            command += " --standby";
         }
         if self.salt != default.salt {
             command += &format!(" --salt {}", self.salt);

@@ -53,6 +53,8 @@ pub struct World {
     given_up: bool,
     /// A majority lost committed entries, so violations are ignored.
     pub is_forgotten: bool,
+    /// The cluster is a standby. Its members are compared with each other and with the source, instead of with `model`.
+    pub is_unmodeled: bool,
     /// When each member's data was last seen to be corrupt.
     wrong: BTreeMap<MemberId, u64>,
     /// When a CORRUPT alarm was last raised.
@@ -142,6 +144,9 @@ impl World {
             return self.violate(format!("member {member} applies entry {} but {last} is the last", entry.index));
         }
         self.entries.insert(entry.index, (entry.term, entry.data.clone()));
+        if self.is_unmodeled {
+            return;
+        }
         if entry.kind == EntryKind::Normal {
             match command::decode(entry.data.clone()) {
                 Ok(commands) => {
@@ -212,6 +217,9 @@ impl World {
 
     /// Checks a range that a member serves from its state at `applied`.
     pub fn served(&mut self, member: MemberId, applied: Index, request: &pb::RangeRequest, answer: &Answer) {
+        if self.is_unmodeled {
+            return;
+        }
         let (revision, compacted) = self.states.get(&applied).copied().unwrap_or((1, -1));
         let wanted = if request.revision <= 0 { revision } else { request.revision };
         let expected = self.model.range(&pb::RangeRequest { revision: wanted, ..request.clone() }, revision, compacted);
@@ -247,6 +255,9 @@ impl World {
 
     /// A member has applied everything up to `index`.
     pub fn applied(&mut self, member: MemberId, index: Index, revision: i64, compacted: i64) {
+        if self.is_unmodeled {
+            self.states.entry(index).or_insert((revision, compacted));
+        }
         let expected = self.states.get(&index).copied();
         self.counts.add("revisions compared");
         if expected != Some((revision, compacted)) {

@@ -13,7 +13,8 @@ use crate::crd::UpdateStrategy;
 use crate::crd::id::Id;
 use crate::crd::operation::OperationPhase;
 use crate::observed::{
-    EndedDefragmentation, MemberState, ObservedPod, ObservedRecord, OperationRequest, OperationRequestStatus, Task,
+    EndedDefragmentation, MemberState, ObservedPod, ObservedRecord, OperationRequest, OperationRequestStatus,
+    StandbyPhase, Task,
 };
 use crate::reason::{RequestReason, WaitReason};
 use crate::record::{Operation, Record, RemovalReason, Work};
@@ -512,6 +513,10 @@ impl Request<'_> {
             return Ok(Progress::Waits("the cluster has no leader".to_owned()));
         };
         self.require_support(ordinal, "raise spec.version, or use etcdctl compact")?;
+        if leader.standby.phase != StandbyPhase::Primary {
+            let message = "the cluster is a standby, which repeats the compactions of its source: compact the source";
+            return Err(Refused(RequestReason::NotSupported, message.to_owned()));
+        }
         let begun = self.before().and_then(|before| before.parse().ok());
         let revision = begun.or(revision).unwrap_or(leader.revision);
         if revision > leader.revision || revision < 1 {

@@ -3,6 +3,7 @@
 use crate::crd::standby::Promote;
 use crate::observed::StandbyPhase;
 use crate::plan::facts::standby;
+use crate::plan::open_requests::is_running;
 use crate::plan::{Action, Step};
 use crate::reason::RequestReason;
 
@@ -17,18 +18,29 @@ impl Request<'_> {
         // The number of attempts before this request started.
         let before = self.before().and_then(|before| before.parse::<u32>().ok());
         match (standby.phase, before) {
-            (StandbyPhase::Primary, _) => match standby.promoted_at {
+            (StandbyPhase::Primary, _) => match standby.promoted_at.filter(|_| is_running(self.seen)) {
+                Some(revision) if standby.was_forced => Ok(Progress::Complete(format!(
+                    "the cluster was promoted by force at revision {revision} of its source, and its revision was bumped. The source \
+                     is not fenced: make sure that it does not start again"
+                ))),
                 Some(revision) => Ok(Progress::Complete(format!(
                     "the cluster was promoted at revision {revision} of its source: stop the source, unless it is now a standby"
                 ))),
-                None => refused("the cluster is not a standby".to_owned()),
+                None => refused("the cluster is a primary, not a standby; nothing was changed".to_owned()),
             },
             (StandbyPhase::Promoting, _) => Ok(Progress::Goes("the standby is being promoted".to_owned())),
             (_, Some(before)) if standby.attempt > before => {
                 refused(format!("the promotion was aborted, and the cluster remains a standby: {}", standby.failure))
             }
             // A promotion must not happen at a time that nobody chose.
-            (StandbyPhase::Seeding, _) => refused("the standby is being seeded, so its data is incomplete".to_owned()),
+            (StandbyPhase::Seeding, None) => {
+                refused("the standby is being seeded, so its data is incomplete".to_owned())
+            }
+            // A member that has restarted may report an earlier state until it has replayed its log.
+            (StandbyPhase::Seeding, Some(_)) => {
+                let waits = Progress::Goes("waiting for the result of the promotion".to_owned());
+                self.within(QUICK_TASK_TIMEOUT, waits, "the standby is being seeded")
+            }
             (StandbyPhase::Following, None) => Ok(Progress::Begins(standby.attempt.to_string())),
             (StandbyPhase::Following, Some(before)) => {
                 let action = Action::PromoteStandby { attempt: before + 1, options };
@@ -46,6 +58,20 @@ mod tests {
     use crate::observed::{Standby, Task};
     use crate::plan::fixture::state_of;
     use crate::plan::request::tests::{act, asked, said};
+
+    #[test]
+    fn a_promotion_of_a_primary_and_a_compaction_of_a_standby_fail() {
+        let promoted = Standby { promoted_at: Some(9), ..Default::default() };
+        let following = Standby { phase: StandbyPhase::Following, ..Default::default() };
+        for (task, standby) in
+            [(Task::Promote(Promote::default()), promoted), (Task::Compact { revision: None }, following)]
+        {
+            let (desired, mut observed) = asked(3, [task]);
+            state_of(&mut observed, 0).standby = standby;
+            assert_eq!(act(&desired, &mut observed, 0), None);
+            assert_eq!(said(&observed).0, OperationPhase::Failed);
+        }
+    }
 
     #[test]
     fn a_promotion_makes_one_attempt_and_reports_its_result() {

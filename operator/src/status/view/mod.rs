@@ -234,12 +234,21 @@ pub fn view(view: &View<'_>) -> QuorateClusterStatus {
 fn standby(view: &View<'_>, leader: Option<&MemberState>) -> Option<StandbyStatus> {
     /// A lower lag is normal, and must not cause status writes.
     const LAG_SECONDS_MIN: u64 = 8;
-    let Some(standby) = leader.map(|leader| &leader.standby) else { return view.previous?.standby.clone() };
+    let Some(standby) = leader.map(|leader| &leader.standby) else {
+        let message = Some("the cluster has no leader, so this is the last known state".to_owned());
+        return Some(StandbyStatus { message, ..view.previous?.standby.clone()? });
+    };
     let lag = if standby.lag_seconds < LAG_SECONDS_MIN { 0 } else { 1_u64 << standby.lag_seconds.ilog2() };
     (view.desired.template.standby.is_some() || standby.phase != StandbyPhase::Primary).then(|| StandbyStatus {
         phase: format!("{:?}", standby.phase),
         lag_seconds: i64::try_from(lag).unwrap_or(i64::MAX),
-        message: Some(standby.problem.clone()).filter(|problem| !problem.is_empty()),
+        message: match (standby.phase, standby.promoted_at) {
+            (StandbyPhase::Primary, None) if standby.problem.is_empty() => Some(
+                "this cluster has its own data and accepts writes; spec.standby takes effect only if that source is promoted in its place"
+                    .to_owned(),
+            ),
+            _ => Some(standby.problem.clone()).filter(|problem| !problem.is_empty()),
+        },
     })
 }
 

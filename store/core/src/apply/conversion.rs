@@ -16,10 +16,11 @@ use std::sync::Arc;
 use quorate_api::changes::row_hash;
 use quorate_api::etcdserverpb::{self as pb, request_op::Request as Op};
 
+use super::auth::permit;
 use super::checks::Refusal;
 use super::{AppliedIndex, Machine, Response, Turn};
-use crate::backend::Family;
-use crate::command::Request;
+use crate::backend::{Family, View};
+use crate::command::{Command, Request};
 use crate::log::Index;
 use crate::membership::Membership;
 use crate::{alarms, mvcc};
@@ -48,6 +49,16 @@ impl Machine {
             }
         }
         Cow::Owned(Request::Txn(txn))
+    }
+
+    /// Whether etcd's patch releases disagree on the permission for this command, given the current users and leases.
+    ///
+    /// # Errors
+    /// The rows are unreadable.
+    pub fn is_ambiguous(&self, view: &dyn View, command: &Command) -> Result<bool, mvcc::Error> {
+        let is_permitted =
+            |request: &Request| permit(&self.auth, view, &command.caller(), request).map(|permitted| permitted.is_ok());
+        Ok(self.auth.is_enabled() && is_permitted(&self.checked(&command.request))? != is_permitted(&command.request)?)
     }
 
     /// Hashes the revisions and the ids of the leases. Hashing the keys would block apply for too long.

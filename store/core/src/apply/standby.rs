@@ -54,7 +54,7 @@ impl Machine {
             && self.compact_revision() < 0
             && self.leases.is_empty()
             && *self.auth == Auth::default()
-            && *self.standby == StandbyState::default()
+            && *self.standby == StandbyState { problem: self.standby.problem.clone(), ..Default::default() }
     }
 }
 
@@ -91,6 +91,10 @@ impl Turn<'_> {
             Some(Step::Seed(source)) => self.seed(&mut state, source)?,
             Some(Step::Demote(demotion)) => self.demote(&mut state, demotion)?,
             Some(Step::Users(users)) if self.machine.is_converting() => self.copy_users(users)?,
+            Some(Step::Problem(problem)) if phase != Phase::Primary || self.machine.is_pristine() => {
+                state.problem = problem
+            }
+            Some(Step::Problem(_)) | None => require(false)?,
             _ if phase == Phase::Primary => require(false)?,
             Some(Step::Replay(chunk)) => self.replay(&mut state, chunk)?,
             Some(Step::Seeded(seeded)) => self.seeded(&mut state, seeded)?,
@@ -105,8 +109,10 @@ impl Turn<'_> {
                     state.verified_revision = revision;
                 }
                 (state.mismatch, state.diverged) = (mismatch, state.diverged || diverged);
+                if diverged {
+                    state.problem.clear();
+                }
             }
-            Some(Step::Problem(problem)) => state.problem = problem,
             Some(Step::Request(Attempt { number, request, .. })) => {
                 require(phase == Phase::Following && number == state.attempt + 1 && number <= ATTEMPTS_MAX)?;
                 (state.attempt, state.request, state.failure) = (number, request, String::new());
@@ -125,7 +131,6 @@ impl Turn<'_> {
                 state.set_phase(Phase::Following);
             }
             Some(Step::Promote(promotion)) => self.promote(&mut state, promotion)?,
-            None => require(false)?,
         }
         self.skips_history |= [phase, state.phase()].contains(&Phase::Seeding);
         if state != *self.machine.standby {
@@ -140,10 +145,15 @@ impl Turn<'_> {
     }
 
     fn seed(&mut self, state: &mut StandbyState, source: u64) -> Result<(), Refusal> {
-        let is_again = matches!(state.phase(), Phase::Seeding | Phase::Following) && source == state.source_cluster_id;
-        require(is_again || self.machine.is_pristine())?;
+        require((standby::is_standby(state) && source == state.source_cluster_id) || self.machine.is_pristine())?;
+        // This aborts a promotion. Otherwise attempts that cannot catch up, one after another, would prevent the seeding that they need.
+        if matches!(state.phase(), Phase::Checking | Phase::Fencing) {
+            "the source has compacted revisions that the standby lacks, so it is seeded again"
+                .clone_into(&mut state.failure);
+        }
         self.leave_timeline();
         state.source_cluster_id = source;
+        state.problem.clear();
         state.set_phase(Phase::Seeding);
         Ok(())
     }

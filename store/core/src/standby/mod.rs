@@ -1,14 +1,17 @@
 //! The rules of standby clusters that both the state machine and the server need (`docs/design/standby.md`).
 //!
-//! A standby changes only through [`StandbyStep`]s, which its leader derives from the source. `batch` cuts the source's history into
-//! steps, and `apply::standby` applies them.
+//! A standby changes only through [`StandbyStep`]s, which its leader derives from the source. `seed` and `batch` turn the source's
+//! history into steps, `promotion` takes over from the source, and `apply::standby` applies the steps.
 
 mod batch;
+pub mod promotion;
+mod seed;
 
-pub use batch::Batcher;
+pub use batch::{Batcher, Gap};
 pub use quorate_api::admin::standby_state::Phase;
 pub use quorate_api::admin::standby_step::Kind as Step;
 pub use quorate_api::admin::{StandbyState, StandbyStep};
+pub use seed::{SeedError, Seeder};
 
 use quorate_api::Error as ApiError;
 use quorate_api::etcdserverpb::AlarmType;
@@ -34,6 +37,11 @@ pub fn rejection() -> ApiError {
 /// Whether the state is that of a standby.
 pub fn is_standby(state: &StandbyState) -> bool {
     state.phase() != Phase::Primary
+}
+
+/// Whether this status is that of a new cluster that waits to be seeded. Such a cluster has no data, and accepts no writes.
+pub fn is_unseeded(state: &StandbyState) -> bool {
+    state.phase() == Phase::Seeding && state.source_cluster_id == 0
 }
 
 /// The member id of the CORRUPT alarm with which the standby with this `fence_owner` fences its source in one attempt. Each attempt has its own id, so

@@ -8,9 +8,9 @@ use quorate_api::etcdserverpb as pb;
 use super::{Render, Style};
 use crate::go::json::{self, Object};
 
-/// The speeds at which a member converts a data directory and a three-member standby is seeded, on two cores (`docs/migration.md`).
+/// The speeds at which a member converts a data directory and is seeded, on two cores (`docs/migration.md`).
 const CONVERT_BYTES_PER_SECOND: u64 = 70_000_000;
-const SEED_BYTES_PER_SECOND: u64 = 20_000_000;
+const SEED_BYTES_PER_SECOND: u64 = 45_000_000;
 /// The quota of a cluster without `--quota-backend-bytes`.
 const QUOTA_DEFAULT_BYTES: i64 = 2 << 30;
 

@@ -48,6 +48,13 @@ pub struct RegistryEndpoint {
     pub is_tls: bool,
 }
 
+impl RegistryEndpoint {
+    /// Parses a URL with a scheme and a port.
+    pub(crate) fn from_url(url: &str) -> Option<RegistryEndpoint> {
+        endpoint(url, false).ok()
+    }
+}
+
 impl fmt::Display for RegistryEndpoint {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let RegistryEndpoint { host, port, .. } = self;

@@ -350,7 +350,9 @@ fn build(
 ) -> Result<(Store, Driver, DriverRuntime, Requests), Error> {
     let Opened { directory, identity, backend, wal, machine, node, membership, serve_from, timers } = opened;
     let member = directory.member();
-    let source = config.standby.as_ref().map(|settings| Source::new(settings, identity.cluster_id)).transpose()?;
+    let source = config.standby.as_ref().map(|settings| Source::new(settings, identity.cluster_id));
+    // A member with data must start even if the source's TLS files were deleted together with the source.
+    source.as_ref().filter(|_| machine.is_pristine()).map(Source::dialer).transpose()?;
     let inbox = Arc::new(Inbox::default());
     let budget = Budget::new(config.memory_budget_bytes);
     let local = Arc::new(Local {

@@ -90,6 +90,14 @@ impl Dialer {
         Ok(String::from_utf8_lossy(&body.to_bytes()).into_owned())
     }
 
+    /// Whether a TLS server responds at this endpoint, even if a certificate is rejected. The caller sets a timeout.
+    pub async fn speaks_tls(&self, endpoint: &RegistryEndpoint) -> bool {
+        match self.dial(endpoint, b"h2").await {
+            Ok(stream) => matches!(stream, Either::Right(_)),
+            Err(error) => error.get_ref().is_some_and(|cause| cause.is::<rustls::Error>()),
+        }
+    }
+
     async fn dial(
         &self,
         target: &RegistryEndpoint,

@@ -11,7 +11,7 @@ use quorate_api::etcdserverpb as pb;
 use quorate_testkit::{Member, SmallDisk, etcd_path};
 
 use crate::formats::unpack;
-use crate::users::{auth, log_in, with};
+use crate::users::{add_users, auth, log_in, with};
 
 /// etcd then keeps writes in its WAL only.
 const NO_COMMITS: [&str; 2] = ["--backend-batch-interval=1h", "--backend-batch-limit=1000000"];
@@ -140,4 +140,20 @@ async fn a_restored_directory_with_a_separate_wal_is_converted_once_there_is_spa
     let alarms = member.maintenance().alarm(pb::AlarmRequest::default()).await.unwrap().into_inner().alarms;
     assert_eq!(alarms, [pb::AlarmMember { member_id: 0, alarm: alarm.alarm }]);
     assert!(log.join("etcd").is_dir() && member.member_dir().join("etcd/snap/db").is_file());
+}
+
+#[tokio::test]
+async fn a_transaction_that_etcd_may_have_denied_is_not_replayed() {
+    let dir = tempfile::tempdir().unwrap();
+    let mut member = Member::static_cluster(dir.path(), 1).remove(0);
+    member.start_etcd(&NO_COMMITS);
+    member.put("first", "v").await;
+    add_users(&member).await;
+    let op = |request| pb::RequestOp { request: Some(request) };
+    let put = op(pb::request_op::Request::RequestPut(pb::PutRequest { key: "b1".into(), ..Default::default() }));
+    let nested = op(pb::request_op::Request::RequestTxn(pb::TxnRequest { success: vec![put], ..Default::default() }));
+    let txn = pb::TxnRequest { success: vec![nested], ..Default::default() };
+    member.kv().txn(with(&log_in(&member, "u").await, txn)).await.unwrap_err();
+    member.kill();
+    assert_rejected(&mut member, "only some releases of etcd deny").await;
 }

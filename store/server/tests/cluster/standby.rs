@@ -349,3 +349,102 @@ async fn a_standby_does_not_disarm_the_fence_of_another_with_the_same_cluster_id
     }
     assert_eq!(source[0].kv().put(put("late")).await.unwrap_err().message(), CORRUPT);
 }
+
+#[tokio::test]
+async fn a_primary_that_lost_its_data_is_seeded_from_its_standby_after_a_forced_promotion() {
+    let dir = tempfile::tempdir().unwrap();
+    let mut one = Member::static_cluster(&dir.path().join("source"), 1);
+    one[0].start();
+    one[0].put("first", "v").await;
+    let other = standby(dir.path(), 1, &one, &[]);
+    following(&other[0]).await;
+    one[0].kill();
+    std::fs::remove_dir_all(one[0].data_dir()).unwrap();
+    let mut one = one.remove(0).with_flag(&source_flag(&other));
+    one.start();
+    until(&one, |state| state.problem.contains("names a standby of this cluster")).await;
+    let aborted = promote(&other[0], PromoteRequest::default()).await.unwrap_err();
+    assert!(aborted.message().contains("promote this standby with --force"), "{aborted}");
+    promote(&other[0], PromoteRequest { force: true, ..Default::default() }).await.unwrap();
+    until(&one, |state| state.phase() == Phase::Following && state.problem.is_empty()).await;
+    assert_eq!(one.count().await, other[0].count().await);
+}
+
+#[tokio::test]
+async fn a_fenced_cluster_stays_ready_so_that_its_standby_can_reach_it() {
+    let dir = tempfile::tempdir().unwrap();
+    let mut source = Member::static_cluster(&dir.path().join("source"), 1);
+    source[0].start();
+    source[0].put("first", "v").await;
+    let member = standby(dir.path(), 1, &source, &[]).remove(0);
+    following(&member).await;
+    promote(&member, PromoteRequest { allow_clients: true, ..Default::default() }).await.unwrap();
+    assert_eq!((source[0].get("/readyz").0, source[0].get("/health").0), (200, 503));
+}
+
+#[tokio::test]
+async fn concurrent_requests_share_one_promotion() {
+    let dir = tempfile::tempdir().unwrap();
+    let source = etcd(dir.path()).await;
+    let members = standby(dir.path(), 3, &source, &[]);
+    following(&members[0]).await;
+    let request = PromoteRequest { allow_clients: true, ..Default::default() };
+    for promotion in futures::future::join_all(members.iter().map(|member| promote(member, request))).await {
+        assert_eq!(promotion.unwrap().attempt, 1);
+    }
+}
+
+#[tokio::test]
+async fn a_forced_promotion_is_rejected_while_a_member_responds_that_the_flag_omits() {
+    let dir = tempfile::tempdir().unwrap();
+    let mut source = Member::static_cluster(&dir.path().join("source"), 3);
+    source.iter_mut().for_each(Member::start);
+    source[0].put("first", "v").await;
+    let member = standby(dir.path(), 1, &source[..1], &[]).remove(0);
+    following(&member).await;
+    // The first successful probe has listed the members.
+    member
+        .until(|_| member.metric("quorate_standby_phase") == 2.0 && member.metric("quorate_standby_lag_seconds") < 0.5)
+        .await;
+    source[0].kill();
+    let force = PromoteRequest { force: true, ..Default::default() };
+    assert!(promote(&member, force).await.unwrap_err().message().contains("the source still responds"));
+    source[1..].iter_mut().for_each(Member::kill);
+    promote(&member, force).await.unwrap();
+}
+
+#[tokio::test]
+async fn writes_are_acknowledged_only_once_replicated_and_a_member_that_reaches_the_source_takes_over() {
+    let dir = tempfile::tempdir().unwrap();
+    let mut source = etcd(dir.path()).await;
+    let mut members = standby(dir.path(), 3, &source, &[]);
+    following(&members[0]).await;
+    members[0].terminate();
+    let mut isolated = members.remove(0).with_flag("--standby-source=http://127.0.0.1:1");
+    isolated.start();
+    let id = isolated.until(|state| state.leader_id != 0).await.member_id;
+    for member in &members {
+        // Only the leader accepts this.
+        let _ = member.maintenance().move_leader(pb::MoveLeaderRequest { target_id: id }).await;
+    }
+    until(&members[0], |state| state.problem.contains("127.0.0.1:1")).await;
+    while members[0].kv().put(put("acknowledged")).await.is_err() {}
+    source[0].kill();
+    promote(&members[1], PromoteRequest { force: true, ..Default::default() }).await.unwrap();
+    assert_eq!(members[1].count().await.0, 2);
+}
+
+#[tokio::test]
+async fn a_primary_that_returns_after_a_forced_promotion_reports_it() {
+    let dir = tempfile::tempdir().unwrap();
+    let mut one = Member::static_cluster(&dir.path().join("source"), 1);
+    one[0].start();
+    one[0].put("first", "v").await;
+    let other = standby(dir.path(), 1, &one, &[]);
+    following(&other[0]).await;
+    one[0].kill();
+    promote(&other[0], PromoteRequest { force: true, ..Default::default() }).await.unwrap();
+    let mut one = one.remove(0).with_flag(&source_flag(&other));
+    one.start();
+    until(&one, |state| state.problem.contains("both accept writes")).await;
+}

@@ -51,6 +51,11 @@ fn granted(user: &str, role: &str) -> pb::AuthUserGrantRoleRequest {
 /// Creates `root`, and `u`, who may read and write the keys from `a` to `b`. Then enables authentication.
 pub async fn make_users(member: &Member) {
     member.until(|state| state.feature_level == feature::KNOWN).await;
+    add_users(member).await;
+}
+
+/// Like `make_users`, for a server that is ready, which may be etcd.
+pub async fn add_users(member: &Member) {
     let mut auth = auth(member);
     for name in ["root", "u"] {
         auth.user_add(user(name)).await.unwrap();

@@ -10,6 +10,7 @@ use quorate_core::apply::{LeaseChange, Machine, NoSpace};
 use quorate_core::command::{Command, CommandId, Expiry, Request, encode};
 use quorate_core::lease::{Due, Duty, Found, Leases, Listed, Remaining};
 use quorate_core::node::{Event, Payload, Proposal, Status};
+use quorate_core::standby::is_standby;
 
 use crate::chance::Chance;
 use crate::checkers::leases::DRIFT_PERCENT;
@@ -297,7 +298,7 @@ impl Cluster {
         let early = self.options.bug == Some(Bug::ExpireEarly);
         let Some(process) = &mut host.process else { return };
         let lessor = &mut process.lessor;
-        if lessor.term().is_none() {
+        if lessor.term().is_none() || is_standby(process.machine.standby()) {
             return;
         }
         let again: Vec<(u64, Due)> = lessor.take_again(now);

@@ -4,6 +4,7 @@ mod aftermath;
 mod days;
 mod disk;
 mod membership;
+mod standby;
 mod storage;
 
 use super::*;

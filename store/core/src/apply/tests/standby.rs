@@ -120,7 +120,7 @@ fn an_attempt_ends_in_either_a_promotion_or_an_abort() {
     step(&mut store, Step::Request(attempt(2))).unwrap();
     step(&mut store, Step::Fence(attempt(2))).unwrap();
     assert!(standby::is_aborted(store.machine.standby(), 1));
-    for late in [promote(1, 1), Step::Abort(attempt(1)), promote(2, 2), Step::Seed(SOURCE)] {
+    for late in [promote(1, 1), Step::Abort(attempt(1)), promote(2, 2)] {
         step(&mut store, late).unwrap_err();
     }
     step(&mut store, promote(2, 1)).unwrap();
@@ -128,6 +128,17 @@ fn an_attempt_ends_in_either_a_promotion_or_an_abort() {
         step(&mut store, late).unwrap_err();
     }
     assert_eq!(store.put("k", "v"), 2);
+}
+
+#[test]
+fn seeding_again_aborts_a_promotion() {
+    let attempt = Attempt { number: 1, ..Default::default() };
+    let mut store = following();
+    for next in [Step::Request(attempt.clone()), Step::Fence(attempt), Step::Seed(SOURCE)] {
+        step(&mut store, next).unwrap();
+    }
+    assert!(standby::is_aborted(store.machine.standby(), 1) && !store.machine.standby().failure.is_empty());
+    step(&mut store, Step::Promote(Promotion { attempt: 1, revision: 1, ..Default::default() })).unwrap_err();
 }
 
 #[test]

@@ -7,6 +7,7 @@ use quorate_api::Error;
 use quorate_api::etcdserverpb::{AlarmMember, AlarmType, RangeRequest};
 use quorate_core::mvcc;
 use quorate_core::replica::Role;
+use quorate_core::standby::is_fence_id;
 
 use super::{Facts, Probe};
 use crate::state::store::Store;
@@ -31,6 +32,12 @@ impl Probe for Store {
             disk_full: status.disk_full.as_ref().map(|full| full.reason.clone()),
             left_behind: status.is_left_behind(),
         }
+    }
+
+    fn is_only_fenced(&self) -> bool {
+        let (fence, status) = (self.standby().role().fence, self.status());
+        let mut corrupt = status.alarms.iter().filter(|alarm| alarm.alarm() == AlarmType::Corrupt);
+        fence.is_some() && !self.is_damaged() && corrupt.all(|alarm| is_fence_id(alarm.member_id))
     }
 
     /// Reads one key, as etcd's checks do.

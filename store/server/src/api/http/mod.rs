@@ -35,6 +35,10 @@ pub use unread::discard;
 /// for its cluster.
 pub trait Probe: Send + Sync + 'static {
     fn facts(&self) -> Facts;
+    /// Whether the cluster has CORRUPT alarms, but all are fences of standbys.
+    fn is_only_fenced(&self) -> bool {
+        false
+    }
 
     /// Reads the local store without contacting other members.
     ///

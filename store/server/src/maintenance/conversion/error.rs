@@ -47,6 +47,12 @@ pub enum Error {
          caught up, and stop it with SIGTERM. If the other members are already converted, remove this member and add it again"
     )]
     DatabaseAhead { applied: Index },
+    #[error(
+        "entry {index} of the WAL is a transaction of user {user:?} that only some releases of etcd deny, and the database does not have \
+         its result yet. Start etcd again on all members, and stop it with SIGTERM. If the other members are already converted, remove this \
+         member and add it again"
+    )]
+    Ambiguous { index: Index, user: String },
     #[error("{} is corrupt: {reason}. {REPLACE}", .path.display())]
     Corrupt { path: PathBuf, reason: String },
     #[error("entry {index} of the WAL is unusable: {reason}. {REPLACE}")]

@@ -16,7 +16,8 @@ pub use error::Error;
 
 use std::time::{Duration, Instant};
 
-use quorate_core::log::{HardState, SnapshotMeta};
+use quorate_core::command;
+use quorate_core::log::{EntryKind, HardState, SnapshotMeta};
 use quorate_core::membership::Member;
 use quorate_core::wal_format::{Group, SnapshotMarker};
 
@@ -102,12 +103,12 @@ fn check_space(directory: &EtcdDirectory, state: &State, options: wal::Options) 
         }
         _ => Ok(()),
     };
-    require(log, log_bytes)?;
     // A quarter is added for the indexes, and for RocksDB's compactions.
     let besides = DATABASE_BYTES_MIN + if wal::share_volume(log, &snap) { log_bytes } else { 0 };
     let needed = |bytes: u64| bytes + bytes / 4 + besides;
     // Most of the file may be free pages, but only reading all of it shows that.
-    require(&snap, needed(state.database.bytes())).or_else(|_| require(&snap, needed(state.database.key_bytes()?)))
+    require(&snap, needed(state.database.bytes())).or_else(|_| require(&snap, needed(state.database.key_bytes()?)))?;
+    require(log, log_bytes)
 }
 
 /// Writes the member into the staged directory, durably. Returns its revision.
@@ -147,6 +148,13 @@ fn fill(database: &Backend, state: &State) -> Result<i64, Error> {
         turn.take_over(state.applied, state.membership.clone(), &alarms);
         Ok(())
     })?;
+    for entry in state.tail.iter().filter(|entry| entry.kind == EntryKind::Normal) {
+        for command in command::decode(entry.data.clone()).map_err(|error| Error::entry(entry.index, error))? {
+            if machine.is_ambiguous(&database.live(), &command).map_err(import::Error::from)? {
+                return Err(Error::Ambiguous { index: entry.index, user: command.user });
+            }
+        }
+    }
     database.flush_or_fail().map_err(import::Error::from)?;
     Ok(machine.revision())
 }

@@ -53,8 +53,10 @@ impl State {
         let term = log.term(index).filter(|term| is_applied_entry(index, *term, log.hard_state.commit, database.term));
         let applied = AppliedIndex { index, term: term.ok_or(Error::DatabaseAhead { applied: index })? };
         let (base, store) = newest_v2_store(snap, &snapshots)?;
-        let membership = match store.membership().or_else(|| (base == 0).then(Membership::default)) {
-            Some(membership) if !database.owns_members => replay(config, membership, &log, base, index)?,
+        let initial = store.membership().or_else(|| (base == 0).then(Membership::default));
+        let membership = match initial.map(|initial| replay(config, initial, &log, base, index)) {
+            Some(replayed) if !database.owns_members => replayed?,
+            Some(Ok(replayed)) if has_strangers(&database.membership()?, &replayed) => replayed,
             _ => database.membership()?,
         };
         if !config.drop_v2_data {
@@ -122,6 +124,11 @@ fn replay(config: &Config, membership: Membership, log: &Log, from: Index, to: I
     Ok(translator.membership)
 }
 
+/// Whether the database lists members that the log has never had. etcd 3.4 leaves them there when it restores a later version's snapshot.
+fn has_strangers(listed: &Membership, replayed: &Membership) -> bool {
+    listed.members().any(|member| replayed.get(member.id).is_none() && !replayed.is_removed(member.id))
+}
+
 /// The entries after `index`, which must start directly after it.
 fn consecutive(log: &Log, index: Index) -> Result<&[formats::Entry], Error> {
     match log.after(index) {
@@ -133,6 +140,23 @@ fn consecutive(log: &Log, index: Index) -> Result<&[formats::Entry], Error> {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn only_members_that_the_log_never_had_are_strangers() {
+        let of = |ids: &[u64], removed: &[u64]| {
+            let member = |id: &u64| Member {
+                id: *id,
+                name: String::new(),
+                peer_urls: Vec::new(),
+                client_urls: Vec::new(),
+                learner: false,
+                disk_id: String::new(),
+            };
+            Membership::imported(ids.iter().map(member), removed.iter().copied().collect())
+        };
+        assert!(has_strangers(&of(&[1, 11], &[]), &of(&[1], &[])));
+        assert!(!has_strangers(&of(&[1, 2], &[]), &of(&[1, 3], &[2])));
+    }
 
     #[test]
     fn the_term_in_the_database_rejects_only_an_uncommitted_entry() {

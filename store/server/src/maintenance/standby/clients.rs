@@ -64,7 +64,7 @@ pub async fn reject(source: &Source) -> Result<Vec<String>, Error> {
         let found = found.join("; ");
         return Err(Error::Clients(format!("the source has clients besides the standby's one watch stream ({found})")));
     }
-    let (members, listed) = (source.member_count().await?, endpoints.len());
+    let (members, listed) = (source.list_members().await?, endpoints.len());
     if members > listed {
         warnings
             .push(format!("the source has {members} members, but only {listed} endpoints were checked for clients"));

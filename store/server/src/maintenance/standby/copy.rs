@@ -7,7 +7,7 @@ use futures::future::try_join_all;
 use quorate_api::Error as ApiError;
 use quorate_api::admin::{SourceLease, SourceLeases};
 use quorate_api::etcdserverpb as pb;
-use quorate_core::standby::Step;
+use quorate_core::standby::{SeedError, Step};
 
 use super::error::Error;
 use super::leader::{Leader, blocking};
@@ -97,6 +97,7 @@ impl Leader<'_> {
         let _users = self.copying_users.lock().await;
         let is_needed = match self.has_current_users().await? {
             Some(is_current) => !is_current,
+            None if !self.store.auth().is_enabled() && self.source.requires_login().await? => true,
             None => when_unknown && (self.store.auth().users().next().is_some() || self.source.has_users().await?),
         };
         if !is_needed {
@@ -105,7 +106,7 @@ impl Leader<'_> {
         let snapshot = Snapshot::download(self).await?;
         let users = blocking(move || snapshot.users()).await?;
         if users.revision < self.store.auth().revision() {
-            return Err(Error::OldSnapshot);
+            return Err(SeedError::OldSnapshot.into());
         }
         tracing::info!(auth_revision = users.revision, enabled = users.enabled, "copying the source's users and roles");
         self.step(Step::Users(users)).await

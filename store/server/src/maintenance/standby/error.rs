@@ -4,6 +4,7 @@ use std::io;
 
 use quorate_api::Error as ApiError;
 use quorate_core::mvcc;
+use quorate_core::standby::{SeedError, promotion};
 
 use crate::maintenance::etcd_snapshot::{import, source};
 use crate::state::standby::SourceError;
@@ -24,8 +25,10 @@ pub enum Error {
     Import(#[from] import::Error),
     #[error("the source's snapshot has a malformed row in the bucket {0}")]
     Row(&'static str),
-    #[error("the source's snapshot is older than the standby's state; retrying")]
-    OldSnapshot,
+    #[error(transparent)]
+    Seed(#[from] SeedError),
+    #[error(transparent)]
+    Promotion(#[from] promotion::Error),
     #[error("the source has compacted revisions that were not replicated yet")]
     Compacted,
     #[error(
@@ -34,7 +37,9 @@ pub enum Error {
     WentBack { revision: i64, source_revision: i64 },
     #[error("the source's history up to revision {0} is not the one that was replicated: the source has lost data")]
     OtherHistory(i64),
-    #[error("the source has lost data, so replication has stopped: promote this standby with --force, or recreate it")]
+    #[error(
+        "the source has lost data, so replication has stopped: stop the source and promote this standby with --force, or recreate it"
+    )]
     Diverged,
     #[error("HashKV at revision {revision} is {found}, but {expected} in the source")]
     Mismatch { revision: i64, found: u32, expected: u32 },
@@ -43,27 +48,23 @@ pub enum Error {
     )]
     Incomparable,
     #[error(
+        "the source's members {one} and {other} have different hashes at revision {revision}: repair the source, and create the standby again"
+    )]
+    MembersDiffer { one: String, other: String, revision: i64 },
+    #[error(
         "the hashes cannot be compared, because the source was restored with --bump-revision; use --skip-hash-check"
     )]
     Unverifiable,
     #[error("{0}: move these clients to the standby, or use --allow-clients")]
     Clients(String),
-    #[error("the source has a CORRUPT alarm for member {0:x}: it is corrupt, or another standby was promoted")]
-    OtherAlarm(u64),
-    #[error("the source's fence was disarmed, or its users changed, during the promotion")]
-    Changed,
     #[error("this cluster would not accept writes after a promotion: {0}")]
     NotWritable(&'static str),
     #[error("the standby is {0} revisions behind, and does not catch up; see `quoratectl standby status`")]
     Behind(i64),
-    #[error("the promotion took longer than {0} s after writes were paused")]
-    Slow(u64),
-    #[error("the source still responds, so a forced promotion would leave two primaries")]
-    SourceAlive,
     #[error("the source is itself a standby: promote that one first")]
     SourceIsStandby,
-    #[error("the standby's leader changed")]
-    LeaderChanged,
+    #[error("the source has lost its data, and waits to be seeded: promote this standby with --force")]
+    SourceIsEmpty,
     #[error(
         "--standby-source names a standby of this cluster: if this cluster has lost its data, promote that standby with --force. Otherwise remove the flag until this cluster has data"
     )]

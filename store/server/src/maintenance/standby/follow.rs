@@ -3,10 +3,7 @@
 use std::time::Duration;
 
 use futures::FutureExt;
-use prost::Message;
-use quorate_api::admin::KeyVersion;
 use quorate_api::etcdserverpb as pb;
-use quorate_api::mvccpb::event::EventType;
 use quorate_core::standby::{Batcher, Phase, Step};
 
 use super::error::Error;
@@ -29,8 +26,7 @@ impl Leader<'_> {
             let before = self.store.standby().until(|role| !role.state.diverged).await;
             let mut is_seeding = before.phase() == Phase::Seeding;
             let mut result = if is_seeding { self.seed().await } else { self.follow().await };
-            // A promotion fails first, because it cannot catch up.
-            if matches!(result, Err(Error::Compacted)) && self.role().phase() == Phase::Following {
+            if matches!(result, Err(Error::Compacted)) {
                 tracing::warn!(revision = self.role().revision, "{}; seeding again", Error::Compacted);
                 (is_seeding, result) = (true, self.seed().await);
             }
@@ -50,7 +46,7 @@ impl Leader<'_> {
     }
 
     /// Records why the source is not followed, so that every member can report it. An empty text clears the problem.
-    async fn report(&self, problem: String) {
+    pub(super) async fn report(&self, problem: String) {
         if problem == self.role().state.problem {
             return;
         }
@@ -86,7 +82,7 @@ impl Leader<'_> {
             ..Default::default()
         };
         let (mut responses, session) = self.source.watch(&all).await?;
-        let (mut sub, mut is_whole) = (0, true);
+        let mut is_whole = true;
         loop {
             // Responses that have already arrived share one step.
             let next = match responses.message().now_or_never() {
@@ -116,16 +112,7 @@ impl Leader<'_> {
             }
             is_whole = !response.fragment;
             for event in response.events {
-                let deleted = event.r#type() == EventType::Delete;
-                let kv = event.kv.unwrap_or_default();
-                sub = match kv.mod_revision - batcher.revision() {
-                    0 => sub + 1,
-                    1 => 0,
-                    // Older versions of etcd drop the deletes of the revision at which they compact.
-                    _ => return Err(Error::Compacted),
-                };
-                let version = KeyVersion { revision: kv.mod_revision, sub, deleted, kv: kv.encode_to_vec().into() };
-                if let Some(chunk) = batcher.push(version) {
+                if let Some(chunk) = batcher.push_event(event).map_err(|_| Error::Compacted)? {
                     self.step(Step::Replay(chunk)).await?;
                 }
             }

@@ -19,9 +19,10 @@ pub use requests::{NotPromoted, promote, start_promotion, status};
 use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant};
 
-use quorate_api::admin::Demotion;
+use quorate_api::admin::{Attempt, Demotion};
 use quorate_core::feature;
-use quorate_core::standby::{self, Step};
+use quorate_core::standby::promotion::{promote_when_requested, sweep_fences};
+use quorate_core::standby::{self, Phase, Step};
 
 use crate::state::standby::{Source, SourceError};
 use crate::state::store::Store;
@@ -44,7 +45,7 @@ pub async fn run(store: Store, downloads: PathBuf) {
     let lead = async {
         match store.standby().source() {
             Some(source) => lead_each_term(&store, source, &downloads).await,
-            None => warn_without_source(&store).await,
+            None => lead_without_source(&store).await,
         }
     };
     tokio::select! {
@@ -54,19 +55,30 @@ pub async fn run(store: Store, downloads: PathBuf) {
     }
 }
 
-async fn warn_without_source(store: &Store) {
+/// While this member leads a standby, it aborts promotions and records a problem, so that a member with a source takes over.
+async fn lead_without_source(store: &Store) {
+    const PROBLEM: &str = "the standby's leader has no --standby-source; set the flag on every member";
+    store.standby().until(|role| role.is_standby()).await;
+    tracing::error!("this cluster is a standby, but this member has no --standby-source; set the flag on every member");
     loop {
-        store.standby().until(|role| role.is_standby()).await;
-        tracing::error!(
-            "this cluster is a standby, but this member has no --standby-source; set the flag on every member"
-        );
-        store.standby().until(|role| !role.is_standby()).await;
+        let (state, status) = (store.standby().until(|role| role.is_standby()).await.state, store.status());
+        let step = match state.phase() {
+            Phase::Checking | Phase::Fencing => {
+                Some(Step::Abort(Attempt { number: state.attempt, failure: PROBLEM.to_owned(), ..Default::default() }))
+            }
+            _ => (state.problem != PROBLEM).then(|| Step::Problem(PROBLEM.to_owned())),
+        };
+        if let Some(step) = step.filter(|_| status.is_leader()) {
+            // A failure is repeated.
+            let _ = store.propose_step(status.term, step).await;
+        }
+        tokio::time::sleep(PROBE_INTERVAL).await;
     }
 }
 
 async fn lead_each_term(store: &Store, source: &Source, downloads: &Path) {
     if store.standby().is_ordinary() {
-        tracing::info!(
+        tracing::warn!(
             "this cluster has its own data and is a primary; --standby-source takes effect only if that cluster is promoted in its place"
         );
     }
@@ -103,10 +115,12 @@ impl Leader<'_> {
     async fn lead(&self) {
         let (began, mut failures) = (Instant::now(), RateLimit::default());
         while !standby::is_standby(&self.role().state) {
-            if let Err(error) = self.become_standby().await
-                && failures.allows(&error.to_string(), Instant::now())
-            {
-                tracing::warn!(%error, "cannot become a standby; retrying");
+            match self.become_standby().await {
+                Err(error) if self.role().fence.is_none() => self.report(error.to_string()).await,
+                Err(error) if failures.allows(&error.to_string(), Instant::now()) => {
+                    tracing::warn!(%error, "cannot become a standby; retrying");
+                }
+                Ok(()) | Err(_) => {}
             }
             tokio::time::sleep((began.elapsed() / 20).clamp(BACKOFF_MIN, BACKOFF_MAX)).await;
         }
@@ -128,8 +142,8 @@ impl Leader<'_> {
             }),
             self.repeat("copy the source's users", COPY_INTERVAL, || self.copy_users(false)),
             self.repeat("compare HashKV with the source", COPY_INTERVAL, || self.verify_and_record()),
-            self.promote_when_requested(),
-            self.sweep_fences(),
+            promote_when_requested(self),
+            sweep_fences(self),
         );
     }
 

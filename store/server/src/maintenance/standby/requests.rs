@@ -2,7 +2,6 @@
 
 use std::time::Duration;
 
-use futures::future::join_all;
 use quorate_api::Error as ApiError;
 use quorate_api::admin::{Attempt, PromoteRequest, Promotion, StandbyStatusResponse};
 use quorate_core::standby::{self, ATTEMPTS_MAX, Phase, Step};
@@ -15,6 +14,9 @@ use crate::state::store::Store;
 
 /// How long a forced promotion waits for a response from the source.
 const PROBE_TIMEOUT: Duration = Duration::from_secs(3);
+
+/// How long a request for the status waits for the source. Clients give up after 5 s by default.
+const STATUS_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// Why a cluster was not promoted.
 #[derive(Debug, thiserror::Error)]
@@ -44,13 +46,16 @@ pub enum NotPromoted {
 pub async fn status(store: &Store) -> Result<StandbyStatusResponse, ApiError> {
     store.linearizable().await?;
     let (role, revision) = (store.standby().role(), store.status().revision);
-    let mut state = role.to_message();
+    let mut state = store.standby().to_message();
     if let Some(error) = check_writable(store).err().filter(|_| role.is_standby() && state.problem.is_empty()) {
         state.problem = error.to_string();
     }
-    // During a switchover, the source asks for this status while it holds reads.
-    let probed = match store.standby().source().filter(|_| !matches!(role.phase(), Phase::Primary | Phase::Fencing)) {
-        Some(source) => source.revision().await.map_err(|error| error.to_string()),
+    // During a switchover, or after it has lost its data, the source asks for this status while it serves no reads.
+    let probed = match store.standby().source().filter(|_| matches!(role.phase(), Phase::Following | Phase::Checking)) {
+        Some(source) => match timeout(STATUS_TIMEOUT, source.revision()).await {
+            Ok(revision) => revision.map_err(|error| error.to_string()),
+            Err(_) => Err(format!("the source did not respond within {} s", STATUS_TIMEOUT.as_secs())),
+        },
         None if role.phase() == Phase::Following => Err(NotPromoted::NoSource.to_string()),
         None => Ok(0),
     };
@@ -72,13 +77,21 @@ pub async fn promote(store: &Store, request: PromoteRequest) -> Result<Promotion
         }
         Phase::Seeding => return Err(NotPromoted::Seeding),
         _ if store.standby().source().is_none() => return Err(NotPromoted::NoSource),
-        _ if request.force => return force(store).await,
+        _ if request.force && is_source_alive(store).await => return Err(NotPromoted::SourceAlive),
+        // Otherwise the leader checks too, because it may reach the source although this member does not.
+        _ if request.force && (store.status().is_leader() || role.state.attempt == ATTEMPTS_MAX) => {
+            return force(store).await;
+        }
         Phase::Following if role.state.attempt == ATTEMPTS_MAX => return Err(NotPromoted::Attempts),
         Phase::Following => {
             let number = role.state.attempt + 1;
-            store
-                .propose_step(0, Step::Request(Attempt { number, request: Some(request), ..Default::default() }))
-                .await?;
+            let requested = Attempt { number, request: Some(request), ..Default::default() };
+            // A concurrent request may have started this attempt.
+            if let Err(error) = store.propose_step(0, Step::Request(requested)).await
+                && store.standby().role().state.attempt < number
+            {
+                return Err(error.into());
+            }
             number
         }
         Phase::Checking | Phase::Fencing => role.state.attempt,
@@ -93,7 +106,7 @@ pub async fn promote(store: &Store, request: PromoteRequest) -> Result<Promotion
     if let Some(source) = store
         .standby()
         .source()
-        .filter(|_| !request.skip_hash_check && promotion.verified_revision < promotion.revision)
+        .filter(|_| !request.skip_hash_check && !promotion.forced && promotion.verified_revision < promotion.revision)
     {
         match compare(store, source, promotion.revision).await {
             Ok(Comparison::Equal(revision)) => promotion.verified_revision = revision,
@@ -131,25 +144,18 @@ pub(super) fn check_writable(store: &Store) -> Result<(), Error> {
 pub(super) async fn is_source_alive(store: &Store) -> bool {
     let role = store.standby().role();
     let Some(source) = store.standby().source().filter(|_| !role.state.diverged) else { return false };
+    if matches!(timeout(PROBE_TIMEOUT, source.standby_state()).await, Ok(Ok(state)) if standby::is_unseeded(&state)) {
+        return false;
+    }
     match timeout(PROBE_TIMEOUT, source.revision()).await {
         Ok(Ok(revision)) => revision >= role.revision,
         // A member without a quorum may regain it.
-        Err(_) | Ok(Err(SourceError::Unreachable(_) | SourceError::Lost(_))) => match source.dialer() {
-            Ok(dialer) => {
-                let endpoints = source.settings().endpoints.iter();
-                let probes = endpoints.map(|endpoint| timeout(PROBE_TIMEOUT, dialer.get(endpoint, "/version")));
-                join_all(probes).await.iter().any(|page| matches!(page, Ok(Ok(_))))
-            }
-            Err(_) => false,
-        },
+        Err(_) | Ok(Err(SourceError::Unreachable(_) | SourceError::Lost(_))) => source.any_member_responds().await,
         Ok(Err(_)) => true,
     }
 }
 
 async fn force(store: &Store) -> Result<Promotion, NotPromoted> {
-    if is_source_alive(store).await {
-        return Err(NotPromoted::SourceAlive);
-    }
     store.propose_step(0, Step::Promote(Promotion { forced: true, ..Default::default() })).await?;
     store.standby().role().state.promotion.clone().ok_or(NotPromoted::Primary)
 }

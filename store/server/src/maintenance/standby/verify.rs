@@ -4,6 +4,7 @@ use std::time::{Duration, Instant};
 
 use quorate_api::Error as ApiError;
 use quorate_api::admin::HashComparison;
+use quorate_api::etcdserverpb as pb;
 use quorate_core::mvcc;
 use quorate_core::standby::Step;
 
@@ -73,6 +74,20 @@ impl Leader<'_> {
             tokio::time::sleep(RETRY_INTERVAL).await;
         }
         Err(Error::Incomparable)
+    }
+
+    /// Fails if the source's members differ at this revision, because the standby has the data of only one of them.
+    pub(super) async fn compare_source_members(&self, revision: i64) -> Result<(), Error> {
+        let hashes = self.source.hashes_of_members(revision).await;
+        for (one, first) in &hashes {
+            let differs = |(_, second): &&(String, pb::HashKvResponse)| {
+                second.compact_revision == first.compact_revision && second.hash != first.hash
+            };
+            if let Some((other, _)) = hashes.iter().find(differs) {
+                return Err(Error::MembersDiffer { one: one.clone(), other: other.clone(), revision });
+            }
+        }
+        Ok(())
     }
 
     /// Compares the hashes, records the result, and then pauses.

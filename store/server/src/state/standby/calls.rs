@@ -1,8 +1,8 @@
 //! The calls that a standby makes to its source. Reads use `Txn` and never `Range`, so that the source's count of `Range` calls shows
 //! whether other clients still read from it.
 
-use std::sync::Arc;
 use std::sync::atomic::Ordering;
+use std::sync::{Arc, PoisonError};
 use std::time::Duration;
 
 use quorate_api::admin::standby_client::StandbyClient;
@@ -22,6 +22,7 @@ use quorate_core::standby;
 use tonic::{Response, Status, Streaming};
 
 use super::source::{Error, Session, Source};
+use crate::config::RegistryEndpoint;
 
 /// Longer than etcd's own request timeout with default flags.
 const CALL_TIMEOUT: Duration = Duration::from_secs(10);
@@ -173,6 +174,21 @@ impl Source {
         call!(self, HASH_TIMEOUT, MaintenanceClient.hash_kv(pb::HashKvRequest { revision })).await
     }
 
+    /// The HashKV of each endpoint that can report it. A single endpoint is not asked, because there is nothing to compare it with.
+    pub async fn hashes_of_members(&self, revision: i64) -> Vec<(String, pb::HashKvResponse)> {
+        let endpoints = &self.settings().endpoints;
+        let Some(dialer) = self.dialer().ok().filter(|_| endpoints.len() > 1) else { return Vec::new() };
+        let dialer = &dialer;
+        let hashes = endpoints.iter().map(|endpoint| async move {
+            let session = tokio::time::timeout(PROBE_TIMEOUT, self.open(dialer, endpoint)).await.ok()?.ok()?;
+            let mut client = MaintenanceClient::new(session.channel.clone());
+            let hash =
+                tokio::time::timeout(HASH_TIMEOUT, client.hash_kv(session.request(pb::HashKvRequest { revision })));
+            Some((endpoint.to_string(), hash.await.ok()?.ok()?.into_inner()))
+        });
+        futures::future::join_all(hashes).await.into_iter().flatten().collect()
+    }
+
     pub async fn snapshot(&self) -> Result<Streaming<pb::SnapshotResponse>, Error> {
         call!(self, HASH_TIMEOUT, MaintenanceClient.snapshot(pb::SnapshotRequest {})).await
     }
@@ -185,8 +201,16 @@ impl Source {
         }
     }
 
-    pub async fn member_count(&self) -> Result<usize, Error> {
-        Ok(call!(self, CALL_TIMEOUT, ClusterClient.member_list(pb::MemberListRequest::default())).await?.members.len())
+    /// Returns the number of the source's members, and remembers their client URLs.
+    pub async fn list_members(&self) -> Result<usize, Error> {
+        let members =
+            call!(self, CALL_TIMEOUT, ClusterClient.member_list(pb::MemberListRequest::default())).await?.members;
+        let urls =
+            members.iter().flat_map(|member| &member.client_ur_ls).filter_map(|url| RegistryEndpoint::from_url(url));
+        // These would name this machine.
+        let remote = urls.filter(|url| !["localhost", "0.0.0.0", "::"].contains(&url.host.as_str()));
+        *self.advertised.lock().unwrap_or_else(PoisonError::into_inner) = remote.collect();
+        Ok(members.len())
     }
 
     /// Starts a watch. Returns its responses, and the session that they arrive on.

@@ -5,13 +5,16 @@ mod source;
 
 pub use source::{Error as SourceError, Source};
 
-use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::{Arc, Mutex, PoisonError};
 
 use quorate_core::apply::Machine;
 use quorate_core::log::MemberId;
 use quorate_core::standby::{self, Phase, StandbyState};
 use tokio::sync::watch;
+
+const FENCED: &str = "a standby has fenced this cluster, so it accepts no writes. It becomes a standby only if --standby-source names the \
+    promoted cluster, and no downgrade is enabled";
 
 /// The applied state, as far as it concerns a standby or a fenced primary.
 #[derive(Debug, Clone)]
@@ -44,7 +47,13 @@ impl Role {
     }
 
     pub fn to_message(&self) -> StandbyState {
-        StandbyState { phase: self.phase().into(), ..StandbyState::clone(&self.state) }
+        let problem = match self.fence {
+            _ if self.is_standby() => self.state.problem.clone(),
+            Some(_) => FENCED.to_owned(),
+            // A cluster may have been restarted without a source after it failed to reach one.
+            None => String::new(),
+        };
+        StandbyState { phase: self.phase().into(), problem, ..StandbyState::clone(&self.state) }
     }
 
     /// Whether the cluster serves requests on its own.
@@ -59,12 +68,14 @@ pub struct Standby {
     role: watch::Sender<Role>,
     /// Mirrors the role, so that an ordinary primary takes no lock for a request.
     is_ordinary: AtomicBool,
+    /// Why this member cannot use the source. The leader's watch may continue even so, for example after a change of the password.
+    probe_failure: Mutex<Option<String>>,
 }
 
 impl Standby {
     pub fn new(source: Option<Source>, machine: &Machine) -> Standby {
         let role = watch::Sender::new(Role::of(machine, source.is_some()));
-        let standby = Standby { source, role, is_ordinary: AtomicBool::new(false) };
+        let standby = Standby { source, role, is_ordinary: AtomicBool::new(false), probe_failure: Mutex::default() };
         standby.publish(machine);
         standby
     }
@@ -103,6 +114,20 @@ impl Standby {
 
     pub fn role(&self) -> Role {
         self.role.borrow().clone()
+    }
+
+    pub fn set_probe_failure(&self, failure: Option<String>) {
+        *self.probe_failure.lock().unwrap_or_else(PoisonError::into_inner) = failure;
+    }
+
+    /// The state with this member's own problem, unless the leader has recorded one.
+    pub fn to_message(&self) -> StandbyState {
+        let mut state = self.role().to_message();
+        if state.problem.is_empty() {
+            state.problem =
+                self.probe_failure.lock().unwrap_or_else(PoisonError::into_inner).clone().unwrap_or_default();
+        }
+        state
     }
 
     /// Waits until the role satisfies `wanted`, and returns it.

@@ -99,25 +99,24 @@ pub struct Source {
     connecting: tokio::sync::Mutex<()>,
     /// Counts the endpoints that were tried.
     tried: AtomicUsize,
+    /// The client URLs that the source's members advertised when they were last listed.
+    pub(super) advertised: Mutex<Vec<RegistryEndpoint>>,
     /// Whether another standby had fenced the source at the last check.
     pub(super) is_superseded: AtomicBool,
 }
 
 impl Source {
-    /// # Errors
-    /// The TLS files cannot be used.
-    pub fn new(settings: &StandbySource, own_cluster_id: u64) -> Result<Source, tls::Error> {
-        let source = Source {
+    pub fn new(settings: &StandbySource, own_cluster_id: u64) -> Source {
+        Source {
             settings: settings.clone(),
             own_cluster_id,
             expected: AtomicU64::new(0),
             session: Mutex::default(),
+            advertised: Mutex::default(),
             is_superseded: AtomicBool::new(false),
             connecting: tokio::sync::Mutex::default(),
             tried: AtomicUsize::new(rand::random_range(..settings.endpoints.len())),
-        };
-        source.dialer()?;
-        Ok(source)
+        }
     }
 
     pub fn settings(&self) -> &StandbySource {
@@ -194,6 +193,45 @@ impl Source {
         Err(Error::Unreachable(failures.join("; ")))
     }
 
+    /// Whether any known member of the source responds, even without a quorum. That includes members which the flag does not list.
+    pub async fn any_member_responds(&self) -> bool {
+        // Without the configured TLS files, a handshake still shows whether a server is there.
+        let fallback = |_| Dialer::new(&self.settings.endpoints, None, None, true);
+        let Ok(dialer) = self.dialer().or_else(fallback) else { return false };
+        let responds = async |endpoint: RegistryEndpoint| {
+            let status = match dialer.channel(&endpoint, DIAL_TIMEOUT, KEEPALIVE).await {
+                Ok(channel) => Some(MaintenanceClient::new(channel).status(pb::StatusRequest {}).await),
+                Err(_) => None,
+            };
+            match status {
+                Some(Ok(status)) => status
+                    .get_ref()
+                    .header
+                    .is_some_and(|header| header.cluster_id == self.expected.load(Ordering::Relaxed)),
+                // A login needs a quorum, so the member's cluster is unknown.
+                Some(Err(status)) if std::error::Error::source(&status).is_none() => {
+                    status.code() != Code::Unimplemented
+                }
+                // One side may have rejected the other's certificate.
+                _ => dialer.speaks_tls(&endpoint).await,
+            }
+        };
+        let mut endpoints = self.advertised.lock().unwrap_or_else(PoisonError::into_inner).clone();
+        endpoints.extend_from_slice(&self.settings.endpoints);
+        let probes = endpoints.into_iter().map(|endpoint| tokio::time::timeout(CONNECT_TIMEOUT, responds(endpoint)));
+        futures::future::join_all(probes).await.contains(&Ok(true))
+    }
+
+    /// Whether the source accepts the standby's password, which shows that it has authentication enabled.
+    ///
+    /// # Errors
+    /// No endpoint is usable.
+    pub async fn requires_login(&self) -> Result<bool, Error> {
+        // A token may predate `auth disable`.
+        self.lock().take_if(|session| session.token.is_some());
+        Ok(self.session().await?.token.is_some())
+    }
+
     /// Whether no call on this session has failed.
     pub fn is_current(&self, session: &Arc<Session>) -> bool {
         self.current().is_some_and(|current| Arc::ptr_eq(&current, session))
@@ -213,7 +251,7 @@ impl Source {
         self.session.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    async fn open(&self, dialer: &Dialer, endpoint: &RegistryEndpoint) -> Result<Session, Error> {
+    pub(super) async fn open(&self, dialer: &Dialer, endpoint: &RegistryEndpoint) -> Result<Session, Error> {
         let channel = dialer.channel(endpoint, DIAL_TIMEOUT, KEEPALIVE).await;
         let mut session = Session {
             channel: channel.map_err(|error| Error::Unreachable(innermost(&error)))?,

@@ -206,4 +206,10 @@ impl Store {
         transferred
             .map_err(|_| ApiError::Unmapped("etcdserver: request timed out, leader transfer took too long".into()))
     }
+
+    /// Asks the leader to transfer leadership to this member, without waiting for the result.
+    pub(crate) fn request_leadership(&self) {
+        // This fails only while the member stops.
+        let _ = self.push(Event::Transfer { to: self.0.identity.member_id });
+    }
 }

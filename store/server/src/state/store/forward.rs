@@ -23,8 +23,8 @@ const RETRY_INTERVAL: Duration = Duration::from_millis(25);
 const NO_SOURCE: &str = "etcdserver: this cluster is a standby, but this member has no --standby-source";
 const READ_ONLY: &str =
     "etcdserver: this cluster is a read-only standby: send the request to its source, or promote it first";
-const DIVERGED: &str = "etcdserver: the source of this standby has lost revisions that were replicated: promote the standby with \
-    --force, or recreate it";
+const DIVERGED: &str = "etcdserver: the source of this standby has lost revisions that were replicated: stop the source and \
+    promote the standby with --force, or recreate it";
 
 const MISMATCH: &str = "etcdserver: the data of this standby differs from its source; see `quoratectl standby status`";
 
@@ -169,7 +169,8 @@ impl Store {
                         // This write will never be replicated.
                         Ok((_, revision)) if (1..before).contains(&revision) => return Err(unmapped(DIVERGED)),
                         Ok((response, revision)) => {
-                            return Ok(self.replicated(&request, response, revision, until).await);
+                            let replicated = timeout_at(until, self.is_replicated(&request, &response, revision)).await;
+                            return if replicated == Ok(true) { Ok(response) } else { Err(ApiError::Timeout) };
                         }
                         Err(SourceError::Api(ApiError::Corrupt)) => ApiError::Corrupt,
                         Err(error) => final_error(error).map_or(Ok(ApiError::NoConnection), Err)?,
@@ -183,24 +184,24 @@ impl Store {
         }
     }
 
-    /// Waits until this member has the effect of a forwarded write, so that even a serializable read finds it. The write has succeeded,
-    /// so its response is returned in any case before the deadline.
-    async fn replicated(&self, request: &Request, response: Response, revision: i64, until: Instant) -> Response {
-        let replicated = async {
-            self.standby().until(|role| role.revision >= revision || !role.is_standby()).await;
-            if let Request::Compact(compaction) = request {
-                // If this fails, the leader finds the compaction within a second.
-                let _ = self.propose_step(0, Step::Compact(compaction.revision)).await;
-            }
-            if let Response::LeaseGrant(lease) = &response {
-                // If this fails, the leader copies the lease within seconds.
-                let granted = vec![SourceLease { id: lease.id, ttl: lease.ttl }];
-                let _ = self.propose_step(0, Step::Leases(SourceLeases { granted, revoked: Vec::new() })).await;
-            }
-        };
-        let now = Instant::now();
-        let _ = timeout_at(now + until.saturating_duration_since(now) / 2, replicated).await;
-        response
+    /// Waits until this member has the effect of a forwarded write, which then survives the loss of the source. Even a serializable read
+    /// finds it. Returns false if that is uncertain, so that the write must not be acknowledged.
+    async fn is_replicated(&self, request: &Request, response: &Response, revision: i64) -> bool {
+        self.standby().until(|role| role.revision >= revision || !role.is_standby()).await;
+        if let Request::Compact(compaction) = request {
+            // If this fails, the leader finds the compaction within a second.
+            let _ = self.propose_step(0, Step::Compact(compaction.revision)).await;
+        }
+        let mut has_lease = true;
+        if let Response::LeaseGrant(lease) = response {
+            let granted = vec![SourceLease { id: lease.id, ttl: lease.ttl }];
+            has_lease = self.propose_step(0, Step::Leases(SourceLeases { granted, revoked: Vec::new() })).await.is_ok();
+        }
+        let state = self.standby().role().state;
+        match &state.promotion {
+            Some(promotion) => !promotion.forced || (has_lease && revision <= promotion.revision),
+            None => has_lease && !state.diverged,
+        }
     }
 
     /// Makes a lease call on the source, and repeats it until it succeeds. Returns `None` if this cluster is the primary.

@@ -1,0 +1,45 @@
+//! A standby and its source, with faults on both sides.
+
+use super::*;
+
+fn options() -> Options {
+    Options { standby: true, fault_micros: 20_000_000, ..Options::default() }
+}
+
+#[test]
+fn a_standby_equals_its_source_and_only_one_of_them_accepts_writes() {
+    let mut counts = Counts::default();
+    for seed in 1..=30 {
+        let report = run(seed, &options());
+        assert_eq!(report.violation, None, "seed {seed}\n{}", trace::text());
+        counts.merge(&report.counts);
+    }
+    assert_eq!(counts.missing_with(&options()), Vec::<&str>::new(), "{counts:?}");
+}
+
+#[test]
+fn a_seed_with_a_standby_replays_bit_by_bit() {
+    assert_eq!(run(7, &options()), run(7, &options()));
+}
+
+fn is_found(bug: Bug, sign: &str) {
+    let options = Options { bug: Some(bug), ..options() };
+    let (seed, why) = (1..=200).find_map(|seed| Some((seed, run(seed, &options).violation?))).unwrap();
+    println!("{bug:?}: seed {seed}: {why}");
+    assert!(why.contains(sign), "{bug:?} at seed {seed} was found as something else: {why}");
+}
+
+#[test]
+fn disarming_a_fence_before_the_abort_is_committed_is_found() {
+    is_found(Bug::DisarmBeforeAbort, "the source is not fenced");
+}
+
+#[test]
+fn promoting_without_the_last_leases_is_found() {
+    is_found(Bug::SkipLastLeases, "is promoted with the leases");
+}
+
+#[test]
+fn keeping_keys_that_were_deleted_in_compacted_revisions_is_found() {
+    is_found(Bug::KeepDeletedKeys, "has the keys");
+}
