@@ -10,6 +10,7 @@
 set -euo pipefail
 here=$(cd "$(dirname "$0")" && pwd)
 . "$here/env.sh"
+. "$here/ready.sh"
 source="$here/../e2e/clients"
 
 key() { cat "$@" | sha256sum | cut -c1-12; }
@@ -149,12 +150,22 @@ etcd_tests() { # etcd's own end-to-end tests, and the certificates that they use
     mkdir "$folder"
     cd "$source/etcd-tests"
     # Go's module cache is read-only, and so would the copy be.
+    go mod download go.etcd.io/etcd/tests/v3
     cp -r --no-preserve=mode "$(go list -m -f '{{.Dir}}' go.etcd.io/etcd/tests/v3)/fixtures" "$folder/"
     for suite in common e2e; do
       go test -c -tags e2e -o "$folder/$suite.test" "go.etcd.io/etcd/tests/v3/$suite"
     done
   fi
   place etcd-tests "$folder"
+}
+
+kubeadm() { # It writes the manifests of a migration test.
+  local folder=$QUORATE_CACHE/clients-kubeadm-1.34.3
+  [ -x "$folder/kubeadm" ] || {
+    take_ready "$folder" kubernetes-{server,node}=1.34.3 || { echo "clients: kubeadm needs micromamba and conda-forge" >&2; return 1; }
+    find "$folder" -mindepth 1 ! -name kubeadm -delete
+  }
+  place kubeadm "$folder"
 }
 
 pictures() { # No client, but built alike. `make test-long` builds it, too, because that checks its types.
@@ -190,6 +201,7 @@ elif [ "${1:-}" = --long ]; then
   java_client &
   rust_client &
   etcd_tests &
+  kubeadm &
   go_versions &
   proxies &
 else

@@ -2,11 +2,11 @@
 # Follows one block of docs/migration.md in the current folder, and in a network of its own: from a server with data to one that must hold
 # the same.
 #
-#   follow.sh COMMANDS     the file with the block; the programs are taken from PATH
+# The block is in the file `commands`, and the programs are taken from PATH.
 set -eu
 ip link set lo up
 export ETCDCTL_COMMAND_TIMEOUT=60s # by default five seconds, which a busy machine can take
-mapfile -t commands <"$1"
+mapfile -t commands <commands
 fail() { echo "$*" >&2; tail -n 5 ./*.log >&2; exit 1; }
 serves() {
   for _ in {1..3000}; do ETCDCTL_COMMAND_TIMEOUT=5s etcdctl get key >/dev/null 2>&1 && return; sleep 0.1; done

@@ -3,16 +3,9 @@
 #![allow(clippy::unwrap_used)] // clippy's allow-unwrap-in-tests does not reach files in tests/
 
 use std::fs;
-use std::os::unix::fs::symlink;
 use std::path::Path;
-use std::process::{Command, Stdio};
 
-use quorate_e2e::crash::process::server_binary;
-use quorate_e2e::kubernetes::{cache_dir, workspace_program};
-use quorate_harness::tie;
-
-/// Far above what any block takes on a busy machine.
-const SECONDS_MAX: &str = "600";
+use quorate_fixtures::sandbox;
 
 /// Heading and commands of a section, if it has any.
 fn block(section: &str) -> Option<(&str, &str)> {
@@ -24,26 +17,9 @@ fn block(section: &str) -> Option<(&str, &str)> {
 /// Runs a block in a dedicated directory and network. Returns the failure, if any.
 fn follow(script: &str, commands: &str) -> Result<(), String> {
     let dir = tempfile::tempdir().unwrap();
-    let bin = dir.path().join("bin");
-    fs::create_dir(&bin).unwrap();
-    symlink(server_binary().unwrap(), bin.join("quorate")).unwrap();
-    symlink(workspace_program("quoratectl").unwrap(), bin.join("quoratectl")).unwrap();
-    for tool in ["etcd", "etcdctl", "etcdutl"] {
-        let built = cache_dir().join("tools/bin").join(tool);
-        assert!(built.exists(), "{} is missing: run `make setup`", built.display());
-        symlink(built, bin.join(tool)).unwrap();
-    }
     fs::write(dir.path().join("commands"), commands).unwrap();
     let script = Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/migration").join(script);
-    let mut command = Command::new("unshare");
-    command.args(["--net", "--pid", "--fork", "--kill-child", "--mount-proc", "timeout", SECONDS_MAX, "bash"]);
-    let path = format!("{}:{}", bin.display(), std::env::var("PATH").unwrap());
-    command.arg(script).arg("commands").env("PATH", path).current_dir(dir.path()).stdin(Stdio::null());
-    let output = tie(&mut command).output().unwrap();
-    match output.status.success() {
-        true => Ok(()),
-        false => Err(format!("{}; it said:\n{}", output.status, String::from_utf8_lossy(&output.stderr))),
-    }
+    sandbox::run(&script, dir.path(), &[]).map(drop)
 }
 
 #[test]

@@ -2,6 +2,7 @@
 //! killed: `make test-long`.
 #![allow(clippy::unwrap_used)] // clippy's allow-unwrap-in-tests does not reach files in tests/
 
+mod migration;
 mod patroni;
 
 use std::path::Path;
