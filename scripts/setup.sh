@@ -81,6 +81,7 @@ buildah                         buildah
 podman                          podman
 debootstrap                     debootstrap
 qemu-aarch64                    qemu-user
+qemu-system-x86_64              qemu-system-x86
 protoc                          protobuf-compiler
 /usr/include/google/protobuf/descriptor.proto  libprotobuf-dev
 "

@@ -13,10 +13,13 @@ use super::{Error, discovery, lifecycle, query_peers};
 use crate::config::{BootstrapMode, Config, InitialMember, Url, url::Scheme};
 use crate::net::tls::Plane;
 use crate::storage::datadir::Directory;
+use crate::sys::rate_limit::RateLimit;
 
 /// How long to wait for other members to report that they already know this member, as in etcd. A member that is not
 /// running yet refuses the connection immediately.
 const QUERY_TIMEOUT: Duration = Duration::from_secs(1);
+/// How long a member of a new cluster waits for the cluster that still runs at the same URLs to stop.
+const REPLACEMENT_TIMEOUT: Duration = Duration::from_mins(5);
 /// How long to wait for a host name to resolve, as in etcd. Kubernetes publishes a pod's address some time after the
 /// pod starts.
 const RESOLVE_TIMEOUT: Duration = Duration::from_secs(30);
@@ -82,21 +85,49 @@ pub async fn found(
         .collect();
     let founding = membership::founding(&named, token);
     let own = founding.by_name(&config.name).expect("validation ensures that this member is in the list");
-    // After a power failure, a member with data starts listening later than members that lost their data.
-    let deadline = tokio::time::Instant::now() + QUERY_TIMEOUT;
-    let answers = loop {
-        let answers = query_peers::ask(config, members, tls, QUERY_TIMEOUT).await;
-        query_peers::refuse_second_start(config, directory, &answers, own.id)?;
-        if answers.failures.is_empty() || tokio::time::Instant::now() >= deadline {
-            break answers;
+    let (began, mut warnings) = (Instant::now(), RateLimit::default());
+    loop {
+        let known = configurations_of_peers(config, members, tls, directory, own.id).await?;
+        let Some(cluster) = expecting(&known, (founding.cluster_id, own.id), &own.peer_urls) else { break };
+        let error = Error::Expected { cluster, urls: own.peer_urls.join(",") };
+        // A cluster may be replaced in place by one with another token, one member at a time.
+        let has_run = |member: &admin::Member| {
+            !member.client_urls.is_empty() && member.peer_urls.iter().any(|url| own.peer_urls.contains(url))
+        };
+        let is_replaced = cluster != founding.cluster_id && known.iter().any(|known| known.members.iter().any(has_run));
+        if !is_replaced || began.elapsed() >= REPLACEMENT_TIMEOUT {
+            return Err(error);
         }
-        tokio::time::sleep(QUERY_TIMEOUT / 10).await;
-    };
-    if let Some(cluster) = expecting(&answers.configurations, (founding.cluster_id, own.id), &own.peer_urls) {
-        return Err(Error::Expected { cluster, urls: own.peer_urls.join(",") });
+        if warnings.allows("", Instant::now()) {
+            tracing::warn!(%error, "waiting to bootstrap a new cluster until all members of the running one have stopped");
+        }
+        tokio::time::sleep(QUERY_TIMEOUT).await;
     }
     lifecycle::bind_bootstrapped(directory, &named, token, &config.name, None)?;
     Ok(())
+}
+
+/// The configurations that the other members report.
+///
+/// # Errors
+/// This member has already run with another data directory.
+async fn configurations_of_peers(
+    config: &Config,
+    members: &[InitialMember],
+    tls: Option<&Plane>,
+    directory: &Directory,
+    own: MemberId,
+) -> Result<Vec<admin::Configuration>, Error> {
+    // After a power failure, a member with data starts listening later than members that lost their data.
+    let deadline = Instant::now() + QUERY_TIMEOUT;
+    loop {
+        let answers = query_peers::ask(config, members, tls, QUERY_TIMEOUT).await;
+        query_peers::refuse_second_start(config, directory, &answers, own)?;
+        if answers.failures.is_empty() || Instant::now() >= deadline {
+            return Ok(answers.configurations);
+        }
+        tokio::time::sleep(QUERY_TIMEOUT / 10).await;
+    }
 }
 
 /// Warns if the member forms a single-member cluster although its flags list others. As in etcd, these flags are

@@ -95,6 +95,27 @@ async fn a_wrong_flag_at_the_first_start_spoils_no_directory() {
 }
 
 #[tokio::test]
+async fn a_cluster_is_replaced_in_place_once_all_its_members_have_stopped() {
+    let dir = tempfile::tempdir().unwrap();
+    let mut old = Member::static_cluster(dir.path(), 2);
+    old.iter_mut().for_each(Member::start);
+    for member in &old {
+        member.put("old", "v").await;
+    }
+    let replace = |mut member: Member| {
+        member.kill();
+        std::fs::remove_dir_all(member.data_dir()).unwrap();
+        let mut member = member.with_flag("--initial-cluster-token=new");
+        member.start();
+        member
+    };
+    let first = replace(old.remove(0));
+    old[0].until(|_| first.log().contains("waiting to bootstrap a new cluster")).await;
+    let _second = replace(old.remove(0));
+    assert_eq!(first.put("new", "v").await.header.unwrap().revision, 2);
+}
+
+#[tokio::test]
 async fn a_joining_member_must_list_the_members_of_the_cluster() {
     let dir = tempfile::tempdir().unwrap();
     let mut first = Member::static_cluster(dir.path(), 1).remove(0);
