@@ -399,7 +399,9 @@ async fn a_forced_promotion_is_rejected_while_a_member_responds_that_the_flag_om
     let dir = tempfile::tempdir().unwrap();
     let mut source = Member::static_cluster(&dir.path().join("source"), 3);
     source.iter_mut().for_each(Member::start);
+    let has_urls = |members: &[quorate_api::admin::Member]| members.iter().all(|member| !member.client_urls.is_empty());
     source[0].put("first", "v").await;
+    source[0].until(|state| state.configuration.as_ref().is_some_and(|listed| has_urls(&listed.members))).await;
     let member = standby(dir.path(), 1, &source[..1], &[]).remove(0);
     following(&member).await;
     // The first successful probe has listed the members.

@@ -102,6 +102,12 @@ impl<'s> Leader<'s> {
         self.sites.borrow().standby.options.bug == Some(bug)
     }
 
+    /// Whether to inject a failure, with this probability while there are faults.
+    fn fails(&self, percent: u64) -> bool {
+        let mut sites = self.sites.borrow_mut();
+        sites.standby.faults && sites.chance.percent(percent)
+    }
+
     fn wait<T>(&self, mut result: impl FnMut() -> Option<T>) -> impl Future<Output = T> {
         poll_fn(move |_| result().map_or(Poll::Pending, Poll::Ready))
     }
@@ -243,7 +249,14 @@ impl promotion::Leader for Leader<'_> {
     }
 
     async fn step(&self, step: Step) -> Result<(), Error> {
-        self.call_local(sites::step(self.identity.term, step)).await.map(drop)
+        // The caller may give up on a step that is committed anyway. That matters most for a promotion.
+        let percent = if matches!(step, Step::Promote(_) | Step::Fence(_)) { 25 } else { 2 };
+        let asked = sites::step(self.identity.term, step);
+        if self.fails(percent) {
+            self.sites.borrow_mut().standby.submit(Some(self.identity.member), asked);
+            return Err(Error::Call);
+        }
+        self.call_local(asked).await.map(drop)
     }
 
     async fn alarm(&self, request: pb::AlarmRequest) -> Result<(Vec<MemberId>, i64), Error> {
@@ -262,7 +275,7 @@ impl promotion::Leader for Leader<'_> {
 
     async fn reconcile(&self, (): &()) -> Result<(), Error> {
         // In the server, a comparison of hashes or users may fail here.
-        if self.sites.borrow().standby.faults && self.sites.borrow_mut().chance.percent(60) {
+        if self.fails(60) {
             return Err(Error::Call);
         }
         if self.has(Bug::SkipLastLeases) { Ok(()) } else { self.copy_leases().await }
