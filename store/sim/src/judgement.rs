@@ -6,7 +6,6 @@ use quorate_core::apply::Machine;
 use quorate_core::command::{CommandId, Request};
 use quorate_core::log::{Entry, Index, MemberId};
 use quorate_core::memory::Memory;
-use quorate_core::standby::is_fence_id;
 
 use crate::checkers::alarms::AlarmJudge;
 use crate::model::{Answer, grows, writes};
@@ -28,9 +27,8 @@ impl World {
             && alarm.alarm() == pb::AlarmType::Corrupt
         {
             self.corrupt_at = self.now;
-            // Disarming a standby's fence restarts all leases.
-            if alarm.action() == AlarmAction::Deactivate && is_fence_id(alarm.member_id) {
-                self.model.leases.iter().for_each(|(id, lease)| self.leases.granted(self.now, *id, lease.grant_index));
+            if self.model.restarts_leases(alarm) {
+                self.model.leases.keys().for_each(|id| self.leases.granted(self.now, *id, entry.index));
             }
             return;
         }

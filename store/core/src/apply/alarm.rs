@@ -7,6 +7,7 @@ use super::{Response, Turn};
 use crate::alarms::row_key;
 use crate::backend::Family;
 use crate::mvcc::rows::FORMAT;
+use crate::{feature, standby};
 
 impl Turn<'_> {
     pub(super) fn alarm(&mut self, request: &pb::AlarmRequest) -> Response {
@@ -25,7 +26,7 @@ impl Turn<'_> {
             }
             Ok(AlarmAction::Deactivate) if self.machine.alarms.raised.remove(&(alarm, member_id)) => {
                 self.rows.delete(Family::Meta, row_key(alarm, member_id));
-                if crate::standby::is_fence_id(member_id) {
+                if standby::is_fence_id(member_id) && self.machine.feature_level() >= feature::STANDBY {
                     // No lease could be renewed while a standby had fenced this cluster.
                     self.restart_leases();
                 }

@@ -12,7 +12,7 @@ use quorate_api::admin::{Attempt, Demotion, HashComparison, Promotion, Seeded};
 use quorate_api::etcdserverpb as pb;
 
 use super::checks::Refusal;
-use super::{LeaseChange, Machine, Turn};
+use super::{LeaseChange, Machine, Turn, lease};
 use crate::auth::{Auth, Change};
 use crate::backend::{Family, View};
 use crate::command::Request;
@@ -193,13 +193,14 @@ impl Turn<'_> {
         Ok(())
     }
 
-    /// Gives each lease its full TTL.
+    /// Gives each lease its full TTL. It counts as a new grant, so that an expiry that was proposed earlier has no effect.
     pub(super) fn restart_leases(&mut self) {
-        self.leases.extend(self.machine.leases.iter().map(|(id, lease)| LeaseChange::Granted {
-            id: *id,
-            ttl_seconds: lease.ttl_seconds,
-            grant_index: lease.grant_index,
-        }));
+        let grant_index = self.machine.applied.index;
+        for (&id, granted) in &mut self.machine.leases {
+            granted.grant_index = grant_index;
+            self.rows.put(Family::Lease, lease::row_key(id), granted.encode());
+            self.leases.push(LeaseChange::Granted { id, ttl_seconds: granted.ttl_seconds, grant_index });
+        }
     }
 
     fn demote(&mut self, state: &mut StandbyState, demotion: Demotion) -> Result<(), Refusal> {

@@ -61,6 +61,7 @@ pub struct Model {
     keys: BTreeMap<Bytes, Vec<Version>>,
     changes: BTreeMap<i64, Vec<Change>>,
     bytes: u64,
+    feature_level: u32,
     /// Leases are not tracked: every lease is assumed to exist.
     trusts_leases: bool,
 }
@@ -75,6 +76,7 @@ impl Model {
             keys: BTreeMap::new(),
             changes: BTreeMap::new(),
             bytes: 0,
+            feature_level: 0,
             trusts_leases: false,
         }
     }
@@ -221,12 +223,20 @@ impl Model {
                 keys.into_iter().for_each(|key| self.write(key, None));
                 Answer::default()
             }
-            Request::Alarm(alarm) => self.alarm(alarm),
+            Request::Alarm(alarm) => {
+                if self.restarts_leases(alarm) {
+                    self.leases.values_mut().for_each(|lease| lease.grant_index = index);
+                }
+                self.alarm(alarm)
+            }
+            Request::FeatureLevel(level) => {
+                self.feature_level = self.feature_level.max(*level);
+                return Ok(None);
+            }
             // The simulated clients create no users.
             Request::Auth(_)
             | Request::MemberAttributes { .. }
             | Request::MemberDisk { .. }
-            | Request::FeatureLevel(_)
             | Request::CommitTime { .. }
             | Request::Standby(_)
             | Request::Downgrade { .. } => return Ok(None),
@@ -236,6 +246,14 @@ impl Model {
     /// Whether an expiry refers to an existing grant, and is committed in the term in which it was detected.
     pub fn expires(&self, id: i64, expiry: Expiry, term: u64) -> bool {
         term == expiry.term && self.leases.get(&id).is_some_and(|lease| lease.grant_index == expiry.grant_index)
+    }
+
+    /// Whether a request disarms a standby's fence, which counts as a new grant of every lease.
+    pub(crate) fn restarts_leases(&self, request: &pb::AlarmRequest) -> bool {
+        request.action() == AlarmAction::Deactivate
+            && quorate_core::standby::is_fence_id(request.member_id)
+            && self.alarms.contains(&(request.alarm, request.member_id))
+            && self.feature_level >= quorate_core::feature::STANDBY
     }
 
     fn alarm(&mut self, request: &pb::AlarmRequest) -> Answer {

@@ -18,6 +18,11 @@ fn a_standby_equals_its_source_and_only_one_of_them_accepts_writes() {
 }
 
 #[test]
+fn an_expiry_that_is_in_flight_when_a_fence_is_disarmed_does_not_end_a_renewed_lease() {
+    assert_eq!(run(385, &options()).violation, None, "{}", trace::text());
+}
+
+#[test]
 fn a_seed_with_a_standby_replays_bit_by_bit() {
     assert_eq!(run(7, &options()), run(7, &options()));
 }

@@ -160,6 +160,14 @@ fn a_primary_with_data_becomes_a_standby_only_when_it_is_fenced_at_the_promoted_
 fn leases_restart_when_the_fence_of_an_aborted_promotion_is_disarmed() {
     let (mut store, _) = source();
     let fence = |raised| Request::Alarm(integrity::corrupt(standby::fence_id(5, 1), raised));
+    store.apply(Request::FeatureLevel(crate::feature::STANDBY)).unwrap();
     store.apply(fence(true)).unwrap();
-    assert!(matches!(store.turn(vec![vec![fence(false)]]).leases[..], [LeaseChange::Granted { id: 7, .. }]));
+    let grant_index = store.machine.leases()[&7].grant_index;
+
+    let applied = store.turn(vec![vec![fence(false)]]);
+
+    assert!(matches!(applied.leases[..], [LeaseChange::Granted { id: 7, .. }]));
+    let expiry = Some(crate::command::Expiry { grant_index, term: applied.at.term });
+    store.apply(Request::LeaseRevoke { id: 7, expiry }).unwrap();
+    assert!(store.machine.leases().contains_key(&7), "an expiry that was in flight has no effect");
 }
