@@ -321,9 +321,10 @@ impl Peers {
         self.0.traces.get_or_init(|| traces);
     }
 
-    /// Notifies all peers that a command is traced. Call this before the command is proposed.
-    pub(crate) fn announce_trace(&self, id: CommandId, context: &TraceContext) {
-        for peer in self.0.peers.read().unwrap_or_else(PoisonError::into_inner).values() {
+    /// Notifies the peers that `includes` selects that a command is traced. Call this before the command is sent to them.
+    pub(crate) fn announce_trace(&self, id: CommandId, context: &TraceContext, includes: impl Fn(MemberId) -> bool) {
+        let peers = self.0.peers.read().unwrap_or_else(PoisonError::into_inner);
+        for (_, peer) in peers.iter().filter(|(member, _)| includes(**member)) {
             // A dropped announcement only loses that peer's spans.
             let _ = peer.queue.push(Frame::Trace { id, traceparent: context.traceparent() }, &self.0.local.budget);
         }

@@ -1,8 +1,8 @@
 //! The spans of traced writes, from the proposal to the applied entry (`docs/monitoring.md`, "Tracing").
 //!
-//! Log entries carry no trace context. Instead, the member that proposes a traced command announces its id and context to
-//! its peers, and each member looks for announced ids in the entries that it appends. Tracing is best effort: if an
-//! announcement is lost or late, that member's spans are missing.
+//! Log entries carry no trace context. Instead, an announcement with a traced command's id and context precedes the command
+//! on its way from the proposing member through the leader to the followers, and each member looks for announced ids in the
+//! entries that it appends. Tracing is best effort: if an announcement is lost, that member's spans are missing.
 
 use std::collections::HashMap;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
@@ -132,6 +132,11 @@ impl WriteTraces {
     /// Starts tracing a command that a peer has announced.
     pub fn announced(&self, id: CommandId, parent: TraceContext) {
         self.expect(id, parent, |_| None);
+    }
+
+    /// The trace context of an announced command that is not in the log yet.
+    pub fn parent_of(&self, id: CommandId) -> Option<TraceContext> {
+        self.state().announced.get(&id).map(|write| write.parent.clone())
     }
 
     fn expect(&self, id: CommandId, parent: TraceContext, waiting: impl FnOnce(&TraceContext) -> Option<Step>) {

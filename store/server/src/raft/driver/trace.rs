@@ -1,6 +1,6 @@
 //! Reports the progress of traced writes to `telemetry/write_traces`. Each method returns immediately if tracing is off.
 
-use quorate_core::node::{Effect, Event};
+use quorate_core::node::{Effect, Event, Proposal};
 use quorate_core::replica::Role;
 
 use super::Loop;
@@ -13,6 +13,13 @@ impl Loop {
             match event {
                 Event::Persisted { number } => traces.synced(*number),
                 Event::Applied { index } => traces.applied(*index),
+                Event::Forwarded { from, proposals, .. } => {
+                    for Proposal { id, .. } in proposals {
+                        if let Some(parent) = traces.parent_of(*id) {
+                            self.store.peers().announce_trace(*id, &parent, |peer| peer != *from);
+                        }
+                    }
+                }
                 Event::Tick => traces.expire(std::time::Instant::now()),
                 _ => {}
             }

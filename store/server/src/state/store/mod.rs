@@ -122,6 +122,13 @@ impl From<Arc<Inner>> for Store {
     }
 }
 
+/// Who waits for a proposal.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+enum Origin {
+    Client,
+    Member,
+}
+
 impl Store {
     pub fn identity(&self) -> &Identity {
         &self.0.identity
@@ -235,10 +242,7 @@ impl Store {
     /// # Errors
     /// The command failed, was denied or is too large, there are too many requests or no space, or it timed out.
     pub async fn propose(&self, request: Request) -> Result<Response, ApiError> {
-        if self.0.status.load().is_left_behind() || self.is_rebuilding() {
-            // This member would not learn the result of the proposal.
-            return Err(ApiError::NoConnection);
-        }
+        self.refuse_if_not_applying()?;
         let caller = self.authorize(&request).await?;
         // A new standby's state machine would accept this until the source is reached, and the cluster could then never be seeded.
         if matches!(request, Request::Auth(_)) && self.0.standby.is_standby() {
@@ -251,12 +255,20 @@ impl Store {
         self.propose_unchecked(caller, request).await
     }
 
+    /// Sends a client to another member if this one would not learn the result of its proposal.
+    fn refuse_if_not_applying(&self) -> Result<(), ApiError> {
+        match self.0.status.load().is_left_behind() || self.is_rebuilding() {
+            true => Err(ApiError::NoConnection),
+            false => Ok(()),
+        }
+    }
+
     /// Like `propose`, for this member's internal commands, which need no permission.
     ///
     /// # Errors
     /// As `propose`.
     pub async fn propose_own(&self, request: Request) -> Result<Response, ApiError> {
-        self.propose_unchecked(Caller::MEMBER, request).await
+        self.submit(Caller::MEMBER, request, Origin::Member).await
     }
 
     /// Like `propose`, for a caller whose request has already finished. Permissions are checked when the command is
@@ -302,13 +314,22 @@ impl Store {
         &self.0.metrics
     }
 
-    /// Not an `async fn`, because its future would then hold the request while the client waits.
     fn propose_unchecked(&self, caller: Caller, request: Request) -> impl Future<Output = Result<Response, ApiError>> {
+        self.submit(caller, request, Origin::Client)
+    }
+
+    /// Not an `async fn`, because its future would then hold the request while the client waits.
+    fn submit(
+        &self,
+        caller: Caller,
+        request: Request,
+        origin: Origin,
+    ) -> impl Future<Output = Result<Response, ApiError>> {
         let timed = request.etcds_name().map(|kind| self.0.metrics.server.request(kind));
         let encoded = self.encode(caller, request);
         async move {
             let answer = match encoded {
-                Ok((id, data)) => self.replicate(id, data).await,
+                Ok((id, data)) => self.replicate(id, data, origin).await,
                 Err(error) => Err(error),
             };
             if let Some(timed) = timed {
@@ -335,7 +356,7 @@ impl Store {
         Ok((id, data))
     }
 
-    async fn replicate(&self, id: CommandId, data: bytes::Bytes) -> Result<Response, ApiError> {
+    async fn replicate(&self, id: CommandId, data: bytes::Bytes, origin: Origin) -> Result<Response, ApiError> {
         let _traced = self.trace(id);
         let turn = self.while_applying(self.0.budget.proposal_turn(data.len())).await?;
         if turn.is_some() {
@@ -344,6 +365,10 @@ impl Store {
         }
         let (begun, until) = (Begun::now(&self.0.status.load()), self.deadline());
         let (waiting, answer) = self.0.proposals.wait(&self.0.inbox, id, until);
+        if origin == Origin::Client {
+            // A rebuild fails only the proposals that are registered when it starts.
+            self.refuse_if_not_applying()?;
+        }
         let patience_ms = Some(waiting.patience_ms());
         self.hand_over(Proposal { id, payload: Payload::Command(data), patience_ms }).await?;
         let counted = self.0.metrics.server.proposal();
@@ -361,7 +386,9 @@ impl Store {
     /// If the current call is traced, starts the spans of its command here and on the peers.
     fn trace(&self, id: CommandId) -> Option<Box<TracedWrite>> {
         let write = self.traces()?.propose(id)?;
-        self.0.peers.announce_trace(id, write.context());
+        // A leader that receives the command relays the announcement.
+        let leader = Some(self.0.status.load().leader).filter(|leader| ![0, id.member].contains(leader));
+        self.0.peers.announce_trace(id, write.context(), |peer| leader.is_none_or(|leader| peer == leader));
         Some(write)
     }
 
