@@ -31,13 +31,13 @@ impl Probe for Store {
             cluster_version: Some(status.cluster_version().to_owned()),
             disk_full: status.disk_full.as_ref().map(|full| full.reason.clone()),
             left_behind: status.is_left_behind(),
+            is_only_fenced: self.standby().role().fence.is_some()
+                && !self.is_damaged()
+                && status
+                    .alarms
+                    .iter()
+                    .all(|alarm| alarm.alarm() != AlarmType::Corrupt || is_fence_id(alarm.member_id)),
         }
-    }
-
-    fn is_only_fenced(&self) -> bool {
-        let (fence, status) = (self.standby().role().fence, self.status());
-        let mut corrupt = status.alarms.iter().filter(|alarm| alarm.alarm() == AlarmType::Corrupt);
-        fence.is_some() && !self.is_damaged() && corrupt.all(|alarm| is_fence_id(alarm.member_id))
     }
 
     /// Reads one key, as etcd's checks do.

@@ -35,10 +35,6 @@ pub use unread::discard;
 /// for its cluster.
 pub trait Probe: Send + Sync + 'static {
     fn facts(&self) -> Facts;
-    /// Whether the cluster has CORRUPT alarms, but all are fences of standbys.
-    fn is_only_fenced(&self) -> bool {
-        false
-    }
 
     /// Reads the local store without contacting other members.
     ///
@@ -79,6 +75,8 @@ pub struct Facts {
     pub disk_full: Option<String>,
     /// Whether the member has stopped following the cluster because of a full disk, while the other members continue.
     pub left_behind: bool,
+    /// Whether the cluster has CORRUPT alarms, but all are fences of standbys.
+    pub is_only_fenced: bool,
 }
 
 /// Which endpoints a listener serves.

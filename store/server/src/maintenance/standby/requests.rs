@@ -4,12 +4,12 @@ use std::time::Duration;
 
 use quorate_api::Error as ApiError;
 use quorate_api::admin::{Attempt, PromoteRequest, Promotion, StandbyStatusResponse};
-use quorate_core::standby::{self, ATTEMPTS_MAX, Phase, Step};
+use quorate_core::standby::{self, ATTEMPTS_MAX, Phase, StandbyState, Step};
 use tokio::time::timeout;
 
 use super::error::Error;
 use super::verify::{Comparison, compare};
-use crate::state::standby::SourceError;
+use crate::state::standby::{Role, SourceError};
 use crate::state::store::Store;
 
 /// How long a forced promotion waits for a response from the source.
@@ -70,7 +70,11 @@ pub async fn status(store: &Store) -> Result<StandbyStatusResponse, ApiError> {
 /// The cluster remains a standby, or the outcome is unknown after a timeout.
 pub async fn promote(store: &Store, request: PromoteRequest) -> Result<Promotion, NotPromoted> {
     store.linearizable().await?;
-    let role = store.standby().role();
+    let mut role = store.standby().role();
+    if request.force && !store.status().is_leader() && is_attempting(&role.state) {
+        // Only the leader can force a promotion during an attempt, which aborts soon if the source is down.
+        role = attempt_ended(store, role.state.attempt).await?;
+    }
     let attempt = match role.phase() {
         Phase::Primary => {
             return role.state.promotion.clone().filter(|_| role.fence.is_none()).ok_or(NotPromoted::Primary);
@@ -96,11 +100,7 @@ pub async fn promote(store: &Store, request: PromoteRequest) -> Result<Promotion
         }
         Phase::Checking | Phase::Fencing => role.state.attempt,
     };
-    let ended = store.standby().until(|role| !role.is_standby() || standby::is_aborted(&role.state, attempt));
-    let state = tokio::select! {
-        role = ended => role.state,
-        () = store.lessor().stopped() => return Err(ApiError::Stopped.into()),
-    };
+    let state = attempt_ended(store, attempt).await?.state;
     let mut promotion = state.promotion.clone().ok_or_else(|| NotPromoted::Aborted(state.failure.clone()))?;
     // The fenced source does not change any more, so a slow comparison can follow the promotion.
     if let Some(source) = store
@@ -115,6 +115,18 @@ pub async fn promote(store: &Store, request: PromoteRequest) -> Result<Promotion
         }
     }
     Ok(promotion)
+}
+
+fn is_attempting(state: &StandbyState) -> bool {
+    matches!(state.phase(), Phase::Checking | Phase::Fencing)
+}
+
+/// Waits until an attempt is promoted or aborted.
+async fn attempt_ended(store: &Store, attempt: u32) -> Result<Role, ApiError> {
+    tokio::select! {
+        role = store.standby().until(|role| !role.is_standby() || standby::is_aborted(&role.state, attempt)) => Ok(role),
+        () = store.lessor().stopped() => Err(ApiError::Stopped),
+    }
 }
 
 /// Requests a promotion without waiting for it. The leader records the result, even of a forced one.

@@ -46,16 +46,6 @@ impl Role {
         self.phase() != Phase::Primary
     }
 
-    pub fn to_message(&self) -> StandbyState {
-        let problem = match self.fence {
-            _ if self.is_standby() => self.state.problem.clone(),
-            Some(_) => FENCED.to_owned(),
-            // A cluster may have been restarted without a source after it failed to reach one.
-            None => String::new(),
-        };
-        StandbyState { phase: self.phase().into(), problem, ..StandbyState::clone(&self.state) }
-    }
-
     /// Whether the cluster serves requests on its own.
     pub fn is_ordinary(&self) -> bool {
         !self.is_standby() && self.fence.is_none()
@@ -122,12 +112,17 @@ impl Standby {
 
     /// The state with this member's own problem, unless the leader has recorded one.
     pub fn to_message(&self) -> StandbyState {
-        let mut state = self.role().to_message();
-        if state.problem.is_empty() {
-            state.problem =
-                self.probe_failure.lock().unwrap_or_else(PoisonError::into_inner).clone().unwrap_or_default();
+        let role = self.role();
+        let mut problem = match role.fence {
+            _ if role.is_standby() => role.state.problem.clone(),
+            Some(_) => FENCED.to_owned(),
+            // A cluster may have been restarted without a source after it failed to reach one.
+            None => String::new(),
+        };
+        if problem.is_empty() {
+            problem = self.probe_failure.lock().unwrap_or_else(PoisonError::into_inner).clone().unwrap_or_default();
         }
-        state
+        StandbyState { phase: role.phase().into(), problem, ..StandbyState::clone(&role.state) }
     }
 
     /// Waits until the role satisfies `wanted`, and returns it.
