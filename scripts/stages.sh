@@ -160,6 +160,7 @@ run_long() {
   scripts/cross-packages.sh || status=1
   scripts/test-release.sh || status=1 # After cross-packages.sh, which installs the cross compiler.
   scripts/test-dockerfile.sh || status=1
+  scripts/image.sh --profile dev --output "$QUORATE_CACHE/images-dev" && scripts/cgroup-v2.sh "$(profile_folder dev)" "$QUORATE_CACHE/images-dev" || status=1
   scripts/site.sh --browse || status=1
   scripts/cargo-install.sh || status=1
   return $status
@@ -185,7 +186,7 @@ longest() {
 condensed() {
   case "$1" in
     e2e) grep --line-buffered -E '^ +Running|^test |^error|^tools: .*(waiting|building|built in)' ;;
-    long) grep --line-buffered -E '^ +Running|^test |^error|^seed |^[0-9]+ seeds|^(setup|rust-std|rocksdb|packages|cross-packages|cargo-install|try-programs|matrix|semver|site|test-release|test-dockerfile): ' ;;
+    long) grep --line-buffered -E '^ +Running|^test |^error|^seed |^[0-9]+ seeds|^(setup|rust-std|rocksdb|packages|cross-packages|cargo-install|try-programs|matrix|semver|site|test-release|test-dockerfile|cgroup-v2): ' ;;
     *) grep --line-buffered -E '^ +Running|^test result|^test .* FAILED|^error' ;;
   esac || true
 }

@@ -32,8 +32,8 @@ if [ "$1" = --in-container ]; then
   exit
 fi
 echo "cgroup-v2: Linux $(uname -r) with $(</sys/fs/cgroup/cgroup.controllers)"
-# A complete system creates /dev/loop-control at boot.
-modprobe loop
+# A complete system creates /dev/loop-control and /dev/net/tun at boot.
+modprobe -a loop tun
 service=/sys/fs/cgroup$(cut -d: -f3 /proc/self/cgroup)
 mkdir "$service"/{script,container}
 echo 0 >"$service/script/cgroup.procs"

@@ -138,9 +138,16 @@ async fn show(attached: &Attached, client: &Client, cluster: &DynamicObject) -> 
         command.arg(format!("--endpoints={scheme}://{}", relay.local())).args(&tls).args(arguments);
         Ok(command)
     };
+    // On a slow machine, the members may be electing a leader although they are ready. These commands can be repeated.
+    let output = |arguments: &[&str]| -> Fallible<String> {
+        let attempt = || -> Fallible<String> {
+            Ok(run(quoratectl(arguments)?.args(["--dial-timeout=20s", "--command-timeout=20s"]))?)
+        };
+        attempt().or_else(|_| attempt()).or_else(|_| attempt())
+    };
     println!();
     for arguments in [["put", "greeting", "hello"].as_slice(), &["get", "greeting"]] {
-        println!("$ quoratectl {}\n{}", arguments.join(" "), run(&mut quoratectl(arguments)?)?.trim_end());
+        println!("$ quoratectl {}\n{}", arguments.join(" "), output(arguments)?.trim_end());
     }
     println!("$ quoratectl watch greeting --rev=1 &");
     let watch = quoratectl(&["watch", "greeting", "--rev=1"])?;
@@ -148,7 +155,7 @@ async fn show(attached: &Attached, client: &Client, cluster: &DynamicObject) -> 
     let mut lines = BufReader::new(watch.stdout.take().ok_or("the watch has no output")?).lines();
     print_until(&mut lines, "hello").await?;
     println!("$ quoratectl put greeting \"hello again\"");
-    println!("{}", run(&mut quoratectl(&["put", "greeting", "hello again"])?)?.trim_end());
+    println!("{}", output(&["put", "greeting", "hello again"])?.trim_end());
     print_until(&mut lines, "hello again").await?;
     watch.kill().await?;
 
