@@ -5,6 +5,7 @@
 #   scripts/clients.sh          those of `make test`
 #   scripts/clients.sh --long   what only `make test-long` runs
 #   scripts/clients.sh --matrix   the part of --long that scripts/client-matrix.sh needs
+#   scripts/clients.sh --v2     the part of --long that the tests of the v2 API need
 #   scripts/clients.sh --pictures   what draws the dashboard for `make pictures`
 #   scripts/clients.sh --browser   Playwright, for scripts/site.sh
 set -euo pipefail
@@ -92,26 +93,37 @@ go_versions() { # One source file, built with each version of etcd's client, one
   done
 }
 
-# Unpacks the distribution's HAProxy and nginx, with the libraries that this machine lacks. Installing the packages would start and enable their services.
-proxies() {
+# Unpacks packages of the distribution, with the libraries that this machine lacks. Installing them would start and enable their services.
+unpack() { # NAME PACKAGE...
   local folder apt package
-  folder="$QUORATE_CACHE/clients-proxies-$(key /etc/os-release)"
-  if ! command -v apt-get >/dev/null; then
-    type haproxy nginx >/dev/null || { echo "clients: install HAProxy and nginx with your package manager" >&2; return 1; }
-    mkdir -p "$folder"
-  elif [ ! -e "$folder/ready" ]; then
-    echo "clients: unpacking HAProxy and nginx"
+  folder="$QUORATE_CACHE/clients-$1-$(key /etc/os-release)"
+  if [ ! -e "$folder/ready" ]; then
+    echo "clients: unpacking ${*:2}"
     rm -rf "$folder"
     mkdir -p "$folder"/apt/{lists,archives}/partial
     # With private package lists apt needs no root, and the system's lists may be stale or absent.
     apt=(apt-get -qq -o "Dir::State::Lists=$folder/apt/lists" -o "Dir::Cache=$folder/apt" -o Debug::NoLocking=true)
     "${apt[@]}" update
-    "${apt[@]}" install --download-only --reinstall --no-install-recommends haproxy nginx
+    "${apt[@]}" install --download-only --reinstall --no-install-recommends "${@:2}"
     for package in "$folder"/apt/archives/*.deb; do dpkg-deb --extract "$package" "$folder"; done
     rm -rf "$folder/apt"
     touch "$folder/ready"
   fi
-  place proxies "$folder"
+  place "$1" "$folder"
+}
+
+proxies() {
+  if command -v apt-get >/dev/null; then unpack proxies haproxy nginx; return; fi
+  type haproxy nginx >/dev/null || { echo "clients: install HAProxy and nginx with your package manager" >&2; return 1; }
+  mkdir -p "$QUORATE_CACHE/clients/proxies"
+}
+
+v2_clients() { # Debian 12 has etcd 3.4, the reference for the v2 API.
+  local folder
+  folder="$QUORATE_CACHE/clients-go-v2-$(key "$source"/go-v2/*)"
+  [ -x "$folder/client" ] || (cd "$source/go-v2" && tune_go && go build -o "$folder/client" .)
+  place go-v2 "$folder"
+  unpack etcd-v2 etcd-server etcd-client
 }
 
 java_client() { # The jars; Java compiles the client itself when it runs it.
@@ -195,6 +207,9 @@ elif [ "${1:-}" = --browser ]; then
 elif [ "${1:-}" = --matrix ]; then
   go_versions &
   proxies &
+elif [ "${1:-}" = --v2 ]; then
+  python_environment patroni "$source/patroni/requirements.txt" &
+  v2_clients &
 elif [ "${1:-}" = --long ]; then
   pictures &
   python_environment patroni "$source/patroni/requirements.txt" &
@@ -202,6 +217,7 @@ elif [ "${1:-}" = --long ]; then
   rust_client &
   etcd_tests &
   kubeadm &
+  v2_clients &
   go_versions &
   proxies &
 else

@@ -11,6 +11,7 @@ mod objects;
 mod rows;
 mod snapshots;
 mod user_input;
+mod v2;
 mod wire;
 
 use quorate::fuzzing;
@@ -26,7 +27,7 @@ pub struct Target {
 }
 
 /// Every target, by name.
-pub const TARGETS: [Target; 18] = [
+pub const TARGETS: [Target; 19] = [
     Target { name: "apply", reads: "batches of commands, applied", run: commands::apply, seeds: commands::seeds },
     Target {
         name: "arguments",
@@ -63,6 +64,7 @@ pub const TARGETS: [Target; 18] = [
         run: user_input::transaction,
         seeds: user_input::transaction_seeds,
     },
+    Target { name: "v2", reads: "requests of the v2 API", run: v2::run, seeds: v2::seeds },
     Target { name: "wal", reads: "WAL segments", run: log::run, seeds: log::seeds },
     Target { name: "websocket", reads: "WebSocket frames", run: fuzzing::websocket, seeds: clients::websocket_seeds },
 ];

@@ -24,6 +24,7 @@ pub fn run(data: &[u8]) {
     if mode % 2 == 0 {
         seal(&mut segment);
     }
+    let _ = quorate_core::wal_format::salvage(&Bytes::copy_from_slice(&segment), |_| Ok::<(), ()>(()));
     let mut scan = Scan::new(IDENTITY);
     if scan.segment(NAME, &segment, mode & 2 == 0).is_err() {
         return;

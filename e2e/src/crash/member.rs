@@ -129,6 +129,7 @@ impl Member {
             .arg(format!("--initial-cluster-token={}", self.settings.token))
             .arg(format!("--election-timeout={}", self.settings.election.as_millis()))
             // So low that a member keeps almost no log entries for stopped members when it cuts its log.
+            .arg("--enable-v2")
             .arg("--snapshot-catchup-entries=20")
             .arg("--wal-keep-bytes=1");
         if !self.settings.fsync {

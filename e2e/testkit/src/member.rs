@@ -170,6 +170,11 @@ impl Member {
         self.spawn(&etcd_path(), flags);
     }
 
+    /// Starts another etcd, such as an older one.
+    pub fn start_binary(&mut self, binary: &Path, flags: &[&str]) {
+        self.spawn(binary, flags);
+    }
+
     fn spawn(&mut self, binary: &Path, flags: &[impl AsRef<OsStr>]) {
         let log = std::fs::File::options().create(true).append(true).open(self.dir.join("log"));
         let client = format!("http://127.0.0.1:{}", self.client);

@@ -4,6 +4,7 @@
 
 mod migration;
 mod patroni;
+mod v2;
 
 use std::path::Path;
 use std::process::Command;

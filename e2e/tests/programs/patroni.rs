@@ -100,8 +100,8 @@ struct Database {
 }
 
 impl Database {
-    /// `login` holds Patroni's credentials for the store, as lines of its configuration.
-    fn start(store: Cluster, login: &str) -> Database {
+    /// `login` is the section of Patroni's configuration for the store's API, and the lines with its credentials.
+    fn start(store: Cluster, login: (&str, &str)) -> Database {
         let installed =
             fs::read_dir("/usr/lib/postgresql").expect("PostgreSQL is missing: run `scripts/setup.sh --for long`");
         let programs = installed.map(|version| version.unwrap().path().join("bin")).max().unwrap();
@@ -165,7 +165,7 @@ fn primary(view: &[Value], nodes: usize) -> Option<String> {
     (replaceable && following == nodes - 1).then(|| primary["name"].as_str().unwrap().to_owned())
 }
 
-fn settings(node: &Node, programs: &Path, store: &str, login: &str) -> String {
+fn settings(node: &Node, programs: &Path, store: &str, (api, login): (&str, &str)) -> String {
     let (host, name, dir, programs) = (&node.host, &node.name, node.dir.display(), programs.display());
     let (patroni, postgres) = (node.patroni_port(), node.postgres_port());
     // Without fsync, as only processes are killed here. A write is acknowledged only when another node has it too
@@ -174,7 +174,7 @@ fn settings(node: &Node, programs: &Path, store: &str, login: &str) -> String {
         "scope: trial
 name: {name}
 restapi: {{listen: '{host}:{patroni}', connect_address: '{host}:{patroni}'}}
-etcd3:
+{api}:
   hosts: {store}
 {login}
 bootstrap:
@@ -231,7 +231,7 @@ fn write(sql: &Sql, stop: &AtomicBool) -> Vec<u64> {
     acknowledged
 }
 
-async fn outlives_the_loss_of_a_member_and_of_its_primary(store: Cluster, login: &str) {
+async fn outlives_the_loss_of_a_member_and_of_its_primary(store: Cluster, login: (&str, &str)) {
     let mut database = Database::start(store, login);
     let first = database.settled().await;
     let sql = database.sql();
@@ -278,7 +278,12 @@ async fn outlives_the_loss_of_a_member_and_of_its_primary(store: Cluster, login:
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn patroni_outlives_the_loss_of_a_member_and_replaces_a_dead_primary() {
-    outlives_the_loss_of_a_member_and_of_its_primary(three_members(ELECTION).await, "").await;
+    outlives_the_loss_of_a_member_and_of_its_primary(three_members(ELECTION).await, ("etcd3", "")).await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn patroni_does_so_too_with_the_v2_api() {
+    outlives_the_loss_of_a_member_and_of_its_primary(three_members(ELECTION).await, ("etcd", "")).await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -297,5 +302,5 @@ async fn patroni_does_so_too_as_a_user_who_may_touch_only_its_own_keys() {
         let mut quoratectl = Command::new(workspace_program("quoratectl").unwrap());
         run(quoratectl.env_clear().arg(format!("--endpoints={endpoint}")).args(command.split(' '))).unwrap();
     }
-    outlives_the_loss_of_a_member_and_of_its_primary(store, "  username: patroni\n  password: secret").await;
+    outlives_the_loss_of_a_member_and_of_its_primary(store, ("etcd3", "  username: patroni\n  password: secret")).await;
 }

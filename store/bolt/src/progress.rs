@@ -1,4 +1,4 @@
-//! A progress line for commands that read or write a whole file. It is shown only if standard error is a terminal.
+//! A progress line for long commands. It is shown only if standard error is a terminal.
 
 use std::io::{IsTerminal, Write, stderr};
 use std::time::{Duration, Instant};
@@ -9,7 +9,9 @@ const INTERVAL: Duration = Duration::from_millis(200);
 /// A line that is updated in place, and erased on drop.
 pub struct Progress {
     what: &'static str,
-    total_bytes: u64,
+    total: u64,
+    /// Whether the amounts are bytes.
+    has_unit: bool,
     /// When the line was last updated; `None` if it has not been shown.
     shown: Option<Instant>,
     is_tty: bool,
@@ -17,18 +19,24 @@ pub struct Progress {
 
 impl Progress {
     pub fn new(what: &'static str, total_bytes: u64) -> Progress {
-        Progress { what, total_bytes, shown: None, is_tty: stderr().is_terminal() }
+        Progress { what, total: total_bytes, has_unit: true, shown: None, is_tty: stderr().is_terminal() }
     }
 
-    pub fn at(&mut self, bytes: u64) {
+    /// For a number of items instead of bytes.
+    pub fn counting(what: &'static str, total: u64) -> Progress {
+        Progress { what, total, has_unit: false, shown: None, is_tty: stderr().is_terminal() }
+    }
+
+    pub fn at(&mut self, done: u64) {
         if !self.is_tty || self.shown.is_some_and(|shown| shown.elapsed() < INTERVAL) {
             return;
         }
         self.shown = Some(Instant::now());
-        let percent = u128::from(bytes) * 100 / u128::from(self.total_bytes.max(1));
-        let (done, total) = (bytes >> 20, self.total_bytes >> 20);
+        let percent = u128::from(done) * 100 / u128::from(self.total.max(1));
+        let (done, total, unit) =
+            if self.has_unit { (done >> 20, self.total >> 20, " MiB") } else { (done, self.total, "") };
         // Progress output is optional, so write errors are ignored.
-        let _ = write!(stderr(), "\r{}: {}% ({done} of {total} MiB)\x1b[K", self.what, percent.min(100));
+        let _ = write!(stderr(), "\r{}: {}% ({done} of {total}{unit})\x1b[K", self.what, percent.min(100));
     }
 }
 

@@ -1,8 +1,8 @@
 //! The table of commands: names, flags and help. Their implementations are in `command`.
 
 use crate::command::{
-    backup, check, compaction, defrag, del, elect, endpoint, get, hashkv, lease, lock, make_mirror, member, migrate,
-    put, role, snapshot, standby, txn, user, watch,
+    backup, benchmark, check, compaction, defrag, del, dump, elect, endpoint, get, hashkv, import_v2, lease, lock,
+    make_mirror, member, migrate, put, role, snapshot, standby, txn, user, watch,
 };
 use crate::flags::Flag;
 
@@ -93,6 +93,9 @@ pub enum Action {
     Options,
     Promote,
     StandbyStatus,
+    Benchmark(benchmark::Action),
+    Dump,
+    ImportV2,
 }
 
 #[derive(Debug, Clone, Copy)]
@@ -323,8 +326,24 @@ pub const ALL: &[Command] = &[
     authentication(group("auth", "Turns authentication on and off", &[], AUTH)),
     authentication(group("role", "Manages roles and their permissions", &[], ROLE)),
     authentication(group("user", "Manages users", &[], USER)),
+    Command {
+        details: benchmark::DETAILS,
+        ..utility(group("benchmark", "Measures throughput and latency", benchmark::FLAGS, benchmark::COMMANDS))
+    },
     utility(group("check", "Runs load tests against the cluster", &[], CHECK)),
     utility(leaf("completion", "Prints a completion script for a shell", "bash|fish|zsh", &[], Action::Completion)),
+    Command {
+        details: dump::DETAILS,
+        ..utility(leaf("dump-db", "Prints the database of a stopped member", "<command> <data-dir>", &[], Action::Dump))
+    },
+    Command {
+        details: dump::DETAILS,
+        ..utility(leaf("dump-logs", "Prints the WAL of a stopped member", "<data-dir>", &[], Action::Dump))
+    },
+    Command {
+        details: import_v2::DETAILS,
+        ..utility(leaf("import-v2", "Copies the v2 keys of an etcd", "", import_v2::FLAGS, Action::ImportV2))
+    },
     utility(Command {
         details: make_mirror::DETAILS,
         ..leaf("make-mirror", "Copies keys to another cluster", "<endpoint>", make_mirror::FLAGS, Action::MakeMirror)

@@ -69,6 +69,11 @@ pub enum Error {
     #[error("get{which}(={min}) > get{}(={max})", .which.replace("Min", "Max"))]
     RevisionBounds { which: &'static str, min: i64, max: i64 },
 
+    #[error("{0}")]
+    Benchmark(String),
+    #[error("cannot import the v2 keys: {0}")]
+    ImportV2(String),
+
     #[error("unknown load option {0}")]
     Load(String),
     /// A check finally deletes all keys with its prefix, so the prefix must be empty.
@@ -206,6 +211,7 @@ impl Error {
         use Error as E;
         match self {
             E::Arguments(_)
+            | E::Benchmark(_)
             | E::BadId { .. }
             | E::BadTtl(_)
             | E::TargetMember(_)
@@ -278,6 +284,7 @@ impl Error {
             | E::CutOff { .. }
             | E::TimelineEnded
             | E::OtherCluster
+            | E::ImportV2(_)
             | E::Reported => 1,
         }
     }

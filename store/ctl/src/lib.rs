@@ -3,7 +3,7 @@
 //!
 //! Reading order: `flags` (argument parsing), `settings` (the global flags and their environment variables), `commands`
 //! (the table of commands), `command` (their implementations), `render` (their output), `snapshot` (reading saved
-//! snapshots), `go` (Go's formatting of values).
+//! snapshots), `go` (Go's formatting of values), `v2` (the commands of `ETCDCTL_API=2`).
 
 pub mod client;
 pub mod command;
@@ -19,6 +19,7 @@ pub mod render;
 pub mod settings;
 pub mod snapshot;
 pub mod txn;
+pub mod v2;
 
 pub use compat::*;
 

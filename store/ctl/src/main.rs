@@ -4,19 +4,24 @@ use std::os::unix::ffi::OsStringExt;
 use std::process::ExitCode;
 
 use bytes::Bytes;
-use quoratectl::program;
+use quoratectl::{program, v2};
 
 fn main() -> ExitCode {
     let args: Vec<Bytes> = std::env::args_os().skip(1).map(|arg| Bytes::from(arg.into_vec())).collect();
     let environment =
         std::env::vars_os().filter_map(|(name, value)| Some((name.into_string().ok()?, value.into_string().ok()?)));
-    match program::run(&args, environment.collect()) {
-        Ok(()) => ExitCode::SUCCESS,
-        Err(error) => {
-            if !error.is_silent() {
-                eprintln!("Error: {error}");
-            }
-            ExitCode::from(error.exit_code())
+    let environment = environment.collect();
+    let failure = match v2::is_selected(&environment) {
+        true => {
+            v2::run(&args, &environment).err().map(|error| (error.exit_code(), error.is_silent(), error.to_string()))
         }
+        false => program::run(&args, environment)
+            .err()
+            .map(|error| (error.exit_code(), error.is_silent(), format!("Error: {error}"))),
+    };
+    let Some((code, is_silent, text)) = failure else { return ExitCode::SUCCESS };
+    if !is_silent {
+        eprintln!("{text}");
     }
+    ExitCode::from(code)
 }

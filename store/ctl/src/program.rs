@@ -23,6 +23,9 @@ pub fn run(args: &[Bytes], environment: Environment) -> Result<(), Error> {
         return Ok(command::write(completion::answer(words).as_bytes())?);
     }
     let (path, rest) = locate(args);
+    if let [Command { name, body: Body::Action(Action::Dump), .. }] = path[..] {
+        return command::dump::run(name, &rest);
+    }
     let known: Vec<&[Flag]> = std::iter::once(GLOBAL).chain(path.iter().map(|command| command.flags)).collect();
     let mut parsed = flags::parse(&known, &rest).map_err(|source| Error::Flag { source, usage: synopsis(&path) })?;
     let action = match path.last().map(|command| command.body) {
@@ -98,7 +101,10 @@ fn find(commands: &'static [Command], name: &str) -> Option<&'static Command> {
         return Some(exact);
     }
     // As in etcdctl, `p` is `put`, and `s` is `snapshot`.
-    let is_own = |command: &Command| matches!(command.body, Body::Action(Action::Promote)) || command.name == "standby";
+    let is_own = |command: &Command| {
+        matches!(command.body, Body::Action(Action::Promote | Action::Dump | Action::ImportV2))
+            || ["standby", "benchmark"].contains(&command.name)
+    };
     let mut begin = commands.iter().filter(|command| command.name.starts_with(name) && !is_own(command));
     begin.next().filter(|_| begin.next().is_none())
 }

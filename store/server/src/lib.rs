@@ -4,8 +4,10 @@
 //!
 //! | Layer | Contents |
 //! |---|---|
+//! | [`tools`] | `dump-logs`, `dump-db` and `export-v2` |
+//! | [`proxy`] | The TCP gateway, the HTTP proxy and the gRPC proxy |
 //! | [`member`] | Startup, bootstrap, joining, recovery, shutdown, and the Admin service |
-//! | [`api`] | gRPC services, the JSON gateway, HTTP endpoints and listeners |
+//! | [`api`] | gRPC services, the JSON gateway, the v2 API, HTTP endpoints and listeners |
 //! | [`maintenance`] | History compaction, lease expiry, scrubbing, corruption checks and etcd snapshots |
 //! | [`raft`] | The Raft driver, and the thread that applies entries |
 //! | [`state`] | The `Store` handle, waiters, authentication, watches and leases |
@@ -25,11 +27,13 @@ pub mod maintenance;
 pub mod member;
 pub mod net;
 pub mod peer;
+pub mod proxy;
 pub mod raft;
 pub mod state;
 pub mod storage;
 pub mod sys;
 pub mod telemetry;
+pub mod tools;
 pub mod version;
 
 pub use compat::*;

@@ -1,4 +1,4 @@
-//! The `quorate` binary: parses flags and environment variables, runs one member, and reports a fatal error on one
+//! The `quorate` binary: parses flags and environment variables, runs one member or proxy, and reports a fatal error on one
 //! line.
 
 use std::io::Write;
@@ -8,7 +8,7 @@ use quorate::config::{self, Config, Request};
 use quorate::maintenance::etcd_snapshot;
 use quorate::sys::{fd_limit, malloc, sched};
 use quorate::telemetry::logging;
-use quorate::{member, version};
+use quorate::{member, proxy, tools, version};
 
 #[global_allocator]
 static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
@@ -33,11 +33,31 @@ fn settings(arguments: impl Iterator<Item = String>) -> Result<Config, ExitCode>
     }
 }
 
+/// Runs a member, or the HTTP proxy. Returns the exit code.
+async fn run(config: Config, log: logging::Handle) -> i32 {
+    if !proxy::is_http_proxy(&config) {
+        match member::run(config.clone(), log.clone()).await {
+            Ok(()) => return 0,
+            Err(error) if error.falls_back_to_proxy(&config) => {
+                tracing::info!(reason = %error, "falling back to a proxy")
+            }
+            Err(error) => {
+                log.fatal("the member failed", &error);
+                return 1;
+            }
+        }
+    }
+    proxy::run_http_proxy(&config).await.inspect_err(|error| log.fatal("the proxy failed", error)).map_or(1, |()| 0)
+}
+
 fn main() -> ExitCode {
     quorate::sys::fd_limit::restrict_umask();
     let mut arguments = std::env::args().skip(1).peekable();
     if arguments.next_if(|first| first == "snapshot").is_some() {
         return etcd_snapshot::command(arguments);
+    }
+    if arguments.peek().is_some_and(|first| tools::COMMANDS.contains(&first.as_str())) {
+        return tools::command(arguments);
     }
     // The kernel zeroes a huge page on first touch, which stalls the thread that serves all clients: 7 ms in a virtual
     // machine whose host has not backed that memory yet (`docs/design/memory.md`, "Allocator and scheduler"). The
@@ -47,6 +67,11 @@ fn main() -> ExitCode {
     // Must run before other threads start, because they inherit the setting.
     let short_slices = sched::shorten();
     let descriptors = fd_limit::raise();
+    // As for a member, a command that was written for etcd's image starts with the binary's name.
+    arguments.next_if(|first| !first.starts_with('-') && first.rsplit('/').next() == Some("etcd"));
+    if arguments.peek().is_some_and(|first| proxy::COMMANDS.contains(&first.as_str())) {
+        return proxy::command(arguments);
+    }
     // Activates the failpoints named in the FAILPOINTS variable. Release builds never have failpoints.
     #[cfg(feature = "failpoints")]
     let _points = fail::FailScenario::setup();
@@ -104,14 +129,7 @@ fn main() -> ExitCode {
             return ExitCode::FAILURE;
         }
     };
-    let ended = runtime.block_on(member::run(config, log.clone()));
-    let code = match ended {
-        Ok(()) => 0,
-        Err(error) => {
-            log.fatal("the member failed", &error);
-            1
-        }
-    };
+    let code = runtime.block_on(run(config, log));
     // All data is durable. Do not wait for the runtime, because hung client streams must not keep the process alive.
     // Skip exit handlers, because C++ destructors would run while threads still use RocksDB.
     std::mem::forget(runtime);

@@ -30,3 +30,8 @@ fn patroni_moves_to_a_standby_without_a_failover() {
 fn the_members_of_kubeadm_are_swapped_and_go_back_to_etcd_without_a_lost_write() {
     run("kubeadm.sh", Some(cached("clients/kubeadm")));
 }
+
+#[test]
+fn kubernetes_runs_through_the_grpc_proxy_while_members_are_killed() {
+    run("grpc-proxy.sh", None);
+}

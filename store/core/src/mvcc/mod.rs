@@ -7,6 +7,7 @@
 mod compaction_hashes;
 mod count_index;
 mod crc;
+mod dump;
 mod events;
 pub(crate) mod hash;
 mod hash_all;
@@ -30,6 +31,7 @@ pub(crate) mod walk;
 pub use crate::compat::in_mvcc::*;
 pub use compaction_hashes::CompactionHashes;
 pub use count_index::{Count, CountIndex, CountLimits};
+pub use dump::Decoded;
 pub use events::{
     Change, Event, EventKind, EventLimits, Events, Interest, LeftOut, events, events_where, value_before,
 };

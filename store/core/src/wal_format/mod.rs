@@ -17,6 +17,7 @@ mod group;
 mod index;
 mod marker;
 mod record;
+mod salvage;
 mod scan;
 mod segment;
 #[cfg(test)]
@@ -26,6 +27,7 @@ pub use group::{EntryRecord, Group, HINT_BYTES, decode_entry, encode_group, enco
 pub use index::{Gap, Location, LogIndex};
 pub use marker::SnapshotMarker;
 pub use record::{Fault, RECORD_HEAD_BYTES};
+pub use salvage::{Salvaged, salvage};
 pub use scan::{Error, Scan, Scanned, ScannedSegment, TornTail};
 pub use segment::{SEGMENT_START_BYTES, SegmentName, SegmentStart, encode_segment, segment_identity};
 

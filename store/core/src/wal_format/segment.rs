@@ -11,7 +11,7 @@ use super::{FORMAT, Tail};
 use crate::log::{HardState, Index, Term};
 
 const MAGIC: &[u8; 8] = b"quor-wal";
-const PREAMBLE_BYTES: usize = 16;
+pub(super) const PREAMBLE_BYTES: usize = 16;
 const PAYLOAD_BYTES: usize = 16 + 4 * 8 + 24 + 2 * 8;
 
 /// Offset of the first group of a segment.

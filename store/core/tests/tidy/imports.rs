@@ -9,7 +9,7 @@ const OPERATOR: &str = "operator/src/";
 
 /// The top-level modules of each crate, from the lowest layer to the highest.
 const LAYERS: [(&str, &str); 2] = [
-    (SERVER, "version sys config storage telemetry net peer state raft maintenance api member fuzzing"),
+    (SERVER, "version sys config storage telemetry net peer state raft maintenance api member proxy tools fuzzing"),
     (
         OPERATOR,
         "reason crd kubernetes desired tls record observed plan render backup member_client observe status act \

@@ -3,15 +3,18 @@
 pub mod alarm;
 pub mod auth;
 pub mod backup;
+pub mod benchmark;
 pub mod check;
 pub mod compaction;
 pub mod defrag;
 pub mod del;
 pub mod downgrade;
+pub(crate) mod dump;
 pub mod elect;
 pub mod endpoint;
 pub mod get;
 pub mod hashkv;
+pub(crate) mod import_v2;
 pub mod lease;
 pub mod lock;
 pub mod make_mirror;
@@ -106,11 +109,13 @@ pub async fn run(action: Action, context: &Context) -> Result<(), Error> {
         Action::RoleList => role::list(context).await,
         Action::RoleGrantPermission => role::grant_permission(context).await,
         Action::RoleRevokePermission => role::revoke_permission(context).await,
+        Action::Benchmark(action) => benchmark::run(action, context).await,
+        Action::ImportV2 => import_v2::run(context).await,
         Action::MakeMirror => make_mirror::run(context).await,
         Action::CheckPerf => check::perf(context).await,
         Action::CheckDatascale => check::datascale(context).await,
-        // These commands only print static information, and are handled before a context exists.
-        Action::Version | Action::Options | Action::Completion => Ok(()),
+        // These commands use no cluster, and are handled before a context exists.
+        Action::Version | Action::Options | Action::Completion | Action::Dump => Ok(()),
     }
 }
 

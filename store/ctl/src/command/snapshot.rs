@@ -41,7 +41,7 @@ pub const RESTORE: &[Flag] = &[
 ];
 
 /// The server binary, which creates data directories.
-pub(super) const SERVER: &str = "quorate";
+pub(crate) const SERVER: &str = "quorate";
 
 /// The file is synced after this many bytes. A single sync at the end would stall the disk for a member on the same
 /// machine.
@@ -94,7 +94,11 @@ async fn fetch(context: &Context, part: &Path) -> Result<String, Error> {
 
 /// Requests the state and writes it as it arrives. Returns its version and length. The member paces the transfer to
 /// finish within `timeout`.
-async fn receive(client: &Client, file: &mut File, timeout: Option<Duration>) -> Result<(String, u64), Error> {
+pub(crate) async fn receive(
+    client: &Client,
+    file: &mut File,
+    timeout: Option<Duration>,
+) -> Result<(String, u64), Error> {
     let mut request = Request::new(SnapshotRequest {});
     if let Some(timeout) = timeout {
         request.set_timeout(timeout);
@@ -141,7 +145,7 @@ pub fn restore(context: &Context) -> Result<(), Error> {
     Err(Error::Server { program: program.display().to_string(), source: command.exec() })
 }
 
-pub(super) fn server_program() -> Option<PathBuf> {
+pub(crate) fn server_program() -> Option<PathBuf> {
     let own_dir = std::env::current_exe().ok().and_then(|this| Some(this.parent()?.to_owned()));
     let path = std::env::var_os("PATH").unwrap_or_default();
     let mut dirs = own_dir.into_iter().chain(std::env::split_paths(&path));

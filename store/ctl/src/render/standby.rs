@@ -164,7 +164,7 @@ impl Examined {
             ));
         }
         if self.v2 == V2::Keys {
-            found.push("the v2 store has keys, which are not migrated: copy them to v3, and delete them".to_owned());
+            found.push("the v2 store has keys, which a swap or a standby does not migrate: copy them with `quoratectl import-v2`".to_owned());
         }
         found
     }

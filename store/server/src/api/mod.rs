@@ -4,3 +4,4 @@ pub mod gateway;
 pub mod grpc;
 pub mod http;
 pub mod listen;
+pub mod v2;

@@ -7,7 +7,6 @@ use std::time::Duration;
 
 use super::auth;
 use super::compaction;
-use super::discovery;
 use super::error::Error;
 use super::parse::Values;
 use super::planes;
@@ -18,6 +17,7 @@ use super::value;
 use super::{
     Access, BootstrapMode, Config, Gate, InitialMember, Keepalive, Log, LogFormat, LogOutput, Rotation, Traces, Warning,
 };
+use super::{discovery, proxy};
 use crate::config::{Hosts, Origins};
 
 /// etcd's quota when none is set, in bytes.
@@ -59,6 +59,11 @@ impl Config {
         if unsafe_no_fsync {
             warnings.push(Warning::NoFsync);
         }
+        let auto_compaction =
+            compaction::keep(&values.text("auto-compaction-mode"), &values.text("auto-compaction-retention"))?;
+        if values.bool("enable-v2") && auto_compaction.is_none() {
+            warnings.push(Warning::V2WithoutCompaction);
+        }
         let protocol = planes::protocol(&values, &mut warnings)?;
         let data_dir: PathBuf = values.path("data-dir").unwrap_or_else(|| format!("{name}.etcd").into());
         Ok(Config {
@@ -78,10 +83,7 @@ impl Config {
                 0 => Some(QUOTA_DEFAULT_BYTES),
                 bytes => u64::try_from(bytes).ok(),
             },
-            auto_compaction: compaction::keep(
-                &values.text("auto-compaction-mode"),
-                &values.text("auto-compaction-retention"),
-            )?,
+            auto_compaction,
             max_txn_ops: values.uint32("max-txn-ops"),
             max_request_bytes,
             memory_budget_bytes: usize::try_from(values.uint("memory-budget-bytes")).unwrap_or(usize::MAX),
@@ -120,7 +122,8 @@ impl Config {
             unsafe_no_fsync,
             force_new_cluster: values.bool("force-new-cluster"),
             drop_v2_data: V2_DROPPED.contains(&values.text("v2-deprecation").as_str()),
-            v2_bootstrap: v2_bootstrap(&values),
+            enable_v2: values.bool("enable-v2"),
+            proxy: proxy::proxy(&values),
             standby: standby::source(&values)?,
             gates: gates(&values),
             warnings,
@@ -134,11 +137,8 @@ impl Config {
     /// directory.
     ///
     /// # Errors
-    /// [`Error::V2Bootstrap`], [`Error::NameNotInCluster`], [`Error::AdvertisedDiffers`] or [`Error::DuplicateUrl`].
+    /// [`Error::NameNotInCluster`], [`Error::AdvertisedDiffers`] or [`Error::DuplicateUrl`].
     pub fn check_founding(&self) -> Result<(), Error> {
-        if let Some(name) = self.v2_bootstrap {
-            return Err(Error::V2Bootstrap(name));
-        }
         let (BootstrapMode::New { members, .. } | BootstrapMode::Existing { members, .. }) = &self.founding else {
             return Ok(());
         };
@@ -204,7 +204,7 @@ fn check_urls(values: &Values) -> Result<(), Error> {
         url.check_reachable().map_err(|source| Error::AdvertiseClient { url, source })?;
     }
     let is_unset = !values.is_set("advertise-client-urls") && !values.is_from_file();
-    if values.is_set("listen-client-urls") && is_unset {
+    if values.is_set("listen-client-urls") && is_unset && !proxy::proxy(values).is_requested {
         return Err(Error::AdvertiseClientRequired);
     }
     for name in ["listen-peer-urls", "listen-client-urls", "initial-advertise-peer-urls", "advertise-client-urls"] {
@@ -238,12 +238,6 @@ fn origins(values: &Values) -> Result<Origins, Error> {
         Some(wrong) => Err(Error::Origin(wrong.clone())),
         None => Ok(Origins::new(origins)),
     }
-}
-
-/// As in etcd, these flags matter only for an empty data directory. Ignoring them there would bootstrap a separate cluster.
-fn v2_bootstrap(values: &Values) -> Option<&'static str> {
-    let is_proxy = ["on", "readonly"].contains(&values.text("proxy").as_str());
-    is_proxy.then_some("proxy").or(values.is_given("discovery").then_some("discovery"))
 }
 
 fn traces(values: &Values) -> Option<Traces> {

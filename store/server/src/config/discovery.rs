@@ -41,7 +41,7 @@ impl fmt::Debug for RegistryUser {
     }
 }
 
-#[derive(Debug, Clone, PartialEq, Eq)]
+#[derive(Debug, Clone, PartialEq, Eq, Hash)]
 pub struct RegistryEndpoint {
     pub host: String,
     pub port: u16,
@@ -51,7 +51,16 @@ pub struct RegistryEndpoint {
 impl RegistryEndpoint {
     /// Parses a URL with a scheme and a port.
     pub(crate) fn from_url(url: &str) -> Option<RegistryEndpoint> {
-        endpoint(url, false).ok()
+        RegistryEndpoint::parse(url, false)
+    }
+
+    /// Also accepts `host:port`, for which `is_secure` decides whether TLS is used.
+    pub(crate) fn parse(text: &str, is_secure: bool) -> Option<RegistryEndpoint> {
+        endpoint(text, is_secure).ok()
+    }
+
+    pub(crate) fn url(&self) -> String {
+        format!("{}://{self}", if self.is_tls { "https" } else { "http" })
     }
 }
 
@@ -60,6 +69,18 @@ impl fmt::Display for RegistryEndpoint {
         let RegistryEndpoint { host, port, .. } = self;
         if host.contains(':') { write!(f, "[{host}]:{port}") } else { write!(f, "{host}:{port}") }
     }
+}
+
+/// A directory in another cluster's v2 API, in which the new members register.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct DiscoveryUrl {
+    /// As it was given. It is an input to the member and cluster ids.
+    pub text: String,
+    pub endpoint: RegistryEndpoint,
+    /// Escaped, without a final slash.
+    pub path: String,
+    /// Whether a surplus member becomes a proxy.
+    pub falls_back_to_proxy: bool,
 }
 
 /// Discovery by DNS SRV records.
@@ -78,7 +99,8 @@ pub struct DnsCluster {
 pub(super) fn founding(values: &Values) -> Result<Option<BootstrapMode>, Error> {
     let (domain, token) = (values.text("discovery-srv"), values.text("discovery-token"));
     let endpoints = values.list("discovery-endpoints");
-    let ways = [!values.text("initial-cluster").is_empty(), !endpoints.is_empty(), !domain.is_empty()];
+    let has_url = values.is_given("discovery");
+    let ways = [!values.text("initial-cluster").is_empty(), !endpoints.is_empty(), !domain.is_empty(), has_url];
     if ways.into_iter().filter(|is_set| *is_set).count() > 1 {
         return Err(Error::TwoBootstraps);
     }
@@ -90,11 +112,27 @@ pub(super) fn founding(values: &Values) -> Result<Option<BootstrapMode>, Error> 
         let (service_suffix, token) = (values.text("discovery-srv-name"), values.text("initial-cluster-token"));
         return Ok(Some(BootstrapMode::Dns(DnsCluster { domain, service_suffix, token, exists })));
     }
+    if has_url {
+        return discovery_url(values).map(|url| Some(BootstrapMode::Url(url)));
+    }
     // As in etcd, a member that joins an existing cluster does not use the discovery cluster.
     if endpoints.is_empty() || exists {
         return Ok(None);
     }
     registry(values, token, &endpoints).map(|registry| Some(BootstrapMode::Register(Box::new(registry))))
+}
+
+fn discovery_url(values: &Values) -> Result<DiscoveryUrl, Error> {
+    let text = values.text("discovery");
+    let parse = || {
+        let url = url::Url::parse(&text).ok().filter(|url| ["http", "https"].contains(&url.scheme()))?;
+        let (host, port) = (url.host_str()?.trim_matches(['[', ']']).to_owned(), url.port_or_known_default()?);
+        let path =
+            Some(url.path().trim_end_matches('/')).filter(|path| !path.is_empty() && url.username().is_empty())?;
+        Some((RegistryEndpoint { host, port, is_tls: url.scheme() == "https" }, path.to_owned()))
+    };
+    let (endpoint, path) = parse().ok_or(Error::DiscoveryUrl)?;
+    Ok(DiscoveryUrl { text, endpoint, path, falls_back_to_proxy: values.text("discovery-fallback") == "proxy" })
 }
 
 fn registry(values: &Values, token: String, endpoints: &[String]) -> Result<Registry, Error> {

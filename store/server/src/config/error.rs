@@ -19,6 +19,7 @@ pub enum Error {
     InvalidBool { name: &'static str, text: String },
     #[error("{0:?} is not a valid flag")]
     Positional(String),
+    /// Not returned: the commands exist.
     #[error("Quorate has no command {0}: connect clients directly to the members' endpoints")]
     NoProxy(String),
     #[error("invalid value {text:?} for {variable}: {source}")]
@@ -107,7 +108,7 @@ pub enum Error {
     TwoBootstraps,
     #[error("both --discovery-token and --discovery-endpoints must be set")]
     DiscoveryHalf,
-    /// Not returned: the flag is ignored.
+    /// Not returned: the flag applies to `--discovery`.
     #[error("v2 proxy is deprecated, and --discovery-fallback can't be configured as \"proxy\"")]
     DiscoveryFallback,
     #[error("--discovery-endpoints={0} has no host and port: write it as http://host:port")]
@@ -140,11 +141,9 @@ pub enum Error {
     CipherSuitesTls13,
     #[error("min version ({min}) is greater than max version ({max})")]
     TlsVersions { min: &'static str, max: &'static str },
-    #[error(
-        "--{0} needs etcd's v2 API, which Quorate does not have: remove it, and list the members in --initial-cluster, or use \
-         --discovery-endpoints or --discovery-srv"
-    )]
-    V2Bootstrap(&'static str),
+    /// The text is not shown, because it may have a password.
+    #[error("--discovery is not a valid URL: write it as http://host:port/v2/keys/TOKEN, without a user name")]
+    DiscoveryUrl,
     #[error("--standby-source={0} has no host and port: write it as http://host:port or https://host:port")]
     StandbyEndpoint(String),
 }

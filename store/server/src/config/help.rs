@@ -16,6 +16,14 @@ Usage:
   quorate [flags]
     Start a server. Without flags it runs as a single member on localhost:2379.
 
+  quorate gateway start [flags]
+  quorate grpc-proxy start [flags]
+    Start a proxy. Each has its own --help.
+
+  quorate dump-logs DATA-DIR [flags]
+  quorate dump-db COMMAND DATA-DIR [flags]
+    Print the WAL or the database of a stopped member.
+
   quorate --version
     Show the version.
 

@@ -1,7 +1,7 @@
 //! The flags of etcd 3.4 to 3.6 that 3.7 has renamed, turned into feature gates, or removed.
 
 use super::flag::{Flag, Support, etcd, inert};
-use super::value::Kind::{self, Bool, Duration, Int, List, Text, Uint};
+use super::value::Kind::{self, Bool, Choice, Duration, Int, List, Text, Uint};
 
 // Why a flag and the feature gate that succeeded it have no effect.
 pub const COMPARED: &str = "the members compare a hash of their changes at every 1,000th revision, and --scrub-interval sets how often each checks its disk";
@@ -10,8 +10,6 @@ pub const FULL_TTL: &str =
 pub const DEFRAGMENTED: &str = "defragmentation runs in the background while clients are served";
 pub const NO_BUFFER: &str = "a transaction reads the store directly and copies no buffer";
 
-const NO_V2: &str = "etcd's v2 API is not served";
-const ONLY_WITH_DATA: &str = "etcd's v2 API is missing, so a member with this flag starts only if it already has data";
 const MILLIS: Kind = Uint(u64::MAX);
 
 const fn renamed(name: &'static str, kind: Kind, successor: &'static str) -> Flag {
@@ -59,14 +57,39 @@ pub const FLAGS: &[Flag] = &[
     inert("experimental-stop-grpc-service-on-defrag", Bool, "false", DEFRAGMENTED),
     inert("experimental-txn-mode-write-with-shared-buffer", Bool, "true", NO_BUFFER),
     inert("next-cluster-version-compatible", Bool, "false", "members never share a cluster with etcd"),
-    inert("enable-v2", Bool, "false", NO_V2),
-    inert("experimental-enable-v2v3", Text, "", NO_V2),
-    inert("discovery", Text, "", ONLY_WITH_DATA),
-    inert("discovery-proxy", Text, "", NO_V2),
-    inert("proxy", Text, "off", ONLY_WITH_DATA),
-    inert("proxy-dial-timeout", MILLIS, "1000", NO_V2),
-    inert("proxy-failure-wait", MILLIS, "5000", NO_V2),
-    inert("proxy-read-timeout", MILLIS, "0", NO_V2),
-    inert("proxy-refresh-interval", MILLIS, "30000", NO_V2),
-    inert("proxy-write-timeout", MILLIS, "5000", NO_V2),
+    etcd("enable-v2", Bool, "false", "Serve etcd's v2 API. Set it on all members."),
+    inert("experimental-enable-v2v3", Text, "", "--enable-v2 stores v2 data in the v3 store, under a fixed prefix"),
+    etcd(
+        "discovery",
+        Text,
+        "",
+        "Bootstrap the cluster with the members that register at this URL, a directory of a v2 API.",
+    ),
+    inert("discovery-proxy", Text, "", "the discovery URL is contacted directly"),
+    etcd(
+        "proxy",
+        Choice(&["off", "on", "readonly"]),
+        "off",
+        "Run as an HTTP proxy for the cluster, unless the data directory has a member.",
+    ),
+    etcd(
+        "proxy-dial-timeout",
+        MILLIS,
+        "1000",
+        "Milliseconds that the proxy waits for a connection to a member; 0 for no limit.",
+    ),
+    etcd(
+        "proxy-failure-wait",
+        MILLIS,
+        "5000",
+        "Milliseconds for which the proxy tries a member that has failed only after the others.",
+    ),
+    etcd(
+        "proxy-read-timeout",
+        MILLIS,
+        "0",
+        "Milliseconds that the proxy waits for a member's response headers; 0 for no limit.",
+    ),
+    etcd("proxy-refresh-interval", MILLIS, "30000", "Milliseconds between the proxy's queries for the members' URLs."),
+    inert("proxy-write-timeout", MILLIS, "5000", "the proxy reads a whole request before it forwards it"),
 ];

@@ -16,6 +16,7 @@ mod legacy;
 mod origins;
 mod parse;
 mod planes;
+mod proxy;
 mod standby;
 mod table;
 mod timers;
@@ -34,12 +35,14 @@ use quorate_core::compactor::Keep;
 pub use crate::compat::in_config::*;
 pub use auth::{Jwt, SignMethod, Tokens};
 pub use build::{check_timers, initial_cluster, reject_duplicate_urls};
-pub use discovery::{DnsCluster, Registry, RegistryEndpoint, RegistryUser};
+pub use discovery::{DiscoveryUrl, DnsCluster, Registry, RegistryEndpoint, RegistryUser};
 pub use error::Error;
 pub use help::{USAGE, flags_doc, help};
 pub use hosts::Hosts;
 pub use origins::Origins;
 pub use parse::environment;
+pub(crate) use planes::protocol_of as tls_protocol;
+pub use proxy::Proxy;
 pub use standby::StandbySource;
 pub use timers::Timers;
 pub use url::Url;
@@ -139,8 +142,9 @@ pub struct Config {
     pub force_new_cluster: bool,
     /// Whether etcd's data directory is converted even if its v2 store has keys.
     pub drop_v2_data: bool,
-    /// A flag that is set and would start an empty member through etcd's v2 API.
-    pub v2_bootstrap: Option<&'static str>,
+    /// Whether the v2 API is served.
+    pub enable_v2: bool,
+    pub proxy: Proxy,
     /// The cluster that this one follows while it is a standby.
     pub standby: Option<StandbySource>,
     /// etcd's feature gates.
@@ -187,6 +191,8 @@ pub enum BootstrapMode {
     Existing { members: Vec<InitialMember>, token: String },
     /// Bootstrap a cluster of the members that register at a discovery cluster under the same token.
     Register(Box<Registry>),
+    /// Bootstrap a cluster of the members that register at a discovery URL.
+    Url(DiscoveryUrl),
     /// Bootstrap or join the cluster of the members listed in DNS.
     Dns(DnsCluster),
     /// Wait for `Admin.Found` or `Admin.Admit`.
@@ -324,6 +330,8 @@ pub struct UnknownLevel(pub String);
 /// A questionable setting that does not prevent the server from starting.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Warning {
+    /// v2 clients never compact the history.
+    V2WithoutCompaction,
     UnknownVariable {
         variable: String,
     },
@@ -434,6 +442,9 @@ impl fmt::Display for Warning {
                 write!(f, "--initial-advertise-peer-urls={url}: members on other machines cannot reach a socket file")
             }
             Warning::SelfSignedIgnored { plane } => write!(f, "ignoring {plane} auto TLS since certs given"),
+            Warning::V2WithoutCompaction => f.write_str(
+                "v2 writes are kept in the history until it is compacted; set --auto-compaction-retention, unless a v3 client compacts it",
+            ),
             Warning::DefaultName => f.write_str("this member has the default name; set --name to distinguish members"),
             Warning::LargeRequests { bytes } => {
                 write!(f, "--max-request-bytes is {bytes}: requests above 10 MiB delay all subsequent requests")

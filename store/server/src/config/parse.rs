@@ -89,9 +89,6 @@ impl Values {
         // etcd's image has no entrypoint, so commands written for it start with the binary's name. Quorate's image has
         // one.
         arguments.next_if(|first| !first.starts_with('-') && first.rsplit('/').next() == Some("etcd"));
-        if let Some(command) = arguments.next_if(|first| ["gateway", "grpc-proxy"].contains(&first.as_str())) {
-            return Err(Error::NoProxy(command));
-        }
         let mut version = false;
         while let Some(argument) = arguments.next() {
             let Some(name) = argument.strip_prefix('-') else { return Err(Error::Positional(argument)) };

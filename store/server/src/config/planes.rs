@@ -9,23 +9,35 @@ use super::url::Url;
 use super::{Admin, AdminAccess, Owner, Warning};
 
 pub fn protocol(values: &Values, warnings: &mut Vec<Warning>) -> Result<tls::Protocol, Error> {
-    let mut min = match values.text("tls-min-version").as_str() {
+    protocol_of(
+        (&values.text("tls-min-version"), &values.text("tls-max-version")),
+        &values.list("cipher-suites"),
+        warnings,
+    )
+}
+
+/// The protocol for these names of the oldest and the newest version, and of cipher suites.
+pub(crate) fn protocol_of(
+    (min, max): (&str, &str),
+    given: &[String],
+    warnings: &mut Vec<Warning>,
+) -> Result<tls::Protocol, Error> {
+    let mut min = match min {
         "TLS1.3" => Version::Tls13,
         _ => Version::Tls12,
     };
-    let max = match values.text("tls-max-version").as_str() {
+    let max = match max {
         "TLS1.2" => Version::Tls12,
         _ => Version::Tls13,
     };
     if min > max {
         return Err(Error::TlsVersions { min: min.name(), max: max.name() });
     }
-    let given = values.list("cipher-suites");
     if min == Version::Tls13 && !given.is_empty() {
         return Err(Error::CipherSuitesTls13);
     }
     let (mut cipher_suites, mut left_out) = (Vec::new(), Vec::new());
-    for name in &given {
+    for name in given {
         // The names that Go gave these two suites before they had a standard.
         let standard = match name.as_str() {
             "TLS_ECDHE_ECDSA_WITH_CHACHA20_POLY1305" => "TLS_ECDHE_ECDSA_WITH_CHACHA20_POLY1305_SHA256",

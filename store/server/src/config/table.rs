@@ -241,7 +241,12 @@ pub const GROUPS: &[Group] = &[
                 "Bootstrap or join the cluster whose members are the targets of the SRV records _etcd-server-ssl._tcp and _etcd-server._tcp of this domain.",
             ),
             etcd("discovery-srv-name", Text, "", "Suffix X, for records such as _etcd-server-ssl-X._tcp."),
-            inert("discovery-fallback", Choice(&["exit", "proxy"]), "exit", "a member exits if discovery fails"),
+            etcd(
+                "discovery-fallback",
+                Choice(&["exit", "proxy"]),
+                "proxy",
+                "What a member does if the cluster at --discovery is already full.",
+            ),
             etcd(
                 "v2-deprecation",
                 Text,

@@ -5,7 +5,7 @@ pub mod admin;
 mod advertise;
 mod bootstrap;
 mod convert;
-mod discovery;
+pub(crate) mod discovery;
 mod forced_exit;
 mod join;
 mod level;
@@ -119,9 +119,17 @@ pub enum Error {
     Panicked(&'static str),
     #[error("cannot convert etcd's data directory: {0}")]
     Convert(#[from] conversion::Error),
+    #[error("--proxy is set, and the data directory belongs to no cluster")]
+    Proxy,
 }
 
 impl Error {
+    /// Whether the process should continue as an HTTP proxy.
+    pub fn falls_back_to_proxy(&self, config: &Config) -> bool {
+        let may_fall_back = matches!(&config.founding, BootstrapMode::Url(url) if url.falls_back_to_proxy);
+        matches!(self, Error::Proxy) || (may_fall_back && matches!(self, Error::Discovery(discovery::Error::Full(_))))
+    }
+
     /// Whether the data could not be opened only because the disk is full.
     fn is_no_space(&self) -> bool {
         match self {
@@ -211,7 +219,13 @@ pub async fn run(mut config: Config, log: logging::Handle) -> Result<(), Error> 
         Ok::<_, Error>(start(&config, &directory, &lifecycle, &early).await)
     };
     let started = tokio::select! {
-        started = bound_and_started => started?,
+        started = bound_and_started => match started {
+            Ok(started) => started,
+            Err(error) => {
+                early.stop().await;
+                return Err(error);
+            }
+        },
         replaced = upkeep::run(&directory, &lifecycle) => return Err(replaced.into()),
         () = &mut stop => {
             early.stop().await;
@@ -281,6 +295,9 @@ async fn bind_by_flags(config: &Config, lifecycle: &Lifecycle, directory: &Direc
     if directory.member().identity.is_some() {
         return Ok(());
     }
+    if config.proxy.is_requested {
+        return Err(Error::Proxy);
+    }
     match config.check_founding() {
         Err(config::Error::AdvertisedDiffers { .. }) if bootstrap::resolves_to_advertised(config).await => {}
         checked => checked?,
@@ -292,6 +309,10 @@ async fn bind_by_flags(config: &Config, lifecycle: &Lifecycle, directory: &Direc
         BootstrapMode::Register(registry) => {
             let members = discovery::registered(config, registry).await?;
             bootstrap::found(config, &members, &registry.token, tls, directory).await
+        }
+        BootstrapMode::Url(url) => {
+            let members = discovery::registered_at(config, url).await?;
+            bootstrap::found(config, &members, &url.text, tls, directory).await
         }
         BootstrapMode::Dns(cluster) => {
             let found = discovery::named(&Resolver::of_this_machine(), cluster, config).await?;

@@ -24,6 +24,7 @@ use crate::api::gateway::Gateway;
 use crate::api::grpc::{self, Router};
 use crate::api::http::{Facts, Pages, Probe, Surface};
 use crate::api::listen::{ClientThreads, HEADER_TIMEOUT, HTTP1_IDLE_TIMEOUT, Listener, Server, Service, Settings};
+use crate::api::v2::V2;
 use crate::config::{Config, Url};
 use crate::member::admin::{AdminService, parse_limits};
 use crate::net::socket;
@@ -231,6 +232,10 @@ impl Serving {
         let router = Arc::new(grpc::client_router(&store, &metrics, health, config));
         let pages = Arc::new(Pages::new(Arc::new(store.clone()), metrics));
         let gateway = config.gateway.then(|| Arc::new(Gateway::new(router.clone(), store.clone())));
+        let v2 = config.enable_v2.then(|| Arc::new(V2::new(router.clone(), store.clone())));
+        if let Some(v2) = v2.clone() {
+            tokio::spawn(self.stopping.clone().run_until_cancelled_owned(async move { v2.run().await }));
+        }
         let (origins, hosts) = (config.origins.clone(), config.hosts.clone());
         let both = http.is_empty();
         let server = self.server.clone();
@@ -257,7 +262,11 @@ impl Serving {
                 () = store.quarantined() => false,
             };
             let with_json = |service: Service| {
-                service.with_gateway(gateway.clone()).for_origins(origins.clone()).for_hosts(hosts.clone())
+                service
+                    .with_gateway(gateway.clone())
+                    .with_v2(v2.clone())
+                    .for_origins(origins.clone())
+                    .for_hosts(hosts.clone())
             };
             for listener in listeners {
                 let service = match both {

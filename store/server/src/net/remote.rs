@@ -1,4 +1,4 @@
-//! Connections to the client endpoints of another cluster: the discovery cluster, or the source of a standby.
+//! Connections to the client endpoints of another cluster: the discovery cluster, the source of a standby, or the cluster behind a proxy.
 
 use std::io;
 use std::path::Path;
@@ -46,6 +46,12 @@ impl Dialer {
         }
         let ca = ca.map(Path::to_owned).or_else(config::tls::machines_ca);
         Ok(Dialer { tls: Some(tls::client(certificate, ca.as_deref(), any_certificate)?) })
+    }
+
+    /// Connects as a member with this plane does. Without one, TLS endpoints are verified with the system CAs.
+    pub fn of(plane: Option<&tls::Plane>) -> Dialer {
+        let system = || tls::client(None, config::tls::machines_ca().as_deref(), false).ok();
+        Dialer { tls: plane.map(|plane| ClientConfig::clone(&plane.client)).or_else(system) }
     }
 
     /// Opens a gRPC channel. `keepalive` is the ping interval, or zero for none, and the ping timeout.
@@ -98,14 +104,21 @@ impl Dialer {
         }
     }
 
-    async fn dial(
+    /// Opens a connection, and negotiates this protocol if it uses TLS. The caller sets a timeout.
+    ///
+    /// # Errors
+    /// The network or TLS failed.
+    pub async fn dial(
         &self,
         target: &RegistryEndpoint,
         alpn: &[u8],
     ) -> io::Result<Either<TcpStream, TlsStream<TcpStream>>> {
         let tcp = TcpStream::connect((target.host.as_str(), target.port)).await?;
         tcp.set_nodelay(true)?;
-        let Some(mut tls) = self.tls.clone().filter(|_| target.is_tls) else { return Ok(Either::Left(tcp)) };
+        if !target.is_tls {
+            return Ok(Either::Left(tcp));
+        }
+        let mut tls = self.tls.clone().ok_or_else(|| io::Error::other("it uses TLS, but no CA is configured"))?;
         tls.alpn_protocols = vec![alpn.to_vec()];
         let name = ServerName::try_from(target.host.clone()).map_err(io::Error::other)?;
         Ok(Either::Right(TlsConnector::from(Arc::new(tls)).connect(name, tcp).await?))

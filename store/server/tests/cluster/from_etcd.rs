@@ -18,7 +18,7 @@ const NO_COMMITS: [&str; 2] = ["--backend-batch-interval=1h", "--backend-batch-l
 const DROP_V2: &str = "--v2-deprecation=write-only-drop-data";
 
 /// The names and checksums of all files.
-fn fingerprint(dir: &Path) -> String {
+pub fn fingerprint(dir: &Path) -> String {
     let script = "find . | sort; find . -type f -exec cksum {} + | sort";
     String::from_utf8(Command::new("sh").args(["-c", script]).current_dir(dir).output().unwrap().stdout).unwrap()
 }

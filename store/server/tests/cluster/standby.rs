@@ -52,7 +52,7 @@ async fn until(member: &Member, wanted: impl Fn(&StandbyState) -> bool) -> Stand
     }
 }
 
-async fn following(member: &Member) {
+pub async fn following(member: &Member) {
     until(member, |state| state.phase() == Phase::Following).await;
 }
 

@@ -17,7 +17,7 @@ use tonic::{Request, Response, Status};
 use super::list_tail::Tail;
 use super::memory::Read;
 use super::read_pool::ReadPool;
-use super::{memory, range_stream, unavailable};
+use super::{memory, range_stream, unavailable, v2_keys};
 use crate::state::store::{Permit, ReadView, Store};
 use crate::sys::memory::{Charge, Share};
 use crate::telemetry::metrics::Metrics;
@@ -42,10 +42,11 @@ impl Kv {
     /// Validates and times a range request, and executes it with `read`.
     async fn read_range<T: Send + 'static>(
         &self,
-        request: pb::RangeRequest,
+        mut request: pb::RangeRequest,
         read: impl Fn(&ReadView, &pb::RangeRequest) -> Result<T, mvcc::Error> + Send + 'static,
     ) -> Result<Read<T>, Error> {
         validate::range(&request)?;
+        v2_keys::exclude(&request.key, &mut request.range_end);
         let timed = self.metrics.server.request("Range");
         let answer = self.read_valid_range(request, read).await;
         timed.ended(answer.is_ok());
@@ -211,9 +212,10 @@ impl Kv {
 
     pub(super) async fn answer_stream(
         &self,
-        request: pb::RangeRequest,
+        mut request: pb::RangeRequest,
     ) -> Result<impl Stream<Item = Result<Read<pb::RangeStreamResponse>, Status>> + use<>, Status> {
         range_stream::check(&request)?;
+        v2_keys::exclude(&request.key, &mut request.range_end);
         if !request.serializable {
             let confirmed = self.store.linearizable_keys().await;
             confirmed.map_err(|error| match error {
@@ -247,9 +249,10 @@ impl Kv {
 
     pub async fn answer_delete(
         &self,
-        request: pb::DeleteRangeRequest,
+        mut request: pb::DeleteRangeRequest,
     ) -> Result<Read<pb::DeleteRangeResponse>, Status> {
         validate::delete_range(&request)?;
+        v2_keys::exclude(&request.key, &mut request.range_end);
         match self.write(Command::DeleteRange(request)).await? {
             (apply::Response::DeleteRange(mut response), charge) => {
                 self.complete(&mut response.header);
@@ -259,8 +262,11 @@ impl Kv {
         }
     }
 
-    pub async fn answer_txn(&self, request: pb::TxnRequest) -> Result<Read<pb::TxnResponse>, Status> {
+    pub async fn answer_txn(&self, mut request: pb::TxnRequest) -> Result<Read<pb::TxnResponse>, Status> {
         validate::txn(&request, self.store.limits().txn_ops_max)?;
+        if v2_keys::are_hidden() {
+            v2_keys::exclude_from_txn(&mut request);
+        }
         Ok(match mvcc::is_read_only(&request) {
             true => self.read_txn(request).await?,
             false => self.write_txn(request).await?,

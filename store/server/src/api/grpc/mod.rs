@@ -35,8 +35,9 @@ mod router;
 mod slow_log;
 mod standby;
 mod unavailable;
+mod v2_keys;
 mod watch;
-mod wire;
+pub(crate) mod wire;
 
 use std::sync::Arc;
 
@@ -87,6 +88,7 @@ pub fn client_router(store: &Store, metrics: &Arc<Metrics>, health: Health, conf
         .traced_by(store.traces().map(|traces| traces.tracer().clone()))
         .within(store.budget().clone())
         .guarded_by(store.clone())
+        .hiding_v2(config.enable_v2)
         .with(kv)
         .with(watch::Watch::new(store.clone()))
         .with(Bounded::new(lease, store, LeaseServer::max_decoding_message_size))

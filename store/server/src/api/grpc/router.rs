@@ -7,6 +7,7 @@ use std::time::Duration;
 use http::request::Parts;
 use http::{HeaderMap, Request, Response};
 use quorate_api::Error;
+use quorate_v2::layout::ALL_KEYS;
 use tonic::Status;
 use tonic::body::Body;
 use tonic::server::NamedService;
@@ -64,6 +65,7 @@ pub struct Router {
     warning_unary: Duration,
     /// `None`: no call is traced.
     tracer: Option<Tracer>,
+    hides_v2: bool,
 }
 
 /// A tonic service that can be called through a shared reference.
@@ -84,7 +86,16 @@ where
 
 impl Router {
     pub fn new(metrics: Arc<Metrics>, gate: Gate, warning_unary: Duration) -> Router {
-        Router { services: Vec::new(), gate, budget: None, users: None, metrics, warning_unary, tracer: None }
+        Router {
+            services: Vec::new(),
+            gate,
+            budget: None,
+            users: None,
+            metrics,
+            warning_unary,
+            tracer: None,
+            hides_v2: false,
+        }
     }
 
     /// Calls are charged to this budget, which may reject them.
@@ -106,6 +117,11 @@ impl Router {
     /// Creates trace spans for calls.
     pub fn traced_by(self, tracer: Option<Tracer>) -> Router {
         Router { tracer, ..self }
+    }
+
+    /// Hides the keys that store v2 data from calls without the metadata [`ALL_KEYS`].
+    pub(crate) fn hiding_v2(self, hides_v2: bool) -> Router {
+        Router { hides_v2, ..self }
     }
 
     /// Adds a generated service.
@@ -192,7 +208,11 @@ impl Router {
         let may_have_credentials = named.credentials || !parts.extensions.is_empty();
         let credentials = if may_have_credentials { Credentials::of_call(&parts) } else { None };
         let need = Need::of(path);
+        let hides_v2 = self.hides_v2 && !parts.headers.contains_key(ALL_KEYS);
         let mut answer = service.call(Request::from_parts(parts, inbound));
+        if hides_v2 {
+            answer = Box::pin(super::v2_keys::hide(answer));
+        }
         if let Some(store) = &self.users {
             share.inspect(|share| store.classify(share, credentials.as_ref()));
             answer = guard::guarded(store, need, answer);

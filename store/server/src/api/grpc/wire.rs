@@ -14,7 +14,7 @@ pub(super) type Answer = BoxFuture<'static, Result<Response<Body>, Infallible>>;
 pub(super) const PREFIX_BYTES: usize = 5;
 
 /// The gRPC prefix of a message of this length.
-pub(super) fn prefix(bytes: usize) -> Result<[u8; PREFIX_BYTES], Status> {
+pub(crate) fn prefix(bytes: usize) -> Result<[u8; PREFIX_BYTES], Status> {
     let length = u32::try_from(bytes).map_err(|_| {
         Status::resource_exhausted(format!("Cannot return body with more than 4GB of data but got {bytes} bytes"))
     })?;
@@ -23,12 +23,12 @@ pub(super) fn prefix(bytes: usize) -> Result<[u8; PREFIX_BYTES], Status> {
 }
 
 /// The trailers of a call that has succeeded.
-pub(super) fn success() -> HeaderMap {
+pub(crate) fn success() -> HeaderMap {
     HeaderMap::from_iter([(Status::GRPC_STATUS, HeaderValue::from_static("0"))])
 }
 
 /// The trailers of a call that has failed after its headers were sent.
-pub(super) fn failure(status: &Status) -> HeaderMap {
+pub(crate) fn failure(status: &Status) -> HeaderMap {
     let mut trailers = HeaderMap::new();
     status.add_header(&mut trailers).expect("the status message is percent-encoded");
     trailers

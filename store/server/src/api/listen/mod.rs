@@ -27,6 +27,7 @@ use tokio_util::task::TaskTracker;
 
 pub use client_threads::ClientThreads;
 pub use drain::Drain;
+pub(crate) use service::Handler;
 pub use service::Service;
 pub use socket::Listener;
 

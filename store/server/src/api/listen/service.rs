@@ -1,4 +1,4 @@
-//! Dispatches a request to the gRPC services, the JSON gateway, or the plain HTTP endpoints.
+//! Dispatches a request to the gRPC services, the JSON gateway, the v2 API, or the plain HTTP endpoints.
 
 use std::convert::Infallible;
 use std::pin::Pin;
@@ -7,6 +7,7 @@ use std::sync::{Arc, Mutex, PoisonError};
 use std::task::{Context, Poll, ready};
 
 use bytes::Bytes;
+use futures::FutureExt;
 use futures::future::BoxFuture;
 use http::header::{CONTENT_TYPE, HOST, ORIGIN};
 use http::{Method, Request, Response, StatusCode};
@@ -18,6 +19,7 @@ use super::stream::ClientStarted;
 use crate::api::gateway::{Gateway, Json, websocket};
 use crate::api::grpc::{Call, Outbound, Router, Sent};
 use crate::api::http::{Page, Pages, Surface, discard, error, moved, reject_invalid_host, unescape};
+use crate::api::v2::V2;
 use crate::config::{Hosts, Origins};
 use crate::state::auth::CommonName;
 use crate::sys::memory::Budget;
@@ -44,12 +46,25 @@ impl AfterUpgrade {
     }
 }
 
+/// Serves all requests of a listener. The proxies implement it.
+pub(crate) trait Handler: Send + Sync {
+    /// `remote` is the client's address.
+    fn handle(
+        self: Arc<Self>,
+        remote: Arc<str>,
+        request: Request<Incoming>,
+    ) -> BoxFuture<'static, Response<tonic::body::Body>>;
+}
+
 /// What a listener serves.
 #[derive(Clone, Default)]
 pub struct Service {
+    /// If set, it replaces all other parts.
+    handler: Option<Arc<dyn Handler>>,
     rpc: Option<Arc<Router>>,
     pages: Option<(Arc<Pages>, Surface)>,
     gateway: Option<Arc<Gateway>>,
+    v2: Option<Arc<V2>>,
     origins: Arc<Origins>,
     hosts: Arc<Hosts>,
     /// Whether the connection has TLS.
@@ -82,9 +97,18 @@ impl Service {
         Service { pages: Some((pages, surface)), ..Service::default() }
     }
 
+    pub(crate) fn handled_by(handler: Arc<dyn Handler>) -> Service {
+        Service { handler: Some(handler), ..Service::default() }
+    }
+
     /// Also serves the JSON gateway, if there is one.
     pub fn with_gateway(self, gateway: Option<Arc<Gateway>>) -> Service {
         Service { gateway, ..self }
+    }
+
+    /// Also serves the v2 API, if it is enabled.
+    pub(crate) fn with_v2(self, v2: Option<Arc<V2>>) -> Service {
+        Service { v2, ..self }
     }
 
     /// Restricts CORS to these origins.
@@ -110,7 +134,8 @@ impl Service {
 
     /// The memory budget that this service's calls are charged to.
     pub(super) fn budget(&self) -> Option<&Arc<Budget>> {
-        self.rpc.as_ref().and_then(|rpc| rpc.budget()).or_else(|| self.gateway.as_ref().map(|gateway| gateway.budget()))
+        let of_http = || self.gateway.as_deref().map(Gateway::budget).or_else(|| self.v2.as_deref().map(V2::budget));
+        self.rpc.as_ref().and_then(|rpc| rpc.budget()).or_else(of_http)
     }
 
     /// The future that serves this connection after an upgrade from HTTP.
@@ -149,6 +174,22 @@ impl Service {
         }))
     }
 
+    fn call_v2(&self, v2: Arc<V2>, mut request: Request<Incoming>) -> ResponseFuture {
+        if let Some(name) = &self.common_name {
+            request.extensions_mut().insert(name.clone());
+        }
+        let (origins, origin) = (self.origins.clone(), request.headers().get(ORIGIN).cloned());
+        // The end of the input cancels a wait.
+        let delay =
+            (!request.uri().query().is_some_and(|query| query.contains("wait="))).then(|| self.half_close.delay());
+        ResponseFuture::Http(Box::pin(async move {
+            let _delay = delay;
+            let mut answer = v2.answer(request).await.map(Answer::Json);
+            origins.allow(origin.as_ref(), answer.headers_mut());
+            answer
+        }))
+    }
+
     fn counts_bytes(&self) {
         if !self.carries_rpc.load(Ordering::Relaxed) {
             self.carries_rpc.store(true, Ordering::Relaxed);
@@ -176,6 +217,10 @@ impl hyper::service::Service<Request<Incoming>> for Service {
 
     fn call(&self, mut request: Request<Incoming>) -> ResponseFuture {
         self.begun.note();
+        if let Some(handler) = self.handler.clone() {
+            let response = handler.handle(self.remote.clone().unwrap_or_default(), request);
+            return ResponseFuture::Http(Box::pin(response.map(|response| response.map(Answer::Forwarded))));
+        }
         if let Some(rpc) = &self.rpc
             && is_grpc(&request)
         {
@@ -199,6 +244,10 @@ impl hyper::service::Service<Request<Incoming>> for Service {
                 page,
                 "the Host header is missing, repeated, invalid or not in --host-whitelist",
             );
+        }
+        let is_for_v2 = V2::serves(request.uri().path()) && request.method() != Method::OPTIONS && moved.is_none();
+        if let Some(v2) = self.v2.clone().filter(|_| is_for_v2) {
+            return self.call_v2(v2, request);
         }
         if let Some(page) = unescape(request.uri_mut()) {
             return self.reject(request, page, "the path is invalid");
@@ -278,6 +327,7 @@ pub enum Answer {
     Rpc(Outbound),
     Json(Json),
     Page(Full<Bytes>),
+    Forwarded(tonic::body::Body),
 }
 
 impl Body for Answer {
@@ -288,6 +338,7 @@ impl Body for Answer {
         match self.get_mut() {
             Answer::Rpc(body) => Pin::new(body).poll_frame(cx),
             Answer::Json(body) => Pin::new(body).poll_frame(cx),
+            Answer::Forwarded(body) => Pin::new(body).poll_frame(cx).map_ok(|frame| frame.map_data(Sent::from)),
             Answer::Page(body) => {
                 let frame = ready!(Pin::new(body).poll_frame(cx));
                 Poll::Ready(
@@ -302,6 +353,7 @@ impl Body for Answer {
             Answer::Rpc(body) => body.is_end_stream(),
             Answer::Json(body) => body.is_end_stream(),
             Answer::Page(body) => body.is_end_stream(),
+            Answer::Forwarded(body) => body.is_end_stream(),
         }
     }
 
@@ -310,6 +362,7 @@ impl Body for Answer {
             Answer::Rpc(body) => body.size_hint(),
             Answer::Json(body) => body.size_hint(),
             Answer::Page(body) => body.size_hint(),
+            Answer::Forwarded(body) => body.size_hint(),
         }
     }
 }

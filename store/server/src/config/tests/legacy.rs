@@ -41,11 +41,10 @@ fn the_successor_overrides_its_former_name() {
 #[test]
 fn removed_flags_and_gates_without_effect_are_accepted_with_a_warning() {
     let ignored = [
-        "--enable-v2",
+        "--experimental-enable-v2v3=/v2",
         "--experimental-initial-corrupt-check",
         "--experimental-enable-lease-checkpoint",
         "--feature-gates=LeaseCheckpoint=true",
-        "--discovery-fallback=proxy",
     ];
     let config = serve(&[&ignored[..], &["--name=a", "--logger=capnslog", "--debug", "--proxy=off"]].concat(), &[]);
     let config = config.unwrap();
@@ -54,9 +53,11 @@ fn removed_flags_and_gates_without_effect_are_accepted_with_a_warning() {
 }
 
 #[test]
-fn an_empty_member_does_not_bootstrap_alone_instead_of_using_the_v2_api() {
-    for (argument, name) in [("--discovery=https://discovery.example.org/token", "discovery"), ("--proxy=on", "proxy")]
-    {
-        assert_eq!(serve(&[argument], &[]).unwrap().check_founding(), Err(Error::V2Bootstrap(name)));
+fn a_discovery_url_has_a_host_and_a_directory() {
+    let mode = |url: &str| serve(&[&format!("--discovery={url}")], &[]).map(|config| config.founding);
+    let Ok(BootstrapMode::Url(url)) = mode("https://discovery.example.org/token/") else { panic!() };
+    assert_eq!((url.endpoint.url(), url.path), ("https://discovery.example.org:443".to_owned(), "/token".to_owned()));
+    for invalid in ["example.org/token", "http://example.org", "http://user:password@example.org/token"] {
+        assert_eq!(mode(invalid), Err(Error::DiscoveryUrl));
     }
 }

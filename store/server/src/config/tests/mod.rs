@@ -157,11 +157,6 @@ fn invalid_command_lines_are_rejected_with_etcds_texts_and_codes() {
         (&["--"], 2, "bad flag syntax: --"),
         (&["--name"], 2, "flag needs an argument: -name"),
         (&["stray"], 1, r#""stray" is not a valid flag"#),
-        (
-            &["grpc-proxy", "start"],
-            1,
-            "Quorate has no command grpc-proxy: connect clients directly to the members' endpoints",
-        ),
         (&["--heartbeat-interval=x"], 2, r#"invalid value "x" for flag -heartbeat-interval: parse error"#),
         (&["--grpc-keepalive-interval=5"], 2, r#"invalid value "5" for flag -grpc-keepalive-interval: parse error"#),
         (&["--strict-reconfig-check=foo"], 2, r#"invalid boolean value "foo" for -strict-reconfig-check: parse error"#),

@@ -21,8 +21,8 @@ pub enum Error {
     )]
     PeersRunEtcd { members: String },
     #[error(
-        "its v2 store has keys ({count}, such as {example:?}), and Quorate has no v2 API. Start etcd again and copy them to v3 and delete them, or set \
-         --v2-deprecation=write-only-drop-data to continue without them"
+        "its v2 store has keys ({count}, such as {example:?}), which are not converted. Set \
+         --v2-deprecation=write-only-drop-data to continue without them, and then run `quoratectl import-v2 --from-data-dir`"
     )]
     V2Data { count: usize, example: String },
     #[error(

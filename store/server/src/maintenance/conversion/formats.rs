@@ -134,6 +134,22 @@ pub struct V2Request {
     pub value: Bytes,
     #[prost(bool, tag = "5")]
     pub is_dir: bool,
+    #[prost(bytes = "bytes", tag = "6")]
+    pub prev_value: Bytes,
+    #[prost(uint64, tag = "7")]
+    pub prev_index: u64,
+    #[prost(bool, optional, tag = "8")]
+    pub prev_exist: Option<bool>,
+    /// Nanoseconds since 1970; 0 without a TTL.
+    #[prost(int64, tag = "9")]
+    pub expiration: i64,
+    #[prost(bool, tag = "12")]
+    pub recursive: bool,
+    /// For the method `SYNC`, the time up to which nodes expire.
+    #[prost(int64, tag = "15")]
+    pub time: i64,
+    #[prost(bool, tag = "17")]
+    pub refresh: bool,
 }
 
 /// The saved v2 store.
@@ -141,13 +157,19 @@ pub struct V2Request {
 pub struct V2Tree {
     #[serde(rename = "Root")]
     pub root: V2Node,
+    #[serde(rename = "CurrentIndex", default)]
+    pub index: i64,
 }
 
-#[derive(Debug, Deserialize)]
-#[serde(rename_all = "PascalCase")]
+#[derive(Debug, Default, Deserialize)]
+#[serde(default, rename_all = "PascalCase")]
 pub struct V2Node {
     pub path: String,
     pub value: String,
+    pub created_index: i64,
+    pub modified_index: i64,
+    /// In the year 1 without a TTL.
+    pub expire_time: jiff::Timestamp,
     /// `None` for a key.
     pub children: Option<BTreeMap<String, V2Node>>,
 }

@@ -11,7 +11,7 @@ use super::error::Error;
 use super::formats::{self, Metadata, Position};
 use super::log::Log;
 use super::translate::{self, Translator};
-use super::v2::{self, V2Store};
+use super::v2::V2Store;
 use crate::config::Config;
 
 /// The state of an etcd member, in Quorate's terms.
@@ -60,7 +60,7 @@ impl State {
             _ => database.membership()?,
         };
         if !config.drop_v2_data {
-            reject_v2_data(store, log.after(base))?;
+            store.after(log.after(base)).reject_user_data()?;
         }
         let ids = log.metadata;
         if membership.is_removed(ids.member_id) {
@@ -107,10 +107,17 @@ fn newest_v2_store(snap: &Path, snapshots: &[Position]) -> Result<(Index, V2Stor
     Ok((0, V2Store::default()))
 }
 
-fn reject_v2_data(mut store: V2Store, entries: &[formats::Entry]) -> Result<(), Error> {
-    let normal = entries.iter().filter(|entry| entry.kind == formats::Entry::NORMAL);
-    normal.filter_map(|entry| v2::request(&entry.data)).for_each(|request| store.apply(&request));
-    store.reject_user_data()
+/// Users' keys and directories in etcd's v2 store. Uncommitted entries count too, because etcd does not sync its commit index.
+///
+/// # Errors
+/// The files are missing or corrupt.
+pub(crate) fn v2_nodes(data: &Path, wal: Option<&Path>) -> Result<Vec<quorate_v2::Node>, Error> {
+    let (snap, wal) = crate::storage::datadir::etcd_files_of(data, wal);
+    let log = Log::read(&wal, translate::is_beyond_database)?;
+    let mut snapshots = log.snapshots.clone();
+    snapshots.sort_by_key(|at| at.index);
+    let (base, store) = newest_v2_store(&snap, &snapshots)?;
+    Ok(store.after(consecutive(&log, base)?).user_nodes().collect())
 }
 
 /// Brings the configuration from index `from` to index `to`. Up to etcd 3.5, the members in the database may be stale: a restore or

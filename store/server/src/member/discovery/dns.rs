@@ -44,6 +44,11 @@ pub async fn named(resolver: &Resolver, cluster: &DnsCluster, config: &Config) -
     Ok(Found { members, own })
 }
 
+/// The peer URLs of a cluster's members, for a proxy.
+pub(crate) async fn peer_urls(cluster: &DnsCluster) -> Result<Vec<String>, Error> {
+    Ok(urls(&Resolver::of_this_machine(), cluster).await?.iter().map(Url::to_string).collect())
+}
+
 async fn urls(resolver: &Resolver, cluster: &DnsCluster) -> Result<Vec<Url>, Error> {
     let dash = if cluster.service_suffix.is_empty() { "" } else { "-" };
     let service = |tls: &str| format!("etcd-server{tls}{dash}{}", cluster.service_suffix);

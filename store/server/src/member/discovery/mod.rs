@@ -3,11 +3,15 @@
 
 mod dns;
 mod registry;
+mod url;
 
+pub(crate) use dns::peer_urls;
 pub use dns::{named, places};
 pub use registry::registered;
+pub(crate) use url::listed_at;
+pub use url::registered_at;
 
-use crate::config::{self, url};
+use crate::config;
 
 /// Why discovery failed. The messages are etcd's where etcd has one.
 #[derive(Debug, thiserror::Error)]
@@ -15,7 +19,7 @@ pub enum Error {
     #[error("error querying DNS SRV records: {secure}; {plain}")]
     Records { secure: Box<quorate_dns::LookupError>, plain: Box<quorate_dns::LookupError> },
     #[error("an SRV record's target is not a valid host: {0}")]
-    Target(url::Error),
+    Target(config::url::Error),
     #[error(
         "cannot find local etcd member {0:?} in SRV records: no record resolves to one of this member's \
          --initial-advertise-peer-urls"
@@ -36,6 +40,10 @@ pub enum Error {
          --discovery-password to a user with read and write permission on /_etcd/registry/"
     )]
     Refused(String),
+    #[error(
+        "discovery: {url} responds with the status {status}: it must be a directory of a v2 API (--enable-v2) without authentication"
+    )]
+    NoV2Directory { url: String, status: u16 },
     #[error(transparent)]
     Tls(#[from] crate::net::tls::Error),
     /// A transient error that is retried.

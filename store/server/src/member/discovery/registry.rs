@@ -32,11 +32,16 @@ const BACKOFF_MAX: Duration = Duration::from_secs(8);
 /// The size is missing, the cluster is already full, the registered values are not a valid member list, or the
 /// discovery cluster denies access.
 pub async fn registered(config: &Config, registry: &Registry) -> Result<Vec<InitialMember>, Error> {
+    retry(|| register(config, registry)).await
+}
+
+/// Repeats an attempt while the discovery cluster is unavailable.
+pub(super) async fn retry<T, F: Future<Output = Result<T, Error>>>(attempt: impl Fn() -> F) -> Result<T, Error> {
     let mut pause = BACKOFF_MIN;
     loop {
-        match register(config, registry).await {
+        match attempt().await {
             Err(Error::Unavailable(reason)) => {
-                tracing::warn!(reason, pause = ?pause, "cannot register this member at --discovery-endpoints; retrying");
+                tracing::warn!(reason, pause = ?pause, "cannot register this member at the discovery cluster; retrying");
                 tokio::time::sleep(pause).await;
                 pause = (pause * 2).min(BACKOFF_MAX);
             }
@@ -50,8 +55,7 @@ async fn register(config: &Config, registry: &Registry) -> Result<Vec<InitialMem
     let size = session.size().await?;
     let own = own_key(config, registry);
     check_position(&session.members().await?.0, &own, size)?;
-    let urls = config.advertise_peer_urls.iter().map(|url| format!("{}={url}", config.name));
-    session.put(&own, urls.collect::<Vec<_>>().join(",")).await?;
+    session.put(&own, own_urls(config)).await?;
     loop {
         let (members, revision) = session.members().await?;
         check_position(&members, &own, size)?;
@@ -70,11 +74,25 @@ fn key_prefix(registry: &Registry) -> String {
     format!("/_etcd/registry/{}", registry.token)
 }
 
-/// This member's key, which contains the id that it would have if it bootstrapped a cluster alone.
 fn own_key(config: &Config, registry: &Registry) -> String {
+    format!("{}/members/{:x}", key_prefix(registry), own_id(config, &registry.token))
+}
+
+/// The id that this member would have if it bootstrapped a cluster alone.
+pub(super) fn own_id(config: &Config, token: &str) -> u64 {
     let urls = config.advertise_peer_urls.iter().map(Url::to_string).collect();
-    let alone = membership::founding(&[(config.name.clone(), urls, String::new())], &registry.token);
-    format!("{}/members/{:x}", key_prefix(registry), alone.members[0].id)
+    membership::founding(&[(config.name.clone(), urls, String::new())], token).members[0].id
+}
+
+/// The value that this member registers.
+pub(super) fn own_urls(config: &Config) -> String {
+    config.advertise_peer_urls.iter().map(|url| format!("{}={url}", config.name)).collect::<Vec<_>>().join(",")
+}
+
+pub(super) fn parse_members<'a>(values: impl Iterator<Item = &'a str>) -> Result<Vec<InitialMember>, Error> {
+    let members = config::initial_cluster(&values.collect::<Vec<_>>().join(",")).map_err(Error::Registered)?;
+    config::reject_duplicate_urls(&members).map_err(Error::Registered)?;
+    Ok(members)
 }
 
 /// Checks that this member is among the first `size`.
@@ -84,9 +102,7 @@ fn check_position(members: &[Registered], own: &str, size: usize) -> Result<(), 
 }
 
 fn listed(members: &[Registered], own: &str) -> Result<Vec<InitialMember>, Error> {
-    let list: Vec<&str> = members.iter().map(|(_, urls)| urls.as_str()).collect();
-    let members = config::initial_cluster(&list.join(",")).map_err(Error::Registered)?;
-    config::reject_duplicate_urls(&members).map_err(Error::Registered)?;
+    let members = parse_members(members.iter().map(|(_, urls)| urls.as_str()))?;
     match members.iter().any(|member| member.name == own) {
         true => Ok(members),
         false => Err(Error::NotRegistered(own.to_owned())),

@@ -13,11 +13,17 @@ use http::request::Parts;
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct CommonName(pub Arc<str>);
 
+/// Marks a call that this process makes for a request which it has already authorized. As an extension, no client can set it.
+#[derive(Debug, Clone, Copy)]
+pub(crate) struct AsMember;
+
 /// The token and the certificate common name that came with a request.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Credentials {
     pub(super) token: Option<Arc<str>>,
     pub(super) common_name: Option<Arc<str>>,
+    /// Whether the call has [`AsMember`].
+    pub(crate) is_member: bool,
 }
 
 tokio::task_local! {
@@ -32,7 +38,8 @@ impl Credentials {
         let token = header("token").or_else(|| header("authorization"));
         let token = token.map(|token| token.strip_prefix("Bearer ").unwrap_or(&token).into());
         let common_name = call.extensions.get::<CommonName>().map(|name| name.0.clone());
-        (token.is_some() || common_name.is_some()).then_some(Credentials { token, common_name })
+        let is_member = call.extensions.get::<AsMember>().is_some();
+        (token.is_some() || common_name.is_some() || is_member).then_some(Credentials { token, common_name, is_member })
     }
 
     /// The credentials of the current request; empty outside a request.
@@ -76,7 +83,7 @@ mod tests {
         assert_eq!(of(&[("authorization", "Bearer t.1")], None), Some((some("t.1"), None)));
         assert_eq!(of(&[("authorization", "a"), ("token", "b")], Some("n")), Some((some("b"), some("n"))));
         assert_eq!(of(&[], Some("n")), Some((None, some("n"))));
-        let credentials = Credentials { token: Some("t".into()), common_name: None };
+        let credentials = Credentials { token: Some("t".into()), ..Credentials::default() };
         assert_eq!(credentials.clone().scope(async { Credentials::current() }).await, credentials);
         assert_eq!(Credentials::current(), Credentials::default());
     }

@@ -20,7 +20,7 @@ use quorate_core::auth::{Auth, Caller, NAME_BYTES_MAX};
 use quorate_core::log::Index;
 use tokio::sync::watch;
 
-pub(crate) use credentials::equal_in_constant_time;
+pub(crate) use credentials::{AsMember, equal_in_constant_time};
 pub use credentials::{CommonName, Credentials};
 pub use password::Hasher;
 pub use repair::Repair;
@@ -141,6 +141,9 @@ impl Access {
     /// # Errors
     /// InvalidAuthToken.
     pub fn identify(&self, credentials: &Credentials) -> Result<Identified, ApiError> {
+        if credentials.is_member {
+            return Ok(Identified::Caller(Caller::MEMBER));
+        }
         let auth = self.auth.load();
         if !auth.is_enabled() {
             return Ok(Identified::Caller(Caller::default()));

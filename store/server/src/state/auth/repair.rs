@@ -65,7 +65,7 @@ mod tests {
     #[test]
     fn a_repair_token_is_valid_until_the_next_one_or_the_end_of_the_repair() {
         let repair = Repair::default();
-        let of = |token: &str| Credentials { token: Some(token.into()), common_name: None };
+        let of = |token: &str| Credentials { token: Some(token.into()), ..Credentials::default() };
         assert_eq!((repair.is_needed(), repair.let_in()), (false, None));
         repair.begin();
         assert!(repair.is_needed() && !repair.knows(&Credentials::default()) && !repair.knows(&of("")));

@@ -1,6 +1,6 @@
 //! The connection to a standby's source. It uses one endpoint at a time, and moves to the next when that one fails.
 
-use std::sync::atomic::{AtomicBool, AtomicU64, AtomicUsize, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
@@ -14,6 +14,7 @@ use tonic::transport::Channel;
 use tonic::{Code, Request, Response, Status};
 
 use crate::config::{RegistryEndpoint, RegistryUser, StandbySource};
+use crate::net::endpoints::{Current, Endpoints};
 use crate::net::remote::Dialer;
 use crate::net::tls;
 
@@ -80,6 +81,7 @@ impl Session {
     pub fn request<T>(&self, message: T) -> Request<T> {
         let mut request = Request::new(message);
         request.metadata_mut().insert("hasleader", MetadataValue::from_static("true"));
+        request.metadata_mut().insert(quorate_v2::layout::ALL_KEYS, MetadataValue::from_static("true"));
         if let Some(token) = &self.token {
             request.metadata_mut().insert("token", token.clone());
         }
@@ -94,11 +96,8 @@ pub struct Source {
     own_cluster_id: u64,
     /// The id that the source must have; 0 for any.
     expected: AtomicU64,
-    session: Mutex<Option<Arc<Session>>>,
-    /// Held while a session is opened, so that concurrent calls share it.
-    connecting: tokio::sync::Mutex<()>,
-    /// Counts the endpoints that were tried.
-    tried: AtomicUsize,
+    endpoints: Endpoints,
+    session: Current<Session>,
     /// The client URLs that the source's members advertised when they were last listed.
     pub(super) advertised: Mutex<Vec<RegistryEndpoint>>,
     /// Whether another standby had fenced the source at the last check.
@@ -111,11 +110,10 @@ impl Source {
             settings: settings.clone(),
             own_cluster_id,
             expected: AtomicU64::new(0),
-            session: Mutex::default(),
+            endpoints: Endpoints::new(settings.endpoints.clone(), Duration::ZERO),
+            session: Current::default(),
             advertised: Mutex::default(),
             is_superseded: AtomicBool::new(false),
-            connecting: tokio::sync::Mutex::default(),
-            tried: AtomicUsize::new(rand::random_range(..settings.endpoints.len())),
         }
     }
 
@@ -168,29 +166,22 @@ impl Source {
     /// # Errors
     /// No endpoint is usable.
     pub async fn session(&self) -> Result<Arc<Session>, Error> {
-        if let Some(session) = self.current() {
-            return Ok(session);
-        }
-        let _connecting = self.connecting.lock().await;
-        if let Some(session) = self.current() {
-            return Ok(session);
-        }
-        let dialer = self.dialer().map_err(|error| Error::Unreachable(error.to_string()))?;
-        let (endpoints, mut failures) = (&self.settings.endpoints, Vec::new());
-        for _ in endpoints {
-            let endpoint = &endpoints[self.tried.fetch_add(1, Ordering::Relaxed) % endpoints.len()];
-            match tokio::time::timeout(CONNECT_TIMEOUT, self.open(&dialer, endpoint)).await {
-                Ok(Ok(session)) => return Ok(self.lock().insert(Arc::new(session)).clone()),
-                Ok(Err(denied @ Error::Denied(_))) => return Err(denied),
-                Ok(Err(Error::Unreachable(reason) | Error::Lost(reason))) => {
-                    failures.push(format!("{endpoint}: {reason}"))
-                }
-                Ok(Err(error)) => failures.push(format!("{endpoint}: {error}")),
-                Err(_) => failures.push(format!("{endpoint}: no response")),
+        let expected = self.expected.load(Ordering::Relaxed);
+        self.session.abandon_if(|session| expected != 0 && expected != session.cluster_id);
+        self.session.get_or_open(self.connect()).await
+    }
+
+    async fn connect(&self) -> Result<Session, Error> {
+        let dialer = &self.dialer().map_err(|error| Error::Unreachable(error.to_string()))?;
+        let open = |endpoint: RegistryEndpoint| async move {
+            match tokio::time::timeout(CONNECT_TIMEOUT, self.open(dialer, &endpoint)).await {
+                Ok(opened @ (Ok(_) | Err(Error::Denied(_)))) => Ok(opened),
+                Ok(Err(Error::Unreachable(reason) | Error::Lost(reason))) => Err(reason),
+                Ok(Err(error)) => Err(error.to_string()),
+                Err(_) => Err("no response".to_owned()),
             }
-        }
-        failures.sort();
-        Err(Error::Unreachable(failures.join("; ")))
+        };
+        self.endpoints.first(open).await.map_err(|error| Error::Unreachable(error.to_string()))?
     }
 
     /// Whether any known member of the source responds, even without a quorum. That includes members which the flag does not list.
@@ -228,27 +219,18 @@ impl Source {
     /// No endpoint is usable.
     pub async fn requires_login(&self) -> Result<bool, Error> {
         // A token may predate `auth disable`.
-        self.lock().take_if(|session| session.token.is_some());
+        self.session.abandon_if(|session| session.token.is_some());
         Ok(self.session().await?.token.is_some())
     }
 
     /// Whether no call on this session has failed.
     pub fn is_current(&self, session: &Arc<Session>) -> bool {
-        self.current().is_some_and(|current| Arc::ptr_eq(&current, session))
+        self.session.get().is_some_and(|current| Arc::ptr_eq(&current, session))
     }
 
     /// Makes the next call use another endpoint, unless this session was already replaced.
     pub fn abandon(&self, session: &Arc<Session>) {
-        self.lock().take_if(|current| Arc::ptr_eq(current, session));
-    }
-
-    fn current(&self) -> Option<Arc<Session>> {
-        let expected = self.expected.load(Ordering::Relaxed);
-        self.lock().clone().filter(|session| expected == 0 || expected == session.cluster_id)
-    }
-
-    fn lock(&self) -> std::sync::MutexGuard<'_, Option<Arc<Session>>> {
-        self.session.lock().unwrap_or_else(PoisonError::into_inner)
+        self.session.abandon_if(|current| std::ptr::eq(current, &**session));
     }
 
     pub(super) async fn open(&self, dialer: &Dialer, endpoint: &RegistryEndpoint) -> Result<Session, Error> {

@@ -56,7 +56,7 @@ impl Store {
     pub(crate) fn classify(&self, share: &Share, credentials: Option<&Credentials>) {
         share.authenticate(self.access().has_users(), || {
             let identified = credentials.map(|credentials| self.access().identify(credentials));
-            matches!(identified, Some(Ok(Identified::Caller(caller))) if !caller.user.is_empty())
+            matches!(identified, Some(Ok(Identified::Caller(caller))) if caller != Caller::default())
         });
     }
 

@@ -24,7 +24,7 @@ use super::{
 
 const STAGING: &str = "converting";
 const STAGED_LOG: &str = "converted";
-const KEPT: &str = "etcd";
+pub(super) const KEPT: &str = "etcd";
 
 /// A locked data directory that holds etcd's files.
 #[derive(Debug)]

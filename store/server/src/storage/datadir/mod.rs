@@ -30,6 +30,7 @@ mod layout;
 #[cfg(test)]
 mod layout_tests;
 mod links;
+mod locate;
 mod lock;
 mod log;
 mod member;
@@ -53,6 +54,7 @@ use crate::sys::clock::{since_1970, unix_seconds};
 pub use atomic::{replace, sync_directory};
 pub(crate) use conversion::{EtcdDirectory, kept_files};
 pub use error::Error;
+pub(crate) use locate::{database_of, default_log_of, etcd_files_of, has_member};
 pub use member::{Admission, Identity, Limits, Member, Origin, Owner, Recovery, Seed, Setting, Timers, Tombstone};
 
 use lock::Lock;

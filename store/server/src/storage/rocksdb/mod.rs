@@ -266,6 +266,14 @@ impl Backend {
         Ok(backend.live())
     }
 
+    /// Like `inspect`, also if the column families are at different applied indexes.
+    ///
+    /// # Errors
+    /// RocksDB cannot open the database.
+    pub(crate) fn inspect_unchecked(directory: &Path, options: Options) -> Result<Live, OpenError> {
+        Ok(Backend { database: Arc::new(Database::open(directory, options, true)?) }.live())
+    }
+
     /// Keeps the data directory locked until the last clone, view and snapshot is dropped, so that the next process never finds it in use.
     pub fn keep_locked(&self, directory: &Directory) {
         self.database.directory.get_or_init(|| directory.clone());

@@ -10,11 +10,13 @@ mod grpc;
 mod mvcc;
 mod network;
 mod process;
+mod proxy;
 mod registry;
 mod requests;
 mod server;
 mod standby;
 mod stubs;
+mod v2;
 
 use prometheus::core::{Collector, Desc};
 use prometheus::{
@@ -28,6 +30,7 @@ pub use grpc::{Grpc, Kind, Method};
 pub use mvcc::{Keys, Lease, Mvcc, SendLoop, Watch};
 pub use network::{Network, Peers, Streams, Transfers};
 pub use process::Memory;
+pub(crate) use proxy::ProxyMetrics;
 use registry::Registry;
 pub use server::{Alarms, Health, Scrapes, Server};
 
@@ -50,6 +53,7 @@ pub struct Metrics {
     pub scrapes: Scrapes,
     pub grpc: Grpc,
     pub(crate) standby: standby::Standby,
+    pub(crate) v2: v2::V2,
     process: process::Process,
 }
 
@@ -76,6 +80,7 @@ impl Metrics {
             scrapes: Scrapes::new(&registry),
             grpc: Grpc::new(&registry, extensive),
             standby: standby::Standby::new(&registry),
+            v2: v2::V2::new(&registry),
             process: process::Process::new(&registry),
             registry,
         }
@@ -101,11 +106,7 @@ impl Metrics {
         self.grpc.show();
         self.server.show();
         self.watch.send_loop.show();
-        let mut text = Vec::with_capacity(128 * 1024);
-        TextEncoder::new()
-            .encode(&self.registry.gather(), &mut text)
-            .expect("every metric family has a sample, and writing to a Vec cannot fail");
-        text
+        encode(&self.registry)
     }
 }
 
@@ -113,6 +114,14 @@ impl Metrics {
 pub const CONTENT_TYPE: &str = "text/plain; version=0.0.4; charset=utf-8";
 
 const DISTINCT: &str = "metric names are valid and unique (covered by a test)";
+
+fn encode(registry: &Registry) -> Vec<u8> {
+    let mut text = Vec::with_capacity(128 * 1024);
+    TextEncoder::new()
+        .encode(&registry.gather(), &mut text)
+        .expect("every metric family has a sample, and writing to a Vec cannot fail");
+    text
+}
 
 fn register(registry: &Registry, collector: impl Collector + 'static) {
     registry.register(Box::new(collector)).expect(DISTINCT);

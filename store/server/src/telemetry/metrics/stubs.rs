@@ -5,8 +5,7 @@ use super::disk::DISK;
 use super::registry::Registry;
 use super::{counter, gauge, histogram};
 
-const NO_PROXY: &str = "Always 0: Quorate has no gRPC proxy.";
-const NO_V2: &str = "Always 0: Quorate has no v2 store.";
+const NO_PROXY: &str = "Always 0 on a member. `quorate grpc-proxy` reports it.";
 const NO_GO: &str = "Always 0: Quorate does not use the Go runtime.";
 const ONE_WRITE: &str = "Always 0: RocksDB has no equivalent of this bbolt commit phase.";
 
@@ -18,9 +17,6 @@ pub(super) fn register(r: &Registry) {
     for name in ["go_memstats_buck_hash_sys_bytes", "go_memstats_mspan_inuse_bytes"] {
         gauge(r, name, NO_GO);
     }
-    counter(r, "etcd_debugging_store_expires_total", NO_V2);
-    counter(r, "etcd_debugging_store_watch_requests_total", NO_V2);
-    gauge(r, "etcd_debugging_store_watchers", NO_V2);
     histogram(r, "etcd_debugging_disk_backend_commit_rebalance_duration_seconds", ONE_WRITE, DISK);
     histogram(r, "etcd_debugging_disk_backend_commit_spill_duration_seconds", ONE_WRITE, DISK);
     histogram(

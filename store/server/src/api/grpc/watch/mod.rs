@@ -14,6 +14,7 @@ use hyper::body::Body as HttpBody;
 use prost::Message as _;
 use quorate_api::etcdserverpb::{ResponseHeader, WatchRequest};
 use quorate_api::{Error, codec};
+use quorate_core::auth::Caller;
 use quorate_core::mvcc;
 use quorate_core::watch::KeyRange;
 use tokio::sync::watch;
@@ -24,6 +25,7 @@ use tonic::{Request, Status, Streaming};
 
 use self::responses::Answers;
 use super::bounded::message_bytes_max;
+use super::v2_keys;
 use super::{GZIP, leader_loss};
 use crate::state::auth::Credentials;
 use crate::state::store::{ReadView, Store};
@@ -70,6 +72,13 @@ impl Watch {
         let requests = request.into_inner().inspect_err(move |error| {
             tracing::warn!(%error, "failed to receive watch request from gRPC stream");
             failures.inc();
+        });
+        let hides_v2 = v2_keys::are_hidden();
+        let requests = requests.map_ok(move |mut request| {
+            if hides_v2 {
+                v2_keys::exclude_from_watch(&mut request);
+            }
+            request
         });
         self.store.watch_hub().serve(Client::of_call(self.store.clone()), requests, lost)
     }
@@ -188,7 +197,7 @@ impl Source for Client {
             }
         };
         auth.permit_read(&caller, key, range_end)?;
-        Ok(auth.is_enabled().then_some(caller.user))
+        Ok((auth.is_enabled() && caller != Caller::MEMBER).then_some(caller.user))
     }
 
     fn still_knows(&self, user: &str) -> bool {

@@ -1,0 +1,150 @@
+//! etcd's v2 API (`--enable-v2`). `quorate_v2` has the semantics of `/v2/keys`; this module connects it to HTTP and to the store.
+//!
+//! Requests become gRPC calls within the process (`client`), so the admission checks, memory budget, metrics and tracing of those apply.
+
+mod client;
+mod expiry;
+mod keys;
+mod login;
+mod members;
+mod stats;
+
+use std::sync::Arc;
+
+use bytes::{Bytes, BytesMut};
+use http::header::{ALLOW, CONTENT_TYPE};
+use http::request::Parts;
+use http::{HeaderValue, Method, Request, Response, StatusCode};
+use http_body_util::BodyExt;
+use hyper::body::{Body, Incoming};
+use quorate_api::Error as ApiError;
+use quorate_v2::json;
+
+use crate::api::gateway::Json;
+use crate::api::grpc::{Router, Sent};
+use crate::api::http::discard;
+use crate::state::store::Store;
+use crate::sys::memory::{Budget, Charge, Part, Reservation, Upload};
+
+const JSON: &str = "application/json";
+const TEXT: &str = "text/plain; charset=utf-8";
+
+/// Serves the routes below `/v2/`.
+pub struct V2 {
+    router: Arc<Router>,
+    store: Store,
+    locks: keys::Locks,
+    passwords: login::Verified,
+    times: stats::Times,
+}
+
+/// A request's body, and its share of the memory budget.
+struct Received {
+    bytes: Bytes,
+    _held: (Charge, Option<Reservation>),
+}
+
+/// The rest of `path`, if it is `route` or below it.
+fn below<'p>(path: &'p str, route: &str) -> Option<&'p str> {
+    path.strip_prefix(route).filter(|rest| rest.is_empty() || rest.starts_with('/'))
+}
+
+impl V2 {
+    pub(crate) fn new(router: Arc<Router>, store: Store) -> V2 {
+        V2 { router, store, locks: keys::Locks::new(), passwords: login::Verified::new(), times: stats::Times::new() }
+    }
+
+    pub(crate) fn serves(path: &str) -> bool {
+        path.starts_with("/v2/")
+    }
+
+    pub(crate) fn budget(&self) -> &Arc<Budget> {
+        self.store.budget()
+    }
+
+    /// The background work. Never returns.
+    pub(crate) async fn run(&self) {
+        tokio::join!(expiry::run(self), self.times.follow(&self.store));
+    }
+
+    /// Handles one request. Its path is still escaped.
+    pub(crate) async fn answer(self: Arc<Self>, request: Request<Incoming>) -> Response<Json> {
+        let (parts, mut body) = request.into_parts();
+        let path = parts.uri.path();
+        let response = if let Some(rest) = below(path, "/v2/keys") {
+            keys::answer(&self, &parts, rest, &mut body).await
+        } else if let Some(rest) = below(path, "/v2/members") {
+            members::answer(&self, &parts, rest.trim_start_matches('/'), &mut body).await
+        } else if path == "/v2/machines" {
+            members::machines(&self, &parts)
+        } else if let Some(name) = path.strip_prefix("/v2/stats/") {
+            stats::answer(&self, &parts, name)
+        } else {
+            self.not_found()
+        };
+        discard(&mut body).await;
+        response
+    }
+
+    /// Reads a body within the memory budget.
+    ///
+    /// # Errors
+    /// `RequestTooLarge` above `bytes_max`, the budget is exhausted, or the client has aborted the request.
+    async fn receive(&self, body: &mut Incoming, bytes_max: usize) -> Result<Received, ApiError> {
+        let (mut upload, mut bytes) = (Upload::new(), BytesMut::new());
+        let charge = self.store.budget().charge(Part::Requests, 0);
+        let length =
+            body.size_hint().exact().map(|length| usize::try_from(length).unwrap_or(usize::MAX).min(bytes_max));
+        loop {
+            upload.ready(length.unwrap_or(bytes.len()), length.unwrap_or(bytes_max)).await?;
+            let Some(frame) = body.frame().await else { break };
+            let piece = frame.map_err(|_| ApiError::ContextCanceled)?.into_data().unwrap_or_default();
+            if bytes.len() + piece.len() > bytes_max {
+                return Err(ApiError::RequestTooLarge);
+            }
+            charge.add(piece.len());
+            bytes.extend_from_slice(&piece);
+        }
+        Ok(Received { bytes: bytes.freeze(), _held: (charge, upload.finish()) })
+    }
+
+    fn respond(&self, status: StatusCode, content_type: &'static str, body: impl Into<Bytes>) -> Response<Json> {
+        let mut response = Response::new(Json::Whole(Some(Sent::charged(self.store.budget(), body.into()))));
+        *response.status_mut() = status;
+        response.headers_mut().insert(CONTENT_TYPE, HeaderValue::from_static(content_type));
+        response
+    }
+
+    fn message(&self, status: StatusCode, message: impl ToString) -> Response<Json> {
+        self.respond(status, JSON, json::encode(&json::Message { message: message.to_string() }))
+    }
+
+    fn not_found(&self) -> Response<Json> {
+        self.respond(StatusCode::NOT_FOUND, TEXT, "404 page not found\n")
+    }
+
+    fn method_not_allowed(&self) -> Response<Json> {
+        self.respond(StatusCode::METHOD_NOT_ALLOWED, TEXT, "Method Not Allowed\n")
+    }
+
+    /// The error response, unless the method is in the comma-separated list.
+    fn reject_method(&self, method: &Method, allowed: &'static str) -> Option<Response<Json>> {
+        (!allowed.split(',').any(|allowed| method == allowed)).then(|| {
+            let mut response = self.method_not_allowed();
+            response.headers_mut().insert(ALLOW, HeaderValue::from_static(allowed));
+            response
+        })
+    }
+
+    fn with_cluster_id(&self, mut response: Response<Json>) -> Response<Json> {
+        let id = HeaderValue::try_from(format!("{:x}", self.store.identity().cluster_id));
+        response.headers_mut().insert("x-etcd-cluster-id", id.expect("digits are a valid header"));
+        response
+    }
+}
+
+/// The media type of a request's body, without parameters.
+fn media_type(parts: &Parts) -> &str {
+    let header = parts.headers.get(CONTENT_TYPE).and_then(|value| value.to_str().ok()).unwrap_or_default();
+    header.split(';').next().unwrap_or_default().trim()
+}

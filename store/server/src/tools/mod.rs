@@ -1,0 +1,130 @@
+//! Commands that read the data directory of a stopped member. They take no lock and change nothing.
+
+mod dump_db;
+mod dump_logs;
+
+use std::io::{self, BufWriter, Write};
+use std::path::PathBuf;
+use std::process::ExitCode;
+
+use clap::{Parser, ValueEnum};
+use serde_json::Value;
+
+use crate::maintenance::conversion;
+use crate::storage::rocksdb;
+
+/// The first arguments that select a tool.
+pub const COMMANDS: [&str; 3] = ["dump-logs", "dump-db", "export-v2"];
+
+/// The exit code if the output is incomplete, because some data is corrupt.
+const CORRUPT: u8 = 65;
+
+#[derive(Debug, Parser)]
+#[command(name = "quorate")]
+enum Command {
+    /// Prints the records of a member's WAL, in the order in which they were written.
+    DumpLogs(dump_logs::Arguments),
+    /// Prints the rows of a member's database.
+    DumpDb(dump_db::Arguments),
+    /// Prints the v2 keys and directories in the data directory of an etcd 3.4 or 3.5, as JSON lines.
+    ExportV2 {
+        data_dir: PathBuf,
+        /// etcd's --wal-dir.
+        #[arg(long)]
+        wal_dir: Option<PathBuf>,
+    },
+}
+
+#[derive(Debug, thiserror::Error)]
+enum Error {
+    #[error("cannot read {}: {source}", .path.display())]
+    Read { path: PathBuf, source: io::Error },
+    #[error("{} has no {what} of Quorate; pass a member's --data-dir", .path.display())]
+    Missing { path: PathBuf, what: &'static str },
+    #[error(transparent)]
+    Open(#[from] rocksdb::OpenError),
+    #[error(transparent)]
+    Rows(#[from] quorate_core::mvcc::Error),
+    #[error(transparent)]
+    Etcd(#[from] conversion::Error),
+    #[error("cannot write the output: {0}")]
+    Write(#[from] io::Error),
+}
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq, ValueEnum)]
+enum Format {
+    /// One line with tab-separated fields for each record.
+    Simple,
+    /// One JSON object for each record.
+    Json,
+}
+
+/// Standard output.
+struct Output {
+    out: BufWriter<io::StdoutLock<'static>>,
+    format: Format,
+    has_corruption: bool,
+}
+
+impl Output {
+    fn record(&mut self, fields: &[(&str, Value)]) -> Result<(), Error> {
+        let texts = fields.iter().map(|(name, value)| match (self.format, value) {
+            (Format::Json, value) => format!("\"{name}\":{value}"),
+            (Format::Simple, Value::String(text)) => text.clone(),
+            (Format::Simple, value) => value.to_string(),
+        });
+        Ok(match self.format {
+            Format::Json => writeln!(self.out, "{{{}}}", texts.collect::<Vec<_>>().join(",")),
+            Format::Simple => writeln!(self.out, "{}", texts.collect::<Vec<_>>().join("\t")),
+        }?)
+    }
+
+    /// Reports unreadable data. The command continues after it.
+    fn corrupt(&mut self, reason: impl ToString) -> Result<(), Error> {
+        self.has_corruption = true;
+        self.record(&[("type", "corrupt".into()), ("reason", reason.to_string().into())])
+    }
+}
+
+/// Bytes as printable ASCII, so that users' data cannot control a terminal or break a line.
+fn text(bytes: &[u8]) -> Value {
+    bytes.escape_ascii().to_string().into()
+}
+
+/// Runs one of [`COMMANDS`]. `arguments` start with its name.
+pub fn command(arguments: impl Iterator<Item = String>) -> ExitCode {
+    // etcd-dump-logs has Go's flags, which start with one dash.
+    let arguments = arguments.map(|argument| match argument.strip_prefix('-') {
+        Some(name) if name.len() > 2 && name.starts_with(char::is_alphabetic) && !name.starts_with("w=") => {
+            format!("-{argument}")
+        }
+        _ => argument,
+    });
+    let mut output = Output { out: BufWriter::new(io::stdout().lock()), format: Format::Simple, has_corruption: false };
+    let ended = match Command::parse_from(std::iter::once("quorate".to_owned()).chain(arguments)) {
+        Command::DumpLogs(arguments) => dump_logs::run(&arguments, &mut output),
+        Command::DumpDb(arguments) => dump_db::run(&arguments, &mut output),
+        Command::ExportV2 { data_dir, wal_dir } => export_v2(&data_dir, wal_dir.as_deref(), &mut output),
+    };
+    match ended.and(output.out.flush().map_err(Error::Write)) {
+        Ok(()) if output.has_corruption => ExitCode::from(CORRUPT),
+        Ok(()) => ExitCode::SUCCESS,
+        // The reader has seen enough, as in `| head`.
+        Err(Error::Write(error)) if error.kind() == io::ErrorKind::BrokenPipe => ExitCode::SUCCESS,
+        Err(error) => {
+            eprintln!("Error: {error}");
+            ExitCode::FAILURE
+        }
+    }
+}
+
+fn export_v2(data: &std::path::Path, wal: Option<&std::path::Path>, output: &mut Output) -> Result<(), Error> {
+    for node in conversion::v2_nodes(data, wal)? {
+        // Without the remaining TTL, the output does not depend on the time.
+        output.out.write_all(&quorate_v2::json::line(&quorate_v2::json::Node {
+            ttl: 0,
+            ..quorate_v2::json::Node::of(&node, 0)
+        }))?;
+    }
+    Ok(())
+}
