@@ -10,9 +10,21 @@ use quoratectl::settings;
 
 /// The source directories with user-facing text, relative to the repository root.
 const SOURCES: [&str; 5] = ["store/core/src", "store/server/src", "store/ctl/src", "store/backup/src", "operator/src"];
-/// Flags that are in no table: built-in ones, those of `kubectl`, and a placeholder.
-const NOT_IN_TABLES: [&str; 9] =
-    ["help", "version", "print-flags-doc", "cascade", "clusterrole", "selector", "type", "wait", "x"];
+/// Flags that are in no table: built-in ones, those of `kubectl`, of the proxies and of the v2 commands, and a placeholder.
+const NOT_IN_TABLES: [&str; 12] = [
+    "advertise-client-url",
+    "listen-addr",
+    "backup-dir",
+    "help",
+    "version",
+    "print-flags-doc",
+    "cascade",
+    "clusterrole",
+    "selector",
+    "type",
+    "wait",
+    "x",
+];
 
 fn top() -> PathBuf {
     Path::new(env!("CARGO_MANIFEST_DIR")).join("../..")
@@ -91,7 +103,8 @@ fn every_text_names_commands_and_flags_that_exist() {
             let rest = &text[start + program.len()..];
             let call = &rest[..rest.find(['`', '"', ')', '\n', ',', ';']).unwrap_or(rest.len())];
             named_commands += 1;
-            if !is_command(call.split_whitespace(), command_tree::ALL) {
+            // The help of the v2 commands is generated from their own table.
+            if !path.ends_with("v2/mod.rs") && !is_command(call.split_whitespace(), command_tree::ALL) {
                 wrong.push(format!("{}: quoratectl {call}", path.display()));
             }
         }

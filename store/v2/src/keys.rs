@@ -179,6 +179,25 @@ pub async fn write(backend: &impl Backend, write: &Write) -> Result<Event, Error
         .because(format!("other writes changed {} in each of {ATTEMPTS_MAX} attempts; retry", write.path)))
 }
 
+/// Whether the store has no key or directory, not even a hidden one.
+///
+/// # Errors
+/// The store cannot be read.
+pub async fn is_empty(backend: &impl Backend) -> Result<bool, Error> {
+    let first = pb::RangeRequest { keys_only: true, ..range(layout::contents(&Path::default()), 1) };
+    Ok(read(backend, vec![first], false).await?.one().is_none())
+}
+
+/// Whether this member has a node, or the record of a deleted one.
+///
+/// # Errors
+/// The store cannot be read.
+pub async fn was_written(backend: &impl Backend) -> Result<bool, Error> {
+    let keys = Bytes::from_static(layout::PREFIX)..Bytes::from_static(&[0]);
+    let first = pb::RangeRequest { keys_only: true, ..range(keys, 1) };
+    Ok(read(backend, vec![first], true).await?.one().is_some())
+}
+
 /// An entry of the expiry queue whose time has passed.
 #[derive(Debug)]
 pub struct Due(KeyValue);

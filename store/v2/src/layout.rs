@@ -30,9 +30,9 @@ const DIR: u8 = 2;
 /// The type, four numbers and the action.
 const HEAD_BYTES: usize = 34;
 
-/// Ends a v3 range before the v2 data if it is open-ended and starts before that data.
+/// Ends a v3 range before the v2 data if it starts before that data.
 pub fn exclude(key: &[u8], range_end: &mut Bytes) {
-    if range_end[..] == [0] && key < PREFIX {
+    if (range_end[..] == [0] || range_end[..] > *PREFIX) && key < PREFIX {
         *range_end = Bytes::from_static(PREFIX);
     }
 }

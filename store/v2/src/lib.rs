@@ -24,10 +24,14 @@ mod write;
 pub use backend::{Access, Backend};
 pub use error::{Code, Error};
 pub use form::{Form, escape};
-pub use keys::{Due, due, expire, raise_sequence, write};
+pub use keys::{Due, due, expire, is_empty, raise_sequence, was_written, write};
 pub use listing::{Listing, get};
 pub use node::{Action, Event, Node};
 pub use path::Path;
 pub use request::{DEPTH_MAX, Get, Method, Request, Wait};
 pub use tree::Tree;
 pub use write::Write;
+
+/// The warning of an import from an etcd that has v2 authentication enabled.
+pub const AUTH_NOT_IMPORTED: &str = "Warning: etcd has v2 authentication enabled, but its v2 users and roles are not imported. Any client can \
+    access the imported keys until you create v3 users and run `quoratectl auth enable`";

@@ -1,5 +1,6 @@
 //! Reads a key, or lists a directory in pages at one revision.
 
+use quorate_api::Error as ApiError;
 use quorate_api::etcdserverpb as pb;
 
 use crate::backend::{Backend, range, read};
@@ -9,8 +10,12 @@ use crate::layout::{self, Record};
 use crate::node::Node;
 use crate::request::Get;
 
-/// Also the most keys of a subdirectory that a listing reads without returning them.
-const PAGE_KEYS: usize = 256;
+/// A page may reach into a subdirectory whose large values the listing skips. So pages start small, and grow only while their keys are used.
+const PAGE_KEYS_MIN: usize = 8;
+const PAGE_KEYS_MAX: usize = 256;
+const PAGE_GROWTH: usize = 4;
+/// A listing starts again if a compaction passes its revision.
+const ATTEMPTS_MAX: usize = 8;
 /// The memory of a node besides its path and value.
 const NODE_BYTES: usize = 256;
 
@@ -26,16 +31,28 @@ pub struct Listing {
 /// # Errors
 /// The errors of etcd's API.
 pub async fn get(backend: &impl Backend, get: &Get) -> Result<Listing, Error> {
+    for _ in 1..ATTEMPTS_MAX {
+        match list(backend, get).await {
+            Err(error) if error == ApiError::Compacted.into() => {}
+            listed => return listed,
+        }
+    }
+    list(backend, get).await
+}
+
+async fn list(backend: &impl Backend, get: &Get) -> Result<Listing, Error> {
     let Get { path, recursive, quorum } = get;
     let access = backend.access(path, false).require_any()?;
     let mut reads = Snapshot::reads(path);
-    reads.extend(access.contents.then(|| range(layout::contents(path), PAGE_KEYS)));
+    reads.extend(access.contents.then(|| range(layout::contents(path), PAGE_KEYS_MIN)));
     let mut reads = read(backend, reads, !quorum).await?;
     let (index, snapshot) = (reads.revision, Snapshot::decode(path, &mut reads)?);
     let node = snapshot.found.existing().map_err(|error| error.at(index))?;
     access.require(&node)?;
     let (mut contents, mut page, mut rest) = (Vec::new(), reads.page(), layout::contents(path));
+    let mut limit = PAGE_KEYS_MIN;
     loop {
+        let listed = contents.len();
         for kv in &page {
             if kv.key < rest.start {
                 continue;
@@ -55,11 +72,20 @@ pub async fn get(backend: &impl Backend, get: &Get) -> Result<Listing, Error> {
                 contents.push(Node { value: child.value.as_deref().map(bytes::Bytes::copy_from_slice), ..child });
             }
         }
-        if page.len() < PAGE_KEYS {
+        if page.len() < limit {
             return Ok(Listing { node, contents, index });
         }
-        page = read(backend, vec![pb::RangeRequest { revision: index, ..range(rest.clone(), PAGE_KEYS) }], true)
-            .await?
-            .page();
+        limit = ((contents.len() - listed) * PAGE_GROWTH).clamp(PAGE_KEYS_MIN, PAGE_KEYS_MAX);
+        let next =
+            |limit| read(backend, vec![pb::RangeRequest { revision: index, ..range(rest.clone(), limit) }], true);
+        page = match next(limit).await {
+            // The page may exceed the memory budget although the listing does not.
+            Err(_) if limit > PAGE_KEYS_MIN => {
+                limit = PAGE_KEYS_MIN;
+                next(limit).await
+            }
+            reads => reads,
+        }?
+        .page();
     }
 }

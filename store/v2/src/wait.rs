@@ -11,6 +11,10 @@ use crate::layout::{self, Record};
 use crate::node::{Event, Node, THIS_INDEX};
 use crate::request::Wait;
 
+async fn read_at(backend: &impl Backend, key: Bytes, revision: i64) -> Result<Option<mvccpb::KeyValue>, ApiError> {
+    Ok(read(backend, vec![pb::RangeRequest { revision, ..point(key) }], true).await?.one())
+}
+
 impl Wait {
     /// The v3 watch that reports the changes.
     ///
@@ -30,7 +34,8 @@ impl Wait {
         let keys = layout::nodes(&self.path);
         let range_end = if self.recursive { keys.end } else { Bytes::new() };
         let start_revision = if self.index == 0 { revision + 1 } else { self.index };
-        Ok(pb::WatchCreateRequest { key: keys.start, range_end, start_revision, prev_kv: true, ..Default::default() })
+        // With `prev_kv`, the deletion of a directory would carry all its values.
+        Ok(pb::WatchCreateRequest { key: keys.start, range_end, start_revision, ..Default::default() })
     }
 
     fn check_access(&self, backend: &impl Backend) -> Result<(), Error> {
@@ -47,28 +52,24 @@ impl Wait {
         // A node is written after its parents.
         let Some((last, kv)) = events.last().and_then(|last| Some((last, last.kv.as_ref()?))) else { return Ok(None) };
         let index = kv.mod_revision;
-        let cleared = || {
-            Code::EventIndexCleared.because(format!("the requested history has been cleared [{}/{index}]", index + 1))
+        let previous = async {
+            let previous = read_at(backend, kv.key.clone(), index - 1).await?.ok_or_else(|| layout::malformed(kv))?;
+            Ok::<_, Error>(Record::decode(&previous)?.node)
         };
-        let previous =
-            |event: &mvccpb::Event| Ok::<_, Error>(Record::decode(event.prev_kv.as_ref().ok_or_else(cleared)?)?.node);
         let event = if last.r#type() == EventType::Put {
             let Record { node, action: Some(action), time_ns } = Record::decode(kv)? else { return Ok(None) };
-            let previous = (kv.version > 1).then(|| previous(last)).transpose()?;
+            let previous = if kv.version > 1 { Some(previous.await?) } else { None };
             Event { action, node: Node { modified: THIS_INDEX, ..node }, previous, time_ns }
         } else {
-            let deletion = pb::RangeRequest { revision: index, ..point(layout::last_deletion()) };
-            let deletion = match read(backend, vec![deletion], true).await {
-                Err(ApiError::Compacted) => return Err(cleared()),
-                reads => reads?.one().filter(|deletion| deletion.mod_revision == index),
-            };
+            let deletion = read_at(backend, layout::last_deletion(), index).await?;
             // Otherwise a v3 client has deleted the keys.
+            let deletion = deletion.filter(|deletion| deletion.mod_revision == index);
             let Some(Record { node, action: Some(action), time_ns }) =
                 deletion.as_ref().map(Record::decode_deletion).transpose()?
             else {
                 return Ok(None);
             };
-            Event::deletion(action, if node.is_dir() { node } else { previous(last)? }, time_ns)
+            Event::deletion(action, if node.is_dir() { node } else { previous.await? }, time_ns)
         };
         let access = backend.access(&self.path, false);
         let reveals_key =

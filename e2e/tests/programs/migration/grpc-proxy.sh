@@ -8,7 +8,7 @@ metric() { api 6443 /metrics | awk -v pattern="$1" '$1 ~ pattern {sum += $2} END
 three_members quorate 127.0.1
 await quoratectl --endpoints=$SOURCE endpoint health
 start proxy quorate grpc-proxy start --endpoints=$SOURCE --namespace=/tenant
-start_api_server 6443 --etcd-servers=http://127.0.0.1:23790
+start_api_server 6443 --etcd-servers=http://127.0.0.1:23790 --etcd-compaction-interval=20s
 start_controllers 6443
 kube 6443 create deployment web --image=none --replicas=1
 await has_pods 6443 1

@@ -12,7 +12,7 @@ set a/b 1; set a/b; set; get; get a; get nope; -o extended get a/b; -o json get 
 -o extended ls a; mk h 1; mk h 2; -o x get h; mk --in-order q v; mkdir m; mkdir m; setdir m; setdir m2; -o json mkdir m3; updatedir m --ttl 100; \
 update h 2; update nope 2; rm h; rm m; rm --dir m; rm --dir q; -o json rm -r m2; -o json rmdir m3; set k v; rmdir k; ls -p --sort -r; \
 ls -recursive -sort /q; set k v; ls k; set k --swap-with-value zz w; set k --swap-with-value v w; set --swap-with-index 1 k x; \
-rm --with-value zz k; rm --with-value w k; set -- neg -1; get -q neg; watch --after-index 3 -r /; watch --after-index 4 a/b; \
+rm --with-value zz k; rm --with-value w k; set -- neg -x; set neg -1; get -q neg; watch --after-index 3 -r /; watch --after-index 4 a/b; \
 -o extended watch --after-index 3 -r /q; exec-watch a; member remove zz; member add x; member update a; bogus; --no-sync get neg";
 
 fn run(binary: &std::path::Path, member: &Member, command: &str) -> (Option<i32>, String, String) {

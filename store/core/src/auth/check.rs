@@ -1,6 +1,7 @@
 //! Permission checks. A request is checked when it arrives and again when it is applied, because users and roles may
 //! have changed in between.
 
+use bytes::Bytes;
 use quorate_api::Error;
 use quorate_api::etcdserverpb::{self as pb, alarm_request::AlarmAction, request_op::Request as Op};
 
@@ -84,6 +85,16 @@ impl KeyAccess<'_> {
 }
 
 impl Auth {
+    /// A copy in which only the root role has access to the keys from `limit` on.
+    pub fn reserving(&self, limit: &Bytes) -> Auth {
+        let mut auth = self.clone();
+        auth.users
+            .values_mut()
+            .flat_map(|user| [&mut user.read, &mut user.write])
+            .for_each(|ranges| ranges.truncate(limit));
+        auth
+    }
+
     /// A caller's key permissions. To access keys, it must have authenticated after the last change to users and roles.
     fn key_access(&self, caller: &Caller) -> KeyAccess<'_> {
         if !self.enabled || caller.is_member() {

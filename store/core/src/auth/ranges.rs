@@ -44,6 +44,14 @@ impl<'a> FromIterator<&'a Permission> for Ranges {
 }
 
 impl Ranges {
+    /// Removes the keys from `limit` on.
+    pub(super) fn truncate(&mut self, limit: &Bytes) {
+        self.0.retain(|(start, _)| start < limit);
+        if let Some((_, end)) = self.0.last_mut().filter(|(_, end)| is_beyond(end.as_ref(), Some(limit))) {
+            *end = Some(limit.clone());
+        }
+    }
+
     /// Whether a request may use all keys of `key` and `range_end`. If the range is empty, only `key` is checked.
     pub fn cover(&self, key: &[u8], range_end: &[u8]) -> bool {
         let after = self.0.partition_point(|(start, _)| &start[..] <= key);

@@ -8,11 +8,11 @@ use futures::{StreamExt, TryStreamExt};
 use quorate_api::Error as ApiError;
 use quorate_api::etcdserverpb as pb;
 use quorate_bolt::Progress;
-use quorate_v2::{Backend, Code, Method, Node, Path, Write, json, layout};
+use quorate_v2::{Backend, Code, Method, Node, Path, Write, json};
 
 use super::snapshot::{SERVER, server_program};
 use super::{Context, connect, write};
-use crate::client::{Client, Options, prefix_end, tls};
+use crate::client::{Client, Options, tls};
 use crate::flags::{Flag, Kind, flag};
 use crate::{Error, go, settings, v2};
 
@@ -74,6 +74,10 @@ async fn listed(context: &Context) -> Result<Vec<Node>, Error> {
     let files = settings::tls_files(parsed.text(&FROM_CERT), parsed.text(&FROM_KEY), parsed.text(&FROM_CACERT))?;
     options.tls = Some(files).filter(|files| *files != tls::Options::default());
     let source = v2::client::Client::new(options, parsed.text(&FROM_USER), LISTING_TIMEOUT)?;
+    let auth = source.send(http::Method::GET, "/v2/auth/enable", None).await.map_err(failed)?;
+    if serde_json::from_slice::<serde_json::Value>(auth.body()).is_ok_and(|auth| auth["enabled"] == true) {
+        eprintln!("{}", quorate_v2::AUTH_NOT_IMPORTED);
+    }
     let (form, mut nodes) = ([("recursive", "true".into()), ("quorum", "true".into())], Vec::new());
     for path in ["/"].into_iter().chain(parsed.text(&HIDDEN).split(',').filter(|path| !path.is_empty())) {
         let (listing, _) = source.keys(http::Method::GET, path.as_bytes(), &form).await.map_err(failed)?;
@@ -107,17 +111,12 @@ pub(crate) async fn run(context: &Context) -> Result<(), Error> {
     let timeout = context.settings.command_timeout;
     let target =
         Target { client: connect(&context.settings.client, tokio::time::Instant::now() + timeout).await?, timeout };
-    let existing = pb::RangeRequest {
-        key: layout::PREFIX.into(),
-        range_end: prefix_end(layout::PREFIX),
-        count_only: true,
-        ..Default::default()
-    };
-    if target.client.kv().range(existing).await?.get_ref().count > 0 && !context.parsed.bool(&MERGE) {
+    if !context.parsed.bool(&MERGE) && !quorate_v2::is_empty(&target).await.map_err(failed)? {
         return Err(failed("the cluster already has v2 data; pass --merge to add to it"));
     }
-    let copied =
-        copy(&target, &nodes).await.map_err(|error| failed(format!("{error}; run the command again with --merge")))?;
+    let copied = copy(&target, &nodes).await.map_err(|error| {
+        failed(format!("{error}; the import is incomplete. Remove the cause, and run the command again with --merge"))
+    })?;
     let dirs = copied.iter().filter(|node| node.is_dir()).count();
     let (keys, expired) = (copied.len() - dirs, nodes.len() - copied.len());
     Ok(write(format!("Imported {keys} keys and {dirs} directories; {expired} had expired\n").as_bytes())?)
@@ -157,11 +156,12 @@ async fn copy_node<'n>(target: &Target, node: &'n Node) -> Result<&'n Node, quor
     let value = node.value.clone().unwrap_or_default();
     let set =
         Write { value, dir: node.is_dir(), expires_ns: node.expires_ns, ..Write::new(Method::Put, node.path.clone()) };
-    match quorate_v2::write(target, &set).await {
+    let written = match quorate_v2::write(target, &set).await {
         Err(error) if error.code == Code::NotFile && node.is_dir() => {
-            quorate_v2::write(target, &Write { prev_exist: Some(true), ..set }).await?
+            quorate_v2::write(target, &Write { prev_exist: Some(true), ..set }).await
         }
-        written => written?,
+        written => written,
     };
+    written.map_err(|error| quorate_v2::Error { cause: format!("writing {}: {}", node.path, error.cause), ..error })?;
     Ok(node)
 }

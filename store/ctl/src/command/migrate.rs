@@ -47,6 +47,8 @@ pub async fn check(context: &Context) -> Result<(), Error> {
     let v2 = match timeout(context.settings.command_timeout, http::get(&context.settings.client, "/v2/keys/")).await {
         Ok(Ok(root)) if root.contains("\"nodes\"") => V2::Keys,
         Ok(Ok(_)) => V2::Empty,
+        // With v2 authentication, the store at least has users. A listing may also fail for its size.
+        Ok(Err(error)) if ["401", "500"].iter().any(|status| error.to_string().starts_with(status)) => V2::Keys,
         _ => V2::NotServed,
     };
     let examined = Examined {

@@ -187,7 +187,7 @@ impl Examined {
     fn v2(&self) -> &'static str {
         match self.v2 {
             V2::Keys => "has keys",
-            V2::Empty => "empty",
+            V2::Empty => "no visible keys; etcd does not list hidden ones, but swapping the binary checks them",
             V2::NotServed if self.minor() >= Some(6) => "none",
             V2::NotServed => "unknown, because the v2 API is disabled; swapping the binary checks it",
         }

@@ -91,7 +91,13 @@ pub(super) async fn run(name: &str, client: &Client, parsed: &Parsed) -> Result<
 }
 
 /// The next change of a key. As in etcdctl, changes of directories are skipped.
-async fn next_change(client: &Client, key: &[u8], parsed: &Parsed, after: &mut i64) -> Result<Keys, Error> {
+async fn next_change(
+    client: &Client,
+    key: &[u8],
+    parsed: &Parsed,
+    after: &mut i64,
+    names_dirs: bool,
+) -> Result<Keys, Error> {
     loop {
         let keys = client.wait(key, parsed.bool(&RECURSIVE), *after).await?;
         let node = keys.0.node.clone().unwrap_or_default();
@@ -99,13 +105,16 @@ async fn next_change(client: &Client, key: &[u8], parsed: &Parsed, after: &mut i
         if !node.dir {
             return Ok(keys);
         }
+        if names_dirs {
+            eprintln!("Ignored dir {} change", node.key);
+        }
     }
 }
 
 async fn watch(client: &Client, key: &[u8], parsed: &Parsed) -> Result<(), Error> {
     let mut after = parsed.int(&AFTER_INDEX);
     loop {
-        let keys = next_change(client, key, parsed, &mut after).await?;
+        let keys = next_change(client, key, parsed, &mut after, false).await?;
         let node = keys.0.node.as_ref().filter(|_| parsed.bool(&RECURSIVE));
         let heading = node.map_or(String::new(), |node| format!("[{}] {}\n", keys.0.action, node.key));
         say(heading + &print::response(&keys, parsed.text(&OUTPUT)))?;
@@ -122,7 +131,7 @@ async fn exec_watch(client: &Client, parsed: &Parsed) -> Result<(), Error> {
     };
     let mut after = parsed.int(&AFTER_INDEX);
     loop {
-        let (response, _) = next_change(client, key, parsed, &mut after).await?;
+        let (response, _) = next_change(client, key, parsed, &mut after, true).await?;
         let node = response.node.unwrap_or_default();
         let mut command = tokio::process::Command::new(OsStr::from_bytes(program));
         command.args(arguments.iter().map(|argument| OsStr::from_bytes(argument))).stdin(std::process::Stdio::null());

@@ -138,7 +138,7 @@ pub fn is_selected(environment: &Environment) -> bool {
 /// Rewrites Go's `-name` as `--name`, and finds the command. Returns its name, and the other arguments.
 fn split(args: &[Bytes]) -> (Option<String>, Vec<Bytes>) {
     let all = || GLOBAL.iter().chain(COMMANDS.iter().flat_map(|command| command.3));
-    let (mut name, mut rest, mut args) = (None, Vec::new(), args.iter());
+    let (mut name, mut rest, mut positional, mut args) = (None, Vec::new(), Vec::new(), args.iter());
     while let Some(arg) = args.next() {
         let word = text(arg);
         let (given, value) = word.split_once('=').map_or((&*word, None), |(given, value)| (given, Some(value)));
@@ -146,7 +146,7 @@ fn split(args: &[Bytes]) -> (Option<String>, Vec<Bytes>) {
         match all().find(|flag| {
             given.starts_with('-') && (flag.name == bare || flag.short.is_some_and(|short| bare.chars().eq([short])))
         }) {
-            _ if word == "--" => rest.extend([arg].into_iter().chain(args.by_ref()).cloned()),
+            _ if word == "--" => positional.extend(args.by_ref().cloned()),
             Some(flag) => {
                 rest.push(
                     format!("--{}{}", flag.name, value.map_or(String::new(), |value| format!("={value}"))).into(),
@@ -156,10 +156,14 @@ fn split(args: &[Bytes]) -> (Option<String>, Vec<Bytes>) {
                 }
             }
             None if name.is_none() && !word.starts_with('-') => name = Some(word),
-            None => rest.push(arg.clone()),
+            // A negative number is a value.
+            None if word.starts_with('-') && !bare.starts_with(|first: char| first.is_ascii_digit()) && word != "-" => {
+                rest.push(arg.clone())
+            }
+            None => positional.push(arg.clone()),
         }
     }
-    (name, rest)
+    (name, rest.into_iter().chain(["--".into()]).chain(positional).collect())
 }
 
 fn overview() -> String {

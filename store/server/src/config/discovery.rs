@@ -112,7 +112,7 @@ pub(super) fn founding(values: &Values) -> Result<Option<BootstrapMode>, Error> 
         let (service_suffix, token) = (values.text("discovery-srv-name"), values.text("initial-cluster-token"));
         return Ok(Some(BootstrapMode::Dns(DnsCluster { domain, service_suffix, token, exists })));
     }
-    if has_url {
+    if has_url && !exists {
         return discovery_url(values).map(|url| Some(BootstrapMode::Url(url)));
     }
     // As in etcd, a member that joins an existing cluster does not use the discovery cluster.

@@ -88,7 +88,7 @@ pub const FLAGS: &[Flag] = &[
         "proxy-read-timeout",
         MILLIS,
         "0",
-        "Milliseconds that the proxy waits for a member's response headers; 0 for no limit.",
+        "Milliseconds that the proxy waits for a member's response headers; 0 means 15 s for the v2 API, and no limit otherwise.",
     ),
     etcd("proxy-refresh-interval", MILLIS, "30000", "Milliseconds between the proxy's queries for the members' URLs."),
     inert("proxy-write-timeout", MILLIS, "5000", "the proxy reads a whole request before it forwards it"),

@@ -262,7 +262,9 @@ pub fn peer_tls(
     let (allowed_common_names, allowed_hostnames) =
         allowed_names(values, "peer-cert-allowed-cn", "peer-cert-allowed-hostname")?;
     let urls = values.urls("listen-peer-urls");
-    let Some(secure) = urls.iter().find(|url| url.is_tls()) else {
+    // A proxy listens for no peers, but connects to members with these files.
+    let is_for_proxy = values.text("proxy") != "off" && values.is_given("peer-cert-file");
+    let Some(secure) = urls.iter().find(|url| url.is_tls() || is_for_proxy) else {
         return ignore_tls_flags(values, "peer", &PEER_FLAGS, &urls, warnings).map(|()| None);
     };
     let server = pair(values, "peer-cert-file", "peer-key-file")?;

@@ -443,7 +443,7 @@ fn build(
         witness: CompactionHashes::new(serve_from),
         compacted_views: tokio::sync::broadcast::Sender::new(crate::state::store::COMPACTED_VIEWS_MAX),
         lessor: Lessor::new(leases, timers.election),
-        access: Access::new(&config.access, machine.auth().clone(), serve_from)?,
+        access: Access::new(&config.access, machine.auth().clone(), serve_from)?.reserving_v2_keys(config.enable_v2),
         standby: Standby::new(source, &machine),
         peers: peers.clone(),
         counter: AtomicU64::new(0),

@@ -132,11 +132,15 @@ impl<T> Current<T> {
         self.lock().clone()
     }
 
-    /// The connection. `open` runs only if there is none, and not concurrently.
+    /// The connection. `open` runs only if there is none, and not concurrently. `opened` is called with its result.
     ///
     /// # Errors
     /// The error of `open`.
-    pub async fn get_or_open<E>(&self, open: impl Future<Output = Result<T, E>>) -> Result<Arc<T>, E> {
+    pub async fn get_or_open<E>(
+        &self,
+        open: impl Future<Output = Result<T, E>>,
+        opened: impl FnOnce(&Arc<T>),
+    ) -> Result<Arc<T>, E> {
         if let Some(connection) = self.get() {
             return Ok(connection);
         }
@@ -145,6 +149,7 @@ impl<T> Current<T> {
             return Ok(connection);
         }
         let connection = Arc::new(open.await?);
+        opened(&connection);
         Ok(self.lock().insert(connection).clone())
     }
 

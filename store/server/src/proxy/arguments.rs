@@ -1,5 +1,6 @@
 //! The flags of `gateway start` and `grpc-proxy start`, which are etcd's.
 
+use std::net::SocketAddr;
 use std::path::PathBuf;
 use std::time::Duration;
 
@@ -32,9 +33,40 @@ pub(super) enum Start<T: Args> {
 /// Go's flags also accept `--flag=true` and `--flag=false`.
 fn accept_go_booleans(flag: clap::Arg) -> clap::Arg {
     match flag.get_action() {
-        ArgAction::SetTrue => flag.num_args(0..=1).require_equals(true).value_name("BOOL"),
+        ArgAction::SetTrue => flag
+            .num_args(0..=1)
+            .require_equals(true)
+            .value_name("BOOL")
+            .value_parser(clap::builder::BoolishValueParser::new()),
         _ => flag,
     }
+}
+
+/// Rewrites what etcd's flags accept and clap does not: a flag before `start`, an empty value for the default, and a URL without a host.
+pub(super) fn normalize(arguments: impl Iterator<Item = String>) -> Vec<String> {
+    let is_unset = |argument: &String| {
+        argument.starts_with("--")
+            && argument.find('=') == Some(argument.len() - 1)
+            && !["--advertise-client-url=", "--endpoints="].contains(&argument.as_str())
+    };
+    let mut arguments: Vec<String> = arguments
+        .filter(|argument| !is_unset(argument))
+        .map(|argument| argument.replace("://:", "://0.0.0.0:"))
+        .collect();
+    if let Some(start) = arguments.iter().position(|argument| argument == "start").filter(|start| *start > 1) {
+        arguments[1..=start].rotate_right(1);
+    }
+    arguments
+}
+
+/// A limit for which 0 means none.
+fn limit(text: &str) -> Result<u32, std::num::ParseIntError> {
+    text.parse().map(|limit| if limit == 0 { u32::MAX } else { limit })
+}
+
+/// A size for which 0 means the default of etcd's client.
+fn size<const DEFAULT: usize>(text: &str) -> Result<usize, std::num::ParseIntError> {
+    text.parse().map(|bytes| if bytes == 0 { DEFAULT } else { bytes })
 }
 
 fn duration(text: &str) -> Result<Duration, String> {
@@ -99,13 +131,13 @@ pub(super) struct GrpcProxy {
     #[arg(long, default_value = "default.proxy")]
     pub data_dir: PathBuf,
     /// The largest request that is forwarded, in bytes.
-    #[arg(long, default_value_t = 3 << 19)]
+    #[arg(long, default_value_t = 3 << 19, value_parser = size::<{ 2 << 20 }>)]
     pub max_send_bytes: usize,
     /// The largest response that the proxy decodes, in bytes.
-    #[arg(long, default_value_t = i32::MAX as usize)]
+    #[arg(long, default_value_t = i32::MAX as usize, value_parser = size::<{ i32::MAX as usize }>)]
     pub max_recv_bytes: usize,
     /// The most streams on a client's connection.
-    #[arg(long, default_value_t = u32::MAX)]
+    #[arg(long, default_value_t = u32::MAX, value_parser = limit)]
     pub max_concurrent_streams: u32,
     /// How long a client may be idle before it is pinged; 0 for never.
     #[arg(long, default_value = "2h", value_parser = duration)]
@@ -178,6 +210,11 @@ pub(super) struct GrpcProxy {
     pub enable_pprof: bool,
 }
 
+/// Empty if the name does not resolve now.
+async fn addresses(host_port: (&str, u16)) -> Vec<SocketAddr> {
+    tokio::net::lookup_host(host_port).await.into_iter().flatten().collect()
+}
+
 impl Addresses {
     pub fn listen_url(&self, scheme: &str) -> Result<Url, Error> {
         let host = if self.listen_addr.starts_with(':') { "0.0.0.0" } else { "" };
@@ -190,12 +227,24 @@ impl Addresses {
         if !self.discovery_srv.is_empty() {
             return self.discover().await;
         }
-        let parse = |text: &String| match RegistryEndpoint::parse(text, is_secure) {
-            Some(endpoint) if endpoint.to_string() == self.listen_addr => Err(Error::Loop(self.listen_addr.clone())),
-            Some(endpoint) => Ok(endpoint.into()),
-            None => Err(Error::Address { flag: "--endpoints", text: text.clone() }),
-        };
-        self.endpoints.iter().map(parse).collect()
+        let url = self.listen_url("http")?;
+        let own = addresses(url.host_port().unwrap_or_default()).await;
+        let mut targets = Vec::new();
+        for text in self.endpoints.iter().filter(|text| !text.is_empty()) {
+            let endpoint = RegistryEndpoint::parse(text, is_secure)
+                .ok_or_else(|| Error::Address { flag: "--endpoints", text: text.clone() })?;
+            let is_own = |address: &SocketAddr| {
+                own.iter().any(|own| {
+                    own == address
+                        || (own.port() == address.port() && own.ip().is_unspecified() && address.ip().is_loopback())
+                })
+            };
+            if addresses((&endpoint.host, endpoint.port)).await.iter().any(is_own) {
+                return Err(Error::Loop(self.listen_addr.clone()));
+            }
+            targets.push(endpoint.into());
+        }
+        if targets.is_empty() { Err(Error::Address { flag: "--endpoints", text: String::new() }) } else { Ok(targets) }
     }
 
     async fn discover(&self) -> Result<Vec<Target>, Error> {

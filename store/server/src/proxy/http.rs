@@ -6,7 +6,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use futures::future::BoxFuture;
-use futures::stream::{FuturesUnordered, StreamExt};
+use futures::stream::StreamExt;
 use http::header::{CONTENT_TYPE, HeaderName};
 use http::request::Parts;
 use http::{HeaderMap, HeaderValue, Method, Request, Response, StatusCode};
@@ -15,6 +15,7 @@ use hyper::body::Incoming;
 use prometheus::IntCounterVec;
 use quorate_v2::json;
 use serde::{Deserialize, Serialize};
+use tokio::time::timeout;
 use tonic::body::Body;
 
 use super::{Error, STOP_GRACE, server, until_signal};
@@ -36,7 +37,10 @@ const FILE: &str = "cluster";
 
 /// The most that etcd reads of a form.
 const BODY_BYTES_MAX: usize = 10 << 20;
-const QUERY_TIMEOUT: Duration = Duration::from_secs(5);
+/// etcd does not respond to Quorate's peer protocol, so each query of etcd takes this long.
+const QUERY_TIMEOUT: Duration = Duration::from_secs(2);
+/// A member sends the headers of a v2 response within its request timeout, even for a watch. One that does not is hung.
+const V2_RESPONSE_TIMEOUT: Duration = Duration::from_secs(15);
 /// The refresh interval while no member is known, and the shortest one.
 const RETRY_INTERVAL: Duration = Duration::from_millis(250);
 
@@ -153,16 +157,13 @@ impl Members {
     }
 
     async fn refresh(&mut self, endpoints: &Endpoints, tls: Option<&Plane>, dialer: &Dialer) {
-        let queries = self.peer_urls.iter().map(|url| tokio::time::timeout(QUERY_TIMEOUT, query(url, tls, dialer)));
-        let mut responses =
-            queries.collect::<FuturesUnordered<_>>().filter_map(|members| std::future::ready(members.ok().flatten()));
-        let Some(members) = responses.next().await else {
+        let responses = futures::stream::iter(&self.peer_urls).filter_map(|url| query(url, tls, dialer));
+        let Some(members) = Box::pin(responses).next().await else {
             if crate::sys::rate_limit::allows_client("", "no members") {
                 tracing::warn!(peer_urls = self.peer_urls.join(","), "no member responds; retrying");
             }
             return;
         };
-        drop(responses);
         let client_urls: Vec<&str> =
             members.iter().flat_map(|member| &member.client_urls).map(String::as_str).collect();
         if endpoints.update(client_urls.iter().filter_map(|url| RegistryEndpoint::from_url(url)).collect()) {
@@ -188,20 +189,24 @@ struct Member {
 
 /// Asks a member of Quorate, or else of etcd.
 async fn query(url: &str, tls: Option<&Plane>, dialer: &Dialer) -> Option<Vec<Member>> {
-    if let Ok(configuration) = peer::discover(tls, None, url).await {
-        let members = configuration.members.into_iter();
+    if let Ok(Ok(configuration)) = timeout(QUERY_TIMEOUT, peer::discover(tls, None, url)).await {
+        // A learner rejects v2 requests.
+        let members = configuration.members.into_iter().filter(|member| !member.learner);
         return Some(
             members.map(|member| Member { peer_urls: member.peer_urls, client_urls: member.client_urls }).collect(),
         );
     }
-    serde_json::from_str(&dialer.get(&RegistryEndpoint::from_url(url)?, "/members").await.ok()?).ok()
+    serde_json::from_str(
+        &timeout(QUERY_TIMEOUT, dialer.get(&RegistryEndpoint::from_url(url)?, "/members")).await.ok()?.ok()?,
+    )
+    .ok()
 }
 
 struct Proxy {
     endpoints: Endpoints,
     client: HttpClient,
     is_read_only: bool,
-    response_timeout: Duration,
+    response_timeout: Option<Duration>,
     metrics: ProxyMetrics,
     handled: IntCounterVec,
     dropped: IntCounterVec,
@@ -237,6 +242,9 @@ impl Handler for Proxy {
             };
             match parts.uri.path() {
                 "/metrics" => return self.metrics.page(),
+                "/v2/config/local/proxy" if parts.method != Method::GET => {
+                    return respond(StatusCode::METHOD_NOT_ALLOWED, Vec::new());
+                }
                 "/v2/config/local/proxy" => {
                     let endpoints: Vec<String> = self.endpoints.all().iter().map(RegistryEndpoint::url).collect();
                     return respond(StatusCode::OK, json::line(&serde_json::json!({ "endpoints": endpoints })));
@@ -274,11 +282,13 @@ impl Proxy {
             return Err(fail(StatusCode::SERVICE_UNAVAILABLE, "zero endpoints currently available".to_owned()));
         }
         let (is_read, body) = (matches!(parts.method, Method::GET | Method::HEAD), &body);
+        let default = if parts.uri.path().starts_with("/v2/") { V2_RESPONSE_TIMEOUT } else { Duration::MAX };
+        let limit = self.response_timeout.unwrap_or(default);
         let attempt = |endpoint: RegistryEndpoint| async move {
             let mut request = Request::new(Full::new(body.clone()));
             (*request.method_mut(), *request.headers_mut()) = (parts.method.clone(), parts.headers.clone());
             *request.uri_mut() = parts.uri.path_and_query().cloned().map(Into::into).unwrap_or_default();
-            let lost = match tokio::time::timeout(self.response_timeout, self.client.send(&endpoint, request)).await {
+            let lost = match timeout(limit, self.client.send(&endpoint, request)).await {
                 Ok(Ok(response)) => return Ok(Ok(response)),
                 Ok(Err(error @ http_client::Error::Connect(_))) => return Err(error.to_string()),
                 Ok(Err(error)) => error.to_string(),

@@ -68,7 +68,7 @@ impl Error {
 
 /// Runs one of [`COMMANDS`] until a signal. `arguments` start with its name.
 pub fn command(arguments: impl Iterator<Item = String>) -> ExitCode {
-    let command = Command::parse_from(std::iter::once("quorate".to_owned()).chain(arguments));
+    let command = Command::parse_from(std::iter::once("quorate".to_owned()).chain(arguments::normalize(arguments)));
     let is_debug = matches!(&command, Command::GrpcProxy(Start::Start(arguments)) if arguments.debug);
     let level = if is_debug { LogLevel::Debug } else { LogLevel::Info };
     let Ok(log) =

@@ -9,7 +9,7 @@ use quorate_bolt::Progress;
 use quorate_core::command::{self, Command, Request};
 use quorate_core::log::{Entry, EntryKind};
 use quorate_core::membership::Proposed;
-use quorate_core::wal_format::{Salvaged, SegmentName, salvage};
+use quorate_core::wal_format::{Salvaged, SegmentName, salvage, segment_identity};
 use serde_json::{Value, json};
 
 use super::{Error, Format, Output, text};
@@ -85,7 +85,11 @@ pub(super) fn run(arguments: &Arguments, output: &mut Output) -> Result<(), Erro
         {
             output.corrupt(format!("segments are missing between {previous} and {name}"))?;
         }
-        match std::fs::read(dir.join(name.to_string())) {
+        let file = std::fs::read(dir.join(name.to_string()));
+        if file.as_ref().is_ok_and(|file| segment_identity(file).is_none()) {
+            output.corrupt(format!("{name} does not start with the header of a WAL segment of Quorate"))?;
+        }
+        match file {
             Ok(file) => salvage(&file.into(), |part| {
                 is_empty = false;
                 print(arguments, name, part, output)
@@ -114,9 +118,10 @@ fn print(arguments: &Arguments, segment: SegmentName, part: Salvaged, output: &m
         {
             let printed = match kind {
                 EntryKind::Membership if !is_wanted(Type::ConfigChange) => return Ok(()),
-                EntryKind::Membership => Proposed::decode(data)
-                    .map(|proposed| line(term, index, "conf", json!({ "change": format!("{:x?}", proposed.change) })))
-                    .map_err(|error| error.to_string()),
+                EntryKind::Membership => quorate_core::replica::change_payload(&data)
+                    .map_err(|error| error.to_string())
+                    .and_then(|payload| Proposed::decode(payload).map_err(|error| error.to_string()))
+                    .map(|proposed| line(term, index, "conf", json!({ "change": format!("{:x?}", proposed.change) }))),
                 EntryKind::Normal if data.is_empty() && arguments.raw => return line(term, index, "norm", json!({})),
                 EntryKind::Normal => command::decode(data).map_err(|error| error.to_string()).map(|commands| {
                     let shown = commands

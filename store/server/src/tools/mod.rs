@@ -113,13 +113,27 @@ pub fn command(arguments: impl Iterator<Item = String>) -> ExitCode {
         Err(Error::Write(error)) if error.kind() == io::ErrorKind::BrokenPipe => ExitCode::SUCCESS,
         Err(error) => {
             eprintln!("Error: {error}");
-            ExitCode::FAILURE
+            if matches!(error, Error::Open(_) | Error::Rows(_)) { ExitCode::from(CORRUPT) } else { ExitCode::FAILURE }
         }
     }
 }
 
 fn export_v2(data: &std::path::Path, wal: Option<&std::path::Path>, output: &mut Output) -> Result<(), Error> {
-    for node in conversion::v2_nodes(data, wal)? {
+    let store = conversion::v2_store(data, wal)?;
+    if store.has_authentication() {
+        eprintln!("{}", quorate_v2::AUTH_NOT_IMPORTED);
+    }
+    for node in store.user_nodes() {
+        if [node.path.as_bytes(), node.value.as_deref().unwrap_or_default()]
+            .map(str::from_utf8)
+            .iter()
+            .any(Result::is_err)
+        {
+            eprintln!(
+                "Warning: \"{}\" has bytes that are not UTF-8. They become U+FFFD, as in etcd's responses and snapshots.",
+                node.path.as_bytes().escape_ascii()
+            );
+        }
         // Without the remaining TTL, the output does not depend on the time.
         output.out.write_all(&quorate_v2::json::line(&quorate_v2::json::Node {
             ttl: 0,

@@ -133,7 +133,13 @@ async fn a_namespace_confines_keys_watches_leases_and_locks_with_progress_and_fr
     let proxy = Proxy::start(
         "grpc-proxy",
         &members,
-        &["--namespace=ns/", "--max-send-bytes=100000", "--insecure-discovery=false"],
+        &[
+            "--namespace=ns/",
+            "--max-send-bytes=100000",
+            "--insecure-discovery=0",
+            "--cert=",
+            "--max-concurrent-streams=0",
+        ],
     );
     let all = || pb::RangeRequest { key: "\0".into(), range_end: "\0".into(), keys_only: true, ..Default::default() };
     let mut watch = proxy
@@ -187,6 +193,29 @@ async fn a_namespace_confines_keys_watches_leases_and_locks_with_progress_and_fr
 }
 
 #[tokio::test]
+async fn a_client_learns_only_the_proxies_of_its_namespace() {
+    let dir = tempfile::tempdir().unwrap();
+    let members = cluster(dir.path(), 1).await;
+    let create = pb::WatchCreateRequest { key: "a/".into(), range_end: "b0".into(), ..Default::default() };
+    let request = tokio_stream::once(pb::WatchRequest { request_union: Some(RequestUnion::CreateRequest(create)) });
+    let mut events =
+        pb::watch_client::WatchClient::new(members[0].channel()).watch(request).await.unwrap().into_inner();
+    assert!(events.message().await.unwrap().unwrap().created);
+    let mut proxies = Vec::new();
+    for name in ["a", "b"] {
+        let (namespace, url) = (format!("--namespace={name}/"), format!("--advertise-client-url={name}:1"));
+        let flags = [&namespace, &url, "--resolver-prefix=proxies", "--resolver-ttl=600"];
+        proxies.push(Proxy::start("grpc-proxy", &members, &flags));
+        let registered = tokio::time::timeout(TIMEOUT, events.message()).await.unwrap().unwrap().unwrap();
+        assert_eq!(registered.events[0].kv.as_ref().unwrap().key, format!("{name}/proxies/{name}:1"));
+    }
+
+    let mut cluster = pb::cluster_client::ClusterClient::new(proxies[0].channel.clone());
+    let listed = cluster.member_list(pb::MemberListRequest::default()).await.unwrap().into_inner().members;
+    assert_eq!(listed.iter().flat_map(|member| &member.client_ur_ls).collect::<Vec<_>>(), ["a:1"]);
+}
+
+#[tokio::test]
 async fn the_cache_follows_writes_at_the_members_and_renewals_are_coalesced() {
     let dir = tempfile::tempdir().unwrap();
     let members = cluster(dir.path(), 1).await;
@@ -234,4 +263,65 @@ async fn neither_the_cache_nor_a_shared_watch_serves_a_client_without_permission
     let denied = proxy.watch("", create()).await.created;
     assert!(denied.canceled && denied.cancel_reason.contains("user name is empty"), "{denied:?}");
     assert_eq!(http(proxy.port, "GET /health", &[], "").status, 200);
+}
+
+#[tokio::test]
+async fn a_call_that_waits_on_a_hung_member_ends_with_a_status_that_clients_retry() {
+    use quorate_api::v3electionpb::election_client::ElectionClient;
+    use quorate_api::v3electionpb::{CampaignRequest, LeaderRequest};
+    let dir = tempfile::tempdir().unwrap();
+    let members = cluster(dir.path(), 1).await;
+    let proxy = Proxy::start("grpc-proxy", &members, &[]);
+    let mut elections = ElectionClient::new(proxy.channel.clone());
+    let lease =
+        members[0].lease().lease_grant(pb::LeaseGrantRequest { ttl: 600, id: 0 }).await.unwrap().into_inner().id;
+    elections.campaign(CampaignRequest { name: "e".into(), lease, value: "v".into() }).await.unwrap();
+    let mut observed = elections.observe(LeaderRequest { name: "e".into() }).await.unwrap().into_inner();
+    observed.message().await.unwrap();
+
+    members[0].pause();
+
+    let (observed, leader) = tokio::join!(observed.message(), elections.leader(LeaderRequest { name: "e".into() }));
+    for status in [observed.unwrap_err(), leader.unwrap_err()] {
+        assert_eq!(
+            (status.code(), status.message()),
+            (tonic::Code::Unavailable, "the member behind the proxy does not respond, or has no leader")
+        );
+    }
+}
+
+#[tokio::test]
+async fn more_different_watches_than_a_member_allows_streams_are_served() {
+    let dir = tempfile::tempdir().unwrap();
+    let mut members = [Member::static_cluster(dir.path(), 1).remove(0).with_flag("--max-concurrent-streams=100")];
+    members[0].start();
+    let (proxy, mut watches) = (Proxy::start("grpc-proxy", &members, &[]), Vec::new());
+    proxy.put("first", "v").await;
+    for number in 0..120 {
+        watches.push(
+            proxy.watch("", pb::WatchCreateRequest { key: number.to_string().into(), ..Default::default() }).await,
+        );
+    }
+
+    let revision = proxy.put("119", "v").await;
+
+    assert_eq!(watches[119].revisions_until(revision).await, [revision]);
+}
+
+#[tokio::test]
+async fn the_http_proxy_finds_the_members_of_etcd() {
+    let dir = tempfile::tempdir().unwrap();
+    let mut etcd = Member::static_cluster(dir.path(), 1).remove(0);
+    etcd.start_etcd(&[]);
+    etcd.put("key", "v").await;
+    let mut proxy = Member::with_flags(
+        dir.path(),
+        "proxy",
+        &["--proxy=on".to_owned(), format!("--initial-cluster=m1={}", etcd.peer_url())],
+    );
+
+    proxy.start();
+    proxy.listens().await;
+
+    assert!(http(proxy.client, "POST /v3/kv/range", &[], r#"{"key":"a2V5"}"#).text().contains(r#""value":"dg==""#));
 }

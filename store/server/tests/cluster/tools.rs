@@ -52,6 +52,8 @@ async fn dumps_change_nothing_and_continue_after_corrupt_data() {
     };
     let logged = || keys(dump(&member, "dump-logs -entry-type IRRPut DIR"), "/data/put/key");
 
+    assert_eq!(keys(dump(&member, "dump-logs --entry-type ConfigChange DIR"), "/type"), (0, "conf".to_owned()));
+    assert_eq!(dump(&member, "dump-logs --raw DIR").0, 0);
     assert_eq!(logged(), (0, r"v3 x\n y z".to_owned()));
     assert_eq!(keys(dump(&member, "dump-db scan-keys DIR 4"), "/key"), (0, "y z".to_owned()));
     assert_eq!(

@@ -10,7 +10,7 @@ use quorate_testkit::{Member, binary, http};
 use serde_json::Value;
 
 use crate::formats::unpack;
-use crate::users::add_users;
+use crate::users::{add_users, log_in, with};
 
 pub async fn cluster(dir: &Path, count: usize) -> Vec<Member> {
     let enable = |member: Member| {
@@ -58,20 +58,21 @@ async fn v3_clients_neither_see_nor_delete_v2_keys_but_a_snapshot_and_a_standby_
         pb::WatchCreateRequest { key: "\0".into(), range_end: "\0".into(), start_revision: 3, ..Default::default() };
     let request = tokio_stream::once(pb::WatchRequest { request_union: Some(RequestUnion::CreateRequest(create)) });
     let mut events = pb::watch_client::WatchClient::new(source.channel()).watch(request).await.unwrap().into_inner();
-    call(&source, "PUT", "/dir/seeded?value=1");
     let flags = [format!("--standby-source=http://127.0.0.1:{}", source.client), "--enable-v2".to_owned()];
     let mut standby = Member::with_flags(dir.path(), "standby", &flags);
     standby.start();
     crate::standby::following(&standby).await;
+    assert_eq!(call_as(&standby, &[], "PUT", "/lock?prevExist=false").0, 500, "the source might be etcd");
+    call(&source, "PUT", "/dir/first?value=1");
 
     assert_eq!(ctl(&source, &["get", "", "--from-key", "--keys-only"]), "v3\n\n");
     assert_eq!(ctl(&source, &["del", "", "--from-key"]), "1\n");
     assert!(events.message().await.unwrap().unwrap().created);
     assert_eq!(events.message().await.unwrap().unwrap().events[0].kv.as_ref().unwrap().key, "v3");
 
-    call(&source, "PUT", "/dir/followed?value=2");
+    standby.put("forwarded", "v").await;
     call(&standby, "PUT", "/dir/forwarded?value=3&ttl=1000");
-    let expected = ["/dir/followed", "/dir/forwarded", "/dir/seeded"];
+    let expected = ["/dir/first", "/dir/forwarded"];
     assert_eq!(keys(&call(&standby, "GET", "/dir?quorum=true")), expected);
 
     let mut copy =
@@ -170,6 +171,28 @@ async fn a_listing_spans_pages_and_skips_hidden_nodes_and_the_contents_of_subdir
 }
 
 #[tokio::test]
+async fn a_directory_above_the_memory_budget_neither_blocks_the_listing_of_its_parent_nor_its_watchers() {
+    let dir = tempfile::tempdir().unwrap();
+    let flags = ["--enable-v2".to_owned(), format!("--memory-budget-bytes={}", 16 << 20)];
+    let mut member = Member::with_flags(dir.path(), "member", &flags);
+    member.start();
+    member.put("v3", "v").await;
+    let (headers, form) =
+        (["Content-Type: application/x-www-form-urlencoded"], format!("value={}", "v".repeat(100_000)));
+    for number in 0..200 {
+        assert_eq!(http(member.client, &format!("PUT /v2/keys/top/large/{number}"), &headers, &form).status, 201);
+    }
+    let small: Vec<String> = (10..60).map(|number| format!("/top/{number}")).collect();
+    small.iter().for_each(|path| _ = call(&member, "PUT", path));
+
+    assert_eq!(keys(&call(&member, "GET", "/")), ["/top"]);
+    assert_eq!(keys(&call(&member, "GET", "/top")).len(), small.len() + 1);
+    let deleted = call(&member, "DELETE", "/top/large?recursive=true");
+    let index = &deleted["node"]["modifiedIndex"];
+    assert_eq!(call(&member, "GET", &format!("/?wait=true&recursive=true&waitIndex={index}")), deleted);
+}
+
+#[tokio::test]
 async fn basic_authentication_applies_the_roles_of_v3_users_to_v2_paths() {
     // `u:u`, `u:wrong` and `root:root`.
     const USER: &[&str] = &["Authorization: Basic dTp1"];
@@ -210,6 +233,21 @@ async fn basic_authentication_applies_the_roles_of_v3_users_to_v2_paths() {
     }
     assert_eq!(http(member.client, "DELETE /v2/members/1", USER, "").status, 401);
     assert_eq!(http(member.client, "DELETE /v2/members/1", ROOT, "").status, 404);
+    root("role grant-permission app readwrite v --from-key");
+    let (token, stored) = (log_in(&member, "u").await, || bytes::Bytes::from_static(quorate_v2::layout::PREFIX));
+    let range = |key| with(&token, pb::RangeRequest { key, range_end: "\0".into(), ..Default::default() });
+    assert_eq!(member.kv().range(range("v".into())).await.unwrap().into_inner().count, 1);
+    let mut unhidden = range("v".into());
+    unhidden.metadata_mut().insert(quorate_v2::layout::ALL_KEYS, "true".parse().unwrap());
+    let lock = with(&token, quorate_api::v3lockpb::LockRequest { name: stored(), lease: 0 });
+    for denied in [
+        member.kv().range(unhidden).await.unwrap_err(),
+        member.kv().range(range(stored())).await.unwrap_err(),
+        member.kv().put(with(&token, pb::PutRequest { key: stored(), ..Default::default() })).await.unwrap_err(),
+        quorate_api::v3lockpb::lock_client::LockClient::new(member.channel()).lock(lock).await.unwrap_err(),
+    ] {
+        assert_eq!(denied.message(), "etcdserver: permission denied");
+    }
     assert_eq!(anonymous.line(), "");
     assert!(permitted.line().contains("/app/key") && permitted.line().contains("create"));
     root("user revoke-role u app");
@@ -259,14 +297,20 @@ async fn members_bootstrap_at_a_discovery_url_and_a_surplus_one_stays_a_proxy() 
     surplus.start();
     surplus.listens().await;
     call(&surplus, "PUT", "/key?value=1");
+    call(&b, "GET", "/key?quorum=true");
     assert_eq!(surplus.terminate(), Some(0));
+
+    a.kill();
+    std::fs::remove_dir_all(a.data_dir()).unwrap();
+    a.start();
+    assert_eq!(a.until_exit().await, Some(1));
+    assert!(a.log().contains("has registered at this URL before"), "{}", a.log());
 
     drop(registry);
     surplus = surplus.with_flag("--proxy=readonly");
     surplus.start();
     surplus.listens().await;
     assert_eq!(http(surplus.client, "PUT /v2/keys/key", &[], "value=2").status, 501);
-    a.kill();
     for _ in 0..3 {
         assert_eq!(call(&surplus, "GET", "/key?wait=true&waitIndex=1")["node"]["value"], "1");
     }

@@ -21,6 +21,10 @@ pub(super) async fn run(v2: &V2) {
     let (store, client) = (&v2.store, Client::new(v2, None, &HeaderMap::new()));
     loop {
         store.wait_status(|status| status.is_leader()).await;
+        if store.closed().is_some() {
+            tokio::time::sleep(INTERVAL / 10).await;
+            continue;
+        }
         // A standby replicates the deletions of its source.
         let expired = if store.standby().is_ordinary() { expire_batch(v2, &client).await } else { Ok(0) };
         match expired {

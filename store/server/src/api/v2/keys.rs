@@ -2,6 +2,7 @@
 
 use std::hash::{BuildHasher, RandomState};
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 use std::time::Instant;
 
 use bytes::Bytes;
@@ -78,6 +79,11 @@ async fn execute(
     }
     let user = login::user(v2, parts, !matches!(method, Method::Get | Method::Head)).await?;
     let client = Client::new(v2, Some(user), &parts.headers);
+    if v2.store.standby().is_standby() && !has_replicated_data(v2, &client).await? {
+        return Err(Code::RaftInternal.because(
+            "this cluster is a standby, and has no v2 data of its source: use the source until the promotion",
+        ));
+    }
     // Like Go, ignore other bodies.
     let has_form = matches!(method, Method::Put | Method::Post)
         && media_type(parts).eq_ignore_ascii_case("application/x-www-form-urlencoded");
@@ -104,6 +110,15 @@ async fn execute(
     headers.insert("x-raft-index", status.committed.into());
     headers.insert("x-raft-term", status.term.into());
     Ok(response)
+}
+
+/// Whether a standby's source serves v2 data that the standby follows. etcd's v2 store is not replicated, and a standby that served an empty
+/// one would give a lock to a second client.
+async fn has_replicated_data(v2: &V2, client: &Client) -> Result<bool, Error> {
+    if !v2.has_replicated_data.load(Ordering::Relaxed) && quorate_v2::was_written(client).await? {
+        v2.has_replicated_data.store(true, Ordering::Relaxed);
+    }
+    Ok(v2.has_replicated_data.load(Ordering::Relaxed))
 }
 
 async fn write(v2: &V2, client: &Client, write: &Write) -> Result<Event, Error> {
@@ -158,7 +173,15 @@ fn events(client: Client, wait: Wait, responses: Streaming<pb::WatchResponse>) -
     futures::stream::unfold(start, move |(client, wait, mut responses, mut pending)| async move {
         loop {
             let Some(first) = pending.as_slice().first().map(revision) else {
-                pending = responses.message().await.ok()?.filter(|response| !response.canceled)?.events.into_iter();
+                let response = responses.message().await.ok()??;
+                if response.canceled {
+                    let (path, reason) = (wait.path.to_string(), response.cancel_reason);
+                    if response.compact_revision == 0 && crate::sys::rate_limit::allows_client("", "v2 wait canceled") {
+                        tracing::warn!(path, reason, "v2 wait canceled");
+                    }
+                    return None;
+                }
+                pending = response.events.into_iter();
                 continue;
             };
             let count = pending.as_slice().partition_point(|event| revision(event) == first);

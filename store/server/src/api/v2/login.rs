@@ -51,7 +51,9 @@ pub(super) async fn user(v2: &V2, parts: &Parts, writes: bool) -> Result<String,
         return Ok(String::new());
     }
     if !parts.headers.contains_key(AUTHORIZATION) {
-        let name = parts.extensions.get::<CommonName>().filter(|_| store.access().takes_names());
+        // The certificate of a proxy does not identify its clients.
+        let is_direct = !parts.headers.contains_key("x-forwarded-for");
+        let name = parts.extensions.get::<CommonName>().filter(|_| is_direct && store.access().takes_names());
         return Ok(name.map(|name| name.0.to_string()).unwrap_or_default());
     }
     let (name, password) = basic(parts).unwrap_or_default();

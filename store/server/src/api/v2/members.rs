@@ -30,7 +30,9 @@ fn describe(member: pb::Member) -> json::Member {
 }
 
 pub(super) fn machines(v2: &V2, parts: &Parts) -> Response<Json> {
-    let mut urls: Vec<String> = v2.store.members().into_iter().flat_map(|member| member.client_ur_ls).collect();
+    // A learner rejects v2 requests.
+    let voters = v2.store.members().into_iter().filter(|member| !member.is_learner);
+    let mut urls: Vec<String> = voters.flat_map(|member| member.client_ur_ls).collect();
     urls.sort();
     v2.reject_method(&parts.method, "GET,HEAD").unwrap_or_else(|| v2.respond(StatusCode::OK, TEXT, urls.join(", ")))
 }

@@ -10,6 +10,7 @@ mod members;
 mod stats;
 
 use std::sync::Arc;
+use std::sync::atomic::AtomicBool;
 
 use bytes::{Bytes, BytesMut};
 use http::header::{ALLOW, CONTENT_TYPE};
@@ -26,6 +27,9 @@ use crate::api::http::discard;
 use crate::state::store::Store;
 use crate::sys::memory::{Budget, Charge, Part, Reservation, Upload};
 
+/// How long a client may pause in a body. The end of its input is not reported while its request is processed.
+const BODY_TIMEOUT: std::time::Duration = std::time::Duration::from_secs(30);
+
 const JSON: &str = "application/json";
 const TEXT: &str = "text/plain; charset=utf-8";
 
@@ -36,6 +40,8 @@ pub struct V2 {
     locks: keys::Locks,
     passwords: login::Verified,
     times: stats::Times,
+    /// Set once this member has seen v2 data as a standby.
+    has_replicated_data: AtomicBool,
 }
 
 /// A request's body, and its share of the memory budget.
@@ -51,7 +57,14 @@ fn below<'p>(path: &'p str, route: &str) -> Option<&'p str> {
 
 impl V2 {
     pub(crate) fn new(router: Arc<Router>, store: Store) -> V2 {
-        V2 { router, store, locks: keys::Locks::new(), passwords: login::Verified::new(), times: stats::Times::new() }
+        V2 {
+            router,
+            store,
+            locks: keys::Locks::new(),
+            passwords: login::Verified::new(),
+            times: stats::Times::new(),
+            has_replicated_data: AtomicBool::new(false),
+        }
     }
 
     pub(crate) fn serves(path: &str) -> bool {
@@ -97,7 +110,12 @@ impl V2 {
             body.size_hint().exact().map(|length| usize::try_from(length).unwrap_or(usize::MAX).min(bytes_max));
         loop {
             upload.ready(length.unwrap_or(bytes.len()), length.unwrap_or(bytes_max)).await?;
-            let Some(frame) = body.frame().await else { break };
+            let Some(frame) = tokio::time::timeout(BODY_TIMEOUT, body.frame())
+                .await
+                .map_err(|_| ApiError::ContextDeadlineExceeded)?
+            else {
+                break;
+            };
             let piece = frame.map_err(|_| ApiError::ContextCanceled)?.into_data().unwrap_or_default();
             if bytes.len() + piece.len() > bytes_max {
                 return Err(ApiError::RequestTooLarge);

@@ -13,7 +13,7 @@ mod translate;
 mod v2;
 
 pub use error::Error;
-pub(crate) use state::v2_nodes;
+pub(crate) use state::v2_store;
 
 use std::time::{Duration, Instant};
 

@@ -107,17 +107,21 @@ fn newest_v2_store(snap: &Path, snapshots: &[Position]) -> Result<(Index, V2Stor
     Ok((0, V2Store::default()))
 }
 
-/// Users' keys and directories in etcd's v2 store. Uncommitted entries count too, because etcd does not sync its commit index.
+/// etcd's v2 store. Uncommitted entries count too, because etcd does not sync its commit index.
 ///
 /// # Errors
-/// The files are missing or corrupt.
-pub(crate) fn v2_nodes(data: &Path, wal: Option<&Path>) -> Result<Vec<quorate_v2::Node>, Error> {
+/// etcd is running, or the files are missing or corrupt.
+pub(crate) fn v2_store(data: &Path, wal: Option<&Path>) -> Result<V2Store, Error> {
     let (snap, wal) = crate::storage::datadir::etcd_files_of(data, wal);
+    // The v2 store does not need a readable database.
+    if let Err(running @ Error::Running { .. }) = Database::open(&snap.join("db")) {
+        return Err(running);
+    }
     let log = Log::read(&wal, translate::is_beyond_database)?;
     let mut snapshots = log.snapshots.clone();
     snapshots.sort_by_key(|at| at.index);
     let (base, store) = newest_v2_store(&snap, &snapshots)?;
-    Ok(store.after(consecutive(&log, base)?).user_nodes().collect())
+    Ok(store.after(consecutive(&log, base)?))
 }
 
 /// Brings the configuration from index `from` to index `to`. Up to etcd 3.5, the members in the database may be stale: a restore or

@@ -97,7 +97,11 @@ impl V2Store {
         let is_root = path == NodePath::new(KEYS) && method != Method::Post;
         let is_of_stranger =
             member_of(&path.to_string(), "attributes").is_some_and(|id| self.value(id, "raftAttributes").is_none());
-        if !is_root && !is_of_stranger {
+        let is_rejected = method == Method::Put
+            && prev_exist == Some(true)
+            && self.0.get(&path).is_some_and(Node::is_dir)
+            && self.rejects_directory_updates();
+        if !is_root && !is_of_stranger && !is_rejected {
             let expires_ns = expiration(request.expiration);
             // etcd's client has got the error.
             let _ = self.0.apply(&Write {
@@ -113,6 +117,12 @@ impl V2Store {
                 expires_ns,
             });
         }
+    }
+
+    /// Since 3.5, etcd fails `updatedir` with "Not a file".
+    fn rejects_directory_updates(&self) -> bool {
+        let version = self.0.get(&NodePath::new("/0/version")).and_then(|node| node.value.as_deref());
+        version.is_some_and(|version| version.starts_with(b"3.5.") || version.starts_with(b"3.6."))
     }
 
     /// Writes what etcd writes for a change that it accepts.
@@ -169,6 +179,10 @@ impl V2Store {
         }
     }
 
+    pub fn has_authentication(&self) -> bool {
+        self.0.get(&NodePath::new("/2/enabled")).is_some_and(|node| node.value.as_deref() == Some(b"true"))
+    }
+
     fn value(&self, member: MemberId, file: &str) -> Option<&[u8]> {
         self.0.get(&NodePath::new(format!("{MEMBERS}{member:x}/{file}")))?.value.as_deref()
     }
@@ -214,6 +228,24 @@ mod tests {
     fn apply(store: &mut V2Store, method: &str, path: &'static str) {
         let sent = V2Request { method: method.to_owned(), path: path.into(), recursive: true, ..Default::default() };
         store.apply(request(&sent.encode_to_vec().into()).unwrap());
+    }
+
+    #[test]
+    fn an_update_of_a_directory_has_no_effect_since_etcd_3_5() {
+        for (version, expires_ns) in [("3.4.0", Some(EXPIRATION_MIN_NS)), ("3.5.0", None)] {
+            let put =
+                |path: &'static str| V2Request { method: "PUT".to_owned(), path: path.into(), ..Default::default() };
+            let mut store = V2Store::default();
+            store.apply(V2Request { value: version.into(), ..put("/0/version") });
+            store.apply(V2Request { is_dir: true, ..put("/1/dir") });
+            store.apply(V2Request {
+                is_dir: true,
+                prev_exist: Some(true),
+                expiration: EXPIRATION_MIN_NS,
+                ..put("/1/dir")
+            });
+            assert_eq!(store.user_nodes().next().unwrap().expires_ns, expires_ns, "{version}");
+        }
     }
 
     #[test]

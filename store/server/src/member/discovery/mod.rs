@@ -44,6 +44,13 @@ pub enum Error {
         "discovery: {url} responds with the status {status}: it must be a directory of a v2 API (--enable-v2) without authentication"
     )]
     NoV2Directory { url: String, status: u16 },
+    #[error(
+        "discovery: this member has registered at this URL before, but its data directory is empty. Start it with its data, replace it with \
+         `quoratectl member remove` and `quoratectl member add`, or use a new token for a new cluster"
+    )]
+    AlreadyRegistered,
+    #[error("discovery: another member has registered with the name {0:?}; give each member a unique --name")]
+    DuplicateName(String),
     #[error(transparent)]
     Tls(#[from] crate::net::tls::Error),
     /// A transient error that is retried.

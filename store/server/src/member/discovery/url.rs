@@ -1,6 +1,7 @@
 //! Discovery by URL (`--discovery`): the members of a new cluster register in a directory of another cluster's v2 API. The first ones,
 //! as many as `_config/size` specifies, bootstrap the cluster.
 
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -45,12 +46,14 @@ pub(crate) async fn listed_at(url: &DiscoveryUrl) -> Result<Vec<InitialMember>, 
 struct Directory<'a> {
     url: &'a DiscoveryUrl,
     client: HttpClient,
+    /// Whether this process may have written its key.
+    has_registered: AtomicBool,
 }
 
 impl Directory<'_> {
     fn new(url: &DiscoveryUrl) -> Result<Directory<'_>, Error> {
         let dialer = Dialer::new(std::slice::from_ref(&url.endpoint), None, None, false)?;
-        Ok(Directory { url, client: HttpClient::new(dialer, DIAL_TIMEOUT) })
+        Ok(Directory { url, client: HttpClient::new(dialer, DIAL_TIMEOUT), has_registered: AtomicBool::new(false) })
     }
 
     /// The members, once there are enough. `own` is the name and value of the key to register.
@@ -60,9 +63,18 @@ impl Directory<'_> {
             let (mut registered, index) = self.registered().await?;
             registered.truncate(size);
             let is_own = |name: &str| registered.iter().any(|node| node.key.rsplit('/').next() == Some(name));
+            if own.as_ref().is_some_and(|(name, _)| is_own(name)) && !self.has_registered.load(Ordering::Relaxed) {
+                return Err(Error::AlreadyRegistered);
+            }
             match own.as_ref().filter(|(name, _)| !is_own(name)) {
                 Some(_) if registered.len() == size => return Err(Error::Full(size)),
                 Some((name, urls)) => {
+                    let name_of = |urls: &str| urls.split('=').next().unwrap_or_default().to_owned();
+                    if registered.iter().any(|node| name_of(node.value.as_deref().unwrap_or_default()) == name_of(urls))
+                    {
+                        return Err(Error::DuplicateName(name_of(urls)));
+                    }
+                    self.has_registered.store(true, Ordering::Relaxed);
                     let form = format!("value={}", escape(urls));
                     self.call(Method::PUT, &format!("/{name}?prevExist=false"), form).await?.0.map_err(unexpected)?;
                 }

@@ -19,6 +19,11 @@ fn host_name() -> String {
     std::fs::read_to_string("/proc/sys/kernel/hostname").unwrap_or_default().trim().to_owned()
 }
 
+/// The registrations are inside the namespace, so that a client never moves to a proxy of another one.
+fn resolver_prefix(proxy: &Proxy) -> Option<String> {
+    Some(format!("{}{}", proxy.arguments.namespace, proxy.arguments.resolver_prefix.as_ref()?))
+}
+
 /// A call of the proxy itself, which has no credentials.
 async fn call<A: prost::Message + Default>(
     proxy: &Proxy,
@@ -37,7 +42,7 @@ pub(super) async fn list(proxy: &Proxy, metadata: &HeaderMap) -> Result<Bytes, S
         client_ur_ls: vec![url.to_owned()],
         ..Default::default()
     };
-    let Some(prefix) = &proxy.arguments.resolver_prefix else {
+    let Some(prefix) = resolver_prefix(proxy) else {
         let members = vec![member(&host_name(), &proxy.arguments.advertise_client_url)];
         return Ok(wire::encode(&pb::MemberListResponse { header: Some(Default::default()), members }));
     };
@@ -57,9 +62,9 @@ pub(super) async fn list(proxy: &Proxy, metadata: &HeaderMap) -> Result<Bytes, S
 
 /// Keeps this proxy registered under `--resolver-prefix`, in the format of etcd's `naming/endpoints`. Returns only without that flag.
 pub(super) async fn register(proxy: &Proxy) {
-    let (Some(prefix), Some(ttl)) = (&proxy.arguments.resolver_prefix, proxy.arguments.resolver_ttl) else { return };
+    let (Some(prefix), Some(ttl)) = (resolver_prefix(proxy), proxy.arguments.resolver_ttl) else { return };
     loop {
-        if let Err(status) = register_until_expired(proxy, prefix, ttl).await {
+        if let Err(status) = register_until_expired(proxy, &prefix, ttl).await {
             tracing::warn!(error = status.message(), "cannot register this proxy; retrying");
         }
         tokio::time::sleep(RETRY_INTERVAL).await;

@@ -64,7 +64,7 @@ pub(super) async fn run(arguments: GrpcProxy) -> Result<(), Error> {
         .filter(|interval| !interval.is_zero() && !arguments.grpc_keepalive_timeout.is_zero());
     let server =
         server(Keepalive { interval, timeout: arguments.grpc_keepalive_timeout }, arguments.max_concurrent_streams);
-    let (upstream, metrics) = (Arc::new(upstream(&arguments).await?), ProxyMetrics::new());
+    let (upstream, metrics) = (upstream(&arguments).await?, ProxyMetrics::new());
     let namespace = Namespace::new(&arguments.namespace);
     let proxy = Arc::new(Proxy {
         cache: Arc::new(Cache::new(upstream.clone(), &metrics)),
@@ -85,8 +85,8 @@ pub(super) async fn run(arguments: GrpcProxy) -> Result<(), Error> {
         tracing::info!(address = proxy.arguments.addresses.listen_addr, "listening for gRPC proxy client requests");
         tracing::info!(address = proxy.arguments.addresses.listen_addr, "started gRPC proxy");
         systemd::serves();
-        tokio::join!(proxy.upstream.check_health(), members::sync_endpoints(&proxy), members::register(&proxy));
-        Ok(())
+        tokio::join!(members::sync_endpoints(&proxy), members::register(&proxy));
+        std::future::pending().await
     });
     let served = served.await;
     server.stop(STOP_GRACE).await;
@@ -97,7 +97,7 @@ fn pair(certificate: &Option<std::path::PathBuf>, key: &Option<std::path::PathBu
     Some(Pair { certificate: certificate.clone()?, key: key.clone()? })
 }
 
-async fn upstream(arguments: &GrpcProxy) -> Result<Upstream, Error> {
+async fn upstream(arguments: &GrpcProxy) -> Result<Arc<Upstream>, Error> {
     let (pair, ca) = (pair(&arguments.cert, &arguments.key), arguments.cacert.as_deref());
     let leaf = arguments.cert.as_ref().and_then(|path| CertificateDer::from_pem_file(path).ok());
     if let Some(name) = leaf.and_then(|leaf| quorate_tls::common_name(&leaf)).filter(|name| !name.is_empty()) {
@@ -163,7 +163,15 @@ impl Proxy {
             _ => {}
         }
         // All other calls have one request.
-        let request = requests.message().await?.ok_or_else(|| Status::internal("the call has no request"))?;
+        let request = requests.message().await.map_err(|status| match status.code() {
+            // Kubernetes matches this text of grpc-go.
+            tonic::Code::OutOfRange => Status::resource_exhausted(format!(
+                "trying to send message larger than max ({})",
+                self.arguments.max_send_bytes
+            )),
+            _ => status,
+        })?;
+        let request = request.ok_or_else(|| Status::internal("the call has no request"))?;
         let request = self.namespace.add(path, request)?;
         let response = match path {
             MEMBER_LIST if !self.arguments.advertise_client_url.is_empty() => {
@@ -176,7 +184,8 @@ impl Proxy {
             _ => {
                 let response = self.upstream.call(path, &metadata, request.clone()).await;
                 self.cache.invalidate_written(path, request);
-                response?.0.map(Body::new)
+                let (response, connection) = response?;
+                connection.forward(path, response)
             }
         };
         Ok(self.namespace.strip(path, response, self.arguments.max_recv_bytes))

@@ -2,14 +2,14 @@
 //! when that member fails, has no leader, or sends its clients away.
 
 use std::io;
-use std::sync::Arc;
+use std::sync::{Arc, Weak};
 use std::time::Duration;
 
 use bytes::Bytes;
 use futures::StreamExt;
 use http::{HeaderMap, HeaderValue, Method, Request, Response};
-use http_body_util::{Full, StreamBody};
-use hyper::body::{Frame, Incoming};
+use http_body_util::{BodyExt, Full, StreamBody};
+use hyper::body::{Body as _, Frame, Incoming};
 use hyper::client::conn::http2::{Builder, SendRequest};
 use hyper_util::rt::{TokioExecutor, TokioIo, TokioTimer};
 use prost::Message;
@@ -37,6 +37,12 @@ const RETRY_DELAY: Duration = Duration::from_secs(30);
 const PING_INTERVAL: Duration = Duration::from_secs(10);
 const HEALTH_INTERVAL: Duration = Duration::from_secs(1);
 const HEALTH_TIMEOUT: Duration = Duration::from_secs(3);
+/// Calls in flight end after this many failed checks in a row, so that they survive an election.
+const LEADERLESS_CHECKS: u32 = 5;
+const UNRESPONSIVE_CHECKS: u32 = 2;
+const GIVEN_UP: &str = "the member behind the proxy does not respond, or has no leader";
+/// The watches on one connection. A member may limit its streams, and HTTP/2 recommends at least 100.
+const WATCHES_MAX: usize = 96;
 /// What a member may send on a stream whose client does not read.
 const STREAM_WINDOW_BYTES: u32 = 256 << 10;
 /// HTTP/2's maximum, so that such streams do not block the others.
@@ -45,11 +51,72 @@ const CONNECTION_WINDOW_BYTES: u32 = i32::MAX as u32;
 pub(super) struct Connection {
     endpoint: RegistryEndpoint,
     sender: SendRequest<Body>,
+    /// Further connections to the same member. Each watch holds a clone of the one that it uses.
+    for_watches: tokio::sync::Mutex<Vec<Arc<SendRequest<Body>>>>,
     /// Makes the watches on this connection move to the next one.
     abandoned: CancellationToken,
+    /// Ends all calls on this connection.
+    unresponsive: CancellationToken,
+    /// Ends the calls that wait for a lock or a leader. Others, such as a snapshot, are useful without a quorum too.
+    leaderless: CancellationToken,
+}
+
+impl Connection {
+    /// The signal that ends a call with this path.
+    fn end_of(&self, path: &str) -> CancellationToken {
+        if path.starts_with("/v3") { self.leaderless.clone() } else { self.unresponsive.clone() }
+    }
+
+    fn request(&self, path: &str, metadata: &HeaderMap, body: Body) -> Result<Request<Body>, Status> {
+        let mut request = Request::new(body);
+        (*request.method_mut(), *request.headers_mut()) = (Method::POST, metadata.clone());
+        *request.uri_mut() = format!("{}{path}", self.endpoint.url()).parse().map_err(|error| lost(&error))?;
+        wire::mark_as_grpc(request.headers_mut());
+        request.headers_mut().insert(http::header::TE, HeaderValue::from_static("trailers"));
+        Ok(request)
+    }
+
+    /// Whether the member has a leader; `None` if it does not respond.
+    async fn has_leader(&self) -> Option<bool> {
+        let body = Body::new(Full::new(wire::framed(&[]).ok()?));
+        let request = self.request("/grpc.health.v1.Health/Check", &wire::own_metadata(None), body).ok()?;
+        let (parts, body) = self.sender.clone().send_request(request).await.ok()?.into_parts();
+        let _ = body.collect().await;
+        Some(!Status::from_header_map(&parts.headers).is_some_and(|status| is_rejection(&status)))
+    }
+
+    /// The response to a call, for a client. If the member is lost, it ends with a status that makes the client retry.
+    pub fn forward(self: Arc<Self>, path: &str, response: Response<Incoming>) -> Response<Body> {
+        if response.body().is_end_stream() {
+            return response.map(Body::new);
+        }
+        let end = self.end_of(path);
+        response.map(|body| {
+            // The connection is monitored as long as it is held.
+            let frames = futures::stream::unfold(Some((body, end, self)), async |state| {
+                let (mut body, end, connection) = state?;
+                let status = match end.run_until_cancelled(body.frame()).await {
+                    Some(Some(Ok(frame))) => return Some((frame, Some((body, end, connection)))),
+                    Some(None) => return None,
+                    Some(Some(Err(error))) => lost(&error),
+                    None => Status::unavailable(GIVEN_UP),
+                };
+                Some((Frame::trailers(wire::failure(&status)), None))
+            });
+            wire::response(frames).into_body()
+        })
+    }
+}
+
+/// A call whose response headers have arrived.
+struct Started {
+    response: Response<Incoming>,
+    connection: Arc<Connection>,
+    for_watch: Option<Arc<SendRequest<Body>>>,
 }
 
 pub(super) struct Upstream {
+    this: Weak<Upstream>,
     endpoints: Endpoints,
     current: Current<Connection>,
     dialer: Dialer,
@@ -69,7 +136,7 @@ fn lost(error: &dyn std::error::Error) -> Status {
 }
 
 impl Upstream {
-    pub fn new(targets: Vec<Target>, dialer: Dialer, arguments: &GrpcProxy) -> Upstream {
+    pub fn new(targets: Vec<Target>, dialer: Dialer, arguments: &GrpcProxy) -> Arc<Upstream> {
         let mut builder = Builder::new(TokioExecutor::new());
         builder
             .timer(TokioTimer::new())
@@ -80,13 +147,8 @@ impl Upstream {
             )
             .keep_alive_timeout(arguments.dial_keepalive_timeout);
         let endpoints = Endpoints::new(targets, RETRY_DELAY);
-        Upstream {
-            endpoints,
-            current: Current::default(),
-            dialer,
-            builder,
-            response_bytes_max: arguments.max_recv_bytes,
-        }
+        let (current, response_bytes_max) = (Current::default(), arguments.max_recv_bytes);
+        Arc::new_cyclic(|this| Upstream { this: this.clone(), endpoints, current, dialer, builder, response_bytes_max })
     }
 
     pub fn endpoints(&self) -> &Endpoints {
@@ -97,15 +159,44 @@ impl Upstream {
         &self.dialer
     }
 
+    async fn dial(&self, endpoint: &RegistryEndpoint) -> io::Result<SendRequest<Body>> {
+        let stream = tokio::time::timeout(DIAL_TIMEOUT, self.dialer.dial(endpoint, b"h2")).await??;
+        let (sender, connection) = self.builder.handshake(TokioIo::new(stream)).await.map_err(io::Error::other)?;
+        tokio::spawn(connection);
+        tracing::debug!(%endpoint, "connected to a member");
+        Ok(sender)
+    }
+
+    /// A connection that has room for one more watch.
+    async fn sender_for_watch(&self, connection: &Connection) -> io::Result<Arc<SendRequest<Body>>> {
+        let mut senders = connection.for_watches.lock().await;
+        senders.retain(|sender| !sender.is_closed());
+        match senders.iter().find(|sender| Arc::strong_count(sender) <= WATCHES_MAX) {
+            Some(sender) => Ok(sender.clone()),
+            None => {
+                let sender = Arc::new(self.dial(&connection.endpoint).await?);
+                senders.push(sender.clone());
+                Ok(sender)
+            }
+        }
+    }
+
     async fn connection(&self) -> Result<Arc<Connection>, Status> {
         let open = |endpoint: RegistryEndpoint| async move {
-            let stream = tokio::time::timeout(DIAL_TIMEOUT, self.dialer.dial(&endpoint, b"h2")).await??;
-            let (sender, connection) = self.builder.handshake(TokioIo::new(stream)).await.map_err(io::Error::other)?;
-            tokio::spawn(connection);
-            tracing::debug!(%endpoint, "connected to a member");
-            Ok::<Connection, io::Error>(Connection { endpoint, sender, abandoned: CancellationToken::new() })
+            let (sender, for_watches) = (self.dial(&endpoint).await?, Default::default());
+            let [abandoned, unresponsive, leaderless] = [(); 3].map(|()| CancellationToken::new());
+            Ok::<Connection, io::Error>(Connection {
+                endpoint,
+                sender,
+                for_watches,
+                abandoned,
+                unresponsive,
+                leaderless,
+            })
         };
-        self.current.get_or_open(self.endpoints.first(open)).await.map_err(|error| {
+        let monitor =
+            |connection: &Arc<Connection>| _ = tokio::spawn(monitor(self.this.clone(), Arc::downgrade(connection)));
+        self.current.get_or_open(self.endpoints.first(open), monitor).await.map_err(|error| {
             if rate_limit::allows_client("", "no member") {
                 tracing::warn!(%error, "no member accepts connections");
             }
@@ -114,7 +205,7 @@ impl Upstream {
         })
     }
 
-    /// Makes later calls use another member. Unary calls in flight continue.
+    /// Makes later calls use another member. Writes in flight continue.
     pub fn abandon(&self, connection: &Connection, reason: &str) {
         if !connection.abandoned.is_cancelled() && rate_limit::allows_client(&connection.endpoint.host, reason) {
             tracing::warn!(endpoint = %connection.endpoint, reason, "switching to another member");
@@ -131,18 +222,23 @@ impl Upstream {
         metadata: &HeaderMap,
         is_repeatable: bool,
         mut body: impl FnMut() -> Body,
-    ) -> Result<(Response<Incoming>, Arc<Connection>), Status> {
+    ) -> Result<Started, Status> {
         let mut retries = self.endpoints.all().len();
         loop {
             let connection = self.connection().await?;
-            let mut request = Request::new(body());
-            (*request.method_mut(), *request.headers_mut()) = (Method::POST, metadata.clone());
-            *request.uri_mut() =
-                format!("{}{path}", connection.endpoint.url()).parse().map_err(|error| lost(&error))?;
-            wire::mark_as_grpc(request.headers_mut());
-            request.headers_mut().insert(http::header::TE, HeaderValue::from_static("trailers"));
-            let (status, had_no_effect) = match connection.sender.clone().try_send_request(request).await {
-                Ok(response) => match Status::from_header_map(response.headers()) {
+            let (request, mut for_watch) = (connection.request(path, metadata, body())?, None);
+            let send = async {
+                if path == wire::WATCH {
+                    for_watch = Some(self.sender_for_watch(&connection).await.map_err(|error| (lost(&error), true))?);
+                }
+                let sent = for_watch.as_deref().unwrap_or(&connection.sender).clone().try_send_request(request).await;
+                sent.map_err(|mut error| (lost(error.error()), error.take_message().is_some()))
+            };
+            // A read moves to the next member immediately.
+            let end = if is_repeatable { connection.abandoned.clone() } else { connection.end_of(path) };
+            let (status, had_no_effect) = match end.run_until_cancelled(send).await.transpose() {
+                Ok(None) => (Status::unavailable(GIVEN_UP), false),
+                Ok(Some(response)) => match Status::from_header_map(response.headers()) {
                     Some(status) if is_rejection(&status) => (Status::new(status.code(), status.message()), true),
                     // For example, the member's data is corrupt. Timeouts and leader changes do not depend on the member.
                     Some(status)
@@ -151,9 +247,9 @@ impl Upstream {
                     {
                         (Status::unavailable(status.message()), false)
                     }
-                    _ => return Ok((response, connection)),
+                    _ => return Ok(Started { response, connection, for_watch }),
                 },
-                Err(mut error) => (lost(error.error()), error.take_message().is_some()),
+                Err(failure) => failure,
             };
             self.abandon(&connection, status.message());
             if retries == 0 || !(had_no_effect || is_repeatable) {
@@ -172,7 +268,8 @@ impl Upstream {
     ) -> Result<(Response<Incoming>, Arc<Connection>), Status> {
         let (framed, is_repeatable) =
             (wire::framed(&request)?, [wire::RANGE, wire::KEEP_ALIVE, wire::MEMBER_LIST].contains(&path));
-        self.start(path, metadata, is_repeatable, || Body::new(Full::new(framed.clone()))).await
+        let started = self.start(path, metadata, is_repeatable, || Body::new(Full::new(framed.clone()))).await?;
+        Ok((started.response, started.connection))
     }
 
     /// Like `call`, and waits for the only response.
@@ -216,28 +313,39 @@ impl Upstream {
             let messages = futures::stream::iter([create.clone()]).chain(ReceiverStream::new(later));
             Body::new(StreamBody::new(messages.map(|message| Ok::<_, Status>(Frame::data(message)))))
         };
-        let (response, connection) = self.start(wire::WATCH, &wire::own_metadata(token), true, body).await?;
+        let Started { response, connection, for_watch } =
+            self.start(wire::WATCH, &wire::own_metadata(token), true, body).await?;
         let responses = wire::responses(response, self.response_bytes_max)?;
-        let mut watch = Watch { responses, requests: requests.expect("a call has a body"), connection };
+        let mut watch =
+            Watch { responses, requests: requests.expect("a call has a body"), connection, _sender: for_watch };
         let created = watch.next().await?;
         Ok((watch, created))
     }
+}
 
-    /// Abandons a member that does not respond, or has no leader. Calls alone would not show this, because their clients may give up
-    /// first. Never returns.
-    pub async fn check_health(&self) {
-        loop {
-            tokio::time::sleep(HEALTH_INTERVAL).await;
-            let Ok(connection) = self.connection().await else { continue };
-            let metadata = wire::own_metadata(None);
-            if tokio::time::timeout(HEALTH_TIMEOUT, self.unary("/grpc.health.v1.Health/Check", &metadata, Bytes::new()))
-                .await
-                .is_err()
-            {
-                self.abandon(&connection, "it does not respond");
-            } else if !self.endpoints.all().contains(&connection.endpoint) {
-                self.abandon(&connection, "it is not a member any more");
+/// Checks a member as long as its connection is in use. Calls alone would not show that it has failed, because their clients may give up
+/// first, or wait indefinitely.
+async fn monitor(upstream: Weak<Upstream>, connection: Weak<Connection>) {
+    let (mut unresponsive, mut leaderless) = (0, 0);
+    loop {
+        tokio::time::sleep(HEALTH_INTERVAL).await;
+        let Some((upstream, connection)) = upstream.upgrade().zip(connection.upgrade()) else { return };
+        let has_leader = tokio::time::timeout(HEALTH_TIMEOUT, connection.has_leader()).await.ok().flatten();
+        unresponsive = if has_leader.is_none() { unresponsive + 1 } else { 0 };
+        leaderless = if has_leader == Some(true) { 0 } else { leaderless + 1 };
+        match has_leader {
+            None => upstream.abandon(&connection, "it does not respond"),
+            Some(false) => upstream.abandon(&connection, "it has no leader"),
+            Some(true) if !upstream.endpoints.all().contains(&connection.endpoint) => {
+                upstream.abandon(&connection, "it is not a member any more")
             }
+            Some(true) => {}
+        }
+        if leaderless >= LEADERLESS_CHECKS || unresponsive >= UNRESPONSIVE_CHECKS {
+            connection.leaderless.cancel();
+        }
+        if unresponsive >= UNRESPONSIVE_CHECKS {
+            return connection.unresponsive.cancel();
         }
     }
 }
@@ -254,6 +362,7 @@ async fn next(responses: &mut Messages) -> Result<Bytes, Status> {
 pub(super) struct Watch {
     responses: Messages,
     requests: mpsc::Sender<Bytes>,
+    _sender: Option<Arc<SendRequest<Body>>>,
     connection: Arc<Connection>,
 }
 

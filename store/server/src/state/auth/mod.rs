@@ -39,6 +39,8 @@ pub struct Access {
     tokens: Tokens,
     /// Whether the common name of a client certificate is used as the user name.
     certificates: bool,
+    /// Whether only the root role has access to the keys that store v2 data. This is not checked again when a command is applied.
+    reserves_v2_keys: bool,
     hasher: Hasher,
     repair: Repair,
 }
@@ -72,9 +74,21 @@ impl Access {
             changes: watch::Sender::new(0),
             tokens,
             certificates: settings.certificates,
+            reserves_v2_keys: false,
             hasher: Hasher::new(settings.bcrypt_cost),
             repair: Repair::default(),
         })
+    }
+
+    pub(crate) fn reserving_v2_keys(self, reserves_v2_keys: bool) -> Access {
+        let access = Access { reserves_v2_keys, ..self };
+        access.set(access.auth());
+        access
+    }
+
+    /// Whether these users and roles permit less than the state machine does.
+    pub(crate) fn is_stricter(&self) -> bool {
+        self.reserves_v2_keys
     }
 
     /// The current users and roles.
@@ -107,7 +121,8 @@ impl Access {
 
     /// Called by the storage thread, before the rows of the same batch become readable.
     pub fn set(&self, auth: Arc<Auth>) {
-        self.auth.store(auth);
+        let limit = bytes::Bytes::from_static(quorate_v2::layout::PREFIX);
+        self.auth.store(if self.reserves_v2_keys { Arc::new(auth.reserving(&limit)) } else { auth });
         self.changes.send_modify(|changes| *changes += 1);
     }
 

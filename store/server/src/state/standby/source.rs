@@ -168,7 +168,7 @@ impl Source {
     pub async fn session(&self) -> Result<Arc<Session>, Error> {
         let expected = self.expected.load(Ordering::Relaxed);
         self.session.abandon_if(|session| expected != 0 && expected != session.cluster_id);
-        self.session.get_or_open(self.connect()).await
+        self.session.get_or_open(self.connect(), |_| {}).await
     }
 
     async fn connect(&self) -> Result<Session, Error> {

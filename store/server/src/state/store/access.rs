@@ -87,7 +87,8 @@ impl Store {
         // For requests that touch keys, an alarm takes precedence over a denial, and is reported at apply time.
         let touches_keys =
             !matches!(request, Request::LeaseGrant(_) | Request::Compact(_) | Request::Alarm(_) | Request::Auth(_));
-        if self.auth().permit(&caller, request).is_ok() || (touches_keys && !self.status().alarms.is_empty()) {
+        let is_deferred = touches_keys && !self.status().alarms.is_empty() && !self.access().is_stricter();
+        if is_deferred || self.auth().permit(&caller, request).is_ok() {
             return Ok(caller);
         }
         // A newly granted permission may not have been applied here yet.

@@ -234,8 +234,12 @@ impl Fanout {
     }
 
     fn cancel_with(&mut self, stream: StreamId, response: pb::WatchResponse) {
-        if let Some(stream) = self.remove_watcher(stream, response.watch_id) {
-            stream.respond(response);
+        let (header, watch_id) = (self.header, response.watch_id);
+        let Some(stream) = self.remove_watcher(stream, watch_id) else { return };
+        // Until the client has this response, it would apply a progress notification to this watcher too.
+        stream.respond(response);
+        if stream.awaits_progress.remove(&watch_id) && stream.awaits_progress.is_empty() {
+            stream.report_all(header);
         }
     }
 
@@ -249,11 +253,7 @@ impl Fanout {
         if feed.watchers.is_empty() {
             self.remove_feed(feed_id);
         }
-        let stream = self.streams.get_mut(&id)?;
-        if stream.awaits_progress.remove(&watch_id) && stream.awaits_progress.is_empty() {
-            stream.report_all(self.header);
-        }
-        Some(stream)
+        self.streams.get_mut(&id)
     }
 
     pub fn request_progress(&mut self, stream: StreamId) {

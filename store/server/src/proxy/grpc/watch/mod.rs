@@ -33,6 +33,8 @@ use outgoing::{Batch, Chunks};
 /// The exponential backoff of a feed whose watch has failed.
 const BACKOFF_MIN: Duration = Duration::from_millis(25);
 const BACKOFF_MAX: Duration = Duration::from_secs(1);
+/// An idle feed asks for its progress, so that it can resume at another member although its last event was compacted.
+const IDLE_PROGRESS_INTERVAL: Duration = Duration::from_secs(5);
 
 pub(super) struct Hub {
     fanout: Mutex<Fanout>,
@@ -231,7 +233,7 @@ impl Hub {
             self.until_room(id, signals).await;
             let mut response = tokio::select! {
                 response = watch.next() => response?,
-                () = signals.progress.notified() => {
+                _ = tokio::time::timeout(IDLE_PROGRESS_INTERVAL, signals.progress.notified()) => {
                     watch.request_progress();
                     continue;
                 }
