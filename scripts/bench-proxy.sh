@@ -31,13 +31,13 @@ await() {
 # measure PROGRAM CONNECTIONS STREAMS WATCHERS-PER-STREAM
 measure() {
   "$1" grpc-proxy start --endpoints=$MEMBER --listen-addr=$PROXY --data-dir="$work/proxy" &>>"$work/log" &
-  local pid=$! seconds mebibytes
+  local pid=$! seconds mebibytes outcome=ok
   await $PROXY
   "$folder/quoratectl" --endpoints=$PROXY benchmark watch --conns="$2" --clients="$2" --streams="$3" --watch-per-stream="$4" \
-    --put-total=$PUTS --put-rate=$PUTS_PER_SECOND >/dev/null
+    --put-total=$PUTS --put-rate=$PUTS_PER_SECOND >/dev/null || outcome=failed
   seconds=$(awk -v ticks="$(getconf CLK_TCK)" '{print ($14 + $15) / ticks}' /proc/$pid/stat)
   mebibytes=$(awk '/^VmHWM/ {print int($2 / 1024)}' /proc/$pid/status)
-  printf '%-8s %5s connections, %5s streams: %6.2f s of CPU, %4s MiB\n' "$(basename "$1")" "$2" "$3" "$seconds" "$mebibytes"
+  printf '%-8s %5s connections, %5s streams: %6.2f s of CPU, %4s MiB, %s\n' "$(basename "$1")" "$2" "$3" "$seconds" "$mebibytes" $outcome
   kill $pid
   wait $pid || true
 }
@@ -48,6 +48,6 @@ await $MEMBER
 for _ in $(seq $ROUNDS); do
   for program in "$QUORATE_CACHE/tools/bin/etcd" "$folder/quorate"; do
     measure "$program" 100 100 100
-    measure "$program" 100 10000 1
+    measure "$program" 1000 1000 10
   done
 done
