@@ -27,7 +27,7 @@ etcd() { serve etcd "$@"; }
 quorate() { serve quorate "$@"; }
 
 from=
-case ${commands[*]} in *"etcd --data-dir=moved"*) quorate ;; *) etcd ;; esac
+case ${commands[*]} in *"etcd --data-dir=to-etcd"*) quorate ;; *) etcd ;; esac
 from=$!
 serves
 for value in 1 2 3; do etcdctl put key $value >/dev/null; done
