@@ -1,17 +1,18 @@
-# What the member on this machine is told: etcd's file of settings. Its keys are the names of the flags, which `quorate --help` explains.
+# Configuration of this member, in etcd's format. The keys are the flag names; see `quorate --help`.
 # After a change: systemctl restart quorate
 
 name: default
 data-dir: /var/lib/quorate/data
 
-# As it stands, only this machine reaches the member. For others write an address of this machine's own instead of localhost. The keys that begin
-# with "listen" also take 0.0.0.0, which is every address of this machine, those of IPv6 among them.
+# By default, the member listens only on localhost. For remote clients and peers, use this machine's address. The listen-* keys also accept
+# 0.0.0.0, which means all IPv4 and IPv6 addresses.
 listen-client-urls: http://localhost:2379
 advertise-client-urls: http://localhost:2379
 listen-peer-urls: http://localhost:2380
 initial-advertise-peer-urls: http://localhost:2380
 
-# A cluster of several: the same list on each machine. A member that has data keeps to its cluster, so stop it and delete them first.
+# For a multi-member cluster, use the same list on every machine. It is ignored if the member has data: to bootstrap a new cluster, stop the
+# member and delete its data directory first.
 # initial-cluster: a=http://10.0.0.1:2380,b=http://10.0.0.2:2380,c=http://10.0.0.3:2380
 # initial-cluster-token: my-cluster
 

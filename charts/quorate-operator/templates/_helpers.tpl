@@ -1,5 +1,5 @@
 {{- /*
-Name of the objects: that of the release. It must not change, or an upgrade would replace the operator and its rights by others.
+Name of the objects, by default the release's. It must not change, or an upgrade would recreate the operator and its RBAC objects.
 */ -}}
 {{- define "quorate-operator.fullname" -}}
 {{- if not (hasKey .Values "serviceAccount") }}
@@ -21,13 +21,13 @@ Name of the objects: that of the release. It must not change, or an upgrade woul
 {{- include "quorate-operator.serviceAccountName" . }}-secrets
 {{- end }}
 
-{{- /* Nobody can change the selector of a Deployment, so these are the same for ever, too. */ -}}
+{{- /* A Deployment's selector is immutable, so these labels must never change. */ -}}
 {{- define "quorate-operator.selectorLabels" -}}
 app.kubernetes.io/name: quorate-operator
 app.kubernetes.io/instance: {{ .Release.Name | quote }}
 {{- end }}
 
-{{- /* Each label stands once, whoever gives it, because kustomize, and with it Flux, takes no object in which a key stands twice. */ -}}
+{{- /* Each label appears once, because kustomize, and therefore Flux, rejects duplicate keys. */ -}}
 {{- define "quorate-operator.labels" -}}
 {{- $chart := printf "%s-%s" .Chart.Name .Chart.Version | replace "+" "_" | trunc 63 | trimSuffix "-" }}
 {{- $own := dict "helm.sh/chart" $chart "app.kubernetes.io/version" .Chart.AppVersion "app.kubernetes.io/managed-by" .Release.Service }}

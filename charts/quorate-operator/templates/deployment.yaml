@@ -8,7 +8,7 @@ metadata:
   labels: {{- include "quorate-operator.labels" . | nindent 4 }}
 spec:
   replicas: {{ .Values.replicas }}
-  {{- /* Nobody can change a selector. That of an operator that config/operator.yaml installed is shorter, and stays. */}}
+  {{- /* The selector is immutable, so a Deployment installed from config/operator.yaml keeps its shorter one. */}}
   selector:
     {{- if $live }}
     {{- toYaml $live.spec.selector | nindent 4 }}
@@ -51,7 +51,7 @@ spec:
       affinity: {{- toYaml . | nindent 8 }}
       {{- end }}
       tolerations:
-      {{- /* config/operator.yaml says why. */}}
+      {{- /* config/operator.yaml explains these tolerations. */}}
       - key: node.kubernetes.io/unreachable
         operator: Exists
         effect: NoExecute

@@ -1,4 +1,4 @@
-{{- /* As config/monitoring/ has it (files/ holds copies of alerts and dashboard). */ -}}
+{{- /* The objects of config/monitoring/ (files/ holds copies of the alerts and the dashboard). */ -}}
 {{- $name := include "quorate-operator.fullname" . }}
 {{- if .Values.monitoring.enabled }}
 {{- $namespace := .Release.Namespace | quote }}
@@ -61,7 +61,7 @@ spec:
   endpoints:
   - targetPort: metrics
     relabelings:
-    # A cluster has two Services. All of its pods are behind this one, also those that are not ready.
+    # A cluster has two Services. This one includes all its pods, even those that are not ready.
     - {targetLabel: __tmp_peers, sourceLabels: [__meta_kubernetes_service_label_quorate_io_cluster], replacement: $1-peers}
     - {action: keepequal, sourceLabels: [__meta_kubernetes_service_name], targetLabel: __tmp_peers}
   {{- else }}

@@ -1,4 +1,4 @@
-{{- /* An operator with rights in some namespaces only cannot create this policy itself, as operator/src/kubernetes/protection.rs does. It stays with the definition. */ -}}
+{{- /* An operator that is confined to some namespaces cannot create this policy (operator/src/kubernetes/protection.rs). Like the CRD, it is kept on uninstall. */ -}}
 {{- if and .Values.crds.install .Values.watchNamespaces }}
 {{- $name := include "quorate-operator.fullname" . }}
 {{- $labels := include "quorate-operator.labels" . }}

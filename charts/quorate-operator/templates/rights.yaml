@@ -1,4 +1,4 @@
-{{- /* The rights of config/operator.yaml (files/ holds copies of its rules); bound everywhere, or in the watched namespaces only. */ -}}
+{{- /* The RBAC permissions of config/operator.yaml (files/ holds copies of its rules), bound cluster-wide or only in the watched namespaces. */ -}}
 {{- $name := include "quorate-operator.fullname" . }}
 {{- $account := include "quorate-operator.serviceAccountName" . | quote }}
 {{- $secrets := include "quorate-operator.secretsRole" . }}
@@ -6,8 +6,8 @@
 {{- $namespace := .Release.Namespace | quote }}
 {{- $rules := .Files.Get "files/rules.yaml" | replace "quorate-operator-secrets" $secrets | trim }}
 {{- /*
-An earlier operator has its right to Secrets from the first role, as there was no second one. It needs the right until it is replaced, which is after
-the roles were changed. So the upgrade that brings the second role leaves the right in the first one, and the next upgrade takes it out.
+An earlier operator gets its access to Secrets from the first role, because it had no second one. It needs that access until it is replaced, which
+happens after the roles change. So the upgrade that adds the second role keeps the permission in the first, and the next upgrade removes it.
 */}}
 {{- $roles := "rbac.authorization.k8s.io/v1" }}
 {{- if and (lookup $roles "ClusterRole" "" $name) (not (lookup $roles "ClusterRole" "" $secrets)) }}
