@@ -137,6 +137,7 @@ run_e2e() {
   # Only now, because the results of a program are looked for below its name.
   cat "$beside"
   cargo test --no-fail-fast --workspace $(e2e_tests rest) || status=1
+  scripts/test-etcd-chart.sh || status=1
   return $status
 }
 # With all output: the seed of a failure is in it.
@@ -160,6 +161,7 @@ run_long() {
   scripts/cross-packages.sh || status=1
   scripts/test-release.sh || status=1 # After cross-packages.sh, which installs the cross compiler.
   scripts/test-dockerfile.sh || status=1
+  scripts/test-etcd-chart-live.sh || status=1
   scripts/image.sh --profile dev --output "$QUORATE_CACHE/images-dev" && scripts/cgroup-v2.sh "$(profile_folder dev)" "$QUORATE_CACHE/images-dev" || status=1
   scripts/site.sh --browse || status=1
   scripts/cargo-install.sh || status=1
@@ -186,7 +188,7 @@ longest() {
 condensed() {
   case "$1" in
     e2e) grep --line-buffered -E '^ +Running|^test |^error|^tools: .*(waiting|building|built in)' ;;
-    long) grep --line-buffered -E '^ +Running|^test |^error|^seed |^[0-9]+ seeds|^(setup|rust-std|rocksdb|packages|cross-packages|cargo-install|try-programs|matrix|semver|site|test-release|test-dockerfile|cgroup-v2): ' ;;
+    long) grep --line-buffered -E '^ +Running|^test |^error|^seed |^[0-9]+ seeds|^(setup|rust-std|rocksdb|packages|cross-packages|cargo-install|try-programs|matrix|semver|site|test-release|test-dockerfile|test-etcd-chart-live|cgroup-v2): ' ;;
     *) grep --line-buffered -E '^ +Running|^test result|^test .* FAILED|^error' ;;
   esac || true
 }

@@ -1,0 +1,25 @@
+{{- /*
+The flags that only a member with an empty volume reads. They are in a ConfigMap so that changing them restarts no pod. With the state `new`, a majority of
+empty members could bootstrap a second cluster, so the state is `existing` whenever the cluster is known to have run.
+*/}}
+{{- $name := include "etcd-compatible.suffixed" (list . "members") }}
+{{- $replicas := min .Values.replicaCount 99 | int }}
+{{- $live := include "etcd-compatible.live" . | fromJson }}
+{{- $state := .Values.initialClusterState | default (dig "data" "initial-cluster-state" "new" (lookup "v1" "ConfigMap" .Release.Namespace $name)) }}
+{{- if eq $replicas 1 }}
+  {{- $state = "new" }}
+{{- else if or $live.ready (and $live.volumes (lt (int $live.volumes) $replicas)) }}
+  {{- $state = "existing" }}
+{{- end }}
+{{- $members := list }}
+{{- range until $replicas }}
+  {{- $pod := printf "%s-%d" (include "etcd-compatible.fullname" $) . }}
+  {{- $members = append $members (printf "%s=%s" $pod (include "etcd-compatible.url" (list $ $pod "peer"))) }}
+{{- end }}
+apiVersion: v1
+kind: ConfigMap
+metadata:
+  {{- include "etcd-compatible.metadata" (dict "root" . "name" $name) | nindent 2 }}
+data:
+  initial-cluster: {{ join "," $members | toJson }}
+  initial-cluster-state: {{ toJson $state }}

@@ -1,0 +1,311 @@
+#!/usr/bin/env bash
+# Runs charts/etcd-compatible as a subchart on a one-node Kubernetes, with the procedures of docs/bitnami.md. A client writes throughout, and every write that
+# was acknowledged must be there at the end. e2e/bitnami/stand-in plays Bitnami's chart, with a real etcd. Needs root.
+#
+#   scripts/test-etcd-chart-live.sh [install|takeover|milvus|apisix|mayastor|tls ...]
+#
+# BINARIES is the directory with quorate, quoratectl and quorate-local (default: the dev build). ETCD and HELM select other versions of these two.
+set -euo pipefail
+here=$(cd "$(dirname "$0")" && pwd)
+. "$here/env.sh"
+cd "$here/.."
+PATH=${BINARIES:-$(profile_folder dev)}:$QUORATE_CACHE/tools/bin:$PATH
+# The caller's settings must not direct this test at a real cluster.
+unset "${!HELM_KUBE@}" HELM_NAMESPACE
+work=$(realpath "$(mktemp -d)")
+export QUORATE_LOCAL_DIR=$work/kubernetes KUBECONFIG=$work/kubernetes/kubeconfig
+# Each scenario has a namespace, with the release "shop".
+namespace=default
+# The limit of every wait: the kubelet's backoff can delay a pod by minutes on a busy machine.
+TIMEOUT=300
+
+say() { printf 'test-etcd-chart-live: %s: %s\n' "$namespace" "$*"; }
+fail() { say "$*" >&2; exit 1; }
+kubectl() { command kubectl --namespace="$namespace" "$@"; }
+helm() { command "${HELM:-helm}" --namespace="$namespace" "$@"; }
+stop() {
+  if [ $? != 0 ] && [ -e "$KUBECONFIG" ]; then
+    kubectl get pods,jobs,pvc || true
+    kubectl events --types=Warning | tail -20 || true
+    kubectl logs --selector=app.kubernetes.io/name=etcd --prefix --tail=4 || true
+  fi >&2
+  quorate-local down && rm -rf "$work"
+}
+trap stop EXIT
+
+await() { # COMMAND ...: until it succeeds; its output is left in await.log
+  local deadline=$((SECONDS + TIMEOUT))
+  until "$@" >"$work/await.log" 2>&1; do
+    [ $SECONDS -lt $deadline ] || fail "timed out: $*: $(<"$work/await.log")"
+    sleep 0.5
+  done
+}
+
+rejected() { # TEXT COMMAND ...: it must fail, and print the text
+  local output
+  if output=$("${@:2}" 2>&1); then fail "expected a failure with \"$1\": ${*:2}"; fi
+  [[ $output == *"$1"* ]] || fail "expected \"$1\", found: $output"
+}
+
+equal() { [ "$2" = "$3" ] || fail "$1: expected $2, found $3"; } # WHAT EXPECTED FOUND
+
+pack() { # NAME USER WORKDIR BINARY ...: loads an image, whose entry point is the first binary
+  "$here/image/rootfs.sh" "$work/root" "${@:4}"
+  [ "$1" != quorate ] || strip --strip-debug "$work"/root/usr/bin/*
+  quorate-local pack --root="$work/root" --reference="docker.io/library/$1:test" --user="$2" --working-folder="$3" --output="$work/image.tar" \
+    --entrypoint "/usr/bin/${4##*/}"
+  quorate-local load "$work/image.tar"
+}
+
+# The parent chart before and after the switch. The two differ in one dependency.
+parent() { # NAME CHART DEPENDENCY
+  mkdir -p "$work/$1/charts"
+  cp -R "$2" "$work/$1/charts/"
+  printf 'apiVersion: v2\nname: shop\nversion: 1.0.0\ndependencies: [{%s, version: "*"}]\n' "$3" >"$work/$1/Chart.yaml"
+  echo 'etcd: {quorate: {image: {tag: test}}, persistence: {size: 1Gi}, readinessProbe: {periodSeconds: 1}}' >"$work/$1/values.yaml"
+}
+
+values=()
+deploy() { helm upgrade --install shop "$work/$1" --timeout=${TIMEOUT}s "${values[@]}" "${@:2}" >/dev/null; } # PARENT FLAG ...
+rolled_out() { kubectl rollout status statefulset/shop-etcd --timeout=${TIMEOUT}s >/dev/null; }
+pod_ids() { kubectl get pods --selector=app.kubernetes.io/component=etcd --output='jsonpath={.items[*].metadata.uid}'; }
+secret() { kubectl get secret "$1" --output="go-template={{index .data \"$2\" | base64decode}}"; }
+is_ready() { kubectl wait "${@/#/pod/shop-etcd-}" --for=condition=Ready --timeout=0; } # ORDINAL ...
+
+# etcd's own client, through the Service.
+etcdctl() { kubectl exec client -- etcdctl --endpoints=shop-etcd:2379 --dial-timeout=20s --command-timeout=20s "${login[@]}" "$@"; }
+needs_login() { (login=() && rejected "user name is empty" etcdctl get ledger/1); }
+member_id() { etcdctl member list | sed -n "s/, .*, http:..shop-etcd-$1\\..*:2380, .*//p"; } # ORDINAL
+peer_url() { echo "http://shop-etcd-$1.shop-etcd-headless.$namespace.svc.cluster.local:2380"; }
+
+# The client's log is the ledger: it has the number of each acknowledged write.
+start_client() { # [PASSWORD]
+  login=(${1:+--user=root "--password=$1"})
+  # shellcheck disable=SC2016  # expanded in the pod
+  local loop='for ((n = 1; ; n++)); do etcdctl --endpoints=shop-etcd:2379 --dial-timeout=5s "$@" put ledger/$n $n &>/dev/null && echo $n; sleep 0.1; done'
+  # Kubernetes turns $$ into $.
+  kubectl run client --image=stand-in:test --restart=Never --command -- bash -c "$loop" client "${login[@]//\$/\$\$}" >/dev/null
+  kubectl wait pod/client --for=condition=Ready --timeout=${TIMEOUT}s >/dev/null
+}
+acknowledged() { kubectl logs client | wc -l; }
+has_written() { [ "$(acknowledged)" -ge "$1" ]; }
+check_ledger() { # STEP
+  await has_written $(($(acknowledged) + 5))
+  kubectl logs client | sort >"$work/acknowledged"
+  await etcdctl get --prefix ledger/ --print-value-only
+  local lost
+  lost=$(sort "$work/await.log" | comm -23 "$work/acknowledged" -)
+  [ -z "$lost" ] || fail "$1: acknowledged writes are lost: $lost"
+  say "$1: all $(wc -l <"$work/acknowledged") acknowledged writes are there ($SECONDS s)"
+}
+
+longest_pause() {
+  kubectl logs client --timestamps | cut -d' ' -f1 | date --file=- +%s | awk 'NR > 1 && $1 - last > pause {pause = $1 - last} {last = $1} END {print pause}'
+}
+
+runs_quorate() {
+  local pod
+  for pod in $(kubectl get pods --selector=app.kubernetes.io/component=etcd --output=name); do
+    kubectl exec "$pod" --container=etcd -- quorate --version >/dev/null
+  done
+}
+
+scenario_install() {
+  local password=$'-a:b "c" $(MY_POD_NAME) \'d\' {{e}} #f' before
+  printf %s "$password" >"$work/password"
+  values=(--set etcd.replicaCount=3 --set-file "etcd.auth.rbac.rootPassword=$work/password")
+  deploy after --wait
+  start_client "$password"
+  needs_login
+  check_ledger installation
+
+  before=$(pod_ids)
+  deploy after --wait
+  rolled_out
+  equal "pods after an upgrade without changes" "$before" "$(pod_ids)"
+  equal "Jobs after an upgrade" "" "$(kubectl get jobs --output=name)"
+  rejected "the cluster has 3 members" deploy after --set etcd.replicaCount=5
+  rejected "peer URLs would change" deploy after --set etcd.auth.peer.secureTransport=true,etcd.auth.peer.useAutoTLS=true
+  rejected "does not disable it" deploy after --set etcd.auth.rbac.create=false
+  rejected "differs from the Secret" helm upgrade shop "$work/after" --set etcd.replicaCount=3,etcd.auth.rbac.rootPassword=other
+
+  values+=(--set etcd.autoCompactionRetention=1h)
+  deploy after
+  rolled_out
+  [ "$before" != "$(pod_ids)" ] || fail "the rolling update replaced no pod"
+  check_ledger "rolling update"
+  kubectl delete pods --selector=app.kubernetes.io/component=etcd >/dev/null
+  await is_ready 0 1 2
+  check_ledger "restart of all pods"
+
+  kubectl delete pvc/data-shop-etcd-1 pod/shop-etcd-1 >/dev/null
+  await kubectl wait pod/shop-etcd-1 --for='jsonpath={.status.containerStatuses[0].lastState.terminated.exitCode}=1' --timeout=0
+  await etcdctl member remove "$(member_id 1)"
+  await etcdctl member add shop-etcd-1 --peer-urls="$(peer_url 1)"
+  kubectl patch configmap shop-etcd-members --patch='{"data": {"initial-cluster-state": "existing"}}' >/dev/null
+  kubectl delete pod/shop-etcd-1 >/dev/null
+  await is_ready 1
+  check_ledger "lost PVC"
+
+  before=$(pod_ids)
+  await etcdctl member add shop-etcd-3 --learner --peer-urls="$(peer_url 3)"
+  kubectl delete statefulset/shop-etcd --cascade=orphan >/dev/null
+  deploy after --set etcd.replicaCount=4
+  await etcdctl member promote "$(member_id 3)"
+  await is_ready 3
+  check_ledger "fourth member"
+  await etcdctl member remove "$(member_id 3)"
+  kubectl delete statefulset/shop-etcd --cascade=orphan >/dev/null
+  kubectl delete pod/shop-etcd-3 pvc/data-shop-etcd-3 >/dev/null
+  deploy after --wait
+  equal "pods after scaling" "$before" "$(pod_ids)"
+  check_ledger "three members again"
+
+  kubectl exec --stdin shop-etcd-0 -- quoratectl --user=root --command-timeout=20s user passwd root --interactive=false <<<changed >/dev/null
+  kubectl patch secret shop-etcd --patch='{"stringData": {"etcd-root-password": "changed"}}' >/dev/null
+  printf changed >"$work/password"
+  deploy after
+  kubectl rollout restart statefulset/shop-etcd >/dev/null
+  rolled_out
+  await kubectl exec shop-etcd-0 -- quoratectl --user=root get ledger/1
+  say "the password is changed"
+}
+
+scenario_takeover() {
+  local password key before members
+  values=(--set "etcd.replicaCount=3,etcd.auth.rbac.create=true")
+  deploy before --set etcd.removeMemberOnContainerTermination=true --wait
+  password=$(secret shop-etcd etcd-root-password) key=$(secret shop-etcd-jwt-token jwt-token.pem)
+  start_client "$password"
+
+  rejected "have a preStop hook" deploy after
+  kubectl patch statefulset shop-etcd --type=json --patch='[{"op":"remove","path":"/spec/template/spec/containers/0/lifecycle"}]' >/dev/null
+  rolled_out
+  before=$(pod_ids)
+  rejected "the cluster has 3 members" deploy after --set etcd.replicaCount=1
+  rejected "takeover-check" deploy after # The user root does not exist yet.
+  await etcdctl user add "root:$password"
+  await etcdctl auth enable
+  rejected "pre-upgrade hooks failed" deploy after --set etcd.quorate.image.tag=missing,etcd.image.pullPolicy=Never --timeout=5s
+  equal "etcd's pods after the failed upgrades" "$before" "$(pod_ids)"
+  check_ledger etcd
+  members=$(etcdctl member list | cut -d, -f1-4)
+
+  deploy after --wait
+  runs_quorate
+  check_ledger takeover
+  say "writes paused for $(longest_pause) s"
+  equal password "$password" "$(secret shop-etcd etcd-root-password)"
+  equal "JWT key" "$key" "$(secret shop-etcd-jwt-token jwt-token.pem)"
+  equal members "$members" "$(etcdctl member list | cut -d, -f1-4)"
+  needs_login
+  kubectl get networkpolicy/shop-etcd >/dev/null
+
+  before=$(pod_ids)
+  rejected "Forbidden: updates to statefulset spec" helm rollback shop 1
+  deploy after --wait
+  rolled_out
+  equal "pods after a rollback and another upgrade" "$before" "$(pod_ids)"
+  check_ledger "rejected rollback"
+}
+
+# An older version of Bitnami's chart. Authentication is enabled after the takeover, and disabled again.
+scenario_milvus() {
+  values=(--values=e2e/bitnami/values/milvus.yaml --set "etcd.persistence.size=1Gi,etcd.hasComponentLabel=false")
+  deploy before --wait
+  start_client
+  check_ledger etcd
+  kubectl patch statefulset shop-etcd --patch='{"spec": {"persistentVolumeClaimRetentionPolicy": {"whenDeleted": "Delete"}}}' >/dev/null
+  rejected "would delete its PVCs" deploy after
+  kubectl patch statefulset shop-etcd --patch='{"spec": {"persistentVolumeClaimRetentionPolicy": {"whenDeleted": "Retain"}}}' >/dev/null
+  await deploy after --dry-run=server
+  deploy after --wait
+  runs_quorate
+  check_ledger takeover
+  say "writes paused for $(longest_pause) s"
+  deploy after --set etcd.auth.rbac.create=true
+  rolled_out
+  needs_login
+  kubectl exec shop-etcd-0 -- quoratectl --user=root --command-timeout=20s auth disable >/dev/null
+  kubectl delete statefulset/shop-etcd --cascade=orphan >/dev/null
+  deploy after
+  rolled_out
+  check_ledger "authentication enabled and disabled"
+}
+
+# As under Argo CD, where the chart cannot see the cluster. One member.
+scenario_apisix() {
+  values=(--values=e2e/bitnami/values/apisix.yaml --set etcd.replicaCount=1)
+  sync() { helm template shop "$work/$1" "${values[@]}" "${@:2}" | kubectl apply --filename=- >/dev/null; }
+  sync before
+  await is_ready 0
+  start_client
+  check_ledger etcd
+  rejected "Forbidden: updates to statefulset spec" sync after
+  kubectl delete statefulset/shop-etcd --cascade=foreground >/dev/null
+  sync after
+  await is_ready 0
+  runs_quorate
+  check_ledger takeover
+  rejected "Forbidden: updates to statefulset spec" sync after --set etcd.replicaCount=3
+}
+
+# A new release on the PVCs of an uninstalled one.
+scenario_mayastor() {
+  values=(--values=e2e/bitnami/values/mayastor.yaml --set "etcd.persistence.size=1Gi,etcd.persistence.storageClass=,etcd.podAntiAffinityPreset=soft"
+    --set "etcd.volumePermissions.image.repository=stand-in,etcd.volumePermissions.image.tag=test")
+  deploy before --wait
+  start_client
+  check_ledger etcd
+  helm uninstall shop --wait >/dev/null
+  deploy after --wait
+  runs_quorate
+  check_ledger takeover
+}
+
+scenario_tls() {
+  local names="DNS:*.shop-etcd-headless.$namespace.svc.cluster.local,DNS:shop-etcd"
+  (
+    cd "$work"
+    openssl req -x509 -newkey rsa:2048 -nodes -subj /CN=ca -keyout ca.key -out ca.crt
+    openssl req -x509 -newkey rsa:2048 -nodes -subj /CN=member -CA ca.crt -CAkey ca.key -keyout key.pem -out cert.pem \
+      -addext "subjectAltName=$names" -addext basicConstraints=critical,CA:false
+  ) 2>/dev/null
+  kubectl create secret generic certificates --from-file="$work"/{ca.crt,cert.pem,key.pem} >/dev/null
+  kubectl create secret generic login --from-literal=word=secret >/dev/null
+  values=(--set "etcd.replicaCount=3,etcd.auth.rbac.existingSecret=login,etcd.auth.rbac.existingSecretPasswordKey=word"
+    --set=etcd.auth.{client,peer}.{secureTransport=true,enableAuthentication=true,existingSecret=certificates})
+  deploy after --wait
+  local certs=/opt/bitnami/etcd/certs/client
+  local get=(kubectl exec shop-etcd-0 -- quoratectl --endpoints=https://shop-etcd:2379 "--cacert=$certs/ca.crt" --user=root get key)
+  await "${get[@]}" --cert=$certs/cert.pem --key=$certs/key.pem
+  rejected "Error: " "${get[@]}"
+  grep --quiet "peer sent no certificates" <(kubectl logs --selector=app.kubernetes.io/component=etcd --tail=-1) || fail "no member rejected the client without a certificate"
+  say "mTLS works"
+
+  helm uninstall shop --wait >/dev/null
+  kubectl delete pvc --all >/dev/null
+  values=(--set=etcd.auth.{client,peer}.{secureTransport=true,useAutoTLS=true} --set "etcd.metrics.enabled=true,etcd.metrics.useSeparateEndpoint=true")
+  deploy after --wait
+  await kubectl exec shop-etcd-0 -- quoratectl --endpoints=https://shop-etcd:2379 --insecure-skip-tls-verify --user=root auth status
+  grep --quiet "Status: true" "$work/await.log" || fail "authentication is not enabled"
+  say "automatic TLS works"
+}
+
+[ $# -gt 0 ] || set -- install takeover milvus apisix mayastor tls
+for scenario; do declare -F "scenario_$scenario" >/dev/null || fail "there is no scenario $scenario"; done
+parent before e2e/bitnami/stand-in "name: etcd"
+parent after charts/etcd-compatible "name: etcd-compatible, alias: etcd"
+quorate-local up --nodes 1
+pack quorate 65532:65532 /var/lib/quorate "$(type -P quorate)" "$(type -P quoratectl)"
+ln -s "$(type -P "${ETCD:-etcd}")" "$work/etcd"
+# shellcheck disable=SC2046  # words on purpose
+pack stand-in 1001 / "$work/etcd" $(type -P etcdctl bash chmod chown mkdir sleep)
+for namespace; do
+  command kubectl create namespace "$namespace" >/dev/null
+  await kubectl get serviceaccount/default
+  "scenario_$namespace"
+  kubectl delete pod/client --now --ignore-not-found >/dev/null
+  command kubectl delete namespace "$namespace" --wait=false >/dev/null
+done
+echo "test-etcd-chart-live: all scenarios pass: $* ($SECONDS s)"
