@@ -1,5 +1,6 @@
 #!/usr/bin/env bash
-# Measures the CPU time and the peak RSS of Quorate's and etcd's gRPC proxy, for 10,000 watchers of one key in front of the same member.
+# Measures the CPU time and the peak RSS of Quorate's and etcd's gRPC proxy, for 10,000 watchers of one prefix in front of the same member.
+# The RSS includes clean pages of the binary and its libraries, so it is also shown without them.
 #
 #   scripts/bench-proxy.sh FOLDER     FOLDER has release builds of quorate and quoratectl
 set -euo pipefail
@@ -31,13 +32,13 @@ await() {
 # measure PROGRAM CONNECTIONS STREAMS WATCHERS-PER-STREAM
 measure() {
   "$1" grpc-proxy start --endpoints=$MEMBER --listen-addr=$PROXY --data-dir="$work/proxy" &>>"$work/log" &
-  local pid=$! seconds mebibytes outcome=ok
+  local pid=$! seconds memory outcome=ok
   await $PROXY
-  "$folder/quoratectl" --endpoints=$PROXY benchmark watch --conns="$2" --clients="$2" --streams="$3" --watch-per-stream="$4" \
+  "$folder/quoratectl" --endpoints=$PROXY benchmark watch --prefix --conns="$2" --clients="$2" --streams="$3" --watch-per-stream="$4" \
     --put-total=$PUTS --put-rate=$PUTS_PER_SECOND >/dev/null || outcome=failed
   seconds=$(awk -v ticks="$(getconf CLK_TCK)" '{print ($14 + $15) / ticks}' /proc/$pid/stat)
-  mebibytes=$(awk '/^VmHWM/ {print int($2 / 1024)}' /proc/$pid/status)
-  printf '%-8s %5s connections, %5s streams: %6.2f s of CPU, %4s MiB, %s\n' "$(basename "$1")" "$2" "$3" "$seconds" "$mebibytes" $outcome
+  memory=$(awk '/^VmHWM/ {peak = $2} /^RssFile/ {printf "%4d MiB RSS, %4d MiB without files", peak / 1024, (peak - $2) / 1024}' /proc/$pid/status)
+  printf '%-8s %5s connections, %5s streams: %6.2f s of CPU, %s, %s\n' "$(basename "$1")" "$2" "$3" "$seconds" "$memory" $outcome
   kill $pid
   wait $pid || true
 }

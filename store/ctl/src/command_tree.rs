@@ -145,7 +145,12 @@ const fn utility(command: Command) -> Command {
     Command { group: Group::Utility, ..command }
 }
 
-const fn group(name: &'static str, about: &'static str, flags: &'static [Flag], below: &'static [Command]) -> Command {
+pub(crate) const fn group(
+    name: &'static str,
+    about: &'static str,
+    flags: &'static [Flag],
+    below: &'static [Command],
+) -> Command {
     Command { name, group: Group::Cluster, about, details: "", arguments: "", flags, body: Body::Commands(below) }
 }
 

@@ -32,6 +32,9 @@ pub trait Backend: Sync {
     fn reserve(&self, _bytes: usize) -> Result<(), ApiError> {
         Ok(())
     }
+
+    /// Releases what was reserved, because the listing starts again.
+    fn release(&self) {}
 }
 
 /// A client's permissions for a path.

@@ -33,7 +33,7 @@ pub struct Listing {
 pub async fn get(backend: &impl Backend, get: &Get) -> Result<Listing, Error> {
     for _ in 1..ATTEMPTS_MAX {
         match list(backend, get).await {
-            Err(error) if error == ApiError::Compacted.into() => {}
+            Err(error) if error == ApiError::Compacted.into() => backend.release(),
             listed => return listed,
         }
     }

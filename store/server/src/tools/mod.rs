@@ -1,5 +1,7 @@
-//! Commands that read the data directory of a stopped member. They take no lock and change nothing.
+//! Commands that `quoratectl` delegates to this binary, because they need its storage engine. Those that read the data directory of a
+//! stopped member take no lock and change nothing.
 
+mod benchmark_mvcc;
 mod dump_db;
 mod dump_logs;
 
@@ -14,7 +16,7 @@ use crate::maintenance::conversion;
 use crate::storage::rocksdb;
 
 /// The first arguments that select a tool.
-pub const COMMANDS: [&str; 3] = ["dump-logs", "dump-db", "export-v2"];
+pub const COMMANDS: [&str; 4] = ["dump-logs", "dump-db", "export-v2", "benchmark-mvcc"];
 
 /// The exit code if the output is incomplete, because some data is corrupt.
 const CORRUPT: u8 = 65;
@@ -33,6 +35,9 @@ enum Command {
         #[arg(long)]
         wal_dir: Option<PathBuf>,
     },
+    /// Measures puts in a scratch database.
+    #[command(hide = true)]
+    BenchmarkMvcc(benchmark_mvcc::Arguments),
 }
 
 #[derive(Debug, thiserror::Error)]
@@ -47,6 +52,14 @@ enum Error {
     Rows(#[from] quorate_core::mvcc::Error),
     #[error(transparent)]
     Etcd(#[from] conversion::Error),
+    #[error("cannot create a scratch database in the working directory: {0}")]
+    Scratch(io::Error),
+    #[error(transparent)]
+    Apply(#[from] quorate_core::apply::Error),
+    #[error(transparent)]
+    Backend(#[from] quorate_core::backend::Error),
+    #[error(transparent)]
+    Rejected(#[from] quorate_api::Error),
     #[error("cannot write the output: {0}")]
     Write(#[from] io::Error),
 }
@@ -104,6 +117,7 @@ pub fn command(arguments: impl Iterator<Item = String>) -> ExitCode {
     let ended = match Command::parse_from(std::iter::once("quorate".to_owned()).chain(arguments)) {
         Command::DumpLogs(arguments) => dump_logs::run(&arguments, &mut output),
         Command::DumpDb(arguments) => dump_db::run(&arguments, &mut output),
+        Command::BenchmarkMvcc(arguments) => benchmark_mvcc::run(&arguments, &mut output),
         Command::ExportV2 { data_dir, wal_dir } => export_v2(&data_dir, wal_dir.as_deref(), &mut output),
     };
     match ended.and(output.out.flush().map_err(Error::Write)) {

@@ -85,11 +85,14 @@ async fn each_benchmark_reports_as_many_results_as_it_was_asked_for() {
         ("lease-keepalive --total=0", 0),
         ("lease-keepalive --total=20", 20),
         ("watch --streams=2 --watch-per-stream=3 --put-total=10", 6 + 60),
+        ("watch --streams=2 --watch-per-stream=3 --put-total=10 --prefix", 6 + 60),
+        ("mvcc put --total=20", 20),
+        ("mvcc put --total=20 --txn --txn-ops=3", 60),
         ("watch-latency --streams=2 --watchers-per-stream=3 --put-total=10", 10 + 60),
     ] {
         let mut benchmark = Command::new(binary("quoratectl"));
         benchmark.args(["benchmark", &format!("--endpoints=127.0.0.1:{}", member.client), "--clients=3", "--conns=2"]);
-        let output = benchmark.args(command.split(' ')).output().unwrap();
+        let output = benchmark.args(command.split(' ')).current_dir(dir.path()).output().unwrap();
         let text = String::from_utf8(output.stdout).unwrap();
         let counts =
             text.lines().filter_map(|line| line.split_once("]\t|")?.0.split_once('[')?.1.parse::<usize>().ok());

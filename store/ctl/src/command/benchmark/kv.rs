@@ -25,7 +25,7 @@ const KEYS_ONLY: Flag = flag("keys-only", Kind::Bool(false), "omit the values");
 const STREAM: Flag = flag("stream", Kind::Bool(false), "use RangeStream");
 const PAGINATE: Flag = flag("paginate", Kind::Bool(false), "read the range in pages of 10,000 keys");
 const PREFIX: Flag = flag("prefix", Kind::Bool(false), "read all keys with this prefix");
-const TXN_OPS: Flag = flag("txn-ops", Kind::Int(1), "number of puts in a transaction");
+pub(super) const TXN_OPS: Flag = flag("txn-ops", Kind::Int(1), "number of puts in a transaction");
 const END_KEY: Flag = flag("end-key", Kind::Text(""), "end of the range that is read (all keys if none given)");
 const RW_RATIO: Flag = flag("rw-ratio", Kind::Text("1"), "reads for each write");
 

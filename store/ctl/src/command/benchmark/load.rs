@@ -48,6 +48,11 @@ pub(super) fn count(context: &Context, flag: &Flag, min: usize) -> Result<usize,
     })
 }
 
+pub(super) fn print(context: &Context, heading: &str, report: &Report) -> Result<(), Error> {
+    let samples = if context.parsed.bool(&SAMPLE) { report.samples() } else { String::new() };
+    Ok(write(format!("{heading}{}{samples}\n", report.text(context.parsed.bool(&PRECISE))).as_bytes())?)
+}
+
 /// The key with this number. As in etcd's tool, it is a varint that is padded with zeros.
 pub(super) fn key(number: usize, bytes: usize) -> Bytes {
     let mut key = Vec::new();
@@ -138,8 +143,6 @@ impl<'a> Load<'a> {
     }
 
     pub fn print(&self, heading: &str, report: &Report) -> Result<(), Error> {
-        let parsed = &self.context.parsed;
-        let samples = if parsed.bool(&SAMPLE) { report.samples() } else { String::new() };
-        Ok(write(format!("{heading}{}{samples}\n", report.text(parsed.bool(&PRECISE))).as_bytes())?)
+        print(self.context, heading, report)
     }
 }

@@ -2,13 +2,14 @@
 
 mod kv;
 mod load;
+mod mvcc;
 mod report;
 mod stm;
 mod watch;
 
 use super::Context;
 use crate::Error;
-use crate::command_tree::{self, Command, leaf};
+use crate::command_tree::{self, Command, group, leaf};
 use crate::flags::Flag;
 
 pub(crate) const FLAGS: &[Flag] = load::FLAGS;
@@ -27,6 +28,7 @@ pub enum Action {
     Watch,
     WatchGet,
     WatchLatency,
+    MvccPut,
 }
 
 const fn benchmark(
@@ -46,6 +48,18 @@ pub(crate) const COMMANDS: &[Command] = &[
         "",
         &[load::TOTAL],
         Action::LeaseKeepAlive,
+    ),
+    group(
+        "mvcc",
+        "Measures the storage engine, without a cluster",
+        &[],
+        &[benchmark(
+            "put",
+            "Measures puts in a scratch database in the working directory",
+            "",
+            mvcc::PUT,
+            Action::MvccPut,
+        )],
     ),
     benchmark("put", "Measures puts", "", kv::PUT, Action::Put),
     benchmark("range", "Measures reads of a key or a range", "<key> [range_end]", kv::RANGE, Action::Range),
@@ -70,16 +84,17 @@ pub(crate) const COMMANDS: &[Command] = &[
 ];
 
 pub(crate) async fn run(action: Action, context: &Context) -> Result<(), Error> {
-    let load = load::Load::connect(context).await?;
+    let load = async || load::Load::connect(context).await;
     match action {
-        Action::Put => kv::put(&load).await,
-        Action::Range => kv::range(&load).await,
-        Action::TxnPut => kv::txn_put(&load).await,
-        Action::TxnMixed => kv::txn_mixed(&load).await,
-        Action::Stm => stm::run(&load).await,
-        Action::LeaseKeepAlive => kv::lease_keep_alive(&load).await,
-        Action::Watch => watch::watch(&load).await,
-        Action::WatchGet => watch::watch_get(&load).await,
-        Action::WatchLatency => watch::watch_latency(&load).await,
+        Action::Put => kv::put(&load().await?).await,
+        Action::Range => kv::range(&load().await?).await,
+        Action::TxnPut => kv::txn_put(&load().await?).await,
+        Action::TxnMixed => kv::txn_mixed(&load().await?).await,
+        Action::Stm => stm::run(&load().await?).await,
+        Action::LeaseKeepAlive => kv::lease_keep_alive(&load().await?).await,
+        Action::Watch => watch::watch(&load().await?).await,
+        Action::WatchGet => watch::watch_get(&load().await?).await,
+        Action::WatchLatency => watch::watch_latency(&load().await?).await,
+        Action::MvccPut => mvcc::put(context),
     }
 }

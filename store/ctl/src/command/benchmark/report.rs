@@ -25,6 +25,16 @@ impl Report {
         Report { started: Instant::now(), total: Duration::ZERO, latencies: BTreeMap::new(), errors: BTreeMap::new() }
     }
 
+    /// The report of requests that ran one at a time. As in etcd's tool, each of a request's operations counts, with its share of the time.
+    pub fn of_sequence(latencies: impl Iterator<Item = Duration>, operations: usize) -> Report {
+        let (mut report, mut total) = (Report::start(), Duration::ZERO);
+        for latency in latencies {
+            total += latency;
+            (0..operations).for_each(|_| report.add(latency.div_f64(operations as f64), Ok(())));
+        }
+        Report { total, ..report }
+    }
+
     pub fn add(&mut self, latency: Duration, result: Result<(), Status>) {
         self.total = self.started.elapsed();
         match result {

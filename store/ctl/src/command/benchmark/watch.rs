@@ -16,7 +16,7 @@ use super::kv::{put_of, revision};
 use super::load::{KEY_SIZE, KEY_SPACE_SIZE, Load, SEQUENTIAL_KEYS, VAL_SIZE, key, random_bytes};
 use super::report::Report;
 use crate::Error;
-use crate::client::Client;
+use crate::client::{Client, prefix_end};
 use crate::flags::{Flag, Kind, flag};
 
 const STREAMS: Flag = flag("streams", Kind::Int(10), "number of watch streams, spread over the clients");
@@ -29,6 +29,7 @@ const LIMITED_PUT_RATE: Flag = Flag { kind: Kind::Int(100), ..PUT_RATE };
 const PUT_TOTAL: Flag = flag("put-total", Kind::Int(1_000), "number of puts");
 const LONG_KEY_SIZE: Flag = Flag { kind: Kind::Int(32), ..KEY_SIZE };
 const LONG_VAL_SIZE: Flag = Flag { kind: Kind::Int(32), ..VAL_SIZE };
+const AS_PREFIX: Flag = flag("prefix", Kind::Bool(false), "watch the keys as prefixes");
 const PREV_KV: Flag = flag("prevkv", Kind::Bool(false), "request the previous value with each event");
 const WATCHERS: Flag = flag("watchers", Kind::Int(10_000), "number of watchers");
 const EVENTS: Flag = flag("events", Kind::Int(8), "number of past events that each watcher reads");
@@ -42,6 +43,7 @@ pub(super) const WATCH: &[Flag] = &[
     LONG_KEY_SIZE,
     KEY_SPACE_SIZE,
     SEQUENTIAL_KEYS,
+    AS_PREFIX,
 ];
 pub(super) const WATCH_GET: &[Flag] = &[WATCHERS, ONE_STREAM, EVENTS];
 pub(super) const WATCH_LATENCY: &[Flag] =
@@ -156,8 +158,12 @@ pub(super) async fn watch(load: &Load<'_>) -> Result<(), Error> {
     let mut puts_of = std::collections::HashMap::<&Bytes, usize>::new();
     keys.iter().cycle().take(puts).for_each(|key| *puts_of.entry(key).or_default() += 1);
     let keys_of = |stream: usize| keys.iter().cycle().skip(stream * per_stream % watched).take(per_stream);
-    let watchers =
-        |stream| keys_of(stream).map(|key| pb::WatchCreateRequest { key: key.clone(), ..Default::default() }).collect();
+    let create = |key: &Bytes| pb::WatchCreateRequest {
+        key: key.clone(),
+        range_end: if load.context.parsed.bool(&AS_PREFIX) { prefix_end(key) } else { Bytes::new() },
+        ..Default::default()
+    };
+    let watchers = |stream| keys_of(stream).map(create).collect();
     let (opened, created) = open_all(load, (0..streams).map(watchers).collect()).await?;
     load.print("Watch creation summary:\n", &created)?;
     let expected = (0..streams).map(|stream| keys_of(stream).filter_map(|key| puts_of.get(key)).sum());

@@ -260,21 +260,9 @@ impl Acceptor {
         }
     }
 
+    /// This future exists for each idle connection. Its large parts are boxed, because each enclosing future would keep a copy.
     async fn connection(&self, stream: Stream, plain: bool, tls: Option<TlsAcceptor>) {
-        let tls = match tls {
-            Some(tls) if plain => match self.starts_with_tls(&stream).await {
-                Some(begins) => begins.then_some(tls),
-                None => return,
-            },
-            tls => tls,
-        };
-        let transport = match tls {
-            None => Transport::Plain(stream),
-            Some(tls) => match self.handshake(tls, stream).await {
-                Some(transport) => transport,
-                None => return,
-            },
-        };
+        let Some(transport) = Box::pin(self.transport(stream, plain, tls)).await else { return };
         let _counted = self.drain.connected();
         let connected = &self.metrics.network.client_connections;
         connected.inc();
@@ -282,10 +270,17 @@ impl Acceptor {
         let share = registration.as_ref().map(|registration| &registration.share);
         tokio::select! {
             biased;
-            () = Share::scope(share.cloned(), self.http(transport)) => {}
+            () = Share::scope(share.cloned(), Box::pin(self.http(transport))) => {}
             Some(()) = OptionFuture::from(share.map(|share| share.evicted())) => {}
         }
         connected.dec();
+    }
+
+    async fn transport(&self, stream: Stream, plain: bool, tls: Option<TlsAcceptor>) -> Option<Transport> {
+        match tls {
+            Some(tls) if !plain || self.starts_with_tls(&stream).await? => self.handshake(tls, stream).await,
+            _ => Some(Transport::Plain(stream)),
+        }
     }
 
     /// On a port that serves both, detects whether the client uses TLS; `None` if the client sends nothing.

@@ -105,6 +105,10 @@ impl Backend for Client {
         }
     }
 
+    fn release(&self) {
+        self.listing.set(0);
+    }
+
     fn reserve(&self, bytes: usize) -> Result<(), ApiError> {
         self.listing.add(bytes * LISTING_COPIES);
         let (budget, bytes_max) = (self.store.budget(), ReadAllowance::bytes_max(self.store.budget()));

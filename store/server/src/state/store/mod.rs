@@ -242,6 +242,7 @@ impl Store {
     /// # Errors
     /// The command failed, was denied or is too large, there are too many requests or no space, or it timed out.
     pub async fn propose(&self, request: Request) -> Result<Response, ApiError> {
+        // Checked again when the proposal is registered. Here it spares the client a wait for permissions or the quota.
         self.refuse_if_not_applying()?;
         let caller = self.authorize(&request).await?;
         // A new standby's state machine would accept this until the source is reached, and the cluster could then never be seeded.

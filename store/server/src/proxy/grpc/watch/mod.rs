@@ -18,7 +18,7 @@ use hyper::body::Frame;
 use prometheus::{IntCounter, IntGauge};
 use quorate_api::etcdserverpb as pb;
 use quorate_api::etcdserverpb::watch_request::RequestUnion;
-use tokio::sync::Notify;
+use tokio::sync::{Notify, Semaphore};
 use tokio_util::task::AbortOnDropHandle;
 use tonic::body::Body;
 use tonic::{Code, Status};
@@ -35,9 +35,12 @@ const BACKOFF_MIN: Duration = Duration::from_millis(25);
 const BACKOFF_MAX: Duration = Duration::from_secs(1);
 /// An idle feed asks for its progress, so that it can resume at another member although its last event was compacted.
 const IDLE_PROGRESS_INTERVAL: Duration = Duration::from_secs(5);
+/// The watchers that are created at the member concurrently. Each needs about 20 KiB until the member has responded.
+const CREATIONS_MAX: usize = 48;
 
 pub(super) struct Hub {
     fanout: Mutex<Fanout>,
+    creations: Semaphore,
     upstream: Arc<Upstream>,
     namespace: Namespace,
     fragment_bytes: usize,
@@ -77,6 +80,7 @@ impl Hub {
     pub fn new(upstream: Arc<Upstream>, namespace: Namespace, fragment_bytes: usize, metrics: &ProxyMetrics) -> Hub {
         Hub {
             fanout: Mutex::default(),
+            creations: Semaphore::new(CREATIONS_MAX),
             upstream,
             namespace,
             fragment_bytes,
@@ -104,7 +108,8 @@ impl Hub {
 
     pub fn serve(self: &Arc<Self>, metadata: HeaderMap, requests: Messages) -> Response<Body> {
         let (id, room) = self.lock().open(wire::requires_leader(&metadata));
-        let (hub, token) = (self.clone(), wire::token(&metadata));
+        // Boxed, because each future that it is moved into would keep a copy.
+        let (hub, token, requests) = (self.clone(), wire::token(&metadata), Box::new(requests));
         let requests = tokio::spawn(async move {
             if let Err(status) = hub.read_requests(id, token, &room, requests).await {
                 hub.lock().end(id, status);
@@ -134,15 +139,18 @@ impl Hub {
         id: StreamId,
         token: Option<HeaderValue>,
         room: &Notify,
-        mut requests: Messages,
+        mut requests: Box<Messages>,
     ) -> Result<(), Status> {
         while let Some(request) = requests.message().await? {
             while self.lock().is_full(id) {
                 room.notified().await;
             }
             match wire::decode::<pb::WatchRequest>(Bytes::copy_from_slice(&request))?.request_union {
-                // Boxed, because this future exists for each idle stream.
-                Some(RequestUnion::CreateRequest(create)) => Box::pin(self.create(id, token.clone(), create)).await?,
+                Some(RequestUnion::CreateRequest(create)) => {
+                    let _permit = self.creations.acquire().await;
+                    // Boxed, because this future exists for each idle stream.
+                    Box::pin(self.create(id, token.clone(), create)).await?;
+                }
                 Some(RequestUnion::CancelRequest(cancel)) => self.lock().cancel(id, cancel.watch_id),
                 Some(RequestUnion::ProgressRequest(_)) => self.lock().request_progress(id),
                 None => {}
