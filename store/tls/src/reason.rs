@@ -2,7 +2,7 @@
 
 use std::io;
 
-use rustls::{CertificateError, Error};
+use rustls::{AlertDescription, CertificateError, Error, InvalidMessage};
 
 /// The TLS error of a broken connection; `None` if the network was the cause.
 pub fn of_tls(error: &io::Error) -> Option<&Error> {
@@ -11,8 +11,23 @@ pub fn of_tls(error: &io::Error) -> Option<&Error> {
 
 /// The text for the error of a handshake.
 pub fn reason(error: &io::Error) -> String {
-    let Some(Error::InvalidCertificate(rejection)) = of_tls(error) else { return error.to_string() };
+    let rejection = match of_tls(error) {
+        Some(Error::InvalidCertificate(rejection)) => rejection,
+        Some(Error::InvalidMessage(InvalidMessage::InvalidContentType)) => {
+            return "the other side does not use TLS; check http:// and https:// in the URL".to_owned();
+        }
+        Some(Error::AlertReceived(AlertDescription::UnknownCA)) => {
+            return "the other side does not trust the CA of this side's certificate".to_owned();
+        }
+        Some(Error::AlertReceived(AlertDescription::BadCertificate)) => {
+            return "the other side rejected this side's certificate; its log has the reason".to_owned();
+        }
+        _ => return error.to_string(),
+    };
     let remedy = match rejection {
+        CertificateError::UnknownIssuer => {
+            return "invalid peer certificate: it is signed by an unknown CA; check the trusted CA file".to_owned();
+        }
         CertificateError::Other(other) if other.to_string().starts_with("UnsupportedSignatureAlgorithm") => {
             return "invalid peer certificate: its signature algorithm is not supported; sign it with SHA-256 or stronger, by a key of \
                     RSA, P-256, P-384, P-521 or Ed25519".to_owned();

@@ -33,6 +33,9 @@ pub struct Settings<'a> {
     pub sampled_per_million: u32,
 }
 
+/// The variables that ask an OpenTelemetry exporter to use TLS.
+const TLS_VARIABLES: [&str; 2] = ["OTEL_EXPORTER_OTLP_CERTIFICATE", "OTEL_EXPORTER_OTLP_TRACES_CERTIFICATE"];
+
 /// The exporter cannot be created.
 #[derive(Debug, thiserror::Error)]
 #[error("cannot export traces to {address:?}: {source}. Use the host:port of a collector that accepts OTLP over gRPC")]
@@ -43,8 +46,10 @@ pub struct Error {
 
 #[derive(Debug, thiserror::Error)]
 enum Cause {
-    #[error("the address needs a port from 1 to 65535, and TLS is not supported")]
+    #[error("the address needs a port from 1 to 65535, and TLS and credentials are not supported")]
     Address,
+    #[error("{0} is set, but TLS is not supported")]
+    Tls(&'static str),
     #[error(transparent)]
     Build(ExporterBuildError),
 }
@@ -53,7 +58,7 @@ enum Cause {
 /// localhost. `http://`, the usual spelling for OTLP, is accepted too.
 fn endpoint(address: &str) -> Option<String> {
     let address = ["dns:///", "http://"].iter().find_map(|scheme| address.strip_prefix(scheme)).unwrap_or(address);
-    let (host, port) = address.rsplit_once(':').filter(|(host, _)| !host.contains('/'))?;
+    let (host, port) = address.rsplit_once(':').filter(|(host, _)| !host.contains(['/', '@']))?;
     let port: NonZeroU16 = port.parse().ok()?;
     Some(format!("http://{}:{port}", if host.is_empty() { "localhost" } else { host }))
 }
@@ -69,8 +74,16 @@ impl Exporter {
     /// The address, or an `OTEL_EXPORTER_OTLP_*` environment variable, is invalid.
     pub fn start(settings: Settings<'_>) -> Result<Exporter, Error> {
         let Settings { address, service_name, instance_id, sampled_per_million } = settings;
-        let error = |source| Error { address: address.to_owned(), source };
+        // A password must not reach the log.
+        let shown = address.rsplit_once('@').map_or_else(|| address.to_owned(), |(_, rest)| format!("***@{rest}"));
+        let error = |source| Error { address: shown.clone(), source };
         let endpoint = endpoint(address).ok_or_else(|| error(Cause::Address))?;
+        // The library would ignore these, and send `OTEL_EXPORTER_OTLP_HEADERS`, which may hold a key, in plaintext.
+        if let Some(variable) =
+            TLS_VARIABLES.into_iter().find(|name| std::env::var_os(name).is_some_and(|value| !value.is_empty()))
+        {
+            return Err(error(Cause::Tls(variable)));
+        }
         let exporter = SpanExporter::builder().with_tonic().with_endpoint(endpoint).build();
         let exporter = exporter.map_err(|source| error(Cause::Build(source)))?;
         let instance = (!instance_id.is_empty()).then(|| KeyValue::new("service.instance.id", instance_id.to_owned()));

@@ -34,8 +34,15 @@ pub enum Error {
     ShortKey { path: PathBuf, short: ShortKey },
     #[error("no CA to verify servers with: pass --cacert, or --insecure-skip-tls-verify for tests")]
     NoCa,
-    #[error("TLS cannot be set up: {0}")]
+    #[error("TLS cannot be set up: {}", setup_reason(.0))]
     Setup(#[from] rustls::Error),
+}
+
+fn setup_reason(error: &rustls::Error) -> String {
+    match error {
+        rustls::Error::InconsistentKeys(_) => "--key is not the key that --cert was issued for".to_owned(),
+        other => other.to_string(),
+    }
 }
 
 /// The OS error text without Rust's `(os error N)` suffix, as other tools print it.

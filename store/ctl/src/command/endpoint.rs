@@ -26,8 +26,7 @@ pub async fn status(context: &Context) -> Result<(), Error> {
     for (endpoint, options) in endpoints(context, &CLUSTER).await? {
         match context.call_with(&options, async |client| client.maintenance().status(StatusRequest {}).await).await {
             Ok(response) => statuses.push((endpoint, response.into_inner())),
-            // If this endpoint has rejected the client, for example its password, the others will too.
-            Err(error @ Error::Client(_)) => return Err(error),
+            Err(error) if applies_to_all(&error) => return Err(error),
             Err(error) => {
                 failed = true;
                 eprintln!("Failed to get the status of endpoint {endpoint} ({error})");
@@ -48,7 +47,7 @@ pub async fn hash_kv(context: &Context) -> Result<(), Error> {
     for (endpoint, options) in endpoints(context, &CLUSTER).await? {
         match context.call_with(&options, async |client| client.maintenance().hash_kv(request).await).await {
             Ok(response) => hashes.push(Hash { endpoint, response: response.into_inner() }),
-            Err(error @ Error::Client(_)) => return Err(error),
+            Err(error) if applies_to_all(&error) => return Err(error),
             Err(error) => {
                 eprintln!("Failed to get the hash of endpoint {endpoint} ({error})");
                 failure = Some(error);
@@ -59,6 +58,14 @@ pub async fn hash_kv(context: &Context) -> Result<(), Error> {
         context.print(&Hashes(hashes))?;
     }
     failure.map_or(Ok(()), Err)
+}
+
+/// Whether every other endpoint would fail in the same way, as with a wrong password.
+fn applies_to_all(error: &Error) -> bool {
+    match error {
+        Error::Client(client::Error::Authenticate(status)) => !client::is_transient(status),
+        other => matches!(other, Error::Client(_)),
+    }
 }
 
 /// Checks all endpoints concurrently, so that a dead one does not delay the others. Results are printed in the given

@@ -355,6 +355,14 @@ fn results_are_reported_as_json_and_an_etcd_snapshot_is_restored_idempotently() 
 }
 
 #[test]
+fn a_restore_rejects_an_empty_target_time() {
+    let (server, destination) = (Side::quorate(), TestDestination::dir());
+    let data = format!("--data-dir={}", destination.dir.path().join("data").display());
+    let refused = destination.refused(&server, &["restore", &data, "--to-time="]);
+    assert!(refused.contains("--to-time takes a time"), "{refused}");
+}
+
+#[test]
 fn a_backup_fails_on_a_full_disk_and_the_next_one_reuses_its_parts() {
     let (mut server, destination) = (Side::quorate(), TestDestination::dir());
     for number in 0..15 {

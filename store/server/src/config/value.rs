@@ -64,7 +64,7 @@ pub enum Error {
     Parse,
     #[error("value out of range")]
     Range,
-    #[error("invalid value, use one of {}", .0.join(", "))]
+    #[error("invalid value, use one of {}", .0.join(", ").trim_start_matches(", "))]
     Choice(&'static [&'static str]),
     #[error("unrecognized feature gate: {0}")]
     UnknownGate(String),

@@ -138,8 +138,8 @@ pub fn warn_if_alone(founding: &BootstrapMode, membership: &Membership) {
     if members.len() > 1 && membership.members().count() == 1 {
         tracing::warn!(
             "--initial-cluster lists {} members, but according to its data directory this member is a \
-             single-member cluster. To make it one of the listed members, stop it, then delete its data or \
-             restore it with that list. Otherwise, remove the other members from the list",
+             single-member cluster. The flag is ignored. To grow this cluster, use `member add`. If the other listed \
+             members are running, they form a different cluster with different data",
             members.len()
         );
     }

@@ -47,7 +47,7 @@ pub async fn if_etcd(config: &Config) -> Result<(), Error> {
 /// Reminds the administrator of etcd's files, which use disk space and contain old data.
 pub fn log_kept_files(directory: &Directory) {
     for path in datadir::kept_files(directory) {
-        tracing::info!(path = %path.display(), "etcd's files from before the conversion are not used, and can be removed");
+        tracing::info!(path = %path.display(), "etcd's files are kept only to undo the conversion; remove them when you no longer need that");
     }
 }
 

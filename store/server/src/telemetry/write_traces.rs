@@ -56,6 +56,8 @@ struct Appended {
 
 enum Apply {
     Pending,
+    /// The entry is committed, but earlier entries are still being applied.
+    Queued(Step),
     Running(Step),
     Done,
 }
@@ -200,10 +202,23 @@ impl WriteTraces {
         });
     }
 
+    /// The entries up to this index are committed. Call it after [`WriteTraces::applying`], so that only a write that
+    /// has to wait gets a span.
+    pub fn committed(&self, index: Index) {
+        self.update(|write| {
+            if write.index <= index && matches!(write.apply, Apply::Pending) {
+                write.apply = Apply::Queued(step!(self, &write.parent, "await_apply"));
+            }
+        });
+    }
+
     /// The entries up to this index are committed, and are being applied.
     pub fn applying(&self, index: Index) {
         self.update(|write| {
-            if write.index <= index && matches!(write.apply, Apply::Pending) {
+            if write.index <= index && matches!(write.apply, Apply::Pending | Apply::Queued(_)) {
+                if let Apply::Queued(step) = &mut write.apply {
+                    step.finish();
+                }
                 write.apply = Apply::Running(step!(self, &write.parent, "apply"));
             }
         });
@@ -249,17 +264,41 @@ mod tests {
     use super::*;
     use crate::config::Traces;
 
-    #[tokio::test]
-    async fn announcements_of_commands_that_never_arrive_are_bounded_and_expire() {
+    fn write_traces() -> WriteTraces {
         let (address, service_name) = ("127.0.0.1:1".to_owned(), "etcd".to_owned());
         let settings = Traces { address, service_name, instance_id: String::new(), sampled_per_million: 0 };
-        let traces = WriteTraces::new(Tracer::start(&settings));
-        let parent = TraceContext::parse("00-4bf92f3577b34da6a3ce929d0e0e4736-00f067aa0ba902b7-01").unwrap();
+        WriteTraces::new(Tracer::start(&settings))
+    }
+
+    fn parent() -> TraceContext {
+        TraceContext::parse("00-4bf92f3577b34da6a3ce929d0e0e4736-00f067aa0ba902b7-01").unwrap()
+    }
+
+    #[tokio::test]
+    async fn announcements_of_commands_that_never_arrive_are_bounded_and_expire() {
+        let traces = write_traces();
         for counter in 0..2 * WRITES_MAX as u64 {
-            traces.announced(CommandId { member: 1, boot: 1, counter }, parent.clone());
+            traces.announced(CommandId { member: 1, boot: 1, counter }, parent());
         }
         assert_eq!(traces.state().announced.len(), WRITES_MAX);
         traces.expire(Instant::now() + TIMEOUT);
         assert!(traces.state().announced.is_empty());
+    }
+
+    #[tokio::test]
+    async fn a_committed_write_has_a_span_until_its_batch_is_applied() {
+        let traces = write_traces();
+        for index in 1..=3 {
+            let (parent, since, replicating) = (parent(), Instant::now(), Vec::new());
+            let write = Appended { parent, since, index, syncing: None, replicating, apply: Apply::Pending };
+            traces.state().appended.push(write);
+        }
+        traces.applying(1);
+        traces.committed(2);
+        assert!(matches!(traces.state().appended[1].apply, Apply::Queued(_)));
+        assert!(matches!(traces.state().appended[2].apply, Apply::Pending));
+        traces.applied(1);
+        traces.applying(2);
+        assert!(matches!(traces.state().appended[0].apply, Apply::Running(_)));
     }
 }

@@ -62,7 +62,9 @@ async fn a_put_at_a_follower_joins_the_callers_trace_with_spans_from_all_three_m
     let mut spans: Vec<otlp::Span> = Vec::new();
     while spans.len() < expected.values().sum() {
         let span = tokio::time::timeout(TIMEOUT, exported.recv()).await;
-        spans.extend(span.unwrap_or_else(|_| panic!("spans are missing: {spans:#?}")));
+        let span = span.unwrap_or_else(|_| panic!("spans are missing: {spans:#?}"));
+        // A member may still be applying one of the earlier puts.
+        spans.extend(span.filter(|span| span.name != "await_apply"));
     }
     let id_of = |name: &str| spans.iter().find(|span| span.name == name).unwrap().span_id.to_vec();
     let mut counts = BTreeMap::new();

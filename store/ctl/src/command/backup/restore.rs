@@ -54,6 +54,11 @@ const ALLOW_INCOMPLETE: Flag = flag(
     Kind::Bool(false),
     "if newer objects are missing or corrupt, restore the last state before them instead of failing",
 );
+const ALLOW_EMPTY: Flag = flag(
+    "allow-empty",
+    Kind::Bool(false),
+    "succeed without restoring anything if the destination can be listed and holds no object",
+);
 const BUMP_REVISION: Flag = flag(
     "bump-revision",
     Kind::Int(0),
@@ -83,6 +88,7 @@ pub const FLAGS: &[Flag] = &[
     TO_REVISION,
     TIMELINE,
     ALLOW_INCOMPLETE,
+    ALLOW_EMPTY,
     BUMP_REVISION,
     MARK_COMPACTED,
     ETCD_SNAPSHOT,
@@ -120,7 +126,7 @@ const KILL_TIMEOUT: Duration = Duration::from_secs(5);
 fn target(context: &Context) -> Result<Target, Error> {
     let parsed = &context.parsed;
     let named = context.args().get(1).map(text);
-    let time = Some(parsed.text(&TO_TIME)).filter(|time| !time.is_empty());
+    let time = Some(parsed.text(&TO_TIME)).filter(|_| parsed.given(&TO_TIME));
     let revision = Some(parsed.int(&TO_REVISION)).filter(|_| parsed.given(&TO_REVISION));
     match (named, time, revision) {
         (None, None, None) => Ok(Target::Newest),
@@ -209,6 +215,12 @@ pub async fn run(context: &Context) -> Result<String, Error> {
     let (destination, key) = opened(context)?;
     let allow_incomplete = context.parsed.bool(&ALLOW_INCOMPLETE);
     let request = Request { target: target(context)?, timeline: timeline(context)?, allow_incomplete };
+    // Any object forbids an empty start, because it may be the rest of a backup.
+    if context.parsed.bool(&ALLOW_EMPTY) && destination.list("").await.map_err(quorate_backup::Error::from)?.is_empty()
+    {
+        eprintln!("{} is empty, so nothing is restored", destination.url());
+        return Ok(Object::new().always("empty", true).finish());
+    }
     require_key(&destination, key.as_ref(), &request.target).await?;
     let (mut catalog, mut failure) = (Catalog::load(&destination, key.as_ref()).await?, None);
     // Each attempt excludes one backup.

@@ -4,6 +4,7 @@ use quorate_api::admin::{RebuildRequest, RebuildResponse, recovery_server};
 use tonic::{Request, Response, Status};
 
 use crate::state::store::Store;
+use crate::storage::snapshot::SPACE_MARGIN_BYTES;
 
 pub struct Repair {
     store: Store,
@@ -29,6 +30,15 @@ impl recovery_server::Recovery for Repair {
         if membership.voter_ids().filter(|id| *id != this).all(|id| self.store.is_corrupt(id)) {
             let text = "cannot rebuild: every other voter is also corrupt (alarm CORRUPT); restore a backup";
             return Err(Status::failed_precondition(text));
+        }
+        // A member that has started to rebuild serves no clients until the snapshot is installed.
+        let backend = self.store.backend();
+        let (needed, free) = (backend.metrics().live_file_bytes + SPACE_MARGIN_BYTES, backend.free_bytes());
+        if free < needed && !self.store.is_wrong() {
+            return Err(Status::failed_precondition(format!(
+                "cannot rebuild: the second copy of the data needs about {needed} bytes, but the volume has {free} bytes \
+                 free; expand the volume, or replace this member"
+            )));
         }
         let rebuilt = self.store.rebuild().await?;
         Ok(Response::new(RebuildResponse { member_id: this, index: rebuilt.index, revision: rebuilt.revision }))

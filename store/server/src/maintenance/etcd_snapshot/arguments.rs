@@ -36,7 +36,7 @@ Flags:
   --initial-memory-map-size uint
         Has no effect: nothing is mapped into memory
   --idempotent, --once
-        Start over if an earlier restore into this directory was interrupted; do nothing if it already belongs to this member
+        Start over if an earlier restore into this directory was interrupted; do nothing if this member was restored into it before
 ";
 
 /// The file name that means: read the state from standard input, as sent by `quoratectl backup`.

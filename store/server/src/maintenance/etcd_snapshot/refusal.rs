@@ -5,7 +5,7 @@ use tonic::Status;
 
 use crate::state::store::{ReadView, Store};
 
-const REPLACED: &str = "etcdserver: this member's data were replaced while a backup was made of them; begin again";
+const REPLACED: &str = "etcdserver: this member's data was replaced during the backup; start the backup again";
 
 /// Why the data read through this view must be discarded; `None` if it is valid. Call it after everything was read.
 pub(super) fn refusal(store: &Store, view: &ReadView) -> Option<Status> {

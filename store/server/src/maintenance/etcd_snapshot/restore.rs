@@ -127,8 +127,10 @@ fn into_directory(arguments: &Arguments, source: &mut impl import::Source) -> Re
     interrupt::listen().map_err(Error::Signals)?;
     let log = config.wal_dir.as_deref();
     let directory = if arguments.once {
-        match Directory::restored(&config.data_dir)?.filter(|identity| identity.member_id == own_id(config)) {
-            Some(Identity { member_id, .. }) => return Ok(format!("Member {member_id:x} was restored before")),
+        match Directory::admitted(&config.data_dir)?.filter(|identity| is_restored_as(identity, config)) {
+            Some(Identity { member_id, .. }) => {
+                return Ok(format!("Member {member_id:x} was restored before; its data directory is unchanged"));
+            }
             None => Directory::begin_restore_anew(&config.data_dir, log)?,
         }
     } else {
@@ -164,9 +166,12 @@ fn founding(config: &Config) -> BootstrapIds {
     membership::founding(&named, token)
 }
 
-/// The id of this member, which does not depend on the restored state.
-fn own_id(config: &Config) -> u64 {
-    founding(config).by_name(&config.name).expect("it was checked that this member is in the list").id
+/// Whether a restore with these flags can have created this identity. The member id depends only on the flags, so the
+/// cluster that is being rolled back usually has the same one. But a restore always derives a new cluster id.
+fn is_restored_as(identity: &Identity, config: &Config) -> bool {
+    let founding = founding(config);
+    identity.cluster_id != founding.cluster_id
+        && founding.by_name(&config.name).is_some_and(|own| own.id == identity.member_id)
 }
 
 fn fill(arguments: &Arguments, source: &mut impl import::Source, directory: &Directory) -> Result<String, Error> {

@@ -79,7 +79,7 @@ async fn lead_without_source(store: &Store) {
 async fn lead_each_term(store: &Store, source: &Source, downloads: &Path) {
     if store.standby().is_ordinary() {
         tracing::warn!(
-            "this cluster has its own data and is a primary; --standby-source takes effect only if that cluster is promoted in its place"
+            "this cluster has its own data and is a primary; --standby-source takes effect only after that cluster is promoted, when this one becomes its standby"
         );
     }
     loop {

@@ -46,8 +46,7 @@ pub enum Error {
     #[error("{what} {path} contains no {what}: provide a PEM file that has one")]
     Empty { what: &'static str, path: PathBuf },
     #[error(
-        "certificate {certificate} and key {key} do not match: {source}; provide the key that the certificate \
-         was issued for"
+        "certificate {certificate} and key {key} do not match: provide the key that the certificate was issued for"
     )]
     Pair { certificate: PathBuf, key: PathBuf, source: rustls::Error },
     #[error("certificate {path} cannot be used: {reason}")]
@@ -125,7 +124,8 @@ impl Plane {
 
     /// Lower-case hex sha256 of the CA file in use; empty without one.
     pub fn ca_sha256(&self) -> String {
-        self.live.current().ca_sha256.clone()
+        // Peers rarely connect, so a rotation that waits for this hash cannot rely on a handshake to reload the files.
+        self.live.fresh().ca_sha256.clone()
     }
 }
 

@@ -57,7 +57,7 @@ impl Revoked {
         let mut revoked = Revoked::default();
         for list in lists(path)? {
             let (_, list) = parse_x509_crl(&list)
-                .map_err(|error| Error::Revoked { path: path.to_owned(), reason: error.to_string() })?;
+                .map_err(|_| Error::Revoked { path: path.to_owned(), reason: "it is not a valid CRL".to_owned() })?;
             let issuer = parts(list.issuer());
             if !trusted.contains(&issuer) {
                 // The issuer may be an intermediate CA, or this is a mistake that would otherwise go unnoticed.

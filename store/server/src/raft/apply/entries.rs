@@ -5,6 +5,7 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use bytes::Bytes;
+use quorate_core::alarms::Alarms;
 use quorate_core::apply::{self, Applied, Limits};
 use quorate_core::log::{Entry, Index};
 use quorate_core::node::Event;
@@ -228,6 +229,9 @@ impl Storage {
             store.watch_hub().publish(revision, compact_revision, events, &left_out);
         }
         let level_changed = store.status_ref().feature_level != self.machine.feature_level();
+        if alarms_changed {
+            log_alarms(&store.status().alarms, self.machine.alarms());
+        }
         self.publish(at.index);
         if alarms_changed || members_changed || level_changed {
             store.notify_changes();
@@ -236,6 +240,16 @@ impl Storage {
         store.read_waiters().applied(at.index);
         if no_space {
             store.raise_no_space();
+        }
+    }
+}
+
+/// Logs the alarms that were raised or disarmed.
+fn log_alarms(before: &Alarms, after: &Alarms) {
+    for (change, present, absent) in [("raised", after, before), ("disarmed", before, after)] {
+        for alarm in present.iter().filter(|alarm| absent.iter().all(|other| other != *alarm)) {
+            let from = format!("{:x}", alarm.member_id);
+            tracing::warn!(alarm = alarm.alarm().as_str_name(), from, "alarm {change}");
         }
     }
 }

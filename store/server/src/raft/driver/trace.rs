@@ -42,9 +42,12 @@ impl Loop {
 
     /// Call this after a turn.
     pub(super) fn trace_replication(&self) {
-        let Some(traces) = self.store.traces().filter(|traces| traces.is_replicating()) else { return };
-        for progress in self.driver.node.progress() {
-            traces.replicated(progress.id, progress.match_index);
+        let Some(traces) = self.store.traces() else { return };
+        traces.committed(self.driver.node.status().commit);
+        if traces.is_replicating() {
+            for progress in self.driver.node.progress() {
+                traces.replicated(progress.id, progress.match_index);
+            }
         }
     }
 }

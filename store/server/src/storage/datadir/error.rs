@@ -9,6 +9,8 @@ use crate::sys::volume::is_full;
 pub enum Error {
     #[error("{} is not a directory: set --data-dir to one", .path.display())]
     NotADirectory { path: PathBuf },
+    #[error("--wal-dir {} is in the database's directory, where unknown files are removed: choose another one", .path.display())]
+    LogInDatabase { path: PathBuf },
     #[error("{} is used by another process{holder}: two members must not share a directory", .path.display())]
     Locked {
         path: PathBuf,
@@ -192,6 +194,7 @@ impl Error {
             | Error::ForeignLog { .. } => true,
             // A flag or a request is wrong, another process holds the lock, or the system error may be transient.
             Error::NotADirectory { .. }
+            | Error::LogInDatabase { .. }
             | Error::Replaced { .. }
             | Error::Symlink { .. }
             | Error::NotEmpty { .. }

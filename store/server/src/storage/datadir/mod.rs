@@ -143,6 +143,9 @@ impl Directory {
         let member_dir = layout::prepare(path, log, &mut locks)?;
         let format = read_format(&member_dir)?;
         let log = log.map_or_else(|| layout::default_log(path, &member_dir), Path::to_owned);
+        if log.starts_with(member_dir.join(DATABASES)) {
+            return Err(Error::LogInDatabase { path: log });
+        }
         if !log.starts_with(path) {
             create(&log)?;
             locks.push(Lock::take(&log.join(LOCK_FILE))?);

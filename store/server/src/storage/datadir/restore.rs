@@ -4,6 +4,7 @@
 use std::path::{Path, PathBuf};
 
 use super::lock::Lock;
+use super::member::{Member, Origin};
 use super::{
     DATABASES, Directory, Error, FORMAT_FILE, Identity, LOCK_FILE, LOG, LOST_AND_FOUND, MEMBER_DIR, MEMBER_FILE,
     POINTER_FILE, SNAPSHOTS, atomic, create, etcd, flat, links, names, remove, sync_directory,
@@ -80,6 +81,16 @@ impl Directory {
     /// # Errors
     /// The member file is unreadable, or the marker of a flat directory is missing or replaced.
     pub fn restored(path: &Path) -> Result<Option<Identity>, Error> {
+        Ok(Directory::finished_member(path)?.and_then(|member| member.identity))
+    }
+
+    /// Like [`Directory::restored`], but also `None` if the member bootstrapped its cluster, which a restored one never does.
+    pub(crate) fn admitted(path: &Path) -> Result<Option<Identity>, Error> {
+        let is_admitted = |member: &Member| member.admission.as_ref().is_some_and(|how| how.origin == Origin::Admitted);
+        Ok(Directory::finished_member(path)?.filter(is_admitted).and_then(|member| member.identity))
+    }
+
+    fn finished_member(path: &Path) -> Result<Option<Member>, Error> {
         if unfinished(path).is_some() {
             return Ok(None);
         }
@@ -94,7 +105,7 @@ impl Directory {
         else {
             return Ok(None);
         };
-        Ok(super::read_member(dir)?.and_then(|member| member.identity))
+        super::read_member(dir)
     }
 
     /// Removes the marker, so that a member can start. Call it when all data is durable.

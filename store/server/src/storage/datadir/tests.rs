@@ -501,3 +501,21 @@ fn format_1_of_the_member_file_is_read_and_written_as_it_was_released() {
         "a field that this version does not know is not lost silently"
     );
 }
+
+#[test]
+fn a_wal_inside_the_database_directory_is_rejected() {
+    let dir = tempfile::tempdir().unwrap();
+    let log = dir.path().join(MEMBER_DIR).join(DATABASES);
+    assert!(matches!(Directory::open(dir.path(), Some(&log)), Err(Error::LogInDatabase { .. })));
+}
+
+#[test]
+fn an_idempotent_restore_does_not_accept_a_member_that_bootstrapped_its_cluster() {
+    for (origin, is_accepted) in [(Origin::Founded, false), (Origin::Admitted, true)] {
+        let dir = tempfile::tempdir().unwrap();
+        let identity = Identity { cluster_id: 1, member_id: 2, name: "a".to_owned() };
+        let directory = Directory::open(dir.path(), None).unwrap();
+        directory.bind(&identity, Admission { origin, members: Vec::new() }, None).unwrap();
+        assert_eq!(Directory::admitted(dir.path()).unwrap().is_some(), is_accepted);
+    }
+}

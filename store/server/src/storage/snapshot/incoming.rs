@@ -20,7 +20,7 @@ use crate::sys::volume::Volume;
 pub(super) const MANIFEST_SUFFIX: &str = ".manifest";
 
 /// Left free on the volume, so that a snapshot does not take the log's space.
-const SPACE_MARGIN_BYTES: u64 = 256 << 20;
+pub(crate) const SPACE_MARGIN_BYTES: u64 = 256 << 20;
 
 /// Received data is synced in pieces of this size, because a long sync would delay all other syncs, including this
 /// member's WAL.
