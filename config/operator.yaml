@@ -52,9 +52,23 @@ rules:
 - apiGroups: [apps]
   resources: [deployments]
   verbs: [get, list, watch, create, patch, delete]
+# QuorateUsers: read, and report in the status.
+- apiGroups: [quorate.io]
+  resources: [quorateusers]
+  verbs: [list, watch]
+- apiGroups: [quorate.io]
+  resources: [quorateusers/status]
+  verbs: [patch]
+# For spec.networkPolicy, and for an issuerRef in spec.tls.
+- apiGroups: [networking.k8s.io]
+  resources: [networkpolicies]
+  verbs: [get, list, watch, create, patch, delete]
+- apiGroups: [cert-manager.io]
+  resources: [certificates]
+  verbs: [get, create, patch, delete]
 # For Kubernetes clusters that deny blockOwnerDeletion without this permission.
 - apiGroups: [quorate.io]
-  resources: [quorateclusters/finalizers]
+  resources: [quorateclusters/finalizers, quorateusers/finalizers]
   verbs: [update]
 # Owned objects. ConfigMaps are read by name only: no list, no watch.
 - apiGroups: [apps]
@@ -94,7 +108,7 @@ rules:
   resources: [validatingadmissionpolicies, validatingadmissionpolicybindings]
   resourceNames: [quorate-definition, quorate-clusters]
   verbs: [create, patch]
-# Secrets are accessed only in namespaces with a QuorateCluster: in each, the operator binds this role to itself. It could bind another role only if
+# Secrets are accessed only in namespaces with a QuorateCluster or an allowed QuorateUser: in each, the operator binds this role to itself. It could bind another role only if
 # that role granted no more than the operator's own permissions.
 - apiGroups: [rbac.authorization.k8s.io]
   resources: [clusterroles]
@@ -124,7 +138,7 @@ metadata:
     rbac.authorization.k8s.io/aggregate-to-view: "true"
 rules:
 - apiGroups: [quorate.io]
-  resources: [quorateclusters, quorateclusters/scale, quorateoperations, quoratebackups, quoratebackupschedules]
+  resources: [quorateclusters, quorateclusters/scale, quorateoperations, quoratebackups, quoratebackupschedules, quorateusers]
   verbs: [get, list, watch]
 ---
 apiVersion: rbac.authorization.k8s.io/v1
@@ -135,7 +149,7 @@ metadata:
     rbac.authorization.k8s.io/aggregate-to-edit: "true"
 rules:
 - apiGroups: [quorate.io]
-  resources: [quorateclusters, quorateclusters/scale, quorateoperations, quoratebackups, quoratebackupschedules]
+  resources: [quorateclusters, quorateclusters/scale, quorateoperations, quoratebackups, quoratebackupschedules, quorateusers]
   verbs: [create, update, patch, delete, deletecollection]
 ---
 apiVersion: rbac.authorization.k8s.io/v1

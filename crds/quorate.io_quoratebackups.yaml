@@ -452,6 +452,18 @@ spec:
             - cluster
             type: object
           status:
+            default:
+              conditions:
+              - lastTransitionTime: 1970-01-01T00:00:00Z
+                message: waiting for the operator
+                reason: Waiting
+                status: 'False'
+                type: Ready
+              - lastTransitionTime: 1970-01-01T00:00:00Z
+                message: waiting for the operator
+                reason: Waiting
+                status: 'True'
+                type: Reconciling
             description: Progress and result of the backup. The operator keeps no other record of them.
             properties:
               archive:
@@ -463,7 +475,9 @@ spec:
                 type: integer
               conditions:
                 default: []
-                description: 'Conditions of the backup: PodBlocked while its pod cannot run, and Complete, Failed or Deleted once it has finished.'
+                description: |-
+                  Conditions of the backup: PodBlocked while its pod cannot run, and Complete, Failed or Deleted once it has finished. Ready,
+                  Reconciling and Stalled are for GitOps tools.
                 items:
                   description: Condition contains details for one aspect of the current state of this API Resource.
                   properties:

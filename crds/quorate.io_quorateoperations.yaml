@@ -174,6 +174,18 @@ spec:
                 required:
                 - member
                 type: object
+              rotateCA:
+                description: Replaces one of the operator's CAs and all its certificates without downtime, and then stops trusting the old CA.
+                properties:
+                  ca:
+                    description: Client or Peer.
+                    enum:
+                    - Client
+                    - Peer
+                    type: string
+                required:
+                - ca
+                type: object
               ttlSecondsAfterFinished:
                 description: |-
                   Seconds after which a finished QuorateOperation is deleted. Do not set this with GitOps tools, which would recreate and rerun the
@@ -187,6 +199,21 @@ spec:
             - cluster
             type: object
           status:
+            default:
+              conditions:
+              - lastTransitionTime: 1970-01-01T00:00:00Z
+                message: waiting for the operator
+                reason: Waiting
+                status: 'False'
+                type: Ready
+              - lastTransitionTime: 1970-01-01T00:00:00Z
+                message: waiting for the operator
+                reason: Waiting
+                status: 'True'
+                type: Reconciling
+              message: ''
+              phase: Waiting
+              reason: ''
             description: Progress of the operation. The operator keeps no other record of it.
             properties:
               before:
@@ -194,7 +221,7 @@ spec:
                 type: string
               conditions:
                 default: []
-                description: 'Conditions of a finished operation: Complete or Failed.'
+                description: 'Conditions of the operation: Complete or Failed once it has finished, and Ready, Reconciling or Stalled for GitOps tools.'
                 items:
                   description: Condition contains details for one aspect of the current state of this API Resource.
                   properties:
@@ -261,8 +288,8 @@ spec:
         title: QuorateOperation
         type: object
         x-kubernetes-validations:
-        - message: spec must set exactly one of moveLeader, restart, replaceMember, defragment, compact, finalizeUpgrade, fence, recoverQuorum and promote
-          rule: '[has(self.spec.moveLeader), has(self.spec.restart), has(self.spec.replaceMember), has(self.spec.defragment), has(self.spec.compact), has(self.spec.finalizeUpgrade), has(self.spec.fence), has(self.spec.recoverQuorum), has(self.spec.promote)].exists_one(one, one)'
+        - message: spec must set exactly one of moveLeader, restart, replaceMember, defragment, compact, finalizeUpgrade, fence, recoverQuorum, promote and rotateCA
+          rule: '[has(self.spec.moveLeader), has(self.spec.restart), has(self.spec.replaceMember), has(self.spec.defragment), has(self.spec.compact), has(self.spec.finalizeUpgrade), has(self.spec.fence), has(self.spec.recoverQuorum), has(self.spec.promote), has(self.spec.rotateCA)].exists_one(one, one)'
         - message: 'spec cannot be changed after creation: create another QuorateOperation'
           rule: self.spec == oldSelf.spec
     selectableFields:

@@ -32,10 +32,11 @@ sections:
     AwaitBackup: An update or hibernation waits for a backup, or a deletion waits for continuous backup to store the last writes.
     AwaitBudget: Waiting for Kubernetes to process an eviction or a change of the PodDisruptionBudget.
     AwaitCatchUp: Waiting for a learner to catch up with the leader.
+    AwaitCertificate: Waiting for cert-manager to issue a certificate. Running members keep their current one.
     AwaitDefragmentation: The rolling update waits for a defragmentation to finish.
     AwaitDrain: Waiting up to ten seconds for clients to disconnect from a member.
     AwaitMember: The rolling update waits until a member is healthy or can be restarted safely.
-    AwaitMembers: A change of the Raft timers waits for all voters to be healthy, or a scale-in waits for members with higher ordinals to leave.
+    AwaitMembers: A change of the Raft timers or of the volumes waits for all voters to be healthy, or a scale-in waits for members with higher ordinals to leave.
     AwaitNode: The next pod to update runs on a cordoned node. Uncordon the node.
     AwaitOrder: Waiting for a running `QuorateOperation`.
     AwaitPod: Waiting for a pod to start, respond or terminate. If this persists, check the pod's events and log.
@@ -48,7 +49,7 @@ sections:
     AwaitSource: The standby cannot use its source, or this primary's own standby was promoted.
     AwaitSilence: Quorum recovery waits until the surviving member has had no leader for an election timeout.
     AwaitSoak: An updated member must serve for `spec.update.soakSeconds` before the rolling update continues.
-    AwaitTemplate: Waiting for the StatefulSet controller to observe the pod template.
+    AwaitTemplate: Waiting for the StatefulSet controller to observe the pod template, or for the StatefulSet to be recreated.
     AwaitVolume: Waiting for a PVC to be created or deleted.
     AwaitVoters: Too few voters are healthy to promote a learner safely.
     Canary: The canary member is updated. Set `spec.update.strategy` to `Automatic` to update the others.
@@ -91,6 +92,11 @@ sections:
     RestoreLatch: Rebuilding a missing record from the PVCs and the members.
     RetryPods: Prompting the StatefulSet controller to retry creating missing pods.
     SetAside: Renaming the data directory of a removed member so that its volume can be reused.
+    LabelVolume: Applying `spec.storage.metadata` to a PVC.
+    OrphanStatefulSet: Recreating the StatefulSet for new storage settings. Its pods keep running.
+    RotateCa: Replacing a CA for a `QuorateOperation`.
+    SetAuth: Applying `spec.auth.enabled`.
+    SetLogLevel: Applying `spec.logLevel` to a member.
     SetLimits: Applying `spec.limits` to a member.
     SetServing: Adding a pod to the client Service and the PodDisruptionBudget, or removing it from both.
     SetTimers: Changing the heartbeat interval and election timeout of a member.
@@ -133,6 +139,8 @@ sections:
     UnknownMember: The cluster has a member that the operator did not add. Remove it with `quoratectl member remove`.
     UpdateStopped: A pod failed with the new template, so the rolling update stopped. Correct or revert the spec.
     VersionRefused: The requested version skips a minor version, cannot read the members' data, or does not match the image. Choose from `status.versions`, and check `spec.image`.
+    CertificateUnusable: A source in `spec.tls` provides no usable certificate. Running members keep their current one. Correct what the message names.
+    VolumesNotReplaced: "`spec.storage.replaceVolumes` cannot proceed, because the cluster has one member or the new size is too small."
     WalStorageDiffers: The retained volumes do not match `spec.storage.walStorage`. Delete the `QuorateCluster` while retaining its volumes, and recreate it with the original setting.
 
 - title: Available
@@ -203,7 +211,8 @@ sections:
     AuthorityReplaced: "`True`. The client CA was replaced. Clients must reload the Secret that the message names."
     AwaitMembers: "`False`. A member has not loaded the current CA bundles. If this takes more than two minutes, delete its pod."
     AwaitOwner: "`False`. The CAs belong to retained volumes that are not adopted yet. See `Stalled`."
-    Issuing: "`False`. A Secret is missing, needs an update, or conflicts with an existing Secret. The message says which."
+    Issuing: "`False`. A Secret is missing, needs an update, conflicts with an existing Secret, or has an unusable source. The message says which."
+    Rotating: "`True`. A CA is being replaced. The message says when clients must have reloaded their Secrets."
 
 - title: StorageHealthy
   text: |
@@ -282,6 +291,19 @@ sections:
   reasons:
     AllKnown: "`True`. No variable names an unknown flag."
     UnknownVariable: "`False`. Correct or remove the variables that the message names."
+
+- title: QuorateUser
+  text: |
+    The reason of the conditions of a `QuorateUser`. `Ready` is `True` only for `Granted`. `Reconciling` is `True` for `AwaitCluster`, and `Stalled`
+    for the others.
+  reasons:
+    AuthNotConfigured: The cluster has no `spec.auth`.
+    AwaitCluster: The cluster does not exist, or cannot change its users now. A user that is already ready stays ready.
+    Granted: The user has its permissions, and its Secret is current.
+    NeedsClientCertificates: The user needs a certificate, but the cluster does not require client certificates, or the user asks for a password.
+    NotAllowed: The cluster's `spec.auth.allowedNamespaces` does not cover the request. The user has no access at all.
+    NotSupported: The members' version cannot manage users.
+    SecretUnavailable: A Secret with that name belongs to something else, or the operator cannot write it.
 
 - title: QuorateOperation
   text: |
@@ -385,6 +407,7 @@ sections:
   reasons:
     AlarmDisarmed: A `NOSPACE` alarm was disarmed.
     AuthorityDeleted: The Secret of a CA was deleted.
+    AuthChanged: Authentication was enabled or disabled.
     AuthorityReplaced: A CA was replaced. For the client CA this is a `Warning`, and clients must reload their Secret.
     BackupAsked: A `QuorateBackup` was created before an update or hibernation.
     BackupUnhealthy: "`Warning`. `BackupHealthy` became `False`, or the first backup failed."

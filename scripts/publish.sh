@@ -1,5 +1,5 @@
 #!/usr/bin/env bash
-# `make publish`: pushes the multi-architecture images and the chart that scripts/release.sh built, to the registry that they were built for.
+# `make publish`: pushes the multi-architecture images and the charts that scripts/release.sh built, to the registry that they were built for.
 #
 #   scripts/publish.sh DIRECTORY
 #
@@ -36,7 +36,9 @@ done
 # crane and containerd assume the same of a registry on loopback.
 plain=false
 case $registry in localhost:* | 127.0.0.1:*) plain=true ;; esac
-"$QUORATE_CACHE/tools/bin/helm" push --plain-http=$plain "quorate-operator-$version.tgz" "oci://$registry/charts"
+for chart in quorate-operator quorate-cluster etcd-compatible; do
+  "$QUORATE_CACHE/tools/bin/helm" push --plain-http=$plain "$chart-$version.tgz" "oci://$registry/charts"
+done
 
 # Last, so that a visible release never refers to missing images.
 if [ -n "${GH_REPO:-}" ]; then

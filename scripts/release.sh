@@ -3,7 +3,7 @@
 #
 #   scripts/release.sh REGISTRY DIRECTORY [quick|release]
 #
-# install.yaml and the chart refer to images below REGISTRY. If TAG is set, it must be "v" and the workspace's version.
+# install.yaml and the charts refer to images below REGISTRY. If TAG is set, it must be "v" and the workspace's version.
 set -euo pipefail
 export LC_ALL=C # one order of files everywhere
 here=$(cd "$(dirname "$0")" && pwd)
@@ -18,7 +18,9 @@ cd "$here/.."
 version=$(sed -n 's/^version = "\(.*\)"$/\1/p' Cargo.toml | head -1)
 [[ $registry =~ ^[a-z0-9.:-]+(/[a-z0-9._-]+)*$ ]] || fail "'$1' is not a valid registry: use HOST/PATH, such as ghcr.io/quorate"
 [ "${TAG:-v$version}" = "v$version" ] || fail "the tag $TAG does not match version $version in Cargo.toml"
-grep -qxF "appVersion: $version" charts/quorate-operator/Chart.yaml || fail "set appVersion: $version in charts/quorate-operator/Chart.yaml"
+for chart in charts/*/Chart.yaml; do
+  grep -qxF "appVersion: $version" "$chart" || fail "set appVersion: $version in $chart"
+done
 [ "$(id -u)" = 0 ] || fail "building images needs root: run 'sudo make release'"
 mkdir "$output"
 work=$(mktemp -d "$output/.work.XXXXXX")
@@ -42,10 +44,11 @@ qualify() { # FILE EXPECTED-COUNT
 }
 awk 'FNR == 1 {print "---"} {print}' crds/*.yaml config/operator.yaml >"$output/install.yaml"
 qualify "$output/install.yaml" 3
-cp -r charts/quorate-operator "$work/chart"
-qualify "$work/chart/values.yaml" 1
-qualify "$work/chart/templates/crds.yaml" 2
-"$QUORATE_CACHE/tools/bin/helm" package "$work/chart" --version "$version" --destination "$output"
+cp -r charts "$work/charts"
+qualify "$work/charts/quorate-operator/values.yaml" 1
+qualify "$work/charts/quorate-operator/templates/crds.yaml" 2
+qualify "$work/charts/etcd-compatible/values.yaml" 1
+"$QUORATE_CACHE/tools/bin/helm" package "$work"/charts/* --version "$version" --destination "$output"
 
 cd "$output"
 rm ./*.sha256

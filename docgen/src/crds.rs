@@ -14,6 +14,7 @@ pub(crate) fn page() -> Page {
     page.block("`kubectl explain` shows the same descriptions. See also [conditions and reasons](conditions.md).");
     for crd in [
         schema::quorate_cluster(),
+        schema::quorate_user(),
         schema::quorate_operation(),
         schema::quorate_backup(),
         schema::quorate_backup_schedule(),

@@ -28,6 +28,8 @@ pub mod render;
 
 pub mod backup;
 
+mod users;
+
 // Reads and writes.
 pub mod member_client;
 

@@ -3,6 +3,7 @@
 use std::net::SocketAddr;
 use std::process::ExitCode;
 use std::sync::Arc;
+use std::time::Duration;
 
 use clap::Parser;
 use quorate_operator::controller::{self, Shared, leader};
@@ -12,6 +13,9 @@ use quorate_operator::telemetry::metrics::Metrics;
 use quorate_operator::telemetry::{self, http, traces};
 use quorate_trace::{Exporter, MILLION, Settings};
 use tokio::signal::unix::{SignalKind, signal};
+
+/// How long reconciles may take to finish after a signal. It is below the pod's termination grace period of 30 s.
+const SHUTDOWN_TIMEOUT: Duration = Duration::from_secs(25);
 
 /// Runs Quorate clusters on Kubernetes by reconciling QuorateCluster objects.
 #[derive(Parser, Debug)]
@@ -42,7 +46,7 @@ struct Flags {
     #[arg(long, env = "POD_USERS", value_enum, default_value = "auto")]
     pod_users: PodUsers,
     /// Log level, or a list of target=level directives.
-    #[arg(long, env = "LOG_LEVEL", default_value = "info")]
+    #[arg(long, env = "LOG_LEVEL", default_value = "info", value_parser = telemetry::parse_filter)]
     log_level: String,
     /// Log format.
     #[arg(long, env = "LOG_FORMAT", value_enum, default_value = "json")]
@@ -105,13 +109,14 @@ async fn run(flags: Flags) -> anyhow::Result<ExitCode> {
         namespace: flags.lease_namespace,
         lease: flags.lease_name,
         identity: identity.clone(),
-        duration: std::time::Duration::from_secs(flags.lease_seconds),
+        duration: Duration::from_secs(flags.lease_seconds),
     };
     let mut terminate = signal(SignalKind::terminate())?;
     let mut interrupt = signal(SignalKind::interrupt())?;
     let (domain, users) = (flags.cluster_domain, flags.pod_users);
     let leading = async {
-        let platform = Platform::find(&client, &domain, users).await;
+        let operator_namespace = settings.namespace.clone();
+        let platform = Platform { operator_namespace, ..Platform::find(&client, &domain, users).await };
         (platform, leader::acquire(client.clone(), &settings).await)
     };
     let (platform, mut held) = tokio::select! {
@@ -142,7 +147,10 @@ async fn run(flags: Flags) -> anyhow::Result<ExitCode> {
     // Let running reconciles finish, then release the lease so that the next replica can take over immediately.
     let _ = stop.send(());
     protecting.abort();
-    controller.await;
+    if tokio::time::timeout(SHUTDOWN_TIMEOUT, controller).await.is_err() {
+        // Reconciles may still be running, so the lease is left to expire.
+        anyhow::bail!("the controller did not stop within {} s", SHUTDOWN_TIMEOUT.as_secs());
+    }
     metrics.set_leader(false);
     held.release().await;
     Ok(code)

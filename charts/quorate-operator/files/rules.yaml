@@ -30,9 +30,23 @@
 - apiGroups: [apps]
   resources: [deployments]
   verbs: [get, list, watch, create, patch, delete]
+# QuorateUsers: read, and report in the status.
+- apiGroups: [quorate.io]
+  resources: [quorateusers]
+  verbs: [list, watch]
+- apiGroups: [quorate.io]
+  resources: [quorateusers/status]
+  verbs: [patch]
+# For spec.networkPolicy, and for an issuerRef in spec.tls.
+- apiGroups: [networking.k8s.io]
+  resources: [networkpolicies]
+  verbs: [get, list, watch, create, patch, delete]
+- apiGroups: [cert-manager.io]
+  resources: [certificates]
+  verbs: [get, create, patch, delete]
 # For Kubernetes clusters that deny blockOwnerDeletion without this permission.
 - apiGroups: [quorate.io]
-  resources: [quorateclusters/finalizers]
+  resources: [quorateclusters/finalizers, quorateusers/finalizers]
   verbs: [update]
 # Owned objects. ConfigMaps are read by name only: no list, no watch.
 - apiGroups: [apps]
@@ -72,7 +86,7 @@
   resources: [validatingadmissionpolicies, validatingadmissionpolicybindings]
   resourceNames: [quorate-definition, quorate-clusters]
   verbs: [create, patch]
-# Secrets are accessed only in namespaces with a QuorateCluster: in each, the operator binds this role to itself. It could bind another role only if
+# Secrets are accessed only in namespaces with a QuorateCluster or an allowed QuorateUser: in each, the operator binds this role to itself. It could bind another role only if
 # that role granted no more than the operator's own permissions.
 - apiGroups: [rbac.authorization.k8s.io]
   resources: [clusterroles]

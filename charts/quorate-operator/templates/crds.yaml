@@ -61,6 +61,71 @@ spec:
           spec:
             description: Desired state of the cluster.
             properties:
+              auth:
+                description: Authentication, and the namespaces that may have QuorateUsers. If unset, the operator changes neither authentication nor users.
+                properties:
+                  allowedNamespaces:
+                    description: |-
+                      Other namespaces that may have QuorateUsers of this cluster, and the most that each may request. By default, only the cluster's
+                      own namespace may.
+                    items:
+                      description: The limit of what the users in one namespace may request.
+                      properties:
+                        name:
+                          description: Name of the namespace.
+                          maxLength: 63
+                          minLength: 1
+                          type: string
+                        permissions:
+                          default: []
+                          description: Keys and prefixes that its users may request, wholly or in part.
+                          items:
+                            description: Access to one key, or to all keys with a prefix.
+                            properties:
+                              access:
+                                default: ReadWrite
+                                description: Read (includes watching), Write or ReadWrite. Defaults to ReadWrite.
+                                enum:
+                                - Read
+                                - Write
+                                - ReadWrite
+                                type: string
+                              key:
+                                description: One key.
+                                maxLength: 512
+                                minLength: 1
+                                type: string
+                              prefix:
+                                description: 'Prefix of the keys. End it with a separator: /shop also covers /shopping.'
+                                maxLength: 512
+                                minLength: 1
+                                type: string
+                            type: object
+                            x-kubernetes-validations:
+                            - message: a permission must set exactly one of key and prefix
+                              rule: has(self.key) != has(self.prefix)
+                          maxItems: 64
+                          type: array
+                        root:
+                          default: false
+                          description: Lets its users request the root role, and any permission. Defaults to false.
+                          type: boolean
+                      required:
+                      - name
+                      type: object
+                    maxItems: 256
+                    type: array
+                    x-kubernetes-list-map-keys:
+                    - name
+                    x-kubernetes-list-type: map
+                  enabled:
+                    default: true
+                    description: Enables authentication. If false, users and their Secrets are created but permissions are not enforced. Defaults to true.
+                    type: boolean
+                type: object
+                x-kubernetes-validations:
+                - message: auth.allowedNamespaces requires auth.enabled, because without authentication every client has full access
+                  rule: self.enabled || !has(self.allowedNamespaces) || size(self.allowedNamespaces) == 0
               backup:
                 description: Scheduled and continuous backups. Disabled by default.
                 properties:
@@ -818,6 +883,11 @@ spec:
                         x-kubernetes-validations:
                         - message: destination must set exactly one of s3, gcs, azure and volumeClaim
                           rule: '[has(self.s3), has(self.gcs), has(self.azure), has(self.volumeClaim)].exists_one(one, one)'
+                      ifExists:
+                        description: |-
+                          Starts empty if the destination holds no object, so that one manifest serves for the first day and after a disaster. A destination
+                          that cannot be listed never counts as empty. Defaults to false.
+                        type: boolean
                       name:
                         description: Name of the backup in the destination, such as 20261224T020000Z-r91. This is a QuorateBackup's status.name, not its metadata.name.
                         maxLength: 64
@@ -847,6 +917,8 @@ spec:
                     x-kubernetes-validations:
                     - message: bootstrap.backup must set at most one of name, time and revision
                       rule: '[has(self.name), has(self.time), has(self.revision)].exists_one(one, one) || !(has(self.name) || has(self.time) || has(self.revision))'
+                    - message: bootstrap.backup.ifExists cannot be combined with name, time, revision or timeline
+                      rule: '!has(self.ifExists) || !self.ifExists || !(has(self.name) || has(self.time) || has(self.revision) || has(self.timeline))'
                   etcdSnapshot:
                     description: Restores a file written by `etcdctl snapshot save`, from etcd or Quorate.
                     properties:
@@ -1231,13 +1303,18 @@ spec:
                     type: array
                   repository:
                     default: quorate
-                    description: Image repository, without a tag or digest. The tag is spec.version. Defaults to quorate.
+                    description: Image repository, without a tag or digest. Defaults to quorate.
                     maxLength: 255
                     minLength: 1
                     type: string
                     x-kubernetes-validations:
-                    - message: 'image.repository must not contain a tag or a digest: the tag is spec.version'
+                    - message: 'image.repository must not contain a tag or a digest: the tag is spec.version, or image.tag'
                       rule: '!self.matches(''(@|:[^/]*$)'')'
+                  tag:
+                    description: Tag of the image, if it is not spec.version. The image must contain that version, so change both together.
+                    maxLength: 128
+                    pattern: ^[A-Za-z0-9_][A-Za-z0-9_.-]*$
+                    type: string
                 type: object
               limits:
                 default:
@@ -1273,6 +1350,15 @@ spec:
                     - message: limits.quotaBytes must be a quantity from 16Mi to 100Gi, such as 8Gi
                       rule: isQuantity(string(self)) && quantity(string(self)).compareTo(quantity('16Mi')) >= 0 && quantity(string(self)).compareTo(quantity('100Gi')) <= 0
                 type: object
+              logLevel:
+                description: Log level of the members. Changes apply without a restart. Defaults to info.
+                enum:
+                - debug
+                - info
+                - warn
+                - error
+                - null
+                type: string
               maintenance:
                 default:
                   compactWhenFull: false
@@ -1335,6 +1421,26 @@ spec:
                       - schedule
                       type: object
                     maxItems: 16
+                    type: array
+                type: object
+              networkPolicy:
+                description: Restricts the connections to the members with a NetworkPolicy. By default, there is none.
+                properties:
+                  clients:
+                    description: |-
+                      Sources that may connect to the client port, each a NetworkPolicyPeer. Defaults to the cluster's namespace and
+                      auth.allowedNamespaces.
+                    items:
+                      type: object
+                      x-kubernetes-preserve-unknown-fields: true
+                    maxItems: 64
+                    type: array
+                  metrics:
+                    description: Sources that may scrape the metrics port, each a NetworkPolicyPeer. Defaults to none.
+                    items:
+                      type: object
+                      x-kubernetes-preserve-unknown-fields: true
+                    maxItems: 64
                     type: array
                 type: object
               observability:
@@ -1989,10 +2095,14 @@ spec:
                             type: array
                         type: object
                     type: object
+                  containerSecurityContext:
+                    description: Fields of the containers' SecurityContext, which override the operator's defaults. They apply to backup and restore pods too.
+                    type: object
+                    x-kubernetes-preserve-unknown-fields: true
                   env:
                     default: []
                     description: |-
-                      Environment variables of the server, which can set its flags, such as ETCD_AUTO_COMPACTION_RETENTION. Variables for flags that the
+                      Environment variables of the server, which can set its flags, such as ETCD_METRICS. Variables for flags that the
                       operator manages are rejected.
                     items:
                       description: An environment variable of the server.
@@ -2007,6 +2117,10 @@ spec:
                           description: Value of the variable. Defaults to the empty string.
                           maxLength: 4096
                           type: string
+                        valueFrom:
+                          description: Source of the value, as an EnvVarSource, instead of a literal.
+                          type: object
+                          x-kubernetes-preserve-unknown-fields: true
                       required:
                       - name
                       type: object
@@ -2136,6 +2250,22 @@ spec:
                     maxLength: 253
                     minLength: 1
                     type: string
+                  securityContext:
+                    description: Fields of the pods' PodSecurityContext, which override the operator's defaults. They apply to backup and restore pods too.
+                    type: object
+                    x-kubernetes-preserve-unknown-fields: true
+                  serviceAccountName:
+                    description: Service account of the pods. Its token is not mounted. Defaults to the namespace's default.
+                    maxLength: 253
+                    minLength: 1
+                    type: string
+                  sidecars:
+                    description: Additional containers, each a Container. A member is ready only while its sidecars are.
+                    items:
+                      type: object
+                      x-kubernetes-preserve-unknown-fields: true
+                    maxItems: 16
+                    type: array
                   terminationGracePeriodSeconds:
                     default: 60
                     description: Seconds that a member has to transfer leadership and flush before it is killed. From 5 to 3600. Defaults to 60.
@@ -2271,6 +2401,20 @@ spec:
                       type: object
                     maxItems: 8
                     type: array
+                  volumeMounts:
+                    description: Additional mounts of the server container, each a VolumeMount.
+                    items:
+                      type: object
+                      x-kubernetes-preserve-unknown-fields: true
+                    maxItems: 16
+                    type: array
+                  volumes:
+                    description: Additional volumes, each a Volume.
+                    items:
+                      type: object
+                      x-kubernetes-preserve-unknown-fields: true
+                    maxItems: 16
+                    type: array
                 type: object
               raft:
                 default:
@@ -2346,6 +2490,86 @@ spec:
                 x-kubernetes-validations:
                 - message: 'replicas must be 1, 3, 5, 7 or 9: an even number adds no fault tolerance, and more members only slow down writes. To stop all pods, set hibernated: true'
                   rule: self in [1, 3, 5, 7, 9]
+              server:
+                description: Auto-compaction, the memory budget and the v2 API. Changing them starts a rolling update.
+                properties:
+                  autoCompaction:
+                    description: Automatic history compaction. Disabled by default.
+                    properties:
+                      period:
+                        description: Age of the retained history, as a number with the unit s, m or h, such as 5m or 24h.
+                        maxLength: 8
+                        type: string
+                        x-kubernetes-validations:
+                        - message: server.autoCompaction.period must be a number of up to six digits with the unit s, m or h, such as 5m
+                          rule: self.matches('^[1-9][0-9]{0,5}[smh]$')
+                      revisions:
+                        description: Number of retained revisions.
+                        format: int64
+                        minimum: 1.0
+                        type: integer
+                    type: object
+                    x-kubernetes-validations:
+                    - message: server.autoCompaction must set exactly one of period and revisions
+                      rule: has(self.period) != has(self.revisions)
+                  enableV2:
+                    default: false
+                    description: Serves etcd's v2 API. Defaults to false.
+                    type: boolean
+                  memoryBudget:
+                    description: Memory for requests, responses, watches and peers, from 64Mi. Defaults to a quarter of the container's memory limit.
+                    maxLength: 32
+                    x-kubernetes-int-or-string: true
+                    x-kubernetes-validations:
+                    - message: server.memoryBudget must be a quantity of at least 64Mi, such as 512Mi
+                      rule: isQuantity(string(self)) && quantity(string(self)).compareTo(quantity('64Mi')) >= 0
+                type: object
+              service:
+                description: Type and metadata of the client Service.
+                properties:
+                  loadBalancerSourceRanges:
+                    description: CIDRs from which the load balancer accepts connections. Defaults to all.
+                    items:
+                      maxLength: 64
+                      type: string
+                    maxItems: 64
+                    type: array
+                  metadata:
+                    default: {}
+                    description: Additional labels and annotations of the Service.
+                    properties:
+                      annotations:
+                        additionalProperties:
+                          maxLength: 4096
+                          type: string
+                        description: Additional annotations.
+                        maxProperties: 32
+                        type: object
+                        x-kubernetes-validations:
+                        - message: annotations must not start with quorate.io/, which the operator sets
+                          rule: self.all(key, !key.startsWith('quorate.io/'))
+                      labels:
+                        additionalProperties:
+                          type: string
+                        description: Additional labels.
+                        maxProperties: 32
+                        type: object
+                        x-kubernetes-validations:
+                        - message: labels must not start with quorate.io/ or be app.kubernetes.io/managed-by, which the operator sets, or be app.kubernetes.io/instance, by which GitOps tools prune objects
+                          rule: self.all(key, !key.startsWith('quorate.io/') && !(key in ['app.kubernetes.io/managed-by', 'app.kubernetes.io/instance']))
+                    type: object
+                  type:
+                    default: ClusterIP
+                    description: Type of the Service. Add a load balancer's name or address to tls.serverNames. Defaults to ClusterIP.
+                    enum:
+                    - ClusterIP
+                    - NodePort
+                    - LoadBalancer
+                    type: string
+                type: object
+                x-kubernetes-validations:
+                - message: service.loadBalancerSourceRanges requires service.type LoadBalancer
+                  rule: self.type == 'LoadBalancer' || !has(self.loadBalancerSourceRanges)
               standby:
                 description: |-
                   Makes a new cluster a standby of another one, until a QuorateOperation promotes it. A cluster that already has data becomes a standby
@@ -2397,6 +2621,34 @@ spec:
                     - message: 'storage.maxSize must be at least 1Mi: a plain number is bytes and m is thousandths of a byte; write 500Mi or 10Gi'
                       optionalOldSelf: true
                       rule: '!isQuantity(string(self)) || quantity(string(self)).compareTo(quantity(''1Mi'')) >= 0 || oldSelf == optional.of(self)'
+                  metadata:
+                    description: Additional labels and annotations of the PVCs, including existing ones.
+                    properties:
+                      annotations:
+                        additionalProperties:
+                          maxLength: 4096
+                          type: string
+                        description: Additional annotations.
+                        maxProperties: 32
+                        type: object
+                        x-kubernetes-validations:
+                        - message: annotations must not start with quorate.io/, which the operator sets
+                          rule: self.all(key, !key.startsWith('quorate.io/'))
+                      labels:
+                        additionalProperties:
+                          type: string
+                        description: Additional labels.
+                        maxProperties: 32
+                        type: object
+                        x-kubernetes-validations:
+                        - message: labels must not start with quorate.io/ or be app.kubernetes.io/managed-by, which the operator sets, or be app.kubernetes.io/instance, by which GitOps tools prune objects
+                          rule: self.all(key, !key.startsWith('quorate.io/') && !(key in ['app.kubernetes.io/managed-by', 'app.kubernetes.io/instance']))
+                    type: object
+                  replaceVolumes:
+                    description: |-
+                      Allows changing a storage class or shrinking volumes. Each member whose volumes have another class or are too large is replaced,
+                      one at a time, and its volumes are deleted. Requires at least three members. Defaults to false.
+                    type: boolean
                   retention:
                     default:
                       whenDeleted: Retain
@@ -2433,7 +2685,7 @@ spec:
                       optionalOldSelf: true
                       rule: '!isQuantity(string(self)) || quantity(string(self)).compareTo(quantity(''1Mi'')) >= 0 || oldSelf == optional.of(self)'
                   storageClassName:
-                    description: StorageClass of the data volumes. Immutable. Defaults to the default StorageClass.
+                    description: StorageClass of the data volumes. Changing it requires replaceVolumes. Defaults to the default StorageClass.
                     maxLength: 253
                     minLength: 1
                     type: string
@@ -2455,7 +2707,7 @@ spec:
                           optionalOldSelf: true
                           rule: '!isQuantity(string(self)) || quantity(string(self)).compareTo(quantity(''1Mi'')) >= 0 || oldSelf == optional.of(self)'
                       storageClassName:
-                        description: StorageClass of the WAL volumes. Immutable. Defaults to the default StorageClass.
+                        description: StorageClass of the WAL volumes. Changing it requires replaceVolumes. Defaults to the default StorageClass.
                         maxLength: 253
                         minLength: 1
                         type: string
@@ -2466,10 +2718,10 @@ spec:
                 - size
                 type: object
                 x-kubernetes-validations:
-                - message: 'storage.storageClassName cannot be changed or set later: create a new cluster with the other class'
-                  rule: has(self.storageClassName) == has(oldSelf.storageClassName) && (!has(self.storageClassName) || self.storageClassName == oldSelf.storageClassName)
-                - message: 'storage.walStorage cannot be added or removed later, and its storageClassName cannot be changed: keep it as it was when the cluster was created, or create a new cluster with the other settings'
-                  rule: has(self.walStorage) == has(oldSelf.walStorage) && (!has(self.walStorage) || has(self.walStorage.storageClassName) == has(oldSelf.walStorage.storageClassName) && (!has(self.walStorage.storageClassName) || self.walStorage.storageClassName == oldSelf.walStorage.storageClassName))
+                - message: storage.storageClassName cannot be changed or set later, unless storage.replaceVolumes is true
+                  rule: has(self.replaceVolumes) && self.replaceVolumes || has(self.storageClassName) == has(oldSelf.storageClassName) && (!has(self.storageClassName) || self.storageClassName == oldSelf.storageClassName)
+                - message: 'storage.walStorage cannot be added or removed later, and its storageClassName cannot be changed without storage.replaceVolumes: keep it as it was when the cluster was created, or create a new cluster with the other settings'
+                  rule: has(self.walStorage) == has(oldSelf.walStorage) && (!has(self.walStorage) || has(self.replaceVolumes) && self.replaceVolumes || has(self.walStorage.storageClassName) == has(oldSelf.walStorage.storageClassName) && (!has(self.walStorage.storageClassName) || self.walStorage.storageClassName == oldSelf.walStorage.storageClassName))
                 - message: storage.maxSize must not be smaller than storage.size
                   rule: '!has(self.maxSize) || !isQuantity(string(self.maxSize)) || !isQuantity(string(self.size)) || quantity(string(self.maxSize)).compareTo(quantity(string(self.size))) >= 0'
               tls:
@@ -2485,13 +2737,55 @@ spec:
                     default:
                       mode: Operator
                       requireClientCertificates: true
-                    description: TLS for client connections. Immutable.
+                    description: TLS for client connections.
                     properties:
+                      certificates:
+                        description: |-
+                          Source of the server certificate. With caSecret, that CA signs client certificates too; otherwise the operator's CA does. Changes
+                          cause no downtime. Defaults to the operator's CA.
+                        properties:
+                          caSecret:
+                            description: Name of your Secret with a CA in tls.crt and tls.key. The operator issues and renews the certificates with it.
+                            maxLength: 253
+                            minLength: 1
+                            pattern: ^[a-z0-9][-.a-z0-9]*$
+                            type: string
+                          issuerRef:
+                            description: A cert-manager issuer. The operator creates the Certificate. The issuer must provide ca.crt.
+                            properties:
+                              group:
+                                description: API group of the issuer. Defaults to cert-manager.io.
+                                maxLength: 253
+                                minLength: 1
+                                type: string
+                              kind:
+                                description: Kind of the issuer, such as ClusterIssuer. Defaults to Issuer.
+                                maxLength: 63
+                                minLength: 1
+                                type: string
+                              name:
+                                description: Name of the issuer.
+                                maxLength: 253
+                                minLength: 1
+                                type: string
+                            required:
+                            - name
+                            type: object
+                          secret:
+                            description: Name of your Secret with tls.crt, tls.key and ca.crt. You renew it.
+                            maxLength: 253
+                            minLength: 1
+                            pattern: ^[a-z0-9][-.a-z0-9]*$
+                            type: string
+                        type: object
+                        x-kubernetes-validations:
+                        - message: certificates must set exactly one of issuerRef, secret and caSecret
+                          rule: '[has(self.issuerRef), has(self.secret), has(self.caSecret)].exists_one(one, one)'
                       mode:
                         default: Operator
                         description: |-
                           Client TLS mode. Operator: the operator issues and renews the certificates, including a client certificate in the Secret
-                          NAME-client-tls. Disabled: plaintext. Defaults to Operator.
+                          NAME-client-tls, unless certificates names another source. Disabled: plaintext. Immutable. Defaults to Operator.
                         enum:
                         - Operator
                         - Disabled
@@ -2500,15 +2794,64 @@ spec:
                         default: true
                         description: Requires clients to present a certificate from the client CA (mTLS). Ignored if mode is Disabled. Defaults to true.
                         type: boolean
+                      trustServerIssuer:
+                        description: |-
+                          Also accepts client certificates from the CA of the server certificate. Anyone who can obtain one with the common name root then
+                          has full access. Defaults to false.
+                        type: boolean
                     type: object
                     x-kubernetes-validations:
-                    - message: 'tls.client cannot be changed after creation: create a new cluster with the other mode'
-                      rule: self == oldSelf
+                    - message: 'tls.client cannot be changed after creation, except for its certificates: create a new cluster with the other mode'
+                      rule: self.mode == oldSelf.mode && self.requireClientCertificates == oldSelf.requireClientCertificates
+                    - message: tls.client.certificates cannot be set with mode Disabled
+                      rule: self.mode != 'Disabled' || !has(self.certificates)
                   peer:
                     default:
                       mode: Operator
-                    description: TLS between members, which is always mutual when enabled. Immutable.
+                    description: TLS between members, which is always mutual when enabled.
                     properties:
+                      certificates:
+                        description: |-
+                          Source of the peer certificate. Changes cause no downtime; setting or removing the field starts a rolling update. Defaults to the
+                          operator's CA.
+                        properties:
+                          caSecret:
+                            description: Name of your Secret with a CA in tls.crt and tls.key. The operator issues and renews the certificates with it.
+                            maxLength: 253
+                            minLength: 1
+                            pattern: ^[a-z0-9][-.a-z0-9]*$
+                            type: string
+                          issuerRef:
+                            description: A cert-manager issuer. The operator creates the Certificate. The issuer must provide ca.crt.
+                            properties:
+                              group:
+                                description: API group of the issuer. Defaults to cert-manager.io.
+                                maxLength: 253
+                                minLength: 1
+                                type: string
+                              kind:
+                                description: Kind of the issuer, such as ClusterIssuer. Defaults to Issuer.
+                                maxLength: 63
+                                minLength: 1
+                                type: string
+                              name:
+                                description: Name of the issuer.
+                                maxLength: 253
+                                minLength: 1
+                                type: string
+                            required:
+                            - name
+                            type: object
+                          secret:
+                            description: Name of your Secret with tls.crt, tls.key and ca.crt. You renew it.
+                            maxLength: 253
+                            minLength: 1
+                            pattern: ^[a-z0-9][-.a-z0-9]*$
+                            type: string
+                        type: object
+                        x-kubernetes-validations:
+                        - message: certificates must set exactly one of issuerRef, secret and caSecret
+                          rule: '[has(self.issuerRef), has(self.secret), has(self.caSecret)].exists_one(one, one)'
                       mode:
                         default: Operator
                         description: |-
@@ -2520,8 +2863,18 @@ spec:
                         type: string
                     type: object
                     x-kubernetes-validations:
-                    - message: 'tls.peer cannot be changed after creation: create a new cluster with the other mode'
-                      rule: self == oldSelf
+                    - message: 'tls.peer cannot be changed after creation, except for its certificates: create a new cluster with the other mode'
+                      rule: self.mode == oldSelf.mode
+                    - message: tls.peer.certificates cannot be set with mode Disabled
+                      rule: self.mode != 'Disabled' || !has(self.certificates)
+                  rotationGraceSeconds:
+                    description: |-
+                      Seconds that clients have to reload their Secret after the client CA or its source changes. From 10 to 2592000 (30 days). Defaults
+                      to 3600.
+                    format: int64
+                    maximum: 2592000.0
+                    minimum: 10.0
+                    type: integer
                   serverNames:
                     description: Additional DNS names and IP addresses for the server certificate, such as those of a load balancer. Changes apply without a restart.
                     items:
@@ -2582,7 +2935,7 @@ spec:
                 type: object
               version:
                 description: |-
-                  Version of Quorate (not of etcd), as a semantic version without a leading v. Also the image tag. Changing it starts a rolling
+                  Version of Quorate (not of etcd), as a semantic version without a leading v. Also the default image tag. Changing it starts a rolling
                   update; status.versions lists the allowed minor versions.
                 maxLength: 64
                 minLength: 5
@@ -2980,18 +3333,22 @@ spec:
           rule: size(self.metadata.name) <= 40
         - message: metadata.name must start with a letter and contain only lower-case letters, digits and '-', because Services are named after it
           rule: self.metadata.name.matches('^[a-z]([-a-z0-9]*[a-z0-9])?$')
-        - message: 'spec.storage.size cannot be less than status.storage.minCapacity, the capacity already provisioned: volumes cannot shrink'
-          rule: self.spec.storage.size == oldSelf.spec.storage.size || !has(self.status) || !has(self.status.storage) || quantity(string(self.spec.storage.size)).compareTo(quantity(self.status.storage.minCapacity)) >= 0
+        - message: 'spec.storage.size cannot be less than status.storage.minCapacity, the capacity already provisioned: volumes cannot shrink. Set spec.storage.replaceVolumes to replace them'
+          rule: has(self.spec.storage.replaceVolumes) && self.spec.storage.replaceVolumes || self.spec.storage.size == oldSelf.spec.storage.size || !has(self.status) || !has(self.status.storage) || quantity(string(self.spec.storage.size)).compareTo(quantity(self.status.storage.minCapacity)) >= 0
         - message: 'spec.version must belong to one of the minor versions in status.versions: the version changes by one minor version at a time, and cannot go below that of the features in use'
           rule: self.spec.version == oldSelf.spec.version || !has(self.status) || !has(self.status.versions) || self.status.versions.exists(one, self.spec.version.startsWith(one + '.'))
-        - message: 'spec.storage.walStorage.size cannot be less than status.storage.minWalCapacity, the capacity already provisioned: volumes cannot shrink'
-          rule: '!has(self.spec.storage.walStorage) || !has(oldSelf.spec.storage.walStorage) || self.spec.storage.walStorage.size == oldSelf.spec.storage.walStorage.size || !has(self.status) || !has(self.status.storage) || !has(self.status.storage.minWalCapacity) || quantity(string(self.spec.storage.walStorage.size)).compareTo(quantity(self.status.storage.minWalCapacity)) >= 0'
+        - message: 'spec.storage.walStorage.size cannot be less than status.storage.minWalCapacity, the capacity already provisioned: volumes cannot shrink. Set spec.storage.replaceVolumes to replace them'
+          rule: has(self.spec.storage.replaceVolumes) && self.spec.storage.replaceVolumes || !has(self.spec.storage.walStorage) || !has(oldSelf.spec.storage.walStorage) || self.spec.storage.walStorage.size == oldSelf.spec.storage.walStorage.size || !has(self.status) || !has(self.status.storage) || !has(self.status.storage.minWalCapacity) || quantity(string(self.spec.storage.walStorage.size)).compareTo(quantity(self.status.storage.minWalCapacity)) >= 0
         - message: 'spec.pods.env sets a tracing flag that spec.observability.tracing also sets: remove the variable'
           rule: '!has(self.spec.observability) || !has(self.spec.observability.tracing) || !has(self.spec.pods) || !has(self.spec.pods.env) || self.spec.pods.env.all(one, !one.name.matches(''^(ETCD|QUORATE)_(ENABLE_DISTRIBUTED_TRACING|DISTRIBUTED_TRACING_(ADDRESS|INSTANCE_ID|SAMPLING_RATE))$''))'
         - message: 'spec.standby cannot be removed while the cluster is a standby: promote it with a QuorateOperation first'
           rule: has(self.spec.standby) || !has(oldSelf.spec.standby) || !has(self.status) || !has(self.status.standby) || self.status.standby.phase == 'Primary'
         - message: 'spec.pods.env sets a standby flag, which conflicts with spec.standby: remove the variable'
           rule: '!has(self.spec.standby) || !has(self.spec.pods) || !has(self.spec.pods.env) || self.spec.pods.env.all(one, !one.name.matches(''^(ETCD|QUORATE)_STANDBY_''))'
+        - message: 'spec.auth cannot be removed while authentication is enabled: set spec.auth.enabled to false first'
+          rule: has(self.spec.auth) || !has(oldSelf.spec.auth) || !oldSelf.spec.auth.enabled
+        - message: 'spec.pods.env sets a flag that spec.server also sets: remove the variable'
+          rule: '!has(self.spec.server) || !has(self.spec.pods) || !has(self.spec.pods.env) || self.spec.pods.env.all(one, !(has(self.spec.server.autoCompaction) && one.name.matches(''^(ETCD|QUORATE)_AUTO_COMPACTION_'') || has(self.spec.server.memoryBudget) && one.name == ''QUORATE_MEMORY_BUDGET_BYTES'' || self.spec.server.enableV2 && one.name.matches(''^(ETCD|QUORATE)_ENABLE_V2$'')))'
     served: true
     storage: true
     subresources:

@@ -86,7 +86,10 @@ struct Context {
 
 async fn claim_changed(claim: Arc<PersistentVolumeClaim>, context: Arc<Context>) -> Result<Action> {
     let spec = claim.spec.clone().unwrap_or_default();
-    if spec.storage_class_name.as_deref() != Some(STORAGE_CLASS) || claim.meta().deletion_timestamp.is_some() {
+    // Tests create further classes with this prefix.
+    if !spec.storage_class_name.as_ref().is_some_and(|class| class.starts_with(STORAGE_CLASS))
+        || claim.meta().deletion_timestamp.is_some()
+    {
         return Ok(Action::await_change());
     }
     let requested = spec.resources.and_then(|resources| resources.requests?.get("storage").cloned());
@@ -172,7 +175,7 @@ fn persistent_volume(claim: &PersistentVolumeClaim, name: &str, node: &str, size
                 }),
             }),
             persistent_volume_reclaim_policy: Some("Delete".into()),
-            storage_class_name: Some(STORAGE_CLASS.into()),
+            storage_class_name: spec.storage_class_name,
             volume_mode: Some("Filesystem".into()),
             ..PersistentVolumeSpec::default()
         }),

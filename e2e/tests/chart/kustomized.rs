@@ -22,7 +22,7 @@ pub async fn bases() -> Outcome {
     // Clusters would be deleted with each of these.
     let kept = |name: &&String| name.starts_with("CustomResourceDefinition") || name.starts_with("Namespace");
     let kept: Vec<&String> = base.keys().filter(kept).collect();
-    assert_eq!(kept.len(), 5);
+    assert_eq!(kept.len(), 6);
     for name in kept {
         let annotations = &base[name]["metadata"]["annotations"];
         assert_eq!(annotations["kustomize.toolkit.fluxcd.io/prune"], "disabled", "{name}");

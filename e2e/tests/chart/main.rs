@@ -4,6 +4,7 @@
 //! With QUORATE_TEST_LONG=1 (`make test-long`) a release also adopts the objects that the manifests installed, and is
 //! upgraded and rolled back.
 
+mod cluster;
 mod helm;
 mod installed;
 mod kustomized;
@@ -32,6 +33,7 @@ async fn main() -> ExitCode {
     runner.run("an_upgrade_keeps_the_names_that_a_release_always_had", rendered::names(&helm).boxed()).await;
     runner.run("the_chart_keeps_the_definition_where_the_operator_may_not", rendered::protection(&helm).boxed()).await;
     runner.run("wrong_values_are_refused_and_named", rendered::wrong_values(&helm).boxed()).await;
+    runner.run("the_cluster_chart_renders_a_valid_cluster_and_its_users", cluster::rendered(&helm).boxed()).await;
     runner.run("the_bases_are_what_kubectl_applies", kustomized::bases().boxed()).await;
     runner.run("a_base_is_named_by_its_url_and_changed", kustomized::remote().boxed()).await;
     let release = "a_release_runs_clusters_and_leaves_them_when_it_goes";

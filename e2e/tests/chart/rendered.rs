@@ -44,7 +44,8 @@ securityContext: {allowPrivilegeEscalation: true, readOnlyRootFilesystem: false,
 ";
 
 /// The kinds that the chart defines.
-const KINDS: [&str; 4] = ["quorateclusters", "quorateoperations", "quoratebackups", "quoratebackupschedules"];
+const KINDS: [&str; 5] =
+    ["quorateclusters", "quorateoperations", "quoratebackups", "quoratebackupschedules", "quorateusers"];
 
 /// The API versions of a Kubernetes with the Prometheus Operator.
 const MONITORED: [&str; 3] = [

@@ -30,6 +30,7 @@ mod schema;
 mod serving;
 mod spellings;
 mod standby;
+mod team;
 mod trial;
 mod tuning;
 mod uninstalled;
@@ -128,6 +129,7 @@ async fn scenarios() -> ExitCode {
             .run("a_namespace_that_lost_everything_comes_back_from_a_bucket", backups::lost(&world).boxed_local())
             .await;
         runner.side_by_side(vec![backup_changes::scenarios(&world)]).await;
+        runner.side_by_side(team::scenarios(&world)).await;
         runner.run("admission_may_adjust_pods_and_inject_sidecars", platform::managed(&world).boxed_local()).await;
         runner.run("nine_members_run_from_a_spec_in_common_spellings", spellings::nine(&world).boxed_local()).await;
         runner.run("each_alert_of_the_operator_fires_and_ends", alerts::of_the_operator(&world).boxed_local()).await;

@@ -146,7 +146,10 @@ pub async fn refused(world: &World) -> Outcome {
     let refused = ended(world, "last", json!({"replaceMember": {"member": "main-0", "memberID": id}})).await?;
     println!("       {}", refused.message);
     assert_eq!((refused.phase, refused.reason.as_str()), (OperationPhase::Failed, "QuorumAtRisk"));
-    assert_eq!(refused.conditions.iter().map(|one| one.type_.as_str()).collect::<Vec<_>>(), ["Failed"]);
+    assert_eq!(
+        refused.conditions.iter().map(|one| one.type_.as_str()).collect::<Vec<_>>(),
+        ["Failed", "Ready", "Stalled"]
+    );
     world.await_ready("main", 1).await
 }
 

@@ -5,9 +5,8 @@ use std::fmt::Debug;
 use jiff::Timestamp;
 use k8s_openapi::api::apps::v1::StatefulSet;
 use k8s_openapi::api::core::v1::{Pod, Secret};
-use k8s_openapi::api::policy::v1::PodDisruptionBudget;
-use kube::api::{ApiResource, DeleteParams, DynamicObject, Patch, PatchParams, PropagationPolicy};
-use kube::core::{GroupVersionKind, NamespaceResourceScope};
+use kube::api::{DeleteParams, Patch, PatchParams, PropagationPolicy};
+use kube::core::NamespaceResourceScope;
 use kube::{Api, Resource, ResourceExt};
 use serde::Serialize;
 use serde::de::DeserializeOwned;
@@ -20,7 +19,7 @@ use crate::record::Record;
 use crate::render::{self, LABEL_SERVING, LABEL_TRACKING};
 
 use super::{Context, Error, as_operator, only, secrets, volumes};
-use crate::kubernetes::{FIELD_MANAGER, parameters};
+use crate::kubernetes::{FIELD_MANAGER, api_of, parameters};
 
 /// Adds or removes the operator's finalizer, conditional on the resource version that is read here.
 pub async fn finalizer(context: &Context<'_>, present: bool) -> Result<(), Error> {
@@ -46,7 +45,7 @@ pub async fn apply(context: &Context<'_>, child: &Child) -> Result<(), Error> {
         Child::Secret(kind) => Some(secrets::document(context, *kind)?),
         _ => child.document(desired, observed),
     };
-    let Some(mut document) = document else { return delete_budget(context).await };
+    let Some(mut document) = document else { return delete(context, child).await };
     let wanted = document.clone();
     if let (Child::StatefulSet, Some(seen)) = (child, &observed.statefulset) {
         // The replica count was computed from this version, so the write must fail if the object has changed.
@@ -61,12 +60,11 @@ pub async fn apply(context: &Context<'_>, child: &Child) -> Result<(), Error> {
     let is_first = match child {
         Child::StatefulSet => observed.statefulset.is_none(),
         Child::Secret(kind) => !context.observation.secrets.has(*kind),
-        Child::PeersService | Child::ClientService | Child::Budget => false,
+        Child::PeersService | Child::ClientService | Child::Budget | Child::NetworkPolicy | Child::Certificate(_) => {
+            false
+        }
     };
-    let (version, kind, plural) = child.kind();
-    let (group, version) = version.split_once('/').unwrap_or(("", version));
-    let resource = ApiResource::from_gvk_with_plural(&GroupVersionKind::gvk(group, version, kind), plural);
-    let api: Api<DynamicObject> = Api::namespaced_with(context.client.clone(), &desired.namespace, &resource);
+    let api = api_of(context.client, &desired.namespace, child.kind());
     let name = child.name(desired);
     let live = if is_first {
         // Create fails if the object has appeared since. An apply would reset the replica count to that of an empty
@@ -111,9 +109,9 @@ pub async fn try_template(context: &Context<'_>, record: &Record) -> Result<(), 
     check_kept(&dry_run_result, &document, Child::StatefulSet, desired)
 }
 
-async fn delete_budget(context: &Context<'_>) -> Result<(), Error> {
-    let api: Api<PodDisruptionBudget> = Api::namespaced(context.client.clone(), &context.desired.namespace);
-    api.delete(&context.desired.name, &DeleteParams::default()).await?;
+async fn delete(context: &Context<'_>, child: &Child) -> Result<(), Error> {
+    let api = api_of(context.client, &context.desired.namespace, child.kind());
+    api.delete(&child.name(context.desired), &DeleteParams::default()).await?;
     Ok(())
 }
 
@@ -172,10 +170,10 @@ pub async fn retry_pods(context: &Context<'_>, uid: &str, resource_version: &str
     Ok(())
 }
 
-/// Deletes the StatefulSet with this UID. Its pods are deleted in the background.
-pub async fn delete_statefulset(context: &Context<'_>, uid: &str) -> Result<(), Error> {
+/// Deletes the StatefulSet with this UID.
+pub async fn delete_statefulset(context: &Context<'_>, uid: &str, pods: PropagationPolicy) -> Result<(), Error> {
     let api: Api<StatefulSet> = Api::namespaced(context.client.clone(), &context.desired.namespace);
-    let parameters = DeleteParams { propagation_policy: Some(PropagationPolicy::Background), ..only(uid, None) };
+    let parameters = DeleteParams { propagation_policy: Some(pods), ..only(uid, None) };
     api.delete(&context.desired.name, &parameters).await?;
     Ok(())
 }

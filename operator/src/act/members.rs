@@ -27,17 +27,18 @@ fn target(context: &Context<'_>, action: &Action) -> Option<u32> {
         | Action::Recover { ordinal, .. }
         | Action::SetTimers { ordinal, .. }
         | Action::SetLimits { ordinal, .. }
+        | Action::SetLogLevel { ordinal, .. }
         | Action::Defragment { ordinal } => Some(*ordinal),
         _ => leader(context),
     }
 }
 
-fn leader(context: &Context<'_>) -> Option<u32> {
+pub(super) fn leader(context: &Context<'_>) -> Option<u32> {
     let mut members = context.observation.observed.members.iter();
     members.find(|(_, seen)| seen.state().is_some_and(MemberState::leads)).map(|(ordinal, _)| *ordinal)
 }
 
-async fn connect(context: &Context<'_>, ordinal: u32) -> Result<Member, Error> {
+pub(super) async fn connect(context: &Context<'_>, ordinal: u32) -> Result<Member, Error> {
     let observation = context.observation;
     let address = observation.observed.pods.get(&ordinal).and_then(|pod| pod.address.as_deref());
     let (Some(address), Some(access)) = (address, &observation.access) else { return Err(Error::NoMember) };
@@ -85,6 +86,8 @@ async fn perform(context: &Context<'_>, member: &mut Member, action: &Action) ->
         }
         Action::SetTimers { generation, timers, .. } => member.set_timers(*generation, *timers).await,
         Action::SetLimits { generation, limits, .. } => member.set_limits(*generation, *limits).await,
+        Action::SetLogLevel { generation, level, .. } => member.set_log_level(*generation, level).await,
+        Action::SetAuth { enabled } => member.set_auth(*enabled).await,
         Action::Defragment { .. } => member.defragment().await,
         Action::Compact { revision } => member.compact(*revision).await,
         Action::PromoteStandby { attempt, options } => member.start_promotion(*attempt, *options).await,

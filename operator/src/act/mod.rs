@@ -10,11 +10,12 @@ mod record;
 pub mod rejection;
 pub mod requests;
 mod secrets;
+pub(crate) mod users;
 mod volumes;
 
 use k8s_openapi::api::core::v1::{PersistentVolumeClaim, Secret};
 use kube::Client;
-use kube::api::{DeleteParams, PatchParams, Preconditions};
+use kube::api::{DeleteParams, PatchParams, Preconditions, PropagationPolicy};
 
 use crate::desired::Desired;
 use crate::kubernetes;
@@ -53,6 +54,8 @@ pub enum Error {
          {path}; exempt the object from that webhook or controller"
     )]
     Overruled { child: String, path: String },
+    #[error("{0}")]
+    Source(String),
     #[error("no member is available for this request")]
     NoMember,
 }
@@ -94,7 +97,7 @@ impl Error {
         match self {
             Self::Kubernetes(_) => "kubernetes",
             Self::Member { .. } => "member",
-            Self::Certificate(_) => "certificate",
+            Self::Certificate(_) | Self::Source(_) => "certificate",
             Self::Overruled { .. } => "overruled",
             Self::NoMember => "no_member",
         }
@@ -120,7 +123,24 @@ pub async fn act(context: &Context<'_>, action: &Action) -> Result<(), Error> {
         }
         Action::ForceDeletePod { ordinal, uid } => children::force_delete_pod(context, *ordinal, uid).await,
         Action::RetryPods { uid, resource_version } => children::retry_pods(context, uid, resource_version).await,
-        Action::DeleteStatefulSet { uid } => children::delete_statefulset(context, uid).await,
+        Action::DeleteStatefulSet { uid } => {
+            children::delete_statefulset(context, uid, PropagationPolicy::Background).await
+        }
+        Action::OrphanStatefulSet { uid } => {
+            children::delete_statefulset(context, uid, PropagationPolicy::Orphan).await
+        }
+        Action::RotateCa { plane, request_uid, resource_version } => {
+            secrets::rotate_ca(context, *plane, request_uid, resource_version).await
+        }
+        Action::LabelVolume { claim, ordinal, uid, resource_version, before } => {
+            volumes::label(
+                context,
+                &context.desired.claim(*claim, *ordinal),
+                (uid, resource_version),
+                before.as_deref(),
+            )
+            .await
+        }
         Action::DeleteAuthority { name, uid } => children::delete_secret(context, name, uid).await,
         Action::CreateRecord(record) | Action::RestoreRecord(record) => record::create(context, record).await,
         Action::Untrack(Tracked::Record) => record::untrack(context).await,
@@ -168,6 +188,8 @@ pub async fn act(context: &Context<'_>, action: &Action) -> Result<(), Error> {
         | Action::Recover { .. }
         | Action::SetTimers { .. }
         | Action::SetLimits { .. }
+        | Action::SetLogLevel { .. }
+        | Action::SetAuth { .. }
         | Action::Defragment { .. }
         | Action::Compact { .. }
         | Action::PromoteStandby { .. }

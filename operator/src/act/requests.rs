@@ -7,9 +7,11 @@ use kube::{Api, Client, ResourceExt as _};
 use serde_json::json;
 
 use crate::crd::operation::{OperationPhase, QuorateOperation, QuorateOperationStatus};
+use crate::crd::progress::Progress;
 use crate::crd::{GROUP, whole_seconds};
 use crate::observed::OperationRequestStatus;
 use crate::plan::request_without_cluster;
+use crate::reason::RequestReason;
 
 use super::{Context, Error, as_operator, only};
 
@@ -75,6 +77,15 @@ fn to_status(status: &OperationRequestStatus, now: Timestamp) -> QuorateOperatio
         observed_generation: None,
         last_transition_time: whole_seconds(status.finished_at.unwrap_or(now)),
     };
+    let progress = match status.phase {
+        OperationPhase::Complete => Progress::Ready,
+        OperationPhase::Failed => Progress::Stalled,
+        // A fence has its effect while it runs.
+        OperationPhase::Running if status.reason == RequestReason::Fenced => Progress::Ready,
+        OperationPhase::Waiting | OperationPhase::Running => Progress::Reconciling,
+    };
+    let since = whole_seconds(status.finished_at.or(status.started_at).unwrap_or(now));
+    let standard = progress.conditions(&status.reason, &status.message, &[], &since);
     QuorateOperationStatus {
         phase: status.phase,
         reason: status.reason.clone(),
@@ -82,7 +93,7 @@ fn to_status(status: &OperationRequestStatus, now: Timestamp) -> QuorateOperatio
         before: status.before.clone(),
         started_at: status.started_at.map(whole_seconds),
         finished_at: status.finished_at.map(whole_seconds),
-        conditions: kind.into_iter().map(condition).collect(),
+        conditions: kind.into_iter().map(condition).chain(standard).collect(),
     }
 }
 
@@ -102,7 +113,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn finished_operation_has_a_condition_and_times_are_whole_seconds() {
+    fn an_operation_has_conditions_and_times_are_whole_seconds() {
         let at = |time: &str| -> Timestamp { time.parse().unwrap() };
         let status = |phase, finished_at| OperationRequestStatus {
             phase,
@@ -114,7 +125,9 @@ mod tests {
         };
         let now = at("2026-01-01T00:01:00Z");
         let running = to_status(&status(OperationPhase::Running, None), now);
-        assert_eq!((running.conditions, running.started_at), (Vec::new(), Some(Time(at("2026-01-01T00:00:00Z")))));
+        assert_eq!(running.started_at, Some(Time(at("2026-01-01T00:00:00Z"))));
+        let shown: Vec<_> = running.conditions.iter().map(|one| (one.type_.as_str(), one.status.as_str())).collect();
+        assert_eq!(shown, [("Ready", "False"), ("Reconciling", "True")]);
         let failed = to_status(&status(OperationPhase::Failed, Some(now)), now);
         let condition = &failed.conditions[0];
         assert_eq!((condition.type_.as_str(), condition.status.as_str()), ("Failed", "True"));

@@ -7,9 +7,10 @@ use kube::Api;
 use kube::api::Patch;
 use serde_json::{Value, json};
 
+use crate::crd::embedded::Metadata;
 use crate::crd::{
-    ANNOTATION_CLAIM_UID, ANNOTATION_CLUSTER_ID, ANNOTATION_DISK_ID, ANNOTATION_MEMBER_ID, ANNOTATION_RESIZED_AT,
-    whole_seconds,
+    ANNOTATION_CLAIM_UID, ANNOTATION_CLUSTER_ID, ANNOTATION_DISK_ID, ANNOTATION_MEMBER_ID, ANNOTATION_METADATA,
+    ANNOTATION_RESIZED_AT, whole_seconds,
 };
 use crate::observed::VolumeAnnotations;
 
@@ -50,6 +51,24 @@ pub async fn mark(
         },
     });
     api(context).patch(claim, &as_operator(), &Patch::Merge(patch)).await?;
+    Ok(())
+}
+
+/// Replaces the labels and annotations in `before`, which are JSON, by those of the spec.
+pub(super) async fn label(
+    context: &Context<'_>,
+    claim: &str,
+    (uid, resource_version): (&str, &str),
+    before: Option<&str>,
+) -> Result<(), Error> {
+    let storage = &context.desired.storage;
+    let before: Metadata = before.and_then(|before| serde_json::from_str(before).ok()).unwrap_or_default();
+    let mut metadata = json!({"uid": uid, "resourceVersion": resource_version});
+    before.labels.keys().for_each(|key| metadata["labels"][key] = Value::Null);
+    before.annotations.keys().for_each(|key| metadata["annotations"][key] = Value::Null);
+    storage.metadata.add_to(&mut metadata);
+    metadata["annotations"][ANNOTATION_METADATA] = json!(storage.metadata_annotation());
+    api(context).patch(claim, &as_operator(), &Patch::Merge(json!({"metadata": metadata}))).await?;
     Ok(())
 }
 

@@ -4,6 +4,7 @@ use jiff::Timestamp;
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::Condition;
 
 use crate::crd::backup::{BackupPhase, QuorateBackupStatus};
+use crate::crd::progress::Progress;
 use crate::crd::whole_seconds;
 use crate::observed::ObservedBackup;
 
@@ -42,9 +43,17 @@ pub(super) fn write_status(
         reason: reason.to_owned(),
         message: message.clone(),
         observed_generation: None,
-        last_transition_time: since(backup, kind).map_or(now, whole_seconds),
+        last_transition_time: since(backup, kind).map_or(now.clone(), whole_seconds),
     });
-    status.conditions = condition.into_iter().collect();
+    let progress = match phase {
+        BackupPhase::Complete => Some(Progress::Ready),
+        BackupPhase::Failed => Some(Progress::Stalled),
+        // Retention is not a failure.
+        BackupPhase::Deleted => None,
+        _ => Some(Progress::Reconciling),
+    };
+    let standard = progress.map(|progress| progress.conditions(reason, &message, &backup.status.conditions, &now));
+    status.conditions = condition.into_iter().chain(standard.into_iter().flatten()).collect();
     (status != backup.status).then(|| (Act::WriteStatus { backup: backup.key(), status: Box::new(status) }, message))
 }
 

@@ -4,8 +4,7 @@
 //! Watches and the cluster's reconciles report which clusters have backups and when they change. A cluster without
 //! backups costs no requests, and one with idle backups costs three every ten minutes.
 
-use std::collections::HashMap;
-use std::sync::{Arc, Mutex, MutexGuard};
+use std::sync::Arc;
 use std::time::Duration;
 
 use jiff::Timestamp;
@@ -15,8 +14,6 @@ use k8s_openapi::api::core::v1::ObjectReference;
 use kube::api::DynamicObject;
 use kube::runtime::watcher::{self, Event};
 use kube::{Api, Client};
-use tokio::task::JoinSet;
-use tokio::time::{Instant, MissedTickBehavior};
 
 use crate::backup::{self, Act, Backups, Cluster};
 use crate::crd::backup::QuorateBackup;
@@ -32,10 +29,6 @@ use super::report::publish;
 use super::watches::{self, Read};
 use super::{Error, Shared};
 
-/// Interval at which the queue is checked for due clusters.
-const EVERY: Duration = Duration::from_millis(500);
-/// Number of clusters whose backups are reconciled concurrently.
-const CONCURRENCY: usize = 8;
 /// Most actions in one pass, before it yields to other clusters.
 const ACTS_MAX: usize = 16;
 /// Delay after a failure.
@@ -46,20 +39,7 @@ const UNKNOWN: Duration = Duration::from_secs(120);
 /// Delay after Kubernetes rejects a new backup or the continuous backup Deployment.
 const REFUSED: Duration = Duration::from_secs(60);
 
-/// Longer than any process runs. During a pass, a cluster becomes due only when something changes.
-const NEVER: Duration = Duration::from_secs(u32::MAX as u64);
-
-/// When each cluster's next pass is due, by namespace and name.
-#[derive(Default)]
-pub(super) struct WorkQueue(Mutex<HashMap<String, Item>>);
-
-struct Item {
-    due: Instant,
-    is_busy: bool,
-    seen: Option<ClusterSummary>,
-    /// Why the next `QuorateBackup` cannot be created. There is no object whose status could hold this.
-    refused: Option<Failure>,
-}
+pub(super) type WorkQueue = super::work_queue::WorkQueue<ClusterSummary>;
 
 /// The cluster state that a backup may be waiting on.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -71,75 +51,6 @@ pub(super) struct ClusterSummary {
     pub edition: u32,
     /// Number of backups that have disappeared from the destination and are still shown as complete.
     pub missing: usize,
-}
-
-impl WorkQueue {
-    /// Makes a cluster due because one of its backup objects changed.
-    fn wake(&self, cluster: &str) {
-        let now = Instant::now();
-        let mut all = self.all();
-        let new = || Item { due: now, is_busy: false, seen: None, refused: None };
-        let item = all.entry(cluster.to_owned()).or_insert_with(new);
-        item.due = item.due.min(now);
-    }
-
-    /// Makes all clusters due after a watch restarts, because deletions may have been missed.
-    fn wake_all(&self) {
-        let now = Instant::now();
-        self.all().values_mut().for_each(|item| item.due = item.due.min(now));
-    }
-
-    /// Records the state that a reconcile observed. `asks` is whether the spec configures backups.
-    pub(super) fn note(&self, cluster: &str, seen: ClusterSummary, asks: bool) {
-        let known = self.all().get(cluster).map(|item| item.seen);
-        if known.is_none() && !asks || known == Some(Some(seen)) {
-            return;
-        }
-        self.wake(cluster);
-        if let Some(item) = self.all().get_mut(cluster) {
-            item.seen = Some(seen);
-        }
-    }
-
-    /// Sets or clears the reason for which Kubernetes rejects the next backup.
-    fn refuse(&self, cluster: &str, refused: Option<Failure>) {
-        if let Some(item) = self.all().get_mut(cluster) {
-            item.refused = refused;
-        }
-    }
-
-    /// Why the next backup cannot be created.
-    pub(super) fn refused(&self, cluster: &str) -> Option<Failure> {
-        self.all().get(cluster).and_then(|item| item.refused.clone())
-    }
-
-    /// Claims up to `room` clusters that are due and not already being processed.
-    pub(super) fn take(&self, room: usize, now: Instant) -> Vec<String> {
-        let mut all = self.all();
-        let due = all.iter_mut().filter(|(_, item)| !item.is_busy && item.due <= now).take(room);
-        due.map(|(cluster, item)| {
-            (item.is_busy, item.due) = (true, now + NEVER);
-            cluster.clone()
-        })
-        .collect()
-    }
-
-    /// Finishes a pass. No `pause` means that the cluster has no backups. A change during the pass makes it due
-    /// immediately.
-    pub(super) fn end(&self, cluster: &str, pause: Option<Duration>, now: Instant) {
-        let mut all = self.all();
-        let Some(item) = all.get_mut(cluster) else { return };
-        item.is_busy = false;
-        match pause {
-            Some(pause) => item.due = item.due.min(now + pause),
-            None if item.due > now => drop(all.remove(cluster)),
-            None => {}
-        }
-    }
-
-    fn all(&self) -> MutexGuard<'_, HashMap<String, Item>> {
-        self.0.lock().expect("nothing panics while it holds this lock")
-    }
 }
 
 /// Watches backups, schedules, and their Jobs and Deployments. Never returns.
@@ -164,22 +75,13 @@ pub(super) async fn watch(shared: &Shared, client: &Client, scope: Option<&str>)
     );
 }
 
-/// Processes due clusters indefinitely. Dropping it cancels the running passes, whose work the next leader resumes.
+/// Processes due clusters indefinitely.
 pub(super) async fn run_workers(shared: Arc<Shared>) {
-    let mut looks = JoinSet::new();
-    let mut ticks = tokio::time::interval(EVERY);
-    ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
-    loop {
-        ticks.tick().await;
-        while looks.try_join_next().is_some() {}
-        for cluster in shared.backups.take(CONCURRENCY.saturating_sub(looks.len()), Instant::now()) {
-            let shared = shared.clone();
-            looks.spawn(async move {
-                let pause = look(&shared, &cluster).await;
-                shared.backups.end(&cluster, pause, Instant::now());
-            });
-        }
-    }
+    let pass = |cluster: String| {
+        let shared = shared.clone();
+        async move { look(&shared, &cluster).await }
+    };
+    shared.backups.run(pass).await;
 }
 
 /// Runs one pass over a cluster's backups. Returns the delay until the next, or `None` if it has no backups.
@@ -329,6 +231,7 @@ fn persistent_rejection(act: &Act, error: &act::Error) -> Option<Failure> {
 #[cfg(test)]
 mod tests {
     use kube::core::Status;
+    use tokio::time::Instant;
 
     use super::*;
     use crate::backup::fixture;
@@ -372,7 +275,8 @@ mod tests {
         queue.refuse("team/main", refused.clone());
         assert_eq!((queue.refused("team/main"), queue.refused("team/other")), (refused, None));
         queue.end("team/main", None, at(64));
-        assert!(queue.all().is_empty());
+        queue.wake_all();
+        assert!(queue.take(8, at(65)).is_empty(), "it is forgotten");
         queue.wake("team/a");
         queue.wake("team/b");
         assert_eq!(queue.take(1, at(64)).len(), 1, "there is room for one");

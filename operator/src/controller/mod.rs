@@ -19,7 +19,9 @@ mod shutdown;
 #[cfg(test)]
 mod silence;
 mod spec;
+mod users;
 mod watches;
+mod work_queue;
 
 use std::collections::HashMap;
 use std::sync::{Arc, Mutex};
@@ -30,6 +32,7 @@ use futures::channel::mpsc;
 use jiff::Timestamp;
 use k8s_openapi::api::apps::v1::StatefulSet;
 use k8s_openapi::api::core::v1::{PersistentVolumeClaim, Pod, Service};
+use k8s_openapi::api::networking::v1::NetworkPolicy;
 use k8s_openapi::api::policy::v1::PodDisruptionBudget;
 use kube::api::PartialObjectMeta;
 use kube::runtime::controller::{Action as Next, Config as ControllerConfig, Controller, Error as ControllerError};
@@ -121,6 +124,7 @@ pub struct Shared {
     open_requests: OpenRequests,
     idle: IdleClusters,
     backups: backups::WorkQueue,
+    users: work_queue::WorkQueue<users::ClusterSummary>,
     backup_lag: BackupLag,
 }
 
@@ -150,6 +154,7 @@ impl Shared {
             open_requests: OpenRequests::default(),
             idle: IdleClusters::default(),
             backups: backups::WorkQueue::default(),
+            users: work_queue::WorkQueue::default(),
             backup_lag: BackupLag::default(),
         })
     }
@@ -226,6 +231,7 @@ pub async fn run(shared: Arc<Shared>, namespaces: &[String], stop: impl Future<O
         _ = futures::future::join_all(scopes) => {}
         () = probe::listen(shared.clone()) => {}
         () = backups::run_workers(shared.clone()) => {}
+        () = users::run_workers(shared.clone(), namespaces) => {}
     }
     shutdown::revert_all(&shared).await;
 }
@@ -271,7 +277,11 @@ async fn run_scope(shared: Arc<Shared>, scope: Option<&str>, stop: impl Future<O
             std::future::ready(())
         });
     let backups = backups::watch(&others, &client, scope);
+    let (users, labeled) = (users::watch(&others, &client, scope), children());
+    let policies = watches::watch::<NetworkPolicy>(&others, &client, scope, labeled, watches::Read::OfClusters, drop);
     tokio::select! {
+        () = users => {}
+        () = policies => {}
         () = controller => {}
         () = requests => {}
         () = requests_of_missing => {}

@@ -158,7 +158,10 @@ async fn report_missing_cluster(
     let orders = observe::backups::list::<QuorateOperation>(client, namespace, cluster).await?;
     for order in &orders {
         let is_of_it = order.data["spec"]["cluster"] == cluster && order.metadata.deletion_timestamp.is_none();
-        if !is_of_it || !order.data["status"].is_null() || !shared.own_lease.holds() {
+        if !is_of_it
+            || order.data["status"]["reason"].as_str().is_some_and(|reason| !reason.is_empty())
+            || !shared.own_lease.holds()
+        {
             continue;
         }
         act::requests::report_no_cluster(client, namespace, order).await?;

@@ -64,7 +64,14 @@ pub(super) async fn perform(
 
 /// Whether a rejection of this action persists until the spec changes.
 fn applies_the_spec(action: &Action) -> bool {
-    matches!(action, Action::Apply(_) | Action::ProposeTemplate { .. } | Action::ResizeVolume { .. } | Action::Restore)
+    matches!(
+        action,
+        Action::Apply(_)
+            | Action::ProposeTemplate { .. }
+            | Action::ResizeVolume { .. }
+            | Action::LabelVolume { .. }
+            | Action::Restore
+    )
 }
 
 /// What an action applies to, for the log. `None` means the cluster itself. No spec is included, because it may hold
@@ -83,11 +90,13 @@ fn target(desired: &Desired, action: &Action) -> Option<String> {
         | Action::Recover { ordinal, .. }
         | Action::SetTimers { ordinal, .. }
         | Action::SetLimits { ordinal, .. }
+        | Action::SetLogLevel { ordinal, .. }
         | Action::Defragment { ordinal }
         | Action::DeletePod { ordinal, .. }
         | Action::ForceDeletePod { ordinal, .. } => desired.pod(*ordinal),
         Action::MarkVolume { claim, ordinal, .. }
         | Action::ResizeVolume { claim, ordinal, .. }
+        | Action::LabelVolume { claim, ordinal, .. }
         | Action::DeleteVolume { claim, ordinal, .. } => desired.claim(*claim, *ordinal),
         Action::ChangeMembership { change: MembershipChange::AddLearner(member), .. } => {
             format!("member {}", member.id)

@@ -1,5 +1,5 @@
-//! RBAC for Secrets, which the operator may access only in the namespaces of its clusters. If the permission is
-//! missing, the operator binds a role to itself. The RoleBinding is owned by the cluster that it was created for.
+//! RBAC for Secrets, which the operator may access only in the namespaces of its clusters and their users. If the permission is
+//! missing, the operator binds a role to itself. The RoleBinding is owned by the object that it was created for.
 
 use k8s_openapi::api::authentication::v1::SelfSubjectReview;
 use k8s_openapi::api::rbac::v1::RoleBinding;
@@ -69,17 +69,28 @@ pub fn is_missing(error: &kube::Error) -> bool {
 
 /// Grants the operator access to Secrets in a cluster's namespace, for as long as the cluster exists.
 pub async fn obtain(client: &Client, desired: &Desired) -> Result<Obtained, Error> {
+    let (name, owners) = (format!("{}-operator", desired.name), [owner_reference(desired)]);
+    bind(
+        client,
+        json!({"name": name, "namespace": desired.namespace, "labels": labels(desired), "ownerReferences": owners}),
+    )
+    .await
+}
+
+/// Creates the RoleBinding with this metadata. Its name gets a suffix.
+pub(super) async fn bind(client: &Client, metadata: Value) -> Result<Obtained, Error> {
+    let namespace = metadata["namespace"].as_str().unwrap_or_default().to_owned();
     let reviews: Api<SelfSubjectReview> = Api::all(client.clone());
     let review = reviews.create(&PostParams::default(), &SelfSubjectReview::default()).await.map_err(Error::Unknown)?;
     let user = review.status.and_then(|status| status.user_info?.username).unwrap_or_default();
     let account = user.strip_prefix(SERVICE_ACCOUNT).and_then(|account| account.split_once(':'));
     let role = format!("{}{ROLE_SUFFIX}", account.map_or(ACCOUNT_DEFAULT, |(_, name)| name));
-    let document = binding(desired, &role, &user, account);
+    let document = binding(metadata, &role, &user, account);
     let binding: RoleBinding = serde_json::from_value(document).expect("the document is that of a RoleBinding");
-    let bindings: Api<RoleBinding> = Api::namespaced(client.clone(), &desired.namespace);
+    let bindings: Api<RoleBinding> = Api::namespaced(client.clone(), &namespace);
     match bindings.create(&parameters(), &binding).await {
         Ok(_) => {
-            tracing::info!(cluster = %desired.owner_name(), role, "granted the operator access to the Secrets in the cluster's namespace");
+            tracing::info!(namespace, role, "granted the operator access to the Secrets in a namespace");
             Ok(Obtained::Now)
         }
         Err(kube::Error::Api(status)) if status.code == 409 => Ok(Obtained::Before),
@@ -89,7 +100,6 @@ pub async fn obtain(client: &Client, desired: &Desired) -> Result<Obtained, Erro
                 Some((namespace, name)) => format!("serviceaccount={namespace}:{name}"),
                 None => format!("user={user}"),
             };
-            let namespace = &desired.namespace;
             let remedy = format!("kubectl create rolebinding {role} -n {namespace} --clusterrole={role} --{subject}");
             let reason = if let kube::Error::Api(status) = error { status.message } else { error.to_string() };
             Err(Error::Refused { reason, remedy })
@@ -98,22 +108,18 @@ pub async fn obtain(client: &Client, desired: &Desired) -> Result<Obtained, Erro
 }
 
 /// The RoleBinding. Its name depends on the role and the user, because neither can be changed later.
-fn binding(desired: &Desired, role: &str, user: &str, account: Option<(&str, &str)>) -> Value {
+fn binding(mut metadata: Value, role: &str, user: &str, account: Option<(&str, &str)>) -> Value {
     let group = "rbac.authorization.k8s.io";
     let subject = match account {
         Some((namespace, name)) => json!({"kind": "ServiceAccount", "namespace": namespace, "name": name}),
         None => json!({"apiGroup": group, "kind": "User", "name": user}),
     };
     let hash = hex::encode(&Sha256::digest(format!("{role} {user}"))[..4]);
+    metadata["name"] = json!(format!("{}-{hash}", metadata["name"].as_str().unwrap_or_default()));
     json!({
         "apiVersion": format!("{group}/v1"),
         "kind": "RoleBinding",
-        "metadata": {
-            "name": format!("{}-operator-{hash}", desired.name),
-            "namespace": desired.namespace,
-            "labels": labels(desired),
-            "ownerReferences": [owner_reference(desired)],
-        },
+        "metadata": metadata,
         "roleRef": {"apiGroup": group, "kind": "ClusterRole", "name": role},
         "subjects": [subject],
     })

@@ -24,7 +24,7 @@ use crate::telemetry::traces;
 use super::perform::perform;
 use super::probe::Known;
 use super::report::{Decided, announce, publish, status_of, write_status};
-use super::{Error, STEADY, Shared, Trigger, WAITING, backups, idle, name_of, spec};
+use super::{Error, STEADY, Shared, Trigger, WAITING, backups, idle, name_of, spec, users};
 
 /// Most reconciles in one run, before it yields to other clusters. Bootstrap and joining need about ten.
 const RECONCILES_MAX: usize = 32;
@@ -43,7 +43,10 @@ pub(super) async fn reconcile_until_idle(object: &Trigger, shared: &Shared, at: 
         let timer = shared.metrics.round(&namespace, &name);
         let span = traces::reconcile(&namespace, &name);
         // The trigger's copy comes from a cache, but decisions need live reads.
-        let unread = |error: kube::Error| rbac::lost(object, &error).map_or(Error::Observe(error), Error::Rights);
+        let unread = |error: kube::Error| {
+            span.record("otel.status_code", "ERROR");
+            rbac::lost(object, &error).map_or(Error::Observe(error), Error::Rights)
+        };
         let Some(live) = clusters.get_opt(&name).instrument(span.clone()).await.map_err(unread)? else {
             shared.forget(object);
             return Ok(Next::await_change());
@@ -208,6 +211,7 @@ fn share_observation(shared: &Shared, object: &QuorateCluster, desired: &Desired
         missing: crate::backup::missing(observed).len(),
     };
     shared.backups.note(&name_of(object), seen, desired.backup.is_some());
+    users::note(shared, desired, observation);
 }
 
 /// Performs the actions that no step of the plan depends on: reports what operations are waiting for, and retries

@@ -43,7 +43,7 @@ pub(super) async fn announce(shared: &Shared, object: &QuorateCluster, stall: &S
         condition.type_ == status::type_::STALLED && condition.status == "True" && condition.reason == stall.reason
     });
     if !known {
-        tracing::warn!(cluster = %name_of(object), reason = stall.reason, message = stall.message, "stalled");
+        tracing::warn!(cluster = %name_of(object), reason = stall.reason, detail = stall.message, "stalled");
         let event =
             NewEvent { warning: true, reason: stall.reason, subject: String::new(), note: stall.message.clone() };
         publish(shared, &object.object_ref(&()), &event, "Plan").await;

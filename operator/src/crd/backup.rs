@@ -178,7 +178,8 @@ pub struct QuorateBackupStatus {
     /// Time at which the backup completed or failed.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub finished_at: Option<Time>,
-    /// Conditions of the backup: PodBlocked while its pod cannot run, and Complete, Failed or Deleted once it has finished.
+    /// Conditions of the backup: PodBlocked while its pod cannot run, and Complete, Failed or Deleted once it has finished. Ready,
+    /// Reconciling and Stalled are for GitOps tools.
     #[schemars(extend("x-kubernetes-list-type" = "map", "x-kubernetes-list-map-keys" = ["type"]))]
     pub conditions: Vec<Condition>,
 }

@@ -26,6 +26,7 @@ pub struct BootstrapSpec {
 #[derive(JsonSchema, Serialize, Deserialize, Clone, Debug, PartialEq, Default)]
 #[schemars(extend("x-kubernetes-validations" = rules(&[
     ("[has(self.name), has(self.time), has(self.revision)].exists_one(one, one) || !(has(self.name) || has(self.time) || has(self.revision))", "bootstrap.backup must set at most one of name, time and revision"),
+    ("!has(self.ifExists) || !self.ifExists || !(has(self.name) || has(self.time) || has(self.revision) || has(self.timeline))", "bootstrap.backup.ifExists cannot be combined with name, time, revision or timeline"),
 ])))]
 #[serde(rename_all = "camelCase", default)]
 pub struct BackupSourceSpec {
@@ -51,6 +52,10 @@ pub struct BackupSourceSpec {
     /// Restores the last state before missing or corrupt objects, instead of failing. Defaults to false.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub allow_incomplete: Option<bool>,
+    /// Starts empty if the destination holds no object, so that one manifest serves for the first day and after a disaster. A destination
+    /// that cannot be listed never counts as empty. Defaults to false.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub if_exists: Option<bool>,
 }
 
 /// The location of an etcd snapshot.

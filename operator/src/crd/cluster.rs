@@ -7,14 +7,17 @@ use kube::{CustomResource, KubeSchema};
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
+use super::auth::AuthSpec;
 use super::backup::ClusterBackupSpec;
 use super::bootstrap::BootstrapSpec;
 use super::cel::{and_if_changed, rules};
 use super::maintenance::MaintenanceSpec;
+use super::network::{NetworkPolicySpec, ServiceSpec};
 use super::observability::ObservabilitySpec;
 use super::pods::{PodsSpec, QuantityText};
 use super::raft::RaftSpec;
 use super::repair::RepairSpec;
+use super::server::{LogLevel, ServerSpec};
 use super::spelling;
 use super::standby::StandbySpec;
 use super::status::QuorateClusterStatus;
@@ -55,21 +58,25 @@ use super::update::UpdateSpec;
     validation = Rule::new("self.metadata.name.matches('^[a-z]([-a-z0-9]*[a-z0-9])?$')")
         .message("metadata.name must start with a letter and contain only lower-case letters, digits and '-', because \
             Services are named after it"),
-    validation = Rule::new("self.spec.storage.size == oldSelf.spec.storage.size || !has(self.status) || !has(self.status.storage) || quantity(string(self.spec.storage.size)).compareTo(quantity(self.status.storage.minCapacity)) >= 0")
+    validation = Rule::new("has(self.spec.storage.replaceVolumes) && self.spec.storage.replaceVolumes || self.spec.storage.size == oldSelf.spec.storage.size || !has(self.status) || !has(self.status.storage) || quantity(string(self.spec.storage.size)).compareTo(quantity(self.status.storage.minCapacity)) >= 0")
         .message("spec.storage.size cannot be less than status.storage.minCapacity, the capacity already provisioned: \
-            volumes cannot shrink"),
+            volumes cannot shrink. Set spec.storage.replaceVolumes to replace them"),
     validation = Rule::new("self.spec.version == oldSelf.spec.version || !has(self.status) || !has(self.status.versions) || self.status.versions.exists(one, self.spec.version.startsWith(one + '.'))")
         .message("spec.version must belong to one of the minor versions in status.versions: the version changes by one \
             minor version at a time, and cannot go below that of the features in use"),
-    validation = Rule::new("!has(self.spec.storage.walStorage) || !has(oldSelf.spec.storage.walStorage) || self.spec.storage.walStorage.size == oldSelf.spec.storage.walStorage.size || !has(self.status) || !has(self.status.storage) || !has(self.status.storage.minWalCapacity) || quantity(string(self.spec.storage.walStorage.size)).compareTo(quantity(self.status.storage.minWalCapacity)) >= 0")
+    validation = Rule::new("has(self.spec.storage.replaceVolumes) && self.spec.storage.replaceVolumes || !has(self.spec.storage.walStorage) || !has(oldSelf.spec.storage.walStorage) || self.spec.storage.walStorage.size == oldSelf.spec.storage.walStorage.size || !has(self.status) || !has(self.status.storage) || !has(self.status.storage.minWalCapacity) || quantity(string(self.spec.storage.walStorage.size)).compareTo(quantity(self.status.storage.minWalCapacity)) >= 0")
         .message("spec.storage.walStorage.size cannot be less than status.storage.minWalCapacity, the capacity already \
-            provisioned: volumes cannot shrink"),
+            provisioned: volumes cannot shrink. Set spec.storage.replaceVolumes to replace them"),
     validation = Rule::new("!has(self.spec.observability) || !has(self.spec.observability.tracing) || !has(self.spec.pods) || !has(self.spec.pods.env) || self.spec.pods.env.all(one, !one.name.matches('^(ETCD|QUORATE)_(ENABLE_DISTRIBUTED_TRACING|DISTRIBUTED_TRACING_(ADDRESS|INSTANCE_ID|SAMPLING_RATE))$'))")
         .message("spec.pods.env sets a tracing flag that spec.observability.tracing also sets: remove the variable"),
     validation = Rule::new("has(self.spec.standby) || !has(oldSelf.spec.standby) || !has(self.status) || !has(self.status.standby) || self.status.standby.phase == 'Primary'")
         .message("spec.standby cannot be removed while the cluster is a standby: promote it with a QuorateOperation first"),
     validation = Rule::new("!has(self.spec.standby) || !has(self.spec.pods) || !has(self.spec.pods.env) || self.spec.pods.env.all(one, !one.name.matches('^(ETCD|QUORATE)_STANDBY_'))")
-        .message("spec.pods.env sets a standby flag, which conflicts with spec.standby: remove the variable")
+        .message("spec.pods.env sets a standby flag, which conflicts with spec.standby: remove the variable"),
+    validation = Rule::new("has(self.spec.auth) || !has(oldSelf.spec.auth) || !oldSelf.spec.auth.enabled")
+        .message("spec.auth cannot be removed while authentication is enabled: set spec.auth.enabled to false first"),
+    validation = Rule::new("!has(self.spec.server) || !has(self.spec.pods) || !has(self.spec.pods.env) || self.spec.pods.env.all(one, !(has(self.spec.server.autoCompaction) && one.name.matches('^(ETCD|QUORATE)_AUTO_COMPACTION_') || has(self.spec.server.memoryBudget) && one.name == 'QUORATE_MEMORY_BUDGET_BYTES' || self.spec.server.enableV2 && one.name.matches('^(ETCD|QUORATE)_ENABLE_V2$')))")
+        .message("spec.pods.env sets a flag that spec.server also sets: remove the variable")
 )]
 #[serde(rename_all = "camelCase")]
 pub struct QuorateClusterSpec {
@@ -79,7 +86,7 @@ pub struct QuorateClusterSpec {
         .message("replicas must be 1, 3, 5, 7 or 9: an even number adds no fault tolerance, and more members only slow down writes. To stop all pods, set hibernated: true"))]
     pub replicas: i32,
 
-    /// Version of Quorate (not of etcd), as a semantic version without a leading v. Also the image tag. Changing it starts a rolling
+    /// Version of Quorate (not of etcd), as a semantic version without a leading v. Also the default image tag. Changing it starts a rolling
     /// update; status.versions lists the allowed minor versions.
     #[schemars(length(min = 5, max = 64))]
     #[schemars(extend("x-kubernetes-validations" = version_rules()))]
@@ -103,6 +110,26 @@ pub struct QuorateClusterSpec {
     /// TLS for client and peer connections. Defaults to mTLS for both, with certificates issued by the operator.
     #[serde(default)]
     pub tls: TlsSpec,
+
+    /// Authentication, and the namespaces that may have QuorateUsers. If unset, the operator changes neither authentication nor users.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub auth: Option<AuthSpec>,
+
+    /// Type and metadata of the client Service.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub service: Option<ServiceSpec>,
+
+    /// Restricts the connections to the members with a NetworkPolicy. By default, there is none.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub network_policy: Option<NetworkPolicySpec>,
+
+    /// Auto-compaction, the memory budget and the v2 API. Changing them starts a rolling update.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub server: Option<ServerSpec>,
+
+    /// Log level of the members. Changes apply without a restart. Defaults to info.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub log_level: Option<LogLevel>,
 
     /// Settings of the members' pods. Changing them starts a rolling update.
     #[serde(default)]
@@ -165,14 +192,18 @@ fn default_replicas() -> i32 {
     3
 }
 
-/// The server image. Its tag is always `spec.version`.
+/// The server image.
 #[derive(JsonSchema, Serialize, Deserialize, Clone, Debug, PartialEq)]
 #[serde(rename_all = "camelCase", default)]
 pub struct ImageSpec {
-    /// Image repository, without a tag or digest. The tag is spec.version. Defaults to quorate.
+    /// Image repository, without a tag or digest. Defaults to quorate.
     #[schemars(length(min = 1, max = 255))]
-    #[schemars(extend("x-kubernetes-validations" = rules(&[("!self.matches('(@|:[^/]*$)')", "image.repository must not contain a tag or a digest: the tag is spec.version")])))]
+    #[schemars(extend("x-kubernetes-validations" = rules(&[("!self.matches('(@|:[^/]*$)')", "image.repository must not contain a tag or a digest: the tag is spec.version, or image.tag")])))]
     pub repository: String,
+    /// Tag of the image, if it is not spec.version. The image must contain that version, so change both together.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    #[schemars(length(max = 128), pattern("^[A-Za-z0-9_][A-Za-z0-9_.-]*$"))]
+    pub tag: Option<String>,
     /// Digest that pins the image, as sha256: and 64 hex digits. It must belong to spec.version. By default, the tag selects the image.
     #[serde(skip_serializing_if = "Option::is_none")]
     #[schemars(length(min = 71, max = 71))]
@@ -190,6 +221,7 @@ impl Default for ImageSpec {
     fn default() -> Self {
         Self {
             repository: "quorate".to_owned(),
+            tag: None,
             digest: None,
             pull_policy: PullPolicy::IfNotPresent,
             pull_secrets: Vec::new(),

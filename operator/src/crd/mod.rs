@@ -3,21 +3,26 @@
 //! The operator never writes the spec. Defaults are in the schema, so `kubectl get` shows what the operator acts on.
 //! `schema` renders the CRDs that `crdgen` writes to `crds/`.
 
+pub mod auth;
 pub mod backup;
 pub mod bootstrap;
 mod cel;
 pub mod cluster;
 pub mod destination;
+pub mod embedded;
 pub mod id;
 pub mod maintenance;
+pub mod network;
 pub mod observability;
 pub mod operation;
 pub mod pods;
+pub(crate) mod progress;
 pub(crate) mod quantity;
 pub mod raft;
 pub mod repair;
 pub mod schedule;
 pub mod schema;
+pub mod server;
 mod spelling;
 pub mod standby;
 pub mod status;
@@ -25,6 +30,7 @@ pub mod storage;
 pub mod stored;
 pub mod tls;
 pub mod update;
+pub mod user;
 pub mod verification;
 
 use jiff::Timestamp;
@@ -64,6 +70,8 @@ pub const ANNOTATION_DISK_ID: &str = "quorate.io/disk-id";
 pub const ANNOTATION_CLAIM_UID: &str = "quorate.io/claim-uid";
 /// On a PVC: when the operator last requested a resize.
 pub const ANNOTATION_RESIZED_AT: &str = "quorate.io/resized-at";
+/// On a PVC: the labels and annotations of `spec.storage.metadata` that were applied to it, as JSON.
+pub(crate) const ANNOTATION_METADATA: &str = "quorate.io/metadata";
 /// On the StatefulSet: when the operator last made its controller retry rejected pods.
 pub const ANNOTATION_RETRIED_AT: &str = "quorate.io/retried-at";
 

@@ -26,8 +26,8 @@ use super::standby::Promote;
     printcolumn(name = "Phase", type_ = "string", json_path = ".status.phase"),
     printcolumn(name = "Message", type_ = "string", json_path = ".status.message"),
     printcolumn(name = "Age", type_ = "date", json_path = ".metadata.creationTimestamp"),
-    validation = Rule::new("[has(self.spec.moveLeader), has(self.spec.restart), has(self.spec.replaceMember), has(self.spec.defragment), has(self.spec.compact), has(self.spec.finalizeUpgrade), has(self.spec.fence), has(self.spec.recoverQuorum), has(self.spec.promote)].exists_one(one, one)")
-        .message("spec must set exactly one of moveLeader, restart, replaceMember, defragment, compact, finalizeUpgrade, fence, recoverQuorum and promote"),
+    validation = Rule::new("[has(self.spec.moveLeader), has(self.spec.restart), has(self.spec.replaceMember), has(self.spec.defragment), has(self.spec.compact), has(self.spec.finalizeUpgrade), has(self.spec.fence), has(self.spec.recoverQuorum), has(self.spec.promote), has(self.spec.rotateCA)].exists_one(one, one)")
+        .message("spec must set exactly one of moveLeader, restart, replaceMember, defragment, compact, finalizeUpgrade, fence, recoverQuorum, promote and rotateCA"),
     validation = Rule::new("self.spec == oldSelf.spec")
         .message("spec cannot be changed after creation: create another QuorateOperation")
 )]
@@ -75,12 +75,30 @@ pub struct QuorateOperationSpec {
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub promote: Option<Promote>,
 
+    /// Replaces one of the operator's CAs and all its certificates without downtime, and then stops trusting the old CA.
+    #[serde(rename = "rotateCA", default, skip_serializing_if = "Option::is_none")]
+    pub rotate_ca: Option<RotateCa>,
+
     /// Seconds after which a finished QuorateOperation is deleted. Do not set this with GitOps tools, which would recreate and rerun the
     /// operation. By default, it is kept until the cluster is deleted.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[x_kube(validation = Rule::new("self >= 0 && self <= 31536000")
         .message("ttlSecondsAfterFinished must be from 0 to 31536000 (a year)"))]
     pub ttl_seconds_after_finished: Option<i64>,
+}
+
+/// The CA to rotate.
+#[derive(JsonSchema, Serialize, Deserialize, Clone, Copy, Debug, PartialEq, Eq)]
+pub struct RotateCa {
+    /// Client or Peer.
+    pub ca: RotatedCa,
+}
+
+/// A CA that can be rotated on request.
+#[derive(JsonSchema, Serialize, Deserialize, Clone, Copy, Debug, PartialEq, Eq)]
+pub enum RotatedCa {
+    Client,
+    Peer,
 }
 
 /// The target of a leadership transfer.
@@ -171,7 +189,7 @@ pub struct QuorateOperationStatus {
     /// Time at which the operation completed or failed.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub finished_at: Option<Time>,
-    /// Conditions of a finished operation: Complete or Failed.
+    /// Conditions of the operation: Complete or Failed once it has finished, and Ready, Reconciling or Stalled for GitOps tools.
     #[serde(default)]
     #[schemars(extend("x-kubernetes-list-type" = "map", "x-kubernetes-list-map-keys" = ["type"]))]
     pub conditions: Vec<Condition>,

@@ -8,6 +8,7 @@ use serde::{Deserialize, Deserializer, Serialize};
 use serde_json::json;
 
 use super::cel::rules;
+use super::embedded::Embedded;
 
 /// Variables that the operator sets itself.
 const OWN: [&str; 2] = ["POD_NAME", "TMPDIR"];
@@ -83,7 +84,7 @@ fn env_rules() -> serde_json::Value {
 pub struct PodsSpec {
     /// Resource requests and limits of the server container.
     pub resources: ResourcesSpec,
-    /// Environment variables of the server, which can set its flags, such as ETCD_AUTO_COMPACTION_RETENTION. Variables for flags that the
+    /// Environment variables of the server, which can set its flags, such as ETCD_METRICS. Variables for flags that the
     /// operator manages are rejected.
     #[schemars(length(max = 64))]
     #[schemars(extend("x-kubernetes-list-type" = "map", "x-kubernetes-list-map-keys" = ["name"]))]
@@ -116,6 +117,25 @@ pub struct PodsSpec {
     /// Seconds that a member has to transfer leadership and flush before it is killed. From 5 to 3600. Defaults to 60.
     #[schemars(extend("x-kubernetes-validations" = rules(&[("self >= 5 && self <= 3600", "pods.terminationGracePeriodSeconds must be from 5 to 3600")])))]
     pub termination_grace_period_seconds: i64,
+    /// Service account of the pods. Its token is not mounted. Defaults to the namespace's default.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    #[schemars(length(min = 1, max = 253))]
+    pub service_account_name: Option<String>,
+    /// Fields of the pods' PodSecurityContext, which override the operator's defaults. They apply to backup and restore pods too.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub security_context: Option<Embedded>,
+    /// Fields of the containers' SecurityContext, which override the operator's defaults. They apply to backup and restore pods too.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub container_security_context: Option<Embedded>,
+    /// Additional containers, each a Container. A member is ready only while its sidecars are.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub sidecars: Vec<Embedded>,
+    /// Additional volumes, each a Volume.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub volumes: Vec<Embedded>,
+    /// Additional mounts of the server container, each a VolumeMount.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub volume_mounts: Vec<Embedded>,
 }
 
 impl Default for PodsSpec {
@@ -131,6 +151,12 @@ impl Default for PodsSpec {
             priority_class_name: None,
             runtime_class_name: None,
             termination_grace_period_seconds: 60,
+            service_account_name: None,
+            security_context: None,
+            container_security_context: None,
+            sidecars: Vec::new(),
+            volumes: Vec::new(),
+            volume_mounts: Vec::new(),
         }
     }
 }
@@ -146,6 +172,9 @@ pub struct Variable {
     #[serde(default)]
     #[schemars(length(max = 4096))]
     pub value: String,
+    /// Source of the value, as an EnvVarSource, instead of a literal.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub value_from: Option<Embedded>,
 }
 
 /// Labels and annotations of the pods.

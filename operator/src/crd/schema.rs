@@ -10,13 +10,18 @@ use serde_json::{Value, json};
 use super::QuorateCluster;
 use super::backup::QuorateBackup;
 use super::operation::QuorateOperation;
+use super::progress::Progress;
 use super::schedule::QuorateBackupSchedule;
+use super::user::QuorateUser;
+use crate::reason::RequestReason;
 
 /// Generated files by their path in the repository.
-pub fn generated() -> [(&'static str, String); 8] {
+pub fn generated() -> Vec<(&'static str, String)> {
     let (cluster, operation) = (quorate_cluster(), quorate_operation());
     let (backup, schedule) = (quorate_backup(), quorate_backup_schedule());
-    [
+    vec![
+        ("crds/quorate.io_quorateusers.yaml", yaml(&quorate_user())),
+        ("charts/quorate-operator/templates/users.yaml", chart_template(quorate_user())),
         ("crds/quorate.io_quorateclusters.yaml", yaml(&cluster)),
         ("crds/quorate.io_quorateoperations.yaml", yaml(&operation)),
         ("crds/quorate.io_quoratebackups.yaml", yaml(&backup)),
@@ -30,21 +35,37 @@ pub fn generated() -> [(&'static str, String); 8] {
 
 /// The CRD of `QuorateCluster` as a document; key order is stable.
 pub fn quorate_cluster() -> Value {
-    let mut document = document(QuorateCluster::crd());
+    with_status(document(QuorateCluster::crd()), json!({"observedGeneration": -1}))
+}
+
+/// Sets the status of a new object, because GitOps tools treat an object without one as ready.
+fn with_status(mut document: Value, default: Value) -> Value {
     let status = document.pointer_mut("/spec/versions/0/schema/openAPIV3Schema/properties/status");
-    // GitOps tools treat an object without a status as ready.
-    status.expect("the type has a status")["default"] = json!({"observedGeneration": -1});
+    status.expect("the type has a status")["default"] = default;
     document
+}
+
+/// The conditions of an object that the operator has not seen yet.
+fn unseen() -> Value {
+    let (reason, epoch) = (RequestReason::Waiting.as_str(), super::whole_seconds(jiff::Timestamp::UNIX_EPOCH));
+    json!(Progress::Reconciling.conditions(reason, "waiting for the operator", &[], &epoch))
+}
+
+/// The CRD of `QuorateUser`.
+pub fn quorate_user() -> Value {
+    with_status(document(QuorateUser::crd()), json!({"observedGeneration": -1}))
 }
 
 /// The CRD of `QuorateOperation`.
 pub fn quorate_operation() -> Value {
-    document(QuorateOperation::crd())
+    // The empty reason shows that the operator has not written this status.
+    let status = json!({"phase": "Waiting", "reason": "", "message": "", "conditions": unseen()});
+    with_status(document(QuorateOperation::crd()), status)
 }
 
 /// The CRD of `QuorateBackup`.
 pub fn quorate_backup() -> Value {
-    document(QuorateBackup::crd())
+    with_status(document(QuorateBackup::crd()), json!({"conditions": unseen()}))
 }
 
 /// The CRD of `QuorateBackupSchedule`.

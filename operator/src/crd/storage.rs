@@ -4,6 +4,7 @@ use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 use super::cel::{and_if_changed, rules};
+use super::embedded::Metadata;
 use super::pods::QuantityText;
 use super::spelling;
 
@@ -23,8 +24,8 @@ pub(super) fn size_rules(field: &str) -> serde_json::Value {
 /// Each member's data volume, and an optional WAL volume.
 #[derive(JsonSchema, Serialize, Deserialize, Clone, Debug, PartialEq)]
 #[schemars(extend("x-kubernetes-validations" = rules(&[
-    ("has(self.storageClassName) == has(oldSelf.storageClassName) && (!has(self.storageClassName) || self.storageClassName == oldSelf.storageClassName)", "storage.storageClassName cannot be changed or set later: create a new cluster with the other class"),
-    ("has(self.walStorage) == has(oldSelf.walStorage) && (!has(self.walStorage) || has(self.walStorage.storageClassName) == has(oldSelf.walStorage.storageClassName) && (!has(self.walStorage.storageClassName) || self.walStorage.storageClassName == oldSelf.walStorage.storageClassName))", "storage.walStorage cannot be added or removed later, and its storageClassName cannot be changed: keep it as it was when the cluster was created, or create a new cluster with the other settings"),
+    ("has(self.replaceVolumes) && self.replaceVolumes || has(self.storageClassName) == has(oldSelf.storageClassName) && (!has(self.storageClassName) || self.storageClassName == oldSelf.storageClassName)", "storage.storageClassName cannot be changed or set later, unless storage.replaceVolumes is true"),
+    ("has(self.walStorage) == has(oldSelf.walStorage) && (!has(self.walStorage) || has(self.replaceVolumes) && self.replaceVolumes || has(self.walStorage.storageClassName) == has(oldSelf.walStorage.storageClassName) && (!has(self.walStorage.storageClassName) || self.walStorage.storageClassName == oldSelf.walStorage.storageClassName))", "storage.walStorage cannot be added or removed later, and its storageClassName cannot be changed without storage.replaceVolumes: keep it as it was when the cluster was created, or create a new cluster with the other settings"),
     ("!has(self.maxSize) || !isQuantity(string(self.maxSize)) || !isQuantity(string(self.size)) || quantity(string(self.maxSize)).compareTo(quantity(string(self.size))) >= 0", "storage.maxSize must not be smaller than storage.size"),
 ])))]
 #[serde(rename_all = "camelCase")]
@@ -40,7 +41,7 @@ pub struct StorageSpec {
     #[schemars(with = "Option<QuantityText>")]
     #[schemars(extend("x-kubernetes-validations" = size_rules("storage.maxSize")))]
     pub max_size: Option<String>,
-    /// StorageClass of the data volumes. Immutable. Defaults to the default StorageClass.
+    /// StorageClass of the data volumes. Changing it requires replaceVolumes. Defaults to the default StorageClass.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schemars(length(min = 1, max = 253))]
     pub storage_class_name: Option<String>,
@@ -51,6 +52,13 @@ pub struct StorageSpec {
     /// PVC retention policy for cluster deletion and scale-in.
     #[serde(default)]
     pub retention: StorageRetention,
+    /// Additional labels and annotations of the PVCs, including existing ones.
+    #[serde(default, skip_serializing_if = "Metadata::is_empty")]
+    pub metadata: Metadata,
+    /// Allows changing a storage class or shrinking volumes. Each member whose volumes have another class or are too large is replaced,
+    /// one at a time, and its volumes are deleted. Requires at least three members. Defaults to false.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub replace_volumes: bool,
 }
 
 /// The volume of each member's write-ahead log.
@@ -63,7 +71,7 @@ pub struct WalStorageSpec {
     #[schemars(with = "QuantityText")]
     #[schemars(extend("x-kubernetes-validations" = size_rules("storage.walStorage.size")))]
     pub size: String,
-    /// StorageClass of the WAL volumes. Immutable. Defaults to the default StorageClass.
+    /// StorageClass of the WAL volumes. Changing it requires replaceVolumes. Defaults to the default StorageClass.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schemars(length(min = 1, max = 253))]
     pub storage_class_name: Option<String>,

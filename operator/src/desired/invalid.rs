@@ -32,8 +32,8 @@ impl Desired {
         }
         spec.limits = LimitsSpec::default();
         (spec.update, spec.repair) = (UpdateSpec::default(), RepairSpec::default());
-        spec.pods.env.clear();
-        spec.observability = None;
+        // `render::drift` leaves the NetworkPolicy as it is.
+        (spec.pods, spec.server, spec.observability, spec.network_policy) = Default::default();
         // The valid names stay in the certificates.
         spec.tls.server_names.retain(|name| is_server_name(name));
         Self::parse(&object)

@@ -1,10 +1,12 @@
 //! Parses the spec into a validated type. Every rule of the schema is checked again, because an object may have been
 //! stored under an older schema or with validation disabled.
 
+pub mod certificates;
 pub mod claim;
 mod hash;
 mod invalid;
 mod maintenance;
+mod pods;
 pub mod restore;
 mod schedule;
 mod standby;
@@ -16,20 +18,25 @@ use std::net::IpAddr;
 use std::ops::RangeInclusive;
 
 use jiff::{SignedDuration, Timestamp};
+use k8s_openapi::api::networking::v1::NetworkPolicyPeer;
 use serde::{Deserialize, Serialize};
 
 use serde_json::json;
 
+use crate::crd::auth::AuthSpec;
 use crate::crd::backup::ClusterBackupSpec;
 use crate::crd::bootstrap::BootstrapSpec;
+use crate::crd::embedded::Metadata;
 use crate::crd::id::{Id, InvalidId};
-use crate::crd::pods::is_reserved;
+use crate::crd::network::{NetworkPolicySpec, ServiceSpec};
 use crate::crd::quantity;
+use crate::crd::server::LogLevel;
 use crate::crd::standby::StandbySpec;
 use crate::crd::{
     ANNOTATION_ADOPT, ANNOTATION_PAUSED, ANNOTATION_PLAINTEXT_PEERS, Finalize, ImageSpec, PodsSpec, QuorateCluster,
     RaftProfile, RaftSpec, TlsMode, TracingSpec, UpdateStrategy, VolumePolicy,
 };
+use crate::desired::certificates::Certificates;
 use crate::desired::claim::Claim;
 use crate::kubernetes::platform::{Platform, parse_domain};
 
@@ -80,6 +87,13 @@ pub struct Desired {
     pub tls: Tls,
     /// Additional names in the server certificate, for external clients.
     pub server_names: Vec<String>,
+    pub certificates: Certificates,
+    /// `None` leaves authentication and users as they are.
+    pub auth: Option<AuthSpec>,
+    pub service: ServiceSpec,
+    pub network_policy: Option<NetworkPolicySpec>,
+    /// Overrides the level of the members' flags.
+    pub log_level: Option<LogLevel>,
     pub backup: Option<ClusterBackupSpec>,
     /// The initial data; `None` for an empty cluster.
     pub bootstrap: Option<BootstrapSpec>,
@@ -179,6 +193,25 @@ pub struct Storage {
     pub wal: Option<WalStorage>,
     pub when_deleted: VolumePolicy,
     pub when_scaled: VolumePolicy,
+    /// Additional labels and annotations of the PVCs.
+    pub metadata: Metadata,
+    /// Whether members are replaced to get volumes of another class or a smaller size.
+    pub replaces_volumes: bool,
+}
+
+impl Storage {
+    /// The size and the class of this kind of volume, if members have one.
+    pub(crate) fn of(&self, claim: Claim) -> Option<(&String, Option<&String>)> {
+        match claim {
+            Claim::Data => Some((&self.size, self.class.as_ref())),
+            Claim::Wal => self.wal.as_ref().map(|wal| (&wal.size, wal.class.as_ref())),
+        }
+    }
+
+    /// The annotation by which a PVC shows that it has `metadata`.
+    pub(crate) fn metadata_annotation(&self) -> Option<String> {
+        (!self.metadata.is_empty()).then(|| json!(self.metadata).to_string())
+    }
 }
 
 /// The volumes of the write-ahead logs.
@@ -225,6 +258,8 @@ pub enum Error {
     Schedule { index: usize, source: InvalidSchedule },
     #[error("spec.maintenance.windows[{index}].timeZone is {name:?}: use an IANA time zone name such as Europe/Berlin")]
     TimeZone { index: usize, name: String },
+    #[error("spec.{field}: {reason}")]
+    Embedded { field: &'static str, reason: String },
     #[error("annotation quorate.io/adopt: {0}")]
     Adopt(#[from] InvalidId),
     #[error(
@@ -273,8 +308,11 @@ impl Desired {
         if let Some(name) = spec.tls.server_names.iter().find(|name| !is_server_name(name)) {
             return Err(Error::ServerName { name: name.clone() });
         }
-        if let Some(one) = spec.pods.env.iter().find(|one| is_reserved(&one.name)) {
-            return Err(Error::Variable { variable: one.name.clone() });
+        let (namespace, name) = (required(&metadata.namespace, "namespace")?, required(&metadata.name, "name")?);
+        let pods = pods::parse(spec, &format!("{name}-0.{name}-peers.{namespace}.svc"))?;
+        let mut network_policy = spec.network_policy.clone();
+        if let Some(NetworkPolicySpec { clients, metrics }) = &mut network_policy {
+            pods::normalize::<NetworkPolicyPeer>("networkPolicy", clients.iter_mut().flatten().chain(metrics))?;
         }
         let soak_seconds = within("update.soakSeconds", spec.update.soak_seconds, 0..=SOAK_SECONDS_MAX)?;
         let lost_node = spec.repair.lost_node_seconds;
@@ -283,8 +321,8 @@ impl Desired {
         let timers = timers(&spec.raft).ok_or(Error::Timers)?;
         let limits = limits(object)?;
         Ok(Self {
-            namespace: required(&metadata.namespace, "namespace")?,
-            name: required(&metadata.name, "name")?,
+            namespace,
+            name,
             uid: required(&metadata.uid, "uid")?,
             generation: metadata.generation.unwrap_or(0),
             created_at: metadata.creation_timestamp.as_ref().map(|at| at.0),
@@ -298,7 +336,7 @@ impl Desired {
             template: Template {
                 version: spec.version.clone(),
                 image: spec.image.clone(),
-                pods: spec.pods.clone(),
+                pods,
                 snapshot_entries: spec.raft.snapshot_entries,
                 pre_vote: spec.raft.pre_vote,
                 tracing: traces::parse(spec)?,
@@ -316,6 +354,8 @@ impl Desired {
                 wal: wal.map(|wal| WalStorage { size: wal.size.clone(), class: wal.storage_class_name.clone() }),
                 when_deleted: spec.storage.retention.when_deleted,
                 when_scaled: spec.storage.retention.when_scaled,
+                metadata: spec.storage.metadata.clone(),
+                replaces_volumes: spec.storage.replace_volumes,
             },
             tls: Tls {
                 client: spec.tls.client.mode == TlsMode::Operator,
@@ -323,6 +363,11 @@ impl Desired {
                 peer: peer_tls,
             },
             server_names: spec.tls.server_names.clone(),
+            certificates: Certificates::of(&spec.tls),
+            auth: spec.auth.clone(),
+            service: spec.service.clone().unwrap_or_default(),
+            network_policy,
+            log_level: spec.log_level,
             backup: spec.backup.clone(),
             bootstrap: spec.bootstrap.clone(),
             soak: SignedDuration::from_secs(soak_seconds),

@@ -10,7 +10,7 @@ use std::time::Duration;
 use axum::http::Request;
 use futures::FutureExt as _;
 use futures::future::BoxFuture;
-use kube::api::PostParams;
+use kube::api::{ApiResource, DynamicObject, GroupVersionKind, PostParams};
 use kube::client::{Body, ClientBuilder};
 use kube::{Client, Config};
 use tower::{BoxError, Layer, Service};
@@ -24,6 +24,17 @@ const READ_TIMEOUT: Duration = Duration::from_secs(330);
 pub(crate) fn plain(error: &impl std::fmt::Display) -> String {
     let text = error.to_string();
     text.split_once(" (Status { ").map_or(text.as_str(), |(plain, _)| plain).replace("ApiError: ", "")
+}
+
+/// The API of a kind, given its API version, its name and its plural.
+pub(crate) fn api_of(
+    client: &Client,
+    namespace: &str,
+    (version, kind, plural): (&str, &str, &str),
+) -> kube::Api<DynamicObject> {
+    let (group, version) = version.split_once('/').unwrap_or(("", version));
+    let resource = ApiResource::from_gvk_with_plural(&GroupVersionKind::gvk(group, version, kind), plural);
+    kube::Api::namespaced_with(client.clone(), namespace, &resource)
 }
 
 /// A request timed out.

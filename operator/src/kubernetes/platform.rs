@@ -22,11 +22,17 @@ pub struct Platform {
     pub domain: String,
     /// Whether it assigns user and group IDs per namespace, and rejects pods that request others.
     pub assigns_users: bool,
+    /// The namespace of the operator's pods.
+    pub operator_namespace: String,
 }
 
 impl Default for Platform {
     fn default() -> Self {
-        Self { domain: DOMAIN_DEFAULT.to_owned(), assigns_users: false }
+        Self {
+            domain: DOMAIN_DEFAULT.to_owned(),
+            assigns_users: false,
+            operator_namespace: "quorate-system".to_owned(),
+        }
     }
 }
 
@@ -55,7 +61,7 @@ impl Platform {
             PodUsers::Fixed => false,
             PodUsers::Assigned => true,
         };
-        let platform = Self { domain, assigns_users };
+        let platform = Self { domain, assigns_users, ..Self::default() };
         tracing::info!(domain = %platform.domain, assigns_users = platform.assigns_users, "detected the platform");
         platform
     }

@@ -2,6 +2,7 @@
 //! verifies a TLS name that only this member's certificate has, and authenticates with the operator's certificate or a
 //! token.
 
+mod settings;
 mod traced;
 
 use std::sync::Arc;
@@ -132,7 +133,12 @@ pub struct Member {
 impl Member {
     /// Connects to a pod's address; `host` is the name that its certificate must carry.
     pub async fn connect(address: &str, host: &str, access: &Access) -> Result<Self, Error> {
-        Self::connect_within(CONNECT_TIMEOUT, address, host, access).await
+        let span =
+            tracing::info_span!("connect", server.address = host, otel.status_description = tracing::field::Empty);
+        let connected = Self::connect_within(CONNECT_TIMEOUT, address, host, access).await;
+        connected.inspect_err(|error| {
+            span.record("otel.status_description", error.to_string());
+        })
     }
 
     /// `limit` applies to the TCP connect and to the TLS handshake. The handshake needs it because the kernel accepts
@@ -290,31 +296,6 @@ impl Member {
         self.client.raise_feature_level(timed(request, CHANGE_TIMEOUT)).await?;
         Ok(())
     }
-
-    /// Sets the Raft timers.
-    pub async fn set_timers(&mut self, generation: u64, timers: Timers) -> Result<(), Error> {
-        let timers = proto::Timers {
-            heartbeat_milliseconds: timers.heartbeat_milliseconds,
-            election_milliseconds: timers.election_milliseconds,
-        };
-        self.client
-            .set_timers(timed(proto::SetTimersRequest { generation, timers: Some(timers) }, CALL_TIMEOUT))
-            .await?;
-        Ok(())
-    }
-
-    /// Sets the limits.
-    pub async fn set_limits(&mut self, generation: u64, limits: Limits) -> Result<(), Error> {
-        let limits = proto::Limits {
-            quota_bytes: limits.quota_bytes,
-            request_bytes_max: limits.request_bytes_max,
-            txn_ops_max: limits.txn_ops_max,
-        };
-        self.client
-            .set_limits(timed(proto::SetLimitsRequest { generation, limits: Some(limits) }, CALL_TIMEOUT))
-            .await?;
-        Ok(())
-    }
 }
 
 /// Whether a member that was just fenced fails to report it. Earlier releases do not until they are adopted, so the
@@ -389,6 +370,8 @@ fn member_state(mut state: proto::MemberStateResponse) -> MemberState {
             txn_ops_max: limits.txn_ops_max,
         },
         bundles: Bundles { peers: state.peer_ca_sha256.clone(), clients: state.client_ca_sha256.clone() },
+        log_level: state.log_level.clone().map(|pushed| (pushed.generation, pushed.level)),
+        auth_enabled: state.auth_enabled,
         corrupt,
         no_space,
         disk_full: !state.disk_full.is_empty(),

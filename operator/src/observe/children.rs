@@ -8,13 +8,19 @@ use k8s_openapi::api::policy::v1::PodDisruptionBudget;
 use kube::{Api, Client, ResourceExt};
 use serde_json::Value;
 
-use crate::crd::ANNOTATION_RETRIED_AT;
+use crate::crd::{ANNOTATION_METADATA, ANNOTATION_RETRIED_AT};
 use crate::desired::Desired;
+use crate::desired::certificates::Source;
 use crate::desired::claim::Claim;
-use crate::observed::{Child, Drift, Observed, ObservedBudget, ObservedStatefulSet};
+use crate::desired::quantity_bytes;
+use crate::kubernetes::api_of;
+use crate::observed::{Child, Drift, Observed, ObservedBudget, ObservedStatefulSet, SourceProblem};
 use crate::plan::CLOSED_BUDGET;
 use crate::render;
+use crate::tls::Plane;
 
+use super::secrets::Secrets;
+use super::sources::not_issued;
 use super::volumes::request;
 
 /// Live child objects, as JSON.
@@ -32,6 +38,72 @@ pub async fn documents(client: &Client, desired: &Desired) -> Result<Documents, 
     documents.extend(clients.map(|live| (Child::ClientService, value(&live))));
     documents.extend(budget.map(|live| (Child::Budget, value(&live))));
     Ok(documents)
+}
+
+/// Reads an optional child. The inner error is why its kind is unavailable: a missing CRD or RBAC permission.
+async fn optional(
+    client: &Client,
+    desired: &Desired,
+    child: &Child,
+) -> Result<Result<Option<Value>, String>, kube::Error> {
+    match api_of(client, &desired.namespace, child.kind()).get(&child.name(desired)).await {
+        Ok(live) => Ok(Ok(Some(value(&live)))),
+        Err(kube::Error::Api(status)) if status.code == 403 => {
+            Ok(Err("apply the RBAC rules in config/operator.yaml".to_owned()))
+        }
+        Err(kube::Error::Api(status)) if status.code == 404 => {
+            let names_object = status.details.as_ref().is_some_and(|details| !details.name.is_empty());
+            Ok(if names_object {
+                Ok(None)
+            } else {
+                Err("install cert-manager, or remove issuerRef from spec.tls".to_owned())
+            })
+        }
+        Err(error) => Err(error),
+    }
+}
+
+/// The optional children that were read, each with its live object.
+pub(super) type Optional = Vec<(Child, Option<Value>)>;
+
+/// Reads the NetworkPolicy and the Certificates that may exist. Also returns the problems of the Certificates.
+pub(super) async fn optionals(
+    client: &Client,
+    desired: &Desired,
+    secrets: &Secrets,
+) -> Result<(Optional, Vec<SourceProblem>), kube::Error> {
+    // Without the permission, writing a wanted policy fails with the API server's explanation.
+    let policy = optional(client, desired, &Child::NetworkPolicy).await?.unwrap_or_default();
+    let (mut children, mut problems) = (vec![(Child::NetworkPolicy, policy)], Vec::new());
+    for plane in Plane::CONFIGURABLE.into_iter().filter(|plane| secrets.is_staged(desired, *plane)) {
+        let (child, name) = (Child::Certificate(plane), plane.issued_name(desired));
+        let is_wanted = matches!(plane.source(desired), Source::CertManager(_));
+        let problem = match optional(client, desired, &child).await? {
+            Ok(live) => {
+                let problem = live.as_ref().and_then(|live| not_issued(&name, live));
+                children.push((child, live));
+                problem
+            }
+            Err(remedy) => {
+                Some(SourceProblem { message: format!("cannot read Certificate {name}: {remedy}"), is_pending: false })
+            }
+        };
+        problems.extend(problem.filter(|_| is_wanted));
+    }
+    Ok((children, problems))
+}
+
+/// Whether new PVCs would not be those of the spec. Smaller ones are expanded afterwards.
+fn has_outdated_claims(desired: &Desired, set: &StatefulSet) -> bool {
+    let templates = || set.spec.iter().flat_map(|spec| spec.volume_claim_templates.iter().flatten());
+    Claim::ALL.into_iter().any(|claim| {
+        let live = templates().find(|template| template.name_any() == claim.name());
+        let Some((live, (size, class))) = live.zip(desired.storage.of(claim)) else { return false };
+        let made = request(live.spec.as_ref()).and_then(|size| quantity_bytes(&size).ok());
+        live.spec.as_ref().and_then(|spec| spec.storage_class_name.as_ref()) != class
+            || desired.storage.replaces_volumes && made > quantity_bytes(size).ok()
+            || live.annotations().get(ANNOTATION_METADATA) != desired.storage.metadata_annotation().as_ref()
+    })
 }
 
 fn value<T: serde::Serialize>(live: &T) -> Value {
@@ -81,5 +153,6 @@ pub fn statefulset(desired: &Desired, set: &StatefulSet) -> ObservedStatefulSet 
         update_revision: set.status.as_ref().and_then(|status| status.update_revision.clone()).unwrap_or_default(),
         made_of: render::made_of(set),
         retried_at: set.annotations().get(ANNOTATION_RETRIED_AT).and_then(|at| at.parse().ok()),
+        has_outdated_claims: has_outdated_claims(desired, set),
     }
 }

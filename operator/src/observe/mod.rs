@@ -14,6 +14,8 @@ mod pod_problem;
 mod pods;
 mod requests;
 mod secrets;
+mod sources;
+pub(crate) mod users;
 mod volumes;
 
 use std::collections::BTreeMap;
@@ -27,12 +29,13 @@ use crate::crd::LABEL_CLUSTER;
 use crate::desired::claim::Claim;
 use crate::desired::{Desired, restore};
 use crate::member_client::Access;
-use crate::observed::{MemberPhase, Observed, ObservedMember, ObservedRecord, Tracked};
+use crate::observed::{MemberPhase, Observed, ObservedMember, ObservedRecord, ObservedTrust, Tracked};
 use crate::record::{Record, Work};
 use crate::render::LABEL_TRACKING;
 
 pub use crate::compat::in_observe::*;
 pub use pods::{is_ready, is_serving};
+pub(crate) use secrets::{ANNOTATION_CHANGED_AT, ROTATED_BY};
 pub use secrets::{Credentials, LEAF_CERTIFICATE, PRIVATE_KEY, REPLACED_AT, Secrets, TOKEN, TRUST};
 
 /// Key of the record in its ConfigMap.
@@ -44,6 +47,7 @@ pub struct Objects {
     secrets: Secrets,
     access: Option<Access>,
     documents: children::Documents,
+    optional: children::Optional,
     set: Option<StatefulSet>,
     has_orders: bool,
 }
@@ -125,6 +129,7 @@ pub async fn read(
     let cordoned_nodes = nodes::cordoned(client, desired, &record, &pods).await?;
     let bound_volumes = volumes::bound(client, desired, &record, &claims.items).await?;
     let ((orders, has_hidden_orders), (backups, unread_backups)) = (orders, backups);
+    let (optional, problems) = children::optionals(client, desired, &secrets).await?;
     let observed = Observed {
         refused_pods,
         finalizer: false,
@@ -142,7 +147,7 @@ pub async fn read(
         drift: Vec::new(),
         tracked,
         authorities: secrets.authorities(desired),
-        trust: secrets.trust(jiff::Timestamp::now()),
+        trust: ObservedTrust { problems, ..secrets.trust(jiff::Timestamp::now()) },
         deleted_nodes,
         cordoned_nodes,
         orders,
@@ -154,7 +159,7 @@ pub async fn read(
         restoration,
     };
     let access = credentials.access(desired, &secrets);
-    Ok(Objects { observed, secrets, access, documents, set, has_orders: extras.orders })
+    Ok(Objects { observed, secrets, access, documents, optional, set, has_orders: extras.orders })
 }
 
 impl Objects {
@@ -165,7 +170,7 @@ impl Objects {
 
     /// Queries the members, which takes as long as the slowest. An unresponsive member costs seconds.
     pub async fn ask(self, client: &Client, desired: &Desired) -> Result<Observation, kube::Error> {
-        let Self { mut observed, secrets, access, documents, set, mut has_orders } = self;
+        let Self { mut observed, secrets, access, documents, optional, set, mut has_orders } = self;
         let connections = members::Connections::default();
         ask(desired, &mut observed, access.as_ref(), &connections).await;
         if !has_orders && has_fence_or_recovery(&observed) {
@@ -173,7 +178,13 @@ impl Objects {
             has_orders = true;
         }
         observed.drift = secrets.drift(desired, observed.record.record(), jiff::Timestamp::now());
-        let documents = children::drift(desired, &observed, &documents, set.as_ref());
+        secrets.observe_stages(desired, &mut observed, jiff::Timestamp::now());
+        let mut documents = children::drift(desired, &observed, &documents, set.as_ref());
+        documents.extend(
+            optional
+                .into_iter()
+                .filter_map(|(child, live)| crate::render::drift(desired, &observed, child, live.as_ref())),
+        );
         observed.drift.extend(documents);
         Ok(Observation { observed, secrets, access, has_orders, connections })
     }
@@ -194,7 +205,8 @@ fn has_fence_or_recovery(observed: &Observed) -> bool {
 pub async fn is_unchanged(client: &Client, desired: &Desired, before: &Observation) -> Result<bool, kube::Error> {
     let Observed { record, pods, refused_pods, has_hidden_orders, unread_backups, continuous, .. } = &before.observed;
     let is_unread = *has_hidden_orders || unread_backups.is_some();
-    let is_awaited = !refused_pods.is_empty() || pods.values().any(|pod| !pod.ready);
+    let is_awaited =
+        !before.observed.trust.rotations.is_empty() || !refused_pods.is_empty() || pods.values().any(|pod| !pod.ready);
     let is_silent = continuous.as_ref().is_some_and(|seen| seen.report.is_none());
     let version = match record {
         ObservedRecord::Present { resource_version, .. } => Some(resource_version),

@@ -4,9 +4,10 @@ use jiff::SignedDuration;
 use kube::Client;
 use kube::api::DynamicObject;
 
-use crate::crd::operation::{KnownMember, QuorateOperation, QuorateOperationSpec, QuorateOperationStatus};
+use crate::crd::operation::{KnownMember, QuorateOperation, QuorateOperationSpec, QuorateOperationStatus, RotatedCa};
 use crate::desired::Desired;
 use crate::observed::{LostMember, OperationRequest, OperationRequestStatus, Task};
+use crate::tls::Plane;
 
 /// The cluster's operations, oldest first, and whether there may be unreadable ones for a fence or a recovery.
 pub async fn list(client: &Client, desired: &Desired) -> Result<(Vec<OperationRequest>, bool), kube::Error> {
@@ -56,7 +57,8 @@ fn seen(desired: &Desired, object: DynamicObject) -> Option<OperationRequest> {
         is_owned: metadata.owner_references.is_some_and(|owners| !owners.is_empty()),
         kept: spec.ttl_seconds_after_finished.map(SignedDuration::from_secs),
         task: task(spec)?,
-        status: status.map(|status| OperationRequestStatus {
+        // The CRD's default has no reason.
+        status: status.filter(|status| !status.reason.is_empty()).map(|status| OperationRequestStatus {
             phase: status.phase,
             reason: status.reason,
             message: status.message,
@@ -82,6 +84,7 @@ fn task(spec: QuorateOperationSpec) -> Option<Task> {
         spec.fence.map(|one| Task::Fence { member: one.member }),
         spec.recover_quorum.and_then(|one| recovered(one.lost.into_iter().map(lost).collect())),
         spec.promote.map(Task::Promote),
+        spec.rotate_ca.map(|one| Task::RotateCa(if one.ca == RotatedCa::Peer { Plane::Peers } else { Plane::Clients })),
     ];
     tasks.into_iter().flatten().next()
 }

@@ -10,6 +10,7 @@ use sha2::{Digest, Sha256};
 
 use crate::crd::status::CertificateStatus;
 use crate::desired::Desired;
+use crate::desired::certificates::Source;
 use crate::member_client::Access;
 use crate::observed::{Bundles, Child, Drift, ObservedCa, ObservedTrust};
 use crate::record::Record;
@@ -23,17 +24,41 @@ pub const TRUST: &str = "ca.crt";
 pub const TOKEN: &str = "token";
 /// In a CA's Secret: when the CA replaced one that members and clients were using.
 pub const REPLACED_AT: &str = "replaced-at";
+/// In a CA's Secret: the UID of the `QuorateOperation` that created the CA.
+pub(crate) const ROTATED_BY: &str = "rotated-by";
+/// On a leaf's Secret: when the last stage of a change of CA started.
+pub(crate) const ANNOTATION_CHANGED_AT: &str = "quorate.io/ca-changed-at";
 
 /// Capacity of the cache of the operator's client certificates. It is cleared when full.
 const CERTIFICATES_MAX: usize = 1_024;
 
-/// The Secrets of one cluster, and the lazily computed expiry times of their certificates.
+/// The Secrets of one cluster, the lazily computed expiry times of their certificates, and the Secrets that other sources provide.
 #[derive(Default)]
-pub struct Secrets(BTreeMap<SecretKind, Secret>, OnceLock<Vec<CertificateStatus>>);
+pub struct Secrets(BTreeMap<SecretKind, Secret>, OnceLock<Vec<CertificateStatus>>, BTreeMap<Plane, Secret>);
+
+/// One value of a Secret as text.
+pub(super) fn text_of(secret: &Secret, key: &str) -> Option<String> {
+    String::from_utf8(secret.data.as_ref()?.get(key)?.0.clone()).ok()
+}
 
 impl Secrets {
     pub fn new(secrets: BTreeMap<SecretKind, Secret>) -> Self {
-        Self(secrets, OnceLock::new())
+        Self(secrets, OnceLock::new(), BTreeMap::new())
+    }
+
+    pub(super) fn source(&self, plane: Plane) -> Option<&Secret> {
+        self.2.get(&plane)
+    }
+
+    /// Whether `tls::staged` manages the leaves of a plane.
+    pub(crate) fn is_staged(&self, desired: &Desired, plane: Plane) -> bool {
+        *plane.source(desired) != Source::Operator
+            || self.text(SecretKind::Authority(plane), ROTATED_BY).is_some()
+            || plane.leaves().any(|leaf| self.changed_at(leaf).is_some())
+    }
+
+    pub(super) fn changed_at(&self, leaf: LeafKind) -> Option<Timestamp> {
+        self.0.get(&SecretKind::Leaf(leaf))?.annotations().get(ANNOTATION_CHANGED_AT)?.parse().ok()
     }
 
     /// Reads the Secrets that the cluster needs.
@@ -45,12 +70,18 @@ impl Secrets {
             async move { Ok::<_, kube::Error>((kind, api.get_opt(&name).await?)) }
         });
         let found = futures::future::try_join_all(read).await?;
-        Ok(Self::new(found.into_iter().filter_map(|(kind, secret)| Some((kind, secret?))).collect()))
+        let mut secrets = Self::new(found.into_iter().filter_map(|(kind, secret)| Some((kind, secret?))).collect());
+        for plane in Plane::CONFIGURABLE {
+            if let Some(name) = plane.source_secret(desired) {
+                secrets.2.extend(api.get_opt(&name).await?.map(|secret| (plane, secret)));
+            }
+        }
+        Ok(secrets)
     }
 
     /// Whether both sets have the same Secrets with the same contents.
     pub fn are_those_of(&self, other: &Self) -> bool {
-        self.0 == other.0
+        self.0 == other.0 && self.2 == other.2
     }
 
     /// The CA of a plane.
@@ -61,8 +92,7 @@ impl Secrets {
 
     /// One value as text.
     pub fn text(&self, kind: SecretKind, key: &str) -> Option<String> {
-        let bytes = &self.0.get(&kind)?.data.as_ref()?.get(key)?.0;
-        String::from_utf8(bytes.clone()).ok()
+        text_of(self.0.get(&kind)?, key)
     }
 
     /// The contents of a leaf's Secret, if it is complete.
@@ -90,6 +120,7 @@ impl Secrets {
             // After this time, all older certificates have expired, so any client that still works has reloaded its
             // files.
             replaced_at: replaced_at.filter(|at| now.duration_since(*at) < tls::LEAF_LIFE),
+            ..ObservedTrust::default()
         }
     }
 
@@ -155,7 +186,11 @@ impl Secrets {
         kind: SecretKind,
         now: Timestamp,
     ) -> Option<(String, Option<String>)> {
-        let Some(secret) = self.0.get(&kind) else { return Some(("it does not exist".to_owned(), None)) };
+        // `observe_stages` judges the contents of these.
+        let is_staged = matches!(kind, SecretKind::Leaf(leaf) if self.is_staged(desired, leaf.plane()));
+        let Some(secret) = self.0.get(&kind) else {
+            return (!is_staged).then(|| ("it does not exist".to_owned(), None));
+        };
         let owner = secret.annotations().get(ANNOTATION_OWNER_UID).map(String::as_str);
         if owner != Some(desired.uid.as_str()) {
             let adopted = record.is_some_and(|record| record.owner_uid == desired.uid && record.adopted_from.is_some());
@@ -171,7 +206,7 @@ impl Secrets {
             );
             return Some(("it belongs to another owner".to_owned(), Some(conflict)));
         }
-        self.unsound(desired, kind, now).map(|reason| (reason, None))
+        self.unsound(desired, kind, now).filter(|_| !is_staged).map(|reason| (reason, None))
     }
 
     fn unsound(&self, desired: &Desired, kind: SecretKind, now: Timestamp) -> Option<String> {

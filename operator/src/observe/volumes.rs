@@ -6,7 +6,8 @@ use k8s_openapi::api::core::v1::{PersistentVolume, PersistentVolumeClaim, Persis
 use kube::{Api, Client, ResourceExt};
 
 use crate::crd::{
-    ANNOTATION_CLAIM_UID, ANNOTATION_CLUSTER_ID, ANNOTATION_DISK_ID, ANNOTATION_MEMBER_ID, ANNOTATION_RESIZED_AT,
+    ANNOTATION_CLAIM_UID, ANNOTATION_CLUSTER_ID, ANNOTATION_DISK_ID, ANNOTATION_MEMBER_ID, ANNOTATION_METADATA,
+    ANNOTATION_RESIZED_AT,
 };
 use crate::desired::Desired;
 use crate::desired::claim::Claim;
@@ -67,6 +68,7 @@ fn volume_seen(claim: &PersistentVolumeClaim) -> ObservedVolume {
         growth: growth(claim),
         resized_at: annotation(ANNOTATION_RESIZED_AT).and_then(|at| at.parse().ok()),
         marked: mark(),
+        metadata: annotation(ANNOTATION_METADATA).cloned(),
         names_claim: annotation(ANNOTATION_CLAIM_UID).is_some(),
         copy_of: annotation(ANNOTATION_CLAIM_UID).filter(|uid| Some(*uid) != claim.metadata.uid.as_ref()).cloned(),
     }

@@ -1,7 +1,7 @@
 //! The child objects of a cluster, and how a live one differs from the desired state.
 
 use crate::desired::Desired;
-use crate::tls::SecretKind;
+use crate::tls::{Plane, SecretKind};
 
 /// A child of a cluster.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
@@ -11,6 +11,9 @@ pub enum Child {
     ClientService,
     Budget,
     StatefulSet,
+    NetworkPolicy,
+    /// A Certificate of cert-manager.
+    Certificate(Plane),
 }
 
 /// A child that differs from the desired state.
@@ -27,12 +30,17 @@ impl Child {
     /// Children with a document, in the order in which they are applied: dependencies first.
     pub const DOCUMENTS: [Self; 4] = [Self::PeersService, Self::ClientService, Self::Budget, Self::StatefulSet];
 
+    /// Children that most clusters do not have, and whose kinds may be unavailable.
+    pub(crate) const OPTIONAL: [Self; 3] =
+        [Self::NetworkPolicy, Self::Certificate(Plane::Peers), Self::Certificate(Plane::Clients)];
+
     /// Name of the object.
     pub fn name(&self, desired: &Desired) -> String {
         match self {
             Self::Secret(kind) => kind.name(desired),
             Self::PeersService => desired.peers_service(),
-            Self::ClientService | Self::Budget | Self::StatefulSet => desired.name.clone(),
+            Self::ClientService | Self::Budget | Self::StatefulSet | Self::NetworkPolicy => desired.name.clone(),
+            Self::Certificate(plane) => plane.issued_name(desired),
         }
     }
 
@@ -43,6 +51,8 @@ impl Child {
             Self::PeersService | Self::ClientService => ("v1", "Service", "services"),
             Self::Budget => ("policy/v1", "PodDisruptionBudget", "poddisruptionbudgets"),
             Self::StatefulSet => ("apps/v1", "StatefulSet", "statefulsets"),
+            Self::NetworkPolicy => ("networking.k8s.io/v1", "NetworkPolicy", "networkpolicies"),
+            Self::Certificate(_) => ("cert-manager.io/v1", "Certificate", "certificates"),
         }
     }
 }

@@ -3,6 +3,7 @@
 //! Everything here comes from live reads, never from a watch cache.
 
 mod backups;
+mod certificates;
 mod child;
 pub(crate) mod report;
 mod standby;
@@ -18,12 +19,14 @@ use crate::crd::standby::Promote;
 use crate::desired::claim::Claim;
 use crate::desired::{Limits, quantity_bytes};
 use crate::record::{BoundVolumes, Record};
+use crate::tls::Plane;
 
 pub use crate::compat::in_observed::*;
 pub use backups::{
     BackupListError, FollowReport, JobState, ObjectKey, ObservedBackup, ObservedContinuousBackup, ObservedJob,
     ObservedSchedule,
 };
+pub use certificates::{ObservedCa, ObservedTrust, SourceProblem};
 pub use child::{Child, Drift};
 pub use report::{Failure, Inventory, Restored, failure};
 pub use standby::{Standby, StandbyPhase};
@@ -147,6 +150,8 @@ pub struct ObservedStatefulSet {
     pub made_of: Option<(u32, String)>,
     /// When its controller was last prompted to retry the creation of rejected pods.
     pub retried_at: Option<Timestamp>,
+    /// Whether its volume claim templates have another class or other metadata than the spec, or a larger size.
+    pub has_outdated_claims: bool,
 }
 
 /// The PodDisruptionBudget; the default if there is none.
@@ -245,6 +250,8 @@ pub struct ObservedVolume {
     pub names_claim: bool,
     /// UID of the original PVC, if this one was created with a copy of its annotations.
     pub copy_of: Option<String>,
+    /// The part of its labels and annotations that came from the spec, as JSON.
+    pub metadata: Option<String>,
 }
 
 impl ObservedVolume {
@@ -294,24 +301,6 @@ pub enum Tracked {
     Volume { name: String, uid: String },
 }
 
-/// A Secret that holds a CA.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub struct ObservedCa {
-    pub name: String,
-    pub uid: String,
-    pub resource_version: String,
-    pub owner_uid: Option<String>,
-}
-
-/// The CAs that a cluster's Secrets configure its members and clients to trust.
-#[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct ObservedTrust {
-    /// The bundles that members use once they have loaded the files; empty if no bundle is configured.
-    pub bundles: Bundles,
-    /// When the client CA was replaced, for as long as earlier certificates may be valid.
-    pub replaced_at: Option<Timestamp>,
-}
-
 /// A `QuorateOperation`: a user's request for a one-off operation.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct OperationRequest {
@@ -340,6 +329,7 @@ pub enum Task {
     Fence { member: String },
     RecoverQuorum { lost: Vec<LostMember> },
     Promote(Promote),
+    RotateCa(Plane),
 }
 
 /// A member that an administrator has declared permanently lost.
@@ -428,6 +418,9 @@ pub struct MemberState {
     pub timers_generation: u64,
     pub limits: Limits,
     pub bundles: Bundles,
+    /// Generation and value of the log level that was pushed last; `None` if its release does not report it.
+    pub log_level: Option<(u64, String)>,
+    pub auth_enabled: bool,
     /// Members with the alarm CORRUPT, as this member knows them.
     pub corrupt: Vec<Id>,
     /// Members with the alarm NOSPACE.

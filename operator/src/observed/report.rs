@@ -71,6 +71,11 @@ impl Restored {
     }
 }
 
+/// Whether a restore reports that its destination holds no object.
+pub(crate) fn is_empty_destination(said: Option<&str>) -> bool {
+    read::<serde_json::Value>(said).is_some_and(|report| report["empty"] == true)
+}
+
 /// A failure, as a machine-readable reason and a message.
 #[derive(Deserialize, Clone, Debug, PartialEq, Eq)]
 pub struct Failure {

@@ -11,6 +11,7 @@ use crate::observed::{
 };
 use crate::reason::{ActionReason, StallReason, WaitReason};
 use crate::record::{Disk, Record};
+use crate::tls::Plane;
 
 use super::{Facts, LaneStep};
 
@@ -304,6 +305,34 @@ pub enum Action {
     },
     /// Creates the Job that restores the first member, and the PVCs that it writes to.
     Restore,
+    /// Enables or disables authentication.
+    SetAuth {
+        enabled: bool,
+    },
+    /// Overrides a member's log level; an empty one removes the override.
+    SetLogLevel {
+        ordinal: u32,
+        generation: u64,
+        level: &'static str,
+    },
+    /// Replaces a CA at the observed version, and notes the request in it.
+    RotateCa {
+        plane: Plane,
+        request_uid: String,
+        resource_version: String,
+    },
+    /// Deletes the StatefulSet with this UID, and leaves its pods running.
+    OrphanStatefulSet {
+        uid: String,
+    },
+    /// Replaces the labels and annotations that a PVC has from an earlier spec, at the observed version.
+    LabelVolume {
+        claim: Claim,
+        ordinal: u32,
+        uid: String,
+        resource_version: String,
+        before: Option<String>,
+    },
     /// Deletes the restore Job.
     DeleteRestoration {
         name: String,
@@ -384,6 +413,11 @@ impl Action {
             Self::DeleteAuthority { .. } => ActionReason::DeleteAuthority,
             Self::AskBackup { .. } => ActionReason::AskBackup,
             Self::Restore => ActionReason::Restore,
+            Self::SetAuth { .. } => ActionReason::SetAuth,
+            Self::SetLogLevel { .. } => ActionReason::SetLogLevel,
+            Self::RotateCa { .. } => ActionReason::RotateCa,
+            Self::OrphanStatefulSet { .. } => ActionReason::OrphanStatefulSet,
+            Self::LabelVolume { .. } => ActionReason::LabelVolume,
             Self::DeleteRestoration { .. } => ActionReason::DeleteRestoration,
         }
     }

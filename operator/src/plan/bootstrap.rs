@@ -4,7 +4,9 @@
 use crate::crd::id;
 use crate::desired::TEMPLATE_EPOCH;
 use crate::desired::claim::Claim;
-use crate::observed::{MemberPhase, ObservedMember, ObservedRecord, VolumeAnnotations};
+use crate::desired::restore::restore_made_of;
+use crate::observed::report::is_empty_destination;
+use crate::observed::{JobState, MemberPhase, ObservedJob, ObservedMember, ObservedRecord, VolumeAnnotations};
 use crate::reason::{StallReason, WaitReason};
 use crate::record::{Disk, FORMAT, Phase, Record, RecordedMember, TemplateRevisions, Tuning};
 
@@ -46,7 +48,7 @@ fn create_record(context: Context<'_>) -> Step {
         Ok(founder) => founder,
         Err(step) => return *step,
     };
-    if let Some(step) = forbids_bootstrap(context) {
+    if let Some(step) = recheck_destination(context).or_else(|| forbids_bootstrap(context)) {
         return step;
     }
     Step::act(Action::CreateRecord(Box::new(record(context, founder))), "the first pod is waiting on an empty disk")
@@ -201,10 +203,35 @@ pub(super) fn await_pod(context: Context<'_>, ordinal: u32) -> Step {
     Step::wait(WaitReason::AwaitPod, message)
 }
 
+fn may_start_empty(context: Context<'_>) -> bool {
+    context.desired.bootstrap.as_ref().and_then(|bootstrap| bootstrap.backup.as_ref()?.if_exists) == Some(true)
+}
+
+/// The report of the completed restore Job, if it belongs to the current spec.
+fn own_report(context: Context<'_>) -> Option<&str> {
+    let (desired, job) = (context.desired, context.observed.restoration.as_ref()?);
+    let JobState::Complete { said } = &job.state else { return None };
+    said.as_deref().filter(|_| job.owner_uid == desired.uid && job.made_of == restore_made_of(desired))
+}
+
+/// Runs the restore again if its report has expired or is outdated, as when the first pod was slow to start. `restore` needs the pod stopped.
+fn recheck_destination(context: Context<'_>) -> Option<Step> {
+    let is_stale = |job: &ObservedJob| {
+        let is_empty = matches!(&job.state, JobState::Complete { said } if is_empty_destination(said.as_deref()));
+        is_empty && own_report(context).is_none()
+    };
+    let is_due = may_start_empty(context) && context.observed.restoration.as_ref().is_none_or(is_stale);
+    let set = context.observed.statefulset.as_ref().filter(|_| is_due)?;
+    Some(Step::act(Action::DeleteStatefulSet { uid: set.uid.clone() }, "the backup destination must be checked again"))
+}
+
 /// Stalls if the first pod waits on an empty disk although the spec requests a restore.
 fn forbids_bootstrap(context: Context<'_>) -> Option<Step> {
     let desired = context.desired;
     desired.bootstrap.as_ref()?;
+    if may_start_empty(context) && is_empty_destination(own_report(context)) {
+        return None;
+    }
     let (pod, claims) = (desired.pod(FIRST_MEMBER), desired.claims(FIRST_MEMBER).join(" "));
     let message = format!(
         "{pod} has an empty volume, but spec.bootstrap requests a restore. Delete this QuorateCluster, run \

@@ -21,7 +21,7 @@ pub(super) fn secrets(context: Context<'_>) -> Option<Step> {
 
 /// The other children that must exist before the pods.
 pub(super) fn services(context: Context<'_>) -> Option<Step> {
-    differing(context, |child| !matches!(child, Child::Secret(_) | Child::StatefulSet))
+    differing(context, |child| !matches!(child, Child::Secret(_) | Child::Certificate(_) | Child::StatefulSet))
 }
 
 /// The StatefulSet, and pods that cannot run with the template that they were created from.
@@ -33,7 +33,7 @@ pub(super) fn pods(context: Context<'_>) -> Option<Step> {
 }
 
 /// Corrects the first matching child that has drifted.
-fn differing(context: Context<'_>, is: impl Fn(&Child) -> bool) -> Option<Step> {
+pub(super) fn differing(context: Context<'_>, is: impl Fn(&Child) -> bool) -> Option<Step> {
     let drift = context.observed.drift.iter().find(|drift| is(&drift.child))?;
     Some(match &drift.conflict {
         Some(conflict) => Step::stall(StallReason::NameConflict, conflict.clone()),
@@ -52,12 +52,8 @@ fn unprovisioned(context: Context<'_>) -> Option<Step> {
         return None;
     }
     let is_other = |claim: Claim, volume: &ObservedVolume| {
-        let wanted = match claim {
-            Claim::Data => Some((&desired.storage.size, &desired.storage.class)),
-            Claim::Wal => desired.storage.wal.as_ref().map(|wal| (&wal.size, &wal.class)),
-        };
-        wanted.is_none_or(|(size, class)| {
-            !is_same_quantity(&volume.request, size) || class.is_some() && *class != volume.class
+        desired.storage.of(claim).is_none_or(|(size, class)| {
+            !is_same_quantity(&volume.request, size) || class.is_some() && class != volume.class.as_ref()
         })
     };
     let found = observed.claims().find(|(claim, _, volume)| volume.is_empty() && is_other(*claim, volume))?;

@@ -115,6 +115,7 @@ pub fn running(desired: &Desired, count: u32) -> Observed {
             settled: true,
             made_of: None,
             retried_at: None,
+            has_outdated_claims: false,
         }),
         budget: ObservedBudget::default(),
         pods: (0..count).map(|ordinal| (ordinal, pod(ordinal))).collect(),
@@ -188,6 +189,7 @@ pub fn volume(ordinal: u32) -> ObservedVolume {
         marked: Some(VolumeAnnotations { cluster_id: CLUSTER, member_id: disk.member_id, disk_id: disk.disk_id }),
         names_claim: true,
         copy_of: None,
+        metadata: None,
     }
 }
 
@@ -230,6 +232,8 @@ pub fn state(desired: &Desired, ordinal: u32, count: u32) -> MemberState {
         timers: desired.timers,
         timers_generation: 0,
         limits: desired.limits,
+        log_level: None,
+        auth_enabled: false,
         bundles: Bundles { peers: "aa".repeat(32), clients: "bb".repeat(32) },
         corrupt: Vec::new(),
         no_space: Vec::new(),

@@ -6,7 +6,6 @@ use crate::desired::Desired;
 use crate::observed::{Observed, ObservedPod, OperationRequest, OperationRequestStatus, Task};
 
 /// Whether a request has started and not finished.
-/// Whether a request has started and not finished.
 pub(super) fn is_running(seen: &OperationRequest) -> bool {
     seen.status.as_ref().is_some_and(|status| status.phase == OperationPhase::Running)
 }

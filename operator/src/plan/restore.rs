@@ -9,6 +9,7 @@
 
 use crate::crd::id;
 use crate::desired::restore;
+use crate::observed::report::is_empty_destination;
 use crate::observed::{JobState, MemberPhase, ObservedRecord, Restored, failure};
 use crate::reason::{StallReason, WaitReason};
 use crate::record::{Phase, Record, RecordedMember};
@@ -39,6 +40,12 @@ pub(super) fn next(context: Context<'_>) -> Option<Step> {
     }
     let name = restore::restore_name(desired);
     let Some(seen) = &observed.restoration else {
+        if observed.pods.contains_key(&FIRST) {
+            return Some(Step::wait(
+                WaitReason::AwaitPod,
+                format!("the restore waits for {} to terminate", desired.pod(FIRST)),
+            ));
+        }
         return Some(Step::act(Action::Restore, "spec.bootstrap requests a restore"));
     };
     if seen.deleting || seen.owner_uid != desired.uid {
@@ -46,7 +53,11 @@ pub(super) fn next(context: Context<'_>) -> Option<Step> {
     }
     let is_outdated = seen.made_of != restore::restore_made_of(desired);
     match &seen.state {
-        JobState::Complete { .. } => None,
+        // A restored volume stays. An empty destination says nothing about the destination of another spec.
+        JobState::Complete { said } if !(is_outdated && is_empty_destination(said.as_deref())) => None,
+        JobState::Complete { .. } => {
+            Some(Step::act(Action::DeleteRestoration { name, uid: seen.uid.clone() }, "the spec was changed"))
+        }
         _ if is_outdated => {
             let action = Action::DeleteRestoration { name, uid: seen.uid.clone() };
             Some(Step::act(action, "the spec was changed"))

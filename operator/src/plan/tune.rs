@@ -106,7 +106,7 @@ pub(super) fn before_vote(context: Context<'_>, record: &Record, ordinal: u32, l
 }
 
 /// The running members of this cluster.
-fn running(context: Context<'_>) -> impl Iterator<Item = (u32, &MemberState)> {
+pub(super) fn running(context: Context<'_>) -> impl Iterator<Item = (u32, &MemberState)> {
     let cluster_id = context.observed.record.record().map(|record| record.cluster_id);
     answered(context.observed).filter(move |(_, one)| one.phase == MemberPhase::Running && one.cluster_id == cluster_id)
 }

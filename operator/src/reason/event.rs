@@ -15,6 +15,7 @@ reasons! {
     EventReason {
         AlarmDisarmed,
         AskBackup,
+        AuthChanged,
         AuthorityDeleted,
         AuthorityReplaced,
         BackupAsked,

@@ -67,7 +67,7 @@ use quorate_api::backup::FailureReason;
 
 pub(crate) use event::EventReason;
 pub use event::NewEvent;
-pub(crate) use status::{BackupReason, ConditionReason, RequestReason};
+pub(crate) use status::{BackupReason, ConditionReason, RequestReason, UserReason};
 pub(crate) use step::{ActionReason, StallReason, WaitReason};
 
 /// The names of all reasons, including those that `quoratectl` reports.
@@ -82,6 +82,7 @@ pub fn names() -> BTreeSet<&'static str> {
         of(ConditionReason::ALL),
         of(RequestReason::ALL),
         of(BackupReason::ALL),
+        of(UserReason::ALL),
         of(EventReason::ALL),
         of(&FailureReason::ALL),
     ];

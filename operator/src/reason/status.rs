@@ -57,6 +57,7 @@ reasons! {
         QuorumHeld,
         QuotaReached,
         Resuming,
+        Rotating,
         Steady,
         TemplateCurrent,
         TooFewVoters,
@@ -128,5 +129,18 @@ reasons! {
         Suspended,
         TimedOut,
         Verified,
+    }
+}
+
+reasons! {
+    /// The reason of the conditions of a `QuorateUser`.
+    UserReason {
+        AuthNotConfigured,
+        AwaitCluster,
+        Granted,
+        NeedsClientCertificates,
+        NotAllowed,
+        NotSupported,
+        SecretUnavailable,
     }
 }

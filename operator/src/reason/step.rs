@@ -25,7 +25,9 @@ reasons! {
         ForceDeletePod,
         Found,
         HandOver,
+        LabelVolume,
         MarkVolume,
+        OrphanStatefulSet,
         OwnOrder,
         Promote,
         PromoteStandby,
@@ -38,8 +40,11 @@ reasons! {
         Restore,
         RestoreLatch,
         RetryPods,
+        RotateCa,
         SetAside,
+        SetAuth,
         SetLimits,
+        SetLogLevel,
         SetServing,
         SetTimers,
         TellOrder,
@@ -55,6 +60,7 @@ reasons! {
         AwaitBackup,
         AwaitBudget,
         AwaitCatchUp,
+        AwaitCertificate,
         AwaitDefragmentation,
         AwaitDrain,
         AwaitMember,
@@ -84,6 +90,7 @@ reasons! {
     /// Why an administrator is needed, or why a cluster is not ready.
     StallReason {
         BackupFailed,
+        CertificateUnusable,
         CopiedDisk,
         DefinitionOutdated,
         DirectoryRefused,
@@ -114,6 +121,7 @@ reasons! {
         UpdateStopped,
         VersionRefused,
         VolumeTerminating,
+        VolumesNotReplaced,
         WalStorageDiffers,
     }
 }

@@ -28,7 +28,7 @@ fn compare(live: &Value, wanted: &Value, path: &str) -> Result<(), String> {
             match live.get(key) {
                 Some(live) => compare(live, value, &path),
                 // The API server drops empty maps and lists.
-                None if is_empty(value) => Ok(()),
+                None if is_empty(value) || is_zero(value) && is_passed_through(&path) => Ok(()),
                 None => Err(path),
             }
         }),
@@ -63,6 +63,16 @@ fn resources(live: &Value, wanted: &Value, path: &str) -> Result<(), String> {
 /// Whether this is the wanted image with a digest.
 fn is_pinned(live: &str, wanted: &str) -> bool {
     live.strip_prefix(wanted).is_some_and(|rest| rest.starts_with("@sha256:"))
+}
+
+/// Whether a path may lead into an object of `spec.pods`, where users may spell out zero values that the API server omits.
+fn is_passed_through(path: &str) -> bool {
+    let is_sidecar = path.contains(".containers[") && !path.contains(".containers[0]");
+    is_sidecar || [".volumes[", ".volumeMounts[", ".valueFrom."].iter().any(|part| path.contains(part))
+}
+
+fn is_zero(value: &Value) -> bool {
+    *value == false || *value == 0 || *value == ""
 }
 
 fn is_empty(value: &Value) -> bool {

@@ -2,9 +2,11 @@
 //! the operator owns, so it serves both for server-side apply and for comparison with the live object.
 
 mod budget;
+mod certificate;
 mod compare;
 pub mod job;
 mod lenient;
+mod network_policy;
 mod service;
 mod standby;
 mod statefulset;
@@ -30,6 +32,8 @@ pub const LABEL_SERVING: &str = "quorate.io/serving";
 pub const LABEL_TRACKING: &str = "app.kubernetes.io/instance";
 /// On Secrets without an owner reference: the UID of the `QuorateCluster` that they were created for.
 pub const ANNOTATION_OWNER_UID: &str = "quorate.io/owner-uid";
+/// The hash of a child's document. It reveals fields that were removed from the spec.
+const ANNOTATION_HASH: &str = "quorate.io/hash";
 
 impl Child {
     /// The document; `None` if the child should not exist, or is a Secret, whose contents come from `tls`.
@@ -39,6 +43,8 @@ impl Child {
             Self::PeersService => Some(service::peers(desired)),
             Self::ClientService => Some(service::client(desired)),
             Self::Budget => plan::budget(desired, observed).map(|available| budget::budget(desired, available)),
+            Self::NetworkPolicy => network_policy::policy(desired),
+            Self::Certificate(plane) => certificate::certificate(desired, *plane),
             Self::StatefulSet => Some(statefulset_of(desired, observed, plan::in_force(desired, observed))),
         }
     }
@@ -48,7 +54,14 @@ impl Child {
 pub fn statefulset_of(desired: &Desired, observed: &Observed, edition: (u32, &Template)) -> Value {
     let sizes = observed.statefulset.as_ref().map(|set| &set.claim_sizes);
     let replicas = plan::statefulset_replicas(desired, observed);
-    statefulset::statefulset(desired, edition, replicas, sizes, plan::is_lenient(observed))
+    let mut set = statefulset::statefulset(desired, edition, replicas, sizes, plan::is_lenient(observed));
+    // No patch can correct these. `plan/migrate` recreates the StatefulSet.
+    if let Some(spec) =
+        set["spec"].as_object_mut().filter(|_| observed.statefulset.as_ref().is_some_and(|set| set.has_outdated_claims))
+    {
+        spec.remove("volumeClaimTemplates");
+    }
+    set
 }
 
 /// The PVCs to create ahead of new pods after volumes have been expanded. The StatefulSet's `volumeClaimTemplates` are
@@ -83,13 +96,19 @@ pub fn drift(desired: &Desired, observed: &Observed, child: Child, live: Option<
     let drift = |reason: &str, conflict| Drift { child: child.clone(), reason: reason.to_owned(), conflict };
     match (wanted, live) {
         (None, None) => None,
+        // The spec may have a policy that this reconcile cannot read.
+        _ if child == Child::NetworkPolicy && desired.invalid.is_some() => None,
+        // Users may have their own object with this name.
+        (None, Some(live)) if Child::OPTIONAL.contains(&child) && !is_ours(desired, live) => None,
         (Some(_), None) => Some(drift("it does not exist", None)),
         (_, Some(live)) if !is_ours(desired, live) => {
             Some(drift("it belongs to another owner", Some(conflict(desired, &child, live))))
         }
         (None, Some(_)) => Some(drift("it is no longer wanted", None)),
         (Some(wanted), Some(live)) => {
-            let path = holds(live, &wanted).err()?;
+            let hash = |object: &Value| object["metadata"]["annotations"][ANNOTATION_HASH].clone();
+            let path =
+                holds(live, &wanted).err().or_else(|| (hash(live) != hash(&wanted)).then(|| "the spec".to_owned()))?;
             Some(drift(&format!("{path} differs"), None))
         }
     }
@@ -124,6 +143,11 @@ fn conflict(desired: &Desired, child: &Child, live: &Value) -> String {
             desired.namespace
         ),
     }
+}
+
+fn with_hash(mut document: Value) -> Value {
+    document["metadata"]["annotations"][ANNOTATION_HASH] = json!(crate::desired::hash(&document));
+    document
 }
 
 /// Metadata of an owned child.

@@ -3,9 +3,10 @@
 use serde_json::{Value, json};
 
 use crate::crd::LABEL_CLUSTER;
+use crate::crd::network::ServiceSpec;
 use crate::desired::Desired;
 
-use super::{LABEL_SERVING, metadata};
+use super::{LABEL_SERVING, metadata, with_hash};
 
 /// The headless Service. It includes unready pods, because members must find each other to become ready.
 pub fn peers(desired: &Desired) -> Value {
@@ -29,14 +30,20 @@ pub fn peers(desired: &Desired) -> Value {
 
 /// The client Service, which routes only to ready members.
 pub fn client(desired: &Desired) -> Value {
-    json!({
+    let ServiceSpec { type_, metadata: own, load_balancer_source_ranges: ranges } = &desired.service;
+    let mut service = json!({
         "apiVersion": "v1",
         "kind": "Service",
         "metadata": metadata(desired, &desired.name),
         "spec": {
-            "type": "ClusterIP",
+            "type": type_,
             "selector": {LABEL_CLUSTER: desired.name, LABEL_SERVING: "true"},
             "ports": [{"name": "client", "port": 2379, "protocol": "TCP", "targetPort": "client"}],
         },
-    })
+    });
+    own.add_to(&mut service["metadata"]);
+    if !ranges.is_empty() {
+        service["spec"]["loadBalancerSourceRanges"] = json!(ranges);
+    }
+    if desired.service == ServiceSpec::default() { service } else { with_hash(service) }
 }

@@ -11,8 +11,9 @@ use k8s_openapi::api::core::v1::Pod;
 use kube::ResourceExt as _;
 use serde_json::{Map, Value, json};
 
-use crate::crd::LABEL_CLUSTER;
+use crate::crd::embedded::Embedded;
 use crate::crd::pods::{PodsSpec, QuantityText};
+use crate::crd::{ANNOTATION_METADATA, LABEL_CLUSTER};
 use crate::desired::claim::Claim;
 use crate::desired::{Desired, Template, hash, scheme};
 use crate::tls::{LeafKind, SecretKind};
@@ -128,7 +129,12 @@ pub fn patch(mut document: Value) -> Value {
 fn claims(desired: &Desired, live: Option<&BTreeMap<Claim, String>>) -> Vec<Value> {
     let storage = &desired.storage;
     let of = |kind: Claim, size: &String, class: Option<&String>| {
-        claim(desired, kind, live.and_then(|sizes| sizes.get(&kind)).unwrap_or(size), class)
+        let mut claim = claim(desired, kind, live.and_then(|sizes| sizes.get(&kind)).unwrap_or(size), class);
+        if let Some(applied) = storage.metadata_annotation() {
+            storage.metadata.add_to(&mut claim["metadata"]);
+            claim["metadata"]["annotations"][ANNOTATION_METADATA] = json!(applied);
+        }
+        claim
     };
     let wal = storage.wal.iter().map(|wal| of(Claim::Wal, &wal.size, wal.class.as_ref()));
     std::iter::once(of(Claim::Data, &storage.size, storage.class.as_ref())).chain(wal).collect()
@@ -170,9 +176,9 @@ fn pod(desired: &Desired, template: &Template) -> Value {
         "automountServiceAccountToken": false,
         "enableServiceLinks": false,
         "terminationGracePeriodSeconds": pods.termination_grace_period_seconds,
-        "securityContext": pod_security(desired),
-        "containers": [container(desired, template)],
-        "volumes": volumes(desired),
+        "securityContext": pod_security(desired, pods),
+        "containers": containers(desired, template),
+        "volumes": extended(volumes(desired), &pods.volumes),
     });
     if let Some(standby) = &template.standby {
         super::standby::add(&mut spec, standby);
@@ -184,6 +190,7 @@ fn pod(desired: &Desired, template: &Template) -> Value {
         ("tolerations", (!pods.tolerations.is_empty()).then(|| json!(pods.tolerations))),
         ("priorityClassName", pods.priority_class_name.as_ref().map(|name| json!(name))),
         ("runtimeClassName", pods.runtime_class_name.as_ref().map(|name| json!(name))),
+        ("serviceAccountName", pods.service_account_name.as_ref().map(|name| json!(name))),
         ("imagePullSecrets", pull_secrets(template)),
     ];
     for (key, value) in optional {
@@ -199,6 +206,23 @@ fn pod(desired: &Desired, template: &Template) -> Value {
 pub(super) fn overridden(mut defaults: Value, own: &BTreeMap<String, String>) -> Value {
     own.iter().for_each(|(key, value)| defaults[key] = json!(value));
     defaults
+}
+
+/// A list with the spec's items appended.
+fn extended(list: Value, own: &[Embedded]) -> Value {
+    list.as_array().into_iter().flatten().cloned().chain(own.iter().map(|item| json!(item))).collect()
+}
+
+/// Default fields with those of the spec on top.
+fn with_fields(mut defaults: Value, own: Option<&Embedded>) -> Value {
+    own.iter().flat_map(|own| &own.0).for_each(|(name, value)| defaults[name] = value.clone());
+    defaults
+}
+
+/// The server comes first, so that `kubectl logs` selects it.
+fn containers(desired: &Desired, template: &Template) -> Value {
+    let sidecar = |own| with_fields(json!({"securityContext": container_security(&template.pods)}), Some(own));
+    std::iter::once(container(desired, template)).chain(template.pods.sidecars.iter().map(sidecar)).collect()
 }
 
 /// The names of a pod's `emptyDir` volumes, separated by commas.
@@ -233,7 +257,7 @@ pub(super) fn affinity(desired: &Desired, pods: &PodsSpec) -> Option<Value> {
 
 /// The security context of every pod that the operator creates. If the platform assigns the user and groups, it adds
 /// them itself.
-pub(super) fn pod_security(desired: &Desired) -> Value {
+pub(super) fn pod_security(desired: &Desired, pods: &PodsSpec) -> Value {
     let mut context = json!({
         "runAsNonRoot": true,
         "fsGroupChangePolicy": "OnRootMismatch",
@@ -244,17 +268,18 @@ pub(super) fn pod_security(desired: &Desired) -> Value {
             context[field] = json!(USER);
         }
     }
-    context
+    with_fields(context, pods.security_context.as_ref())
 }
 
 /// The security context of every container.
-pub(super) fn container_security() -> Value {
-    json!({
+pub(super) fn container_security(pods: &PodsSpec) -> Value {
+    let context = json!({
         "allowPrivilegeEscalation": false,
         "readOnlyRootFilesystem": true,
         "runAsNonRoot": true,
         "capabilities": {"drop": ["ALL"]},
-    })
+    });
+    with_fields(context, pods.container_security_context.as_ref())
 }
 
 fn container(desired: &Desired, template: &Template) -> Value {
@@ -274,11 +299,11 @@ fn container(desired: &Desired, template: &Template) -> Value {
             "requests": quantities(&template.pods.resources.requests),
             "limits": quantities(&template.pods.resources.limits),
         },
-        "securityContext": container_security(),
+        "securityContext": container_security(&template.pods),
         "startupProbe": probe("/livez", PROBE_SECONDS, STARTUP_FAILURES_MAX),
         "livenessProbe": probe("/livez", 10, 3),
         "readinessProbe": probe(READY_PATH, PROBE_SECONDS, READY_FAILURES_MAX),
-        "volumeMounts": mounts(desired),
+        "volumeMounts": extended(mounts(desired), &template.pods.volume_mounts),
         // The cluster's conditions report why a member exited (`observe/pod_problem.rs`).
         "terminationMessagePolicy": "FallbackToLogsOnError",
     })
@@ -293,16 +318,17 @@ fn environment(template: &Template) -> Value {
         json!({"name": "QUORATE_RAISE_FEATURE_LEVEL", "value": "false"}),
     ];
     // The API server drops an empty value.
-    let others = template.pods.env.iter().map(|one| match one.value.as_str() {
-        "" => json!({"name": one.name}),
-        value => json!({"name": one.name, "value": value}),
+    let others = template.pods.env.iter().map(|one| {
+        let mut variable = json!(one);
+        variable.as_object_mut().into_iter().for_each(|fields| fields.retain(|_, value| value != ""));
+        variable
     });
     own.into_iter().chain(others).collect()
 }
 
 /// The image reference. A digest, if set, selects the image, and the tag only shows the version.
 pub(super) fn image(template: &Template) -> String {
-    let tagged = format!("{}:{}", template.image.repository, template.version);
+    let tagged = format!("{}:{}", template.image.repository, template.image.tag.as_ref().unwrap_or(&template.version));
     template.image.digest.iter().fold(tagged, |tagged, digest| format!("{tagged}@{digest}"))
 }
 

@@ -365,6 +365,12 @@ fn certificates(view: &View<'_>) -> Draft {
         let remedy = if desired.paused { "; a lost CA is replaced when the cluster is unpaused" } else { "" };
         return draft(type_::CERTIFICATES_READY, false, Reason::Issuing, format!("{}{remedy}", open.join(", ")));
     }
+    if let Some(problem) = observed.trust.problems.first() {
+        return draft(type_::CERTIFICATES_READY, false, Reason::Issuing, problem.message.clone());
+    }
+    if let Some(awaited) = observed.trust.rotations.values().next() {
+        return draft(type_::CERTIFICATES_READY, true, Reason::Rotating, format!("a CA is being replaced: {awaited}"));
+    }
     let wanted = &observed.trust.bundles;
     let differs = |wanted: &str, has: &str| !wanted.is_empty() && !has.is_empty() && wanted != has;
     let is_behind = |has: &Bundles| differs(&wanted.peers, &has.peers) || differs(&wanted.clients, &has.clients);

@@ -28,6 +28,10 @@ pub fn of_action(desired: &Desired, record: &ObservedRecord, action: &Action, wh
         | Action::MarkVolume { .. }
         | Action::Untrack(_)
         | Action::RetryPods { .. }
+        | Action::SetLogLevel { .. }
+        | Action::RotateCa { .. }
+        | Action::OrphanStatefulSet { .. }
+        | Action::LabelVolume { .. }
         | Action::OwnOrder { .. }
         | Action::DeleteOrder { .. } => None,
         Action::WriteOrderStatus { status, .. } => {
@@ -47,6 +51,10 @@ pub fn of_action(desired: &Desired, record: &ObservedRecord, action: &Action, wh
         }
         Action::AskBackup { name, .. } => {
             normal(EventReason::BackupAsked, name, format!("QuorateBackup {name} was created: {why}"))
+        }
+        Action::SetAuth { enabled } => {
+            let state = if *enabled { "enabled" } else { "disabled" };
+            normal(EventReason::AuthChanged, state, format!("authentication was {state}: {why}"))
         }
         Action::Restore => {
             normal(EventReason::Restoring, "", format!("restoring the volume of {}: {why}", desired.pod(0)))

@@ -10,13 +10,14 @@ use time::OffsetDateTime;
 
 use crate::desired::Desired;
 
+use super::key::Key;
 use super::{AUTHORITY_LIFE, BACKDATE, Error, LEAF_LIFE, LeafKind, Plane, names};
 
 /// Random bytes in a token.
 const TOKEN_BYTES: usize = 32;
 
 /// A certificate and its private key in PEM.
-#[derive(Clone)]
+#[derive(Clone, PartialEq, Eq)]
 pub struct Pair {
     pub certificate: String,
     pub key: String,
@@ -62,7 +63,12 @@ pub fn operator_client(authority: &Authority, now: Timestamp) -> Result<Pair, Er
     sign(Vec::new(), "quorate-operator", vec![ExtendedKeyUsagePurpose::ClientAuth], authority, now)
 }
 
-/// A new bearer token.
+/// Issues a user's client certificate. With an empty name, it admits a connection and identifies no user.
+pub(crate) fn user_client(name: &str, authority: &Authority, now: Timestamp) -> Result<Pair, Error> {
+    sign(Vec::new(), name, vec![ExtendedKeyUsagePurpose::ClientAuth], authority, now)
+}
+
+/// A new bearer token or password.
 pub fn token() -> String {
     let mut bytes = [0_u8; TOKEN_BYTES];
     rand::rng().fill(&mut bytes);
@@ -81,7 +87,8 @@ fn sign(
     params.key_usages = vec![KeyUsagePurpose::DigitalSignature];
     params.extended_key_usages = usages;
     params.use_authority_key_identifier_extension = true;
-    let issuer = Issuer::from_ca_cert_pem(&authority.certificate, KeyPair::from_pem(&authority.key)?)?;
+    let signing_key = Key::of(&authority.certificate, &authority.key).ok_or(rcgen::Error::CouldNotParseKeyPair)?;
+    let issuer = Issuer::from_ca_cert_pem(&authority.certificate, signing_key)?;
     let key = KeyPair::generate()?;
     let certificate = params.signed_by(&key, &issuer)?;
     Ok(Pair { certificate: certificate.pem(), key: key.serialize_pem() })
@@ -90,7 +97,10 @@ fn sign(
 fn parameters(common_name: &str, now: Timestamp, life: SignedDuration) -> Result<CertificateParams, Error> {
     let mut params = CertificateParams::default();
     params.distinguished_name.remove(DnType::CommonName);
-    params.distinguished_name.push(DnType::CommonName, common_name);
+    match common_name {
+        "" => params.distinguished_name.push(DnType::OrganizationName, "quorate.io"),
+        name => params.distinguished_name.push(DnType::CommonName, name),
+    }
     params.not_before = offset(now.as_second() - BACKDATE.as_secs())?;
     params.not_after = offset(now.as_second() + life.as_secs())?;
     Ok(params)

@@ -4,7 +4,10 @@
 //! CA keys are never mounted in pods. The operator's own certificate for the admin plane is kept only in memory.
 
 mod issue;
+pub(crate) mod issuer;
+mod key;
 mod rotation;
+pub(crate) mod staged;
 
 use std::net::IpAddr;
 
@@ -14,8 +17,10 @@ use x509_parser::pem::Pem;
 use x509_parser::prelude::{FromDer, X509Certificate};
 
 use crate::desired::Desired;
+use crate::desired::certificates::Source;
 
 pub use crate::compat::in_tls::*;
+pub(crate) use issue::user_client;
 pub use issue::{Authority, Pair, authority, leaf, operator_client, token};
 pub use rotation::{Held, outdated, rotate, signer, spent, trusts, worn};
 
@@ -36,6 +41,46 @@ pub enum Plane {
     Peers,
     Clients,
     Admin,
+}
+
+impl Plane {
+    /// The planes whose certificates may come from another source than the operator.
+    pub(crate) const CONFIGURABLE: [Self; 2] = [Self::Peers, Self::Clients];
+
+    pub(crate) fn source(self, desired: &Desired) -> &Source {
+        match self {
+            Self::Peers if desired.tls.peer => &desired.certificates.peer,
+            Self::Clients if desired.tls.client => &desired.certificates.client,
+            _ => &Source::Operator,
+        }
+    }
+
+    /// The certificate that members present on this plane.
+    pub(crate) fn presented(self) -> LeafKind {
+        match self {
+            Self::Peers => LeafKind::Peer,
+            Self::Clients => LeafKind::Server,
+            Self::Admin => LeafKind::Admin,
+        }
+    }
+
+    pub(crate) fn leaves(self) -> impl Iterator<Item = LeafKind> {
+        std::iter::once(self.presented()).chain(self.presented().counterpart())
+    }
+
+    /// Name of cert-manager's Certificate for this plane, and of its Secret.
+    pub(crate) fn issued_name(self, desired: &Desired) -> String {
+        format!("{}-{}-issued", desired.name, if self == Self::Peers { "peer" } else { "server" })
+    }
+
+    /// Name of the Secret that the certificates come from, unless the operator's CA signs them.
+    pub(crate) fn source_secret(self, desired: &Desired) -> Option<String> {
+        match self.source(desired) {
+            Source::Operator => None,
+            Source::Ca(name) | Source::Secret(name) => Some(name.clone()),
+            Source::CertManager(_) => Some(self.issued_name(desired)),
+        }
+    }
 }
 
 /// The purpose of a leaf certificate.
@@ -173,6 +218,17 @@ pub fn life(pem: &[u8]) -> Result<Life, Error> {
     let before = if certificate.is_ca() { ROTATE_BEFORE } else { RENEW_BEFORE };
     let renew_at = not_after.checked_sub(before).map_err(|_| Error::Time { seconds })?;
     Ok(Life { not_after, renew_at })
+}
+
+/// Reads from the first certificate in a PEM text; `None` if there is none.
+fn inspect<T>(pem: &str, read: impl FnOnce(&X509Certificate<'_>) -> T) -> Option<T> {
+    let block = Pem::iter_from_buffer(pem.as_bytes()).next()?.ok()?;
+    Some(read(&block.parse_x509().ok()?))
+}
+
+/// The common name of the first certificate in a PEM text.
+pub(crate) fn common_name(pem: &str) -> Option<String> {
+    inspect(pem, |certificate| Some(certificate.subject().iter_common_name().next()?.as_str().ok()?.to_owned()))?
 }
 
 /// The first of these names and addresses that is not in the first certificate of a PEM text.

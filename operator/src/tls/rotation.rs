@@ -7,12 +7,12 @@
 //! other side would reject is reissued.
 
 use jiff::Timestamp;
-use rcgen::KeyPair;
 use x509_parser::certificate::X509Certificate;
 use x509_parser::pem::Pem;
 
 use crate::desired::Desired;
 
+use super::key::Key;
 use super::{Authority, Error, LeafKind, Pair, issue, lacks, life, names};
 
 /// The first and the last line of each certificate in a PEM text.
@@ -135,9 +135,7 @@ pub fn spent(pair: &Pair, now: Timestamp) -> Option<String> {
 }
 
 fn key_matches(Pair { certificate, key }: &Pair) -> bool {
-    let Some(Ok(block)) = Pem::iter_from_buffer(certificate.as_bytes()).next() else { return false };
-    let (Ok(certificate), Ok(key)) = (block.parse_x509(), KeyPair::from_pem(key)) else { return false };
-    *certificate.public_key().subject_public_key.data == *key.public_key_raw()
+    Key::of(certificate, key).is_some()
 }
 
 /// The CA in a PEM bundle that signed a leaf. Successive CAs have the same name, so the signature decides.
@@ -154,7 +152,7 @@ fn has_signed(authority: &str, leaf: &X509Certificate<'_>) -> bool {
 }
 
 /// The certificates in a PEM text, without the surrounding text.
-fn authorities(trust: &str) -> impl Iterator<Item = &str> {
+pub(super) fn authorities(trust: &str) -> impl Iterator<Item = &str> {
     let ended = trust.split_inclusive(END).filter(|text| text.ends_with(END));
     ended.filter_map(|text| text.get(text.rfind(BEGIN)?..))
 }

@@ -13,6 +13,9 @@ pub mod error;
 
 pub use error::{Code, Error};
 
+/// The prefix of the names of the users and roles that the operator manages.
+pub const MANAGED_USER_PREFIX: &str = "quorate.io/";
+
 /// All messages and services by name, as an encoded `FileDescriptorSet` without comments.
 #[cfg(feature = "services")]
 pub const DESCRIPTORS: &[u8] = include_bytes!(concat!(env!("OUT_DIR"), "/descriptors.bin"));

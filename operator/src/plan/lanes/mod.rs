@@ -2,9 +2,9 @@
 //! another lane only where the table says so.
 
 use super::{
-    Context, Step, annotations, backup_first, bootstrap, children, finalize, identity, join, lost_nodes, maintain,
-    pending, quorum, rebalance, record, remove, replace, request, resize, restore, scale, serving, space, template,
-    tune, update,
+    Context, Step, annotations, backup_first, bootstrap, certificates, children, finalize, identity, join, lost_nodes,
+    maintain, migrate, pending, quorum, rebalance, record, remove, replace, request, resize, restore, scale, serving,
+    settings, space, template, tune, update,
 };
 
 /// A group of concerns that runs concurrently with the other groups.
@@ -17,6 +17,7 @@ pub enum Lane {
     /// An operation that waits only for Kubernetes, while other operations continue.
     Pending,
     Settings,
+    Authentication,
     Storage,
     Maintenance,
     Backups,
@@ -40,6 +41,7 @@ pub(super) enum Concern {
     Fences,
     Turns,
     Secrets,
+    Issuers,
     Services,
     Restore,
     Pods,
@@ -54,12 +56,16 @@ pub(super) enum Concern {
     Scaling,
     Requests,
     Limits,
+    LogLevel,
     Timers,
+    Authentication,
+    Claims,
     Growth,
     Templates,
     Update,
     Finalization,
     Rebalancing,
+    Migration,
     Pending,
     Space,
     Defragmentation,
@@ -81,9 +87,11 @@ pub(super) struct Row {
 }
 
 /// All concerns in order of priority. The first one that can act does so.
-pub(super) static TABLE: [Row; 33] = {
+pub(super) static TABLE: [Row; 38] = {
     use Concern as C;
-    use Lane::{Backups, Certificates, Children, Identity, Maintenance, Membership, Pending, Settings, Storage};
+    use Lane::{
+        Authentication, Backups, Certificates, Children, Identity, Maintenance, Membership, Pending, Settings, Storage,
+    };
     const fn row(
         (concern, lane): (Concern, Lane),
         what: &'static str,
@@ -106,7 +114,18 @@ pub(super) static TABLE: [Row; 33] = {
         row((C::Fences, Identity), "lifts fences that are no longer requested", request::fence::lift, &[]),
         row((C::Turns, Children), "aborts overdue pod replacements", template::late, &[C::Owner]),
         row((C::Secrets, Certificates), "issues CAs and certificates", children::secrets, &[C::Owner]),
-        row((C::Services, Children), "applies Services and the PDB", children::services, &[C::Owner, C::Secrets]),
+        row(
+            (C::Issuers, Certificates),
+            "requests certificates from cert-manager, and reports unusable sources",
+            certificates::next,
+            &[C::Owner],
+        ),
+        row(
+            (C::Services, Children),
+            "applies Services, the PDB and the NetworkPolicy",
+            children::services,
+            &[C::Owner, C::Secrets],
+        ),
         row((C::Restore, Membership), "restores the first member's volume from a backup", restore::next, &[C::Owner]),
         row(
             (C::Pods, Children),
@@ -150,7 +169,20 @@ pub(super) static TABLE: [Row; 33] = {
             &[C::Owner, C::Members, C::Turns, C::Pods],
         ),
         row((C::Limits, Settings), "applies limits to running members", tune::limits, &[C::Owner]),
+        row((C::LogLevel, Settings), "applies the log level to running members", settings::log_level, &[C::Owner]),
         row((C::Timers, Settings), "applies Raft timers to running members", tune::timers, &[C::Owner, C::Members]),
+        row(
+            (C::Authentication, Authentication),
+            "enables or disables authentication",
+            settings::auth,
+            &[C::Owner, C::Members],
+        ),
+        row(
+            (C::Claims, Storage),
+            "updates the volume claim templates and the metadata of PVCs",
+            migrate::claims,
+            &[C::Owner, C::Members],
+        ),
         row((C::Growth, Storage), "expands volumes", resize::next, &[C::Owner]),
         row(
             (C::Templates, Children),
@@ -175,6 +207,12 @@ pub(super) static TABLE: [Row; 33] = {
             "spreads a majority that a scale-in left on one node",
             rebalance::next,
             &[C::Owner, C::Members, C::Secrets, C::Services, C::Pods, C::Templates],
+        ),
+        row(
+            (C::Migration, Membership),
+            "replaces members whose volumes have another class or are too large",
+            migrate::members,
+            &[C::Owner, C::Members, C::Secrets, C::Services, C::Pods, C::Claims, C::Templates],
         ),
         row(
             (C::Pending, Pending),

@@ -5,6 +5,7 @@
 pub(super) mod fence;
 mod promotion;
 pub(super) mod recovery;
+mod rotation;
 pub(super) mod waiting;
 
 use jiff::SignedDuration;
@@ -156,6 +157,7 @@ impl Request<'_> {
             Task::Fence { member } => self.fence(member),
             Task::RecoverQuorum { lost } => self.recover_quorum(lost),
             Task::Promote(options) => self.promote(*options),
+            Task::RotateCa(plane) => self.rotate_ca(*plane),
         }
     }
 

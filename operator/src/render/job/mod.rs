@@ -230,13 +230,15 @@ pub fn restore(desired: &Desired, destination: &DestinationSpec) -> Value {
             arguments.extend([format!("{}/{}", url(destination), snapshot.path), "--etcd-snapshot".to_owned()]);
         }
         None => {
-            let BackupSourceSpec { name, time, revision, timeline, allow_incomplete, .. } = backup.unwrap_or_default();
+            let BackupSourceSpec { name, time, revision, timeline, allow_incomplete, if_exists, .. } =
+                backup.unwrap_or_default();
             arguments.push(url(destination));
             arguments.extend(name);
             arguments.extend(time.map(|time| format!("--to-time={}", time.0)));
             arguments.extend(revision.map(|revision| format!("--to-revision={revision}")));
             arguments.extend(timeline.map(|timeline| format!("--timeline={timeline}")));
             arguments.extend((allow_incomplete == Some(true)).then(|| "--allow-incomplete".to_owned()));
+            arguments.extend((if_exists == Some(true)).then(|| "--allow-empty".to_owned()));
         }
     }
     arguments.extend([
@@ -337,7 +339,7 @@ fn pod(desired: &Desired, run: &Run<'_>) -> Value {
         "args": arguments,
         "env": environment(destination),
         "resources": run.resources,
-        "securityContext": container_security(),
+        "securityContext": container_security(&template.pods),
         // If the process fails before it writes its report, the log has the reason.
         "terminationMessagePolicy": "FallbackToLogsOnError",
         "volumeMounts": mounts,
@@ -350,7 +352,7 @@ fn pod(desired: &Desired, run: &Run<'_>) -> Value {
         "restartPolicy": "Never",
         "automountServiceAccountToken": false,
         "enableServiceLinks": false,
-        "securityContext": pod_security(desired),
+        "securityContext": pod_security(desired, pods),
         "containers": [container],
         "volumes": volumes,
     });

@@ -9,6 +9,7 @@
 
 mod change;
 mod check;
+mod managed;
 mod ranges;
 mod roles;
 mod rows;

@@ -12,7 +12,7 @@ const LAYERS: [(&str, &str); 2] = [
     (SERVER, "version sys config storage telemetry net peer state raft maintenance api member proxy tools fuzzing"),
     (
         OPERATOR,
-        "reason crd kubernetes desired tls record observed plan render backup member_client observe status act \
+        "reason crd kubernetes desired tls record observed plan render backup users member_client observe status act \
          telemetry controller",
     ),
 ];

@@ -281,7 +281,7 @@ const CORE_DEPENDENCIES: [&str; 8] = ["bytes", "crc32c", "prost", "quorate-api",
 
 /// What core may use of the standard library. Files, sockets, threads, processes, the environment, clocks and maps in hash
 /// order are left out; who adds a line says with it that what it names gives the same values on every member.
-const CORE_STD: [&str; 15] = [
+const CORE_STD: [&str; 16] = [
     "borrow::Cow",
     "cell",
     "cmp",
@@ -291,6 +291,7 @@ const CORE_STD: [&str; 15] = [
     "fmt",
     // The form in which raft wants a storage's errors; its kinds and texts, not what makes them.
     "io::Error",
+    "iter",
     "mem",
     "ops",
     "str",

@@ -69,6 +69,8 @@ pub struct Lifecycle {
     /// Why the data directory is unusable.
     refusal: OnceLock<String>,
     pub log: logging::Handle,
+    /// The level of the flags, which applies unless the operator has pushed another.
+    pub(super) configured_log_level: crate::config::LogLevel,
     /// The token that the operator must send if the Admin service has no TLS.
     token: Option<String>,
     bound: watch::Sender<bool>,
@@ -136,6 +138,7 @@ impl Lifecycle {
             directory,
             refusal: OnceLock::new(),
             log,
+            configured_log_level: config.log.level,
             token,
             bound: watch::Sender::new(false),
             recovers: watch::Sender::new(false),

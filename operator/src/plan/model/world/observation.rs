@@ -38,6 +38,7 @@ impl World {
             settled: true,
             made_of: Some(self.made_of(set)),
             retried_at: None,
+            has_outdated_claims: false,
         });
         for (ordinal, pod) in &self.pods {
             observed.pods.insert(*ordinal, ObservedPod { ready: self.is_ready(*ordinal), ..pod_seen(*ordinal, pod) });
@@ -225,6 +226,7 @@ fn seen_volume(claim: &ClaimObject) -> ObservedVolume {
         growth: String::new(),
         resized_at: None,
         names_claim: true,
+        metadata: None,
         copy_of: (claim.marked != claim.uid).then(|| claim.marked.to_string()),
         marked: claim.mark.as_ref().map(|(cluster_id, member_id, disk_id)| VolumeAnnotations {
             cluster_id: *cluster_id,

@@ -5,6 +5,7 @@ mod live;
 mod membership;
 mod recover;
 mod space;
+mod users;
 
 use std::sync::Arc;
 
@@ -32,11 +33,18 @@ pub struct AdminService {
     /// Serializes setting changes, so that the setting in effect is the one persisted last.
     changing: Arc<tokio::sync::Mutex<()>>,
     defragmentations: Arc<space::Defragmentations>,
+    /// Locked while the managed users change.
+    passwords: Arc<tokio::sync::Mutex<users::KnownPasswords>>,
 }
 
 impl AdminService {
     pub fn new(lifecycle: Arc<Lifecycle>) -> AdminService {
-        AdminService { lifecycle, changing: Arc::default(), defragmentations: Arc::default() }
+        AdminService {
+            lifecycle,
+            changing: Arc::default(),
+            defragmentations: Arc::default(),
+            passwords: Arc::default(),
+        }
     }
 
     /// Checks the admin token, if one is configured.
@@ -187,12 +195,17 @@ impl Admin for AdminService {
                 .as_ref()
                 .and_then(|member| member.fence.as_ref())
                 .map_or(0, |pushed| pushed.generation),
+            log_level: Some(member.as_ref().and_then(|member| member.log_level.clone()).map_or_else(
+                Default::default,
+                |pushed| admin::SetLogLevelRequest { generation: pushed.generation, level: pushed.value },
+            )),
             fenced: member.as_ref().is_some_and(|member| member.is_fenced()),
             disk_full: if self.lifecycle.awaits_room() { "the member cannot start".to_owned() } else { String::new() },
             ..Default::default()
         };
         if let Some(store) = self.lifecycle.store() {
             running_state(&store, &mut state).await;
+            state.auth_enabled = store.access().has_users();
             state.defragmentation = Some(self.defragmentations.state(&store));
             let Timers { heartbeat, election } = store.timers();
             state.timers = Some(admin::Timers {
@@ -276,17 +289,42 @@ impl Admin for AdminService {
     ) -> Result<Response<admin::SetLogLevelResponse>, Status> {
         self.enter(&request)?;
         let admin::SetLogLevelRequest { generation, level } = request.into_inner();
-        let parsed: crate::config::LogLevel =
-            level.parse().map_err(|error: crate::config::UnknownLevel| Status::invalid_argument(error.to_string()))?;
+        let parsed = match level.as_str() {
+            "" => self.lifecycle.configured_log_level,
+            name => name
+                .parse()
+                .map_err(|error: crate::config::UnknownLevel| Status::invalid_argument(error.to_string()))?,
+        };
         let service = self.clone();
         let push = async move {
             let _one = service.changing.lock().await;
             service.keep(move |member| Setting::push(&mut member.log_level, generation, level)).await?;
             service.lifecycle.log.set_level(parsed);
+            tracing::debug!("debug logging is enabled");
             Ok::<_, Status>(())
         };
         run_to_completion(push).await?;
         Ok(Response::new(admin::SetLogLevelResponse {}))
+    }
+
+    async fn set_auth(
+        &self,
+        request: Request<admin::SetAuthRequest>,
+    ) -> Result<Response<admin::SetAuthResponse>, Status> {
+        self.enter(&request)?;
+        self.enable_auth(request.into_inner().enabled).await?;
+        Ok(Response::new(admin::SetAuthResponse {}))
+    }
+
+    async fn set_users(
+        &self,
+        request: Request<admin::SetUsersRequest>,
+    ) -> Result<Response<admin::SetUsersResponse>, Status> {
+        self.enter(&request)?;
+        // Hashing many passwords can take longer than the operator waits.
+        let (service, users) = (self.clone(), request.into_inner().users);
+        let auth_enabled = run_to_completion(async move { service.manage_users(users).await }).await?;
+        Ok(Response::new(admin::SetUsersResponse { auth_enabled }))
     }
 
     async fn reload_tls(

@@ -1,0 +1,6 @@
+apiVersion: v2
+name: quorate-cluster
+description: A Quorate cluster with its users, backups and monitoring. Requires the Quorate operator.
+type: application
+version: 0.1.0
+appVersion: 0.1.0

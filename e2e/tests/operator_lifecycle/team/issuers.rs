@@ -1,0 +1,158 @@
+//! Tests changes of the certificates' source, with the real cert-manager, and CA rotation. A writer and new connections run throughout.
+
+use std::process::Command;
+
+use jiff::Timestamp;
+use kube::ResourceExt as _;
+use kube::api::{Patch, PatchParams};
+use quorate_e2e::crash::process::Process;
+use quorate_e2e::kubernetes::Tools;
+use quorate_e2e::scenario::Outcome;
+use quorate_fixtures::Error;
+use quorate_fixtures::load::Load;
+use quorate_fixtures::world::World;
+use quorate_operator::tls::signer;
+use serde_json::{Value, json};
+
+use super::users::{connect, declare, files};
+use crate::{ELECTION, requests};
+
+const NAME: &str = "pki";
+/// An RSA CA, whose key cert-manager writes in PKCS #1, and an issuer that uses it.
+const CORPORATE_CA: &str = "
+apiVersion: cert-manager.io/v1
+kind: Issuer
+metadata: {name: self-signed, namespace: default}
+spec: {selfSigned: {}}
+---
+apiVersion: cert-manager.io/v1
+kind: Certificate
+metadata: {name: corporate, namespace: default}
+spec: {isCA: true, commonName: corporate, secretName: corporate, issuerRef: {name: self-signed}}
+---
+apiVersion: cert-manager.io/v1
+kind: Issuer
+metadata: {name: corporate, namespace: default}
+spec: {ca: {secretName: corporate}}
+";
+
+async fn start_cert_manager(world: &World) -> Result<Process, Error> {
+    let program =
+        Tools::find()?.program("cert-manager").map_err(|_| "no cert-manager: run `scripts/setup.sh --for long`")?;
+    world.cluster.apply(&std::fs::read_to_string(program.with_extension("yaml"))?).await?;
+    world.cluster.kubectl(["wait", "--for=condition=Established", "--timeout=300s", "--all", "crd"])?;
+    world.cluster.apply(CORPORATE_CA).await?;
+    let mut command = Command::new(program);
+    command.env("KUBECONFIG", world.cluster.kubeconfig());
+    Ok(Process::start("cert-manager", command, &world.cluster.layout().log("cert-manager"))?)
+}
+
+/// Makes the kubelets update the mounted Secrets now instead of within two minutes.
+async fn remount(world: &World) -> Outcome {
+    // It changes every ten seconds.
+    let patch = Patch::Merge(
+        json!({"metadata": {"annotations": {"example.org/remount": (Timestamp::now().as_second() / 10).to_string()}}}),
+    );
+    for pod in world.ready_pods(NAME).await? {
+        world.pods().patch(&pod.name_any(), &PatchParams::default(), &patch).await?;
+    }
+    Ok(())
+}
+
+/// Waits until the peer, server and client certificates are from the CAs in these Secrets, and no other CA is trusted. Until then, each
+/// member that keeps running must accept new connections from root and from an application.
+async fn await_issuers(world: &World, [peer, server, client]: [&str; 3]) -> Outcome {
+    let is_settled = async || {
+        remount(world).await?;
+        for pod in world.ready_pods(NAME).await? {
+            let (name, mut application) = (pod.name_any(), files(world, "reader").await?);
+            let reached = async {
+                connect(world, &name, &application).await?.get("/reader").await?;
+                application.extend(files(world, "pki-client-tls").await?);
+                connect(world, &name, &application).await?.get("/reader").await
+            };
+            if let Err(error) = reached.await {
+                let is_updated = world.status(NAME).await?.operation.is_some();
+                assert!(is_updated && !format!("{error:?}").contains("ertificate"), "{name}: {error:?}");
+            }
+        }
+        for (secret, issuer, trusted) in [
+            ("pki-peer-tls", peer, peer),
+            ("pki-server-tls", server, client),
+            ("pki-client-tls", client, server),
+            ("reader", client, server),
+        ] {
+            let (held, issuer, trusted) =
+                (files(world, secret).await?, files(world, issuer).await?, files(world, trusted).await?);
+            let trusts_only_it =
+                held["ca.crt"].matches("BEGIN").count() == 1 && held["ca.crt"].contains(trusted["tls.crt"].trim());
+            if signer(&held["tls.crt"], &issuer["tls.crt"]).is_none() || !trusts_only_it {
+                return Ok(false);
+            }
+        }
+        let certificates = world.condition(NAME, "CertificatesReady").await?;
+        Ok(certificates.is_some_and(|one| one.reason == "AllIssued") && world.is_ready(NAME, 3).await?)
+    };
+    world.await_until(&format!("certificates from {peer}, {server} and {client}"), is_settled).await
+}
+
+/// `null` removes the other fields in a merge patch.
+async fn set_sources(world: &World, peer: Value, client: Value) -> Outcome {
+    let only = |source: Value| match source.as_object() {
+        Some(_) => {
+            json!({"issuerRef": source["issuerRef"], "secret": source["secret"], "caSecret": source["caSecret"]})
+        }
+        None => source,
+    };
+    world
+        .patch(
+            NAME,
+            json!({"spec": {"tls": {"peer": {"certificates": only(peer)}, "client": {"certificates": only(client)}}}}),
+        )
+        .await
+}
+
+pub(super) async fn change(world: &World) -> Outcome {
+    let spec = json!({"auth": {}, "tls": {"rotationGraceSeconds": 15}, "update": {"soakSeconds": 0}});
+    super::create(world, NAME, 3, spec).await?;
+    declare(world, NAME, "reader", json!({"permissions": [{"key": "/reader"}]}), "Granted").await?;
+    let (pods, load) = (world.pod_uids(NAME).await?, Load::below("rotation/", world.session(NAME, 0).await?));
+
+    let before = files(world, "pki-client-ca").await?;
+    let rotate = async |name: &str, ca: &str| {
+        requests::done(world, name, json!({"cluster": NAME, "rotateCA": {"ca": ca}})).await
+    };
+    let checked = async {
+        let is_replaced = async || {
+            Ok(files(world, "pki-peer-ca").await?.contains_key("rotated-by")
+                && files(world, "pki-client-ca").await? != before)
+        };
+        world.await_until("new CAs", is_replaced).await?;
+        await_issuers(world, ["pki-peer-ca", "pki-client-ca", "pki-client-ca"]).await
+    };
+    futures::try_join!(rotate("client-ca", "Client"), rotate("peer-ca", "Peer"), checked)?;
+
+    let issuer = json!({"issuerRef": {"name": "corporate"}});
+    set_sources(world, Value::Null, issuer.clone()).await?;
+    world.await_said(NAME, "Stalled", &["install cert-manager"]).await?;
+    let _cert_manager = start_cert_manager(world).await?;
+    world.await_until("the corporate CA", async || Ok(!files(world, "corporate").await?.is_empty())).await?;
+    await_issuers(world, ["pki-peer-ca", "corporate", "pki-client-ca"]).await?;
+    assert_eq!(world.pod_uids(NAME).await?, pods, "no pod was restarted");
+    let record = load.stop().await;
+    record.check(ELECTION)?;
+
+    // Another peer CA also starts a rolling update, in which members connect with the new certificates.
+    set_sources(world, issuer, json!({"caSecret": "corporate"})).await?;
+    await_issuers(world, ["corporate"; 3]).await?;
+    // The server certificate of cert-manager lacks a peer's usage.
+    set_sources(world, json!({"secret": "pki-server-issued"}), json!({"caSecret": "corporate"})).await?;
+    world.await_said(NAME, "Stalled", &["cannot use Secret pki-server-issued", "clientAuth"]).await?;
+    set_sources(world, json!({"secret": "pki-peer-issued"}), Value::Null).await?;
+    await_issuers(world, ["corporate", "pki-client-ca", "pki-client-ca"]).await?;
+    assert_eq!(super::get(world, "default", "certificates.cert-manager.io/pki-peer-issued")?, Value::Null);
+    world.renew_pod(NAME, "pki-1", 3).await?;
+    record.check_kept(&mut world.session(NAME, 1).await?).await?;
+    world.cluster.kubectl(["delete", "quorateuser/reader"])?;
+    world.delete(NAME).await
+}

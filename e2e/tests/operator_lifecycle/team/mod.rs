@@ -1,0 +1,39 @@
+//! Tests what a platform team needs to offer clusters to other teams: its own PKI, users for applications, the settings of pods and
+//! Services, other volumes, and one manifest for the first day and for a disaster.
+
+mod issuers;
+mod settings;
+mod storage;
+mod users;
+
+use futures::FutureExt;
+use quorate_e2e::scenario::Lane;
+use quorate_fixtures::Error;
+use quorate_fixtures::world::World;
+use serde_json::{Value, json};
+
+pub fn scenarios(world: &World) -> Vec<Lane<'_>> {
+    vec![
+        vec![("team_certificates_change_their_ca_and_source_without_downtime", issuers::change(world).boxed_local())],
+        vec![
+            ("team_applications_get_only_their_own_keys", users::confined(world).boxed_local()),
+            ("team_settings_reach_pods_and_services_and_are_removed_again", settings::applied(world).boxed_local()),
+            ("team_volumes_change_their_class_and_shrink_under_load", storage::replaced(world).boxed_local()),
+            ("team_one_manifest_starts_empty_and_restores_after_a_disaster", storage::day_one(world).boxed_local()),
+        ],
+    ]
+}
+
+/// An object as JSON; `null` if it does not exist.
+fn get(world: &World, namespace: &str, object: &str) -> Result<Value, Error> {
+    let text =
+        world.cluster.kubectl(["get", object, "--namespace", namespace, "--ignore-not-found", "--output=json"])?;
+    Ok(if text.trim().is_empty() { Value::Null } else { serde_json::from_str(&text)? })
+}
+
+/// Creates a cluster whose volumes are deleted with it.
+async fn create(world: &World, name: &str, replicas: u32, mut spec: Value) -> Result<(), Error> {
+    spec["storage"]["retention"] = json!({"whenDeleted": "Delete"});
+    world.create(name, replicas, json!({"spec": spec})).await?;
+    world.await_ready(name, replicas).await
+}

@@ -1,0 +1,42 @@
+//! Writes for `QuorateUser`s: the users in the cluster, their Secrets and their statuses.
+
+use k8s_openapi::api::core::v1::Secret;
+use kube::api::{ApiResource, DynamicObject, Patch};
+use kube::{Api, Client, ResourceExt as _};
+use quorate_api::admin::ManagedUser;
+use serde_json::{Value, json};
+
+use super::{Context, Error, as_operator, members};
+use crate::crd::user::{QuorateUser, QuorateUserStatus};
+use crate::kubernetes::parameters;
+
+/// Replaces the cluster's managed users. Returns whether authentication is enabled.
+pub(crate) async fn set(context: &Context<'_>, users: Vec<ManagedUser>) -> Result<bool, Error> {
+    let ordinal = members::leader(context).ok_or(Error::NoMember)?;
+    let set = members::connect(context, ordinal).await?.set_users(users).await;
+    set.map_err(|source| Error::Member { pod: context.desired.pod(ordinal), source })
+}
+
+/// Creates a Secret, or replaces its data at the version that was read.
+pub(crate) async fn write_secret(client: &Client, live: Option<&Secret>, wanted: &Secret) -> Result<(), kube::Error> {
+    let api: Api<Secret> = Api::namespaced(client.clone(), &wanted.namespace().unwrap_or_default());
+    let Some(live) = live else { return api.create(&parameters(), wanted).await.map(drop) };
+    let metadata = json!({"resourceVersion": live.resource_version(), "labels": wanted.labels(), "annotations": wanted.annotations()});
+    let removed = live.data.iter().flatten().map(|(key, _)| (key, Value::Null));
+    let data: Value = removed.chain(wanted.data.iter().flatten().map(|(key, value)| (key, json!(value)))).collect();
+    let patch = json!({"metadata": metadata, "data": data});
+    api.patch(&wanted.name_any(), &as_operator(), &Patch::Merge(patch)).await.map(drop)
+}
+
+/// Writes the status at the version that was read.
+pub(crate) async fn write_status(
+    client: &Client,
+    user: &QuorateUser,
+    status: &QuorateUserStatus,
+) -> Result<(), kube::Error> {
+    let resource = ApiResource::erase::<QuorateUser>(&());
+    let api: Api<DynamicObject> =
+        Api::namespaced_with(client.clone(), &user.namespace().unwrap_or_default(), &resource);
+    let patch = json!({"metadata": {"uid": user.uid(), "resourceVersion": user.resource_version()}, "status": status});
+    api.patch_status(&user.name_any(), &as_operator(), &Patch::Merge(patch)).await.map(drop)
+}

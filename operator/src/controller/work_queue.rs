@@ -1,0 +1,118 @@
+//! Schedules the passes over each cluster's backups or users, which run separately from the cluster's reconciles.
+
+use std::collections::HashMap;
+use std::sync::{Mutex, MutexGuard};
+use std::time::Duration;
+
+use tokio::task::JoinSet;
+use tokio::time::{Instant, MissedTickBehavior};
+
+use crate::observed::Failure;
+
+/// Interval at which the queue is checked for due clusters.
+const EVERY: Duration = Duration::from_millis(500);
+/// Number of clusters that are processed concurrently.
+const CONCURRENCY: usize = 8;
+/// Longer than any process runs. During a pass, a cluster becomes due only when something changes.
+const NEVER: Duration = Duration::from_secs(u32::MAX as u64);
+
+/// When each cluster's next pass is due, by namespace and name. `S` is the cluster state whose change starts a pass.
+pub(super) struct WorkQueue<S>(Mutex<HashMap<String, Item<S>>>);
+
+impl<S> Default for WorkQueue<S> {
+    fn default() -> Self {
+        Self(Mutex::default())
+    }
+}
+
+struct Item<S> {
+    due: Instant,
+    is_busy: bool,
+    seen: Option<S>,
+    /// Why the next `QuorateBackup` cannot be created. There is no object whose status could hold this.
+    refused: Option<Failure>,
+}
+
+impl<S: PartialEq> WorkQueue<S> {
+    /// Makes a cluster due because one of its objects changed.
+    pub(super) fn wake(&self, cluster: &str) {
+        let now = Instant::now();
+        let mut all = self.all();
+        let new = || Item { due: now, is_busy: false, seen: None, refused: None };
+        let item = all.entry(cluster.to_owned()).or_insert_with(new);
+        item.due = item.due.min(now);
+    }
+
+    /// Makes all clusters due after a watch restarts, because deletions may have been missed.
+    pub(super) fn wake_all(&self) {
+        let now = Instant::now();
+        self.all().values_mut().for_each(|item| item.due = item.due.min(now));
+    }
+
+    /// Records the state that a reconcile observed. `asks` is whether the spec needs a pass.
+    pub(super) fn note(&self, cluster: &str, seen: S, asks: bool) {
+        if self.all().get(cluster).map_or(!asks, |item| item.seen.as_ref() == Some(&seen)) {
+            return;
+        }
+        self.wake(cluster);
+        if let Some(item) = self.all().get_mut(cluster) {
+            item.seen = Some(seen);
+        }
+    }
+
+    /// Sets or clears the reason for which Kubernetes rejects the next backup.
+    pub(super) fn refuse(&self, cluster: &str, refused: Option<Failure>) {
+        if let Some(item) = self.all().get_mut(cluster) {
+            item.refused = refused;
+        }
+    }
+
+    /// Why the next backup cannot be created.
+    pub(super) fn refused(&self, cluster: &str) -> Option<Failure> {
+        self.all().get(cluster).and_then(|item| item.refused.clone())
+    }
+
+    /// Claims up to `room` clusters that are due and not already being processed.
+    pub(super) fn take(&self, room: usize, now: Instant) -> Vec<String> {
+        let mut all = self.all();
+        let due = all.iter_mut().filter(|(_, item)| !item.is_busy && item.due <= now).take(room);
+        due.map(|(cluster, item)| {
+            (item.is_busy, item.due) = (true, now + NEVER);
+            cluster.clone()
+        })
+        .collect()
+    }
+
+    /// Finishes a pass. No `pause` means that the cluster needs no further pass. A change during the pass makes it due
+    /// immediately.
+    pub(super) fn end(&self, cluster: &str, pause: Option<Duration>, now: Instant) {
+        let mut all = self.all();
+        let Some(item) = all.get_mut(cluster) else { return };
+        item.is_busy = false;
+        match pause {
+            Some(pause) => item.due = item.due.min(now + pause),
+            None if item.due > now => drop(all.remove(cluster)),
+            None => {}
+        }
+    }
+
+    /// Runs the passes of due clusters indefinitely. Dropping it cancels the running passes, whose work the next leader resumes.
+    pub(super) async fn run<F: Future<Output = Option<Duration>> + Send + 'static>(&self, pass: impl Fn(String) -> F) {
+        let (mut passes, mut ticks) = (JoinSet::new(), tokio::time::interval(EVERY));
+        ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
+        loop {
+            ticks.tick().await;
+            while let Some(ended) = passes.try_join_next() {
+                ended.into_iter().for_each(|(cluster, pause): (String, _)| self.end(&cluster, pause, Instant::now()));
+            }
+            for cluster in self.take(CONCURRENCY.saturating_sub(passes.len()), Instant::now()) {
+                let pass = pass(cluster.clone());
+                passes.spawn(async move { (cluster, pass.await) });
+            }
+        }
+    }
+
+    fn all(&self) -> MutexGuard<'_, HashMap<String, Item<S>>> {
+        self.0.lock().expect("nothing panics while it holds this lock")
+    }
+}

@@ -1,0 +1,47 @@
+//! The sources of a cluster's certificates.
+
+use jiff::SignedDuration;
+
+use crate::crd::TlsSpec;
+use crate::crd::tls::{CertificateSource, IssuerRef};
+
+const GRACE_SECONDS_DEFAULT: i64 = 3_600;
+
+/// Where the certificates of one plane come from.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum Source {
+    Operator,
+    /// The Secret with the user's CA.
+    Ca(String),
+    /// The Secret with the user's certificate.
+    Secret(String),
+    CertManager(IssuerRef),
+}
+
+/// The sources of both planes.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Certificates {
+    pub client: Source,
+    pub peer: Source,
+    /// Whether members accept client certificates from the issuer of the server certificate.
+    pub trusts_server_issuer: bool,
+    /// How long clients have to reload their Secret during a rotation.
+    pub grace: SignedDuration,
+}
+
+impl Certificates {
+    pub(super) fn of(tls: &TlsSpec) -> Self {
+        let source = |source: &Option<CertificateSource>| {
+            let CertificateSource { issuer_ref, secret, ca_secret } = source.clone().unwrap_or_default();
+            let source =
+                issuer_ref.map(Source::CertManager).or(secret.map(Source::Secret)).or(ca_secret.map(Source::Ca));
+            source.unwrap_or(Source::Operator)
+        };
+        Self {
+            client: source(&tls.client.certificates),
+            peer: source(&tls.peer.certificates),
+            trusts_server_issuer: tls.client.trust_server_issuer,
+            grace: SignedDuration::from_secs(tls.rotation_grace_seconds.unwrap_or(GRACE_SECONDS_DEFAULT)),
+        }
+    }
+}

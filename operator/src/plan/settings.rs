@@ -1,0 +1,63 @@
+//! Applies `spec.auth.enabled` and `spec.logLevel` to running members.
+
+use crate::crd::server::LogLevel;
+use crate::observed::StandbyPhase;
+
+use super::tune::running;
+use super::{Action, Context, Step};
+
+/// A standby replicates the authentication state of its source until it is promoted.
+pub(super) fn auth(context: Context<'_>) -> Option<Step> {
+    let enabled = context.desired.auth.as_ref()?.enabled;
+    context.observed.configuration.as_ref()?;
+    let (_, leader) =
+        running(context).find(|(_, state)| state.leads() && state.standby.phase == StandbyPhase::Primary)?;
+    (leader.auth_enabled != enabled)
+        .then(|| Step::act(Action::SetAuth { enabled }, format!("spec.auth.enabled is {enabled}")))
+}
+
+pub(super) fn log_level(context: Context<'_>) -> Option<Step> {
+    let level = context.desired.log_level.map_or("", LogLevel::as_str);
+    running(context).find_map(|(ordinal, state)| {
+        let (generation, _) = state.log_level.as_ref().filter(|(_, pushed)| pushed != level)?;
+        let action = Action::SetLogLevel { ordinal, generation: generation + 1, level };
+        Some(Step::act(action, "the member's log level differs from spec.logLevel"))
+    })
+}
+
+#[cfg(test)]
+mod tests {
+    use jiff::Timestamp;
+
+    use super::*;
+    use crate::desired::Desired;
+    use crate::observed::Observed;
+    use crate::plan::{fixture, plan};
+
+    fn action(desired: &Desired, observed: &Observed) -> Option<Action> {
+        match plan(desired, observed, Timestamp::UNIX_EPOCH, 0).step {
+            Step::Act { action, .. } => Some(action),
+            _ => None,
+        }
+    }
+
+    #[test]
+    fn authentication_is_changed_only_if_the_spec_has_it_and_the_cluster_is_a_primary() {
+        let mut desired = fixture::desired(1);
+        let mut observed = fixture::running(&desired, 1);
+        fixture::state_of(&mut observed, 0).auth_enabled = true;
+        assert_eq!(action(&desired, &observed), None);
+        desired.auth = Some(crate::crd::auth::AuthSpec { enabled: false, ..Default::default() });
+        assert_eq!(action(&desired, &observed), Some(Action::SetAuth { enabled: false }));
+        fixture::state_of(&mut observed, 0).standby.phase = StandbyPhase::Following;
+        assert_eq!(action(&desired, &observed), None);
+    }
+
+    #[test]
+    fn removing_the_log_level_removes_the_override() {
+        let desired = fixture::desired(1);
+        let mut observed = fixture::running(&desired, 1);
+        fixture::state_of(&mut observed, 0).log_level = Some((3, "debug".to_owned()));
+        assert_eq!(action(&desired, &observed), Some(Action::SetLogLevel { ordinal: 0, generation: 4, level: "" }));
+    }
+}

@@ -1,0 +1,122 @@
+//! Tests of what the operator derives from QuorateUser objects: who is admitted, and what their Secrets contain.
+
+use jiff::SignedDuration;
+use k8s_openapi::api::core::v1::Secret;
+use serde_json::{Value, json};
+
+use super::secret::ClusterTls;
+use super::*;
+use crate::plan::fixture;
+use crate::tls::issuer::Issuer;
+use crate::tls::{self, Plane};
+
+const NOW: Timestamp = Timestamp::constant(1_800_000_000, 0);
+
+fn cluster() -> Desired {
+    let permissions = json!([{"prefix": "/shop/"}, {"prefix": "/shared/", "access": "Read"}, {"key": "/flag"}]);
+    let auth =
+        json!({"allowedNamespaces": [{"name": "shop", "permissions": permissions}, {"name": "ops", "root": true}]});
+    Desired { auth: Some(serde_json::from_value(auth).unwrap()), ..fixture::desired(3) }
+}
+
+fn user(namespace: &str, mut spec: Value) -> QuorateUser {
+    spec["cluster"] = json!("main");
+    let metadata = json!({"name": "app", "namespace": namespace, "uid": "uid-2", "generation": 1});
+    serde_json::from_value(
+        json!({"apiVersion": "quorate.io/v1alpha1", "kind": "QuorateUser", "metadata": metadata, "spec": spec}),
+    )
+    .unwrap()
+}
+
+fn cluster_tls() -> ClusterTls {
+    let authority = tls::authority(&cluster(), Plane::Clients, NOW).unwrap();
+    ClusterTls { bundle: Some(authority.certificate.clone()), issuer: Issuer::signing(authority, "", NOW).ok() }
+}
+
+fn value(secret: &Secret, key: &str) -> String {
+    String::from_utf8(secret.data.as_ref().unwrap()[key].0.clone()).unwrap()
+}
+
+#[test]
+fn another_namespace_gets_only_what_the_cluster_allows() {
+    let of = |permission: Value| json!({"permissions": [{"prefix": "/shop/a"}, permission]});
+    for (namespace, spec, is_allowed) in [
+        ("shop", of(json!({"key": "/shop/"})), true),
+        ("shop", of(json!({"prefix": "/shared/x", "access": "Read"})), true),
+        ("shop", of(json!({"key": "/flag"})), true),
+        ("shop", of(json!({"prefix": "/flag"})), false),
+        ("shop", of(json!({"prefix": "/shop"})), false),
+        ("shop", of(json!({"key": "/shop0"})), false),
+        ("shop", of(json!({"prefix": "/shared/", "access": "Write"})), false),
+        ("shop", json!({"root": true}), false),
+        ("stranger", json!({}), false),
+        ("ops", json!({"root": true, "permissions": [{"prefix": "/"}]}), true),
+        ("team", json!({"root": true}), true),
+    ] {
+        let denial = authorize(&cluster(), &user(namespace, spec.clone())).err().map(|problem| problem.reason);
+        assert_eq!(denial, (!is_allowed).then_some(UserReason::NotAllowed), "{namespace}: {spec}");
+    }
+    let granted = authorize(&cluster(), &user("shop", of(json!({"key": "/flag"})))).unwrap();
+    assert_eq!(granted.permissions.iter().map(|one| &one.range_end[..]).collect::<Vec<_>>(), [&b"/shop/b"[..], b""]);
+}
+
+#[test]
+fn a_recreated_user_has_another_name_that_fits_a_certificate() {
+    let mut first = user(&"n".repeat(63), json!({}));
+    let name = username(&first);
+    first.metadata.uid = Some("uid-3".to_owned());
+    assert!(name.len() <= 64 && name != username(&first), "{name}");
+}
+
+#[test]
+fn a_certificate_is_kept_until_it_ages_or_its_ca_changes() {
+    let (cluster, own, user) = (cluster(), cluster_tls(), user("shop", json!({})));
+    let at = |days: i64, cluster_tls: &ClusterTls, live: Option<&Secret>| {
+        let now = NOW + SignedDuration::from_hours(24 * days);
+        secret::wanted((&cluster, cluster_tls), &user, "", live, now).unwrap().0.remove(0)
+    };
+    let first = at(0, &own, None);
+    assert_eq!(tls::common_name(&value(&first, "tls.crt")), Some(username(&user)));
+    assert!(secret::is_current(&first, &at(59, &own, Some(&first))));
+    assert!(!secret::is_current(&first, &at(61, &own, Some(&first))));
+    let next = cluster_tls();
+    let trusting = at(1, &ClusterTls { bundle: next.bundle.clone(), issuer: None }, Some(&first));
+    assert_eq!(
+        (value(&trusting, "tls.crt"), Some(value(&trusting, "ca.crt"))),
+        (value(&first, "tls.crt"), next.bundle.clone())
+    );
+    assert_ne!(value(&at(1, &next, Some(&first)), "tls.crt"), value(&first, "tls.crt"));
+}
+
+#[test]
+fn a_password_is_kept_and_its_certificate_names_no_user() {
+    let (cluster, user) = (cluster(), user("shop", json!({"authentication": "Password"})));
+    let password = secret::password(&cluster, &user, None);
+    let made = secret::wanted((&cluster, &cluster_tls()), &user, &password, None, NOW).unwrap().0.remove(0);
+    assert_eq!(
+        (secret::password(&cluster, &user, Some(&made)), tls::common_name(&value(&made, "tls.crt"))),
+        (password, None)
+    );
+    assert_eq!(secret::check_owner(&user, &[Some(made)]), Ok(()));
+    assert!(secret::check_owner(&user, &[Some(Secret::default())]).is_err());
+}
+
+#[test]
+fn cluster_api_gets_the_ca_and_the_client_certificate_under_its_names() {
+    let (own, user) = (cluster_tls(), user("ops", json!({"secret": {"name": "edge", "format": "ClusterAPI"}})));
+    let (secrets, _) = secret::wanted((&cluster(), &own), &user, "", None, NOW).unwrap();
+    assert_eq!(secrets.iter().map(Secret::name_any).collect::<Vec<_>>(), ["edge-apiserver-etcd-client", "edge-etcd"]);
+    assert_eq!(
+        (Some(value(&secrets[1], "tls.crt")), &secrets[1].labels()["cluster.x-k8s.io/cluster-name"][..]),
+        (own.bundle, "edge")
+    );
+}
+
+#[test]
+fn a_ready_user_stays_ready_while_the_cluster_is_down_but_not_after_a_denial() {
+    let mut user = user("shop", json!({}));
+    user.status = Some(status(&user, &Ok(None), NOW));
+    let after = |reason| status(&user, &Err(Problem::new(reason, "why")), NOW);
+    assert_eq!(Some(after(UserReason::AwaitCluster)), user.status);
+    assert!(after(UserReason::NotAllowed).conditions.iter().any(|one| one.type_ == "Stalled"));
+}
