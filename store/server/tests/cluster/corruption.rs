@@ -360,7 +360,7 @@ async fn a_snapshot_stream_fails_if_the_data_is_replaced_during_it() {
             Err(refused) => break refused,
         }
     };
-    assert!(refused.code() == Code::Unavailable && refused.message().contains("were replaced"), "{refused}");
+    assert!(refused.code() == Code::Unavailable && refused.message().contains("was replaced"), "{refused}");
     members[2].maintenance().snapshot(pb::SnapshotRequest {}).await.unwrap();
 }
 
