@@ -44,7 +44,7 @@ sections:
     AwaitPredecessor: Adoption waits until the StatefulSet of the previous `QuorateCluster` is deleted.
     AwaitQuorum: Waiting for a majority of the voters to respond. Bring their pods back, and keep their PVCs.
     AwaitResize: Waiting for a volume expansion. Some storage drivers require a pod restart.
-    AwaitRestore: Waiting for the Job that restores `spec.bootstrap`.
+    AwaitRestore: Waiting for the Job that restores `spec.bootstrap`, or for a step of an in-place restore.
     AwaitSeeding: The standby is being seeded from its source, and serves no keys yet.
     AwaitSource: The standby cannot use its source, or this primary's own standby was promoted.
     AwaitSilence: Quorum recovery waits until the surviving member has had no leader for an election timeout.
@@ -135,7 +135,7 @@ sections:
     Overruled: Another controller or a mutating webhook modifies an object that the operator applies. Exempt the object from that controller or webhook.
     QuotaReached: The database has reached its quota and rejects writes. Raise `spec.limits.quotaBytes`, or delete keys and compact the history.
     Refused: The API server rejected an action. Check RBAC permissions, resource quotas and admission policies.
-    RestoreFailed: The restore of `spec.bootstrap` failed, has no destination, or is combined with `spec.standby`. A failed Job is retried after ten minutes, or immediately if you delete it or change `spec.bootstrap`.
+    RestoreFailed: The restore of `spec.bootstrap` failed, has no destination, or is combined with `spec.standby`. A failed Job is retried after ten minutes, or immediately if you delete it or change `spec.bootstrap`. In an in-place restore, an old pod or the restored member needs attention.
     UnknownMember: The cluster has a member that the operator did not add. Remove it with `quoratectl member remove`.
     UpdateStopped: A pod failed with the new template, so the rolling update stopped. Correct or revert the spec.
     VersionRefused: The requested version skips a minor version, cannot read the members' data, or does not match the image. Choose from `status.versions`, and check `spec.image`.
@@ -298,9 +298,10 @@ sections:
     for the others.
   reasons:
     AuthNotConfigured: The cluster has no `spec.auth`.
-    AwaitCluster: The cluster does not exist, or cannot change its users now. A user that is already ready stays ready.
+    AwaitCluster: The cluster cannot change its users now. A user that is already ready stays ready.
     Granted: The user has its permissions, and its Secret is current.
     NeedsClientCertificates: The user needs a certificate, but the cluster does not require client certificates, or the user asks for a password.
+    NoSuchCluster: The cluster does not exist.
     NotAllowed: The cluster's `spec.auth.allowedNamespaces` does not cover the request. The user has no access at all.
     NotSupported: The members' version cannot manage users.
     SecretUnavailable: A Secret with that name belongs to something else, or the operator cannot write it.
@@ -310,6 +311,7 @@ sections:
     These are the values of `status.reason`, each with its `status.phase`. A finished operation also has the condition `Complete` or `Failed`.
     A failed operation is not retried: fix the cause and create a new one.
   reasons:
+    AnotherCluster: "`Failed`. `restore.clusterID` is not the cluster's current ID, for example because the restore was already done. Nothing was changed."
     AnotherMember: "`Failed`. The pod has a different member ID than the operation expects. Look up the current ID in the cluster's `status.members`."
     AnotherVersion: "`Failed`. The version in `finalizeUpgrade` differs from the cluster's `spec.version`."
     BackupFailed: "`Failed`. The restart would change the member's version, and the backup required before that update failed."
@@ -332,6 +334,7 @@ sections:
     QuorumAtRisk: "`Failed`. The operation would endanger the quorum or the data, or no suitable member can lead. Repair the other members first."
     QuorumHeld: "`Failed`. The cluster has a quorum and needs no recovery."
     QuorumMayReturn: "`Failed`. A majority of the voters still have their volumes. Bring these members back instead of using `recoverQuorum`."
+    RestoreFailed: "`Failed`. An in-place restore failed or was aborted, for the reason in the message. The cluster keeps its old data."
     TimedOut: "`Failed`. A leadership transfer or compaction exceeded 5 minutes, or a restart exceeded 15 minutes. See the members' logs."
     Waiting: "`Waiting` or `Running`. The message says what the operation waits for."
 
@@ -444,7 +447,7 @@ sections:
     Ready: "`Ready` became `True`."
     RecordDeleted: The ConfigMap `NAME-latch` was deleted.
     RecordRestored: The missing ConfigMap `NAME-latch` was rebuilt.
-    RestoreStopped: The restore Job was deleted because the spec changed or volumes of an earlier cluster exist.
+    RestoreStopped: An in-place restore was aborted, or the restore Job was deleted because the spec changed or volumes of an earlier cluster exist.
     Restored: The cluster started from restored data.
     Restoring: The restore Job was created.
     Running: On a `QuorateOperation` or `QuorateBackup` that is in progress.

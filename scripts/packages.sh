@@ -132,6 +132,7 @@ done
 name=quorate-$version-linux-$arch
 mkdir "$work/$name"
 cp "$work"/quorate/usr/bin/quorate "$work"/quoratectl/usr/bin/quoratectl "$work/$name/"
+for folder in "$work/$name" "$work/quoratectl/usr/bin"; do ln -s quoratectl "$folder/kubectl-quorate"; done
 cp "$work/licences" "$work/$name/third-party-licences.txt"
 manual "$work/$name"
 settle "$work/$name"

@@ -108,6 +108,14 @@ fn operation_has_exactly_one_action_and_is_immutable() {
         assert_eq!(refusal(asked("0123456789abcdef")), "");
         assert!(refusal(asked("main-1")).contains("memberID must be the 16 hex digits"));
     }
+    let restore = |mut source: Value| {
+        source["clusterID"] = json!("0123456789abcdef");
+        refusal(json!({"restore": source}))
+    };
+    assert_eq!(restore(json!({"backup": {}})), "");
+    assert!(restore(json!({})).contains("exactly one of backup and etcdSnapshot"));
+    assert!(restore(json!({"backup": {"ifExists": true}})).contains("applies only to spec.bootstrap"));
+    assert!(refusal(json!({"restore": {"clusterID": "main", "backup": {}}})).contains("16 hex digits"));
     for refused in [json!({}), json!({"restart": {"member": "main-1"}, "compact": {}})] {
         assert!(refusal(refused.clone()).contains("exactly one of"), "{refused}");
     }

@@ -894,14 +894,14 @@ spec:
                         minLength: 1
                         type: string
                         x-kubernetes-validations:
-                        - message: bootstrap.backup.name must be the name of the backup in the destination, such as 20261224T020000Z-r91, not the name of its QuorateBackup; kubectl get qb shows both
+                        - message: backup.name must be the name of the backup in the destination, such as 20261224T020000Z-r91, not the name of its QuorateBackup; kubectl get qb shows both
                           rule: self.matches('^[0-9]{8}T[0-9]{6}Z-r[0-9]+$')
                       revision:
                         description: Target revision. Restores the state just before the next revision was committed.
                         format: int64
                         type: integer
                         x-kubernetes-validations:
-                        - message: bootstrap.backup.revision must be 1 or more
+                        - message: backup.revision must be 1 or more
                           rule: self >= 1
                       time:
                         description: Target time for point-in-time recovery, in RFC 3339 format.
@@ -915,7 +915,7 @@ spec:
                         type: string
                     type: object
                     x-kubernetes-validations:
-                    - message: bootstrap.backup must set at most one of name, time and revision
+                    - message: backup must set at most one of name, time and revision
                       rule: '[has(self.name), has(self.time), has(self.revision)].exists_one(one, one) || !(has(self.name) || has(self.time) || has(self.revision))'
                     - message: bootstrap.backup.ifExists cannot be combined with name, time, revision or timeline
                       rule: '!has(self.ifExists) || !self.ifExists || !(has(self.name) || has(self.time) || has(self.revision) || has(self.timeline))'
@@ -1248,7 +1248,7 @@ spec:
                         minLength: 1
                         type: string
                         x-kubernetes-validations:
-                        - message: bootstrap.etcdSnapshot.path must be the path of a file, such as etcd/snapshot.db
+                        - message: etcdSnapshot.path must be the path of a file, such as etcd/snapshot.db
                           rule: self.matches('^[A-Za-z0-9._=-]+(/[A-Za-z0-9._=-]+)*$') && !self.contains('..')
                     required:
                     - path

@@ -176,6 +176,723 @@ spec:
                 required:
                 - member
                 type: object
+              restore:
+                description: |-
+                  Replaces all data of the cluster with a backup. The cluster keeps its name, Services and CAs, and gets a new cluster ID. The old
+                  volumes are deleted after the restored member has served a linearizable read.
+                properties:
+                  backup:
+                    description: Restores a Quorate backup. Set at most one of name, time and revision. By default, the newest state is restored.
+                    properties:
+                      allowIncomplete:
+                        description: Restores the last state before missing or corrupt objects, instead of failing. Defaults to false.
+                        type: boolean
+                      destination:
+                        description: Destination that holds the backups. Defaults to spec.backup.destination.
+                        properties:
+                          azure:
+                            description: An Azure Blob Storage container.
+                            properties:
+                              account:
+                                description: Name of the storage account.
+                                maxLength: 24
+                                minLength: 3
+                                type: string
+                              caSecret:
+                                description: Name of a Secret whose entry `ca.crt` holds a private CA for the endpoint. By default, only the system's CAs are trusted.
+                                maxLength: 253
+                                minLength: 1
+                                type: string
+                              container:
+                                description: Name of the container.
+                                maxLength: 222
+                                minLength: 1
+                                type: string
+                                x-kubernetes-validations:
+                                - message: a bucket or container name may contain only letters, digits, '.', '_' and '-'
+                                  rule: self.matches('^[A-Za-z0-9][A-Za-z0-9._-]*$')
+                              endpoint:
+                                description: Blob service URL of the storage account. Defaults to its URL in Azure's public cloud.
+                                maxLength: 512
+                                minLength: 1
+                                type: string
+                                x-kubernetes-validations:
+                                - message: azure.endpoint must be the Blob service URL of the storage account, such as https://main.blob.core.chinacloudapi.cn
+                                  rule: self.matches('^https?://[^/]+(/[^/]+)?/?$')
+                              prefix:
+                                description: Prefix of all object names, such as team/main. Defaults to no prefix.
+                                maxLength: 512
+                                minLength: 1
+                                type: string
+                                x-kubernetes-validations:
+                                - message: prefix must consist of segments of letters, digits, '.', '_', '=' and '-', separated by '/', such as team/main; omit it to use the whole bucket
+                                  rule: self.matches('^/?[A-Za-z0-9._=-]+(/[A-Za-z0-9._=-]+)*/?$')
+                            required:
+                            - account
+                            - container
+                            type: object
+                          credentialsSecret:
+                            description: |-
+                              Name of a Secret whose keys become environment variables, such as AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY. By default, the pods
+                              use the workload identity of their service account or node.
+                            maxLength: 253
+                            minLength: 1
+                            type: string
+                          encryptionKeySecret:
+                            description: |-
+                              Name of a Secret whose entry `key` holds the encryption key, as 64 hex digits. Backups cannot be restored without this key, so keep
+                              a copy outside Kubernetes. By default, backups are not encrypted.
+                            maxLength: 253
+                            minLength: 1
+                            type: string
+                          gcs:
+                            description: A Google Cloud Storage bucket.
+                            properties:
+                              bucket:
+                                description: Name of the bucket.
+                                maxLength: 222
+                                minLength: 1
+                                type: string
+                                x-kubernetes-validations:
+                                - message: a bucket or container name may contain only letters, digits, '.', '_' and '-'
+                                  rule: self.matches('^[A-Za-z0-9][A-Za-z0-9._-]*$')
+                              caSecret:
+                                description: Name of a Secret whose entry `ca.crt` holds a private CA for the endpoint. By default, only the system's CAs are trusted.
+                                maxLength: 253
+                                minLength: 1
+                                type: string
+                              endpoint:
+                                description: URL of a compatible server. Defaults to Google Cloud Storage.
+                                maxLength: 512
+                                minLength: 1
+                                type: string
+                                x-kubernetes-validations:
+                                - message: gcs.endpoint must be the URL of a server, such as http://fake-gcs-server.test.svc:4443
+                                  rule: self.matches('^https?://[^/]+/?$')
+                              prefix:
+                                description: Prefix of all object names, such as team/main. Defaults to no prefix.
+                                maxLength: 512
+                                minLength: 1
+                                type: string
+                                x-kubernetes-validations:
+                                - message: prefix must consist of segments of letters, digits, '.', '_', '=' and '-', separated by '/', such as team/main; omit it to use the whole bucket
+                                  rule: self.matches('^/?[A-Za-z0-9._=-]+(/[A-Za-z0-9._=-]+)*/?$')
+                            required:
+                            - bucket
+                            type: object
+                          pods:
+                            default:
+                              labels: {}
+                              resources:
+                                limits:
+                                  memory: 1Gi
+                                requests:
+                                  cpu: 100m
+                                  memory: 256Mi
+                            description: Settings of the pods that create, verify and restore backups. The image, tolerations and node selector are those of the members.
+                            properties:
+                              annotations:
+                                additionalProperties:
+                                  maxLength: 16384
+                                  type: string
+                                description: Additional annotations. They override the operator's defaults for service meshes and the cluster autoscaler.
+                                maxProperties: 32
+                                type: object
+                                x-kubernetes-validations:
+                                - message: destination.pods.annotations must not start with quorate.io/, which the operator sets
+                                  rule: self.all(key, !key.startsWith('quorate.io/'))
+                              env:
+                                description: Environment variables, such as HTTPS_PROXY or QUORATECTL_USER. They override credentialsSecret, but not fields such as s3.region.
+                                items:
+                                  description: An environment variable, as in a container.
+                                  properties:
+                                    name:
+                                      description: Name of the variable.
+                                      maxLength: 128
+                                      minLength: 1
+                                      type: string
+                                    value:
+                                      description: Literal value.
+                                      maxLength: 4096
+                                      type: string
+                                    valueFrom:
+                                      description: Source of the value, instead of a literal.
+                                      properties:
+                                        configMapKeyRef:
+                                          description: Selects a key from a ConfigMap.
+                                          properties:
+                                            key:
+                                              description: The key to select.
+                                              maxLength: 512
+                                              type: string
+                                            name:
+                                              description: 'Name of the referent. This field is effectively required, but due to backwards compatibility is allowed to be empty. Instances of this type with an empty value here are almost certainly wrong. More info: https://kubernetes.io/docs/concepts/overview/working-with-objects/names/#names'
+                                              maxLength: 512
+                                              type: string
+                                            optional:
+                                              description: Specify whether the ConfigMap or its key must be defined
+                                              type: boolean
+                                          required:
+                                          - key
+                                          - name
+                                          type: object
+                                        secretKeyRef:
+                                          description: SecretKeySelector selects a key of a Secret.
+                                          properties:
+                                            key:
+                                              description: The key of the secret to select from.  Must be a valid secret key.
+                                              maxLength: 512
+                                              type: string
+                                            name:
+                                              description: 'Name of the referent. This field is effectively required, but due to backwards compatibility is allowed to be empty. Instances of this type with an empty value here are almost certainly wrong. More info: https://kubernetes.io/docs/concepts/overview/working-with-objects/names/#names'
+                                              maxLength: 512
+                                              type: string
+                                            optional:
+                                              description: Specify whether the Secret or its key must be defined
+                                              type: boolean
+                                          required:
+                                          - key
+                                          - name
+                                          type: object
+                                      type: object
+                                  required:
+                                  - name
+                                  type: object
+                                maxItems: 64
+                                type: array
+                                x-kubernetes-list-map-keys:
+                                - name
+                                x-kubernetes-list-type: map
+                              labels:
+                                additionalProperties:
+                                  maxLength: 512
+                                  type: string
+                                default: {}
+                                description: Additional pod labels, such as azure.workload.identity/use.
+                                maxProperties: 32
+                                type: object
+                                x-kubernetes-validations:
+                                - message: destination.pods.labels must not start with quorate.io/ or be app.kubernetes.io/managed-by or app.kubernetes.io/component, which the operator sets
+                                  rule: self.all(key, !key.startsWith('quorate.io/') && !(key in ['app.kubernetes.io/managed-by', 'app.kubernetes.io/component']))
+                              resources:
+                                default:
+                                  limits:
+                                    memory: 1Gi
+                                  requests:
+                                    cpu: 100m
+                                    memory: 256Mi
+                                description: Resource requests and limits. Defaults to requests of 100m CPU and 256Mi of memory, with a memory limit of 1Gi.
+                                properties:
+                                  limits:
+                                    default: {}
+                                    description: Maximum resources that the container may use.
+                                    maxProperties: 8
+                                    properties:
+                                      cpu:
+                                        description: Cores, such as 2, 0.5 or 500m.
+                                        maxLength: 32
+                                        minimum: 0.0
+                                        pattern: ^[+]?([0-9]+([.][0-9]*)?|[.][0-9]+)([KMGTPE]i|[numkMGTPE]|[eE][+-]?[0-9]+)?$
+                                        x-kubernetes-preserve-unknown-fields: true
+                                      ephemeral-storage:
+                                        description: Bytes, such as 1Gi.
+                                        maxLength: 32
+                                        x-kubernetes-int-or-string: true
+                                        x-kubernetes-validations:
+                                        - message: 'pods.resources.limits must contain quantities such as ephemeral-storage: 1Gi'
+                                          rule: isQuantity(string(self))
+                                        - message: 'pods.resources.limits.ephemeral-storage must be at least 0: m means thousandths, and Mi means mebibytes'
+                                          rule: '!isQuantity(string(self)) || quantity(string(self)).compareTo(quantity(''0'')) >= 0'
+                                      memory:
+                                        description: Bytes, such as 1Gi.
+                                        maxLength: 32
+                                        x-kubernetes-int-or-string: true
+                                        x-kubernetes-validations:
+                                        - message: 'pods.resources.limits must contain quantities such as memory: 1Gi'
+                                          rule: isQuantity(string(self))
+                                        - message: 'pods.resources.limits.memory must be at least 1Mi: m means thousandths, and Mi means mebibytes'
+                                          rule: '!isQuantity(string(self)) || quantity(string(self)).compareTo(quantity(''1Mi'')) >= 0'
+                                    type: object
+                                    x-kubernetes-preserve-unknown-fields: true
+                                  requests:
+                                    default: {}
+                                    description: Resources that the scheduler reserves for the container.
+                                    maxProperties: 8
+                                    properties:
+                                      cpu:
+                                        description: Cores, such as 2, 0.5 or 500m.
+                                        maxLength: 32
+                                        minimum: 0.0
+                                        pattern: ^[+]?([0-9]+([.][0-9]*)?|[.][0-9]+)([KMGTPE]i|[numkMGTPE]|[eE][+-]?[0-9]+)?$
+                                        x-kubernetes-preserve-unknown-fields: true
+                                      ephemeral-storage:
+                                        description: Bytes, such as 1Gi.
+                                        maxLength: 32
+                                        x-kubernetes-int-or-string: true
+                                        x-kubernetes-validations:
+                                        - message: 'pods.resources.requests must contain quantities such as ephemeral-storage: 1Gi'
+                                          rule: isQuantity(string(self))
+                                        - message: 'pods.resources.requests.ephemeral-storage must be at least 0: m means thousandths, and Mi means mebibytes'
+                                          rule: '!isQuantity(string(self)) || quantity(string(self)).compareTo(quantity(''0'')) >= 0'
+                                      memory:
+                                        description: Bytes, such as 1Gi.
+                                        maxLength: 32
+                                        x-kubernetes-int-or-string: true
+                                        x-kubernetes-validations:
+                                        - message: 'pods.resources.requests must contain quantities such as memory: 1Gi'
+                                          rule: isQuantity(string(self))
+                                        - message: 'pods.resources.requests.memory must be at least 1Mi: m means thousandths, and Mi means mebibytes'
+                                          rule: '!isQuantity(string(self)) || quantity(string(self)).compareTo(quantity(''1Mi'')) >= 0'
+                                    type: object
+                                    x-kubernetes-preserve-unknown-fields: true
+                                type: object
+                              serviceAccountName:
+                                description: Service account for workload identity, which applies unless credentialsSecret has keys for the bucket. Defaults to the namespace's default.
+                                maxLength: 253
+                                minLength: 1
+                                type: string
+                            type: object
+                          s3:
+                            description: An Amazon S3 or S3-compatible bucket.
+                            properties:
+                              bucket:
+                                description: Name of the bucket.
+                                maxLength: 222
+                                minLength: 1
+                                type: string
+                                x-kubernetes-validations:
+                                - message: a bucket or container name may contain only letters, digits, '.', '_' and '-'
+                                  rule: self.matches('^[A-Za-z0-9][A-Za-z0-9._-]*$')
+                              caSecret:
+                                description: Name of a Secret whose entry `ca.crt` holds a private CA for the endpoint. By default, only the system's CAs are trusted.
+                                maxLength: 253
+                                minLength: 1
+                                type: string
+                              endpoint:
+                                description: URL of an S3-compatible server. Defaults to Amazon S3.
+                                maxLength: 512
+                                minLength: 1
+                                type: string
+                                x-kubernetes-validations:
+                                - message: s3.endpoint must be the URL of a server, such as https://minio.storage.svc:9000
+                                  rule: self.matches('^https?://[^/]+/?$')
+                              prefix:
+                                description: Prefix of all object names, such as team/main. Defaults to no prefix.
+                                maxLength: 512
+                                minLength: 1
+                                type: string
+                                x-kubernetes-validations:
+                                - message: prefix must consist of segments of letters, digits, '.', '_', '=' and '-', separated by '/', such as team/main; omit it to use the whole bucket
+                                  rule: self.matches('^/?[A-Za-z0-9._=-]+(/[A-Za-z0-9._=-]+)*/?$')
+                              region:
+                                description: Region of the bucket. Defaults to AWS_REGION in the credentials Secret or the environment, and then to us-east-1.
+                                maxLength: 64
+                                minLength: 1
+                                type: string
+                            required:
+                            - bucket
+                            type: object
+                          volumeClaim:
+                            description: An existing PVC in the cluster's namespace.
+                            properties:
+                              name:
+                                description: Name of the PVC.
+                                maxLength: 253
+                                minLength: 1
+                                type: string
+                            required:
+                            - name
+                            type: object
+                        type: object
+                        x-kubernetes-validations:
+                        - message: destination must set exactly one of s3, gcs, azure and volumeClaim
+                          rule: '[has(self.s3), has(self.gcs), has(self.azure), has(self.volumeClaim)].exists_one(one, one)'
+                      ifExists:
+                        description: |-
+                          Starts empty if the destination holds no object, so that one manifest serves for the first day and after a disaster. A destination
+                          that cannot be listed never counts as empty. Defaults to false.
+                        type: boolean
+                      name:
+                        description: Name of the backup in the destination, such as 20261224T020000Z-r91. This is a QuorateBackup's status.name, not its metadata.name.
+                        maxLength: 64
+                        minLength: 1
+                        type: string
+                        x-kubernetes-validations:
+                        - message: backup.name must be the name of the backup in the destination, such as 20261224T020000Z-r91, not the name of its QuorateBackup; kubectl get qb shows both
+                          rule: self.matches('^[0-9]{8}T[0-9]{6}Z-r[0-9]+$')
+                      revision:
+                        description: Target revision. Restores the state just before the next revision was committed.
+                        format: int64
+                        type: integer
+                        x-kubernetes-validations:
+                        - message: backup.revision must be 1 or more
+                          rule: self >= 1
+                      time:
+                        description: Target time for point-in-time recovery, in RFC 3339 format.
+                        format: date-time
+                        type: string
+                      timeline:
+                        description: The timeline to restore from, as `quoratectl backup list` shows it. Defaults to the current timeline and its ancestors.
+                        maxLength: 16
+                        minLength: 16
+                        pattern: ^[0-9a-f]+$
+                        type: string
+                    type: object
+                    x-kubernetes-validations:
+                    - message: backup must set at most one of name, time and revision
+                      rule: '[has(self.name), has(self.time), has(self.revision)].exists_one(one, one) || !(has(self.name) || has(self.time) || has(self.revision))'
+                    - message: bootstrap.backup.ifExists cannot be combined with name, time, revision or timeline
+                      rule: '!has(self.ifExists) || !self.ifExists || !(has(self.name) || has(self.time) || has(self.revision) || has(self.timeline))'
+                  clusterID:
+                    description: ID of the cluster whose data is discarded, from its status.clusterID. It keeps a recreated operation from restoring again.
+                    maxLength: 16
+                    minLength: 16
+                    type: string
+                    x-kubernetes-validations:
+                    - message: clusterID must be the 16 hex digits that status.clusterID of the QuorateCluster shows
+                      rule: self.matches('^[0-9a-f]{16}$')
+                  etcdSnapshot:
+                    description: Restores a file written by `etcdctl snapshot save`, from etcd or Quorate.
+                    properties:
+                      destination:
+                        description: Bucket, container or PVC that holds the snapshot. Defaults to spec.backup.destination.
+                        properties:
+                          azure:
+                            description: An Azure Blob Storage container.
+                            properties:
+                              account:
+                                description: Name of the storage account.
+                                maxLength: 24
+                                minLength: 3
+                                type: string
+                              caSecret:
+                                description: Name of a Secret whose entry `ca.crt` holds a private CA for the endpoint. By default, only the system's CAs are trusted.
+                                maxLength: 253
+                                minLength: 1
+                                type: string
+                              container:
+                                description: Name of the container.
+                                maxLength: 222
+                                minLength: 1
+                                type: string
+                                x-kubernetes-validations:
+                                - message: a bucket or container name may contain only letters, digits, '.', '_' and '-'
+                                  rule: self.matches('^[A-Za-z0-9][A-Za-z0-9._-]*$')
+                              endpoint:
+                                description: Blob service URL of the storage account. Defaults to its URL in Azure's public cloud.
+                                maxLength: 512
+                                minLength: 1
+                                type: string
+                                x-kubernetes-validations:
+                                - message: azure.endpoint must be the Blob service URL of the storage account, such as https://main.blob.core.chinacloudapi.cn
+                                  rule: self.matches('^https?://[^/]+(/[^/]+)?/?$')
+                              prefix:
+                                description: Prefix of all object names, such as team/main. Defaults to no prefix.
+                                maxLength: 512
+                                minLength: 1
+                                type: string
+                                x-kubernetes-validations:
+                                - message: prefix must consist of segments of letters, digits, '.', '_', '=' and '-', separated by '/', such as team/main; omit it to use the whole bucket
+                                  rule: self.matches('^/?[A-Za-z0-9._=-]+(/[A-Za-z0-9._=-]+)*/?$')
+                            required:
+                            - account
+                            - container
+                            type: object
+                          credentialsSecret:
+                            description: |-
+                              Name of a Secret whose keys become environment variables, such as AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY. By default, the pods
+                              use the workload identity of their service account or node.
+                            maxLength: 253
+                            minLength: 1
+                            type: string
+                          encryptionKeySecret:
+                            description: |-
+                              Name of a Secret whose entry `key` holds the encryption key, as 64 hex digits. Backups cannot be restored without this key, so keep
+                              a copy outside Kubernetes. By default, backups are not encrypted.
+                            maxLength: 253
+                            minLength: 1
+                            type: string
+                          gcs:
+                            description: A Google Cloud Storage bucket.
+                            properties:
+                              bucket:
+                                description: Name of the bucket.
+                                maxLength: 222
+                                minLength: 1
+                                type: string
+                                x-kubernetes-validations:
+                                - message: a bucket or container name may contain only letters, digits, '.', '_' and '-'
+                                  rule: self.matches('^[A-Za-z0-9][A-Za-z0-9._-]*$')
+                              caSecret:
+                                description: Name of a Secret whose entry `ca.crt` holds a private CA for the endpoint. By default, only the system's CAs are trusted.
+                                maxLength: 253
+                                minLength: 1
+                                type: string
+                              endpoint:
+                                description: URL of a compatible server. Defaults to Google Cloud Storage.
+                                maxLength: 512
+                                minLength: 1
+                                type: string
+                                x-kubernetes-validations:
+                                - message: gcs.endpoint must be the URL of a server, such as http://fake-gcs-server.test.svc:4443
+                                  rule: self.matches('^https?://[^/]+/?$')
+                              prefix:
+                                description: Prefix of all object names, such as team/main. Defaults to no prefix.
+                                maxLength: 512
+                                minLength: 1
+                                type: string
+                                x-kubernetes-validations:
+                                - message: prefix must consist of segments of letters, digits, '.', '_', '=' and '-', separated by '/', such as team/main; omit it to use the whole bucket
+                                  rule: self.matches('^/?[A-Za-z0-9._=-]+(/[A-Za-z0-9._=-]+)*/?$')
+                            required:
+                            - bucket
+                            type: object
+                          pods:
+                            default:
+                              labels: {}
+                              resources:
+                                limits:
+                                  memory: 1Gi
+                                requests:
+                                  cpu: 100m
+                                  memory: 256Mi
+                            description: Settings of the pods that create, verify and restore backups. The image, tolerations and node selector are those of the members.
+                            properties:
+                              annotations:
+                                additionalProperties:
+                                  maxLength: 16384
+                                  type: string
+                                description: Additional annotations. They override the operator's defaults for service meshes and the cluster autoscaler.
+                                maxProperties: 32
+                                type: object
+                                x-kubernetes-validations:
+                                - message: destination.pods.annotations must not start with quorate.io/, which the operator sets
+                                  rule: self.all(key, !key.startsWith('quorate.io/'))
+                              env:
+                                description: Environment variables, such as HTTPS_PROXY or QUORATECTL_USER. They override credentialsSecret, but not fields such as s3.region.
+                                items:
+                                  description: An environment variable, as in a container.
+                                  properties:
+                                    name:
+                                      description: Name of the variable.
+                                      maxLength: 128
+                                      minLength: 1
+                                      type: string
+                                    value:
+                                      description: Literal value.
+                                      maxLength: 4096
+                                      type: string
+                                    valueFrom:
+                                      description: Source of the value, instead of a literal.
+                                      properties:
+                                        configMapKeyRef:
+                                          description: Selects a key from a ConfigMap.
+                                          properties:
+                                            key:
+                                              description: The key to select.
+                                              maxLength: 512
+                                              type: string
+                                            name:
+                                              description: 'Name of the referent. This field is effectively required, but due to backwards compatibility is allowed to be empty. Instances of this type with an empty value here are almost certainly wrong. More info: https://kubernetes.io/docs/concepts/overview/working-with-objects/names/#names'
+                                              maxLength: 512
+                                              type: string
+                                            optional:
+                                              description: Specify whether the ConfigMap or its key must be defined
+                                              type: boolean
+                                          required:
+                                          - key
+                                          - name
+                                          type: object
+                                        secretKeyRef:
+                                          description: SecretKeySelector selects a key of a Secret.
+                                          properties:
+                                            key:
+                                              description: The key of the secret to select from.  Must be a valid secret key.
+                                              maxLength: 512
+                                              type: string
+                                            name:
+                                              description: 'Name of the referent. This field is effectively required, but due to backwards compatibility is allowed to be empty. Instances of this type with an empty value here are almost certainly wrong. More info: https://kubernetes.io/docs/concepts/overview/working-with-objects/names/#names'
+                                              maxLength: 512
+                                              type: string
+                                            optional:
+                                              description: Specify whether the Secret or its key must be defined
+                                              type: boolean
+                                          required:
+                                          - key
+                                          - name
+                                          type: object
+                                      type: object
+                                  required:
+                                  - name
+                                  type: object
+                                maxItems: 64
+                                type: array
+                                x-kubernetes-list-map-keys:
+                                - name
+                                x-kubernetes-list-type: map
+                              labels:
+                                additionalProperties:
+                                  maxLength: 512
+                                  type: string
+                                default: {}
+                                description: Additional pod labels, such as azure.workload.identity/use.
+                                maxProperties: 32
+                                type: object
+                                x-kubernetes-validations:
+                                - message: destination.pods.labels must not start with quorate.io/ or be app.kubernetes.io/managed-by or app.kubernetes.io/component, which the operator sets
+                                  rule: self.all(key, !key.startsWith('quorate.io/') && !(key in ['app.kubernetes.io/managed-by', 'app.kubernetes.io/component']))
+                              resources:
+                                default:
+                                  limits:
+                                    memory: 1Gi
+                                  requests:
+                                    cpu: 100m
+                                    memory: 256Mi
+                                description: Resource requests and limits. Defaults to requests of 100m CPU and 256Mi of memory, with a memory limit of 1Gi.
+                                properties:
+                                  limits:
+                                    default: {}
+                                    description: Maximum resources that the container may use.
+                                    maxProperties: 8
+                                    properties:
+                                      cpu:
+                                        description: Cores, such as 2, 0.5 or 500m.
+                                        maxLength: 32
+                                        minimum: 0.0
+                                        pattern: ^[+]?([0-9]+([.][0-9]*)?|[.][0-9]+)([KMGTPE]i|[numkMGTPE]|[eE][+-]?[0-9]+)?$
+                                        x-kubernetes-preserve-unknown-fields: true
+                                      ephemeral-storage:
+                                        description: Bytes, such as 1Gi.
+                                        maxLength: 32
+                                        x-kubernetes-int-or-string: true
+                                        x-kubernetes-validations:
+                                        - message: 'pods.resources.limits must contain quantities such as ephemeral-storage: 1Gi'
+                                          rule: isQuantity(string(self))
+                                        - message: 'pods.resources.limits.ephemeral-storage must be at least 0: m means thousandths, and Mi means mebibytes'
+                                          rule: '!isQuantity(string(self)) || quantity(string(self)).compareTo(quantity(''0'')) >= 0'
+                                      memory:
+                                        description: Bytes, such as 1Gi.
+                                        maxLength: 32
+                                        x-kubernetes-int-or-string: true
+                                        x-kubernetes-validations:
+                                        - message: 'pods.resources.limits must contain quantities such as memory: 1Gi'
+                                          rule: isQuantity(string(self))
+                                        - message: 'pods.resources.limits.memory must be at least 1Mi: m means thousandths, and Mi means mebibytes'
+                                          rule: '!isQuantity(string(self)) || quantity(string(self)).compareTo(quantity(''1Mi'')) >= 0'
+                                    type: object
+                                    x-kubernetes-preserve-unknown-fields: true
+                                  requests:
+                                    default: {}
+                                    description: Resources that the scheduler reserves for the container.
+                                    maxProperties: 8
+                                    properties:
+                                      cpu:
+                                        description: Cores, such as 2, 0.5 or 500m.
+                                        maxLength: 32
+                                        minimum: 0.0
+                                        pattern: ^[+]?([0-9]+([.][0-9]*)?|[.][0-9]+)([KMGTPE]i|[numkMGTPE]|[eE][+-]?[0-9]+)?$
+                                        x-kubernetes-preserve-unknown-fields: true
+                                      ephemeral-storage:
+                                        description: Bytes, such as 1Gi.
+                                        maxLength: 32
+                                        x-kubernetes-int-or-string: true
+                                        x-kubernetes-validations:
+                                        - message: 'pods.resources.requests must contain quantities such as ephemeral-storage: 1Gi'
+                                          rule: isQuantity(string(self))
+                                        - message: 'pods.resources.requests.ephemeral-storage must be at least 0: m means thousandths, and Mi means mebibytes'
+                                          rule: '!isQuantity(string(self)) || quantity(string(self)).compareTo(quantity(''0'')) >= 0'
+                                      memory:
+                                        description: Bytes, such as 1Gi.
+                                        maxLength: 32
+                                        x-kubernetes-int-or-string: true
+                                        x-kubernetes-validations:
+                                        - message: 'pods.resources.requests must contain quantities such as memory: 1Gi'
+                                          rule: isQuantity(string(self))
+                                        - message: 'pods.resources.requests.memory must be at least 1Mi: m means thousandths, and Mi means mebibytes'
+                                          rule: '!isQuantity(string(self)) || quantity(string(self)).compareTo(quantity(''1Mi'')) >= 0'
+                                    type: object
+                                    x-kubernetes-preserve-unknown-fields: true
+                                type: object
+                              serviceAccountName:
+                                description: Service account for workload identity, which applies unless credentialsSecret has keys for the bucket. Defaults to the namespace's default.
+                                maxLength: 253
+                                minLength: 1
+                                type: string
+                            type: object
+                          s3:
+                            description: An Amazon S3 or S3-compatible bucket.
+                            properties:
+                              bucket:
+                                description: Name of the bucket.
+                                maxLength: 222
+                                minLength: 1
+                                type: string
+                                x-kubernetes-validations:
+                                - message: a bucket or container name may contain only letters, digits, '.', '_' and '-'
+                                  rule: self.matches('^[A-Za-z0-9][A-Za-z0-9._-]*$')
+                              caSecret:
+                                description: Name of a Secret whose entry `ca.crt` holds a private CA for the endpoint. By default, only the system's CAs are trusted.
+                                maxLength: 253
+                                minLength: 1
+                                type: string
+                              endpoint:
+                                description: URL of an S3-compatible server. Defaults to Amazon S3.
+                                maxLength: 512
+                                minLength: 1
+                                type: string
+                                x-kubernetes-validations:
+                                - message: s3.endpoint must be the URL of a server, such as https://minio.storage.svc:9000
+                                  rule: self.matches('^https?://[^/]+/?$')
+                              prefix:
+                                description: Prefix of all object names, such as team/main. Defaults to no prefix.
+                                maxLength: 512
+                                minLength: 1
+                                type: string
+                                x-kubernetes-validations:
+                                - message: prefix must consist of segments of letters, digits, '.', '_', '=' and '-', separated by '/', such as team/main; omit it to use the whole bucket
+                                  rule: self.matches('^/?[A-Za-z0-9._=-]+(/[A-Za-z0-9._=-]+)*/?$')
+                              region:
+                                description: Region of the bucket. Defaults to AWS_REGION in the credentials Secret or the environment, and then to us-east-1.
+                                maxLength: 64
+                                minLength: 1
+                                type: string
+                            required:
+                            - bucket
+                            type: object
+                          volumeClaim:
+                            description: An existing PVC in the cluster's namespace.
+                            properties:
+                              name:
+                                description: Name of the PVC.
+                                maxLength: 253
+                                minLength: 1
+                                type: string
+                            required:
+                            - name
+                            type: object
+                        type: object
+                        x-kubernetes-validations:
+                        - message: destination must set exactly one of s3, gcs, azure and volumeClaim
+                          rule: '[has(self.s3), has(self.gcs), has(self.azure), has(self.volumeClaim)].exists_one(one, one)'
+                      path:
+                        description: Path of the snapshot under the destination's prefix, such as etcd/snapshot.db.
+                        maxLength: 512
+                        minLength: 1
+                        type: string
+                        x-kubernetes-validations:
+                        - message: etcdSnapshot.path must be the path of a file, such as etcd/snapshot.db
+                          rule: self.matches('^[A-Za-z0-9._=-]+(/[A-Za-z0-9._=-]+)*$') && !self.contains('..')
+                    required:
+                    - path
+                    type: object
+                required:
+                - clusterID
+                type: object
+                x-kubernetes-validations:
+                - message: 'restore must set exactly one of backup and etcdSnapshot; `backup: {}` restores the newest state'
+                  rule: has(self.backup) != has(self.etcdSnapshot)
+                - message: restore.backup.ifExists is not allowed, because it applies only to spec.bootstrap of a QuorateCluster
+                  rule: '!has(self.backup) || !has(self.backup.ifExists) || !self.backup.ifExists'
               rotateCA:
                 description: Replaces one of the operator's CAs and all its certificates without downtime, and then stops trusting the old CA.
                 properties:
@@ -290,8 +1007,8 @@ spec:
         title: QuorateOperation
         type: object
         x-kubernetes-validations:
-        - message: spec must set exactly one of moveLeader, restart, replaceMember, defragment, compact, finalizeUpgrade, fence, recoverQuorum, promote and rotateCA
-          rule: '[has(self.spec.moveLeader), has(self.spec.restart), has(self.spec.replaceMember), has(self.spec.defragment), has(self.spec.compact), has(self.spec.finalizeUpgrade), has(self.spec.fence), has(self.spec.recoverQuorum), has(self.spec.promote), has(self.spec.rotateCA)].exists_one(one, one)'
+        - message: spec must set exactly one of moveLeader, restart, replaceMember, defragment, compact, finalizeUpgrade, fence, recoverQuorum, promote, rotateCA and restore
+          rule: '[has(self.spec.moveLeader), has(self.spec.restart), has(self.spec.replaceMember), has(self.spec.defragment), has(self.spec.compact), has(self.spec.finalizeUpgrade), has(self.spec.fence), has(self.spec.recoverQuorum), has(self.spec.promote), has(self.spec.rotateCA), has(self.spec.restore)].exists_one(one, one)'
         - message: 'spec cannot be changed after creation: create another QuorateOperation'
           rule: self.spec == oldSelf.spec
     selectableFields:

@@ -22,7 +22,7 @@ const KUSTOMIZE: &str = "kustomize-controller";
 /// The name of both objects in the manual.
 const NAME: &str = "quorate";
 /// The manual's values, and this test's replacements, which avoid waiting for minutes.
-const SOONER: [(&str, &str); 3] =
+pub const SOONER: [(&str, &str); 3] =
     [("interval: 1m", "interval: 1s"), ("interval: 10m", "interval: 2s"), ("retryInterval: 2m", "retryInterval: 1s")];
 
 /// The address at which the source controller serves its artifacts: a loopback address that no other process uses, so

@@ -4,6 +4,7 @@
 
 mod flux;
 mod image;
+mod platform;
 mod repository;
 
 use std::collections::BTreeMap;
@@ -58,6 +59,7 @@ async fn scenarios() -> ExitCode {
     runner
         .run("a_pruned_cluster_leaves_its_data_and_a_revert_brings_it_back", pruned(&story, &records).boxed_local())
         .await;
+    runner.run("the_platform_sample_comes_back_from_the_same_commit", platform::comes_back(&story).boxed_local()).await;
     let Story { world, repository, flux } = story;
     drop((flux, repository));
     runner.always("the_cluster_stops", world.stop().boxed_local()).await;

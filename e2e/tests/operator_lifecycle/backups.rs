@@ -4,24 +4,22 @@
 //! take over its destination. The restored cluster is hibernated after one more backup.
 
 use std::ops::RangeInclusive;
-use std::process::{Child, Command, Stdio};
 use std::time::{Duration, Instant};
 
 use k8s_openapi::api::core::v1::{Namespace, Secret};
 use kube::Api;
 use kube::api::{DeleteParams, ListParams, Patch, PatchParams, PostParams};
 use nix::sys::signal::Signal;
-use nix::unistd::Pid;
 use quorate_api::etcdserverpb::RangeRequest;
 use quorate_api::etcdserverpb::kv_client::KvClient;
-use quorate_e2e::kubernetes::{LAN_ADDRESS, cache_dir};
 use quorate_e2e::scenario::Outcome;
 use quorate_fixtures::Error;
+use quorate_fixtures::bucket::{ACCESS, BUCKET};
+pub use quorate_fixtures::bucket::{Bucket, SECRET};
 use quorate_fixtures::load::Load;
 use quorate_fixtures::world::{Session, World};
 use quorate_operator::crd::backup::{BackupPhase, QuorateBackup, QuorateBackupStatus};
 use serde_json::{Value, json};
-use tempfile::TempDir;
 
 use crate::ELECTION_MIN;
 use crate::crashing;
@@ -30,10 +28,6 @@ pub const NAMESPACE: &str = "shop";
 pub const NAME: &str = "main";
 /// Another cluster in the same namespace.
 const SECOND: &str = "second";
-const BUCKET: &str = "backups";
-const PORT: u16 = 7070;
-const ACCESS: &str = "somebody";
-pub const SECRET: &str = "secret";
 /// The first backup of a schedule starts immediately, and the next one of this schedule comes long after the test.
 const FIRST_ONLY: &str = "0 0 1 1 *";
 /// Puts that show that writes do not wait for the bucket.
@@ -134,49 +128,6 @@ async fn hibernated(shop: &World) -> Outcome {
     Ok(())
 }
 
-/// A server of S3 in the network of the cluster.
-pub struct Bucket {
-    server: Child,
-    dir: TempDir,
-}
-
-impl Bucket {
-    pub fn start(world: &World) -> Result<Self, Error> {
-        let dir = tempfile::tempdir()?;
-        // Attributes are stored in a directory, because not every file system supports them.
-        let (buckets, attributes) = (dir.path().join("buckets"), dir.path().join("attributes"));
-        std::fs::create_dir_all(buckets.join(BUCKET))?;
-        std::fs::create_dir(&attributes)?;
-        let program = cache_dir().join("tools/bin/versitygw");
-        let start = || {
-            let (access, secret) = (format!("--access={ACCESS}"), format!("--secret={SECRET}"));
-            let port = format!("{LAN_ADDRESS}:{PORT}");
-            let mut command = Command::new(&program);
-            command.args([access.as_str(), &secret, "--quiet", "--port", &port, "posix", "--sidecar"]);
-            command.arg(&attributes).arg(&buckets).env_clear().stdout(Stdio::null()).stderr(Stdio::null());
-            Ok(command.spawn())
-        };
-        Ok(Self { server: world.cluster.in_lan(start)??, dir })
-    }
-
-    /// Removes all objects below a prefix in one step.
-    pub fn empty(&self, prefix: &str) -> Outcome {
-        let root = self.dir.path();
-        Ok(std::fs::rename(root.join("buckets").join(BUCKET).join(prefix), root.join("removed"))?)
-    }
-
-    pub fn signal(&self, signal: Signal) -> Outcome {
-        Ok(quorate_harness::signal(Pid::from_raw(self.server.id().cast_signed()), signal)?)
-    }
-}
-
-impl Drop for Bucket {
-    fn drop(&mut self) {
-        let _ = self.server.kill();
-        let _ = self.server.wait();
-    }
-}
-
 /// Creates the namespace with nothing but a Secret and the cluster, whose spec has these additional fields.
 pub async fn create(world: &World, replicas: u32, secret: &str, spec: Value) -> Result<World, Error> {
     let shop = world.in_namespace(NAMESPACE).await?;
@@ -187,8 +138,7 @@ pub async fn create(world: &World, replicas: u32, secret: &str, spec: Value) -> 
 
 /// A spec with backups in the bucket.
 pub fn with_backups(mut spec: Value) -> Value {
-    let endpoint = format!("http://{LAN_ADDRESS}:{PORT}");
-    let destination = json!({"s3": {"bucket": BUCKET, "endpoint": endpoint}, "credentialsSecret": "bucket"});
+    let destination = json!({"s3": {"bucket": BUCKET, "endpoint": Bucket::endpoint()}, "credentialsSecret": "bucket"});
     spec["backup"] = json!({"destination": destination, "schedule": FIRST_ONLY, "retention": {"keepLast": 5}});
     spec
 }

@@ -157,7 +157,7 @@ fn orders(world: &World) -> Api<QuorateOperation> {
     Api::default_namespaced(world.client.clone())
 }
 
-async fn create(world: &World, name: &str, task: Value) -> Result<(), Error> {
+pub async fn create(world: &World, name: &str, task: Value) -> Result<(), Error> {
     let mut order = json!({
         "apiVersion": "quorate.io/v1alpha1", "kind": "QuorateOperation", "metadata": {"name": name},
         "spec": {"cluster": "main"},

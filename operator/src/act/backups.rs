@@ -14,6 +14,7 @@ use crate::crd::schedule::QuorateBackupSchedule;
 use crate::desired::restore;
 use crate::kubernetes::{FIELD_MANAGER, parameters};
 use crate::observed::ObjectKey;
+use crate::render::job::restore::InPlace;
 use crate::render::{self, job};
 
 use super::{Context, Error, as_operator, only, volumes};
@@ -88,6 +89,17 @@ pub async fn restore(context: &Context<'_>) -> Result<(), Error> {
     let claims = render::claims_of(desired, 0).into_iter().map(|(_, claim)| claim).collect();
     volumes::create(context, claims).await?;
     create_job(context.client, &desired.namespace, job::restore(desired, destination)).await
+}
+
+/// Creates the PVCs of the spare ordinal, and the Job that restores it. The Job has the last known good template, as its member will.
+pub(super) async fn restore_in_place(context: &Context<'_>, request: &InPlace<'_>) -> Result<(), Error> {
+    let (desired, observed) = (context.desired, &context.observation.observed);
+    let destination = restore::destination_of(desired, request.source).ok_or(Error::NoMember)?;
+    let template = observed.record.record().map_or(&desired.template, |record| &record.template);
+    let claims = render::grown_claims(desired, observed, request.ordinal).into_iter().map(|(_, claim)| claim).collect();
+    volumes::create(context, claims).await?;
+    create_job(context.client, &desired.namespace, job::restore::in_place(desired, template, destination, request))
+        .await
 }
 
 /// Deletes the Job with this UID in the foreground, so that pods of two Jobs never write to the same volume.

@@ -22,6 +22,7 @@ use crate::kubernetes;
 use crate::observe::Observation;
 use crate::observed::Tracked;
 use crate::plan::Action;
+use crate::render::job::restore::InPlace;
 use crate::{member_client, tls};
 
 pub use crate::compat::in_act::*;
@@ -174,6 +175,14 @@ pub async fn act(context: &Context<'_>, action: &Action) -> Result<(), Error> {
         }
         Action::AskBackup { name, spec } => backups::ask(context.client, &context.desired.namespace, name, spec).await,
         Action::Restore => backups::restore(context).await,
+        Action::RestoreInPlace { ordinal, request_uid, restore, seen_revision } => {
+            let source = restore.source();
+            backups::restore_in_place(
+                context,
+                &InPlace { ordinal: *ordinal, request_uid, source: &source, seen_revision: *seen_revision },
+            )
+            .await
+        }
         Action::DeleteRestoration { name, uid } => {
             backups::delete_job(context.client, &context.desired.namespace, name, uid).await
         }

@@ -1,14 +1,14 @@
 //! Writes for `QuorateUser`s: the users in the cluster, their Secrets and their statuses.
 
 use k8s_openapi::api::core::v1::Secret;
-use kube::api::{ApiResource, DynamicObject, Patch};
-use kube::{Api, Client, ResourceExt as _};
+use kube::api::Patch;
+use kube::{Api, Client, Resource as _, ResourceExt as _};
 use quorate_api::admin::ManagedUser;
 use serde_json::{Value, json};
 
 use super::{Context, Error, as_operator, members};
 use crate::crd::user::{QuorateUser, QuorateUserStatus};
-use crate::kubernetes::parameters;
+use crate::kubernetes::{api_of, parameters};
 
 /// Replaces the cluster's managed users. Returns whether authentication is enabled.
 pub(crate) async fn set(context: &Context<'_>, users: Vec<ManagedUser>) -> Result<bool, Error> {
@@ -34,9 +34,11 @@ pub(crate) async fn write_status(
     user: &QuorateUser,
     status: &QuorateUserStatus,
 ) -> Result<(), kube::Error> {
-    let resource = ApiResource::erase::<QuorateUser>(&());
-    let api: Api<DynamicObject> =
-        Api::namespaced_with(client.clone(), &user.namespace().unwrap_or_default(), &resource);
+    let api = api_of(
+        client,
+        &user.namespace().unwrap_or_default(),
+        (&QuorateUser::api_version(&()), "QuorateUser", "quorateusers"),
+    );
     let patch = json!({"metadata": {"uid": user.uid(), "resourceVersion": user.resource_version()}, "status": status});
     api.patch_status(&user.name_any(), &as_operator(), &Patch::Merge(patch)).await.map(drop)
 }

@@ -24,7 +24,7 @@ use crate::crd::destination::DestinationSpec;
 use crate::crd::schedule::QuorateBackupScheduleStatus;
 use crate::desired::{Desired, Template, quantity_bytes};
 use crate::observed::{ObjectKey, Observed, ObservedBackup, ObservedJob, ObservedSchedule};
-use crate::plan::{Facts, is_hibernating};
+use crate::plan::{Facts, has_stopped_old_cluster, is_hibernating};
 use crate::reason::{BackupReason, EventReason, NewEvent};
 
 pub use crate::compat::in_backup::*;
@@ -58,7 +58,7 @@ pub struct Cluster<'a> {
     pub template: Template,
     /// Ordinals of the members to read from, in order of preference. Empty without a quorum.
     pub sources: Vec<u32>,
-    /// Whether the pods are terminating or gone because of hibernation.
+    /// Whether the pods are terminating or gone because of hibernation or an in-place restore.
     pub sleeps: bool,
     /// Size of a volume that holds all data.
     pub room: String,
@@ -77,8 +77,13 @@ impl<'a> Cluster<'a> {
         let template = observed.record.record().map_or(&desired.template, |record| &record.template).clone();
         let sizes = observed.volumes.values().map(|volume| &volume.request).chain([&desired.storage.size]);
         let room = sizes.max_by_key(|size| quantity_bytes(size).unwrap_or(0)).cloned().unwrap_or_default();
-        Self { desired, template, sources, sleeps: is_hibernating(desired, observed), room, missing: missing(observed) }
+        Self { desired, template, sources, sleeps: is_stopped(desired, observed), room, missing: missing(observed) }
     }
+}
+
+/// Whether the members are stopped on purpose.
+pub(crate) fn is_stopped(desired: &Desired, observed: &Observed) -> bool {
+    is_hibernating(desired, observed) || has_stopped_old_cluster(observed)
 }
 
 /// One write, with the preconditions that it was planned on.

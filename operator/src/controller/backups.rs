@@ -51,6 +51,9 @@ pub(super) struct ClusterSummary {
     pub edition: u32,
     /// Number of backups that have disappeared from the destination and are still shown as complete.
     pub missing: usize,
+    pub is_stopped: bool,
+    /// When the cluster was created, or last restored in place.
+    pub since: Option<Timestamp>,
 }
 
 /// Watches backups, schedules, and their Jobs and Deployments. Never returns.
@@ -252,7 +255,14 @@ mod tests {
     fn clusters_are_processed_when_they_change_or_are_due() {
         let (queue, start) = (WorkQueue::default(), Instant::now());
         let at = |seconds| start + Duration::from_secs(seconds);
-        let seen = |generation, has_quorum| ClusterSummary { generation, has_quorum, edition: 0, missing: 0 };
+        let seen = |generation, has_quorum| ClusterSummary {
+            generation,
+            has_quorum,
+            edition: 0,
+            missing: 0,
+            is_stopped: false,
+            since: None,
+        };
         queue.note("team/main", seen(1, true), false);
         assert!(queue.take(8, at(1)).is_empty(), "nobody asks for backups");
         queue.note("team/main", seen(1, true), true);

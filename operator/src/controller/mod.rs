@@ -162,7 +162,10 @@ impl Shared {
     /// Adds the inputs that are not in the spec: the timers that the profile `Auto` selects, and whether the admission
     /// policy is in force.
     fn settle(&self, desired: Desired, observed: &Observed, now: Timestamp) -> Desired {
-        let desired = Desired { has_policy: protection::holds(), ..desired };
+        let restored_at =
+            observed.record.record().and_then(|record| record.restored_at).filter(|at| Some(*at) > desired.created_at);
+        let (created_at, is_restored_in_place) = (restored_at.or(desired.created_at), restored_at.is_some());
+        let desired = Desired { has_policy: protection::holds(), created_at, is_restored_in_place, ..desired };
         let mut all = self.round_trips.lock().expect("nothing panics while it holds this lock");
         let seen = all.entry(desired.uid.clone()).or_default();
         if let Some(longest) = observed.longest_round_trip() {

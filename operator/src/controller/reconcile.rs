@@ -209,6 +209,8 @@ fn share_observation(shared: &Shared, object: &QuorateCluster, desired: &Desired
         has_quorum: observed.configuration.is_some(),
         edition: observed.record.record().map_or(0, |record| record.editions.proven),
         missing: crate::backup::missing(observed).len(),
+        is_stopped: crate::backup::is_stopped(desired, observed),
+        since: desired.created_at,
     };
     shared.backups.note(&name_of(object), seen, desired.backup.is_some());
     users::note(shared, desired, observation);

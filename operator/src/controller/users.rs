@@ -8,7 +8,7 @@ use jiff::Timestamp;
 use k8s_openapi::api::core::v1::Secret;
 use kube::api::DynamicObject;
 use kube::runtime::watcher::{self, Event};
-use kube::{Client, Resource as _, ResourceExt as _};
+use kube::{Api, Client, Resource as _, ResourceExt as _};
 use quorate_api::admin::ManagedUser;
 use serde_json::json;
 
@@ -16,6 +16,8 @@ use super::probe::Known;
 use super::watches::{self, Read};
 use super::{Error, Shared, rbac};
 use crate::act::{self, Context};
+use crate::crd::QuorateCluster;
+use crate::crd::id::Id;
 use crate::crd::user::QuorateUser;
 use crate::desired::Desired;
 use crate::kubernetes::plain;
@@ -36,6 +38,8 @@ const RETRY: Duration = Duration::from_secs(3);
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) struct ClusterSummary {
     generation: i64,
+    /// A restore brings back the users of the backup.
+    cluster_id: Option<Id>,
     obstacle: Option<&'static str>,
     bundle: Option<String>,
     anchors: Vec<String>,
@@ -69,8 +73,14 @@ pub(super) fn note(shared: &Shared, desired: &Desired, observation: &Observation
     let tls = desired.auth.as_ref().map(|_| cluster_tls(desired, observation));
     let (bundle, anchors) =
         tls.map(|tls| (tls.bundle, tls.issuer.map(|issuer| issuer.anchors).unwrap_or_default())).unwrap_or_default();
-    let summary =
-        ClusterSummary { generation: desired.generation, obstacle: obstacle(desired, observation), bundle, anchors };
+    let cluster_id = observation.observed.record.record().map(|record| record.cluster_id);
+    let summary = ClusterSummary {
+        generation: desired.generation,
+        cluster_id,
+        obstacle: obstacle(desired, observation),
+        bundle,
+        anchors,
+    };
     shared.users.note(&desired.owner_name(), summary, desired.auth.is_some());
 }
 
@@ -113,13 +123,7 @@ async fn pass(shared: &Shared, namespaces: &[String], cluster: &str) -> Result<O
     let outcomes = match known.as_deref() {
         Some(known) if known.desired.auth.is_some() || !all.is_empty() => apply(shared, known, &all).await?,
         _ if all.is_empty() => return Ok(None),
-        _ => vec![
-            Err(Problem::new(
-                UserReason::AwaitCluster,
-                format!("QuorateCluster {cluster} does not exist, or its spec is invalid")
-            ));
-            all.len()
-        ],
+        _ => vec![Err(unknown_cluster(&shared.client, cluster).await); all.len()],
     };
     for (user, outcome) in all.iter().zip(&outcomes) {
         let status = users::status(user, outcome, Timestamp::now());
@@ -138,6 +142,18 @@ async fn pass(shared: &Shared, namespaces: &[String], cluster: &str) -> Result<O
     };
     let resync = RESYNC + RESYNC_PER_USER * u32::try_from(all.len()).unwrap_or(u32::MAX);
     Ok(Some(if !is_blocked && outcomes.iter().any(may_pass) { RETRY } else { resync }))
+}
+
+/// Why a cluster has not been reconciled. After the operator starts, that is briefly true of every cluster.
+async fn unknown_cluster(client: &Client, cluster: &str) -> Problem {
+    let (namespace, name) = cluster.split_once('/').unwrap_or_default();
+    match Api::<QuorateCluster>::namespaced(client.clone(), namespace).get_metadata_opt(name).await {
+        Ok(None) => Problem::new(UserReason::NoSuchCluster, format!("QuorateCluster {cluster} does not exist")),
+        _ => Problem::new(
+            UserReason::AwaitCluster,
+            format!("waiting for the operator to reconcile QuorateCluster {cluster}"),
+        ),
+    }
 }
 
 /// Applies the users to the cluster and writes their Secrets. Returns each user's outcome.

@@ -25,7 +25,7 @@ pub struct BootstrapSpec {
 /// The backup to restore. Defaults to the newest state.
 #[derive(JsonSchema, Serialize, Deserialize, Clone, Debug, PartialEq, Default)]
 #[schemars(extend("x-kubernetes-validations" = rules(&[
-    ("[has(self.name), has(self.time), has(self.revision)].exists_one(one, one) || !(has(self.name) || has(self.time) || has(self.revision))", "bootstrap.backup must set at most one of name, time and revision"),
+    ("[has(self.name), has(self.time), has(self.revision)].exists_one(one, one) || !(has(self.name) || has(self.time) || has(self.revision))", "backup must set at most one of name, time and revision"),
     ("!has(self.ifExists) || !self.ifExists || !(has(self.name) || has(self.time) || has(self.revision) || has(self.timeline))", "bootstrap.backup.ifExists cannot be combined with name, time, revision or timeline"),
 ])))]
 #[serde(rename_all = "camelCase", default)]
@@ -36,14 +36,14 @@ pub struct BackupSourceSpec {
     /// Name of the backup in the destination, such as 20261224T020000Z-r91. This is a QuorateBackup's status.name, not its metadata.name.
     #[serde(skip_serializing_if = "Option::is_none")]
     #[schemars(length(min = 1, max = 64))]
-    #[schemars(extend("x-kubernetes-validations" = rules(&[("self.matches('^[0-9]{8}T[0-9]{6}Z-r[0-9]+$')", "bootstrap.backup.name must be the name of the backup in the destination, such as 20261224T020000Z-r91, not the name of its QuorateBackup; kubectl get qb shows both")])))]
+    #[schemars(extend("x-kubernetes-validations" = rules(&[("self.matches('^[0-9]{8}T[0-9]{6}Z-r[0-9]+$')", "backup.name must be the name of the backup in the destination, such as 20261224T020000Z-r91, not the name of its QuorateBackup; kubectl get qb shows both")])))]
     pub name: Option<String>,
     /// Target time for point-in-time recovery, in RFC 3339 format.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub time: Option<Time>,
     /// Target revision. Restores the state just before the next revision was committed.
     #[serde(skip_serializing_if = "Option::is_none")]
-    #[schemars(extend("x-kubernetes-validations" = rules(&[("self >= 1", "bootstrap.backup.revision must be 1 or more")])))]
+    #[schemars(extend("x-kubernetes-validations" = rules(&[("self >= 1", "backup.revision must be 1 or more")])))]
     pub revision: Option<i64>,
     /// The timeline to restore from, as `quoratectl backup list` shows it. Defaults to the current timeline and its ancestors.
     #[serde(skip_serializing_if = "Option::is_none")]
@@ -67,6 +67,6 @@ pub struct SnapshotSourceSpec {
     pub destination: Option<DestinationSpec>,
     /// Path of the snapshot under the destination's prefix, such as etcd/snapshot.db.
     #[schemars(length(min = 1, max = 512))]
-    #[schemars(extend("x-kubernetes-validations" = rules(&[("self.matches('^[A-Za-z0-9._=-]+(/[A-Za-z0-9._=-]+)*$') && !self.contains('..')", "bootstrap.etcdSnapshot.path must be the path of a file, such as etcd/snapshot.db")])))]
+    #[schemars(extend("x-kubernetes-validations" = rules(&[("self.matches('^[A-Za-z0-9._=-]+(/[A-Za-z0-9._=-]+)*$') && !self.contains('..')", "etcdSnapshot.path must be the path of a file, such as etcd/snapshot.db")])))]
     pub path: String,
 }

@@ -5,6 +5,7 @@ use kube::{CustomResource, KubeSchema};
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
+use super::bootstrap::{BackupSourceSpec, BootstrapSpec, SnapshotSourceSpec};
 use super::cel::rules;
 use super::standby::Promote;
 
@@ -26,8 +27,8 @@ use super::standby::Promote;
     printcolumn(name = "Phase", type_ = "string", json_path = ".status.phase"),
     printcolumn(name = "Message", type_ = "string", json_path = ".status.message"),
     printcolumn(name = "Age", type_ = "date", json_path = ".metadata.creationTimestamp"),
-    validation = Rule::new("[has(self.spec.moveLeader), has(self.spec.restart), has(self.spec.replaceMember), has(self.spec.defragment), has(self.spec.compact), has(self.spec.finalizeUpgrade), has(self.spec.fence), has(self.spec.recoverQuorum), has(self.spec.promote), has(self.spec.rotateCA)].exists_one(one, one)")
-        .message("spec must set exactly one of moveLeader, restart, replaceMember, defragment, compact, finalizeUpgrade, fence, recoverQuorum, promote and rotateCA"),
+    validation = Rule::new("[has(self.spec.moveLeader), has(self.spec.restart), has(self.spec.replaceMember), has(self.spec.defragment), has(self.spec.compact), has(self.spec.finalizeUpgrade), has(self.spec.fence), has(self.spec.recoverQuorum), has(self.spec.promote), has(self.spec.rotateCA), has(self.spec.restore)].exists_one(one, one)")
+        .message("spec must set exactly one of moveLeader, restart, replaceMember, defragment, compact, finalizeUpgrade, fence, recoverQuorum, promote, rotateCA and restore"),
     validation = Rule::new("self.spec == oldSelf.spec")
         .message("spec cannot be changed after creation: create another QuorateOperation")
 )]
@@ -79,12 +80,49 @@ pub struct QuorateOperationSpec {
     #[serde(rename = "rotateCA", default, skip_serializing_if = "Option::is_none")]
     pub rotate_ca: Option<RotateCa>,
 
+    /// Replaces all data of the cluster with a backup. The cluster keeps its name, Services and CAs, and gets a new cluster ID. The old
+    /// volumes are deleted after the restored member has served a linearizable read.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub restore: Option<Restore>,
+
     /// Seconds after which a finished QuorateOperation is deleted. Do not set this with GitOps tools, which would recreate and rerun the
     /// operation. By default, it is kept until the cluster is deleted.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[x_kube(validation = Rule::new("self >= 0 && self <= 31536000")
         .message("ttlSecondsAfterFinished must be from 0 to 31536000 (a year)"))]
     pub ttl_seconds_after_finished: Option<i64>,
+}
+
+/// The data to restore in place.
+#[derive(JsonSchema, Serialize, Deserialize, Clone, Debug, PartialEq, Default)]
+#[schemars(extend("x-kubernetes-validations" = rules(&[
+    ("has(self.backup) != has(self.etcdSnapshot)", "restore must set exactly one of backup and etcdSnapshot; `backup: {}` restores the newest state"),
+    ("!has(self.backup) || !has(self.backup.ifExists) || !self.backup.ifExists", "restore.backup.ifExists is not allowed, because it applies only to spec.bootstrap of a QuorateCluster"),
+])))]
+#[serde(rename_all = "camelCase")]
+pub struct Restore {
+    /// ID of the cluster whose data is discarded, from its status.clusterID. It keeps a recreated operation from restoring again.
+    #[serde(rename = "clusterID")]
+    #[schemars(length(min = 16, max = 16))]
+    #[schemars(extend("x-kubernetes-validations" = rules(&[("self.matches('^[0-9a-f]{16}$')", "clusterID must be the 16 hex digits that status.clusterID of the QuorateCluster shows")])))]
+    pub cluster_id: String,
+    /// Restores a Quorate backup. Set at most one of name, time and revision. By default, the newest state is restored.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub backup: Option<BackupSourceSpec>,
+    /// Restores a file written by `etcdctl snapshot save`, from etcd or Quorate.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub etcd_snapshot: Option<SnapshotSourceSpec>,
+}
+
+// No field holds a floating-point number.
+impl Eq for Restore {}
+
+impl Restore {
+    /// The source, in the form that `spec.bootstrap` gives it.
+    pub(crate) fn source(&self) -> BootstrapSpec {
+        let backup = self.backup.clone().map(|backup| BackupSourceSpec { if_exists: None, ..backup });
+        BootstrapSpec { backup, etcd_snapshot: self.etcd_snapshot.clone() }
+    }
 }
 
 /// The CA to rotate.

@@ -67,7 +67,10 @@ pub struct Desired {
     pub name: String,
     pub uid: String,
     pub generation: i64,
+    /// When the object was created. After an in-place restore the controller sets it to the time of that restore.
     pub created_at: Option<Timestamp>,
+    /// Whether the data comes from an in-place restore.
+    pub is_restored_in_place: bool,
     pub deleting: bool,
     /// When the deletion was requested.
     pub deleted_at: Option<Timestamp>,
@@ -325,6 +328,7 @@ impl Desired {
             name,
             uid: required(&metadata.uid, "uid")?,
             generation: metadata.generation.unwrap_or(0),
+            is_restored_in_place: false,
             created_at: metadata.creation_timestamp.as_ref().map(|at| at.0),
             deleting: metadata.deletion_timestamp.is_some(),
             deleted_at: metadata.deletion_timestamp.as_ref().map(|at| at.0),

@@ -15,7 +15,12 @@ pub fn restore_name(desired: &Desired) -> String {
 
 /// The destination that a new cluster is restored from: that of `spec.bootstrap`, or else of `spec.backup`.
 pub fn source(desired: &Desired) -> Option<&DestinationSpec> {
-    let BootstrapSpec { backup, etcd_snapshot } = desired.bootstrap.as_ref()?;
+    destination_of(desired, desired.bootstrap.as_ref()?)
+}
+
+/// The destination that holds this source: its own, or else that of `spec.backup`.
+pub(crate) fn destination_of<'a>(desired: &'a Desired, source: &'a BootstrapSpec) -> Option<&'a DestinationSpec> {
+    let BootstrapSpec { backup, etcd_snapshot } = source;
     let own = backup.as_ref().and_then(|backup| backup.destination.as_ref());
     let own = own.or_else(|| etcd_snapshot.as_ref()?.destination.as_ref());
     own.or_else(|| Some(&desired.backup.as_ref()?.destination))

@@ -133,10 +133,12 @@ pub(super) fn budget(documents: &Documents) -> ObservedBudget {
 /// The StatefulSet.
 pub fn statefulset(desired: &Desired, set: &StatefulSet) -> ObservedStatefulSet {
     let spec = set.spec.as_ref();
+    let first_ordinal = spec.and_then(|spec| spec.ordinals.as_ref()?.start).unwrap_or(0).unsigned_abs();
     ObservedStatefulSet {
+        first_ordinal,
         uid: set.uid().unwrap_or_default(),
         resource_version: set.resource_version().unwrap_or_default(),
-        replicas: spec.and_then(|spec| spec.replicas).unwrap_or(0).unsigned_abs(),
+        replicas: first_ordinal + spec.and_then(|spec| spec.replicas).unwrap_or(0).unsigned_abs(),
         claim_sizes: spec
             .into_iter()
             .flat_map(|spec| spec.volume_claim_templates.iter().flatten())

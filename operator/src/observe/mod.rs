@@ -114,18 +114,19 @@ pub async fn read(
         }
     }
     let tracked = tracked(desired, record.as_ref(), &secrets, &claims.items);
-    let wanted = set.as_ref().and_then(|set| set.spec.as_ref()?.replicas).unwrap_or(0);
-    let is_missing = (0..wanted.unsigned_abs()).any(|ordinal| !pods.contains_key(&ordinal));
+    let (record, statefulset) = (record_seen(record), set.as_ref().map(|set| children::statefulset(desired, set)));
+    let is_missing =
+        statefulset.iter().flat_map(|set| set.first_ordinal..set.replicas).any(|ordinal| !pods.contains_key(&ordinal));
     let refused_pods = if is_missing { pod_problem::refusals(client, desired).await? } else { BTreeMap::new() };
     // The first member may be restored before the StatefulSet exists, and the result is reported when the record is
     // created.
-    let restoration = if desired.bootstrap.is_some() && (set.is_none() || record.is_none()) {
+    let is_bootstrapping = desired.bootstrap.is_some() && (set.is_none() || matches!(record, ObservedRecord::Absent));
+    let restoration = if is_bootstrapping || record.record().is_some_and(|record| record.restore.is_some()) {
         jobs::jobs(client, desired).await?.remove(&restore::restore_name(desired))
     } else {
         None
     };
     let deleted_nodes = nodes::deleted(client, desired, &pods, &claims.items).await?;
-    let record = record_seen(record);
     let cordoned_nodes = nodes::cordoned(client, desired, &record, &pods).await?;
     let bound_volumes = volumes::bound(client, desired, &record, &claims.items).await?;
     let ((orders, has_hidden_orders), (backups, unread_backups)) = (orders, backups);
@@ -135,7 +136,7 @@ pub async fn read(
         finalizer: false,
         status_cluster_id: None,
         record,
-        statefulset: set.as_ref().map(|set| children::statefulset(desired, set)),
+        statefulset,
         budget: children::budget(&documents),
         pods,
         strangers,
@@ -173,7 +174,7 @@ impl Objects {
         let Self { mut observed, secrets, access, documents, optional, set, mut has_orders } = self;
         let connections = members::Connections::default();
         ask(desired, &mut observed, access.as_ref(), &connections).await;
-        if !has_orders && has_fence_or_recovery(&observed) {
+        if !has_orders && depends_on_a_request(&observed) {
             (observed.orders, observed.has_hidden_orders) = requests::list(client, desired).await?;
             has_orders = true;
         }
@@ -190,12 +191,13 @@ impl Objects {
     }
 }
 
-/// Whether a fence or recovery is active, which ends when its `QuorateOperation` is deleted. The watch is not enough
+/// Whether a fence, a recovery or a restore is active, which ends when its `QuorateOperation` is deleted. The watch is not enough
 /// evidence of that.
-fn has_fence_or_recovery(observed: &Observed) -> bool {
+fn depends_on_a_request(observed: &Observed) -> bool {
     let operation = observed.record.record().and_then(|record| record.operation.as_ref());
     let mut states = observed.members.values().filter_map(ObservedMember::state);
     operation.is_some_and(|operation| matches!(operation.work, Work::Recover { .. }))
+        || observed.record.record().is_some_and(|record| record.restore.is_some())
         || states.any(|state| state.phase == MemberPhase::Fenced)
 }
 

@@ -9,7 +9,7 @@ use crate::desired::Desired;
 use crate::observed::{LostMember, OperationRequest, OperationRequestStatus, Task};
 use crate::tls::Plane;
 
-/// The cluster's operations, oldest first, and whether there may be unreadable ones for a fence or a recovery.
+/// The cluster's operations, oldest first, and whether there may be unreadable ones for a fence, a recovery or a restore.
 pub async fn list(client: &Client, desired: &Desired) -> Result<(Vec<OperationRequest>, bool), kube::Error> {
     let all = match super::backups::list::<QuorateOperation>(client, &desired.namespace, &desired.name).await {
         // The RBAC permissions are those of an earlier release, or were revoked.
@@ -26,8 +26,8 @@ fn read(desired: &Desired, all: Vec<DynamicObject>) -> (Vec<OperationRequest>, b
         let (spec, status) = (&data["spec"], &data["status"]);
         let is_ours = spec["cluster"] == desired.name.as_str() && metadata.deletion_timestamp.is_none();
         let is_open = is_ours && status["finishedAt"].is_null();
-        // Only these two end when their object is deleted.
-        is_open && ["fence", "recoverQuorum"].iter().any(|task| !spec[task].is_null())
+        // Only these end when their object is deleted.
+        is_open && ["fence", "recoverQuorum", "restore"].iter().any(|task| !spec[task].is_null())
     };
     let (mut orders, mut are_hidden) = (Vec::new(), false);
     for object in all {
@@ -84,6 +84,7 @@ fn task(spec: QuorateOperationSpec) -> Option<Task> {
         spec.fence.map(|one| Task::Fence { member: one.member }),
         spec.recover_quorum.and_then(|one| recovered(one.lost.into_iter().map(lost).collect())),
         spec.promote.map(Task::Promote),
+        spec.restore.map(|restore| Task::Restore(Box::new(restore))),
         spec.rotate_ca.map(|one| Task::RotateCa(if one.ca == RotatedCa::Peer { Plane::Peers } else { Plane::Clients })),
     ];
     tasks.into_iter().flatten().next()

@@ -13,7 +13,7 @@ use std::collections::BTreeMap;
 use jiff::{SignedDuration, Timestamp};
 
 use crate::crd::id::Id;
-use crate::crd::operation::OperationPhase;
+use crate::crd::operation::{OperationPhase, Restore};
 use crate::crd::raft::Timers;
 use crate::crd::standby::Promote;
 use crate::desired::claim::Claim;
@@ -72,8 +72,8 @@ pub struct Observed {
     pub cordoned_nodes: BTreeMap<u32, String>,
     /// The `QuorateOperation`s, oldest first.
     pub orders: Vec<OperationRequest>,
-    /// Whether a `QuorateOperation` for a fence or a recovery may be missing from `orders`, because the operator cannot
-    /// read or parse it. If so, its absence does not end the fence or the recovery.
+    /// Whether a `QuorateOperation` for a fence, a recovery or a restore may be missing from `orders`, because the operator cannot
+    /// read or parse it. If so, its absence ends none of these.
     pub has_hidden_orders: bool,
     /// The backups, oldest first, if the spec enables backups.
     pub backups: Vec<ObservedBackup>,
@@ -83,7 +83,7 @@ pub struct Observed {
     pub refused_backup: Option<Failure>,
     /// The state of continuous backup, once its workload exists.
     pub continuous: Option<ObservedContinuousBackup>,
-    /// The Job that restores the first member, if the spec requests a restore and there is no StatefulSet.
+    /// The Job that restores the first member, during a restore by `spec.bootstrap` or in place.
     pub restoration: Option<ObservedJob>,
 }
 
@@ -132,7 +132,10 @@ impl ObservedRecord {
 pub struct ObservedStatefulSet {
     pub uid: String,
     pub resource_version: String,
+    /// One more than its highest ordinal.
     pub replicas: u32,
+    /// Its lowest ordinal, which is 0 except during an in-place restore.
+    pub first_ordinal: u32,
     /// Sizes in its volume claim templates, which are immutable.
     pub claim_sizes: BTreeMap<Claim, String>,
     /// Whether this `QuorateCluster` is its controller.
@@ -330,6 +333,7 @@ pub enum Task {
     RecoverQuorum { lost: Vec<LostMember> },
     Promote(Promote),
     RotateCa(Plane),
+    Restore(Box<Restore>),
 }
 
 /// A member that an administrator has declared permanently lost.

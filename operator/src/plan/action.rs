@@ -2,6 +2,7 @@
 
 use crate::crd::backup::QuorateBackupSpec;
 use crate::crd::id::Id;
+use crate::crd::operation::Restore;
 use crate::crd::raft::Timers;
 use crate::desired::Limits;
 use crate::desired::claim::Claim;
@@ -305,6 +306,14 @@ pub enum Action {
     },
     /// Creates the Job that restores the first member, and the PVCs that it writes to.
     Restore,
+    /// Creates the Job of an in-place restore, and the PVCs of the spare ordinal.
+    RestoreInPlace {
+        ordinal: u32,
+        request_uid: String,
+        restore: Box<Restore>,
+        /// The highest revision that a member reports, which the restored cluster must exceed.
+        seen_revision: i64,
+    },
     /// Enables or disables authentication.
     SetAuth {
         enabled: bool,
@@ -412,7 +421,7 @@ impl Action {
             Self::DeleteOrder { .. } => ActionReason::DeleteOrder,
             Self::DeleteAuthority { .. } => ActionReason::DeleteAuthority,
             Self::AskBackup { .. } => ActionReason::AskBackup,
-            Self::Restore => ActionReason::Restore,
+            Self::Restore | Self::RestoreInPlace { .. } => ActionReason::Restore,
             Self::SetAuth { .. } => ActionReason::SetAuth,
             Self::SetLogLevel { .. } => ActionReason::SetLogLevel,
             Self::RotateCa { .. } => ActionReason::RotateCa,

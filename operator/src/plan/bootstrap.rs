@@ -72,6 +72,8 @@ pub(super) fn record(context: Context<'_>, founder: Disk) -> Record {
         postponed: Vec::new(),
         homeless: Vec::new(),
         rebalance: None,
+        restore: None,
+        restored_at: None,
         bound_volumes: Default::default(),
         editions: TemplateRevisions::default(),
         tuning: Tuning::of_founding(desired.timers, desired.limits),

@@ -102,7 +102,8 @@ pub fn retry(desired: &Desired, observed: &Observed, decision: &Decision, now: T
     }
     let set = observed.statefulset.as_ref().filter(|set| set.ours && !set.deleting)?;
     let is_due = |at: Timestamp| now.duration_since(at) >= RETRY_EVERY;
-    let is_missing = |ordinal: u32| ordinal < set.replicas && !observed.pods.contains_key(&ordinal);
+    let is_missing =
+        |ordinal: u32| (set.first_ordinal..set.replicas).contains(&ordinal) && !observed.pods.contains_key(&ordinal);
     let mut refused = observed.refused_pods.iter().filter(|(_, refused)| is_due(refused.at));
     let (ordinal, _) = refused.find(|(ordinal, _)| is_missing(**ordinal) && set.retried_at.is_none_or(is_due))?;
     let (uid, resource_version) = (set.uid.clone(), set.resource_version.clone());

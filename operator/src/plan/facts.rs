@@ -172,6 +172,11 @@ fn disk_is_lost(observed: &Observed, record: &Record, ordinal: u32, id: Id) -> b
     claim_is_gone || other_disk
 }
 
+/// Whether an in-place restore has taken the old members' pods out of the StatefulSet.
+pub(super) fn is_switching(observed: &Observed) -> bool {
+    observed.record.record().and_then(|record| record.restore.as_ref()).is_some_and(|restore| restore.runs_alone())
+}
+
 /// Ordinals below `spec.replicas` that have no voter.
 pub(super) fn vacancies(context: Context<'_>) -> impl Iterator<Item = u32> {
     (0..context.desired.replicas).filter(move |ordinal| !context.facts.voters.contains_key(ordinal))

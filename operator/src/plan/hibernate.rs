@@ -5,13 +5,17 @@ use crate::desired::Desired;
 use crate::observed::{Observed, ObservedRecord};
 use crate::reason::WaitReason;
 
+use super::facts::is_switching;
 use super::{Action, Context, Step, backup_first, children, identity, operation, request, resize, terminating};
 
 /// Whether the pods must be stopped now. Until then, a cluster with `spec.hibernated` is reconciled like any other.
 pub fn is_hibernating(desired: &Desired, observed: &Observed) -> bool {
     let would_lose_data =
         || terminating::any(observed) && observed.statefulset.as_ref().is_some_and(|set| set.replicas > 0);
-    desired.hibernated && !would_lose_data() && !backup_first::delays_hibernation(desired, observed)
+    desired.hibernated
+        && !is_switching(observed)
+        && !would_lose_data()
+        && !backup_first::delays_hibernation(desired, observed)
 }
 
 pub(super) fn next(context: Context<'_>) -> Step {

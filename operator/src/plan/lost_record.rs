@@ -209,6 +209,8 @@ fn composed(
         postponed: Vec::new(),
         homeless: Vec::new(),
         rebalance: None,
+        restore: None,
+        restored_at: None,
         bound_volumes: Default::default(),
         tuning,
     }

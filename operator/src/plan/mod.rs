@@ -74,9 +74,11 @@ pub use hibernate::is_hibernating;
 pub use lanes::{Lane, LaneStep};
 pub use maintain::{MaintenanceState, maintenance_state};
 pub use pause::shutdown;
+pub(crate) use request::restore::has_stopped_old_cluster;
 pub use request::waiting::{report as report_requests, without_cluster as request_without_cluster};
 pub(crate) use resize::grown_size;
 pub use serving::{UNHEARD, unheard};
+pub(crate) use size::first_ordinal;
 pub use size::is_lenient;
 pub use size::statefulset_replicas;
 pub use space::{Shortage, shortages};
@@ -109,7 +111,7 @@ pub fn plan(desired: &Desired, observed: &Observed, now: Timestamp, entropy: u12
 /// What needs an administrator's attention without blocking a lane.
 fn overdue(context: Context<'_>, answers: &[LaneStep]) -> Option<Stall> {
     let Context { desired, observed, .. } = context;
-    let is_running = !desired.deleting && !is_hibernating(desired, observed);
+    let is_running = !desired.deleting && !is_hibernating(desired, observed) && !facts::is_switching(observed);
     let all = [
         replace::blocked(context).filter(|_| is_running),
         operation::overdue(context, answers),
@@ -137,6 +139,9 @@ fn decide(context: Context<'_>) -> (Step, Vec<LaneStep>) {
     let alone = |step| (step, Vec::new());
     if desired.deleting {
         return alone(delete::next(context));
+    }
+    if let Some(step) = request::restore::exclusive(context) {
+        return alone(step);
     }
     if let Some(why) = &desired.invalid {
         return select(invalid::ask(context, why));

@@ -142,7 +142,9 @@ fn retire(
         return Step::wait(WaitReason::AwaitMembers, message);
     }
     let pod = observed.pods.get(&ordinal);
-    let deletes = reason != RemovalReason::ScaleIn || context.desired.storage.when_scaled == VolumePolicy::Delete;
+    let is_spare = record.restore.as_ref().is_some_and(|restore| restore.ordinal == ordinal);
+    let deletes =
+        reason != RemovalReason::ScaleIn || is_spare || context.desired.storage.when_scaled == VolumePolicy::Delete;
     let gone = configuration.members.iter().all(|member| member.id != disk.member_id);
     // A pod within the StatefulSet's replica count is not deleted; it waits on an empty disk.
     let goes = ordinal >= super::statefulset_replicas(context.desired, observed);

@@ -1,11 +1,11 @@
 //! Scales the number of voters to `spec.replicas`, one operation at a time.
 
 use crate::observed::ObservedRecord;
-use crate::record::{Operation, Record, RemovalReason, Work};
+use crate::record::{Operation, Record, RemovalReason, RestoreStage, Work};
 
 use super::facts::{has_its_claims, vacancies};
 use super::operation::{self, begin};
-use super::{Context, Step, health, open_requests, rebalance, replace, stuck, terminating, tolerance, update};
+use super::{Context, Step, health, open_requests, rebalance, replace, size, stuck, terminating, tolerance, update};
 
 pub(super) fn next(context: Context<'_>) -> Option<Step> {
     let ObservedRecord::Present { record, resource_version } = &context.observed.record else { return None };
@@ -77,9 +77,12 @@ pub(super) fn leaves_next(context: Context<'_>) -> Option<u32> {
 
 /// Whether the surplus members must stay until a replaced member below `spec.replicas` has rejoined. Otherwise there
 /// would be fewer voters than the spec requests, and the last surplus one could never be removed. They also stay while
-/// a PVC is terminating.
+/// a PVC is terminating. The spare member of an in-place restore leaves as soon as one other member has its data.
 pub(super) fn are_needed(context: Context<'_>) -> bool {
-    context.facts.voters.len() <= context.desired.replicas as usize || terminating::any(context.observed)
+    let Context { desired, observed, facts, .. } = context;
+    let is_moving = observed.record.record().is_some_and(|record| record.restore_at(RestoreStage::Moving).is_some());
+    let wanted = if is_moving { 1 } else { desired.replicas as usize };
+    facts.voters.len() <= wanted || terminating::any(observed)
 }
 
 /// Starts a join for the lowest ordinal without a voter. After a recovery, ordinals that still have old disks come
@@ -92,7 +95,11 @@ fn missing(context: Context<'_>, record: &Record) -> Option<Operation> {
             _ => false,
         })
     };
-    let ordinal = vacancies(context).min_by_key(is_copy).filter(|_| !replace::is_imminent(context))?;
+    let first = size::first_ordinal(context.desired, context.observed);
+    let ordinal = vacancies(context)
+        .filter(|ordinal| *ordinal >= first)
+        .min_by_key(is_copy)
+        .filter(|_| !replace::is_imminent(context))?;
     Some(begin(context, ordinal, Work::Join { disk: None }))
 }
 

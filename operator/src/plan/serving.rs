@@ -26,7 +26,8 @@ pub fn unheard(
     heard_before: &BTreeSet<u32>,
 ) -> Vec<Action> {
     let is_ours = |record: &&Record| record.owner_uid == desired.uid && record.phase == Phase::Founded;
-    let is_left_alone = desired.deleting || desired.paused || is_hibernating(desired, observed);
+    let is_left_alone =
+        desired.deleting || desired.paused || is_hibernating(desired, observed) || super::facts::is_switching(observed);
     if is_left_alone || observed.record.record().filter(is_ours).is_none() {
         return Vec::new();
     }

@@ -2,11 +2,32 @@
 
 use crate::desired::Desired;
 use crate::observed::Observed;
-use crate::record::{RecordedMember, Work};
+use crate::record::{RecordedMember, RestoreStage, Work};
 
 use super::is_hibernating;
 
-/// Replicas of the StatefulSet: one more than the highest ordinal in the configuration, the record and the operations,
+/// The StatefulSet's lowest ordinal. An in-place restore first runs only the spare ordinal, and then moves its data to the highest ordinal
+/// of the spec. The other pods are created afterwards, so that the spare pod does not influence where they and their volumes are placed.
+pub(crate) fn first_ordinal(desired: &Desired, observed: &Observed) -> u32 {
+    if let Some(set) = observed.statefulset.as_ref().filter(|_| desired.paused) {
+        return set.first_ordinal;
+    }
+    let Some(record) = observed.record.record().filter(|_| !is_hibernating(desired, observed)) else { return 0 };
+    match &record.restore {
+        Some(restore) if restore.runs_alone() => restore.ordinal,
+        Some(restore) if restore.stage == RestoreStage::Moving => {
+            let used = record
+                .members
+                .iter()
+                .map(|member| member.ordinal)
+                .chain(record.operation.iter().map(|one| one.ordinal));
+            used.fold(desired.replicas.saturating_sub(1), u32::min)
+        }
+        _ => 0,
+    }
+}
+
+/// Replicas of the StatefulSet, counted from ordinal 0: one more than the highest ordinal in the configuration, the record and the operations,
 /// or 0 during hibernation. A paused cluster keeps its current replicas.
 pub fn statefulset_replicas(desired: &Desired, observed: &Observed) -> u32 {
     if let Some(set) = observed.statefulset.as_ref().filter(|_| desired.paused) {
@@ -16,6 +37,9 @@ pub fn statefulset_replicas(desired: &Desired, observed: &Observed) -> u32 {
         return 0;
     }
     let Some(record) = observed.record.record() else { return 1 };
+    if let Some(restore) = record.restore.as_ref().filter(|restore| restore.runs_alone()) {
+        return restore.ordinal + 1;
+    }
     let configured = observed.configuration.iter().flat_map(|configuration| &configuration.members);
     let target = record.operation.as_ref().and_then(|operation| match operation.work {
         Work::Join { .. } | Work::Remove { .. } => Some(operation.ordinal),

@@ -71,6 +71,7 @@ reasons! {
 reasons! {
     /// `status.reason` of a `QuorateOperation`.
     RequestReason {
+        AnotherCluster,
         AnotherMember,
         AnotherVersion,
         BackupFailed,
@@ -93,6 +94,7 @@ reasons! {
         QuorumAtRisk,
         QuorumHeld,
         QuorumMayReturn,
+        RestoreFailed,
         TimedOut,
         Waiting,
     }
@@ -139,6 +141,7 @@ reasons! {
         AwaitCluster,
         Granted,
         NeedsClientCertificates,
+        NoSuchCluster,
         NotAllowed,
         NotSupported,
         SecretUnavailable,

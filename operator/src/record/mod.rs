@@ -4,6 +4,7 @@
 //! whose volumes are retained. The status is only a view of it.
 
 mod operation;
+mod restore;
 mod template_revision;
 
 use std::collections::BTreeMap;
@@ -18,6 +19,7 @@ use crate::desired::{Limits, TEMPLATE_EPOCH, Template};
 
 pub use crate::compat::in_record::*;
 pub use operation::{Operation, RemovalReason, Work};
+pub use restore::{InPlaceRestore, RestoreStage};
 pub use template_revision::{Finalized, PodReplacement, TemplateRevision, TemplateRevisions};
 
 /// Format of a record whose pods all have the bootstrap template.
@@ -29,8 +31,10 @@ pub const FORMAT_WITH_REVISIONS: u32 = 2;
 const FORMAT_WITH_REASONS: u32 = 3;
 /// Likewise temporary: used until a recovery has replaced the last old member, and while members run on volume copies.
 const FORMAT_WITH_RECOVERY: u32 = 4;
+/// Likewise temporary: used during an in-place restore.
+const FORMAT_WITH_RESTORE: u32 = 5;
 /// Records with a higher format are left alone.
-const FORMAT_MAX: u32 = FORMAT_WITH_RECOVERY;
+const FORMAT_MAX: u32 = FORMAT_WITH_RESTORE;
 
 /// The record of one cluster.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
@@ -73,6 +77,12 @@ pub struct Record {
     /// The PersistentVolumes of the members' PVCs. Earlier operators ignore it.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub bound_volumes: BoundVolumes,
+    /// The current in-place restore.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub restore: Option<InPlaceRestore>,
+    /// When an in-place restore last replaced the cluster. Earlier backups belong to its predecessor. Earlier operators ignore it.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub restored_at: Option<Timestamp>,
     /// The settings that are pushed to running members.
     pub tuning: Tuning,
 }
@@ -206,6 +216,7 @@ impl Record {
         let mut record = self.clone();
         let formats = self.operation.iter().chain(&self.postponed).map(Operation::format);
         let formats = formats.chain(self.copied.then_some(FORMAT_WITH_RECOVERY));
+        let formats = formats.chain(self.restore.as_ref().map(|_| FORMAT_WITH_RESTORE));
         record.format = formats.fold(record.format, u32::max);
         serde_json::to_string_pretty(&record).expect("the record holds only strings, numbers and maps with string keys")
     }
@@ -213,6 +224,11 @@ impl Record {
     /// Whether this disk's member may have another cluster id because a recovery is in progress.
     pub fn recovers(&self, disk_id: &str) -> bool {
         self.operation.iter().chain(&self.postponed).any(|operation| operation.recovers(disk_id))
+    }
+
+    /// The in-place restore, if it is at this stage.
+    pub(crate) fn restore_at(&self, stage: RestoreStage) -> Option<&InPlaceRestore> {
+        self.restore.as_ref().filter(|restore| restore.stage == stage)
     }
 
     /// The member recorded for an ordinal.

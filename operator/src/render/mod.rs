@@ -53,8 +53,13 @@ impl Child {
 /// The StatefulSet with the given template revision.
 pub fn statefulset_of(desired: &Desired, observed: &Observed, edition: (u32, &Template)) -> Value {
     let sizes = observed.statefulset.as_ref().map(|set| &set.claim_sizes);
-    let replicas = plan::statefulset_replicas(desired, observed);
+    let first = plan::first_ordinal(desired, observed);
+    let replicas = plan::statefulset_replicas(desired, observed).saturating_sub(first);
     let mut set = statefulset::statefulset(desired, edition, replicas, sizes, plan::is_lenient(observed));
+    // Only when needed, so that an operator upgrade changes no StatefulSet.
+    if first > 0 || observed.statefulset.as_ref().is_some_and(|set| set.first_ordinal > 0) {
+        set["spec"]["ordinals"] = json!({"start": first});
+    }
     // No patch can correct these. `plan/migrate` recreates the StatefulSet.
     if let Some(spec) =
         set["spec"].as_object_mut().filter(|_| observed.statefulset.as_ref().is_some_and(|set| set.has_outdated_claims))
@@ -77,17 +82,23 @@ pub fn claims_to_come(desired: &Desired, observed: &Observed) -> Vec<Value> {
         let mut volumes = record.members.iter().filter_map(|member| observed.claim(claim, member.ordinal));
         !is_same_quantity(made, wanted) && observed.claim(claim, ordinal).is_none() && volumes.any(is_given)
     };
-    let all = (set.replicas..plan::statefulset_replicas(desired, observed)).flat_map(|ordinal| {
-        claims_of(desired, ordinal).into_iter().map(move |(claim, mut document)| {
-            if let Some(size) = plan::grown_size(desired, observed).filter(|_| claim == Claim::Data) {
-                document["spec"]["resources"]["requests"]["storage"] = json!(size);
-            }
-            (ordinal, claim, document)
-        })
+    let wanted = plan::first_ordinal(desired, observed)..plan::statefulset_replicas(desired, observed);
+    let all = wanted.filter(|ordinal| !(set.first_ordinal..set.replicas).contains(ordinal)).flat_map(|ordinal| {
+        grown_claims(desired, observed, ordinal).into_iter().map(move |(claim, document)| (ordinal, claim, document))
     });
     all.filter(|(ordinal, claim, document)| is_to_be_made(*ordinal, *claim, document))
         .map(|(.., document)| document)
         .collect()
+}
+
+/// The PVCs of a new member, with the size that the other members' volumes have grown to.
+pub(crate) fn grown_claims(desired: &Desired, observed: &Observed, ordinal: u32) -> Vec<(Claim, Value)> {
+    let mut claims = claims_of(desired, ordinal);
+    if let Some(size) = plan::grown_size(desired, observed) {
+        let data = claims.iter_mut().filter(|(claim, _)| *claim == Claim::Data);
+        data.for_each(|(_, document)| document["spec"]["resources"]["requests"]["storage"] = json!(size));
+    }
+    claims
 }
 
 /// Compares a live child with its rendered document.

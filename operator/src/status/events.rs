@@ -9,7 +9,7 @@ use crate::desired::Desired;
 use crate::observed::ObservedRecord;
 use crate::plan::{Action, MembershipChange};
 use crate::reason::{BackupReason, EventReason};
-use crate::record::{Operation, Phase, Record};
+use crate::record::{InPlaceRestore, Operation, Phase, Record, RestoreStage};
 use crate::tls::{LeafKind, Plane, SecretKind};
 
 use super::type_;
@@ -43,7 +43,8 @@ pub fn of_action(desired: &Desired, record: &ObservedRecord, action: &Action, wh
                 note: why.to_owned(),
             })
         }
-        Action::WriteRecord { record: written, what, .. } => of_operation(desired, record.record(), written, what),
+        Action::WriteRecord { record: written, what, .. } => of_restore(desired, record.record(), written)
+            .or_else(|| of_operation(desired, record.record(), written, what)),
         Action::ProposeTemplate { record: written, .. } => {
             let number = written.editions.others.last().map_or(0, |edition| edition.number);
             let note = format!("members will be updated one at a time to template revision {number}: {why}");
@@ -59,6 +60,12 @@ pub fn of_action(desired: &Desired, record: &ObservedRecord, action: &Action, wh
         Action::Restore => {
             normal(EventReason::Restoring, "", format!("restoring the volume of {}: {why}", desired.pod(0)))
         }
+        Action::RestoreInPlace { ordinal, request_uid, .. } => normal(
+            EventReason::Restoring,
+            request_uid,
+            format!("restoring the spare volume of {}: {why}", pod(ordinal)),
+        ),
+        Action::DeleteRestoration { .. } if record.record().is_some_and(|record| record.restore.is_some()) => None,
         Action::DeleteRestoration { .. } => {
             normal(EventReason::RestoreStopped, "", format!("the restore starts over: {why}"))
         }
@@ -212,6 +219,28 @@ fn phase(phase: OperationPhase) -> EventReason {
         OperationPhase::Running => EventReason::Running,
         OperationPhase::Complete => EventReason::Complete,
         OperationPhase::Failed => EventReason::Failed,
+    }
+}
+
+/// The event for the outcome of an in-place restore, whose `QuorateOperation` may have been deleted.
+fn of_restore(desired: &Desired, before: Option<&Record>, written: &Record) -> Option<NewEvent> {
+    let stage = before?.restore.as_ref()?.stage;
+    let InPlaceRestore { request_uid, ordinal, stage, outcome } =
+        written.restore.as_ref().filter(|now| now.stage != stage)?;
+    match stage {
+        RestoreStage::Cleanup => {
+            let (id, pod) = (written.cluster_id, desired.pod(*ordinal));
+            normal(
+                EventReason::Restored,
+                id,
+                format!("cluster {id} starts from the restored volume of {pod}: {outcome}"),
+            )
+        }
+        RestoreStage::Aborting => {
+            let note = format!("the in-place restore is aborted, and the cluster keeps its old data: {outcome}");
+            normal(EventReason::RestoreStopped, request_uid, note)
+        }
+        _ => None,
     }
 }
 

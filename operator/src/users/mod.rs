@@ -129,8 +129,8 @@ pub(crate) fn status(
         {
             return before;
         }
-        Err(Problem { reason: UserReason::AwaitCluster, message }) => {
-            (Progress::Reconciling, UserReason::AwaitCluster, message.as_str())
+        Err(Problem { reason: reason @ (UserReason::AwaitCluster | UserReason::NoSuchCluster), message }) => {
+            (Progress::Reconciling, *reason, message.as_str())
         }
         Err(Problem { reason, message }) => (Progress::Stalled, *reason, message.as_str()),
     };

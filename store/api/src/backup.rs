@@ -1,5 +1,9 @@
 //! What `quoratectl backup` reports to the process that runs it, such as the operator.
 
+/// For an in-place restore, the operator sets this environment variable to the old cluster's revision. The revision bump then exceeds it
+/// too, even if the destination has no backup of that cluster.
+pub const SEEN_REVISION_VARIABLE: &str = "QUORATE_SEEN_REVISION";
+
 /// The `reason` of a failure, in `--report` and in the status of `backup follow`. The names are stable. A reader must
 /// accept unknown ones, which a later release may report.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

@@ -1,8 +1,8 @@
 //! The table of commands: names, flags and help. Their implementations are in `command`.
 
 use crate::command::{
-    backup, benchmark, check, compaction, defrag, del, dump, elect, endpoint, get, hashkv, import_v2, lease, lock,
-    make_mirror, member, migrate, put, role, snapshot, standby, txn, user, watch,
+    backup, benchmark, check, compaction, defrag, del, doctor, dump, elect, endpoint, get, hashkv, import_v2, lease,
+    lock, make_mirror, member, migrate, put, role, snapshot, standby, txn, user, watch,
 };
 use crate::flags::Flag;
 
@@ -96,6 +96,7 @@ pub enum Action {
     Benchmark(benchmark::Action),
     Dump,
     ImportV2,
+    Doctor,
 }
 
 #[derive(Debug, Clone, Copy)]
@@ -293,6 +294,10 @@ pub const ALL: &[Command] = &[
         ..group("backup", "Manages backups in a bucket or directory", backup::FLAGS, backup::COMMANDS)
     },
     leaf("defrag", "Defragments each endpoint to free disk space", "", defrag::FLAGS, Action::Defrag),
+    Command {
+        details: doctor::DETAILS,
+        ..leaf("doctor", "Lists problems of the cluster, with their remedies", "", doctor::FLAGS, Action::Doctor)
+    },
     group("downgrade", "Downgrades the cluster", &[], DOWNGRADE),
     group("endpoint", "Queries individual endpoints", endpoint::FLAGS, ENDPOINT),
     group("member", "Manages cluster membership", &[], MEMBER),

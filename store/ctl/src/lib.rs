@@ -3,17 +3,20 @@
 //!
 //! Reading order: `flags` (argument parsing), `settings` (the global flags and their environment variables), `commands`
 //! (the table of commands), `command` (their implementations), `render` (their output), `snapshot` (reading saved
-//! snapshots), `go` (Go's formatting of values), `v2` (the commands of `ETCDCTL_API=2`).
+//! snapshots), `go` (Go's formatting of values), `doctor` (health checks), `v2` (the commands of `ETCDCTL_API=2`),
+//! `plugin` (`kubectl quorate`).
 
 pub mod client;
 pub mod command;
 pub mod command_tree;
 mod compat;
 pub mod completion;
+mod doctor;
 pub mod error;
 pub mod flags;
 pub mod go;
 mod password;
+pub mod plugin;
 pub mod program;
 pub mod render;
 pub mod settings;

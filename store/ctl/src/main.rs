@@ -1,10 +1,10 @@
-//! The `quoratectl` binary.
+//! The `quoratectl` binary. Under the name `kubectl-quorate` it is the kubectl plugin.
 
 use std::os::unix::ffi::OsStringExt;
 use std::process::ExitCode;
 
 use bytes::Bytes;
-use quoratectl::{program, v2};
+use quoratectl::{plugin, program, v2};
 
 fn main() -> ExitCode {
     let args: Vec<Bytes> = std::env::args_os().skip(1).map(|arg| Bytes::from(arg.into_vec())).collect();
@@ -12,6 +12,11 @@ fn main() -> ExitCode {
         std::env::vars_os().filter_map(|(name, value)| Some((name.into_string().ok()?, value.into_string().ok()?)));
     let environment = environment.collect();
     let failure = match v2::is_selected(&environment) {
+        _ if std::env::args_os().next().is_some_and(|name| plugin::is_selected(&name)) => {
+            plugin::run(&args, environment)
+                .err()
+                .map(|error| (error.exit_code(), error.is_silent(), format!("Error: {error}")))
+        }
         true => {
             v2::run(&args, &environment).err().map(|error| (error.exit_code(), error.is_silent(), error.to_string()))
         }

@@ -102,7 +102,7 @@ fn find(commands: &'static [Command], name: &str) -> Option<&'static Command> {
     }
     // As in etcdctl, `p` is `put`, and `s` is `snapshot`.
     let is_own = |command: &Command| {
-        matches!(command.body, Body::Action(Action::Promote | Action::Dump | Action::ImportV2))
+        matches!(command.body, Body::Action(Action::Promote | Action::Dump | Action::ImportV2 | Action::Doctor))
             || ["standby", "benchmark"].contains(&command.name)
     };
     let mut begin = commands.iter().filter(|command| command.name.starts_with(name) && !is_own(command));

@@ -1,14 +1,10 @@
 //! Tests changes of the certificates' source, with the real cert-manager, and CA rotation. A writer and new connections run throughout.
 
-use std::process::Command;
-
 use jiff::Timestamp;
 use kube::ResourceExt as _;
 use kube::api::{Patch, PatchParams};
-use quorate_e2e::crash::process::Process;
-use quorate_e2e::kubernetes::Tools;
 use quorate_e2e::scenario::Outcome;
-use quorate_fixtures::Error;
+use quorate_fixtures::cert_manager;
 use quorate_fixtures::load::Load;
 use quorate_fixtures::world::World;
 use quorate_operator::tls::signer;
@@ -35,17 +31,6 @@ kind: Issuer
 metadata: {name: corporate, namespace: default}
 spec: {ca: {secretName: corporate}}
 ";
-
-async fn start_cert_manager(world: &World) -> Result<Process, Error> {
-    let program =
-        Tools::find()?.program("cert-manager").map_err(|_| "no cert-manager: run `scripts/setup.sh --for long`")?;
-    world.cluster.apply(&std::fs::read_to_string(program.with_extension("yaml"))?).await?;
-    world.cluster.kubectl(["wait", "--for=condition=Established", "--timeout=300s", "--all", "crd"])?;
-    world.cluster.apply(CORPORATE_CA).await?;
-    let mut command = Command::new(program);
-    command.env("KUBECONFIG", world.cluster.kubeconfig());
-    Ok(Process::start("cert-manager", command, &world.cluster.layout().log("cert-manager"))?)
-}
 
 /// Makes the kubelets update the mounted Secrets now instead of within two minutes.
 async fn remount(world: &World) -> Outcome {
@@ -135,7 +120,8 @@ pub(super) async fn change(world: &World) -> Outcome {
     let issuer = json!({"issuerRef": {"name": "corporate"}});
     set_sources(world, Value::Null, issuer.clone()).await?;
     world.await_said(NAME, "Stalled", &["install cert-manager"]).await?;
-    let _cert_manager = start_cert_manager(world).await?;
+    let _cert_manager = cert_manager::start(world).await?;
+    world.cluster.apply(CORPORATE_CA).await?;
     world.await_until("the corporate CA", async || Ok(!files(world, "corporate").await?.is_empty())).await?;
     await_issuers(world, ["pki-peer-ca", "corporate", "pki-client-ca"]).await?;
     assert_eq!(world.pod_uids(NAME).await?, pods, "no pod was restarted");
@@ -150,7 +136,7 @@ pub(super) async fn change(world: &World) -> Outcome {
     world.await_said(NAME, "Stalled", &["cannot use Secret pki-server-issued", "clientAuth"]).await?;
     set_sources(world, json!({"secret": "pki-peer-issued"}), Value::Null).await?;
     await_issuers(world, ["corporate", "pki-client-ca", "pki-client-ca"]).await?;
-    assert_eq!(super::get(world, "default", "certificates.cert-manager.io/pki-peer-issued")?, Value::Null);
+    assert_eq!(world.object("default", "certificates.cert-manager.io/pki-peer-issued")?, Value::Null);
     world.renew_pod(NAME, "pki-1", 3).await?;
     record.check_kept(&mut world.session(NAME, 1).await?).await?;
     world.cluster.kubectl(["delete", "quorateuser/reader"])?;

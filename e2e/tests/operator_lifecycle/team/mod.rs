@@ -2,6 +2,8 @@
 //! Services, other volumes, and one manifest for the first day and for a disaster.
 
 mod issuers;
+mod plugin;
+mod restore;
 mod settings;
 mod storage;
 mod users;
@@ -20,15 +22,10 @@ pub fn scenarios(world: &World) -> Vec<Lane<'_>> {
             ("team_settings_reach_pods_and_services_and_are_removed_again", settings::applied(world).boxed_local()),
             ("team_volumes_change_their_class_and_shrink_under_load", storage::replaced(world).boxed_local()),
             ("team_one_manifest_starts_empty_and_restores_after_a_disaster", storage::day_one(world).boxed_local()),
+            ("team_restore_in_place_is_exact_and_can_be_undone", restore::in_place(world).boxed_local()),
+            ("team_plugin_reaches_and_operates_a_cluster", plugin::operates(world).boxed_local()),
         ],
     ]
-}
-
-/// An object as JSON; `null` if it does not exist.
-fn get(world: &World, namespace: &str, object: &str) -> Result<Value, Error> {
-    let text =
-        world.cluster.kubectl(["get", object, "--namespace", namespace, "--ignore-not-found", "--output=json"])?;
-    Ok(if text.trim().is_empty() { Value::Null } else { serde_json::from_str(&text)? })
 }
 
 /// Creates a cluster whose volumes are deleted with it.

@@ -5,8 +5,6 @@ use quorate_e2e::scenario::Outcome;
 use quorate_fixtures::world::World;
 use serde_json::{Value, json};
 
-use super::get;
-
 const NAME: &str = "tuned";
 const PREREQUISITES: &str = "
 apiVersion: v1
@@ -40,7 +38,7 @@ pub(super) async fn applied(world: &World) -> Outcome {
     });
     super::create(world, NAME, 1, spec).await?;
     world.session(NAME, 0).await?.put("kept", "1").await?;
-    let (pod, uids) = (get(world, "default", "pod/tuned-0")?["spec"].take(), world.pod_uids(NAME).await?);
+    let (pod, uids) = (world.object("default", "pod/tuned-0")?["spec"].take(), world.pod_uids(NAME).await?);
     assert_eq!(
         json!([pod["serviceAccountName"], pod["securityContext"]["runAsUser"], pod["containers"][1]["name"]]),
         json!([NAME, 2000, "gateway"])
@@ -50,26 +48,26 @@ pub(super) async fn applied(world: &World) -> Outcome {
     for variable in ["ETCD_METRICS", "AUTO_COMPACTION_RETENTION", "MEMORY_BUDGET_BYTES", "ENABLE_V2"] {
         assert!(log().await?.contains(variable), "the server does not use {variable}");
     }
-    let policy = get(world, "default", "networkpolicy/tuned")?;
+    let policy = world.object("default", "networkpolicy/tuned")?;
     assert_eq!(policy["spec"]["ingress"][2]["from"][1]["namespaceSelector"]["matchLabels"]["role"], "monitoring");
-    assert_eq!(get(world, "default", "service/tuned")?["spec"]["type"], "NodePort");
+    assert_eq!(world.object("default", "service/tuned")?["spec"]["type"], "NodePort");
 
     let service = json!({"metadata": {"annotations": {"example.org/a": null}}});
     world.patch(NAME, json!({"spec": {"logLevel": "debug", "service": service, "networkPolicy": null}})).await?;
     world.await_ready(NAME, 1).await?;
     world.await_until("a debug message", async || Ok(log().await?.contains(r#""level":"debug""#))).await?;
-    let annotations = get(world, "default", "service/tuned")?["metadata"]["annotations"].take();
+    let annotations = world.object("default", "service/tuned")?["metadata"]["annotations"].take();
     assert_eq!(json!([annotations["example.org/a"], annotations["example.org/b"]]), json!([null, "2"]));
-    assert_eq!(get(world, "default", "networkpolicy/tuned")?, Value::Null);
+    assert_eq!(world.object("default", "networkpolicy/tuned")?, Value::Null);
 
     world.patch(NAME, json!({"spec": {"logLevel": null, "service": null}})).await?;
     world.await_ready(NAME, 1).await?;
-    assert_eq!(get(world, "default", "service/tuned")?["spec"]["type"], "ClusterIP");
+    assert_eq!(world.object("default", "service/tuned")?["spec"]["type"], "ClusterIP");
     assert_eq!(world.pod_uids(NAME).await?, uids, "none of this restarts a pod");
 
     world.patch(NAME, json!({"spec": {"pods": {"sidecars": null, "volumes": null, "volumeMounts": null}}})).await?;
     world.await_ready(NAME, 1).await?;
-    assert_eq!(get(world, "default", "pod/tuned-0")?["spec"]["containers"][1], Value::Null);
+    assert_eq!(world.object("default", "pod/tuned-0")?["spec"]["containers"][1], Value::Null);
     assert_eq!(world.session(NAME, 0).await?.get("kept").await?.as_deref(), Some("1"));
     world.delete(NAME).await
 }

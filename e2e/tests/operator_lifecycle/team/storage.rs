@@ -6,14 +6,13 @@ use quorate_fixtures::world::World;
 use quorate_operator::crd::backup::BackupPhase;
 use serde_json::{Value, json};
 
-use super::get;
 use crate::backups::{self, Bucket, SECRET};
 
 const NAME: &str = "moved";
 const FAST: &str = "quorate-local-fast";
 
 pub(super) async fn replaced(world: &World) -> Outcome {
-    let local = get(world, "default", "storageclass/quorate-local")?;
+    let local = world.object("default", "storageclass/quorate-local")?;
     let class = json!({
         "apiVersion": "storage.k8s.io/v1", "kind": "StorageClass", "metadata": {"name": FAST},
         "provisioner": local["provisioner"], "volumeBindingMode": local["volumeBindingMode"],
@@ -21,7 +20,7 @@ pub(super) async fn replaced(world: &World) -> Outcome {
     world.cluster.apply(&class.to_string()).await?;
     super::create(world, NAME, 3, json!({"storage": {"size": "768Mi", "metadata": {"labels": {"tier": "old"}}}}))
         .await?;
-    let claim = |ordinal: u32| get(world, "default", &format!("pvc/data-{NAME}-{ordinal}"));
+    let claim = |ordinal: u32| world.object("default", &format!("pvc/data-{NAME}-{ordinal}"));
     let (load, pods) = (Load::below("moved/", world.service_session(NAME).await?), world.pod_uids(NAME).await?);
 
     world.patch(NAME, json!({"spec": {"storage": {"metadata": {"labels": {"tier": null, "team": "db"}}}}})).await?;
@@ -65,7 +64,7 @@ pub(super) async fn day_one(world: &World) -> Outcome {
         let shop = backups::create(world, 1, "a wrong secret", spec.clone()).await?;
         shop.await_condition(name, "Stalled", "RestoreFailed").await?;
         assert_eq!(
-            get(world, backups::NAMESPACE, "statefulset/main")?,
+            world.object(backups::NAMESPACE, "statefulset/main")?,
             Value::Null,
             "the destination counted as empty"
         );

@@ -83,7 +83,7 @@ async fn is_denied(session: &mut Session, key: &str) -> bool {
 pub(super) async fn confined(world: &World) -> Outcome {
     let (orders, billing) = (world.in_namespace("orders").await?, world.in_namespace("billing").await?);
     let below = |prefix: &str| json!({"permissions": [{"prefix": prefix}]});
-    declare(&orders, NAME, "app", below("/orders/"), "AwaitCluster").await?;
+    declare(&orders, NAME, "app", below("/orders/"), "NoSuchCluster").await?;
     let allowed =
         ["orders", "billing"].map(|name| json!({"name": name, "permissions": [{"prefix": format!("/{name}/")}]}));
     super::create(world, NAME, 1, json!({"auth": {"allowedNamespaces": allowed}})).await?;

@@ -33,7 +33,11 @@ pub(super) fn next(cluster: &Cluster<'_>, seen: &Backups) -> Option<(Act, String
     }
     let Some(backup) = desired.backup.as_ref().filter(|backup| backup.continuous && !cluster.sleeps) else {
         let uid = live?["metadata"]["uid"].as_str()?.to_owned();
-        let why = if cluster.sleeps { "the cluster is hibernated" } else { "spec.backup.continuous is not true" };
+        let why = if cluster.sleeps {
+            "the cluster is hibernated or being restored"
+        } else {
+            "spec.backup.continuous is not true"
+        };
         let why = format!("stopping continuous backup: {why}");
         return Some((Act::StopShipping { name: job::continuous::name(desired), uid }, why));
     };

@@ -23,7 +23,7 @@ use super::{Act, Backups, Cluster, inventory, origin, retention};
 const BACKUP_TIMEOUT: SignedDuration = SignedDuration::from_hours(24);
 const COPYING: &str = "copying the data from a member";
 const QUORUM: &str = "no member is available to read from: the backup starts when the cluster has a quorum";
-const HIBERNATED: &str = "the cluster is hibernated: the backup starts when it resumes";
+const HIBERNATED: &str = "the cluster is hibernated or being restored: the backup starts when it resumes";
 /// After this time a blocked backup is reported, and yields to a waiting one. An autoscaler adds a node sooner.
 const BLOCKED_MAX: SignedDuration = SignedDuration::from_mins(10);
 /// The next action for the running backup, or else for the oldest waiting one.
@@ -187,7 +187,9 @@ impl Run<'_> {
     fn is_new_to(&self, place: &str) -> bool {
         let desired = self.cluster.desired;
         let is_origin = restore::source(desired).is_some_and(|source| source.place() == place);
-        !is_origin && self.own_in(place).next().is_none()
+        // After an in-place restore, `quoratectl` still requires that the destination's owner has stopped.
+        let is_predecessors = desired.is_restored_in_place && self.seen.made.iter().any(|one| one.is_stored_in(place));
+        !is_origin && !is_predecessors && self.own_in(place).next().is_none()
     }
 
     /// The cluster's backups in a destination, newest first.

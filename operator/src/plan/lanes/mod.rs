@@ -45,6 +45,7 @@ pub(super) enum Concern {
     Services,
     Restore,
     Pods,
+    InPlaceRestore,
     Bootstrap,
     Record,
     Recovery,
@@ -87,7 +88,7 @@ pub(super) struct Row {
 }
 
 /// All concerns in order of priority. The first one that can act does so.
-pub(super) static TABLE: [Row; 38] = {
+pub(super) static TABLE: [Row; 39] = {
     use Concern as C;
     use Lane::{
         Authentication, Backups, Certificates, Children, Identity, Maintenance, Membership, Pending, Settings, Storage,
@@ -134,6 +135,12 @@ pub(super) static TABLE: [Row; 38] = {
             &[C::Owner, C::Secrets, C::Restore],
         ),
         row(
+            (C::InPlaceRestore, Backups),
+            "restores a running cluster from a backup, on request",
+            request::restore::next,
+            &[C::Owner],
+        ),
+        row(
             (C::Bootstrap, Membership),
             "bootstraps the cluster",
             bootstrap::next,
@@ -161,12 +168,17 @@ pub(super) static TABLE: [Row; 38] = {
         ),
         row((C::Leaving, Membership), "removes a member", remove::next, &[C::Owner, C::Members]),
         row((C::Joining, Membership), "adds a member", join::next, &[C::Owner, C::Members]),
-        row((C::Scaling, Membership), "scales to `spec.replicas`", scale::next, &[C::Owner, C::Members]),
+        row(
+            (C::Scaling, Membership),
+            "scales to `spec.replicas`",
+            scale::next,
+            &[C::Owner, C::Members, C::InPlaceRestore],
+        ),
         row(
             (C::Requests, Membership),
             "runs `QuorateOperation`s",
             request::next,
-            &[C::Owner, C::Members, C::Turns, C::Pods],
+            &[C::Owner, C::Members, C::Turns, C::Pods, C::InPlaceRestore],
         ),
         row((C::Limits, Settings), "applies limits to running members", tune::limits, &[C::Owner]),
         row((C::LogLevel, Settings), "applies the log level to running members", settings::log_level, &[C::Owner]),

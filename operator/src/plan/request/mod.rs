@@ -5,6 +5,7 @@
 pub(super) mod fence;
 mod promotion;
 pub(super) mod recovery;
+pub(super) mod restore;
 mod rotation;
 pub(super) mod waiting;
 
@@ -52,7 +53,7 @@ struct Refused(RequestReason, String);
 /// Running requests come first, then the oldest. A waiting request is skipped, because it may be waiting for a later
 /// one.
 pub(super) fn next(context: Context<'_>) -> Option<Step> {
-    open(context, |task| !matches!(task, Task::RecoverQuorum { .. }))
+    open(context, |task| !matches!(task, Task::RecoverQuorum { .. } | Task::Restore(_)))
 }
 
 /// The next step of the unfinished requests whose task matches.
@@ -136,7 +137,8 @@ impl Request<'_> {
     /// no further action.
     fn is_beside(&self) -> bool {
         let reason = self.seen.status.as_ref().map(|status| status.reason.as_str());
-        matches!(self.seen.task, Task::RecoverQuorum { .. }) || reason == Some(RequestReason::Fenced.as_str())
+        matches!(self.seen.task, Task::RecoverQuorum { .. } | Task::Restore(_))
+            || reason == Some(RequestReason::Fenced.as_str())
     }
 
     /// Whether it replaces the member that is being updated, whose pod may be waiting for a node that never returns.
@@ -158,6 +160,7 @@ impl Request<'_> {
             Task::RecoverQuorum { lost } => self.recover_quorum(lost),
             Task::Promote(options) => self.promote(*options),
             Task::RotateCa(plane) => self.rotate_ca(*plane),
+            Task::Restore(restore) => self.restore(restore),
         }
     }
 

@@ -2,10 +2,12 @@
 //! member waits for a bucket. [`continuous`] renders the continuous backup Deployment.
 
 pub mod continuous;
+pub(crate) mod restore;
 
 pub use crate::compat::in_render_job::*;
 // Public because earlier releases had this path.
 pub use crate::desired::restore::{restore_made_of, restore_name};
+pub use restore::restore;
 
 use k8s_openapi::api::batch::v1::Job;
 use kube::ResourceExt as _;
@@ -13,7 +15,6 @@ use serde_json::{Value, json};
 
 use crate::crd::GROUP;
 use crate::crd::backup::QuorateBackupSpec;
-use crate::crd::bootstrap::{BackupSourceSpec, BootstrapSpec};
 use crate::crd::destination::DestinationSpec;
 use crate::crd::pods::{QuantityText, ResourcesSpec};
 use crate::crd::verification::VerificationSpec;
@@ -22,11 +23,11 @@ use crate::desired::{Desired, Template, hash, quantity_bytes};
 use crate::observed::ObservedBackup;
 use crate::tls::{LeafKind, SecretKind};
 
+use super::labels;
 use super::statefulset::{
-    ANNOTATION_EVICTABLE, ANNOTATION_MADE_OF, TLS_PATH, VOLUME_PATH, WAL_PATH, affinity, claim, container_security,
-    empty_dirs, image, overridden, pod_security, pull_secrets,
+    ANNOTATION_EVICTABLE, ANNOTATION_MADE_OF, TLS_PATH, claim, container_security, empty_dirs, image, overridden,
+    pod_security, pull_secrets,
 };
-use super::{labels, owner_reference};
 
 /// On the pods of Jobs and of continuous backup: the name of the `QuorateCluster`. They cannot use the members' label,
 /// which the Services select.
@@ -60,8 +61,6 @@ const SECONDS_MAX: i64 = 6 * 3_600;
 const KEPT_SECONDS: i64 = 3_600;
 /// The same for a verification Job, whose pod may hold a PVC. If the operator misses the result, it runs the Job again.
 const VERIFIED_KEPT_SECONDS: i64 = 300;
-/// A failed restore Job is recreated after this time.
-const RETRY_SECONDS: i64 = 600;
 
 /// The hash of a live Job's inputs. Empty if it has none.
 pub fn made_of(job: &Job) -> String {
@@ -125,8 +124,12 @@ pub fn create(
 /// Passes the name of the cluster's archive in the destination. It is an environment variable because earlier versions
 /// ignore unknown ones.
 pub fn set_archive(create: &mut Value, archive: &str) {
-    if let Value::Array(environment) = &mut create["spec"]["template"]["spec"]["containers"][0]["env"] {
-        environment.push(json!({"name": "QUORATE_ARCHIVE", "value": archive}));
+    set_variable(create, "QUORATE_ARCHIVE", archive);
+}
+
+fn set_variable(job: &mut Value, name: &str, value: &str) {
+    if let Value::Array(environment) = &mut job["spec"]["template"]["spec"]["containers"][0]["env"] {
+        environment.push(json!({"name": name, "value": value}));
     }
 }
 
@@ -217,64 +220,6 @@ fn of_backup<'a>(
         affinity: colocation_affinity(desired, destination),
         kept_seconds: KEPT_SECONDS,
     }
-}
-
-/// The Job that restores the first member. It has the member's scheduling constraints, because the volume may become
-/// bound to the node.
-pub fn restore(desired: &Desired, destination: &DestinationSpec) -> Value {
-    let (member, peer_url) = (desired.pod(0), desired.peer_url(0));
-    let mut arguments = vec!["restore".to_owned()];
-    let BootstrapSpec { backup, etcd_snapshot } = desired.bootstrap.clone().unwrap_or_default();
-    match etcd_snapshot {
-        Some(snapshot) => {
-            arguments.extend([format!("{}/{}", url(destination), snapshot.path), "--etcd-snapshot".to_owned()]);
-        }
-        None => {
-            let BackupSourceSpec { name, time, revision, timeline, allow_incomplete, if_exists, .. } =
-                backup.unwrap_or_default();
-            arguments.push(url(destination));
-            arguments.extend(name);
-            arguments.extend(time.map(|time| format!("--to-time={}", time.0)));
-            arguments.extend(revision.map(|revision| format!("--to-revision={revision}")));
-            arguments.extend(timeline.map(|timeline| format!("--timeline={timeline}")));
-            arguments.extend((allow_incomplete == Some(true)).then(|| "--allow-incomplete".to_owned()));
-            arguments.extend((if_exists == Some(true)).then(|| "--allow-empty".to_owned()));
-        }
-    }
-    arguments.extend([
-        "--once".to_owned(),
-        format!("--scratch-dir={VOLUME_PATH}"),
-        format!("--data-dir={VOLUME_PATH}/data"),
-        format!("--name={member}"),
-        format!("--initial-cluster={member}={peer_url}"),
-        format!("--initial-cluster-token={}", desired.uid),
-        format!("--initial-advertise-peer-urls={peer_url}"),
-    ]);
-    let volume = |claim: Claim, path: &str| {
-        let volume = json!({"name": claim.name(), "persistentVolumeClaim": {"claimName": desired.claim(claim, 0)}});
-        (volume, json!({"name": claim.name(), "mountPath": path}))
-    };
-    let mut both = vec![volume(Claim::Data, VOLUME_PATH)];
-    if desired.storage.wal.is_some() {
-        arguments.push(format!("--wal-dir={WAL_PATH}/wal"));
-        both.push(volume(Claim::Wal, WAL_PATH));
-    }
-    let (volumes, mounts) = both.into_iter().unzip();
-    let template = &desired.template;
-    let run = Run {
-        name: restore_name(desired),
-        owner: owner_reference(desired),
-        made_of: Some(restore_made_of(desired)),
-        destination,
-        template,
-        resources: &template.pods.resources,
-        arguments,
-        volumes,
-        mounts,
-        affinity: affinity(desired, &template.pods),
-        kept_seconds: RETRY_SECONDS,
-    };
-    job(desired, &run)
 }
 
 fn secret(volume: &str, name: &str) -> Value {

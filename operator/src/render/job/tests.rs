@@ -3,6 +3,7 @@
 use super::*;
 use crate::backup::fixture::backup;
 use crate::crd::bootstrap::SnapshotSourceSpec;
+use crate::crd::bootstrap::{BackupSourceSpec, BootstrapSpec};
 use crate::plan::fixture;
 
 fn destination(value: Value) -> DestinationSpec {

@@ -90,7 +90,7 @@ impl View<'_> {
     fn why(&self, action: &Action, why: &str) -> String {
         let pod = |ordinal: &u32| self.desired.pod(*ordinal);
         let why = match action {
-            Action::WriteRecord { what, .. } => format!("{what}: {why}"),
+            Action::WriteRecord { what, .. } if *what != why => format!("{what}: {why}"),
             Action::Apply(_) => format!("applying the desired state: {why}"),
             Action::SetServing { pod, serving: true, .. } => format!("routing clients to {pod}: {why}"),
             Action::SetServing { pod, serving: false, .. } => format!("routing clients away from {pod}: {why}"),

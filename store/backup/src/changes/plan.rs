@@ -8,7 +8,7 @@ use jiff::Timestamp;
 use super::catalog::Catalog;
 use super::segment::{SegmentName, chain};
 use super::timeline::{Anchor, Head, Mark, Timeline, TimelineId, time};
-use crate::Target;
+use crate::{Target, restore_plan};
 
 /// A change gets its commit time before it is applied, usually by far less than this.
 const COMMIT_MS_MAX: i64 = 1_000;
@@ -295,6 +295,17 @@ impl Catalog {
                 Target::Revision(revision) => revision > stored.tip.revision,
                 Target::Newest | Target::Name(_) => true,
             }
+    }
+
+    /// Adds what the timelines can restore to an error about the legacy log, which describes only that log.
+    pub fn explain_legacy(&self, error: restore_plan::Error, target: &Target) -> crate::Error {
+        if self.timelines.iter().all(|stored| stored.windows().is_empty())
+            || !matches!(target, Target::Time(_) | Target::Revision(_))
+        {
+            return error.into();
+        }
+        let windows = format!("{}\nFrom the backups without a timeline: {error}", self.describe_windows());
+        Error::NotCovered { target: describe(target), on: String::new(), windows }.into()
     }
 
     pub(super) fn describe_windows(&self) -> String {

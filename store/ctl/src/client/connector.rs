@@ -1,5 +1,6 @@
 //! Opens connections for the channel, trying the endpoints one at a time until one responds.
 
+pub use super::tunnel::{Duplex, Stream};
 pub use crate::compat::in_client_connector::*;
 
 use std::io;
@@ -11,18 +12,12 @@ use std::time::Duration;
 use http::Uri;
 use hyper_util::rt::TokioIo;
 use rustls_pki_types::ServerName;
-use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::net::{TcpStream, UnixStream};
 use tokio_rustls::TlsConnector;
 use tonic::transport::Endpoint;
 
 use super::tls_stream::Secured;
-use super::{Error, Options, preface, tls};
-
-/// A connection over TCP or a Unix socket, with or without TLS.
-pub trait Duplex: AsyncRead + AsyncWrite + Send + Unpin {}
-impl<T: AsyncRead + AsyncWrite + Send + Unpin> Duplex for T {}
-pub type Stream = Box<dyn Duplex>;
+use super::{Error, Options, preface, tls, tunnel};
 
 /// The host name for a server on a Unix socket.
 const LOCALHOST: &str = "localhost";
@@ -146,9 +141,10 @@ impl Connector {
     }
 
     async fn open(&self, target: &Target) -> io::Result<Stream> {
-        let plain: Stream = match &target.file {
-            Some(file) => Box::new(UnixStream::connect(file).await?),
-            None => {
+        let plain: Stream = match (&target.file, tunnel::open(&target.authority)) {
+            (Some(file), _) => Box::new(UnixStream::connect(file).await?),
+            (None, Some(opening)) => opening.await?,
+            (None, None) => {
                 let tcp = TcpStream::connect(&target.authority).await?;
                 tcp.set_nodelay(true)?;
                 Box::new(tcp)

@@ -17,6 +17,7 @@ pub mod session;
 pub mod tls;
 mod tls_stream;
 mod token;
+pub(crate) mod tunnel;
 
 use std::time::Duration;
 

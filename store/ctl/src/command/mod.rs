@@ -8,6 +8,7 @@ pub mod check;
 pub mod compaction;
 pub mod defrag;
 pub mod del;
+pub(crate) mod doctor;
 pub mod downgrade;
 pub(crate) mod dump;
 pub mod elect;
@@ -79,6 +80,7 @@ pub async fn run(action: Action, context: &Context) -> Result<(), Error> {
         Action::AlarmDisarm => alarm::disarm(context).await,
         Action::Backup(action) => backup::run(action, context).await,
         Action::Defrag => defrag::run(context).await,
+        Action::Doctor => doctor::run(context).await,
         Action::HashKv => hashkv::run(context),
         Action::Migrate if context.args() == ["check"] => migrate::check(context).await,
         Action::Migrate => migrate::run(context),

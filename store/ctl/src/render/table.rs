@@ -23,7 +23,7 @@ pub(super) fn line(row: &[String]) -> String {
 }
 
 /// Names come from users, and must neither break a row nor control the terminal.
-fn escape_controls(text: &str) -> String {
+pub(crate) fn escape_controls(text: &str) -> String {
     text.chars().map(|c| if c.is_control() { c.escape_default().to_string() } else { c.to_string() }).collect()
 }
 

@@ -92,6 +92,18 @@ fn a_backup_is_verified_and_restored_with_its_history_leases_and_users() {
 }
 
 #[test]
+fn a_cluster_that_is_restored_with_users_has_a_change_log_without_an_upgrade() {
+    let (server, destination) = (Side::quorate(), TestDestination::dir());
+    server.output(&["user", "add", "u:p"]);
+    destination.make(&server, &[]);
+    let dir = destination.try_restore(&server, &[]).unwrap();
+    let (restored, next) = (Side::quorate_with(dir, &["--raise-feature-level=false"]), TestDestination::dir());
+    next.make(&restored, &[]);
+    let list = next.done(&restored, &["list"]);
+    assert!(list.to_lowercase().contains("timeline"), "{list}");
+}
+
+#[test]
 fn stored_parts_are_not_rewritten_and_corrupt_ones_are_repaired() {
     let (mut server, destination) = (Side::quorate(), TestDestination::dir());
     for number in 0..20 {

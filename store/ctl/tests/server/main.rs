@@ -7,6 +7,7 @@ mod backup;
 mod check;
 mod clouds;
 mod destination;
+mod doctor;
 mod expiry;
 mod follow;
 mod help;

@@ -61,16 +61,21 @@ impl Side {
 
     /// Starts Quorate on the data directory of a restore for a member `a` at [`quorate_testkit::PEER`].
     pub fn quorate_on(dir: PathBuf) -> Side {
-        Side::start_on("quorate", &quorate_path(), &quoratectl(), dir)
+        Side::quorate_with(dir, &[])
+    }
+
+    /// The same with more flags.
+    pub fn quorate_with(dir: PathBuf, flags: &[&str]) -> Side {
+        Side::start_on("quorate", &quorate_path(), &quoratectl(), dir, flags)
     }
 
     fn start(name: &str, program: &Path, client: &Path) -> Side {
-        Side::start_on(name, program, client, new_dir(name))
+        Side::start_on(name, program, client, new_dir(name), &[])
     }
 
-    fn start_on(name: &str, program: &Path, client: &Path, dir: PathBuf) -> Side {
+    fn start_on(name: &str, program: &Path, client: &Path, dir: PathBuf, flags: &[&str]) -> Side {
         let address = free_address();
-        let server = Side::spawn(program, &dir, &address, &[]);
+        let server = Side::spawn(program, &dir, &address, flags);
         let (program, client) = (program.to_owned(), client.to_owned());
         let side = Side { program, server, dir, client, address, lease: String::new() };
         let deadline = Instant::now() + TIMEOUT;

@@ -66,11 +66,12 @@ pub async fn publish(store: &Store, client_urls: &[String]) {
     loop {
         let mut changes = store.changes();
         let status = store.status();
-        let next = match own.next(&store.membership(), status.feature_level) {
+        let next = match status.leader {
             // Even a member that has already published everything is ready only once the cluster has a leader.
-            _ if status.leader == 0 => Next::Wait,
-            Next::Wait if status.feature_level == 0 && status.is_leader() => initial_level(store).await,
-            next => next,
+            0 => Next::Wait,
+            _ if !lacks_initial_level(store) => own.next(&store.membership(), status.feature_level),
+            _ if status.is_leader() => initial_level(store).await,
+            _ => Next::Wait,
         };
         match next {
             Next::Done => return,
@@ -89,15 +90,28 @@ pub async fn publish(store: &Store, client_urls: &[String]) {
     }
 }
 
+/// Whether the cluster is new. One that was restored with users starts at the lowest level that protects them (`core/apply/adopt.rs`).
+fn lacks_initial_level(store: &Store) -> bool {
+    match store.status().feature_level {
+        0 => true,
+        feature::USERS => {
+            store.membership().members().all(|member| member.client_urls.is_empty() && member.disk_id.is_empty())
+                && level::of_new_cluster(store) > feature::USERS
+        }
+        _ => false,
+    }
+}
+
 /// On the leader: returns the proposal for a new cluster's feature level. It first confirms that no level is set,
 /// because a member that is still applying its log has not seen the level yet either.
 async fn initial_level(store: &Store) -> Next {
-    if store.linearizable().await.is_err() || store.status().feature_level > 0 {
+    if store.linearizable().await.is_err() || !lacks_initial_level(store) {
         return Next::Wait;
     }
     // A cluster has users before its feature level only if it was converted from etcd, whose members may differ in them.
     let auth = store.auth();
-    if *auth != Auth::default()
+    if store.status().feature_level == 0
+        && *auth != Auth::default()
         && let Err(error) = store.propose_step(store.status().term, Step::Users(auth.to_message())).await
     {
         tracing::warn!(%error, "cannot replicate the users and roles yet");

@@ -39,6 +39,7 @@ impl World {
             made_of: Some(self.made_of(set)),
             retried_at: None,
             has_outdated_claims: false,
+            first_ordinal: 0,
         });
         for (ordinal, pod) in &self.pods {
             observed.pods.insert(*ordinal, ObservedPod { ready: self.is_ready(*ordinal), ..pod_seen(*ordinal, pod) });

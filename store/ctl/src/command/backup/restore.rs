@@ -11,6 +11,7 @@ use nix::sys::signal::{Signal, kill};
 use nix::unistd::Pid;
 use prost::Message;
 use quorate_api::admin::StateBlock;
+use quorate_api::backup::SEEN_REVISION_VARIABLE;
 use quorate_backup::archive::{find, highest_revision, require_key};
 use quorate_backup::bump::bump;
 use quorate_backup::changes::catalog::Catalog;
@@ -114,13 +115,16 @@ requested revision, but it cannot be proved that leases and users are: they are 
 
 /// The file name that makes the server binary read the state from standard input.
 pub const STANDARD_INPUT: &str = "-";
-/// The revision bump for an etcd snapshot, when nothing else is known about its cluster.
-const SNAPSHOT_BUMP: i64 = 1_000_000_000;
 /// How long the server binary may take to exit and remove its files. It first finishes computing a hash, and this is
 /// enough for several GiB.
 const EXIT_TIMEOUT: Duration = Duration::from_secs(60);
 /// How long to wait for a killed process. It exits within this time unless its disk hangs.
 const KILL_TIMEOUT: Duration = Duration::from_secs(5);
+
+/// The revision of the cluster that the operator is replacing; 0 if there is none.
+fn seen_revision() -> i64 {
+    std::env::var(SEEN_REVISION_VARIABLE).ok().and_then(|revision| revision.parse().ok()).unwrap_or(0)
+}
 
 /// The target in the arguments.
 fn target(context: &Context) -> Result<Target, Error> {
@@ -234,7 +238,12 @@ pub async fn run(context: &Context) -> Result<String, Error> {
             (_, Some(error)) => return Err(Error::Backup(error)),
             (Err(error), None) => return Err(Error::Backup(error.into())),
             (Ok(None), None) => {
-                let source = Source::of_legacy_log(&destination, key.as_ref(), &request).await?;
+                let source = match Source::of_legacy_log(&destination, key.as_ref(), &request).await {
+                    Err(Error::Backup(quorate_backup::Error::Choice(error))) => {
+                        return Err(catalog.explain_legacy(error, &request.target).into());
+                    }
+                    source => source?,
+                };
                 return restore(context, (&destination, key.as_ref()), &request, source).await;
             }
         };
@@ -272,7 +281,7 @@ async fn restore(
     }
     let bump = match context.parsed.given(&BUMP_REVISION) {
         true => context.parsed.int(&BUMP_REVISION),
-        false => bump(revision, highest_revision(destination).await?),
+        false => bump(revision, highest_revision(destination).await?.max(seen_revision())),
     };
     let arguments = arguments(context, bump)?;
     if !context.parsed.given(&BUMP_REVISION) {
@@ -324,7 +333,11 @@ async fn run_snapshot(context: &Context) -> Result<String, Error> {
     let (destination, name) =
         split.ok_or(Error::Arguments("pass the URL of a snapshot, such as s3://BUCKET/PREFIX/snapshot.db"))?;
     let (destination, _) = opened_at(context, destination)?;
-    let bump = if context.parsed.given(&BUMP_REVISION) { context.parsed.int(&BUMP_REVISION) } else { SNAPSHOT_BUMP };
+    let bump = if context.parsed.given(&BUMP_REVISION) {
+        context.parsed.int(&BUMP_REVISION)
+    } else {
+        bump(0, seen_revision())
+    };
     let mut arguments = arguments(context, bump)?;
     if context.parsed.bool(&SKIP_HASH_CHECK) {
         arguments.push("--skip-hash-check".into());

@@ -1,0 +1,92 @@
+//! Tests `kubectl quorate`, as the real kubectl runs it.
+
+use std::process::Stdio;
+
+use quorate_e2e::kubernetes::{Tools, workspace_program};
+use quorate_e2e::scenario::Outcome;
+use quorate_fixtures::Error;
+use quorate_fixtures::load::Load;
+use quorate_fixtures::world::World;
+use serde_json::json;
+use tempfile::TempDir;
+use tokio::process::Command;
+
+use super::users::{declare, files};
+
+const NAME: &str = "tool";
+
+/// A directory with kubectl and the plugin, which is also the working directory.
+pub(super) struct Plugin<'a> {
+    world: &'a World,
+    dir: TempDir,
+}
+
+impl<'a> Plugin<'a> {
+    pub(super) fn install(world: &'a World) -> Result<Self, Error> {
+        let dir = tempfile::tempdir()?;
+        std::os::unix::fs::symlink(workspace_program("quoratectl")?, dir.path().join("kubectl-quorate"))?;
+        std::os::unix::fs::symlink(Tools::find()?.program("kubectl")?, dir.path().join("kubectl"))?;
+        Ok(Self { world, dir })
+    }
+
+    /// Whether the command succeeded, and both its outputs.
+    pub(super) async fn run(&self, line: &str) -> Result<(bool, String), Error> {
+        let mut command = Command::new(self.dir.path().join("kubectl"));
+        command.arg("quorate").args(line.split(' ')).current_dir(&self.dir).stdin(Stdio::null()).kill_on_drop(true);
+        command
+            .env("PATH", self.dir.path())
+            .env("KUBECONFIG", self.world.cluster.kubeconfig())
+            .env("ETCDCTL_ENDPOINTS", "127.0.0.1:1");
+        let output = command.output().await?;
+        Ok((output.status.success(), String::from_utf8([output.stdout, output.stderr].concat())?))
+    }
+
+    /// Runs a command that must succeed or fail, and print a text.
+    pub(super) async fn expect(&self, line: &str, succeeds: bool, text: &str) -> Result<String, Error> {
+        let (has_succeeded, output) = self.run(line).await?;
+        if has_succeeded == succeeds && output.contains(text) {
+            Ok(output)
+        } else {
+            Err(format!("kubectl quorate {line}: {output}").into())
+        }
+    }
+}
+
+pub(super) async fn operates(world: &World) -> Outcome {
+    let pods = json!({"env": [{"name": "EXAMPLE_TOKEN", "value": "hidden-token"}]});
+    super::create(world, NAME, 3, json!({"auth": {}, "pods": pods, "logLevel": "debug"})).await?;
+    declare(
+        world,
+        NAME,
+        "by-password",
+        json!({"permissions": [{"prefix": "/own/"}], "authentication": "Password"}),
+        "Granted",
+    )
+    .await?;
+    let (plugin, load) = (Plugin::install(world)?, Load::below("plugin/", world.service_session(NAME).await?));
+    println!("{}", plugin.expect("status tool", true, "margin 1").await?);
+    plugin.expect("ctl tool put /key hidden-value -n default", true, "OK").await?;
+    plugin.expect("ctl tool --member=2 -- get /key", true, "hidden-value").await?;
+    assert_eq!(plugin.expect("ctl tool endpoint health --cluster", true, "").await?.matches("is healthy").count(), 3);
+    plugin.expect("ctl tool snapshot save snapshot.db", true, "").await?;
+    plugin.expect("ctl tool --secret=by-password put /own/key 1", true, "OK").await?;
+    plugin.expect("ctl tool --secret=by-password get /key", false, "permission denied").await?;
+    plugin.expect("logs tool", true, "[pod/tool-2/quorate]").await?;
+    plugin.expect("backup tool", false, "set spec.backup").await?;
+    plugin.expect("promote tool", false, "not a standby").await?;
+
+    println!("{}", plugin.expect("doctor tool --bundle=support.tar.gz", true, "no spec.backup").await?);
+    let bundle = Command::new("tar").args(["-xOzf", "support.tar.gz"]).current_dir(&plugin.dir).output().await?;
+    let (bundle, password) =
+        (String::from_utf8(bundle.stdout)?, files(world, "by-password").await?["password"].clone());
+    assert!(["EXAMPLE_TOKEN", "etcd_server_has_leader", "StatefulSet"].iter().all(|text| bundle.contains(text)));
+    assert_eq!(["hidden-", "PRIVATE KEY", &password].into_iter().find(|secret| bundle.contains(secret)), None);
+
+    plugin.expect("promote tool 2", true, "tool-2 is the leader").await?;
+    let before = world.pod_uids(NAME).await?;
+    plugin.expect("restart tool", true, "tool-2 serves again").await?;
+    assert!(world.pod_uids(NAME).await?.iter().all(|uid| !before.contains(uid)));
+    load.stop().await.check_kept(&mut world.session(NAME, 0).await?).await?;
+    world.cluster.kubectl(["delete", "quorateuser/by-password"])?;
+    world.delete(NAME).await
+}

@@ -1,0 +1,127 @@
+//! Queries one endpoint. Only the linearizable read needs a quorum.
+
+use std::time::Duration;
+
+use quorate_api::etcdserverpb::{Member, MemberListRequest, RangeRequest, StatusRequest, StatusResponse};
+use tokio::time::{Instant, timeout_at};
+use tonic::Status;
+
+use super::metrics::Metrics;
+use crate::Error;
+use crate::client::{self, Client, Options, http};
+
+/// The result of querying an endpoint.
+#[derive(Debug, Clone)]
+pub(super) struct Probe {
+    pub endpoint: String,
+    pub responses: Result<Responses, Silence>,
+}
+
+/// Why an endpoint did not report its status.
+#[derive(Debug, Clone, thiserror::Error)]
+pub(super) enum Silence {
+    #[error("does not respond: {0}")]
+    Unreachable(String),
+    #[error("has no leader, which a password login needs")]
+    LoginWithoutLeader,
+}
+
+#[derive(Debug, Clone)]
+pub(super) struct Responses {
+    pub status: StatusResponse,
+    /// Empty if the member did not list them.
+    pub members: Vec<Member>,
+    pub read: Result<(), String>,
+    pub metrics: Result<Metrics, String>,
+}
+
+impl Probe {
+    pub(super) fn member_id(&self) -> Option<u64> {
+        Some(self.responses.as_ref().ok()?.status.header.as_ref()?.member_id)
+    }
+
+    /// Everything but the metrics, for the support bundle.
+    pub(super) fn describe(&self) -> String {
+        match &self.responses {
+            Ok(Responses { status, members, read, .. }) => {
+                format!("{}\n{status:#?}\n{members:#?}\nlinearizable read: {read:?}\n", self.endpoint)
+            }
+            Err(error) => format!("{}\n{error}\n", self.endpoint),
+        }
+    }
+}
+
+/// The members according to the endpoint that has applied the most.
+pub(super) fn members(probes: &[Probe]) -> &[Member] {
+    let listing = probes.iter().filter_map(|probe| probe.responses.as_ref().ok()).filter(|one| !one.members.is_empty());
+    listing.max_by_key(|one| one.status.raft_applied_index).map_or(&[], |one| &one.members)
+}
+
+/// Fails only for a mistake in the flags or the credentials, which says nothing about the cluster.
+pub(super) async fn run(options: &Options, endpoint: String, timeout: Duration) -> Result<Probe, Error> {
+    let options = Options { endpoints: vec![endpoint.clone()], ..options.clone() };
+    let deadline = Instant::now() + timeout;
+    let client =
+        match timeout_at(deadline, Client::connect(&options)).await.unwrap_or(Err(client::Error::DeadlineExceeded)) {
+            Ok(client) => client,
+            Err(client::Error::Authenticate(status)) if client::is_transient(&status) => {
+                return Ok(silent(&options, endpoint, timeout, format!("the login failed: {}", status.message())).await);
+            }
+            Err(error @ (client::Error::Connect(_) | client::Error::DeadlineExceeded)) => {
+                return Ok(silent(&options, endpoint, timeout, error.to_string()).await);
+            }
+            Err(error) => return Err(error.into()),
+        };
+    let (mut maintenance, mut cluster, mut kv) = (client.maintenance(), client.cluster(), client.kv());
+    let deadline = Instant::now() + timeout;
+    let (status, members, read, metrics) = tokio::join!(
+        call(deadline, maintenance.status(StatusRequest {})),
+        call(deadline, cluster.member_list(MemberListRequest { linearizable: false })),
+        call(deadline, kv.range(RangeRequest { key: "health".into(), count_only: true, ..RangeRequest::default() })),
+        timeout_at(deadline, http::get(&options, "/metrics")),
+    );
+    let status = match status {
+        Ok(status) => status,
+        Err(status) if is_denied(&status) => {
+            return Err(Error::Arguments(
+                "the cluster requires authentication: pass --user, or --cert and --key, of a user with the role root",
+            ));
+        }
+        Err(status) => return Ok(silent(&options, endpoint, timeout, status.message().to_owned()).await),
+    };
+    let responses = Responses {
+        status,
+        members: members.map(|list| list.members).unwrap_or_default(),
+        read: read
+            .map(drop)
+            .or_else(|status| if is_denied(&status) { Ok(()) } else { Err(status.message().to_owned()) }),
+        metrics: metrics.unwrap_or_else(|elapsed| Err(elapsed.into())).map(Metrics).map_err(|error| error.to_string()),
+    };
+    Ok(Probe { endpoint, responses: Ok(responses) })
+}
+
+/// The probe of an endpoint that reported no status. Its metrics need no login, and show whether it only lacks a leader.
+async fn silent(options: &Options, endpoint: String, timeout: Duration, error: String) -> Probe {
+    let lacks_leader = async || {
+        let metrics = Metrics(tokio::time::timeout(timeout, http::get(options, "/metrics")).await.ok()?.ok()?);
+        metrics.samples("etcd_server_has_leader").next().map(|(_, value)| value < 1.0)
+    };
+    let is_login = options.credentials.is_some() && lacks_leader().await == Some(true);
+    Probe { endpoint, responses: Err(if is_login { Silence::LoginWithoutLeader } else { Silence::Unreachable(error) }) }
+}
+
+async fn call<T>(
+    deadline: Instant,
+    call: impl Future<Output = Result<tonic::Response<T>, Status>>,
+) -> Result<T, Status> {
+    let response = timeout_at(deadline, call)
+        .await
+        .map_err(|_| Status::deadline_exceeded("no response within --command-timeout"))?;
+    response.map(tonic::Response::into_inner)
+}
+
+fn is_denied(status: &Status) -> bool {
+    [quorate_api::Error::PermissionDenied, quorate_api::Error::UserEmpty]
+        .iter()
+        .any(|error| status.message() == error.message())
+}
