@@ -128,7 +128,7 @@ fn leadership_leaves_a_stalled_disk_and_five_members_serve_with_two_dead() {
     let scenario = liveness::Scenario { stalls: 1, rate: 50, phase: Duration::from_secs(2), seed: 1 };
     let report = liveness::run(scenario, &Interrupt::never(), |line| println!("{line}")).unwrap();
     println!("{report}");
-    assert!(report.stalls.iter().all(|stall| stall.moved.is_some()), "{report}");
+    assert!(report.kills.iter().chain(&report.stalls).all(|stall| stall.moved.is_some()), "{report}");
     assert!(report.two_dead.count() > 0, "{report}");
     assert_eq!(report.two_dead.failed, 0, "{report}");
 }

@@ -1,5 +1,5 @@
-//! Measures how soon a cluster serves again. Leadership must move away from a member whose disk stalls or is slow, and five members must be
-//! about as fast when two of them are dead.
+//! Measures how soon a cluster serves again. Leadership must move away from a member that is killed or whose disk stalls or is slow, and five
+//! members must be about as fast when two of them are dead.
 
 use std::fmt;
 use std::time::{Duration, Instant};
@@ -17,6 +17,9 @@ const ELECTION_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// Leadership must have moved within this many election timeouts.
 const MOVED_WITHIN: u32 = 2;
+
+/// Upper limit for the median pause of writes after a leader is killed.
+const KILL_PAUSE_MAX: Duration = Duration::from_millis(200);
 
 /// Upper limit for p99 with two of five members dead, divided by p99 with all five.
 const TWO_DEAD_RATIO: f64 = 2.0;
@@ -36,7 +39,7 @@ const SLOW_WRITES: u32 = 3;
 /// The parameters of the measurement.
 #[derive(Debug, Clone)]
 pub struct Scenario {
-    /// How often a leader's disk stalls.
+    /// How often a leader is killed, and how often a leader's disk stalls.
     pub stalls: u32,
     /// Puts per second of the steady load.
     pub rate: u32,
@@ -45,7 +48,7 @@ pub struct Scenario {
     pub seed: u64,
 }
 
-/// The effect of a leader with a bad disk on the clients.
+/// The effect of a leader's fault on the clients.
 #[derive(Debug, Clone, Copy)]
 pub struct Outage {
     /// Time from the start of the fault until the other members had another leader; `None` if they never had.
@@ -64,6 +67,7 @@ impl fmt::Display for Outage {
 
 #[derive(Debug)]
 pub struct Report {
+    pub kills: Vec<Outage>,
     pub stalls: Vec<Outage>,
     /// The effect of a slow disk. `None` if this kernel cannot slow a disk down.
     pub slow: Option<Outage>,
@@ -80,6 +84,11 @@ impl Report {
     /// The limits that were exceeded, as text.
     pub fn broken(&self) -> Vec<String> {
         let mut broken = Vec::new();
+        let mut pauses: Vec<Duration> = self.kills.iter().map(|kill| kill.longest_gap).collect();
+        pauses.sort_unstable();
+        if let Some(median) = pauses.get(pauses.len() / 2).filter(|median| **median > KILL_PAUSE_MAX) {
+            broken.push(format!("writes paused for a median of {median:?} after the leader was killed"));
+        }
         for stall in &self.stalls {
             match stall.moved {
                 Some(moved) if moved <= ELECTION_TIMEOUT * MOVED_WITHIN => {}
@@ -96,6 +105,9 @@ impl Report {
 
 impl fmt::Display for Report {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        for (number, kill) in self.kills.iter().enumerate() {
+            writeln!(f, "kill {}: {kill}", number + 1)?;
+        }
         for (number, stall) in self.stalls.iter().enumerate() {
             writeln!(f, "stall {}: {stall}", number + 1)?;
         }
@@ -119,28 +131,32 @@ pub fn run(
     progress: impl Fn(String) + Send + Sync + 'static,
 ) -> Result<Report, Error> {
     let part = scenario.clone();
-    let (stalls, slow) = until_interrupted(interrupt, move |clients| async move {
+    let (kills, stalls, slow) = until_interrupted(interrupt, move |clients| async move {
         let mut cluster = Cluster::start(&plan(3, part.seed), clients, Network::SharedWithDisks, &[])?;
         back(&mut cluster).await?;
-        let mut stalls = Vec::new();
+        let (mut kills, mut stalls) = (Vec::new(), Vec::new());
+        for number in 1..=part.stalls {
+            progress(format!("kill {number} of {}", part.stalls));
+            kills.push(leader_fails(&mut cluster, &part, Fault::Kill).await?);
+        }
         for number in 1..=part.stalls {
             progress(format!("stall {number} of {}", part.stalls));
-            let stall = leader_loses_disk(&mut cluster, &part, DiskFault::Stall).await?;
+            let stall = leader_fails(&mut cluster, &part, Fault::Stall).await?;
             progress(stall.to_string());
             stalls.push(stall);
         }
         let slow = match cluster.can_slow_disks() {
-            true => Some(leader_loses_disk(&mut cluster, &part, DiskFault::Slow).await?),
+            true => Some(leader_fails(&mut cluster, &part, Fault::Slow).await?),
             false => None,
         };
-        Ok((stalls, slow))
+        Ok((kills, stalls, slow))
     })?;
     let (five, two_dead) = until_interrupted(interrupt, move |clients| async move {
         let mut cluster = Cluster::start(&plan(5, scenario.seed), clients, Network::Shared, &[])?;
         back(&mut cluster).await?;
         two_of_five_dead(&mut cluster, &scenario).await
     })?;
-    Ok(Report { stalls, slow, five, two_dead })
+    Ok(Report { kills, stalls, slow, five, two_dead })
 }
 
 fn plan(members: usize, seed: u64) -> Plan {
@@ -148,25 +164,27 @@ fn plan(members: usize, seed: u64) -> Plan {
 }
 
 #[derive(Clone, Copy)]
-enum DiskFault {
+enum Fault {
+    Kill,
     Stall,
     Slow,
 }
 
-async fn leader_loses_disk(cluster: &mut Cluster, scenario: &Scenario, fault: DiskFault) -> Result<Outage, Error> {
+async fn leader_fails(cluster: &mut Cluster, scenario: &Scenario, fault: Fault) -> Result<Outage, Error> {
     let leader = cluster.leader().await?;
     let others: Vec<usize> = (0..cluster.members.len()).filter(|member| *member != leader).collect();
-    // These clients talk only to the other members. So they measure the cluster and not the member with the bad disk.
+    // These clients talk only to the other members. So they measure the cluster and not the faulty member.
     let meter = Meter::start(&cluster.endpoints, &others, scenario.rate, scenario.seed);
     meter.measure(Duration::from_secs(1)).await;
     match fault {
-        DiskFault::Stall => cluster.members[leader].disk().stall()?,
-        DiskFault::Slow => cluster.members[leader].slow_disk(SLOW_WRITES)?,
+        Fault::Kill => cluster.members[leader].kill(),
+        Fault::Stall => cluster.members[leader].disk().stall()?,
+        Fault::Slow => cluster.members[leader].slow_disk(SLOW_WRITES)?,
     }
     // Leadership need not leave a disk that is only slow.
     let limit = match fault {
-        DiskFault::Stall => STALL_MAX,
-        DiskFault::Slow => STALL,
+        Fault::Kill | Fault::Stall => STALL_MAX,
+        Fault::Slow => STALL,
     };
     let started = Instant::now();
     let mut moved = None;
@@ -175,11 +193,13 @@ async fn leader_loses_disk(cluster: &mut Cluster, scenario: &Scenario, fault: Di
         let leads = cluster.leads(others[0]).await;
         moved = leads.filter(|leads| *leads != leader).map(|_| started.elapsed());
     }
-    tokio::time::sleep(STALL.saturating_sub(started.elapsed())).await;
+    let duration = if matches!(fault, Fault::Kill) { ELECTION_TIMEOUT * MOVED_WITHIN } else { STALL };
+    tokio::time::sleep(duration.saturating_sub(started.elapsed())).await;
     let lap = meter.lap();
     match fault {
-        DiskFault::Stall => cluster.members[leader].disk().resume(),
-        DiskFault::Slow => cluster.members[leader].slow_disk(0)?,
+        Fault::Kill => cluster.members[leader].start()?,
+        Fault::Stall => cluster.members[leader].disk().resume(),
+        Fault::Slow => cluster.members[leader].slow_disk(0)?,
     }
     back(cluster).await?;
     Ok(Outage { moved, longest_gap: lap.longest_gap })

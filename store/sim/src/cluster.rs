@@ -89,6 +89,11 @@ pub(crate) enum What {
         id: MemberId,
         to: MemberId,
     },
+    /// The member finds that a peer's address refuses connections.
+    PeerDown {
+        id: MemberId,
+        peer: MemberId,
+    },
     /// Proposals that could not be forwarded.
     GivenBack {
         id: MemberId,
@@ -455,9 +460,11 @@ impl Cluster {
             | What::SnapshotSent { id, boot, .. } => Some((*id, Some(*boot))),
             What::Withdraw { command } => Some((command.member, Some(command.boot))),
             What::Deliver { to, .. } | What::HungUp { to, .. } => Some((*to, None)),
-            What::Start { id } | What::Move { id } | What::DiskBack { id } | What::Unreachable { id, .. } => {
-                Some((*id, None))
-            }
+            What::Start { id }
+            | What::Move { id }
+            | What::DiskBack { id }
+            | What::Unreachable { id, .. }
+            | What::PeerDown { id, .. } => Some((*id, None)),
             _ => None,
         }
     }
@@ -504,6 +511,9 @@ impl Cluster {
             }),
             What::Unreachable { id, to } => {
                 self.with(id, |cluster, host| cluster.notify(host, Event::Unreachable { id: to }));
+            }
+            What::PeerDown { id, peer } => {
+                self.with(id, |cluster, host| cluster.notify(host, Event::PeerDown { id: peer }))
             }
             What::GivenBack { id, proposals, .. } => {
                 self.with(id, |cluster, host| {

@@ -23,6 +23,10 @@ const KILLED_MICROS: u64 = 500;
 const KEEPALIVE_MICROS: u64 = 5_000_000;
 /// Probability per tick that a partitioned connection closes.
 const CUT_ENDS_PERCENT: u64 = 3;
+/// Probability that the next connection is then refused.
+const CUT_REFUSES_PERCENT: u64 = 50;
+/// The longest time from a closed connection to a refused one.
+const NOTICED_MICROS_MAX: u64 = 5_000;
 
 /// A connection to another member.
 #[derive(Debug, Clone, Copy)]
@@ -206,6 +210,10 @@ impl Cluster {
             if ends {
                 self.world.counts.add("connections ended by a partition");
                 self.hang_up(host, to, 0);
+                // A firewall that rejects packets makes a running peer look dead.
+                if self.options.fast_failover && self.network.percent(CUT_REFUSES_PERCENT) {
+                    self.at(self.now, What::PeerDown { id: host.id, peer: to });
+                }
             }
             return !ends;
         }
@@ -272,6 +280,10 @@ impl Cluster {
         let after = if power { KEEPALIVE_MICROS } else { KILLED_MICROS };
         for (to, Line { number, .. }) in lines.to {
             self.at(self.now + after, What::HungUp { from, to, line: number });
+            if !power && self.options.fast_failover {
+                let noticed = self.now + after + self.network.between(0, NOTICED_MICROS_MAX);
+                self.at(noticed, What::PeerDown { id: to, peer: from.0 });
+            }
         }
     }
 

@@ -43,6 +43,9 @@ struct Arguments {
     /// Add a standby cluster that follows the first and is promoted, with faults on both sides
     #[arg(long)]
     standby: bool,
+    /// Never refuse connections, like a proxy, so that every failover takes an election timeout
+    #[arg(long)]
+    no_fast_failover: bool,
     /// Plant this bug, to see how the checkers report it
     #[arg(long, value_enum, hide_possible_values = true)]
     bug: Option<Bug>,
@@ -103,6 +106,7 @@ fn options(arguments: &Arguments) -> Options {
         only: arguments.faults.clone().map(|faults| faults.into_iter().collect()),
         salt: arguments.salt,
         standby: arguments.standby,
+        fast_failover: !arguments.no_fast_failover,
         bug: arguments.bug,
         keep: if arguments.trace { Keep::All } else { Keep::Some },
         ..Options::default()

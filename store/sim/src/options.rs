@@ -139,6 +139,8 @@ pub struct Options {
     pub keep: Keep,
     /// Databases fall behind: see `Cluster::falls_behind`.
     pub behind: bool,
+    /// Members find the address of a killed peer refusing connections, which they do not behind a proxy.
+    pub fast_failover: bool,
     /// Share of such databases' turns that may be written in parts.
     pub parts_percent: u64,
     /// A second cluster follows the first as a standby, and is promoted.
@@ -159,6 +161,7 @@ impl Default for Options {
             kinds: &KINDS,
             keep: Keep::Some,
             behind: false,
+            fast_failover: false,
             parts_percent: 6,
             standby: false,
             bug: None,
@@ -177,6 +180,9 @@ impl Options {
         }
         if self.standby {
             command += " --standby";
+        }
+        if !self.fast_failover {
+            command += " --no-fast-failover";
         }
         if self.salt != default.salt {
             command += &format!(" --salt {}", self.salt);

@@ -58,9 +58,9 @@ enum Command {
         #[arg(long, default_value_t = 1)]
         rounds: u32,
     },
-    /// Measure failover from a leader with a stalled or slow disk, and latency with two of five members down
+    /// Measure failover from a leader that is killed or has a stalled or slow disk, and latency with two of five members down
     Liveness {
-        /// How often a leader's disk stalls
+        /// How often a leader is killed, and how often its disk stalls
         #[arg(long, default_value_t = 5)]
         stalls: u32,
         /// Puts per second of the steady load

@@ -47,7 +47,7 @@ impl Node {
         match event {
             // Unflushed changes still grow older.
             Event::Tick => self.flush.pass(self.tick_ms),
-            Event::Message(_) | Event::Transfer { .. } => {}
+            Event::Message(_) | Event::Transfer { .. } | Event::PeerDown { .. } => {}
             Event::Propose(proposal) => self.reject_proposals(vec![proposal], effects),
             Event::Forwarded { proposals, .. } | Event::Refused { proposals } => {
                 self.reject_proposals(proposals, effects)

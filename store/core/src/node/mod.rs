@@ -131,6 +131,10 @@ pub enum Event {
     Unreachable {
         id: MemberId,
     },
+    /// This member's connections have closed, and its address refuses new ones (`replica/failover.rs`).
+    PeerDown {
+        id: MemberId,
+    },
     /// The snapshot for this member arrived, or failed.
     SnapshotSent {
         id: MemberId,
@@ -394,6 +398,7 @@ impl Node {
             Event::RequestSnapshot => self.replica.request_snapshot(),
             Event::Transfer { to } => self.replica.transfer_leader(to),
             Event::Unreachable { id } => self.replica.report_unreachable(id),
+            Event::PeerDown { id } => self.replica.report_down(id, self.has_usable_disk()),
             Event::SnapshotSent { id, installed } => self.replica.report_snapshot(id, installed),
             Event::SnapshotBuilt { meta } => self.snapshot_built(meta),
             Event::LogRead { range, read } => self.replica.log_read(range, read),

@@ -52,11 +52,15 @@ impl Node {
         self.space = Space::default();
     }
 
+    /// Whether this member can store and apply entries, as a leader must.
+    pub(super) fn has_usable_disk(&self) -> bool {
+        (!self.space.full || self.space.may_lead) && !self.is_stalled() && !self.apply.is_halted()
+    }
+
     /// Transfers leadership if this member cannot store entries. Called at every tick, because such a member can still
     /// be elected later.
     pub(super) fn transfer_leadership_if_disk_unusable(&mut self) {
-        let has_disk = (!self.space.full || self.space.may_lead) && !self.is_stalled() && !self.apply.is_halted();
-        if has_disk || self.replica.role() != Role::Leader || self.replica.transferring_to().is_some() {
+        if self.has_usable_disk() || self.replica.role() != Role::Leader || self.replica.transferring_to().is_some() {
             return;
         }
         let timeouts = if self.apply.is_halted() { RETRY_HALTED_ELECTION_TIMEOUTS } else { RETRY_ELECTION_TIMEOUTS };

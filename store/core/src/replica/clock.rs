@@ -38,6 +38,21 @@ impl Replica {
     pub(super) fn advance_election_clock(&mut self) {
         self.node.raft.election_elapsed += units_per_tick(self.timing.election_ticks) - 1;
     }
+
+    /// Replaces raft's randomized election timeout. Raft picks one whenever it resets its election clock, from a
+    /// generator that cannot be replayed; this one is deterministic for a given seed.
+    pub(super) fn overwrite_election_timeout(&mut self) {
+        if self.node.raft.election_elapsed == 0 {
+            self.draw_election_timeout();
+        }
+    }
+
+    pub(super) fn draw_election_timeout(&mut self) {
+        self.rng ^= self.rng << 13;
+        self.rng ^= self.rng >> 7;
+        self.rng ^= self.rng << 17;
+        self.node.raft.set_randomized_election_timeout(draw(self.timing.election_ticks, self.rng));
+    }
 }
 
 #[cfg(test)]

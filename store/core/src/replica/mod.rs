@@ -7,6 +7,7 @@ mod clock;
 mod commits;
 mod convert;
 mod departure;
+mod failover;
 mod fetch;
 mod loss;
 mod message;
@@ -162,6 +163,7 @@ pub struct Replica {
     /// See `set_installing`.
     installing: bool,
     log_reports: loss::LogReports,
+    failover: Option<failover::Failover>,
 }
 
 impl Replica {
@@ -207,6 +209,7 @@ impl Replica {
             asked: snapshot_request::Asked::default(),
             installing: false,
             log_reports: loss::LogReports::default(),
+            failover: None,
         };
         replica.draw_election_timeout();
         // As in etcd, a starting member waits only for the random part of the timeout plus one tick before it
@@ -318,6 +321,7 @@ impl Replica {
     /// Advances raft's clock by one heartbeat interval.
     pub fn tick(&mut self) {
         self.lapse_requests();
+        self.tick_failover();
         if self.role() != Role::Leader {
             if !self.may_campaign() {
                 // This member must not campaign. Its promise to the lost leader still has to expire, because others may need its vote.
@@ -391,7 +395,7 @@ impl Replica {
         self.hear_commit(message.get_msg_type(), message.term, message.commit);
         self.distrust(&mut message);
         self.hear_refusal(&mut message);
-        if self.is_ahead(&message) || !self.hear_answer(&message) {
+        if self.is_ahead(&message) || !self.hear_answer(&message) || self.is_for_worse_candidate(&message) {
             return Ok(());
         }
         self.drop_former_request(&message);
@@ -565,21 +569,6 @@ impl Replica {
         let persist =
             Persist { number, hard_state, entries, snapshot, messages_after, must_sync, term_moved, change_committed };
         Output { messages, persist, committed, reads }
-    }
-
-    /// Replaces raft's randomized election timeout. Raft picks one whenever it resets its election clock, from a
-    /// generator that cannot be replayed; this one is deterministic for a given seed.
-    fn overwrite_election_timeout(&mut self) {
-        if self.node.raft.election_elapsed == 0 {
-            self.draw_election_timeout();
-        }
-    }
-
-    fn draw_election_timeout(&mut self) {
-        self.rng ^= self.rng << 13;
-        self.rng ^= self.rng >> 7;
-        self.rng ^= self.rng << 17;
-        self.node.raft.set_randomized_election_timeout(clock::draw(self.timing.election_ticks, self.rng));
     }
 }
 

@@ -1,16 +1,19 @@
 //! Keeps an outgoing connection to a peer for as long as `Reach` lists it, even while the peer's incoming connection is
 //! in use.
 
+use std::io::ErrorKind;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use quorate_core::feature;
 use quorate_core::log::MemberId;
 use quorate_core::membership::Path;
+use quorate_core::node::Event;
 use tokio::sync::watch;
 
 use super::connection::{self, Connected, connect};
 use super::handshake::{self, Channel, PROTOCOL_BOTH_WAYS};
+use super::inbox::Input;
 use super::line::Line;
 use super::receive::{self, Sender};
 use super::route::Route;
@@ -18,9 +21,13 @@ use super::{Hangup, Peers};
 use crate::sys::rate_limit::RateLimit;
 
 /// Delay between connection attempts.
-const RETRY: Duration = Duration::from_millis(100);
+const RETRY_MS: u64 = 100;
+const RETRY: Duration = Duration::from_millis(RETRY_MS);
 /// The same delay while the peer's incoming connection is in use.
 const RETRY_REACHED: Duration = Duration::from_secs(1);
+/// The delays before the attempts that follow the loss of a connection. A process that is being killed closes its connections and its
+/// listener one at a time, so the first attempts may not tell.
+const PROBE_DELAYS_MS: [u64; 6] = [0, 2, 5, 10, 25, 50];
 /// How long queued frames are still sent to a peer that left the configuration. A removed leader stops once the
 /// remaining members confirm that they know of its removal; without this delay they would apply the removal and drop
 /// that confirmation. The driver keeps running equally long after the removal.
@@ -36,7 +43,10 @@ pub(super) async fn run(peers: Peers, id: MemberId, urls: watch::Receiver<Vec<St
 
 async fn keep_connected(peers: &Peers, id: MemberId, urls: &watch::Receiver<Vec<String>>, route: &Arc<Route>) {
     let mut failing = RateLimit::default();
-    for attempt in 0_usize.. {
+    // The delays of the remaining attempts to find out whether the peer's process is gone. They use the URL that has worked.
+    let (mut probes, mut is_probing) = ([].iter(), false);
+    let mut attempt = 0;
+    loop {
         let Some(url) = at(&urls.borrow(), attempt) else { return };
         let remote = format!("{id:x}");
         match connect(peers.local(), id, &url, Channel::Frames).await {
@@ -51,6 +61,7 @@ async fn keep_connected(peers: &Peers, id: MemberId, urls: &watch::Receiver<Vec<
                     url,
                     "established TCP streaming connection with remote peer"
                 );
+                let connected_at = Instant::now();
                 let ended = peers.carry(exchange_frames(connected, peers.clone(), id, route.clone())).await;
                 if route.has_left() {
                     return;
@@ -59,8 +70,14 @@ async fn keep_connected(peers: &Peers, id: MemberId, urls: &watch::Receiver<Vec<
                 let error =
                     ended.err().map_or_else(|| "the peer closed the connection".to_owned(), |error| error.to_string());
                 tracing::warn!(remote, name = peers.name(id), url, error, "lost connection to peer");
+                // A peer that accepts connections only to close them is not dialled in a tight loop.
+                probes = if connected_at.elapsed() >= RETRY { PROBE_DELAYS_MS.iter() } else { [RETRY_MS].iter() };
             }
             Err(error) => {
+                if is_probing && is_refused(&error) && route.path().is_none() && !route.has_left() {
+                    peers.local().inbox.push(Input::Event(Event::PeerDown { id }));
+                    probes = [].iter();
+                }
                 note_verdict(peers, id, &error);
                 if failing.allows(&error.to_string(), Instant::now()) {
                     let (name, help) = (peers.name(id), error.remedy(id));
@@ -85,8 +102,16 @@ async fn keep_connected(peers: &Peers, id: MemberId, urls: &watch::Receiver<Vec<
                 }
             }
         }
-        tokio::time::sleep(if route.path().is_some() { RETRY_REACHED } else { RETRY }).await;
+        let probe = probes.next().copied().map(Duration::from_millis);
+        is_probing = probe.is_some();
+        attempt += usize::from(!is_probing);
+        tokio::time::sleep(probe.unwrap_or(if route.path().is_some() { RETRY_REACHED } else { RETRY })).await;
     }
+}
+
+/// Whether the peer's host reports that nothing listens at its address. A timeout says nothing about the process.
+fn is_refused(error: &connection::Error) -> bool {
+    matches!(error, connection::Error::Io(error) if matches!(error.kind(), ErrorKind::ConnectionRefused | ErrorKind::NotFound))
 }
 
 /// Picks the URLs round-robin.

@@ -48,6 +48,8 @@ struct Waiter<T> {
     answer: oneshot::Sender<T>,
     runtime: Option<Handle>,
     until: Instant,
+    /// The term of the leader that has its proposal, if that is another member.
+    forwarded_in: Option<Term>,
 }
 
 /// Removes the waiter when the caller stops waiting, and withdraws the proposal if it has no result yet.
@@ -95,7 +97,7 @@ impl Proposals {
         until: Instant,
     ) -> (Waiting<'a>, oneshot::Receiver<Answer>) {
         let (answer, receiver) = oneshot::channel();
-        self.enter(&self.waiting, id, Waiter { answer, runtime: current_runtime(), until });
+        self.enter(&self.waiting, id, Waiter { answer, runtime: current_runtime(), until, forwarded_in: None });
         (Waiting { proposals: self, inbox, id, until }, receiver)
     }
 
@@ -107,7 +109,7 @@ impl Proposals {
         until: Instant,
     ) -> (Waiting<'a>, oneshot::Receiver<Result<(), Refused>>) {
         let (answer, receiver) = oneshot::channel();
-        self.enter(&self.changes, id, Waiter { answer, runtime: current_runtime(), until });
+        self.enter(&self.changes, id, Waiter { answer, runtime: current_runtime(), until, forwarded_in: None });
         (Waiting { proposals: self, inbox, id, until }, receiver)
     }
 
@@ -123,7 +125,12 @@ impl Proposals {
     /// knows timeouts only to within a tick, and not at all for proposals that a leader returned. Other members'
     /// proposals are left unchanged.
     pub fn keep_wanted(&self, member: u64, boot: u64, proposals: &mut Vec<Proposal>) {
-        let (waiting, changes) = (lock(&self.waiting), lock(&self.changes));
+        self.keep_wanted_in(None, member, boot, proposals);
+    }
+
+    /// Like `keep_wanted`, and notes the term in which the proposals are forwarded; `None` if this member has them.
+    pub(crate) fn keep_wanted_in(&self, term: Option<Term>, member: u64, boot: u64, proposals: &mut Vec<Proposal>) {
+        let (mut waiting, changes) = (lock(&self.waiting), lock(&self.changes));
         proposals.retain_mut(|proposal| {
             if proposal.id.member != member {
                 return true;
@@ -133,7 +140,11 @@ impl Proposals {
                 return false;
             }
             let counter = &proposal.id.counter;
-            let until = waiting.get(counter).map(|one| one.until).or_else(|| changes.get(counter).map(|one| one.until));
+            let until = waiting.get_mut(counter).map(|one| {
+                one.forwarded_in = term;
+                one.until
+            });
+            let until = until.or_else(|| changes.get(counter).map(|one| one.until));
             let left_ms = until.map_or(0, left_ms);
             proposal.patience_ms = Some(left_ms);
             left_ms > 0
@@ -171,6 +182,15 @@ impl Proposals {
         for waiter in changes.into_values() {
             let _ = waiter.answer.send(Err(Refused::Api(error.clone())));
         }
+    }
+
+    /// Fails the commands that were forwarded to the leader of this term.
+    pub(crate) fn fail_forwarded_in(&self, term: Term, error: &ApiError) {
+        let mut answers = WakeUps::new(send);
+        for (_, waiter) in lock(&self.waiting).extract_if(|_, waiter| waiter.forwarded_in == Some(term)) {
+            answers.add(waiter.runtime, (waiter.answer, Err(error.clone())));
+        }
+        answers.run();
     }
 
     /// Fails all current and future waiters, because this member is stopping.

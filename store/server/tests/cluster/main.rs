@@ -12,6 +12,7 @@ mod discovery;
 mod disk_full;
 mod disks;
 mod downgrade;
+mod failover;
 mod faults;
 mod formats;
 mod from_etcd;

@@ -27,6 +27,14 @@ fn nothing_acknowledged_is_lost_under_any_fault() {
 }
 
 #[test]
+fn nothing_acknowledged_is_lost_with_fast_failover() {
+    for (members, seed) in (1..=20).flat_map(|seed| [(3, seed), (5, seed)]) {
+        let report = run(seed, &Options { members, fast_failover: true, ..short() });
+        assert_eq!(report.violation, None, "seed {seed} with {members} members\n{}", trace::text());
+    }
+}
+
+#[test]
 fn a_seed_replays_bit_by_bit() {
     let (first, second) = (run(7, &short()), run(7, &short()));
     assert_eq!(first, second);

@@ -4,6 +4,7 @@
 
 mod corruption;
 mod departure;
+mod failover;
 mod fence;
 mod flush;
 mod hand;

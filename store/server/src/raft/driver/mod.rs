@@ -17,6 +17,7 @@ mod rebuild;
 mod removal;
 mod remover;
 mod runtime;
+mod stranded;
 mod trace;
 mod wal_thread;
 
@@ -30,6 +31,7 @@ use std::sync::Arc;
 use std::thread::JoinHandle;
 use std::time::{Duration, Instant};
 
+use quorate_api::Error as ApiError;
 use quorate_core::apply::ChangeOutcome;
 use quorate_core::log::{Index, MemberId, SnapshotMeta};
 use quorate_core::node::{Effect, Event, Node, Status as NodeStatus};
@@ -96,6 +98,7 @@ struct Loop {
     full: full::Full,
     rebuild: rebuild::Rebuild,
     older: downgrade::Older,
+    stranded: stranded::Stranded,
     /// Counts changes that must be published although no index moved.
     changes: u64,
 }
@@ -131,6 +134,7 @@ impl Driver {
                 full,
                 rebuild: rebuild::Rebuild::default(),
                 older: downgrade::Older::default(),
+                stranded: stranded::Stranded::default(),
                 changes: 0,
             };
             let ended = runtime.block_on(driver_loop.run()).unwrap_or_else(Ended::Failed);
@@ -197,6 +201,7 @@ impl Loop {
             }
             // A member that is not serving yet waits until its log is applied.
             let applied = self.driver.node.awaits_applied()
+                || self.stranded.awaits_applied()
                 || !store.is_open()
                 || store.traces().is_some_and(|traces| traces.is_applying());
             let awaited = Awaited { read_after: self.read_token, applied };
@@ -267,6 +272,10 @@ impl Loop {
                 store.proposals().keep_wanted(store.identity().member_id, store.identity().boot, &mut proposals);
                 self.events.push(Event::Refused { proposals });
             }
+            Input::Event(event @ Event::PeerDown { id }) => {
+                self.stranded.peer_down(id);
+                self.events.push(event);
+            }
             Input::Event(event) => {
                 self.note_offer(&event);
                 self.events.push(event);
@@ -329,6 +338,9 @@ impl Loop {
                 break;
             }
         }
+        if let Some(term) = self.stranded.take(self.driver.node.status().applied) {
+            self.store.proposals().fail_forwarded_in(term, &ApiError::TimeoutDueToLeaderFail);
+        }
         self.discard_rejected_snapshots();
         self.trace_replication();
         self.publish();
@@ -343,8 +355,14 @@ impl Loop {
                 None => store.peers().send(message),
             },
             Effect::Forward { to, sequence, term, mut proposals } => {
-                store.proposals().keep_wanted(store.identity().member_id, store.identity().boot, &mut proposals);
+                store.proposals().keep_wanted_in(
+                    Some(term),
+                    store.identity().member_id,
+                    store.identity().boot,
+                    &mut proposals,
+                );
                 if !proposals.is_empty() {
+                    self.stranded.forwarded(to, term);
                     store.peers().forward(to, sequence, term, proposals);
                 }
             }
@@ -358,7 +376,10 @@ impl Loop {
                     self.events.push(Event::Persisted { number });
                 }
             }
-            Effect::Apply(entries) => self.hand_to_storage(Work::Apply(entries), true)?,
+            Effect::Apply(entries) => {
+                self.stranded.dispatched(&entries);
+                self.hand_to_storage(Work::Apply(entries), true)?;
+            }
             Effect::ApplyChange { entry, payload } => {
                 self.hand_to_storage(Work::ApplyChange { entry, payload }, true)?
             }
@@ -366,7 +387,7 @@ impl Loop {
                 store.read_waiters().confirm(token, index, Confirmed { term, leads });
             }
             Effect::Overloaded(id) => {
-                store.proposals().refuse(id.counter, quorate_api::Error::RequestTooManyRequests);
+                store.proposals().refuse(id.counter, ApiError::RequestTooManyRequests);
             }
             Effect::ReadLog(range) => self.driver.log_reads.read(range)?,
             Effect::CutLog { below, wanted_from } => self.driver.log.cut(below, wanted_from)?,
