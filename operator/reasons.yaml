@@ -208,6 +208,7 @@ sections:
     `True` when all certificates are current and the members have loaded the current CA bundles, and `False` until then.
   reasons:
     AllIssued: "`True`. Every certificate is issued and current."
+    AuthorityExpiring: "`False`. Your own CA expires soon. Put a renewed CA into the Secret that the message names."
     AuthorityReplaced: "`True`. The client CA was replaced. Clients must reload the Secret that the message names."
     AwaitMembers: "`False`. A member has not loaded the current CA bundles. If this takes more than two minutes, delete its pod."
     AwaitOwner: "`False`. The CAs belong to retained volumes that are not adopted yet. See `Stalled`."

@@ -17,7 +17,7 @@ backup: {}
 restoreIfExists: true
 
 # QuorateUsers by name, each with the fields of `kubectl explain qu.spec` and an optional namespace. Any user enables authentication. The
-# permissions of users in other namespaces are added to spec.auth.allowedNamespaces.
+# permissions of users in other namespaces are added to spec.auth.allowedNamespaces. To remove the last user, set spec.auth to {enabled: true}.
 users: {}
 
 monitoring:

@@ -2959,7 +2959,7 @@ spec:
                 default: []
                 description: Expiry and renewal times of the certificates.
                 items:
-                  description: A certificate issued by the operator.
+                  description: A certificate that the cluster uses.
                   properties:
                     name:
                       description: Name of the Secret.
@@ -2969,7 +2969,7 @@ spec:
                       format: date-time
                       type: string
                     renewAt:
-                      description: Time from which the operator renews the certificate.
+                      description: Time from which the operator renews the certificate, or by which you should renew your own CA.
                       format: date-time
                       type: string
                   required:
@@ -3345,7 +3345,7 @@ spec:
           rule: has(self.spec.standby) || !has(oldSelf.spec.standby) || !has(self.status) || !has(self.status.standby) || self.status.standby.phase == 'Primary'
         - message: 'spec.pods.env sets a standby flag, which conflicts with spec.standby: remove the variable'
           rule: '!has(self.spec.standby) || !has(self.spec.pods) || !has(self.spec.pods.env) || self.spec.pods.env.all(one, !one.name.matches(''^(ETCD|QUORATE)_STANDBY_''))'
-        - message: 'spec.auth cannot be removed while authentication is enabled: set spec.auth.enabled to false first'
+        - message: 'spec.auth cannot be removed while authentication is enabled: keep it with `auth: {}`, or first set spec.auth.enabled to false, which gives every client full access'
           rule: has(self.spec.auth) || !has(oldSelf.spec.auth) || !oldSelf.spec.auth.enabled
         - message: 'spec.pods.env sets a flag that spec.server also sets: remove the variable'
           rule: '!has(self.spec.server) || !has(self.spec.pods) || !has(self.spec.pods.env) || self.spec.pods.env.all(one, !(has(self.spec.server.autoCompaction) && one.name.matches(''^(ETCD|QUORATE)_AUTO_COMPACTION_'') || has(self.spec.server.memoryBudget) && one.name == ''QUORATE_MEMORY_BUDGET_BYTES'' || self.spec.server.enableV2 && one.name.matches(''^(ETCD|QUORATE)_ENABLE_V2$'')))'

@@ -74,7 +74,7 @@ use super::update::UpdateSpec;
     validation = Rule::new("!has(self.spec.standby) || !has(self.spec.pods) || !has(self.spec.pods.env) || self.spec.pods.env.all(one, !one.name.matches('^(ETCD|QUORATE)_STANDBY_'))")
         .message("spec.pods.env sets a standby flag, which conflicts with spec.standby: remove the variable"),
     validation = Rule::new("has(self.spec.auth) || !has(oldSelf.spec.auth) || !oldSelf.spec.auth.enabled")
-        .message("spec.auth cannot be removed while authentication is enabled: set spec.auth.enabled to false first"),
+        .message("spec.auth cannot be removed while authentication is enabled: keep it with `auth: {}`, or first set spec.auth.enabled to false, which gives every client full access"),
     validation = Rule::new("!has(self.spec.server) || !has(self.spec.pods) || !has(self.spec.pods.env) || self.spec.pods.env.all(one, !(has(self.spec.server.autoCompaction) && one.name.matches('^(ETCD|QUORATE)_AUTO_COMPACTION_') || has(self.spec.server.memoryBudget) && one.name == 'QUORATE_MEMORY_BUDGET_BYTES' || self.spec.server.enableV2 && one.name.matches('^(ETCD|QUORATE)_ENABLE_V2$')))")
         .message("spec.pods.env sets a flag that spec.server also sets: remove the variable")
 )]

@@ -229,7 +229,7 @@ pub struct MemberStatus {
     pub message: Option<String>,
 }
 
-/// A certificate issued by the operator.
+/// A certificate that the cluster uses.
 #[derive(JsonSchema, Serialize, Deserialize, Clone, Debug, PartialEq)]
 #[serde(rename_all = "camelCase")]
 pub struct CertificateStatus {
@@ -237,6 +237,6 @@ pub struct CertificateStatus {
     pub name: String,
     /// Time at which the certificate expires.
     pub not_after: Time,
-    /// Time from which the operator renews the certificate.
+    /// Time from which the operator renews the certificate, or by which you should renew your own CA.
     pub renew_at: Time,
 }

@@ -166,7 +166,19 @@ impl Secrets {
             });
             lives.collect()
         };
-        self.1.get_or_init(lives).clone()
+        let supplied = Plane::CONFIGURABLE.into_iter().filter_map(|plane| {
+            let Source::Ca(name) = plane.source(desired) else { return None };
+            let life = tls::supplied_life(&text_of(self.source(plane)?, LEAF_CERTIFICATE)?)?;
+            Some(CertificateStatus {
+                name: name.clone(),
+                not_after: Time(life.not_after),
+                renew_at: Time(life.renew_at),
+            })
+        });
+        let mut all: Vec<CertificateStatus> = self.1.get_or_init(lives).iter().cloned().chain(supplied).collect();
+        // Both planes may use one CA.
+        all.dedup();
+        all
     }
 
     /// The Secrets that must be created, reissued or adopted.

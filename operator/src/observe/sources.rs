@@ -64,6 +64,7 @@ impl Secrets {
             false => Issuer::supplying(desired, leaf, Pair { certificate, key }, &bundle, now),
         };
         issuer
+            .and_then(|issuer| issuer.permitting(desired, leaf, now))
             .map(Some)
             .map_err(|why| SourceProblem { message: format!("cannot use Secret {name}: {why}"), is_pending: false })
     }

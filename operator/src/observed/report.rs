@@ -63,8 +63,7 @@ impl Restored {
         });
         let later = later_revision.map(|later| {
             format!(
-                "; another cluster has later changes in this destination, which `bootstrap.backup: {{revision: \
-                 {later}}}` restores"
+                "; another cluster has later changes in this destination, which a restore of revision {later} recovers"
             )
         });
         format!("{name}{until}{}{}", missing.unwrap_or_default(), later.unwrap_or_default())

@@ -51,12 +51,14 @@ fn disks_lost(context: Context<'_>) -> String {
     let left: Vec<String> =
         left.map(|(ordinal, state)| format!("{} up to revision {}", desired.pod(ordinal), state.revision)).collect();
     let remedy = match left.as_slice() {
-        [] if lost.len() == facts.voters.len() => format!("restore a backup into a new cluster{START_OVER}"),
-        [] => "restore a backup into a new cluster".to_owned(),
+        [] if lost.len() == facts.voters.len() => {
+            format!("restore a backup with `kubectl quorate restore`{START_OVER}")
+        }
+        [] => "restore a backup with `kubectl quorate restore`".to_owned(),
         left => format!(
             "if the disks are permanently lost, create a QuorateOperation with recoverQuorum that lists their \
              members: the cluster continues with the remaining data ({}) and loses later writes that only those \
-             members acknowledged; or restore a backup into a new cluster",
+             members acknowledged; or restore a backup with `kubectl quorate restore`",
             left.join(", ")
         ),
     };

@@ -47,7 +47,7 @@ fn majority(context: Context<'_>) -> Option<String> {
             desired.pod(first),
             advice::set_aside(desired, first)
         ),
-        false => "If they will not return, restore a backup into a new cluster".to_owned(),
+        false => "If they will not return, restore a backup with `kubectl quorate restore`".to_owned(),
     };
     Some(format!(
         "there is no quorum without these unavailable members: {}; see the Degraded condition for the cause. Repair \

@@ -8,6 +8,7 @@ reasons! {
         AllMembersHealthy,
         AllVotersHealthy,
         Annotation,
+        AuthorityExpiring,
         AuthorityReplaced,
         AwaitMember,
         AwaitMembers,

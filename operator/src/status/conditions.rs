@@ -7,16 +7,15 @@ use crate::backup;
 use crate::crd::{QuorateClusterStatus, whole_seconds};
 use crate::desired::Desired;
 use crate::kubernetes::protection::CLUSTERS;
-use crate::observed::{Bundles, Child, Drift, MemberPhase, ObservedPod};
+use crate::observed::{MemberPhase, ObservedPod};
 use crate::plan::{
     MaintenanceState, Step, awaited_feature_level, is_at_rest, is_hibernating, maintenance_state, misnamed, shortages,
 };
 use crate::reason::{ConditionReason as Reason, StallReason};
-use crate::record::Work;
-use crate::tls::{LeafKind, SecretKind};
+use crate::record::{RestoreStage, Work};
 
 use super::problems::{self, decisions};
-use super::{View, type_, variables};
+use super::{View, certificates, type_, variables};
 
 /// Longest message. The API server accepts 32768.
 const MESSAGE_CHARS_MAX: usize = 1_024;
@@ -24,14 +23,14 @@ const MESSAGE_CHARS_MAX: usize = 1_024;
 /// How long pods may take to start after hibernation before their members count as unhealthy.
 const RESUMING_MAX: SignedDuration = SignedDuration::from_mins(2);
 
-struct Draft {
+pub(super) struct Draft {
     kind: &'static str,
     holds: bool,
     reason: String,
     message: String,
 }
 
-fn draft(kind: &'static str, holds: bool, reason: Reason, message: impl Into<String>) -> Draft {
+pub(super) fn draft(kind: &'static str, holds: bool, reason: Reason, message: impl Into<String>) -> Draft {
     repeat(kind, holds, reason.as_str(), message)
 }
 
@@ -50,7 +49,7 @@ pub(super) fn all(view: &View<'_>) -> Vec<Condition> {
         quorum_lost(view),
         degraded(view),
         up_to_date(view),
-        certificates(view),
+        certificates::condition(view),
         storage(view),
         cluster_id(view),
         protection(view),
@@ -350,47 +349,6 @@ fn not_finalized(desired: &Desired) -> String {
     format!("every pod matches the spec; you can roll back to the previous version until {until}")
 }
 
-fn certificates(view: &View<'_>) -> Draft {
-    let (desired, observed) = (view.desired, view.observed);
-    // The CAs belong with the volumes. Reporting a conflict would advise deleting them, which breaks clients' trust.
-    if observed.record.record().is_some_and(|record| record.owner_uid != desired.uid) {
-        let message = "the retained volumes and their CAs have not been adopted or discarded yet";
-        return draft(type_::CERTIFICATES_READY, false, Reason::AwaitOwner, message);
-    }
-    let secrets = observed.drift.iter().filter(|drift| matches!(drift.child, Child::Secret(_)));
-    let why = |drift: &Drift| format!("{}: {}", drift.child.name(desired), drift.reason);
-    // A conflict names the Secret itself.
-    let open: Vec<String> = secrets.map(|drift| drift.conflict.clone().unwrap_or_else(|| why(drift))).collect();
-    if !open.is_empty() {
-        let remedy = if desired.paused { "; a lost CA is replaced when the cluster is unpaused" } else { "" };
-        return draft(type_::CERTIFICATES_READY, false, Reason::Issuing, format!("{}{remedy}", open.join(", ")));
-    }
-    if let Some(problem) = observed.trust.problems.first() {
-        return draft(type_::CERTIFICATES_READY, false, Reason::Issuing, problem.message.clone());
-    }
-    if let Some(awaited) = observed.trust.rotations.values().next() {
-        return draft(type_::CERTIFICATES_READY, true, Reason::Rotating, format!("a CA is being replaced: {awaited}"));
-    }
-    let wanted = &observed.trust.bundles;
-    let differs = |wanted: &str, has: &str| !wanted.is_empty() && !has.is_empty() && wanted != has;
-    let is_behind = |has: &Bundles| differs(&wanted.peers, &has.peers) || differs(&wanted.clients, &has.clients);
-    let members =
-        observed.members.iter().filter(|(_, seen)| seen.state().is_some_and(|state| is_behind(&state.bundles)));
-    let behind: Vec<String> = members.map(|(ordinal, _)| desired.pod(*ordinal)).collect();
-    if !behind.is_empty() {
-        let why = "may reject new certificates until the kubelet updates the mounted CAs, which takes up to two minutes; if it takes longer, delete the pod";
-        return draft(type_::CERTIFICATES_READY, false, Reason::AwaitMembers, format!("{} {why}", behind.join(", ")));
-    }
-    let Some(at) = observed.trust.replaced_at else {
-        return draft(type_::CERTIFICATES_READY, true, Reason::AllIssued, "every certificate is issued and current");
-    };
-    let files = SecretKind::Leaf(LeafKind::Client).name(desired);
-    let message = format!(
-        "every certificate is issued and current; the client CA was replaced at {at}: clients that have not reloaded the files of Secret {files} since then must do so now"
-    );
-    draft(type_::CERTIFICATES_READY, true, Reason::AuthorityReplaced, message)
-}
-
 fn storage(view: &View<'_>) -> Draft {
     let deleting = view
         .observed
@@ -418,10 +376,13 @@ fn cluster_id(view: &View<'_>) -> Draft {
     let Some(record) = view.observed.record.record() else {
         return without_record(view, type_::CLUSTER_ID_CONSISTENT, true, "there is no cluster ID yet");
     };
-    let foreign = view.observed.members.iter().find_map(|(ordinal, seen)| {
-        let state = seen.state().filter(|state| state.phase != MemberPhase::AwaitingAdmission)?;
-        state.cluster_id.filter(|id| *id != record.cluster_id).map(|id| (*ordinal, id))
-    });
+    let restored =
+        record.restore.as_ref().filter(|restore| restore.stage != RestoreStage::Moving).map(|restore| restore.ordinal);
+    let foreign =
+        view.observed.members.iter().filter(|(ordinal, _)| Some(**ordinal) != restored).find_map(|(ordinal, seen)| {
+            let state = seen.state().filter(|state| state.phase != MemberPhase::AwaitingAdmission)?;
+            state.cluster_id.filter(|id| *id != record.cluster_id).map(|id| (*ordinal, id))
+        });
     match foreign {
         Some((ordinal, id)) => draft(
             type_::CLUSTER_ID_CONSISTENT,

@@ -1,6 +1,7 @@
 //! The cluster's status: a pure view of what was observed and decided. It is written with one patch on every exit path,
 //! and only if it changed.
 
+mod certificates;
 mod changes;
 mod conditions;
 pub mod events;

@@ -6,7 +6,7 @@ use crate::desired::Desired;
 
 use super::key::Key;
 use super::rotation::authorities;
-use super::{Authority, Error, LeafKind, Pair, inspect, issue, lacks, names, signer, worn};
+use super::{Authority, Error, LeafKind, Pair, constraints, inspect, issue, lacks, names, signer, worn};
 
 /// Where a leaf comes from.
 #[derive(Clone)]
@@ -48,6 +48,12 @@ impl Issuer {
         if inspect(&authority.certificate, |certificate| certificate.is_ca()) != Some(true) {
             return Err("tls.crt is not a CA certificate: use `secret` instead of `caSecret` for a leaf".to_owned());
         }
+        let may_sign = inspect(&authority.certificate, |certificate| {
+            certificate.key_usage().ok().flatten().is_none_or(|usage| usage.value.key_cert_sign())
+        });
+        if may_sign == Some(false) {
+            return Err("tls.crt lacks the key usage keyCertSign".to_owned());
+        }
         let mut anchors: Vec<String> = Vec::new();
         for one in [certificates(&authority.certificate), certificates(roots)].concat() {
             if !anchors.contains(&one) {
@@ -87,6 +93,28 @@ impl Issuer {
         let issuer = Self { anchors: certificates(bundle), supply: Supply::Copy(leaf.clone()) };
         issuer.anchor_of(&leaf).ok_or("tls.crt does not chain to a CA in ca.crt")?;
         Ok(issuer)
+    }
+
+    /// Fails if a CA restricts its certificates in a way that makes verifiers reject the leaf of `kind`.
+    pub(crate) fn permitting(self, desired: &Desired, kind: LeafKind, now: Timestamp) -> Result<Self, String> {
+        let issued = || match &self.supply {
+            Supply::Copy(leaf) => Ok(leaf.clone()),
+            Supply::Sign(authority) => issue::leaf(desired, kind, authority, now).map_err(|error| error.to_string()),
+        };
+        let cas = match &self.supply {
+            Supply::Copy(leaf) => {
+                certificates(&leaf.certificate).into_iter().skip(1).chain(self.anchor_of(leaf)).collect()
+            }
+            Supply::Sign(_) => self.anchors.iter().take(1).cloned().collect::<Vec<_>>(),
+        };
+        constraints::check_usages(&cas, kind)?;
+        // Only constraints are worth a signature in every reconcile.
+        if cas.iter().any(|ca| constraints::has_name_constraints(ca)) {
+            constraints::check_names(&issued()?.certificate, &cas, kind, now).map_err(|error| {
+                format!("the name constraints of the CA must permit {}: {error}", names(desired, kind).join(", "))
+            })?;
+        }
+        Ok(self)
     }
 
     /// The same issuer, trusted only through the CA that signs. Its root may have signed other CAs.

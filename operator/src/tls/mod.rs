@@ -3,6 +3,7 @@
 //!
 //! CA keys are never mounted in pods. The operator's own certificate for the admin plane is kept only in memory.
 
+mod constraints;
 mod issue;
 pub(crate) mod issuer;
 mod key;
@@ -218,6 +219,13 @@ pub fn life(pem: &[u8]) -> Result<Life, Error> {
     let before = if certificate.is_ca() { ROTATE_BEFORE } else { RENEW_BEFORE };
     let renew_at = not_after.checked_sub(before).map_err(|_| Error::Time { seconds })?;
     Ok(Life { not_after, renew_at })
+}
+
+/// The expiry of a user's CA, and the time by which the user should have renewed it. Tools such as cert-manager renew earlier.
+pub(crate) fn supplied_life(pem: &str) -> Option<Life> {
+    let (start, end) = inspect(pem, |ca| (ca.validity().not_before.timestamp(), ca.validity().not_after.timestamp()))?;
+    let margin = ((end - start) / 6).min(RENEW_BEFORE.as_secs());
+    Some(Life { not_after: Timestamp::from_second(end).ok()?, renew_at: Timestamp::from_second(end - margin).ok()? })
 }
 
 /// Reads from the first certificate in a PEM text; `None` if there is none.

@@ -45,13 +45,19 @@ pub(super) fn next(cluster: &Cluster<'_>, seen: &Backups) -> Option<(Act, String
     // After the destination or the key changes, the old settings stay in use until a full backup with the new ones
     // exists.
     let stored = seen.made.iter().filter(|one| one.is_of(desired) && one.is_stored_in(&place));
+    // A running pod records new members itself, so it is not restarted for another archive.
+    let archive =
+        live.map_or_else(|| stored.clone().find_map(|one| one.status.archive.as_deref()), job::continuous::archive);
     let stored: Vec<Option<&DestinationSpec>> = stored.map(|one| one.spec.destination.as_ref()).collect();
     // A backup without `spec.destination` does not record which key it used.
     let mut known = stored.iter().flatten().peekable();
     if stored.is_empty() || (known.peek().is_some() && !known.any(|there| backup.destination.continues(there))) {
         return None;
     }
-    let document = job::continuous::deployment(desired, &cluster.template, &backup.destination);
+    let mut document = job::continuous::deployment(desired, &cluster.template, &backup.destination);
+    if let Some(archive) = archive {
+        job::set_archive(&mut document, archive);
+    }
     let why = match live {
         None => format!("starting continuous backup to {place}"),
         Some(live) => {

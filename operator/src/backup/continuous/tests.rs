@@ -31,6 +31,16 @@ fn act(cluster: &Cluster<'_>, seen: &mut Backups) -> &'static str {
 }
 
 #[test]
+fn continuous_backup_is_told_its_archive_when_it_starts_and_is_not_restarted_for_another() {
+    let (desired, mut seen) = (asking(), Backups { made: vec![complete("first", 2)], ..Backups::default() });
+    for (archive, expected) in [("00c1-ab", "ShipChanges"), ("00c1-cd", "nothing")] {
+        seen.made[0].status.archive = Some(archive.to_owned());
+        assert_eq!(act(&cluster(&desired), &mut seen), expected);
+        assert_eq!(job::continuous::archive(seen.continuous.as_ref().unwrap()), Some("00c1-ab"));
+    }
+}
+
+#[test]
 fn continuous_backup_runs_from_the_first_backup_until_it_is_disabled() {
     let mut desired = asking();
     let mut seen = Backups { made: vec![backup("first")], ..Backups::default() };

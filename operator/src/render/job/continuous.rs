@@ -8,7 +8,7 @@ use crate::desired::{Desired, Template, hash, quantity_bytes, scheme};
 
 use super::super::statefulset::ANNOTATION_TEMPLATE;
 use super::super::{metadata, owner_reference};
-use super::{LABEL_JOB_OF, Run, as_client, colocation_affinity, pod, url};
+use super::{ARCHIVE_VARIABLE, LABEL_JOB_OF, Run, as_client, colocation_affinity, pod, url};
 
 /// The port on which the pod reports its lag.
 pub const STATUS_PORT: u16 = 2_381;
@@ -38,6 +38,12 @@ pub fn name(desired: &Desired) -> String {
 /// The label selector of its pods.
 pub fn selector(desired: &Desired) -> String {
     format!("{LABEL_JOB_OF}={},{LABEL}={COMPONENT}", desired.name)
+}
+
+/// The archive that was set in a live Deployment.
+pub(crate) fn archive(live: &Value) -> Option<&str> {
+    let environment = live["spec"]["template"]["spec"]["containers"][0]["env"].as_array()?;
+    environment.iter().find(|variable| variable["name"] == ARCHIVE_VARIABLE)?["value"].as_str()
 }
 
 /// The Deployment that streams every change to the destination.

@@ -121,10 +121,12 @@ pub fn create(
     job(desired, &Run { arguments, volumes, mounts, ..of_backup(desired, name, template, backup, destination) })
 }
 
-/// Passes the name of the cluster's archive in the destination. It is an environment variable because earlier versions
+const ARCHIVE_VARIABLE: &str = "QUORATE_ARCHIVE";
+
+/// Passes the name of the cluster's archive in the destination, which identifies the cluster even after all its members were replaced. It is an environment variable because earlier versions
 /// ignore unknown ones.
 pub fn set_archive(create: &mut Value, archive: &str) {
-    set_variable(create, "QUORATE_ARCHIVE", archive);
+    set_variable(create, ARCHIVE_VARIABLE, archive);
 }
 
 fn set_variable(job: &mut Value, name: &str, value: &str) {

@@ -28,6 +28,7 @@ pub(crate) struct InPlace<'a> {
 /// bound to the node.
 pub fn restore(desired: &Desired, destination: &DestinationSpec) -> Value {
     let source = desired.bootstrap.clone().unwrap_or_default();
+    let destination = &without_login(destination);
     let run = run(desired, &desired.template, destination, source, (0, &desired.uid));
     job(desired, &Run { made_of: Some(restore_made_of(desired)), ..run })
 }
@@ -39,6 +40,7 @@ pub(crate) fn in_place(
     destination: &DestinationSpec,
     request: &InPlace<'_>,
 ) -> Value {
+    let destination = &without_login(destination);
     let mut run = run(desired, template, destination, request.source.clone(), (request.ordinal, request.request_uid));
     if let Some(Value::Object(affinity)) = &mut run.affinity {
         affinity.remove("podAntiAffinity");
@@ -46,6 +48,14 @@ pub(crate) fn in_place(
     let mut document = job(desired, &Run { made_of: Some(request.request_uid.to_owned()), ..run });
     set_variable(&mut document, SEEN_REVISION_VARIABLE, &request.seen_revision.to_string());
     document
+}
+
+/// A restore connects to no member, and the Secret of a `QuorateUser` does not exist before its cluster.
+fn without_login(destination: &DestinationSpec) -> DestinationSpec {
+    let mut destination = destination.clone();
+    let login = ["QUORATECTL_USER", "QUORATECTL_PASSWORD", "ETCDCTL_USER", "ETCDCTL_PASSWORD"];
+    destination.pods.env.retain(|variable| !login.contains(&variable.name.as_str()));
+    destination
 }
 
 /// The member id and the cluster id are derived from `token`.

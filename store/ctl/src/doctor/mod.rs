@@ -13,7 +13,7 @@ use futures::future::join_all;
 use crate::Error;
 use crate::client::Options;
 
-pub(crate) use report::{Report, Severity};
+pub(crate) use report::{Finding, Report, Severity};
 
 /// Examines the endpoints or, with `whole_cluster`, the members that they list.
 pub(crate) async fn examine(options: &Options, timeout: Duration, whole_cluster: bool) -> Result<Report, Error> {

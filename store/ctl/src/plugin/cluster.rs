@@ -27,6 +27,9 @@ pub(super) fn condition<'a>(object: &'a Value, kind: &str, status: &str) -> Opti
 
 impl Cluster {
     pub(super) fn read(kubectl: Kubectl, name: &str) -> Result<Self, Error> {
+        // `kubectl get -o name` prints the kind too.
+        let kinds = ["qc/", "quoratecluster/", "quoratecluster.quorate.io/"];
+        let name = kinds.iter().find_map(|kind| name.strip_prefix(kind)).unwrap_or(name);
         let object = kubectl.get(&[&format!("quorateclusters.quorate.io/{name}")])?;
         Ok(Self { kubectl, object })
     }

@@ -8,7 +8,7 @@ use super::error::Error;
 use super::redact::redact;
 use super::{ctl, status};
 use crate::command::doctor::{BUNDLE, finish};
-use crate::doctor::{self, Report, Severity};
+use crate::doctor::{self, Finding, Report, Severity};
 use crate::flags::{Flag, Kind, Parsed};
 use crate::settings::{self, Environment, Settings};
 
@@ -32,6 +32,17 @@ pub(super) fn run(cluster: &Cluster, parsed: &Parsed, environment: Environment) 
     });
     // The operator manages the membership.
     report.findings.retain(|finding| !["learner", "unstarted", "coverage"].contains(&finding.check));
+    // The operator's conditions name the cause, so they come before the symptoms.
+    let symptoms = std::mem::take(&mut report.findings);
+    check_cluster(cluster, &mut report);
+    for Finding { severity, check, message, remedy } in symptoms {
+        let remedy = if check == "unreachable" {
+            "see the cluster's conditions, and `kubectl quorate logs`".to_owned()
+        } else {
+            remedy
+        };
+        report.add(severity, check, message, remedy);
+    }
     let mut list = |what: &str, listed: Result<Vec<Value>, Error>| {
         let unlisted = |error: Error| {
             report.add(
@@ -48,7 +59,6 @@ pub(super) fn run(cluster: &Cluster, parsed: &Parsed, environment: Environment) 
     let operators =
         cluster.kubectl.list(&["pods", "--all-namespaces", "--selector=app.kubernetes.io/name=quorate-operator"]);
     let operators = list("the operator's pods", operators);
-    check_cluster(cluster, &mut report);
     check_related(&pods, &users, operators.as_deref(), &mut report);
     if parsed.given(&BUNDLE) {
         attach(cluster, &pods, &operators.unwrap_or_default(), &mut report);
@@ -73,6 +83,12 @@ fn check_cluster(cluster: &Cluster, report: &mut Report) {
             "the operator has not seen the current spec",
             "check that it runs and watches this namespace",
         );
+    }
+    if let Some(one) = condition(&cluster.object, "Reconciling", "True") {
+        let severity =
+            if condition(&cluster.object, "Available", "True").is_some() { Severity::Note } else { Severity::Error };
+        let message = format!("the operator is at work ({}): {}", text(&one["reason"]), text(&one["message"]));
+        report.add(severity, "reconciling", message, "wait, or fix the cause that the message names");
     }
     for one in status::problems(cluster) {
         let (kind, status) = (text(&one["type"]), text(&one["status"]));

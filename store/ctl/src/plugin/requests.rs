@@ -136,6 +136,9 @@ fn stored(cluster: &Cluster, name: &str) -> Result<Value, Error> {
     }
     let mut source = json!({"name": backup["status"]["name"]});
     let owner = text(&backup["spec"]["cluster"]);
+    if owner != cluster.name() {
+        eprintln!("Warning: {name} is a backup of the cluster {owner}, not of {}", cluster.name());
+    }
     match &backup["spec"]["destination"] {
         Value::Null if owner == cluster.name() => {}
         Value::Null => {

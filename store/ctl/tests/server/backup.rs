@@ -99,8 +99,7 @@ fn a_cluster_that_is_restored_with_users_has_a_change_log_without_an_upgrade() {
     let dir = destination.try_restore(&server, &[]).unwrap();
     let (restored, next) = (Side::quorate_with(dir, &["--raise-feature-level=false"]), TestDestination::dir());
     next.make(&restored, &[]);
-    let list = next.done(&restored, &["list"]);
-    assert!(list.to_lowercase().contains("timeline"), "{list}");
+    assert_eq!(next.done(&restored, &["list", "--timelines", "-w=json"]).matches(r#""timeline""#).count(), 1);
 }
 
 #[test]

@@ -9,7 +9,7 @@ fn doctor_reports_an_unstarted_member_and_a_dead_endpoint_and_bundles_no_data() 
     for (name, mut side) in [("quorate", Side::quorate()), ("etcd", Side::etcd_with_quoratectl())] {
         side.output(&["put", "hidden-key", "hidden-value"]);
         side.output(&["member", "add", "b", "--learner", "--peer-urls=http://127.0.0.1:2"]);
-        let bundle = new_dir(&format!("doctor-{name}")).join("support.tar.gz");
+        let bundle = new_dir(&format!("doctor-{name}")).with_extension("tar.gz");
         let arguments = ["doctor", "--cluster", "--bundle", bundle.to_str().unwrap()];
         let output = side.output(&arguments);
         assert!(

@@ -23,6 +23,9 @@ use crate::record::{InPlaceRestore, Phase, Record, RecordedMember, RestoreStage,
 
 use super::{OperationPhase, Progress, Refused, Request, open};
 
+/// The normal lag of continuous backup. Its pod stores the rest while the old members stop.
+const LAG_SECONDS_MAX: i64 = 10;
+
 /// The next step of the stages that run next to other work.
 pub(in crate::plan) fn next(context: Context<'_>) -> Option<Step> {
     let requested = || open(context, |task| matches!(task, Task::Restore(_)));
@@ -34,11 +37,16 @@ pub(in crate::plan) fn next(context: Context<'_>) -> Option<Step> {
 
 /// The next step while the StatefulSet has other pods than the record's members. No other concern may act on these.
 pub(in crate::plan) fn exclusive(context: Context<'_>) -> Option<Step> {
-    let restoring = Restoring::of(context).filter(|_| !context.desired.paused)?;
+    let restoring = Restoring::of(context)?;
     let InPlaceRestore { ordinal, stage, .. } = restoring.restore;
     let is_returning = *stage == RestoreStage::Aborting && context.observed.pods.contains_key(ordinal);
     if !is_switching(context.observed) && !is_returning {
         return None;
+    }
+    if context.desired.paused {
+        let message = "the cluster is paused in the middle of an in-place restore, and may serve no clients: remove the annotation quorate.io/paused";
+        let stall = Step::stall(StallReason::RestoreFailed, message);
+        return restoring.report(OperationPhase::Running, RequestReason::Going, message.to_owned()).or(Some(stall));
     }
     children::secrets(context).or_else(|| children::services(context)).or_else(|| restoring.next())
 }
@@ -194,12 +202,17 @@ impl<'a> Restoring<'a> {
             JobState::Running { trouble } if trouble.is_empty() => Step::wait(
                 WaitReason::AwaitRestore,
                 format!(
-                    "the spare volume of {} is being restored, and the old cluster keeps running; see `kubectl logs job/{name}`",
+                    "the spare volume of {} is being restored, and the old members are not stopped yet; see `kubectl logs job/{name}`",
                     self.pod()
                 ),
             ),
             JobState::Running { trouble } => Step::wait(WaitReason::AwaitRestore, format!("Job {name}: {trouble}")),
             JobState::Failed { said, why } => self.abort(&failure(said.as_deref(), why).message),
+            JobState::Complete { .. } if self.has_unshipped_writes() => Step::wait(
+                WaitReason::AwaitBackup,
+                "waiting until continuous backup has stored the current data, so that this restore can be undone. To continue without that, \
+                 set spec.backup.continuous to false",
+            ),
             JobState::Complete { said } => {
                 let restored =
                     Restored::read(said.as_deref()).map_or_else(|| "the backup".to_owned(), |report| report.words());
@@ -210,6 +223,15 @@ impl<'a> Restoring<'a> {
                 self.advance(record, RestoreStage::Switching, &restored, "the old members stop for the restored data")
             }
         }
+    }
+
+    /// Whether the old cluster has writes that continuous backup could store, but has not.
+    fn has_unshipped_writes(&self) -> bool {
+        let Context { desired, observed, .. } = self.context;
+        let lag = observed.continuous.as_ref().and_then(|pod| pod.report.as_ref()?.behind_seconds);
+        desired.backup.as_ref().is_some_and(|backup| backup.continuous)
+            && observed.configuration.is_some()
+            && lag.is_none_or(|lag| lag > LAG_SECONDS_MAX)
     }
 
     /// Deletes the restore Job if its inputs match, and waits until it is gone.

@@ -6,7 +6,7 @@ use serde_json::json;
 use super::*;
 use crate::backup::fixture::asks;
 use crate::desired::Desired;
-use crate::observed::{Configuration, ObservedJob, ObservedPod};
+use crate::observed::{Configuration, FollowReport, ObservedContinuousBackup, ObservedJob, ObservedPod};
 use crate::plan::request::tests::{asked, said};
 use crate::plan::{first_ordinal, fixture, plan, statefulset_replicas};
 
@@ -24,6 +24,7 @@ impl World {
         let restore = serde_json::from_value(json!({"clusterID": cluster.to_string(), "backup": {}})).unwrap();
         let (mut desired, observed) = asked(3, [Task::Restore(restore)]);
         desired.backup = Some(asks("0 0 * * *"));
+        desired.backup.as_mut().unwrap().continuous = false;
         Self { desired, observed }
     }
 
@@ -125,6 +126,28 @@ fn old_volumes_are_deleted_only_after_the_restored_member_served_a_read() {
     assert!(phase == OperationPhase::Complete && message.starts_with("restored b up to revision 9."), "{message}");
     let joining = world.observed.record.record().unwrap().operation.as_ref().map(|operation| operation.ordinal);
     assert_eq!((joining, world.pods()), (Some(2), 2..4), "the other pods are placed after the spare one has left");
+}
+
+#[test]
+fn old_members_run_until_continuous_backup_has_stored_their_data() {
+    let mut world = World::staged(JobState::Complete { said: None });
+    world.desired.backup.as_mut().unwrap().continuous = true;
+    for (behind_seconds, expected) in
+        [(None, RestoreStage::Staging), (Some(60), RestoreStage::Staging), (Some(3), RestoreStage::Switching)]
+    {
+        let report = Some(FollowReport { behind_seconds, ..FollowReport::default() });
+        world.observed.continuous = Some(ObservedContinuousBackup { report, ..ObservedContinuousBackup::default() });
+        world.step();
+        assert_eq!(world.stage(), Some(expected), "{behind_seconds:?}");
+    }
+}
+
+#[test]
+fn pause_during_the_switch_is_reported_as_a_stall() {
+    let mut world = World::switching();
+    world.desired.paused = true;
+    assert!(matches!(world.step(), Step::Stall(stall) if stall.message.contains("quorate.io/paused")));
+    assert!(world.observed.orders[0].status.as_ref().unwrap().message.contains("paused"));
 }
 
 #[test]

@@ -56,7 +56,7 @@ pub async fn run(context: &Context) -> Result<String, Error> {
         ));
     }
     let replaced = Some(context.parsed.text(&TAKE_OVER)).filter(|cluster| !cluster.is_empty());
-    let before = Predecessor { replaced, own: context.environment.get(ARCHIVE_VARIABLE).map(String::as_str) };
+    let before = &Predecessor { replaced: replaced.map(str::to_owned), ..Predecessor::from_environment(context) };
     let claim = Claim { before, fail_if_in_use: context.parsed.bool(&FAIL_IF_IN_USE) };
     let mut source = Source::connect(context).await?;
     let created = loop {
@@ -100,26 +100,30 @@ async fn free_space(client: &Client, destination: &Arc<Destination>, key: Option
 }
 
 /// The previous owner from which a cluster may take over the destination.
-#[derive(Debug, Clone, Copy)]
-struct Predecessor<'a> {
+#[derive(Debug, Clone, Default)]
+pub(super) struct Predecessor {
     /// Another cluster, named by the user.
-    replaced: Option<&'a str>,
+    replaced: Option<String>,
     /// The cluster's own archive, named by the operator. The cluster id is checked, because a recreated cluster with
     /// the same name may already respond at the same addresses.
-    own: Option<&'a str>,
+    own: Option<String>,
 }
 
-impl<'a> Predecessor<'a> {
+impl Predecessor {
+    pub(super) fn from_environment(context: &Context) -> Self {
+        Self { replaced: None, own: context.environment.get(ARCHIVE_VARIABLE).cloned() }
+    }
+
     /// The name of the cluster whose destination this one may take over.
-    fn of(self, cluster_id: u64) -> Option<&'a str> {
-        self.replaced.or(self.own.filter(|own| own.starts_with(&format!("{cluster_id:016x}-"))))
+    pub(super) fn of(&self, cluster_id: u64) -> Option<&str> {
+        self.replaced.as_deref().or(self.own.as_deref().filter(|own| own.starts_with(&format!("{cluster_id:016x}-"))))
     }
 }
 
 /// A cluster's claim to the destination that it backs up to.
 #[derive(Debug, Clone, Copy)]
 pub struct Claim<'a> {
-    before: Predecessor<'a>,
+    before: &'a Predecessor,
     /// Back up only if the destination is empty or already has backups of this cluster.
     fail_if_in_use: bool,
 }
@@ -195,8 +199,12 @@ mod tests {
     #[test]
     fn a_recreated_cluster_does_not_take_over_its_predecessors_destination() {
         let own = Some("00000000000000c1-0123456789abcdef");
-        let before = Predecessor { replaced: None, own };
+        let before = Predecessor { replaced: None, own: own.map(str::to_owned) };
         assert_eq!((before.of(0xc1), before.of(0xc2)), (own, None));
-        assert_eq!(Predecessor { replaced: own, own: None }.of(0xc2), own, "the user asked for the takeover");
+        assert_eq!(
+            Predecessor { replaced: own.map(str::to_owned), own: None }.of(0xc2),
+            own,
+            "the user asked for the takeover"
+        );
     }
 }

@@ -34,12 +34,13 @@ impl Inventory {
         &mut self,
         destination: &Arc<Destination>,
         begin: &StateBegin,
+        before: Option<&str>,
         owned_at: &mut Option<String>,
     ) {
         if self.names.last() == owned_at.as_ref() {
             return;
         }
-        match check_ownership(destination, begin, None).await {
+        match check_ownership(destination, begin, before).await {
             Ok(()) => *owned_at = self.names.last().cloned(),
             Err(Error::Taken { cluster, .. }) => self.taken_by = Some(cluster),
             // The next listing retries.

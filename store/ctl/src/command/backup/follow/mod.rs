@@ -32,7 +32,7 @@ use tokio::sync::{mpsc, watch};
 use tokio::time::{Instant, sleep, timeout, timeout_at};
 use tonic::{Code, Status};
 
-use super::create::{back_up, state};
+use super::create::{Predecessor, back_up, state};
 use super::{Context, connect, opened, report};
 use crate::Error;
 use crate::client::events::Events;
@@ -100,6 +100,7 @@ struct Follower {
     client: Client,
     destination: Arc<Destination>,
     key: Option<Key>,
+    before: Predecessor,
     interval: Duration,
     is_supervised: bool,
     shared: SharedLag,
@@ -122,10 +123,10 @@ pub async fn run(context: &Context) -> Result<(), Error> {
     let (parsed, shared) = (&context.parsed, SharedLag::default());
     let address = parsed.text(&STATUS_ADDRESS);
     let is_watched = !address.is_empty();
-    let cluster = watch::Sender::new(None);
+    let (cluster, before) = (watch::Sender::new(None), Predecessor::from_environment(context));
     if is_watched {
         tokio::spawn(status::serve(status::listen(address).await?, shared.clone()));
-        tokio::spawn(status::list_backups(destination.clone(), shared.clone(), cluster.subscribe()));
+        tokio::spawn(status::list_backups(destination.clone(), shared.clone(), cluster.subscribe(), before.clone()));
     }
     let options = context.settings.client.clone();
     let mut signals = Signals::listen()?;
@@ -135,8 +136,19 @@ pub async fn run(context: &Context) -> Result<(), Error> {
     };
     let (interval, is_supervised) = (parsed.duration(&INTERVAL), parsed.bool(&SUPERVISED));
     let (end, ends) = watch::channel(false);
-    let follower =
-        Follower { options, client, destination, key, interval, is_supervised, shared, is_watched, ends, cluster };
+    let follower = Follower {
+        options,
+        client,
+        destination,
+        key,
+        before,
+        interval,
+        is_supervised,
+        shared,
+        is_watched,
+        ends,
+        cluster,
+    };
     let mut following = pin!(follower.run());
     tokio::select! {
         ended = &mut following => return ended,
@@ -227,7 +239,7 @@ impl Follower {
         if reached.is_none() {
             // Check before shipping anything: the log of a cluster without a backup in the destination would never be
             // pruned.
-            check_ownership(&self.destination, &state.begin, None).await?;
+            check_ownership(&self.destination, &state.begin, self.before.of(state.begin.cluster_id)).await?;
         }
         enter(&archive, &state.begin).await?;
         // Another `follow` may be ahead by now.

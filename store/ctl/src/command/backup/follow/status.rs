@@ -23,6 +23,7 @@ use tokio::task::JoinSet;
 use tokio::time::{sleep, timeout};
 
 use super::lag::Lag;
+use crate::command::backup::create::Predecessor;
 use crate::command::backup::inventory::Inventory;
 
 /// Number of clients that are served concurrently; others wait.
@@ -59,13 +60,14 @@ pub(super) async fn list_backups(
     destination: Arc<Destination>,
     shared: SharedLag,
     mut cluster: watch::Receiver<Option<StateBegin>>,
+    before: Predecessor,
 ) {
     let mut owned_at = None;
     loop {
         let begin = cluster.borrow().clone();
         let mut inventory = Inventory::list(&destination).await;
         if let Some((inventory, begin)) = inventory.as_mut().zip(begin.as_ref()) {
-            inventory.check_owner(&destination, begin, &mut owned_at).await;
+            inventory.check_owner(&destination, begin, before.of(begin.cluster_id), &mut owned_at).await;
         }
         shared.lag().inventory = inventory;
         tokio::select! {

@@ -52,7 +52,7 @@ impl Follower {
         }
         if !is_restorable {
             // The log of a cluster without a backup in the destination would never be pruned.
-            check_ownership(destination, begin, None).await?;
+            check_ownership(destination, begin, self.before.of(begin.cluster_id)).await?;
         }
         enter(&archive, begin).await?;
         if !is_restorable {
