@@ -353,7 +353,7 @@ sections:
     DestinationChanged: "`Failed`. The destination or its encryption key changed before the backup finished."
     Evicted: "`Failed`. The pod was evicted. Raise `destination.pods.resources`, or verify on a PVC with `verification.storageClassName`."
     Failed: "`Failed`. An error without a more specific reason. See the message and the Job's log."
-    Hibernated: "`Waiting`. The cluster is hibernated."
+    Hibernated: "`Waiting`. The cluster is hibernated or being restored."
     Interrupted: "`Failed`. A signal stopped `quoratectl`."
     LogDamaged: "`Failed`. The backup is intact, but the continuous backup log is corrupt or has a gap. Create a new backup so that later changes can be restored."
     Missing: "`Deleted`. The backup has disappeared from the destination. Check the bucket's lifecycle rules and IAM permissions."

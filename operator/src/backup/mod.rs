@@ -79,7 +79,19 @@ impl<'a> Cluster<'a> {
         let room = sizes.max_by_key(|size| quantity_bytes(size).unwrap_or(0)).cloned().unwrap_or_default();
         Self { desired, template, sources, sleeps: is_stopped(desired, observed), room, missing: missing(observed) }
     }
+
+    /// The future time until which the continuous backup pod from before an in-place restore may still write. A backup would take it for a
+    /// live owner of the destination, and fail.
+    fn held_until(&self, now: Timestamp) -> Option<Timestamp> {
+        let desired = self.desired;
+        let is_continuous = desired.backup.as_ref().is_some_and(|backup| backup.continuous);
+        let restored = desired.created_at.filter(|_| desired.is_restored_in_place && is_continuous)?;
+        Some(restored + POD_EXIT_MAX).filter(|until| now < *until)
+    }
 }
+
+/// A deleted pod's grace period, and some time for the garbage collector.
+const POD_EXIT_MAX: SignedDuration = SignedDuration::from_secs(35);
 
 /// Whether the members are stopped on purpose.
 pub(crate) fn is_stopped(desired: &Desired, observed: &Observed) -> bool {
@@ -208,7 +220,8 @@ const IDLE_MAX: SignedDuration = SignedDuration::from_mins(10);
 
 /// How long to sleep if nothing changes. A reconcile of the cluster ends a wait for the cluster or for its quorum.
 pub fn idle_time(cluster: Option<&Cluster<'_>>, seen: &Backups, now: Timestamp) -> SignedDuration {
-    let next = cluster.and_then(|cluster| schedule::wakes(cluster, seen, now));
+    let next = cluster
+        .and_then(|cluster| [schedule::wakes(cluster, seen, now), cluster.held_until(now)].into_iter().flatten().min());
     let until = next.map_or(IDLE_MAX, |next| next.duration_since(now));
     let began = seen.under_way().and_then(|backup| backup.status.started_at.as_ref());
     let pause_max = began.map_or(IDLE_MAX, |began| (now.duration_since(began.0) / 20).clamp(JOB_MIN, JOB_MAX));

@@ -28,6 +28,8 @@ const HEARTBEAT_INTERVAL: Duration = Duration::from_secs(60);
 /// Interval and number of polls for a new heartbeat or change: 80 s in total.
 const POLL_INTERVAL: Duration = Duration::from_secs(2);
 const POLLS: u32 = 40;
+/// A process has exited if its heartbeat stays removed for this many polls. One that restarts writes a new heartbeat sooner.
+const ABSENT_POLLS: u32 = 5;
 /// The directory of an archive that holds the heartbeats.
 pub(crate) const HEARTBEATS: &str = "following";
 /// How long an exiting process tries to remove its heartbeat.
@@ -153,10 +155,16 @@ async fn is_shipping(other: &Other, pause: Duration) -> Result<bool, Error> {
         destination.url(),
         (pause * POLLS).as_secs()
     ));
+    let mut absent = 0;
     for _ in 0..POLLS {
         sleep(pause).await;
-        if shipped_until(other).await? > before {
+        let until = shipped_until(other).await?;
+        if until > before {
             return Ok(true);
+        }
+        absent = if until.is_none() { absent + 1 } else { 0 };
+        if absent == ABSENT_POLLS {
+            break;
         }
     }
     Ok(false)

@@ -23,7 +23,7 @@ fn identity(world: &World) -> Result<Vec<Value>, Error> {
 }
 
 async fn restores(world: &World) -> Outcome {
-    let (_bucket, plugin) = (Bucket::start(world)?, Plugin::install(world)?);
+    let (bucket, plugin) = (Bucket::start(world)?, Plugin::install(world)?);
     // There is no node for a fourth member.
     let apart = json!([{"labelSelector": {"matchLabels": {"quorate.io/cluster": NAME}}, "topologyKey": "kubernetes.io/hostname"}]);
     let pods = json!({"affinity": {"podAntiAffinity": {"requiredDuringSchedulingIgnoredDuringExecution": apart}}});
@@ -48,6 +48,8 @@ async fn restores(world: &World) -> Outcome {
         .await?
         .into_inner()
         .header;
+    // The restored cluster's first backup then waits for the destination, and its only member is replaced meanwhile.
+    bucket.leave_heartbeats()?;
     println!("{}", plugin.expect("restore main -n shop --yes --backup=good", true, "Complete").await?);
     let mut session = shop.session(NAME, 0).await?;
     early.check_kept(&mut session).await?;

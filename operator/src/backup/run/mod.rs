@@ -26,6 +26,7 @@ const QUORUM: &str = "no member is available to read from: the backup starts whe
 const HIBERNATED: &str = "the cluster is hibernated or being restored: the backup starts when it resumes";
 /// After this time a blocked backup is reported, and yields to a waiting one. An autoscaler adds a node sooner.
 const BLOCKED_MAX: SignedDuration = SignedDuration::from_mins(10);
+
 /// The next action for the running backup, or else for the oldest waiting one.
 pub(super) fn next(cluster: Option<&Cluster<'_>>, seen: &Backups, now: Timestamp) -> Option<(Act, String)> {
     let open = || seen.made.iter().filter(|backup| !backup.status.phase.is_over());
@@ -124,7 +125,7 @@ impl Run<'_> {
             return self.fails(BackupReason::DestinationChanged, &message);
         }
         match backup.status.phase {
-            BackupPhase::Waiting if cluster.sleeps => {
+            BackupPhase::Waiting if cluster.sleeps || cluster.held_until(now).is_some() => {
                 waits(backup, BackupReason::Hibernated, HIBERNATED.to_owned(), now)
             }
             BackupPhase::Waiting if cluster.sources.is_empty() => {

@@ -232,6 +232,19 @@ fn sources_put_the_leader_last_and_omit_fenced_members_and_jobs_use_the_running_
 }
 
 #[test]
+fn first_backup_after_an_in_place_restore_waits_for_the_old_continuous_backup_to_exit() {
+    let mut desired = desired(3);
+    (desired.backup, desired.is_restored_in_place, desired.created_at) = (Some(asks("0 0 * * *")), true, Some(time(1)));
+    let seen = Backups { made: vec![backup("b")], ..Backups::default() };
+    let starts = |seconds| {
+        let act = next(Some(&cluster(&desired)), &seen, time(1) + SignedDuration::from_secs(seconds));
+        matches!(act, Some((Act::WriteStatus { status, .. }, _)) if status.phase == BackupPhase::Running)
+    };
+    assert_eq!((starts(5), starts(40)), (false, true));
+    assert_eq!(crate::backup::idle_time(Some(&cluster(&desired)), &seen, time(1)), SignedDuration::from_secs(35));
+}
+
+#[test]
 fn backup_interrupted_by_hibernation_restarts_when_the_cluster_resumes() {
     let mut desired = desired(3);
     desired.backup = Some(asks("0 0 * * *"));

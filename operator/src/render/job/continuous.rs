@@ -4,11 +4,11 @@ use serde_json::{Value, json};
 
 use crate::crd::destination::{DestinationSpec, JobPodsSpec};
 use crate::crd::pods::{QuantityText, ResourcesSpec};
-use crate::desired::{Desired, Template, hash, quantity_bytes, scheme};
+use crate::desired::{Desired, Template, hash, quantity_bytes};
 
 use super::super::statefulset::ANNOTATION_TEMPLATE;
 use super::super::{metadata, owner_reference};
-use super::{ARCHIVE_VARIABLE, LABEL_JOB_OF, Run, as_client, colocation_affinity, pod, url};
+use super::{ARCHIVE_VARIABLE, LABEL_JOB_OF, Run, as_client, colocation_affinity, pod, service_url, url};
 
 /// The port on which the pod reports its lag.
 pub const STATUS_PORT: u16 = 2_381;
@@ -48,8 +48,7 @@ pub(crate) fn archive(live: &Value) -> Option<&str> {
 
 /// The Deployment that streams every change to the destination.
 pub fn deployment(desired: &Desired, template: &Template, destination: &DestinationSpec) -> Value {
-    // The client Service routes to whichever members are serving.
-    let endpoint = format!("{}://{}.{}.svc:2379", scheme(desired.tls.client), desired.name, desired.namespace);
+    let endpoint = service_url(desired);
     let mut arguments = vec!["follow".to_owned(), url(destination), format!("--endpoints={endpoint}")];
     arguments.extend([INTERVAL, RETRY_TIMEOUT, COMMAND_TIMEOUT].map(str::to_owned));
     // A restarted container gets the current contents of the Secret.

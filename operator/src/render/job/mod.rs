@@ -19,7 +19,7 @@ use crate::crd::destination::DestinationSpec;
 use crate::crd::pods::{QuantityText, ResourcesSpec};
 use crate::crd::verification::VerificationSpec;
 use crate::desired::claim::Claim;
-use crate::desired::{Desired, Template, hash, quantity_bytes};
+use crate::desired::{Desired, Template, hash, quantity_bytes, scheme};
 use crate::observed::ObservedBackup;
 use crate::tls::{LeafKind, SecretKind};
 
@@ -105,7 +105,11 @@ pub fn create(
     unless_taken: bool,
 ) -> Value {
     let QuorateBackupSpec { retention, etcd_snapshot, .. } = &backup.spec;
-    let endpoints: Vec<String> = sources.iter().map(|ordinal| desired.client_url(*ordinal)).collect();
+    let mut endpoints: Vec<String> = sources.iter().map(|ordinal| desired.client_url(*ordinal)).collect();
+    // After an in-place restore, the only member is about to be removed.
+    if sources.iter().all(|ordinal| *ordinal >= desired.replicas) {
+        endpoints.push(service_url(desired));
+    }
     let mut arguments = vec!["create".to_owned(), url(destination), format!("--endpoints={}", endpoints.join(","))];
     arguments.push("--command-timeout=30s".to_owned());
     arguments.extend(retention.keep_last.map(|count| format!("--keep={count}")));
@@ -121,10 +125,15 @@ pub fn create(
     job(desired, &Run { arguments, volumes, mounts, ..of_backup(desired, name, template, backup, destination) })
 }
 
+/// The client Service, which routes to whichever members are serving.
+fn service_url(desired: &Desired) -> String {
+    format!("{}://{}.{}.svc:2379", scheme(desired.tls.client), desired.name, desired.namespace)
+}
+
 const ARCHIVE_VARIABLE: &str = "QUORATE_ARCHIVE";
 
-/// Passes the name of the cluster's archive in the destination, which identifies the cluster even after all its members were replaced. It is an environment variable because earlier versions
-/// ignore unknown ones.
+/// Passes the name of the cluster's archive in the destination, which identifies the cluster even after all its members were replaced.
+/// It is an environment variable because earlier versions ignore unknown ones.
 pub fn set_archive(create: &mut Value, archive: &str) {
     set_variable(create, ARCHIVE_VARIABLE, archive);
 }

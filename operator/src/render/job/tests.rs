@@ -167,3 +167,12 @@ fn verification_takes_a_pvc_only_on_request_and_never_of_the_members_class() {
         );
     }
 }
+
+#[test]
+fn backup_from_a_member_that_is_about_to_leave_falls_back_to_the_service() {
+    let (desired, place) = (fixture::desired(3), destination(json!({"s3": {"bucket": "b"}})));
+    let has_service = |sources: &[u32]| {
+        create(&desired, &desired.template, &backup("b1"), &place, sources, false).to_string().contains("main.team.svc")
+    };
+    assert_eq!((has_service(&[3]), has_service(&[3, 2])), (true, false));
+}
