@@ -5,15 +5,15 @@ use crate::observed::{Bundles, Child, Drift};
 use crate::reason::ConditionReason as Reason;
 use crate::tls::{LeafKind, Plane, SecretKind};
 
-use super::conditions::{Draft, draft};
-use super::{View, type_};
+use super::View;
 
-pub(super) fn condition(view: &View<'_>) -> Draft {
+/// The status, reason and message.
+pub(super) fn condition(view: &View<'_>) -> (bool, Reason, String) {
     let (desired, observed) = (view.desired, view.observed);
     // The CAs belong with the volumes. Reporting a conflict would advise deleting them, which breaks clients' trust.
     if observed.record.record().is_some_and(|record| record.owner_uid != desired.uid) {
         let message = "the retained volumes and their CAs have not been adopted or discarded yet";
-        return draft(type_::CERTIFICATES_READY, false, Reason::AwaitOwner, message);
+        return verdict(false, Reason::AwaitOwner, message);
     }
     let secrets = observed.drift.iter().filter(|drift| matches!(drift.child, Child::Secret(_)));
     let why = |drift: &Drift| format!("{}: {}", drift.child.name(desired), drift.reason);
@@ -21,10 +21,10 @@ pub(super) fn condition(view: &View<'_>) -> Draft {
     let open: Vec<String> = secrets.map(|drift| drift.conflict.clone().unwrap_or_else(|| why(drift))).collect();
     if !open.is_empty() {
         let remedy = if desired.paused { "; a lost CA is replaced when the cluster is unpaused" } else { "" };
-        return draft(type_::CERTIFICATES_READY, false, Reason::Issuing, format!("{}{remedy}", open.join(", ")));
+        return verdict(false, Reason::Issuing, format!("{}{remedy}", open.join(", ")));
     }
     if let Some(problem) = observed.trust.problems.first() {
-        return draft(type_::CERTIFICATES_READY, false, Reason::Issuing, problem.message.clone());
+        return verdict(false, Reason::Issuing, problem.message.clone());
     }
     let is_supplied = |name: &String| {
         Plane::CONFIGURABLE.iter().any(|plane| matches!(plane.source(desired), Source::Ca(ca) if ca == name))
@@ -34,10 +34,10 @@ pub(super) fn condition(view: &View<'_>) -> Draft {
             "the CA in Secret {} expires at {}, and all its certificates with it: renew it",
             ca.name, ca.not_after.0
         );
-        return draft(type_::CERTIFICATES_READY, false, Reason::AuthorityExpiring, message);
+        return verdict(false, Reason::AuthorityExpiring, message);
     }
     if let Some(awaited) = observed.trust.rotations.values().next() {
-        return draft(type_::CERTIFICATES_READY, true, Reason::Rotating, format!("a CA is being replaced: {awaited}"));
+        return verdict(true, Reason::Rotating, format!("a CA is being replaced: {awaited}"));
     }
     let wanted = &observed.trust.bundles;
     let differs = |wanted: &str, has: &str| !wanted.is_empty() && !has.is_empty() && wanted != has;
@@ -47,14 +47,18 @@ pub(super) fn condition(view: &View<'_>) -> Draft {
     let behind: Vec<String> = members.map(|(ordinal, _)| desired.pod(*ordinal)).collect();
     if !behind.is_empty() {
         let why = "may reject new certificates until the kubelet updates the mounted CAs, which takes up to two minutes; if it takes longer, delete the pod";
-        return draft(type_::CERTIFICATES_READY, false, Reason::AwaitMembers, format!("{} {why}", behind.join(", ")));
+        return verdict(false, Reason::AwaitMembers, format!("{} {why}", behind.join(", ")));
     }
     let Some(at) = observed.trust.replaced_at else {
-        return draft(type_::CERTIFICATES_READY, true, Reason::AllIssued, "every certificate is issued and current");
+        return verdict(true, Reason::AllIssued, "every certificate is issued and current");
     };
     let files = SecretKind::Leaf(LeafKind::Client).name(desired);
     let message = format!(
         "every certificate is issued and current; the client CA was replaced at {at}: clients that have not reloaded the files of Secret {files} since then must do so now"
     );
-    draft(type_::CERTIFICATES_READY, true, Reason::AuthorityReplaced, message)
+    verdict(true, Reason::AuthorityReplaced, message)
+}
+
+fn verdict(holds: bool, reason: Reason, message: impl Into<String>) -> (bool, Reason, String) {
+    (holds, reason, message.into())
 }

@@ -23,14 +23,14 @@ const MESSAGE_CHARS_MAX: usize = 1_024;
 /// How long pods may take to start after hibernation before their members count as unhealthy.
 const RESUMING_MAX: SignedDuration = SignedDuration::from_mins(2);
 
-pub(super) struct Draft {
+struct Draft {
     kind: &'static str,
     holds: bool,
     reason: String,
     message: String,
 }
 
-pub(super) fn draft(kind: &'static str, holds: bool, reason: Reason, message: impl Into<String>) -> Draft {
+fn draft(kind: &'static str, holds: bool, reason: Reason, message: impl Into<String>) -> Draft {
     repeat(kind, holds, reason.as_str(), message)
 }
 
@@ -49,7 +49,7 @@ pub(super) fn all(view: &View<'_>) -> Vec<Condition> {
         quorum_lost(view),
         degraded(view),
         up_to_date(view),
-        certificates::condition(view),
+        certificates_ready(view),
         storage(view),
         cluster_id(view),
         protection(view),
@@ -347,6 +347,11 @@ fn not_finalized(desired: &Desired) -> String {
         format!("all members have served with {version} for {} s", desired.soak.as_secs())
     };
     format!("every pod matches the spec; you can roll back to the previous version until {until}")
+}
+
+fn certificates_ready(view: &View<'_>) -> Draft {
+    let (holds, reason, message) = certificates::condition(view);
+    draft(type_::CERTIFICATES_READY, holds, reason, message)
 }
 
 fn storage(view: &View<'_>) -> Draft {

@@ -87,6 +87,8 @@ fn every_text_names_commands_and_flags_that_exist() {
 
     let mut found = Vec::new();
     SOURCES.iter().for_each(|dir| texts(&top().join(dir), &mut found));
+    // The kubectl plugin has its own flags, and passes others to `kubectl`.
+    found.retain(|(path, _)| !path.parent().is_some_and(|dir| dir.ends_with("ctl/src/plugin")));
     let mut wrong = Vec::new();
     let (mut named_flags, mut named_commands) = (0, 0);
     for (path, text) in &found {

@@ -221,7 +221,7 @@ fn activity(name: &str, metrics: &Metrics, (members, now): (usize, f64), report:
             Warning,
             "memory",
             message,
-            "raise the memory limit or --memory-budget, or read large ranges in pages",
+            "raise the memory limit or --memory-budget-bytes, or read large ranges in pages",
         );
     }
     if metrics.sum("quorate_standby_mismatch") > 0.0 {

@@ -87,10 +87,8 @@ impl Report {
     pub(crate) fn write_bundle(&self, path: &Path) -> io::Result<()> {
         let file = OpenOptions::new().write(true).create_new(true).mode(0o600).open(path)?;
         let now = jiff::Timestamp::now();
-        let findings = (
-            "findings.txt".to_owned(),
-            format!("quoratectl {} at {now:.0}\n{}", env!("CARGO_PKG_VERSION"), self.text()),
-        );
+        let findings =
+            ("findings.txt".to_owned(), format!("Version {} at {now:.0}\n{}", env!("CARGO_PKG_VERSION"), self.text()));
         let mut archive = tar::Builder::new(GzEncoder::new(file, Compression::default()));
         let appended = self.files.iter().chain([&findings]).try_for_each(|(name, text)| {
             let mut header = tar::Header::new_gnu();

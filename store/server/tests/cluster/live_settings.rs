@@ -116,9 +116,9 @@ async fn timers_change_on_running_members_under_writes_and_no_write_fails() {
     let now = members[0].until(|state| state.leader_id != 0).await.term;
     assert_eq!(now, term, "no change of timers costs an election");
 
-    // With these timers a dead leader is not replaced for 50 s; with the initial ones it would take at most 10 s.
-    let mut leader = split_off_leader(&mut members).await;
-    leader.kill();
+    // With these timers a silent leader is not replaced for 50 s; with the initial ones it would take at most 10 s.
+    let leader = split_off_leader(&mut members).await;
+    leader.pause();
     let wait = Duration::from_secs(11);
     let unanswered = tokio::time::timeout(wait, put_once(members[0].kv(), "nobody leads")).await;
     assert!(!matches!(unanswered, Ok(Ok(_))), "{unanswered:?}");
