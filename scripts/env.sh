@@ -4,7 +4,8 @@ export QUORATE_CACHE="${QUORATE_CACHE:-${XDG_CACHE_HOME:-$HOME/.cache}/quorate}"
 
 # RocksDB, built once by scripts/rocksdb.sh; the version is that of librocksdb-sys in Cargo.lock.
 export QUORATE_ROCKSDB_VERSION="0.19.0+11.8.1"
-export ROCKSDB_LIB_DIR="$QUORATE_CACHE/rocksdb-$QUORATE_ROCKSDB_VERSION"
+# Raise the last number when the compiler flags change: cargo links the archive again only if its directory is another one.
+export ROCKSDB_LIB_DIR="$QUORATE_CACHE/rocksdb-$QUORATE_ROCKSDB_VERSION-2"
 export ROCKSDB_STATIC=1
 
 # The very version of rust-toolchain.toml.

@@ -48,7 +48,10 @@ write_flags() {
   local crate=$1 feature arguments
   arguments=(-I"$crate/rocksdb/include" -I"$crate/rocksdb" -I"$crate" -DNDEBUG=1 -DHAVE_ALIGNED_NEW -DHAVE_UINT128_EXTENSION
     -DOS_LINUX -DROCKSDB_PLATFORM_POSIX -DROCKSDB_LIB_IO_POSIX -DROCKSDB_SCHED_GETCPU_PRESENT -DROCKSDB_AUXV_GETAUXVAL_PRESENT
-    -DROCKSDB_FALLOCATE_PRESENT -DROCKSDB_RANGESYNC_PRESENT -include cstdint -std=c++20 -O2 -w -fPIC -ffunction-sections -fdata-sections)
+    -DROCKSDB_FALLOCATE_PRESENT -DROCKSDB_RANGESYNC_PRESENT -include cstdint -std=c++20 -O2 -w -ffunction-sections -fdata-sections)
+  # These differ from the crate's flags. With -fPIC, gcc inlines no exported function, and the archive is linked only into executables.
+  # Quorate reads none of RocksDB's per-thread counters, which every key comparison would check.
+  arguments+=(-fPIE -DNPERF_CONTEXT -DNIOSTATS_CONTEXT)
   for feature in $(features | tr -d '",'); do
     case $feature in
       lz4) arguments+=(-DLZ4=1 -I"$(sources_of lz4-sys)/liblz4/lib") ;;
