@@ -1,18 +1,22 @@
-//! The rows that every turn writes: the applied index and term in each column family, and revisions and sizes in
-//! `meta`.
+//! The rows that every turn writes to `meta`: the applied index and term, revisions and sizes.
+//!
+//! Below [`feature::SINGLE_APPLIED_ROW`], every other column family has a copy of the applied row, which earlier
+//! versions require. Its key sorts first, so it makes each flushed file overlap all earlier ones, and RocksDB has to
+//! rewrite files that it could otherwise move.
 
 use bytes::{Buf, BufMut, Bytes};
 
 use super::overlay::Overlay;
 use super::{Error, Machine};
 use crate::backend::{Family, View};
+use crate::feature;
 use crate::log::{Index, Term};
 use crate::mvcc::rows::{Core, FORMAT, body};
 use crate::mvcc::{self, APPLIED_KEY};
 
-/// The raft index and term up to which a column family is applied.
+/// The raft index and term up to which the database is applied.
 ///
-/// Invariant: the same in all column families. They are flushed together, and [`Machine::open`] checks it.
+/// Invariant: all column families are at this index, because they are flushed atomically.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub struct AppliedIndex {
     pub index: Index,
@@ -40,7 +44,8 @@ impl AppliedIndex {
         value.into()
     }
 
-    /// Reads the applied index from every column family. Returns the default for an empty store.
+    /// Reads the applied index, and compares it with its copies if there are any. Returns the default for an empty
+    /// store.
     ///
     /// # Errors
     /// A backend error, a malformed row, or the column families disagree.
@@ -49,24 +54,36 @@ impl AppliedIndex {
             let value = view.get(family, APPLIED_KEY)?;
             Ok(value.map(|value| AppliedIndex::decode(family, &value)).transpose()?.unwrap_or_default())
         };
-        let [first, others @ ..] = Family::ALL;
-        let expected = of(first)?;
-        for family in others {
-            let found = of(family)?;
-            if found != expected {
-                return Err(Error::Torn { family: family.name(), found, first: first.name(), expected });
+        let expected = of(Family::Meta)?;
+        if has_copies(Core::load(view)?.feature_level) {
+            for family in other_families() {
+                let found = of(family)?;
+                if found != expected {
+                    return Err(Error::Torn { family: family.name(), found, first: Family::Meta.name(), expected });
+                }
             }
         }
         Ok(expected)
     }
 }
 
-/// Writes the state machine's metadata rows at the end of a turn.
-pub(super) fn store(machine: &mut Machine, rows: &mut Overlay<'_>) {
-    let value = machine.applied.encode();
-    for family in Family::ALL {
-        rows.put(family, Bytes::from_static(APPLIED_KEY), value.clone());
+fn has_copies(feature_level: u32) -> bool {
+    feature_level < feature::SINGLE_APPLIED_ROW
+}
+
+fn other_families() -> impl Iterator<Item = Family> {
+    Family::ALL.into_iter().filter(|family| *family != Family::Meta)
+}
+
+/// Writes the state machine's metadata rows at the end of a turn that started at `level_before`.
+pub(super) fn store(machine: &mut Machine, rows: &mut Overlay<'_>, level_before: u32) {
+    let (key, value) = (Bytes::from_static(APPLIED_KEY), machine.applied.encode());
+    if has_copies(machine.core.feature_level) {
+        other_families().for_each(|family| rows.put(family, key.clone(), value.clone()));
+    } else if has_copies(level_before) {
+        other_families().for_each(|family| rows.delete(family, key.clone()));
     }
+    rows.put(Family::Meta, key, value);
     rows.put(Family::Meta, Bytes::from_static(Core::KEY), machine.core.encode());
     if let Some((key, value)) = machine.integrity.take_change() {
         rows.put(Family::Meta, key, value);

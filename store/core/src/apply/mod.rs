@@ -228,6 +228,7 @@ impl Machine {
     pub fn turn<'a>(&'a mut self, view: &'a dyn View, limits: Limits) -> Turn<'a> {
         Turn {
             size_peak_bytes: self.size_in_use_bytes(),
+            level_before: self.feature_level(),
             machine: self,
             rows: Overlay::new(view, Answers::new(limits.answer_bytes.unwrap_or(usize::MAX))),
             limits,
@@ -268,6 +269,8 @@ pub struct Turn<'a> {
     machine: &'a mut Machine,
     rows: Overlay<'a>,
     limits: Limits,
+    /// The feature level at the start of the turn.
+    level_before: u32,
     outcomes: Vec<Outcome>,
     event_buffer: EventBuffer,
     leases: Vec<LeaseChange>,
@@ -344,7 +347,7 @@ pub struct Compaction {
 /// The results of a turn.
 #[derive(Debug)]
 pub struct Applied {
-    /// The changes, which must be written atomically. They include the applied index and term for every column family.
+    /// The changes, which must be written atomically. They include the applied index and term.
     pub batch: WriteBatch,
     /// One outcome for each command, in order.
     pub outcomes: Vec<Outcome>,
@@ -518,6 +521,7 @@ impl Turn<'_> {
             machine,
             mut rows,
             limits: _,
+            level_before,
             outcomes,
             event_buffer,
             leases,
@@ -536,7 +540,7 @@ impl Turn<'_> {
         } = self;
         let EventBuffer { events, put_bytes, left_out, .. } = event_buffer;
         assert!(events.is_sorted_by(|a, b| a.revision < b.revision), "revisions ascend");
-        meta::store(machine, &mut rows);
+        meta::store(machine, &mut rows, level_before);
         let mut batch = rows.into_batch();
         if members_changed {
             machine.membership.store(&members, &mut batch);

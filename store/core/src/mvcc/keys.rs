@@ -10,7 +10,7 @@ use super::rows::NEVER_REACHED;
 use super::{Error, Revision};
 use crate::backend::Family;
 
-/// Key of the row in each column family that holds the applied raft index and term. It cannot collide: user keys are
+/// Key of the row that holds the applied raft index and term (`apply/meta.rs`). It cannot collide: user keys are
 /// never empty, and all other keys have a fixed prefix.
 pub const APPLIED_KEY: &[u8] = b"";
 

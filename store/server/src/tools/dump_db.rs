@@ -92,7 +92,7 @@ fn each_row(
         let mut cursor = view.cursor(family, &start.clone(), None).map_err(mvcc::Error::from)?;
         loop {
             let row = match if is_forward { cursor.next() } else { cursor.back() } {
-                // Every column family has this row.
+                // Any column family may have this row.
                 Ok(Some(row)) if row.key == mvcc::APPLIED_KEY => continue,
                 Ok(Some(row)) if limit > 0 => row,
                 Ok(_) => return Ok(()),

@@ -36,6 +36,25 @@ fn every_column_family_stores_the_applied_index_and_term() {
 }
 
 #[test]
+fn copies_of_the_applied_row_exist_only_at_the_feature_levels_that_need_them() {
+    let mut store = Store::new();
+    let with_row = |store: &Store| {
+        assert_eq!(Machine::open(&store.rows).unwrap().applied(), store.machine.applied());
+        Family::ALL
+            .into_iter()
+            .filter(|family| store.rows.get(*family, APPLIED_KEY).unwrap().is_some())
+            .collect::<Vec<_>>()
+    };
+    store.apply(Request::FeatureLevel(crate::feature::SINGLE_APPLIED_ROW - 1)).unwrap();
+    assert_eq!(with_row(&store), Family::ALL);
+    store.apply(Request::FeatureLevel(crate::feature::SINGLE_APPLIED_ROW)).unwrap();
+    store.put("k", "v");
+    assert_eq!(with_row(&store), [Family::Meta]);
+    store.apply(Request::Downgrade { target: "3.6".to_owned() }).unwrap();
+    assert_eq!(with_row(&store), Family::ALL);
+}
+
+#[test]
 fn column_families_with_different_applied_indexes_are_rejected() {
     let mut store = Store::new();
     store.put("k", "v");

@@ -1,17 +1,19 @@
 //! The ordered key-value store on RocksDB. RocksDB's WAL is disabled: the Raft log is the write-ahead log, and all column families are flushed atomically, so
 //! that after a crash they are at the same log index. Design: `docs/design/mvcc.md`, "MVCC on RocksDB".
 //!
-//! Invariant: every column family holds the same applied row (`APPLIED_KEY`), in memory and on disk. Opening the database verifies this.
+//! Invariant: `meta` holds the applied row (`APPLIED_KEY`). The other column families all hold a copy of it, or none does. Opening the database verifies this.
 
 mod background_error;
 mod counts;
 mod key_cache;
 mod l0_trigger;
 mod metrics;
+mod open_error;
 mod options;
 mod parts;
 mod pinned;
 mod shared;
+mod small_files;
 #[cfg(test)]
 mod tests;
 mod value_cache;
@@ -39,6 +41,7 @@ use crate::sys::volume::Volume;
 pub use background_error::{BackgroundError, BackgroundErrors, is_corruption, is_no_space, remedy};
 pub use counts::Counts;
 pub use metrics::Metrics;
+pub use open_error::OpenError;
 pub(crate) use options::FLUSHED_FROM_DELETED_KEYS;
 pub use options::Options;
 pub use view::{Live, Newest, Snapshot};
@@ -64,70 +67,6 @@ const ROW_HEAD_BYTES: usize = 16;
 /// The number of databases that this process has opened.
 static OPENED: AtomicU64 = AtomicU64::new(0);
 
-/// Why a database cannot be opened.
-#[derive(Debug, thiserror::Error)]
-pub enum OpenError {
-    #[error("database {}: {reason}; if the disk is healthy, rebuild this member from the others", .path.display())]
-    RocksDb { path: PathBuf, reason: String },
-    #[error("database {} is corrupt: {reason}; rebuild this member from the others", .path.display())]
-    Damaged { path: PathBuf, reason: String },
-    #[error("database {} is used by another process ({reason}): two members must not share a directory", .path.display())]
-    Locked { path: PathBuf, reason: String },
-    #[error("database {}: {reason}; free space or grow the volume", .path.display())]
-    NoSpace { path: PathBuf, reason: String },
-    #[error("database {}: {reason}; {}", .path.display(), remedy(reason))]
-    Disk { path: PathBuf, reason: String },
-    #[error("database {} has column family {family:?}, which this version does not know: start the version that wrote it", .path.display())]
-    UnknownFamily { path: PathBuf, family: String },
-    #[error(
-        "database {}: the column families are at different log indexes ({points}); rebuild this member from the others",
-        .path.display()
-    )]
-    FamiliesDiffer { path: PathBuf, points: String },
-    #[error(
-        "database {}: cannot start a background thread: {source}; raise the limit of tasks (TasksMax= of a systemd unit, pids.max of a container, ulimit -u)",
-        .path.display()
-    )]
-    Thread { path: PathBuf, source: std::io::Error },
-    #[error(transparent)]
-    Read(#[from] Error),
-}
-
-impl OpenError {
-    fn of(path: &Path, reason: String) -> OpenError {
-        let path = path.to_owned();
-        if background_error::is_locked(&reason) {
-            OpenError::Locked { path, reason }
-        } else if background_error::is_no_space(&reason) {
-            OpenError::NoSpace { path, reason }
-        } else if background_error::is_failing_disk(&reason) {
-            OpenError::Disk { path, reason }
-        } else if is_corruption(&reason) || background_error::is_missing(&reason) {
-            OpenError::Damaged { path, reason }
-        } else {
-            OpenError::RocksDb { path, reason }
-        }
-    }
-
-    /// Whether the database's content is permanently unusable.
-    pub fn is_refusal(&self) -> bool {
-        match self {
-            OpenError::Damaged { .. } | OpenError::UnknownFamily { .. } | OpenError::FamiliesDiffer { .. } => true,
-            OpenError::RocksDb { .. }
-            | OpenError::Locked { .. }
-            | OpenError::NoSpace { .. }
-            | OpenError::Disk { .. }
-            | OpenError::Thread { .. } => false,
-            OpenError::Read(error) => is_corruption(&error.reason),
-        }
-    }
-
-    /// Whether the call can be retried after space was freed.
-    pub fn is_no_space(&self) -> bool {
-        matches!(self, OpenError::NoSpace { .. })
-    }
-}
-
 /// A database handle; clones share the database. It closes when the last clone, view and snapshot is dropped.
 #[derive(Clone)]
 pub struct Backend {
@@ -143,7 +82,7 @@ pub(crate) struct Database {
     counts: Counts,
     /// Cache of recently written key rows, used by `Live`.
     written: key_cache::Written,
-    /// Cache of recently written values, used by readers.
+    /// Cache of values, used by readers.
     values: value_cache::Values,
     /// Column families with a compaction backlog.
     behind: l0_trigger::Behind,
@@ -289,7 +228,8 @@ impl Backend {
         for family in Family::ALL {
             points.push((family.name(), self.read_applied(family, ReadTier::Persisted)?));
         }
-        if points.iter().all(|(_, point)| *point == points[0].1) {
+        let [copies @ .., (_, applied)] = &points[..] else { unreachable!("`meta` is the last column family") };
+        if [*applied, None].iter().any(|expected| copies.iter().all(|(_, copy)| copy == expected)) {
             return Ok(());
         }
         let points = points.iter().map(|(name, point)| match point {
@@ -464,6 +404,7 @@ impl Backend {
         let written = self.read_applied(Family::Meta, ReadTier::All)?.unwrap_or((0, 0));
         fail::fail_point!("backend::before_flush");
         let mut room = self.free_bytes();
+        self.merge_small_files();
         self.begin_flush()?;
         self.database.order_merges(l0_trigger::BASE_BYTES);
         let mut began = Instant::now();

@@ -163,7 +163,7 @@ impl Tuning {
         // that skips this many tombstones in a memtable triggers a flush.
         let flush = format!("memtable_op_scan_flush_trigger={FLUSHED_FROM_DELETED_KEYS}");
         // A memtable insert starts its search at the last row with the same first byte. Every batch writes the same
-        // rows of `meta`, the applied row of each column family, and the end of `log`, and its other rows are sorted.
+        // rows of `meta` and the end of `log`, and its other rows are sorted.
         let hints = "memtable_insert_with_hint_prefix_extractor=capped:1";
         let text = rocksdb::Options::default().get_options_from_string(format!("{flush};{hints}"));
         let mut options = text.expect("this version of RocksDB supports the option");

@@ -1,0 +1,71 @@
+//! The errors of opening a database, classified by their remedy.
+
+use std::path::{Path, PathBuf};
+
+use quorate_core::backend::Error;
+
+use super::background_error::{self, is_corruption, remedy};
+
+/// Why a database cannot be opened.
+#[derive(Debug, thiserror::Error)]
+pub enum OpenError {
+    #[error("database {}: {reason}; if the disk is healthy, rebuild this member from the others", .path.display())]
+    RocksDb { path: PathBuf, reason: String },
+    #[error("database {} is corrupt: {reason}; rebuild this member from the others", .path.display())]
+    Damaged { path: PathBuf, reason: String },
+    #[error("database {} is used by another process ({reason}): two members must not share a directory", .path.display())]
+    Locked { path: PathBuf, reason: String },
+    #[error("database {}: {reason}; free space or grow the volume", .path.display())]
+    NoSpace { path: PathBuf, reason: String },
+    #[error("database {}: {reason}; {}", .path.display(), remedy(reason))]
+    Disk { path: PathBuf, reason: String },
+    #[error("database {} has column family {family:?}, which this version does not know: start the version that wrote it", .path.display())]
+    UnknownFamily { path: PathBuf, family: String },
+    #[error(
+        "database {}: the column families are at different log indexes ({points}); rebuild this member from the others",
+        .path.display()
+    )]
+    FamiliesDiffer { path: PathBuf, points: String },
+    #[error(
+        "database {}: cannot start a background thread: {source}; raise the limit of tasks (TasksMax= of a systemd unit, pids.max of a container, ulimit -u)",
+        .path.display()
+    )]
+    Thread { path: PathBuf, source: std::io::Error },
+    #[error(transparent)]
+    Read(#[from] Error),
+}
+
+impl OpenError {
+    pub(super) fn of(path: &Path, reason: String) -> OpenError {
+        let path = path.to_owned();
+        if background_error::is_locked(&reason) {
+            OpenError::Locked { path, reason }
+        } else if background_error::is_no_space(&reason) {
+            OpenError::NoSpace { path, reason }
+        } else if background_error::is_failing_disk(&reason) {
+            OpenError::Disk { path, reason }
+        } else if is_corruption(&reason) || background_error::is_missing(&reason) {
+            OpenError::Damaged { path, reason }
+        } else {
+            OpenError::RocksDb { path, reason }
+        }
+    }
+
+    /// Whether the database's content is permanently unusable.
+    pub fn is_refusal(&self) -> bool {
+        match self {
+            OpenError::Damaged { .. } | OpenError::UnknownFamily { .. } | OpenError::FamiliesDiffer { .. } => true,
+            OpenError::RocksDb { .. }
+            | OpenError::Locked { .. }
+            | OpenError::NoSpace { .. }
+            | OpenError::Disk { .. }
+            | OpenError::Thread { .. } => false,
+            OpenError::Read(error) => is_corruption(&error.reason),
+        }
+    }
+
+    /// Whether the call can be retried after space was freed.
+    pub fn is_no_space(&self) -> bool {
+        matches!(self, OpenError::NoSpace { .. })
+    }
+}
