@@ -1,4 +1,4 @@
-//! A cache of the newest values of recently written keys, so that a read need not search the database for them.
+//! A cache of the newest values of recently used keys, so that a read need not search the database for them.
 //!
 //! It is keyed by the row keys of `values`, which include the revision. A database writes each revision once, or again
 //! with identical rows after a partial write was undone. A reader that has found a key's newest revision in its view
@@ -73,7 +73,14 @@ impl RecentValues {
         (value.is_of(row_key) && value.stored.len() > value.key_bytes).then(|| value.stored.slice(value.key_bytes..))
     }
 
-    /// Records that this row of `values` was written to the database.
+    /// Like `put`, but only if a row of the same key is cached.
+    pub fn update(&mut self, row_key: &[u8], row: &[u8]) {
+        if !self.values.is_empty() && self.values.contains_key(&checksum(row_key)) {
+            self.put(row_key, row);
+        }
+    }
+
+    /// Caches a row of `values` that was written to the database, or read from it.
     pub fn put(&mut self, row_key: &[u8], row: &[u8]) {
         // The row with the applied index has no revision.
         let Some(revision) = row_key.last_chunk::<REVISION_BYTES>() else { return };

@@ -113,6 +113,9 @@ fn each_database_has_its_own_recent_values() {
     let (before, after) = (open(&wrong), open(&right));
     before.write(&batch(1, &[(Family::Values, ROW_KEY, "wrong")])).unwrap();
     after.write(&batch(1, &[(Family::Values, ROW_KEY, "right")])).unwrap();
+    for backend in [&before, &after] {
+        backend.look(|rows| rows.get(Family::Values, ROW_KEY.as_bytes())).unwrap();
+    }
     let recent = |view: &dyn View| view.recent_value(ROW_KEY.as_bytes());
     assert_eq!(recent(&before.snapshot()).as_deref(), Some(&b"wrong"[..]));
     assert_eq!(recent(&after.snapshot()).as_deref(), Some(&b"right"[..]));

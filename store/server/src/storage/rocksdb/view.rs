@@ -72,7 +72,11 @@ impl View for Newest<'_> {
     fn get(&self, family: Family, key: &[u8]) -> Result<Option<Bytes>, Error> {
         let handle = self.database.family(family);
         let row = self.database.rocks.get_pinned_cf_opt(handle, key, &self.seen.rocks.options);
-        Ok(row.map_err(failed("get", family))?.map(|row| Bytes::copy_from_slice(&row)))
+        let Some(row) = row.map_err(failed("get", family))? else { return Ok(None) };
+        if family == Family::Values {
+            self.database.values.read(key, &row);
+        }
+        Ok(Some(Bytes::copy_from_slice(&row)))
     }
 
     fn cursor(&self, family: Family, lower: &[u8], upper: Option<&[u8]>) -> Result<Box<dyn Cursor + '_>, Error> {
@@ -155,7 +159,7 @@ impl View for Snapshot {
     /// Readers that bypass the block cache need the rows as they are on disk, or scan all of them, so they skip this
     /// cache too.
     fn recent_value(&self, row_key: &[u8]) -> Option<Bytes> {
-        if self.fills_cache { self.database.values.get(row_key) } else { None }
+        if self.fills_cache { self.database.values.get_for_list(row_key) } else { None }
     }
 
     /// Counts with the count index. On an error it returns `None`, and the caller scans the keys instead.
