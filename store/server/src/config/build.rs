@@ -116,6 +116,7 @@ impl Config {
             },
             wal_keep_bytes: Some(values.uint("wal-keep-bytes")).filter(|bytes| *bytes > 0),
             catch_up_bytes_per_second: Some(values.uint("catch-up-bytes-per-second")).filter(|bytes| *bytes > 0),
+            catch_up_adapts: !values.is_set("catch-up-bytes-per-second"),
             scrub_interval: Some(values.duration("scrub-interval")).filter(|interval| !interval.is_zero()),
             raise_feature_level: values.bool("raise-feature-level"),
             downgrade_check: Some(values.duration("downgrade-check-time")).filter(|interval| !interval.is_zero()),

@@ -129,6 +129,8 @@ pub struct Config {
     /// Rate limit for sending a snapshot to a follower. Missed log entries are sent at a quarter of it. `None`: no
     /// limit.
     pub catch_up_bytes_per_second: Option<u64>,
+    /// Whether that limit applies only as far as writes are being delayed. A limit that the user has set always applies.
+    pub catch_up_adapts: bool,
     /// Pause between two scrub passes; `None` disables the scrub.
     pub scrub_interval: Option<Duration>,
     /// Whether the cluster enables new features as soon as all members support them. Otherwise they must be enabled

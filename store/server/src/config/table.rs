@@ -269,7 +269,7 @@ pub const GROUPS: &[Group] = &[
                 "catch-up-bytes-per-second",
                 Uint(u64::MAX),
                 "33554432",
-                "Rate limit for sending a snapshot to a lagging follower, to protect client latency. While clients write, the log is sent at a quarter of this rate. Both are sent faster if the follower could not catch up otherwise, and without a limit while writes wait for it. 0 is no limit.",
+                "Rate limit for sending a snapshot to a lagging follower. Without this flag, the default limit applies only while writes are slower than usual; a limit that you set always applies. While clients write, the log is sent at a quarter of this rate. Both are sent faster if the follower could not catch up otherwise, and without a limit while writes wait for it. 0 is no limit.",
             ),
         ],
     },

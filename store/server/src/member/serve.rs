@@ -44,6 +44,7 @@ use crate::state::watch::{Settings as WatchSettings, WatchHub};
 use crate::storage::datadir;
 use crate::sys::memory::Budget;
 use crate::sys::systemd;
+use crate::sys::write_pressure::WritePressure;
 use crate::telemetry::metrics::{Disks, Metrics};
 use crate::telemetry::traces::Tracer;
 use crate::telemetry::write_traces::WriteTraces;
@@ -403,10 +404,13 @@ fn build(
     let report = machine.integrity().report();
     let peak = Peak::load(&backend.live(), machine.size_in_use_bytes()).map_err(apply::Error::from)?;
     let stall = Stall::default();
-    let log_reads = LogReads::spawn(wal.reader(), inbox.clone(), config.catch_up_bytes_per_second, stall.clone())
+    let write_pressure = WritePressure::default();
+    let (rate, pressure) = (config.catch_up_bytes_per_second, config.catch_up_adapts.then(|| write_pressure.clone()));
+    let log_reads = LogReads::spawn_with(wal.reader(), inbox.clone(), rate, stall.clone(), pressure.clone())
         .map_err(Error::Thread)?;
     let schedule = Schedule {
-        bytes_per_second: config.catch_up_bytes_per_second,
+        bytes_per_second: rate,
+        pressure,
         log: wal.reader(),
         keep_wanted_bytes: wal.keep_wanted_bytes(),
         stall: stall.clone(),
@@ -448,6 +452,7 @@ fn build(
         peers: peers.clone(),
         counter: AtomicU64::new(0),
         budget,
+        write_pressure,
         metrics,
         runtime: Handle::current(),
         traces,

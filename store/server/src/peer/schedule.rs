@@ -3,12 +3,13 @@
 //! (`wal::Options::keep_wanted_bytes`). If a transfer outlasted that, the follower would need another snapshot,
 //! indefinitely.
 
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use quorate_core::log::Index;
 
 use super::Stall;
 use crate::storage::wal::WalReader;
+use crate::sys::write_pressure::WritePressure;
 
 /// The log may grow by the retained size divided by this during a transfer. The remainder covers the follower's
 /// installation of the snapshot.
@@ -31,13 +32,16 @@ pub struct Schedule {
     pub keep_wanted_bytes: u64,
     /// The limit is lifted while commits are stalled.
     pub stall: Stall,
+    /// If set, the limit applies only as far as writes are being delayed.
+    pub pressure: Option<WritePressure>,
 }
 
 impl Schedule {
     /// How long to pause after a chunk.
     pub fn pause(&self, index: Index, transfer: Transfer, chunk: Chunk) -> Duration {
         let Some(rate) = self.bytes_per_second.filter(|_| !self.stall.lasts()) else { return Duration::ZERO };
-        pause(rate, transfer, chunk, self.log.bytes_above(index), self.keep_wanted_bytes / KEPT_PART)
+        let longest = pause(rate, transfer, chunk, self.log.bytes_above(index), self.keep_wanted_bytes / KEPT_PART);
+        self.pressure.as_ref().map_or(longest, |pressure| pressure.scale(longest, Instant::now()))
     }
 }
 

@@ -1,8 +1,8 @@
 //! Builds and refreshes the count index (`quorate_core::mvcc::CountIndex`) on a blocking thread.
 //!
-//! Only count requests trigger a refresh, and only after a missing or stale index has cost them as many row reads as
-//! the refresh would. So writes never pay for the index, and it does not exist while no client counts. Without it,
-//! counts scan the keys.
+//! A count triggers a refresh once a missing or stale index has cost as many row reads as the refresh would. A small
+//! database therefore has no index while no client counts. A large database always keeps its index ready, because even
+//! one scan of its keys would be slow.
 
 use std::sync::Arc;
 
@@ -23,11 +23,34 @@ const BYTES_MAX: usize = 32 << 20;
 /// The fixed cost of a refresh, in row reads: taking a snapshot and copying what has changed.
 const RENEWAL_ROWS: usize = 1_024;
 
-/// A refresh sleeps this many times as long as it has worked.
+/// A database with this many keys is large: scanning them takes 30 ms or more.
+const LARGE_KEYS: usize = 250_000;
+/// The index of a large database is refreshed after this many changes, which a count reads in about 2 ms.
+const UNREAD_CHANGES_MAX: usize = 8_192;
+
+/// Under the highest write pressure, a refresh sleeps this many times as long as it has worked.
 const SLEEP_FACTOR: u32 = 4;
 
 fn limits(budget: &Budget) -> CountLimits {
     CountLimits::within((budget.bytes_max() / BUDGET_PART).clamp(BYTES_MIN, BYTES_MAX))
+}
+
+fn keys(store: &Store) -> usize {
+    store.metrics().mvcc.keys.get().map_or(0, to_rows)
+}
+
+/// Starts a refresh if the database is large. Call it for each database that the member opens.
+pub(crate) fn prepare(store: &Store, backend: &Arc<Backend>) {
+    if keys(store) >= LARGE_KEYS && backend.counts().take() {
+        start(store, backend);
+    }
+}
+
+/// Call it after a batch with this many key changes is written.
+pub(crate) fn changed(store: &Store, backend: &Arc<Backend>, changes: usize) {
+    if backend.counts().add_unread(changes) >= UNREAD_CHANGES_MAX {
+        prepare(store, backend);
+    }
 }
 
 /// Starts a refresh if it is now worth its cost. Call it after reads that may have counted.
@@ -38,9 +61,8 @@ pub fn renew_if_worth(store: &Store) {
     if missed < RENEWAL_ROWS {
         return;
     }
-    let keys = store.metrics().mvcc.keys.get().map_or(0, to_rows);
     let newer = counts.index().map(|index| to_rows(store.status_ref().revision - index.revision()));
-    if missed >= cost(keys, newer) && counts.take() {
+    if missed >= cost(keys(store), newer) && counts.take() {
         start(store, &backend);
     }
 }
@@ -67,8 +89,8 @@ fn to_rows(number: i64) -> usize {
 }
 
 /// Call it after these compactions are written and before the sweep starts; `revision` is the current revision. The
-/// sweep deletes changes that the index may not contain yet. So they are read now, or the index is dropped if it has
-/// been used too little to justify that.
+/// sweep deletes changes that the index may not contain yet. So they are read now, or the index of a small database
+/// is dropped if it has been used too little to justify that.
 pub fn compacted(store: &Store, backend: &Arc<Backend>, compactions: &[Compaction], revision: i64) {
     let (Some(first), Some(last)) = (compactions.first(), compactions.last()) else { return };
     let counts = backend.counts();
@@ -77,7 +99,7 @@ pub fn compacted(store: &Store, backend: &Arc<Backend>, compactions: &[Compactio
         return;
     }
     let is_whole = index.revision() >= first.previous;
-    if is_whole && counts.take_spared() >= to_rows(revision - index.revision()) {
+    if is_whole && (keys(store) >= LARGE_KEYS || counts.take_spared() >= to_rows(revision - index.revision())) {
         start(store, backend);
     } else {
         counts.set(None, store.budget());
@@ -106,7 +128,7 @@ fn run(store: &Store, backend: &Backend, rows: &Snapshot) {
 
 /// `None` if the index must be abandoned.
 fn renew(store: &Store, backend: &Backend, rows: &Snapshot) -> Option<CountIndex> {
-    let (view, known) = (Throttled::new(rows, store, |_| SLEEP_FACTOR), backend.counts().index());
+    let (view, known) = (Throttled::new(rows, store, |_| SLEEP_FACTOR).adaptive(), backend.counts().index());
     let limits = limits(store.budget());
     let renewed = CountIndex::renew(known.as_deref(), &view, limits).and_then(|index| {
         let Some(index) = index else { return Ok(None) };

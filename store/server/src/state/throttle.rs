@@ -19,12 +19,24 @@ pub struct Throttled<'a> {
     view: &'a Snapshot,
     store: &'a Store,
     rest: fn(&Store) -> u32,
+    is_adaptive: bool,
 }
 
 impl<'a> Throttled<'a> {
     /// `rest` is called before each sleep, and returns its length as a multiple of the preceding work.
     pub fn new(view: &'a Snapshot, store: &'a Store, rest: fn(&Store) -> u32) -> Throttled<'a> {
-        Throttled { view, store, rest }
+        Throttled { view, store, rest, is_adaptive: false }
+    }
+
+    /// The same view, but it sleeps only as far as writes are being delayed.
+    pub(crate) fn adaptive(self) -> Throttled<'a> {
+        Throttled { is_adaptive: true, ..self }
+    }
+
+    /// How long to sleep after this much work.
+    fn pause(&self, work: Duration) -> Duration {
+        let longest = (work * (self.rest)(self.store)).min(SLEEP_MAX);
+        if self.is_adaptive { self.store.write_pressure().scale(longest, Instant::now()) } else { longest }
     }
 
     /// Whether the result is no longer needed, because the member is stopping or the database was replaced.
@@ -43,7 +55,7 @@ impl View for Throttled<'_> {
         Ok(throttled(self.view.cursor(family, lower, upper)?, move |_| {
             left -= 1;
             if left == 0 {
-                std::thread::sleep((since.elapsed() * (self.rest)(self.store)).min(SLEEP_MAX));
+                std::thread::sleep(self.pause(since.elapsed()));
                 (left, since) = (ROWS, Instant::now());
                 if self.is_over() {
                     let reason = "the member is stopping, or its database was replaced".to_owned();

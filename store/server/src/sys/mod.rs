@@ -9,3 +9,4 @@ pub(crate) mod rate_limit;
 pub mod sched;
 pub mod systemd;
 pub mod volume;
+pub mod write_pressure;

@@ -133,3 +133,25 @@ async fn the_index_is_extended_to_an_earlier_revision_that_is_counted_repeatedly
     }
     check(&mut client, earlier).await;
 }
+
+#[tokio::test]
+async fn a_large_database_has_its_index_without_a_count_after_writes_and_after_a_restart() {
+    const KEYS: usize = 270_000;
+    let server = Server::quorate(&["--max-txn-ops=10000"]);
+    let mut client = Client::connect(&server.address()).await;
+    for first in (0..KEYS).step_by(10_000) {
+        let put = |number: usize| pb::PutRequest { key: bytes(&format!("k{number:06}")), ..Default::default() };
+        let puts = (first..first + 10_000).map(|number| pb::RequestOp { request: Some(Op::RequestPut(put(number))) });
+        client.kv.txn(pb::TxnRequest { success: puts.collect(), ..Default::default() }).await.unwrap();
+    }
+    let counts_with_index = async |server: &Server| {
+        let indexed = async { while index_bytes(server).await == 0 {} };
+        tokio::time::timeout(quorate_testkit::TIMEOUT, indexed).await.unwrap();
+        let count =
+            pb::RangeRequest { key: bytes("k000007"), range_end: bytes("l"), count_only: true, ..Default::default() };
+        let counted = Client::connect(&server.address()).await.kv.range(count).await.unwrap().into_inner();
+        assert_eq!(usize::try_from(counted.count), Ok(KEYS - 7));
+    };
+    counts_with_index(&server).await;
+    counts_with_index(&Server::quorate_on(server.stop_and_keep())).await;
+}

@@ -6,6 +6,7 @@
 use std::io::{self, Write};
 use std::time::{Duration, Instant};
 
+use bytes::Bytes;
 use futures::Stream;
 use quorate_api::Error as ApiError;
 use quorate_api::etcdserverpb::SnapshotResponse;
@@ -24,6 +25,8 @@ use crate::state::store::{ReadView, Store, timeout_left};
 
 /// Bytes of the file per message, as in etcd.
 const PIECE_BYTES: usize = 32 << 10;
+/// Messages are passed to the connection's thread in batches of this size, so that it wakes up less often.
+const BATCH_BYTES: usize = 8 * PIECE_BYTES;
 /// Chunks that may wait for their client: half a MiB, enough to continue while one is being sent.
 const PIECES_WAITING_MAX: usize = 16;
 /// The maximum number of concurrent snapshots. Each keeps the rows that were compacted since its start on disk until
@@ -117,45 +120,45 @@ fn write(
 struct Pieces<'a> {
     client: &'a Client<SnapshotResponse>,
     version: &'a str,
-    piece: Vec<u8>,
+    batch: Vec<u8>,
     hash: Sha256,
     remaining: u64,
 }
 
 impl Pieces<'_> {
     fn new<'a>(client: &'a Client<SnapshotResponse>, version: &'a str, bytes: u64) -> Pieces<'a> {
-        Pieces { client, version, piece: Vec::with_capacity(PIECE_BYTES), hash: Sha256::new(), remaining: bytes }
+        Pieces { client, version, batch: Vec::with_capacity(BATCH_BYTES), hash: Sha256::new(), remaining: bytes }
     }
 
-    fn send(&mut self, remaining_bytes: u64, blob: Vec<u8>) -> io::Result<()> {
+    fn send(&mut self, remaining_bytes: u64, blob: Bytes) -> io::Result<()> {
         let version = self.version.to_owned();
-        self.client.send(SnapshotResponse { header: None, remaining_bytes, blob: blob.into(), version })
+        self.client.send(SnapshotResponse { header: None, remaining_bytes, blob, version })
     }
 
     /// Sends the checksum as the last message.
     fn finish(mut self) -> io::Result<()> {
         let hash = std::mem::take(&mut self.hash).finalize();
-        self.send(0, hash.to_vec())
+        self.send(0, hash.to_vec().into())
     }
 }
 
 impl Write for Pieces<'_> {
     fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
-        let length = bytes.len().min(PIECE_BYTES - self.piece.len());
-        self.piece.extend_from_slice(&bytes[..length]);
-        if self.piece.len() == PIECE_BYTES {
+        let length = bytes.len().min(BATCH_BYTES - self.batch.len());
+        self.batch.extend_from_slice(&bytes[..length]);
+        if self.batch.len() == BATCH_BYTES {
             self.flush()?;
         }
         Ok(length)
     }
 
     fn flush(&mut self) -> io::Result<()> {
-        if self.piece.is_empty() {
-            return Ok(());
+        let batch = Bytes::from(std::mem::replace(&mut self.batch, Vec::with_capacity(BATCH_BYTES)));
+        self.hash.update(&batch);
+        for piece in batch.chunks(PIECE_BYTES) {
+            self.remaining = self.remaining.saturating_sub(piece.len() as u64);
+            self.send(self.remaining, batch.slice_ref(piece))?;
         }
-        let piece = std::mem::replace(&mut self.piece, Vec::with_capacity(PIECE_BYTES));
-        self.hash.update(&piece);
-        self.remaining = self.remaining.saturating_sub(piece.len() as u64);
-        self.send(self.remaining, piece)
+        Ok(())
     }
 }

@@ -1,6 +1,6 @@
 //! Throttles the scan that reads a member's data for a backup. The scan competes with writers for CPU and disk, and so
-//! does its client if it runs on the same machine. So while there are writes, the scan sleeps after each chunk.
-//! Otherwise it runs as fast as its client reads.
+//! does its client if it runs on the same machine. So while writes are slower than usual, the scan sleeps after each
+//! chunk (`sys/write_pressure`). Otherwise it runs as fast as its client reads.
 //!
 //! Rows that are deleted during the scan stay on disk until it finishes, in the worst case all rows that existed at its
 //! start. So the scan is throttled only while the disk has that much free space.
@@ -11,20 +11,18 @@ use std::time::{Duration, Instant};
 
 use bytes::Bytes;
 use quorate_core::backend::{Cursor, Error, Family, Row, View};
-use quorate_core::log::Index;
 use tokio::sync::mpsc;
 use tonic::Status;
 
 use crate::state::store::{ReadView, Store};
 use crate::state::throttle::throttled;
 use crate::sys::sched::on_thread_with_lower_priority;
+use crate::sys::write_pressure::WritePressure;
 
-/// A sleep lasts this many times as long as the preceding work.
+/// Under the highest write pressure, a sleep lasts this many times as long as the preceding work.
 const SLEEP_FACTOR: u32 = 4;
 /// The minimum read rate, because the backup of a large database must not take hours.
 const BYTES_PER_SECOND_MIN: f64 = (20 << 20) as f64;
-/// The member counts as busy for this long after a write.
-const BUSY: Duration = Duration::from_secs(5);
 /// The limits of a chunk, which is read between two sleeps: less than a millisecond of work.
 const PIECE_BYTES: usize = 64 << 10;
 const PIECE_ROWS: u32 = 512;
@@ -32,42 +30,28 @@ const PIECE_ROWS: u32 = 512;
 /// to three times, and small rows take more space than the size accounts for.
 const DEADLINE_MARGIN: f64 = 4.0;
 
-/// The member state that the scan samples between two chunks.
-#[derive(Clone, Copy)]
-struct MemberState {
-    applied: Index,
-    free_bytes: u64,
-}
-
-/// Decides when to sleep. The caller supplies the time and the member state.
+/// Decides when to sleep. The caller supplies the time and the free disk space.
 struct Pace {
     size: u64,
     bytes_per_second_min: f64,
-    applied: Index,
-    busy_until: Option<Instant>,
+    pressure: WritePressure,
     /// When the current chunk was due to start.
     began: Instant,
 }
 
 impl Pace {
     /// Creates a throttle for `size` bytes of data and a client with the given timeout.
-    fn new(size: u64, timeout: Option<Duration>, applied: Index, now: Instant) -> Pace {
+    fn new(size: u64, timeout: Option<Duration>, pressure: WritePressure, now: Instant) -> Pace {
         let needed = timeout.map_or(0.0, |timeout| DEADLINE_MARGIN * size as f64 / timeout.as_secs_f64());
-        Pace { size, bytes_per_second_min: BYTES_PER_SECOND_MIN.max(needed), applied, busy_until: None, began: now }
+        Pace { size, bytes_per_second_min: BYTES_PER_SECOND_MIN.max(needed), pressure, began: now }
     }
 
     /// How long to sleep after a chunk of `bytes` bytes.
-    fn rest(&mut self, bytes: usize, MemberState { applied, free_bytes }: MemberState, now: Instant) -> Duration {
-        if applied != self.applied {
-            (self.applied, self.busy_until) = (applied, Some(now + BUSY));
-        }
+    fn rest(&mut self, bytes: usize, free_bytes: impl FnOnce() -> u64, now: Instant) -> Duration {
         let took = now.saturating_duration_since(self.began);
-        let rest = if free_bytes >= self.size && self.busy_until.is_some_and(|until| now < until) {
-            let longest = Duration::from_secs_f64(bytes as f64 / self.bytes_per_second_min);
-            longest.saturating_sub(took).min(took * SLEEP_FACTOR)
-        } else {
-            Duration::ZERO
-        };
+        let longest = Duration::from_secs_f64(bytes as f64 / self.bytes_per_second_min);
+        let rest = self.pressure.scale(longest.saturating_sub(took).min(took * SLEEP_FACTOR), now);
+        let rest = if rest.is_zero() || free_bytes() < self.size { Duration::ZERO } else { rest };
         // A thread wakes up late. The delay counts as work of the next chunk, whose sleep is shorter in return.
         self.began = now + rest;
         rest
@@ -78,7 +62,7 @@ impl Pace {
 /// many minutes after its client disconnected, keeping old rows on disk and occupying a backup slot.
 pub(super) struct ThrottledView<'a> {
     view: &'a dyn View,
-    look: Box<dyn Fn() -> MemberState + 'a>,
+    free_bytes: Box<dyn Fn() -> u64 + 'a>,
     is_wanted: Box<dyn Fn() -> bool + 'a>,
     walk: RefCell<Walk>,
 }
@@ -99,21 +83,19 @@ impl<'a> ThrottledView<'a> {
         timeout: Option<Duration>,
         is_there: impl Fn() -> bool + 'a,
     ) -> ThrottledView<'a> {
-        let status = store.status();
-        let pace = Pace::new(status.db_size_in_use, timeout, status.applied, Instant::now());
-        let look = move || MemberState { applied: store.status().applied, free_bytes: store.backend().free_bytes() };
+        let pace = Pace::new(store.status().db_size_in_use, timeout, store.write_pressure().clone(), Instant::now());
         let is_wanted = move || is_there() && !view.is_replaced() && !store.read_waiters().is_closed();
-        ThrottledView::of(view, pace, look, is_wanted)
+        ThrottledView::of(view, pace, || store.backend().free_bytes(), is_wanted)
     }
 
     fn of(
         view: &'a dyn View,
         pace: Pace,
-        look: impl Fn() -> MemberState + 'a,
+        free_bytes: impl Fn() -> u64 + 'a,
         is_wanted: impl Fn() -> bool + 'a,
     ) -> ThrottledView<'a> {
         let walk = RefCell::new(Walk { pace, rows: 0, bytes: 0 });
-        ThrottledView { view, look: Box::new(look), is_wanted: Box::new(is_wanted), walk }
+        ThrottledView { view, free_bytes: Box::new(free_bytes), is_wanted: Box::new(is_wanted), walk }
     }
 
     /// Counts a row. At the end of a chunk it sleeps, or fails if the backup was canceled.
@@ -130,7 +112,7 @@ impl<'a> ThrottledView<'a> {
             let reason = "the backup was canceled".to_owned();
             return Err(Error { operation: "cursor", family: "all", reason });
         }
-        let rest = walk.pace.rest(bytes, (self.look)(), Instant::now());
+        let rest = walk.pace.rest(bytes, &self.free_bytes, Instant::now());
         if !rest.is_zero() {
             std::thread::sleep(rest);
         }
@@ -172,22 +154,20 @@ mod tests {
     const PIECES: u32 = 1_000;
     const MIB: u64 = 1 << 20;
 
-    /// A member state with enough free disk space.
-    fn at(applied: Index) -> MemberState {
-        MemberState { applied, free_bytes: 1_000 * MIB }
-    }
+    const SIZE: u64 = 1_000 * MIB;
 
     fn pace(timeout: Option<Duration>, now: Instant) -> Pace {
-        Pace::new(1_000 * MIB, timeout, 0, now)
+        Pace::new(SIZE, timeout, WritePressure::default(), now)
     }
 
-    /// The average duration of a chunk including its sleep, under constant writes, if reading it takes `work`.
+    /// The average duration of a chunk including its sleep, under the highest pressure, if reading it takes `work`.
     fn lasts(timeout: Option<Duration>, work: Duration, wakes_late: Duration) -> Duration {
         let start = Instant::now();
         let (mut pace, mut now, mut planned) = (pace(timeout, start), start, start);
-        for piece in 1..=PIECES {
+        for _ in 0..PIECES {
             now += work;
-            let rest = pace.rest(PIECE_BYTES, at(piece.into()), now);
+            pace.pressure.saturate(now);
+            let rest = pace.rest(PIECE_BYTES, || SIZE, now);
             planned = now + rest;
             now = if rest.is_zero() { planned } else { planned + wakes_late };
         }
@@ -205,24 +185,21 @@ mod tests {
     }
 
     #[test]
-    fn a_backup_is_throttled_only_while_there_are_writes() {
+    fn a_backup_is_throttled_only_while_writes_are_slow() {
         let (start, work) = (Instant::now(), Duration::from_millis(1));
         let mut pace = pace(None, start);
-        assert_eq!(pace.rest(PIECE_BYTES, at(0), start + work), Duration::ZERO, "nothing was written since it began");
-        assert!(pace.rest(PIECE_BYTES, at(1), start + 2 * work) > work);
-        let soon = pace.began + work;
-        assert!(pace.rest(PIECE_BYTES, at(1), soon) > work, "the next write may come at any time");
-        pace.began = start + 2 * work + BUSY;
-        assert_eq!(pace.rest(PIECE_BYTES, at(1), pace.began + work), Duration::ZERO);
+        assert_eq!(pace.rest(PIECE_BYTES, || SIZE, start + work), Duration::ZERO);
+        pace.pressure.saturate(start + 2 * work);
+        assert!(pace.rest(PIECE_BYTES, || SIZE, start + 2 * work) > work);
     }
 
     #[test]
     fn a_backup_is_not_throttled_while_the_disk_lacks_space_for_the_rows_that_it_pins() {
         let (start, work) = (Instant::now(), Duration::from_millis(1));
         let mut pace = pace(None, start);
-        let is_short = MemberState { free_bytes: 1_000 * MIB - 1, ..at(1) };
-        assert_eq!(pace.rest(PIECE_BYTES, is_short, start + work), Duration::ZERO);
-        assert!(pace.rest(PIECE_BYTES, at(1), start + 2 * work) > work);
+        pace.pressure.saturate(start + work);
+        assert_eq!(pace.rest(PIECE_BYTES, || SIZE - 1, start + work), Duration::ZERO);
+        assert!(pace.rest(PIECE_BYTES, || SIZE, start + 2 * work) > work);
     }
 
     #[test]
@@ -231,7 +208,7 @@ mod tests {
         (0..3 * PIECE_ROWS).for_each(|key| batch.put(Family::Values, key.to_be_bytes().to_vec(), &b"row"[..]));
         stored.write(&batch);
         let is_there = Cell::new(true);
-        let view = ThrottledView::of(&stored, pace(None, Instant::now()), || at(0), || is_there.get());
+        let view = ThrottledView::of(&stored, pace(None, Instant::now()), || SIZE, || is_there.get());
         let mut cursor = view.cursor(Family::Values, &[], None).unwrap();
         (0..=PIECE_ROWS).for_each(|_| assert!(cursor.next().unwrap().is_some()));
         is_there.set(false);

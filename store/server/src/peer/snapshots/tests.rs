@@ -28,6 +28,7 @@ fn member(volume: &TempDir) -> Snapshots {
         peers,
         runtime: Handle::current(),
         schedule: Schedule {
+            pressure: None,
             bytes_per_second: None,
             log: log.reader(),
             keep_wanted_bytes: 0,

@@ -151,6 +151,7 @@ impl Storage {
         self.sweeper.note_work();
         let Held { mut applied, change, began, entries } = held;
         let index = applied.at.index;
+        self.store.write_pressure().applied(index, now);
         self.store.metrics().server.applied(&applied.outcomes, began.elapsed());
         let deleted_keys = -applied.keys_change;
         match change {
@@ -215,6 +216,9 @@ impl Storage {
             let _ = store.compacted_views().send(Arc::new(self.backend.snapshot().past_the_cache()));
         }
         count_index::compacted(store, &self.backend, &compactions, revision);
+        // The events of a large range delete are left out.
+        let changes = events.len().max(keys_change.unsigned_abs() as usize);
+        self.update_count_index((!skips_history).then_some(changes));
         store.metrics().mvcc.applied(&outcomes);
         store.metrics().mvcc.put_bytes.add(i64::try_from(put_bytes).unwrap_or(i64::MAX));
         store.metrics().lease.applied(&leases);

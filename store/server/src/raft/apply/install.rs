@@ -70,6 +70,7 @@ impl Storage {
         // Logged before publishing, so that the log already explains the new revision when a client sees it.
         tracing::info!(index = meta.index, revision = machine.revision(), "applied snapshot");
         self.publish(meta.index);
+        self.update_count_index(None);
         store.witness().reset();
         self.reset_watches();
         store.read_waiters().applied(meta.index);

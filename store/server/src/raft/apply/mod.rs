@@ -32,6 +32,7 @@ use tokio::sync::oneshot;
 
 use crate::peer::inbox::Input;
 use crate::raft::fatal::Fatal;
+use crate::state::count_index;
 use crate::state::store::{Inner, Store};
 use crate::storage::rocksdb::Backend;
 
@@ -115,6 +116,7 @@ impl Storage {
             reports: Vec::new(),
         };
         storage.publish(storage.machine.applied().index);
+        storage.update_count_index(None);
         storage.store.read_waiters().applied(storage.machine.applied().index);
         storage
     }
@@ -163,6 +165,16 @@ impl Storage {
     /// Whether the driver has stopped. Then nothing waits for a disk any more.
     fn is_stopping(&self) -> bool {
         self.store.is_stopping()
+    }
+
+    /// Keeps the count index of a large database ready after this many key changes; `None` if the data is new. An
+    /// incomplete copy of a standby's source is not indexed.
+    fn update_count_index(&self, changes: Option<usize>) {
+        match changes {
+            _ if self.machine.is_seeding() => {}
+            Some(changes) => count_index::changed(&self.store, &self.backend, changes),
+            None => count_index::prepare(&self.store, &self.backend),
+        }
     }
 
     /// Makes watchers read what they missed from the database, unless it is an incomplete copy of a standby's source.

@@ -12,6 +12,7 @@ use super::Fatal;
 use crate::peer::inbox::{Inbox, Input};
 use crate::peer::{Stall, due};
 use crate::storage::wal::{RaftReader, WalReader};
+use crate::sys::write_pressure::WritePressure;
 
 /// The log is read at least this many times as fast as it grows, whatever the rate limit says. Otherwise a follower could never catch up.
 const GAIN: u32 = 2;
@@ -44,9 +45,20 @@ impl LogReads {
         snapshot_bytes_per_second: Option<u64>,
         stall: Stall,
     ) -> std::io::Result<LogReads> {
+        LogReads::spawn_with(reader, inbox, snapshot_bytes_per_second, stall, None)
+    }
+
+    /// Like `spawn`. With `pressure`, the limit applies only as far as writes are being delayed.
+    pub(crate) fn spawn_with(
+        reader: WalReader,
+        inbox: Arc<Inbox>,
+        snapshot_bytes_per_second: Option<u64>,
+        stall: Stall,
+        pressure: Option<WritePressure>,
+    ) -> std::io::Result<LogReads> {
         let (ranges, receiver) = sync_channel(LOG_READS_MAX);
         let rate = snapshot_bytes_per_second.map(|rate| (rate / PART_OF_RATE).max(1));
-        let pace = rate.map(|rate| Pace::new(rate, reader.last_index(), Instant::now()));
+        let pace = rate.map(|rate| Pace { pressure, ..Pace::new(rate, reader.last_index(), Instant::now()) });
         let thread = move || run(&reader, &inbox, pace, &stall, &receiver);
         std::thread::Builder::new().name("log-reads".into()).spawn(thread)?;
         Ok(LogReads { ranges })
@@ -67,7 +79,7 @@ impl LogReads {
 fn run(reader: &WalReader, inbox: &Inbox, mut pace: Option<Pace>, stall: &Stall, ranges: &Receiver<LogRange>) {
     let log = RaftReader(reader.clone());
     while let Ok(range) = ranges.recv() {
-        while let Some(left) = pace.and_then(|pace| pace.due.checked_duration_since(Instant::now()))
+        while let Some(left) = pace.as_ref().and_then(|pace| pace.due.checked_duration_since(Instant::now()))
             && !stall.lasts()
         {
             std::thread::sleep(left.min(STALL_CHECK_INTERVAL));
@@ -86,9 +98,10 @@ fn run(reader: &WalReader, inbox: &Inbox, mut pace: Option<Pace>, stall: &Stall,
 }
 
 /// Delays the next read, to keep the rate.
-#[derive(Debug, Clone, Copy)]
+#[derive(Debug)]
 struct Pace {
     bytes_per_second: u64,
+    pressure: Option<WritePressure>,
     due: Instant,
     /// The last index of the log when the previous range was read, and the time of that.
     seen: (Index, Instant),
@@ -98,7 +111,7 @@ struct Pace {
 
 impl Pace {
     fn new(bytes_per_second: u64, last_index: Index, now: Instant) -> Pace {
-        Pace { bytes_per_second, due: now, seen: (last_index, now), grew: now }
+        Pace { bytes_per_second, pressure: None, due: now, seen: (last_index, now), grew: now }
     }
 
     fn took(&mut self, read: &Result<Vec<Entry>, LogReadError>, last_index: Index, now: Instant) {
@@ -110,7 +123,8 @@ impl Pace {
             self.grew = now;
         }
         let times = if now.saturating_duration_since(self.grew) >= IDLE_FROM { PART_OF_RATE } else { 1 };
-        self.due = now + wait(bytes, entries.len() as u64, self.bytes_per_second.saturating_mul(times), growth);
+        let longest = wait(bytes, entries.len() as u64, self.bytes_per_second.saturating_mul(times), growth);
+        self.due = now + self.pressure.as_ref().map_or(longest, |pressure| pressure.scale(longest, now));
     }
 }
 
@@ -163,6 +177,18 @@ mod tests {
             (pace.due - began - after).as_millis()
         };
         assert_eq!([pause(IDLE_FROM / 2, 7), pause(IDLE_FROM, 7), pause(10 * IDLE_FROM, 8)], [1_000, 250, 1_000]);
+    }
+
+    #[test]
+    fn an_adaptive_limit_applies_only_while_writes_are_slow() {
+        let (now, pressure) = (Instant::now(), WritePressure::default());
+        let mut pace = Pace { pressure: Some(pressure.clone()), ..Pace::new(MIB, 7, now) };
+        let read = Ok(vec![Entry { index: 1, term: 1, kind: EntryKind::Normal, data: vec![0; 1 << 20].into() }]);
+        pace.took(&read, 7, now);
+        assert_eq!(pace.due, now);
+        pressure.saturate(now);
+        pace.took(&read, 7, now);
+        assert_eq!(pace.due, now + Duration::from_secs(1));
     }
 
     #[test]

@@ -338,7 +338,9 @@ impl Loop {
                 break;
             }
         }
-        if let Some(term) = self.stranded.take(self.driver.node.status().applied) {
+        if self.stranded.awaits_applied()
+            && let Some(term) = self.stranded.take(self.driver.node.status().applied)
+        {
             self.store.proposals().fail_forwarded_in(term, &ApiError::TimeoutDueToLeaderFail);
         }
         self.discard_rejected_snapshots();
@@ -370,6 +372,9 @@ impl Loop {
             Effect::Persist { number, hard_state, entries, snapshot } => {
                 if let Some(meta) = snapshot {
                     return self.install(number, meta, hard_state, entries);
+                }
+                if let Some(last) = entries.last() {
+                    store.write_pressure().appended(last.index, Instant::now());
                 }
                 let inline = self.driver.node.status().sole_voter;
                 if self.driver.log.persist(number, hard_state, entries, inline)? {

@@ -31,6 +31,7 @@ use crate::state::waiters::{Proposals, ReadWaiters};
 use crate::state::watch::WatchHub;
 use crate::storage::rocksdb::{Backend, Snapshot};
 use crate::sys::memory::{Budget, ReadAllowance};
+use crate::sys::write_pressure::WritePressure;
 use crate::telemetry::metrics::Metrics;
 use crate::telemetry::write_traces::{TracedWrite, WriteTraces};
 
@@ -106,6 +107,7 @@ pub struct Inner {
     pub peers: Peers,
     pub counter: AtomicU64,
     pub budget: Arc<Budget>,
+    pub(crate) write_pressure: WritePressure,
     pub metrics: Arc<Metrics>,
     pub runtime: Handle,
     /// `None` while tracing is off.
@@ -203,6 +205,11 @@ impl Store {
     /// The budget for memory that is held on behalf of clients and peers.
     pub fn budget(&self) -> &Arc<Budget> {
         &self.0.budget
+    }
+
+    /// How much background work currently delays writes.
+    pub(crate) fn write_pressure(&self) -> &WritePressure {
+        &self.0.write_pressure
     }
 
     pub fn backend(&self) -> Arc<Backend> {

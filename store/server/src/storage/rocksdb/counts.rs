@@ -23,6 +23,8 @@ pub struct Counts {
     charge: OnceLock<Charge>,
     /// Rows that counts have read because the index was missing or stale, since the last refresh started.
     missed: AtomicUsize,
+    /// Key changes that were written since the last refresh started.
+    unread: AtomicUsize,
     /// The last revision that the index could not serve, and the number of keys visited for that revision. Concurrent
     /// counts may mix up the two values, which only affects when the index learns the revision.
     unknown: (AtomicI64, AtomicUsize),
@@ -76,6 +78,11 @@ impl Counts {
         self.missed.load(Ordering::Relaxed)
     }
 
+    /// Records written key changes, and returns their number since the last refresh started.
+    pub(crate) fn add_unread(&self, changes: usize) -> usize {
+        self.unread.fetch_add(changes, Ordering::Relaxed).saturating_add(changes)
+    }
+
     /// The number of keys that the index has counted since the last call.
     pub fn take_spared(&self) -> usize {
         self.spared.swap(0, Ordering::Relaxed)
@@ -86,6 +93,7 @@ impl Counts {
         let is_free = !self.is_taken.load(Ordering::Relaxed) && !self.is_taken.swap(true, Ordering::AcqRel);
         if is_free {
             self.missed.store(0, Ordering::Relaxed);
+            self.unread.store(0, Ordering::Relaxed);
         }
         is_free
     }
