@@ -6,7 +6,7 @@
 use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
-use quorate_e2e::chaos::{Kind, Plan, catch_up, cut_off, hours, liveness, rolling, run};
+use quorate_e2e::chaos::{Kind, Plan, catch_up, cut_off, hours, liveness, refused, rolling, run};
 use quorate_harness::Interrupt;
 
 /// Two clusters with load at the same time would be too slow on two cores.
@@ -120,6 +120,12 @@ fn a_follower_that_was_cut_off_serves_soon_after_the_network_is_back() {
     let after = cut_off::run(Duration::from_secs(55), 1).unwrap();
     println!("served {after:?} after the cut");
     assert!(after < Duration::from_secs(40), "{after:?}");
+}
+
+#[test]
+fn a_follower_whose_connections_to_a_healthy_leader_are_refused_does_not_depose_it() {
+    let report = refused::run(1).unwrap();
+    assert!(report.campaigned_early && report.terms[0] == report.terms[1], "{report:?}");
 }
 
 #[test]

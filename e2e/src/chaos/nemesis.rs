@@ -26,6 +26,9 @@ impl Cluster {
                 let apart = |from: usize, to: usize| side.contains(&from) != side.contains(&to);
                 self.change_links(true, |from, to, link| link.cut |= apart(from, to));
             }
+            Fault::Reset(side) => {
+                self.change_links(true, |from, to, link| link.rejects |= side.contains(&from) != side.contains(&to));
+            }
             Fault::OneWay { member, sends } => {
                 self.change_links(true, |from, to, link| link.cut |= *member == if *sends { from } else { to });
             }
@@ -88,7 +91,9 @@ impl Cluster {
     /// Undoes a fault and starts the members that it stopped. It is a violation if a process ended without a fault that explains it.
     pub async fn heal(&mut self, fault: &Fault) -> Struck {
         match fault {
-            Fault::Partition(_) | Fault::OneWay { .. } | Fault::Loss(_) | Fault::Delay(..) => self.mend_links(),
+            Fault::Partition(_) | Fault::Reset(_) | Fault::OneWay { .. } | Fault::Loss(_) | Fault::Delay(..) => {
+                self.mend_links()
+            }
             Fault::Pause(members) => members.iter().for_each(|member| self.members[*member].resume()),
             Fault::PowerCut(members) => {
                 for member in members {

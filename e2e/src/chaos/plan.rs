@@ -61,10 +61,12 @@ pub enum Kind {
     Replace,
     /// Each member in turn gets SIGTERM and is started again.
     RollingRestart,
+    /// A partition in which connections are reset and refused, so each group takes the other's processes for dead.
+    Reset,
 }
 
 impl Kind {
-    pub const ALL: [Kind; 14] = [
+    pub const ALL: [Kind; 15] = [
         Kind::Partition,
         Kind::OneWay,
         Kind::Loss,
@@ -79,6 +81,7 @@ impl Kind {
         Kind::ClockOffset,
         Kind::Replace,
         Kind::RollingRestart,
+        Kind::Reset,
     ];
 
     pub fn name(self) -> &'static str {
@@ -97,12 +100,13 @@ impl Kind {
             Kind::ClockOffset => "clock-offset",
             Kind::Replace => "replace",
             Kind::RollingRestart => "rolling-restart",
+            Kind::Reset => "reset",
         }
     }
 
     /// Whether this is a fault of the network. Only such a fault can be combined with one of a process or disk.
     pub fn is_network(self) -> bool {
-        matches!(self, Kind::Partition | Kind::OneWay | Kind::Loss | Kind::Delay)
+        matches!(self, Kind::Partition | Kind::OneWay | Kind::Loss | Kind::Delay | Kind::Reset)
     }
 
     /// Whether two faults can be applied concurrently: one must be of the network, the other of a process or disk.
@@ -110,7 +114,7 @@ impl Kind {
     /// during a partition. So these are not combined with partitions.
     fn goes_with(self, other: Kind) -> bool {
         let waits = |kind| matches!(kind, Kind::Replace | Kind::RollingRestart);
-        let parts = |kind| matches!(kind, Kind::Partition | Kind::OneWay);
+        let parts = |kind| matches!(kind, Kind::Partition | Kind::OneWay | Kind::Reset);
         let apart = (waits(self) && parts(other)) || (parts(self) && waits(other));
         self.is_network() != other.is_network() && !apart
     }
@@ -163,6 +167,8 @@ pub enum Fault {
     ClockOffset(usize, i64),
     Replace(usize),
     RollingRestart,
+    /// The group whose connections to all other members are rejected.
+    Reset(Vec<usize>),
 }
 
 impl Fault {
@@ -182,6 +188,7 @@ impl Fault {
             Fault::ClockOffset(..) => Kind::ClockOffset,
             Fault::Replace(_) => Kind::Replace,
             Fault::RollingRestart => Kind::RollingRestart,
+            Fault::Reset(_) => Kind::Reset,
         }
     }
 }
@@ -263,6 +270,7 @@ impl Draws {
             Kind::ClockOffset => Fault::ClockOffset(member, self.rng.random_range(0..8_640_000)),
             Kind::Replace => Fault::Replace(member),
             Kind::RollingRestart => Fault::RollingRestart,
+            Kind::Reset => Fault::Reset(self.some(self.members - 1)),
         }
     }
 

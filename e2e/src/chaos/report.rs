@@ -137,7 +137,9 @@ impl fmt::Display for Fault {
         let names = |members: &[usize]| members.iter().map(name).collect::<Vec<_>>().join(" ");
         let kind = self.kind();
         match self {
-            Fault::Partition(members) => write!(f, "{kind} of {} from the others", names(members)),
+            Fault::Partition(members) | Fault::Reset(members) => {
+                write!(f, "{kind} of {} from the others", names(members))
+            }
             Fault::OneWay { member, sends: true } => write!(f, "{kind}: what {} sends is lost", name(member)),
             Fault::OneWay { member, sends: false } => write!(f, "{kind}: {} hears nothing", name(member)),
             Fault::Loss(percent) => write!(f, "{kind} of {percent} %"),

@@ -19,6 +19,7 @@ use rand_chacha::ChaCha8Rng;
 use tokio::io::unix::AsyncFd;
 use tokio::sync::watch;
 
+use super::reset::reset_for;
 use crate::crash::Error;
 use crate::crash::command::run;
 
@@ -58,6 +59,8 @@ fn node_of(packet: &[u8]) -> Option<usize> {
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub struct Link {
     pub cut: bool,
+    /// Packets are not delivered, and their sender gets a TCP reset.
+    pub rejects: bool,
     /// Percentage of lost packets.
     pub loss: u32,
     pub delay: Duration,
@@ -217,6 +220,9 @@ impl Port {
         let link = lock(&self.links)[self.from][to];
         if link.cut || (link.loss > 0 && self.rng.random_range(0..100) < link.loss) {
             return;
+        }
+        if link.rejects {
+            return reset_for(packet).into_iter().for_each(|reset| put(&self.devices[self.from], &reset));
         }
         let device = Arc::clone(&self.devices[to]);
         let jitter = link.jitter.mul_f64(self.rng.random_range(0.0..1.0));

@@ -2,6 +2,7 @@
 
 use std::time::{Duration, Instant};
 
+use quorate_api::etcdserverpb as pb;
 use quorate_testkit::Member;
 
 use crate::leadership::{follow_another, lead};
@@ -22,4 +23,27 @@ async fn a_killed_leader_is_replaced_without_an_election_timeout() {
     follow_another(&members[1..], ids[0]).await;
     members[1].put("after", "v").await;
     assert!(killed.elapsed() < Duration::from_secs(40), "the election timeout expired\n{}", members[1].log());
+}
+
+#[tokio::test]
+async fn a_write_that_was_forwarded_to_a_killed_leader_fails_without_a_request_timeout() {
+    let dir = tempfile::tempdir().unwrap();
+    let mut members = Member::static_cluster(dir.path(), 3);
+    members.iter_mut().for_each(Member::start);
+    members[1].put("before", "v").await;
+    lead(&members, 0).await;
+    for member in &members {
+        set_timers(member, 1, 1_000, 50_000).await.unwrap();
+    }
+    members[0].pause();
+    let (mut kv, began) = (members[1].kv(), Instant::now());
+    let put = tokio::spawn(async move { kv.put(pb::PutRequest { key: "lost".into(), ..Default::default() }).await });
+    members[1].until(|_| members[1].metric("etcd_server_proposals_pending") > 0.0).await;
+    // The driver serves this call after it has forwarded the put.
+    members[1].until(|_| true).await;
+    members[0].kill();
+    let error = put.await.unwrap().unwrap_err();
+    assert_eq!(error.message(), quorate_api::Error::TimeoutDueToLeaderFail.to_string());
+    assert!(began.elapsed() < Duration::from_secs(40), "the election timeout expired\n{}", members[1].log());
+    assert_eq!(members[1].put("after", "v").await.header.unwrap().revision, 3, "the put had no effect");
 }
