@@ -4,7 +4,7 @@ SHELL := /bin/bash
 NODES ?= 3
 PROFILE ?= quick
 
-.PHONY: help setup build fmt lint deny advisories generate check-generated test test-unit test-integration test-e2e test-long sim differential chaos sim-hours fuzz run up down deploy bench soak site pictures image packages release publish clean
+.PHONY: help setup build fmt lint deny advisories generate check-generated test test-unit test-integration test-e2e test-long sim differential chaos sim-hours fuzz run up down deploy bench bench-kubernetes bench-capacity soak site pictures image packages release publish clean
 
 help: ## List the targets
 	@awk -F ':.*## ' '/^[a-z0-9-]+:.*## / {printf "  %-18s %s\n", $$1, $$2}' $(MAKEFILE_LIST)
@@ -88,6 +88,15 @@ bench: ## Benchmark Quorate against etcd (SUITE=quick, full, contention or large
 soak: ## Soak-test Quorate, then etcd, with a Kubernetes-like workload (2.5 hours; DURATION, ETCD_DURATION, RATE, PAGE: see the Makefile)
 	@scripts/in-copy scripts/cargo build --release -p quorate -p quorate-bench --bins
 	@. scripts/env.sh && "$$CARGO_TARGET_DIR/release/quorate-bench" soak --seconds $(or $(DURATION),3600) $(if $(ETCD_DURATION),--etcd-seconds $(ETCD_DURATION)) $(if $(RATE),--rate $(RATE)) $(if $(PAGE),--output "$(PAGE)")
+
+bench-kubernetes: ## Run 5,000 simulated Kubernetes nodes on Quorate, then on etcd (an hour; ARGS="--output name.md" saves the results)
+	@scripts/tools.sh --ready etcd kubernetes kwok
+	@scripts/in-copy scripts/cargo build --release -p quorate -p quoratectl -p quorate-bench --bins
+	@. scripts/env.sh && "$$CARGO_TARGET_DIR/release/quorate-bench" kubernetes $(ARGS)
+
+bench-capacity: ## Load, copy, back up and restore 100 GB in 2 GiB of memory (root, two hours, 53 GB of free space; ARGS as above)
+	@scripts/in-copy scripts/cargo build --release -p quorate -p quoratectl -p quorate-bench --bins
+	@. scripts/env.sh && "$$CARGO_TARGET_DIR/release/quorate-bench" capacity $(ARGS)
 
 site: ## Build the manual as a site with navigation and search, and check its links
 	@scripts/setup.sh --for site

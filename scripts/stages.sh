@@ -98,7 +98,7 @@ run_site() { scripts/site.sh; }
 run_unit() { cargo test --workspace --no-fail-fast --lib $(tested_programs); }
 SOAK=two_minutes_of_soak
 # Tests that are left to the stage long, although others of their programs are not.
-LEFT_TO_LONG="--skip a_soak_that_found_its_rate --skip a_short_burst --skip five_members_keep_every_promise"
+LEFT_TO_LONG="--skip a_soak_that_found_its_rate --skip a_short_burst --skip a_scale_scenario --skip five_members_keep_every_promise"
 run_integration() {
   RUST_TEST_THREADS=$SERVER_TESTS cargo test --workspace --no-fail-fast --exclude quorate-e2e --exclude quorate-differential --test '*' -- --skip $SOAK $LEFT_TO_LONG
 }
@@ -150,6 +150,7 @@ run_long() {
   scripts/sim.sh --seeds 1000 --standby || status=1
   scripts/failpoints.sh && cargo build --workspace --bins &&
     QUORATE_TEST_LONG=1 cargo test --workspace $(printf -- '--test %s ' $LONG_E2E crash soak one_node operator_lifecycle chart up_and_down) --no-fail-fast -- --nocapture || status=1
+  scripts/tools.sh kwok && QUORATE_TEST_LONG=1 cargo test --workspace --test scale -- --nocapture || status=1
   scripts/client-matrix.sh || status=1
   scripts/etcd-tests.sh || status=1
   QUORATE_TEST_LONG=1 cargo test --workspace --test cluster -- --nocapture any_number_of_keys || status=1

@@ -1,6 +1,6 @@
 #!/usr/bin/env bash
 # Builds the programs that the end-to-end tests run beside ours (Kubernetes, Helm, etcd, CoreDNS, Prometheus, servers of S3 and of Google's buckets,
-# pause, Flux, cert-manager, the OpenTelemetry Collector) from Go modules in e2e/tools/, once for each content of a module, into $QUORATE_CACHE/tools/NAME-HASH/, and links them all in
+# pause, Flux, cert-manager, kwok, the OpenTelemetry Collector) from Go modules in e2e/tools/, once for each content of a module, into $QUORATE_CACHE/tools/NAME-HASH/, and links them all in
 # $QUORATE_CACHE/tools/bin. Building again is a no-op.
 #
 #   scripts/tools.sh [NAME ...]   build what is missing of these modules, or of all that `make test` runs
@@ -16,7 +16,7 @@ sources=$here/../e2e/tools
 tools=$QUORATE_CACHE/tools
 # In the order in which the stages of `make test` need them.
 modules="pause etcd etcdctl versitygw fake-gcs-server coredns helm prometheus kubernetes"
-long="source-controller kustomize-controller otelcol cert-manager"
+long="source-controller kustomize-controller otelcol cert-manager kwok"
 
 tune_go
 
@@ -61,6 +61,11 @@ build_cert-manager() {
   build_unoptimised -o "$1/" .
   awk 'FNR == 1 {print "---"} {print}' "$(go list -m -f '{{.Dir}}' github.com/cert-manager/cert-manager)"/deploy/crds/*.yaml >"$1/cert-manager.yaml"
 }
+# With the rules by which it starts nodes and pods, and renews leases.
+build_kwok() {
+  go build -ldflags "-s -w" -o "$1/" sigs.k8s.io/kwok/cmd/kwok
+  awk 'FNR == 1 {print "---"} {print}' "$(go list -m -f '{{.Dir}}' sigs.k8s.io/kwok)"/kustomize/stage/{node/{fast,heartbeat-with-lease}/node,pod/fast/pod}-*.yaml >"$1/stages.yaml"
+}
 build_kubernetes() {
   local release major minor flag=k8s.io/component-base/version
   release=$(version k8s.io/kubernetes)
@@ -94,7 +99,7 @@ duration() { # NAME: about how long it takes on two cores, with nothing of it in
   case $1 in
     kubernetes) echo "some 7 minutes" ;;
     source-controller | kustomize-controller) echo "some 4 minutes" ;;
-    cert-manager | coredns | fake-gcs-server | helm | otelcol | prometheus | versitygw) echo "some 2 minutes" ;;
+    cert-manager | coredns | fake-gcs-server | helm | kwok | otelcol | prometheus | versitygw) echo "some 2 minutes" ;;
     *) echo "seconds" ;;
   esac
 }

@@ -43,6 +43,17 @@ pub enum Error {
         /// Its output.
         said: String,
     },
+    /// A request to the API server failed.
+    #[error("Kubernetes request {request} failed: {reason}")]
+    Kubernetes {
+        /// Its path.
+        request: String,
+        /// The response, or why there was none.
+        reason: String,
+    },
+    /// The servers' certificate cannot be created.
+    #[error("cannot create a certificate: {0}")]
+    Certificate(#[from] rcgen::Error),
     /// A request timed out.
     #[error("no answer within {seconds} s")]
     NoAnswer {

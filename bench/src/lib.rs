@@ -14,10 +14,12 @@
 //!   [`picture`] and [`table`] show them with the facts of [`machine`].
 //! - [`floor`] is a baseline server, which shows the cost that no tuning can remove. [`soak`] loads three members of
 //!   each server for a long time and checks that they sustain their performance. [`burst`] loads them suddenly.
+//! - [`kubernetes`] runs a large Kubernetes cluster on each server, and [`capacity`] a very large database.
 
 pub mod arguments;
 pub mod backup;
 pub mod burst;
+pub mod capacity;
 pub mod cell;
 pub mod change;
 pub mod chart;
@@ -29,14 +31,17 @@ pub mod fan_out;
 pub mod floor;
 pub mod grpc;
 pub mod job;
+pub mod kubernetes;
 pub mod load_generator;
 pub mod machine;
 pub mod measurement;
+mod objects;
 pub mod open_loop;
 pub mod page;
 pub mod process;
 pub mod renewals;
 pub mod report;
+mod results;
 pub mod run;
 pub mod scratch_dir;
 pub mod sections;
@@ -48,6 +53,7 @@ pub mod summary;
 pub mod table;
 pub mod tasks;
 pub mod tls;
+mod tool;
 pub mod window;
 pub mod workload;
 

@@ -285,7 +285,7 @@ Both servers run on one machine, over loopback. They run one at a time, in alter
 | `list` | Reads {list} keys |
 | `page`, `page-pinned` | Reads {page} keys and counts the remaining ones, at the current or an earlier revision |
 | `keys-only` | Lists all keys without values |
-| `count` | Counts all keys. With several million, Quorate's [count index](design/mvcc.md#counts) is still being built when the window starts |
+| `count` | Counts all keys |
 | `list-deleted` | Lists all keys after they were created and deleted {DELETIONS} times |
 | `churn` | Deletes 100 keys, creates 100 others and lists them, in one transaction |
 | `watch`, `watch-one-stream` | Delivers one event, timed from its put. The next put follows when all streams or watches have received it |

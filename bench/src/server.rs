@@ -220,9 +220,14 @@ impl Server {
     }
 
     fn last_words(&self) -> String {
-        let log = fs::read_to_string(self.dir.join("log")).unwrap_or_default();
-        log.get(log.len().saturating_sub(LAST_WORDS)..).unwrap_or(&log).to_owned()
+        log_tail(&self.dir.join("log"))
     }
+}
+
+/// The end of a log file.
+pub(crate) fn log_tail(file: &Path) -> String {
+    let log = fs::read_to_string(file).unwrap_or_default();
+    log.get(log.len().saturating_sub(LAST_WORDS)..).unwrap_or(&log).to_owned()
 }
 
 impl Drop for Server {

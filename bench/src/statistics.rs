@@ -67,6 +67,11 @@ pub fn float(number: u64) -> f64 {
     number as f64
 }
 
+/// Bytes in MiB.
+pub(crate) fn mebibytes(bytes: u64) -> f64 {
+    float(bytes) / f64::from(1 << 20)
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;

@@ -27,11 +27,11 @@ pub enum Suite {
     /// Puts and gets with 1 and 256 clients on one member, six rounds of 3 s: under ten minutes
     Quick,
     /// Every workload, on one member and some on three and five, with TLS, in memory and at fixed rates, with the
-    /// baseline server, six rounds of 3 s: 80 minutes
+    /// baseline server, five rounds of 10 s: three hours
     Full,
-    /// The latency of puts while lists, snapshots and other heavy work run, three rounds of at least 10 s: 40 minutes
+    /// The latency of puts while lists, snapshots and other heavy work run, five rounds of at least 10 s: over an hour
     Contention,
-    /// Databases of 2, 10 and 30 GB, three rounds of 5 s: two hours, and 56 GB of free space
+    /// Databases of 2, 10 and 30 GB, five rounds of 10 s: three hours, and 56 GB of free space
     Large,
 }
 
@@ -48,9 +48,8 @@ impl Suite {
     /// The number of rounds, and the seconds of each measurement.
     pub fn length(self) -> (u16, u64) {
         match self {
-            Self::Quick | Self::Full => (6, 3),
-            Self::Contention => (3, 10),
-            Self::Large => (3, 5),
+            Self::Quick => (6, 3),
+            Self::Full | Self::Contention | Self::Large => (5, 10),
         }
     }
 

@@ -290,6 +290,8 @@ pub struct Source {
     /// The number of keys.
     keys: u64,
     value_bytes: usize,
+    /// Values start at multiples of this offset in the pool.
+    alignment: usize,
     /// How often keys were replaced.
     turn: u64,
 }
@@ -297,7 +299,14 @@ pub struct Source {
 impl Source {
     /// A source whose values are pieces of a fresh pool.
     pub fn new(seed: u64) -> Self {
-        let mut source = Self { state: seed, pool: Bytes::new(), keys: KEYS, value_bytes: VALUE_BYTES.into(), turn: 0 };
+        let mut source = Self {
+            state: seed,
+            pool: Bytes::new(),
+            keys: KEYS,
+            value_bytes: VALUE_BYTES.into(),
+            alignment: 1,
+            turn: 0,
+        };
         let words = (0..POOL_BYTES / size_of::<u64>()).flat_map(|_| source.next().to_le_bytes()).collect::<Vec<u8>>();
         source.pool = words.into();
         source
@@ -312,6 +321,13 @@ impl Source {
     pub fn over(self, keys: u64, value_bytes: u16) -> Self {
         assert!(keys >= LIST_KEYS, "the arguments say how many there are at least");
         Self { keys, value_bytes: value_bytes.into(), ..self }
+    }
+
+    /// A source that picks its values from these, which all have the same length. It has enough keys for `bytes` of values.
+    pub(crate) fn of_values(self, values: &[Vec<u8>], bytes: u64) -> Self {
+        let value_bytes = values[0].len();
+        let keys = bytes.div_ceil(value_bytes as u64).max(LIST_KEYS);
+        Self { pool: values.concat().into(), keys, value_bytes, alignment: value_bytes, ..self }
     }
 
     /// The number of keys.
@@ -356,6 +372,7 @@ impl Source {
     pub fn bytes(&mut self, length: usize) -> Bytes {
         let places = u64::try_from(self.pool.len() - length).expect("a length fits 64 bits");
         let start = usize::try_from(self.below(places)).expect("it is below the length of the pool");
+        let start = start - start % self.alignment;
         self.pool.slice(start..start + length)
     }
 

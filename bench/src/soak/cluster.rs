@@ -82,6 +82,17 @@ impl Cluster {
 
     /// Starts one of this shape and waits until all serve.
     pub async fn of(shape: Shape, kind: Kind, program: &Path, dir: &Path) -> Result<Self> {
+        Self::with_flags(shape, kind, program, dir, &[]).await
+    }
+
+    /// The same, with these additional flags for each member.
+    pub(crate) async fn with_flags(
+        shape: Shape,
+        kind: Kind,
+        program: &Path,
+        dir: &Path,
+        more: &[String],
+    ) -> Result<Self> {
         let addresses = free_addresses(2 * shape.members)?;
         let (clients, peers) = addresses.split_at(shape.members);
         let names: Vec<String> = (1..=shape.members).map(|number| format!("m{number}")).collect();
@@ -93,8 +104,12 @@ impl Cluster {
             let data = data_of(&dir).display().to_string();
             let flags = match kind {
                 Kind::Floor => floor_flags(&data, *client, peers[0], (number, shape.members)),
-                _ => [member_flags(name, &data, (&url(client), &url(peer)), &all.join(",")), own_flags(kind, shape)]
-                    .concat(),
+                _ => [
+                    member_flags(name, &data, (&url(client), &url(peer)), &all.join(",")),
+                    own_flags(kind, shape),
+                    more.to_vec(),
+                ]
+                .concat(),
             };
             let endpoint = Endpoint { address: *client, is_secure: shape.is_secure };
             members.push(Server::spawn(kind, program, &dir, endpoint, flags)?);

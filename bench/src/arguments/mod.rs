@@ -1,5 +1,7 @@
 //! The command line of `quorate-bench`.
 
+mod scale;
+
 use std::ffi::OsStr;
 use std::fs;
 use std::io::ErrorKind;
@@ -16,6 +18,7 @@ use crate::job::Job;
 use crate::sections::with_other_suites;
 use crate::suite::{CHOSEN, Group, Suite, keys_of};
 use crate::workload::{LIST_KEYS, Workload};
+pub use scale::{Capacity, Kubernetes};
 
 /// Benchmarks Quorate against a real etcd on this machine.
 #[derive(Debug, Parser)]
@@ -39,6 +42,10 @@ pub enum Command {
     Soak(Soak),
     /// Let many clients write at once to three members of Quorate, then of etcd, that had nothing to do for a while
     Burst(Burst),
+    /// Run kube-apiserver with thousands of simulated nodes on three members of Quorate, then of etcd
+    Kubernetes(Kubernetes),
+    /// Load, restart, list, compact, replace, back up and restore a very large database of Quorate, then of etcd
+    Capacity(Capacity),
     /// Run one member of the baseline server, as `run --floor` does
     #[command(hide = true)]
     Floor(Floor),
