@@ -29,10 +29,11 @@ impl Api {
 
     /// Returns the body of a successful response.
     async fn send(&self, method: Method, path: &str, body: Option<&Value>) -> Result<String> {
+        let kind = if method == Method::PATCH { "application/merge-patch+json" } else { "application/json" };
         let mut request =
             self.client.request(method, format!("https://{}{path}", self.address)).bearer_auth(&self.token);
         if let Some(body) = body {
-            request = request.header("content-type", "application/json").body(body.to_string());
+            request = request.header("content-type", kind).body(body.to_string());
         }
         let response = request.send().await.map_err(|error| failed(path, error))?;
         let status = response.status();
@@ -52,10 +53,15 @@ impl Api {
         self.send(Method::DELETE, path, None).await.map(drop)
     }
 
-    /// The number of objects in the response to a list.
-    pub async fn count(&self, path: &str) -> Result<usize> {
+    pub async fn patch(&self, path: &str, patch: &Value) -> Result<()> {
+        self.send(Method::PATCH, path, Some(patch)).await.map(drop)
+    }
+
+    /// The names of the objects in the response to a list.
+    pub async fn names(&self, path: &str) -> Result<Vec<String>> {
         let list: Value = serde_json::from_str(&self.get(path).await?).map_err(|error| failed(path, error))?;
-        list["items"].as_array().map(Vec::len).ok_or_else(|| failed(path, "the response is not a list"))
+        let items = list["items"].as_array().ok_or_else(|| failed(path, "the response is not a list"))?;
+        Ok(items.iter().filter_map(|item| item["metadata"]["name"].as_str()).map(String::from).collect())
     }
 }
 

@@ -62,6 +62,8 @@ impl<'a> ControlPlane<'a> {
     /// Starts the store and the API server.
     pub async fn start(programs: &'a Programs, kind: Kind, program: &Path, dir: &Path) -> Result<Self> {
         fs::create_dir_all(dir).map_err(Error::file(dir))?;
+        // A relative path in a kubeconfig would be resolved from that file's directory.
+        let dir = &dir.canonicalize().map_err(Error::file(dir))?;
         let write = |name: &str, content: &str| -> Result<String> {
             let file = dir.join(name);
             fs::write(&file, content).map_err(Error::file(&file))?;

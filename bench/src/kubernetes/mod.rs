@@ -109,8 +109,22 @@ async fn populate(plane: &mut ControlPlane<'_>, arguments: &Kubernetes, column: 
     let began = Instant::now();
     load::populate(&plane.api, arguments).await?;
     plane.start_kwok()?;
-    let pending = format!("{PODS}?limit=1&fieldSelector=status.phase%3DPending");
-    while plane.api.count(&pending).await? > 0 {
+    let pending = format!("{PODS}?limit=100&fieldSelector=status.phase%3DPending");
+    let mut before = Vec::new();
+    loop {
+        let names = plane.api.names(&pending).await?;
+        if names.is_empty() {
+            break;
+        }
+        // kwok can skip a pod while it takes over the pod's node, and looks at it again only when it changes.
+        if names == before {
+            let touch =
+                serde_json::json!({"metadata": {"annotations": {"pending-for": format!("{:?}", began.elapsed())}}});
+            for name in &names {
+                plane.api.patch(&format!("{PODS}/{name}"), &touch).await?;
+            }
+        }
+        before = names;
         plane.check()?;
         if began.elapsed() > RUNNING_LIMIT {
             let reason = format!("some pods are still pending after {RUNNING_LIMIT:?}: use fewer --nodes or --pods");
