@@ -24,7 +24,7 @@ const SPARE_BYTES: u64 = 1_000_000_000;
 const WRITTEN_A_SECOND: u64 = 50_000_000;
 /// The database's overhead per row, in addition to the value.
 const ROW_BYTES: u64 = 100;
-const GIGABYTE: u64 = 1_000_000_000;
+pub(crate) const GIGABYTE: u64 = 1_000_000_000;
 
 /// When requests are sent.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]

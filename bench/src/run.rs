@@ -204,10 +204,8 @@ impl Bench {
             cluster.wait_until_serving().await?;
             load_generator::prepare(endpoint, &source).await?;
         }
-        let mut members = Members {
-            endpoints: cluster.members.iter().map(Server::endpoint).collect(),
-            pids: cluster.members.iter().map(Server::pid).collect(),
-        };
+        let mut members =
+            Members { endpoints: cluster.members.iter().map(Server::endpoint).collect(), pids: cluster.pids() };
         // The first member of the baseline server leads.
         if side != FLOOR {
             members.put_leader_first().await?;

@@ -77,6 +77,12 @@ pub fn client_beside(quorate: &Path) -> Result<PathBuf> {
     if path.is_file() { Ok(path) } else { Err(Error::ProgramMissing { server: "quoratectl", path, remedy }) }
 }
 
+/// A program that `scripts/tools.sh` has built, by its path in its module's directory.
+pub(crate) fn cached_tool(server: &'static str, remedy: &'static str) -> Result<PathBuf> {
+    let path = cache_dir().join("tools/bin").join(server);
+    path.canonicalize().map_err(|_| Error::ProgramMissing { server, path, remedy })
+}
+
 fn target_dir() -> PathBuf {
     std::env::var_os("CARGO_TARGET_DIR").map_or_else(|| cache_dir().join("target"), PathBuf::from)
 }

@@ -2,7 +2,7 @@
 
 use clap::ValueEnum;
 
-use crate::cell::{Cell, Load};
+use crate::cell::{Cell, GIGABYTE, Load};
 use crate::floor;
 use crate::job::Job;
 use crate::workload::Workload;
@@ -14,7 +14,6 @@ const OBJECT_BYTES: u16 = 1024;
 /// Puts per second, far below the maximum: typical of a large Kubernetes cluster, and sustainable during a background
 /// job.
 const CALM_RATE: u32 = 1000;
-const GIGABYTE: u64 = 1_000_000_000;
 /// The number of members needed to measure a returning follower.
 const MEMBERS_OF_RETURN: u16 = 3;
 

@@ -5,22 +5,22 @@ mod cgroup;
 mod member;
 mod steps;
 
-use std::path::{Path, PathBuf};
+use std::path::Path;
 
 use crate::arguments::Capacity;
+use crate::cell::GIGABYTE;
 use crate::comparison::Comparison;
 use crate::error::{Error, Result};
 use crate::machine::free_bytes;
 use crate::objects::stored_pod;
 use crate::results::{Column, Results};
 use crate::scratch_dir::ScratchDir;
-use crate::server::{Kind, cache_dir, client_beside};
+use crate::server::{Kind, cached_tool, client_beside};
 use crate::soak::cluster::QUOTA_BYTES;
 use crate::workload::Source;
 use member::{Identity, Member, Setup};
 use steps::{BackupTools, Steps};
 
-const GIGABYTE: u64 = 1_000_000_000;
 /// The number of different Pods. Together they are larger than any compressor's window.
 const PODS: usize = 4_096;
 /// Disk space for the WAL, and for the puts of the measurement.
@@ -35,6 +35,7 @@ pub async fn run(arguments: &Capacity) -> Result<()> {
     arguments.output.check()?;
     let (kinds, command) = ([Kind::Quorate, Kind::Etcd], arguments.command());
     let client = client_beside(&Kind::Quorate.program(arguments.servers.quorate.as_ref())?)?;
+    let etcd_tool = |name| cached_tool(name, "run `make setup`");
     let tools = [
         BackupTools::Quorate { quoratectl: client },
         BackupTools::Etcd { etcdctl: etcd_tool("etcdctl")?, etcdutl: etcd_tool("etcdutl")? },
@@ -65,11 +66,6 @@ pub async fn run(arguments: &Capacity) -> Result<()> {
         }
     }
     results.publish(&arguments.output, "Very large databases", &method(arguments, pods[0].len()))
-}
-
-fn etcd_tool(server: &'static str) -> Result<PathBuf> {
-    let path = cache_dir().join("tools/bin").join(server);
-    if path.is_file() { Ok(path) } else { Err(Error::ProgramMissing { server, path, remedy: "run `make setup`" }) }
 }
 
 /// The disk space for two copies of the data. Quorate compresses them, and etcd only partly fills its pages.

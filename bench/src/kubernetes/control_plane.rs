@@ -9,7 +9,7 @@ use serde_json::json;
 
 use super::api::Api;
 use crate::error::{Error, Result};
-use crate::server::{Kind, cache_dir, free_addresses};
+use crate::server::{Kind, cached_tool, free_addresses};
 use crate::soak::cluster::{Cluster, Shape};
 use crate::tool::Tool;
 
@@ -31,11 +31,7 @@ pub(super) struct Programs {
 
 impl Programs {
     pub fn find() -> Result<Self> {
-        let find = |server: &'static str| {
-            let path = cache_dir().join("tools/bin").join(server);
-            let remedy = "run `make setup` and `scripts/tools.sh kwok`";
-            path.canonicalize().map_err(|_| Error::ProgramMissing { server, path, remedy })
-        };
+        let find = |name| cached_tool(name, "run `make setup` and `scripts/tools.sh kwok`");
         let kwok = find("kwok")?;
         Ok(Self { api_server: find("kube-apiserver")?, stages: kwok.with_file_name("stages.yaml"), kwok })
     }

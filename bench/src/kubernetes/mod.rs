@@ -18,7 +18,7 @@ use crate::job::newest_revision;
 use crate::machine::write_back;
 use crate::process::Usage;
 use crate::results::{Column, Results};
-use crate::server::{Kind, Server};
+use crate::server::Kind;
 use crate::soak::cluster::{Cluster, Shape};
 use crate::soak::reading::Disk;
 use crate::soak::row::milliseconds;
@@ -82,7 +82,7 @@ async fn record(programs: &Programs, quorate: &Path, dir: &Path, arguments: &Kub
 
 /// The resources that all members of the store have used.
 fn store_usage(store: &Cluster) -> Result<Usage> {
-    Usage::of_all(&store.members.iter().map(Server::pid).collect::<Vec<_>>())
+    Usage::of_all(&store.pids())
 }
 
 /// Adds the store's costs for a window that ends now, given its usage at the start and the number of writes.

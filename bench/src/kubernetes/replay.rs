@@ -20,7 +20,6 @@ use crate::job::newest_revision;
 use crate::machine::write_back;
 use crate::process::until_quiet;
 use crate::results::Column;
-use crate::server::Server;
 use crate::soak::cluster::Cluster;
 use crate::soak::connection::{read, wrong};
 use crate::soak::row::milliseconds;
@@ -164,7 +163,7 @@ pub(super) async fn run(
     let revisions = load(&mut channels[0], recording, copies).await?;
     let bytes: usize = recording.objects.iter().map(|kv| kv.value.len()).sum();
     column.add("size of all objects", "MiB", mebibytes(bytes as u64 * u64::from(copies)));
-    until_quiet(&store.members.iter().map(Server::pid).collect::<Vec<_>>(), SETTLE_LIMIT).await?;
+    until_quiet(&store.pids(), SETTLE_LIMIT).await?;
     write_back(&store.members[0].data())?;
 
     let (mut tasks, latencies) = (JoinSet::new(), Rc::new(RefCell::new(histogram())));

@@ -119,6 +119,11 @@ impl Cluster {
         Ok(cluster)
     }
 
+    /// The process ids of all members.
+    pub(crate) fn pids(&self) -> Vec<u32> {
+        self.members.iter().map(Server::pid).collect()
+    }
+
     /// Waits until each member serves a linearizable read.
     pub async fn wait_until_serving(&mut self) -> Result<()> {
         for member in &mut self.members {
