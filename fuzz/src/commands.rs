@@ -107,12 +107,7 @@ pub fn seeds() -> Vec<Vec<u8>> {
         Request::MemberDisk { member: 1, disk_id: "00ff".into() },
         Request::Auth(auth::Change::AuthRoleAdd(pb::AuthRoleAddRequest { name: "r".into() })),
     ];
-    let command = |(counter, request)| Command {
-        id: CommandId { member: 1, boot: 1, counter },
-        user: String::new(),
-        auth_revision: 0,
-        request,
-    };
+    let command = |(counter, request)| Command::anonymous(CommandId { member: 1, boot: 1, counter }, request);
     let commands: Vec<Command> = (1..).zip(requests).map(command).collect();
     let mut seeds: Vec<Vec<u8>> =
         commands.iter().map(|command| encode(std::slice::from_ref(command)).to_vec()).collect();

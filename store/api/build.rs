@@ -6,7 +6,7 @@ use std::path::PathBuf;
 
 use prost::Message;
 
-const PROTOS: [&str; 20] = [
+const PROTOS: [&str; 22] = [
     "mvccpb/kv.proto",
     "authpb/auth.proto",
     "membershippb/membership.proto",
@@ -23,8 +23,10 @@ const PROTOS: [&str; 20] = [
     "v3electionpb/v3election.proto",
     "quorate/v1/admin.proto",
     "quorate/v1/backup.proto",
+    "quorate/v1/history.proto",
     "quorate/v1/recovery.proto",
     "quorate/v1/standby.proto",
+    "quorate/v1/usage.proto",
     "grpc/health/v1/health.proto",
     "opentelemetry/trace.proto",
 ];

@@ -10,6 +10,7 @@ pub mod changes;
 #[cfg(feature = "services")]
 pub mod codec;
 pub mod error;
+pub mod history;
 
 pub use error::{Code, Error};
 
@@ -62,10 +63,15 @@ pub mod v3electionpb {
     include!(concat!(env!("OUT_DIR"), "/v3electionpb.rs"));
 }
 
-/// `quorate.v1`: the member APIs that the operator needs in addition to etcd's.
-#[allow(clippy::all)]
-pub mod admin {
-    include!(concat!(env!("OUT_DIR"), "/quorate.v1.rs"));
+pub use quorate::v1 as admin;
+
+/// The generated code refers to etcd's messages by relative paths, so its module must be as deep as its package.
+mod quorate {
+    /// `quorate.v1`: the APIs that Quorate has in addition to etcd's.
+    #[allow(clippy::all)]
+    pub mod v1 {
+        include!(concat!(env!("OUT_DIR"), "/quorate.v1.rs"));
+    }
 }
 
 /// `grpc.health.v1`.

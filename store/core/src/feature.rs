@@ -22,8 +22,10 @@ pub const CHANGE_LOG: u32 = 6;
 pub const STANDBY: u32 = 7;
 /// Stores the applied index only in `meta`, instead of in every column family.
 pub const SINGLE_APPLIED_ROW: u32 = 8;
+/// Records the commit time and author of each revision, and adds purges of retained history.
+pub const AUTHORS: u32 = 9;
 /// The last of the levels above.
-const NEWEST: u32 = SINGLE_APPLIED_ROW;
+const NEWEST: u32 = AUTHORS;
 /// The highest level that this version supports. The test build that simulates the next minor version supports one
 /// more.
 pub const KNOWN: u32 = if cfg!(feature = "next-minor") { NEWEST + 1 } else { NEWEST };

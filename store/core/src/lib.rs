@@ -6,7 +6,8 @@
 //! - how entries are committed, and the order of effects: `node`, `replica` (wraps the raft crate), `wal_format`
 //! - the effect of a committed command: `apply`, `mvcc` (keys and their versions), `auth`, `membership`, `alarms`,
 //!   `integrity` (the hash that members compare), `changes` (the ordered log of all effects)
-//! - logic built on that state: `lease` (lease expiry), `watch` (event delivery), `compactor` (automatic compaction)
+//! - logic built on that state: `lease` (lease expiry), `watch` (event delivery), `compactor` (automatic compaction),
+//!   `history` (authors, and reads of retained history)
 //! - storage: `backend` (the interface), `memory` (the implementation for tests and the simulator)
 //!
 //! Invariant: nothing here does I/O, reads a clock, generates random numbers, starts threads or awaits. The manifest
@@ -21,6 +22,7 @@ pub mod command;
 pub mod compactor;
 mod compat;
 pub mod feature;
+pub mod history;
 pub mod integrity;
 pub mod lease;
 pub mod log;

@@ -8,6 +8,6 @@ compile_error!("the feature next-minor is only for tests of upgrades, and never 
 pub const RELEASE: &str = env!("QUORATE_NEXT_MINOR", "scripts/next-minor.sh sets it");
 /// Kind of the command that raises the level to [`crate::feature::KNOWN`]. It is the highest value, which no release
 /// will use.
-pub(crate) const KIND: u8 = u8::MAX;
+pub(crate) const KIND: u8 = 127;
 /// Key of the row in the `members` column family that this command writes. Its value is the release.
 pub(crate) const ROW: &[u8] = b"n";

@@ -82,7 +82,7 @@ fn put(counter: u64) -> Command {
     let request = pb::PutRequest { key: key(counter % KEYS), value: vec![7; 256].into(), ..Default::default() };
     let request = pb::PutRequest::decode(Bytes::from(request.encode_to_vec())).unwrap();
     let id = CommandId { member: 1, boot: 1, counter };
-    Command { id, user: String::new(), auth_revision: 0, request: Request::Put(request) }
+    Command::anonymous(id, Request::Put(request))
 }
 
 /// A state machine over rows in memory that contain all keys.

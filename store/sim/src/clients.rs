@@ -3,7 +3,7 @@
 
 use quorate_api::Error as ApiError;
 use quorate_api::etcdserverpb as pb;
-use quorate_core::command::{self, Command, CommandId, Request};
+use quorate_core::command::{self, Command, CommandId, Origin, Request};
 use quorate_core::log::MemberId;
 use quorate_core::mvcc::{self, State};
 use quorate_core::node::{Event, Payload, Proposal};
@@ -136,7 +136,9 @@ impl Cluster {
                 process.next_counter += 1;
                 *id = CommandId { member: host.id, boot: process.boot, counter: process.next_counter };
                 process.waiting.insert(id.counter, operation);
-                let command = Command { id: *id, user: String::new(), auth_revision: 0, request: request.clone() };
+                // Every second command has an origin, which must change nothing but the recorded author.
+                let origin = if id.counter % 2 == 0 { Origin::new(None, "client") } else { Origin::default() };
+                let command = Command { origin, ..Command::anonymous(*id, request.clone()) };
                 let proposal = Proposal { id: *id, payload: Payload::Command(command::encode(&command)), patience_ms };
                 if bug == Some(Bug::ProposeTwice) && self.chance.percent(10) {
                     process.events.push(Event::Propose(proposal.clone()));

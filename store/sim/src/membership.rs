@@ -101,7 +101,7 @@ impl Cluster {
             Some(id) => self.upgrade(id),
             None => self.propose_as(seen.leader, |id| {
                 let request = Request::FeatureLevel(next);
-                let command = Command { id, user: String::new(), auth_revision: 0, request };
+                let command = Command::anonymous(id, request);
                 Payload::Command(command::encode(&command))
             }),
         }

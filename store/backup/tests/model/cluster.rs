@@ -55,7 +55,13 @@ impl Database {
     fn entry(&mut self, term: u64, requests: impl IntoIterator<Item = Request>) {
         let (mut batch, Caller { user, auth_revision }) = (BatchBuilder::default(), Caller::MEMBER);
         for request in requests {
-            batch.push(&Command { id: CommandId::default(), user: user.clone(), auth_revision, request });
+            batch.push(&Command {
+                id: CommandId::default(),
+                user: user.clone(),
+                auth_revision,
+                origin: Default::default(),
+                request,
+            });
         }
         let index = self.machine.applied().index + 1;
         self.turn(|turn| turn.entry(index, term, batch.finish()).unwrap());

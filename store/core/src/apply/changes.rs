@@ -25,7 +25,7 @@ pub(super) struct EntryChanges {
     /// The head of the log, with these changes added.
     pub position: Position,
     changes: Vec<Change>,
-    time_ms: Option<i64>,
+    pub time_ms: Option<i64>,
     /// The hash of the entry's commands, if the entry may start a timeline. Their ids contain the microsecond at which their member
     /// started, so two clusters get different timelines even if both start one at the same index in the same millisecond.
     seed: u64,

@@ -85,7 +85,7 @@ pub(super) fn store(machine: &mut Machine, rows: &mut Overlay<'_>, level_before:
     }
     rows.put(Family::Meta, key, value);
     rows.put(Family::Meta, Bytes::from_static(Core::KEY), machine.core.encode());
-    if let Some((key, value)) = machine.integrity.take_change() {
+    for (key, value) in [machine.integrity.take_change(), machine.history.take_change()].into_iter().flatten() {
         rows.put(Family::Meta, key, value);
     }
     for (key, value) in machine.superseded.take_changes() {

@@ -14,6 +14,7 @@ mod compact;
 mod conversion;
 mod downgrade;
 mod estimate;
+mod history;
 mod kv;
 mod lease;
 mod meta;
@@ -49,6 +50,7 @@ use crate::backend::{self, View, WriteBatch};
 use crate::changes::ChangeLog;
 use crate::command::{self, Command, CommandId, Request};
 use crate::feature;
+use crate::history::HistoryState;
 use crate::integrity::{self, Chain};
 use crate::log::{ConfState, Index, MemberId, Term};
 use crate::membership::{Membership, Proposed, Refused, RowError};
@@ -114,6 +116,7 @@ pub struct Machine {
     downgrade: Option<Downgrade>,
     integrity: Chain,
     change_log: ChangeLog,
+    history: HistoryState,
     standby: Arc<StandbyState>,
 }
 
@@ -148,6 +151,7 @@ impl Machine {
             membership: Membership::load(view)?,
             downgrade: Downgrade::load(view)?,
             change_log: ChangeLog::load(view)?,
+            history: HistoryState::load(view)?,
             standby: Arc::new(standby::load(view)?),
         })
     }
@@ -243,6 +247,7 @@ impl Machine {
             members_changed: false,
             no_space: false,
             keys_change: 0,
+            replaced_bytes: 0,
             compactions: Vec::new(),
             entry: EntryChanges::default(),
             skips_history: false,
@@ -284,6 +289,8 @@ pub struct Turn<'a> {
     no_space: bool,
     size_peak_bytes: u64,
     keys_change: i64,
+    /// The size of the versions that the current command has made obsolete.
+    replaced_bytes: u64,
     compactions: Vec<Compaction>,
     entry: EntryChanges,
     skips_history: bool,
@@ -460,7 +467,15 @@ impl Turn<'_> {
         self.refuse_on_standby(&command.request)?;
         self.refuse_by_alarm(&command.request)?;
         self.permit(&command)?;
-        match command.request {
+        let (before, author) =
+            (self.machine.revision(), history::author(&command.user, &command.origin, &command.request));
+        let result = self.execute(command.request);
+        self.record_commits(before, &author);
+        result
+    }
+
+    fn execute(&mut self, request: Request) -> Result<Response, Refusal> {
+        match request {
             Request::Put(request) => self.put(request),
             Request::DeleteRange(request) => self.delete_range(&request),
             Request::Txn(request) => self.txn(request),
@@ -496,6 +511,7 @@ impl Turn<'_> {
             }
             Request::Downgrade { target } => self.downgrade(target),
             Request::Standby(step) => self.standby_step(*step).map(|()| Response::Done),
+            Request::PurgeHistory { revision } => Ok(self.purge_history(revision)),
             Request::CommitTime { unix_ms } => {
                 self.set_commit_time(unix_ms);
                 Ok(Response::Done)
@@ -534,6 +550,7 @@ impl Turn<'_> {
             no_space,
             size_peak_bytes,
             keys_change,
+            replaced_bytes: _,
             compactions,
             entry: _,
             skips_history,
@@ -572,4 +589,4 @@ impl Turn<'_> {
 }
 
 #[cfg(test)]
-mod tests;
+pub(crate) mod tests;

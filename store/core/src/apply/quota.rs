@@ -56,6 +56,7 @@ impl Turn<'_> {
             | Request::MemberDisk { .. }
             | Request::FeatureLevel(_)
             | Request::CommitTime { .. }
+            | Request::PurgeHistory { .. }
             | Request::Standby(_)
             | Request::Downgrade { .. } => (false, false),
         };

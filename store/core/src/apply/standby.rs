@@ -17,8 +17,8 @@ use crate::auth::{Auth, Change};
 use crate::backend::{Family, View};
 use crate::command::Request;
 use crate::integrity;
-use crate::mvcc::Error;
 use crate::mvcc::rows::{FORMAT, NEVER_REACHED};
+use crate::mvcc::{Error, Position};
 use crate::standby::{self, ATTEMPTS_MAX, FORCED_BUMP, Phase, StandbyState, StandbyStep, Step};
 
 const KEY: &[u8] = b"standby";
@@ -71,6 +71,7 @@ impl Turn<'_> {
             | Request::MemberDisk { .. }
             | Request::FeatureLevel(_)
             | Request::CommitTime { .. }
+            | Request::PurgeHistory { .. }
             | Request::Standby(_) => Ok(()),
             Request::Put(_)
             | Request::DeleteRange(_)
@@ -164,6 +165,11 @@ impl Turn<'_> {
         require((self.machine.revision()..NEVER_REACHED).contains(&revision))?;
         self.adopt_revision(revision);
         self.compact_to(compact_revision)?;
+        // The source has deleted versions below its compaction, so that history must not be retained or read here.
+        if let Some((key, value)) = Position::load(&self.rows)?.committed_to(compact_revision).map(|sweep| sweep.row())
+        {
+            self.rows.put(Family::Meta, key, value);
+        }
         state.unverifiable = unverifiable;
         state.set_phase(Phase::Following);
         Ok(())

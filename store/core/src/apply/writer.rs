@@ -28,6 +28,7 @@ pub(super) struct Writer<'t, 'a> {
     event_buffer: &'t mut EventBuffer,
     /// Keys that were created, minus those that were deleted.
     keys_change: &'t mut i64,
+    replaced_bytes: &'t mut u64,
     changes: i64,
     /// The bytes that compactions will free as a result of these changes.
     freed: Freed,
@@ -44,6 +45,7 @@ impl<'a> Turn<'a> {
             position: &mut self.entry.position,
             event_buffer: &mut self.event_buffer,
             keys_change: &mut self.keys_change,
+            replaced_bytes: &mut self.replaced_bytes,
             changes: 0,
             freed: Freed::default(),
         }
@@ -127,6 +129,7 @@ impl Writer<'_, '_> {
         // The first compaction at a higher revision deletes a tombstone.
         self.superseded.add(revision.main + 1, row_bytes);
         self.freed.later += u64::from(row_bytes);
+        *self.replaced_bytes += u64::from(row_bytes);
         self.rows.delete(Family::Keys, key.clone());
         // A key that was already deleted has version 0.
         *self.keys_change -= i64::from(before.version > 0);
@@ -188,6 +191,7 @@ impl Writer<'_, '_> {
         if let Some(SupersededRow { row_bytes, .. }) = superseded {
             self.superseded.add(revision.main, row_bytes);
             self.freed.now += u64::from(row_bytes);
+            *self.replaced_bytes += u64::from(row_bytes);
         }
         row_bytes
     }

@@ -24,6 +24,7 @@ pub(crate) mod runs;
 mod scrub;
 pub(crate) mod size;
 mod sweep;
+mod tree;
 pub(crate) mod txn;
 mod versions;
 pub(crate) mod walk;
@@ -50,6 +51,7 @@ pub use rows::{KeyRow, LogKind, LogRow, Superseded};
 pub use scrub::{Scrub, ScrubLimits, scrub};
 pub use size::{BASE_BYTES, logical_bytes};
 pub use sweep::{Position, Sweep, sweep};
+pub use tree::{browse, group_of, sizes};
 pub use txn::{is_read_only, is_serializable, txn_read};
 pub use versions::{Version, Wanted, recently_put, versions};
 

@@ -10,6 +10,7 @@ use bytes::{Buf, BufMut, Bytes};
 use super::rows::{FORMAT, LogKind, LogRow, NEVER_REACHED, body};
 use super::{Error, Revision, State, keys};
 use crate::backend::{Family, View, WriteBatch};
+use crate::history::sweep_commits;
 
 /// The progress of the sweep.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -52,6 +53,12 @@ impl Position {
     /// deleted then.
     pub(crate) fn behind(watermark: i64) -> Position {
         Position { next: Revision::new(watermark.max(0), 0), swept: watermark, target: watermark }
+    }
+
+    /// The position of a sweep that has started toward a later watermark; `None` if the current target is at least as high. Readers
+    /// treat everything below the target as deleted.
+    pub(crate) fn committed_to(&self, watermark: i64) -> Option<Position> {
+        (watermark > self.target.max(0)).then(|| Position { target: watermark, ..Position::behind(self.swept) })
     }
 
     /// Its row of `meta`.
@@ -110,6 +117,7 @@ pub fn sweep(view: &dyn View, state: &State, position: Position, rows_max: usize
             sweep.delete(log.key, revision, log.row_bytes);
         }
     }
+    sweep_commits(view, position.next.main, sweep.position.next.main, &mut sweep.batch)?;
     let (key, value) = sweep.position.row();
     sweep.batch.put(Family::Meta, key, value);
     Ok(sweep)

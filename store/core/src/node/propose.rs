@@ -305,10 +305,14 @@ impl Node {
             passed += 1;
         }
         let mut batch = BatchBuilder::with_room(bytes);
-        if let Some(unix_ms) = self.commit_time_ms {
-            batch.push(&Command::stamp(unix_ms));
+        match self.commit_time_ms {
+            Some(unix_ms) => {
+                batch.push(&Command::stamp(unix_ms));
+                commands.into_iter().for_each(|data| batch.push_encoded(data));
+            }
+            // A follower that has not applied a downgrade yet still sends origins.
+            None => commands.into_iter().for_each(|data| batch.push_without_origin(data)),
         }
-        commands.into_iter().for_each(|data| batch.push_encoded(data));
         self.replica.propose(batch.finish())?;
         for _ in 0..passed {
             self.proposals.pop();

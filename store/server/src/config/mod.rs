@@ -11,6 +11,7 @@ mod error;
 pub(crate) mod file;
 mod flag;
 mod help;
+mod history;
 mod hosts;
 mod legacy;
 mod origins;
@@ -133,6 +134,9 @@ pub struct Config {
     pub catch_up_adapts: bool,
     /// Pause between two scrub passes; `None` disables the scrub.
     pub scrub_interval: Option<Duration>,
+    /// `None`: compacted history is swept immediately.
+    pub history_retention: Option<HistoryRetention>,
+    pub audit_log: Option<AuditLog>,
     /// Whether the cluster enables new features as soon as all members support them. Otherwise they must be enabled
     /// explicitly.
     pub raise_feature_level: bool,
@@ -269,6 +273,22 @@ pub struct Rotation {
     pub backups_max: Option<usize>,
     pub local_time: bool,
     pub compress: bool,
+}
+
+/// The limits of the compacted history that a member keeps.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct HistoryRetention {
+    pub age: Duration,
+    /// `None`: as much as the quota.
+    pub bytes_max: Option<u64>,
+}
+
+/// Where the audit log is written.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub enum AuditLog {
+    Stdout,
+    Stderr,
+    File { path: PathBuf, rotation: Rotation },
 }
 
 /// Where trace spans are exported (OTLP over gRPC), and under which service name.

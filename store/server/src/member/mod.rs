@@ -70,6 +70,8 @@ pub enum Error {
     PeerListen { url: String, source: std::io::Error },
     #[error("cannot start a thread: {0}")]
     Thread(std::io::Error),
+    #[error("cannot open the file of --audit-log: {0}")]
+    AuditLog(std::io::Error),
     #[error("cannot wait for signals: {0}")]
     Signal(std::io::Error),
     #[error(transparent)]

@@ -26,6 +26,8 @@ use crate::api::http::{Facts, Pages, Probe, Surface};
 use crate::api::listen::{ClientThreads, HEADER_TIMEOUT, HTTP1_IDLE_TIMEOUT, Listener, Server, Service, Settings};
 use crate::api::v2::V2;
 use crate::config::{Config, Url};
+use crate::maintenance::audit::Audit;
+use crate::maintenance::retention;
 use crate::member::admin::{AdminService, parse_limits};
 use crate::net::socket;
 use crate::net::socket::SocketFile;
@@ -38,6 +40,7 @@ use crate::raft::fatal::Fatal;
 use crate::state::auth::Access;
 use crate::state::compaction_hashes::CompactionHashes;
 use crate::state::lease::Lessor;
+use crate::state::retention::Retention;
 use crate::state::standby::{Source, Standby};
 use crate::state::store::{Inner, Limits, NoSpaceAlarm, Status, Store};
 use crate::state::watch::{Settings as WatchSettings, WatchHub};
@@ -173,6 +176,8 @@ pub struct Serving {
     ended: watch::Receiver<bool>,
     driver: tokio::task::JoinHandle<Ended>,
     peers: Vec<tokio::task::JoinHandle<()>>,
+    /// The task that writes the audit log, and what stops it.
+    audit: Option<(CancellationToken, tokio::task::JoinHandle<()>)>,
 }
 
 impl Serving {
@@ -192,6 +197,12 @@ impl Serving {
         let (serve_from, threads) = (opened.serve_from, ClientThreads::start().map_err(Error::Thread)?);
         let downloads = opened.directory.snapshots();
         let (store, driver, runtime, requests) = build(config, opened, lifecycle, metrics.clone())?;
+        let audit = config
+            .audit_log
+            .clone()
+            .map(|settings| Audit::open(&store, settings))
+            .transpose()
+            .map_err(Error::AuditLog)?;
         let peers = listen_for_peers(config, &store, &driver.snapshots, requests).await?;
         let (ended_sender, ended) = watch::channel(false);
         let thread = driver.spawn_in(runtime).map_err(Error::Thread)?;
@@ -210,11 +221,19 @@ impl Serving {
         if let Some(rest) = config.scrub_interval {
             tokio::spawn(crate::maintenance::scrub::run(store.clone(), rest));
         }
+        tokio::spawn(retention::record_first_time(store.clone()));
+        if let Some(settings) = config.history_retention {
+            tokio::spawn(retention::run(store.clone(), settings.age));
+        }
+        let audit = audit.map(|audit| {
+            let stop = CancellationToken::new();
+            (stop.clone(), tokio::spawn(audit.run(stop)))
+        });
         lifecycle.set_store(store.clone());
         let stopping = CancellationToken::new();
         let server = Server::new(settings(config), metrics.clone()).drained_by(lifecycle.drain().clone()).on(threads);
         let server = Arc::new(server);
-        let serving = Serving { store: store.clone(), server, stopping, ended, driver, peers };
+        let serving = Serving { store: store.clone(), server, stopping, ended, driver, peers, audit };
         serving.serve_clients(config, listeners, http, serve_from, metrics);
         Ok(serving)
     }
@@ -342,6 +361,11 @@ impl Serving {
         }
         self.store.inbox().push(Input::Stop);
         let ended = self.driver.await.map_err(|_| Error::Panicked("the driver's thread could not be joined"))?;
+        if let Some((stop, audit)) = self.audit {
+            stop.cancel();
+            // A log that is stalled continues after the next start.
+            let _ = tokio::time::timeout(STOP_GRACE, audit).await;
+        }
         self.peers.iter().for_each(tokio::task::JoinHandle::abort);
         self.store.peers().leave_all();
         if let Some(traces) = self.store.traces() {
@@ -449,6 +473,8 @@ fn build(
         lessor: Lessor::new(leases, timers.election),
         access: Access::new(&config.access, machine.auth().clone(), serve_from)?.reserving_v2_keys(config.enable_v2),
         standby: Standby::new(source, &machine),
+        retention: Retention::new(config.history_retention, config.audit_log.is_some()),
+        activity: Default::default(),
         peers: peers.clone(),
         counter: AtomicU64::new(0),
         budget,

@@ -9,6 +9,7 @@ pub mod downgrade;
 pub mod lease;
 mod lease_renewal;
 pub mod reconfig;
+pub(crate) mod retention;
 pub(crate) mod standby;
 pub mod store;
 pub mod throttle;

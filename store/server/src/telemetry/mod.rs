@@ -1,5 +1,6 @@
 //! Metrics, logs and traces.
 
+pub(crate) mod activity;
 pub(crate) mod link;
 pub mod logging;
 pub mod metrics;

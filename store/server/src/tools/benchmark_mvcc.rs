@@ -45,7 +45,7 @@ pub(super) fn run(arguments: &Arguments, output: &mut Output) -> Result<(), Erro
     for index in 1..=arguments.total {
         let id = CommandId { counter: index, ..Default::default() };
         let mut entry = BatchBuilder::with_room(0);
-        entry.push(&Command { id, user: String::new(), auth_revision: 0, request: request(arguments) });
+        entry.push(&Command::anonymous(id, request(arguments)));
         let entry = entry.finish();
         let (started, view) = (Instant::now(), database.live());
         let mut turn = machine.turn(&view, Limits::default());

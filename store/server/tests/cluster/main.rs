@@ -18,6 +18,7 @@ mod formats;
 mod from_etcd;
 mod full_maintenance;
 mod handshake;
+mod history;
 mod invalid_datadir;
 mod joint;
 mod large;

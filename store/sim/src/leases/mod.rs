@@ -388,7 +388,7 @@ impl Lessor {
 pub(crate) fn propose(process: &mut Process, member: u64, request: Request) {
     process.next_counter += 1;
     let id = CommandId { member, boot: process.boot, counter: process.next_counter };
-    let command = Command { id, user: String::new(), auth_revision: 0, request };
+    let command = Command::anonymous(id, request);
     process.events.push(Event::Propose(Proposal {
         id,
         payload: Payload::Command(encode(&command)),

@@ -238,6 +238,7 @@ impl Model {
             | Request::MemberAttributes { .. }
             | Request::MemberDisk { .. }
             | Request::CommitTime { .. }
+            | Request::PurgeHistory { .. }
             | Request::Standby(_)
             | Request::Downgrade { .. } => return Ok(None),
         }))
@@ -326,6 +327,7 @@ pub fn writes(request: &Request) -> bool {
             | Request::MemberDisk { .. }
             | Request::FeatureLevel(_)
             | Request::CommitTime { .. }
+            | Request::PurgeHistory { .. }
             | Request::Standby(_)
             | Request::Downgrade { .. }
     )

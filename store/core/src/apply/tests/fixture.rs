@@ -43,7 +43,7 @@ impl Store {
                 self.counter += 1;
                 let id = CommandId { member: 1, boot: 1, counter: self.counter };
                 let Caller { user, auth_revision } = caller.clone();
-                batch.push(&Command { id, user, auth_revision, request });
+                batch.push(&Command { id, user, auth_revision, origin: Default::default(), request });
             }
             turn.entry(index, self.term, batch.finish()).unwrap();
         }

@@ -6,7 +6,7 @@ mod conversion;
 mod count_index;
 mod downgrade;
 mod etcd;
-pub(super) mod fixture;
+pub(crate) mod fixture;
 mod hash;
 mod keys;
 mod leases;

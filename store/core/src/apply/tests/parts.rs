@@ -120,7 +120,7 @@ impl Parted {
         for request in requests {
             self.counter += 1;
             let id = CommandId { member: 1, boot: 1, counter: self.counter };
-            batch.push(&Command { id, user: String::new(), auth_revision: 0, request: request.clone() });
+            batch.push(&Command::anonymous(id, request.clone()));
         }
         batch.finish()
     }

@@ -77,12 +77,7 @@ fn a_row_of_an_unknown_format_is_reported_and_stops_the_turn() {
     let rows = store.rows.clone();
     let mut turn = store.machine.turn(&rows, store.limits);
     let mut entry = crate::command::BatchBuilder::default();
-    entry.push(&crate::command::Command {
-        id: CommandId::default(),
-        user: String::new(),
-        auth_revision: 0,
-        request: put("k", "w"),
-    });
+    entry.push(&crate::command::Command::anonymous(CommandId::default(), put("k", "w")));
     let error = turn.entry(2, 1, entry.finish()).unwrap_err().to_string();
     assert!(error.contains("row 6b of column family keys"), "{error}");
     assert!(store.range(range("k", "")).is_err());
@@ -197,12 +192,7 @@ fn read_and_write_everything(store: &Store) {
         Request::Compact(quorate_api::etcdserverpb::CompactionRequest { revision: 5, physical: false }),
     ] {
         let mut entry = crate::command::BatchBuilder::default();
-        entry.push(&crate::command::Command {
-            id: CommandId::default(),
-            user: String::new(),
-            auth_revision: 0,
-            request,
-        });
+        entry.push(&crate::command::Command::anonymous(CommandId::default(), request));
         let mut machine = machine.clone();
         let _ = machine.turn(&store.rows, store.limits).entry(index, u64::MAX, entry.finish());
     }

@@ -52,7 +52,7 @@ fn compacting_frees_whole_buckets_and_the_exact_part_of_the_last() {
 fn compacted_size(machine: &mut Machine, rows: &mut Memory, revision: i64) -> u64 {
     let request = Request::Compact(pb::CompactionRequest { revision, physical: false });
     let mut entry = BatchBuilder::default();
-    entry.push(&Command { id: CommandId::default(), user: String::new(), auth_revision: 0, request });
+    entry.push(&Command::anonymous(CommandId::default(), request));
     let (index, before) = (machine.applied().index + 1, rows.clone());
     let mut turn = machine.turn(&before, Limits::default());
     turn.entry(index, 1, entry.finish()).unwrap();

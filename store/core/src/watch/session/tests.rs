@@ -153,7 +153,7 @@ impl Member {
         for revision in first..first + revisions {
             let put = pb::PutRequest { key: key(revision % KEYS).into(), ..Default::default() };
             let id = CommandId { member: 1, boot: 1, counter: revision.unsigned_abs() };
-            batch.push(&Command { id, user: String::new(), auth_revision: 0, request: Request::Put(put) });
+            batch.push(&Command::anonymous(id, Request::Put(put)));
         }
         let mut turn = self.machine.turn(&before, apply::Limits::default());
         turn.entry(index, 1, batch.finish()).unwrap();

@@ -15,7 +15,7 @@ use crate::state::auth::Credentials;
 use crate::state::store::Store;
 
 /// Methods whose services authorize each request themselves, and the health service, which is open to all.
-const AUTHORIZED_BY_SERVICE: [&str; 8] = [
+const AUTHORIZED_BY_SERVICE: [&str; 11] = [
     "/etcdserverpb.KV/",
     "/etcdserverpb.Watch/",
     "/etcdserverpb.Lease/",
@@ -24,6 +24,9 @@ const AUTHORIZED_BY_SERVICE: [&str; 8] = [
     "/v3lockpb.Lock/",
     "/v3electionpb.Election/",
     "/grpc.health.v1.Health/",
+    "/quorate.v1.History/",
+    "/quorate.v1.Usage/Browse",
+    "/quorate.v1.Usage/Sizes",
 ];
 /// The service that replaces this member's data.
 const REPAIRS: &str = "/quorate.v1.Recovery/";
@@ -116,6 +119,7 @@ mod tests {
             ("/quorate.v1.Backup/ReadState", Need::Root),
             ("/quorate.v1.Backup/ReadChanges", Need::Root),
             ("/quorate.v1.Recovery/Rebuild", Need::Repairer),
+            ("/quorate.v1.Usage/Activity", Need::Root),
             ("/a.later.Service/Call", Need::Root),
             ("/etcdserverpb.Cluster/MemberList", Need::User),
             ("/etcdserverpb.Maintenance/Status", Need::User),

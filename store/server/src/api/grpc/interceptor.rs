@@ -10,17 +10,26 @@ use crate::state::store::{Status, Store};
 use crate::telemetry::metrics::Kind;
 
 /// Calls that a learner serves; of Range only the serializable ones, which `kv` checks.
-const LEARNER_SERVES: [&str; 5] = [
+const LEARNER_SERVES: [&str; 6] = [
     "/etcdserverpb.Maintenance/Status",
     "/etcdserverpb.KV/Range",
     "/etcdserverpb.Maintenance/Snapshot",
     "/quorate.v1.Backup/ReadState",
     "/quorate.v1.Backup/ReadChanges",
+    "/quorate.v1.Usage/Activity",
 ];
 
 /// Services whose responses contain stored data.
-const SERVES_DATA: [&str; 5] =
-    ["/etcdserverpb.KV/", "/etcdserverpb.Watch/", "/etcdserverpb.Lease/", "/v3lockpb.Lock/", "/v3electionpb.Election/"];
+const SERVES_DATA: [&str; 8] = [
+    "/quorate.v1.History/",
+    "/quorate.v1.Usage/Browse",
+    "/quorate.v1.Usage/Sizes",
+    "/etcdserverpb.KV/",
+    "/etcdserverpb.Watch/",
+    "/etcdserverpb.Lease/",
+    "/v3lockpb.Lock/",
+    "/v3electionpb.Election/",
+];
 
 const COPIES_DATA: [&str; 2] = ["/etcdserverpb.Maintenance/Snapshot", "/quorate.v1.Backup/"];
 

@@ -2,6 +2,7 @@
 //! one pass over the names is faster than a lookup per name.
 
 use http::HeaderMap;
+use quorate_api::history::UNDO_METADATA;
 
 /// Which metadata keys a call has.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
@@ -18,6 +19,8 @@ pub struct MetadataKeys {
     pub version: bool,
     /// `hasleader`
     pub has_leader: bool,
+    /// `quorate-undo`
+    pub undo: bool,
 }
 
 impl MetadataKeys {
@@ -31,6 +34,7 @@ impl MetadataKeys {
                 "token" | "authorization" => named.credentials = true,
                 "client-api-version" => named.version = true,
                 "hasleader" => named.has_leader = true,
+                UNDO_METADATA => named.undo = true,
                 _ => {}
             }
         }

@@ -14,6 +14,7 @@ mod election;
 mod guard;
 mod gzip;
 mod health;
+mod history;
 mod inbound;
 mod interceptor;
 mod kv;
@@ -25,6 +26,7 @@ mod lock;
 mod maintenance;
 mod memory;
 mod metadata;
+mod meter;
 mod observe;
 mod queues;
 mod range_stream;
@@ -35,6 +37,7 @@ mod router;
 mod slow_log;
 mod standby;
 mod unavailable;
+mod usage;
 mod v2_keys;
 mod watch;
 pub(crate) mod wire;
@@ -42,8 +45,10 @@ pub(crate) mod wire;
 use std::sync::Arc;
 
 use quorate_api::admin::backup_server::BackupServer;
+use quorate_api::admin::history_server::HistoryServer;
 use quorate_api::admin::recovery_server::RecoveryServer;
 use quorate_api::admin::standby_server::StandbyServer;
+use quorate_api::admin::usage_server::UsageServer;
 use quorate_api::etcdserverpb::auth_server::AuthServer;
 use quorate_api::etcdserverpb::cluster_server::ClusterServer;
 use quorate_api::etcdserverpb::lease_server::LeaseServer;
@@ -98,6 +103,8 @@ pub fn client_router(store: &Store, metrics: &Arc<Metrics>, health: Health, conf
         .with(Bounded::new(lock, store, LockServer::max_decoding_message_size))
         .with(Bounded::new(election, store, ElectionServer::max_decoding_message_size))
         .with(BackupServer::new(backup::Backup::new(store.clone())))
+        .with(HistoryServer::new(history::History::new(store.clone())))
+        .with(UsageServer::new(usage::Usage::new(store.clone())))
         .with(RecoveryServer::new(repair::Repair::new(store.clone())))
         .with(StandbyServer::new(standby::Standby::new(store.clone())))
         .with(HealthServer::new(health))

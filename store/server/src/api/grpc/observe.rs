@@ -16,6 +16,8 @@ use tokio::time::Sleep;
 use tonic::{Code, Status};
 
 use super::memory::{Built, Held, Received, Sent};
+use super::meter::Meter;
+use super::slow_log::RequestHead;
 use crate::telemetry::metrics::{Kind, Method};
 use crate::telemetry::traces::Span;
 
@@ -29,6 +31,7 @@ pub struct Observation {
     received: Option<Arc<Received>>,
     /// Counts the messages sent on a stream.
     sent: Messages,
+    pub(super) meter: Option<Box<Meter>>,
     ended: bool,
 }
 
@@ -43,6 +46,7 @@ impl Observation {
             remote: None,
             received: None,
             sent: Messages::default(),
+            meter: None,
             ended: false,
         }
     }
@@ -54,6 +58,20 @@ impl Observation {
         self
     }
 
+    fn request_head(&self) -> Option<&RequestHead> {
+        self.received.as_ref()?.begin()
+    }
+
+    /// Counts a part of the response.
+    fn sends(&mut self, data: &Bytes) {
+        let mut messages = 0;
+        if self.method.kind() != Kind::Unary {
+            messages = self.sent.count(data);
+            self.method.sent(messages);
+        }
+        self.meter.as_ref().inspect(|meter| meter.sent(&self.method, self.request_head(), data.len(), messages));
+    }
+
     fn end(&mut self, code: i32) {
         if self.ended {
             return;
@@ -61,6 +79,7 @@ impl Observation {
         self.ended = true;
         let took = self.at.elapsed();
         self.method.handled(code, took.as_secs_f64());
+        self.meter.as_ref().inspect(|meter| meter.ended(&self.method, self.request_head()));
         if self.method.kind() != Kind::Unary {
             return;
         }
@@ -69,8 +88,7 @@ impl Observation {
         if took > self.warning && !self.warning.is_zero() {
             let (took, limit) = (format!("{took:?}"), format!("{:?}", self.warning));
             let (method, remote) = (self.method.path(), self.remote.as_deref());
-            let begin = self.received.as_ref().and_then(|received| received.begin());
-            let request = begin.and_then(|begin| begin.show(method));
+            let request = self.request_head().and_then(|head| head.show(method));
             tracing::warn!(method, request, remote, took, expected_duration = limit, code, "request took too long");
         }
     }
@@ -240,11 +258,10 @@ impl Body for Outbound {
         if let Some(observation) = &mut this.observation {
             if let Some(code) = status {
                 observation.end(code);
-            } else if observation.method.kind() != Kind::Unary
-                && let Some(Ok(frame)) = &frame
+            } else if let Some(Ok(frame)) = &frame
                 && let Some(data) = frame.data_ref()
             {
-                observation.method.sent(observation.sent.count(data));
+                observation.sends(data);
             }
         }
         if let Some(code) = status

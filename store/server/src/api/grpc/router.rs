@@ -7,6 +7,7 @@ use std::time::Duration;
 use http::request::Parts;
 use http::{HeaderMap, Request, Response};
 use quorate_api::Error;
+use quorate_api::history::{UNDO_METADATA, parse_undo_id};
 use quorate_v2::layout::ALL_KEYS;
 use tonic::Status;
 use tonic::body::Body;
@@ -17,10 +18,11 @@ use super::guard::{self, Need};
 use super::inbound::Inbound;
 use super::memory::Held;
 use super::metadata::MetadataKeys;
+use super::meter::Meter;
 use super::observe::{Call, Observation, Requests};
 use super::wire::{Answer, late};
 use crate::state::auth::Credentials;
-use crate::state::store::{Store, within};
+use crate::state::store::{Store, as_undo, within};
 use crate::sys::memory::{Budget, Share};
 use crate::telemetry::metrics::{Kind, Metrics};
 use crate::telemetry::traces::{Span, Tracer};
@@ -195,7 +197,7 @@ impl Router {
         }
         let held = if has_one_request { Held::new } else { Held::of_stream };
         let held = self.budget.as_ref().map(|budget| held(budget).of_method(path).with_stream(stream));
-        let observation = observation.map(|observation| observation.of(remote, held.as_ref()));
+        let mut observation = observation.map(|observation| observation.of(remote, held.as_ref()));
         let mut inbound = Inbound::new(body, observation.as_ref(), held.as_ref());
         if is_compressed {
             inbound = match self.users.as_ref().filter(|_| parts.headers["grpc-encoding"] == "gzip") {
@@ -209,7 +211,14 @@ impl Router {
         let credentials = if may_have_credentials { Credentials::of_call(&parts) } else { None };
         let need = Need::of(path);
         let hides_v2 = self.hides_v2 && !parts.headers.contains_key(ALL_KEYS);
+        let undo_id = named.undo.then(|| parse_undo_id(parts.headers.get(UNDO_METADATA)?.to_str().ok()?)).flatten();
+        if let Some((observation, store)) = observation.as_mut().zip(self.users.as_ref()) {
+            observation.meter = Meter::of_call(store, &observation.method, credentials.as_ref());
+        }
         let mut answer = service.call(Request::from_parts(parts, inbound));
+        if let Some(id) = undo_id {
+            answer = Box::pin(as_undo(id, answer));
+        }
         if hides_v2 {
             answer = Box::pin(super::v2_keys::hide(answer));
         }

@@ -1,4 +1,4 @@
-//! Keeps the first bytes of a request for the slow-request log, which shows its key and size but no values.
+//! Keeps the first bytes of a request for the slow-request log and for `quoratectl top`, which use its key and size but no values.
 
 use std::fmt::Write;
 
@@ -19,6 +19,17 @@ impl RequestHead {
         let mut bytes = [0; BYTES_MAX];
         bytes[..kept].copy_from_slice(&data[..kept]);
         RequestHead { bytes, kept }
+    }
+
+    /// The size of the whole request.
+    pub(super) fn message_bytes(&self) -> Option<u32> {
+        self.bytes[..self.kept].first_chunk().map(|&[_, a, b, c, d]| u32::from_be_bytes([a, b, c, d]))
+    }
+
+    /// The first key of an uncompressed KV request, possibly truncated.
+    pub(super) fn key(&self, path: &str) -> Option<&[u8]> {
+        let ([0, _, _, _, _], message) = self.bytes[..self.kept].split_first_chunk()? else { return None };
+        keys(path, message).map(|(key, _)| key)
     }
 
     /// The text for the log, as in etcd; `None` if not even the size has arrived.

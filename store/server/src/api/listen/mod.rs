@@ -315,6 +315,7 @@ impl Acceptor {
 
     async fn http(&self, transport: Transport) {
         let (remote, common_name) = (transport.remote(), transport.common_name());
+        Share::current().inspect(|share| share.identify(common_name.as_ref().map_or("", |name| &name.0)));
         let is_secure = matches!(transport, Transport::Tls(_));
         let (io, rpc, begun) = Counted::new(transport, self.metrics.clone());
         let service = self.service.clone().of_connection(is_secure, rpc, begun.clone(), io.half_close());

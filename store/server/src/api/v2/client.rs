@@ -19,7 +19,7 @@ use tonic::body::Body;
 use super::V2;
 use crate::api::grpc::Router;
 use crate::state::auth::AsMember;
-use crate::state::store::Store;
+use crate::state::store::{Store, on_behalf_of};
 use crate::sys::clock::since_1970;
 use crate::sys::memory::{Charge, Part, ReadAllowance};
 
@@ -76,7 +76,8 @@ impl Client {
 
 impl Backend for Client {
     async fn txn(&self, request: pb::TxnRequest) -> Result<pb::TxnResponse, ApiError> {
-        let response = KvClient::new(self.channel.clone()).max_decoding_message_size(usize::MAX).txn(request).await;
+        let mut kv = KvClient::new(self.channel.clone()).max_decoding_message_size(usize::MAX);
+        let response = on_behalf_of(self.user.clone().unwrap_or_default(), kv.txn(request)).await;
         response.map(tonic::Response::into_inner).map_err(|status| match status.code() {
             tonic::Code::OutOfRange | tonic::Code::ResourceExhausted
                 if status.message().contains("larger than max") =>

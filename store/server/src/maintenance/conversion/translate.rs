@@ -90,6 +90,7 @@ impl Translator<'_> {
             id: CommandId::default(),
             user: caller.user,
             auth_revision: caller.auth_revision,
+            origin: Default::default(),
             request,
         });
         Ok(batch.finish())

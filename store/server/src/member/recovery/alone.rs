@@ -267,7 +267,7 @@ mod tests {
 
     fn asked(request: Request) -> (EntryKind, Bytes) {
         let mut batch = BatchBuilder::default();
-        batch.push(&Command { id: CommandId::default(), user: String::new(), auth_revision: 0, request });
+        batch.push(&Command::anonymous(CommandId::default(), request));
         (EntryKind::Normal, batch.finish())
     }
 

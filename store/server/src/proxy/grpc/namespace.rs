@@ -78,6 +78,9 @@ impl Namespace {
     pub fn add(&self, path: &str, request: Bytes) -> Result<Bytes, Status> {
         match path {
             _ if self.0.is_empty() => Ok(request),
+            _ if ["/quorate.v1.History/", "/quorate.v1.Usage/"].iter().any(|service| path.starts_with(service)) => Err(
+                Status::failed_precondition("a proxy with a namespace does not serve the history: connect to a member"),
+            ),
             RANGE | RANGE_STREAM => {
                 rewrite(request, |range: &mut pb::RangeRequest| self.range(&mut range.key, &mut range.range_end))
             }
@@ -160,6 +163,21 @@ impl Namespace {
         match wire::responses(response, bytes_max) {
             Ok(messages) => wire::respond_with(messages.map(move |message| strip(&this, message?))),
             Err(status) => status.into_http(),
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn history_calls_are_rejected_in_a_namespace_because_their_keys_are_not_rewritten() {
+        for path in ["/quorate.v1.History/Diff", "/quorate.v1.Usage/Browse"] {
+            assert!(
+                Namespace::new("tenant/").add(path, Bytes::new()).is_err()
+                    && Namespace::new("").add(path, Bytes::new()).is_ok()
+            );
         }
     }
 }

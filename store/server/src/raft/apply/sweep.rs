@@ -1,10 +1,10 @@
 //! The sweep: deletes compacted rows in small steps, with pauses between them. It does not pause while a client waits
-//! for a physical compaction. This file also resets the size that `Status` shows after a defragmentation.
+//! for a physical compaction, and stops short of retained history. This file also resets the size that `Status` shows after a defragmentation.
 
 use std::time::{Duration, Instant};
 
 use quorate_core::backend::{Family, Write, WriteBatch};
-use quorate_core::mvcc::{self, Peak, Position};
+use quorate_core::mvcc::{self, Peak, Position, State};
 use quorate_core::node::Event;
 use tokio::sync::oneshot;
 
@@ -33,6 +33,10 @@ const REST_SHORT: u32 = 1;
 const CATCH_UP_MAX: Duration = Duration::from_millis(4);
 /// Time between two checks whether a full disk has free space again.
 const FULL_RETRY: Duration = Duration::from_secs(1);
+
+/// Time between two checks whether retained history has expired, and whether the audit log has caught up while a caller waits.
+const RETAINED_POLL: Duration = Duration::from_secs(1);
+const AUDITED_POLL: Duration = Duration::from_millis(50);
 
 /// The progress of the sweep, and when its next step is due.
 #[derive(Debug, Default)]
@@ -67,9 +71,8 @@ impl Sweeper {
         self.busy = true;
     }
 
-    /// A further compaction was applied.
+    /// There is more to sweep, because a compaction was applied or retained history has expired.
     fn note_compaction(&mut self, now: Instant) {
-        self.begins = true;
         self.behind = self.since.is_some();
         // After startup the compaction interval is unknown. If the next compaction comes soon, the sweep speeds up
         // then.
@@ -110,7 +113,10 @@ impl Storage {
         let compacts = compact_revision > self.store.status_ref().compact_revision;
         if compacts {
             self.store.metrics().mvcc.compaction.last.set(i64::try_from(unix_seconds()).unwrap_or(i64::MAX));
-            self.sweeper.note_compaction(Instant::now());
+            self.sweeper.begins = true;
+            if self.is_unswept(self.sweep_limit()) {
+                self.sweeper.note_compaction(Instant::now());
+            }
         }
         if std::mem::take(&mut self.notes_peak) || compacts {
             self.peak.store(batch);
@@ -128,12 +134,31 @@ impl Storage {
             // The held batch may contain the compaction itself.
             return None;
         }
-        if !self.asked.is_empty() {
-            return Some(self.sweeper.refused_until.unwrap_or(now));
+        let (is_asked, has_work) = (!self.asked.is_empty(), self.is_unswept(self.sweep_target()));
+        if is_asked && !has_work && self.is_unswept(self.sweep_limit()) {
+            Some(now + AUDITED_POLL)
+        } else if is_asked {
+            Some(self.sweeper.refused_until.unwrap_or(now))
+        } else if has_work {
+            Some(self.sweeper.refused_until.max(self.sweeper.rests_until).unwrap_or(now))
+        } else {
+            self.is_unswept(self.machine.compact_revision()).then(|| now + RETAINED_POLL)
         }
-        let compacted = self.machine.compact_revision();
-        let waits = compacted >= 0 && self.sweeper.swept != Some(compacted);
-        waits.then(|| self.sweeper.refused_until.max(self.sweeper.rests_until).unwrap_or(now))
+    }
+
+    fn is_unswept(&self, revision: i64) -> bool {
+        revision > self.sweeper.swept.unwrap_or(-1)
+    }
+
+    /// The watermark up to which rows are neither visible to etcd's clients nor retained.
+    fn sweep_limit(&self) -> i64 {
+        let purged = Some(self.machine.purged_revision()).filter(|purged| *purged > 0);
+        self.store.retention().retain_from().max(purged.unwrap_or(-1)).min(self.machine.compact_revision())
+    }
+
+    /// The watermark up to which rows may be deleted now.
+    fn sweep_target(&self) -> i64 {
+        self.sweep_limit().min(self.store.retention().audited())
     }
 
     /// Runs the steps that are due.
@@ -146,6 +171,9 @@ impl Storage {
                 return Ok(());
             }
             self.sweeper.refused_until = None;
+            if self.sweeper.since.is_none() && self.sweeper.swept.is_some() && self.is_unswept(self.sweep_target()) {
+                self.sweeper.note_compaction(now);
+            }
             self.answer_swept()?;
             let asked = !self.asked.is_empty();
             if !self.sweep_step()? {
@@ -169,7 +197,7 @@ impl Storage {
         }
         let swept = Position::load(&self.backend.live()).map_err(quorate_core::apply::Error::from)?.swept;
         for (revision, done) in std::mem::take(&mut self.asked) {
-            if swept >= revision {
+            if swept >= revision.min(self.sweep_limit()) {
                 // The caller may have stopped waiting.
                 let _ = done.send(());
             } else {
@@ -182,7 +210,7 @@ impl Storage {
     /// Runs one step now. Returns false if it found corrupt rows.
     fn sweep_step(&mut self) -> Result<bool, Fatal> {
         let view = self.backend.live();
-        let state = self.machine.state();
+        let state = State { compact_revision: self.sweep_target(), ..self.machine.state() };
         let began = Instant::now();
         let made = Position::load(&view).and_then(|position| mvcc::sweep(&view, &state, position, STEP_ROWS));
         let step = match made {
@@ -190,7 +218,7 @@ impl Storage {
             // As when an applied command finds corruption: the member serves no data, and the sweep stops until the
             // rows are replaced.
             Err(error) if self.store.report_damage_of(&error) => {
-                self.sweeper.swept = Some(state.compact_revision);
+                self.sweeper.swept = Some(self.machine.compact_revision());
                 return Ok(false);
             }
             Err(error) => return Err(quorate_core::apply::Error::from(error).into()),

@@ -21,7 +21,7 @@ pub(crate) struct AsMember;
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Credentials {
     pub(super) token: Option<Arc<str>>,
-    pub(super) common_name: Option<Arc<str>>,
+    pub(crate) common_name: Option<Arc<str>>,
     /// Whether the call has [`AsMember`].
     pub(crate) is_member: bool,
 }

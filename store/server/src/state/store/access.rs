@@ -12,6 +12,7 @@ use quorate_core::feature;
 use super::Store;
 use crate::state::auth::{Access, Credentials, Identified};
 use crate::sys::memory::Share;
+use crate::telemetry::activity::ClientName;
 
 /// Permission for a read, with the users and roles that granted it (`None` if authentication was disabled). The read's
 /// result may be used only if they have not changed since.
@@ -58,6 +59,15 @@ impl Store {
             let identified = credentials.map(|credentials| self.access().identify(credentials));
             matches!(identified, Some(Ok(Identified::Caller(caller))) if caller != Caller::default())
         });
+    }
+
+    /// The name of the current connection's client in statistics. This grants no permission.
+    pub(crate) fn client_name(&self, credentials: &Credentials) -> ClientName {
+        let user = match self.access().identify(credentials) {
+            Ok(Identified::Caller(Caller { user, .. })) if !user.is_empty() => user.into(),
+            _ => credentials.common_name.clone().unwrap_or_default(),
+        };
+        ClientName { user, address: Share::current().map(|share| share.host().into()).unwrap_or_default() }
     }
 
     /// A caller for `user` at the current auth revision. Used for work done long after the user's request, when the

@@ -26,12 +26,14 @@ use crate::peer::inbox::{Inbox, Input, Offered};
 use crate::state::auth::Access;
 use crate::state::compaction_hashes::CompactionHashes;
 use crate::state::lease::Lessor;
+use crate::state::retention::Retention;
 use crate::state::standby::Standby;
 use crate::state::waiters::{Proposals, ReadWaiters};
 use crate::state::watch::WatchHub;
 use crate::storage::rocksdb::{Backend, Snapshot};
 use crate::sys::memory::{Budget, ReadAllowance};
 use crate::sys::write_pressure::WritePressure;
+use crate::telemetry::activity::Activity;
 use crate::telemetry::metrics::Metrics;
 use crate::telemetry::write_traces::{TracedWrite, WriteTraces};
 
@@ -42,6 +44,7 @@ mod confirm;
 mod corruption;
 mod deadline;
 mod forward;
+mod history;
 mod live;
 mod no_space;
 mod publish;
@@ -53,6 +56,7 @@ mod write_timeout;
 
 pub use access::Permit;
 pub use deadline::{timeout_left, within};
+pub(crate) use history::{as_undo, on_behalf_of};
 pub use live::FENCED;
 pub use no_space::NoSpaceAlarm;
 pub use serving_state::ServingState;
@@ -104,6 +108,8 @@ pub struct Inner {
     pub lessor: Lessor,
     pub access: Access,
     pub(crate) standby: Standby,
+    pub(crate) retention: Retention,
+    pub(crate) activity: Activity,
     pub peers: Peers,
     pub counter: AtomicU64,
     pub budget: Arc<Budget>,
@@ -257,6 +263,7 @@ impl Store {
             return Err(quorate_core::standby::rejection());
         }
         if self.may_forward(&request) {
+            self.refuse_undo_on_standby()?;
             return Box::pin(self.propose_or_forward(caller, request)).await;
         }
         self.refuse_over_quota(&request).await?;
@@ -291,11 +298,14 @@ impl Store {
         self.propose_unchecked(caller, request).await
     }
 
-    /// Whether the request goes to this member's source if the cluster is a standby. Alarms and logins concern this cluster, and users
+    /// Whether the request goes to this member's source if the cluster is a standby. Alarms, logins and purges concern this cluster, and users
     /// are changed only in the source.
     fn may_forward(&self, request: &Request) -> bool {
         self.0.standby.source().is_some()
-            && !matches!(request, Request::Alarm(_) | Request::Auth(_) | Request::Downgrade { .. })
+            && !matches!(
+                request,
+                Request::Alarm(_) | Request::Auth(_) | Request::Downgrade { .. } | Request::PurgeHistory { .. }
+            )
     }
 
     /// The status, for a caller that does not keep it. Cheaper than [`Store::status`].
@@ -355,7 +365,7 @@ impl Store {
         let is_limited = !matches!(request, Request::Standby(_));
         // The request is dropped here and not kept while its client waits, because its keys and values share memory with everything else
         // that the connection has read.
-        let data = command::encode(&Command { id, user, auth_revision, request });
+        let data = command::encode(&Command { id, user, auth_revision, origin: self.origin_of(&request), request });
         if is_limited
             && command::counted_bytes(&data, self.0.identity.member_id) > self.0.limits.load().request_bytes_max
         {

@@ -86,7 +86,8 @@ impl Store {
         flushed.await.map_err(|error| failed(error.to_string()))?.map_err(|error| failed(error.to_string()))
     }
 
-    /// Completes when the rows made obsolete by a compaction to `revision` are deleted from this member's database.
+    /// Completes when the rows made obsolete by a compaction to `revision` are deleted from this member's database, except for
+    /// retained history.
     ///
     /// # Errors
     /// The server is stopping, or its data is corrupt.

@@ -1,16 +1,17 @@
 //! Wakes the streams that watch an event's key. Above `INLINE_DISPATCH_MAX` a separate task does this, so that it does
 //! not delay applying entries.
 
-use std::sync::atomic::Ordering;
-use std::sync::{Arc, Mutex, MutexGuard};
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::{Arc, Mutex, MutexGuard, OnceLock, Weak};
 use std::task::{Context, Poll, Waker};
 
 use quorate_core::watch::{DispatchBatch, IntervalIndex, KeyRange, Wanted, Woken};
 use slab::Slab;
 use tokio::runtime::Handle;
 
-use super::{Hub, lock};
+use super::{Hub, WatchHub, lock};
 use crate::state::wake_ups::WakeUps;
+use crate::telemetry::activity::Sample;
 
 /// Maps watched key ranges to streams.
 pub(super) struct Index {
@@ -24,22 +25,42 @@ pub(super) struct Wake {
     waiting: Mutex<Waiting>,
     /// The runtime of the task.
     runtime: Option<Handle>,
+    /// Whether `Waiting::samples` has any. The task is woken for them even while it does not wait for events.
+    is_sampled: AtomicBool,
+    task: OnceLock<Waker>,
 }
 
 #[derive(Default)]
 struct Waiting {
     wanted: Wanted,
     task: Option<Waker>,
+    /// The samples to which the stream must add its watchers.
+    samples: Vec<Weak<Sample>>,
 }
 
 impl Wake {
     /// For a task of the current runtime.
     pub fn here() -> Wake {
-        Wake { waiting: Mutex::default(), runtime: Handle::try_current().ok() }
+        Wake {
+            waiting: Mutex::default(),
+            runtime: Handle::try_current().ok(),
+            is_sampled: AtomicBool::new(false),
+            task: OnceLock::new(),
+        }
     }
 
     pub fn take(&self) -> Option<(i64, i64)> {
         lock(&self.waiting).wanted.take()
+    }
+
+    /// Ready with the samples that wait for this stream's watchers. Only the stream's task may poll this.
+    pub fn poll_samples(&self, context: &Context<'_>) -> Poll<Vec<Weak<Sample>>> {
+        self.task.get_or_init(|| context.waker().clone());
+        if !self.is_sampled.load(Ordering::SeqCst) {
+            return Poll::Pending;
+        }
+        self.is_sampled.store(false, Ordering::SeqCst);
+        Poll::Ready(std::mem::take(&mut lock(&self.waiting).samples))
     }
 
     /// Ready while there is something to `take`.
@@ -50,6 +71,21 @@ impl Wake {
         }
         waiting.task.get_or_insert_with(|| context.waker().clone());
         Poll::Pending
+    }
+}
+
+impl WatchHub {
+    /// Makes every stream add its watchers to a sample soon.
+    pub(crate) fn count_watchers(&self, sample: &Arc<Sample>) {
+        let streams: Vec<Arc<Wake>> = lock(&self.0.index).streams.iter().map(|(_, wake)| wake.clone()).collect();
+        for wake in streams {
+            let mut waiting = lock(&wake.waiting);
+            waiting.samples.retain(|sample| sample.strong_count() > 0);
+            waiting.samples.push(Arc::downgrade(sample));
+            drop(waiting);
+            wake.is_sampled.store(true, Ordering::SeqCst);
+            wake.task.get().inspect(|task| task.wake_by_ref());
+        }
     }
 }
 

@@ -14,6 +14,7 @@ use tokio_util::sync::CancellationToken;
 
 use super::Hub;
 use crate::sys::memory::ReadAllowance;
+use crate::telemetry::activity::ClientName;
 
 pub trait Source: Clone + Send + Sync + 'static {
     type View: View;
@@ -45,6 +46,11 @@ pub trait Source: Clone + Send + Sync + 'static {
     /// The same errors as for a read in etcd.
     fn authorize(&self, _key: &[u8], _range_end: &[u8]) -> impl Future<Output = Result<Option<String>, Error>> + Send {
         std::future::ready(Ok(None))
+    }
+
+    /// The stream's client, for statistics.
+    fn client_name(&self) -> ClientName {
+        ClientName::default()
     }
 
     /// Whether the user still exists. Always true if authentication is disabled.

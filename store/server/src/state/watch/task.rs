@@ -3,8 +3,8 @@
 
 use std::future::{self, poll_fn};
 use std::pin::{Pin, pin};
-use std::sync::Arc;
 use std::sync::atomic::{AtomicI64, Ordering};
+use std::sync::{Arc, Weak};
 use std::task::{Context, Poll};
 use std::time::Duration;
 
@@ -25,6 +25,7 @@ use super::poll_on_wake::PollOnWake;
 use super::source::{Failed, Member};
 use super::{Hub, Source, WatchHub, lock};
 use crate::sys::memory::{Part, Share, Watchers};
+use crate::telemetry::activity::{Counts, Sample};
 
 /// Delay before retrying a log read for which the memory budget had no headroom.
 const MEMORY_RETRY_INTERVAL: Duration = Duration::from_millis(500);
@@ -295,6 +296,10 @@ impl<S: Source> Task<S> {
                     Err(end) => Err(end),
                 },
                 () = poll_fn(|context| self.wake.poll(context)), if room && !next.more && !only_reads => Ok(()),
+                samples = poll_fn(|context| self.wake.poll_samples(context)) => {
+                    self.add_to(&samples);
+                    Ok(())
+                }
                 () = future::ready(()), if next.more => {
                     tokio::task::consume_budget().await;
                     Ok(())
@@ -302,6 +307,15 @@ impl<S: Source> Task<S> {
             };
             if let Err(end) = done {
                 return end;
+            }
+        }
+    }
+
+    fn add_to(&self, samples: &[Weak<Sample>]) {
+        let client = self.member.source.client_name();
+        for sample in samples.iter().filter_map(Weak::upgrade) {
+            for range in self.session.watchers().ranges() {
+                sample.add(&client, Some(range.start()), Counts { watchers: 1, ..Counts::default() });
             }
         }
     }

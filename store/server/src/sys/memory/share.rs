@@ -1,8 +1,10 @@
 //! The part of the budget that one client connection holds. Its tasks run in the share's scope, so charges find it without being passed it.
 
-use std::sync::Arc;
+use std::net::SocketAddr;
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
+use std::sync::{Arc, OnceLock};
 
+use quorate_core::command::Origin;
 use tokio::sync::{Mutex, Semaphore};
 use tokio_util::sync::CancellationToken;
 
@@ -73,6 +75,8 @@ pub(crate) struct LimitReached {
 pub(crate) struct Share {
     pub(super) budget: Arc<Budget>,
     pub(super) remote: Arc<str>,
+    /// The origin of the connection's writes.
+    origin: OnceLock<Origin>,
     counters: [AtomicUsize; Counter::Watchers as usize + 1],
     has_user: AtomicBool,
     pub(super) is_anonymous: AtomicBool,
@@ -98,6 +102,7 @@ impl Share {
             uploads: budget.uploads.for_connection(),
             budget,
             remote,
+            origin: OnceLock::new(),
             counters: Default::default(),
             has_user: AtomicBool::new(false),
             is_anonymous: AtomicBool::new(false),
@@ -111,6 +116,22 @@ impl Share {
     /// The share of the connection that the current task serves.
     pub fn current() -> Option<Arc<Share>> {
         CURRENT.try_with(Clone::clone).ok().flatten()
+    }
+
+    /// Records the common name in the client's certificate, or an empty one.
+    pub fn identify(&self, common_name: &str) {
+        let address = self.remote.parse().ok().map(|remote: SocketAddr| remote.ip());
+        self.origin.get_or_init(|| Origin::new(address, common_name));
+    }
+
+    /// The origin of the current task's writes; unknown outside a connection.
+    pub fn current_origin() -> Origin {
+        CURRENT.try_with(|share| share.as_ref()?.origin.get().cloned()).ok().flatten().unwrap_or_default()
+    }
+
+    /// The client's address without the port.
+    pub fn host(&self) -> &str {
+        self.remote.rsplit_once(':').map_or(&self.remote, |(host, _)| host.trim_matches(['[', ']']))
     }
 
     pub fn scope<F: Future>(share: Option<Arc<Share>>, task: F) -> impl Future<Output = F::Output> {

@@ -9,6 +9,8 @@ mod journal;
 mod rotation;
 mod sink;
 
+pub(crate) use rotation::LogFile;
+
 use std::sync::Arc;
 
 use tracing::level_filters::LevelFilter;

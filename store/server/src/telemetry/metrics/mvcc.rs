@@ -31,6 +31,9 @@ pub struct Mvcc {
     pub auth_revision: IntGauge,
     /// Updated by the storage thread as it sweeps.
     pub swept_revision: IntGauge,
+    pub(crate) retained_bytes: IntGauge,
+    pub(crate) audited_revision: IntGauge,
+    pub(crate) audit_failing: IntGauge,
     pub hash: Histogram,
     pub hash_rev: Histogram,
     /// Bytes of keys and values put; updated by apply.
@@ -59,6 +62,17 @@ impl Mvcc {
                 "quorate_mvcc_swept_revision",
                 "Revision of the last history compaction whose key versions are all deleted; -1 if none since startup.",
             ),
+            retained_bytes: gauge(
+                r,
+                "quorate_mvcc_retained_history_bytes",
+                "Size of the compacted key versions that --history-retention keeps.",
+            ),
+            audited_revision: gauge(
+                r,
+                "quorate_audit_log_revision",
+                "Last revision that is completely in the audit log.",
+            ),
+            audit_failing: gauge(r, "quorate_audit_log_failing", "1 while the audit log cannot be written."),
             hash: histogram(r, "etcd_mvcc_hash_duration_seconds", "Duration of Hash requests.", (0.01, 2.0, 15)),
             hash_rev: histogram(
                 r,

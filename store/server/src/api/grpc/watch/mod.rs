@@ -30,6 +30,7 @@ use super::{GZIP, leader_loss};
 use crate::state::auth::Credentials;
 use crate::state::store::{ReadView, Store};
 use crate::state::watch::{Responses, Source};
+use crate::telemetry::activity::ClientName;
 
 /// Initial size of the request buffer that a stream keeps for its lifetime. It grows as needed.
 const BUFFER_BYTES: usize = 64;
@@ -144,6 +145,7 @@ impl Decoder for RequestDecoder {
 pub(super) struct Client {
     store: Store,
     principal: Principal,
+    name: ClientName,
 }
 
 #[derive(Clone)]
@@ -157,17 +159,26 @@ enum Principal {
 impl Client {
     /// The client of the current call.
     pub fn of_call(store: Store) -> Client {
-        Client { store, principal: Principal::Bearer(Credentials::current()) }
+        let credentials = Credentials::current();
+        Client { name: store.client_name(&credentials), store, principal: Principal::Bearer(credentials) }
     }
 
     /// An already identified user, as in `Store::known`.
     pub fn known(store: Store, user: &str) -> Client {
-        Client { store, principal: Principal::User(user.to_owned()) }
+        Client {
+            store,
+            principal: Principal::User(user.to_owned()),
+            name: ClientName { user: user.into(), ..ClientName::default() },
+        }
     }
 }
 
 impl Source for Client {
     type View = ReadView;
+
+    fn client_name(&self) -> ClientName {
+        self.name.clone()
+    }
 
     fn view(&self) -> Result<(ReadView, mvcc::State), Error> {
         let view = self.store.view()?.for_watchers();

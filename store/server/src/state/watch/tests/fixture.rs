@@ -101,7 +101,7 @@ impl Store {
         let mut turn = machine.turn(&before, Limits::default());
         let mut batch = BatchBuilder::default();
         let id = CommandId { member: 1, boot: 1, counter: index };
-        batch.push(&Command { id, user: String::new(), auth_revision: 0, request });
+        batch.push(&Command::anonymous(id, request));
         turn.entry(index, 1, batch.finish()).unwrap();
         let applied = turn.finish();
         rows.write(&applied.batch);

@@ -3,6 +3,8 @@
 //! Everything that depends on time or random numbers is decided before a command is created, so applying it produces
 //! the same bytes on every member.
 
+mod origin;
+
 use bytes::{Buf, BufMut, Bytes, BytesMut};
 use prost::Message;
 use prost::encoding::encoded_len_varint;
@@ -11,6 +13,8 @@ use quorate_api::etcdserverpb as pb;
 
 use crate::auth::Change;
 use crate::feature;
+pub use origin::Origin;
+pub(crate) use origin::truncated;
 
 /// Version of the batch encoding below; the first byte of every normal entry that is not empty.
 pub const FORMAT: u8 = 1;
@@ -82,6 +86,10 @@ pub enum Request {
     },
     /// Changes a standby cluster. Requires feature level 7.
     Standby(Box<StandbyStep>),
+    /// Makes all members delete the history that they retain below a revision. Requires feature level 9.
+    PurgeHistory {
+        revision: i64,
+    },
 }
 
 impl Request {
@@ -93,6 +101,7 @@ impl Request {
             Request::Downgrade { .. } => feature::DOWNGRADES,
             Request::CommitTime { .. } => feature::CHANGE_LOG,
             Request::Standby(_) => feature::STANDBY,
+            Request::PurgeHistory { .. } => feature::AUTHORS,
             _ => feature::BASE_LEVEL,
         }
     }
@@ -113,6 +122,7 @@ impl Request {
             Request::FeatureLevel(_)
             | Request::MemberDisk { .. }
             | Request::CommitTime { .. }
+            | Request::PurgeHistory { .. }
             | Request::Standby(_) => return None,
         })
     }
@@ -126,14 +136,20 @@ pub struct Command {
     /// The auth revision at which the caller was authenticated. 0 if auth is disabled or the caller is unauthenticated;
     /// `u64::MAX` for a member.
     pub auth_revision: u64,
+    /// Requires feature level 9. Invariant: only entries with a commit time have origins, so a downgrade need only look for those.
+    pub origin: Origin,
     pub request: Request,
 }
 
 impl Command {
+    /// A command without a caller or an origin.
+    pub fn anonymous(id: CommandId, request: Request) -> Command {
+        Command { id, user: String::new(), auth_revision: 0, origin: Origin::default(), request }
+    }
+
     /// The command with which the leader stamps an entry.
     pub fn stamp(unix_ms: i64) -> Command {
-        let request = Request::CommitTime { unix_ms };
-        Command { id: CommandId::default(), user: String::new(), auth_revision: 0, request }
+        Command::anonymous(CommandId::default(), Request::CommitTime { unix_ms })
     }
 
     /// Whether this is a leader's stamp. No client waits for it, and its id is not unique.
@@ -177,6 +193,10 @@ const KIND_DOWNGRADE: u8 = 12;
 const KIND_COMMIT_TIME: u8 = 13;
 /// Since feature level 7.
 const KIND_STANDBY: u8 = 14;
+/// Since feature level 9.
+const KIND_PURGE_HISTORY: u8 = 15;
+/// A flag in the kind, since feature level 9: the payload starts with a length byte and an [`Origin`].
+const HAS_ORIGIN: u8 = 0x80;
 
 /// Bytes before a command's payload: id (24), auth revision (8), kind (1), user length (2), payload length (4).
 const HEAD_BYTES: usize = 39;
@@ -186,8 +206,9 @@ pub(crate) const STAMP_BYTES: usize = HEAD_BYTES + 8;
 /// The size that etcd would compare with its request limit for this command: the request wrapped in a raft message. The
 /// message's header contains the caller and the request id, which starts with the low 16 bits of the member id.
 pub fn counted_bytes(encoded: &[u8], member: u64) -> usize {
-    let Ok(Head { auth_revision, user_length, .. }) = Head::take(&mut &encoded[..]) else { return encoded.len() };
-    let request = encoded.len() - HEAD_BYTES - user_length;
+    let Ok(head) = Head::take(&mut &encoded[..]) else { return encoded.len() };
+    let Head { auth_revision, user_length, .. } = head;
+    let request = encoded.len() - HEAD_BYTES - user_length - head.origin_bytes(encoded);
     let id = encoded_len_varint((member & 0xffff) << 48 | 1);
     let user = if user_length == 0 { 0 } else { 1 + encoded_len_varint(user_length as u64) + user_length };
     let revision = if user_length == 0 { 0 } else { 1 + encoded_len_varint(auth_revision) };
@@ -229,6 +250,16 @@ impl BatchBuilder {
         self.count += 1;
     }
 
+    /// Like `push_encoded`, for an entry that earlier versions must be able to read.
+    pub(crate) fn push_without_origin(&mut self, encoded: &[u8]) {
+        let head = Head::take(&mut &encoded[..]).ok().filter(|head| head.origin_bytes(encoded) > 0);
+        let Some(head) = head else { return self.push_encoded(encoded) };
+        let (user_end, origin_bytes) = (HEAD_BYTES + head.user_length, head.origin_bytes(encoded));
+        Head { kind: head.kind & !HAS_ORIGIN, length: head.length - origin_bytes, ..head }.put(&mut self.data);
+        self.data.put_slice(&encoded[HEAD_BYTES..user_end]);
+        self.push_encoded(&encoded[user_end + origin_bytes..]);
+    }
+
     pub fn count(&self) -> usize {
         self.count
     }
@@ -250,19 +281,18 @@ pub fn encode(command: &Command) -> Bytes {
 }
 
 fn encode_command(command: &Command, data: &mut BytesMut) {
-    let Command { id, user, auth_revision, request } = command;
-    let (kind, length) = kind_and_length(request);
+    let Command { id, user, auth_revision, origin, request } = command;
+    let (origin, (kind, length)) = (origin.bytes(), kind_and_length(request));
+    let (kind, length) =
+        if origin.is_empty() { (kind, length) } else { (kind | HAS_ORIGIN, 1 + origin.len() + length) };
     data.reserve(HEAD_BYTES + user.len() + length);
-    data.put_u64(id.member);
-    data.put_u64(id.boot);
-    data.put_u64(id.counter);
-    data.put_u64(*auth_revision);
-    data.put_u8(kind);
-    let user_length = u16::try_from(user.len()).expect("validation limits user names to 64 KiB");
-    data.put_u16(user_length);
-    data.put_u32(u32::try_from(length).expect("validation limits requests far below 4 GiB"));
+    Head { id: *id, auth_revision: *auth_revision, kind, user_length: user.len(), length }.put(data);
     data.put_slice(user.as_bytes());
     let start = data.len();
+    if !origin.is_empty() {
+        data.put_u8(u8::try_from(origin.len()).expect("an origin has at most 149 bytes"));
+        data.put_slice(origin);
+    }
     encode_payload(request, data);
     assert_eq!(data.len() - start, length, "the payload length must match its header");
 }
@@ -287,6 +317,7 @@ fn kind_and_length(request: &Request) -> (u8, usize) {
         Request::Downgrade { target } => (KIND_DOWNGRADE, target.len()),
         Request::CommitTime { .. } => (KIND_COMMIT_TIME, 8),
         Request::Standby(step) => (KIND_STANDBY, step.encoded_len()),
+        Request::PurgeHistory { .. } => (KIND_PURGE_HISTORY, 8),
     }
 }
 
@@ -323,6 +354,7 @@ fn encode_payload(request: &Request, data: &mut BytesMut) {
         Request::Downgrade { target } => data.put_slice(target.as_bytes()),
         Request::CommitTime { unix_ms } => data.put_i64(*unix_ms),
         Request::Standby(step) => step.encode(data).expect(GROWS),
+        Request::PurgeHistory { revision } => data.put_i64(*revision),
     }
 }
 
@@ -372,6 +404,7 @@ fn take(data: &mut Bytes, length: usize) -> Result<Bytes, Error> {
 }
 
 /// The part of an encoded command before its user and payload.
+#[derive(Clone, Copy)]
 struct Head {
     id: CommandId,
     auth_revision: u64,
@@ -381,6 +414,23 @@ struct Head {
 }
 
 impl Head {
+    fn put(&self, data: &mut BytesMut) {
+        data.put_u64(self.id.member);
+        data.put_u64(self.id.boot);
+        data.put_u64(self.id.counter);
+        data.put_u64(self.auth_revision);
+        data.put_u8(self.kind);
+        data.put_u16(u16::try_from(self.user_length).expect("validation limits user names to 64 KiB"));
+        data.put_u32(u32::try_from(self.length).expect("validation limits requests far below 4 GiB"));
+    }
+
+    /// The length of the origin with its length byte, in the command that starts with this head; 0 if it has no complete one.
+    fn origin_bytes(&self, encoded: &[u8]) -> usize {
+        let payload = encoded.get(HEAD_BYTES + self.user_length..).filter(|_| self.kind & HAS_ORIGIN != 0);
+        let bytes = |payload: &[u8]| Some(1 + usize::from(*payload.first()?)).filter(|bytes| *bytes <= payload.len());
+        payload.and_then(bytes).filter(|bytes| *bytes <= self.length).unwrap_or(0)
+    }
+
     fn take(data: &mut impl Buf) -> Result<Head, Error> {
         if data.remaining() < HEAD_BYTES {
             return Err(Error::Truncated { missing: HEAD_BYTES - data.remaining() });
@@ -400,8 +450,14 @@ fn decode_command(data: &mut Bytes) -> Result<Command, Error> {
     let Head { id, auth_revision, kind, user_length, length } = Head::take(data)?;
     let user = take(data, user_length)?;
     let user = String::from_utf8(user.to_vec()).map_err(|error| Error::Payload { kind, reason: error.to_string() })?;
-    let request = decode_payload(kind, take(data, length)?)?;
-    Ok(Command { id, user, auth_revision, request })
+    let (mut payload, mut origin) = (take(data, length)?, Origin::default());
+    if kind & HAS_ORIGIN != 0 {
+        let bytes = payload.try_get_u8().ok().and_then(|length| take(&mut payload, length.into()).ok());
+        origin = bytes
+            .and_then(Origin::decode)
+            .ok_or_else(|| Error::Payload { kind, reason: "invalid origin".to_owned() })?;
+    }
+    Ok(Command { id, user, auth_revision, origin, request: decode_payload(kind & !HAS_ORIGIN, payload)? })
 }
 
 fn decode_payload(kind: u8, mut payload: Bytes) -> Result<Request, Error> {
@@ -448,112 +504,14 @@ fn decode_payload(kind: u8, mut payload: Bytes) -> Result<Request, Error> {
             Request::Downgrade { target: target.map_err(|error| Error::Payload { kind, reason: error.to_string() })? }
         }
         KIND_COMMIT_TIME if payload.len() == 8 => Request::CommitTime { unix_ms: payload.get_i64() },
-        KIND_COMMIT_TIME => return Err(Error::Payload { kind, reason: format!("{} bytes, not 8", payload.len()) }),
+        KIND_PURGE_HISTORY if payload.len() == 8 => Request::PurgeHistory { revision: payload.get_i64() },
+        KIND_COMMIT_TIME | KIND_PURGE_HISTORY => {
+            return Err(Error::Payload { kind, reason: format!("{} bytes, not 8", payload.len()) });
+        }
         KIND_STANDBY => Request::Standby(message(kind, payload)?),
         kind => return Err(Error::Kind { kind }),
     })
 }
 
 #[cfg(test)]
-mod tests {
-    use super::*;
-
-    fn command(counter: u64, request: Request) -> Command {
-        Command { id: CommandId { member: 7, boot: 2, counter }, user: "alice".to_owned(), auth_revision: 3, request }
-    }
-
-    #[test]
-    fn a_start_from_an_old_copy_of_a_data_directory_gets_a_unique_boot_number() {
-        let copied = next_boot(0, 1_000);
-        let original = next_boot(copied, 2_000);
-        assert!(next_boot(copied, 3_000) > original);
-        assert_eq!(next_boot(original, 1_000), original + 1, "a clock that went back");
-    }
-
-    #[test]
-    fn a_batch_decodes_to_its_commands() {
-        let commands = vec![
-            command(1, Request::Put(pb::PutRequest { key: "k".into(), value: "v".into(), ..Default::default() })),
-            command(2, Request::LeaseRevoke { id: -5, expiry: Some(Expiry { grant_index: 9, term: 4 }) }),
-            command(3, Request::LeaseRevoke { id: 6, expiry: None }),
-            command(4, Request::FeatureLevel(2)),
-            command(5, Request::MemberAttributes { member: 1, name: "m".into(), client_urls: vec!["http://a".into()] }),
-            command(6, Request::Auth(Change::AuthRoleAdd(pb::AuthRoleAddRequest { name: "r".into() }))),
-            command(7, Request::Downgrade { target: "3.6.0".into() }),
-            command(8, Request::MemberDisk { member: 1, disk_id: "00ff".into() }),
-        ];
-        let mut batch = BatchBuilder::default();
-        batch.push(&commands[0]);
-        for command in &commands[1..] {
-            batch.push_encoded(&encode(command));
-        }
-        let data = batch.finish();
-        assert_eq!(decode(data.clone()), Ok(commands));
-        assert_eq!(registered_disks(data.clone()), [(1, "00ff".to_owned())]);
-        for length in 0..data.len() {
-            assert_eq!(registered_disks(data.slice(..length)), [], "the last command is cut");
-        }
-    }
-
-    #[test]
-    fn a_disk_registration_keeps_its_encoding() {
-        let bytes = [
-            &[0, 0, 0, 0, 0, 0, 0, 7, 0, 0, 0, 0, 0, 0, 0, 2, 0, 0, 0, 0, 0, 0, 0, 1][..],
-            &[0, 0, 0, 0, 0, 0, 0, 3, 10, 0, 5, 0, 0, 0, 12],
-            b"alice",
-            &[0, 0, 0, 0, 0, 0, 0, 9],
-            b"00ff",
-        ];
-        let request = Request::MemberDisk { member: 9, disk_id: "00ff".into() };
-        assert_eq!(encode(&command(1, request)), bytes.concat());
-    }
-
-    #[test]
-    fn an_auth_change_keeps_its_encoding() {
-        let bytes = [
-            &[0, 0, 0, 0, 0, 0, 0, 7, 0, 0, 0, 0, 0, 0, 0, 2, 0, 0, 0, 0, 0, 0, 0, 1][..],
-            &[0, 0, 0, 0, 0, 0, 0, 3, 11, 0, 5, 0, 0, 0, 4],
-            b"alice",
-            &[9, 0x0a, 1, b'r'],
-        ];
-        let request = Request::Auth(Change::AuthRoleAdd(pb::AuthRoleAddRequest { name: "r".into() }));
-        assert_eq!(encode(&command(1, request)), bytes.concat());
-    }
-
-    #[test]
-    fn a_downgrade_keeps_its_encoding() {
-        let bytes = [
-            &[0, 0, 0, 0, 0, 0, 0, 7, 0, 0, 0, 0, 0, 0, 0, 2, 0, 0, 0, 0, 0, 0, 0, 1][..],
-            &[0, 0, 0, 0, 0, 0, 0, 3, 12, 0, 5, 0, 0, 0, 5],
-            b"alice3.6.0",
-        ];
-        assert_eq!(encode(&command(1, Request::Downgrade { target: "3.6.0".into() })), bytes.concat());
-    }
-
-    #[test]
-    fn a_commit_time_keeps_its_encoding() {
-        let bytes = [&[0; 32][..], &[13, 0, 0, 0, 0, 0, 8], &[0, 0, 0, 0, 0, 0, 3, 232]].concat();
-        assert_eq!((encode(&Command::stamp(1_000)), STAMP_BYTES), (bytes.clone().into(), bytes.len()));
-    }
-
-    #[test]
-    fn a_standby_step_keeps_its_encoding() {
-        let step = StandbyStep { term: 2, kind: Some(quorate_api::admin::standby_step::Kind::Compact(9)) };
-        let command = Command { request: Request::Standby(Box::new(step)), ..Command::stamp(0) };
-        assert_eq!(encode(&command), [&[0; 32][..], &[14, 0, 0, 0, 0, 0, 4], &[0x08, 2, 0x28, 9]].concat());
-    }
-
-    #[test]
-    fn an_unknown_format_an_unknown_kind_or_a_truncated_batch_is_rejected() {
-        let mut batch = BatchBuilder::default();
-        batch.push(&command(1, Request::FeatureLevel(2)));
-        let good = batch.finish();
-        let mut future = good.to_vec();
-        future[0] = FORMAT + 1;
-        assert_eq!(decode(future.into()), Err(Error::Format { found: FORMAT + 1 }));
-        let mut unknown = good.to_vec();
-        unknown[1 + 32] = 200;
-        assert_eq!(decode(unknown.into()), Err(Error::Kind { kind: 200 }));
-        assert_eq!(decode(good.slice(..good.len() - 1)), Err(Error::Truncated { missing: 1 }));
-    }
-}
+mod tests;

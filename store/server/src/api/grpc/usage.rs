@@ -1,0 +1,92 @@
+//! The `quorate.v1.Usage` service: the key tree, sizes by prefix, and samples of this member's calls.
+
+use std::ops::RangeInclusive;
+use std::time::Duration;
+
+use bytes::Bytes;
+use prost::Message;
+use quorate_api::admin::{self as api, usage_server};
+use quorate_core::mvcc::{self, Interval};
+use tonic::{Request, Response, Status};
+
+use super::read_pool::ReadPool;
+use super::{memory, v2_keys};
+use crate::state::store::{ReadView, Store};
+
+const ENTRIES_MAX: usize = 1_000;
+/// A page of sizes takes about 50 ms.
+const SIZED_KEYS_MAX: usize = 200_000;
+const SAMPLE_MILLISECONDS: RangeInclusive<u32> = 100..=60_000;
+
+pub(super) struct Usage {
+    store: Store,
+    read_pool: ReadPool,
+}
+
+/// The key and range end for all keys with a prefix.
+fn prefix_range(prefix: &Bytes) -> (Bytes, Bytes) {
+    let zero = Bytes::from_static(&[0]);
+    let end =
+        prefix.iter().rposition(|byte| *byte < u8::MAX).map(|last| [&prefix[..last], &[prefix[last] + 1]].concat());
+    (if prefix.is_empty() { zero.clone() } else { prefix.clone() }, end.map_or(zero, Bytes::from))
+}
+
+impl Usage {
+    pub fn new(store: Store) -> Usage {
+        Usage { store, read_pool: ReadPool::new() }
+    }
+
+    /// Runs a linearizable read of the keys with a prefix.
+    async fn read<T: Message + 'static>(
+        &self,
+        prefix: Bytes,
+        read: impl Fn(&ReadView, &Interval) -> Result<T, mvcc::Error> + Send + 'static,
+    ) -> Result<Response<T>, Status> {
+        let (key, mut range_end) = prefix_range(&prefix);
+        v2_keys::exclude(&key, &mut range_end);
+        self.store.linearizable().await?;
+        let permit = self.store.permit(|auth, caller| auth.permit_read(caller, &key, &range_end)).await?;
+        let interval = Interval::new(&key, &range_end);
+        let found = self.read_pool.answer(&self.store, Store::served_view, move |view| read(view, &interval)).await?;
+        permit.confirm(&self.store)?;
+        Ok(memory::answer(self.store.budget(), found))
+    }
+}
+
+#[tonic::async_trait]
+impl usage_server::Usage for Usage {
+    async fn browse(&self, request: Request<api::BrowseRequest>) -> Result<Response<api::BrowseResponse>, Status> {
+        let api::BrowseRequest { prefix, start, limit } = request.into_inner();
+        let limit = if limit == 0 { ENTRIES_MAX } else { ENTRIES_MAX.min(limit as usize) };
+        self.read(prefix.clone(), move |view, keys| mvcc::browse(view, &view.state, (&prefix, keys), &start, limit))
+            .await
+    }
+
+    async fn sizes(&self, request: Request<api::SizesRequest>) -> Result<Response<api::SizesResponse>, Status> {
+        let api::SizesRequest { grouping, start } = request.into_inner();
+        let grouping = grouping.unwrap_or_default();
+        self.read(grouping.prefix.clone(), move |view, keys| {
+            mvcc::sizes(view, (&grouping, keys), &start, SIZED_KEYS_MAX)
+        })
+        .await
+    }
+
+    async fn activity(
+        &self,
+        request: Request<api::ActivityRequest>,
+    ) -> Result<Response<api::ActivityResponse>, Status> {
+        let api::ActivityRequest { grouping, duration_ms } = request.into_inner();
+        if !SAMPLE_MILLISECONDS.contains(&duration_ms) {
+            return Err(Status::invalid_argument(format!(
+                "the period is {duration_ms} ms, but must be from 100 ms to 60 s"
+            )));
+        }
+        let sample = self.store.activity().sample(grouping.unwrap_or_default());
+        let sample =
+            sample.ok_or_else(|| Status::resource_exhausted("too many clients are sampling this member: close one"))?;
+        self.store.watch_hub().count_watchers(&sample);
+        tokio::time::sleep(Duration::from_millis(duration_ms.into())).await;
+        let (rows, truncated) = sample.finish();
+        Ok(Response::new(api::ActivityResponse { member_id: self.store.identity().member_id, rows, truncated }))
+    }
+}
