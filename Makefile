@@ -102,9 +102,11 @@ site: ## Build the manual as a site with navigation and search, and check its li
 	@scripts/setup.sh --for site
 	@scripts/site.sh
 
-pictures: ## Retake the dashboard screenshots of docs/monitoring.md (7 minutes after the build)
+pictures: ## Retake the screenshots of the dashboard and the web console (7 minutes after the build)
 	@scripts/setup.sh --for pictures
-	@scripts/in-copy scripts/cargo build --release -p quorate -p quorate-e2e --bins
+	@scripts/in-copy scripts/cargo build --release -p quorate -p quoratectl -p quorate-e2e --bins
+	@. scripts/env.sh && QUORATE_BIN_DIR="$$CARGO_TARGET_DIR/release" QUORATE_PICTURES="$(CURDIR)/docs/pictures" scripts/console.sh test pictures
+	@pngquant --force --ext .png docs/pictures/console-*.png
 	@. scripts/env.sh && QUORATE_BIN="$$CARGO_TARGET_DIR/release/quorate" QUORATE_PICTURES="$(CURDIR)/docs/pictures" scripts/in-copy scripts/cargo test --workspace --test pictures -- --nocapture
 
 image: ## Build the container images as archives, without Docker (needs root)

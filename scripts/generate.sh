@@ -1,13 +1,13 @@
 #!/usr/bin/env bash
-# Writes the files that are generated from code (CRDs, docs/flags.md, docs/reference, the server's variables) or from config/ (the chart's rights, dashboard and alerts, and the
-# alerts as an object) or, with --check, fails when a committed one is stale.
+# Writes the files that are generated from code (CRDs, docs/flags.md, docs/reference, the server's variables, the console's bundle) or from config/ (the chart's
+# RBAC rules, dashboard and alerts, and the alerts as an object) or, with --check, fails when a committed one is stale.
 set -euo pipefail
 here=$(cd "$(dirname "$0")" && pwd)
 . "$here/env.sh"
 cd "$here/.."
 
 # The directories that hold generated files, among others.
-folders="crds charts config docs operator"
+folders="crds charts config docs operator store/ctl/console/dist"
 
 # The rules of an object in config/operator.yaml, of the kind $1 with the name $2, as the Helm chart includes them.
 rules() {
@@ -46,6 +46,7 @@ generate() {
   rules Role quorate-operator-lease >"$1/charts/quorate-operator/files/lease-rules.yaml"
   cp config/monitoring/{alerts.yaml,dashboard.json} "$1/charts/quorate-operator/files/"
   prometheus_rule >"$1/config/monitoring/prometheusrule.yaml"
+  scripts/console.sh build "$1/store/ctl/console/dist"
   # Build all binaries together, as the later stages do: building one package alone would rebuild its dependencies with fewer features.
   cargo build --quiet --workspace --bins
   "$CARGO_TARGET_DIR/debug/crdgen" "$1"
@@ -61,7 +62,7 @@ case "${1:-}" in
     fresh=$(mktemp -d)
     trap 'rm -rf "$fresh"' EXIT
     # shellcheck disable=SC2086  # words on purpose
-    cp -r $folders "$fresh/"
+    cp -r --parents $folders "$fresh/"
     generate "$fresh" >/dev/null
     stale=0
     for folder in $folders; do diff -ru "$folder" "$fresh/$folder" || stale=1; done

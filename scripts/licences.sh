@@ -42,3 +42,8 @@ find "${folders[@]}" -type f \( -iname 'licen[cs]e*' -o -iname 'unlicense*' -o -
     last[key] = $1
   }
   END {for (i = 1; i <= count; i++) printf "\n%s\n%s\n\n%s", "----------------------------------------", substr(owners[order[i]], 2), texts[order[i]]}'
+case " $* " in *" quoratectl "*)
+  printf '\n%s\n%s\n\n' "----------------------------------------" "Bundled in the web console of quoratectl:"
+  cat store/ctl/console/dist/licences.txt
+  ;;
+esac

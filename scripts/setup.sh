@@ -88,6 +88,7 @@ protoc                          protobuf-compiler
 [ "$purpose" != pictures ] || NEEDED+="
 chromium                        chromium
 pngquant                        pngquant
+/usr/share/fonts/opentype/inter  fonts-inter
 "
 
 present() {

@@ -41,7 +41,7 @@ budget() {
 # Every test of quorate-e2e but chaos, which is a stage of its own, those of the stage long, and pictures (`make pictures`). In the group `beside` are
 # those that run beside operator_lifecycle: they need no Kubernetes, look at nothing that the whole machine shares, and bear to be slowed down. The group
 # `rest` has all others.
-LONG_E2E="alerts gitops interrupted programs quiet three_nodes"
+LONG_E2E="alerts gitops interrupted programs quiet three_nodes undo"
 e2e_tests() { # all|beside|rest
   local file name group
   for file in e2e/tests/*.rs e2e/tests/*/main.rs; do
@@ -85,11 +85,12 @@ await_line() { # PROCESS LOG PATTERN
 }
 
 run_format() { cargo fmt --all --check; }
-# TypeScript is checked where it is built (scripts/clients.sh).
+# The TypeScript of the test clients is checked where it is built (scripts/clients.sh).
 run_lint() {
   cargo clippy --workspace --all-targets -- -D warnings &&
     (cd e2e/clients/python && "$QUORATE_CACHE/clients/python/bin/mypy" --cache-dir="$QUORATE_CACHE/mypy" .) &&
     "$QUORATE_CACHE/clients/python/bin/mypy" --cache-dir="$QUORATE_CACHE/mypy-site" --strict --ignore-missing-imports site &&
+    scripts/console.sh lint &&
     scripts/tool actionlint .github/workflows/*.yml
 }
 run_deny() { scripts/deny.sh; }
@@ -152,6 +153,7 @@ run_long() {
     QUORATE_TEST_LONG=1 cargo test --workspace $(printf -- '--test %s ' $LONG_E2E crash soak one_node operator_lifecycle chart up_and_down) --no-fail-fast -- --nocapture || status=1
   scripts/tools.sh kwok && QUORATE_TEST_LONG=1 cargo test --workspace --test scale -- --nocapture || status=1
   scripts/client-matrix.sh || status=1
+  scripts/console.sh test || status=1
   scripts/etcd-tests.sh || status=1
   QUORATE_TEST_LONG=1 cargo test --workspace --test cluster -- --nocapture any_number_of_keys || status=1
   QUORATE_TEST_LONG=1 cargo test --workspace --test chaos -- --nocapture members_restarted five_members_keep_every_promise || status=1

@@ -41,6 +41,7 @@ pub struct Builder {
     store: Store,
     port: u16,
     audited: Option<String>,
+    compaction_interval: Option<Duration>,
     progress: Progress,
 }
 
@@ -53,7 +54,21 @@ impl Cluster {
 
 impl Builder {
     fn new(root: PathBuf) -> Self {
-        Self { root, nodes: 1, store: Store::default(), port: 0, audited: None, progress: Arc::new(|_, _| {}) }
+        Self {
+            root,
+            nodes: 1,
+            store: Store::default(),
+            port: 0,
+            audited: None,
+            compaction_interval: None,
+            progress: Arc::new(|_, _| {}),
+        }
+    }
+
+    /// How often the API server compacts its store, instead of every five minutes.
+    pub fn compacting_every(mut self, interval: Duration) -> Self {
+        self.compaction_interval = Some(interval);
+        self
     }
 
     /// The number of nodes, from 1 (the default) to 5.
@@ -143,7 +158,7 @@ async fn start(
     cgroup: &Cgroup,
     status: &Status,
 ) -> Result<Cluster> {
-    let Builder { nodes, store, port, audited, .. } = builder;
+    let Builder { nodes, store, port, audited, compaction_interval, .. } = builder;
     if let Some(warning) = inotify_warning() {
         status.report(&warning);
     }
@@ -164,7 +179,9 @@ async fn start(
     let store_process = start_store(store, &fabric, cgroup)?;
     status.report(&format!("store ({})", format!("{store:?}").to_lowercase()));
     let begin = |program: Program| fabric.lan.start(&program, &fabric.layout, &control_plane);
-    let api_server = control_plane::api_server(&fabric.tools, &fabric.layout)?;
+    let compaction =
+        compaction_interval.map(|interval| format!("--etcd-compaction-interval={}ms", interval.as_millis()));
+    let api_server = control_plane::api_server(&fabric.tools, &fabric.layout)?.arguments(compaction);
     let mut api_server = begin(api_server.arguments(audit::arguments(&fabric.layout, audited.as_deref())?))?;
     let relay = Relay::start(dialer.clone(), api_address(), port).await?;
     let client = connect(&fabric.layout, &relay).await?;

@@ -36,7 +36,8 @@ impl Store {
     pub fn command(self, tools: &Tools, layout: &Layout) -> Result<Program> {
         let data = layout.store_data().join("data");
         let pki = |file: &str| layout.pki(file).display().to_string();
-        Ok(Program::new("store", self.program(tools)?).arguments([
+        let history = (self == Self::Quorate).then_some("--history-retention=1h");
+        Ok(Program::new("store", self.program(tools)?).arguments(history).arguments([
             "--name=store".to_owned(),
             format!("--data-dir={}", data.display()),
             format!("--listen-client-urls={CLIENT_URL}"),

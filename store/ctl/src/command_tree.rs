@@ -1,8 +1,8 @@
 //! The table of commands: names, flags and help. Their implementations are in `command`.
 
 use crate::command::{
-    backup, benchmark, check, compaction, defrag, del, doctor, dump, elect, endpoint, get, hashkv, import_v2, lease,
-    lock, make_mirror, member, migrate, put, role, snapshot, standby, txn, user, watch,
+    backup, benchmark, check, compaction, defrag, del, doctor, dump, elect, endpoint, get, hashkv, history, import_v2,
+    lease, lock, make_mirror, member, migrate, put, role, snapshot, standby, top, txn, ui, user, watch,
 };
 use crate::flags::Flag;
 
@@ -14,15 +14,17 @@ pub enum Group {
     Concurrency,
     Authentication,
     Utility,
+    History,
 }
 
 impl Group {
-    pub const ALL: [Group; 5] =
-        [Group::KeyValue, Group::Cluster, Group::Concurrency, Group::Authentication, Group::Utility];
+    pub const ALL: [Group; 6] =
+        [Group::KeyValue, Group::History, Group::Cluster, Group::Concurrency, Group::Authentication, Group::Utility];
 
     pub fn heading(self) -> &'static str {
         match self {
             Group::KeyValue => "Key-value commands",
+            Group::History => "History and inspection commands",
             Group::Cluster => "Cluster maintenance commands",
             Group::Concurrency => "Concurrency commands",
             Group::Authentication => "Authentication commands",
@@ -97,6 +99,13 @@ pub enum Action {
     Dump,
     ImportV2,
     Doctor,
+    Log,
+    Diff,
+    Undo,
+    HistoryStatus,
+    HistoryPurge,
+    Top,
+    Ui,
 }
 
 #[derive(Debug, Clone, Copy)]
@@ -132,6 +141,10 @@ pub(crate) const fn leaf(
 
 const fn key_value(command: Command, details: &'static str) -> Command {
     Command { group: Group::KeyValue, details, ..command }
+}
+
+const fn inspection(command: Command, details: &'static str) -> Command {
+    Command { group: Group::History, details, ..command }
 }
 
 const fn concurrency(command: Command, details: &'static str) -> Command {
@@ -264,6 +277,14 @@ const SNAPSHOT: &[Command] = &[
 const STANDBY: &[Command] =
     &[leaf("status", "Prints the phase of a standby, and its lag", "", &[], Action::StandbyStatus)];
 
+const HISTORY: &[Command] = &[
+    Command {
+        details: history::status::PURGE_DETAILS,
+        ..leaf("purge", "Deletes retained history on all members", "", history::status::PURGE, Action::HistoryPurge)
+    },
+    leaf("status", "Prints how far back the history reaches", "", &[], Action::HistoryStatus),
+];
+
 /// All top-level commands.
 pub const ALL: &[Command] = &[
     key_value(leaf("compaction", "Compacts the history", "<revision>", compaction::FLAGS, Action::Compaction), ""),
@@ -287,6 +308,24 @@ pub const ALL: &[Command] = &[
             Action::Watch,
         ),
         watch::DETAILS,
+    ),
+    inspection(
+        leaf("diff", "Compares keys at two points in time", "[key] [range_end]", history::diff::FLAGS, Action::Diff),
+        history::diff::DETAILS,
+    ),
+    inspection(group("history", "Inspects and purges retained history", &[], HISTORY), ""),
+    inspection(
+        leaf("log", "Lists changes with their time and author", "[key] [range_end]", history::log::FLAGS, Action::Log),
+        history::log::DETAILS,
+    ),
+    inspection(
+        leaf("top", "Shows load and size by user, client and prefix", "[prefix]", top::FLAGS, Action::Top),
+        top::DETAILS,
+    ),
+    inspection(leaf("ui", "Serves the web console", "", ui::FLAGS, Action::Ui), ui::DETAILS),
+    inspection(
+        leaf("undo", "Returns keys to an earlier state", "[key] [range_end]", history::undo::FLAGS, Action::Undo),
+        history::undo::DETAILS,
     ),
     group("alarm", "Lists and disarms alarms", &[], ALARM),
     Command {

@@ -6,7 +6,7 @@ use tonic::Status;
 
 use crate::go::number::NumberError;
 use crate::go::process;
-use crate::{client, flags, txn};
+use crate::{client, flags, history, txn};
 
 #[derive(Debug, thiserror::Error)]
 pub enum Error {
@@ -56,6 +56,8 @@ pub enum Error {
     #[error("this endpoint is etcd, or an older Quorate: set --endpoints to the standby")]
     NoStandbyService,
 
+    #[error(transparent)]
+    History(#[from] history::Error),
     #[error("unsupported output format")]
     FormatUnknown,
     #[error("{0} not supported as output format")]
@@ -221,6 +223,8 @@ impl Error {
             | E::FlagInLine(_) => 128,
             E::Command(failure) => failure.exit_code,
             E::Client(error) => error.exit_code(),
+            E::History(history::Error::Point(_) | history::Error::Value(..) | history::Error::EmptyFlag(_)) => 128,
+            E::History(history::Error::Interrupted { source, .. }) => source.exit_code(),
             E::LeaseNotKept => 2,
             E::Txn(_) | E::WatchInputEnded | E::PrefixInUse(_) => 3,
             E::FormatUnknown
@@ -254,6 +258,7 @@ impl Error {
             | E::Rpc(_)
             | E::PromotionUnknown(_)
             | E::NoStandbyService
+            | E::History(_)
             | E::Lease { .. }
             | E::ClusterEndpoints(_)
             | E::DeadlineExceeded

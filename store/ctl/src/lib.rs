@@ -4,17 +4,19 @@
 //! Reading order: `flags` (argument parsing), `settings` (the global flags and their environment variables), `commands`
 //! (the table of commands), `command` (their implementations), `render` (their output), `snapshot` (reading saved
 //! snapshots), `go` (Go's formatting of values), `doctor` (health checks), `v2` (the commands of `ETCDCTL_API=2`),
-//! `plugin` (`kubectl quorate`).
+//! `history` (log, diff, undo and top), `value` (keys and values for display), `console` (the web console), `plugin` (`kubectl quorate`).
 
 pub mod client;
 pub mod command;
 pub mod command_tree;
 mod compat;
 pub mod completion;
+mod console;
 mod doctor;
 pub mod error;
 pub mod flags;
 pub mod go;
+mod history;
 mod password;
 pub mod plugin;
 pub mod program;
@@ -23,6 +25,7 @@ pub mod settings;
 pub mod snapshot;
 pub mod txn;
 pub mod v2;
+mod value;
 
 pub use compat::*;
 

@@ -8,8 +8,10 @@
 pub mod connector;
 pub mod discovery;
 pub mod events;
+pub(crate) mod failover;
 pub mod http;
 mod keep_alive;
+pub(crate) mod members;
 mod preface;
 pub mod queue;
 mod retry;
@@ -29,8 +31,10 @@ use tonic::transport::Channel;
 
 use quorate_api::admin::admin_client::AdminClient;
 use quorate_api::admin::backup_client::BackupClient;
+use quorate_api::admin::history_client::HistoryClient;
 use quorate_api::admin::recovery_client::RecoveryClient;
 use quorate_api::admin::standby_client::StandbyClient;
+use quorate_api::admin::usage_client::UsageClient;
 use quorate_api::error::innermost;
 use quorate_api::etcdserverpb::auth_client::AuthClient;
 use quorate_api::etcdserverpb::cluster_client::ClusterClient;
@@ -172,6 +176,8 @@ clients! {
     recovery, RecoveryClient;
     standby, StandbyClient;
     backup, BackupClient;
+    history, HistoryClient;
+    usage, UsageClient;
     /// Members serve this only on the admin address.
     admin, AdminClient;
 }

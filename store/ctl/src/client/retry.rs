@@ -27,7 +27,7 @@ pub async fn call_any<T>(
     let mut options = options.clone();
     for _ in 1..options.endpoints.len() {
         match call(client.clone()).await {
-            Err(status) if status.message() == Api::NoConnection.message() => {
+            Err(status) if status.message() == Api::NoConnection.message() || is_from_learner(&status) => {
                 reconnect(&mut client, &mut options).await;
             }
             done => return done,
@@ -44,7 +44,13 @@ pub async fn read_any<T>(
 ) -> Result<T, Status> {
     let mut options = options.clone();
     let read = async || {
-        let done = read(client.clone()).await;
+        let mut done = read(client.clone()).await;
+        for _ in 1..options.endpoints.len() {
+            if done.as_ref().is_err_and(is_from_learner) {
+                reconnect(&mut client, &mut options).await;
+                done = read(client.clone()).await;
+            }
+        }
         if done.as_ref().is_err_and(may_be_cut_off) && options.endpoints.len() > 1 {
             reconnect(&mut client, &mut options).await;
         }
@@ -53,11 +59,18 @@ pub async fn read_any<T>(
     repeat(read, PAUSE).await
 }
 
+/// Whether a learner has rejected a call, which any voter would serve.
+pub(super) fn is_from_learner(status: &Status) -> bool {
+    status.message() == Api::NotSupportedForLearner.message()
+}
+
 /// Whether another member may be able to serve a request that this one could not. A member that is fenced or corrupt
 /// says so in a Quorate-specific message.
 pub fn may_be_cut_off(status: &Status) -> bool {
     let is_redirected = status.code() == Code::Unavailable && status.message().contains("use another endpoint");
-    is_redirected || [Api::NoConnection, Api::Timeout].iter().any(|error| error.message() == status.message())
+    is_redirected
+        || is_from_learner(status)
+        || [Api::NoConnection, Api::Timeout].iter().any(|error| error.message() == status.message())
 }
 
 async fn repeat<T>(mut read: impl AsyncFnMut() -> Result<T, Status>, pause: Duration) -> Result<T, Status> {

@@ -6,10 +6,10 @@ use quorate_api::etcdserverpb::{RangeRequest, RangeResponse};
 use tonic::Status;
 
 use super::{Context, write};
-use crate::Error;
 use crate::client::{Client, prefix_end};
 use crate::flags::{Flag, Kind, Parsed, flag};
 use crate::render::{Format, Style, render};
+use crate::{Error, history};
 
 const CONSISTENCY: Flag = flag("consistency", Kind::Text("l"), "Linearizable(l) or Serializable(s)");
 const ORDER: Flag = flag("order", Kind::Text(""), "order of results; ASCEND or DESCEND (ASCEND by default)");
@@ -28,6 +28,12 @@ const MIN_MOD_REV: Flag = flag("min-mod-rev", Kind::Int(0), "minimum modificatio
 const MAX_MOD_REV: Flag = flag("max-mod-rev", Kind::Int(0), "maximum modification revision");
 const STREAM: Flag = flag("stream", Kind::Bool(false), "use the RangeStream RPC");
 
+const AT: Flag = flag(
+    "at",
+    Kind::Text(""),
+    "read at this revision, time or age (10m), also if it is compacted but retained; Quorate only",
+);
+
 pub const FLAGS: &[Flag] = &[
     CONSISTENCY,
     ORDER,
@@ -44,11 +50,12 @@ pub const FLAGS: &[Flag] = &[
     MIN_MOD_REV,
     MAX_MOD_REV,
     STREAM,
+    AT,
 ];
 
 pub async fn run(context: &Context) -> Result<(), Error> {
     let Context { parsed, settings, .. } = context;
-    let request = request(parsed)?;
+    let request = selection(parsed)?;
     if parsed.bool(&COUNT_ONLY) && settings.format != Format::Fields {
         return Err(Error::Arguments("--count-only is only for `--write-out=fields`"));
     }
@@ -58,12 +65,22 @@ pub async fn run(context: &Context) -> Result<(), Error> {
     }
     settings.format.refuse_table()?;
     let stream = parsed.bool(&STREAM);
-    let response = context
-        .read(async |client| match stream {
-            true => streamed(&client, request.clone()).await,
-            false => Ok(client.kv().range(request.clone()).await?.into_inner()),
-        })
-        .await?;
+    let response = match super::history::point(context, &AT)? {
+        Some(_) if stream || parsed.given(&REV) => {
+            return Err(Error::Arguments("--at cannot be combined with --rev or --stream"));
+        }
+        Some(point) => {
+            let cluster = context.failover();
+            history::range(&cluster, &RangeRequest { revision: point.revision(&cluster).await?, ..request }).await?
+        }
+        None => {
+            let read = async |client: Client| match stream {
+                true => streamed(&client, request.clone()).await,
+                false => Ok(client.kv().range(request.clone()).await?.into_inner()),
+            };
+            context.read(read).await?
+        }
+    };
     Ok(write(&render(&response, settings.format, Style { values_only, ..context.style() })?)?)
 }
 
@@ -83,6 +100,11 @@ async fn streamed(client: &Client, request: RangeRequest) -> Result<RangeRespons
 
 /// The request that the arguments describe. Also used for the `get` lines of a transaction.
 pub fn request(parsed: &Parsed) -> Result<RangeRequest, Error> {
+    if parsed.given(&AT) { Err(Error::Arguments("--at cannot be used in a transaction")) } else { selection(parsed) }
+}
+
+/// The request without `--at`.
+fn selection(parsed: &Parsed) -> Result<RangeRequest, Error> {
     let Some(key) = parsed.args.first() else {
         return Err(Error::Arguments("get command needs one argument as key and an optional argument as range_end"));
     };

@@ -15,6 +15,7 @@ pub mod elect;
 pub mod endpoint;
 pub mod get;
 pub mod hashkv;
+pub(crate) mod history;
 pub(crate) mod import_v2;
 pub mod lease;
 pub mod lock;
@@ -28,8 +29,10 @@ pub mod role;
 mod signals;
 pub mod snapshot;
 pub(crate) mod standby;
+pub(crate) mod top;
 mod turn;
 pub mod txn;
+pub(crate) mod ui;
 pub mod user;
 pub mod watch;
 
@@ -40,6 +43,7 @@ use tokio::time::{Instant, timeout_at};
 use tonic::Status;
 
 use crate::Error;
+use crate::client::failover::Failover;
 use crate::client::{Client, Options, call_any, read_any};
 use crate::command_tree::Action;
 use crate::flags::Parsed;
@@ -62,6 +66,13 @@ pub async fn run(action: Action, context: &Context) -> Result<(), Error> {
         Action::Txn => txn::run(context).await,
         Action::Compaction => compaction::run(context).await,
         Action::Watch => reader::while_read(watch::run(context)).await,
+        Action::Log => reader::while_read(history::log::run(context)).await,
+        Action::Diff => reader::while_read(history::diff::run(context)).await,
+        Action::Undo => history::undo::run(context).await,
+        Action::HistoryStatus => history::status::status(context).await,
+        Action::HistoryPurge => history::status::purge(context).await,
+        Action::Top => top::run(context).await,
+        Action::Ui => ui::run(context).await,
         Action::LeaseGrant => lease::grant(context).await,
         Action::LeaseRevoke => lease::revoke(context).await,
         Action::LeaseTimeToLive => lease::time_to_live(context).await,
@@ -167,6 +178,11 @@ impl Context {
         let deadline = Instant::now() + self.settings.command_timeout;
         let client = connect(options, deadline).await?;
         Ok(timeout_at(deadline, call_any(client, options, call)).await.map_err(|_| Error::DeadlineExceeded)??)
+    }
+
+    /// A client for a command that makes many calls. The command timeout applies to each.
+    pub(crate) fn failover(&self) -> Failover {
+        Failover::new(self.settings.client.clone(), self.settings.command_timeout)
     }
 
     /// Prints a response in the requested format.

@@ -8,7 +8,7 @@ use super::error::Error;
 use crate::command_tree::{Action, Body};
 use crate::flags::{Flag, Parsed};
 use crate::program;
-use crate::settings::{Environment, PREFIXES};
+use crate::settings::{self, Environment, PREFIXES, Settings};
 
 /// These variables are meant for another cluster.
 const IGNORED_VARIABLES: [&str; 6] = ["ENDPOINTS", "CACERT", "CERT", "KEY", "DISCOVERY_SRV", "API"];
@@ -52,12 +52,15 @@ pub(super) fn run(
     Ok(program::run(arguments, with_connection(environment, &connection, arguments))?)
 }
 
+/// The settings of a client that the plugin runs itself.
+pub(super) fn settings(connection: &Connection, environment: Environment) -> Result<Settings, Error> {
+    let mut flags = Parsed::default();
+    settings::apply_environment(&mut flags, &with_connection(environment, connection, &[]))?;
+    Ok(Settings::new(&flags)?)
+}
+
 /// Passes the connection in variables, except for the settings that the user has given.
-pub(super) fn with_connection(
-    mut environment: Environment,
-    connection: &Connection,
-    arguments: &[Bytes],
-) -> Environment {
+fn with_connection(mut environment: Environment, connection: &Connection, arguments: &[Bytes]) -> Environment {
     environment.retain(|name, _| {
         !PREFIXES.iter().filter_map(|prefix| name.strip_prefix(prefix)).any(|name| IGNORED_VARIABLES.contains(&name))
     });

@@ -10,7 +10,7 @@ use super::{ctl, status};
 use crate::command::doctor::{BUNDLE, finish};
 use crate::doctor::{self, Finding, Report, Severity};
 use crate::flags::{Flag, Kind, Parsed};
-use crate::settings::{self, Environment, Settings};
+use crate::settings::{Environment, Settings};
 
 const OUTPUT: Flag =
     Flag { name: "output", short: Some('o'), kind: Kind::Text("text"), help: "the output format: text or json" };
@@ -67,9 +67,8 @@ pub(super) fn run(cluster: &Cluster, parsed: &Parsed, environment: Environment) 
 }
 
 fn examine_members(cluster: &Cluster, parsed: &Parsed, environment: Environment) -> Result<Report, Error> {
-    let (connection, mut flags) = (Connection::arrange(cluster, parsed, false)?, Parsed::default());
-    settings::apply_environment(&mut flags, &ctl::with_connection(environment, &connection, &[]))?;
-    let Settings { client, command_timeout, .. } = Settings::new(&flags)?;
+    let connection = Connection::arrange(cluster, parsed, false)?;
+    let Settings { client, command_timeout, .. } = ctl::settings(&connection, environment)?;
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
     Ok(runtime.block_on(doctor::examine(&client, command_timeout, false))?)
 }

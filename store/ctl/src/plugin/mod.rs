@@ -11,6 +11,7 @@ mod logs;
 mod redact;
 mod requests;
 mod status;
+mod ui;
 
 use std::ffi::OsStr;
 use std::path::Path;
@@ -34,6 +35,7 @@ enum Action {
     Restart,
     Logs,
     Doctor,
+    Ui,
 }
 
 struct Command {
@@ -45,7 +47,7 @@ struct Command {
 }
 
 const WITH_MEMBER: &str = "CLUSTER [MEMBER]";
-const COMMANDS: [Command; 8] = {
+const COMMANDS: [Command; 9] = {
     const fn command(
         name: &'static str,
         arguments: &'static str,
@@ -64,6 +66,7 @@ const COMMANDS: [Command; 8] = {
             &[connection::MEMBER, connection::SECRET],
             Action::Ctl,
         ),
+        command("ui", "CLUSTER", "Serves the web console", ui::FLAGS, Action::Ui),
         command("backup", "CLUSTER", "Takes and verifies a backup", requests::BACKUP, Action::Backup),
         command(
             "restore",
@@ -143,6 +146,7 @@ pub fn run(arguments: &[Bytes], environment: Environment) -> Result<(), Error> {
     match command.action {
         Action::Status => status::run(&cluster),
         Action::Ctl => ctl::run(&cluster, &parsed, &passed, environment),
+        Action::Ui => ui::run(cluster, &parsed, environment),
         Action::Backup => requests::backup(&cluster, &parsed),
         Action::Restore => requests::restore(&cluster, &parsed),
         Action::Promote => requests::promote(&cluster, &parsed, member),

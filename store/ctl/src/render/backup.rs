@@ -16,7 +16,7 @@ pub struct Listing(pub Vec<(String, Backup)>);
 const HEADINGS: [&str; 7] = ["backup", "cluster", "time", "revision", "keys", "size", "state"];
 
 /// The state of a backup, for display.
-fn state(backup: &Backup) -> String {
+pub(crate) fn state(backup: &Backup) -> String {
     match (&backup.manifest, &backup.verification) {
         (Err(error), _) => error.to_string(),
         (_, Some(Verification { damage: Some(damage), .. })) => format!("damaged: {damage}"),

@@ -11,6 +11,7 @@ mod doctor;
 mod expiry;
 mod follow;
 mod help;
+mod history;
 mod mirror;
 mod queue;
 mod reader;
@@ -18,6 +19,7 @@ mod s3;
 mod side;
 mod snapshot;
 mod timelines;
+mod undo;
 
 use std::net::TcpListener;
 use std::process::Command;

@@ -237,9 +237,13 @@ impl Running {
 
     /// Sends a signal, and returns the exit code and the rest of the output.
     pub fn end(mut self, signal: Signal) -> (Option<i32>, String) {
-        kill(Pid::from_raw(self.child.id().cast_signed()), signal).unwrap();
+        self.signal(signal);
         let mut rest = String::new();
         self.out.read_to_string(&mut rest).unwrap();
         (self.child.exit_code(), rest)
+    }
+
+    pub fn signal(&self, signal: Signal) {
+        kill(Pid::from_raw(self.child.id().cast_signed()), signal).unwrap();
     }
 }

@@ -7,6 +7,7 @@ mod create;
 mod follow;
 mod inventory;
 mod prune;
+mod read;
 mod report;
 mod restore;
 mod scratch;
@@ -27,15 +28,17 @@ use crate::Error;
 use crate::command_tree::{self, Command, leaf};
 use crate::flags::{Flag, Kind, flag};
 use crate::render::backup::{Listing, Timelines};
+pub(crate) use read::{lister, read_state};
+pub(crate) use restore::TIMELINE;
 
-const ENCRYPTION_KEY_FILE: Flag =
+pub(crate) const ENCRYPTION_KEY_FILE: Flag =
     flag("encryption-key-file", Kind::Text(""), "encrypt with the key in this file: 64 hexadecimal digits");
-const INSTANCE_CREDENTIALS: Flag = flag(
+pub(crate) const INSTANCE_CREDENTIALS: Flag = flag(
     "instance-credentials",
     Kind::Bool(false),
     "use the workload identity of this machine or pod if the environment has no credentials",
 );
-const RETRY_TIMEOUT: Flag = flag(
+pub(crate) const RETRY_TIMEOUT: Flag = flag(
     "retry-timeout",
     Kind::Duration(180),
     "how long to retry a failing request to the destination (alias: --patience)",

@@ -48,7 +48,7 @@ const TO_TIME: Flag =
     flag("to-time", Kind::Text(""), "restore the state at this commit time, such as 2026-12-24T03:00:00Z");
 const TO_REVISION: Flag =
     flag("to-revision", Kind::Int(0), "restore the state just before the next revision was committed");
-const TIMELINE: Flag =
+pub(crate) const TIMELINE: Flag =
     flag("timeline", Kind::Text(""), "use this timeline of `backup list` (default the current one and its ancestors)");
 const ALLOW_INCOMPLETE: Flag = flag(
     "allow-incomplete",
@@ -153,23 +153,29 @@ pub fn timeline(context: &Context) -> Result<Option<TimelineId>, Error> {
 }
 
 /// A state that is ready to be restored.
-struct Source {
-    archive: Archive,
+pub(super) struct Source {
+    pub archive: Archive,
     name: String,
     manifest: Manifest,
-    revision: i64,
+    pub revision: i64,
     /// A later revision that was stored but cannot be reached.
     missing_revision: Option<i64>,
-    blocks: BoxStream<'static, Result<StateBlock, quorate_backup::Error>>,
+    pub blocks: BoxStream<'static, Result<StateBlock, quorate_backup::Error>>,
 }
 
 impl Source {
-    async fn of_timeline(archive: &Archive, plan: Plan<'_>, request: &Request) -> Result<Source, Error> {
+    /// `verb` starts the message that says which state is used.
+    pub async fn of_timeline(
+        archive: &Archive,
+        plan: Plan<'_>,
+        request: &Request,
+        verb: &str,
+    ) -> Result<Source, Error> {
         let replay = Replay::resolve(archive, plan, request).await?;
         let (name, revision, stored) = (plan.base.name.clone(), replay.revision, plan.stored);
         let log = if replay.is_backup_alone() { "" } else { " and the log" };
         eprintln!(
-            "Restoring {name} of cluster {}, with {} keys, taken at {:.0}{log}, up to revision {revision} of \
+            "{verb} {name} of cluster {}, with {} keys, taken at {:.0}{log}, up to revision {revision} of \
              timeline {} (commit time {})",
             archive.cluster(),
             replay.manifest.keys,
@@ -183,10 +189,11 @@ impl Source {
         Ok(Source { archive, name, manifest: replay.manifest, revision, missing_revision, blocks })
     }
 
-    async fn of_legacy_log(
+    pub async fn of_legacy_log(
         destination: &Arc<Destination>,
         key: Option<&Key>,
         request: &Request,
+        verb: &str,
     ) -> Result<Source, Error> {
         let (archive, chosen) = find(destination, key, &request.target).await?;
         let manifest = archive.manifest(&chosen.name).await?;
@@ -199,7 +206,7 @@ impl Source {
             }
             eprintln!("Warning: {reason}");
         }
-        eprintln!("{}", described(&archive, &manifest, &chosen));
+        eprintln!("{verb} {}", described(&archive, &manifest, &chosen));
         if !(chosen.log.is_empty() && chosen.small.is_empty()) {
             eprintln!("{LEGACY_LOG}");
         } else if matches!(chosen.end, End::Revision(_)) {
@@ -238,7 +245,7 @@ pub async fn run(context: &Context) -> Result<String, Error> {
             (_, Some(error)) => return Err(Error::Backup(error)),
             (Err(error), None) => return Err(Error::Backup(error.into())),
             (Ok(None), None) => {
-                let source = match Source::of_legacy_log(&destination, key.as_ref(), &request).await {
+                let source = match Source::of_legacy_log(&destination, key.as_ref(), &request, "Restoring").await {
                     Err(Error::Backup(quorate_backup::Error::Choice(error))) => {
                         return Err(catalog.explain_legacy(error, &request.target).into());
                     }
@@ -249,7 +256,7 @@ pub async fn run(context: &Context) -> Result<String, Error> {
         };
         warn_of_caveat(&catalog, plan, &request);
         let attempt = async {
-            let source = Source::of_timeline(catalog.archive(plan.stored), plan, &request).await?;
+            let source = Source::of_timeline(catalog.archive(plan.stored), plan, &request, "Restoring").await?;
             restore(context, (&destination, key.as_ref()), &request, source).await
         };
         failure = match attempt.await {
@@ -383,10 +390,7 @@ fn described(archive: &Archive, manifest: &Manifest, chosen: &RestorePlan) -> St
         End::Time(time) => format!(", up to {time}"),
     };
     let (name, cluster) = (&chosen.name, archive.cluster());
-    format!(
-        "Restoring {name} of cluster {cluster}, with {} keys, taken at {:.0}{log}{end}",
-        manifest.keys, manifest.time
-    )
+    format!("{name} of cluster {cluster}, with {} keys, taken at {:.0}{log}{end}", manifest.keys, manifest.time)
 }
 
 /// The arguments for `quorate snapshot restore`.

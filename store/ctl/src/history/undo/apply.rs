@@ -1,0 +1,183 @@
+//! Writes a plan in transactions that compare each key's revision. They are safe to repeat when their outcome is unknown.
+
+use std::collections::{BTreeSet, VecDeque};
+use std::time::Duration;
+
+use quorate_api::Error as Api;
+use quorate_api::etcdserverpb::compare::{CompareResult, CompareTarget, TargetUnion};
+use quorate_api::etcdserverpb::request_op::Request as Op;
+use quorate_api::etcdserverpb::response_op::Response as OpResponse;
+use quorate_api::etcdserverpb::{self as pb};
+use quorate_api::history::{UNDO_METADATA, format_undo_id};
+use tonic::metadata::MetadataValue;
+use tonic::{Code, Request, Status};
+
+use super::planner::is_lease_gone;
+use super::{LostLease, Plan, Skip};
+use crate::client::failover::Failover;
+use crate::{Error, history};
+
+/// The server's default limits. A server with lower ones makes the transactions smaller.
+const OPERATIONS_MAX: usize = 128;
+const TRANSACTION_BYTES_MAX: usize = 1 << 20;
+/// Long enough for an election or the restart of a member.
+const RETRY_TIMEOUT: Duration = Duration::from_secs(60);
+
+fn is_too_large(status: &Status) -> bool {
+    let is_message_limit = matches!(status.code(), Code::ResourceExhausted | Code::OutOfRange)
+        && ["larger than max", "length too large"].iter().any(|words| status.message().contains(words));
+    is_message_limit || [Api::TooManyOps, Api::RequestTooLarge].iter().any(|error| error.message() == status.message())
+}
+
+impl Plan {
+    /// Call this directly before `apply`, because a confirmation may take long. Returns a revision before the undo's first write.
+    pub async fn start_revision(&self, cluster: &Failover) -> Result<i64, Error> {
+        let header = history::member_status(&cluster.retrying_for(RETRY_TIMEOUT)).await?.header.unwrap_or_default();
+        if header.cluster_id == self.cluster_id {
+            Ok(header.revision)
+        } else {
+            Err(history::Error::ClusterReplaced.into())
+        }
+    }
+
+    /// Writes all steps that are not skipped, and marks those that can no longer be written. `progress` gets the number of keys
+    /// that were written.
+    pub async fn apply(
+        &mut self,
+        cluster: &Failover,
+        undo_id: u32,
+        mut progress: impl FnMut(usize),
+    ) -> Result<(), Error> {
+        let cluster = cluster.retrying_for(RETRY_TIMEOUT);
+        let mut queue: Vec<usize> = (0..self.steps.len()).filter(|step| self.steps[*step].skip.is_none()).collect();
+        queue.sort_by_key(|step| self.steps[*step].order);
+        let (mut queue, mut operations_max, mut done) = (VecDeque::from(queue), OPERATIONS_MAX, 0);
+        let new_lease = self.grant_lease(&cluster).await?;
+        // Each pass finishes or skips a step, or halves the size of the transactions.
+        while !queue.is_empty() {
+            let batch = self.take_batch(&mut queue, operations_max);
+            let txn = self.transaction(&batch, new_lease)?;
+            let written = cluster.call(&txn, |client, txn| async move {
+                let mut request = Request::new(txn);
+                let id =
+                    MetadataValue::try_from(format_undo_id(undo_id)).expect("hexadecimal digits are valid metadata");
+                request.metadata_mut().insert(UNDO_METADATA, id);
+                client.kv().txn(request).await
+            });
+            let again = match written.await {
+                Ok(response) if response.succeeded => {
+                    done += batch.len();
+                    Vec::new()
+                }
+                Ok(response) => self.keep_unchanged(&batch, response.responses)?,
+                Err(Error::Rpc(status)) if is_too_large(&status) && batch.len() > 1 => {
+                    operations_max = batch.len() / 2;
+                    batch.clone()
+                }
+                Err(Error::Rpc(status)) if is_too_large(&status) => {
+                    self.steps[batch[0]].skip = Some(Skip::TooLarge);
+                    Vec::new()
+                }
+                Err(Error::Rpc(status)) if status.message() == Api::LeaseNotFound.message() => {
+                    Some(self.keep_leased(&cluster, &batch).await?)
+                        .filter(|again| again.len() < batch.len())
+                        .ok_or(status)?
+                }
+                Err(error) => return Err(error),
+            };
+            again.into_iter().rev().for_each(|step| queue.push_front(step));
+            progress(done);
+        }
+        Ok(())
+    }
+
+    /// The lease for keys whose own is gone; 0 if they get none.
+    async fn grant_lease(&self, cluster: &Failover) -> Result<i64, Error> {
+        let is_needed =
+            self.steps.iter().any(|step| step.skip.is_none() && step.target.is_some_and(|target| target.is_lease_gone));
+        let (LostLease::Renew(ttl), true) = (self.options.lost_lease, is_needed) else { return Ok(0) };
+        // A repeated grant only leaves an unused lease, which expires.
+        let request = pb::LeaseGrantRequest { ttl, id: 0 };
+        Ok(cluster.call(&request, |client, request| async move { client.lease().lease_grant(request).await }).await?.id)
+    }
+
+    fn take_batch(&self, queue: &mut VecDeque<usize>, operations_max: usize) -> Vec<usize> {
+        let (mut batch, mut bytes) = (Vec::new(), 0);
+        while let Some(step) = queue.front().map(|step| &self.steps[*step]).filter(|_| batch.len() < operations_max) {
+            bytes += 3 * step.key.len() + step.target.map_or(0, |target| target.value.bytes);
+            if bytes > TRANSACTION_BYTES_MAX && !batch.is_empty() {
+                break;
+            }
+            batch.extend(queue.pop_front());
+        }
+        batch
+    }
+
+    /// If any key has changed, the transaction reads them all instead.
+    fn transaction(&self, batch: &[usize], new_lease: i64) -> Result<pb::TxnRequest, Error> {
+        let mut txn = pb::TxnRequest::default();
+        for step in batch.iter().map(|step| &self.steps[*step]) {
+            let key = step.key.clone();
+            txn.compare.push(pb::Compare {
+                result: CompareResult::Equal.into(),
+                target: CompareTarget::Mod.into(),
+                key: key.clone(),
+                target_union: Some(TargetUnion::ModRevision(step.expected)),
+                ..Default::default()
+            });
+            let read = Op::RequestRange(pb::RangeRequest { key: key.clone(), ..Default::default() });
+            txn.failure.push(pb::RequestOp { request: Some(read) });
+            let write = match step.target {
+                Some(target) => {
+                    let lease = if target.is_lease_gone { new_lease } else { target.lease };
+                    Op::RequestPut(pb::PutRequest {
+                        key,
+                        value: self.values.read(target.value)?,
+                        lease,
+                        ..Default::default()
+                    })
+                }
+                None => Op::RequestDeleteRange(pb::DeleteRangeRequest { key, ..Default::default() }),
+            };
+            txn.success.push(pb::RequestOp { request: Some(write) });
+        }
+        Ok(txn)
+    }
+
+    /// After a failed comparison, returns the steps whose keys are unchanged. Another key either has the wanted value, for example from an
+    /// attempt whose response was lost, or is skipped.
+    fn keep_unchanged(&mut self, batch: &[usize], read: Vec<pb::ResponseOp>) -> Result<Vec<usize>, Error> {
+        let mut again = Vec::new();
+        for (number, response) in batch.iter().zip(read) {
+            let Some(OpResponse::ResponseRange(found)) = response.response else { continue };
+            let (step, current) = (&self.steps[*number], found.kvs.into_iter().next());
+            if current.as_ref().map_or(0, |kv| kv.mod_revision) == step.expected {
+                again.push(*number);
+            } else if current.map(|kv| kv.value) != self.target(step)?.map(|kv| kv.value) {
+                self.steps[*number].skip = Some(Skip::ChangedAfterPlan);
+            }
+        }
+        match again.len() < batch.len() {
+            true => Ok(again),
+            false => Err(Status::internal("a transaction failed although none of its keys had changed").into()),
+        }
+    }
+
+    /// Skips the steps whose lease has ended since the plan was made, and returns the others.
+    async fn keep_leased(&mut self, cluster: &Failover, batch: &[usize]) -> Result<Vec<usize>, Error> {
+        let lease = |plan: &Plan, step: usize| {
+            plan.steps[step].target.filter(|target| !target.is_lease_gone).map_or(0, |target| target.lease)
+        };
+        let leases: BTreeSet<i64> = batch.iter().map(|step| lease(self, *step)).collect();
+        for id in leases {
+            if is_lease_gone(cluster, id).await? {
+                for step in batch {
+                    if lease(self, *step) == id {
+                        self.steps[*step].skip = Some(Skip::LeaseGone(id));
+                    }
+                }
+            }
+        }
+        Ok(batch.iter().copied().filter(|step| self.steps[*step].skip.is_none()).collect())
+    }
+}

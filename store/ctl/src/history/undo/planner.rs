@@ -1,0 +1,169 @@
+//! Decides what happens to one key, whether its old version comes from the history or from a backup.
+
+use std::collections::HashMap;
+
+use bytes::Bytes;
+use quorate_api::etcdserverpb::LeaseTimeToLiveRequest;
+use quorate_api::mvccpb::KeyValue;
+use sha2::{Digest, Sha256};
+
+use super::spool::Spool;
+use super::{Conflict, LostLease, Options, Plan, Skip, Step, Target};
+use crate::Error;
+use crate::client::failover::Failover;
+use crate::history::{member_status, time_to_live};
+use crate::value::{Traits, is_in_namespace};
+
+/// Longer chains of owners are cycles.
+const OWNERS_MAX: usize = 16;
+
+/// What matters about a version when it is compared with another.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) struct Content {
+    digest: [u8; 32],
+    lease: i64,
+}
+
+impl Content {
+    pub fn of(kv: &KeyValue) -> Content {
+        Content { digest: Sha256::digest(&kv.value).into(), lease: kv.lease }
+    }
+}
+
+/// A version of a key without its value.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub(super) struct Version {
+    pub revision: i64,
+    pub created: i64,
+    pub content: Content,
+    traits: Traits,
+}
+
+impl Version {
+    pub fn of(kv: &KeyValue) -> Version {
+        Version {
+            revision: kv.mod_revision,
+            created: kv.create_revision,
+            content: Content::of(kv),
+            traits: Traits::of(&kv.value),
+        }
+    }
+
+    /// An earlier version of the same key, of which only its existence is known.
+    pub fn unknown_predecessor(&self) -> Version {
+        Version { revision: 0, content: Content { digest: [0; 32], lease: 0 }, ..self.clone() }
+    }
+}
+
+/// The version to restore.
+pub(super) enum Wanted {
+    Absent,
+    Version(KeyValue),
+    /// An earlier version than the one asked for, which had a `deletionTimestamp`.
+    Earlier(KeyValue),
+    /// It has a `deletionTimestamp`, and there is no earlier version.
+    BeingDeleted(KeyValue),
+}
+
+pub(super) struct Planner<'a> {
+    cluster: &'a Failover,
+    plan: Plan,
+    /// Whether each lease still exists.
+    leases: HashMap<i64, bool>,
+}
+
+pub(super) async fn is_lease_gone(cluster: &Failover, id: i64) -> Result<bool, Error> {
+    Ok(id != 0 && time_to_live(cluster, &LeaseTimeToLiveRequest { id, keys: false }).await?.ttl < 0)
+}
+
+impl<'a> Planner<'a> {
+    pub async fn new(cluster: &'a Failover, options: Options) -> Result<Planner<'a>, Error> {
+        let cluster_id = member_status(cluster).await?.header.unwrap_or_default().cluster_id;
+        let plan = Plan { steps: Vec::new(), cluster_id, options, values: Spool::default() };
+        Ok(Planner { cluster, plan, leases: HashMap::new() })
+    }
+
+    /// Adds a step, unless the key already is as wanted.
+    pub async fn add(
+        &mut self,
+        key: &[u8],
+        wanted: Wanted,
+        current: Option<&Version>,
+        conflict: Option<Conflict>,
+    ) -> Result<(), Error> {
+        let (is_earlier, is_being_deleted) =
+            (matches!(wanted, Wanted::Earlier(_)), matches!(wanted, Wanted::BeingDeleted(_)));
+        let kv = match wanted {
+            Wanted::Absent => None,
+            Wanted::Version(kv) | Wanted::Earlier(kv) | Wanted::BeingDeleted(kv) => Some(kv),
+        };
+        if self.plan.options.namespace.as_ref().is_some_and(|namespace| !is_in_namespace(key, namespace)) {
+            return Ok(());
+        }
+        let lease = kv.as_ref().map_or(0, |kv| kv.lease);
+        let is_lease_gone = match self.leases.get(&lease) {
+            Some(is_gone) => *is_gone,
+            None => *self.leases.entry(lease).or_insert(is_lease_gone(self.cluster, lease).await?),
+        };
+        let is_done = match (kv.as_ref().map(Content::of), current.map(|current| current.content)) {
+            (Some(wanted), Some(current)) => {
+                wanted.digest == current.digest && (is_lease_gone || lease == current.lease)
+            }
+            (wanted, current) => wanted.is_none() && current.is_none(),
+        };
+        if is_done {
+            return Ok(());
+        }
+        let Options { force, lost_lease, .. } = self.plan.options;
+        let current_traits = current.map(|current| current.traits.clone()).unwrap_or_default();
+        let traits = kv.as_ref().map_or_else(|| current_traits.clone(), |kv| Traits::of(&kv.value));
+        if self.plan.options.namespace.is_some() && traits.has_pod_ips && traits.owner.is_some() {
+            // The owner's controller replaces it.
+            return Ok(());
+        }
+        let skip = match conflict.clone().filter(|_| !force) {
+            _ if traits.uid.as_ref().zip(current_traits.uid.as_ref()).is_some_and(|(old, new)| old != new) => {
+                Some(Skip::Recreated)
+            }
+            Some(conflict) => Some(Skip::Conflict(conflict)),
+            None if is_being_deleted => Some(Skip::BeingDeleted),
+            None => (is_lease_gone && lost_lease == LostLease::Skip).then_some(Skip::LeaseGone(lease)),
+        };
+        let target = match &kv {
+            Some(kv) => Some(Target {
+                value: self.plan.values.add(&kv.value)?,
+                revision: kv.mod_revision,
+                lease,
+                is_lease_gone,
+                is_earlier,
+            }),
+            None => None,
+        };
+        self.plan.steps.push(Step {
+            // A copy, because the key shares its memory with a whole page of values.
+            key: Bytes::copy_from_slice(key),
+            target,
+            expected: current.map_or(0, |current| current.revision),
+            order: (0, kv.map_or(i64::MAX, |kv| kv.create_revision)),
+            traits,
+            overwrites: conflict,
+            skip,
+        });
+        Ok(())
+    }
+
+    pub fn finish(mut self) -> Plan {
+        let is_created = |step: &&Step| step.target.is_some() && step.expected == 0 && step.skip.is_none();
+        let created = self.plan.steps.iter().filter(is_created);
+        let by_uid: HashMap<&str, &Traits> =
+            created.filter_map(|step| Some((step.traits.uid.as_deref()?, &step.traits))).collect();
+        let owner = |traits: &Traits| by_uid.get(traits.owner.as_ref()?.0.as_str()).copied();
+        let depth =
+            |step: &Step| std::iter::successors(owner(&step.traits), |traits| owner(traits)).take(OWNERS_MAX).count();
+        let depths: Vec<usize> =
+            self.plan.steps.iter().map(|step| if step.target.is_some() { depth(step) } else { usize::MAX }).collect();
+        self.plan.steps.iter_mut().zip(depths).for_each(|(step, depth)| step.order.0 = depth);
+        self.plan.steps.sort_unstable_by(|one, other| one.key.cmp(&other.key));
+        self.plan
+    }
+}

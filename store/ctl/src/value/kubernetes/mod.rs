@@ -1,0 +1,130 @@
+//! What the history commands know about Kubernetes objects: Secrets, deletions in progress, namespaces, and the risks of restoring one.
+
+mod protobuf;
+
+use serde_json::Value;
+
+use super::{escape, escape_line, json};
+pub(super) use protobuf::decode;
+
+/// The start of a value that the API server has encrypted. The provider, its version and the key's name follow, separated by colons.
+pub(super) const ENCRYPTED: &[u8] = b"k8s:enc:";
+/// The envelope of a Secret, whose rest may be corrupt.
+const PROTOBUF_SECRET: &[u8] = b"k8s\0\n\x0c\n\x02v1\x12\x06Secret";
+const CBOR: &[u8] = b"\xd9\xd9\xf7";
+/// `kubectl apply` copies the whole object, including a Secret's data, into this annotation.
+const LAST_APPLIED: &str = "kubectl.kubernetes.io/last-applied-configuration";
+const SECRET_FIELDS: [&str; 2] = ["data", "stringData"];
+
+/// An object in protobuf or JSON.
+fn object(value: &[u8]) -> Option<Value> {
+    decode(value).or_else(|| json::parse(value)).filter(|object| object["apiVersion"].is_string())
+}
+
+fn contains(bytes: &[u8], part: &[u8]) -> bool {
+    bytes.windows(part.len()).any(|window| window == part)
+}
+
+/// Whether a value is an object with a `deletionTimestamp`. Restoring it would only make Kubernetes delete it again.
+pub(crate) fn is_being_deleted(value: &[u8]) -> bool {
+    protobuf::has_deletion_timestamp(value)
+        .unwrap_or_else(|| object(value).is_some_and(|object| object["metadata"]["deletionTimestamp"].is_string()))
+}
+
+/// Whether a key is that of a namespace or of an object in it: `PREFIX/[GROUP/]RESOURCE/NAMESPACE/NAME`. A cluster-scoped resource may have
+/// the namespace's name, but then follows the prefix or a group, which has a dot.
+pub(crate) fn is_in_namespace(key: &[u8], namespace: &str) -> bool {
+    match key.rsplit(|byte| *byte == b'/').filter(|segment| !segment.is_empty()).take(4).collect::<Vec<_>>()[..] {
+        [name, b"namespaces", _] => name == namespace.as_bytes(),
+        [_, parent, resource, _] => parent == namespace.as_bytes() && !resource.contains(&b'.'),
+        _ => false,
+    }
+}
+
+/// What matters about an object when it is written past the API server. The default is any other value.
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
+pub(crate) struct Traits {
+    pub uid: Option<Box<str>>,
+    /// The UID of its first owner, and that owner's kind and name.
+    pub owner: Option<Box<(String, String)>>,
+    pub has_finalizers: bool,
+    pub is_service: bool,
+    /// Whether it is a Pod or an EndpointSlice, which hold pod IPs that may have been reassigned.
+    pub has_pod_ips: bool,
+    /// The provider and key with which it is encrypted.
+    pub encryption_key: Option<Box<str>>,
+}
+
+impl Traits {
+    pub fn of(value: &[u8]) -> Traits {
+        if let Some(rest) = value.strip_prefix(ENCRYPTED) {
+            let key: Vec<String> =
+                rest.splitn(4, |byte| *byte == b':').take(3).map(|part| escape(&part[..part.len().min(64)])).collect();
+            return Traits { encryption_key: Some(key.join(":").into()), ..Traits::default() };
+        }
+        let Some(object) = object(value) else { return Traits::default() };
+        let (metadata, text) = (&object["metadata"], |value: &Value| escape_line(value.as_str().unwrap_or_default()));
+        let owner = metadata["ownerReferences"].get(0);
+        Traits {
+            uid: metadata["uid"].is_string().then(|| text(&metadata["uid"]).into()),
+            owner: owner.map(|owner| {
+                Box::new((text(&owner["uid"]), format!("{} {}", text(&owner["kind"]), text(&owner["name"]))))
+            }),
+            has_finalizers: metadata["finalizers"].get(0).is_some(),
+            is_service: object["kind"] == "Service",
+            has_pod_ips: object["kind"] == "Pod" || object["kind"] == "EndpointSlice",
+            encryption_key: None,
+        }
+    }
+}
+
+pub(super) fn is_secret(object: &Value) -> bool {
+    object["kind"] == "Secret" && object["apiVersion"] == "v1"
+}
+
+/// Whether a value may be a Secret in YAML, in CBOR, or in an encoding that is unknown here.
+pub(super) fn is_undecoded_secret(key: &[u8], value: &[u8]) -> bool {
+    key.starts_with(b"/registry/secrets/")
+        || value.starts_with(PROTOBUF_SECRET)
+        || value.starts_with(CBOR) && contains(key, b"/secrets/")
+        || value.starts_with(b"apiVersion: v1\n") && contains(value, b"\nkind: Secret\n")
+}
+
+/// Marks the masked entries whose values differ between two versions of a Secret, so that a difference shows them.
+pub(super) fn mark_changed_data([old, new]: &[Value; 2], mut masked: [&mut Value; 2]) {
+    for field in SECRET_FIELDS {
+        for (name, value) in old[field].as_object().into_iter().flatten() {
+            if new[field].get(name).is_some_and(|other| other != value) {
+                for (secret, text) in masked.iter_mut().zip(["(masked, before)", "(masked, after)"]) {
+                    secret
+                        .get_mut(field)
+                        .and_then(|data| data.get_mut(name))
+                        .into_iter()
+                        .for_each(|entry| *entry = text.into());
+                }
+            }
+        }
+    }
+}
+
+/// Replaces the data of a Secret.
+pub(super) fn mask(mut secret: Value) -> Value {
+    let masked = || Value::from("(masked)");
+    for name in SECRET_FIELDS {
+        match secret.get_mut(name) {
+            Some(Value::Object(data)) => data.values_mut().for_each(|value| *value = masked()),
+            Some(other) => *other = masked(),
+            None => {}
+        }
+    }
+    let annotations = secret.pointer_mut("/metadata/annotations").and_then(Value::as_object_mut);
+    // Other tools keep copies of the manifest under names of their own.
+    let is_copy =
+        |name: &str, value: &Value| name == LAST_APPLIED || value.as_str().is_some_and(|text| text.starts_with('{'));
+    annotations
+        .into_iter()
+        .flatten()
+        .filter(|(name, value)| is_copy(name, value))
+        .for_each(|(_, value)| *value = masked());
+    secret
+}
