@@ -2493,6 +2493,9 @@ spec:
               server:
                 description: Auto-compaction, the memory budget and the v2 API. Changing them starts a rolling update.
                 properties:
+                  auditLog:
+                    description: Writes one JSON line for each key change to the pods' standard output, without values. Defaults to false.
+                    type: boolean
                   autoCompaction:
                     description: Automatic history compaction. Disabled by default.
                     properties:
@@ -2516,6 +2519,26 @@ spec:
                     default: false
                     description: Serves etcd's v2 API. Defaults to false.
                     type: boolean
+                  history:
+                    description: Keeps compacted history for `quoratectl log`, `diff` and `undo`. Deleted values stay on the volumes that long. Disabled by default.
+                    properties:
+                      maxSize:
+                        description: Maximum size, from 1Mi. It does not count against the quota. Defaults to the size of the quota.
+                        maxLength: 32
+                        x-kubernetes-int-or-string: true
+                        x-kubernetes-validations:
+                        - message: server.history.maxSize must be a quantity of at least 1Mi, such as 4Gi
+                          rule: isQuantity(string(self)) && quantity(string(self)).compareTo(quantity('1Mi')) >= 0
+                      retention:
+                        description: Maximum age, as a number with the unit s, m or h, such as 24h.
+                        maxLength: 8
+                        type: string
+                        x-kubernetes-validations:
+                        - message: server.history.retention must be a number of up to six digits with the unit s, m or h, such as 24h
+                          rule: self.matches('^[1-9][0-9]{0,5}[smh]$')
+                    required:
+                    - retention
+                    type: object
                   memoryBudget:
                     description: Memory for requests, responses, watches and peers, from 64Mi. Defaults to a quarter of the container's memory limit.
                     maxLength: 32

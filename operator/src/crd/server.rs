@@ -19,6 +19,26 @@ pub struct ServerSpec {
     pub memory_budget: Option<QuantityText>,
     /// Serves etcd's v2 API. Defaults to false.
     pub enable_v2: bool,
+    /// Keeps compacted history for `quoratectl log`, `diff` and `undo`. Deleted values stay on the volumes that long. Disabled by default.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub history: Option<HistorySpec>,
+    /// Writes one JSON line for each key change to the pods' standard output, without values. Defaults to false.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub audit_log: Option<bool>,
+}
+
+/// The limits of the compacted history that each member keeps.
+#[derive(JsonSchema, Serialize, Deserialize, Clone, Debug, PartialEq)]
+#[serde(rename_all = "camelCase")]
+pub struct HistorySpec {
+    /// Maximum age, as a number with the unit s, m or h, such as 24h.
+    #[schemars(length(max = 8))]
+    #[schemars(extend("x-kubernetes-validations" = rules(&[("self.matches('^[1-9][0-9]{0,5}[smh]$')", "server.history.retention must be a number of up to six digits with the unit s, m or h, such as 24h")])))]
+    pub retention: String,
+    /// Maximum size, from 1Mi. It does not count against the quota. Defaults to the size of the quota.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[schemars(extend("x-kubernetes-validations" = rules(&[("isQuantity(string(self)) && quantity(string(self)).compareTo(quantity('1Mi')) >= 0", "server.history.maxSize must be a quantity of at least 1Mi, such as 4Gi")])))]
+    pub max_size: Option<QuantityText>,
 }
 
 /// How much history is retained.

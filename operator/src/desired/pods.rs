@@ -74,6 +74,15 @@ fn server_flags(spec: &QuorateClusterSpec) -> Result<Vec<(&'static str, String)>
             quantity::bytes(&budget.0).map_err(|source| Error::Quantity { field: "server.memoryBudget", source })?;
         flags.push(("MEMORY_BUDGET_BYTES", bytes.to_string()));
     }
+    if let Some(history) = server.history {
+        flags.push(("HISTORY_RETENTION", history.retention));
+        if let Some(size) = history.max_size {
+            let bytes = quantity::bytes(&size.0)
+                .map_err(|source| Error::Quantity { field: "server.history.maxSize", source })?;
+            flags.push(("HISTORY_RETENTION_BYTES", bytes.to_string()));
+        }
+    }
+    flags.extend((server.audit_log == Some(true)).then(|| ("AUDIT_LOG", "stdout".to_owned())));
     flags.extend(server.enable_v2.then(|| ("ENABLE_V2", "true".to_owned())));
     Ok(flags)
 }
@@ -130,7 +139,8 @@ mod tests {
 
     #[test]
     fn typed_settings_and_a_foreign_peer_ca_become_variables() {
-        let server = json!({"autoCompaction": {"period": "5m"}, "memoryBudget": "1Gi", "enableV2": true});
+        let server = json!({"autoCompaction": {"period": "5m"}, "memoryBudget": "1Gi", "enableV2": true,
+            "history": {"retention": "24h", "maxSize": "4Gi"}, "auditLog": true});
         let pods = parsed(json!({"server": server, "tls": {"peer": {"certificates": {"caSecret": "ca"}}}})).unwrap();
         let variables: Vec<String> = pods.env.iter().map(|one| format!("{}={}", one.name, one.value)).collect();
         assert_eq!(
@@ -139,6 +149,9 @@ mod tests {
                 "QUORATE_AUTO_COMPACTION_MODE=periodic",
                 "QUORATE_AUTO_COMPACTION_RETENTION=5m",
                 "QUORATE_MEMORY_BUDGET_BYTES=1073741824",
+                "QUORATE_HISTORY_RETENTION=24h",
+                "QUORATE_HISTORY_RETENTION_BYTES=4294967296",
+                "QUORATE_AUDIT_LOG=stdout",
                 "QUORATE_ENABLE_V2=true",
                 "QUORATE_PEER_CERT_ALLOWED_HOSTNAME=main-0.main-peers.team.svc",
             ]
