@@ -133,7 +133,7 @@ fn decode(cluster: &Cluster) -> Outcome {
         ("namespaces/shop", "namespace/shop"),
         ("clusterroles/system:node", "clusterrole/system:node"),
         ("flowschemas/probes", "flowschema/probes"),
-        ("deployments/kube-system/coredns", "deployment/coredns --namespace=kube-system"),
+        ("services/specs/default/kubernetes", "service/kubernetes --namespace=default"),
     ];
     kubectl(cluster, "rollout status deployment/web")?;
     for (key, name) in objects {
