@@ -20,7 +20,7 @@ const RESERVE_BYTES_MAX: u64 = 4 << 30;
 /// Dropping less than this fraction of the reserve is not worth a defragmentation.
 const RECLAIMED_PART: u64 = 16;
 
-/// A defragmentation rewrites up to about half of this at a time, and writes continue during it.
+/// A RocksDB compaction rewrites up to about half of this before it frees anything, and writes continue during it.
 const REWRITE_HEADROOM_BYTES: u64 = 512 << 20;
 
 /// The result of one check.
@@ -105,7 +105,9 @@ fn expired_ms(now_ms: i64, age: Duration) -> i64 {
 /// If the volume has less than its reserve, the size of the history that may stay, and the reserve. At least half of the history is
 /// dropped, so that a volume at its limit is not defragmented continuously.
 fn allowed_when_short(volume: Volume, retained_bytes: u64) -> Option<(u64, u64)> {
-    let reserve = (volume.size_bytes / RESERVE_PART).min(RESERVE_BYTES_MAX);
+    // On a small volume, a single RocksDB compaction may rewrite the whole history, at any time.
+    let headroom = retained_bytes.saturating_mul(2).min(REWRITE_HEADROOM_BYTES).min(volume.size_bytes);
+    let reserve = (volume.size_bytes / RESERVE_PART).min(RESERVE_BYTES_MAX).max(headroom);
     let missing = reserve.checked_sub(volume.free_bytes).filter(|missing| *missing > 0)?;
     // The defragmentation copies the history that stays before it frees anything.
     let copyable = if volume.free_bytes < REWRITE_HEADROOM_BYTES { volume.free_bytes / 4 } else { u64::MAX };
@@ -157,8 +159,9 @@ mod tests {
         assert_eq!(allowed(1_000, 4, 6), None);
         assert_eq!(allowed(1_000, 1, 4), Some(1));
         assert_eq!(allowed(1_000, 0, 3), Some(0));
-        let small = Volume { size_bytes: 700 << 20, free_bytes: 120 << 20 };
-        assert_eq!(allowed_when_short(small, 260 << 20), Some((30 << 20, 140 << 20)));
+        let small = Volume { size_bytes: 700 << 20, free_bytes: 240 << 20 };
+        assert_eq!(allowed_when_short(small, 120 << 20), None);
+        assert_eq!(allowed_when_short(small, 130 << 20), Some((60 << 20, 260 << 20)));
         assert_eq!(allowed(0, 0, 3), None, "the file system reports no size");
     }
 }

@@ -69,7 +69,7 @@ async fn retained_history_is_outside_the_quota_and_gives_way_when_the_disk_runs_
     let dir = tempfile::tempdir().unwrap();
     let flags = [RETENTION, "--quota-backend-bytes=33554432", "--history-retention-bytes=1000000000"];
     let mut member = flags.into_iter().fold(Member::static_cluster(dir.path(), 1).remove(0), Member::with_flag);
-    let disk = SmallDisk::mount(&member.data_dir(), 512);
+    let disk = SmallDisk::mount(&member.data_dir(), 768);
     member.start();
     until(&member, |status| status.records_authors).await;
     for number in 0..100 {
@@ -81,9 +81,9 @@ async fn retained_history_is_outside_the_quota_and_gives_way_when_the_disk_runs_
     let before = until(&member, |status| status.retained_bytes >= 98 * MIB).await;
     assert_eq!(before.oldest_revision, 1);
 
-    // The reserve is a fifth of the disk.
-    disk.fill(80 * MIB);
-    let after = until(&member, |status| status.retained_bytes <= 51 * MIB && disk.free_bytes() > 103 * MIB).await;
+    // More than a fifth of the disk stays free, but less than twice the size of the history.
+    disk.fill(180 * MIB);
+    let after = until(&member, |status| status.retained_bytes <= 51 * MIB && disk.free_bytes() > 200 * MIB).await;
     assert!(after.oldest_revision > 1 && member.log().contains("dropping retained history"), "{after:?}");
     member.put("key", "still writable").await;
 }
