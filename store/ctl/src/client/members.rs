@@ -38,7 +38,10 @@ impl Members {
         let (list, given) = tokio::join!(list, given);
         let given: Vec<_> = given.into_iter().flatten().collect();
         let reach = |member: Member| async {
-            let is_its = |status: &StatusResponse| status.header.is_some_and(|header| header.member_id == member.id);
+            // A gRPC proxy lists itself without an ID, and answers with the status of a member.
+            let is_its = |status: &StatusResponse| {
+                member.id == 0 || status.header.is_some_and(|header| header.member_id == member.id)
+            };
             let status = match given.iter().find(|(_, status)| is_its(status)) {
                 Some(found) => Ok(found.clone()),
                 None if member.client_ur_ls.is_empty() => Err(Error::Arguments("the member has not started yet")),

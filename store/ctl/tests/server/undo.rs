@@ -174,17 +174,20 @@ fn a_mistake_older_than_the_history_is_undone_from_a_backup() {
 }
 
 #[test]
-fn owners_are_restored_first_and_a_recreated_object_is_not_replaced_in_place() {
+fn owners_are_restored_first_and_a_recreated_object_is_skipped_with_its_dependents() {
     let server = retaining(&[]);
     let put = |key: &str, metadata: &str| format!(r#"put /r/{key} {{"apiVersion":"v1","metadata":{{{metadata}}}}}"#);
     let adopted = put("adopted", r#""uid":"1","ownerReferences":[{"uid":"2"}]"#);
     run(&server, &[&adopted, &put("owner", r#""uid":"2""#), &put("twice", r#""uid":"3""#), "del /r/ --prefix"]);
     run(&server, &[&put("twice", r#""uid":"4""#), &put("volume", r#""finalizers":["protection"]"#)]);
+    run(&server, &[&put("replicas", r#""uid":"5","ownerReferences":[{"uid":"4"}]"#)]);
+    run(&server, &[&put("pod", r#""uid":"6","ownerReferences":[{"uid":"5"}]"#)]);
     let plan = fails(&server, "undo /r/ --prefix --to=4 --force -y", 1);
     assert!(
         plan.contains("skip    /r/twice  [it was recreated") && plan.contains("/r/volume  [its finalizers"),
         "{plan}"
     );
+    assert!(plan.contains("skip    /r/pod  [its owner is skipped]"), "{plan}");
     let written: Vec<_> =
         log(&server, "--cause=undo").iter().map(|line| line.rsplit(' ').next().unwrap().to_owned()).collect();
     assert_eq!(written, ["/r/owner", "/r/adopted", "/r/volume"]);

@@ -84,6 +84,8 @@ pub(crate) enum Skip {
     BeingDeleted,
     /// Replacing a Kubernetes object in place with one of another UID would orphan its dependents.
     Recreated,
+    /// The owner of a Kubernetes object is skipped, and would no longer match its dependents.
+    OwnerSkipped,
     TooLarge,
 }
 
@@ -208,6 +210,7 @@ impl Plan {
             Some(Skip::Recreated) => {
                 return "it was recreated with another UID: delete it with kubectl first".to_owned();
             }
+            Some(Skip::OwnerSkipped) => return "its owner is skipped".to_owned(),
             Some(Skip::TooLarge) => {
                 return "its transaction exceeds the request limit: restore it with get --at and put".to_owned();
             }

@@ -1,6 +1,6 @@
 //! Decides what happens to one key, whether its old version comes from the history or from a backup.
 
-use std::collections::HashMap;
+use std::collections::{HashMap, HashSet};
 
 use bytes::Bytes;
 use quorate_api::etcdserverpb::LeaseTimeToLiveRequest;
@@ -70,6 +70,8 @@ pub(super) struct Planner<'a> {
     plan: Plan,
     /// Whether each lease still exists.
     leases: HashMap<i64, bool>,
+    /// The old and the current UIDs of the Kubernetes objects that are skipped.
+    skipped_uids: HashSet<Box<str>>,
 }
 
 pub(super) async fn is_lease_gone(cluster: &Failover, id: i64) -> Result<bool, Error> {
@@ -80,7 +82,7 @@ impl<'a> Planner<'a> {
     pub async fn new(cluster: &'a Failover, options: Options) -> Result<Planner<'a>, Error> {
         let cluster_id = member_status(cluster).await?.header.unwrap_or_default().cluster_id;
         let plan = Plan { steps: Vec::new(), cluster_id, options, values: Spool::default() };
-        Ok(Planner { cluster, plan, leases: HashMap::new() })
+        Ok(Planner { cluster, plan, leases: HashMap::new(), skipped_uids: HashSet::new() })
     }
 
     /// Adds a step, unless the key already is as wanted.
@@ -129,6 +131,9 @@ impl<'a> Planner<'a> {
             None if is_being_deleted => Some(Skip::BeingDeleted),
             None => (is_lease_gone && lost_lease == LostLease::Skip).then_some(Skip::LeaseGone(lease)),
         };
+        if skip.is_some() {
+            self.skipped_uids.extend(traits.uid.clone().into_iter().chain(current_traits.uid));
+        }
         let target = match &kv {
             Some(kv) => Some(Target {
                 value: self.plan.values.add(&kv.value)?,
@@ -152,7 +157,19 @@ impl<'a> Planner<'a> {
         Ok(())
     }
 
+    fn skip_dependents(&mut self) {
+        for _ in 0..OWNERS_MAX {
+            for step in self.plan.steps.iter_mut().filter(|step| step.skip.is_none()) {
+                if step.traits.owner.as_ref().is_some_and(|owner| self.skipped_uids.contains(owner.0.as_str())) {
+                    step.skip = Some(Skip::OwnerSkipped);
+                    self.skipped_uids.extend(step.traits.uid.clone());
+                }
+            }
+        }
+    }
+
     pub fn finish(mut self) -> Plan {
+        self.skip_dependents();
         let is_created = |step: &&Step| step.target.is_some() && step.expected == 0 && step.skip.is_none();
         let created = self.plan.steps.iter().filter(is_created);
         let by_uid: HashMap<&str, &Traits> =

@@ -49,7 +49,7 @@ pub(crate) struct Traits {
     pub owner: Option<Box<(String, String)>>,
     pub has_finalizers: bool,
     pub is_service: bool,
-    /// Whether it is a Pod or an EndpointSlice, which hold pod IPs that may have been reassigned.
+    /// Whether it is of a kind that holds pod IPs that may have been reassigned.
     pub has_pod_ips: bool,
     /// The provider and key with which it is encrypted.
     pub encryption_key: Option<Box<str>>,
@@ -72,7 +72,7 @@ impl Traits {
             }),
             has_finalizers: metadata["finalizers"].get(0).is_some(),
             is_service: object["kind"] == "Service",
-            has_pod_ips: object["kind"] == "Pod" || object["kind"] == "EndpointSlice",
+            has_pod_ips: matches!(object["kind"].as_str(), Some("Pod" | "EndpointSlice" | "Endpoints")),
             encryption_key: None,
         }
     }
