@@ -9,6 +9,8 @@ use quorate_fixtures::load::Load;
 use quorate_fixtures::world::World;
 use serde_json::json;
 use tempfile::TempDir;
+use tokio::io::{AsyncBufReadExt, AsyncReadExt, AsyncWriteExt, BufReader};
+use tokio::net::TcpStream;
 use tokio::process::Command;
 
 use super::users::{declare, files};
@@ -29,15 +31,35 @@ impl<'a> Plugin<'a> {
         Ok(Self { world, dir })
     }
 
-    /// Whether the command succeeded, and both its outputs.
-    pub(super) async fn run(&self, line: &str) -> Result<(bool, String), Error> {
+    fn command(&self, line: &str) -> Command {
         let mut command = Command::new(self.dir.path().join("kubectl"));
         command.arg("quorate").args(line.split(' ')).current_dir(&self.dir).stdin(Stdio::null()).kill_on_drop(true);
         command
             .env("PATH", self.dir.path())
             .env("KUBECONFIG", self.world.cluster.kubeconfig())
             .env("ETCDCTL_ENDPOINTS", "127.0.0.1:1");
-        let output = command.output().await?;
+        command
+    }
+
+    /// Starts a console, and returns its responses to these paths.
+    async fn console(&self, paths: &[&str]) -> Result<String, Error> {
+        let mut console = self.command("ui tool --port=0").stdout(Stdio::piped()).spawn()?;
+        let (mut url, mut responses) = (String::new(), String::new());
+        BufReader::new(console.stdout.as_mut().ok_or("there is no output")?).read_line(&mut url).await?;
+        let (address, token) =
+            url.trim().trim_start_matches("http://").split_once("/#token=").ok_or("there is no URL")?;
+        for path in paths {
+            let headers = format!("Host: {address}\r\nAuthorization: Bearer {token}\r\nConnection: close");
+            let mut stream = TcpStream::connect(address).await?;
+            stream.write_all(format!("GET {path} HTTP/1.1\r\n{headers}\r\n\r\n").as_bytes()).await?;
+            stream.read_to_string(&mut responses).await?;
+        }
+        Ok(responses)
+    }
+
+    /// Whether the command succeeded, and both its outputs.
+    pub(super) async fn run(&self, line: &str) -> Result<(bool, String), Error> {
+        let output = self.command(line).output().await?;
         Ok((output.status.success(), String::from_utf8([output.stdout, output.stderr].concat())?))
     }
 
@@ -54,7 +76,8 @@ impl<'a> Plugin<'a> {
 
 pub(super) async fn operates(world: &World) -> Outcome {
     let pods = json!({"env": [{"name": "EXAMPLE_TOKEN", "value": "hidden-token"}]});
-    super::create(world, NAME, 3, json!({"auth": {}, "pods": pods, "logLevel": "debug"})).await?;
+    let server = json!({"history": {"retention": "1h"}, "auditLog": true});
+    super::create(world, NAME, 3, json!({"auth": {}, "pods": pods, "logLevel": "debug", "server": server})).await?;
     declare(
         world,
         NAME,
@@ -71,6 +94,11 @@ pub(super) async fn operates(world: &World) -> Outcome {
     plugin.expect("ctl tool snapshot save snapshot.db", true, "").await?;
     plugin.expect("ctl tool --secret=by-password put /own/key 1", true, "OK").await?;
     plugin.expect("ctl tool --secret=by-password get /key", false, "permission denied").await?;
+    plugin.expect("ctl tool log /own/key", true, "/by-password/").await?;
+    plugin.expect("ctl tool history status", true, "1h").await?;
+    let responses = plugin.console(&["/api/tree?key=/own/", "/api/cluster", "/api/backups"]).await?;
+    assert!(responses.matches("200 OK").count() == 3 && responses.contains("/own/key"), "{responses}");
+    println!("{responses}");
     plugin.expect("logs tool", true, "[pod/tool-2/quorate]").await?;
     plugin.expect("backup tool", false, "set spec.backup").await?;
     plugin.expect("promote tool", false, "not a standby").await?;
