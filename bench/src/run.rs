@@ -1,10 +1,12 @@
-//! Measures all cells on both servers in turn, so that a disk or a machine that slows down slows both.
+//! Measures all cells on both servers, in turn or concurrently, so that a disk or a machine that slows down slows both.
 
+use std::cell::Cell as Slot;
 use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant};
 
 use nix::errno::Errno;
 use nix::sys::resource::{Resource, getrlimit, setrlimit};
+use tokio::sync::{Barrier, Mutex};
 
 use crate::arguments::{Plan, Run};
 use crate::backup::Backup;
@@ -56,30 +58,34 @@ pub async fn run(arguments: &Run) -> Result<()> {
     let length = Duration::from_secs(plan.seconds);
     let ([other, quorate], kinds) = (programs, [kinds[0], kinds[1], Kind::Floor]);
     let programs = [other, quorate, data.hold(Kind::Floor.name(), &Kind::Floor.program(None)?)?];
-    let mut bench = Bench { kinds, programs, client, dirs, length, kept: Default::default(), most: Vec::new() };
+    let (kept, starting, most) = Default::default();
+    let mut bench = Bench { kinds, programs, client, dirs, length, kept, starting, most };
 
     let (summary, measurements, failures) = (Vec::new(), Vec::new(), Vec::new());
     let mut report = Report { title: plan.title, machine, versions, command, summary, measurements, failures };
     arguments.output.write_figures(&report)?;
     let steps = steps(&plan.cells, plan.rounds);
     let (steps, mut failed) = (if plan.floor { with_floor(&steps) } else { steps }, Vec::new());
-    for (number, step) in (1..).zip(&steps) {
-        if failed.contains(&step.cell) {
+    let turns = steps.chunks(if arguments.concurrently { 2 } else { 1 });
+    let count = turns.len();
+    for (number, turn) in (1..).zip(turns) {
+        let Step { round, cell, .. } = turn[0];
+        if failed.contains(&cell) {
             continue;
         }
-        match bench.take(*step).await {
+        match bench.take(turn).await {
             Ok(done) => {
-                eprintln!("{number}/{}  {}", steps.len(), progress(&done));
-                report.measurements.push(done);
+                done.iter().for_each(|done| eprintln!("{number}/{count}  {}", progress(done)));
+                report.measurements.extend(done);
                 report.summary = summarize(&report.measurements);
             }
             // The other rows may have taken hours.
             Err(error) => {
-                let failure =
-                    format!("{}, {}, round {}: {error}", step.cell.name(), kinds[step.side].name(), step.round);
-                eprintln!("{number}/{}  failed: {failure}", steps.len());
+                let servers: Vec<&str> = turn.iter().map(|step| kinds[step.side].name()).collect();
+                let failure = format!("{}, {}, round {round}: {error}", cell.name(), servers.join(" and "));
+                eprintln!("{number}/{count}  failed: {failure}");
                 report.failures.push(failure);
-                failed.push(step.cell);
+                failed.push(cell);
             }
         }
         arguments.output.write_figures(&report)?;
@@ -144,7 +150,9 @@ struct Bench {
     /// The shortest window.
     length: Duration,
     /// A cluster of each server with its data, which is idle while the other is measured.
-    kept: [Option<(Cell, Cluster)>; 3],
+    kept: [Slot<Option<(Cell, Cluster)>>; 3],
+    /// Held while a cluster starts. Two clusters that start concurrently could choose the same free port.
+    starting: Mutex<()>,
     /// The other server's maximum rate, in requests per second.
     most: Vec<(Cell, f64)>,
 }
@@ -155,9 +163,18 @@ impl Bench {
         self.dirs[usize::from(cell.in_memory)].as_ref().expect("it was made for such cells")
     }
 
-    async fn take(&mut self, step: Step) -> Result<Measurement> {
-        let rate = self.rate(step.cell).await?;
-        self.measure(step, rate).await
+    /// Measures one step, or two steps of the same cell at the same time.
+    async fn take(&mut self, turn: &[Step]) -> Result<Vec<Measurement>> {
+        let (rate, ready) = (self.rate(turn[0].cell).await?, Barrier::new(turn.len()));
+        let [first, second] = turn else { return Ok(vec![self.measure(turn[0], rate, &ready).await?]) };
+        let (first, second) =
+            tokio::try_join!(self.measure(*first, rate, &ready), self.measure(*second, rate, &ready))?;
+        // The other build is part of the measurement, not a disturbance.
+        let without = |done: &Measurement, other: &Measurement| {
+            let cores = other.cpu_us_per_operation() * other.operations_per_second / 1e6;
+            Measurement { other_cores: (done.other_cores - cores).max(0.0), ..done.clone() }
+        };
+        Ok(vec![without(&first, &second), without(&second, &first)])
     }
 
     /// The request rate; none if the clients wait for their responses.
@@ -172,7 +189,7 @@ impl Bench {
         let most = match known {
             Some(most) => most,
             None => {
-                let done = self.measure(Step { round: 0, cell: closed, side: 0 }, None).await?;
+                let done = self.measure(Step { round: 0, cell: closed, side: 0 }, None, &Barrier::new(1)).await?;
                 self.most.push((closed, done.operations_per_second));
                 done.operations_per_second
             }
@@ -180,14 +197,17 @@ impl Bench {
         Ok(Some((most * f64::from(part) / 100.0).max(1.0) as u64))
     }
 
-    async fn measure(&mut self, step: Step, rate: Option<u64>) -> Result<Measurement> {
+    /// The load starts when all measurements that share `ready` are prepared.
+    async fn measure(&self, step: Step, rate: Option<u64>, ready: &Barrier) -> Result<Measurement> {
         let Step { cell, side, .. } = step;
         if cell.is_alone() {
-            self.kept[1 - side] = None;
-            self.kept[FLOOR] = None;
+            self.kept[1 - side].set(None);
+            self.kept[FLOOR].set(None);
         }
         let source = Source::new(SEED).over(cell.keys, cell.value_bytes);
+        let starting = self.starting.lock().await;
         let (mut cluster, start) = self.cluster(cell, side, &source).await?;
+        drop(starting);
         let endpoint = cluster.members[0].endpoint();
         if cell.workload == Workload::ListDeleted {
             load_generator::delete_all(endpoint).await?;
@@ -227,6 +247,7 @@ impl Bench {
 
         // Neither the preparation nor what the other server left to the kernel is measured.
         write_back(self.dir(cell))?;
+        ready.wait().await;
         let length = self.length;
         let end = async {
             let (began, mut ended) = (Instant::now(), Ended::default());
@@ -250,13 +271,13 @@ impl Bench {
             cluster.end().await?;
         }
         if cell.kept().is_some() && !cell.spends_data() {
-            self.kept[side] = Some((cell, cluster));
+            self.kept[side].set(Some((cell, cluster)));
         }
         Ok(Measurement { start_seconds: start.as_ref().map(Duration::as_secs_f64), disk_bytes, ..done })
     }
 
     /// A cluster with the data of a cell that serves, and how long it took to start, unless it was running.
-    async fn cluster(&mut self, cell: Cell, side: usize, source: &Source) -> Result<(Cluster, Option<Duration>)> {
+    async fn cluster(&self, cell: Cell, side: usize, source: &Source) -> Result<(Cluster, Option<Duration>)> {
         // A cluster with different data is dropped here, which frees its disk space.
         let kept = self.kept[side].take().filter(|(of, _)| of.kept() == cell.kept());
         let began = Instant::now();

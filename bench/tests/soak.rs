@@ -210,6 +210,23 @@ fn a_row_that_fails_is_named_and_the_others_are_measured() {
     assert!(failure.starts_with("get, 1 client, 3 members") && failure.contains("only alone"), "{failure}");
 }
 
+#[test]
+fn two_builds_are_measured_concurrently_unless_a_row_has_a_background_job() {
+    let _one = ONE_AT_A_TIME.lock().unwrap_or_else(PoisonError::into_inner);
+    let dir = tempfile::tempdir().unwrap();
+    let run = |more: &[&str]| {
+        let mut command = Command::new(env!("CARGO_BIN_EXE_quorate-bench"));
+        command.args("run --workload get --clients 1 --keys 10000 --seconds 1 --rounds 1 --concurrently".split(' '));
+        command.arg("--quorate").arg(quorate()).arg("--against").arg(quorate());
+        let output = command.arg("--data").arg(dir.path().join("data")).args(more).output().unwrap();
+        (output.status.success(), String::from_utf8(output.stderr).unwrap())
+    };
+    let (is_measured, progress) = run(&[]);
+    assert!(is_measured && progress.matches("1/1  round 1").count() == 2, "{progress}");
+    let (is_measured, error) = run(&["--beside", "snapshot"]);
+    assert!(!is_measured && error.contains("leave out --concurrently"), "{error}");
+}
+
 /// The output of a process, which is shown when the test fails.
 fn lines(pipe: Option<impl Read>) -> impl Iterator<Item = String> {
     BufReader::new(pipe.unwrap()).lines().map(Result::unwrap).inspect(|line| println!("{line}"))

@@ -205,6 +205,10 @@ pub struct Run {
     /// Another build of Quorate to compare with, instead of etcd
     #[arg(long, value_name = "PATH", conflicts_with = "etcd")]
     pub against: Option<PathBuf>,
+    /// With --against: load both builds at the same time, so that a machine whose speed varies affects both equally. This
+    /// resolves smaller changes of CPU per operation, but the builds compete for the cores
+    #[arg(long, requires = "against", conflicts_with = "floor")]
+    pub concurrently: bool,
     /// In-memory directory for `--in-memory`, created and removed by the run [default: /dev/shm/quorate-bench]
     #[arg(long, value_name = "FOLDER")]
     pub memory_data: Option<PathBuf>,
@@ -274,6 +278,13 @@ impl Run {
         if self.floor && !cells.iter().any(floor::serves) {
             return Err(Error::Options("the floor serves none of these rows: see --help, or leave out --floor".into()));
         }
+        let needs_machine = |cell: &&Cell| self.concurrently && (cell.is_alone() || cell.beside != Job::Nothing);
+        if let Some(cell) = cells.iter().find(needs_machine) {
+            return Err(Error::Options(format!(
+                "\"{}\" has a background job or too much data for two builds at a time: leave out --concurrently",
+                cell.name()
+            )));
+        }
         let (rounds, seconds) = self.suite.length();
         let rounds = if self.against.is_some() { ROUNDS_AGAINST } else { rounds };
         Ok(Plan {
@@ -281,7 +292,7 @@ impl Run {
             cells,
             rounds: self.rounds.unwrap_or(rounds),
             seconds: self.seconds.unwrap_or(seconds),
-            floor: self.floor || self.suite == Suite::Full && self.workload.is_none(),
+            floor: self.floor || self.suite == Suite::Full && self.workload.is_none() && !self.concurrently,
         })
     }
 
@@ -332,10 +343,15 @@ impl Run {
         let mut words = vec!["quorate-bench run".to_owned()];
         words.extend(options.into_iter().filter_map(|(name, value)| Some(format!("--{name} {}", value?))));
         words.extend(
-            [("tls", self.tls), ("in-memory", self.in_memory), ("floor", self.floor)]
-                .iter()
-                .filter(|(_, is_given)| *is_given)
-                .map(|(name, _)| format!("--{name}")),
+            [
+                ("tls", self.tls),
+                ("in-memory", self.in_memory),
+                ("floor", self.floor),
+                ("concurrently", self.concurrently),
+            ]
+            .iter()
+            .filter(|(_, is_given)| *is_given)
+            .map(|(name, _)| format!("--{name}")),
         );
         words.join(" ")
     }
