@@ -5,7 +5,9 @@
 
 mod background_error;
 mod counts;
+mod cursor;
 mod key_cache;
+mod key_gaps;
 mod l0_trigger;
 mod metrics;
 mod open_error;
@@ -82,6 +84,8 @@ pub(crate) struct Database {
     counts: Counts,
     /// Cache of recently written key rows, used by `Live`.
     written: key_cache::Written,
+    /// Cache of ranges without keys, used by all cursors.
+    gaps: key_gaps::KeyGaps,
     /// Cache of values, used by readers.
     values: value_cache::Values,
     /// Column families with a compaction backlog.
@@ -164,6 +168,7 @@ impl Database {
             shared: shared::Shared::default(),
             counts: Counts::default(),
             written: key_cache::Written::new(options.memory_bytes),
+            gaps: key_gaps::KeyGaps::default(),
             values: value_cache::Values::new(options.memory_bytes),
             behind: l0_trigger::Behind::default(),
             rocks,
@@ -315,6 +320,7 @@ impl Backend {
         }
         // Held until both the cache and the database have the batch, so that the cache never returns a row that is not in the database.
         let mut written = self.database.written.lock();
+        self.database.gaps.will_write(batch, self.database.rocks.latest_sequence_number());
         if let Err(error) = self.database.rocks.write_opt(rocks, &self.database.write_options) {
             written.forget();
             if error.kind() == ErrorKind::Incomplete {
@@ -404,9 +410,11 @@ impl Backend {
         let written = self.read_applied(Family::Meta, ReadTier::All)?.unwrap_or((0, 0));
         fail::fail_point!("backend::before_flush");
         let mut room = self.free_bytes();
-        self.merge_small_files();
+        // Only the tuning of compactions needs the list, so a flush does not fail without it.
+        let files = self.database.rocks.live_files().ok();
+        files.as_ref().inspect(|files| self.merge_small_files(files));
         self.begin_flush()?;
-        self.database.order_merges(l0_trigger::BASE_BYTES);
+        files.inspect(|files| self.database.order_merges(files, l0_trigger::BASE_BYTES));
         let mut began = Instant::now();
         let mut looked = began;
         // During a burst there is always an immutable memtable, so the flush also counts as done once the disk has a later log index. The loop is bounded by

@@ -17,10 +17,9 @@ const SMALL_FILES_MAX: usize = 32;
 
 impl Backend {
     /// Call it before a flush.
-    pub(super) fn merge_small_files(&self) {
+    pub(super) fn merge_small_files(&self, files: &[LiveFile]) {
         let database = &self.database;
-        let Ok(files) = database.rocks.live_files() else { return };
-        for family in Family::ALL.into_iter().filter(|family| small_files(&files, *family) >= SMALL_FILES_MAX) {
+        for family in Family::ALL.into_iter().filter(|family| small_files(files, *family) >= SMALL_FILES_MAX) {
             // Invariant: no batch is written between the check and the delete, so an applied row is never deleted. Where
             // that row exists, all files overlap anyway.
             let _no_batches = database.written.lock();

@@ -17,12 +17,12 @@ fn applied(index: Index, term: Term) -> Bytes {
     AppliedIndex { index, term }.encode()
 }
 
-fn open(directory: &TempDir) -> Backend {
+pub(super) fn open(directory: &TempDir) -> Backend {
     Backend::open(&directory.path().join("db"), SMALL).unwrap()
 }
 
 /// A batch as the state machine makes it: rows, and the applied row in every family.
-fn batch(index: Index, rows: &[(Family, &str, &str)]) -> WriteBatch {
+pub(super) fn batch(index: Index, rows: &[(Family, &str, &str)]) -> WriteBatch {
     let mut batch = WriteBatch::default();
     for (family, key, value) in rows {
         batch.put(*family, Bytes::copy_from_slice(key.as_bytes()), Bytes::copy_from_slice(value.as_bytes()));
@@ -54,7 +54,7 @@ fn a_column_family_with_a_backlog_has_a_higher_l0_trigger_until_it_has_caught_up
     let database = &backend.database;
     let unmerged_after = |index: Index, behind_bytes| {
         backend.write(&batch(index, &[(Family::Values, "k", "v")])).unwrap();
-        database.order_merges(behind_bytes);
+        database.order_merges(&database.rocks.live_files().unwrap(), behind_bytes);
         backend.begin_flush().unwrap();
         database.rocks.wait_for_compact(&rocksdb::WaitForCompactOptions::default()).unwrap();
         database.unmerged_files()
@@ -250,7 +250,7 @@ fn reads_between_two_writes_share_a_snapshot_and_never_miss_a_write() {
     assert_eq!(backend.metrics().snapshots, 0, "an old one that nobody reads would keep old rows");
 }
 
-fn rows(view: &impl View, family: Family, lower: &[u8], upper: Option<&[u8]>) -> Vec<(Vec<u8>, Vec<u8>)> {
+pub(super) fn rows(view: &dyn View, family: Family, lower: &[u8], upper: Option<&[u8]>) -> Vec<(Vec<u8>, Vec<u8>)> {
     let mut cursor = view.cursor(family, lower, upper).unwrap();
     let mut rows = Vec::new();
     while let Some(row) = cursor.next().unwrap() {

@@ -1,14 +1,15 @@
-//! Views of the database and the cursors over them.
+//! Views of the database.
 
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
 use bytes::Bytes;
-use quorate_core::backend::{Cursor, Error, Family, Row, View};
+use quorate_core::backend::{Cursor, Error, Family, View};
 use quorate_core::mvcc;
-use rocksdb::{DB, DBRawIterator, ReadOptions};
+use rocksdb::{DB, ReadOptions};
 
 use super::Database;
+use super::cursor::{cursor, failed};
 use super::pinned::Pinned;
 use super::shared::Observed;
 
@@ -37,9 +38,12 @@ impl View for Live {
     }
 
     fn cursor(&self, family: Family, lower: &[u8], upper: Option<&[u8]>) -> Result<Box<dyn Cursor + '_>, Error> {
-        let Some(options) = bounds(lower, upper) else { return Ok(Box::new(Nothing)) };
-        let iterator = self.database.rocks.raw_iterator_cf_opt(self.database.family(family), options);
-        Ok(Box::new(Rows { iterator, family, position: Position::Unmoved }))
+        let Database { rocks, written, gaps, .. } = &*self.database;
+        // The iterator must see the state that has this sequence number.
+        let _no_batches = (family == Family::Keys).then(|| written.lock());
+        Ok(cursor((gaps, rocks.latest_sequence_number()), family, lower, upper, |options| {
+            rocks.raw_iterator_cf_opt(self.database.family(family), options)
+        }))
     }
 }
 
@@ -80,9 +84,10 @@ impl View for Newest<'_> {
     }
 
     fn cursor(&self, family: Family, lower: &[u8], upper: Option<&[u8]>) -> Result<Box<dyn Cursor + '_>, Error> {
-        let Some(options) = bounds(lower, upper) else { return Ok(Box::new(Nothing)) };
-        let iterator = self.seen.rocks.snapshot.raw_iterator_cf_opt(self.database.family(family), options);
-        Ok(Box::new(Rows { iterator, family, position: Position::Unmoved }))
+        let snapshot = &self.seen.rocks.snapshot;
+        Ok(cursor((&self.database.gaps, snapshot.sequence_number()), family, lower, upper, |options| {
+            snapshot.raw_iterator_cf_opt(self.database.family(family), options)
+        }))
     }
 
     fn recent_value(&self, row_key: &[u8]) -> Option<Bytes> {
@@ -150,10 +155,11 @@ impl View for Snapshot {
     }
 
     fn cursor(&self, family: Family, lower: &[u8], upper: Option<&[u8]>) -> Result<Box<dyn Cursor + '_>, Error> {
-        let Some(mut options) = bounds(lower, upper) else { return Ok(Box::new(Nothing)) };
-        options.fill_cache(self.fills_cache);
-        let iterator = self.seen.rocks.snapshot.raw_iterator_cf_opt(self.database.family(family), options);
-        Ok(Box::new(Rows { iterator, family, position: Position::Unmoved }))
+        let snapshot = &self.seen.rocks.snapshot;
+        Ok(cursor((&self.database.gaps, snapshot.sequence_number()), family, lower, upper, |mut options| {
+            options.fill_cache(self.fills_cache);
+            snapshot.raw_iterator_cf_opt(self.database.family(family), options)
+        }))
     }
 
     /// Readers that bypass the block cache need the rows as they are on disk, or scan all of them, so they skip this
@@ -177,106 +183,6 @@ impl View for Snapshot {
 
     fn visited(&self, keys: usize) {
         self.database.counts.visited(keys);
-    }
-}
-
-fn failed(operation: &'static str, family: Family) -> impl FnOnce(rocksdb::Error) -> Error {
-    move |error| Error { operation, family: family.name(), reason: error.to_string() }
-}
-
-/// Read options with the given bounds; `None` if the range is empty. Bounds are always set, so that a cursor never
-/// scans tombstones beyond the requested range.
-fn bounds(lower: &[u8], upper: Option<&[u8]>) -> Option<ReadOptions> {
-    let mut options = ReadOptions::default();
-    if let Some(upper) = upper {
-        if upper <= lower {
-            return None;
-        }
-        options.set_iterate_upper_bound(upper);
-    }
-    if !lower.is_empty() {
-        options.set_iterate_lower_bound(lower);
-    }
-    Some(options)
-}
-
-/// A cursor whose bounds hold no key.
-struct Nothing;
-
-impl Cursor for Nothing {
-    fn seek(&mut self, _key: &[u8]) -> Result<Option<Row<'_>>, Error> {
-        Ok(None)
-    }
-
-    fn seek_back(&mut self, _key: &[u8]) -> Result<Option<Row<'_>>, Error> {
-        Ok(None)
-    }
-
-    fn next(&mut self) -> Result<Option<Row<'_>>, Error> {
-        Ok(None)
-    }
-
-    fn back(&mut self) -> Result<Option<Row<'_>>, Error> {
-        Ok(None)
-    }
-}
-
-#[derive(Clone, Copy, PartialEq, Eq)]
-enum Position {
-    Unmoved,
-    Row,
-    /// After the last row: the next step back moves to it.
-    End,
-    /// Before the first row: the next step forward moves to it.
-    Start,
-}
-
-struct Rows<'a> {
-    iterator: DBRawIterator<'a>,
-    family: Family,
-    position: Position,
-}
-
-impl Rows<'_> {
-    /// The row under the iterator. If there is none, the position becomes `beyond`.
-    fn settle(&mut self, beyond: Position) -> Result<Option<Row<'_>>, Error> {
-        if self.iterator.valid() {
-            self.position = Position::Row;
-            return Ok(self.iterator.item().map(|(key, value)| Row { key, value }));
-        }
-        self.iterator.status().map_err(failed("cursor", self.family))?;
-        self.position = beyond;
-        Ok(None)
-    }
-}
-
-impl Cursor for Rows<'_> {
-    fn seek(&mut self, key: &[u8]) -> Result<Option<Row<'_>>, Error> {
-        self.iterator.seek(key);
-        self.settle(Position::End)
-    }
-
-    fn seek_back(&mut self, key: &[u8]) -> Result<Option<Row<'_>>, Error> {
-        self.iterator.seek_for_prev(key);
-        self.settle(Position::Start)
-    }
-
-    fn next(&mut self) -> Result<Option<Row<'_>>, Error> {
-        match self.position {
-            Position::Row => self.iterator.next(),
-            Position::Unmoved | Position::Start => self.iterator.seek_to_first(),
-            Position::End => return Ok(None),
-        }
-        self.settle(Position::End)
-    }
-
-    fn back(&mut self) -> Result<Option<Row<'_>>, Error> {
-        match self.position {
-            Position::Row => self.iterator.prev(),
-            Position::Unmoved | Position::End => self.iterator.seek_to_last(),
-            Position::Start => return Ok(None),
-        }
-        self.settle(Position::Start)
     }
 }
 
