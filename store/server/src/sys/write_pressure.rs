@@ -3,6 +3,8 @@
 //! One Raft entry at a time is timed, from its append to its apply. When background work starts, the recent latencies
 //! set a limit. The time by which later entries exceed that limit raises the *pressure*, which then decays. The
 //! pressure is stable when writes are late for 1 % of the time, so the p99 latency stays near the limit.
+//!
+//! Work that runs in short bursts, such as a continuous backup, may never finish. The writes between its bursts set the limit again.
 
 use std::collections::VecDeque;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
@@ -25,6 +27,8 @@ const DECAY: Duration = Duration::from_secs(2);
 const HOLD_MAX: Duration = Duration::from_secs(10);
 /// Background work counts as finished when it has not asked for a pause for this long.
 const FINISHED_AFTER: Duration = Duration::from_secs(2);
+/// After this long, it counts as idle. Running work asks about once a millisecond.
+const IDLE_AFTER: Duration = Duration::from_millis(100);
 
 /// The pressure on one member's writes. Clones share it.
 #[derive(Debug, Clone, Default)]
@@ -40,7 +44,7 @@ struct State {
 }
 
 /// The state while background work runs.
-#[derive(Debug)]
+#[derive(Debug, Clone, Copy)]
 struct Background {
     limit: Duration,
     last_asked: Instant,
@@ -66,7 +70,9 @@ impl WritePressure {
         if let Some(background) = state.running(now) {
             let late = latency.saturating_sub(background.limit).min(HOLD_MAX);
             background.calm_at = (background.calm_at.max(now) + late * LATE_PART).min(now + HOLD_MAX + DECAY);
-            return;
+            if !background.is_idle(appended) {
+                return;
+            }
         }
         if state.quiet.len() == SAMPLES_MAX {
             state.quiet.pop_front();
@@ -78,12 +84,15 @@ impl WritePressure {
     /// the work started, and all of it under the highest pressure.
     pub(crate) fn scale(&self, pause: Duration, now: Instant) -> Duration {
         let mut state = self.lock();
-        let Some(background) = state.running(now) else {
-            state.background = Some(Background { limit: state.limit(), last_asked: now, calm_at: now });
-            return Duration::ZERO;
+        let mut background = match state.running(now).copied() {
+            Some(background) if !background.is_idle(now) => background,
+            idle => {
+                Background { limit: state.limit(), last_asked: now, calm_at: idle.map_or(now, |idle| idle.calm_at) }
+            }
         };
         let scaled = pause.mul_f64(background.calm_at.saturating_duration_since(now).div_duration_f64(DECAY).min(1.0));
         background.last_asked = background.last_asked.max(now + scaled);
+        state.background = Some(background);
         scaled
     }
 
@@ -91,6 +100,12 @@ impl WritePressure {
     #[cfg(test)]
     pub(crate) fn saturate(&self, now: Instant) {
         self.lock().background = Some(Background { limit: LIMIT_MIN, last_asked: now, calm_at: now + DECAY });
+    }
+}
+
+impl Background {
+    fn is_idle(&self, at: Instant) -> bool {
+        at >= self.last_asked + IDLE_AFTER
     }
 }
 
@@ -179,6 +194,17 @@ mod tests {
         assert_eq!(member.pause_after([20; 10]), 100);
         (0..2 * SAMPLES_MAX).for_each(|_| member.write(20));
         assert_eq!(member.pause_after([20; 10]), 0);
+    }
+
+    #[test]
+    fn work_that_runs_in_short_bursts_does_not_keep_an_outdated_limit() {
+        let mut member = Member::with_latency(1);
+        for _second in 0..60 {
+            member.pause_after([]);
+            (0..50).for_each(|_| member.write(20));
+        }
+        assert_eq!(member.pause_after([20; 10]), 0);
+        assert_eq!(member.pause_after([60; 10]), 100);
     }
 
     #[test]
