@@ -293,6 +293,14 @@ groups:
       summary: A standby differs from its source.
       description: 'Cluster {{ with $labels.namespace }}{{ . }}/{{ end }}{{ $labels.cluster }}: the hashes of the standby and its source differ, the source has lost data, or both accept writes.'
       runbook_url: https://github.com/quorate/quorate/blob/main/docs/monitoring.md#quoratestandbydiffers
+  - alert: QuorateAuditLogFailing
+    expr: quorate_audit_log_failing{job="quorate"} == 1
+    for: 5m
+    labels: {severity: warning}
+    annotations:
+      summary: A member cannot write its audit log.
+      description: 'Cluster {{ with $labels.namespace }}{{ . }}/{{ end }}{{ $labels.cluster }}: {{ $labels.instance }} cannot write its audit log, which will lack the changes that are compacted until it can.'
+      runbook_url: https://github.com/quorate/quorate/blob/main/docs/monitoring.md#quorateauditlogfailing
   - alert: QuorateMemberInAnotherCluster
     expr: |-
       count by (namespace, cluster) (

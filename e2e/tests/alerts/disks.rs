@@ -66,6 +66,23 @@ async fn a_full_disk_alerts_before_and_while_its_member_falls_behind() {
 }
 
 #[tokio::test]
+async fn an_audit_log_on_a_full_disk_alerts_until_there_is_space() {
+    let workspace = Workspace::create().unwrap();
+    let dir = workspace.path().join("audit");
+    let disk = SmallDisk::mount(&dir, 1);
+    let flags = [format!("--audit-log={}", dir.join("log").display())];
+    let mut members = Member::cluster(&workspace, addresses(&workspace, &["m1"]), &flags);
+    members[0].start();
+    let _writer = members[0].writer(1, LOOK_EVERY);
+    let prometheus = watch(&workspace, &members).await;
+
+    disk.fill(0);
+    prometheus.begin(&["QuorateAuditLogFailing"]).await;
+    disk.free();
+    prometheus.end(&["QuorateAuditLogFailing"]).await;
+}
+
+#[tokio::test]
 async fn mostly_unused_files_alert_until_the_member_is_defragmented() {
     let workspace = Workspace::create().unwrap();
     let mut members = Member::cluster(&workspace, addresses(&workspace, &["m1"]), &[]);
