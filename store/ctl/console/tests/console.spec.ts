@@ -42,6 +42,8 @@ test("a deleted prefix is found, previewed and restored after a compaction, and 
   await dialog.getByRole("button", { name: "Change 2 keys" }).click();
   await expect(dialog).toContainText("changed 2 keys");
   expect(await cluster.ctl("get", "/c/", "--prefix", "--print-value-only")).toBe("newer\n");
+  await page.goBack();
+  await expect(dialog).toBeHidden();
 });
 
 test.describe("in another time zone", () => {

@@ -1,7 +1,7 @@
 // Previews an undo, and applies exactly the previewed plan.
 import { useMutation, useQuery, useQueryClient } from "@tanstack/react-query";
 import { ChevronRight, Undo2 } from "lucide-react";
-import { createContext, use, useState } from "react";
+import { createContext, use, useEffect, useState } from "react";
 import { post, type Applied, type Plan, type Selection, type Step } from "../api";
 import { absolutePoint, count, plural } from "../format";
 import { ACTION_TONES, ActionBadge, Badge, Choice, Dialog, Empty, Field, Loaded, Notice } from "./basics";
@@ -116,6 +116,12 @@ export function UndoDialog({
     staleTime: Infinity,
     gcTime: 0,
   });
+  // The dialog belongs to the page behind it. A running undo keeps it open, because only the dialog shows the result.
+  useEffect(() => {
+    if (apply.isPending) return undefined;
+    addEventListener("popstate", onClose);
+    return () => removeEventListener("popstate", onClose);
+  }, [apply.isPending, onClose]);
   const select = (changes: Partial<Selection>) => setRequest({ ...request, selection: { ...selection, ...changes } });
   const plan = preview.data;
   const writes = plan ? plan.summary.create + plan.summary.update + plan.summary.delete : 0;
