@@ -33,6 +33,15 @@ pub(crate) fn has_known(dir: &ArchiveDir, marks: &[ObjectInfo], disks: &BTreeSet
     disks.contains(&dir.disk) || marks.iter().any(|found| disks.contains(&found.name))
 }
 
+/// Whether an archive has recorded one of the disks of the cluster that sent `begin`.
+///
+/// # Errors
+/// A request to the destination failed.
+pub async fn belongs_to(archive: &Archive, begin: &StateBegin) -> Result<bool, Error> {
+    let Some(dir) = ArchiveDir::parse(archive.cluster()) else { return Ok(false) };
+    Ok(has_known(&dir, &archive.destination.list(&archive.path("disks")).await?, &disks_of(begin)))
+}
+
 /// The archive of the cluster that sent `begin` at this time. It may be a new archive, which [`enter`] creates.
 ///
 /// # Errors
@@ -44,8 +53,7 @@ pub async fn archive_of(
     begin: &StateBegin,
     time: Timestamp,
 ) -> Result<Archive, Error> {
-    let disks = disks_of(begin);
-    let first = disks.first().ok_or(Error::Unfinished)?.clone();
+    let first = disks_of(begin).pop_first().ok_or(Error::Unfinished)?;
     let dirs: Vec<ArchiveDir> = destination.dirs().await?.iter().filter_map(|name| ArchiveDir::parse(name)).collect();
     let key_id = key.map(Key::id);
     let is_encrypted = dirs.iter().any(|dir| dir.key.is_some());
@@ -57,8 +65,7 @@ pub async fn archive_of(
     let (mut archive, mut is_new) = (Archive::in_dir(destination, &new, key), true);
     for dir in ours {
         let candidate = Archive::in_dir(destination, dir, key);
-        let found = destination.list(&candidate.path("disks")).await?;
-        if has_known(dir, &found, &disks) {
+        if belongs_to(&candidate, begin).await? {
             (archive, is_new) = (candidate, false);
             break;
         }

@@ -44,6 +44,11 @@ pub enum Error {
     )]
     OtherCluster { backup: String, own: String },
     #[error(
+        "this backup is of cluster {backup}, which has the same ID as the endpoints' cluster but none of its disks: check both. If that is \
+         intended, for example after a restore, pass --allow-other-cluster"
+    )]
+    OtherDisks { backup: String },
+    #[error(
         "nothing was changed, because the endpoints belong to another cluster than when the plan was made: plan the undo again"
     )]
     ClusterReplaced,

@@ -2,10 +2,11 @@
 
 use std::io::{BufRead, BufReader, Read, Write};
 use std::net::TcpStream;
-use std::process::Command;
+use std::process::{Command, Stdio};
 use std::time::Instant;
 
 use nix::sys::signal::Signal;
+use quorate_testkit::{Process, free_port, quorate_path};
 use serde_json::Value;
 
 use super::destination::{TIMEOUT, TestDestination, revision};
@@ -78,6 +79,7 @@ fn retained_history_is_invisible_to_etcds_api_and_survives_a_restart() {
     let time = json_lines(&run(&ours, &["log --revision=3 -w=json"]))[0]["time"].as_str().unwrap().to_owned();
     assert_eq!(run(&ours, &[&format!("get a z --at={time}")]), "a\n2\n");
     assert_eq!(log(&ours, &format!("--since={time} --until=4")).len(), 2);
+    assert!(fails(&ours, "log --since=1000", 1).contains("revision 1000 does not exist yet"));
     assert!(run(&ours, &["diff a --from=2 --to=4"]).ends_with("-@127.0.0.1)\n  - 1\n  + 2\n"));
     let other = Side::etcd_with_quoratectl();
     assert!(fails(&other, "log", 1).contains("no history service"));
@@ -304,6 +306,19 @@ fn top_attributes_requests_watchers_and_size() {
     assert_eq!([row("users", "app")["watchers"].clone(), row("prefixes", "/app/w/")["watchers"].clone()], [1, 1]);
     assert!(row("prefixes", "/big/key/")["keys"] == 1 && is_positive(&row("prefixes", "/big/key/")["storedBytes"]));
     watch.end(Signal::SIGKILL);
+}
+
+#[test]
+fn top_works_through_a_grpc_proxy_that_advertises_an_unreachable_address() {
+    let (server, address) = (Side::quorate(), format!("127.0.0.1:{}", free_port()));
+    run(&server, &["put /app/a 1"]);
+    let mut proxy = Command::new(quorate_path());
+    proxy.args(["grpc-proxy", "start", "--listen-addr", &address, "--endpoints", &server.address]);
+    proxy.arg(format!("--advertise-client-url=127.0.0.1:{}", free_port())).stderr(Stdio::null());
+    let _proxy = Process::listening(&mut proxy, &address);
+    let top = Command::new(quoratectl()).args(["--endpoints", &address, "top", "--interval=1s", "-w=json"]).output();
+    let top = top.unwrap();
+    assert!(top.status.success() && String::from_utf8_lossy(&top.stdout).contains("/app/"), "{top:?}");
 }
 
 /// `scripts/console.sh test` uses the console in a browser.

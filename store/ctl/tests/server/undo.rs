@@ -130,7 +130,10 @@ fn only_the_changes_of_one_author_are_undone_and_only_with_permission_to_write()
     assert_eq!(run(&server, &["--user=app:a get /app/ --prefix --print-value-only"]), "1\ngood\ngood\n");
     assert!(log(&server, "--user=root:r --cause=undo")[0].starts_with("7 app@127.0.0.1(undo:"));
     run(&server, &["--user=root:r role grant-permission app read /app/ --prefix"]);
-    assert!(fails(&server, "--user=app:a undo /app/c --to=1 -y", 1).contains("permission denied"));
+    run(&server, &["--user=root:r role grant-permission app readwrite /app/a /app/c"]);
+    let denied = fails(&server, "--user=app:a undo /app/ --prefix --to=1 -y", 1);
+    assert!(denied.contains("permission denied: the user may not write /app/c"), "{denied}");
+    assert_eq!(run(&server, &["--user=app:a get /app/ --prefix --print-value-only"]), "1\ngood\ngood\n");
     for command in
         ["undo --to=1", "undo /a --to=1 --author=", "undo /a --to=soon", "undo /a", "undo /a --to=1 --revision=2"]
     {
@@ -171,6 +174,21 @@ fn a_mistake_older_than_the_history_is_undone_from_a_backup() {
     run(&server, &["put /b later", "put /c later", "compaction 14 --physical"]);
     assert!(fails(&server, &format!("{from_backup} --to=4 --until=12"), 1).contains("skip    /b"));
     assert_eq!(state(&server), "/a 1 /b later /c later");
+}
+
+#[test]
+fn the_backup_of_another_cluster_with_the_same_id_is_rejected() {
+    let (mut server, destination) = (retaining(&[]), TestDestination::dir());
+    run(&server, &["put /a first"]);
+    destination.make(&server, &[]);
+    server.restart_after(|data| std::fs::remove_dir_all(data).unwrap());
+    until_ready(&server);
+    run(&server, &["put /a second", "put /b second"]);
+    let undo = format!("undo / --prefix -y --to=2 --from-backup={}", destination.url);
+    assert!(fails(&server, &undo, 1).contains("the same ID as the endpoints' cluster but none of its disks"));
+    assert_eq!(state(&server), "/a second /b second");
+    run(&server, &[&format!("{undo} --allow-other-cluster")]);
+    assert_eq!(state(&server), "/a first");
 }
 
 #[test]

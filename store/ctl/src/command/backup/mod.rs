@@ -28,7 +28,7 @@ use crate::Error;
 use crate::command_tree::{self, Command, leaf};
 use crate::flags::{Flag, Kind, flag};
 use crate::render::backup::{Listing, Timelines};
-pub(crate) use read::{lister, read_state};
+pub(crate) use read::{identify, lister, read_state};
 pub(crate) use restore::TIMELINE;
 
 pub(crate) const ENCRYPTION_KEY_FILE: Flag =

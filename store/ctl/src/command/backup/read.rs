@@ -1,25 +1,28 @@
 //! Reads backups for other commands: a state for `undo`, and the list for the console.
 
 use futures::stream::BoxStream;
-use quorate_api::admin::StateBlock;
+use quorate_api::admin::state_block::Content;
+use quorate_api::admin::{ReadStateRequest, StateBegin, StateBlock};
 use quorate_backup::archive::require_key;
 use quorate_backup::changes::catalog::Catalog;
 use quorate_backup::changes::plan::Request;
+use quorate_backup::history::belongs_to;
 use quorate_backup::{Archive, Backup, Target};
+use tonic::Response;
 
 use super::restore::{Source, timeline, warn_of_caveat};
 use super::{Context, opened_at};
+use crate::client::failover::Failover;
 use crate::console::{BackupRow, Backups};
 use crate::render::backup::state;
 use crate::{Error, history};
 
-/// The revision and the rows of the state that a restore to this target would have. With `owner`, the backup must be of the cluster
-/// with that id.
+/// The revision and the rows of the state that a restore to this target would have. With `owner`, the backup must be of that cluster.
 pub(crate) async fn read_state(
     context: &Context,
     url: &str,
     target: Target,
-    owner: Option<u64>,
+    owner: Option<&StateBegin>,
 ) -> Result<(i64, BoxStream<'static, Result<StateBlock, quorate_backup::Error>>), Error> {
     let (destination, key) = opened_at(context, url)?;
     let request = Request { target, timeline: timeline(context)?, allow_incomplete: false };
@@ -32,10 +35,31 @@ pub(crate) async fn read_state(
         }
         None => Source::of_legacy_log(&destination, key.as_ref(), &request, "Reading").await?,
     };
-    if let Some(own) = owner.map(|id| format!("{id:016x}")).filter(|own| !source.archive.cluster().starts_with(own)) {
-        return Err(history::Error::OtherCluster { backup: source.archive.cluster().to_owned(), own }.into());
+    if let Some(owner) = owner {
+        let (backup, own) = (source.archive.cluster().to_owned(), format!("{:016x}", owner.cluster_id));
+        if !backup.starts_with(&own) {
+            return Err(history::Error::OtherCluster { backup, own }.into());
+        }
+        if !owner.disks.is_empty() && !belongs_to(&source.archive, owner).await? {
+            return Err(history::Error::OtherDisks { backup }.into());
+        }
     }
     Ok((source.revision, source.blocks))
+}
+
+/// The id of a cluster and the ids of its disks. Only the root role may read the latter, so they may be missing.
+pub(crate) async fn identify(cluster: &Failover) -> Result<StateBegin, Error> {
+    let request = ReadStateRequest { without_keys: true, with_changes: false };
+    let first = cluster.call(&request, |client, request| async move {
+        client.backup().read_state(request).await?.into_inner().message().await.map(Response::new)
+    });
+    match first.await {
+        Ok(Some(StateBlock { content: Some(Content::Begin(begin)) })) => return Ok(begin),
+        Ok(_) => {}
+        Err(error) => eprintln!("Warning: the backup's owner is checked only by cluster ID, not by disk IDs: {error}"),
+    }
+    let cluster_id = history::member_status(cluster).await?.header.unwrap_or_default().cluster_id;
+    Ok(StateBegin { cluster_id, ..StateBegin::default() })
 }
 
 /// Opens a destination, and returns a function that lists its backups.

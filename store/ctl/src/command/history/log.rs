@@ -93,6 +93,8 @@ pub(crate) async fn run(context: &Context) -> Result<(), Error> {
 async fn after(cluster: &Failover, since: Point) -> Result<i64, Error> {
     let status = history::status(cluster, &HistoryStatusRequest {}).await?;
     let after = match since {
+        // The server rejects this revision, so the error names the one that the user gave.
+        Point::Revision(revision) if revision > status.revision.saturating_add(1) => Some(revision),
         Point::Revision(revision) => Some((revision - 1).max(1)).filter(|after| *after >= status.oldest_revision),
         // A change at exactly this time is included, so that a time can be copied from the output.
         Point::Time(time) => match Point::Time(time.saturating_sub(Duration::from_millis(1)).unwrap_or(time))

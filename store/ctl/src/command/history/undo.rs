@@ -44,11 +44,8 @@ const DRY_RUN: Flag = flag("dry-run", Kind::Bool(false), "print the whole plan, 
 const FROM_BACKUP: Flag = flag("from-backup", Kind::Text(""), "read the old versions from the backups at this URL");
 const BACKUP_NAME: Flag =
     flag("backup-name", Kind::Text(""), "with --from-backup: return to this backup, instead of --to");
-const OTHER_CLUSTER: Flag = flag(
-    "allow-other-cluster",
-    Kind::Bool(false),
-    "with --from-backup: accept the backups of a cluster with another ID",
-);
+const OTHER_CLUSTER: Flag =
+    flag("allow-other-cluster", Kind::Bool(false), "with --from-backup: accept the backups of another cluster");
 const BACKUP_FLAGS: [Flag; 7] = [
     FROM_BACKUP,
     BACKUP_NAME,
@@ -188,8 +185,8 @@ async fn plan(
         (None, name) if !name.is_empty() => Target::Name(name.to_owned()),
         _ => return Err(Error::Arguments("with --from-backup, pass one of --to, --revision and --backup-name")),
     };
-    let own_id = history::member_status(cluster).await?.header.unwrap_or_default().cluster_id;
-    let owner = (!parsed.bool(&OTHER_CLUSTER)).then_some(own_id);
+    let identity = if parsed.bool(&OTHER_CLUSTER) { None } else { Some(backup::identify(cluster).await?) };
+    let owner = identity.as_ref();
     let current = State::of_cluster(cluster, &keys, newest).await?;
     let (from, blocks) = backup::read_state(context, url, to, owner).await?;
     let before = Stored::read(blocks, &keys).await?;

@@ -15,6 +15,7 @@ use tonic::{Code, Request, Status};
 use super::planner::is_lease_gone;
 use super::{LostLease, Plan, Skip};
 use crate::client::failover::Failover;
+use crate::value::escape;
 use crate::{Error, history};
 
 /// The server's default limits. A server with lower ones makes the transactions smaller.
@@ -27,6 +28,23 @@ fn is_too_large(status: &Status) -> bool {
     let is_message_limit = matches!(status.code(), Code::ResourceExhausted | Code::OutOfRange)
         && ["larger than max", "length too large"].iter().any(|words| status.message().contains(words));
     is_message_limit || [Api::TooManyOps, Api::RequestTooLarge].iter().any(|error| error.message() == status.message())
+}
+
+/// Adds to a denial the first key of the transaction that the user may not write. A server checks the permissions for both branches, so
+/// a write in the branch that is never taken tests them.
+async fn name_denied_key(cluster: &Failover, txn: pb::TxnRequest, denial: Status) -> Status {
+    for (compare, write) in txn.compare.into_iter().zip(txn.success) {
+        let probe = pb::TxnRequest { failure: vec![write], ..Default::default() };
+        match cluster.call(&probe, |client, probe| async move { client.kv().txn(probe).await }).await {
+            Ok(_) => {}
+            Err(Error::Rpc(status)) if status.code() == Code::PermissionDenied => {
+                let key = escape(&compare.key);
+                return Status::permission_denied(format!("{}: the user may not write {key}", denial.message()));
+            }
+            Err(_) => break,
+        }
+    }
+    denial
 }
 
 impl Plan {
@@ -82,6 +100,9 @@ impl Plan {
                     Some(self.keep_leased(&cluster, &batch).await?)
                         .filter(|again| again.len() < batch.len())
                         .ok_or(status)?
+                }
+                Err(Error::Rpc(status)) if status.code() == Code::PermissionDenied => {
+                    return Err(name_denied_key(&cluster, txn, status).await.into());
                 }
                 Err(error) => return Err(error),
             };
