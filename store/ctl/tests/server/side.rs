@@ -51,12 +51,22 @@ impl Side {
     }
 
     pub fn etcd() -> Side {
-        Side::start("etcd", &etcd_path(), &etcdctl())
+        Side::start_etcd(&etcdctl())
     }
 
     /// An etcd server with `quoratectl` as its client.
     pub fn etcd_with_quoratectl() -> Side {
-        Side::start("etcd", &etcd_path(), &quoratectl())
+        Side::start_etcd(&quoratectl())
+    }
+
+    /// etcd serves before it has recorded its storage version, which its status and its snapshots report.
+    fn start_etcd(client: &Path) -> Side {
+        let side = Side::start("etcd", &etcd_path(), client);
+        let deadline = Instant::now() + TIMEOUT;
+        while !side.output(&["endpoint", "status", "-w", "json"]).contains(r#""storageVersion":"3.7.0""#) {
+            assert!(Instant::now() < deadline, "etcd has no storage version");
+        }
+        side
     }
 
     /// Starts Quorate on the data directory of a restore for a member `a` at [`quorate_testkit::PEER`].

@@ -2,11 +2,12 @@
 //! removal.
 
 use std::path::Path;
+use std::time::Instant;
 
 use quorate_api::admin::change_membership_request::Change;
 use quorate_api::admin::{self, Phase, Role};
 use quorate_core::{feature, membership};
-use quorate_testkit::{Member, authorized};
+use quorate_testkit::{Member, TIMEOUT, authorized};
 use tonic::Code;
 
 const OWNER: &str = "0f9b7c1e-uid";
@@ -63,6 +64,21 @@ pub async fn change(leader: &Member, change: Change) -> Result<admin::ChangeMemb
     Ok(leader.admin().change_membership(authorized(request)).await?.into_inner())
 }
 
+/// Promotes a learner, retrying while it is not in sync. In a short log, one new entry puts it below 90 % again.
+pub async fn change_when_in_sync(leader: &Member, promotion: Change) -> admin::ChangeMembershipResponse {
+    let deadline = Instant::now() + TIMEOUT;
+    loop {
+        match change(leader, promotion.clone()).await {
+            Ok(response) => return response,
+            Err(status) => assert!(
+                status.message().contains("in sync with leader") && Instant::now() < deadline,
+                "{status}\n{}",
+                leader.log()
+            ),
+        }
+    }
+}
+
 /// Adds a started, awaiting member as a learner, admits it, and waits until it has caught up.
 pub async fn add_learner(leader: &Member, joiner: &Member) -> u64 {
     let state = joiner.until_phase(Phase::AwaitingAdmission).await;
@@ -93,7 +109,7 @@ pub async fn add_learner(leader: &Member, joiner: &Member) -> u64 {
 /// Adds a member as a learner and promotes it.
 pub async fn join(leader: &Member, joiner: &Member) -> u64 {
     let id = add_learner(leader, joiner).await;
-    change(leader, Change::Promote(id)).await.unwrap();
+    change_when_in_sync(leader, Change::Promote(id)).await;
     joiner.until(|state| state.role() == Role::Follower).await;
     id
 }

@@ -12,7 +12,7 @@ use quorate_api::etcdserverpb::kv_client::KvClient;
 use quorate_testkit::{Member, authorized};
 use tonic::transport::Channel;
 
-use crate::admission::{add_learner, change, configuration, found, join, leader};
+use crate::admission::{add_learner, change_when_in_sync, configuration, found, join, leader};
 
 fn replace(with: u64, gone: u64) -> Change {
     let one = |change| admin::MemberChange { change: Some(change) };
@@ -65,16 +65,6 @@ async fn assert_nothing_lost(members: &[&Member], acknowledged: &[String]) {
     }
 }
 
-/// Asks for a replacement until the learner counts as caught up: under writes it may be some entries behind.
-async fn replace_when_ready(leading: &Member, with: u64, gone: u64) -> admin::ChangeMembershipResponse {
-    loop {
-        match change(leading, replace(with, gone)).await {
-            Ok(response) => return response,
-            Err(status) => assert!(status.message().contains("in sync with leader"), "{status}\n{}", leading.log()),
-        }
-    }
-}
-
 async fn ids(members: &[Member]) -> Vec<u64> {
     let mut ids = Vec::new();
     for member in members {
@@ -94,7 +84,7 @@ async fn replace_under_writes(leader_goes: bool) {
     let stop = Arc::new(AtomicBool::new(false));
     let writer = write((0..3).filter(|i| *i != gone).map(|i| members[i].kv()).collect(), stop.clone());
     let leading = &members[at];
-    let answer = replace_when_ready(leading, learner, ids[gone]).await;
+    let answer = change_when_in_sync(leading, replace(learner, ids[gone])).await;
     assert_eq!(answer.member_ids, [learner, ids[gone]]);
     let after = answer.configuration.unwrap();
     assert!(!after.joint && after.leaving.is_empty(), "answered when it is over: {after:?}");

@@ -193,7 +193,7 @@ async fn an_empty_member_joins_a_recovered_cluster_by_a_snapshot_and_never_sees_
     joiner.start();
     let id = add_learner(&survivor, &joiner).await;
     let change = admin::change_membership_request::Change::Promote(id);
-    crate::admission::change(&survivor, change).await.unwrap();
+    crate::admission::change_when_in_sync(&survivor, change).await;
     let joined = joiner.until(|state| state.role() == Role::Follower).await;
     assert_eq!(joined.cluster_id, answer.cluster_id);
     assert!(joiner.log().contains("applied snapshot"), "it replayed the old log:\n{}", joiner.log());
