@@ -192,6 +192,20 @@ fn the_backup_of_another_cluster_with_the_same_id_is_rejected() {
 }
 
 #[test]
+fn a_restored_cluster_is_another_cluster_than_that_of_its_backup() {
+    let (server, destination) = (retaining(&[]), TestDestination::dir());
+    run(&server, &["put /a first"]);
+    destination.make(&server, &[]);
+    let restored = destination.restore(&server, &[]);
+    until_ready(&restored);
+    run(&restored, &["put /a second"]);
+    let undo = format!("undo / --prefix -y --to=2 --from-backup={}", destination.url);
+    assert!(fails(&restored, &undo, 1).contains("--allow-other-cluster"));
+    run(&restored, &[&format!("{undo} --allow-other-cluster")]);
+    assert_eq!(state(&restored), "/a first");
+}
+
+#[test]
 fn owners_are_restored_first_and_a_recreated_object_is_skipped_with_its_dependents() {
     let server = retaining(&[]);
     let put = |key: &str, metadata: &str| format!(r#"put /r/{key} {{"apiVersion":"v1","metadata":{{{metadata}}}}}"#);

@@ -7,12 +7,12 @@ use std::time::{Duration, Instant};
 use futures::{StreamExt, stream};
 use jiff::Timestamp;
 use quorate_api::admin::state_block::Content;
-use quorate_api::admin::{ReadStateRequest, StateBlock};
+use quorate_api::admin::{ReadStateRequest, StateBegin, StateBlock};
 use quorate_backup::create::{Created, create};
 use quorate_backup::history::archive_of;
 use quorate_backup::owner::{check_not_in_use, check_ownership};
 use quorate_backup::{Destination, Key, Retention};
-use tonic::{Code, Streaming};
+use tonic::{Code, Status, Streaming};
 
 use super::inventory::Inventory;
 use super::prune::{KEEP, KEEP_FOR, prune_archive, retention};
@@ -163,6 +163,15 @@ pub async fn state(client: &Client, without_keys: bool) -> Result<Streaming<Stat
         Ok(blocks) => Ok(blocks.into_inner()),
         Err(status) if status.code() == Code::Unimplemented => Err(Error::NoBackups),
         Err(status) => Err(status.into()),
+    }
+}
+
+/// The first block of a member's state, which identifies its cluster, disks and position.
+pub(super) async fn first_block(client: Client) -> Result<StateBegin, Status> {
+    let request = ReadStateRequest { without_keys: true, with_changes: false };
+    match client.backup().read_state(request).await?.into_inner().message().await? {
+        Some(StateBlock { content: Some(Content::Begin(begin)) }) => Ok(begin),
+        _ => Err(Status::internal("the member's state does not start with its first block")),
     }
 }
 

@@ -1,8 +1,8 @@
 //! Reads backups for other commands: a state for `undo`, and the list for the console.
 
+use futures::TryFutureExt;
 use futures::stream::BoxStream;
-use quorate_api::admin::state_block::Content;
-use quorate_api::admin::{ReadStateRequest, StateBegin, StateBlock};
+use quorate_api::admin::{StateBegin, StateBlock};
 use quorate_backup::archive::require_key;
 use quorate_backup::changes::catalog::Catalog;
 use quorate_backup::changes::plan::Request;
@@ -10,6 +10,7 @@ use quorate_backup::history::belongs_to;
 use quorate_backup::{Archive, Backup, Target};
 use tonic::Response;
 
+use super::create::first_block;
 use super::restore::{Source, timeline, warn_of_caveat};
 use super::{Context, opened_at};
 use crate::client::failover::Failover;
@@ -49,13 +50,8 @@ pub(crate) async fn read_state(
 
 /// The id of a cluster and the ids of its disks. Only the root role may read the latter, so they may be missing.
 pub(crate) async fn identify(cluster: &Failover) -> Result<StateBegin, Error> {
-    let request = ReadStateRequest { without_keys: true, with_changes: false };
-    let first = cluster.call(&request, |client, request| async move {
-        client.backup().read_state(request).await?.into_inner().message().await.map(Response::new)
-    });
-    match first.await {
-        Ok(Some(StateBlock { content: Some(Content::Begin(begin)) })) => return Ok(begin),
-        Ok(_) => {}
+    match cluster.call(&(), |client, ()| first_block(client).map_ok(Response::new)).await {
+        Ok(begin) => return Ok(begin),
         Err(error) => eprintln!("Warning: the backup's owner is checked only by cluster ID, not by disk IDs: {error}"),
     }
     let cluster_id = history::member_status(cluster).await?.header.unwrap_or_default().cluster_id;

@@ -4,8 +4,7 @@ use std::cell::Cell;
 use std::time::Duration;
 
 use jiff::Timestamp;
-use quorate_api::admin::state_block::Content;
-use quorate_api::admin::{ChangeBatch, Position, StateBegin, StateBlock};
+use quorate_api::admin::{ChangeBatch, Position, StateBegin};
 use quorate_api::backup::FailureReason;
 use quorate_backup::changes::merge::{delete_replaced, merge};
 use quorate_backup::changes::segment::Builder;
@@ -25,7 +24,7 @@ use super::{
 use crate::Error;
 use crate::client::{Client, is_transient, reconnect};
 use crate::command::backup::changes::{self, is_diverged, lookup};
-use crate::command::backup::create::{back_up, state};
+use crate::command::backup::create::{back_up, first_block};
 
 /// Minimum time between two updates of the head. Buckets charge for each.
 const HEAD_INTERVAL: Duration = Duration::from_secs(10);
@@ -158,7 +157,7 @@ impl Follower {
             tokio::select! {
                 biased;
                 () = shutdown_requested(&mut ends), if last.is_none() => {
-                    let head = timeout(LAST_REVISION_TIMEOUT, async { first_block(&self.logged_in().await).await?.position }).await;
+                    let head = timeout(LAST_REVISION_TIMEOUT, async { first_block(self.logged_in().await).await.ok()?.position }).await;
                     let head: Option<Position> = head.ok().flatten().filter(|head| head.timeline == builder.committed().timeline);
                     last = Some(head.map_or(0, |head| head.sequence));
                 }
@@ -226,7 +225,7 @@ impl Follower {
         let timeline = |begin: &StateBegin| begin.position.map(|position| position.timeline);
         loop {
             sleep(IDLE).await;
-            match first_block(&client).await {
+            match first_block(client.clone()).await.ok() {
                 Some(now) if timeline(&now) == timeline(begin) => {
                     for disk in now.disks.iter().filter(|disk| !known.contains(disk)) {
                         let _ = note_disk(archive, disk).await;
@@ -237,13 +236,6 @@ impl Follower {
                 None => reconnect(&mut client, &mut options).await,
             }
         }
-    }
-}
-
-async fn first_block(client: &Client) -> Option<StateBegin> {
-    match state(client, true).await.ok()?.message().await {
-        Ok(Some(StateBlock { content: Some(Content::Begin(begin)) })) => Some(begin),
-        _ => None,
     }
 }
 
