@@ -211,7 +211,7 @@ fn a_row_that_fails_is_named_and_the_others_are_measured() {
 }
 
 #[test]
-fn two_builds_are_measured_concurrently_unless_a_row_has_a_background_job() {
+fn two_builds_are_measured_concurrently_unless_a_row_needs_the_whole_machine() {
     let _one = ONE_AT_A_TIME.lock().unwrap_or_else(PoisonError::into_inner);
     let dir = tempfile::tempdir().unwrap();
     let run = |more: &[&str]| {
@@ -223,8 +223,10 @@ fn two_builds_are_measured_concurrently_unless_a_row_has_a_background_job() {
     };
     let (is_measured, progress) = run(&[]);
     assert!(is_measured && progress.matches("1/1  round 1").count() == 2, "{progress}");
-    let (is_measured, error) = run(&["--beside", "snapshot"]);
-    assert!(!is_measured && error.contains("leave out --concurrently"), "{error}");
+    for more in [["--beside", "snapshot"], ["--load", "70%"]] {
+        let (is_measured, error) = run(&more);
+        assert!(!is_measured && error.contains("leave out --concurrently"), "{error}");
+    }
 }
 
 /// The output of a process, which is shown when the test fails.

@@ -285,6 +285,12 @@ impl Run {
                 cell.name()
             )));
         }
+        if let Some(cell) = cells.iter().find(|cell| self.concurrently && matches!(cell.load, Load::Part(_))) {
+            return Err(Error::Options(format!(
+                "\"{}\" derives its rate from one build that runs alone: give --load in requests per second, or leave out --concurrently",
+                cell.name()
+            )));
+        }
         let (rounds, seconds) = self.suite.length();
         let rounds = if self.against.is_some() { ROUNDS_AGAINST } else { rounds };
         Ok(Plan {
