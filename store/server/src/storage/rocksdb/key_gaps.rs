@@ -11,8 +11,8 @@ use std::time::Duration;
 
 use quorate_core::backend::{Family, Write, WriteBatch};
 
-/// A gap is worth caching if a cursor took this long to cross it, which is about 250 deleted keys. Debug builds cache
-/// every gap, so that all tests exercise the cache.
+/// A gap is worth caching if a cursor took this long to cross it. Debug builds cache every gap, so that all tests
+/// exercise the cache.
 pub(super) const SLOW: Duration = Duration::from_micros(if cfg!(debug_assertions) { 0 } else { 50 });
 /// More than the number of queues and locks that are busy at one time. A put searches all gaps.
 const GAPS_MAX: usize = 256;
