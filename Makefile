@@ -4,7 +4,7 @@ SHELL := /bin/bash
 NODES ?= 3
 PROFILE ?= quick
 
-.PHONY: help setup build fmt lint deny advisories generate check-generated test test-unit test-integration test-e2e test-long sim differential chaos sim-hours fuzz run up down deploy bench bench-kubernetes bench-capacity soak site pictures image packages release publish clean
+.PHONY: help setup build fmt lint deny advisories generate check-generated test test-unit test-integration test-e2e test-long sim differential chaos sim-hours fuzz run up down deploy bench bench-kubernetes bench-capacity soak pgo site pictures image packages release publish clean
 
 help: ## List the targets
 	@awk -F ':.*## ' '/^[a-z0-9-]+:.*## / {printf "  %-18s %s\n", $$1, $$2}' $(MAKEFILE_LIST)
@@ -97,6 +97,10 @@ bench-kubernetes: ## Run 5,000 simulated Kubernetes nodes on Quorate, then on et
 bench-capacity: ## Load, copy, back up and restore 100 GB in 2 GiB of memory (root, two hours, 53 GB of free space; ARGS as above)
 	@scripts/in-copy scripts/cargo build --release -p quorate -p quoratectl -p quorate-bench --bins
 	@. scripts/env.sh && "$$CARGO_TARGET_DIR/release/quorate-bench" capacity $(ARGS)
+
+pgo: ## Record the profile with which release builds are optimized (15 minutes)
+	@scripts/setup.sh --for run
+	@scripts/in-copy scripts/pgo.sh
 
 site: ## Build the manual as a site with navigation and search, and check its links
 	@scripts/setup.sh --for site

@@ -11,6 +11,15 @@ export ROCKSDB_STATIC=1
 # The very version of rust-toolchain.toml.
 QUORATE_RUST_VERSION="1.95.0"
 
+# The profile for profile-guided optimization. Its symbols depend on the compiler, so a new Rust version needs `make pgo`.
+QUORATE_PGO_PROFILE="packaging/pgo/rust-$QUORATE_RUST_VERSION.profdata"
+
+# Runs cargo with additional rustc flags for profile-guided optimization, one per line. A profile names private functions by their codegen unit, and
+# only a single unit keeps its name when the code changes.
+cargo_with_pgo() { # SCRIPTS-DIRECTORY FLAGS ARGUMENT ...
+  RUSTC_WRAPPER=$1/pgo-rustc QUORATE_PGO_FLAGS=$2 CARGO_PROFILE_RELEASE_CODEGEN_UNITS=1 cargo "${@:3}"
+}
+
 # One target directory for every clone, and one fixed directory that `make test` syncs a clone into (scripts/in-copy).
 export CARGO_TARGET_DIR="${CARGO_TARGET_DIR:-$QUORATE_CACHE/target}"
 export QUORATE_SRC="$QUORATE_CACHE/src"

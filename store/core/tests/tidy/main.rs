@@ -3,6 +3,7 @@
 #![allow(clippy::unwrap_used)] // clippy's allow-unwrap-in-tests does not reach files in tests/
 
 mod imports;
+mod pgo;
 
 use std::fs;
 use std::path::{Path, PathBuf};
