@@ -22,6 +22,8 @@ use crate::version;
 /// Limits of one turn: rows, and bytes of their values.
 const TURN_ROWS: usize = 4096;
 const TURN_BYTES: usize = 8 << 20;
+/// The database is flushed after this many bytes, so that memory use is bounded for any file.
+const FLUSH_BYTES: u64 = 64 << 20;
 
 #[derive(Debug, thiserror::Error)]
 pub enum Error {
@@ -315,8 +317,11 @@ pub fn turn(
     let mut turn = machine.turn(&view, Limits::default());
     adopt(&mut turn)?;
     let Applied { batch, .. } = turn.finish();
-    // RocksDB flushes in the background, and the write blocks only while the memtables fill the memory budget.
-    Ok(database.write_or_fail(&batch)?)
+    database.write_or_fail(&batch)?;
+    if database.unflushed_bytes() >= FLUSH_BYTES {
+        database.flush_or_fail()?;
+    }
+    Ok(())
 }
 
 /// Rejects a newer storage version, which may contain data that this version does not know.
