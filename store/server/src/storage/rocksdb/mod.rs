@@ -20,6 +20,8 @@ mod small_files;
 mod tests;
 mod value_cache;
 mod view;
+#[cfg(test)]
+mod write_stop_tests;
 
 use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
@@ -413,7 +415,13 @@ impl Backend {
         // Only the tuning of compactions needs the list, so a flush does not fail without it.
         let files = self.database.rocks.live_files().ok();
         files.as_ref().inspect(|files| self.merge_small_files(files));
-        self.begin_flush()?;
+        while !self.try_begin_flush()? {
+            if gives_up()? {
+                return Ok(());
+            }
+            self.fail_if_abandoned("flush")?;
+            std::thread::sleep(WRITE_RETRY_INTERVAL);
+        }
         files.inspect(|files| self.database.order_merges(files, l0_trigger::BASE_BYTES));
         let mut began = Instant::now();
         let mut looked = began;
@@ -445,14 +453,22 @@ impl Backend {
         Ok(())
     }
 
-    /// Seals the memtables and starts flushing them, along with those left by a failed flush. Does not wait.
+    /// Seals the memtables and starts flushing them, along with those left by a failed flush. Does not wait, and does nothing during a write stop.
     pub fn begin_flush(&self) -> Result<(), Error> {
+        self.try_begin_flush().map(|_| ())
+    }
+
+    /// Returns false if RocksDB has stopped writes until a compaction reduces the L0 files. It starts no flush then.
+    fn try_begin_flush(&self) -> Result<bool, Error> {
         let mut options = FlushOptions::default();
         options.set_wait(false);
         let families = Family::ALL.map(|family| self.database.family(family));
         let families: Vec<_> = families.iter().collect();
-        let begun = self.database.rocks.flush_cfs_opt(&families, &options);
-        begun.map_err(|error| Error { operation: "flush", family: "all", reason: error.to_string() })
+        match self.database.rocks.flush_cfs_opt(&families, &options) {
+            Ok(()) => Ok(true),
+            Err(error) if error.kind() == ErrorKind::TryAgain => Ok(false),
+            Err(error) => Err(Error { operation: "flush", family: "all", reason: error.to_string() }),
+        }
     }
 
     /// For a writer stalled since `tried`: starts a flush every second, because RocksDB does not retry a failed one.
