@@ -11,6 +11,8 @@ export ROCKSDB_STATIC=1
 # The very version of rust-toolchain.toml.
 QUORATE_RUST_VERSION="1.95.0"
 
+is_pinned_rust() { [[ $(rustc --version 2>/dev/null) == "rustc $QUORATE_RUST_VERSION "* ]]; }
+
 # The profile for profile-guided optimization. Its symbols depend on the compiler, so a new Rust version needs `make pgo`.
 QUORATE_PGO_PROFILE="packaging/pgo/rust-$QUORATE_RUST_VERSION.profdata"
 
@@ -90,7 +92,5 @@ has_toolchain() { ls -d "${RUSTUP_HOME:-$HOME/.rustup}/toolchains/$1-"* >/dev/nu
 # Use that version also if rustup has it only under the name "stable" and cannot download. If rustup has no "stable", querying it would trigger a
 # download.
 if [ -z "${RUSTUP_TOOLCHAIN:-}" ] && command -v rustup >/dev/null 2>&1 && ! has_toolchain "$QUORATE_RUST_VERSION" && has_toolchain stable; then
-  case "$(RUSTUP_TOOLCHAIN=stable rustc --version 2>/dev/null || true)" in
-    "rustc $QUORATE_RUST_VERSION "*) export RUSTUP_TOOLCHAIN=stable ;;
-  esac
+  if RUSTUP_TOOLCHAIN=stable is_pinned_rust; then export RUSTUP_TOOLCHAIN=stable; fi
 fi

@@ -23,7 +23,7 @@ TRAINING=(
   "--workload churn --clients 4"
 )
 
-[[ $(rustc --version) == "rustc $QUORATE_RUST_VERSION "* ]] || fail "the profile must be recorded with Rust $QUORATE_RUST_VERSION, not $(rustc --version)"
+is_pinned_rust || fail "the profile must be recorded with Rust $QUORATE_RUST_VERSION, not $(rustc --version)"
 [ -z "$QUORATE_TOOLS" ] || fail "the training runs the server on this machine: unset QUORATE_ARCH"
 if [ -z "${LLVM_PROFDATA:-}" ]; then
   LLVM_PROFDATA=$(rustc --print target-libdir)/../bin/llvm-profdata

@@ -278,18 +278,10 @@ impl Run {
         if self.floor && !cells.iter().any(floor::serves) {
             return Err(Error::Options("the floor serves none of these rows: see --help, or leave out --floor".into()));
         }
-        let needs_machine = |cell: &&Cell| self.concurrently && (cell.is_alone() || cell.beside != Job::Nothing);
-        if let Some(cell) = cells.iter().find(needs_machine) {
-            return Err(Error::Options(format!(
-                "\"{}\" has a background job or too much data for two builds at a time: leave out --concurrently",
-                cell.name()
-            )));
-        }
-        if let Some(cell) = cells.iter().find(|cell| self.concurrently && matches!(cell.load, Load::Part(_))) {
-            return Err(Error::Options(format!(
-                "\"{}\" derives its rate from one build that runs alone: give --load in requests per second, or leave out --concurrently",
-                cell.name()
-            )));
+        if self.concurrently
+            && let Some((cell, reason)) = cells.iter().find_map(|cell| Some((cell, needs_the_machine(cell)?)))
+        {
+            return Err(Error::Options(format!("\"{}\" {reason} leave out --concurrently", cell.name())));
         }
         let (rounds, seconds) = self.suite.length();
         let rounds = if self.against.is_some() { ROUNDS_AGAINST } else { rounds };
@@ -446,6 +438,15 @@ impl Soak {
         let (etcd, rate) = (option("etcd-seconds", self.etcd_seconds), option("rate", self.rate));
         format!("quorate-bench soak --seconds {}{etcd}{rate} --seed {}", self.seconds, self.seed)
     }
+}
+
+/// The reason why two builds cannot run this cell at the same time, up to the remedy that always works.
+fn needs_the_machine(cell: &Cell) -> Option<&'static str> {
+    if cell.is_alone() || cell.beside != Job::Nothing {
+        return Some("has a background job or too much data for two builds at a time:");
+    }
+    matches!(cell.load, Load::Part(_))
+        .then_some("derives its rate from one build that runs alone: give --load in requests per second, or")
 }
 
 #[cfg(test)]

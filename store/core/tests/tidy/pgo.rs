@@ -1,5 +1,5 @@
-//! Checks that the committed profile for profile-guided optimization still applies to release builds. The compiler
-//! silently ignores a profile whose symbols differ.
+//! Checks that a profile for profile-guided optimization exists, and that release builds have stable symbols. The
+//! compiler silently ignores a profile whose symbols differ. No test measures how well the profile matches the code.
 
 use std::fs;
 use std::path::Path;

@@ -88,10 +88,8 @@ pub async fn run(context: &Context) -> Result<String, Error> {
 /// free any.
 async fn free_space(client: &Client, destination: &Arc<Destination>, key: Option<&Key>, retention: Retention) {
     let pruned = async {
-        let first = state(client, true).await?.next().await;
-        if let Some(Ok(StateBlock { content: Some(Content::Begin(begin)) })) = first {
-            prune_archive(&archive_of(destination, key, &begin, Timestamp::now()).await?, retention).await?;
-        }
+        let begin = first_block(client.clone()).await?;
+        prune_archive(&archive_of(destination, key, &begin, Timestamp::now()).await?, retention).await?;
         Ok::<_, Error>(())
     };
     if let Err(error) = pruned.await {
