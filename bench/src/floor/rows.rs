@@ -55,7 +55,7 @@ impl Rows {
         options.create_missing_column_families(true);
         options.set_atomic_flush(true);
         options.set_compression_type(DBCompressionType::Lz4);
-        options.add_compact_on_deletion_collector_factory(16 << 10, 4 << 10, 0.5);
+        options.add_compact_on_deletion_collector_factory(16 << 10, 4 << 10, 0.0);
         let mut table = BlockBasedOptions::default();
         table.set_block_size(16 << 10);
         table.set_block_cache(&rocksdb::Cache::new_lru_cache(256 << 20));

@@ -14,8 +14,11 @@ mod open_error;
 mod options;
 mod parts;
 mod pinned;
+mod renewing;
 mod shared;
 mod small_files;
+#[cfg(test)]
+mod space_tests;
 #[cfg(test)]
 mod tests;
 mod value_cache;
@@ -346,6 +349,7 @@ impl Backend {
         let has_left = self.unflushed_part() < 1.0;
         if has_left {
             self.database.unseen.store(0, Ordering::Relaxed);
+            self.database.tuning.fit_memtables(self.of_families(properties::LIVE_SST_FILES_SIZE).sum());
         }
         has_left
     }
@@ -412,26 +416,27 @@ impl Backend {
         let written = self.read_applied(Family::Meta, ReadTier::All)?.unwrap_or((0, 0));
         fail::fail_point!("backend::before_flush");
         let mut room = self.free_bytes();
+        let stops = || -> Result<bool, Error> { Ok(gives_up()? || self.fail_if_abandoned("flush").map(|()| false)?) };
         // Only the tuning of compactions needs the list, so a flush does not fail without it.
         let files = self.database.rocks.live_files().ok();
-        files.as_ref().inspect(|files| self.merge_small_files(files));
+        if let Some(files) = &files {
+            self.merge_small_files(files);
+            self.database.order_merges(files, l0_trigger::BASE_BYTES);
+        }
         while !self.try_begin_flush()? {
-            if gives_up()? {
+            if stops()? {
                 return Ok(());
             }
-            self.fail_if_abandoned("flush")?;
             std::thread::sleep(WRITE_RETRY_INTERVAL);
         }
-        files.inspect(|files| self.database.order_merges(files, l0_trigger::BASE_BYTES));
         let mut began = Instant::now();
         let mut looked = began;
         // During a burst there is always an immutable memtable, so the flush also counts as done once the disk has a later log index. The loop is bounded by
         // `abandon`, and by the driver, which exits on any background error other than lack of space.
         while self.immutable_memtables() > 0 && self.durable_applied()? <= written {
-            if gives_up()? {
+            if stops()? {
                 return Ok(());
             }
-            self.fail_if_abandoned("flush")?;
             if looked.elapsed() >= FLUSH_RETRY
                 && let Some(trouble) = self.trouble()
             {

@@ -2,6 +2,7 @@
 
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
+use std::time::Duration;
 
 use bytes::Bytes;
 use quorate_core::backend::{Cursor, Error, Family, View};
@@ -11,6 +12,7 @@ use rocksdb::{DB, ReadOptions};
 use super::Database;
 use super::cursor::{cursor, failed};
 use super::pinned::Pinned;
+use super::renewing::{self, Renewing};
 use super::shared::Observed;
 
 /// Sees every write that has returned.
@@ -133,10 +135,30 @@ impl Snapshot {
         self.database.removal.wanted.load(Ordering::Relaxed)
     }
 
-    /// The same snapshot, but its reads do not fill the block cache. They evict nothing, and are read from disk again
-    /// next time.
+    /// The same snapshot for long scans. Its reads do not fill the block cache, so they evict nothing, and its cursors
+    /// release the files that compactions have replaced.
     pub fn past_the_cache(self) -> Snapshot {
         Snapshot { fills_cache: false, ..self }
+    }
+
+    fn iterator(&self, family: Family, lower: &[u8], upper: Option<&[u8]>) -> Box<dyn Cursor + '_> {
+        let snapshot = &self.seen.rocks.snapshot;
+        cursor((&self.database.gaps, snapshot.sequence_number()), family, lower, upper, |mut options| {
+            options.fill_cache(self.fills_cache);
+            snapshot.raw_iterator_cf_opt(self.database.family(family), options)
+        })
+    }
+
+    /// A cursor whose iterator is reopened at this age.
+    pub(super) fn renewing(
+        &self,
+        family: Family,
+        lower: &[u8],
+        upper: Option<&[u8]>,
+        age_max: Duration,
+    ) -> Box<dyn Cursor + '_> {
+        let (lower, upper) = (lower.to_vec(), upper.map(<[u8]>::to_vec));
+        Box::new(Renewing::new(move || self.iterator(family, &lower, upper.as_deref()), age_max))
     }
 }
 
@@ -155,11 +177,10 @@ impl View for Snapshot {
     }
 
     fn cursor(&self, family: Family, lower: &[u8], upper: Option<&[u8]>) -> Result<Box<dyn Cursor + '_>, Error> {
-        let snapshot = &self.seen.rocks.snapshot;
-        Ok(cursor((&self.database.gaps, snapshot.sequence_number()), family, lower, upper, |mut options| {
-            options.fill_cache(self.fills_cache);
-            snapshot.raw_iterator_cf_opt(self.database.family(family), options)
-        }))
+        if self.fills_cache {
+            return Ok(self.iterator(family, lower, upper));
+        }
+        Ok(self.renewing(family, lower, upper, renewing::AGE_MAX))
     }
 
     /// Readers that bypass the block cache need the rows as they are on disk, or scan all of them, so they skip this
