@@ -19,7 +19,7 @@ fn key(number: usize) -> Vec<u8> {
 /// Writes the batch, and waits for its flush and for all compactions.
 fn settle(backend: &Backend, batch: &WriteBatch) {
     backend.write(batch).unwrap();
-    backend.database.rocks.flush_cf(backend.database.family(FAMILY)).unwrap();
+    backend.flush().unwrap();
     backend.database.rocks.wait_for_compact(&rocksdb::WaitForCompactOptions::default()).unwrap();
 }
 
