@@ -349,7 +349,6 @@ impl Backend {
         let has_left = self.unflushed_part() < 1.0;
         if has_left {
             self.database.unseen.store(0, Ordering::Relaxed);
-            self.database.tuning.fit_memtables(self.of_families(properties::LIVE_SST_FILES_SIZE).sum());
         }
         has_left
     }

@@ -24,9 +24,6 @@ pub struct Options {
 
 const MEMORY_BYTES_MIN: usize = 16 << 20;
 
-/// The memtables of the smallest database are flushed at this size.
-const MEMTABLE_BYTES_MIN: usize = 32 << 20;
-
 /// Writes stall while unflushed data fills the memory budget, or a column family has this many immutable memtables or
 /// L0 files. `raft/apply/backpressure` throttles writers earlier. RocksDB could throttle too, but it counts a rejected write as if
 /// it had been accepted.
@@ -93,9 +90,10 @@ impl Tuning {
     pub fn new(options: Options) -> Tuning {
         assert!(options.memory_bytes >= MEMORY_BYTES_MIN, "the configuration checks the memory budget");
         let cache = Cache::new_lru_cache(options.memory_bytes);
-        // Memtables are charged to the cache.
-        let flushed_at = memtable_bytes(options.memory_bytes, 0);
-        let memtables = WriteBufferManager::new_write_buffer_manager_with_cache(flushed_at, false, cache.clone());
+        // Memtables are charged to the cache. RocksDB flushes automatically when they fill half of it. Writes that
+        // arrive during that flush may use the other half.
+        let memtables =
+            WriteBufferManager::new_write_buffer_manager_with_cache(options.memory_bytes / 2, false, cache.clone());
         let environment = Env::new().expect("the default environment is a static of RocksDB");
         Tuning { options, cache, memtables, environment, troubles: BackgroundErrors::default() }
     }
@@ -112,11 +110,6 @@ impl Tuning {
         self.environment.set_high_priority_background_threads(1);
         self.environment.lower_thread_pool_io_priority();
         Ok(())
-    }
-
-    /// Sets the size at which RocksDB flushes the memtables, for a database whose SST files have this size.
-    pub fn fit_memtables(&self, file_bytes: u64) {
-        self.memtables.set_buffer_size(memtable_bytes(self.options.memory_bytes, file_bytes));
     }
 
     pub fn troubles(&self) -> &BackgroundErrors {
@@ -240,12 +233,6 @@ impl Tuning {
         }
         table
     }
-}
-
-/// The total size at which memtables are flushed. Large memtables save RocksDB compactions, but those of a small
-/// database are cheap. The limit is half of the memory, so that writes during a flush can use the other half.
-fn memtable_bytes(memory_bytes: usize, file_bytes: u64) -> usize {
-    usize::try_from(file_bytes / 2).unwrap_or(usize::MAX).max(MEMTABLE_BYTES_MIN).min(memory_bytes / 2)
 }
 
 /// The number of tombstones that justify compacting a file into the next level, which rewrites up to `MERGE_BYTES_MAX`.

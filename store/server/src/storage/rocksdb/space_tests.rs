@@ -1,4 +1,4 @@
-//! Tests when memtables are flushed, files with deleted rows are rewritten, and replaced files leave the disk.
+//! Tests when the files with deleted rows are rewritten, and when replaced files leave the disk.
 
 use std::collections::BTreeSet;
 
@@ -44,25 +44,6 @@ fn delete(backend: &Backend, numbers: impl Iterator<Item = usize>) {
 
 fn live_files(backend: &Backend) -> BTreeSet<String> {
     backend.database.rocks.live_files().unwrap().into_iter().map(|file| file.name).collect()
-}
-
-#[test]
-fn the_memtables_of_a_small_database_stay_small_and_grow_with_its_files() {
-    const MIB: u64 = 1 << 20;
-    let directory = TempDir::new().unwrap();
-    let backend = Backend::open(&directory.path().join("db"), Options::default()).unwrap();
-    let mut value = vec![0; 1 << 20];
-    ChaCha8Rng::seed_from_u64(1).fill_bytes(&mut value);
-    let mut sizes = Vec::new();
-    for number in 0..160 {
-        let mut batch = WriteBatch::default();
-        batch.put(FAMILY, key(number), value.clone());
-        backend.write(&batch).unwrap();
-        backend.database.rocks.wait_for_compact(&rocksdb::WaitForCompactOptions::default()).unwrap();
-        sizes.push(backend.of_families(properties::CUR_SIZE_ALL_MEM_TABLES).sum::<u64>() / MIB);
-    }
-    assert!(sizes[..80].iter().all(|size| *size <= 32), "{sizes:?}");
-    assert!(sizes.iter().any(|size| *size > 32), "{sizes:?}");
 }
 
 #[test]
