@@ -79,7 +79,10 @@ fn other_families() -> impl Iterator<Item = Family> {
 pub(super) fn store(machine: &mut Machine, rows: &mut Overlay<'_>, level_before: u32) {
     let (key, value) = (Bytes::from_static(APPLIED_KEY), machine.applied.encode());
     if has_copies(machine.core.feature_level) {
-        other_families().for_each(|family| rows.put(family, key.clone(), value.clone()));
+        // A missing copy reads as the default. An import keeps that index until its end, so its files do not overlap.
+        if machine.applied != AppliedIndex::default() {
+            other_families().for_each(|family| rows.put(family, key.clone(), value.clone()));
+        }
     } else if has_copies(level_before) {
         other_families().for_each(|family| rows.delete(family, key.clone()));
     }

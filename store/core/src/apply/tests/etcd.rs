@@ -9,7 +9,7 @@ use quorate_api::mvccpb::KeyValue;
 
 use super::fixture::{Store, put, put_leased};
 use crate::apply::{AdoptError, Adopted, Limits, Machine, Turn, each_lease};
-use crate::backend::View;
+use crate::backend::{Family, View};
 use crate::mvcc::{self, Revision, State, Wanted, versions};
 
 type Rows = Vec<(Vec<u8>, Vec<u8>)>;
@@ -156,4 +156,18 @@ fn malformed_etcd_rows_are_rejected_with_their_bucket_and_key() {
     assert!(refused_twice.contains("another change"), "{refused_twice}");
     let lease = leasepb::Lease { id: 3, ttl: 9, remaining_ttl: 0 }.encode_to_vec();
     assert!(adopt_rows(-1, &vec![(4i64.to_be_bytes().to_vec(), lease)], &vec![], 1, Adopted::default()).is_err());
+}
+
+#[test]
+fn an_import_writes_no_copies_of_the_applied_row_until_the_first_entry() {
+    let mut source = Store::new();
+    source.put("a", "1");
+    source.put("b", "2");
+    let mut store = adopt(&source.rows, 1);
+    let has_row =
+        |store: &Store| Family::ALL.map(|family| store.rows.get(family, mvcc::APPLIED_KEY).unwrap().is_some());
+    assert_eq!(has_row(&store), Family::ALL.map(|family| family == Family::Meta));
+
+    store.put("c", "3");
+    assert_eq!(has_row(&store), Family::ALL.map(|_| true));
 }
