@@ -259,13 +259,10 @@ fn check_reads(store: &Store, model: &Model, ranges: &[pb::RangeRequest]) {
 
 /// The rows that a finished sweep leaves are exactly those that etcd's compaction leaves.
 fn check_swept(store: &Store, model: &Model) {
-    let mut log: Vec<Revision> = Vec::new();
-    for (key, _) in store.rows.rows(Family::Log).skip(1) {
-        log.push(mvcc::keys::read_log_key(key).unwrap());
-    }
+    let row_keys = |family| store.rows.rows(family).map(|(key, _)| key).filter(|key| **key != *mvcc::APPLIED_KEY);
+    let log: Vec<Revision> = row_keys(Family::Log).map(|key| mvcc::keys::read_log_key(key).unwrap()).collect();
     assert_eq!(log, model.rows.keys().copied().collect::<Vec<_>>());
-    let values = store.rows.rows(Family::Values).skip(1).count();
-    assert_eq!(values, log.len());
+    assert_eq!(row_keys(Family::Values).count(), log.len());
     let limits = EventLimits { events_max: 1, bytes_max: 1 };
     let mut from = Revision::new(0, 0);
     for (at, (key, kv)) in &model.rows {
