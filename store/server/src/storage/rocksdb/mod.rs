@@ -415,7 +415,13 @@ impl Backend {
         let written = self.read_applied(Family::Meta, ReadTier::All)?.unwrap_or((0, 0));
         fail::fail_point!("backend::before_flush");
         let mut room = self.free_bytes();
-        let stops = || -> Result<bool, Error> { Ok(gives_up()? || self.fail_if_abandoned("flush").map(|()| false)?) };
+        let stops = || -> Result<bool, Error> {
+            if gives_up()? {
+                return Ok(true);
+            }
+            self.fail_if_abandoned("flush")?;
+            Ok(false)
+        };
         // Only the tuning of compactions needs the list, so a flush does not fail without it.
         let files = self.database.rocks.live_files().ok();
         if let Some(files) = &files {
