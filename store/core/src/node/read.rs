@@ -6,6 +6,9 @@
 //!
 //! If a round is late, another one starts, because its message may have been lost. A late response is still accepted.
 //! Otherwise no round would succeed on a network slower than this limit, such as one with 200 ms in each direction.
+//!
+//! A new leader drops requests until the first entry of its term is committed. A follower therefore repeats its round as
+//! soon as it learns of that commit. It does not wait for the commit, because a lagging follower may not learn of it for long.
 
 use std::collections::VecDeque;
 
@@ -25,6 +28,8 @@ struct Round {
     /// Confirms all tokens up to this one.
     token: u64,
     began_at_tick: u64,
+    /// The leader was known to have committed an entry of its term.
+    is_after_commit: bool,
     term: Term,
     leader: MemberId,
 }
@@ -64,8 +69,11 @@ impl Node {
     pub(super) fn start_read_round(&mut self) {
         let (term, leader) = (self.replica.term(), self.replica.leader());
         self.reads.pending.retain(|round| round.term == term && round.leader == leader);
-        let late = |round: &Round| self.ticks >= round.began_at_tick + ROUND_TICKS_MAX;
-        if self.reads.pending.back().is_some_and(|newest| !late(newest)) {
+        let may_be_lost = |round: &Round| {
+            self.ticks >= round.began_at_tick + ROUND_TICKS_MAX
+                || (!round.is_after_commit && self.replica.has_commit_in_term())
+        };
+        if self.reads.pending.back().is_some_and(|newest| !may_be_lost(newest)) {
             return;
         }
         if self.reads.requested == self.reads.confirmed || leader == 0 {
@@ -83,6 +91,7 @@ impl Node {
             context: context.clone(),
             token: self.reads.requested,
             began_at_tick: self.ticks,
+            is_after_commit: self.replica.has_commit_in_term(),
             term,
             leader,
         });

@@ -260,7 +260,12 @@ impl Replica {
 
     /// Whether this member leads and has committed an entry of its own term. Only then does it know the commit index.
     pub fn leads_with_commit(&self) -> bool {
-        self.role() == Role::Leader && self.node.raft.commit_to_current_term()
+        self.role() == Role::Leader && self.has_commit_in_term()
+    }
+
+    /// Whether this member knows of a committed entry of the current term.
+    pub(crate) fn has_commit_in_term(&self) -> bool {
+        self.node.raft.commit_to_current_term()
     }
 
     /// Whether this member is the only voter. False on a learner in a cluster with one voter.

@@ -77,3 +77,26 @@ fn a_member_with_a_full_disk_votes_but_does_not_campaign() {
     hand.settle();
     assert_eq!(hand.cluster.leader(), Some(3));
 }
+
+#[test]
+fn reads_on_all_members_resume_without_a_tick() {
+    for size in [3, 5] {
+        let mut hand = led_by_first(size);
+        hand.stop(1);
+        for id in 2..=size {
+            hand.read(id);
+            hand.act(id, Some(Event::PeerDown { id: 1 }));
+        }
+        // A follower's request overtakes its acknowledgment of the new leader's first entry, which waits for a sync.
+        for _ in 0..10 {
+            hand.cluster
+                .network
+                .sort_by_key(|(_, _, event)| matches!(event, Event::Message(sent) if !sent.promises_nothing()));
+            hand.deliver();
+        }
+        hand.settle();
+        for id in 2..=size {
+            assert!(hand.host(id).reads.is_empty(), "member {id} of {size}");
+        }
+    }
+}
