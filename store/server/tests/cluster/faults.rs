@@ -130,8 +130,33 @@ async fn a_follower_that_the_majority_needs_catches_up_without_a_limit_by_the_lo
     tokio::join!(by(&log), by(&snapshot));
 }
 
-/// The follower receives the whole snapshot but cannot use it, because by then it follows the next leader, which sends
-/// its own.
+/// The next leader needs that follower for its quorum.
+#[tokio::test]
+async fn a_follower_stops_waiting_for_the_snapshot_of_a_frozen_leader_when_another_is_elected() {
+    let dir = tempfile::tempdir().unwrap();
+    let flags = ["--snapshot-catchup-entries=1", "--wal-keep-bytes=1048576", "--catch-up-bytes-per-second=65536"];
+    let (mut members, _) = one_left_behind(dir.path(), &flags).await;
+    lead(&members[..2], 0).await;
+    // The snapshot would take more than a minute.
+    for i in 0..5 {
+        let put =
+            pb::PutRequest { key: format!("noise{i}").into(), value: noise(i, 1 << 20).into(), ..Default::default() };
+        members[0].kv().put(put).await.unwrap();
+    }
+    members[2].start();
+    // An incoming snapshot has its own directory.
+    let db_dir = members[2].member_dir().join("db");
+    members[2].until(|_| std::fs::read_dir(&db_dir).unwrap().count() > 1).await;
+    members[0].pause();
+    members[2].until(|_| members[2].log().contains("applied snapshot")).await;
+    let log = members[2].log();
+    assert!(log.contains("so that the new leader can send its snapshot") && !log.contains("has been silent"), "{log}");
+    let revision = members[1].put("after", "v").await.header.unwrap().revision;
+    members[0].resume();
+    all_at(&members, revision).await;
+}
+
+/// The follower cannot use the snapshot, because it follows the next leader before the transfer ends.
 #[tokio::test]
 async fn the_snapshot_of_a_former_leader_does_not_stay_on_the_disk() {
     let dir = tempfile::tempdir().unwrap();

@@ -13,12 +13,12 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, Instant};
 
 use bytes::{Bytes, BytesMut};
-use quorate_core::log::{MemberId, SnapshotMeta};
+use quorate_core::log::{MemberId, SnapshotMeta, Term};
 use quorate_core::node::Event;
 use quorate_core::replica::Message;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::runtime::Handle;
-use tokio::sync::mpsc;
+use tokio::sync::{mpsc, watch};
 
 use super::handshake::Channel;
 use super::schedule::{self, Schedule, Transfer};
@@ -42,11 +42,10 @@ const RESUME_WINDOW: Duration = Duration::from_secs(600);
 /// Maximum number of received snapshots that wait for raft to accept them.
 const RECEIVED_MAX: usize = 2;
 /// A sender that is silent for this long is dropped in favor of the next. Its machine may keep responding while its
-/// process hangs, for example on a stalled disk, and another member may be the leader by then. The received part is
-/// kept for `RESUME_WINDOW`.
+/// process hangs, for example on a stalled disk. The received part is kept for `RESUME_WINDOW`.
 const SILENCE_MAX: Duration = Duration::from_secs(30);
-/// How long the sender waits for the transfer to start. The receiver handles one snapshot at a time, so a former
-/// leader's transfer may have to finish first.
+/// How long the sender waits for the transfer to start. The receiver handles one snapshot at a time, and may still
+/// be syncing the previous one.
 const START_TIMEOUT: Duration = Duration::from_secs(600);
 const VERIFIED: u8 = 1;
 /// The receiver verifies and syncs everything before it responds.
@@ -70,6 +69,8 @@ enum Error {
     NotVerified,
     #[error("the sender has been silent for {0:?}; aborting so that another member can send its snapshot")]
     Silent(Duration),
+    #[error("the sender's term {0} is over; aborting so that the new leader can send its snapshot")]
+    FormerLeader(Term),
     #[error(transparent)]
     Snapshot(#[from] snapshot::Error),
     #[error(transparent)]
@@ -88,6 +89,8 @@ struct Shared {
     schedule: Schedule,
     /// `SILENCE_MAX`, or less in tests.
     silence_max: Duration,
+    /// This member's current term.
+    term: watch::Sender<Term>,
     state: Mutex<State>,
 }
 
@@ -109,8 +112,14 @@ impl Snapshots {
         runtime: Handle,
         schedule: Schedule,
     ) -> Snapshots {
-        let (silence_max, state) = (SILENCE_MAX, Mutex::default());
-        Snapshots(Arc::new(Shared { directory, peers, inbox, runtime, schedule, silence_max, state }))
+        let (silence_max, term, state) = (SILENCE_MAX, watch::Sender::new(0), Mutex::default());
+        Snapshots(Arc::new(Shared { directory, peers, inbox, runtime, schedule, silence_max, term, state }))
+    }
+
+    /// Sets this member's term, which aborts an incoming transfer of an earlier term. Raft would ignore that snapshot,
+    /// and the new leader may need this member for its quorum.
+    pub(crate) fn set_term(&self, term: Term) {
+        self.0.term.send_replace(term);
     }
 
     fn state(&self) -> MutexGuard<'_, State> {
@@ -211,8 +220,7 @@ impl Snapshots {
         let mut started = Instant::now();
         for chunk in built.chunks(progress) {
             let chunk = chunk?;
-            // Stop early: the receiver handles one snapshot at a time, and the next leader's may be waiting behind this
-            // one.
+            // Stop early: an older receiver lets the next leader's snapshot wait behind this one.
             if self.state().built.is_none() {
                 return Err(Error::NotNeeded);
             }
@@ -257,8 +265,11 @@ impl Snapshots {
                 let metrics = this.0.peers.local().metrics.clone();
                 let transfer = metrics.transfers.receive(from);
                 let result = runtime.block_on(this.receive(stream, &mut partial));
-                if result.is_ok() {
-                    transfer.done();
+                match &result {
+                    Ok(_) => transfer.done(),
+                    // The next leader has a different snapshot, or catches this member up from its log.
+                    Err(Error::FormerLeader(_)) => partial.take().into_iter().for_each(Incoming::discard),
+                    Err(_) => {}
                 }
                 (result, partial)
             });
@@ -278,12 +289,14 @@ impl Snapshots {
     }
 
     async fn receive(&self, mut stream: Stream, partial: &mut Option<Incoming>) -> Result<SnapshotMeta, Error> {
-        let message =
-            Message::decode(self.next_part(&mut stream).await?).map_err(|error| Error::Message(error.to_string()))?;
+        // A leader sends a snapshot only to a member that has responded in its term.
+        let term = *self.0.term.borrow();
+        let message = Message::decode(self.next_part(&mut stream, term).await?)
+            .map_err(|error| Error::Message(error.to_string()))?;
         if message.snapshot().is_none() {
             return Err(Error::Message("wrong message type".to_owned()));
         }
-        let manifest = Manifest::decode(&self.next_part(&mut stream).await?)?;
+        let manifest = Manifest::decode(&self.next_part(&mut stream, message.term()).await?)?;
         let incoming = match partial.take() {
             Some(incoming) if incoming.is_of(&manifest) => partial.insert(incoming),
             other => {
@@ -299,7 +312,7 @@ impl Snapshots {
         stream.flush().await?;
         let saving = self.0.peers.local().metrics.transfers.save.start_timer();
         loop {
-            let part = self.next_part(&mut stream).await?;
+            let part = self.next_part(&mut stream, message.term()).await?;
             if part.is_empty() {
                 break;
             }
@@ -317,10 +330,14 @@ impl Snapshots {
         Ok(meta)
     }
 
-    /// Reads the next part, with the silence timeout.
-    async fn next_part(&self, stream: &mut Stream) -> Result<Bytes, Error> {
-        let silence_max = self.0.silence_max;
-        tokio::time::timeout(silence_max, read_part(stream)).await.unwrap_or(Err(Error::Silent(silence_max)))
+    /// Reads the next part from the leader of `term`, until it is silent for too long or that term is over.
+    async fn next_part(&self, stream: &mut Stream, term: Term) -> Result<Bytes, Error> {
+        let (silence_max, mut current) = (self.0.silence_max, self.0.term.subscribe());
+        tokio::select! {
+            biased;
+            _ = current.wait_for(|current| *current > term) => Err(Error::FormerLeader(term)),
+            part = tokio::time::timeout(silence_max, read_part(stream)) => part.unwrap_or(Err(Error::Silent(silence_max))),
+        }
     }
 
     fn keep(&self, received: Received) {

@@ -35,6 +35,7 @@ fn member(volume: &TempDir) -> Snapshots {
             stall: crate::peer::Stall::default(),
         },
         silence_max: Duration::from_millis(50),
+        term: watch::Sender::new(0),
         state: Mutex::default(),
     }))
 }

@@ -17,6 +17,7 @@ impl Loop {
         self.store.read_waiters().withdraw_alone(now.alone);
         let known = |before: NodeStatus| (before.role, before.leader, before.term);
         if self.published.map(known) != Some(known(now)) {
+            self.driver.snapshots.set_term(now.term);
             self.store.update_status(|status| {
                 (status.role, status.leader, status.term) = (now.role, now.leader, now.term);
             });
