@@ -1,5 +1,6 @@
 //! Restores from the change log with real members: forks, exact targets, lost objects, and the backups of earlier releases.
 
+use std::net::{TcpListener, TcpStream};
 use std::path::{Path, PathBuf};
 use std::process::Command;
 use std::time::Instant;
@@ -8,6 +9,7 @@ use nix::sys::signal::Signal;
 use serde_json::Value;
 
 use super::destination::{TIMEOUT, TestDestination, revision};
+use super::s3::S3;
 use super::side::{Running, Side, quoratectl};
 
 fn copy(from: &Path, to: &Path) {
@@ -281,4 +283,43 @@ fn following_continues_through_a_downgrade_and_back_with_the_log_that_each_level
     server.output(&["downgrade", "enable", "3.6"]);
     assert_eq!([stored("e"), stored("f")], ["a b c d e", "a b c d e f"]);
     drop(follow);
+}
+
+/// Forwards a connection to this address, in both directions.
+fn relay(client: TcpStream, address: &str) {
+    let server = TcpStream::connect(address).unwrap();
+    for (mut from, mut to) in [(client.try_clone().unwrap(), server.try_clone().unwrap()), (server, client)] {
+        std::thread::spawn(move || {
+            std::io::copy(&mut from, &mut to).and_then(|_| to.shutdown(std::net::Shutdown::Write))
+        });
+    }
+}
+
+#[test]
+fn a_log_gets_another_backup_if_the_feature_level_changes_before_its_first() {
+    let (server, s3, other) = (Side::quorate(), S3::start(), TestDestination::dir());
+    let (destination, gate) = (TestDestination::bucket(&s3), TcpListener::bind("127.0.0.1:0").unwrap());
+    let deadline = Instant::now() + TIMEOUT;
+    put(&server, "a");
+    server.output(&["downgrade", "enable", "3.6"]);
+    let mut variables = destination.variables.clone();
+    variables.push(("AWS_ENDPOINT_URL", format!("http://{}", gate.local_addr().unwrap())));
+    let arguments = ["backup", "follow", &destination.url, "--interval=100ms"];
+    let _follow = server.start_command_with(&quoratectl(), &arguments, &variables);
+    // `follow` has chosen the legacy log before it connects to the destination.
+    let (first, _) = gate.accept().unwrap();
+    server.output(&["downgrade", "cancel"]);
+    other.make(&server, &[]);
+    while timelines(&server, &other).is_empty() {
+        assert!(Instant::now() < deadline, "the feature level does not rise");
+        other.make(&server, &[]);
+    }
+    relay(first, &s3.address);
+    let address = s3.address.clone();
+    std::thread::spawn(move || gate.incoming().flatten().for_each(|client| relay(client, &address)));
+    std::fs::remove_dir_all(destination.restored_soon(&server, &[])).unwrap();
+    server.output(&["downgrade", "enable", "3.6"]);
+    put(&server, "b");
+    let target = format!("--to-revision={}", revision(&server));
+    assert_eq!(keys(&destination.restore_soon(&server, &[&target])), "a b");
 }

@@ -23,6 +23,8 @@ use quorate_api::admin::StateBegin;
 use quorate_api::admin::state_block::Content;
 use quorate_api::backup::FailureReason;
 use quorate_api::etcdserverpb::{RangeRequest, WatchResponse};
+use quorate_backup::changes::timeline::TimelineId;
+use quorate_backup::create::Created;
 use quorate_backup::follow::{Change, Shipper, check_no_gap, reached};
 use quorate_backup::history::{archive_of, enter, note_disk};
 use quorate_backup::log::SmallBuckets;
@@ -268,9 +270,7 @@ impl Follower {
         let begin = async {
             let mut revision = reached.unwrap_or(0);
             while revision < after {
-                let created = back_up((&client, &options), &destination, key.as_ref(), None).await?;
-                eprintln!("Created backup {}", created.name);
-                revision = created.manifest.revision;
+                revision = base_backup((&client, &options), &destination, key.as_ref(), None).await?;
             }
             is_backed_up.set(true);
             shared.lag().backed_up();
@@ -432,6 +432,20 @@ impl Follower {
         }
         Ok(())
     }
+}
+
+/// Creates the backup from which the log of `timeline` starts, or the legacy log if that is `None`. Returns its revision.
+async fn base_backup(
+    cluster: (&Client, &Options),
+    destination: &Arc<Destination>,
+    key: Option<&Key>,
+    timeline: Option<TimelineId>,
+) -> Result<i64, Error> {
+    let Created { name, manifest, .. } = back_up(cluster, destination, key, None).await?;
+    eprintln!("Created backup {name}");
+    // The cluster may have changed its timeline or feature level since the log was chosen.
+    let is_base = manifest.anchor.map(|anchor| anchor.timeline.id) == timeline;
+    if is_base { Ok(manifest.revision) } else { Err(Error::TimelineEnded) }
 }
 
 /// Returns when shutdown is requested.

@@ -18,13 +18,13 @@ use tokio::time::{Instant, sleep, sleep_until, timeout};
 use tonic::{Code, Streaming};
 
 use super::{
-    AUDIT_INTERVAL, Follower, IDLE, LAST_REVISION_TIMEOUT, Outage, PAUSE, SEGMENT_BYTES_MAX, poll_revision,
-    shutdown_requested,
+    AUDIT_INTERVAL, Follower, IDLE, LAST_REVISION_TIMEOUT, Outage, PAUSE, SEGMENT_BYTES_MAX, base_backup,
+    poll_revision, shutdown_requested,
 };
 use crate::Error;
 use crate::client::{Client, is_transient, reconnect};
 use crate::command::backup::changes::{self, is_diverged, lookup};
-use crate::command::backup::create::{back_up, first_block};
+use crate::command::backup::create::first_block;
 
 /// Minimum time between two updates of the head. Buckets charge for each.
 const HEAD_INTERVAL: Duration = Duration::from_secs(10);
@@ -74,7 +74,7 @@ impl Follower {
             if !is_restorable {
                 let client =
                     Client::connect(&self.options.clone().for_transfer()).await.unwrap_or_else(|_| self.client.clone());
-                eprintln!("Created backup {}", back_up((&client, &self.options), destination, key, None).await?.name);
+                base_backup((&client, &self.options), destination, key, Some(head.timeline.id)).await?;
                 is_backed_up.set(true);
                 self.shared.lag().backed_up();
             }
