@@ -46,3 +46,25 @@ async fn a_full_database_fails_a_defragmentation_and_never_sends_an_old_snapshot
     members[0].until(|state| state.disk_full.is_empty()).await;
     full.defragment(pb::DefragmentRequest {}).await.unwrap();
 }
+
+#[tokio::test]
+async fn a_defragmentation_that_would_fill_the_disk_is_rejected_and_writes_continue() {
+    let dir = tempfile::tempdir().unwrap();
+    let wal = format!("--wal-dir={}", dir.path().join("wal").display());
+    let mut member = Member::static_cluster(dir.path(), 1).remove(0).with_flag(&wal);
+    let disk = SmallDisk::mount(&member.data_dir(), 200);
+    member.start();
+    member.put("first", "v").await;
+    let value = bytes::Bytes::from(noise(0, 1 << 20));
+    for number in 0..20 {
+        let put = pb::PutRequest { key: format!("k{number}").into(), value: value.clone(), ..Default::default() };
+        member.kv().put(put).await.unwrap();
+    }
+    member.maintenance().defragment(pb::DefragmentRequest {}).await.unwrap();
+    disk.fill(10 << 20);
+
+    let error = member.maintenance().defragment(pb::DefragmentRequest {}).await.unwrap_err();
+    assert!(error.message().contains("of free space and needs up to 21 MiB"), "{error}");
+    member.put("after", "v").await;
+    assert!(!member.log().contains("No space left"), "{}", member.log());
+}

@@ -8,7 +8,7 @@ use tokio::sync::oneshot;
 
 use super::Store;
 use crate::peer::inbox::Input;
-use crate::storage::rocksdb::BackgroundError;
+use crate::storage::rocksdb::{BackgroundError, MERGE_BYTES_MAX};
 
 /// How often a waiting caller checks whether the database has run out of space.
 const SPACE_CHECK_INTERVAL: Duration = Duration::from_millis(200);
@@ -20,7 +20,7 @@ impl Store {
     /// that retrying callers do not pile them up.
     ///
     /// # Errors
-    /// The database failed, its disk is full, or the server is stopping.
+    /// The database failed, its disk is full or would become full, or the server is stopping.
     pub async fn defragment(&self) -> Result<(), ApiError> {
         tokio::select! {
             biased;
@@ -68,7 +68,24 @@ impl Store {
         self.0.metrics.disk.defrag_inflight.get() > 0
     }
 
+    /// Rejects a defragmentation that would fill the disk of a working member, because compactions delete their input
+    /// last. If the disk is full already, an attempt can only help.
+    fn check_free_space(&self) -> Result<(), ApiError> {
+        let (backend, status) = (self.backend(), self.status());
+        let needed = status.db_size_in_use.min(backend.metrics().live_file_bytes).min(MERGE_BYTES_MAX);
+        let free = backend.free_bytes();
+        if free >= needed || status.disk_full.is_some() {
+            return Ok(());
+        }
+        Err(ApiError::Unmapped(format!(
+            "etcdserver: cannot defragment, because this member has {} MiB of free space and needs up to {} MiB: free some space or enlarge the volume, and try again",
+            free >> 20,
+            needed.div_ceil(1 << 20)
+        )))
+    }
+
     async fn reclaim(&self) -> Result<(), ApiError> {
+        self.check_free_space()?;
         self.swept(self.status().compact_revision).await?;
         let backend = self.backend();
         let compacted =

@@ -49,8 +49,8 @@ pub use background_error::{BackgroundError, BackgroundErrors, is_corruption, is_
 pub use counts::Counts;
 pub use metrics::Metrics;
 pub use open_error::OpenError;
-pub(crate) use options::FLUSHED_FROM_DELETED_KEYS;
 pub use options::Options;
+pub(crate) use options::{FLUSHED_FROM_DELETED_KEYS, MERGE_BYTES_MAX};
 pub use view::{Live, Newest, Snapshot};
 
 use options::{LEVEL0_FILES_MAX, MEMTABLES_MAX, Tuning};

@@ -39,7 +39,7 @@ pub(crate) const FLUSHED_FROM_DELETED_KEYS: i64 = 32_768;
 
 /// Limit on the input of one compaction, as far as RocksDB can choose. The input files remain until it finishes. With
 /// the default of 1.6 GB, a defragmentation would need as much free space as the whole database of most clusters.
-const MERGE_BYTES_MAX: u64 = 256 << 20;
+pub(crate) const MERGE_BYTES_MAX: u64 = 256 << 20;
 
 /// RocksDB starts a new MANIFEST when the current one reaches this size and six times its minimal size. The default is
 /// 1 GiB, which takes months to reach. Startup reads the whole MANIFEST, and a snapshot copies it.
@@ -185,8 +185,8 @@ impl Tuning {
         // A hot key is overwritten repeatedly, so let a cursor seek past its old memtable versions early.
         options.set_max_sequential_skip_in_iterations(4);
         // Compact a file when a quarter of the rows in one part of it are tombstones, before they slow down cursors.
-        // The ratio for whole files is off: it would rewrite every file below a few scattered tombstones. Large deleted
-        // values are still reclaimed, because RocksDB counts their size when it picks a compaction.
+        // The ratio for whole files is off: it would rewrite every file below a few scattered tombstones. RocksDB counts
+        // the size of deleted values when it picks a compaction, but only in files with more tombstones than rows.
         let tombstones = compacted_from_tombstones(family);
         options.add_compact_on_deletion_collector_factory(4 * tombstones, tombstones, 0.0);
         options.set_memtable_whole_key_filtering(family == Family::Keys);
