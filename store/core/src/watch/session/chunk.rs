@@ -296,7 +296,11 @@ fn one_by_one<P: Port>(
     let bytes_max = port.room_bytes_max();
     let too_many: Vec<u32> =
         wanted_bytes.iter().filter(|(_, bytes)| **bytes > bytes_max).map(|(slot, _)| *slot).collect();
-    caught_up.removed.extend(too_many.iter().map(|slot| (stream.remove(*slot), revision + 1)));
+    let cancel = |stream: &mut Stream, slot: u32| {
+        port.report_oversized(revision);
+        (stream.remove(slot), revision + 1)
+    };
+    caught_up.removed.extend(too_many.iter().map(|slot| cancel(stream, *slot)));
     let Some(slot) = wanted_bytes.into_keys().find(|slot| !too_many.contains(slot)) else { return Ok(()) };
     let wanted = |change: &Change<'_>| stream.wants_alone(slot, revision, change.key, is_delete(change));
     match read_one(&view, revision, wanted)? {
@@ -305,7 +309,7 @@ fn one_by_one<P: Port>(
             caught_up.messages = messages(port, stream, &blocks, vec![delivery])?;
         }
         None if may_wait => caught_up.lacks_room = true,
-        None => caught_up.removed.push((stream.remove(slot), revision + 1)),
+        None => caught_up.removed.push(cancel(stream, slot)),
     }
     Ok(())
 }

@@ -72,6 +72,9 @@ pub trait Port {
         usize::MAX
     }
 
+    /// Reports that a watcher is canceled, because its events of this revision do not fit in memory.
+    fn report_oversized(&self, _revision: i64) {}
+
     /// Whether memory is so short that clients should get small chunks.
     fn is_memory_short(&self) -> bool {
         false

@@ -14,6 +14,7 @@ use tokio_util::sync::CancellationToken;
 
 use super::Hub;
 use crate::sys::memory::ReadAllowance;
+use crate::sys::rate_limit;
 use crate::telemetry::activity::ClientName;
 
 pub trait Source: Clone + Send + Sync + 'static {
@@ -158,6 +159,17 @@ impl<S: Source> Port for Member<S> {
 
     fn room_bytes_max(&self) -> usize {
         ReadAllowance::bytes_max(&self.hub.budget)
+    }
+
+    fn report_oversized(&self, revision: i64) {
+        if rate_limit::allows_client("", "oversized revision") {
+            tracing::warn!(
+                revision,
+                bytes_max = self.room_bytes_max(),
+                help = "raise --memory-budget-bytes, or change fewer keys in one request",
+                "canceled a watcher as compacted, because its events of one revision exceed the memory budget"
+            );
+        }
     }
 
     fn is_memory_short(&self) -> bool {
