@@ -65,6 +65,7 @@ async fn the_previous_version_is_accepted_only_while_a_downgrade_is_enabled() {
         until_storage_version(member, "3.6.0").await;
         let lowest = (feature::BASE_LEVEL, feature::BASE_LEVEL);
         member.until(|state| (state.feature_level, state.known_feature_level) == lowest).await;
+        assert_eq!(member.metric("quorate_server_feature_level") as u32, lowest.0);
     }
 
     downgrade(&members[2], DowngradeAction::Cancel).await.unwrap();

@@ -88,6 +88,7 @@ impl Probe for Store {
         server.is_leader.set(i64::from(status.is_leader()));
         server.is_learner.set(i64::from(status.is_learner));
         server.voters.set(to_i64(self.membership().voters() as u64));
+        server.feature_level.set(status.feature_level.into());
         server.set_cluster_version(status.cluster_version());
         server.proposals_committed.set(to_i64(status.committed));
         server.proposals_applied.set(to_i64(status.applied));

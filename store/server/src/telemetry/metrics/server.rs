@@ -30,6 +30,7 @@ pub struct Server {
     pub is_leader: IntGauge,
     pub is_learner: IntGauge,
     pub voters: IntGauge,
+    pub(crate) feature_level: IntGauge,
     /// Updated by the driver when the leader changes.
     pub leader_changes: IntCounter,
     pub proposals_committed: IntGauge,
@@ -94,6 +95,11 @@ impl Server {
             is_leader: gauge(r, "etcd_server_is_leader", "1 if this member is the leader."),
             is_learner: gauge(r, "etcd_server_is_learner", "1 if this member is a learner."),
             voters: gauge(r, "quorate_server_voters", "Voting members known to this member."),
+            feature_level: gauge(
+                r,
+                "quorate_server_feature_level",
+                "Feature level of the cluster, as applied by this member.",
+            ),
             leader_changes: counter(r, "etcd_server_leader_changes_seen_total", "Leader changes seen."),
             proposals_committed: gauge(r, "etcd_server_proposals_committed_total", "Raft commit index."),
             proposals_applied: gauge(r, "etcd_server_proposals_applied_total", "Raft applied index."),
