@@ -278,10 +278,8 @@ impl Run {
         if self.floor && !cells.iter().any(floor::serves) {
             return Err(Error::Options("the floor serves none of these rows: see --help, or leave out --floor".into()));
         }
-        if self.concurrently
-            && let Some((cell, reason)) = cells.iter().find_map(|cell| Some((cell, needs_the_machine(cell)?)))
-        {
-            return Err(Error::Options(format!("\"{}\" {reason} leave out --concurrently", cell.name())));
+        if self.concurrently {
+            cells.iter().try_for_each(check_concurrent)?;
         }
         let (rounds, seconds) = self.suite.length();
         let rounds = if self.against.is_some() { ROUNDS_AGAINST } else { rounds };
@@ -440,13 +438,20 @@ impl Soak {
     }
 }
 
-/// The reason why two builds cannot run this cell at the same time, up to the remedy that always works.
-fn needs_the_machine(cell: &Cell) -> Option<&'static str> {
+/// Rejects a cell that two builds cannot run at the same time.
+fn check_concurrent(cell: &Cell) -> Result<()> {
+    let name = cell.name();
     if cell.is_alone() || cell.beside != Job::Nothing {
-        return Some("has a background job or too much data for two builds at a time:");
+        return Err(Error::Options(format!(
+            "\"{name}\" has a background job or too much data for two builds at a time: leave out --concurrently"
+        )));
     }
-    matches!(cell.load, Load::Part(_))
-        .then_some("derives its rate from one build that runs alone: give --load in requests per second, or")
+    if matches!(cell.load, Load::Part(_)) {
+        return Err(Error::Options(format!(
+            "\"{name}\" derives its rate from one build that runs alone: give --load in requests per second, or leave out --concurrently"
+        )));
+    }
+    Ok(())
 }
 
 #[cfg(test)]
