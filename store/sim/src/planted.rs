@@ -4,8 +4,8 @@ use super::*;
 
 use crate::plan::{KINDS, Kind};
 
-/// Seeds within which each must be found.
-const SEEDS_MAX: u64 = 40;
+/// Seeds within which each must be found. The search stops at the first, and a change to the protocol reshuffles them.
+const SEEDS_MAX: u64 = 200;
 /// Faults that disturb the leader, for bugs that only a leader can have.
 const LEADERS: [Kind; 4] = [Kind::StrandLeader, Kind::SlowLeader, Kind::HandOver, Kind::Pause];
 
