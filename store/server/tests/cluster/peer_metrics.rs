@@ -4,6 +4,8 @@ use std::time::{Duration, Instant};
 
 use quorate_testkit::Member;
 
+use crate::leadership::lead;
+
 const TIMEOUT: Duration = Duration::from_secs(180);
 
 /// The value of a series, if it is shown.
@@ -36,24 +38,20 @@ async fn connections_to_the_others_are_measured_and_their_loss_is_counted() {
         ids.push(format!("{:x}", member.until(|state| state.leader_id != 0).await.member_id));
     }
     // A follower sends nothing to another follower, so only the leader is certain to count a failed send.
-    let leader_id = format!("{:x}", members[0].until(|state| state.leader_id != 0).await.leader_id);
-    let leader = ids.iter().position(|id| *id == leader_id).unwrap();
-    let followers = [(leader + 1) % 3, (leader + 2) % 3];
-    let killed = followers[0];
-    for other in followers {
+    lead(&members, 0).await;
+    for other in [1, 2] {
         let to = format!("{{To=\"{}\"}}", ids[other]);
-        until(&members[leader], &format!("etcd_network_peer_round_trip_time_seconds_count{to}"), |count| count >= 1.0)
-            .await;
-        let between = format!("{{Local=\"{}\",Remote=\"{}\"}}", ids[leader], ids[other]);
-        until(&members[leader], &format!("etcd_network_active_peers{between}"), |active| active == 1.0).await;
-        until(&members[leader], &format!("etcd_network_known_peers{between}"), |known| known == 1.0).await;
+        until(&members[0], &format!("etcd_network_peer_round_trip_time_seconds_count{to}"), |count| count >= 1.0).await;
+        let between = format!("{{Local=\"{}\",Remote=\"{}\"}}", ids[0], ids[other]);
+        until(&members[0], &format!("etcd_network_active_peers{between}"), |active| active == 1.0).await;
+        until(&members[0], &format!("etcd_network_known_peers{between}"), |known| known == 1.0).await;
     }
-    members[killed].kill();
-    let between = format!("{{Local=\"{}\",Remote=\"{}\"}}", ids[leader], ids[killed]);
-    until(&members[leader], &format!("etcd_network_disconnected_peers_total{between}"), |lost| lost >= 1.0).await;
-    until(&members[leader], &format!("etcd_network_active_peers{between}"), |active| active == 0.0).await;
-    let to = format!("{{To=\"{}\"}}", ids[killed]);
-    until(&members[leader], &format!("etcd_network_peer_sent_failures_total{to}"), |failures| failures >= 1.0).await;
+    members[2].kill();
+    let between = format!("{{Local=\"{}\",Remote=\"{}\"}}", ids[0], ids[2]);
+    until(&members[0], &format!("etcd_network_disconnected_peers_total{between}"), |lost| lost >= 1.0).await;
+    until(&members[0], &format!("etcd_network_active_peers{between}"), |active| active == 0.0).await;
+    let to = format!("{{To=\"{}\"}}", ids[2]);
+    until(&members[0], &format!("etcd_network_peer_sent_failures_total{to}"), |failures| failures >= 1.0).await;
 }
 
 /// The number of snapshots that a member has sent or received, summed over all peers.
