@@ -81,9 +81,10 @@ pub struct World {
 }
 
 impl World {
-    /// The first violation is kept; the run ends with it.
+    /// Records a violation, which ends the run. Only the first is kept. An abandoned run still finishes its current
+    /// event, in which no guarantee holds.
     pub fn violate(&mut self, what: String) {
-        if !self.is_forgotten {
+        if !self.is_forgotten && !self.given_up {
             self.violation.get_or_insert(what);
         }
     }

@@ -8,6 +8,7 @@ mod standby;
 mod storage;
 
 use super::*;
+use crate::world::World;
 
 /// Short runs, so that many fit into the time that unit tests have.
 fn short() -> Options {
@@ -32,6 +33,18 @@ fn nothing_acknowledged_is_lost_with_fast_failover() {
         let report = run(seed, &Options { members, fast_failover: true, ..short() });
         assert_eq!(report.violation, None, "seed {seed} with {members} members\n{}", trace::text());
     }
+}
+
+/// A corrupt majority accuses the healthy member in the tick in which the run is abandoned, as in seed 1827.
+#[test]
+fn only_violations_before_a_run_is_abandoned_count() {
+    let (mut before, mut after) = (World::default(), World::default());
+    before.accused(3);
+    before.give_up();
+    after.give_up();
+    after.accused(3);
+    assert!(before.violation.is_some());
+    assert_eq!(after.violation, None);
 }
 
 #[test]
