@@ -101,6 +101,17 @@ pub async fn comes_back_by_a_snapshot(change: impl FnOnce(&mut Member)) {
     all_at(&members, after).await;
 }
 
+/// Writes this many incompressible values of 1 MiB, and returns the last revision.
+async fn put_noise(member: &Member, count: usize) -> i64 {
+    let mut revision = 0;
+    for i in 0..count {
+        let value = noise(i, 1 << 20).into();
+        let request = pb::PutRequest { key: format!("noise{i}").into(), value, ..Default::default() };
+        revision = member.kv().put(request).await.unwrap().into_inner().header.unwrap().revision;
+    }
+    revision
+}
+
 /// At the configured rate, either way of catching up would take longer than the test waits.
 #[tokio::test]
 async fn a_follower_that_the_majority_needs_catches_up_without_a_limit_by_the_log_and_by_a_snapshot() {
@@ -109,14 +120,7 @@ async fn a_follower_that_the_majority_needs_catches_up_without_a_limit_by_the_lo
         let dir = tempfile::tempdir().unwrap();
         let (mut members, _) = one_left_behind(dir.path(), flags).await;
         lead(&members[..2], 0).await;
-        for i in 0..5 {
-            let request = pb::PutRequest {
-                key: format!("noise{i}").into(),
-                value: noise(i, 1 << 20).into(),
-                ..Default::default()
-            };
-            members[0].kv().put(request).await.unwrap();
-        }
+        put_noise(&members[0], 5).await;
         members[2].start();
         members[1].kill();
         let deadline = Instant::now() + TIMEOUT;
@@ -138,11 +142,7 @@ async fn a_follower_stops_waiting_for_the_snapshot_of_a_frozen_leader_when_anoth
     let (mut members, _) = one_left_behind(dir.path(), &flags).await;
     lead(&members[..2], 0).await;
     // The snapshot would take more than a minute.
-    for i in 0..5 {
-        let put =
-            pb::PutRequest { key: format!("noise{i}").into(), value: noise(i, 1 << 20).into(), ..Default::default() };
-        members[0].kv().put(put).await.unwrap();
-    }
+    put_noise(&members[0], 5).await;
     members[2].start();
     // An incoming snapshot has its own directory.
     let db_dir = members[2].member_dir().join("db");
@@ -161,13 +161,9 @@ async fn a_follower_stops_waiting_for_the_snapshot_of_a_frozen_leader_when_anoth
 async fn the_snapshot_of_a_former_leader_does_not_stay_on_the_disk() {
     let dir = tempfile::tempdir().unwrap();
     let flags = ["--snapshot-catchup-entries=1", "--wal-keep-bytes=1048576", "--catch-up-bytes-per-second=1048576"];
-    let (mut members, mut revision) = one_left_behind(dir.path(), &flags).await;
+    let (mut members, _) = one_left_behind(dir.path(), &flags).await;
     // A snapshot takes two seconds.
-    for i in 0..2 {
-        let value = noise(i, 1 << 20).into();
-        let request = pb::PutRequest { key: format!("noise{i}").into(), value, ..Default::default() };
-        revision = members[0].kv().put(request).await.unwrap().into_inner().header.unwrap().revision;
-    }
+    let revision = put_noise(&members[0], 2).await;
     members[2].start();
     let db_dir = members[2].member_dir().join("db");
     let databases = || std::fs::read_dir(&db_dir).unwrap().count();
