@@ -14,10 +14,9 @@ pub const CONNECTIONS: u16 = 16;
 
 /// Data of this size are written once for each server and used for all its measurements, because writing them takes longer than a measurement.
 const KEPT_BYTES: u64 = 250_000_000;
-/// From this size on, only one server's data exists at a time, because many disks cannot hold both.
+/// From this size on, only one server's data exists at a time, because many disks cannot hold both. The server is not
+/// restarted between measurements, because etcd needs minutes to start.
 const ALONE_BYTES: u64 = 5_000_000_000;
-/// On data of this size a server runs on from one measurement to the next, because etcd needs minutes to start on half as much.
-const RUNNING_BYTES: u64 = 20_000_000_000;
 /// For the logs of both servers.
 const SPARE_BYTES: u64 = 1_000_000_000;
 /// An upper bound on the bytes per second that clients have been seen to write.
@@ -124,9 +123,9 @@ impl Cell {
         self.payload() >= ALONE_BYTES
     }
 
-    /// Whether the server runs on after the measurement, for the next one with its data.
+    /// Whether the server keeps running after the measurement, for the next one with its data.
     pub fn runs_on(&self) -> bool {
-        self.payload() >= RUNNING_BYTES
+        self.is_alone()
     }
 
     /// Whether the data cannot be used again although they would be kept: keys are gone, others were added, or see [`Job::spends_data`].
@@ -228,12 +227,13 @@ mod tests {
     }
 
     #[test]
-    fn large_data_sets_are_kept_and_the_largest_run_alone() {
+    fn large_data_sets_are_kept_and_the_largest_run_alone_without_restarts() {
         let of = |keys| Cell { keys, value_bytes: 1000, ..Cell::default() };
         assert!(of(100_000).kept().is_none());
         assert!(of(1_000_000).kept().is_some() && of(1_000_000).kept() == Cell { clients: 9, ..of(1_000_000) }.kept());
         assert!(of(1_000_000).kept() != Cell { tls: true, ..of(1_000_000) }.kept());
         assert!(!of(1_000_000).is_alone() && of(10_000_000).is_alone());
+        assert!(!of(1_000_000).runs_on() && of(10_000_000).runs_on());
     }
 
     #[test]

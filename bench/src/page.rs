@@ -193,9 +193,9 @@ fn section(runs: &[Report], stem: &str) -> (String, Vec<Picture>) {
     let mut parts = vec![format!("## {}", runs[0].title)];
     parts.extend(pictures.iter().map(|Picture { name, title, .. }| format!("![{title}]({name})")));
     parts.push(table::markdown(&results(&summary)));
-    // The lines after the first are the tail of the server's log.
+    // The lines after the first are the tail of the server's log, which the end of the first line introduces.
     let failures = runs.iter().flat_map(|run| &run.failures).filter_map(|failure| failure.lines().next());
-    parts.extend(failures.map(|failure| format!("**Failed:** {failure}")));
+    parts.extend(failures.map(|failure| format!("**Failed:** {}", failure.trim_end_matches("; its last words:"))));
     if measurements.iter().any(|done| done.server == Kind::Baseline) {
         parts.push(table::markdown(&change::within(&measurements)));
     }
@@ -270,7 +270,7 @@ Both servers run on one machine, over loopback. They run one at a time, in alter
 - Each measurement starts a new process with new data. Unless a row says otherwise, that is {keys} keys of 16 B with random values of {value} B, loaded in
   transactions of {txn}. `1 GB` is a million keys with values of 1 KiB.
 - Data sets of 250 MB or more are reused, unless the previous round deleted keys or left many old revisions. Each round restarts the server and waits for its
-  background work. From 5 GB, one server runs all its rounds before the other. From 20 GB, servers are not restarted.
+  background work. From 5 GB, one server runs all its rounds before the other, and is not restarted.
 - The load starts when all data is on disk, and the measurement window starts after {warm_up} s of warm-up.
 - Clients request random keys in a closed loop, over at most {connections} connections. They are spread over all members, starting with the leader. Every response is
   checked. A request rejected for overload or unavailability is retried after 10 ms.
@@ -404,7 +404,7 @@ mod tests {
         let failures = vec!["count, etcd, round 2: it ended; its last words:\nout of memory".into()];
         let (page, _) = render(&[Report { measurements, failures, ..report() }], "performance");
         assert!(
-            page.contains("**Failed:** count, etcd, round 2: it ended") && !page.contains("out of memory"),
+            page.contains("**Failed:** count, etcd, round 2: it ended\n") && !page.contains("out of memory"),
             "{page}"
         );
         assert!(

@@ -295,6 +295,10 @@ impl Bench {
         load_generator::prepare(cluster.members[0].endpoint(), source).await?;
         // After this, the members have applied everything that was written.
         cluster.wait_until_serving().await?;
+        if cell.kept().is_some() {
+            let seconds = began.elapsed().saturating_sub(start).as_secs_f64();
+            eprintln!("{} loaded {} MB in {seconds:.1} s", kind.name(), cell.payload() / 1_000_000);
+        }
         Ok((cluster, Some(start)))
     }
 }

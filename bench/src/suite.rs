@@ -30,7 +30,7 @@ pub enum Suite {
     Full,
     /// The latency of puts while lists, snapshots and other heavy work run, five rounds of at least 10 s: over an hour
     Contention,
-    /// Databases of 2, 10 and 30 GB, five rounds of 10 s: three hours, and 56 GB of free space
+    /// Databases of 2, 10 and 30 GB, five rounds of 10 s: an hour, and 56 GB of free space
     Large,
 }
 
