@@ -13,7 +13,7 @@ use super::lanes::{self, Concern};
 use super::{Context, Lane, LaneStep, Step, is_hibernating, pause, serving};
 
 /// The concerns that need no valid spec. `Desired::kept` substitutes the current state for it.
-const KEPT: [Concern; 13] = [
+const KEPT: [Concern; 14] = [
     Concern::Renewal,
     Concern::Service,
     Concern::Members,
@@ -25,6 +25,7 @@ const KEPT: [Concern; 13] = [
     Concern::Pods,
     Concern::Record,
     Concern::Quorum,
+    Concern::Divergence,
     Concern::Templates,
     Concern::Space,
 ];

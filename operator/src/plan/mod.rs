@@ -16,6 +16,7 @@ mod copies;
 mod delete;
 mod depart;
 mod disruption;
+mod divergence;
 mod facts;
 mod finalize;
 pub mod guard;

@@ -92,6 +92,7 @@ reasons! {
         BackupFailed,
         CertificateUnusable,
         CopiedDisk,
+        DataDiverged,
         DefinitionOutdated,
         DirectoryRefused,
         DiskFull,

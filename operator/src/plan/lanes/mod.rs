@@ -2,9 +2,9 @@
 //! another lane only where the table says so.
 
 use super::{
-    Context, Step, annotations, backup_first, bootstrap, certificates, children, finalize, identity, join, lost_nodes,
-    maintain, migrate, pending, quorum, rebalance, record, remove, replace, request, resize, restore, scale, serving,
-    settings, space, template, tune, update,
+    Context, Step, annotations, backup_first, bootstrap, certificates, children, divergence, finalize, identity, join,
+    lost_nodes, maintain, migrate, pending, quorum, rebalance, record, remove, replace, request, resize, restore,
+    scale, serving, settings, space, template, tune, update,
 };
 
 /// A group of concerns that runs concurrently with the other groups.
@@ -50,6 +50,7 @@ pub(super) enum Concern {
     Record,
     Recovery,
     Quorum,
+    Divergence,
     LostNodes,
     Replacement,
     Leaving,
@@ -88,7 +89,7 @@ pub(super) struct Row {
 }
 
 /// All concerns in order of priority. The first one that can act does so.
-pub(super) static TABLE: [Row; 39] = {
+pub(super) static TABLE: [Row; 40] = {
     use Concern as C;
     use Lane::{
         Authentication, Backups, Certificates, Children, Identity, Maintenance, Membership, Pending, Settings, Storage,
@@ -154,6 +155,12 @@ pub(super) static TABLE: [Row; 39] = {
             &[C::Owner, C::Members],
         ),
         row((C::Quorum, Membership), "waits for a quorum", quorum::next, &[C::Owner, C::Members]),
+        row(
+            (C::Divergence, Membership),
+            "waits until a majority has the same data",
+            divergence::next,
+            &[C::Owner, C::Members],
+        ),
         row(
             (C::LostNodes, Membership),
             "records when a member's node was deleted",
@@ -242,6 +249,7 @@ pub(super) static TABLE: [Row; 39] = {
                 C::Members,
                 C::Recovery,
                 C::Quorum,
+                C::Divergence,
                 C::Replacement,
                 C::Leaving,
                 C::Joining,

@@ -21,7 +21,7 @@ use rand_chacha::rand_core::{Rng, SeedableRng};
 use tonic::Code;
 
 use crate::alarms::until_raised;
-use crate::users;
+use crate::{leadership, users};
 
 const TIMEOUT: Duration = Duration::from_secs(180);
 const LOOK_AGAIN: Duration = Duration::from_millis(50);
@@ -144,10 +144,9 @@ async fn a_diverged_member_is_identified_quarantined_and_rebuilt_by_one_call() {
     assert_eq!(members[2].until(|state| state.revision >= revision).await.member_id, id);
 }
 
-#[tokio::test]
-async fn two_diverged_members_serve_nothing_until_the_third_decides() {
-    let dir = tempfile::tempdir().unwrap();
-    let mut members = three(dir.path(), "--scrub-interval=0");
+/// Three members, of which the second is corrupt and the third is down. Also returns the ID of the second.
+async fn without_a_majority(dir: &Path) -> (Vec<Member>, u64) {
+    let mut members = three(dir, "--scrub-interval=0");
     let revision = put_an_interval(&members[0]).await;
     let wrong = members[1].until(|state| state.revision >= revision).await.member_id;
     members[2].until(|state| state.revision >= revision).await;
@@ -163,6 +162,27 @@ async fn two_diverged_members_serve_nothing_until_the_third_decides() {
         let refused = value(member, "key").await.unwrap_err();
         assert_eq!((refused.code(), refused.message()), (Code::DataLoss, CORRUPT), "either may be the wrong one");
     }
+    (members, wrong)
+}
+
+#[tokio::test]
+async fn rebuilding_one_of_two_diverged_members_keeps_the_other_copy_even_if_it_leads() {
+    for leader in 0..2 {
+        let dir = tempfile::tempdir().unwrap();
+        let (members, _) = without_a_majority(dir.path()).await;
+        leadership::lead(&members[..2], leader).await;
+        rebuild(&members[1]).await.unwrap();
+        for member in &members[..2] {
+            until_corrupt(member, &[]).await;
+            assert_eq!(value(member, "key").await.unwrap(), b"sound", "{}", member.log());
+        }
+    }
+}
+
+#[tokio::test]
+async fn two_diverged_members_serve_nothing_until_the_third_decides() {
+    let dir = tempfile::tempdir().unwrap();
+    let (mut members, wrong) = without_a_majority(dir.path()).await;
     members[2].start();
     until_corrupt(&members[0], &[wrong]).await;
     until_corrupt(&members[2], &[wrong]).await;
