@@ -26,6 +26,7 @@ pub(crate) mod size;
 mod sweep;
 mod tree;
 pub(crate) mod txn;
+mod value_cursor;
 mod versions;
 pub(crate) mod walk;
 

@@ -9,6 +9,7 @@ use prost::Message;
 use quorate_api::mvccpb::KeyValue;
 
 use super::rows::{KeyRow, LogKind, LogRow, decode_value, etcd_row_key};
+use super::value_cursor::ValueCursor;
 use super::{Error, Revision, keys};
 use crate::backend::{Family, View};
 
@@ -35,6 +36,7 @@ pub struct Scrub {
 /// A missing or corrupt row, or a store error such as a RocksDB checksum mismatch.
 pub fn scrub(view: &dyn View, from: Revision, limits: ScrubLimits) -> Result<Scrub, Error> {
     let mut cursor = view.cursor(Family::Log, &keys::log_key(from), None)?;
+    let mut values = ValueCursor::new(view)?;
     let mut scrub = Scrub { next: None, versions: 0, bytes: 0 };
     while let Some(row) = cursor.next()? {
         let at = keys::read_log_key(row.key)?;
@@ -42,17 +44,46 @@ pub fn scrub(view: &dyn View, from: Revision, limits: ScrubLimits) -> Result<Scr
             return Ok(Scrub { next: Some(at), ..scrub });
         }
         let log = LogRow::decode(row.key, row.value)?;
-        check_version(view, at, &log)?;
+        check_version(view, &mut values, at, &log)?;
         scrub.versions += 1;
         scrub.bytes += log.row_bytes as usize;
     }
     Ok(scrub)
 }
 
-fn check_version(view: &dyn View, at: Revision, log: &LogRow<'_>) -> Result<(), Error> {
+/// Checks a version's value, and that the row of `keys` describes this version exactly if it is the newest.
+fn check_version(view: &dyn View, values: &mut ValueCursor<'_>, at: Revision, log: &LogRow<'_>) -> Result<(), Error> {
     let row_key = keys::values_key(log.key, at);
-    let bad = |reason| Error::malformed(Family::Values, &row_key, reason);
-    let value = view.get(Family::Values, &row_key)?.ok_or_else(|| bad("it is missing"))?;
+    let row = view.get(Family::Keys, log.key)?.map(|row| KeyRow::decode(log.key, &row)).transpose()?;
+    // Two point reads cost less than a seek, because they use the filters.
+    let is_superseded = match &row {
+        Some(row) if row.modified > at => view.get(Family::Values, &keys::values_key(log.key, row.modified))?.is_some(),
+        _ => false,
+    };
+    let newest = if is_superseded { None } else { value_if_newest(values, &row_key)? };
+    let bad = |reason| Error::malformed(Family::Keys, log.key, reason);
+    let Some(value) = newest else {
+        let missing = || Error::malformed(Family::Values, &row_key, "it is missing");
+        check_value(at, log, &view.get(Family::Values, &row_key)?.ok_or_else(missing)?)?;
+        return match row {
+            Some(row) if row.modified <= at => Err(bad("it refers to a version that is not the newest")),
+            _ => Ok(()),
+        };
+    };
+    check_value(at, log, &value)?;
+    let found = decode_value(log.key, value)?.map(|kv| (at, kv.create_revision, kv.version, kv.lease, log.row_bytes));
+    let shown = row.map(|row| (row.modified, row.create_revision, row.version, row.lease, row.row_bytes));
+    if found == shown { Ok(()) } else { Err(bad("it is not the row of the newest version")) }
+}
+
+/// The value of a row of `values`, if it is the first of its key's rows.
+fn value_if_newest(values: &mut ValueCursor<'_>, row_key: &[u8]) -> Result<Option<Bytes>, Error> {
+    let (prefix, _) = keys::split_values_key(row_key)?;
+    values.read(prefix, |first| Ok(first.filter(|row| row.key == row_key).map(|row| Bytes::copy_from_slice(row.value))))
+}
+
+fn check_value(at: Revision, log: &LogRow<'_>, value: &Bytes) -> Result<(), Error> {
+    let bad = |reason| Error::malformed(Family::Values, &keys::values_key(log.key, at), reason);
     let tombstone = log.kind == LogKind::Delete;
     if value.is_empty() != tombstone {
         return Err(bad("it disagrees with its log row on whether it is a tombstone"));
@@ -69,36 +100,5 @@ fn check_version(view: &dyn View, at: Revision, log: &LogRow<'_>) -> Result<(), 
     if crc != log.row_crc || etcd_key.len() + etcd_row.len() != log.row_bytes as usize {
         return Err(bad("its checksum does not match"));
     }
-    check_newest(view, at, log, value)
-}
-
-/// Checks that the row of `keys` describes the newest version of a key, and only that one.
-fn check_newest(view: &dyn View, at: Revision, log: &LogRow<'_>, value: Bytes) -> Result<(), Error> {
-    let bad = |reason| Error::malformed(Family::Keys, log.key, reason);
-    let row = view.get(Family::Keys, log.key)?;
-    let row = row.map(|row| KeyRow::decode(log.key, &row)).transpose()?;
-    if let Some(row) = &row
-        && row.modified > at
-        && view.get(Family::Values, &keys::values_key(log.key, row.modified))?.is_some()
-    {
-        // This version is not the newest. Returning here avoids a seek, which touches every file of the database.
-        return Ok(());
-    }
-    if !is_newest(view, at, log.key)? {
-        return match row {
-            Some(row) if row.modified <= at => Err(bad("it refers to a version that is not the newest")),
-            _ => Ok(()),
-        };
-    }
-    let found = decode_value(log.key, value)?.map(|kv| (at, kv.create_revision, kv.version, kv.lease, log.row_bytes));
-    let shown = row.map(|row| (row.modified, row.create_revision, row.version, row.lease, row.row_bytes));
-    if found == shown { Ok(()) } else { Err(bad("it is not the row of the newest version")) }
-}
-
-/// Whether a version is the newest of its key, which is the first of the key's rows.
-fn is_newest(view: &dyn View, at: Revision, user_key: &[u8]) -> Result<bool, Error> {
-    let (first, after) = (keys::values_prefix(user_key), keys::values_after(user_key));
-    let mut cursor = view.cursor(Family::Values, &first, Some(&after))?;
-    let newest = cursor.next()?.map(|row| keys::split_values_key(row.key)).transpose()?;
-    Ok(newest.is_some_and(|(_, newest)| newest == at))
+    Ok(())
 }

@@ -3,14 +3,26 @@
 //!
 //! Compacted rows are omitted even if they are not yet deleted, so the rows are the same as after a completed
 //! compaction in etcd: each key keeps its newest version at the watermark, unless that is an older tombstone.
+//!
+//! `values` is in key order, so each version may be in another block. Versions are therefore looked up in sorted
+//! batches, which read a block once for all of its rows.
 
-use bytes::Bytes;
+use std::ops::Range;
+
 use prost::Message;
 use quorate_api::mvccpb::KeyValue;
 
 use super::rows::{LogKind, LogRow, etcd_row_key};
+use super::value_cursor::ValueCursor;
 use super::{Error, Position, Revision, State, keys};
-use crate::backend::{Cursor, Family, View};
+use crate::backend::{Family, Row, View};
+
+/// The size of the first batch. It fits in the CPU cache, and is enough for keys that were written in order.
+const BATCH_BYTES_MIN: usize = 256 << 10;
+/// The size of the largest batch, which each concurrent snapshot or backup may hold.
+const BATCH_BYTES_MAX: usize = 8 << 20;
+/// A batch counts as scattered if it has fewer lookups per seek.
+const LOOKUPS_PER_SEEK_MIN: usize = 4;
 
 /// Which parts of the rows are needed.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -41,26 +53,20 @@ pub fn versions<E: From<Error>>(
     wanted: Wanted,
     mut visit: impl FnMut(Version<'_>) -> Result<(), E>,
 ) -> Result<(), E> {
-    let mut values = Values::new(view, wanted)?;
-    let rows = view.cursor(Family::Log, &keys::log_key(Revision::default()), None);
-    let mut rows = rows.map_err(Error::from)?;
+    let state = State::load(view)?;
+    let is_swept = Position::load(view)?.is_done(&state);
+    let mut batch = Batch::new(wanted, Some(state.compact_revision).filter(|_| !is_swept));
+    let mut values = ValueCursor::new(view)?;
+    let mut rows = view.cursor(Family::Log, &keys::log_key(Revision::default()), None).map_err(Error::from)?;
     while let Some(row) = rows.next().map_err(Error::from)? {
-        let at = keys::read_log_key(row.key)?;
-        let log = LogRow::decode(row.key, row.value)?;
-        let Some(value) = values.of(at, &log)? else { continue };
-        let mut key = [0; 18];
-        let key = etcd_row_key(at, &mut key, log.kind == LogKind::Delete);
-        let value_bytes = (log.row_bytes as usize).saturating_sub(key.len());
-        if wanted == Wanted::Lengths {
-            visit(Version { key, value_bytes, value: &[] })?;
-            continue;
+        batch.push(keys::read_log_key(row.key)?, &LogRow::decode(row.key, row.value)?);
+        if batch.is_full() {
+            batch.look_up(&mut values)?;
+            batch.drain(&mut visit)?;
         }
-        if value.len() != value_bytes || crc32c::crc32c_append(crc32c::crc32c(key), value) != log.row_crc {
-            return Err(bad(log.key, at, "its checksum does not match").into());
-        }
-        visit(Version { key, value_bytes, value })?;
     }
-    Ok(())
+    batch.look_up(&mut values)?;
+    batch.drain(&mut visit)
 }
 
 /// A few keys that were put in the last revisions up to `revision`. It reads a bounded number of rows, so there may be none.
@@ -84,60 +90,121 @@ pub fn recently_put(view: &dyn View, revision: i64) -> Result<Vec<bytes::Bytes>,
     Ok(found.into())
 }
 
-fn bad(user_key: &[u8], at: Revision, reason: &'static str) -> Error {
-    Error::malformed(Family::Values, &keys::values_key(user_key, at), reason)
-}
-
-/// Looks up the values of versions with a single cursor, because keys that were written consecutively are often
-/// adjacent.
-struct Values<'v> {
-    rows: Box<dyn Cursor + 'v>,
-    row_key: Vec<u8>,
-    tombstone: Vec<u8>,
+/// Consecutive rows of `log`, and their values.
+struct Batch {
     wanted: Wanted,
     /// The watermark, if there are rows below it that the sweep has not deleted yet.
     unswept: Option<i64>,
+    entries: Vec<Entry>,
+    /// The buffers that the entries refer to.
+    targets: Vec<u8>,
+    values: Vec<u8>,
+    /// The memory that the entries need with their values.
+    bytes: usize,
+    bytes_max: usize,
 }
 
-impl<'v> Values<'v> {
-    fn new(view: &'v dyn View, wanted: Wanted) -> Result<Values<'v>, Error> {
-        let state = State::load(view)?;
-        let is_swept = Position::load(view)?.is_done(&state);
-        let unswept = Some(state.compact_revision).filter(|_| !is_swept);
-        let rows = view.cursor(Family::Values, keys::APPLIED_KEY, None)?;
-        Ok(Values { rows, row_key: Vec::new(), tombstone: Vec::new(), wanted, unswept })
+struct Entry {
+    at: Revision,
+    is_tombstone: bool,
+    /// Whether a completed compaction would remove this version.
+    is_compacted: bool,
+    row_bytes: u32,
+    row_crc: u32,
+    /// The key to seek in `values`. Empty if the entry needs no lookup.
+    target: Range<usize>,
+    value: Range<usize>,
+}
+
+impl Batch {
+    fn new(wanted: Wanted, unswept: Option<i64>) -> Batch {
+        let (entries, targets, values) = Default::default();
+        Batch { wanted, unswept, entries, targets, values, bytes: 0, bytes_max: BATCH_BYTES_MIN }
     }
 
-    /// The value of etcd's row; meaningless if only lengths are wanted. `None` if a completed compaction would remove
-    /// this row.
-    fn of(&mut self, at: Revision, log: &LogRow<'_>) -> Result<Option<&[u8]>, Error> {
-        let tombstone = log.kind == LogKind::Delete;
+    fn is_full(&self) -> bool {
+        self.bytes >= self.bytes_max
+    }
+
+    fn push(&mut self, at: Revision, log: &LogRow<'_>) {
+        let LogRow { kind, key, row_bytes, row_crc, .. } = *log;
+        let (is_tombstone, wants_value) = (kind == LogKind::Delete, self.wanted == Wanted::Values);
         let newest = match self.unswept.filter(|watermark| at.main <= *watermark) {
-            Some(watermark) if tombstone && at.main < watermark => return Ok(None),
-            Some(watermark) if !tombstone => Revision::new(watermark, i64::from(u32::MAX)),
-            _ if self.wanted == Wanted::Lengths => return Ok(Some(&[])),
-            _ => at,
+            Some(watermark) if is_tombstone && at.main < watermark => return,
+            Some(watermark) if !is_tombstone => Some(Revision::new(watermark, i64::from(u32::MAX))),
+            _ => wants_value.then_some(at),
         };
-        self.row_key.clear();
-        keys::put_values_prefix(log.key, &mut self.row_key);
-        let prefix_bytes = self.row_key.len();
-        keys::put_inverted(newest, &mut self.row_key);
-        let missing = || bad(log.key, at, "it is missing although the log refers to it");
-        let row = self.rows.seek(&self.row_key)?;
-        let row = row.filter(|row| row.key.starts_with(&self.row_key[..prefix_bytes])).ok_or_else(missing)?;
+        let start = self.targets.len();
+        if let Some(newest) = newest {
+            keys::put_values_prefix(key, &mut self.targets);
+            keys::put_inverted(newest, &mut self.targets);
+        }
+        let target = start..self.targets.len();
+        self.bytes += size_of::<Entry>() + target.len() + if wants_value { row_bytes as usize } else { 0 };
+        self.entries.push(Entry { at, is_tombstone, is_compacted: false, row_bytes, row_crc, target, value: 0..0 });
+    }
+
+    /// Reads the entries' rows of `values` in key order. If they are scattered, later batches are larger.
+    fn look_up(&mut self, values: &mut ValueCursor<'_>) -> Result<(), Error> {
+        let mut sorted: Vec<&mut Entry> = self.entries.iter_mut().filter(|entry| !entry.target.is_empty()).collect();
+        sorted.sort_unstable_by_key(|entry| &self.targets[entry.target.clone()]);
+        let seeks_max = values.seeks() + sorted.len().div_ceil(LOOKUPS_PER_SEEK_MIN);
+        for entry in sorted {
+            let target = &self.targets[entry.target.clone()];
+            let out = (self.wanted == Wanted::Values).then_some(&mut self.values);
+            values.read(target, |row| entry.resolve(target, row, out))?;
+        }
+        if values.seeks() > seeks_max {
+            self.bytes_max = BATCH_BYTES_MAX.min(2 * self.bytes_max);
+        }
+        Ok(())
+    }
+
+    /// Visits the entries in revision order, and empties the batch.
+    fn drain<E>(&mut self, visit: &mut impl FnMut(Version<'_>) -> Result<(), E>) -> Result<(), E> {
+        for entry in self.entries.drain(..).filter(|entry| !entry.is_compacted) {
+            let mut key = [0; 18];
+            let key = etcd_row_key(entry.at, &mut key, entry.is_tombstone);
+            let value_bytes = (entry.row_bytes as usize).saturating_sub(key.len());
+            visit(Version { key, value_bytes, value: &self.values[entry.value] })?;
+        }
+        self.targets.clear();
+        self.values.clear();
+        self.bytes = 0;
+        Ok(())
+    }
+}
+
+impl Entry {
+    /// Checks the first row at or after `target`, and appends the value of etcd's row to `out`.
+    fn resolve(&mut self, target: &[u8], row: Option<Row<'_>>, out: Option<&mut Vec<u8>>) -> Result<(), Error> {
+        let (at, prefix) = (self.at, &target[..target.len() - keys::REVISION_BYTES]);
+        let bad = |reason| Error::malformed(Family::Values, &keys::values_key(&keys::user_key(prefix), at), reason);
+        let missing = || bad("it is missing although the log refers to it");
+        let row = row.filter(|row| row.key.starts_with(prefix)).ok_or_else(missing)?;
         let (_, found) = keys::split_values_key(row.key)?;
         if found > at {
-            return Ok(None);
+            self.is_compacted = true;
+            return Ok(());
         }
-        if found != at || row.value.is_empty() != tombstone {
+        if found != at || row.value.is_empty() != self.is_tombstone {
             return Err(missing());
         }
-        if !tombstone {
-            return Ok(Some(row.value));
+        let Some(out) = out else { return Ok(()) };
+        let start = out.len();
+        if self.is_tombstone {
+            let value = KeyValue { key: keys::user_key(prefix).into(), ..Default::default() };
+            value.encode(out).expect("a Vec grows as needed");
+        } else {
+            out.extend_from_slice(row.value);
         }
-        self.tombstone.clear();
-        let value = KeyValue { key: Bytes::copy_from_slice(log.key), ..Default::default() };
-        value.encode(&mut self.tombstone).expect("a Vec grows as needed");
-        Ok(Some(&self.tombstone))
+        self.value = start..out.len();
+        let mut key = [0; 18];
+        let (key, value) = (etcd_row_key(at, &mut key, self.is_tombstone), &out[start..]);
+        let crc = crc32c::crc32c_append(crc32c::crc32c(key), value);
+        if key.len() + value.len() != self.row_bytes as usize || crc != self.row_crc {
+            return Err(bad("its checksum does not match"));
+        }
+        Ok(())
     }
 }

@@ -9,10 +9,15 @@ use quorate_core::mvcc::{Revision, Scrub, ScrubLimits, scrub};
 
 use crate::state::store::Store;
 
-/// The limits of one step, which takes well under a millisecond excluding disk reads.
-const STEP: ScrubLimits = ScrubLimits { versions: 256, bytes: 1 << 20 };
+/// The limits of one step. It occupies a core for a millisecond or two, because every lookup may decompress a block.
+const STEP: ScrubLimits = ScrubLimits { versions: 32, bytes: 128 << 10 };
 /// Pause between two steps, which limits the rate to 4 MiB and a thousand versions a second.
-const STEP_PAUSE: Duration = Duration::from_millis(250);
+const STEP_PAUSE: Duration = Duration::from_millis(32);
+
+/// The pause after a step. A large value can exceed the step's limit many times, and lengthens the pause as much.
+fn pause_after(step: &Scrub) -> Duration {
+    STEP_PAUSE.mul_f64((step.bytes as f64 / STEP.bytes as f64).max(1.0))
+}
 
 /// A scan of all data. It stops at the revision that was current when it started. Otherwise clients that write faster
 /// than it reads would keep it from ever returning to the old data.
@@ -44,7 +49,7 @@ pub async fn run(store: Store, rest: Duration) {
             metrics.scrubbed_bytes.inc_by(step.bytes as u64);
             metrics.scrub_passes.inc_by(u64::from(unfinished.is_none()));
         }
-        tokio::time::sleep(if unfinished.is_some() { STEP_PAUSE } else { rest }).await;
+        tokio::time::sleep(unfinished.and(step).map_or(rest, |step| pause_after(&step))).await;
     }
 }
 
@@ -58,6 +63,12 @@ async fn step(store: &Store, from: Revision) -> Option<Scrub> {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn large_values_do_not_raise_the_read_rate() {
+        let pause = |bytes| pause_after(&Scrub { next: None, versions: 1, bytes }).as_millis();
+        assert_eq!([pause(100), pause(4 << 20)], [32, 1_024]);
+    }
 
     #[test]
     fn a_pass_stops_at_its_starting_revision_regardless_of_later_writes() {

@@ -18,6 +18,7 @@ mod recent_values;
 mod recorded;
 mod recovery;
 mod restart;
+mod scans;
 mod scrub;
 mod size;
 mod standby;

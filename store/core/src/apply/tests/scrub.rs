@@ -1,11 +1,7 @@
 //! Tests that the scrub detects corruption of every bit and row in `values` and `keys`.
 
-use std::cell::Cell;
-
-use bytes::Bytes;
-
 use super::fixture::Store;
-use crate::backend::{self, Cursor, Family, View, WriteBatch};
+use crate::backend::{Family, View, WriteBatch};
 use crate::memory::Memory;
 use crate::mvcc::{APPLIED_KEY, Position, Revision, ScrubLimits, scrub, sweep};
 
@@ -83,37 +79,4 @@ fn every_flipped_bit_of_a_value_or_a_key_and_every_lost_row_is_detected() {
         }
     }
     assert!(tried > 1_000, "{tried}");
-}
-
-/// Counts the seeks in `values`.
-struct Searched {
-    rows: Memory,
-    searches: Cell<usize>,
-}
-
-impl View for Searched {
-    fn get(&self, family: Family, key: &[u8]) -> Result<Option<Bytes>, backend::Error> {
-        self.rows.get(family, key)
-    }
-
-    fn cursor(
-        &self,
-        family: Family,
-        lower: &[u8],
-        upper: Option<&[u8]>,
-    ) -> Result<Box<dyn Cursor + '_>, backend::Error> {
-        self.searches.set(self.searches.get() + usize::from(family == Family::Values));
-        self.rows.cursor(family, lower, upper)
-    }
-}
-
-#[test]
-fn only_the_newest_version_of_a_key_costs_a_seek() {
-    let mut store = Store::new();
-    for version in 0..10 {
-        store.put("k", &version.to_string());
-    }
-    let view = Searched { rows: store.rows.clone(), searches: Cell::default() };
-    assert_eq!(scrub(&view, Revision::default(), ALL).unwrap().versions, 10);
-    assert_eq!(view.searches.get(), 1);
 }

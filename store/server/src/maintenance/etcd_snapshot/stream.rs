@@ -1,7 +1,7 @@
 //! Streams this member's state as etcd's database file, in chunks, followed by its checksum.
 //!
 //! A thread scans one database snapshot twice, for the layout and for the content, and blocks on its client. It holds
-//! only one page per tree level, the longest value, and the chunks that the client has not read yet.
+//! only one batch of versions, one page per tree level, the longest value, and the chunks that the client has not read.
 
 use std::io::{self, Write};
 use std::time::{Duration, Instant};
