@@ -40,6 +40,8 @@ pub enum Job {
     Compaction,
     /// A follower comes back that was away while all keys were written
     Return,
+    /// A snapshot after 300 000 puts to random keys, so that revision order differs from key order
+    ScatteredSnapshot,
 }
 
 /// The inputs of a job.
@@ -65,6 +67,7 @@ impl Job {
             Self::Nothing => "nothing",
             Self::List => "a full list",
             Self::Snapshot => "a snapshot",
+            Self::ScatteredSnapshot => "a snapshot after random updates",
             Self::ContinuousBackup => "a continuous backup",
             Self::Defragmentation => "a defragmentation",
             Self::LateWatcher => "a watch catch-up",
@@ -83,6 +86,7 @@ impl Job {
         match self {
             // Under these writes, etcd had not caught up with 500 000 after ten minutes.
             Self::LateWatcher => 100_000,
+            Self::ScatteredSnapshot => 300_000,
             Self::Compaction => 1_000_000,
             _ => 0,
         }
@@ -100,7 +104,7 @@ impl Job {
     /// Whether the job leaves so many old revisions, or so much cleanup work, that it would distort the next
     /// measurement.
     pub fn spends_data(self) -> bool {
-        matches!(self, Self::LateWatcher | Self::Compaction | Self::Return)
+        matches!(self, Self::LateWatcher | Self::Compaction | Self::Return | Self::ScatteredSnapshot)
     }
 
     /// Does it, and returns when it is done.
@@ -121,7 +125,7 @@ impl Job {
                 let all = RangeRequest { key: ALL.0.into(), range_end: ALL.1.into(), ..Default::default() };
                 download(&mut channel, Workload::List.path(), &all, payload).await
             }
-            Self::Snapshot => {
+            Self::Snapshot | Self::ScatteredSnapshot => {
                 download(&mut channel, "/etcdserverpb.Maintenance/Snapshot", &SnapshotRequest {}, payload).await
             }
             Self::ContinuousBackup => backup.expect("the caller began it").follow(length).await,
