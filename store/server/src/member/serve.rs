@@ -196,6 +196,9 @@ impl Serving {
         let (listeners, http) = (bind(&config.listen_client_urls).await?, bind(&config.listen_client_http_urls).await?);
         let (serve_from, threads) = (opened.serve_from, ClientThreads::start().map_err(Error::Thread)?);
         let downloads = opened.directory.snapshots();
+        // Listen before dialing. A peer that is dialed but cannot dial back retries only after a second, and it needs
+        // that connection for a fast failover.
+        let peer_listeners = listen_for_peers(config).await?;
         let (store, driver, runtime, requests) = build(config, opened, lifecycle, metrics.clone())?;
         let audit = config
             .audit_log
@@ -203,7 +206,7 @@ impl Serving {
             .map(|settings| Audit::open(&store, settings))
             .transpose()
             .map_err(Error::AuditLog)?;
-        let peers = listen_for_peers(config, &store, &driver.snapshots, requests).await?;
+        let peers = serve_peers(peer_listeners, &store, &driver.snapshots, requests);
         let (ended_sender, ended) = watch::channel(false);
         let thread = driver.spawn_in(runtime).map_err(Error::Thread)?;
         let driver = tokio::task::spawn_blocking(move || {
@@ -505,26 +508,35 @@ fn build(
     Ok((Store::from(inner), driver, runtime, requests))
 }
 
-async fn listen_for_peers(
-    config: &Config,
-    store: &Store,
-    snapshots: &Snapshots,
-    requests: Requests,
-) -> Result<Vec<tokio::task::JoinHandle<()>>, Error> {
-    let mut tasks = vec![
-        tokio::spawn(store.clone().answer_calls(requests.calls)),
-        tokio::spawn(snapshots.clone().receive_all(requests.snapshots)),
-    ];
+/// Binds the peer listeners. Each is returned with whether it uses TLS.
+async fn listen_for_peers(config: &Config) -> Result<Vec<(PeerListener, bool)>, Error> {
+    let mut listeners = Vec::new();
     for url in socket::in_order(&config.listen_peer_urls) {
         let failed = |source| Error::PeerListen { url: url.to_string(), source };
-        let door = match url.socket_file() {
+        let listener = match url.socket_file() {
             Some(path) => PeerListener::File(SocketFile::bind(path).map_err(failed)?),
             None => PeerListener::Port(socket::bind_port(url, false).await.map_err(failed)?),
         };
         tracing::info!(%url, "listening for peers");
-        tasks.push(tokio::spawn(peer::serve(door, url.is_tls(), store.peers().clone())));
+        listeners.push((listener, url.is_tls()));
     }
-    Ok(tasks)
+    Ok(listeners)
+}
+
+fn serve_peers(
+    listeners: Vec<(PeerListener, bool)>,
+    store: &Store,
+    snapshots: &Snapshots,
+    requests: Requests,
+) -> Vec<tokio::task::JoinHandle<()>> {
+    let mut tasks = vec![
+        tokio::spawn(store.clone().answer_calls(requests.calls)),
+        tokio::spawn(snapshots.clone().receive_all(requests.snapshots)),
+    ];
+    for (listener, is_tls) in listeners {
+        tasks.push(tokio::spawn(peer::serve(listener, is_tls, store.peers().clone())));
+    }
+    tasks
 }
 
 impl Status {

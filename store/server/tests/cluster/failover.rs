@@ -47,3 +47,16 @@ async fn a_write_that_was_forwarded_to_a_killed_leader_fails_without_a_request_t
     assert!(began.elapsed() < Duration::from_secs(40), "the election timeout expired\n{}", members[1].log());
     assert_eq!(members[1].put("after", "v").await.header.unwrap().revision, 3, "the put had no effect");
 }
+
+#[tokio::test]
+async fn a_starting_member_listens_before_it_dials_so_that_its_peers_can_dial_back() {
+    let dir = tempfile::tempdir().unwrap();
+    let mut members = Member::static_cluster(dir.path(), 3);
+    members.iter_mut().for_each(Member::start);
+    for member in &members {
+        member.put("key", "v").await;
+        let log = member.log();
+        let (before, _) = log.split_once("listening for peers").unwrap();
+        assert!(!before.contains("established TCP") && !before.contains("cannot connect to peer"), "{log}");
+    }
+}
