@@ -61,10 +61,11 @@ async fn a_defragmentation_that_would_fill_the_disk_is_rejected_and_writes_conti
         member.kv().put(put).await.unwrap();
     }
     member.maintenance().defragment(pb::DefragmentRequest {}).await.unwrap();
-    disk.fill(10 << 20);
+    // Enough for the data, but not for a preallocated file in addition.
+    disk.fill(25 << 20);
 
     let error = member.maintenance().defragment(pb::DefragmentRequest {}).await.unwrap_err();
-    assert!(error.message().contains("of free space and needs up to 21 MiB"), "{error}");
+    assert!(error.message().contains("of free space and needs up to 43 MiB"), "{error}");
     member.put("after", "v").await;
     assert!(!member.log().contains("No space left"), "{}", member.log());
 }

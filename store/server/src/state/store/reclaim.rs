@@ -8,7 +8,7 @@ use tokio::sync::oneshot;
 
 use super::Store;
 use crate::peer::inbox::Input;
-use crate::storage::rocksdb::{BackgroundError, MERGE_BYTES_MAX};
+use crate::storage::rocksdb::{BackgroundError, compaction_space};
 
 /// How often a waiting caller checks whether the database has run out of space.
 const SPACE_CHECK_INTERVAL: Duration = Duration::from_millis(200);
@@ -72,7 +72,7 @@ impl Store {
     /// last. If the disk is full already, an attempt can only help.
     fn check_free_space(&self) -> Result<(), ApiError> {
         let (backend, status) = (self.backend(), self.status());
-        let needed = status.db_size_in_use.min(backend.metrics().live_file_bytes).min(MERGE_BYTES_MAX);
+        let needed = compaction_space(status.db_size_in_use.min(backend.metrics().live_file_bytes));
         let free = backend.free_bytes();
         if free >= needed || status.disk_full.is_some() {
             return Ok(());

@@ -50,7 +50,7 @@ pub use counts::Counts;
 pub use metrics::Metrics;
 pub use open_error::OpenError;
 pub use options::Options;
-pub(crate) use options::{FLUSHED_FROM_DELETED_KEYS, MERGE_BYTES_MAX};
+pub(crate) use options::{FLUSHED_FROM_DELETED_KEYS, compaction_space};
 pub use view::{Live, Newest, Snapshot};
 
 use options::{LEVEL0_FILES_MAX, MEMTABLES_MAX, Tuning};

@@ -39,7 +39,14 @@ pub(crate) const FLUSHED_FROM_DELETED_KEYS: i64 = 32_768;
 
 /// Limit on the input of one compaction, as far as RocksDB can choose. The input files remain until it finishes. With
 /// the default of 1.6 GB, a defragmentation would need as much free space as the whole database of most clusters.
-pub(crate) const MERGE_BYTES_MAX: u64 = 256 << 20;
+const MERGE_BYTES_MAX: u64 = 256 << 20;
+/// The size of a compaction's output files, which is RocksDB's default.
+const FILE_BYTES: u64 = 64 << 20;
+
+/// The free space that compactions of this much data need. RocksDB preallocates 110 % of a file, even for the last rows.
+pub(crate) fn compaction_space(data_bytes: u64) -> u64 {
+    data_bytes.min(MERGE_BYTES_MAX) + data_bytes.min(FILE_BYTES) * 11 / 10
+}
 
 /// RocksDB starts a new MANIFEST when the current one reaches this size and six times its minimal size. The default is
 /// 1 GiB, which takes months to reach. Startup reads the whole MANIFEST, and a snapshot copies it.
@@ -177,6 +184,7 @@ impl Tuning {
         options.set_soft_pending_compaction_bytes_limit(0);
         options.set_hard_pending_compaction_bytes_limit(0);
         options.set_level_compaction_dynamic_level_bytes(true);
+        options.set_target_file_size_base(FILE_BYTES);
         options.set_max_compaction_bytes(MERGE_BYTES_MAX);
         options.set_compression_type(DBCompressionType::Lz4);
         options.set_bottommost_compression_type(DBCompressionType::Zstd);
