@@ -21,7 +21,7 @@ use rand_chacha::rand_core::{Rng, SeedableRng};
 use tonic::Code;
 
 use crate::alarms::until_raised;
-use crate::{leadership, users};
+use crate::{admission, leadership, users};
 
 const TIMEOUT: Duration = Duration::from_secs(180);
 const LOOK_AGAIN: Duration = Duration::from_millis(50);
@@ -142,6 +142,28 @@ async fn a_diverged_member_is_identified_quarantined_and_rebuilt_by_one_call() {
     members[2].kill();
     members[2].start();
     assert_eq!(members[2].until(|state| state.revision >= revision).await.member_id, id);
+}
+
+#[tokio::test]
+async fn a_corrupt_learner_is_rebuilt_like_a_voter() {
+    let dir = tempfile::tempdir().unwrap();
+    let [mut voter, mut learner] = ["main-0", "main-1"].map(|name| Member::awaiting(dir.path(), name));
+    voter.start();
+    learner.start();
+    admission::found(&voter).await;
+    let id = admission::add_learner(&voter, &learner).await;
+    let revision = put_an_interval(&voter).await;
+    learner.until(|state| state.revision >= revision).await;
+    assert_eq!(learner.terminate(), Some(0), "{}", learner.log());
+    corrupt_value(&learner, "key");
+    learner.start();
+    until_corrupt(&voter, &[id]).await;
+    learner.until(|state| !state.alarms.is_empty()).await;
+
+    assert_eq!(rebuild(&learner).await.unwrap().member_id, id);
+    until_corrupt(&voter, &[]).await;
+    assert_eq!(value(&learner, "key").await.unwrap(), b"sound");
+    voter.put("after", "v").await;
 }
 
 /// Three members, of which the second is corrupt and the third is down. Also returns the ID of the second.

@@ -10,12 +10,13 @@ use crate::state::store::{Status, Store};
 use crate::telemetry::metrics::Kind;
 
 /// Calls that a learner serves; of Range only the serializable ones, which `kv` checks.
-const LEARNER_SERVES: [&str; 6] = [
+const LEARNER_SERVES: [&str; 7] = [
     "/etcdserverpb.Maintenance/Status",
     "/etcdserverpb.KV/Range",
     "/etcdserverpb.Maintenance/Snapshot",
     "/quorate.v1.Backup/ReadState",
     "/quorate.v1.Backup/ReadChanges",
+    "/quorate.v1.Recovery/Rebuild",
     "/quorate.v1.Usage/Activity",
 ];
 
