@@ -24,7 +24,7 @@ use crate::mvcc::rows::FORMAT;
 
 const KEY: &[u8] = b"downgrade";
 
-const USERS: &str = "etcdserver: cannot downgrade while authentication is on: the older version does not support users and would serve \
+const USERS: &str = "etcdserver: cannot downgrade while authentication is on: the oldest compatible version has no users and would serve \
                      all clients unchecked; disable it first (auth disable)";
 const JOINT: &str = "etcdserver: cannot downgrade during a joint membership change: retry when it has completed";
 

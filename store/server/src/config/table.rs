@@ -503,7 +503,7 @@ pub const GROUPS: &[Group] = &[
                 "scrub-interval",
                 Duration,
                 "1h",
-                "Pause between two checksum verifications of all data on disk; 0 disables them. Corruption raises the CORRUPT alarm.",
+                "Pause between two checksum verifications of all keys and values; 0 disables them. Corruption raises the CORRUPT alarm.",
             ),
             ours(
                 "history-retention",
