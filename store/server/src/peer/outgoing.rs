@@ -49,6 +49,8 @@ async fn keep_connected(peers: &Peers, id: MemberId, urls: &watch::Receiver<Vec<
     loop {
         let Some(url) = at(&urls.borrow(), attempt) else { return };
         let remote = format!("{id:x}");
+        // A peer that starts during this attempt may refuse it and then dial in, although its URL works.
+        let was_reached = route.path().is_some();
         match connect(peers.local(), id, &url, Channel::Frames).await {
             Ok(connected) => {
                 failing = RateLimit::default();
@@ -105,7 +107,8 @@ async fn keep_connected(peers: &Peers, id: MemberId, urls: &watch::Receiver<Vec<
         let probe = probes.next().copied().map(Duration::from_millis);
         is_probing = probe.is_some();
         attempt += usize::from(!is_probing);
-        tokio::time::sleep(probe.unwrap_or(if route.path().is_some() { RETRY_REACHED } else { RETRY })).await;
+        let retry = if was_reached && route.path().is_some() { RETRY_REACHED } else { RETRY };
+        tokio::time::sleep(probe.unwrap_or(retry)).await;
     }
 }
 
