@@ -47,7 +47,11 @@ impl Host {
 
     /// Whether it knows another member's disk id, and would still know it after a restart.
     fn has_heard_of_disk(&self, id: MemberId) -> bool {
-        let is_known = |known: &Membership| known.get(id).is_some_and(|known| !known.disk_id.is_empty());
+        self.has_applied(|known| known.get(id).is_some_and(|known| !known.disk_id.is_empty()))
+    }
+
+    /// Whether the membership that it has applied meets a condition.
+    fn has_applied(&self, is_known: impl Fn(&Membership) -> bool) -> bool {
         match &self.process {
             Some(process) => is_known(process.machine.membership()),
             None => open_machine(&self.database).is_ok_and(|machine| is_known(machine.membership())),
@@ -99,7 +103,12 @@ impl Cluster {
         let Some(leader) = self.leader().and_then(|host| host.process.as_ref()) else { return false };
         let (applied, membership) = (leader.machine.applied().index, leader.machine.membership());
         let mut others = membership.members().filter(|member| member.id != id);
-        let knows = |host: &Host| !host.holds_change_after(applied) && host.has_heard_of_disk(id);
+        // A member that has not applied the promotion of the third voter still needs the votes of the first two.
+        let knows = |host: &Host| {
+            !host.holds_change_after(applied)
+                && host.has_heard_of_disk(id)
+                && host.has_applied(|known| known.voters() >= 3)
+        };
         let mut strays = self.hosts.values().filter(|host| !host.removed && membership.get(host.id).is_none());
         self.hosts[&id].seeds.members().nth(1).is_some()
             && self.may_be_wrong(id, 3)
