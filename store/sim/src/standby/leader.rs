@@ -150,6 +150,11 @@ impl<'s> Leader<'s> {
         let snapshot = |process: &Process| (rows(process), process.machine.compact_revision());
         let (rows, compacted) = self.sites.borrow_mut().reach_source().map(snapshot).ok_or(Error::Call)?;
         let is_again = self.state().phase() != Phase::Seeding;
+        let is_resumed = !is_again && self.local(|process| Some(process.machine.revision() > 1)).await;
+        // The server then reads linearizably from that member first, which waits for the last compaction.
+        if is_resumed && compacted < self.sites.borrow().source.world.model.compacted {
+            return Err(Error::Call);
+        }
         self.step(Step::Seed(SOURCE_CLUSTER_ID)).await?;
         let (mut view, after) = self.local(|process| Some((process.live.clone(), process.machine.revision()))).await;
         if self.has(Bug::KeepDeletedKeys) {

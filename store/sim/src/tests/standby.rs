@@ -23,6 +23,16 @@ fn an_expiry_that_is_in_flight_when_a_fence_is_disarmed_does_not_end_a_renewed_l
 }
 
 #[test]
+fn a_resumed_seeding_uses_no_snapshot_that_predates_the_compaction_of_the_first() {
+    assert_eq!(run(93, &Options { standby: true, ..Options::default() }).violation, None, "{}", trace::text());
+}
+
+#[test]
+fn no_disk_is_lost_before_the_other_voters_have_applied_the_third_promotion() {
+    assert_eq!(run(185, &Options { standby: true, ..Options::default() }).violation, None, "{}", trace::text());
+}
+
+#[test]
 fn a_seed_with_a_standby_replays_bit_by_bit() {
     assert_eq!(run(7, &options()), run(7, &options()));
 }

@@ -193,6 +193,15 @@ impl Source {
         call!(self, HASH_TIMEOUT, MaintenanceClient.snapshot(pb::SnapshotRequest {})).await
     }
 
+    /// A snapshot that includes everything that the source had committed before this call. It needs a quorum.
+    pub(crate) async fn linearizable_snapshot(&self) -> Result<Streaming<pb::SnapshotResponse>, Error> {
+        let read_first = |session: Arc<Session>| async move {
+            KvClient::new(session.channel.clone()).txn(session.request(probe(0, false))).await?;
+            MaintenanceClient::new(session.channel.clone()).snapshot(session.request(pb::SnapshotRequest {})).await
+        };
+        self.call(HASH_TIMEOUT, read_first).await
+    }
+
     /// The source's own standby state. That of etcd is the default.
     pub async fn standby_state(&self) -> Result<StandbyState, Error> {
         match call!(self, CALL_TIMEOUT, StandbyClient.status(StandbyStatusRequest {})).await {
