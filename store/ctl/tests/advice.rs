@@ -10,8 +10,8 @@ use quoratectl::settings;
 
 /// The source directories with user-facing text, relative to the repository root.
 const SOURCES: [&str; 5] = ["store/core/src", "store/server/src", "store/ctl/src", "store/backup/src", "operator/src"];
-/// Flags that are in no table: built-in ones, those of `kubectl`, of the proxies and of the v2 commands, and a placeholder.
-const NOT_IN_TABLES: [&str; 12] = [
+/// Flags that are in no table: built-in ones, those of `kubectl` and its plugin, of the proxies and of the v2 commands, and a placeholder.
+const NOT_IN_TABLES: [&str; 13] = [
     "advertise-client-url",
     "listen-addr",
     "backup-dir",
@@ -20,6 +20,7 @@ const NOT_IN_TABLES: [&str; 12] = [
     "print-flags-doc",
     "cascade",
     "clusterrole",
+    "member",
     "selector",
     "type",
     "wait",
