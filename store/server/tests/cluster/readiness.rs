@@ -196,7 +196,14 @@ async fn a_put_that_timed_out_without_a_leader_is_never_applied() {
     members[2].until(|state| state.leader_id == 0).await;
     let mut put = Request::new(pb::PutRequest { key: "k".into(), value: "old".into(), ..Default::default() });
     put.set_timeout(Duration::from_millis(300));
+    let failed = || members[2].metric("etcd_server_proposals_failed_total");
+    let (before, deadline) = (failed(), Instant::now() + TIMEOUT);
     members[2].kv().put(put).await.unwrap_err();
+    // The member's timeout starts when the request arrives, so it expires after the client's.
+    while failed() <= before {
+        assert!(Instant::now() < deadline, "{}", members[2].log());
+        tokio::task::yield_now().await;
+    }
     members[..2].iter().for_each(Member::resume);
     members[0].put("k", "new").await;
     members[2].put("last", "v").await;
