@@ -128,8 +128,8 @@ impl Host {
     /// Whether the other member still has the disk that this one knows it by, like the server's
     /// `handshake::check_disk`.
     fn recognizes(&self, other: &Host) -> bool {
-        let known = self.process.as_ref().and_then(|process| process.lines.known.get(other.id));
-        known.is_none_or(|known| known.disk_id.is_empty() || known.disk_id == other.disk_id())
+        let known = self.process.as_ref().map_or("", |process| process.lines.known.disk_id(other.id));
+        known.is_empty() || known == other.disk_id()
     }
 }
 
@@ -202,7 +202,7 @@ impl Cluster {
     }
 
     /// Dials the peer if necessary. Returns whether there is a connection.
-    fn call(&mut self, host: &mut Host, to: MemberId) -> bool {
+    pub(crate) fn call(&mut self, host: &mut Host, to: MemberId) -> bool {
         let is_cut = self.blocked.contains(&(host.id, to)) || self.blocked.contains(&(to, host.id));
         let boot = self.hosts.get(&to).and_then(|peer| peer.process.as_ref()).map(|process| process.boot);
         if boot.is_some() && host.line(to).map(|line| line.boot) == boot {
