@@ -17,12 +17,11 @@ use std::ops::Range;
 
 use quorate_core::log::{Index, MemberId};
 use quorate_core::memory::Memory;
-use quorate_core::wal_format::SegmentName;
 
 use crate::chance::Chance;
 use crate::cluster::{Cluster, TICK_MICROS, What};
-use crate::disk::File;
 use crate::host::{Host, Received, open_machine};
+use crate::log::Backup;
 use crate::loss::LastGroupDamage;
 use crate::taint::is_wrong;
 
@@ -38,7 +37,7 @@ const RETURNS_PERCENT: u64 = 30;
 
 /// What a copy of a member's directory holds.
 pub struct Directory {
-    log: Vec<(SegmentName, u64, File)>,
+    log: Backup,
     name: String,
     database: Memory,
     received: Option<Received>,

@@ -30,16 +30,23 @@ impl Flip {
     }
 }
 
+/// A copy of a log's files.
+pub struct Backup {
+    segments: Vec<(SegmentName, u64, File)>,
+    /// The files include the commit hint, so the checker's record of it belongs to the copy.
+    hinted: (u64, u64, Vec<Vec<u8>>),
+}
+
 impl Log {
-    /// A copy of what is durable, as a stale backup of the disk holds it.
-    pub fn backup(&self) -> Vec<(SegmentName, u64, File)> {
-        self.segments.iter().map(|s| (s.name, s.id, File::new(s.file.bytes().to_vec()))).collect()
+    pub fn backup(&self) -> Backup {
+        let segments = self.segments.iter().map(|s| (s.name, s.id, File::new(s.file.bytes().to_vec()))).collect();
+        Backup { segments, hinted: self.hinted.clone() }
     }
 
-    pub fn restore(&mut self, backup: Vec<(SegmentName, u64, File)>) {
-        self.segments = backup.into_iter().map(|(name, id, file)| Segment { name, id, file, named: true }).collect();
-        // Forget the state of the previous log. Opening reads it again.
-        (self.index, self.hinted) = (LogIndex::new(1, 0), (0, 0, Vec::new()));
+    pub fn restore(&mut self, Backup { segments, hinted }: Backup) {
+        self.segments = segments.into_iter().map(|(name, id, file)| Segment { name, id, file, named: true }).collect();
+        // Opening reads the index again.
+        (self.index, self.hinted) = (LogIndex::new(1, 0), hinted);
         self.flips.clear();
     }
 

@@ -18,7 +18,7 @@ use quorate_core::wal_format::{
 mod faults;
 mod last_group;
 
-pub use faults::Tear;
+pub use faults::{Backup, Tear};
 pub use last_group::LastGroup;
 
 use crate::chance::Chance;
