@@ -1,7 +1,7 @@
 //! Members that change their peer address. The correct order is `member update` first, then a restart at the new
 //! address. Administrators also move the member first and update late or never, or mistype the address of a member that
 //! has not moved and correct it later. None of this may cause quorum loss, because a member with a wrong address in the
-//! configuration still dials its peers.
+//! configuration still dials its peers. The exception is a member that missed the replacement of all of them.
 
 use quorate_core::log::MemberId;
 use quorate_core::membership::{Change, Member};
@@ -45,18 +45,20 @@ impl Cluster {
                 self.with(id, Cluster::relocate);
                 self.world.counts.add("members moved before their update");
             }
-            2 => {
-                displaced.goes_to = None;
-                self.displaced = Some(displaced);
-                self.update_urls(id, url);
-                self.world.counts.add("addresses mistyped");
-            }
+            2 => self.mistype_url(id, url),
             _ => {
                 self.displaced = Some(displaced);
                 self.update_urls(id, url);
             }
         }
         self.at(self.now + chance.between(NOTICED_MICROS.start, NOTICED_MICROS.end), What::LookForMoved);
+    }
+
+    /// Configures a URL at which the member does not listen.
+    pub(crate) fn mistype_url(&mut self, id: MemberId, url: String) {
+        self.displaced = Some(Displaced { id, goes_to: None, is_forgotten: false });
+        self.update_urls(id, url);
+        self.world.counts.add("addresses mistyped");
     }
 
     fn update_urls(&mut self, id: MemberId, url: String) {
@@ -96,6 +98,20 @@ impl Cluster {
         self.crash(host, false);
     }
 
+    /// The configured URL of a member that does not listen there, and whose own configuration lists only peers that no
+    /// longer exist. Neither side has an address to dial, so no implementation could connect them. If the quorum needs
+    /// this member, `member update` cannot commit either, and the administrator has to start it at that URL.
+    fn url_if_stranded(&self, host: &Host) -> Option<String> {
+        let known = &host.process.as_ref()?.lines.known;
+        let peers = || self.hosts.values().filter(|peer| peer.id != host.id && !peer.removed);
+        if self.faults || self.leader().is_some() || peers().any(|peer| known.get(peer.id).is_some()) {
+            return None;
+        }
+        let configurations = peers().filter_map(|peer| Some(&peer.process.as_ref()?.lines.known));
+        let newest = configurations.max_by_key(|configuration| configuration.index())?;
+        newest.get(host.id)?.peer_urls.first().filter(|url| **url != host.url).cloned()
+    }
+
     /// Checks whether the configuration has the member's actual address, and corrects it.
     pub(crate) fn look_for_moved(&mut self) {
         if !self.faults
@@ -126,7 +142,10 @@ impl Cluster {
             self.displaced = None;
             return;
         }
-        if !is_forgotten || !self.finds_all(host) {
+        if let goes_to @ Some(_) = self.url_if_stranded(host) {
+            self.displaced = Some(Displaced { id, goes_to, is_forgotten });
+            self.with(id, Cluster::relocate);
+        } else if !is_forgotten || !self.finds_all(host) {
             let url = host.url.clone();
             self.update_urls(id, url);
         }
