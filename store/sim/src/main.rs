@@ -1,5 +1,6 @@
 //! `quorate-sim`: runs simulation seeds and reports the results.
 
+use std::hash::{BuildHasher, RandomState};
 use std::path::{Path, PathBuf};
 use std::process::ExitCode;
 
@@ -8,6 +9,9 @@ use quorate_sim::hours::{self, Line};
 use quorate_sim::suite::{Failure, Suite, Summary};
 use quorate_sim::trace::{self, Keep};
 use quorate_sim::{Bug, CHECKS, FAULTS, Options, RARE, STANDBY, run};
+
+/// Bound on a random first seed: short enough to type, and large enough that runs practically never overlap.
+const RANDOM_SEED_MAX: u64 = 1_000_000_000_000;
 
 /// Simulates whole clusters deterministically from seeds, injects faults, and checks that no acknowledged write is
 /// lost.
@@ -22,9 +26,9 @@ struct Arguments {
     /// Number of seeds to run
     #[arg(long, default_value_t = 100)]
     seeds: u64,
-    /// First seed to run
-    #[arg(long, default_value_t = 1)]
-    first_seed: u64,
+    /// First seed to run (default: a random one, which is printed)
+    #[arg(long)]
+    first_seed: Option<u64>,
     /// Maximum number of voters in a cluster
     #[arg(long, default_value_t = 3, value_parser = clap::value_parser!(u64).range(1..=7))]
     members: u64,
@@ -139,8 +143,10 @@ fn run_one(seed: u64, arguments: &Arguments) -> bool {
 
 fn run_suite(arguments: &Arguments) -> Result<bool, hours::Error> {
     let cores = || std::thread::available_parallelism().map_or(1, usize::from);
+    let first_seed = arguments.first_seed.unwrap_or_else(|| RandomState::new().hash_one(0) % RANDOM_SEED_MAX);
+    println!("running --first-seed {first_seed} --seeds {}", arguments.seeds);
     let suite = Suite {
-        first_seed: arguments.first_seed,
+        first_seed,
         seeds: arguments.seeds,
         options: options(arguments),
         jobs: if arguments.jobs == 0 { cores() } else { arguments.jobs },
@@ -194,8 +200,9 @@ fn conclude(suite: &Suite, summary: &Summary) {
         count => format!("{count} failed"),
     };
     println!(
-        "{seeds} seeds, {:.2} simulated hours in {wall_seconds:.1} s on {} threads ({:.0} simulated seconds a second and \
+        "{seeds} seeds from {}, {:.2} simulated hours in {wall_seconds:.1} s on {} threads ({:.0} simulated seconds a second and \
          thread), {failed}",
+        suite.first_seed,
         seconds / 3600.0,
         suite.jobs,
         seconds / wall_seconds.max(1e-9) / suite.jobs.max(1) as f64,
