@@ -36,7 +36,7 @@ impl Host {
     }
 
     /// Replaces the disk with an empty one. The machine restarts with its original flags.
-    fn lose_disk(&mut self, seed: u64) {
+    pub fn lose_disk(&mut self, seed: u64) {
         self.disks += 1;
         self.lost = true;
         self.log = SharedLog::new(Log::new(self.id, seed ^ self.disks.rotate_left(9)));

@@ -4,6 +4,7 @@ mod aftermath;
 mod days;
 mod disk;
 mod membership;
+mod regressions;
 mod standby;
 mod storage;
 

@@ -1,0 +1,124 @@
+//! Schedules that random seeds once failed on. Any change of timing gives a seed another schedule, so these tests script
+//! the steps, and assert that they reach the critical state.
+
+use quorate_core::command::Request;
+use quorate_core::feature;
+use quorate_core::log::{Entry, EntryKind, MemberId};
+use quorate_core::membership::{Change, Member};
+use quorate_core::node::FlushPolicy;
+use quorate_core::wal_format;
+
+use crate::chance::Chance;
+use crate::cluster::Cluster;
+use crate::host::{Process, member, peer_url};
+use crate::leases::propose;
+use crate::log::Log;
+use crate::{Options, trace};
+
+/// Time for one step of a script: several election timeouts.
+const STEP_MICROS: u64 = 4_000_000;
+
+/// Members 1, 2 and 3 with registered disk ids, without faults, clients, an operator or flushes.
+fn three_voters() -> Cluster {
+    let default = Options::default();
+    let flush = FlushPolicy { bytes_max: 1 << 30, age_ms_max: 3_600_000, ..default.flush };
+    let options = Options { fault_micros: 600_000_000, flush, ..default };
+    trace::begin(options.keep);
+    let mut clusters = (1..).map(|seed| Cluster::new(seed, options.clone()));
+    let mut cluster = clusters.find(|cluster| cluster.hosts.len() == 3).unwrap();
+    cluster.faults = false;
+    cluster.hosts.values_mut().for_each(|host| host.knows = feature::KNOWN);
+    step(&mut cluster);
+    propose(process(&mut cluster, 1), 1, Request::FeatureLevel(feature::KNOWN));
+    step(&mut cluster);
+    assert!(process(&mut cluster, 1).machine.membership().members().all(|member| !member.disk_id.is_empty()));
+    cluster
+}
+
+fn step(cluster: &mut Cluster) {
+    cluster.run_until(cluster.now + STEP_MICROS);
+    assert!(!cluster.world.is_over(), "{:?}\n{}", cluster.world.violation, trace::text());
+}
+
+fn process(cluster: &mut Cluster, id: MemberId) -> &mut Process {
+    cluster.hosts.get_mut(&id).unwrap().process.as_mut().unwrap()
+}
+
+fn stop(cluster: &mut Cluster, id: MemberId) {
+    cluster.with(id, |cluster, host| {
+        cluster.crash(host, false);
+        host.broken = Some("stopped".to_owned());
+    });
+}
+
+fn start(cluster: &mut Cluster, id: MemberId) {
+    cluster.with(id, |cluster, host| {
+        host.broken = None;
+        cluster.start(host);
+    });
+}
+
+fn change(cluster: &mut Cluster, change: Change) {
+    let observed = cluster.see().unwrap();
+    cluster.propose_change(&observed, change);
+    step(cluster);
+}
+
+/// Seed 881204567 of commit de479461.
+#[test]
+fn a_member_that_replays_configurations_without_disk_ids_rejects_an_empty_disk() {
+    let mut cluster = three_voters();
+    (1..=3).for_each(|id| stop(&mut cluster, id));
+    cluster.with(3, |_, host| host.lose_disk(1));
+    start(&mut cluster, 3);
+    step(&mut cluster);
+    start(&mut cluster, 1);
+    while process(&mut cluster, 1).machine.membership().voters() < 3 {
+        cluster.with(1, Cluster::worked);
+    }
+    assert_eq!(process(&mut cluster, 1).lines.known.get(3).unwrap().disk_id, "", "the id is not applied yet");
+    for (from, to, is_accepted) in [(3, 1, false), (1, 3, false), (1, 2, true)] {
+        start(&mut cluster, to);
+        cluster.with(from, |cluster, host| assert_eq!(cluster.call(host, to), is_accepted, "{from} dials {to}"));
+    }
+}
+
+/// Seed 881203433 of commit de479461, and seed 881203322 with five members.
+#[test]
+fn a_commit_hint_in_an_old_copy_proves_that_its_last_group_was_synced() {
+    let mut log = Log::new(1, 1);
+    log.open(0).unwrap();
+    let [copy, _] = [1, 2].map(|index| {
+        log.write(None, &[Entry { index, term: 1, kind: EntryKind::Normal, data: "data".into() }], None);
+        log.adopt(true);
+        log.hint(index);
+        log.backup()
+    });
+    log.restore(copy);
+    log.open(0).unwrap();
+    let group = log.last_group_on_disk(0).unwrap();
+    log.damage_last_group(&group, &mut Chance::new(1));
+    assert!(matches!(log.open(0), Err(wal_format::Error::Synced { .. })));
+    assert!(group.is_proven, "the checker expects that rejection");
+}
+
+/// Seed 881206397 of commit de479461.
+#[test]
+fn a_voter_with_a_wrong_url_whose_peers_were_all_replaced_returns_at_that_url() {
+    let mut cluster = three_voters();
+    cluster.mistype_url(3, peer_url(3, 1));
+    step(&mut cluster);
+    stop(&mut cluster, 3);
+    step(&mut cluster);
+    let add = Change::AddLearner(Member { learner: true, ..member(4) });
+    for next in [add, Change::Promote(4), Change::Remove(1), Change::Remove(2)] {
+        change(&mut cluster, next);
+    }
+    start(&mut cluster, 3);
+    step(&mut cluster);
+    assert_eq!(process(&mut cluster, 4).machine.conf_state().voters, [3, 4]);
+    assert!(cluster.leader().is_none(), "neither voter has the other's address");
+    cluster.look_for_moved();
+    step(&mut cluster);
+    assert!(cluster.leader().is_some());
+}
