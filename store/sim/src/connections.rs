@@ -1,13 +1,13 @@
 //! Connections between members ("lines"). `membership::{Reach, Lines}`, which the server's peers also use, decide to
 //! whom a member sends and on which of the two possible connections. A member dials every peer that it can reach, at
 //! the address from the configuration or from that peer's announcement, and announces its own address. A connection is
-//! accepted only if that very member listens there and each side recognizes the other's disk.
+//! accepted only if that very member listens there and both sides accept the handshake.
 
 use std::collections::{BTreeMap, BTreeSet};
 
 use quorate_core::feature;
 use quorate_core::log::{Index, MemberId};
-use quorate_core::membership::{self, Membership, Path, PeerAnnouncement, Reach};
+use quorate_core::membership::{self, Membership, Path, PeerAnnouncement, PeerIdentity, PeerRejection, Reach};
 
 use crate::cluster::{Cluster, What};
 use crate::host::Host;
@@ -124,13 +124,6 @@ impl Host {
     pub fn speaks_both_ways(&self) -> bool {
         self.knows >= feature::MEMBER_DISKS
     }
-
-    /// Whether the other member still has the disk that this one knows it by, like the server's
-    /// `handshake::check_disk`.
-    fn recognizes(&self, other: &Host) -> bool {
-        let known = self.process.as_ref().map_or("", |process| process.lines.known.disk_id(other.id));
-        known.is_empty() || known == other.disk_id()
-    }
 }
 
 impl Cluster {
@@ -242,14 +235,17 @@ impl Cluster {
             self.at(self.now + 1_000, What::SaidRemoved { id: host.id, boot: host.boot, by: to });
             return false;
         }
-        if self.options.bug == Some(Bug::AcceptOtherDisk) {
-            return true;
-        }
-        if !peer.recognizes(host) {
-            self.at(self.now + 1_000, What::OtherDisk { id: host.id, boot: host.boot, by: to });
-            return false;
-        }
-        host.recognizes(peer)
+        let Some(acceptor) = &peer.process else { return false };
+        let (disk_id, checks_disks) = (host.disk_id(), self.options.bug != Some(Bug::AcceptOtherDisk));
+        let caller = PeerIdentity { id: host.id, feature_level: host.knows, disk_id: checks_disks.then_some(&disk_id) };
+        let report = match acceptor.lines.known.check_peer(to, acceptor.machine.feature_level(), caller) {
+            Ok(()) => return !checks_disks || known.accepts_disk(to, &peer.disk_id()),
+            Err(PeerRejection::Disk) => What::OtherDisk { id: host.id, boot: host.boot, by: to },
+            Err(PeerRejection::Removed) => What::Gone { id: host.id },
+            Err(PeerRejection::FeatureLevel | PeerRejection::RemovedAccordingToLearner) => return false,
+        };
+        self.at(self.now + 1_000, report);
+        false
     }
 
     /// Announces the member's address if it has changed. If the announcement is lost, the connection closes.

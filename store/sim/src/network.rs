@@ -8,7 +8,7 @@
 use bytes::Bytes;
 use quorate_core::integrity::Report;
 use quorate_core::log::{MemberId, SnapshotMeta, Term};
-use quorate_core::membership::{DiskSpaceReport, PeerAnnouncement};
+use quorate_core::membership::{DiskSpaceReport, PeerAnnouncement, PeerRejection};
 use quorate_core::memory::Memory;
 use quorate_core::node::{Event, Proposal};
 use quorate_core::replica::Message;
@@ -155,9 +155,9 @@ impl Cluster {
             }
             return;
         }
-        if process.machine.membership().is_removed(from) {
-            // The handshake notifies a removed member. A learner's claim does not count.
-            if process.machine.membership().get(host.id).is_none_or(|member| !member.learner) {
+        if let Err(rejection) = process.lines.known.ensure_not_removed(host.id, from) {
+            // The connection closes, and the next handshake notifies the removed member.
+            if rejection == PeerRejection::Removed {
                 self.at(self.now + 1_000, What::Gone { id: from });
             }
             return;

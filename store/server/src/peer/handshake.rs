@@ -3,7 +3,7 @@
 
 use bytes::{Buf, BufMut, Bytes, BytesMut};
 use quorate_core::log::MemberId;
-use quorate_core::membership::Membership;
+use quorate_core::membership::{Membership, PeerIdentity, PeerRejection};
 use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt};
 
 /// The lowest peer protocol version that this binary supports.
@@ -195,35 +195,30 @@ impl Hello {
         if self.to != member {
             return Err(Refusal::Member { ours: member, wanted: self.to });
         }
-        if self.feature_level < level {
-            return Err(Refusal::FeatureLevel { required: level, theirs: self.feature_level });
-        }
-        if membership.is_removed(self.from) {
-            // While only learners know that the removal is committed, the remaining voters may need the removed member
-            // to elect a leader.
-            let is_learner = membership.get(member).is_some_and(|own| own.learner);
-            let refusal = if is_learner { Refusal::RemovedByHearsay } else { Refusal::Removed };
-            return Err(refusal(self.from));
-        }
-        if self.disk_id.is_empty() && self.protocol_max < PROTOCOL_BOTH_WAYS {
-            // Such an older member sends the disk id that the configuration had at its start, and the id may have been
-            // registered since.
-            return Ok(());
-        }
-        check_disk(membership, self.from, &self.disk_id)
+        // An older member sends the disk id that the configuration had at its start, and the id may have been registered
+        // since.
+        let disk_id =
+            Some(self.disk_id.as_str()).filter(|id| !id.is_empty() || self.protocol_max >= PROTOCOL_BOTH_WAYS);
+        let peer = PeerIdentity { id: self.from, feature_level: self.feature_level, disk_id };
+        membership.check_peer(member, level, peer).map_err(|rejection| match rejection {
+            PeerRejection::FeatureLevel => Refusal::FeatureLevel { required: level, theirs: self.feature_level },
+            PeerRejection::Removed => Refusal::Removed(self.from),
+            PeerRejection::RemovedAccordingToLearner => Refusal::RemovedByHearsay(self.from),
+            PeerRejection::Disk => disk_mismatch(membership, self.from, &self.disk_id),
+        })
     }
 }
 
-/// Checks a member's disk id. Unknown members pass, because a joining or lagging member does not know all members yet,
-/// and raft ignores unknown members.
+/// Checks a member's disk id.
 ///
 /// # Errors
 /// The member is registered with another disk id.
 pub fn check_disk(membership: &Membership, member: MemberId, disk_id: &str) -> Result<(), Refusal> {
-    match membership.disk_id(member) {
-        known if known.is_empty() || known == disk_id => Ok(()),
-        known => Err(Refusal::Disk { member, expected: known.to_owned(), theirs: disk_id.to_owned() }),
-    }
+    if membership.accepts_disk(member, disk_id) { Ok(()) } else { Err(disk_mismatch(membership, member, disk_id)) }
+}
+
+fn disk_mismatch(membership: &Membership, member: MemberId, disk_id: &str) -> Refusal {
+    Refusal::Disk { member, expected: membership.disk_id(member).to_owned(), theirs: disk_id.to_owned() }
 }
 
 impl Acceptance {
