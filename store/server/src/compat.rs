@@ -110,6 +110,28 @@ pub(crate) mod in_member {
 pub(crate) mod in_peer {
     pub use crate::peer::DiskSpaceReport as DiskRoom;
     pub use crate::peer::PeerListener as Door;
+
+    use quorate_core::membership;
+
+    /// Not a re-export of `membership::Removal`, because cargo-semver-checks does not follow one into another crate.
+    #[derive(Debug, Clone, Copy, PartialEq, Eq)]
+    pub enum Removal {
+        Doubtful,
+        Claimed,
+        Certain,
+    }
+
+    impl crate::peer::Local {
+        #[deprecated = "use `reported_removal`"]
+        #[doc(hidden)]
+        pub fn removal(&self, now: std::time::Instant) -> Option<Removal> {
+            self.reported_removal(now).map(|removal| match removal {
+                membership::Removal::Doubtful => Removal::Doubtful,
+                membership::Removal::Claimed => Removal::Claimed,
+                membership::Removal::Certain => Removal::Certain,
+            })
+        }
+    }
 }
 
 /// Re-exported by `storage`.

@@ -7,7 +7,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use quorate_core::feature;
 use quorate_core::log::{Index, MemberId};
-use quorate_core::membership::{self, Membership, Path, PeerAnnouncement, PeerIdentity, PeerRejection, Reach};
+use quorate_core::membership::{self, Membership, Path, PeerAnnouncement, PeerIdentity, PeerRejection, Reach, Removal};
 
 use crate::cluster::{Cluster, What};
 use crate::host::Host;
@@ -48,7 +48,7 @@ pub struct Lines {
     reach: Reach,
     to: BTreeMap<MemberId, Line>,
     from: BTreeMap<Caller, Call>,
-    /// Members that know this one by a different disk id, like the server's `Local::disk_refusals`.
+    /// Members that know this one by a different disk id.
     refusers: BTreeSet<MemberId>,
     /// Members that have accepted a connection from this process.
     takers: BTreeSet<MemberId>,
@@ -85,10 +85,9 @@ impl Lines {
         }
     }
 
-    /// Whether the member keeps running when a single peer claims that it was removed, like the server's
-    /// `Local::removal`: a majority remains without that peer, and the peer has accepted this member before.
-    pub fn doubts(&self, by: MemberId) -> bool {
-        self.takers.contains(&by) && self.known.can_do_without(&BTreeSet::from([by]))
+    /// How certain the member's removal is when this peer alone reports it.
+    pub fn removal(&self, by: MemberId) -> Option<Removal> {
+        Removal::from_reports(&self.known, &[(by, self.takers.contains(&by))], false)
     }
 
     /// Records a peer that rejects the member's disk. Returns whether the member keeps running without it.
@@ -97,7 +96,7 @@ impl Lines {
         self.known.can_do_without(&self.refusers)
     }
 
-    /// As the server's `Peers::update`.
+    /// Adopts an applied configuration.
     pub fn update(&mut self, membership: &Membership) {
         let before = std::mem::replace(&mut self.known, membership.clone());
         self.known.remember_disks(&before);

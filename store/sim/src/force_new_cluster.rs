@@ -1,6 +1,6 @@
 //! Scenario: a member is started with `--force-new-cluster` while the others are still running. Its configuration
 //! contains only itself, so it tells every peer that connects that the peer was removed. The others still have a quorum
-//! and must keep running, as in the server's `raft/driver/removal.rs`. The split-off member itself is not simulated further.
+//! and must keep running (`core/membership/removal.rs`). The split-off member itself is not simulated further.
 
 use quorate_core::log::MemberId;
 
@@ -47,7 +47,9 @@ impl Cluster {
     /// its restart.
     pub(crate) fn said_removed(&mut self, host: &mut Host, by: MemberId) {
         let Some(process) = &host.process else { return };
-        if process.lines.doubts(by) && self.options.bug != Some(Bug::BelieveAnybody) {
+        let grace = process.lines.removal(by).and_then(|removal| removal.grace(process.node.status().leader != 0));
+        let outlasts_scenario = grace.is_none_or(|grace| grace.as_micros() > u128::from(2 * CLAIM_MICROS));
+        if outlasts_scenario && self.options.bug != Some(Bug::BelieveAnybody) {
             return self.world.counts.add("members that were said to be removed, and went on");
         }
         self.mark(host.id, "is told by {} that it was removed, and ends", [by, 0, 0]);

@@ -10,6 +10,7 @@ mod identity;
 mod joint;
 mod reach;
 mod recovery;
+mod removal;
 mod rows;
 mod succession;
 
@@ -19,6 +20,7 @@ pub use free_space::{DiskSpaceReport, PeerSpacePoll, ResponderState, SpaceRespon
 pub use handshake::{PeerIdentity, PeerRejection};
 pub use identity::{BootstrapIds, added_member_id, founding, recovered_cluster_id};
 pub use reach::{Path, PeerAnnouncement, PeerConnections, Reach};
+pub use removal::Removal;
 pub use rows::RowError;
 pub(crate) use rows::{IN_PARTS, removed_key};
 pub(crate) use succession::best_successor;

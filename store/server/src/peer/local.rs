@@ -9,7 +9,7 @@ use std::time::{Duration, Instant};
 
 use arc_swap::ArcSwap;
 use quorate_core::log::MemberId;
-use quorate_core::membership::Membership;
+use quorate_core::membership::{Membership, Removal};
 
 use crate::net::tls::Plane;
 use crate::peer::inbox::Inbox;
@@ -58,19 +58,6 @@ pub struct Answered {
     removed: Option<Instant>,
 }
 
-/// How certain it is that this member was removed.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Removal {
-    /// Some peers that previously accepted this process's connections report the removal. The remaining members form a
-    /// majority without them, and this member was running when they split off.
-    Doubtful,
-    /// Some peers report the removal. The remaining members form a majority without them, but may have been down when
-    /// those peers moved on.
-    Claimed,
-    /// There is no majority without the peers that report the removal.
-    Certain,
-}
-
 impl Local {
     /// Records whether a peer reports that this member was removed.
     pub(super) fn note_removal(&self, by: MemberId, is_removed: bool) {
@@ -90,17 +77,8 @@ impl Local {
     }
 
     /// How certain this member's removal is; `None` if no peer reports it.
-    pub fn removal(&self, now: Instant) -> Option<Removal> {
-        let removers = self.removers(now);
-        if removers.is_empty() {
-            return None;
-        }
-        let ids = removers.iter().map(|(id, _)| *id).collect();
-        if self.believes_one || !self.membership.load().can_do_without(&ids) {
-            return Some(Removal::Certain);
-        }
-        let has_run_with_all = removers.iter().all(|(_, taken)| *taken);
-        Some(if has_run_with_all { Removal::Doubtful } else { Removal::Claimed })
+    pub fn reported_removal(&self, now: Instant) -> Option<Removal> {
+        Removal::from_reports(&self.membership.load(), &self.removers(now), self.believes_one)
     }
 
     /// The ids of the peers that report this member's removal, for messages.

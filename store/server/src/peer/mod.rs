@@ -35,7 +35,7 @@ pub(crate) use connection::runs_etcd;
 pub use connection::{Error as ConnectError, Stream, connect, discover};
 pub use frame::{Call, DecodeError, DiskSpaceReport, Frame, Reply};
 pub use incoming::{PeerListener, serve};
-pub use local::{Answered, Local, Removal};
+pub use local::{Answered, Local};
 pub use schedule::{Schedule, due};
 pub use snapshots::Snapshots;
 pub use stall::{Stall, StallDetector};

@@ -7,7 +7,7 @@ use std::time::Instant;
 use arc_swap::ArcSwap;
 use bytes::Bytes;
 use quorate_core::feature;
-use quorate_core::membership::{Change, Member, Path};
+use quorate_core::membership::{Change, Member, Path, Removal};
 use quorate_core::node::Payload;
 use tokio::net::{TcpListener, TcpSocket};
 
@@ -177,15 +177,15 @@ async fn a_removal_reported_by_a_peer_that_split_from_a_running_majority_is_doub
     let peers = peers(1, &three, Inbox::default());
     let said = |by, is_removed| {
         peers.local().note_removal(by, is_removed);
-        peers.local().removal(Instant::now())
+        peers.local().reported_removal(Instant::now())
     };
-    assert_eq!(peers.local().removal(Instant::now()), None);
+    assert_eq!(peers.local().reported_removal(Instant::now()), None);
     assert_eq!(said(3, true), Some(Removal::Claimed), "it may have gone on alone when the others were lost");
     assert_eq!(said(2, true), Some(Removal::Certain), "no majority is left without these two");
     assert_eq!([said(3, false), said(2, false)], [Some(Removal::Claimed), None], "they take its calls");
     assert_eq!(said(3, true), Some(Removal::Doubtful), "this process ran when it parted from the others");
     assert_eq!(said(2, true), Some(Removal::Certain));
-    assert_eq!(peers.local().removal(Instant::now() + REMOVED_LASTS), None, "they have been stopped");
+    assert_eq!(peers.local().reported_removal(Instant::now() + REMOVED_LASTS), None, "they have been stopped");
 }
 
 /// Polls a condition that has no event to await.
