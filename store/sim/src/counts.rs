@@ -146,7 +146,8 @@ pub const CHECKS: [&str; 62] = [
 ];
 
 /// Events that are counted, but need not occur in every suite.
-pub const RARE: [&str; 19] = [
+pub const RARE: [&str; 20] = [
+    "starts without corrupt old segments",
     "snapshots that went back",
     "linearizable reads without a round",
     "batches applied late",

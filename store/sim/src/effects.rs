@@ -5,10 +5,11 @@ use bytes::{Bytes, BytesMut};
 use quorate_core::log::{Entry, SnapshotMeta};
 use quorate_core::node::{Effect, Event};
 use quorate_core::replica::{LogRange, LogReadError, LogReader, Loss, Message, Role};
+use quorate_core::wal_format::Persist;
 
 use crate::cluster::{Cluster, What};
 use crate::guard;
-use crate::host::{Host, Job};
+use crate::host::Host;
 use crate::network::Packet;
 use crate::options::Bug;
 use crate::storage::Work;
@@ -107,7 +108,7 @@ impl Cluster {
                     Some(meta) => self.install(host, number, meta, hard_state, &entries),
                     None => {
                         self.judge_proposed(host, &entries);
-                        self.persist(host, Job { number, hard_state, entries });
+                        self.persist(host, Persist { number, hard_state, entries });
                     }
                 }
             }

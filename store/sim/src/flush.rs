@@ -5,6 +5,7 @@ use quorate_core::backend::{Family, Write, WriteBatch};
 use quorate_core::log::Index;
 use quorate_core::memory::Memory;
 use quorate_core::node::Event;
+use quorate_core::wal_format::Cut;
 
 use crate::cluster::{Cluster, What};
 use crate::host::{Host, Process};
@@ -70,11 +71,11 @@ impl Cluster {
 
     /// Truncates the log. Half of all members have enough space to keep the entries that followers may still need.
     pub(crate) fn cut_log(&mut self, host: &mut Host, below: Index, wanted_from: Index) {
-        let has_room = (self.seed ^ host.id) & 2 == 0;
+        let keep_wanted_bytes = if (self.seed ^ host.id) & 2 == 0 { u64::MAX } else { 0 };
         let Some(process) = &mut host.process else { return };
         let mut log = host.log.lock();
         let before = log.index().first();
-        let first = log.cut(if has_room { below.min(wanted_from) } else { below });
+        let first = log.cut(Cut { below, wanted_from, keep_bytes: 0, keep_wanted_bytes });
         if first > before {
             self.world.counts.add("logs cut");
         }

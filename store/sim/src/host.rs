@@ -6,11 +6,12 @@ use std::collections::{BTreeMap, VecDeque};
 use bytes::Bytes;
 use quorate_core::apply::{self, AppliedIndex, Machine};
 use quorate_core::backend::{Family, View, WriteBatch};
-use quorate_core::log::{Entry, HardState, Index, MemberId, SnapshotMeta};
+use quorate_core::log::{HardState, Index, MemberId, SnapshotMeta};
 use quorate_core::membership::{Member, Membership, SpaceResponder};
 use quorate_core::memory::Memory;
 use quorate_core::node::{Event, FlushPolicy, Node};
 use quorate_core::replica::{self, MEMORY_BYTES_MAX, Start, Timing, Window};
+use quorate_core::wal_format::Persist;
 
 use crate::chance::Chance;
 use crate::connections::Lines;
@@ -119,13 +120,6 @@ pub struct Host {
     pub chance: Chance,
 }
 
-/// Entries and hard state that are waiting to be written to the log.
-pub struct Job {
-    pub number: u64,
-    pub hard_state: Option<HardState>,
-    pub entries: Vec<Entry>,
-}
-
 pub struct Process {
     pub boot: u64,
     pub node: Node,
@@ -140,7 +134,7 @@ pub struct Process {
     /// The flush is waiting for free disk space.
     pub flush_waits: bool,
     pub events: Vec<Event>,
-    pub jobs: VecDeque<Job>,
+    pub jobs: VecDeque<Persist>,
     /// Work queued for the storage thread.
     pub work: VecDeque<Work>,
     /// The batch that the database has not accepted yet. Invariant: nothing else is written to the database while this
@@ -180,6 +174,7 @@ pub struct Process {
 /// What recovery found at startup.
 pub struct Found {
     pub torn: bool,
+    pub skipped_segments: bool,
     pub completed: bool,
     /// Leftover parts of an unfinished request were rolled back.
     pub taken_back: bool,
@@ -316,12 +311,12 @@ impl Host {
         let opened = log.open(durable).map_err(|error| error.to_string())?;
         let mut completed = false;
         if let Some(marker) = &opened.marker {
-            if marker.directory > self.name {
+            if marker.is_pending(&self.name) {
                 let received = self.marked.drain(..).find(|received| received.name == marker.directory);
                 let received = received.ok_or_else(|| format!("snapshot {} is missing", marker.directory))?;
                 (self.name, self.database) = (received.name, received.rows);
                 completed = true;
-            } else if marker.directory == self.name && durable < marker.meta.index {
+            } else if marker.is_ahead_of(&self.name, durable) {
                 return Err(format!("the database ends at {durable}, before its snapshot at {}", marker.meta.index));
             }
         }
@@ -392,7 +387,7 @@ impl Host {
             integrity: Integrity::default(),
             contexts: Contexts::new(self.id, self.boot),
         }));
-        Ok(Found { torn: opened.torn, completed, taken_back })
+        Ok(Found { torn: opened.torn, skipped_segments: opened.skipped > 0, completed, taken_back })
     }
 
     /// Whether clients may be sent here: the member is running, is a voter, and has not been removed.

@@ -43,6 +43,9 @@ impl Cluster {
                 if found.taken_back {
                     self.world.counts.add("unfinished requests taken back");
                 }
+                if found.skipped_segments {
+                    self.world.counts.add("starts without corrupt old segments");
+                }
                 if found.torn {
                     self.world.counts.add("torn log tails dropped");
                 }

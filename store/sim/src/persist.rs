@@ -4,11 +4,11 @@
 use quorate_core::log::{Entry, HardState, SnapshotMeta};
 use quorate_core::mvcc::Revision;
 use quorate_core::node::Event;
-use quorate_core::wal_format::SnapshotMarker;
+use quorate_core::wal_format::{Persist, SnapshotMarker};
 
 use crate::cluster::{Cluster, What};
 use crate::counting::Counting;
-use crate::host::{Host, Job, Received, open_machine};
+use crate::host::{Host, Received, open_machine};
 use crate::log::Wrote;
 use crate::options::Bug;
 use crate::storage::Work;
@@ -18,7 +18,7 @@ use crate::taint;
 const DIES_WITHIN_MICROS: u64 = 40_000;
 
 impl Cluster {
-    pub(crate) fn persist(&mut self, host: &mut Host, job: Job) {
+    pub(crate) fn persist(&mut self, host: &mut Host, job: Persist) {
         let bug = self.options.bug;
         let Some(process) = &mut host.process else { return };
         let number = job.number;
@@ -53,17 +53,10 @@ impl Cluster {
         }
         let Some(mut job) = process.jobs.pop_front() else { return };
         while let Some(next) = process.jobs.pop_front() {
-            let follows = match (job.entries.last(), next.entries.first()) {
-                (Some(last), Some(first)) => first.index == last.index + 1,
-                _ => true,
-            };
-            if !follows {
+            if let Err(next) = job.merge(next) {
                 process.jobs.push_front(next);
                 break;
             }
-            job.number = next.number;
-            job.hard_state = next.hard_state.or(job.hard_state);
-            job.entries.extend(next.entries);
         }
         let number = job.number;
         if !self.write(host, job) {
@@ -98,7 +91,7 @@ impl Cluster {
 
     /// Writes a group. Returns false if the process crashed while starting a segment, or if the disk is full, in which
     /// case the job waits.
-    fn write(&mut self, host: &mut Host, job: Job) -> bool {
+    fn write(&mut self, host: &mut Host, job: Persist) -> bool {
         let wrote = host.log.lock().write(job.hard_state, &job.entries, None);
         match wrote {
             Wrote::Group => return true,

@@ -2,7 +2,7 @@
 //! (`docs/design/wal.md`, "Snapshots").
 
 use super::record::{number_at, u32_at, u64_at};
-use crate::log::{ConfState, SnapshotMeta};
+use crate::log::{ConfState, Index, SnapshotMeta};
 
 /// Records that a received snapshot replaces the log. It discards every earlier entry, including those above its index.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -13,6 +13,17 @@ pub struct SnapshotMarker {
 }
 
 impl SnapshotMarker {
+    /// Whether a crash interrupted the installation, given the name of the database in use. Database names increase, so
+    /// a marker with the same name is installed, and one with a lower name is obsolete.
+    pub fn is_pending(&self, database: &str) -> bool {
+        self.directory.as_str() > database
+    }
+
+    /// Whether the database in use was created from this snapshot, but ends before it.
+    pub fn is_ahead_of(&self, database: &str, applied: Index) -> bool {
+        self.directory == database && applied < self.meta.index
+    }
+
     pub(super) fn bytes(&self) -> usize {
         let ConfState { voters, learners, outgoing, learners_next, auto_leave: _ } = &self.meta.conf_state;
         let ids = voters.len() + learners.len() + outgoing.len() + learners_next.len();

@@ -13,20 +13,24 @@
 //! window, this member cannot detect it and drops entries that it may have acknowledged; a leader reveals the loss
 //! later (`replica/loss.rs`).
 
+mod append;
 mod group;
 mod index;
 mod marker;
 mod record;
+mod retention;
 mod salvage;
 mod scan;
 mod segment;
 #[cfg(test)]
 mod tests;
 
+pub use append::{Persist, hint_write, pad_to_page, segment_bytes_needed};
 pub use group::{EntryRecord, Group, HINT_BYTES, decode_entry, encode_group, encode_hint, group_bytes};
 pub use index::{Gap, Location, LogIndex};
 pub use marker::SnapshotMarker;
 pub use record::{Fault, RECORD_HEAD_BYTES};
+pub use retention::{Cut, dispensable_segments};
 pub use salvage::{Salvaged, salvage};
 pub use scan::{Error, Scan, Scanned, ScannedSegment, TornTail};
 pub use segment::{SEGMENT_START_BYTES, SegmentName, SegmentStart, encode_segment, segment_identity};

@@ -41,6 +41,20 @@ pub enum Error {
     Empty { applied: Index },
 }
 
+impl Error {
+    /// Whether the corruption may be confined to older segments (`dispensable_segments`).
+    pub fn may_be_in_older_segment(&self) -> bool {
+        matches!(
+            self,
+            Error::Start { .. }
+                | Error::Name { .. }
+                | Error::Missing { .. }
+                | Error::Corrupt { .. }
+                | Error::Gap { .. }
+        )
+    }
+}
+
 /// A group that was never acknowledged and was dropped as a whole.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct TornTail {

@@ -1,5 +1,4 @@
-//! The write-ahead log on a simulated disk: the server's `wal` reimplemented over `disk::File`, with the format of
-//! `core::wal_format`.
+//! The write-ahead log on a simulated disk: the I/O for `core::wal_format`, over `disk::File`.
 //!
 //! A crash can interrupt the creation of a segment between any two steps: writing its start, syncing it, naming it, and
 //! syncing the directory.
@@ -11,8 +10,8 @@ use bytes::Bytes;
 use quorate_core::log::{Entry, HardState, Index, Term};
 use quorate_core::replica::{LogReadError, LogReader};
 use quorate_core::wal_format::{
-    self as format, Group, HINT_BYTES, Location, LogIndex, SEGMENT_START_BYTES, Scan, Scanned, SegmentName,
-    SegmentStart, SnapshotMarker, Tail,
+    self as format, Cut, Group, Location, LogIndex, SEGMENT_START_BYTES, Scan, Scanned, SegmentName, SegmentStart,
+    SnapshotMarker, Tail,
 };
 
 mod faults;
@@ -26,7 +25,6 @@ use crate::disk::File;
 
 /// Small, so that segments roll and are recycled often.
 const SEGMENT_BYTES: usize = 16 << 10;
-const PAGE_BYTES: usize = 4096;
 /// Recycled files that are kept with their stale content.
 const SPARES_MAX: usize = 2;
 
@@ -91,6 +89,8 @@ pub struct Opened {
     pub hinted_commit: Index,
     pub marker: Option<SnapshotMarker>,
     pub torn: bool,
+    /// Number of old segments that were deleted because of corruption.
+    pub skipped: usize,
 }
 
 impl Log {
@@ -124,7 +124,7 @@ impl Log {
         self.segments.is_empty()
     }
 
-    /// Reads the log as the server's `wal::open` does.
+    /// Recovers the log from its files.
     ///
     /// # Errors
     /// The recovery scan rejects the log.
@@ -134,14 +134,21 @@ impl Log {
             self.erase(*offset);
             scanned = self.scan(None, durable_applied);
         }
+        let mut skipped = 0;
+        if scanned.as_ref().is_err_and(format::Error::may_be_in_older_segment) {
+            let names: Vec<SegmentName> = self.segments.iter().map(|segment| segment.name).collect();
+            skipped = format::dispensable_segments(&names, durable_applied);
+            scanned = self.scan_from(skipped, None, durable_applied).or(scanned);
+        }
         let scanned = scanned?;
+        self.segments.drain(..skipped);
         self.discarded_below = 0;
         let Some(scanned) = scanned else {
             (self.hard_state, self.commit, self.hint) = (HardState::default(), 0, 0);
             self.index = LogIndex::new(1, 0);
             self.begin_segment(SEGMENT_BYTES, None, 1, 0);
             self.settle(0);
-            return Ok(Opened { hinted_commit: 0, marker: None, torn: false });
+            return Ok(Opened { hinted_commit: 0, marker: None, torn: false, skipped });
         };
         let Scanned { hard_state, commit, hint, marker, torn, index, segments: _, tail, last_group } = scanned;
         if let Some(torn) = &torn {
@@ -152,13 +159,22 @@ impl Log {
         (self.hard_state, self.commit, self.hint) = (hard_state, commit, commit);
         (self.index, self.tail, self.last_group) = (index, tail, (tail.seq, last_group));
         self.settle(last_group);
-        Ok(Opened { hinted_commit: hint, marker, torn: torn.is_some() })
+        Ok(Opened { hinted_commit: hint, marker, torn: torn.is_some(), skipped })
     }
 
     /// Reads all segments. `newest` replaces the content of the last one.
     fn scan(&self, newest: Option<&[u8]>, durable_applied: Index) -> Result<Option<Scanned>, format::Error> {
+        self.scan_from(0, newest, durable_applied)
+    }
+
+    fn scan_from(
+        &self,
+        first: usize,
+        newest: Option<&[u8]>,
+        durable_applied: Index,
+    ) -> Result<Option<Scanned>, format::Error> {
         let mut scan = Scan::new(self.identity);
-        for (position, segment) in self.segments.iter().enumerate() {
+        for (position, segment) in self.segments.iter().enumerate().skip(first) {
             let is_last = position + 1 == self.segments.len();
             let bytes = newest.filter(|_| is_last).unwrap_or(segment.file.bytes());
             scan.segment(segment.name, bytes, is_last)?;
@@ -205,7 +221,7 @@ impl Log {
         let mut content = fits.map_or_else(|| vec![0; bytes], |at| self.spares.swap_remove(at));
         let mut head = Vec::new();
         self.tail = format::encode_segment(&start, previous, &mut head);
-        head.resize(head.len().next_multiple_of(PAGE_BYTES).min(content.len()), 0);
+        format::pad_to_page(&mut head, 0, content.len() as u64);
         let tear = if previous.is_some() { self.tear.take() } else { None };
         if tear == Some(Tear::BeforeName) {
             let written = self.chance.between(0, head.len() as u64 + 1) as usize;
@@ -227,13 +243,11 @@ impl Log {
         marker: Option<&SnapshotMarker>,
     ) -> Wrote {
         assert!(self.written.is_none(), "a group is written only after the one before it is durable");
-        let commit = hard_state.map_or(0, |state| state.commit).max(self.commit);
-        let group = Group { number: self.tail.group + 1, commit, hard_state, entries, marker };
-        let bytes = format::group_bytes(&group);
-        self.check(&group);
-        let capacity = self.segments.back().map_or(0, |segment| segment.file.len());
-        if self.tail.offset as usize + bytes + HINT_BYTES > capacity {
-            let needed = SEGMENT_START_BYTES + bytes + HINT_BYTES;
+        let group = Group::after((self.tail.group, self.commit), hard_state, entries, marker);
+        group.assert_follows(&self.tail, self.hard_state.term, self.commit, self.index.last());
+        let (commit, bytes) = (group.commit, format::group_bytes(&group) as u64);
+        if format::segment_bytes_needed(self.tail.offset, bytes) > self.capacity() {
+            let needed = format::segment_bytes_needed(SEGMENT_START_BYTES as u64, bytes) as usize;
             let (tail, last) = (self.tail, self.index.last());
             let term = self.index.term(last).unwrap_or(0);
             // A marker also waits for free space, but that blocks only its own process.
@@ -250,33 +264,20 @@ impl Log {
         }
         let (mut buffer, mut locations) = (Vec::new(), Vec::new());
         let tail = format::encode_group(&self.tail, &group, &mut buffer, &mut locations);
-        self.put(&mut buffer, true);
+        format::pad_to_page(&mut buffer, self.tail.offset, self.capacity());
+        self.put(&buffer);
         let entries = entries.iter().map(|entry| entry.index).zip(locations).collect();
         self.written = Some(Written { tail, commit, hard_state, marker: marker.cloned(), entries });
         Wrote::Group
     }
 
-    fn check(&self, group: &Group<'_>) {
-        if let Some(hard_state) = group.hard_state {
-            assert!(hard_state.term >= self.hard_state.term, "the term falls");
-        }
-        let last = group.marker.map_or(self.index.last(), |marker| marker.meta.index);
-        if let Some(first) = group.entries.first() {
-            assert!(first.index <= last + 1, "entry {} does not follow {last}", first.index);
-            assert!(first.index > self.commit, "entry {} replaces a committed one", first.index);
-        }
-        let last = group.entries.last().map_or(last, |entry| entry.index);
-        assert!(group.commit <= last, "commit {} lies beyond the last entry {last}", group.commit);
+    /// The size of the newest segment.
+    fn capacity(&self) -> u64 {
+        self.segments.back().map_or(0, |segment| segment.file.len() as u64)
     }
 
-    fn put(&mut self, buffer: &mut Vec<u8>, pad: bool) {
-        let start = self.tail.offset as usize;
-        let file = &mut self.segments.back_mut().expect("an open log has a segment").file;
-        if pad {
-            let end = (start + buffer.len()).next_multiple_of(PAGE_BYTES).min(file.len());
-            buffer.resize(end - start, 0);
-        }
-        file.write(start, buffer);
+    fn put(&mut self, buffer: &[u8]) {
+        self.segments.back_mut().expect("an open log has a segment").file.write(self.tail.offset as usize, buffer);
     }
 
     /// Syncs the written group, unless `sync` is false, and makes it part of the log.
@@ -306,33 +307,22 @@ impl Log {
         }
         assert!(commit <= self.index.last(), "only what is in the log can be committed");
         let mut buffer = Vec::new();
-        format::encode_hint(&self.tail, commit, &mut buffer);
+        format::hint_write(&self.tail, commit, self.capacity(), &mut buffer);
         let (seq, offset) = (self.tail.seq, self.tail.offset);
         if (self.hinted.0, self.hinted.1) != (seq, offset) {
             self.hinted = (seq, offset, Vec::new());
         }
-        self.hinted.2.push(buffer.clone());
-        let pad = self.tail.offset.is_multiple_of(PAGE_BYTES as u64);
-        self.put(&mut buffer, pad);
+        self.hinted.2.push(buffer[..format::HINT_BYTES].to_vec());
+        self.put(&buffer);
         self.hint = commit;
     }
 
-    /// Drops whole segments below `below`; returns the first entry left.
-    pub fn cut(&mut self, below: Index) -> Index {
-        while let (Some(oldest), Some(next)) = (self.segments.front(), self.segments.get(1)) {
-            let base = next.name.base;
-            let useless = base <= below || oldest.name.seq < self.discarded_below;
-            if !useless || oldest.name.seq >= self.tail.seq {
-                break;
-            }
-            let gone = self.segments.pop_front().expect("it has a front");
-            if self.spares.len() < SPARES_MAX {
-                self.spares.push(gone.file.bytes().to_vec());
-            }
-            if base <= self.index.last() + 1 && base <= below {
-                self.index.cut(base);
-            }
-        }
+    /// Drops the segments that `cut` allows; returns the first entry left.
+    pub fn cut(&mut self, cut: Cut) -> Index {
+        let sizes = self.segments.iter().map(|segment| (segment.name, segment.file.len() as u64));
+        let count = cut.apply(&mut self.index, sizes, (self.tail.seq, self.tail.offset), self.discarded_below);
+        let recycled = self.segments.drain(..count).take(SPARES_MAX.saturating_sub(self.spares.len()));
+        self.spares.extend(recycled.map(|segment| segment.file.bytes().to_vec()));
         self.index.first()
     }
 

@@ -11,7 +11,7 @@ use std::time::{Duration, Instant};
 
 use quorate_core::log::{Entry, HardState, Index};
 use quorate_core::node::Event;
-use quorate_core::wal_format::{Group, SnapshotMarker};
+use quorate_core::wal_format::{Group, Persist, SnapshotMarker};
 
 use super::Fatal;
 use super::remover::Remover;
@@ -43,12 +43,6 @@ enum Job {
     Cut,
     /// Delete entries up to this index as soon as possible.
     Release(Index),
-}
-
-struct Persist {
-    number: u64,
-    hard_state: Option<HardState>,
-    entries: Vec<Entry>,
 }
 
 /// The driver's handle to the WAL thread.
@@ -119,8 +113,7 @@ fn write(
     marker: Option<&SnapshotMarker>,
 ) -> Result<(), wal::Error> {
     let Persist { number: _, hard_state, entries } = persist;
-    let commit = hard_state.map_or(0, |state| state.commit).max(wal.commit());
-    let group = Group { number: wal.last_group() + 1, commit, hard_state: *hard_state, entries, marker };
+    let group = Group::after((wal.last_group(), wal.commit()), *hard_state, entries, marker);
     let Appended { bytes, write, sync } = wal.append(group)?;
     metrics.disk.wal_written_bytes.add(i64::try_from(bytes).unwrap_or(i64::MAX));
     metrics.disk.wal_write.observe(write.as_secs_f64());
@@ -407,25 +400,17 @@ impl Writer {
     }
 }
 
-/// Adds waiting jobs to the group. Returns the first job that cannot be added: entries that replace a suffix of the log
-/// need a separate group.
+/// Adds waiting jobs to the group. Returns the first job that cannot be added.
 fn gather(persist: &mut Persist, jobs: &Receiver<Job>) -> Option<Job> {
     let mut bytes: usize = persist.entries.iter().map(|entry| entry.data.len()).sum();
     while bytes < GROUP_BYTES_MAX
         && let Ok(next) = jobs.try_recv()
     {
         let Job::Persist(next) = next else { return Some(next) };
-        let follows = match (persist.entries.last(), next.entries.first()) {
-            (Some(last), Some(first)) => first.index == last.index + 1,
-            _ => true,
-        };
-        if !follows {
+        bytes += next.entries.iter().map(|entry| entry.data.len()).sum::<usize>();
+        if let Err(next) = persist.merge(next) {
             return Some(Job::Persist(next));
         }
-        bytes += next.entries.iter().map(|entry| entry.data.len()).sum::<usize>();
-        persist.number = next.number;
-        persist.hard_state = next.hard_state.or(persist.hard_state);
-        persist.entries.extend(next.entries);
     }
     None
 }

@@ -93,10 +93,8 @@ impl OnDisk {
         let (wal, log_state) = Wal::open(directory.log(), log, applied)?;
         directory.check_log(log_state.last_group)?;
         match &log_state.marker {
-            // Database names increase. A marker's name below the pointer's is obsolete, equal means installed, and
-            // above means interrupted.
-            Some(marker) if marker.directory > name => backend = complete(directory, marker, backend, database)?,
-            Some(marker) if marker.directory == name && applied < marker.meta.index => {
+            Some(marker) if marker.is_pending(&name) => backend = complete(directory, marker, backend, database)?,
+            Some(marker) if marker.is_ahead_of(&name, applied) => {
                 return Err(StartError::DatabaseOld { path, applied, index: marker.meta.index });
             }
             _ => {}

@@ -23,7 +23,7 @@ use std::time::{Duration, Instant};
 
 use quorate_core::log::{HardState, Index, Term};
 use quorate_core::wal_format::{
-    self as format, Group, HINT_BYTES, Location, SEGMENT_START_BYTES, SegmentName, SegmentStart, Tail,
+    self as format, Cut, Group, Location, SEGMENT_START_BYTES, SegmentName, SegmentStart, Tail, pad_to_page,
 };
 
 pub use obsolete::ObsoleteSegments;
@@ -42,9 +42,6 @@ pub const SEGMENT_BYTES: u64 = 64 << 20;
 
 /// Number of segments that are always preallocated. So a full disk is noticed while two segments can still be written.
 const SPARES: usize = 2;
-
-/// Writes end at a multiple of this size. The kernel need not read a page before a write that replaces all of it.
-const PAGE_BYTES: usize = 4096;
 
 /// The settings of the log.
 #[derive(Debug, Clone, Copy)]
@@ -86,25 +83,6 @@ const KEEP_PART: u64 = 16;
 /// The default of `Options::keep_wanted_bytes` for a log in this directory. The directory need not exist yet.
 pub fn keep_wanted_bytes(directory: &Path) -> u64 {
     volume_bytes(directory).map_or(0, |bytes| (bytes / KEEP_PART).min(KEEP_WANTED_BYTES))
-}
-
-/// Decides which part of the log can be deleted. Only whole segments are deleted, the oldest first.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) struct Cut {
-    /// The database durably has all entries below this index.
-    below: Index,
-    /// The first entry that a follower may still need.
-    wanted_from: Index,
-    keep_bytes: u64,
-    keep_wanted_bytes: u64,
-}
-
-impl Cut {
-    /// Whether all entries below `base` can be deleted, if `left` bytes of the log remain.
-    fn may_delete(&self, base: Index, left: u64) -> bool {
-        let wanted = base > self.wanted_from && left < self.keep_wanted_bytes;
-        base <= self.below && left >= self.keep_bytes && !wanted
-    }
 }
 
 /// Why the log cannot be opened or written.
@@ -214,7 +192,8 @@ impl Wal {
     /// one.
     pub fn append(&mut self, group: Group<'_>) -> Result<Appended, Error> {
         self.failure()?;
-        self.check(&group);
+        let last = self.shared.read().index.last();
+        group.assert_follows(&self.tail, self.hard_state.term, self.commit, last);
         let result = self.write_group(&group);
         self.noted(result)
     }
@@ -235,27 +214,9 @@ impl Wal {
         result
     }
 
-    fn check(&self, group: &Group<'_>) {
-        assert_eq!(group.number, self.tail.group + 1, "groups are numbered without gaps");
-        assert!(group.commit >= self.commit, "the commit index decreases from {} to {}", self.commit, group.commit);
-        if let Some(hard_state) = group.hard_state {
-            assert!(hard_state.term >= self.hard_state.term, "the term decreases");
-        }
-        let last = match group.marker {
-            Some(marker) => marker.meta.index,
-            None => self.shared.read().index.last(),
-        };
-        if let Some(first) = group.entries.first() {
-            assert!(first.index <= last + 1, "entry {} does not follow {last}", first.index);
-            assert!(first.index > self.commit, "entry {} replaces a committed one", first.index);
-        }
-        let last = group.entries.last().map_or(last, |entry| entry.index);
-        assert!(group.commit <= last, "commit {} is beyond the last entry {last}", group.commit);
-    }
-
     fn write_group(&mut self, group: &Group<'_>) -> Result<Appended, Error> {
         let bytes = format::group_bytes(group) as u64;
-        let begun = match self.tail.offset + bytes + HINT_BYTES as u64 > self.current.bytes {
+        let begun = match format::segment_bytes_needed(self.tail.offset, bytes) > self.current.bytes {
             true => Some(self.roll(bytes)?),
             false => None,
         };
@@ -315,11 +276,7 @@ impl Wal {
             return Ok(());
         }
         assert!(commit <= self.shared.read().index.last(), "only what is in the log can be committed");
-        self.buffer.clear();
-        format::encode_hint(&self.tail, commit, &mut self.buffer);
-        if self.tail.offset.is_multiple_of(PAGE_BYTES as u64) {
-            pad_to_page(&mut self.buffer, self.tail.offset, self.current.bytes);
-        }
+        format::hint_write(&self.tail, commit, self.current.bytes, &mut self.buffer);
         let result = self.current.write(&self.buffer, self.tail.offset);
         self.hint = commit;
         self.noted(result)
@@ -434,7 +391,7 @@ impl Wal {
     /// The segment header becomes durable with the same sync as its first group. This saves one sync at the point where
     /// a leader's clients wait longest on a slow disk.
     fn roll(&mut self, bytes: u64) -> Result<PathBuf, Error> {
-        let needed = SEGMENT_START_BYTES as u64 + bytes + HINT_BYTES as u64;
+        let needed = format::segment_bytes_needed(SEGMENT_START_BYTES as u64, bytes);
         let spare = self.spares.take_soon(needed)?;
         let (base, previous_term) = {
             let shared = self.shared.read();
@@ -501,11 +458,4 @@ impl Wal {
     pub fn term(&self, index: Index) -> Option<Term> {
         self.shared.read().index.term(index)
     }
-}
-
-/// Adds zeros to a write at `offset`, up to the end of its last page, but not beyond the end of the file.
-fn pad_to_page(buffer: &mut Vec<u8>, offset: u64, file_bytes: u64) {
-    let end = (offset + buffer.len() as u64).next_multiple_of(PAGE_BYTES as u64).min(file_bytes);
-    let length = usize::try_from(end - offset).expect("it is about the size of a buffer in memory");
-    buffer.resize(length, 0);
 }

@@ -224,9 +224,7 @@ fn list(directory: &Path) -> Result<Listing, Error> {
 }
 
 /// Scans the log. If the scan fails only because of corruption in segments that the database no longer needs, those are
-/// skipped and returned. They are useful only to followers, which get a snapshot instead. The next segment repeats all
-/// their state except for a snapshot marker. Such a snapshot is already installed: its index is below the first of the
-/// next segment, and the database has everything up to there.
+/// skipped and returned.
 fn scan_needed<'a>(
     directory: &Path,
     segments: &'a [SegmentName],
@@ -237,8 +235,7 @@ fn scan_needed<'a>(
         Ok(scanned) => return Ok((scanned, &segments[..0])),
         Err(error) => error,
     };
-    let needed = segments.iter().rposition(|segment| segment.base <= durable_applied + 1).unwrap_or(0);
-    let (dropped, rest) = segments.split_at(needed);
+    let (dropped, rest) = segments.split_at(format::dispensable_segments(segments, durable_applied));
     if dropped.is_empty() || !is_damage(&error) {
         return Err(error);
     }
@@ -262,14 +259,7 @@ const UNREADABLE: [Errno; 3] = [Errno::EIO, Errno::EUCLEAN, Errno::EBADMSG];
 pub(super) fn is_damage(error: &Error) -> bool {
     match error {
         Error::Io { source, .. } => UNREADABLE.iter().any(|errno| source.raw_os_error() == Some(*errno as i32)),
-        Error::Scan(error) => matches!(
-            error,
-            format::Error::Start { .. }
-                | format::Error::Name { .. }
-                | format::Error::Missing { .. }
-                | format::Error::Corrupt { .. }
-                | format::Error::Gap { .. }
-        ),
+        Error::Scan(error) => error.may_be_in_older_segment(),
         _ => false,
     }
 }

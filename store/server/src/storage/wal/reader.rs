@@ -9,9 +9,8 @@ use std::sync::{Arc, PoisonError, RwLock, RwLockReadGuard, RwLockWriteGuard};
 use bytes::Bytes;
 use quorate_core::log::{Entry, Index, Term};
 use quorate_core::replica::{LogReadError, LogReader};
-use quorate_core::wal_format::{self as format, Fault, Location, LogIndex};
+use quorate_core::wal_format::{self as format, Cut, Fault, Location, LogIndex};
 
-use super::Cut;
 use super::segment::SegmentFile;
 
 /// If two requested entries are this close together, they are read in one call with the bytes between them. A group
@@ -60,22 +59,10 @@ impl Shared {
     /// `current_bytes` are written, stays.
     pub fn drop_segments(&self, cut: &Cut, current: u64, current_bytes: u64) -> Vec<Arc<SegmentFile>> {
         let mut contents = self.write();
-        let older = contents.segments.iter().filter(|segment| segment.name.seq < current);
-        let mut left = older.map(|segment| segment.bytes).sum::<u64>() + current_bytes;
-        let mut dropped = Vec::new();
-        while let (Some(oldest), Some(next)) = (contents.segments.front(), contents.segments.get(1)) {
-            let base = next.name.base;
-            left = left.saturating_sub(oldest.bytes);
-            let discarded = oldest.name.seq < contents.discarded_below;
-            if oldest.name.seq >= current || !(discarded || cut.may_delete(base, left)) {
-                break;
-            }
-            dropped.extend(contents.segments.pop_front());
-            if base <= contents.index.last() + 1 && base <= cut.below {
-                contents.index.cut(base);
-            }
-        }
-        dropped
+        let Contents { index, segments, discarded_below } = &mut *contents;
+        let sizes = segments.iter().map(|segment| (segment.name, segment.bytes));
+        let count = cut.apply(index, sizes, (current, current_bytes), *discarded_below);
+        segments.drain(..count).collect()
     }
 }
 

@@ -9,7 +9,7 @@ use nix::errno::Errno;
 use nix::fcntl::{FallocateFlags, PosixFadviseAdvice, fallocate, posix_fadvise};
 use quorate_core::wal_format::{self as format, SegmentName, SegmentStart, Tail};
 
-use super::{Error, pad_to_page};
+use super::Error;
 
 /// How much of a new file is filled with zeros at a time.
 const FILL_BYTES: usize = 1 << 20;
@@ -57,7 +57,7 @@ pub(super) fn begin(
 ) -> Result<(SegmentFile, Tail), Error> {
     buffer.clear();
     let tail = format::encode_segment(start, previous, buffer);
-    pad_to_page(buffer, 0, spare.bytes);
+    format::pad_to_page(buffer, 0, spare.bytes);
     let path = directory.join(start.name.to_string());
     let segment = SegmentFile { name: start.name, id: start.id, path, file: spare.file, bytes: spare.bytes };
     segment.write(buffer, 0)?;
