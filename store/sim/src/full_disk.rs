@@ -1,11 +1,13 @@
-//! A member with a full disk, like the server's `raft/driver/full`. It asks its peers whether they can continue without it.
+//! A member with a full disk (`quorate_core::full_disk`). It asks its peers whether they can continue without it.
 //! It raises NOSPACE only if no majority has free space, and disarms the alarm when there is space again. Otherwise it
 //! stays silent while it cannot store anything, and the others leave it behind.
 
 use std::collections::BTreeSet;
 
-use quorate_api::etcdserverpb::{self as pb, alarm_request::AlarmAction};
+use quorate_api::etcdserverpb::AlarmType;
+use quorate_core::alarms;
 use quorate_core::command::Request;
+use quorate_core::full_disk::{self, DISARM_RETRY, OwnAlarm, POLL_INTERVAL};
 use quorate_core::log::MemberId;
 use quorate_core::membership::{DiskSpaceReport, PeerSpacePoll, ResponderState};
 use quorate_core::node::Event;
@@ -19,10 +21,6 @@ use crate::options::Bug;
 use crate::plan::Kind;
 use crate::world::quota_cut_bytes;
 
-/// Interval between two queries, which is also the response timeout.
-const ASK_AGAIN_MS: u64 = 1_000;
-/// Interval after which disarming the alarm is proposed again.
-const ASK_BACK_AGAIN_MS: u64 = 5_000;
 /// How long after its proposal the alarm may still take effect.
 const MAY_COME_MICROS: u64 = 9_000_000;
 /// Without other faults, a member that has had free space for this long has reported it to every peer that asked.
@@ -35,14 +33,20 @@ pub struct FullDisk {
     asked_ms: Option<u64>,
     left_behind: bool,
     may_lead: bool,
-}
-
-fn knows_alarm(process: &Process, member: MemberId) -> bool {
-    let no_space = i32::from(pb::AlarmType::Nospace);
-    process.machine.alarms().iter().any(|alarm| alarm.member_id == member && alarm.alarm == no_space)
+    is_stuck: bool,
 }
 
 impl Host {
+    fn own_alarm(&self, now: u64) -> Option<OwnAlarm> {
+        let Process { disk, machine, .. } = self.process.as_deref()?;
+        Some(OwnAlarm {
+            is_stuck: disk.is_stuck,
+            is_applied: machine.alarms().lacks_space(self.id),
+            is_reported: disk.others.know_alarm(),
+            is_in_flight: self.alarmed.is_some_and(|at| now < at + MAY_COME_MICROS),
+        })
+    }
+
     /// Whether the database rejects writes until the disk has free space.
     pub fn database_is_full(&self) -> bool {
         self.takes_nothing && self.log.lock().is_full()
@@ -61,8 +65,12 @@ impl Cluster {
         let database_is_full = host.database_is_full();
         let Some(process) = &mut host.process else { return };
         let now_ms = process.lessor.now_ms(self.now);
-        let is_due = process.disk.asked_ms.is_none_or(|at| now_ms >= at + ASK_AGAIN_MS);
-        if is_due {
+        let is_due = process.disk.asked_ms.is_none_or(|at| now_ms >= at + POLL_INTERVAL.as_millis() as u64);
+        let status = process.node.status();
+        let may_poll = full_disk::may_poll(&status);
+        if !may_poll {
+            (process.disk.others, process.disk.asked_ms) = (PeerSpacePoll::default(), None);
+        } else if is_due {
             let voters: Vec<MemberId> = process.lines.known.voter_ids().collect();
             process.disk.asked_ms = Some(now_ms);
             process.disk.others.asked(voters.iter().copied());
@@ -77,12 +85,14 @@ impl Cluster {
             _ => process.disk.others.go_on(&process.lines.known, host.id),
         };
         let log_waits = !process.jobs.is_empty() && process.syncing.is_none();
-        let is_stuck = log_waits || (database_is_full && process.held.is_some());
-        let may_lead = go_on.map_or(process.disk.may_lead, |go_on| !go_on) && !is_stuck;
+        let is_stuck = full_disk::is_stuck(log_waits, database_is_full && process.held.is_some(), &status);
+        process.disk.is_stuck = is_stuck;
+        let needs_alarm = go_on.filter(|_| may_poll).map(|go_on| !go_on);
+        let may_lead = full_disk::may_lead(process.disk.may_lead, is_stuck, needs_alarm);
         if std::mem::replace(&mut process.disk.may_lead, may_lead) != may_lead {
             process.events.push(Event::MayLead { may_lead });
         }
-        let left_behind = is_stuck && (process.disk.left_behind || go_on == Some(true));
+        let left_behind = full_disk::is_left_behind(process.disk.left_behind, is_stuck, go_on);
         if std::mem::replace(&mut process.disk.left_behind, left_behind) != left_behind {
             process.events.push(Event::LeftBehind { left_behind });
             if left_behind {
@@ -90,16 +100,16 @@ impl Cluster {
                 self.mark(host.id, "is left behind until its disk has room", [0, 0, 0]);
             }
         }
-        match go_on {
-            Some(false) => self.alarm_for_disk(host),
-            Some(true) => self.disarm_alarm(host),
+        match needs_alarm {
+            Some(true) => self.alarm_for_disk(host),
+            Some(false) => self.disarm_alarm(host),
             None => {}
         }
     }
 
     fn alarm_for_disk(&mut self, host: &mut Host) {
         let Some(process) = &host.process else { return };
-        if knows_alarm(process, host.id) {
+        if !host.own_alarm(self.now).is_some_and(OwnAlarm::should_raise) {
             return;
         }
         if self.others_could_tell(host, process) {
@@ -125,21 +135,18 @@ impl Cluster {
 
     /// Disarms this member's alarm, unless the quota would raise it again immediately.
     fn disarm_alarm(&mut self, host: &mut Host) {
-        let Some(alarmed) = host.alarmed else { return };
+        let Some(alarm) = host.alarmed.and_then(|_| host.own_alarm(self.now)) else { return };
         let Some(process) = &mut host.process else { return };
         if !process.doors.is_open() {
             return;
         }
         let now_ms = process.lessor.now_ms(self.now);
         let quota = self.world.quota_bytes.map(|quota| quota - quota_cut_bytes(host.id));
-        let is_over_quota = quota.is_some_and(|quota| process.machine.size_in_use_bytes() >= quota);
-        let is_raised = knows_alarm(process, host.id);
-        if is_over_quota || (!is_raised && self.now >= alarmed + MAY_COME_MICROS) {
+        if !alarm.should_disarm(process.machine.size_in_use_bytes(), quota) {
             host.alarmed = None;
-        } else if is_raised && process.asked_back_ms.is_none_or(|at| now_ms >= at + ASK_BACK_AGAIN_MS) {
+        } else if process.asked_back_ms.is_none_or(|at| now_ms >= at + DISARM_RETRY.as_millis() as u64) {
             process.asked_back_ms = Some(now_ms);
-            let (action, alarm) = (AlarmAction::Deactivate.into(), pb::AlarmType::Nospace.into());
-            propose(process, host.id, Request::Alarm(pb::AlarmRequest { action, member_id: host.id, alarm }));
+            propose(process, host.id, Request::Alarm(alarms::request(AlarmType::Nospace, host.id, false)));
         }
     }
 
@@ -149,7 +156,7 @@ impl Cluster {
         let Some(process) = &mut host.process else { return };
         let (now_ms, leads) = (process.lessor.now_ms(self.now), process.node.status().role == Role::Leader);
         let hears = leads.then(|| process.node.hears());
-        let alarm_raised = knows_alarm(process, to);
+        let alarm_raised = process.machine.alarms().lacks_space(to);
         let membership = &process.lines.known;
         let this = ResponderState { is_full, is_fenced: false, alarm_raised, membership, hears: hears.as_ref() };
         let room = process.answers.answer(now_ms, to, this);

@@ -11,6 +11,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::{Duration, Instant};
 
+use quorate_core::full_disk::{self, DISARM_RETRY, OwnAlarm};
 use quorate_core::log::Index;
 use quorate_core::node::Event;
 use tokio::runtime::Handle;
@@ -23,8 +24,6 @@ use crate::storage::datadir::Directory;
 use crate::storage::rocksdb::{self, BackgroundError};
 use others::Others;
 
-/// How long this member waits before it proposes again to disarm its alarm.
-const DISARM_RETRY: Duration = Duration::from_secs(5);
 /// Time between two flushes while a WAL write is waiting for free space.
 const FLUSH_AGAIN: Duration = Duration::from_secs(5);
 /// Time between two flushes while the WAL still has some space. This state may last, and many small flushes cause much
@@ -124,9 +123,7 @@ impl Loop {
         self.flush_for_log();
         let needs_alarm = self.needs_alarm();
         self.evaluate_disk();
-        // Every new leader resets all leases to their full TTL, so none would expire if leadership rotated among full
-        // members.
-        let may_lead = needs_alarm.unwrap_or(self.full.may_lead) && !self.full.is_stuck;
+        let may_lead = full_disk::may_lead(self.full.may_lead, self.full.is_stuck, needs_alarm);
         if std::mem::replace(&mut self.full.may_lead, may_lead) != may_lead {
             self.events.push(Event::MayLead { may_lead });
         }
@@ -137,10 +134,7 @@ impl Loop {
         match needs_alarm {
             Some(true) => {
                 self.claim_alarm(true);
-                // After a restart the log may hold an alarm that cannot be applied until space is freed, so it is
-                // proposed again. An alarm that this process proposed is not repeated.
-                let may_be_missed = self.full.is_stuck && !self.store.clone().no_space_may_come();
-                if self.full.mark.is_written() && (may_be_missed || !self.is_alarm_raised()) {
+                if self.full.mark.is_written() && self.own_alarm().should_raise() {
                     self.store.clone().raise_no_space();
                 }
             }
@@ -176,8 +170,7 @@ impl Loop {
         if self.full.reason().is_none() {
             return Some(false);
         }
-        if self.driver.node.status().leader == 0 {
-            // Without a leader the proposal would wait in a queue, and stop the writes of all members when this one reaches them again.
+        if !full_disk::may_poll(&self.driver.node.status()) {
             self.full.others = Others::default();
             return None;
         }
@@ -207,13 +200,12 @@ impl Loop {
         self.full.others.go_on(&store.membership(), store.identity().member_id)
     }
 
-    /// Whether this member's alarm is raised. A member that cannot apply entries does not see that itself, so it asks the others.
-    fn is_alarm_raised(&self) -> bool {
+    fn own_alarm(&self) -> OwnAlarm {
         let store = &self.store;
-        match self.full.is_stuck {
-            true => self.full.others.know_alarm(),
-            false => store.status_ref().alarms.lacks_space(store.identity().member_id),
-        }
+        // Read first, so that an alarm that is applied concurrently shows in at least one of the two.
+        let is_in_flight = store.no_space_may_come();
+        let is_applied = store.status_ref().alarms.lacks_space(store.identity().member_id);
+        OwnAlarm { is_stuck: self.full.is_stuck, is_applied, is_reported: self.full.others.know_alarm(), is_in_flight }
     }
 
     /// Derives the effect of the disk's state on clients, other members and the node, and notifies the node when it
@@ -223,9 +215,7 @@ impl Loop {
         let is_held = log.as_ref().is_some_and(|log| log.is_held);
         let status = self.driver.node.status();
         let is_stalled = database.is_some() && self.store.backend().is_stuck();
-        let is_stuck = is_held || (is_stalled && status.commit > status.applied);
-        // A member that was left behind stays behind when the other disks fill up too, because it still lacks their
-        // entries.
+        let is_stuck = full_disk::is_stuck(is_held, is_stalled, &status);
         let was_left = self.full.meaning.as_ref().is_some_and(|full| full.left_behind);
         let meaning = self.full.reason().map(|reason| {
             let go_on = self.others_continue();
@@ -235,7 +225,7 @@ impl Loop {
                 refuses_growth: go_on == Some(false) || is_stuck || (go_on.is_none() && database.is_some()),
                 sends_away: go_on != Some(false),
                 is_stuck,
-                left_behind: is_stuck && (was_left || go_on == Some(true)),
+                left_behind: full_disk::is_left_behind(was_left, is_stuck, go_on),
             }
         });
         self.full.is_stuck = is_stuck;
@@ -317,8 +307,7 @@ impl Loop {
     }
 
     /// Disarms an alarm that was raised for this disk, once the disk has free space or the others continue without it.
-    /// (In etcd an administrator disarms every alarm.) The alarm stays while the database is over its quota, because
-    /// the next write would raise it again.
+    /// (In etcd an administrator disarms every alarm.)
     fn disarm_alarm(&mut self) {
         let has_replayed = self.has_replayed();
         let store = &self.store;
@@ -326,11 +315,7 @@ impl Loop {
             return;
         }
         let size = store.status_ref().db_size_in_use;
-        let over_quota = store.limits().quota_bytes.is_some_and(|quota| size >= quota);
-        let store = self.store.clone();
-        // An alarm that is still in flight is disarmed too: once that has succeeded, the alarm can no longer take
-        // effect.
-        if over_quota || !(self.is_alarm_raised() || store.no_space_may_come()) {
+        if !self.own_alarm().should_disarm(size, store.limits().quota_bytes) {
             if has_replayed {
                 self.claim_alarm(false);
             }

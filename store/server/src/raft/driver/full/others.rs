@@ -1,18 +1,17 @@
 //! While this member's disk is full, polls the other voters for their free space. From the responses,
-//! `quorate_core::membership::OthersRoom` decides whether the cluster continues without this member.
+//! `quorate_core::membership::PeerSpacePoll` decides whether the cluster continues without this member.
 
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, Instant};
 
 use futures::future::join_all;
+use quorate_core::full_disk::POLL_INTERVAL;
 use quorate_core::log::MemberId;
 use quorate_core::membership::{Membership, PeerSpacePoll};
 
 use crate::peer::{Call, Reply};
 use crate::state::store::Store;
 
-/// Time between two polls.
-const POLL_INTERVAL: Duration = Duration::from_secs(1);
 /// Timeout of one call. Later polls do not wait for it, because on a slow machine a response may take longer than
 /// `POLL_INTERVAL`.
 const CALL_TIMEOUT: Duration = Duration::from_secs(10);
