@@ -6,7 +6,13 @@
 //! clients may already know of a grant or revocation that this leader has not applied. A lease must not appear alive to
 //! a client that knows it was revoked. Only `keep_alive_early` skips the second wait.
 
+use std::time::Duration;
+
 use super::{Due, Leases, Remaining, Renewal};
+
+/// How long a renewal waits for all committed entries to be applied locally. A request that changes millions of keys
+/// takes longer than most TTLs, and clients abandon a lease whose renewal gets no response within its TTL.
+pub const APPLIED_WITHIN: Duration = Duration::from_millis(500);
 
 /// This member does not track lease expiry in the confirmed term. The request must be retried on the leader.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]

@@ -6,7 +6,7 @@
 //! number rather than each lease.
 //!
 //! Reading order: `leases` with `queues`, `confirmed` (operations that require confirmed leadership), `duty` (when a
-//! member starts and stops tracking expiry), `ttl`.
+//! member starts and stops tracking expiry), `expiry`, `ttl`.
 //!
 //! Lease clocks are paused while the leader applies one large request, because renewals may have to wait for it.
 //!
@@ -15,13 +15,14 @@
 
 mod confirmed;
 mod duty;
+pub mod expiry;
 mod leases;
 mod queues;
 #[cfg(test)]
 mod tests;
 mod ttl;
 
-pub use confirmed::{Found, OtherTerm};
+pub use confirmed::{APPLIED_WITHIN, Found, OtherTerm};
 pub use duty::Duty;
 pub use leases::{Due, Leases, Listed, Remaining, Renewal};
 pub use ttl::{TTL_MAX_S, TtlTooLarge, effective_ttl_s, minimum_ttl_s};

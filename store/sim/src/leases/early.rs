@@ -2,7 +2,7 @@
 //! entries to be applied, the leader renews what it can without them. Only enabled in clusters whose databases fall
 //! behind; elsewhere renewals wait for the apply.
 
-use quorate_core::lease::Found;
+use quorate_core::lease::{APPLIED_WITHIN, Found};
 
 use super::{Waiting, confirm};
 use crate::clients::Asked;
@@ -11,9 +11,6 @@ use crate::host::Host;
 use crate::model::Answer;
 use crate::options::Bug;
 
-/// How long a renewal waits for the apply, as in the server.
-const APPLIED_WITHIN_MICROS: u64 = 500_000;
-
 impl Cluster {
     /// Confirms leadership again for renewals that have waited too long. Called on every tick.
     pub(crate) fn hurry_renewals(&mut self, host: &mut Host) {
@@ -21,7 +18,7 @@ impl Cluster {
         let mut late = Vec::new();
         for (operation, waiting) in &mut process.lessor.waiting {
             let asked = self.operations.get(operation).map(|operation| &operation.asked);
-            let is_late = !waiting.is_hurried && self.now >= waiting.asked + APPLIED_WITHIN_MICROS;
+            let is_late = !waiting.is_hurried && self.now >= waiting.asked + APPLIED_WITHIN.as_micros() as u64;
             if is_late && matches!(asked, Some(Asked::KeepAlive(_))) {
                 waiting.is_hurried = true;
                 late.push(*operation);

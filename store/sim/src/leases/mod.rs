@@ -8,7 +8,7 @@ use std::collections::BTreeMap;
 use quorate_api::Error as ApiError;
 use quorate_core::apply::{LeaseChange, Machine, NoSpace};
 use quorate_core::command::{Command, CommandId, Expiry, Request, encode};
-use quorate_core::lease::{Due, Duty, Found, Leases, Listed, Remaining};
+use quorate_core::lease::{Due, Duty, Found, Leases, Listed, Remaining, expiry};
 use quorate_core::node::{Event, Payload, Proposal, Status};
 use quorate_core::standby::is_standby;
 
@@ -22,11 +22,7 @@ use crate::options::Bug;
 
 /// An election timeout, by which a new leader extends all leases.
 const EXTENSION_MS: u64 = 1_000;
-/// Maximum number of expiries collected in one pass.
-const DUE_MAX: usize = 64;
-/// An expiry whose outcome is unknown is proposed again after this long.
-const RETRY_MICROS: u64 = 500_000;
-/// Timeout of the member's own proposals. Like `EXTENSION_MS` and `DUE_MAX`, it is the server's default.
+/// Timeout of the member's own proposals. Like `EXTENSION_MS`, it is the server's default.
 const OWN_TIMEOUT_MS: u32 = 7_000;
 /// An expiry whose outcome is known may be proposed again within this time.
 const STRAY_MICROS_MAX: u64 = 3_000_000;
@@ -292,7 +288,7 @@ impl Cluster {
         self.reply(operation, Answer { numbers, ..Answer::default() });
     }
 
-    /// The leader looks for expired leases, like the server's expiry task.
+    /// The leader looks for expired leases.
     pub(crate) fn look_for_expired(&mut self, host: &mut Host) {
         let now = self.now;
         let early = self.options.bug == Some(Bug::ExpireEarly);
@@ -304,7 +300,10 @@ impl Cluster {
         let again: Vec<(u64, Due)> = lessor.take_again(now);
         if lessor.round.is_none() {
             let now_ms = lessor.now_ms(now);
-            let due = if early { lessor.soon(now_ms) } else { lessor.leases.due(now_ms, DUE_MAX) };
+            let due = if early { lessor.soon(now_ms) } else { lessor.leases.due(now_ms, expiry::IN_FLIGHT_MAX) };
+            let chosen =
+                expiry::choose(&process.live, &due, expiry::IN_FLIGHT_MAX, true).expect("no fault corrupts lease rows");
+            let due: Vec<Due> = chosen.into_iter().map(|(due, _)| due).collect();
             if !due.is_empty() {
                 let token = confirm(process);
                 process.lessor.round = Some((token, due));
@@ -335,7 +334,7 @@ impl Cluster {
     fn propose_expiry(&mut self, host: &mut Host, term: u64, due: Due) {
         let Some(process) = &mut host.process else { return };
         let lessor = &mut process.lessor;
-        lessor.proposed.push((term, due, self.now + RETRY_MICROS));
+        lessor.proposed.push((term, due, self.now + expiry::RETRY_AFTER.as_micros() as u64));
         if lessor.chance.percent(30) {
             // Simulates a lost response: the proposal is repeated when the id may already belong to another grant.
             lessor.proposed.push((term, due, self.now + lessor.chance.between(50_000, STRAY_MICROS_MAX)));
