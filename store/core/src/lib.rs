@@ -7,7 +7,7 @@
 //! - the effect of a committed command: `apply`, `mvcc` (keys and their versions), `auth`, `membership`, `alarms`,
 //!   `integrity` (the hash that members compare), `changes` (the ordered log of all effects)
 //! - logic built on that state: `lease` (lease expiry), `watch` (event delivery), `compactor` (automatic compaction),
-//!   `history` (authors, and reads of retained history), `full_disk`
+//!   `history` (authors, and reads of retained history), `full_disk`, `startup`
 //! - storage: `backend` (the interface), `memory` (the implementation for tests and the simulator)
 //!
 //! Invariant: nothing here does I/O, reads a clock, generates random numbers, starts threads or awaits. The manifest
@@ -35,6 +35,7 @@ pub mod next_minor;
 pub mod node;
 pub mod replica;
 pub mod standby;
+pub mod startup;
 pub mod validate;
 pub mod wal_format;
 pub mod watch;

@@ -6,11 +6,11 @@
 //! voter does not know of (even a voter that was removed and has not learned that), and the disk of a member that
 //! bootstrapped the cluster alone, whose flags name no peer to ask.
 
-use quorate_core::command;
 use quorate_core::log::{EntryKind, MemberId};
-use quorate_core::membership::{Change, Member, Membership};
+use quorate_core::membership::{Change, Membership};
 use quorate_core::memory::Memory;
 use quorate_core::replica::LogReader;
+use quorate_core::startup;
 
 use crate::chance::Chance;
 use crate::cluster::{Cluster, What};
@@ -23,11 +23,6 @@ use crate::options::Bug;
 const OTHER_AWAY_PERCENT: u64 = 60;
 /// Interval between attempts to remove a member that lost its disk, once the faults have ended.
 const REMOVE_MICROS: u64 = 500_000;
-
-/// Whether a member has run before, on a different disk.
-fn has_run(known: &Member, disk_id: &str) -> bool {
-    !known.client_urls.is_empty() || !(known.disk_id.is_empty() || known.disk_id == disk_id)
-}
 
 impl Host {
     /// The id of the machine's current disk.
@@ -58,16 +53,10 @@ impl Host {
         }
     }
 
-    /// Registers the disk ids that are in the log but not applied, like the server's `member/open.rs`.
+    /// Records the disk ids that are in the log but not applied.
     pub fn note_disks(&self, applied: u64, known: &mut Membership) {
         let last = self.log.lock().index().last();
-        for entry in self.log.entries(applied + 1, last + 1, u64::MAX).unwrap_or_default() {
-            if entry.kind == EntryKind::Normal {
-                for (member, disk_id) in command::registered_disks(entry.data) {
-                    known.register_disk(member, disk_id);
-                }
-            }
-        }
+        startup::see_disks(known, self.log.entries(applied + 1, last + 1, u64::MAX).unwrap_or_default());
     }
 
     /// Whether its log has a membership change after this index.
@@ -117,7 +106,7 @@ impl Cluster {
             && strays.all(|host| host.has_heard_of_disk(id))
     }
 
-    /// Asks the peers whether a member with an empty data directory has run before, like the server's `member/query_peers.rs`.
+    /// Asks the peers whether a member with an empty data directory has run before.
     /// `None` if no peer responds.
     pub(crate) fn has_run_before(&self, host: &Host) -> Option<bool> {
         if matches!(self.options.bug, Some(Bug::AcceptOtherDisk | Bug::EmptyDisk)) {
@@ -129,8 +118,11 @@ impl Cluster {
             listed && !is_cut && peer.paused_until <= self.now
         };
         let known = self.hosts.values().filter(answers).filter_map(|peer| Some(&peer.process.as_ref()?.lines.known));
-        let has_been_there =
-            |known: &Membership| known.get(host.id).is_some_and(|known| has_run(known, &host.disk_id()));
+        let has_been_there = |known: &Membership| {
+            known
+                .get(host.id)
+                .is_some_and(|own| startup::has_run_before(&own.client_urls, known.disk_id(host.id), &host.disk_id()))
+        };
         known.map(has_been_there).reduce(|one, other| one || other)
     }
 

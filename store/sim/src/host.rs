@@ -11,6 +11,7 @@ use quorate_core::membership::{Member, Membership, SpaceResponder};
 use quorate_core::memory::Memory;
 use quorate_core::node::{Event, FlushPolicy, Node};
 use quorate_core::replica::{self, MEMORY_BYTES_MAX, Start, Timing, Window};
+use quorate_core::startup;
 use quorate_core::wal_format::Persist;
 
 use crate::chance::Chance;
@@ -347,7 +348,7 @@ impl Host {
             timing: Timing { election_ticks: ELECTION_TICKS, pre_vote: true },
             window: window(seed ^ self.id),
         };
-        let serve_from = opened.hinted_commit.max(log.commit()).min(log.index().last());
+        let serve_from = startup::serve_from(opened.hinted_commit, log.commit(), log.index().last());
         drop(log);
         let mut known = if machine.applied().index > 0 { machine.membership().clone() } else { self.seeds.clone() };
         self.note_disks(machine.applied().index, &mut known);

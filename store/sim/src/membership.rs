@@ -5,7 +5,7 @@
 use quorate_core::command::{self, Command, CommandId, Request};
 use quorate_core::feature;
 use quorate_core::log::{Index, MemberId};
-use quorate_core::membership::{Change, Member, Membership, Proposed, Refused};
+use quorate_core::membership::{Change, JOINT_LEARNERS_MAX, Member, Membership, Proposed, Refused};
 use quorate_core::node::{Event, Payload, Proposal};
 use quorate_core::replica::Role;
 
@@ -15,8 +15,6 @@ use crate::options::Bug;
 
 /// Maximum lag of a learner at its promotion, in entries.
 const PROMOTE_LAG_MAX: u64 = 30;
-/// The server's limit on learners in joint changes.
-const LEARNERS_MAX: u32 = 2;
 
 /// The cluster according to the leader's applied state.
 pub(crate) struct Observed {
@@ -117,9 +115,10 @@ impl Cluster {
         self.hosts.insert(id, host);
     }
 
-    /// Validates a change like the server does, and proposes it.
+    /// Validates a change, and proposes it.
     pub(crate) fn propose_change(&mut self, seen: &Observed, change: Change) {
-        let proposed = |id| Proposed { id, change: change.clone(), expected_index: None, learners_max: LEARNERS_MAX };
+        let proposed =
+            |id| Proposed { id, change: change.clone(), expected_index: None, learners_max: JOINT_LEARNERS_MAX };
         match seen.membership.check(&proposed(CommandId::default()), seen.level) {
             Err(Refused::FeatureLevel { .. }) => self.world.counts.add("joint changes refused below their level"),
             Err(_) => {}

@@ -7,6 +7,7 @@ use quorate_core::feature;
 use quorate_core::log::Index;
 use quorate_core::node::Event;
 use quorate_core::replica::Role;
+use quorate_core::startup;
 
 use crate::cluster::Cluster;
 use crate::host::{Host, Process};
@@ -108,14 +109,8 @@ fn unpublished(host: &Host, process: &Process) -> Option<Request> {
         return leads.then_some(Request::FeatureLevel(feature::BASE_LEVEL));
     }
     let known = process.machine.membership().get(member)?;
-    if level >= feature::MEMBER_DISKS && known.disk_id.is_empty() {
-        return Some(Request::MemberDisk { member, disk_id: host.disk_id() });
-    }
     let client_urls = vec![format!("http://client-{member}:2379")];
-    (known.client_urls != client_urls).then(|| {
-        let name = format!("m{member}");
-        Request::MemberAttributes { member, name, client_urls }
-    })
+    startup::unpublished(known, level, host.disk_id(), format!("m{member}"), client_urls)
 }
 
 impl Cluster {
@@ -124,8 +119,7 @@ impl Cluster {
         let Some(process) = &host.process else { return };
         let (status, applied) = (process.node.status(), process.machine.applied().index);
         let membership = process.machine.membership();
-        let votes = membership.get(host.id).is_some_and(|member| !member.learner);
-        let waits_to_lead = votes && membership.voters() == 1 && status.role != Role::Leader;
+        let waits_to_lead = startup::must_lead_first(membership, host.id) && status.role != Role::Leader;
         let caught_up = applied >= process.doors.serve_from && !waits_to_lead;
         let known = membership.get(host.id).is_some() && process.machine.feature_level() > 0;
         let request = unpublished(host, process);

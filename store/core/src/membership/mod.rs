@@ -30,6 +30,9 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use crate::log::{ConfState, Index, MemberId};
 
+/// A joint change may leave this many learners, even if the flag allows fewer.
+pub const JOINT_LEARNERS_MAX: u32 = 2;
+
 /// A member of the configuration.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub struct Member {
