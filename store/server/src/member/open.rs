@@ -5,11 +5,11 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use quorate_core::apply::Machine;
-use quorate_core::command;
-use quorate_core::log::{EntryKind, HardState, Index};
+use quorate_core::log::{HardState, Index};
 use quorate_core::membership::{Member, Membership};
 use quorate_core::node::Node;
 use quorate_core::replica::{self, MEMORY_BYTES_MAX, Start, Timing, Window};
+use quorate_core::startup;
 use quorate_core::wal_format::Group;
 
 use super::{Error, recovery};
@@ -86,7 +86,7 @@ pub fn open(config: &Config, directory: &Directory) -> Result<Opened, Error> {
         timing: Timing { election_ticks: timers.election_ticks(), pre_vote: config.pre_vote },
         window: Window::default(),
     };
-    let serve_from = log_state.hinted_commit.max(wal.commit()).min(reader.last_index());
+    let serve_from = startup::serve_from(log_state.hinted_commit, wal.commit(), reader.last_index());
     let mut node = Node::new(start, member.boot, Box::new(RaftReader(reader)), flush_policy(&timers, directory.log()));
     if !config.early_election {
         node.await_leader();
@@ -120,18 +120,13 @@ fn member_of(seed: &Seed) -> Member {
     Member { id, name, peer_urls, learner, disk_id, ..Default::default() }
 }
 
-/// Reads the members' disk id registrations from the unapplied entries, starting at `next`. Otherwise, before those
-/// entries are applied, another disk could connect under a member's id and help to elect this member.
+/// Reads the members' disk id registrations from the unapplied entries, starting at `next`.
 fn note_disks(log: &WalReader, mut next: Index, membership: &mut Membership) -> Result<(), Error> {
     let end = log.last_index() + 1;
     while next < end {
         let entries = log.entries(next, end, REPLAY_BYTES).map_err(Error::Replay)?;
         next += entries.len() as u64;
-        for entry in entries.into_iter().filter(|entry| entry.kind == EntryKind::Normal) {
-            for (member, disk_id) in command::registered_disks(entry.data) {
-                membership.see_disk(member, disk_id);
-            }
-        }
+        startup::see_disks(membership, entries);
     }
     Ok(())
 }

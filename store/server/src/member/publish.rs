@@ -12,6 +12,7 @@ use quorate_core::feature;
 use quorate_core::log::MemberId;
 use quorate_core::membership::Membership;
 use quorate_core::standby::Step;
+use quorate_core::startup;
 
 use super::level;
 use crate::state::store::Store;
@@ -43,13 +44,7 @@ impl Own {
     fn next(&self, membership: &Membership, level: u32) -> Next {
         let Own { id, disk_id, name, client_urls } = self.clone();
         let Some(known) = membership.get(id).filter(|_| level > 0) else { return Next::Wait };
-        if known.disk_id.is_empty() && level >= feature::MEMBER_DISKS {
-            Next::Propose(Request::MemberDisk { member: id, disk_id })
-        } else if known.name != name || known.client_urls != client_urls {
-            Next::Propose(Request::MemberAttributes { member: id, name, client_urls })
-        } else {
-            Next::Done
-        }
+        startup::unpublished(known, level, disk_id, name, client_urls).map_or(Next::Done, Next::Propose)
     }
 }
 

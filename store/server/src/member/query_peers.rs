@@ -8,6 +8,7 @@ use std::time::Duration;
 use futures::StreamExt;
 use futures::stream::FuturesUnordered;
 use quorate_api::admin;
+use quorate_core::startup;
 
 use super::Error;
 use crate::config::{Config, InitialMember};
@@ -78,10 +79,7 @@ pub fn refuse_second_start(
     member_id: u64,
 ) -> Result<(), Error> {
     let own_disk = directory.member().disk_id;
-    // A member that was added with this disk id and has never run may start.
-    let has_run = |member: &admin::Member| {
-        !member.client_urls.is_empty() || !(member.disk_id.is_empty() || member.disk_id == own_disk)
-    };
+    let has_run = |member: &admin::Member| startup::has_run_before(&member.client_urls, &member.disk_id, &own_disk);
     for configuration in &answers.configurations {
         if configuration.members.iter().any(|member| member.id == member_id && has_run(member)) {
             return Err(Error::Bootstrapped {

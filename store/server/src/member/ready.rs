@@ -8,6 +8,7 @@
 use std::time::Duration;
 
 use quorate_core::log::Index;
+use quorate_core::startup;
 
 use super::publish::publish;
 use crate::state::store::{DiskFull, Store};
@@ -86,9 +87,7 @@ pub async fn left_alone(store: &Store, serve_from: Index, timeout: Option<Durati
 /// it is the leader, because only then does it know that the end of its log is committed.
 pub async fn caught_up(store: &Store, serve_from: Index) {
     store.wait_status(|status| status.applied >= serve_from).await;
-    // A learner of a single-voter cluster does not wait, because it never becomes the leader.
-    let votes = store.membership().get(store.identity().member_id).is_some_and(|member| !member.learner);
-    if votes && store.membership().voters() == 1 {
+    if startup::must_lead_first(&store.membership(), store.identity().member_id) {
         store.wait_status(|status| status.is_leader() || store.membership().voters() > 1).await;
     }
 }

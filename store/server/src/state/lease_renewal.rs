@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use quorate_api::Error;
 use quorate_core::apply::attached_keys;
-use quorate_core::lease::{Found, OtherTerm, Remaining};
+use quorate_core::lease::{APPLIED_WITHIN, Found, OtherTerm, Remaining};
 use quorate_core::log::Term;
 use tokio::sync::oneshot;
 
@@ -18,9 +18,6 @@ use crate::state::store::Store;
 /// Delay before a request looks for a leader again, until it times out. Retrying is safe, because nothing here is
 /// replicated.
 const RETRY_INTERVAL: Duration = Duration::from_millis(50);
-/// How long a renewal waits for all committed entries to be applied locally. A request that changes millions of keys
-/// takes longer than most TTLs, and clients abandon a lease whose renewal gets no response within its TTL.
-const APPLIED_WITHIN: Duration = Duration::from_millis(500);
 /// Maximum number of a lease's keys sent to another member: far fewer than fit in a frame.
 const KEYS_FORWARDED_MAX: usize = 65_536;
 

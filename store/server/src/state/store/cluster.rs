@@ -13,9 +13,6 @@ use crate::peer::inbox::{Input, Inspection};
 use crate::peer::{Call, Reply};
 use crate::state::reconfig;
 
-/// A joint change may leave this many learners, even if the flag allows fewer.
-const JOINT_LEARNERS_MAX: u32 = 2;
-
 impl Store {
     /// Changes the membership, and waits until this member has applied the change. `expected_index` guards against
     /// concurrent changes.
@@ -30,7 +27,7 @@ impl Store {
         let id = self.next_id();
         // A joint change promotes two learners, so that the number of voters stays odd.
         let learners_max = match &change {
-            Change::Joint(_) => self.0.learners_max.max(JOINT_LEARNERS_MAX),
+            Change::Joint(_) => self.0.learners_max.max(membership::JOINT_LEARNERS_MAX),
             _ => self.0.learners_max,
         };
         let proposed = Proposed { id, change, expected_index, learners_max };
