@@ -42,7 +42,7 @@ impl Cluster {
     pub(crate) fn suffer_aftermath(&mut self) {
         match self.aftermath {
             Aftermath::Nothing => {}
-            Aftermath::Alone => self.one_goes_on_alone(),
+            Aftermath::Alone => self.force_new_cluster(),
             Aftermath::Forgotten => self.most_forget(),
         }
     }
@@ -56,7 +56,7 @@ impl Cluster {
             self.hosts.get(&id).is_some_and(|host| host.process.is_some() && !host.removed && !host.is_quarantined())
         };
         let all_serve = membership.members().all(|member| serves(member.id));
-        let at_rest = all_serve && self.may_be_wrong(leader.id, VOTERS_MIN);
+        let at_rest = all_serve && self.may_corrupt(leader.id, VOTERS_MIN);
         at_rest.then(|| (leader.id, membership.voter_ids().collect()))
     }
 }

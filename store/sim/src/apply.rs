@@ -11,7 +11,7 @@ use quorate_core::node::Event;
 use crate::cluster::Cluster;
 use crate::held::Held;
 use crate::host::Host;
-use crate::model::Answer;
+use crate::model::Response;
 use crate::options::Bug;
 use crate::parts;
 use crate::taint;
@@ -63,7 +63,7 @@ impl Cluster {
         let index = applied.at.index;
         self.note(host.id, "applied entries up to {}", [index, 0, 0]);
         if let Some(applied) = self.write_applied(host, applied) {
-            self.answer(host, applied);
+            self.respond(host, applied);
             if let Some(process) = &mut host.process {
                 process.events.push(Event::Applied { index });
             }
@@ -81,13 +81,13 @@ impl Cluster {
         if applied.members_changed {
             process.lines.update(process.machine.membership());
         }
-        if !taint::is_wrong(&process.live) {
+        if !taint::is_diverged(&process.live) {
             self.world.applied(host.id, index, applied.revision, applied.compact_revision);
             for compaction in applied.compactions.iter().filter(|_| !process.live.is_damaged()) {
                 self.world.compacted(host.id, &process.live, *compaction);
             }
         }
-        if index.is_multiple_of(HASH_EVERY) && !process.live.is_damaged() && !taint::is_wrong(&process.live) {
+        if index.is_multiple_of(HASH_EVERY) && !process.live.is_damaged() && !taint::is_diverged(&process.live) {
             self.world.hash(host.id, &process.live);
             self.world.compare_state(host.id, &process.machine, &process.live);
         }
@@ -95,30 +95,30 @@ impl Cluster {
     }
 
     /// Updates watchers and leases before responding, so that a client with a response sees them up to date.
-    fn answer(&mut self, host: &mut Host, applied: Applied) {
+    fn respond(&mut self, host: &mut Host, applied: Applied) {
         self.follow_leases(host, &applied.leases);
         let Some(process) = &mut host.process else { return };
         process.hub.publish(applied.revision, applied.compact_revision, applied.events, &applied.left_out);
-        process.answered = process.answered.max(applied.revision);
-        let wrong = taint::is_wrong(&process.live);
-        let mut answers = Vec::new();
+        process.responded = process.responded.max(applied.revision);
+        let diverged = taint::is_diverged(&process.live);
+        let mut responses = Vec::new();
         for outcome in applied.outcomes {
-            let answer = Answer::of(&outcome.result);
-            if !wrong {
-                self.world.outcome(host.id, outcome.id, &answer);
+            let response = Response::of(&outcome.result);
+            if !diverged {
+                self.world.outcome(host.id, outcome.id, &response);
             }
             if outcome.id.member == host.id
                 && outcome.id.boot == host.boot
                 && let Some(operation) = process.waiting.remove(&outcome.id.counter)
             {
-                answers.push((operation, answer));
+                responses.push((operation, response));
             }
         }
-        for (operation, answer) in answers {
-            if wrong {
+        for (operation, response) in responses {
+            if diverged {
                 self.unheard(operation);
             } else {
-                self.reply(operation, answer);
+                self.reply(operation, response);
             }
         }
         if applied.no_space {
@@ -145,14 +145,14 @@ impl Cluster {
         self.confirmed_expiries(host, token, leads);
         self.renew_early(host, token, leads);
         let Some(process) = &mut host.process else { return };
-        process.doors.confirmed(token, index);
+        process.readiness.confirmed(token, index);
         let mut confirmed = Vec::new();
         while process.unconfirmed.front().is_some_and(|(waiting, _)| *waiting <= token) {
             let Some((_, operation)) = process.unconfirmed.pop_front() else { break };
             confirmed.push(operation);
         }
         for operation in confirmed {
-            if !self.confirmed_question(host, operation, index, leads)
+            if !self.lease_request_confirmed(host, operation, index, leads)
                 && let Some(process) = &mut host.process
             {
                 let index = if bug == Some(Bug::ReadBeforeApply) { 0 } else { index };
@@ -190,7 +190,7 @@ impl Cluster {
             "applied a membership change at {}, accepted {}",
             [entry.index, u64::from(accepted.is_some()), 0],
         );
-        self.answer(host, applied);
+        self.respond(host, applied);
         if let (Some(_), Ok(proposed)) = (&accepted, Proposed::decode(payload)) {
             self.check_known(host, proposed.change.feature_level());
             self.changed(host, entry.index, before, &proposed.change);

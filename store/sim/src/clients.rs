@@ -11,8 +11,8 @@ use quorate_core::node::{Event, Payload, Proposal};
 use crate::checkers::history;
 use crate::cluster::{CALM_MICROS, Cluster, SETTLE_MICROS, What};
 use crate::host::{Host, Process};
-use crate::leases::is_question;
-use crate::model::Answer;
+use crate::leases::is_lease_request;
+use crate::model::Response;
 use crate::options::Bug;
 use crate::taint;
 use crate::world::Floor;
@@ -41,20 +41,20 @@ pub(crate) struct Operation {
     floor: Floor,
     pub began: u64,
     /// The client's timeout, in microseconds.
-    pub patience: u64,
+    pub timeout_micros: u64,
 }
 
 /// Serves a range from a member's current state.
 ///
 /// # Errors
-/// A row cannot be read. Errors that a client can cause are returned as an `Answer`.
-pub(crate) fn read(process: &Process, request: &pb::RangeRequest) -> Result<Answer, mvcc::Error> {
+/// A row cannot be read. Errors that a client can cause are returned as an `Response`.
+pub(crate) fn read(process: &Process, request: &pb::RangeRequest) -> Result<Response, mvcc::Error> {
     let view = process.counting.view(&process.live);
-    let answered = State::load(&view).and_then(|state| mvcc::range(&view, &state, request));
-    match answered {
-        Ok(response) => Ok(Answer::of_range(&response)),
-        Err(mvcc::Error::Compacted) => Ok(Answer::of_error(ApiError::Compacted)),
-        Err(mvcc::Error::FutureRevision) => Ok(Answer::of_error(ApiError::FutureRev)),
+    let responded = State::load(&view).and_then(|state| mvcc::range(&view, &state, request));
+    match responded {
+        Ok(response) => Ok(Response::of_range(&response)),
+        Err(mvcc::Error::Compacted) => Ok(Response::of_error(ApiError::Compacted)),
+        Err(mvcc::Error::FutureRevision) => Ok(Response::of_error(ApiError::FutureRev)),
         Err(error) => Err(error),
     }
 }
@@ -71,7 +71,7 @@ impl Cluster {
             None if client < self.options.clients => self.ask(),
             None => self.ask_of_lease(client == self.options.clients),
         };
-        let chosen = if is_question(&asked) { self.choose_leader() } else { self.choose_member() };
+        let chosen = if is_lease_request(&asked) { self.choose_leader() } else { self.choose_member() };
         if chosen.and_then(|id| self.send_to(id, client, asked)).is_none() {
             self.at(self.now + think, What::Client { client });
         }
@@ -84,19 +84,19 @@ impl Cluster {
     }
 
     /// The response to an operation of `submit`, once it has ended. The inner `None` is a timeout.
-    pub(crate) fn response(&self, operation: u64) -> Option<Option<Answer>> {
+    pub(crate) fn response(&self, operation: u64) -> Option<Option<Response>> {
         (!self.operations.contains_key(&operation)).then(|| self.responses.get(&operation).cloned())
     }
 
     fn send_to(&mut self, id: MemberId, client: u64, asked: Asked) -> Option<u64> {
         let operation = self.next_operation;
         self.next_operation += 1;
-        let patience = if self.faults { self.chance.pick(&TIMEOUTS_MICROS) } else { TIMEOUT_MICROS_MAX };
+        let timeout_micros = if self.faults { self.chance.pick(&TIMEOUTS_MICROS) } else { TIMEOUT_MICROS_MAX };
         let mut host = self.hosts.remove(&id)?;
-        let accepted = self.accept(&mut host, operation, client, asked, patience);
+        let accepted = self.accept(&mut host, operation, client, asked, timeout_micros);
         self.hosts.insert(id, host);
         accepted.then(|| {
-            self.at(self.now + patience, What::Timeout { operation });
+            self.at(self.now + timeout_micros, What::Timeout { operation });
             operation
         })
     }
@@ -120,13 +120,13 @@ impl Cluster {
     }
 
     /// Hands a request to a member; false when it does not serve.
-    fn accept(&mut self, host: &mut Host, operation: u64, client: u64, mut asked: Asked, patience: u64) -> bool {
-        let (bug, patience_ms) = (self.options.bug, self.patience_ms(patience));
+    fn accept(&mut self, host: &mut Host, operation: u64, client: u64, mut asked: Asked, timeout_micros: u64) -> bool {
+        let (bug, patience_ms) = (self.options.bug, self.patience_ms(timeout_micros));
         let Some(process) = &mut host.process else { return false };
-        if !process.doors.is_open() {
+        if !process.readiness.is_open() {
             return false;
         }
-        if self.refuses(host) && !matches!(asked, Asked::Write { request: Request::Alarm(_), .. }) {
+        if self.rejects_requests(host) && !matches!(asked, Asked::Write { request: Request::Alarm(_), .. }) {
             self.world.counts.add("integrity: requests refused by a member with wrong data");
             return false;
         }
@@ -160,7 +160,7 @@ impl Cluster {
             Asked::KeepAlive(lease) | Asked::TimeToLive(lease) => {
                 let lease = *lease;
                 let (floor, began) = (self.world.floor, self.now);
-                self.operations.insert(operation, Operation { client, asked, floor, began, patience });
+                self.operations.insert(operation, Operation { client, asked, floor, began, timeout_micros });
                 self.ask_lessor(host, operation, lease);
                 self.turn(host);
                 return true;
@@ -173,23 +173,23 @@ impl Cluster {
             _ => None,
         };
         let floor = self.world.floor;
-        self.operations.insert(operation, Operation { client, asked, floor, began: self.now, patience });
+        self.operations.insert(operation, Operation { client, asked, floor, began: self.now, timeout_micros });
         match event {
             Some(event) => self.notify(host, event),
             None => self.serve_read(host, operation),
         }
-        if let Some(answer) = early {
-            self.reply(operation, answer);
+        if let Some(response) = early {
+            self.reply(operation, response);
         }
         true
     }
 
     /// Serves a read from the member's state, and immediately checks it against the history.
     pub(crate) fn serve_read(&mut self, host: &mut Host, operation: u64) {
-        if self.applied_question(host, operation) {
+        if self.lease_request_applied(host, operation) {
             return;
         }
-        if self.refuses(host) {
+        if self.rejects_requests(host) {
             return self.unheard(operation);
         }
         let known = host.is_quarantined();
@@ -199,25 +199,25 @@ impl Cluster {
         else {
             return;
         };
-        let answer = match read(process, range) {
-            Ok(answer) => answer,
+        let response = match read(process, range) {
+            Ok(response) => response,
             Err(error) => {
                 self.unheard(operation);
                 return self.cannot_read(host, &format!("cannot read: {error}"));
             }
         };
-        if taint::is_wrong(&process.live) && !known {
+        if taint::is_diverged(&process.live) && !known {
             return self.unheard(operation);
         }
-        if let Err(why) = process.doors.judge(process.machine.revision()) {
+        if let Err(why) = process.readiness.judge(process.machine.revision()) {
             self.world.violate(format!("member {} {why}", host.id));
         }
-        self.world.served(host.id, process.machine.applied().index, range, &answer);
+        self.world.served(host.id, process.machine.applied().index, range, &response);
         if process.counting.take_used() {
             self.world.counts.add("counts by the index checked");
         }
-        process.answered = process.answered.max(answer.revision);
-        self.reply(operation, answer);
+        process.responded = process.responded.max(response.revision);
+        self.reply(operation, response);
     }
 
     /// Ends an operation without a checked response: the member rejected it, or the member has undetected corruption.
@@ -225,7 +225,7 @@ impl Cluster {
         let Some(Operation { client, asked, began, .. }) = self.operations.remove(&operation) else { return };
         if let Asked::Write { id, .. } = &asked {
             // The command history has the outcome, so the linearizability checker need not guess it.
-            let executed = self.world.executed(*id).map(|executed| (self.now, executed.answer.clone()));
+            let executed = self.world.executed(*id).map(|executed| (self.now, executed.response.clone()));
             self.record(&asked, began, executed);
         }
         let think = self.chance.between(5_000, 120_000);
@@ -233,21 +233,21 @@ impl Cluster {
     }
 
     /// Schedules the delivery of a response.
-    pub(crate) fn reply(&mut self, operation: u64, answer: Answer) {
+    pub(crate) fn reply(&mut self, operation: u64, response: Response) {
         let at = self.now + self.chance.between(50, 3_000);
-        self.at(at, What::Answer { operation, answer });
+        self.at(at, What::Response { operation, response });
     }
 
-    pub(crate) fn take_answer(&mut self, operation: u64, answer: Answer) {
+    pub(crate) fn receive_response(&mut self, operation: u64, response: Response) {
         let Some(Operation { client, asked, floor, began, .. }) = self.operations.remove(&operation) else { return };
-        self.note(0, "operation {} answers revision {}", [operation, answer.revision.unsigned_abs(), 0]);
-        self.record(&asked, began, Some((self.now, answer.clone())));
+        self.note(0, "operation {} answers revision {}", [operation, response.revision.unsigned_abs(), 0]);
+        self.record(&asked, began, Some((self.now, response.clone())));
         if client == EXTERNAL {
-            self.responses.insert(operation, answer.clone());
+            self.responses.insert(operation, response.clone());
         }
         let mut think = self.chance.between(5_000, 120_000);
         if let Asked::Write { request: Request::LeaseRevoke { id, .. }, .. } = &asked
-            && answer.error.is_none()
+            && response.error.is_none()
         {
             // Next, check that the leader also considers the lease revoked. It may apply later than the member that
             // responded.
@@ -255,23 +255,25 @@ impl Cluster {
             think = 0;
         }
         match asked {
-            Asked::Write { id, .. } => self.world.acknowledged(id, answer, floor),
-            Asked::Linearizable(_) => self.world.read(&answer, floor),
-            Asked::KeepAlive(lease) | Asked::TimeToLive(lease) => self.world.lease_told(began, lease, &answer),
+            Asked::Write { id, .. } => self.world.acknowledged(id, response, floor),
+            Asked::Linearizable(_) => self.world.read(&response, floor),
+            Asked::KeepAlive(lease) | Asked::TimeToLive(lease) => {
+                self.world.lease_response_received(began, lease, &response)
+            }
             // A stale member still shows committed data, so no later response may have a lower revision.
-            Asked::Serializable(_) => self.world.floor.revision = self.world.floor.revision.max(answer.revision),
+            Asked::Serializable(_) => self.world.floor.revision = self.world.floor.revision.max(response.revision),
         }
         self.at(self.now + think, What::Client { client });
     }
 
     /// Records a call for the linearizability checker.
-    fn record(&mut self, asked: &Asked, began: u64, answered: Option<(u64, Answer)>) {
+    fn record(&mut self, asked: &Asked, began: u64, responded: Option<(u64, Response)>) {
         let asked = match asked {
             Asked::Write { request, .. } => history::Asked::Write(request.clone()),
             Asked::Linearizable(range) => history::Asked::Read(range.clone()),
             Asked::Serializable(_) | Asked::KeepAlive(_) | Asked::TimeToLive(_) => return,
         };
-        self.history.push(history::Call { asked, began, answered });
+        self.history.push(history::Call { asked, began, responded });
     }
 
     /// Checks that the clients' history is linearizable.

@@ -18,7 +18,7 @@ use crate::copies::{Directory, Use};
 use crate::effects::read_log;
 use crate::flush::Flushing;
 use crate::host::Host;
-use crate::model::Answer;
+use crate::model::Response;
 use crate::moves::Displaced;
 use crate::network::{NetworkFaults, Packet};
 use crate::observers::Observer;
@@ -125,7 +125,7 @@ pub(crate) enum What {
         by: MemberId,
     },
     /// A peer claims that this member was removed.
-    SaidRemoved {
+    RemovalReported {
         id: MemberId,
         boot: u64,
         by: MemberId,
@@ -166,9 +166,9 @@ pub(crate) enum What {
     },
     /// Most of what was committed by now must be delivered at the end.
     Settle,
-    Answer {
+    Response {
         operation: u64,
-        answer: Answer,
+        response: Response,
     },
     Timeout {
         operation: u64,
@@ -215,8 +215,8 @@ pub struct Cluster {
     pub(crate) beside: Option<Box<Host>>,
     pub(crate) world: World,
     pub(crate) faults: bool,
-    pub(crate) weather: NetworkFaults,
-    pub(crate) weather_number: u64,
+    pub(crate) network_faults: NetworkFaults,
+    pub(crate) network_fault_number: u64,
     /// One-way cuts (from, to).
     pub(crate) blocked: BTreeSet<(MemberId, MemberId)>,
     pub(crate) cut_number: u64,
@@ -249,7 +249,7 @@ pub struct Cluster {
     /// By client: the lease that it has just revoked, and will query next.
     pub(crate) ended: BTreeMap<u64, i64>,
     /// The responses to the operations of `submit`.
-    pub(crate) responses: BTreeMap<u64, Answer>,
+    pub(crate) responses: BTreeMap<u64, Response>,
     /// The clients' requests and responses.
     pub(crate) history: Vec<Call>,
     pub(crate) observers: Vec<Observer>,
@@ -273,7 +273,7 @@ impl Cluster {
         let aftermath = Aftermath::of(seed, options.bug);
         let seed = seed ^ options.salt.wrapping_mul(0x9e37_79b9_7f4a_7c15);
         // Some clusters start with one member and grow.
-        let founders: Vec<MemberId> = if grows { vec![1] } else { (1..=options.members).collect() };
+        let initial_members: Vec<MemberId> = if grows { vec![1] } else { (1..=options.members).collect() };
         let mut cluster = Cluster {
             seed,
             plan,
@@ -286,18 +286,18 @@ impl Cluster {
             beside: None,
             world: World::default(),
             faults: true,
-            weather: NetworkFaults::default(),
-            weather_number: 0,
+            network_faults: NetworkFaults::default(),
+            network_fault_number: 0,
             blocked: BTreeSet::new(),
             cut_number: 0,
             arrivals: BTreeMap::new(),
             lines: 0,
             changes: BTreeSet::new(),
             wanted: options.members,
-            next_id: founders.len() as u64 + 1,
+            next_id: initial_members.len() as u64 + 1,
             displaced: None,
             moves: 0,
-            bootstrapped: founders.len() as u64,
+            bootstrapped: initial_members.len() as u64,
             scrubs: Chance::new(seed ^ 0x7363_7275).percent(50),
             falls_behind: options.behind
                 || (options.kinds.len() == plan::KINDS.len() && Chance::new(seed ^ 0x6265_6869).percent(20)),
@@ -321,21 +321,21 @@ impl Cluster {
         // Some clusters have a quota that their clients exceed.
         let mut quota = Chance::new(seed ^ 0x7175_6f74);
         cluster.world.quota_bytes = quota.percent(40).then(|| quota.between(26_000, 70_000));
-        for id in &founders {
-            cluster.insert_host(*id, Host::founders(&founders), true);
+        for id in &initial_members {
+            cluster.insert_host(*id, Host::initial_members(&initial_members), true);
         }
         cluster
     }
 
-    fn insert_host(&mut self, id: MemberId, seeds: Membership, founds: bool) {
+    fn insert_host(&mut self, id: MemberId, seeds: Membership, bootstraps: bool) {
         let skew = self.chance.between(85, 116);
         if skew != 100 {
             self.world.counts.add("clocks skewed");
         }
-        let mut host = Host::new(id, seeds, founds, self.seed, TICK_MICROS * skew / 100);
+        let mut host = Host::new(id, seeds, bootstraps, self.seed, TICK_MICROS * skew / 100);
         // In half of the clusters, some initial members start with the older version. Members that join later run the
         // newer one.
-        if founds && self.seed.is_multiple_of(2) && self.older.percent(50) {
+        if bootstraps && self.seed.is_multiple_of(2) && self.older.percent(50) {
             host.knows = feature::BASE_LEVEL;
         }
         self.hosts.insert(id, host);
@@ -454,7 +454,7 @@ impl Cluster {
             | What::Streams { id, boot }
             | What::Die { id, boot, .. }
             | What::OtherDisk { id, boot, .. }
-            | What::SaidRemoved { id, boot, .. }
+            | What::RemovalReported { id, boot, .. }
             | What::StopCopy { id, boot }
             | What::GivenBack { id, boot, .. }
             | What::SnapshotSent { id, boot, .. } => Some((*id, Some(*boot))),
@@ -503,7 +503,7 @@ impl Cluster {
             }
             What::LogRead { id, range, read, .. } => self.with(id, |cluster, host| {
                 let read = read.unwrap_or_else(|| read_log(host, range));
-                if read.is_err() && host.log.lock().is_damaged() {
+                if read.is_err() && host.log.lock().is_corrupt() {
                     // The follower is sent a snapshot.
                     cluster.world.counts.add("damaged entries met while running");
                 }
@@ -532,7 +532,7 @@ impl Cluster {
                 }
             }),
             What::OtherDisk { id, by, .. } => self.with(id, |cluster, host| cluster.other_disk(host, Some(by))),
-            What::SaidRemoved { id, by, .. } => self.with(id, |cluster, host| cluster.said_removed(host, by)),
+            What::RemovalReported { id, by, .. } => self.with(id, |cluster, host| cluster.removal_reported(host, by)),
             What::CopyAll => self.copy_all(),
             What::UseCopy { id, copy, way, looks } => self.use_copy(id, copy, way, looks),
             What::StopCopy { id, .. } => self.with(id, |cluster, host| cluster.crash(host, false)),
@@ -545,7 +545,7 @@ impl Cluster {
             What::Settle => {
                 (self.settled_revision, self.settled_index) = (self.world.model.revision, self.world.last());
             }
-            What::Answer { operation, answer } => self.take_answer(operation, answer),
+            What::Response { operation, response } => self.receive_response(operation, response),
             What::Timeout { operation } => self.time_out(operation),
             What::Withdraw { command } => {
                 self.with(command.member, |cluster, host| cluster.notify(host, Event::Withdraw(command)));

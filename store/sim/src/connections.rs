@@ -49,9 +49,9 @@ pub struct Lines {
     to: BTreeMap<MemberId, Line>,
     from: BTreeMap<Caller, Call>,
     /// Members that know this one by a different disk id.
-    refusers: BTreeSet<MemberId>,
+    rejected_by: BTreeSet<MemberId>,
     /// Members that have accepted a connection from this process.
-    takers: BTreeSet<MemberId>,
+    accepted_by: BTreeSet<MemberId>,
 }
 
 /// A dialling process: its member and its boot.
@@ -80,20 +80,20 @@ impl Lines {
             reach: Reach::default(),
             to: BTreeMap::new(),
             from: BTreeMap::new(),
-            refusers: BTreeSet::new(),
-            takers: BTreeSet::new(),
+            rejected_by: BTreeSet::new(),
+            accepted_by: BTreeSet::new(),
         }
     }
 
     /// How certain the member's removal is when this peer alone reports it.
     pub fn removal(&self, by: MemberId) -> Option<Removal> {
-        Removal::from_reports(&self.known, &[(by, self.takers.contains(&by))], false)
+        Removal::from_reports(&self.known, &[(by, self.accepted_by.contains(&by))], false)
     }
 
     /// Records a peer that rejects the member's disk. Returns whether the member keeps running without it.
-    pub fn goes_on_without(&mut self, by: MemberId) -> bool {
-        self.refusers.insert(by);
-        self.known.can_do_without(&self.refusers)
+    pub fn continues_without(&mut self, by: MemberId) -> bool {
+        self.rejected_by.insert(by);
+        self.known.can_do_without(&self.rejected_by)
     }
 
     /// Adopts an applied configuration.
@@ -170,8 +170,11 @@ impl Cluster {
             Packet::Raft(_) => self.at(at, What::Unreachable { id, to }),
             Packet::Snapshot { boot, .. } => self.at(at, What::SnapshotSent { id, boot, to, installed: false }),
             Packet::Forward { proposals, .. } => self.at(at, What::GivenBack { id, boot, proposals }),
-            Packet::Refuse { .. } | Packet::Reachable { .. } => {}
-            Packet::AskHashes { .. } | Packet::Hashes { .. } | Packet::AskRoom { .. } | Packet::Room { .. } => {}
+            Packet::Reject { .. } | Packet::Reachable { .. } => {}
+            Packet::AskHashes { .. }
+            | Packet::Hashes { .. }
+            | Packet::AskFreeSpace { .. }
+            | Packet::FreeSpace { .. } => {}
         }
     }
 
@@ -209,21 +212,21 @@ impl Cluster {
             }
             return !ends;
         }
-        let is_answered = !is_cut && self.is_answered(host, to);
+        let is_accepted = !is_cut && self.is_accepted(host, to);
         let Some(process) = &mut host.process else { return false };
-        let Some(boot) = boot.filter(|_| is_answered) else {
+        let Some(boot) = boot.filter(|_| is_accepted) else {
             process.lines.to.remove(&to);
             return false;
         };
         self.lines += 1;
-        process.lines.refusers.remove(&to);
-        process.lines.takers.insert(to);
+        process.lines.rejected_by.remove(&to);
+        process.lines.accepted_by.insert(to);
         process.lines.to.insert(to, Line { number: self.lines, boot, reported: None, announces_at: self.now });
         true
     }
 
     /// Whether dialling reaches the intended member, and both sides accept the handshake.
-    fn is_answered(&mut self, host: &Host, to: MemberId) -> bool {
+    fn is_accepted(&mut self, host: &Host, to: MemberId) -> bool {
         let Some(Lines { known, reach, .. }) = host.process.as_ref().map(|process| &process.lines) else {
             return false;
         };
@@ -231,7 +234,7 @@ impl Cluster {
         let Some(peer) = self.hosts.get(&to).filter(listens) else { return false };
         if self.alone == Some(to) {
             // The split-off member's configuration contains only itself.
-            self.at(self.now + 1_000, What::SaidRemoved { id: host.id, boot: host.boot, by: to });
+            self.at(self.now + 1_000, What::RemovalReported { id: host.id, boot: host.boot, by: to });
             return false;
         }
         let Some(acceptor) = &peer.process else { return false };
@@ -253,11 +256,11 @@ impl Cluster {
             return;
         };
         let Some(line) = lines.get_mut(&to).filter(|line| line.announces_at <= self.now) else { return };
-        let (number, word) = (line.number, PeerAnnouncement::new(host.id, known, line.reported));
+        let (number, announcement) = (line.number, PeerAnnouncement::new(host.id, known, line.reported));
         line.announces_at = self.now + ANNOUNCE_MICROS;
-        line.reported = word.as_ref().map_or(line.reported, |word| Some(word.index));
-        if let Some(word) = word
-            && !self.send(host.id, to, Packet::Reachable { boot: host.boot, line: number, word })
+        line.reported = announcement.as_ref().map_or(line.reported, |announcement| Some(announcement.index));
+        if let Some(announcement) = announcement
+            && !self.send(host.id, to, Packet::Reachable { boot: host.boot, line: number, announcement })
         {
             self.hang_up(host, to, 0);
         }
@@ -283,7 +286,7 @@ impl Cluster {
     }
 
     /// Handles a peer's announcement of its address.
-    pub(crate) fn heard(&mut self, host: &mut Host, from: Caller, line: u64, word: PeerAnnouncement) {
+    pub(crate) fn heard(&mut self, host: &mut Host, from: Caller, line: u64, announcement: PeerAnnouncement) {
         let Some(process) = &mut host.process else { return };
         let Lines { reach, from: callers, .. } = &mut process.lines;
         let caller = callers.entry(from).or_default();
@@ -291,7 +294,7 @@ impl Cluster {
         if has_ended || self.options.bug == Some(Bug::ForgetVisitors) {
             return;
         }
-        let visit = reach.arrived(from.0, word).or(caller.visit);
+        let visit = reach.arrived(from.0, announcement).or(caller.visit);
         *caller = Call { line, visit };
     }
 
@@ -315,14 +318,14 @@ mod tests {
     use super::*;
     use crate::options::Options;
 
-    fn word(index: Index) -> PeerAnnouncement {
+    fn announcement(index: Index) -> PeerAnnouncement {
         PeerAnnouncement { index, urls: vec!["http://peer-9:2380".into()] }
     }
 
     /// A cluster bootstrapped with members 1, 2 and 3, in which member 1 is running.
     fn running() -> (Cluster, Host) {
         let mut cluster = Cluster::new(3, Options::default());
-        let mut host = Host::new(1, Host::founders(&[1, 2, 3]), true, 3, 100_000);
+        let mut host = Host::new(1, Host::initial_members(&[1, 2, 3]), true, 3, 100_000);
         host.open(3, 0, cluster.options.flush).unwrap();
         cluster.hosts.remove(&1);
         (cluster, host)
@@ -332,15 +335,15 @@ mod tests {
     fn an_announcement_that_arrives_after_its_connection_closed_is_ignored() {
         let (mut cluster, mut host) = running();
         assert_eq!((host.addressee(2), host.addressee(9)), (Addressee::Member, Addressee::Stranger));
-        cluster.heard(&mut host, (9, 1), 5, word(50));
+        cluster.heard(&mut host, (9, 1), 5, announcement(50));
         assert_eq!(host.addressee(9), Addressee::Visitor);
         cluster.hung_up(&mut host, (9, 1), 4);
         assert_eq!(host.addressee(9), Addressee::Visitor, "an older line ended");
         cluster.hung_up(&mut host, (9, 1), 5);
         assert_eq!(host.addressee(9), Addressee::Stranger);
-        cluster.heard(&mut host, (9, 1), 5, word(60));
+        cluster.heard(&mut host, (9, 1), 5, announcement(60));
         assert_eq!(host.addressee(9), Addressee::Stranger, "it overtook nothing: its line had ended");
-        cluster.heard(&mut host, (9, 1), 6, word(60));
+        cluster.heard(&mut host, (9, 1), 6, announcement(60));
         assert_eq!(host.addressee(9), Addressee::Visitor);
     }
 }

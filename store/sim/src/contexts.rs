@@ -5,8 +5,8 @@ use bytes::{Bytes, BytesMut};
 use quorate_core::log::MemberId;
 
 /// Wire tags of a ReadIndex request and its response (`core/replica/message.rs`).
-const ASKS: u8 = 10;
-const ANSWERS: u8 = 11;
+const REQUEST_TAG: u8 = 10;
+const RESPONSE_TAG: u8 = 11;
 /// A context consists of member and boot, followed by the round counter (`core/node/read.rs`).
 const WHO_BYTES: usize = 16;
 const COUNTER_BYTES: usize = 8;
@@ -26,14 +26,14 @@ impl Contexts {
 
     /// Rewrites an outgoing message.
     pub fn outgoing(&mut self, message: Bytes) -> Bytes {
-        let Some(counter) = self.counter(ASKS, &message) else { return message };
+        let Some(counter) = self.counter(REQUEST_TAG, &message) else { return message };
         self.newest = message[counter..counter + COUNTER_BYTES].to_vec();
         replaced(&message, counter, &SAME)
     }
 
     /// Rewrites an incoming message.
     pub fn incoming(&self, message: Bytes) -> Bytes {
-        match self.counter(ANSWERS, &message) {
+        match self.counter(RESPONSE_TAG, &message) {
             Some(counter) if !self.newest.is_empty() => replaced(&message, counter, &self.newest),
             _ => message,
         }

@@ -76,8 +76,8 @@ impl Cluster {
                 self.world.violate(format!("member {id} stands at entry {applied} at the end, not at {settled}"));
                 return;
             }
-            if taint::is_wrong(&process.live) {
-                self.check_wrong(id);
+            if taint::is_diverged(&process.live) {
+                self.check_diverged(id);
                 continue;
             }
             self.world.hash(id, &process.live);
@@ -87,7 +87,7 @@ impl Cluster {
                 ..Default::default()
             };
             match crate::clients::read(process, &request) {
-                Ok(answer) => self.world.served(id, applied, &request, &answer),
+                Ok(response) => self.world.served(id, applied, &request, &response),
                 Err(error) => self.world.violate(format!("member {id} cannot read at the end: {error}")),
             }
             self.world.counts.add("members converged");

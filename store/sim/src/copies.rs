@@ -22,8 +22,8 @@ use crate::chance::Chance;
 use crate::cluster::{Cluster, TICK_MICROS, What};
 use crate::host::{Host, Received, open_machine};
 use crate::log::Backup;
-use crate::loss::LastGroupDamage;
-use crate::taint::is_wrong;
+use crate::loss::LastGroupCorruption;
+use crate::taint::is_diverged;
 
 /// How old a copy is when it is used.
 const AGE_MICROS: Range<u64> = 100_000..5_000_000;
@@ -85,7 +85,7 @@ impl Host {
 
     /// Whether the disk is free of corruption. A copy of a corrupt disk would wrongly appear to be sound.
     fn has_right_disk(&self) -> bool {
-        !self.database.is_damaged() && !is_wrong(&self.database) && !self.log.lock().is_damaged()
+        !self.database.is_damaged() && !is_diverged(&self.database) && !self.log.lock().is_corrupt()
     }
 
     /// Whether the member is running on a sound disk, has applied every membership change in its log, and is not the
@@ -98,7 +98,7 @@ impl Host {
     }
 
     fn has_entry(&self, index: Index, term: u64) -> bool {
-        self.last_group == LastGroupDamage::None && self.log.lock().index().term(index) == Some(term)
+        self.last_group == LastGroupCorruption::None && self.log.lock().index().term(index) == Some(term)
     }
 }
 
@@ -127,7 +127,7 @@ impl Cluster {
         let (applied, voters) = (leader.machine.applied().index, leader.machine.conf_state().voters);
         let mut others = self.hosts.values().filter(|host| !host.removed);
         self.hosts[&id].process.is_some()
-            && self.may_be_wrong(id, 3)
+            && self.may_corrupt(id, 3)
             && copy.knows(&voters)
             && others.all(|host| !host.holds_change_after(applied))
             && self.is_held_without(id, &voters)
@@ -169,7 +169,7 @@ impl Cluster {
     fn start_beside(&mut self, id: MemberId, copy: Directory) {
         let original = &self.hosts[&id];
         let seed = self.seed ^ self.now;
-        let mut host = Host::new(id, original.seeds.clone(), original.founds, seed, TICK_MICROS);
+        let mut host = Host::new(id, original.seeds.clone(), original.bootstraps, seed, TICK_MICROS);
         host.knows = original.knows;
         host.url = format!("http://copy-of-peer-{id}:2380");
         host.put_back(copy);

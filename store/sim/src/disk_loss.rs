@@ -16,7 +16,7 @@ use crate::chance::Chance;
 use crate::cluster::{Cluster, What};
 use crate::host::{Host, open_machine};
 use crate::log::{Log, SharedLog};
-use crate::loss::LastGroupDamage;
+use crate::loss::LastGroupCorruption;
 use crate::options::Bug;
 
 /// Share of disk losses during which another member is also down.
@@ -37,7 +37,7 @@ impl Host {
         self.log = SharedLog::new(Log::new(self.id, seed ^ self.disks.rotate_left(9)));
         (self.name, self.database) = (self.take_name(), Memory::default());
         (self.received, self.marked, self.backup, self.alarmed) = (None, Vec::new(), None, None);
-        (self.last_group_fails, self.last_group, self.dropped) = (None, LastGroupDamage::None, 0);
+        (self.last_group_fails, self.last_group, self.dropped) = (None, LastGroupCorruption::None, 0);
     }
 
     /// Whether it knows another member's disk id, and would still know it after a restart.
@@ -100,7 +100,7 @@ impl Cluster {
         };
         let mut strays = self.hosts.values().filter(|host| !host.removed && membership.get(host.id).is_none());
         self.hosts[&id].seeds.members().nth(1).is_some()
-            && self.may_be_wrong(id, 3)
+            && self.may_corrupt(id, 3)
             && !self.hosts[&id].holds_change_after(applied)
             && others.all(|member| member.learner || self.hosts.get(&member.id).is_some_and(knows))
             && strays.all(|host| host.has_heard_of_disk(id))
@@ -112,12 +112,12 @@ impl Cluster {
         if matches!(self.options.bug, Some(Bug::AcceptOtherDisk | Bug::EmptyDisk)) {
             return Some(false);
         }
-        let answers = |peer: &&Host| {
+        let responds = |peer: &&Host| {
             let is_cut = self.blocked.contains(&(host.id, peer.id)) || self.blocked.contains(&(peer.id, host.id));
             let listed = host.seeds.get(peer.id).is_some_and(|listed| listed.peer_urls.contains(&peer.url));
             listed && !is_cut && peer.paused_until <= self.now
         };
-        let known = self.hosts.values().filter(answers).filter_map(|peer| Some(&peer.process.as_ref()?.lines.known));
+        let known = self.hosts.values().filter(responds).filter_map(|peer| Some(&peer.process.as_ref()?.lines.known));
         let has_been_there = |known: &Membership| {
             known
                 .get(host.id)
@@ -135,7 +135,7 @@ impl Cluster {
                 .violate(format!("member {} is refused for its disk, which is the one that it had", host.id));
         }
         if let (Some(by), Some(process)) = (by, &mut host.process)
-            && process.lines.goes_on_without(by)
+            && process.lines.continues_without(by)
         {
             return;
         }

@@ -24,10 +24,10 @@ impl Cluster {
             let node = &mut process.node;
             node.set_clock(self.now.cast_signed(), process.machine.feature_level());
             let effects =
-                if host.log.lock().is_damaged() { guard::catch(|| node.turn(events)) } else { Ok(node.turn(events)) };
+                if host.log.lock().is_corrupt() { guard::catch(|| node.turn(events)) } else { Ok(node.turn(events)) };
             let effects = match effects {
                 Ok(effects) => effects,
-                Err(said) => return self.stop_on_damage(host, &said),
+                Err(message) => return self.stop_on_corruption(host, &message),
             };
             for effect in effects {
                 if self.crash_point(host) {
@@ -56,9 +56,9 @@ impl Cluster {
     }
 
     /// Crashes the process, because Raft cannot continue when a log entry is unreadable.
-    fn stop_on_damage(&mut self, host: &mut Host, said: &str) {
-        if !said.contains("cannot be read") {
-            return self.world.violate(format!("member {}: an assertion failed: {said}", host.id));
+    fn stop_on_corruption(&mut self, host: &mut Host, message: &str) {
+        if !message.contains("cannot be read") {
+            return self.world.violate(format!("member {}: an assertion failed: {message}", host.id));
         }
         self.world.counts.add("damaged entries met while running");
         self.mark(host.id, "meets a damaged entry", [0, 0, 0]);
@@ -101,7 +101,7 @@ impl Cluster {
                 let (boot, proposals) = (host.boot, self.keep_wanted(host, proposals));
                 self.post(host, to, Packet::Forward { boot, sequence, term, proposals });
             }
-            Effect::Refuse { to, proposals } => self.post(host, to, Packet::Refuse { proposals }),
+            Effect::Refuse { to, proposals } => self.post(host, to, Packet::Reject { proposals }),
             Effect::Persist { number, hard_state, entries, snapshot } => {
                 self.note(host.id, "persists {} with {} entries", [number, entries.len() as u64, 0]);
                 match snapshot {

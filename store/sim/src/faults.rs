@@ -9,7 +9,7 @@ use crate::copies::Use;
 use crate::full_disk::FullDisk;
 use crate::host::Host;
 use crate::log::Tear;
-use crate::loss::LastGroupDamage;
+use crate::loss::LastGroupCorruption;
 use crate::network::NetworkFaults;
 use crate::options::Bug;
 use crate::plan::{Fault, Kind};
@@ -23,7 +23,7 @@ const SLOWEST_PERCENT: u64 = 115;
 /// Share of crashes that corrupt the last group of the log.
 const LAST_GROUP_PERCENT: u64 = 15;
 /// Share of corruption faults that hit the leader, if there is one.
-const LEADER_DAMAGED_PERCENT: u64 = 50;
+const LEADER_CORRUPTED_PERCENT: u64 = 50;
 /// Maximum size of a clock jump, in ticks.
 const JUMP_TICKS_MAX: u64 = 25;
 
@@ -56,13 +56,13 @@ impl Cluster {
             Kind::StrandLeader => self.strand(&ids, id, &mut chance),
             Kind::OneWay => self.one_way(&ids, id, &mut chance),
             Kind::Storm => self.storm(&mut chance),
-            Kind::HandOver => self.hand_over(id),
+            Kind::HandOver => self.transfer_leadership(id),
             Kind::LoseDisk => self.lose_disk(id, &mut chance),
             Kind::PutBack => self.copy_directory(id, Use::PutBack, &mut chance),
             Kind::RunCopy => self.copy_directory(id, Use::Beside, &mut chance),
             Kind::Move => self.move_member(id, &mut chance),
             Kind::FullDisk => self.fill_disk(id, &mut chance),
-            Kind::Damage => self.damage(id, &mut chance),
+            Kind::Damage => self.corrupt_disk(id, &mut chance),
             Kind::Rot => self.rot(id, &mut chance),
             Kind::Diverge => self.diverge(id, &mut chance),
             Kind::ClockJump => self.jump(id, chance.between(2, JUMP_TICKS_MAX)),
@@ -137,12 +137,12 @@ impl Cluster {
     }
 
     /// Flips bits in the log or in a row. The corruption is detected on the next read.
-    fn damage(&mut self, id: MemberId, chance: &mut Chance) {
+    fn corrupt_disk(&mut self, id: MemberId, chance: &mut Chance) {
         let leader = self.leader().map(|leader| leader.id);
         // A leader reads old entries at run time, for its followers.
-        let id = leader.filter(|_| chance.percent(LEADER_DAMAGED_PERCENT)).unwrap_or(id);
+        let id = leader.filter(|_| chance.percent(LEADER_CORRUPTED_PERCENT)).unwrap_or(id);
         let Some(host) = self.hosts.get_mut(&id).filter(|host| host.broken.is_none()) else { return };
-        if matches!(host.last_group, LastGroupDamage::Unproven(_)) {
+        if matches!(host.last_group, LastGroupCorruption::Unproven(_)) {
             // More corruption could reveal that the group was synced, which must stay unknown here.
             return;
         }
@@ -155,7 +155,7 @@ impl Cluster {
                 self.world.counts.add("reads of a log misdirected");
             }
         } else {
-            if host.damage_row(chance) {
+            if host.corrupt_row(chance) {
                 self.world.counts.add("rows damaged");
             }
             if chance.percent(50) {
@@ -178,20 +178,20 @@ impl Cluster {
 
     /// Frees disk space, and resumes the blocked work.
     pub(crate) fn disk_back(&mut self, host: &mut Host) {
-        if self.make_room(host) {
+        if self.free_space(host) {
             self.begin_sync(host);
             self.turn(host);
         }
     }
 
     /// Frees disk space. Returns false if the disk was not full.
-    pub(crate) fn make_room(&mut self, host: &mut Host) -> bool {
-        if !host.log.lock().make_room() {
+    pub(crate) fn free_space(&mut self, host: &mut Host) -> bool {
+        if !host.log.lock().free_space() {
             return false;
         }
         self.mark(host.id, "has room on its disk again", [0, 0, 0]);
         self.begin_flush(host);
-        host.has_room_since = self.now;
+        host.has_free_space_since = self.now;
         if let Some(process) = &mut host.process {
             process.events.push(Event::DiskBack);
             process.disk = FullDisk::default();
@@ -258,13 +258,13 @@ impl Cluster {
     }
 
     fn storm(&mut self, chance: &mut Chance) {
-        self.weather = NetworkFaults {
+        self.network_faults = NetworkFaults {
             loss_percent: chance.pick(&[0, 5, 30]),
             duplicate_percent: chance.pick(&[0, 10, 40]),
             delay_micros: chance.pick(&[0, 20_000, 400_000]),
         };
-        self.weather_number += 1;
-        self.heal_later(2 * self.weather_number + 1, chance);
+        self.network_fault_number += 1;
+        self.heal_later(2 * self.network_fault_number + 1, chance);
     }
 
     /// Heals a fault, unless a later one of the same kind has replaced it. Even numbers are partitions, odd ones
@@ -272,12 +272,12 @@ impl Cluster {
     pub(crate) fn heal(&mut self, number: u64) {
         if number == 2 * self.cut_number {
             self.blocked.clear();
-        } else if number == 2 * self.weather_number + 1 {
-            self.weather = NetworkFaults::default();
+        } else if number == 2 * self.network_fault_number + 1 {
+            self.network_faults = NetworkFaults::default();
         }
     }
 
-    pub(crate) fn hand_over(&mut self, to: MemberId) {
+    pub(crate) fn transfer_leadership(&mut self, to: MemberId) {
         let Some(leader) = self.leader().map(|leader| leader.id).filter(|leader| *leader != to) else { return };
         self.world.counts.add("leaderships handed over");
         self.notify_member(leader, Event::Transfer { to });
@@ -295,12 +295,12 @@ impl Cluster {
     pub(crate) fn calm(&mut self) {
         self.faults = false;
         self.blocked.clear();
-        self.weather = NetworkFaults::default();
+        self.network_faults = NetworkFaults::default();
         let mut down = Vec::new();
         for (id, host) in &mut self.hosts {
             (host.crash_in, host.paused_until, host.fsync_micros) = (None, 0, 1_000);
             (host.sync_fails, host.cut_in_sync, host.dies_after_sync) = (false, false, None);
-            (host.last_group_fails, host.last_group, host.diverges) = (None, LastGroupDamage::None, false);
+            (host.last_group_fails, host.last_group, host.diverges) = (None, LastGroupCorruption::None, false);
             host.log.lock().repair();
             host.repair_rows();
             if !host.lost && host.broken.take().is_some() && !host.removed {

@@ -13,7 +13,7 @@ use crate::options::Bug;
 const CLAIM_MICROS: u64 = 2_000_000;
 
 impl Cluster {
-    pub(crate) fn one_goes_on_alone(&mut self) {
+    pub(crate) fn force_new_cluster(&mut self) {
         let Some((leader, voters)) = self.voters_at_rest() else { return };
         let followers: Vec<MemberId> = voters.iter().copied().filter(|id| *id != leader).collect();
         let [alone, next, ..] = followers[..] else { return };
@@ -28,7 +28,7 @@ impl Cluster {
         self.alone = Some(alone);
         self.run_until(self.now + CLAIM_MICROS);
         // The transfer leaves the cluster briefly without a leader.
-        self.hand_over(next);
+        self.transfer_leadership(next);
         self.run_until(self.now + CLAIM_MICROS);
         if self.boots(&others) != before {
             self.world.violate(format!("not all of {others:?} go on when member {alone} says that they were removed"));
@@ -45,7 +45,7 @@ impl Cluster {
 
     /// The split-off member claims that this member was removed. A member that believes it exits, and asks again after
     /// its restart.
-    pub(crate) fn said_removed(&mut self, host: &mut Host, by: MemberId) {
+    pub(crate) fn removal_reported(&mut self, host: &mut Host, by: MemberId) {
         let Some(process) = &host.process else { return };
         let grace = process.lines.removal(by).and_then(|removal| removal.grace(process.node.status().leader != 0));
         let outlasts_scenario = grace.is_none_or(|grace| grace.as_micros() > u128::from(2 * CLAIM_MICROS));

@@ -76,23 +76,23 @@ impl Cluster {
             process.disk.others.asked(voters.iter().copied());
             let (id, boot) = (host.id, host.boot);
             for to in voters.into_iter().filter(|to| *to != id) {
-                self.post(host, to, Packet::AskRoom { boot });
+                self.post(host, to, Packet::AskFreeSpace { boot });
             }
         }
         let Some(process) = &mut host.process else { return };
-        let go_on = match self.options.bug {
+        let others_continue = match self.options.bug {
             Some(Bug::AlarmAlone) => Some(false),
             _ => process.disk.others.go_on(&process.lines.known, host.id),
         };
         let log_waits = !process.jobs.is_empty() && process.syncing.is_none();
         let is_stuck = full_disk::is_stuck(log_waits, database_is_full && process.held.is_some(), &status);
         process.disk.is_stuck = is_stuck;
-        let needs_alarm = go_on.filter(|_| may_poll).map(|go_on| !go_on);
+        let needs_alarm = others_continue.filter(|_| may_poll).map(|others_continue| !others_continue);
         let may_lead = full_disk::may_lead(process.disk.may_lead, is_stuck, needs_alarm);
         if std::mem::replace(&mut process.disk.may_lead, may_lead) != may_lead {
             process.events.push(Event::MayLead { may_lead });
         }
-        let left_behind = full_disk::is_left_behind(process.disk.left_behind, is_stuck, go_on);
+        let left_behind = full_disk::is_left_behind(process.disk.left_behind, is_stuck, others_continue);
         if std::mem::replace(&mut process.disk.left_behind, left_behind) != left_behind {
             process.events.push(Event::LeftBehind { left_behind });
             if left_behind {
@@ -112,7 +112,7 @@ impl Cluster {
         if !host.own_alarm(self.now).is_some_and(OwnAlarm::should_raise) {
             return;
         }
-        if self.others_could_tell(host, process) {
+        if self.others_reported_free_space(host, process) {
             self.world.violate(format!("member {} raises NOSPACE for its disk, and the others go on", host.id));
         }
         host.alarmed = Some(self.now);
@@ -122,13 +122,14 @@ impl Cluster {
 
     /// Whether a majority without this member has had free space for a while. Always false in runs with other kinds of
     /// faults.
-    fn others_could_tell(&self, host: &Host, process: &Process) -> bool {
-        let tells = |id: &MemberId| {
+    fn others_reported_free_space(&self, host: &Host, process: &Process) -> bool {
+        let has_reported = |id: &MemberId| {
             let other = self.hosts.get(id).filter(|other| other.process.is_some() && !other.log.lock().is_full());
-            other.is_some_and(|other| self.now >= other.has_room_since + REPORTED_MICROS)
+            other.is_some_and(|other| self.now >= other.has_free_space_since + REPORTED_MICROS)
         };
         let membership = &process.lines.known;
-        let silent: BTreeSet<MemberId> = membership.voter_ids().filter(|id| *id == host.id || !tells(id)).collect();
+        let silent: BTreeSet<MemberId> =
+            membership.voter_ids().filter(|id| *id == host.id || !has_reported(id)).collect();
         let is_harmless = |kind: &Kind| matches!(kind, Kind::FullDisk | Kind::HandOver);
         self.options.kinds.iter().all(is_harmless) && membership.can_do_without(&silent)
     }
@@ -137,7 +138,7 @@ impl Cluster {
     fn disarm_alarm(&mut self, host: &mut Host) {
         let Some(alarm) = host.alarmed.and_then(|_| host.own_alarm(self.now)) else { return };
         let Some(process) = &mut host.process else { return };
-        if !process.doors.is_open() {
+        if !process.readiness.is_open() {
             return;
         }
         let now_ms = process.lessor.now_ms(self.now);
@@ -159,13 +160,13 @@ impl Cluster {
         let alarm_raised = process.machine.alarms().lacks_space(to);
         let membership = &process.lines.known;
         let this = ResponderState { is_full, is_fenced: false, alarm_raised, membership, hears: hears.as_ref() };
-        let room = process.answers.answer(now_ms, to, this);
-        self.post(host, to, Packet::Room { boot, room });
+        let report = process.space_responder.answer(now_ms, to, this);
+        self.post(host, to, Packet::FreeSpace { boot, report });
     }
 
     /// Receives a response to such a query.
-    pub(crate) fn take_room(&mut self, host: &mut Host, from: MemberId, room: DiskSpaceReport) {
+    pub(crate) fn receive_free_space(&mut self, host: &mut Host, from: MemberId, report: DiskSpaceReport) {
         let Some(process) = &mut host.process else { return };
-        process.disk.others.answered(from, room);
+        process.disk.others.answered(from, report);
     }
 }

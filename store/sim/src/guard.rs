@@ -18,7 +18,7 @@ fn install_hook() {
         let before = std::panic::take_hook();
         std::panic::set_hook(Box::new(move |panic| {
             if GUARDED.get() {
-                MESSAGE.with_borrow_mut(|said| *said = text(panic));
+                MESSAGE.with_borrow_mut(|message| *message = text(panic));
             } else {
                 before(panic);
             }
@@ -28,8 +28,8 @@ fn install_hook() {
 
 fn text(panic: &PanicHookInfo<'_>) -> String {
     let message = panic.payload_as_str().unwrap_or("a panic without text");
-    let place = panic.location().map_or(String::new(), |at| format!(" ({}:{})", at.file(), at.line()));
-    format!("{message}{place}")
+    let location = panic.location().map_or(String::new(), |at| format!(" ({}:{})", at.file(), at.line()));
+    format!("{message}{location}")
 }
 
 /// The result of `act`, or its panic message.
@@ -47,8 +47,8 @@ mod tests {
 
     #[test]
     fn a_panic_is_returned_as_text_with_its_location() {
-        let said = catch(|| assert_eq!(1, 2, "one is not two")).unwrap_err();
-        assert!(said.contains("one is not two") && said.contains("guard.rs"), "{said}");
+        let message = catch(|| assert_eq!(1, 2, "one is not two")).unwrap_err();
+        assert!(message.contains("one is not two") && message.contains("guard.rs"), "{message}");
         assert_eq!(catch(|| 3), Ok(3));
     }
 }

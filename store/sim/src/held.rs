@@ -70,7 +70,7 @@ impl Cluster {
     }
 
     /// Retries the held batch, unless a snapshot is waiting to replace the database.
-    pub(crate) fn go_on_with(&mut self, host: &mut Host, held: Held) {
+    pub(crate) fn retry_held(&mut self, host: &mut Host, held: Held) {
         let Some(process) = &host.process else { return };
         if process.work.iter().any(|work| matches!(work, Work::Reopen { .. })) {
             return self.give_back(host, held);

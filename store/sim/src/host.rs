@@ -24,7 +24,7 @@ use crate::held::Held;
 use crate::integrity::{HASHED_EVERY, Integrity};
 use crate::leases::Lessor;
 use crate::log::{Log, SharedLog};
-use crate::loss::LastGroupDamage;
+use crate::loss::LastGroupCorruption;
 use crate::parts;
 use crate::readiness::Readiness;
 use crate::storage::Work;
@@ -44,7 +44,7 @@ fn window(seed: u64) -> Window {
 }
 
 /// Column families to corrupt, weighted by repetition. The one that every write reads is the most likely.
-const DAMAGED_FAMILIES: [Family; 6] =
+const CORRUPTED_FAMILIES: [Family; 6] =
     [Family::Keys, Family::Keys, Family::Keys, Family::Values, Family::Log, Family::Meta];
 
 /// A snapshot that was received completely.
@@ -68,7 +68,7 @@ pub struct Host {
     /// The previous disk was lost, along with the entries that the member had acknowledged.
     pub lost: bool,
     /// Whether it bootstraps its log from `seeds`.
-    pub founds: bool,
+    pub bootstraps: bool,
     /// The database in use: its name, and its flushed contents.
     pub name: String,
     pub database: Memory,
@@ -98,11 +98,11 @@ pub struct Host {
     /// The next crash corrupts the last group, if that is allowed. The seed decides how.
     pub last_group_fails: Option<u64>,
     /// The corruption of the last group, until the member starts.
-    pub last_group: LastGroupDamage,
+    pub last_group: LastGroupCorruption,
     /// The database rejects all writes while the disk is full.
     pub takes_nothing: bool,
     /// When the process started, or the disk last regained free space.
-    pub has_room_since: u64,
+    pub has_free_space_since: u64,
     /// When it last proposed NOSPACE for its disk, until it disarms the alarm. Stands for a marker on disk.
     pub alarmed: Option<u64>,
     /// The planted bug: parts that a request had written before a crash are not rolled back.
@@ -143,7 +143,7 @@ pub struct Process {
     pub held: Option<Box<Held>>,
     pub disk: FullDisk,
     /// Responds to other members whose disks are full.
-    pub answers: SpaceResponder,
+    pub space_responder: SpaceResponder,
     /// When it last proposed to disarm its NOSPACE alarm.
     pub asked_back_ms: Option<u64>,
     /// Number of the persist whose sync is in progress.
@@ -159,11 +159,11 @@ pub struct Process {
     pub unconfirmed: VecDeque<(u64, u64)>,
     /// (index, operation) that wait for apply.
     pub unapplied: Vec<(Index, u64)>,
-    pub doors: Readiness,
+    pub readiness: Readiness,
     pub hub: Hub,
     pub lessor: Lessor,
     /// The newest revision in any response of this process.
-    pub answered: i64,
+    pub responded: i64,
     /// It found corruption, and applies nothing until it is rebuilt.
     pub halted: bool,
     pub lines: Lines,
@@ -203,7 +203,7 @@ fn database_name(number: u64) -> String {
 }
 
 impl Host {
-    pub fn new(id: MemberId, seeds: Membership, founds: bool, seed: u64, tick_micros: u64) -> Host {
+    pub fn new(id: MemberId, seeds: Membership, bootstraps: bool, seed: u64, tick_micros: u64) -> Host {
         Host {
             id,
             log: SharedLog::new(Log::new(id, seed)),
@@ -212,7 +212,7 @@ impl Host {
             seeds,
             disks: 0,
             lost: false,
-            founds,
+            bootstraps,
             name: database_name(0),
             database: Memory::default(),
             received: None,
@@ -230,9 +230,9 @@ impl Host {
             sync_fails: false,
             dies_after_sync: None,
             last_group_fails: None,
-            last_group: LastGroupDamage::None,
+            last_group: LastGroupCorruption::None,
             takes_nothing: false,
-            has_room_since: 0,
+            has_free_space_since: 0,
             alarmed: None,
             keeps_parts: false,
             diverges: false,
@@ -245,7 +245,7 @@ impl Host {
     }
 
     /// The initial configuration of these members.
-    pub fn founders(ids: &[MemberId]) -> Membership {
+    pub fn initial_members(ids: &[MemberId]) -> Membership {
         Membership::seeded(ids.iter().map(|id| member(*id)))
     }
 
@@ -266,8 +266,8 @@ impl Host {
     }
 
     /// Corrupts a row that is flushed and in use. Returns false if there is none.
-    pub fn damage_row(&mut self, chance: &mut Chance) -> bool {
-        let family = chance.pick(&DAMAGED_FAMILIES);
+    pub fn corrupt_row(&mut self, chance: &mut Chance) -> bool {
+        let family = chance.pick(&CORRUPTED_FAMILIES);
         let rows: Vec<&Bytes> = self.database.rows(family).map(|(key, _)| key).collect();
         if rows.is_empty() || self.database.is_damaged() {
             return false;
@@ -299,7 +299,7 @@ impl Host {
         self.database = Memory::default();
         self.name = self.take_name();
         (self.received, self.marked) = (None, Vec::new());
-        (self.seeds, self.founds) = (seeds, false);
+        (self.seeds, self.bootstraps) = (seeds, false);
     }
 
     /// Starts the process from the contents of the disk.
@@ -323,8 +323,8 @@ impl Host {
         }
         (self.received, self.marked) = (None, Vec::new());
         if log.last_group() == 0 {
-            let founders = self.founds.then_some(&self.seeds).into_iter().flat_map(Membership::members);
-            let (hard_state, entries) = replica::first_group(founders.cloned());
+            let initial_members = self.bootstraps.then_some(&self.seeds).into_iter().flat_map(Membership::members);
+            let (hard_state, entries) = replica::first_group(initial_members.cloned());
             let _ = log.write(Some(hard_state), &entries, None);
             log.adopt(true);
         }
@@ -369,7 +369,7 @@ impl Host {
             work: VecDeque::new(),
             held: None,
             disk: FullDisk::default(),
-            answers: SpaceResponder::default(),
+            space_responder: SpaceResponder::default(),
             asked_back_ms: None,
             syncing: None,
             built: None,
@@ -379,10 +379,10 @@ impl Host {
             next_token: 0,
             unconfirmed: VecDeque::new(),
             unapplied: Vec::new(),
-            doors: Readiness::new(serve_from),
+            readiness: Readiness::new(serve_from),
             hub,
             lessor,
-            answered: 0,
+            responded: 0,
             halted: false,
             lines: Lines::new(known),
             integrity: Integrity::default(),

@@ -26,7 +26,7 @@ pub const HASHED_EVERY: i64 = 16;
 /// Limits of a scrub step. One step runs per tick.
 pub const SCRUB: ScrubLimits = ScrubLimits { versions: 12, bytes: usize::MAX };
 /// How long the leader waits for the members' hashes, and the interval between two hash requests.
-const ANSWERS_MS: u64 = 400;
+const RESPONSE_TIMEOUT_MS: u64 = 400;
 const ROUND_MS: u64 = 1_000;
 /// Probability per tick that an administrator requests the rebuild of a member that is known to be corrupt.
 const REBUILD_PERCENT: u64 = 20;
@@ -37,13 +37,13 @@ const GIVEN_UP_PERCENT: u64 = 20;
 #[derive(Debug, Default)]
 pub struct Integrity {
     /// It found corruption that is not repaired yet.
-    pub damaged: bool,
+    pub is_corrupt: bool,
     pub rebuild: Rebuild,
     /// Where the scrub resumes.
     pub scrub_from: Revision,
     /// Consecutive ticks in which the scrub has not found corruption that it is able to find.
     pub missed_ticks: usize,
-    confession: CorruptionReport,
+    own_alarm: CorruptionReport,
     round: Option<Round>,
 }
 
@@ -52,26 +52,27 @@ pub struct Integrity {
 struct Round {
     asked_ms: u64,
     /// The reports received so far; `None` once they are compared.
-    answers: Option<BTreeMap<MemberId, Report>>,
+    reports: Option<BTreeMap<MemberId, Report>>,
 }
 
 impl Host {
     /// Whether this member's data is known to be corrupt.
-    pub fn is_known_wrong(&self) -> bool {
-        let wrong = |process: &Process| process.integrity.damaged || process.machine.alarms().is_corrupt(self.id);
-        self.process.as_deref().is_some_and(wrong)
+    pub fn is_known_corrupt(&self) -> bool {
+        let is_known_corrupt =
+            |process: &Process| process.integrity.is_corrupt || process.machine.alarms().is_corrupt(self.id);
+        self.process.as_deref().is_some_and(is_known_corrupt)
     }
 
     /// Whether it serves no data.
     pub fn is_quarantined(&self) -> bool {
         let nobody = |process: &Process| process.machine.alarms().is_corrupt(CLUSTER_WIDE_ALARM_ID);
-        self.is_known_wrong() || self.process.as_deref().is_some_and(nobody)
+        self.is_known_corrupt() || self.process.as_deref().is_some_and(nobody)
     }
 }
 
 impl Cluster {
     /// Whether this member rejects requests that depend on its data.
-    pub(crate) fn refuses(&self, host: &Host) -> bool {
+    pub(crate) fn rejects_requests(&self, host: &Host) -> bool {
         host.is_quarantined() && self.options.bug != Some(Bug::ServeWrong)
     }
 
@@ -79,10 +80,10 @@ impl Cluster {
     pub(crate) fn look_after(&mut self, host: &mut Host) {
         self.see_truth(host);
         self.check_scrub(host);
-        if self.refuses(host) {
+        if self.rejects_requests(host) {
             self.end_streams(host);
         }
-        self.confess(host);
+        self.raise_own_alarm(host);
         self.rebuild_step(host);
         self.compare_members(host);
         self.scrub_step(host);
@@ -94,32 +95,32 @@ impl Cluster {
             return self.fail(host, why);
         }
         self.world.counts.add("damaged rows met");
-        self.report_damage(host, why);
+        self.report_corruption(host, why);
     }
 
     /// Records that a read found corruption. The member stops serving its data.
-    pub(crate) fn report_damage(&mut self, host: &mut Host, why: &str) {
+    pub(crate) fn report_corruption(&mut self, host: &mut Host, why: &str) {
         let id = host.id;
         let Some(process) = &mut host.process else { return };
-        if !taint::is_wrong(&process.live) && !process.live.is_damaged() {
+        if !taint::is_diverged(&process.live) && !process.live.is_damaged() {
             return self.world.violate(format!("member {id} reports damage, and its data are right: {why}"));
         }
-        if !std::mem::replace(&mut process.integrity.damaged, true) {
+        if !std::mem::replace(&mut process.integrity.is_corrupt, true) {
             self.world.counts.add("integrity: damage found by its member");
             self.mark(id, "finds that its data are damaged", [0, 0, 0]);
         }
-        if self.refuses(host) {
+        if self.rejects_requests(host) {
             self.end_streams(host);
         }
     }
 
-    fn confess(&mut self, host: &mut Host) {
+    fn raise_own_alarm(&mut self, host: &mut Host) {
         let id = host.id;
         let Some(process) = &mut host.process else { return };
         let now_ms = process.lessor.now_ms(self.now);
         let raised = process.machine.alarms().is_corrupt(id);
         let integrity = &mut process.integrity;
-        if integrity.confession.is_due(now_ms, integrity.damaged, raised) {
+        if integrity.own_alarm.is_due(now_ms, integrity.is_corrupt, raised) {
             propose(process, id, Request::Alarm(corrupt(id, true)));
             self.world.accused(id);
         }
@@ -128,16 +129,16 @@ impl Cluster {
     /// Advances a rebuild like the server's driver. Also plays the administrator who requests the rebuild of a corrupt
     /// member.
     fn rebuild_step(&mut self, host: &mut Host) {
-        let (id, wrong) = (host.id, host.is_known_wrong());
+        let (id, is_known_corrupt) = (host.id, host.is_known_corrupt());
         let Some(process) = &mut host.process else { return };
         let now_ms = process.lessor.now_ms(self.now);
         let alarms = process.machine.alarms();
         let (leader, raised) = (Leader::of(&process.node.status(), alarms), alarms.is_corrupt(id));
         let integrity = &mut process.integrity;
-        if wrong && integrity.rebuild.is_idle() && host.chance.percent(REBUILD_PERCENT) {
+        if is_known_corrupt && integrity.rebuild.is_idle() && host.chance.percent(REBUILD_PERCENT) {
             integrity.rebuild.ask();
         }
-        match integrity.rebuild.step(now_ms, leader, integrity.damaged, raised) {
+        match integrity.rebuild.step(now_ms, leader, integrity.is_corrupt, raised) {
             Some(Step::AskForSnapshot) => process.events.push(Event::RequestSnapshot),
             Some(Step::HandOver) => {
                 let (machine, progress) = (&process.machine, process.node.progress());
@@ -165,8 +166,8 @@ impl Cluster {
         let mut begins = true;
         if let Some(round) = &mut process.integrity.round {
             begins = now_ms >= round.asked_ms + ROUND_MS;
-            if now_ms >= round.asked_ms + ANSWERS_MS
-                && let Some(mut reports) = round.answers.take()
+            if now_ms >= round.asked_ms + RESPONSE_TIMEOUT_MS
+                && let Some(mut reports) = round.reports.take()
             {
                 reports.insert(id, process.machine.integrity().report());
                 self.judge_reports(host, reports);
@@ -179,7 +180,7 @@ impl Cluster {
 
     fn ask_for_hashes(&mut self, host: &mut Host, asked_ms: u64) {
         let Some(process) = &mut host.process else { return };
-        process.integrity.round = Some(Round { asked_ms, answers: Some(BTreeMap::new()) });
+        process.integrity.round = Some(Round { asked_ms, reports: Some(BTreeMap::new()) });
         let members: Vec<MemberId> = process.machine.membership().members().map(|member| member.id).collect();
         let (id, boot) = (host.id, host.boot);
         for to in members.into_iter().filter(|to| *to != id) {
@@ -213,8 +214,8 @@ impl Cluster {
     pub(crate) fn take_hashes(&mut self, host: &mut Host, from: MemberId, asked_ms: u64, report: Report) {
         let round = host.process.as_mut().and_then(|process| process.integrity.round.as_mut());
         let round = round.filter(|round| round.asked_ms == asked_ms);
-        if let Some(answers) = round.and_then(|round| round.answers.as_mut()) {
-            answers.insert(from, report);
+        if let Some(reports) = round.and_then(|round| round.reports.as_mut()) {
+            reports.insert(from, report);
         }
     }
 
@@ -234,7 +235,7 @@ impl Cluster {
             }
             Err(error) if error.is_damage(|reason| reason.contains(DAMAGE)) => {
                 self.world.counts.add("integrity: damage found by the scrub");
-                self.report_damage(host, &error.to_string());
+                self.report_corruption(host, &error.to_string());
             }
             Err(error) => self.world.violate(format!("member {} cannot scrub: {error}", host.id)),
         }

@@ -8,15 +8,15 @@ use quorate_core::log::{Entry, Index, MemberId};
 use quorate_core::memory::Memory;
 
 use crate::checkers::alarms::AlarmJudge;
-use crate::model::{Answer, grows, writes};
+use crate::model::{Response, grows, writes};
 use crate::world::{Executed, World, quota_cut_bytes};
 
 impl World {
     /// The response that this member must give to a command.
-    pub(crate) fn expected(&mut self, member: MemberId, executed: &Executed) -> Answer {
-        let Executed { answer, size, .. } = executed;
+    pub(crate) fn expected(&mut self, member: MemberId, executed: &Executed) -> Response {
+        let Executed { response, size, .. } = executed;
         let quota = self.quota_bytes.map(|quota| quota - quota_cut_bytes(member));
-        AlarmJudge::expected(answer, *size, quota, &mut self.counts)
+        AlarmJudge::expected(response, *size, quota, &mut self.counts)
     }
 
     pub(crate) fn judge_before(&mut self, entry: &Entry, request: &Request) {
@@ -59,14 +59,14 @@ impl World {
         }
     }
 
-    pub(crate) fn judge_after(&mut self, index: Index, request: &Request, answer: &Answer) {
-        if let (Request::LeaseGrant(grant), None) = (request, &answer.error) {
+    pub(crate) fn judge_after(&mut self, index: Index, request: &Request, response: &Response) {
+        if let (Request::LeaseGrant(grant), None) = (request, &response.error) {
             self.leases.granted(self.now, grant.id, index);
         }
         if self.model.is_corrupt() {
             self.corrupt_at = self.now;
         } else if self.model.is_raised(pb::AlarmType::Nospace) && !matches!(request, Request::Alarm(_)) {
-            self.counts.add(match (grows(request), &answer.error) {
+            self.counts.add(match (grows(request), &response.error) {
                 (true, _) => "alarms: writes refused under NOSPACE",
                 (false, _) => "alarms: what needs no space admitted under NOSPACE",
             });
@@ -74,7 +74,7 @@ impl World {
     }
 
     /// Checks a member's result for an applied command, even if the client is connected to another member.
-    pub fn outcome(&mut self, member: MemberId, id: CommandId, answer: &Answer) {
+    pub fn outcome(&mut self, member: MemberId, id: CommandId, response: &Response) {
         if self.is_unmodeled {
             return;
         }
@@ -83,17 +83,17 @@ impl World {
         };
         self.counts.add("answers of all members compared");
         let expected = self.expected(member, &executed);
-        if expected != *answer {
+        if expected != *response {
             let index = executed.index;
             self.violate(format!(
-                "member {member} at {index} answers {id:?} with {answer:?}, the history says {expected:?}"
+                "member {member} at {index} answers {id:?} with {response:?}, the history says {expected:?}"
             ));
         }
     }
 
     /// The leader of `term` responds to a lease request that was sent at `asked`.
-    pub(crate) fn lease_answered(&mut self, asked: u64, term: u64) {
-        if let Err(why) = self.leases.answered(asked, term, &mut self.counts) {
+    pub(crate) fn lease_responded(&mut self, asked: u64, term: u64) {
+        if let Err(why) = self.leases.responded(asked, term, &mut self.counts) {
             self.violate(why);
         }
     }
@@ -108,8 +108,8 @@ impl World {
 
     /// Checks the response to a lease request sent at `asked`. Its numbers are the milliseconds left or -1, the TTL,
     /// the index of the grant, and a fourth one for an early renewal.
-    pub fn lease_told(&mut self, asked: u64, id: i64, answer: &Answer) {
-        let [left_ms, ttl_s, granted, ref early @ ..] = answer.numbers[..] else { return };
+    pub fn lease_response_received(&mut self, asked: u64, id: i64, response: &Response) {
+        let [left_ms, ttl_s, granted, ref early @ ..] = response.numbers[..] else { return };
         let lease = self.model.leases.get(&id).copied();
         // For an early renewal, the lease's existence was checked when the response was sent.
         if early.is_empty()

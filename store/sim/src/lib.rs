@@ -90,6 +90,6 @@ pub fn run(seed: u64, options: &Options) -> Report {
     let mut cluster = cluster::Cluster::new(seed, options.clone());
     let panicked = guard::catch(|| cluster.run()).err();
     let (world, simulated_micros) = cluster.end();
-    let violation = panicked.map(|said| format!("an assertion failed: {said}")).or(world.violation);
+    let violation = panicked.map(|message| format!("an assertion failed: {message}")).or(world.violation);
     Report { seed, violation, counts: world.counts, simulated_micros, trace_hash: trace::hash() }
 }

@@ -8,7 +8,7 @@ use quorate_core::node::Event;
 use crate::cluster::{Cluster, What};
 use crate::disk::Loss;
 use crate::host::{Host, open_machine};
-use crate::loss::LastGroupDamage;
+use crate::loss::LastGroupCorruption;
 use crate::options::Bug;
 
 /// Interval between two attempts to start with an empty data directory.
@@ -26,20 +26,20 @@ impl Cluster {
             match self.has_run_before(host) {
                 Some(true) => return self.other_disk(host, None),
                 // A bootstrapping member proceeds without a response. A member that joins by flags retries.
-                None if host.lost && !host.founds => {
+                None if host.lost && !host.bootstraps => {
                     return self.at(self.now + ASK_AGAIN_MICROS, What::Start { id: host.id });
                 }
                 _ => {}
             }
         }
-        let damage = std::mem::take(&mut host.last_group);
+        let corruption = std::mem::take(&mut host.last_group);
         host.boot = next_boot(host.boot, if self.options.bug == Some(Bug::CountBoots) { 0 } else { self.now });
         match host.open(self.seed, self.now, self.options.flush) {
             Ok(found) => {
                 let (now, floor) = (self.now, self.world.floor);
-                host.process.iter_mut().for_each(|process| process.doors.begin(now, floor));
-                self.started_on(host, damage);
-                host.has_room_since = now;
+                host.process.iter_mut().for_each(|process| process.readiness.begin(now, floor));
+                self.started_on(host, corruption);
+                host.has_free_space_since = now;
                 if found.taken_back {
                     self.world.counts.add("unfinished requests taken back");
                 }
@@ -56,9 +56,9 @@ impl Cluster {
                 );
             }
             Err(error) if error.contains(DAMAGE) => return self.fail(host, &error),
-            Err(error) if host.log.lock().is_damaged() => {
-                self.refused_on(host, damage, &error);
-                return self.refuse(host, error);
+            Err(error) if host.log.lock().is_corrupt() => {
+                self.rejected_on(host, corruption, &error);
+                return self.reject_log(host, error);
             }
             Err(error) => return self.world.violate(format!("member {} does not start: {error}", host.id)),
         }
@@ -75,8 +75,8 @@ impl Cluster {
     /// Stops the process on a fatal error, which only a corrupt row may cause. It stays down until it is replaced or
     /// repaired.
     pub(crate) fn fail(&mut self, host: &mut Host, why: &str) {
-        let damaged = host.database.is_damaged() || host.process.as_ref().is_some_and(|p| p.live.is_damaged());
-        if !damaged || !why.contains(DAMAGE) {
+        let is_corrupt = host.database.is_damaged() || host.process.as_ref().is_some_and(|p| p.live.is_damaged());
+        if !is_corrupt || !why.contains(DAMAGE) {
             return self.world.violate(format!("member {} {why}", host.id));
         }
         self.world.counts.add("damaged rows met");
@@ -101,11 +101,11 @@ impl Cluster {
         process.events.push(Event::CannotApply { entries });
         self.world.counts.add("damaged rows met");
         self.mark(host.id, "meets a damaged row and applies nothing more", [0, 0, 0]);
-        self.report_damage(host, why);
+        self.report_corruption(host, why);
     }
 
     /// Handles a corrupt log found at startup: the member stays down until it is replaced or repaired.
-    fn refuse(&mut self, host: &mut Host, error: String) {
+    fn reject_log(&mut self, host: &mut Host, error: String) {
         if !error.contains("rebuild this member") {
             self.world
                 .violate(format!("member {} refuses its damaged disk without naming the remedy: {error}", host.id));
@@ -136,12 +136,12 @@ impl Cluster {
         if self.options.bug == Some(Bug::EmptyDisk) && host.chance.percent(20) {
             host.wipe(self.seed, process.machine.membership().clone());
         }
-        self.damage_last_group(host);
+        self.corrupt_last_group(host);
         self.drop_lines((host.id, process.boot), process.lines, power);
         self.mark(host.id, "dies (power {})", [u64::from(power), 0, 0]);
         // Only the leader that received the acknowledgement can detect a dropped group, so restart while it may still
         // lead.
-        let longest = if matches!(host.last_group, LastGroupDamage::Unproven(_)) { 300_000 } else { 3_000_000 };
+        let longest = if matches!(host.last_group, LastGroupCorruption::Unproven(_)) { 300_000 } else { 3_000_000 };
         let pause = if self.faults { host.chance.between(20_000, longest) } else { 100_000 };
         self.at(self.now + pause, What::Start { id: host.id });
     }

@@ -17,7 +17,7 @@ use crate::log::LastGroup;
 
 /// The expected effect of the corruption when the member starts.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
-pub enum LastGroupDamage {
+pub enum LastGroupCorruption {
     #[default]
     None,
     /// The member must not start.
@@ -28,29 +28,29 @@ pub enum LastGroupDamage {
 
 impl Cluster {
     /// Corrupts the last group of a member that has just crashed, if that fault is pending.
-    pub(crate) fn damage_last_group(&mut self, host: &mut Host) {
+    pub(crate) fn corrupt_last_group(&mut self, host: &mut Host) {
         let Some(seed) = host.last_group_fails.take() else { return };
-        let Some((group, damage)) = self.last_group_of(host) else { return };
-        host.last_group = damage;
-        host.log.lock().damage_last_group(&group, &mut Chance::new(seed));
+        let Some((group, corruption)) = self.last_group_of(host) else { return };
+        host.last_group = corruption;
+        host.log.lock().corrupt_last_group(&group, &mut Chance::new(seed));
         self.world.counts.add("last groups of logs damaged");
         let (reaches, proven) = (group.entries.last().map_or(0, |(index, _)| *index), u64::from(group.is_proven));
         self.mark(host.id, "has a damaged last group up to {} (proven {})", [reaches, proven, 0]);
     }
 
     /// A member's last synced group, and the expected effect of corrupting it. `None` if it must not be corrupted.
-    fn last_group_of(&self, host: &Host) -> Option<(LastGroup, LastGroupDamage)> {
+    fn last_group_of(&self, host: &Host) -> Option<(LastGroup, LastGroupCorruption)> {
         let durable = open_machine(&host.database).ok()?;
         let group = host.log.lock().last_group_on_disk(durable.applied().index)?;
         let needs_others = durable.membership().voters() > 1 && !durable.membership().is_joint();
-        let damage = match group.entries.last() {
-            _ if group.is_proven => LastGroupDamage::Proven,
+        let corruption = match group.entries.last() {
+            _ if group.is_proven => LastGroupCorruption::Proven,
             Some((index, _)) if needs_others && group.only_appends && self.is_held_by_all(&group.entries) => {
-                LastGroupDamage::Unproven(*index)
+                LastGroupCorruption::Unproven(*index)
             }
             _ => return None,
         };
-        Some((group, damage))
+        Some((group, corruption))
     }
 
     /// Crashes a member that has just synced a group, if there is no proof of the sync and the other members hold its
@@ -60,7 +60,7 @@ impl Cluster {
             return;
         }
         match self.last_group_of(host) {
-            Some((_, LastGroupDamage::Unproven(_))) => {
+            Some((_, LastGroupCorruption::Unproven(_))) => {
                 host.last_group_fails = Some(seed);
                 let power = host.chance.percent(50);
                 self.crash(host, power);
@@ -76,20 +76,20 @@ impl Cluster {
             let log = host.log.lock();
             let index = log.index();
             let has = |(at, term): &(Index, Term)| *at < index.first() || index.term(*at) == Some(*term);
-            host.broken.is_none() && !log.is_damaged() && entries.iter().all(has)
+            host.broken.is_none() && !log.is_corrupt() && entries.iter().all(has)
         };
         others.all(holds)
     }
 
     /// Checks that the member was allowed to start on a log with this corruption.
-    pub(crate) fn started_on(&mut self, host: &mut Host, damage: LastGroupDamage) {
-        match damage {
-            LastGroupDamage::None => {}
-            LastGroupDamage::Proven => self.world.violate(format!(
+    pub(crate) fn started_on(&mut self, host: &mut Host, corruption: LastGroupCorruption) {
+        match corruption {
+            LastGroupCorruption::None => {}
+            LastGroupCorruption::Proven => self.world.violate(format!(
                 "member {} starts although the last group of its log, which it had synced, is damaged",
                 host.id
             )),
-            LastGroupDamage::Unproven(index) => {
+            LastGroupCorruption::Unproven(index) => {
                 self.world.counts.add("damaged last groups taken for torn");
                 (host.dropped, host.is_old_copy) = (index, false);
             }
@@ -97,11 +97,11 @@ impl Cluster {
     }
 
     /// Checks that the member was right to reject a log with this corruption.
-    pub(crate) fn refused_on(&mut self, host: &Host, damage: LastGroupDamage, error: &str) {
-        match damage {
-            LastGroupDamage::None => {}
-            LastGroupDamage::Proven => self.world.counts.add("damaged last groups refused"),
-            LastGroupDamage::Unproven(_) => self
+    pub(crate) fn rejected_on(&mut self, host: &Host, corruption: LastGroupCorruption, error: &str) {
+        match corruption {
+            LastGroupCorruption::None => {}
+            LastGroupCorruption::Proven => self.world.counts.add("damaged last groups refused"),
+            LastGroupCorruption::Unproven(_) => self
                 .world
                 .violate(format!("member {} refuses a last group that it may never have synced: {error}", host.id)),
         }

@@ -54,7 +54,7 @@ impl Cluster {
         match seen.voters.last() {
             // Sometimes a new member should find a leader that joined after most of the log was written.
             Some(youngest) if adds(&change) && *youngest != seen.leader && self.chance.percent(40) => {
-                self.hand_over(*youngest);
+                self.transfer_leadership(*youngest);
             }
             _ => self.propose_change(&seen, change),
         }
@@ -63,7 +63,7 @@ impl Cluster {
     /// Transfers leadership to the newest voter, so that a new member replays entries from before its leader joined.
     pub(crate) fn youngest_leads(&mut self) {
         if let Some(youngest) = self.see().and_then(|seen| seen.voters.last().copied()) {
-            self.hand_over(youngest);
+            self.transfer_leadership(youngest);
         }
     }
 

@@ -33,7 +33,7 @@ pub enum Packet {
         term: Term,
         proposals: Vec<Proposal>,
     },
-    Refuse {
+    Reject {
         proposals: Vec<Proposal>,
     },
     /// The leader wants the member's hashes.
@@ -48,20 +48,20 @@ pub enum Packet {
         report: Report,
     },
     /// The sender's disk is full, and it asks whether this member has free space.
-    AskRoom {
+    AskFreeSpace {
         boot: u64,
     },
-    /// The response to `AskRoom` from the process with this boot.
-    Room {
+    /// The response to `AskFreeSpace` from the process with this boot.
+    FreeSpace {
         boot: u64,
-        room: DiskSpaceReport,
+        report: DiskSpaceReport,
     },
     /// Announces the sender's address on this connection.
     Reachable {
         /// The sender's boot.
         boot: u64,
         line: u64,
-        word: PeerAnnouncement,
+        announcement: PeerAnnouncement,
     },
 }
 
@@ -84,7 +84,7 @@ impl Cluster {
         if !self.hosts.contains_key(&to) {
             return false;
         }
-        let lost = self.weather.loss_percent > 0 && self.network.percent(self.weather.loss_percent);
+        let lost = self.network_faults.loss_percent > 0 && self.network.percent(self.network_faults.loss_percent);
         if lost || self.blocked.contains(&(from, to)) {
             self.world.counts.add("messages lost");
             if let Packet::Snapshot { boot, .. } = packet {
@@ -93,8 +93,8 @@ impl Cluster {
             return false;
         }
         if let Packet::Raft(_) = packet
-            && self.weather.duplicate_percent > 0
-            && self.network.percent(self.weather.duplicate_percent)
+            && self.network_faults.duplicate_percent > 0
+            && self.network.percent(self.network_faults.duplicate_percent)
         {
             self.world.counts.add("messages duplicated");
             self.dispatch(from, to, packet.clone());
@@ -105,9 +105,9 @@ impl Cluster {
 
     fn dispatch(&mut self, from: MemberId, to: MemberId, packet: Packet) {
         let mut delay = self.network.between(200, 2_000);
-        if self.weather.delay_micros > 0 {
+        if self.network_faults.delay_micros > 0 {
             self.world.counts.add("messages delayed");
-            delay += self.network.between(0, self.weather.delay_micros);
+            delay += self.network.between(0, self.network_faults.delay_micros);
         }
         if let Packet::Snapshot { boot, .. } = packet
             && self.faults
@@ -185,21 +185,23 @@ impl Cluster {
             Packet::Forward { boot: sender, sequence, term, proposals } => {
                 process.events.push(Event::Forwarded { from, boot: sender, sequence, term, proposals });
             }
-            Packet::Refuse { proposals } => {
+            Packet::Reject { proposals } => {
                 let proposals = self.keep_wanted(host, proposals);
                 if let Some(process) = &mut host.process {
                     process.events.push(Event::Refused { proposals });
                 }
             }
-            Packet::Reachable { boot: sender, line, word } => self.heard(host, (from, sender), line, word),
+            Packet::Reachable { boot: sender, line, announcement } => {
+                self.heard(host, (from, sender), line, announcement)
+            }
             Packet::AskHashes { boot: sender, asked_ms } => self.report_hashes(host, from, sender, asked_ms),
             // Responses to an earlier process's requests are ignored.
             Packet::Hashes { boot, asked_ms, report } if boot == host.boot => {
                 self.take_hashes(host, from, asked_ms, report);
             }
-            Packet::AskRoom { boot: sender } => self.report_free_space(host, from, sender),
-            Packet::Room { boot, room } if boot == host.boot => self.take_room(host, from, room),
-            Packet::Hashes { .. } | Packet::Room { .. } => {}
+            Packet::AskFreeSpace { boot: sender } => self.report_free_space(host, from, sender),
+            Packet::FreeSpace { boot, report } if boot == host.boot => self.receive_free_space(host, from, report),
+            Packet::Hashes { .. } | Packet::FreeSpace { .. } => {}
         }
         self.turn(host);
     }

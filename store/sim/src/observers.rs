@@ -35,7 +35,7 @@ pub(crate) struct Observer {
     is_quiet: bool,
     /// Its watchers resume after the last header.
     by_header: bool,
-    place: Option<StreamAddress>,
+    stream: Option<StreamAddress>,
     /// The member that it waits for, and until when.
     returns: Option<(MemberId, u64)>,
     opened: u64,
@@ -68,7 +68,7 @@ struct Asked {
     /// above it.
     floor: i64,
     /// Its sequence number among the stream's requests.
-    place: u64,
+    sequence: u64,
 }
 
 impl Observer {
@@ -84,7 +84,7 @@ impl Observer {
 
     /// The stream is gone.
     fn disconnect(&mut self) {
-        self.place = None;
+        self.stream = None;
         self.canceling.clear();
         self.canceled.clear();
         self.resting.extend(std::mem::take(&mut self.watchers).into_values());
@@ -123,13 +123,13 @@ impl Observer {
 }
 
 impl Cluster {
-    fn observer_at(&self, place: StreamAddress) -> Option<usize> {
-        self.observers.iter().position(|observer| observer.place == Some(place))
+    fn observer_at(&self, stream: StreamAddress) -> Option<usize> {
+        self.observers.iter().position(|observer| observer.stream == Some(stream))
     }
 
     /// A member ends the streams of its clients.
     pub(crate) fn send_clients_away(&mut self, id: MemberId) {
-        let there = |observer: &&mut Observer| observer.place.is_some_and(|(at, ..)| at == id);
+        let there = |observer: &&mut Observer| observer.stream.is_some_and(|(at, ..)| at == id);
         self.observers.iter_mut().filter(there).for_each(Observer::disconnect);
     }
 
@@ -137,12 +137,12 @@ impl Cluster {
     pub(crate) fn observe(&mut self, number: usize) {
         let end = self.options.fault_micros + SETTLE_MICROS + CALM_MICROS;
         let Some(mut observer) = self.observers.get_mut(number).map(std::mem::take) else { return };
-        let alive = observer.place.is_some_and(|(id, boot, _)| {
+        let alive = observer.stream.is_some_and(|(id, boot, _)| {
             let process = self.hosts.get(&id).and_then(|host| host.process.as_ref());
             process.is_some_and(|process| process.boot == boot)
         });
         if !alive {
-            if let Some((id, ..)) = observer.place
+            if let Some((id, ..)) = observer.stream
                 && observer.chance.percent(50)
             {
                 observer.returns = Some((id, self.now + RETURN_MICROS_MAX));
@@ -162,9 +162,9 @@ impl Cluster {
 
     fn connect(&mut self, observer: &mut Observer) {
         // Clients whose responses are checked avoid members with undetected corruption.
-        let right = |host: &Host| host.process.as_ref().is_some_and(|process| !taint::is_wrong(&process.live));
-        let serve_wrong = self.options.bug == Some(Bug::ServeWrong);
-        let open = |host: &Host| if host.is_quarantined() { serve_wrong } else { right(host) };
+        let right = |host: &Host| host.process.as_ref().is_some_and(|process| !taint::is_diverged(&process.live));
+        let serve_diverged = self.options.bug == Some(Bug::ServeWrong);
+        let open = |host: &Host| if host.is_quarantined() { serve_diverged } else { right(host) };
         observer.returns = observer.returns.filter(|(_, until)| self.now < *until);
         let returns = observer.returns.map(|(id, _)| id);
         let wanted = |host: &Host| returns.is_none_or(|id| id == host.id);
@@ -177,18 +177,18 @@ impl Cluster {
         let host = &mut hosts[at];
         let (id, boot) = (host.id, host.boot);
         let Some(process) = &mut host.process else { return };
-        if !process.doors.is_open() {
+        if !process.readiness.is_open() {
             return;
         }
         if process.node.status().leader == 0 && observer.chance.percent(50) {
             // The stream ends immediately, and etcd's client may end the watch with it.
-            if let Err(why) = process.doors.judge_leaderless() {
+            if let Err(why) = process.readiness.judge_leaderless() {
                 self.world.violate(format!("member {id} {why}"));
             }
             observer.returns = None;
             return;
         }
-        observer.place = Some((id, boot, process.hub.open()));
+        observer.stream = Some((id, boot, process.hub.open()));
         (observer.opened, observer.header, observer.joining) = (self.now, 0, None);
         let returned = observer.returns.take().is_some();
         for judge in std::mem::take(&mut observer.resting) {
@@ -205,17 +205,17 @@ impl Cluster {
     }
 
     fn ask_watch(&mut self, observer: &mut Observer, request: pb::WatchCreateRequest, judge: Option<Judge>) {
-        let floor = observer.place.and_then(|(id, ..)| self.hosts.get(&id)?.process.as_ref());
-        let floor = floor.map_or(0, |process| process.answered);
+        let floor = observer.stream.and_then(|(id, ..)| self.hosts.get(&id)?.process.as_ref());
+        let floor = floor.map_or(0, |process| process.responded);
         observer.sent += 1;
-        observer.asked.push_back(Asked { request: request.clone(), judge, floor, place: observer.sent });
+        observer.asked.push_back(Asked { request: request.clone(), judge, floor, sequence: observer.sent });
         self.send_request(observer, RequestUnion::CreateRequest(request));
     }
 
     fn send_request(&mut self, observer: &Observer, request: RequestUnion) {
-        let Some((id, _, place)) = observer.place else { return };
+        let Some((id, _, stream)) = observer.stream else { return };
         let Some(mut host) = self.hosts.remove(&id) else { return };
-        if let Some(served) = host.process.as_mut().and_then(|process| process.hub.streams.get_mut(&place)) {
+        if let Some(served) = host.process.as_mut().and_then(|process| process.hub.streams.get_mut(&stream)) {
             served.requests.push_back(pb::WatchRequest { request_union: Some(request) });
         }
         self.wake_streams(&mut host);
@@ -247,9 +247,9 @@ impl Cluster {
                 }
             }
             15 => {
-                let Some((id, _, place)) = observer.place else { return };
+                let Some((id, _, stream)) = observer.stream else { return };
                 if let Some(process) = self.hosts.get_mut(&id).and_then(|host| host.process.as_mut()) {
-                    process.hub.close(place, &process.live, process.machine.state());
+                    process.hub.close(stream, &process.live, process.machine.state());
                 }
                 observer.disconnect();
             }
@@ -260,14 +260,14 @@ impl Cluster {
     /// Delivers a response to the client that owns the stream.
     pub(crate) fn observe_response(
         &mut self,
-        place: StreamAddress,
+        stream: StreamAddress,
         response: &pb::WatchResponse,
         (outlived_install, lacked): (bool, i64),
     ) {
-        let Some(number) = self.observer_at(place) else { return };
+        let Some(number) = self.observer_at(stream) else { return };
         let Some(mut observer) = self.observers.get_mut(number).map(std::mem::take) else { return };
         if let Err(why) = self.judge(&mut observer, response, lacked) {
-            self.world.violate(format!("watch at member {}: {why}", place.0));
+            self.world.violate(format!("watch at member {}: {why}", stream.0));
         }
         if outlived_install && !response.events.is_empty() {
             self.world.counts.add("watch: streams over an installation");
@@ -343,8 +343,8 @@ impl Cluster {
         header: i64,
     ) -> Result<(), String> {
         let asked = observer.asked.pop_front().ok_or("a watcher is created unasked")?;
-        let Asked { request, judge, floor, place } = asked;
-        observer.canceled.retain(|(_, canceled)| *canceled > place);
+        let Asked { request, judge, floor, sequence } = asked;
+        observer.canceled.retain(|(_, canceled)| *canceled > sequence);
         let id = response.watch_id;
         // All earlier responses on this stream are known by now, including one in which the member assigned this very
         // id.
@@ -376,15 +376,15 @@ impl Cluster {
     pub(crate) fn check_observers(&mut self, members: &[MemberId]) {
         let settled = self.settled_revision;
         for observer in &self.observers {
-            let belongs = observer.place.is_some_and(|(id, ..)| members.contains(&id));
+            let belongs = observer.stream.is_some_and(|(id, ..)| members.contains(&id));
             if !belongs || self.now < observer.opened + DELIVERY_MICROS_MAX {
                 continue;
             }
             for (id, judge) in &observer.watchers {
                 self.world.counts.add("watch: everything delivered in the end");
                 if let Some(missing) = judge.missing(&self.world.model, settled) {
-                    let place = observer.place;
-                    self.world.violate(format!("watcher {id} at {place:?} never gets revision {missing}"));
+                    let stream = observer.stream;
+                    self.world.violate(format!("watcher {id} at {stream:?} never gets revision {missing}"));
                     return;
                 }
             }
@@ -397,7 +397,7 @@ impl Default for Observer {
         Observer {
             is_quiet: false,
             by_header: false,
-            place: None,
+            stream: None,
             returns: None,
             opened: 0,
             header: 0,

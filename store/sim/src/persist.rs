@@ -137,7 +137,7 @@ impl Cluster {
                 Some(process) if process.jobs.is_empty() => return true,
                 Some(_) => {}
             }
-            self.make_room(host);
+            self.free_space(host);
             self.begin_sync(host);
         }
     }
@@ -202,7 +202,7 @@ impl Cluster {
         self.world.counts.add("snapshots installed");
         host.was_sent_snapshot = true;
         self.mark(host.id, "installed the snapshot at {}", [meta.index, 0, 0]);
-        if !taint::is_wrong(&live) {
+        if !taint::is_diverged(&live) {
             self.world.applied(host.id, meta.index, machine.revision(), machine.compact_revision());
         }
         if host.process.as_ref().is_some_and(|process| machine.revision() < process.machine.revision()) {
@@ -214,7 +214,7 @@ impl Cluster {
         process.halted = false;
         process.integrity.scrub_from = Revision::default();
         if process.integrity.rebuild.installed() {
-            process.integrity.damaged = false;
+            process.integrity.is_corrupt = false;
             self.world.counts.add("damaged members rebuilt in place");
         }
         (process.machine, process.live, process.counting) = (machine, live, Counting::default());

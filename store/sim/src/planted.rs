@@ -146,12 +146,12 @@ fn appends_of_a_sole_voter_before_its_term_is_synced_are_found() {
 }
 
 /// Faults that corrupt a member and let the corruption be detected.
-const WRONG: [Kind; 4] = [Kind::Rot, Kind::Diverge, Kind::HandOver, Kind::Crash];
+const CORRUPTING: [Kind; 4] = [Kind::Rot, Kind::Diverge, Kind::HandOver, Kind::Crash];
 
 #[test]
 fn serving_data_that_is_known_to_be_corrupt_is_found() {
     found_under(
-        &WRONG,
+        &CORRUPTING,
         Bug::ServeWrong,
         &["the history says", "the previous row of revision", "is followed by something else"],
     );
@@ -159,10 +159,10 @@ fn serving_data_that_is_known_to_be_corrupt_is_found() {
 
 #[test]
 fn a_scrub_that_rereads_nothing_is_found() {
-    found_under(&WRONG, Bug::SkipScrub, &["its scrub has not found it"]);
+    found_under(&CORRUPTING, Bug::SkipScrub, &["its scrub has not found it"]);
 }
 
 #[test]
 fn a_leader_that_compares_no_hashes_is_found() {
-    found_under(&WRONG, Bug::SkipCompare, &["the comparison has not found it"]);
+    found_under(&CORRUPTING, Bug::SkipCompare, &["the comparison has not found it"]);
 }

@@ -115,58 +115,58 @@ fn unpublished(host: &Host, process: &Process) -> Option<Request> {
 
 impl Cluster {
     /// Advances the member's readiness. Called on every tick.
-    pub(crate) fn open_doors(&mut self, host: &mut Host) {
+    pub(crate) fn advance_readiness(&mut self, host: &mut Host) {
         let Some(process) = &host.process else { return };
         let (status, applied) = (process.node.status(), process.machine.applied().index);
         let membership = process.machine.membership();
         let waits_to_lead = startup::must_lead_first(membership, host.id) && status.role != Role::Leader;
-        let caught_up = applied >= process.doors.serve_from && !waits_to_lead;
+        let caught_up = applied >= process.readiness.serve_from && !waits_to_lead;
         let known = membership.get(host.id).is_some() && process.machine.feature_level() > 0;
         let request = unpublished(host, process);
         let now = self.now;
         let Some(process) = &mut host.process else { return };
-        let doors = &mut process.doors;
-        doors.has_known_leader |= status.leader != 0;
-        match doors.stage {
+        let readiness = &mut process.readiness;
+        readiness.has_known_leader |= status.leader != 0;
+        match readiness.stage {
             Stage::CatchingUp if caught_up => {
                 process.next_token += 1;
                 let token = process.next_token;
-                doors.stage = Stage::Confirming(token);
-                doors.is_open |= self.options.bug == Some(Bug::ServeEarly);
+                readiness.stage = Stage::Confirming(token);
+                readiness.is_open |= self.options.bug == Some(Bug::ServeEarly);
                 process.events.push(Event::Read { token });
             }
-            Stage::Applying(index) if applied >= index => doors.stage = Stage::Publishing,
+            Stage::Applying(index) if applied >= index => readiness.stage = Stage::Publishing,
             _ => {}
         }
-        let doors = &mut process.doors;
-        match (doors.stage, request) {
+        let readiness = &mut process.readiness;
+        match (readiness.stage, request) {
             (Stage::Publishing, None) if known && status.leader != 0 => {
-                (doors.stage, doors.is_open, doors.alone) = (Stage::Joined, true, false);
+                (readiness.stage, readiness.is_open, readiness.alone) = (Stage::Joined, true, false);
                 self.world.counts.add("members that joined before they served");
             }
             // Also after joining: the cluster may since have reached the feature level that records disk ids.
             (Stage::Publishing | Stage::Joined, Some(request))
-                if status.leader != 0 && now >= doors.published + REPUBLISH_MICROS =>
+                if status.leader != 0 && now >= readiness.published + REPUBLISH_MICROS =>
             {
-                doors.published = now;
+                readiness.published = now;
                 propose(process, host.id, request);
             }
             _ => {}
         }
-        let doors = &mut process.doors;
+        let readiness = &mut process.readiness;
         let is_asked_for = self.seed & 8 == 0;
         if is_asked_for
-            && !doors.is_open
+            && !readiness.is_open
             && caught_up
-            && now >= doors.began + READY_TIMEOUT_MICROS
+            && now >= readiness.began + READY_TIMEOUT_MICROS
             && status.leader == 0
         {
-            (doors.is_open, doors.alone) = (true, true);
+            (readiness.is_open, readiness.alone) = (true, true);
             self.world.counts.add("members that served without a quorum");
         }
-        if self.options.bug == Some(Bug::EarlyTerm) && applied >= doors.serve_from {
+        if self.options.bug == Some(Bug::EarlyTerm) && applied >= readiness.serve_from {
             // This bug only shows when requests are waiting for the term.
-            (doors.is_open, doors.alone) = (true, true);
+            (readiness.is_open, readiness.alone) = (true, true);
         }
     }
 }

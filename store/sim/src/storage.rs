@@ -63,7 +63,7 @@ impl Cluster {
     pub(crate) fn worked(&mut self, host: &mut Host) {
         let Some(process) = &mut host.process else { return };
         if let Some(held) = process.held.take() {
-            self.go_on_with(host, *held);
+            self.retry_held(host, *held);
         } else if let Some(work) = process.work.pop_front() {
             self.work(host, work);
         }

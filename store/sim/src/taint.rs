@@ -31,7 +31,7 @@ const VERSION_BYTE: usize = 28;
 const TRIES_MAX: usize = 4;
 
 /// Whether these rows differ from the result of applying their log.
-pub fn is_wrong(rows: &Memory) -> bool {
+pub fn is_diverged(rows: &Memory) -> bool {
     rows.rows(MARK.0).any(|(key, _)| key == MARK.1)
 }
 
@@ -114,18 +114,22 @@ impl Host {
 
 impl Cluster {
     /// Whether corruption of this member would be identifiable, because a majority has correct data and will report it.
-    pub(crate) fn may_be_wrong(&self, id: MemberId, voters_min: usize) -> bool {
+    pub(crate) fn may_corrupt(&self, id: MemberId, voters_min: usize) -> bool {
         let Some(leader) = self.leader().and_then(|host| host.process.as_ref()) else { return false };
         let membership = leader.machine.membership();
         let all_right = self.hosts.values().filter(|host| !host.removed).all(|host| {
-            host.broken.is_none() && !host.lost && !is_wrong(host.rows()) && !is_wrong(&host.database) && !host.diverges
+            host.broken.is_none()
+                && !host.lost
+                && !is_diverged(host.rows())
+                && !is_diverged(&host.database)
+                && !host.diverges
         });
         membership.voters() >= voters_min && !membership.is_joint() && membership.get(id).is_some() && all_right
     }
 
     /// Changes a row on the disk of a member that scrubs.
     pub(crate) fn rot(&mut self, id: MemberId, chance: &mut Chance) {
-        if chance.percent(50) || !self.scrubs || !self.may_be_wrong(id, 2) {
+        if chance.percent(50) || !self.scrubs || !self.may_corrupt(id, 2) {
             return;
         }
         if self.hosts.get_mut(&id).is_some_and(|host| host.change_row(chance)) {
@@ -136,7 +140,7 @@ impl Cluster {
     /// Makes the member apply its next put with a different value.
     pub(crate) fn diverge(&mut self, id: MemberId, chance: &mut Chance) {
         if chance.percent(50)
-            && self.may_be_wrong(id, 3)
+            && self.may_corrupt(id, 3)
             && let Some(host) = self.hosts.get_mut(&id)
         {
             host.diverges = true;
@@ -146,8 +150,8 @@ impl Cluster {
     /// Records corrupt members for the alarm check, and abandons the run when no guarantee holds any more.
     pub(crate) fn see_truth(&mut self, host: &Host) {
         let Some(process) = host.process.as_deref() else { return };
-        if is_wrong(&process.live) || process.live.is_damaged() || process.integrity.damaged {
-            self.world.wrong_at(host.id);
+        if is_diverged(&process.live) || process.live.is_damaged() || process.integrity.is_corrupt {
+            self.world.record_corrupt(host.id);
             if self.is_beyond_rescue(host, process) {
                 self.mark(host.id, "and too many others are wrong: the run is given up", [0, 0, 0]);
                 self.world.give_up();
@@ -164,15 +168,15 @@ impl Cluster {
             id if id == host.id => Some(&process.live),
             id => self.hosts.get(&id).map(Host::rows),
         };
-        let wrong = voters.iter().filter(|id| rows(**id).is_some_and(is_wrong)).count();
-        2 * wrong > voters.len() || voters.iter().all(|id| process.machine.alarms().is_corrupt(*id))
+        let diverged = voters.iter().filter(|id| rows(**id).is_some_and(is_diverged)).count();
+        2 * diverged > voters.len() || voters.iter().all(|id| process.machine.alarms().is_corrupt(*id))
     }
 
     /// Checks that the scrub finds detectable corruption within two passes. The first may have just missed it.
     pub(crate) fn check_scrub(&mut self, host: &mut Host) {
         let quarantined = host.is_quarantined();
         let Some(process) = &mut host.process else { return };
-        if !self.scrubs || quarantined || process.halted || !is_wrong(&process.live) || !is_findable(&process.live) {
+        if !self.scrubs || quarantined || process.halted || !is_diverged(&process.live) || !is_findable(&process.live) {
             process.integrity.missed_ticks = 0;
             return;
         }
@@ -184,7 +188,7 @@ impl Cluster {
     }
 
     /// Final check of a corrupt member: the corruption must have been detected, and repaired where possible.
-    pub(crate) fn check_wrong(&mut self, id: MemberId) {
+    pub(crate) fn check_diverged(&mut self, id: MemberId) {
         let report = |process: &Process| process.machine.integrity().report();
         let Some(leader) = self.leader().and_then(|host| host.process.as_deref()).map(report) else { return };
         let Some(host) = self.hosts.get(&id) else { return };
@@ -192,7 +196,7 @@ impl Cluster {
         if process.machine.alarms().is_corrupt(CLUSTER_WIDE_ALARM_ID) {
             return self.world.counts.add("integrity: members that stayed undecided");
         }
-        if host.is_known_wrong() {
+        if host.is_known_corrupt() {
             return self.world.violate(format!("member {id} is known to be wrong, and was not rebuilt"));
         }
         let own = report(process);

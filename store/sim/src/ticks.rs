@@ -13,7 +13,7 @@ impl Cluster {
     /// Runs the driver's periodic work.
     pub(crate) fn every_tick(&mut self, host: &mut Host) {
         self.look_after(host);
-        self.open_doors(host);
+        self.advance_readiness(host);
         self.watch_disk(host);
         let Some(process) = &mut host.process else { return };
         if process.halted {

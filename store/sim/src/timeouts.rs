@@ -22,7 +22,7 @@ fn milliseconds(micros: u64) -> u32 {
 impl Operation {
     /// The time left until the client's deadline.
     fn left_ms(&self, now: u64) -> u32 {
-        milliseconds((self.began + self.patience).saturating_sub(now))
+        milliseconds((self.began + self.timeout_micros).saturating_sub(now))
     }
 }
 
@@ -35,7 +35,7 @@ impl Cluster {
     /// Handles a client's timeout. Its member is either notified or relies on the deadline.
     pub(crate) fn give_up(&mut self, asked: &Asked) {
         let Asked::Write { id, .. } = asked else { return };
-        self.world.patience.given_up(self.now, *id);
+        self.world.timeouts.given_up(self.now, *id);
         if self.options.bug != Some(Bug::NeverExpire) && self.chance.percent(NOTICED_PERCENT) {
             let at = self.now + self.chance.between(50, 3_000);
             self.at(at, What::Withdraw { command: *id });
@@ -74,14 +74,14 @@ impl Cluster {
 
     /// Reports to the timeout checker the entries of its own term that a leader appends.
     pub(crate) fn judge_proposed(&mut self, host: &Host, entries: &[Entry]) {
-        let Some(process) = host.process.as_ref().filter(|_| !self.world.patience.is_idle()) else { return };
+        let Some(process) = host.process.as_ref().filter(|_| !self.world.timeouts.is_idle()) else { return };
         let status = process.node.status();
         let is_new = |entry: &&Entry| entry.term == status.term && entry.kind == EntryKind::Normal;
         for entry in entries.iter().filter(|_| status.role == Role::Leader).filter(is_new) {
             // A decoding error is reported when the entry is applied.
             let commands = command::decode(entry.data.clone()).unwrap_or_default();
             for command in commands.iter().filter(|command| !command.is_stamp()) {
-                self.world.patience.proposed(self.now, command.id);
+                self.world.timeouts.proposed(self.now, command.id);
             }
         }
     }

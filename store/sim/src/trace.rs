@@ -64,20 +64,20 @@ pub fn landmark(at_micros: u64, member: u64, what: &'static str, numbers: [u64; 
 impl Trace {
     fn add(&mut self, line: Line, tail_lines: usize) {
         let Line { at_micros, member, what, numbers } = line;
-        for word in [at_micros, member, numbers[0], numbers[1], numbers[2], what.len() as u64] {
-            self.hash = mix(self.hash, word);
+        for announcement in [at_micros, member, numbers[0], numbers[1], numbers[2], what.len() as u64] {
+            self.hash = mix(self.hash, announcement);
         }
         for bytes in what.as_bytes().chunks(8) {
-            let word = bytes.iter().fold(0, |word, byte| word << 8 | u64::from(*byte));
-            self.hash = mix(self.hash, word);
+            let announcement = bytes.iter().fold(0, |announcement, byte| announcement << 8 | u64::from(*byte));
+            self.hash = mix(self.hash, announcement);
         }
         let lines_max = if self.keep == Keep::All { usize::MAX } else { tail_lines };
         push(&mut self.tail, line, lines_max);
     }
 }
 
-fn mix(hash: u64, word: u64) -> u64 {
-    let mixed = (hash ^ word).wrapping_mul(0x9e37_79b9_7f4a_7c15);
+fn mix(hash: u64, announcement: u64) -> u64 {
+    let mixed = (hash ^ announcement).wrapping_mul(0x9e37_79b9_7f4a_7c15);
     mixed ^ (mixed >> 29)
 }
 
@@ -109,11 +109,11 @@ pub fn text() -> String {
 
 fn show(line: &Line, text: &mut String) {
     let mut parts = line.what.split("{}");
-    let mut said = parts.next().unwrap_or_default().to_owned();
+    let mut message = parts.next().unwrap_or_default().to_owned();
     for (part, number) in parts.zip(line.numbers) {
         // Writing to a string does not fail.
-        let _ = write!(said, "{number}{part}");
+        let _ = write!(message, "{number}{part}");
     }
     let who = if line.member == 0 { "cluster ".to_owned() } else { format!("member {}", line.member) };
-    let _ = writeln!(text, "{:>12.6} s  {who}  {said}", line.at_micros as f64 / 1e6);
+    let _ = writeln!(text, "{:>12.6} s  {who}  {message}", line.at_micros as f64 / 1e6);
 }

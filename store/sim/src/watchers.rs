@@ -335,7 +335,7 @@ impl Cluster {
     pub(crate) fn serve_streams(&mut self, host: &mut Host) {
         let Some(process) = &mut host.process else { return };
         process.hub.scheduled = false;
-        if self.refuses(host) {
+        if self.rejects_requests(host) {
             return self.end_streams(host);
         }
         let Some(process) = &mut host.process else { return };
@@ -389,8 +389,8 @@ impl Cluster {
 
     /// The client reads some of its queued messages.
     fn read_stream(&mut self, host: &mut Host, stream_id: usize) {
-        let wrong = host.process.as_ref().is_some_and(|process| taint::is_wrong(&process.live));
-        if wrong && !host.is_quarantined() {
+        let diverged = host.process.as_ref().is_some_and(|process| taint::is_diverged(&process.live));
+        if diverged && !host.is_quarantined() {
             // The output of a member with undetected corruption is not checked.
             return self.end_streams(host);
         }

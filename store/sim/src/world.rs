@@ -19,7 +19,7 @@ use crate::checkers::alarms::{AlarmJudge, Size};
 use crate::checkers::leases::LeaseJudge;
 use crate::checkers::timeouts::TimeoutJudge;
 use crate::counts::Counts;
-use crate::model::{Answer, Model, cost_bytes};
+use crate::model::{Model, Response, cost_bytes};
 
 /// Maximum age of the hash reports behind an accusation, which were in flight for a while.
 const ACCUSED_MICROS_MAX: u64 = 2_000_000;
@@ -35,7 +35,7 @@ pub struct Floor {
 #[derive(Debug, Clone)]
 pub(crate) struct Executed {
     pub index: Index,
-    pub answer: Answer,
+    pub response: Response,
     pub size: Size,
 }
 
@@ -56,7 +56,7 @@ pub struct World {
     /// The cluster is a standby. Its members are compared with each other and with the source, instead of with `model`.
     pub is_unmodeled: bool,
     /// When each member's data was last seen to be corrupt.
-    wrong: BTreeMap<MemberId, u64>,
+    last_corrupt: BTreeMap<MemberId, u64>,
     /// When a CORRUPT alarm was last raised.
     pub corrupt_at: u64,
     pub model: Model,
@@ -64,7 +64,7 @@ pub struct World {
     /// Simulated time, in microseconds.
     pub now: u64,
     pub leases: LeaseJudge,
-    pub patience: TimeoutJudge,
+    pub timeouts: TimeoutJudge,
     pub alarms: AlarmJudge,
     /// The size at which writes start to fail with NoSpace.
     pub quota_bytes: Option<u64>,
@@ -74,7 +74,7 @@ pub struct World {
     states: BTreeMap<Index, (i64, i64)>,
     executed: BTreeMap<CommandId, Executed>,
     /// Commands that got a response before any member applied them.
-    promised: BTreeMap<CommandId, (Answer, Floor)>,
+    promised: BTreeMap<CommandId, (Response, Floor)>,
     leaders: BTreeMap<Term, MemberId>,
     /// By revision, watermark, and whether the hash is that of a compaction.
     hashes: BTreeMap<(i64, i64, bool), u32>,
@@ -101,17 +101,17 @@ impl World {
     }
 
     /// Records that a member's data is corrupt now.
-    pub fn wrong_at(&mut self, member: MemberId) {
-        self.wrong.insert(member, self.now);
+    pub fn record_corrupt(&mut self, member: MemberId) {
+        self.last_corrupt.insert(member, self.now);
     }
 
     /// Checks a proposed CORRUPT alarm for a member, or for an unidentified one (0).
     pub(crate) fn accused(&mut self, member: MemberId) {
         let lately = |at: &u64| self.now < at + ACCUSED_MICROS_MAX;
         let is_right = if member == CLUSTER_WIDE_ALARM_ID {
-            self.wrong.values().any(lately)
+            self.last_corrupt.values().any(lately)
         } else {
-            self.wrong.get(&member).is_some_and(lately)
+            self.last_corrupt.get(&member).is_some_and(lately)
         };
         self.counts.add(if member == CLUSTER_WIDE_ALARM_ID {
             "integrity: accusations of nobody"
@@ -168,20 +168,20 @@ impl World {
             let before = *before;
             return self.violate(format!("{id:?} is executed at {before} and again at {index}"));
         }
-        if let Err(why) = self.patience.executed(id) {
+        if let Err(why) = self.timeouts.executed(id) {
             return self.violate(why);
         }
         let size = Size { before_bytes: self.model.size_in_use_bytes(), cost_bytes: cost_bytes(&command.request) };
         self.judge_before(entry, &command.request);
         let revision = self.model.revision;
-        let answer = self.model.apply(index, entry.term, &command.request);
-        self.judge_after(index, &command.request, &answer);
-        if answer.error.is_some() && revision != self.model.revision {
+        let response = self.model.apply(index, entry.term, &command.request);
+        self.judge_after(index, &command.request, &response);
+        if response.error.is_some() && revision != self.model.revision {
             return self.violate(format!("{id:?} was refused and took effect"));
         }
-        self.executed.insert(id, Executed { index, answer, size });
-        if let Some((answer, floor)) = self.promised.remove(&id) {
-            self.acknowledged(id, answer, floor);
+        self.executed.insert(id, Executed { index, response, size });
+        if let Some((response, floor)) = self.promised.remove(&id) {
+            self.acknowledged(id, response, floor);
         }
     }
 
@@ -190,42 +190,42 @@ impl World {
     }
 
     /// Checks a client's response to a command. `floor` is the newest state that any client had seen when it was sent.
-    pub fn acknowledged(&mut self, id: CommandId, answer: Answer, floor: Floor) {
+    pub fn acknowledged(&mut self, id: CommandId, response: Response, floor: Floor) {
         let Some(executed) = self.executed.get(&id) else {
-            self.promised.insert(id, (answer, floor));
+            self.promised.insert(id, (response, floor));
             return;
         };
         let index = executed.index;
         self.counts.add("acknowledged writes checked");
         let expected = self.expected(id.member, &executed.clone());
-        if expected != answer {
-            return self.violate(format!("{id:?} at {index} was answered {answer:?}, the history says {expected:?}"));
+        if expected != response {
+            return self.violate(format!("{id:?} at {index} was answered {response:?}, the history says {expected:?}"));
         }
         if index <= floor.index {
             let floor = floor.index;
             return self.violate(format!("{id:?} has its place at {index}, but {floor} was answered before it began"));
         }
-        match answer.error {
+        match response.error {
             Some(_) => self.counts.add("refusals checked"),
-            None if answer.revision < floor.revision => {
-                let (found, floor) = (answer.revision, floor.revision);
+            None if response.revision < floor.revision => {
+                let (found, floor) = (response.revision, floor.revision);
                 return self.violate(format!("{id:?} answered revision {found} after {floor} was answered"));
             }
-            None => self.floor.revision = self.floor.revision.max(answer.revision),
+            None => self.floor.revision = self.floor.revision.max(response.revision),
         }
         self.floor.index = self.floor.index.max(index);
     }
 
     /// Checks a range that a member serves from its state at `applied`.
-    pub fn served(&mut self, member: MemberId, applied: Index, request: &pb::RangeRequest, answer: &Answer) {
+    pub fn served(&mut self, member: MemberId, applied: Index, request: &pb::RangeRequest, response: &Response) {
         if self.is_unmodeled {
             return;
         }
         let (revision, compacted) = self.states.get(&applied).copied().unwrap_or((1, -1));
         let wanted = if request.revision <= 0 { revision } else { request.revision };
         let expected = self.model.range(&pb::RangeRequest { revision: wanted, ..request.clone() }, revision, compacted);
-        let expected = expected.map_or_else(Answer::of_error, |found| Answer { revision, ..found });
-        let holds = expected == *answer;
+        let expected = expected.map_or_else(Response::of_error, |found| Response { revision, ..found });
+        let holds = expected == *response;
         match request.revision - compacted {
             0 if compacted > 0 => self.counts.add("reads at the watermark checked"),
             -1 if compacted > 1 => self.counts.add("reads right below the watermark refused"),
@@ -238,20 +238,20 @@ impl World {
         });
         if !holds {
             self.violate(format!(
-                "member {member} at entry {applied} answers {request:?} with {answer:?}, the history says {expected:?} at \
+                "member {member} at entry {applied} answers {request:?} with {response:?}, the history says {expected:?} at \
                  revision {revision}"
             ));
         }
     }
 
     /// Checks a client's response to a linearizable read.
-    pub fn read(&mut self, answer: &Answer, floor: Floor) {
+    pub fn read(&mut self, response: &Response, floor: Floor) {
         self.counts.add("linearizable reads checked");
-        if answer.revision < floor.revision {
-            let (found, floor) = (answer.revision, floor.revision);
+        if response.revision < floor.revision {
+            let (found, floor) = (response.revision, floor.revision);
             return self.violate(format!("a linearizable read sees revision {found}, but {floor} was answered before"));
         }
-        self.floor.revision = self.floor.revision.max(answer.revision);
+        self.floor.revision = self.floor.revision.max(response.revision);
     }
 
     /// A member has applied everything up to `index`.
@@ -310,11 +310,11 @@ impl World {
 
     /// Final check: every acknowledged command is in the history.
     pub fn finish(&mut self) {
-        if self.patience.without_effect() > 0 {
+        if self.timeouts.without_effect() > 0 {
             self.counts.add("clusters with requests that were given up in time");
         }
-        if let Some((id, (answer, _))) = self.promised.first_key_value() {
-            let lost = format!("{id:?} was answered {answer:?}, and is lost");
+        if let Some((id, (response, _))) = self.promised.first_key_value() {
+            let lost = format!("{id:?} was answered {response:?}, and is lost");
             self.violate(lost);
         }
     }

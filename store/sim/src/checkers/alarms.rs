@@ -4,7 +4,7 @@
 use std::collections::BTreeMap;
 
 use crate::counts::Counts;
-use crate::model::Answer;
+use crate::model::Response;
 
 /// Minimum interval between two proposals of an alarm, allowing for clock skew.
 const AGAIN_MICROS_MIN: u64 = 4_500_000;
@@ -46,13 +46,13 @@ impl AlarmJudge {
 
     /// The response that a member with this quota must give: the one in the history, or NoSpace if the write exceeds
     /// this member's quota. The write is applied in both cases.
-    pub fn expected(expected: &Answer, size: Size, quota_bytes: Option<u64>, counts: &mut Counts) -> Answer {
+    pub fn expected(expected: &Response, size: Size, quota_bytes: Option<u64>, counts: &mut Counts) -> Response {
         let Some(quota) = quota_bytes else { return expected.clone() };
         let over = size.cost_bytes > 0 && size.before_bytes + size.cost_bytes >= quota;
         counts.add("alarms: answers under a quota checked");
         if over && expected.error.is_none() {
             counts.add("alarms: writes over the quota applied and answered with NoSpace");
-            return Answer::of_error(quorate_api::Error::NoSpace);
+            return Response::of_error(quorate_api::Error::NoSpace);
         }
         expected.clone()
     }

@@ -13,7 +13,7 @@ use quorate_api::etcdserverpb::{self as pb, request_op::Request as Op};
 use quorate_api::mvccpb::KeyValue;
 use quorate_core::command::Request;
 
-use crate::model::{Answer, Model};
+use crate::model::{Model, Response};
 
 /// Trials after which a history is abandoned as too ambiguous: a hundred times what a simple history needs.
 const TRIALS_MAX: usize = 20_000;
@@ -31,7 +31,7 @@ pub enum Asked {
 pub struct Call {
     pub asked: Asked,
     pub began: u64,
-    pub answered: Option<(u64, Answer)>,
+    pub responded: Option<(u64, Response)>,
 }
 
 /// The result of the search.
@@ -84,13 +84,13 @@ pub fn judge(calls: &[Call]) -> Verdict {
     };
     let mut ends: Vec<(u64, i64)> = Vec::new();
     for call in calls {
-        match &call.answered {
-            Some((at, answer)) if answer.error.is_none() => {
-                search.known.entry(answer.revision).or_default().push(call);
-                ends.push((*at, answer.revision));
+        match &call.responded {
+            Some((at, response)) if response.error.is_none() => {
+                search.known.entry(response.revision).or_default().push(call);
+                ends.push((*at, response.revision));
             }
             // A write over the quota is applied, but its response is NoSpace.
-            Some((_, answer)) if answer.error != Some(ApiError::NoSpace) => {}
+            Some((_, response)) if response.error != Some(ApiError::NoSpace) => {}
             _ if matches!(call.asked, Asked::Write(_)) => search.unknown.push(call),
             _ => {}
         }
@@ -100,7 +100,7 @@ pub fn judge(calls: &[Call]) -> Verdict {
     }
     let mut seen = u64::MAX;
     for (revision, calls) in search.known.iter().rev() {
-        let ended = calls.iter().filter_map(|call| call.answered.as_ref()).map(|(at, _)| *at).min();
+        let ended = calls.iter().filter_map(|call| call.responded.as_ref()).map(|(at, _)| *at).min();
         seen = seen.min(ended.unwrap_or(u64::MAX));
         search.first_seen.insert(*revision, seen);
     }
@@ -128,10 +128,10 @@ fn out_of_time(calls: &[Call], ends: &mut [(u64, i64)]) -> Option<i64> {
         })
         .collect();
     calls.iter().find_map(|call| {
-        let (_, answer) = call.answered.as_ref().filter(|(_, answer)| answer.error.is_none())?;
+        let (_, response) = call.responded.as_ref().filter(|(_, response)| response.error.is_none())?;
         let before = shown.partition_point(|(at, _)| *at < call.began);
         let floor = before.checked_sub(1).map_or(0, |last| shown[last].1);
-        (answer.revision < floor).then_some(answer.revision)
+        (response.revision < floor).then_some(response.revision)
     })
 }
 
@@ -198,9 +198,10 @@ impl Search<'_> {
     /// The state after this write takes effect as the next revision, if that matches the response that the client got.
     fn after(&mut self, state: &State, call: &Call) -> Option<State> {
         let Asked::Write(request) = &call.asked else { return None };
-        let (answer, revision, live) = self.carry_out(state, request);
-        let observed = call.answered.as_ref().map(|(_, answer)| answer).filter(|answer| answer.error.is_none());
-        let fits = observed.is_none_or(|observed| *observed == answer || reads_the_past(request));
+        let (response, revision, live) = self.carry_out(state, request);
+        let observed =
+            call.responded.as_ref().map(|(_, response)| response).filter(|response| response.error.is_none());
+        let fits = observed.is_none_or(|observed| *observed == response || reads_the_past(request));
         (fits && revision == state.revision + 1).then(|| State { revision, live, used: state.used.clone() })
     }
 
@@ -209,36 +210,36 @@ impl Search<'_> {
     fn agrees(&mut self, state: &State, writer: Option<&Call>) -> bool {
         let known = self.known.get(&state.revision).cloned().unwrap_or_default();
         known.into_iter().filter(|call| writer.is_none_or(|writer| !std::ptr::eq(*call, writer))).all(|call| {
-            let Some((_, observed)) = &call.answered else { return true };
+            let Some((_, observed)) = &call.responded else { return true };
             match &call.asked {
                 Asked::Read(range) => {
                     self.trials += 1;
                     let model = Model::of(state.revision, &state.live);
                     let found = model.range(range, state.revision, -1);
-                    found.is_ok_and(|found| Answer { revision: state.revision, ..found } == *observed)
+                    found.is_ok_and(|found| Response { revision: state.revision, ..found } == *observed)
                 }
                 Asked::Write(request) => {
-                    let (answer, revision, _) = self.carry_out(state, request);
-                    revision == state.revision && (answer == *observed || reads_the_past(request))
+                    let (response, revision, _) = self.carry_out(state, request);
+                    revision == state.revision && (response == *observed || reads_the_past(request))
                 }
             }
         })
     }
 
-    fn carry_out(&mut self, state: &State, request: &Request) -> (Answer, i64, Vec<KeyValue>) {
+    fn carry_out(&mut self, state: &State, request: &Request) -> (Response, i64, Vec<KeyValue>) {
         self.trials += 1;
         let mut model = Model::of(state.revision, &state.live);
-        let answer = match request {
+        let response = match request {
             // Whether a lease existed is not looked at here.
             Request::LeaseGrant(grant) => {
                 let numbers = vec![grant.id, grant.ttl];
-                Answer { revision: state.revision, numbers, ..Answer::default() }
+                Response { revision: state.revision, numbers, ..Response::default() }
             }
-            Request::Compact(_) => Answer { revision: state.revision, ..Answer::default() },
-            Request::Alarm(_) => return (Answer::default(), state.revision, state.live.clone()),
+            Request::Compact(_) => Response { revision: state.revision, ..Response::default() },
+            Request::Alarm(_) => return (Response::default(), state.revision, state.live.clone()),
             request => model.apply(0, 0, request),
         };
-        (answer, model.revision, model.live(b"\0", b"\0", model.revision))
+        (response, model.revision, model.live(b"\0", b"\0", model.revision))
     }
 }
 
@@ -279,8 +280,8 @@ mod tests {
     /// The response time, its revision, and the value and version that were read.
     type Observed<'a> = (u64, i64, Option<(&'a str, i64)>);
 
-    fn call(asked: Asked, began: u64, answered: Option<Observed<'_>>) -> Call {
-        let answered = answered.map(|(at, revision, read)| {
+    fn call(asked: Asked, began: u64, responded: Option<Observed<'_>>) -> Call {
+        let responded = responded.map(|(at, revision, read)| {
             let kv = read.map(|(value, version)| KeyValue {
                 key: "k".into(),
                 value: value.to_owned().into(),
@@ -293,9 +294,9 @@ mod tests {
                 Asked::Write(_) => vec![0],
                 Asked::Read(_) => vec![i64::from(kv.is_some()), 0],
             };
-            (at, Answer { revision, numbers, kvs: kv.into_iter().collect(), error: None })
+            (at, Response { revision, numbers, kvs: kv.into_iter().collect(), error: None })
         });
-        Call { asked, began, answered }
+        Call { asked, began, responded }
     }
 
     fn get() -> Asked {
@@ -314,8 +315,8 @@ mod tests {
     fn a_linearizable_history_is_explained() {
         let plain = [read(0, 1, 1, None), wrote("a", 0, 5, 2), read(3, 6, 1, None), read(4, 7, 2, Some(("a", 1)))];
         assert_eq!(judge(&plain), Verdict::Explained);
-        let without_answer = [call(put("a"), 0, None), call(put("b"), 0, None), read(5, 6, 2, Some(("b", 1)))];
-        assert_eq!(judge(&without_answer), Verdict::Explained);
+        let without_response = [call(put("a"), 0, None), call(put("b"), 0, None), read(5, 6, 2, Some(("b", 1)))];
+        assert_eq!(judge(&without_response), Verdict::Explained);
     }
 
     /// Revoking a lease deletes nothing if another write has detached its key, and the response would be the same.
@@ -326,12 +327,12 @@ mod tests {
         let attached = Call {
             asked: Asked::Write(attached),
             began: 0,
-            answered: Some((1, Answer { revision: 2, numbers: vec![0], ..Answer::default() })),
+            responded: Some((1, Response { revision: 2, numbers: vec![0], ..Response::default() })),
         };
         let revoked = Call {
             asked: Asked::Write(Request::LeaseRevoke { id: 7, expiry: None }),
             began: 4,
-            answered: Some((5, Answer { revision: 3, ..Answer::default() })),
+            responded: Some((5, Response { revision: 3, ..Response::default() })),
         };
         let history = [attached, call(put("b"), 2, None), revoked, read(6, 7, 3, Some(("b", 2)))];
         assert_eq!(judge(&history), Verdict::Explained);
@@ -339,7 +340,7 @@ mod tests {
 
     /// Both orders of the puts leave a key at revision 3 and use the same requests.
     #[test]
-    fn two_writes_without_answer_are_tried_in_both_orders() {
+    fn two_writes_without_a_response_are_tried_in_both_orders() {
         for value in ["a", "b"] {
             let writes = [call(put("a"), 0, None), call(put("b"), 0, None)];
             let prev = Asked::Write(Request::Put(pb::PutRequest {
@@ -349,8 +350,8 @@ mod tests {
                 ..Default::default()
             }));
             let mut observed = call(prev, 8, Some((9, 4, Some((value, 2)))));
-            if let Some((_, answer)) = &mut observed.answered {
-                answer.numbers = vec![1];
+            if let Some((_, response)) = &mut observed.responded {
+                response.numbers = vec![1];
             }
             let history = [&writes[..], &[observed, read(10, 11, 4, Some(("c", 3)))]].concat();
             assert_eq!(judge(&history), Verdict::Explained, "{value} was there before");

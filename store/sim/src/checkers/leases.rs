@@ -92,7 +92,7 @@ impl LeaseJudge {
     ///
     /// # Errors
     /// A newer leader had been elected before the request.
-    pub fn answered(&mut self, asked: u64, term: u64, counts: &mut Counts) -> Result<(), String> {
+    pub fn responded(&mut self, asked: u64, term: u64, counts: &mut Counts) -> Result<(), String> {
         counts.add("leases: answers of leaders checked");
         let newer = self.elected.range(term + 1..).find(|(_, at)| **at < asked);
         if let Some((newer, _)) = newer {

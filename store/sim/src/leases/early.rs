@@ -8,7 +8,7 @@ use super::{Waiting, confirm};
 use crate::clients::Asked;
 use crate::cluster::Cluster;
 use crate::host::Host;
-use crate::model::Answer;
+use crate::model::Response;
 use crate::options::Bug;
 
 impl Cluster {
@@ -38,14 +38,14 @@ impl Cluster {
         process.lessor.hurried = waiting;
         let Some(term) = term else { return };
         for (_, operation) in confirmed {
-            self.answer_early(host, operation, term);
+            self.respond_early(host, operation, term);
         }
     }
 
     /// Responds to a renewal, unless the result depends on entries that are not applied yet.
-    fn answer_early(&mut self, host: &mut Host, operation: u64, term: u64) {
-        let refuses = self.refuses(host);
-        let Some(process) = host.process.as_mut().filter(|_| !refuses) else { return };
+    fn respond_early(&mut self, host: &mut Host, operation: u64, term: u64) {
+        let rejects_requests = self.rejects_requests(host);
+        let Some(process) = host.process.as_mut().filter(|_| !rejects_requests) else { return };
         let Some(Waiting { lease, arrived_ms, .. }) = process.lessor.waiting.get(&operation).copied() else { return };
         let Some(began) = self.operations.get(&operation).map(|operation| operation.began) else { return };
         let now_ms = process.lessor.now_ms(self.now);
@@ -62,8 +62,8 @@ impl Cluster {
         let granted = process.machine.leases().get(&lease).map_or(0, |lease| lease.grant_index);
         self.world.lease_renewed_early((began, term), lease, granted);
         self.world.leases.renewed((self.now, term), lease, granted);
-        self.world.lease_answered(began, term);
+        self.world.lease_responded(began, term);
         let numbers = vec![ttl_s * 1_000, ttl_s, granted.cast_signed(), 1];
-        self.reply(operation, Answer { numbers, ..Answer::default() });
+        self.reply(operation, Response { numbers, ..Response::default() });
     }
 }

@@ -17,7 +17,7 @@ use crate::checkers::leases::DRIFT_PERCENT;
 use crate::clients::Asked;
 use crate::cluster::Cluster;
 use crate::host::{Host, Process};
-use crate::model::Answer;
+use crate::model::Response;
 use crate::options::Bug;
 
 /// An election timeout, by which a new leader extends all leases.
@@ -159,7 +159,7 @@ impl Cluster {
         };
         (lessor.round, lessor.proposed) = (None, Vec::new());
         for operation in dropped {
-            self.reply(operation, Answer::of_error(ApiError::NotLeader));
+            self.reply(operation, Response::of_error(ApiError::NotLeader));
         }
     }
 
@@ -180,12 +180,12 @@ impl Cluster {
             }
         }
         if resumed {
-            self.confirm_questions(host);
+            self.confirm_lease_requests(host);
         }
     }
 
     /// Starts a new ReadIndex round for every lease request that needs a confirmation.
-    fn confirm_questions(&mut self, host: &mut Host) {
+    fn confirm_lease_requests(&mut self, host: &mut Host) {
         let Some(process) = &mut host.process else { return };
         let asked = process.lessor.waiting.iter().filter(|(_, waiting)| waiting.stage == Stage::Confirming);
         let asked: Vec<u64> = asked.map(|(operation, _)| *operation).collect();
@@ -206,15 +206,15 @@ impl Cluster {
         let waiting = Waiting { lease, arrived_ms, asked: self.now, stage: Stage::Confirming, is_hurried: false };
         process.lessor.waiting.insert(operation, waiting);
         if bug == Some(Bug::StaleKeepAlive) {
-            self.answer_question(host, operation, Some(term));
+            self.respond_to_lease_request(host, operation, Some(term));
         } else {
-            self.confirm_questions(host);
+            self.confirm_lease_requests(host);
         }
         true
     }
 
     /// A read of this operation was confirmed at `index`: in `term`, if this member leads it. Returns whether it was about a lease.
-    pub(crate) fn confirmed_question(
+    pub(crate) fn lease_request_confirmed(
         &mut self,
         host: &mut Host,
         operation: u64,
@@ -227,7 +227,7 @@ impl Cluster {
         if waiting.stage == Stage::Confirming {
             waiting.stage = Stage::Applying(term);
             if early || index <= process.machine.applied().index {
-                self.applied_question(host, operation);
+                self.lease_request_applied(host, operation);
             } else {
                 process.unapplied.push((index, operation));
             }
@@ -237,22 +237,22 @@ impl Cluster {
 
     /// Responds to a lease request once everything committed at its confirmation is applied. Returns whether the
     /// operation is a lease request.
-    pub(crate) fn applied_question(&mut self, host: &mut Host, operation: u64) -> bool {
+    pub(crate) fn lease_request_applied(&mut self, host: &mut Host, operation: u64) -> bool {
         let Some(process) = &mut host.process else { return false };
         let Some(waiting) = process.lessor.waiting.get(&operation) else { return false };
         if let Stage::Applying(term) = waiting.stage {
-            self.answer_question(host, operation, term);
+            self.respond_to_lease_request(host, operation, term);
         }
         true
     }
 
-    fn answer_question(&mut self, host: &mut Host, operation: u64, term: Option<u64>) {
+    fn respond_to_lease_request(&mut self, host: &mut Host, operation: u64, term: Option<u64>) {
         let now = self.now;
-        let refuses = self.refuses(host);
+        let rejects_requests = self.rejects_requests(host);
         let Some(process) = &mut host.process else { return };
         let Some(waiting) = process.lessor.waiting.remove(&operation) else { return };
         let Waiting { lease, arrived_ms, .. } = waiting;
-        if refuses {
+        if rejects_requests {
             return self.unheard(operation);
         }
         let Some((asked, began)) = self.operations.get(&operation).map(|asked| (&asked.asked, asked.began)) else {
@@ -262,7 +262,7 @@ impl Cluster {
         let now_ms = process.lessor.now_ms(now);
         let known = &mut process.lessor.leases;
         let granted = process.machine.leases().get(&lease).map_or(0, |lease| lease.grant_index);
-        let Some(term) = term else { return self.reply(operation, Answer::of_error(ApiError::NotLeader)) };
+        let Some(term) = term else { return self.reply(operation, Response::of_error(ApiError::NotLeader)) };
         let found = match asked {
             Asked::KeepAlive(_) => known
                 .keep_alive(now_ms, arrived_ms, term, lease)
@@ -271,21 +271,21 @@ impl Cluster {
                 map(found, |Remaining { granted_s, remaining_ms }| (remaining_ms.cast_signed(), granted_s))
             }),
         };
-        let Ok(found) = found else { return self.reply(operation, Answer::of_error(ApiError::NotLeader)) };
-        let answer = match found {
-            Found::Known(answer) => Some(answer),
+        let Ok(found) = found else { return self.reply(operation, Response::of_error(ApiError::NotLeader)) };
+        let response = match found {
+            Found::Known(response) => Some(response),
             Found::Missing => None,
             Found::Expiring => {
                 process.lessor.waiting.insert(operation, Waiting { stage: Stage::AwaitingOutcome, ..waiting });
                 return;
             }
         };
-        if matches!(asked, Asked::KeepAlive(_)) && answer.is_some() {
+        if matches!(asked, Asked::KeepAlive(_)) && response.is_some() {
             self.world.leases.renewed((now, term), lease, granted);
         }
-        self.world.lease_answered(began, term);
-        let numbers = answer.map_or(vec![-1, 0, 0], |(left_ms, ttl_s)| vec![left_ms, ttl_s, granted.cast_signed()]);
-        self.reply(operation, Answer { numbers, ..Answer::default() });
+        self.world.lease_responded(began, term);
+        let numbers = response.map_or(vec![-1, 0, 0], |(left_ms, ttl_s)| vec![left_ms, ttl_s, granted.cast_signed()]);
+        self.reply(operation, Response { numbers, ..Response::default() });
     }
 
     /// The leader looks for expired leases.
@@ -404,6 +404,6 @@ fn map<T, U>(found: Found<T>, change: impl FnOnce(T) -> U) -> Found<U> {
 }
 
 /// Whether this request is served from the leader's memory.
-pub(crate) fn is_question(asked: &Asked) -> bool {
+pub(crate) fn is_lease_request(asked: &Asked) -> bool {
     lease_of(asked).is_some()
 }

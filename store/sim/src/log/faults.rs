@@ -91,12 +91,12 @@ impl Log {
     }
 
     /// Frees disk space. Returns whether the disk was full.
-    pub fn make_room(&mut self) -> bool {
+    pub fn free_space(&mut self) -> bool {
         self.segments_left.take().is_some()
     }
 
     /// Locations of the entries before the last durable group, which is corrupted separately (`last_group`).
-    fn places(&self) -> Vec<Location> {
+    fn locations(&self) -> Vec<Location> {
         let (seq, end) = self.last_group;
         let before = |location: &Location| location.seq < seq || (location.seq == seq && location.offset < end);
         let entries = (self.index.first()..=self.index.last()).filter_map(|index| self.index.location(index));
@@ -105,22 +105,22 @@ impl Log {
 
     /// Flips a bit of an entry.
     pub fn flip(&mut self, chance: &mut Chance) -> bool {
-        let places = self.places();
-        if places.is_empty() {
+        let locations = self.locations();
+        if locations.is_empty() {
             return false;
         }
-        let Location { seq, offset, bytes, .. } = chance.pick(&places);
+        let Location { seq, offset, bytes, .. } = chance.pick(&locations);
         let offset = offset as usize + chance.between(0, u64::from(bytes)) as usize;
-        self.damage(Flip { seq, offset, mask: 1 << chance.between(0, 8) });
+        self.corrupt(Flip { seq, offset, mask: 1 << chance.between(0, 8) });
         true
     }
 
     /// Simulates a misdirected read: from now on, one entry's location returns the bytes of another.
     pub fn misdirect(&mut self, chance: &mut Chance) -> bool {
-        let places = self.places();
-        let (wanted, given) = match places[..] {
+        let locations = self.locations();
+        let (wanted, given) = match locations[..] {
             [] | [_] => return false,
-            _ => (chance.pick(&places), chance.pick(&places)),
+            _ => (chance.pick(&locations), chance.pick(&locations)),
         };
         self.overlay(&wanted, &given)
     }
@@ -133,18 +133,18 @@ impl Log {
             let segment = self.segments.iter().find(|segment| segment.name.seq == location.seq)?;
             Some(segment.file.bytes().get(from..from + bytes)?.to_vec())
         };
-        let (Some(right), Some(wrong)) = (read(wanted, at), read(given, from)) else { return false };
-        let masks = right.iter().zip(&wrong).map(|(right, wrong)| right ^ wrong).enumerate();
+        let (Some(right), Some(misread)) = (read(wanted, at), read(given, from)) else { return false };
+        let masks = right.iter().zip(&misread).map(|(right, misread)| right ^ misread).enumerate();
         let flips: Vec<Flip> = masks
             .filter(|(_, mask)| *mask != 0)
             .map(|(byte, mask)| Flip { seq: wanted.seq, offset: at + byte, mask })
             .collect();
         let differ = !flips.is_empty();
-        flips.into_iter().for_each(|flip| self.damage(flip));
+        flips.into_iter().for_each(|flip| self.corrupt(flip));
         differ
     }
 
-    pub(super) fn damage(&mut self, flip: Flip) {
+    pub(super) fn corrupt(&mut self, flip: Flip) {
         self.apply(flip);
         self.flips.push(flip);
     }
@@ -155,7 +155,7 @@ impl Log {
     }
 
     /// Whether an existing segment has flipped bits.
-    pub fn is_damaged(&self) -> bool {
+    pub fn is_corrupt(&self) -> bool {
         self.flips.iter().any(|flip| self.segments.iter().any(|segment| segment.name.seq == flip.seq))
     }
 

@@ -41,8 +41,9 @@ impl Log {
         };
         let indexes = whole.index.first()..=whole.index.last();
         let located = indexes.filter_map(|index| Some((index, whole.index.location(index)?)));
-        let own = located.filter(|(_, place)| place.seq == tail.seq && place.offset >= start);
-        let (entries, mut records): (Vec<_>, Vec<_>) = own.map(|(index, place)| ((index, place.term), place)).unzip();
+        let own = located.filter(|(_, location)| location.seq == tail.seq && location.offset >= start);
+        let (entries, mut records): (Vec<_>, Vec<_>) =
+            own.map(|(index, location)| ((index, location.term), location)).unzip();
         records.push(Location { seq: tail.seq, offset: start, bytes: GROUP_BYTES, term: 0 });
         let only_appends = before.as_ref().is_some_and(|before| {
             follows(before, &whole, entries.len() as u64) && self.are_normal(durable_applied + 1, whole.index.last())
@@ -64,7 +65,7 @@ impl Log {
     }
 
     /// Flips a bit of the group, or misdirects the read of one of its records.
-    pub fn damage_last_group(&mut self, group: &LastGroup, chance: &mut Chance) {
+    pub fn corrupt_last_group(&mut self, group: &LastGroup, chance: &mut Chance) {
         let record = chance.pick(&group.records);
         if chance.percent(40) {
             let all = self.index.first()..=self.index.last();
@@ -75,7 +76,7 @@ impl Log {
         }
         let covered = u64::from(record.bytes - PADDING_BYTES_MAX);
         let offset = (record.offset + chance.between(0, covered)) as usize;
-        self.damage(Flip { seq: record.seq, offset, mask: 1 << chance.between(0, 8) });
+        self.corrupt(Flip { seq: record.seq, offset, mask: 1 << chance.between(0, 8) });
     }
 }
 

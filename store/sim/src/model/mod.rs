@@ -2,8 +2,8 @@
 //! Every response, event and size is checked against it. It never discards history, so old revisions and lagging
 //! watchers can be checked too.
 
-mod answer;
 mod range;
+mod response;
 mod txn;
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -15,8 +15,8 @@ use quorate_api::etcdserverpb::{self as pb, alarm_request::AlarmAction};
 use quorate_api::mvccpb::KeyValue;
 use quorate_core::command::{Expiry, Request};
 
-pub use answer::Answer;
 pub use range::within;
+pub use response::Response;
 
 /// Size of an empty database, and a row's size in addition to its KeyValue. A tombstone has one more byte.
 const EMPTY_BYTES: u64 = 20_480;
@@ -172,18 +172,18 @@ impl Model {
     }
 
     /// Applies the command of the entry at `index`, and returns its response.
-    pub fn apply(&mut self, index: u64, term: u64, request: &Request) -> Answer {
-        let answered = self.execute(index, term, request);
+    pub fn apply(&mut self, index: u64, term: u64, request: &Request) -> Response {
+        let responded = self.execute(index, term, request);
         self.finish();
-        match answered {
-            Ok(Some(answer)) => Answer { revision: self.revision, ..answer },
-            Ok(None) => Answer::default(),
-            Err(error) => Answer { error: Some(error), ..Answer::default() },
+        match responded {
+            Ok(Some(response)) => Response { revision: self.revision, ..response },
+            Ok(None) => Response::default(),
+            Err(error) => Response { error: Some(error), ..Response::default() },
         }
     }
 
     /// `None` is an empty response.
-    fn execute(&mut self, index: u64, term: u64, request: &Request) -> Result<Option<Answer>, ApiError> {
+    fn execute(&mut self, index: u64, term: u64, request: &Request) -> Result<Option<Response>, ApiError> {
         if self.is_corrupt() && writes(request) {
             return Err(ApiError::Corrupt);
         }
@@ -194,23 +194,23 @@ impl Model {
             Request::Put(put) => {
                 self.may_put(put, &[])?;
                 let before = self.put(put);
-                Answer::of_put(before.filter(|_| put.prev_kv))
+                Response::of_put(before.filter(|_| put.prev_kv))
             }
             Request::DeleteRange(delete) => {
                 let gone = self.delete(&delete.key, &delete.range_end);
-                Answer::of_delete(gone, delete.prev_kv)
+                Response::of_delete(gone, delete.prev_kv)
             }
             Request::Txn(txn) => self.txn(txn)?,
             Request::Compact(compact) => {
                 self.compact(compact.revision)?;
-                Answer::default()
+                Response::default()
             }
             Request::LeaseGrant(grant) => {
                 if self.leases.contains_key(&grant.id) {
                     return Err(ApiError::LeaseExist);
                 }
                 self.leases.insert(grant.id, Lease { ttl_seconds: grant.ttl, grant_index: index });
-                Answer { numbers: vec![grant.id, grant.ttl], ..Answer::default() }
+                Response { numbers: vec![grant.id, grant.ttl], ..Response::default() }
             }
             Request::LeaseRevoke { id, expiry } => {
                 if expiry.is_some_and(|expiry| !self.expires(*id, expiry, term)) {
@@ -221,7 +221,7 @@ impl Model {
                 }
                 let keys = self.attached(*id);
                 keys.into_iter().for_each(|key| self.write(key, None));
-                Answer::default()
+                Response::default()
             }
             Request::Alarm(alarm) => {
                 if self.restarts_leases(alarm) {
@@ -257,7 +257,7 @@ impl Model {
             && self.feature_level >= quorate_core::feature::STANDBY
     }
 
-    fn alarm(&mut self, request: &pb::AlarmRequest) -> Answer {
+    fn alarm(&mut self, request: &pb::AlarmRequest) -> Response {
         let named = (request.alarm, request.member_id);
         let listed: Vec<(i32, u64)> = match request.action() {
             AlarmAction::Get => {
@@ -270,7 +270,7 @@ impl Model {
             AlarmAction::Deactivate => self.alarms.remove(&named).then_some(named).into_iter().collect(),
         };
         let numbers = listed.into_iter().flat_map(|(alarm, member)| [i64::from(alarm), member.cast_signed()]).collect();
-        Answer { numbers, ..Answer::default() }
+        Response { numbers, ..Response::default() }
     }
 
     fn compact(&mut self, revision: i64) -> Result<(), ApiError> {

@@ -4,7 +4,7 @@ use quorate_api::Error as ApiError;
 use quorate_api::etcdserverpb::{self as pb, range_request::SortOrder, range_request::SortTarget};
 use quorate_api::mvccpb::KeyValue;
 
-use super::{Answer, Model};
+use super::{Model, Response};
 
 /// Whether a key is in a range. An empty end selects only the start key, and a single zero byte every key from it on.
 pub fn within(key: &[u8], start: &[u8], end: &[u8]) -> bool {
@@ -25,7 +25,7 @@ impl Model {
 
     /// Serves a range from the state at `current`, with `compacted` as its watermark. The caller sets the header's
     /// revision.
-    pub fn range(&self, request: &pb::RangeRequest, current: i64, compacted: i64) -> Result<Answer, ApiError> {
+    pub fn range(&self, request: &pb::RangeRequest, current: i64, compacted: i64) -> Result<Response, ApiError> {
         let revision = if request.revision <= 0 { current } else { request.revision };
         if revision > current {
             return Err(ApiError::FutureRev);
@@ -36,7 +36,7 @@ impl Model {
         let mut kvs = self.live(&request.key, &request.range_end, revision);
         let count = kvs.len() as i64;
         if request.count_only {
-            return Ok(Answer { numbers: vec![count, 0], ..Answer::default() });
+            return Ok(Response { numbers: vec![count, 0], ..Response::default() });
         }
         let limit = usize::try_from(request.limit).unwrap_or(0);
         let ascending_keys = request.sort_order() == SortOrder::None
@@ -53,7 +53,7 @@ impl Model {
         if request.keys_only {
             kvs.iter_mut().for_each(|kv| kv.value.clear());
         }
-        Ok(Answer { numbers: vec![count, i64::from(more)], kvs, ..Answer::default() })
+        Ok(Response { numbers: vec![count, i64::from(more)], kvs, ..Response::default() })
     }
 }
 

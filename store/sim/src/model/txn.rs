@@ -8,7 +8,7 @@ use quorate_api::etcdserverpb::{self as pb, compare::CompareResult, compare::Com
 use quorate_api::etcdserverpb::{TxnRequest, request_op::Request as Op};
 use quorate_api::mvccpb::KeyValue;
 
-use super::{Answer, Model, put_cost, within};
+use super::{Model, Response, put_cost, within};
 
 /// The quota cost of the more expensive branch.
 pub fn cost(txn: &TxnRequest) -> u64 {
@@ -35,12 +35,12 @@ enum Step<'a> {
 }
 
 impl Model {
-    pub(super) fn txn(&mut self, txn: &TxnRequest) -> Result<Answer, ApiError> {
+    pub(super) fn txn(&mut self, txn: &TxnRequest) -> Result<Response, ApiError> {
         let chosen = self.choose(txn);
         self.may_run(&chosen, &mut Vec::new())?;
-        let mut answer = Answer::default();
-        self.run(chosen, &mut answer);
-        Ok(answer)
+        let mut response = Response::default();
+        self.run(chosen, &mut response);
+        Ok(response)
     }
 
     fn choose<'a>(&self, txn: &'a TxnRequest) -> Chosen<'a> {
@@ -73,24 +73,24 @@ impl Model {
         Ok(())
     }
 
-    fn run(&mut self, chosen: Chosen<'_>, answer: &mut Answer) {
-        answer.numbers.push(i64::from(chosen.succeeded));
+    fn run(&mut self, chosen: Chosen<'_>, response: &mut Response) {
+        response.numbers.push(i64::from(chosen.succeeded));
         for step in chosen.ops {
             match step {
-                Step::Nested(nested) => self.run(nested, answer),
+                Step::Nested(nested) => self.run(nested, response),
                 Step::One(Op::RequestRange(range)) => {
                     let changed = self.changes.contains_key(&(self.revision + 1));
                     let now = self.revision + i64::from(changed);
                     let found = self.range(range, now, self.compacted);
-                    answer.join(found.expect("its revision was checked before anything ran"));
+                    response.join(found.expect("its revision was checked before anything ran"));
                 }
                 Step::One(Op::RequestPut(put)) => {
                     let before = self.put(put);
-                    answer.join(Answer::of_put(before.filter(|_| put.prev_kv)));
+                    response.join(Response::of_put(before.filter(|_| put.prev_kv)));
                 }
                 Step::One(Op::RequestDeleteRange(delete)) => {
                     let gone = self.delete(&delete.key, &delete.range_end);
-                    answer.join(Answer::of_delete(gone, delete.prev_kv));
+                    response.join(Response::of_delete(gone, delete.prev_kv));
                 }
                 Step::One(Op::RequestTxn(_)) => unreachable!("a nested transaction was chosen as such"),
             }

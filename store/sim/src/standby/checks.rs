@@ -17,7 +17,7 @@ fn compare_keys(source: &Cluster, process: &Process, revision: i64, end: &'stati
     let found = clients::read(process, &range).map_err(|error| error.to_string())?.kvs;
     let model = &source.world.model;
     let expected = model.range(&pb::RangeRequest { revision, ..range }, model.revision, -1);
-    match expected.map(|answer| answer.kvs) {
+    match expected.map(|response| response.kvs) {
         Ok(expected) if expected == found => Ok(()),
         expected => Err(format!("has the keys {found:?} at revision {revision}, but the source has {expected:?}")),
     }
@@ -100,8 +100,9 @@ impl Sites {
             self.source.world.finish();
         }
         self.standby.check_converged();
-        let is_accepted =
-            |operation: &u64| self.standby.response(*operation).flatten().is_some_and(|answer| answer.error.is_none());
+        let is_accepted = |operation: &u64| {
+            self.standby.response(*operation).flatten().is_some_and(|response| response.error.is_none())
+        };
         let accepts_writes = self.writes.iter().any(is_accepted);
         let Some(leader) = self.standby.leader().and_then(|host| host.process.as_deref()) else { return };
         let (phase, revision) = (leader.machine.standby().phase(), leader.machine.revision());

@@ -26,7 +26,7 @@ use quorate_core::standby::{self, Batcher, Phase, SeedError, Seeder, StandbyStat
 use super::sites::{self, Sites};
 use crate::clients::Asked;
 use crate::host::Process;
-use crate::model::Answer;
+use crate::model::Response;
 use crate::options::Bug;
 
 const SOURCE_CLUSTER_ID: u64 = 1;
@@ -117,16 +117,16 @@ impl<'s> Leader<'s> {
         self.wait(|| read(self.sites.borrow().standby.hosts.get(&self.identity.member)?.process.as_deref()?)).await
     }
 
-    async fn call_local(&self, asked: Asked) -> Result<Answer, Error> {
+    async fn call_local(&self, asked: Asked) -> Result<Response, Error> {
         let operation = self.sites.borrow_mut().standby.submit(Some(self.identity.member), asked).ok_or(Error::Call)?;
         let response = self.wait(|| self.sites.borrow_mut().standby.response(operation)).await;
-        response.filter(|answer| answer.error.is_none()).ok_or(Error::Call)
+        response.filter(|response| response.error.is_none()).ok_or(Error::Call)
     }
 
-    async fn call_source(&self, asked: Asked) -> Result<Answer, Error> {
+    async fn call_source(&self, asked: Asked) -> Result<Response, Error> {
         let ticket = self.sites.borrow_mut().send(asked);
         let response = self.timeout(CALL_TIMEOUT, self.wait(|| self.sites.borrow_mut().response(ticket))).await;
-        response.flatten().filter(|answer| answer.error.is_none()).ok_or(Error::Call)
+        response.flatten().filter(|response| response.error.is_none()).ok_or(Error::Call)
     }
 
     /// A batcher with chunks so small that revisions are often staged.
@@ -265,8 +265,8 @@ impl promotion::Leader for Leader<'_> {
     }
 
     async fn alarm(&self, request: pb::AlarmRequest) -> Result<(Vec<MemberId>, i64), Error> {
-        let answer = self.call_source(sites::write(Request::Alarm(request))).await?;
-        Ok((answer.numbers.iter().skip(1).step_by(2).map(|id| id.cast_unsigned()).collect(), answer.revision))
+        let response = self.call_source(sites::write(Request::Alarm(request))).await?;
+        Ok((response.numbers.iter().skip(1).step_by(2).map(|id| id.cast_unsigned()).collect(), response.revision))
     }
 
     async fn is_source_alive(&self) -> bool {

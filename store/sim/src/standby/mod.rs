@@ -25,7 +25,7 @@ pub(crate) fn run(seed: u64, options: &Options) -> Report {
     let panicked = guard::catch(|| drive(&sites)).err();
     let Sites { source, standby, now, .. } = sites.into_inner();
     let ((source, _), (standby, _)) = (source.end(), standby.end());
-    let violation = panicked.map(|said| format!("an assertion failed: {said}"));
+    let violation = panicked.map(|message| format!("an assertion failed: {message}"));
     let violation = violation.or(standby.violation).or(source.violation.map(|why| format!("in the source: {why}")));
     let mut counts = standby.counts;
     counts.merge(&source.counts);

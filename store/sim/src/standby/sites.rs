@@ -14,7 +14,7 @@ use crate::chance::Chance;
 use crate::clients::Asked;
 use crate::cluster::{CALM_MICROS, Cluster, What};
 use crate::host::{Host, Process};
-use crate::model::Answer;
+use crate::model::Response;
 use crate::options::Options;
 use crate::plan::{Fault, Kind};
 
@@ -206,7 +206,7 @@ impl Sites {
     }
 
     /// The source's response, once it is known. The inner `None` is a failed call.
-    pub fn response(&mut self, ticket: u64) -> Option<Option<Answer>> {
+    pub fn response(&mut self, ticket: u64) -> Option<Option<Response>> {
         match *self.arrived.get(&ticket)? {
             Some(operation) if self.is_connected() => self.source.response(operation),
             _ => Some(None),

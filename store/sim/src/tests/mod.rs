@@ -105,7 +105,7 @@ fn forgetting_a_term_or_a_vote_is_found() {
 }
 
 #[test]
-fn answering_before_commit_is_found() {
+fn responding_before_commit_is_found() {
     found_as(Bug::AnswerAtPropose, &["was answered", "is lost"]);
 }
 

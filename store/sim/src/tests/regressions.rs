@@ -97,7 +97,7 @@ fn a_commit_hint_in_an_old_copy_proves_that_its_last_group_was_synced() {
     log.restore(copy);
     log.open(0).unwrap();
     let group = log.last_group_on_disk(0).unwrap();
-    log.damage_last_group(&group, &mut Chance::new(1));
+    log.corrupt_last_group(&group, &mut Chance::new(1));
     assert!(matches!(log.open(0), Err(wal_format::Error::Synced { .. })));
     assert!(group.is_proven, "the checker expects that rejection");
 }

@@ -3,11 +3,11 @@
 use quorate_api::Error as ApiError;
 use quorate_api::etcdserverpb::{self as pb, response_op::Response as OpResponse};
 use quorate_api::mvccpb::KeyValue;
-use quorate_core::apply::Response;
+use quorate_core::apply::Response as Applied;
 
 /// A response in flattened form.
 #[derive(Debug, Clone, PartialEq, Default)]
-pub struct Answer {
+pub struct Response {
     pub revision: i64,
     /// All numeric results, in the order of the operations: whether a put had a previous row, deleted, succeeded, count
     /// and more.
@@ -17,62 +17,62 @@ pub struct Answer {
     pub error: Option<ApiError>,
 }
 
-impl Answer {
-    pub fn of_error(error: ApiError) -> Answer {
-        Answer { error: Some(error), ..Answer::default() }
+impl Response {
+    pub fn of_error(error: ApiError) -> Response {
+        Response { error: Some(error), ..Response::default() }
     }
 
-    pub(super) fn of_put(before: Option<KeyValue>) -> Answer {
-        let mut answer = Answer::default();
-        answer.add_put(before.as_ref());
-        answer
+    pub(super) fn of_put(before: Option<KeyValue>) -> Response {
+        let mut response = Response::default();
+        response.add_put(before.as_ref());
+        response
     }
 
-    pub(super) fn of_delete(gone: Vec<KeyValue>, prev_kv_wanted: bool) -> Answer {
+    pub(super) fn of_delete(gone: Vec<KeyValue>, prev_kv_wanted: bool) -> Response {
         let deleted = gone.len() as i64;
-        Answer { numbers: vec![deleted], kvs: if prev_kv_wanted { gone } else { Vec::new() }, ..Answer::default() }
+        Response { numbers: vec![deleted], kvs: if prev_kv_wanted { gone } else { Vec::new() }, ..Response::default() }
     }
 
-    pub fn of(result: &Result<Response, ApiError>) -> Answer {
-        let mut answer = Answer::default();
+    pub fn of(result: &Result<Applied, ApiError>) -> Response {
+        let mut response = Response::default();
         let header = match result {
-            Err(error) => return Answer::of_error(error.clone()),
-            Ok(Response::Put(put)) => {
-                answer.add_put(put.prev_kv.as_ref());
+            Err(error) => return Response::of_error(error.clone()),
+            Ok(Applied::Put(put)) => {
+                response.add_put(put.prev_kv.as_ref());
                 &put.header
             }
-            Ok(Response::DeleteRange(delete)) => {
-                answer.add_delete(delete);
+            Ok(Applied::DeleteRange(delete)) => {
+                response.add_delete(delete);
                 &delete.header
             }
-            Ok(Response::Txn(txn)) => {
-                answer.add_txn(txn);
+            Ok(Applied::Txn(txn)) => {
+                response.add_txn(txn);
                 &txn.header
             }
-            Ok(Response::Compact(compact)) => &compact.header,
-            Ok(Response::LeaseGrant(granted)) => {
-                answer.numbers = vec![granted.id, granted.ttl];
+            Ok(Applied::Compact(compact)) => &compact.header,
+            Ok(Applied::LeaseGrant(granted)) => {
+                response.numbers = vec![granted.id, granted.ttl];
                 &granted.header
             }
-            Ok(Response::LeaseRevoke(revoked)) => &revoked.header,
-            Ok(Response::Alarm(alarm)) => {
+            Ok(Applied::LeaseRevoke(revoked)) => &revoked.header,
+            Ok(Applied::Alarm(alarm)) => {
                 let numbers = alarm.alarms.iter().flat_map(|a| [i64::from(a.alarm), a.member_id.cast_signed()]);
-                answer.numbers = numbers.collect();
+                response.numbers = numbers.collect();
                 &alarm.header
             }
-            Ok(Response::Auth(header)) => header,
-            Ok(Response::Authenticate(authenticated)) => &authenticated.header,
-            Ok(Response::Done) => return answer,
+            Ok(Applied::Auth(header)) => header,
+            Ok(Applied::Authenticate(authenticated)) => &authenticated.header,
+            Ok(Applied::Done) => return response,
         };
-        answer.revision = header.as_ref().map_or(0, |header| header.revision);
-        answer
+        response.revision = header.as_ref().map_or(0, |header| header.revision);
+        response
     }
 
-    pub fn of_range(range: &pb::RangeResponse) -> Answer {
-        let mut answer = Answer::default();
-        answer.add_range(range);
-        answer.revision = range.header.as_ref().map_or(0, |header| header.revision);
-        answer
+    pub fn of_range(range: &pb::RangeResponse) -> Response {
+        let mut response = Response::default();
+        response.add_range(range);
+        response.revision = range.header.as_ref().map_or(0, |header| header.revision);
+        response
     }
 
     fn add_put(&mut self, before: Option<&KeyValue>) {
@@ -92,8 +92,8 @@ impl Answer {
 
     fn add_txn(&mut self, txn: &pb::TxnResponse) {
         self.numbers.push(i64::from(txn.succeeded));
-        for response in &txn.responses {
-            match &response.response {
+        for operation in &txn.responses {
+            match &operation.response {
                 Some(OpResponse::ResponseRange(range)) => self.add_range(range),
                 Some(OpResponse::ResponsePut(put)) => self.add_put(put.prev_kv.as_ref()),
                 Some(OpResponse::ResponseDeleteRange(delete)) => self.add_delete(delete),
@@ -104,7 +104,7 @@ impl Answer {
     }
 
     /// Appends the response of a later operation of the same transaction.
-    pub(super) fn join(&mut self, other: Answer) {
+    pub(super) fn join(&mut self, other: Response) {
         self.numbers.extend(other.numbers);
         self.kvs.extend(other.kvs);
     }
