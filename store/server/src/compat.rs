@@ -1,9 +1,48 @@
 //! Former names and paths of public items, so that code written for earlier releases still compiles. Code in this
 //! repository does not use them.
+#![expect(deprecated, reason = "the former paths include deprecated items")]
+
+use std::convert::Infallible;
+use std::fmt::Display;
+use std::sync::Arc;
+use std::time::Duration;
+
+use bytes::Bytes;
+use futures::Stream;
+use hyper::body::Incoming;
+use quorate_api::admin::{ReadStateRequest, StateBlock};
+use quorate_api::{Error, etcdserverpb as pb};
+use quorate_core::apply::{self, Response};
+use quorate_core::auth::{Auth, Caller};
+use quorate_core::command::Request;
+use quorate_core::log::{Index, MemberId, Term};
+use quorate_core::membership::{Change, Refused};
+use quorate_core::mvcc;
+use tokio::sync::mpsc;
+use tonic::Status;
+
+use crate::api::gateway::{Gateway, Json};
+use crate::api::grpc::wire::Answer;
+use crate::api::grpc::{Generated, Inbound, PendingResponse, Requests, Router, Rpc, Sent};
+use crate::methods::OnStandby;
+use crate::peer::inbox::Rebuilt;
+use crate::peer::{DiskSpaceReport, IncomingCall};
+use crate::standby::Primary;
+use crate::state::auth::Credentials;
+use crate::state::call::Call;
+use crate::state::compaction_hashes::CompactionHashes;
+use crate::state::serving::{FENCED, JOINING, Operation, Rejection, ServingState};
+use crate::state::store::{Inner, Permit, ReadView, Store};
+use crate::storage::rocksdb::Newest;
+use crate::sys::memory::{Budget, Part};
+
+macro_rules! deprecated {
+    ($($item:item)*) => { $(#[deprecated = "kept for code that was written for an earlier release"] #[doc(hidden)] $item)* };
+}
 
 pub use crate::api::gateway;
+pub use crate::etcd::snapshot as backup;
 pub use crate::maintenance::compactor;
-pub use crate::maintenance::etcd_snapshot as backup;
 pub use crate::maintenance::scrub;
 pub use crate::peer::inbox;
 pub use crate::raft::driver;
@@ -101,9 +140,13 @@ pub(crate) mod in_config {
     pub use crate::config::reject_duplicate_urls as refuse_duplicate_urls;
 }
 
-/// Re-exported by `member`.
+/// Re-exported by `member` and `state::downgrade`.
 pub(crate) mod in_member {
-    pub use crate::state::downgrade::cancel_downgrade;
+    use super::*;
+
+    deprecated! {
+        pub async fn cancel_downgrade(store: &Store) -> Result<(), Error> { crate::state::downgrade::cancel(store, &scoped()).await }
+    }
 }
 
 /// Re-exported by `peer`.
@@ -140,4 +183,258 @@ pub(crate) mod in_storage {
     pub use crate::raft::apply::Storage;
     pub use crate::raft::apply::StorageThread;
     pub use crate::raft::apply::Work;
+}
+
+/// Re-exported by `maintenance`.
+pub(crate) mod in_maintenance {
+    pub use crate::etcd::snapshot as etcd_snapshot;
+}
+
+/// Re-exported by `api::grpc`.
+pub(crate) mod in_grpc {
+    use super::*;
+    pub use crate::api::grpc::PendingResponse as Call;
+    use crate::api::grpc::{Health, client_services};
+
+    deprecated! {
+        pub fn client_router(store: &Store, metrics: &Arc<metrics::Metrics>, health: Health, config: &crate::config::Config) -> Router {
+            client_services(&Primary::new(store.clone()), metrics, health, config)
+        }
+    }
+}
+
+/// Re-exported by `api::gateway::websocket`.
+pub(crate) mod in_websocket {
+    use super::*;
+    use crate::api::gateway::websocket::{Conversation, upgrade};
+
+    deprecated! {
+        pub fn open(gateway: Arc<Gateway>, request: hyper::Request<Incoming>) -> (crate::api::http::Page, Option<Conversation>) {
+            upgrade(gateway, scoped(), request)
+        }
+    }
+}
+
+/// Re-exported by `state::store`.
+pub(crate) mod in_store {
+    use super::*;
+
+    deprecated! {
+        pub fn timeout_left() -> Option<Duration> { scoped().timeout_left() }
+        pub async fn within<F: Future>(timeout: Duration, call: F) -> Option<F::Output> {
+            let deadline = tokio::time::Instant::now().checked_add(timeout);
+            tokio::time::timeout(timeout, SCOPED.scope(Call { deadline, ..scoped() }, call)).await.ok()
+        }
+    }
+}
+
+tokio::task_local! {
+    /// The call of the deprecated items, whose signatures have none. The server neither sets nor reads it.
+    static SCOPED: Call;
+}
+
+fn scoped() -> Call {
+    SCOPED.try_with(Clone::clone).unwrap_or_else(|_| Call::of_connection(None))
+}
+
+fn scoped_as(credentials: &Credentials) -> Call {
+    Call { credentials: credentials.clone(), ..scoped() }
+}
+
+fn scoped_for(request: &Request) -> Call {
+    let on_standby = match request {
+        Request::Auth(_) => OnStandby::Reject,
+        Request::Alarm(_) | Request::Downgrade { .. } | Request::PurgeHistory { .. } => OnStandby::Local,
+        _ => OnStandby::Forward,
+    };
+    Call { on_standby, ..scoped() }
+}
+
+/// A service whose handlers may use the deprecated items.
+struct Scoped<S>(S);
+
+impl<S: Rpc> Rpc for Scoped<S> {
+    fn serve(&self, call: Call, request: hyper::Request<Inbound>) -> Answer {
+        Box::pin(SCOPED.scope(call.clone(), self.0.serve(call, request)))
+    }
+}
+
+impl Router {
+    deprecated! {
+        pub fn with<S>(self, service: S) -> Router
+        where
+            S: tower_service::Service<hyper::Request<Inbound>, Response = hyper::Response<tonic::body::Body>, Error = Infallible, Future = Answer>,
+            S: tonic::server::NamedService + Clone + Send + Sync + 'static,
+        {
+            self.serving(S::NAME, Scoped(Generated(service)))
+        }
+        pub fn call(&self, request: hyper::Request<impl Into<Requests>>) -> PendingResponse { self.call_from(None, request) }
+        pub fn call_from(&self, remote: Option<Arc<str>>, request: hyper::Request<impl Into<Requests>>) -> PendingResponse {
+            self.dispatch(scoped(), remote, request)
+        }
+    }
+}
+
+impl Gateway {
+    deprecated! {
+        pub async fn answer(&self, request: hyper::Request<Incoming>) -> hyper::Response<Json> { self.serve(scoped(), request).await }
+    }
+}
+
+impl Sent {
+    deprecated! {
+        pub fn charged(budget: &Arc<Budget>, bytes: Bytes) -> Sent {
+            Sent::from(bytes).charged_to(budget.account(), scoped().share(), Part::Answers)
+        }
+    }
+}
+
+impl Budget {
+    deprecated! {
+        pub fn admits(&self) -> bool { self.admit(scoped().share()).is_ok() }
+    }
+}
+
+impl Credentials {
+    deprecated! {
+        pub fn current() -> Credentials { scoped().credentials }
+        pub async fn scope<F: Future>(self, call: F) -> F::Output { SCOPED.scope(scoped_as(&self), call).await }
+    }
+}
+
+impl lessor::Lessor {
+    deprecated! {
+        pub async fn keep_alive(&self, store: &Store, id: i64) -> Result<i64, Error> {
+            Primary::new(store.clone()).keep_alive(&scoped(), id).await
+        }
+        pub async fn time_to_live(&self, store: &Store, id: i64) -> Result<lessor::TimeToLive, Error> {
+            Primary::new(store.clone()).time_to_live(&scoped(), id).await
+        }
+    }
+}
+
+impl watch_hub::WatchHub {
+    deprecated! {
+        pub fn serve<S, R, L>(&self, source: S, requests: R, lost: L) -> watch_hub::Responses
+        where
+            S: watch_hub::Source,
+            R: Stream<Item = Result<pb::WatchRequest, Status>> + Send + Unpin + 'static,
+            L: Future<Output = Status> + Send + 'static,
+        {
+            self.serve_for(scoped().share(), source, requests, lost)
+        }
+    }
+}
+
+impl backup::Snapshots {
+    deprecated! {
+        pub fn send(&self, store: &Store) -> Result<impl Stream<Item = Result<pb::SnapshotResponse, Status>> + use<>, Error> {
+            self.start(store, &scoped())
+        }
+    }
+}
+
+impl backup::States {
+    deprecated! {
+        pub fn send(&self, store: &Store, with_keys: bool) -> Result<impl Stream<Item = Result<StateBlock, Status>> + use<>, Error> {
+            self.start(store, &scoped(), ReadStateRequest { without_keys: !with_keys, with_changes: false }, clock::unix_millis())
+        }
+    }
+}
+
+impl Inner {
+    deprecated! {
+        pub fn tell_changes(&self) { self.notify_changes() }
+    }
+}
+
+impl Store {
+    deprecated! {
+        pub async fn agreed(&self) -> Result<(), Error> { self.reader(&scoped()).linearizable_as_proposal().await }
+        pub async fn answer_calls(self, calls: mpsc::Receiver<IncomingCall>) { self.serve_peer_calls(calls).await }
+        pub async fn caller(&self) -> Result<Caller, Error> { self.permissions(&scoped()).caller().await }
+        pub async fn change(&self, change: Change, expected_index: Option<Index>) -> Result<(), Refused> {
+            self.cluster(&scoped()).change(change, expected_index).await
+        }
+        pub async fn change_jointly(&self, changes: Vec<Change>, expected_index: Index) -> Result<(), Refused> {
+            self.cluster(&scoped()).change_jointly(changes, expected_index).await
+        }
+        pub async fn change_membership(&self, change: Change) -> Result<Vec<pb::Member>, Error> {
+            self.cluster(&scoped()).change_membership(change).await
+        }
+        pub fn closed(&self) -> Option<&'static str> {
+            self.serving_state().check(Operation::Admit).err().map(|reason| if reason == Rejection::Fenced { FENCED } else { JOINING })
+        }
+        pub async fn confirm_leadership(&self) -> Result<Term, Error> { self.reader(&scoped()).confirm_leadership().await }
+        pub async fn confirm_leadership_early(&self) -> Result<Term, Error> { self.reader(&scoped()).confirm_leadership_early().await }
+        pub fn damage_is_healed(&self) { self.health().clear_corruption() }
+        pub async fn disk_room(&self, asker: MemberId) -> DiskSpaceReport { self.health().disk_space_report(asker).await }
+        pub async fn fenced(&self) { self.health().until(|state| state.fenced).await; }
+        pub fn has_heard(&self) -> bool { self.health().has_read_index() }
+        pub fn has_others(&self) -> bool { self.serving_state().has_other_voters }
+        pub async fn identify(&self, credentials: &Credentials) -> Result<Caller, Error> {
+            self.permissions(&scoped_as(credentials)).identify().await
+        }
+        pub async fn is_caught_up(&self, id: MemberId) -> Result<bool, Error> { self.cluster(&scoped()).is_caught_up(id).await }
+        pub fn is_corrupt(&self, member: MemberId) -> bool { self.status().alarms.is_corrupt(member) }
+        pub fn is_damaged(&self) -> bool { self.serving_state().corruption_detected }
+        pub fn is_fenced(&self) -> bool { self.serving_state().fenced }
+        pub fn is_learner(&self) -> bool { self.serving_state().learner }
+        pub fn is_quarantined(&self) -> bool { self.serving_state().quarantined }
+        pub fn is_rebuilding(&self) -> bool { self.serving_state().rebuilding }
+        pub fn is_wrong(&self) -> bool { self.serving_state().corrupt }
+        pub fn known(&self, user: &str) -> Caller { Store::known_to(&self.auth(), user) }
+        pub fn known_lag(&self) -> u64 { self.health().known_lag() }
+        pub async fn lag(&self, timeout: Duration) -> Result<Option<u64>, Error> { self.reader(&scoped()).lag(timeout).await }
+        pub fn leads_alone(&self) -> Option<Term> { self.reader(&scoped()).leads_alone() }
+        pub async fn limited_reader(&self) -> Result<Option<(Arc<Auth>, Caller)>, Error> {
+            self.permissions(&scoped()).limited_reader().await
+        }
+        pub async fn linearizable(&self) -> Result<(), Error> { self.reader(&scoped()).linearizable().await }
+        pub async fn linearizable_by_round(&self) -> Result<(), Error> { self.reader(&scoped()).linearizable_by_round().await }
+        pub fn look<T>(&self, read: impl FnOnce(&Newest<'_>, &mvcc::State) -> T) -> Result<T, Error> {
+            self.reader(&scoped()).read_newest(read)
+        }
+        pub async fn move_leader(&self, target: MemberId) -> Result<(), Error> { self.cluster(&scoped()).move_leader(target).await }
+        pub fn note_promotion(&self, failed: Option<&impl Display>) { self.cluster(&scoped()).note_promotion(failed) }
+        pub fn open_doors(&self) { self.health().start_serving() }
+        pub async fn permit(&self, check: impl FnOnce(&Auth, &Caller) -> Result<(), Error>) -> Result<Permit, Error> {
+            self.permissions(&scoped()).permit(check).await
+        }
+        pub async fn permit_as(&self, credentials: &Credentials, check: impl FnOnce(&Auth, &Caller) -> Result<(), Error>) -> Result<Permit, Error> {
+            self.permissions(&scoped_as(credentials)).permit(check).await
+        }
+        pub async fn permit_keys(&self, keys: &[Bytes]) -> Result<(), Error> { self.permissions(&scoped()).permit_keys(keys).await }
+        pub fn permit_known(&self, user: &str, check: impl FnOnce(&Auth, &Caller) -> Result<(), Error>) -> Result<Permit, Error> {
+            self.permissions(&scoped()).permit_known(user, check)
+        }
+        pub async fn permit_renewal(&self, credentials: &Credentials, lease: i64) -> Result<(), Error> {
+            self.permissions(&scoped_as(credentials)).permit_renewal(lease).await
+        }
+        pub async fn propose(&self, request: Request) -> Result<Response, Error> {
+            Primary::new(self.clone()).propose(&scoped_for(&request), request).await
+        }
+        pub async fn propose_for(&self, caller: Caller, request: Request) -> Result<Response, Error> {
+            Primary::new(self.clone()).propose_for(&scoped_for(&request), caller, request).await
+        }
+        pub async fn propose_own(&self, request: Request) -> Result<Response, Error> { self.writer(&scoped()).propose_own(request).await }
+        pub async fn quarantined(&self) { self.health().until(|state| state.quarantined).await; }
+        pub async fn rebuild(&self) -> Result<Rebuilt, Error> { self.health().rebuild().await }
+        pub fn report_damage(&self, what: &dyn Display) { self.health().report_corruption(what) }
+        pub fn report_damage_of(&self, error: &mvcc::Error) -> bool { self.health().report_read_error(error) }
+        pub fn report_damage_to_apply(&self, error: &apply::Error) -> bool { self.health().report_apply_error(error) }
+        pub async fn require_root(&self) -> Result<(), Error> { self.permissions(&scoped()).require_root().await }
+        pub async fn require_user(&self) -> Result<(), Error> { self.permissions(&scoped()).require_user().await }
+        pub fn served_view(&self) -> Result<ReadView, Error> { self.reader(&scoped()).served_view() }
+        pub async fn set_corrupt(&self, corrupt: bool) -> Result<(), Error> { self.health().set_corrupt_alarm(corrupt).await }
+        pub async fn set_fenced(&self, fenced: bool) -> Result<bool, Error> { self.health().set_fenced(fenced).await }
+        pub fn set_rebuilding(&self, rebuilding: bool) { self.health().set_rebuilding(rebuilding) }
+        pub fn standing(&self) -> ServingState { self.serving_state() }
+        pub async fn successor(&self) -> Result<MemberId, Error> { self.cluster(&scoped()).successor().await }
+        pub fn told(&self, error: mvcc::Error) -> Error { self.health().client_error(error) }
+        pub async fn unfenced(&self) { self.health().until(|state| !state.fenced).await; }
+        pub async fn until_standing(&self, ends: impl Fn(&ServingState) -> bool) { self.health().until(ends).await; }
+        pub fn view(&self) -> Result<ReadView, Error> { self.reader(&scoped()).view() }
+        pub fn witness(&self) -> &CompactionHashes { self.compaction_hashes() }
+    }
 }

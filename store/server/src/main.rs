@@ -5,7 +5,7 @@ use std::io::Write;
 use std::process::ExitCode;
 
 use quorate::config::{self, Config, Request};
-use quorate::maintenance::etcd_snapshot;
+use quorate::etcd::snapshot;
 use quorate::sys::{fd_limit, malloc, sched};
 use quorate::telemetry::logging;
 use quorate::{member, proxy, tools, version};
@@ -54,7 +54,7 @@ fn main() -> ExitCode {
     quorate::sys::fd_limit::restrict_umask();
     let mut arguments = std::env::args().skip(1).peekable();
     if arguments.next_if(|first| first == "snapshot").is_some() {
-        return etcd_snapshot::command(arguments);
+        return snapshot::command(arguments);
     }
     if arguments.peek().is_some_and(|first| tools::COMMANDS.contains(&first.as_str())) {
         return tools::command(arguments);

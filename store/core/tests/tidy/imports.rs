@@ -9,7 +9,10 @@ const OPERATOR: &str = "operator/src/";
 
 /// The top-level modules of each crate, from the lowest layer to the highest.
 const LAYERS: [(&str, &str); 2] = [
-    (SERVER, "version sys config storage telemetry net peer state raft maintenance api member proxy tools fuzzing"),
+    (
+        SERVER,
+        "version methods sys config storage telemetry net peer state raft maintenance etcd standby api member proxy tools fuzzing",
+    ),
     (
         OPERATOR,
         "reason crd kubernetes desired tls record observed plan render backup users member_client observe status act \

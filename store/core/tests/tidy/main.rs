@@ -173,6 +173,17 @@ fn nothing_is_left_for_later() {
 }
 
 #[test]
+fn the_server_keeps_no_request_context_in_task_locals() {
+    // The deprecated signatures have no `Call`, and rustls passes no argument to a handshake's callback.
+    let is_exempt = |path: &str| ["/compat.rs", "/tls/server_name.rs"].iter().any(|end| path.ends_with(end));
+    let sources = sources();
+    let server =
+        sources.iter().filter(|source| source.path.starts_with("store/server/src/") && !is_exempt(&source.path));
+    let offences = server.flat_map(|source| places(source, source.production(), &["task_local!"])).collect();
+    check("add a field to `Call`", offences);
+}
+
+#[test]
 fn production_code_does_not_unwrap() {
     let words = [concat!(".unwrap", "()"), concat!("clippy::unwrap", "_used")];
     let sources = sources();

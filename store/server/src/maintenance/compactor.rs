@@ -8,6 +8,7 @@ use quorate_api::etcdserverpb as pb;
 use quorate_core::command::Request;
 use quorate_core::compactor::{Compactor, Keep};
 
+use crate::state::call::Call;
 use crate::state::store::Store;
 use crate::sys::clock::millis;
 
@@ -22,7 +23,7 @@ pub async fn run(store: Store, keep: Keep) {
         let compacts = status.is_leader() && !store.standby().is_standby();
         if let Some(revision) = compactor.look(now_ms(), status.revision, compacts) {
             let compaction = pb::CompactionRequest { revision, physical: false };
-            match store.propose_own(Request::Compact(compaction)).await {
+            match store.writer(Call::internal()).propose_own(Request::Compact(compaction)).await {
                 Ok(_) => {
                     tracing::info!(revision, "automatic compaction completed");
                     compactor.compacted(now_ms(), revision);

@@ -14,7 +14,8 @@ use quorate_core::command::Request;
 use quorate_core::integrity::{CorruptionReport, Report, Verdict, judge};
 use quorate_core::log::MemberId;
 
-use crate::peer::{Call, Reply};
+use crate::peer::{self, Reply};
+use crate::state::call::Call;
 use crate::state::store::Store;
 use crate::sys::clock::millis;
 
@@ -43,15 +44,18 @@ pub async fn report_own_corruption(store: Store) {
     let (began, mut confession, mut changes) = (Instant::now(), CorruptionReport::default(), store.changes());
     while !store.is_stopping() {
         let now_ms = millis(began.elapsed());
-        if confession.is_due(now_ms, store.is_damaged(), store.is_corrupt(store.identity().member_id))
-            && let Err(error) = store.set_corrupt(true).await
+        if confession.is_due(
+            now_ms,
+            store.serving_state().corruption_detected,
+            store.status().alarms.is_corrupt(store.identity().member_id),
+        ) && let Err(error) = store.health().set_corrupt_alarm(true).await
         {
             tracing::warn!(%error, "cannot confirm that the CORRUPT alarm is raised; will retry");
         }
         // The timeouts cover a failed attempt and server shutdown.
-        if !store.is_quarantined() {
+        if !store.serving_state().quarantined {
             // Corruption quarantines the member. Waiting for any change would wake a thread for each write.
-            let _ = tokio::time::timeout(ALARM_CHECK_INTERVAL, store.quarantined()).await;
+            let _ = tokio::time::timeout(ALARM_CHECK_INTERVAL, store.health().until(|state| state.quarantined)).await;
         } else if let Ok(Err(_)) = tokio::time::timeout(ALARM_CHECK_INTERVAL, changes.changed()).await {
             return;
         }
@@ -81,7 +85,7 @@ async fn compare_once(store: &Store) {
                 "disarming an alarm: a majority agrees again, or the member was removed"
             ),
         }
-        if let Err(error) = store.propose_own(Request::Alarm(alarm)).await {
+        if let Err(error) = store.writer(Call::internal()).propose_own(Request::Alarm(alarm)).await {
             tracing::warn!(member, %error, "cannot raise or disarm an alarm; will retry");
         }
     }
@@ -92,7 +96,7 @@ async fn reports(store: &Store) -> BTreeMap<MemberId, Report> {
     let this = store.identity().member_id;
     let others: Vec<MemberId> = store.membership().members().map(|member| member.id).filter(|id| *id != this).collect();
     let ask = |id: MemberId| async move {
-        match store.peers().call(id, Call::Integrity, CALL_TIMEOUT).await {
+        match store.peers().call(id, peer::Call::Integrity, CALL_TIMEOUT).await {
             Ok(Reply::Integrity(report)) => Some((id, report)),
             _ => None,
         }

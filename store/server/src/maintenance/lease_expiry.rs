@@ -9,6 +9,7 @@ use quorate_core::lease::expiry::{IN_FLIGHT_MAX, RETRY_AFTER, choose};
 use quorate_core::log::Term;
 use tokio::task::{JoinError, JoinSet};
 
+use crate::state::call::Call;
 use crate::state::lease::{Lessor, now_ms};
 use crate::state::store::Store;
 
@@ -66,7 +67,7 @@ async fn choose_now(store: &Store, due: Vec<Due>, room: usize, alone: bool) -> O
     match tokio::task::spawn_blocking(move || choose(&view, &due, room, alone)).await {
         Ok(Ok(chosen)) => Some(chosen),
         Ok(Err(error)) => {
-            if !store.report_damage_of(&error) {
+            if !store.health().report_read_error(&error) {
                 tracing::warn!(%error, "cannot read the keys of expired leases; retrying");
             }
             None
@@ -126,7 +127,7 @@ impl Lessor {
             let is_full = count == room || chosen.len() < count;
             // When renewals wait for entries to be applied, expiry waits too. A lease whose TTL elapsed only because of
             // that wait does not expire (`Leases::stand_still`).
-            let Ok(term) = store.confirm_leadership().await else {
+            let Ok(term) = store.reader(Call::internal()).confirm_leadership().await else {
                 tokio::time::sleep(RETRY_AFTER).await;
                 continue;
             };
@@ -160,7 +161,7 @@ impl Lessor {
             if !self.waits_for_outcome(term, due) || store.standby().is_standby() {
                 return;
             }
-            match store.propose_own(Request::LeaseRevoke { id: due.id, expiry }).await {
+            match store.writer(Call::internal()).propose_own(Request::LeaseRevoke { id: due.id, expiry }).await {
                 Ok(_) if !self.waits_for_outcome(term, due) => {
                     store.metrics().lease.expired.inc();
                     return;

@@ -6,6 +6,7 @@ use quorate_core::command::Request;
 use quorate_core::history::{self, RetentionLimits};
 use quorate_core::{feature, mvcc};
 
+use crate::state::call::Call;
 use crate::state::store::{ReadView, Store};
 use crate::sys::clock::unix_millis;
 use crate::sys::volume::Volume;
@@ -38,8 +39,10 @@ pub(crate) async fn run(store: Store, age: Duration) {
     while !store.is_stopping() {
         let of_task = store.clone();
         let decided = tokio::task::spawn_blocking(move || {
-            let view = of_task.served_view().ok()?;
-            decide(&of_task, &view, age, retained_bytes).map_err(|error| of_task.report_damage_of(&error)).ok()
+            let view = of_task.reader(Call::internal()).served_view().ok()?;
+            decide(&of_task, &view, age, retained_bytes)
+                .map_err(|error| of_task.health().report_read_error(&error))
+                .ok()
         });
         if let Ok(Some(decision)) = decided.await {
             retained_bytes = decision.retained_bytes;
@@ -123,10 +126,12 @@ pub(crate) async fn record_first_time(store: Store) {
             let readable = history::Readable { oldest: view.state.revision, newest: view.state.revision };
             view.state.revision == 1 || !matches!(history::oldest_time_ms(&view, readable), Ok(None))
         };
-        if store.standby().is_standby() || store.view().is_ok_and(has_time) {
+        if store.standby().is_standby() || store.reader(Call::internal()).view().is_ok_and(has_time) {
             return;
         }
-        if store.is_leader() && store.propose_own(Request::CommitTime { unix_ms: unix_millis() }).await.is_ok() {
+        if store.is_leader()
+            && store.writer(Call::internal()).propose_own(Request::CommitTime { unix_ms: unix_millis() }).await.is_ok()
+        {
             return;
         }
         tokio::time::sleep(CHECK_INTERVAL).await;

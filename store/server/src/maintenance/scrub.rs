@@ -41,7 +41,7 @@ pub async fn run(store: Store, rest: Duration) {
     while !store.is_stopping() {
         let pass = unfinished.unwrap_or_else(|| Pass { next: Revision::default(), last: store.status().revision });
         // Corrupt data stays corrupt until the member is rebuilt.
-        let step = if store.is_quarantined() { None } else { step(&store, pass.next).await };
+        let step = if store.serving_state().quarantined { None } else { step(&store, pass.next).await };
         unfinished = step.and_then(|step| pass.after(&step));
         let metrics = &store.metrics().disk;
         if let Some(step) = step {
@@ -57,7 +57,7 @@ pub async fn run(store: Store, rest: Duration) {
 async fn step(store: &Store, from: Revision) -> Option<Scrub> {
     let view = store.backend().snapshot().past_the_cache();
     let stepped = tokio::task::spawn_blocking(move || scrub(&view, from, STEP)).await.ok()?;
-    stepped.inspect_err(|error| _ = store.report_damage_of(error)).ok()
+    stepped.inspect_err(|error| _ = store.health().report_read_error(error)).ok()
 }
 
 #[cfg(test)]

@@ -1,4 +1,4 @@
-//! Converts etcd's data directory before the member opens it, once no other member runs etcd (`maintenance::conversion`).
+//! Converts etcd's data directory before the member opens it, once no other member runs etcd (`etcd::conversion`).
 
 use std::time::{Duration, Instant};
 
@@ -7,7 +7,7 @@ use quorate_core::membership::Member;
 
 use super::{Error, wait};
 use crate::config::Config;
-use crate::maintenance::conversion::{self, Conversion};
+use crate::etcd::conversion::{self, Conversion};
 use crate::net::tls::{self, Plane};
 use crate::peer;
 use crate::storage::datadir::{self, Directory, EtcdDirectory};

@@ -8,7 +8,8 @@ use quorate_api::Error as ApiError;
 use quorate_core::command::Request;
 use quorate_core::feature;
 
-use crate::state::downgrade::cancel_downgrade;
+use crate::state::call::Call;
+use crate::state::downgrade;
 use crate::state::store::{Status, Store};
 use crate::version;
 
@@ -50,7 +51,7 @@ pub async fn raise(store: &Store, level: u32) -> Result<(), NotRaised> {
     if !behind.is_empty() {
         return Err(NotRaised::Behind { level, members: behind.join(", ") });
     }
-    store.propose_own(Request::FeatureLevel(level)).await?;
+    store.writer(Call::internal()).propose_own(Request::FeatureLevel(level)).await?;
     Ok(())
 }
 
@@ -83,7 +84,7 @@ pub async fn follow_versions(store: Store) {
         // A former leader may not know all members, so leadership is confirmed first.
         if is_due(&store.status())
             && are_all_connected(&store)
-            && store.linearizable().await.is_ok()
+            && store.reader(Call::internal()).linearizable().await.is_ok()
             && may_rise(&store.status())
             && raise(&store, feature::KNOWN).await.is_ok()
         {
@@ -109,7 +110,7 @@ pub async fn end_downgrade(store: Store, interval: Duration) {
             && is_downgrade_complete(target, links.values().map(|link| link.feature_level))
         {
             tracing::info!(cluster_version = target, "the cluster has been downgraded");
-            if let Err(error) = cancel_downgrade(&store).await {
+            if let Err(error) = downgrade::cancel(&store, Call::internal()).await {
                 tracing::warn!(%error, "failed to cancel downgrade");
             }
         }

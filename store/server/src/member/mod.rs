@@ -35,7 +35,7 @@ use tokio::signal::unix::{SignalKind, signal};
 
 use crate::api::listen;
 use crate::config::{self, BootstrapMode, Config, Url};
-use crate::maintenance::conversion;
+use crate::etcd::conversion;
 use crate::net::tls;
 use crate::raft::driver::Ended;
 use crate::raft::fatal::Fatal;

@@ -15,6 +15,8 @@ use quorate_core::standby::Step;
 use quorate_core::startup;
 
 use super::level;
+use crate::standby::propose_step;
+use crate::state::call::Call;
 use crate::state::store::Store;
 
 /// Delay before retrying a failed proposal.
@@ -76,7 +78,7 @@ pub async fn publish(store: &Store, client_urls: &[String]) {
                 let _ = changes.changed().await;
             }
             Next::Propose(request) => {
-                if let Err(error) = store.propose_own(request).await {
+                if let Err(error) = store.writer(Call::internal()).propose_own(request).await {
                     tracing::warn!(%error, "cannot publish this member's attributes yet");
                     tokio::time::sleep(RETRY).await;
                 }
@@ -100,14 +102,15 @@ fn lacks_initial_level(store: &Store) -> bool {
 /// On the leader: returns the proposal for a new cluster's feature level. It first confirms that no level is set,
 /// because a member that is still applying its log has not seen the level yet either.
 async fn initial_level(store: &Store) -> Next {
-    if store.linearizable().await.is_err() || !lacks_initial_level(store) {
+    if store.reader(Call::internal()).linearizable().await.is_err() || !lacks_initial_level(store) {
         return Next::Wait;
     }
     // A cluster has users before its feature level only if it was converted from etcd, whose members may differ in them.
     let auth = store.auth();
     if store.status().feature_level == 0
         && *auth != Auth::default()
-        && let Err(error) = store.propose_step(store.status().term, Step::Users(auth.to_message())).await
+        && let Err(error) =
+            propose_step(store, Call::internal(), store.status().term, Step::Users(auth.to_message())).await
     {
         tracing::warn!(%error, "cannot replicate the users and roles yet");
         tokio::time::sleep(RETRY).await;

@@ -11,6 +11,7 @@ use quorate_core::log::Index;
 use quorate_core::startup;
 
 use super::publish::publish;
+use crate::state::call::Call;
 use crate::state::store::{DiskFull, Store};
 
 /// Delay between attempts to reach a quorum.
@@ -27,7 +28,7 @@ pub async fn explain(store: &Store, serve_from: Index) {
         tokio::time::sleep(EXPLAIN_EVERY).await;
         let status = store.status();
         let applied = status.applied;
-        if store.is_fenced() || store.is_quarantined() {
+        if store.serving_state().fenced || store.serving_state().quarantined {
             // Clients get the reason as an error.
             continue;
         }
@@ -58,7 +59,7 @@ pub async fn explain(store: &Store, serve_from: Index) {
 /// acknowledged before the call.
 pub async fn joined(store: &Store, serve_from: Index, client_urls: &[String]) {
     caught_up(store, serve_from).await;
-    while let Err(error) = store.linearizable().await {
+    while let Err(error) = store.reader(Call::internal()).linearizable().await {
         tracing::debug!(%error, "no quorum has confirmed the read index yet");
         tokio::time::sleep(RETRY).await;
     }
@@ -69,7 +70,7 @@ pub async fn joined(store: &Store, serve_from: Index, client_urls: &[String]) {
 /// `timeout` is set, that time has passed and no quorum has responded or there is no leader any more.
 pub async fn left_alone(store: &Store, serve_from: Index, timeout: Option<Duration>) {
     // A fenced member receives nothing from the others, so the silence means nothing.
-    store.unfenced().await;
+    store.health().until(|state| !state.fenced).await;
     let caught_up_or_stuck = async {
         tokio::select! {
             () = caught_up(store, serve_from) => {}
@@ -78,7 +79,7 @@ pub async fn left_alone(store: &Store, serve_from: Index, timeout: Option<Durati
     };
     tokio::join!(caught_up_or_stuck, tokio::time::sleep(timeout.unwrap_or(FULL_DISK_TIMEOUT)));
     let is_enough = timeout.is_some();
-    let is_alone = |leader| is_enough && (leader == 0 || !store.has_heard());
+    let is_alone = |leader| is_enough && (leader == 0 || !store.health().has_read_index());
     let is_full = |full: &DiskFull| full.refuses_growth;
     store.wait_status(|status| status.disk_full.as_ref().is_some_and(is_full) || is_alone(status.leader)).await;
 }

@@ -37,11 +37,13 @@ use crate::peer::{self, Local, PeerListener, Peers, Requests, Schedule, Snapshot
 use crate::raft::apply::{Storage, StorageThread};
 use crate::raft::driver::{Driver, DriverRuntime, Ended, Flusher, LogReads, LogThread};
 use crate::raft::fatal::Fatal;
+use crate::standby::{self, Primary, Source};
 use crate::state::auth::Access;
+use crate::state::call::Call;
 use crate::state::compaction_hashes::CompactionHashes;
 use crate::state::lease::Lessor;
 use crate::state::retention::Retention;
-use crate::state::standby::{Source, Standby};
+use crate::state::standby::Standby;
 use crate::state::store::{Inner, Limits, NoSpaceAlarm, Status, Store};
 use crate::state::watch::{Settings as WatchSettings, WatchHub};
 use crate::storage::datadir;
@@ -103,7 +105,7 @@ impl Probe for LifecycleProbe {
     fn lag(&self, wait_timeout: Duration) -> BoxFuture<'_, Result<Option<u64>, ApiError>> {
         async move {
             match self.0.store() {
-                Some(store) => store.lag(wait_timeout).await,
+                Some(store) => store.reader(Call::internal()).lag(wait_timeout).await,
                 None if self.0.refusal().is_some() => Err(self.idle()),
                 None => Ok(None),
             }
@@ -148,7 +150,7 @@ impl Early {
         }
         if let Some(admin) = &config.admin {
             let service = AdminServer::new(AdminService::new(lifecycle.clone()));
-            let router = Router::new(metrics.clone(), Box::new(|_, _| Ok(())), config.warning_unary).with(service);
+            let router = Router::empty(metrics.clone(), config.warning_unary).with_generated(service);
             let router = Arc::new(router);
             for url in socket::in_order(&admin.urls) {
                 let listener = Listener::bind(url, lifecycle.planes().admin.as_ref(), false).await?;
@@ -217,7 +219,8 @@ impl Serving {
         tokio::spawn(store.lessor().clone().run(store.clone()));
         tokio::spawn(crate::maintenance::corruption_check::watch(store.clone()));
         tokio::spawn(crate::maintenance::corruption_check::report_own_corruption(store.clone()));
-        tokio::spawn(crate::maintenance::standby::run(store.clone(), downloads));
+        let primary = Primary::new(store.clone());
+        tokio::spawn(standby::run(primary.clone(), downloads));
         if let Some(keep) = config.auto_compaction {
             tokio::spawn(crate::maintenance::compactor::run(store.clone(), keep));
         }
@@ -237,7 +240,7 @@ impl Serving {
         let server = Server::new(settings(config), metrics.clone()).drained_by(lifecycle.drain().clone()).on(threads);
         let server = Arc::new(server);
         let serving = Serving { store: store.clone(), server, stopping, ended, driver, peers, audit };
-        serving.serve_clients(config, listeners, http, serve_from, metrics);
+        serving.serve_clients(config, &primary, listeners, http, serve_from, metrics);
         Ok(serving)
     }
 
@@ -245,6 +248,7 @@ impl Serving {
     fn serve_clients(
         &self,
         config: &Config,
+        primary: &Primary,
         listeners: Vec<Listener>,
         http: Vec<Listener>,
         serve_from: Index,
@@ -252,7 +256,7 @@ impl Serving {
     ) {
         let store = self.store.clone();
         let health = grpc::Health::new(self.stopping.clone());
-        let router = Arc::new(grpc::client_router(&store, &metrics, health, config));
+        let router = Arc::new(grpc::client_services(primary, &metrics, health, config));
         let pages = Arc::new(Pages::new(Arc::new(store.clone()), metrics));
         let gateway = config.gateway.then(|| Arc::new(Gateway::new(router.clone(), store.clone())));
         let v2 = config.enable_v2.then(|| Arc::new(V2::new(router.clone(), store.clone())));
@@ -274,15 +278,15 @@ impl Serving {
                     }
                     () = ready::explain(&store, serve_from) => {}
                 }
-                store.open_doors();
+                store.health().start_serving();
             };
             tokio::pin!(opened);
             let is_open = tokio::select! {
                 () = &mut opened => true,
                 // A fenced member cannot join; clients get the reason as an error.
-                () = store.fenced() => false,
+                _ = store.health().until(|state| state.fenced) => false,
                 // Nor can a member with corrupt data, which must be reachable to be repaired.
-                () = store.quarantined() => false,
+                _ = store.health().until(|state| state.quarantined) => false,
             };
             let with_json = |service: Service| {
                 service
@@ -320,10 +324,10 @@ impl Serving {
     async fn fail_pending_requests(&self) {
         let no_leader_comes = async {
             loop {
-                self.store.until_standing(|now| now.leader == 0).await;
+                self.store.health().until(|now| now.leader == 0).await;
                 // The previous leader may have stopped too. In that case its successor soon serves the pending
                 // requests.
-                let elected = self.store.until_standing(|now| now.leader != 0);
+                let elected = self.store.health().until(|now| now.leader != 0);
                 if tokio::time::timeout(self.store.election_timeout(), elected).await.is_err() {
                     break;
                 }
@@ -331,7 +335,7 @@ impl Serving {
         };
         // Requests that are still pending after the grace period fail in any case.
         let _ = tokio::time::timeout(STOP_GRACE, no_leader_comes).await;
-        self.store.stop_waiting();
+        self.store.publisher().stop_waiting();
         std::future::pending().await
     }
 
@@ -348,10 +352,13 @@ impl Serving {
     /// The driver's thread cannot be joined.
     pub async fn stop(self) -> Result<Ended, Error> {
         if self.store.status().role == Role::Leader
-            && let Ok(successor) = self.store.successor().await
+            && let Ok(successor) = self.store.cluster(Call::internal()).successor().await
         {
             tracing::info!(to = format!("{successor:x}"), "transferring leadership before shutdown");
-            if tokio::time::timeout(STOP_GRACE, self.store.move_leader(successor)).await.is_err() {
+            if tokio::time::timeout(STOP_GRACE, self.store.cluster(Call::internal()).move_leader(successor))
+                .await
+                .is_err()
+            {
                 tracing::warn!("the leadership transfer timed out");
             }
         }
@@ -387,9 +394,9 @@ fn build(
 ) -> Result<(Store, Driver, DriverRuntime, Requests), Error> {
     let Opened { directory, identity, backend, wal, machine, node, membership, serve_from, timers } = opened;
     let member = directory.member();
-    let source = config.standby.as_ref().map(|settings| Source::new(settings, identity.cluster_id));
+
     // A member with data must start even if the source's TLS files were deleted together with the source.
-    source.as_ref().filter(|_| machine.is_pristine()).map(Source::dialer).transpose()?;
+    config.standby.as_ref().filter(|_| machine.is_pristine()).map(Source::dialer).transpose()?;
     let inbox = Arc::new(Inbox::default());
     let budget = Budget::new(config.memory_budget_bytes);
     let local = Arc::new(Local {
@@ -452,6 +459,7 @@ fn build(
         changed: watch::Sender::new(0),
         standing: watch::Sender::default(),
         membership: ArcSwap::from_pointee(machine.membership().clone()),
+        has_other_voters: AtomicBool::new(machine.membership().voter_ids().any(|id| id != identity.member_id)),
         integrity: ArcSwap::from_pointee(report),
         no_space: NoSpaceAlarm::default(),
         defragments: Arc::default(),
@@ -475,7 +483,7 @@ fn build(
         compacted_views: tokio::sync::broadcast::Sender::new(crate::state::store::COMPACTED_VIEWS_MAX),
         lessor: Lessor::new(leases, timers.election),
         access: Access::new(&config.access, machine.auth().clone(), serve_from)?.reserving_v2_keys(config.enable_v2),
-        standby: Standby::new(source, &machine),
+        standby: Standby::new(config.standby.clone(), &machine),
         retention: Retention::new(config.history_retention, config.audit_log.is_some()),
         activity: Default::default(),
         peers: peers.clone(),
@@ -530,7 +538,7 @@ fn serve_peers(
     requests: Requests,
 ) -> Vec<tokio::task::JoinHandle<()>> {
     let mut tasks = vec![
-        tokio::spawn(store.clone().answer_calls(requests.calls)),
+        tokio::spawn(store.clone().serve_peer_calls(requests.calls)),
         tokio::spawn(snapshots.clone().receive_all(requests.snapshots)),
     ];
     for (listener, is_tls) in listeners {

@@ -20,14 +20,14 @@ impl CompactionHashes {
 }
 
 fn run(store: &Store) {
-    while let Some((compaction, view)) = store.witness().next(store.is_stopping()) {
+    while let Some((compaction, view)) = store.compaction_hashes().next(store.is_stopping()) {
         let Compaction { previous, revision } = compaction;
-        let throttled = Throttled::new(&view, store, |store| store.witness().sleep_factor());
+        let throttled = Throttled::new(&view, store, |store| store.compaction_hashes().sleep_factor());
         let hash = mvcc::hash_compaction(&throttled, previous, revision);
         let is_over = throttled.is_over();
         drop(view);
-        store.witness().finish(compaction, hash, |error| {
-            if !is_over && !store.report_damage_of(&error) {
+        store.compaction_hashes().finish(compaction, hash, |error| {
+            if !is_over && !store.health().report_read_error(&error) {
                 tracing::warn!(%error, revision, "cannot hash a compaction");
             }
         });

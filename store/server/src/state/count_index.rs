@@ -147,7 +147,7 @@ fn renew(store: &Store, backend: &Backend, rows: &Snapshot) -> Option<CountIndex
             None
         }
         Err(error) => {
-            if !view.is_over() && !store.report_damage_of(&error) {
+            if !view.is_over() && !store.health().report_read_error(&error) {
                 tracing::warn!(%error, "cannot build the count index; counts are slow until the next restart");
             }
             None

@@ -5,11 +5,13 @@ use quorate_core::command::Request;
 use quorate_core::feature;
 
 use super::store::Store;
+pub use crate::compat::in_member::*;
+use crate::state::call::Call;
 
 /// Cancels a downgrade, using the command that raises the level, which every version understands.
 ///
 /// # Errors
 /// The proposal failed.
-pub async fn cancel_downgrade(store: &Store) -> Result<(), ApiError> {
-    store.propose_own(Request::FeatureLevel(feature::BEFORE)).await.map(drop)
+pub(crate) async fn cancel(store: &Store, call: &Call) -> Result<(), ApiError> {
+    store.writer(call).propose_own(Request::FeatureLevel(feature::BEFORE)).await.map(drop)
 }

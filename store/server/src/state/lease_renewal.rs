@@ -12,7 +12,8 @@ use quorate_core::log::Term;
 use tokio::sync::oneshot;
 
 use super::lease::{Lessor, State, TimeToLive, now_ms};
-use crate::peer::{Call, Reply};
+use crate::peer::{self, Reply};
+use crate::state::call::Call;
 use crate::state::store::Store;
 
 /// Delay before a request looks for a leader again, until it times out. Retrying is safe, because nothing here is
@@ -36,27 +37,24 @@ impl Lessor {
     ///
     /// # Errors
     /// The request timed out without a leader, or the server is stopping.
-    pub async fn keep_alive(&self, store: &Store, id: i64) -> Result<i64, Error> {
-        if !store.standby().is_ordinary()
-            && let Some(ttl_seconds) = Box::pin(store.ask_source(|source| source.keep_alive(id))).await?
-        {
-            return Ok(ttl_seconds);
-        }
+    pub(crate) async fn keep_alive_at_leader(&self, store: &Store, id: i64) -> Result<i64, Error> {
         let here = || self.keep_alive_here(store, id);
         let there = |reply| match reply {
             Reply::KeepAlive { ttl_seconds } => Some(ttl_seconds),
             _ => None,
         };
-        ask(store, here, Call::KeepAlive { id }, there).await
+        ask(store, here, peer::Call::KeepAlive { id }, there).await
     }
 
     /// Renews leases in a single-member cluster, where leadership needs no confirmation. Calls `notify` with each id and
-    /// its TTL in seconds, or 0 if there is no such lease. Stops at the first lease that has to wait in `keep_alive`,
+    /// its TTL in seconds, or 0 if there is no such lease. Stops at the first lease that has to wait in `keep_alive_at_leader`,
     /// and returns how many were reported.
     pub fn keep_alive_alone(&self, store: &Store, ids: &[i64], mut notify: impl FnMut(i64, i64)) -> usize {
         let now_ms = now_ms();
-        let Some(term) = store.leads_alone().filter(|_| store.standby().is_ordinary()) else { return 0 };
-        let (mut told, mut renewed) = (0, 0);
+        let Some(term) = store.reader(Call::internal()).leads_alone().filter(|_| store.standby().is_ordinary()) else {
+            return 0;
+        };
+        let (mut reported, mut renewed) = (0, 0);
         let mut state = self.lock();
         for id in ids {
             match state.leases.keep_alive(now_ms, now_ms, term, *id) {
@@ -67,28 +65,18 @@ impl Lessor {
                 Ok(Found::Missing) => notify(*id, 0),
                 Ok(Found::Expiring) | Err(OtherTerm { .. }) => break,
             }
-            told += 1;
+            reported += 1;
         }
         drop(state);
         store.metrics().lease.renewed.inc_by(renewed);
-        told
+        reported
     }
 
     /// The remaining time of a lease. Does not request its keys, because they may not fit in a frame.
     ///
     /// # Errors
     /// The request timed out without a leader, or the server is stopping.
-    pub async fn time_to_live(&self, store: &Store, id: i64) -> Result<TimeToLive, Error> {
-        // A fenced primary responds itself, because its standby asks for the leases before it is promoted.
-        if store.standby().is_standby()
-            && let Some(response) = Box::pin(store.ask_source(|source| source.time_to_live(id))).await?
-        {
-            return Ok(TimeToLive {
-                ttl_seconds: response.ttl,
-                granted_seconds: response.granted_ttl,
-                keys: Vec::new(),
-            });
-        }
+    pub(crate) async fn time_to_live_at_leader(&self, store: &Store, id: i64) -> Result<TimeToLive, Error> {
         let here = || self.time_to_live_here(store, id, false);
         let there = |reply| match reply {
             Reply::TimeToLive { ttl_seconds, granted_seconds, keys } => {
@@ -96,10 +84,10 @@ impl Lessor {
             }
             _ => None,
         };
-        ask(store, here, Call::TimeToLive { id, keys: false }, there).await
+        ask(store, here, peer::Call::TimeToLive { id, keys: false }, there).await
     }
 
-    /// The leader's side of `keep_alive`.
+    /// The leader's side of `keep_alive_at_leader`.
     ///
     /// # Errors
     /// This member is not the leader, or the request timed out without a quorum.
@@ -123,11 +111,11 @@ impl Lessor {
     /// Renews a lease without waiting for all committed entries to be applied. Returns `None` if the result depends on
     /// them.
     async fn keep_alive_early(&self, store: &Store, arrived_ms: u64, id: i64) -> Option<i64> {
-        let term = store.confirm_leadership_early().await.ok()?;
+        let term = store.reader(Call::internal()).confirm_leadership_early().await.ok()?;
         self.lock().leases.keep_alive_early(now_ms(), arrived_ms, term, id)
     }
 
-    /// The leader's side of `time_to_live`, optionally with the attached keys.
+    /// The leader's side of `time_to_live_at_leader`, optionally with the attached keys.
     ///
     /// # Errors
     /// This member is not the leader, the request timed out without a quorum, the keys do not fit in a frame, or the
@@ -140,7 +128,8 @@ impl Lessor {
         let ttl_seconds = i64::try_from(remaining_ms / 1000).unwrap_or(granted_s);
         // Older members also request the keys.
         let keys = match keys {
-            true => attached_keys(&store.served_view()?, id).map_err(|error| store.told(error))?,
+            true => attached_keys(&store.reader(Call::internal()).served_view()?, id)
+                .map_err(|error| store.health().client_error(error))?,
             false => Vec::new(),
         };
         if keys.len() > KEYS_FORWARDED_MAX {
@@ -158,7 +147,7 @@ impl Lessor {
         mut find: impl FnMut(&mut State, Term) -> Result<Found<T>, OtherTerm>,
     ) -> Result<Option<T>, Error> {
         loop {
-            let term = store.confirm_leadership().await?;
+            let term = store.reader(Call::internal()).confirm_leadership().await?;
             let outcome = {
                 let mut state = self.lock();
                 match find(&mut state, term).map_err(|_| Error::NotLeader)? {
@@ -177,7 +166,7 @@ impl Lessor {
 async fn ask<T, F: Future<Output = Result<T, Error>>>(
     store: &Store,
     here: impl Fn() -> F,
-    call: Call,
+    call: peer::Call,
     there: impl Fn(Reply) -> Option<T>,
 ) -> Result<T, Error> {
     let asked = async {

@@ -2,6 +2,7 @@
 //! holds (`auth`, `watch`, `lease`, `compaction_hashes`, `standby`, `waiters`) do not depend on it.
 
 pub mod auth;
+pub(crate) mod call;
 mod compaction_hasher;
 pub mod compaction_hashes;
 pub mod count_index;
@@ -10,6 +11,7 @@ pub mod lease;
 mod lease_renewal;
 pub mod reconfig;
 pub(crate) mod retention;
+pub(crate) mod serving;
 pub(crate) mod standby;
 pub mod store;
 pub mod throttle;

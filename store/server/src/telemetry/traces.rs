@@ -37,10 +37,6 @@ const CODE_NAMES: [&str; 17] = [
     "UNAUTHENTICATED",
 ];
 
-tokio::task_local! {
-    static CALL: Arc<Call>;
-}
-
 /// Creates and exports the spans of one member. Cheap to clone.
 ///
 /// It has a subscriber separate from the log's, because several members can run in one process. Invariant: its spans are
@@ -55,15 +51,12 @@ pub struct Tracer {
 
 /// The span of a running call. A call whose span is dropped before [`Span::end`] was canceled.
 pub struct Span {
-    call: Arc<Call>,
+    call: Arc<CallSpans>,
     code: Code,
 }
 
-/// Makes a traced call the parent of the proposals that its handler makes.
-pub(crate) struct Scope(Arc<Call>);
-
 /// The open spans of a traced call.
-pub(super) struct Call {
+pub(crate) struct CallSpans {
     /// The `respond` span. It is declared first, so that it ends before its parent.
     responding: Mutex<Option<tracing::Span>>,
     span: tracing::Span,
@@ -112,7 +105,7 @@ impl Tracer {
             )
         });
         let context = TraceContext::of(&span)?;
-        Some(Span { call: Arc::new(Call { responding: Mutex::default(), span, context }), code: Code::Cancelled })
+        Some(Span { call: Arc::new(CallSpans { responding: Mutex::default(), span, context }), code: Code::Cancelled })
     }
 
     /// Creates a span in this tracer's subscriber.
@@ -131,8 +124,8 @@ impl Tracer {
 }
 
 impl Span {
-    pub(crate) fn scope(&self) -> Scope {
-        Scope(self.call.clone())
+    pub(crate) fn spans(&self) -> Arc<CallSpans> {
+        self.call.clone()
     }
 
     /// Ends the call with this gRPC status code.
@@ -162,18 +155,7 @@ impl Drop for Span {
     }
 }
 
-impl Scope {
-    pub fn run<F: Future>(self, handler: F) -> impl Future<Output = F::Output> {
-        CALL.scope(self.0, handler)
-    }
-}
-
-impl Call {
-    /// The traced call that the current task handles.
-    pub fn current() -> Option<Arc<Call>> {
-        CALL.try_with(Arc::clone).ok()
-    }
-
+impl CallSpans {
     /// Starts the `respond` span, which lasts until the call ends.
     pub fn respond(&self, tracer: &Tracer) {
         let span = tracer.child(Some(&self.context), || info_span!(parent: None, "respond"));

@@ -15,7 +15,7 @@ use quorate_trace::TraceContext;
 use tracing::field::Empty;
 use tracing::{Span, info_span};
 
-use super::traces::{Call, Tracer};
+use super::traces::{CallSpans, Tracer};
 
 /// The most writes that are traced concurrently, because every client can ask for a trace. It is half of the exporter's
 /// queue, which drops further spans anyway.
@@ -90,7 +90,7 @@ macro_rules! step {
 pub(crate) struct TracedWrite {
     traces: Arc<WriteTraces>,
     id: CommandId,
-    call: Arc<Call>,
+    call: Arc<CallSpans>,
     context: TraceContext,
     _span: Span,
 }
@@ -122,9 +122,8 @@ impl WriteTraces {
         self.state.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// Starts tracing a command of the current call. Returns `None` if the call is not traced.
-    pub fn propose(self: &Arc<Self>, id: CommandId) -> Option<Box<TracedWrite>> {
-        let call = Call::current()?;
+    /// Starts tracing a command of a traced call.
+    pub fn propose(self: &Arc<Self>, call: Arc<CallSpans>, id: CommandId) -> Option<Box<TracedWrite>> {
         let span = self.tracer.child(Some(&call.context), || info_span!(parent: None, "propose"));
         let context = TraceContext::of(&span)?;
         self.expect(id, context.clone(), |parent| Some(step!(self, parent, "queue")));
@@ -202,7 +201,7 @@ impl WriteTraces {
         });
     }
 
-    /// The entries up to this index are committed. Call it after [`WriteTraces::applying`], so that only a write that
+    /// The entries up to this index are committed. CallSpans it after [`WriteTraces::applying`], so that only a write that
     /// has to wait gets a span.
     pub fn committed(&self, index: Index) {
         self.update(|write| {

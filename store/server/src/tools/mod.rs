@@ -12,7 +12,7 @@ use std::process::ExitCode;
 use clap::{Parser, ValueEnum};
 use serde_json::Value;
 
-use crate::maintenance::conversion;
+use crate::etcd::conversion;
 use crate::storage::rocksdb;
 
 /// The first arguments that select a tool.

@@ -297,21 +297,34 @@ async fn a_standby_keeps_its_data_if_its_source_returns_with_another_history() {
 }
 
 #[tokio::test]
-async fn a_promotion_takes_the_current_ttls_and_ends_the_reads_of_other_standbys() {
+async fn a_promotion_takes_the_current_ttls_and_immediately_ends_the_reads_and_renewals_of_other_standbys() {
     let dir = tempfile::tempdir().unwrap();
     let source = etcd(dir.path()).await;
     source[0].lease().lease_grant(pb::LeaseGrantRequest { ttl: 300, id: 7 }).await.unwrap();
     let member = standby(dir.path(), 1, &source, &[]).remove(0);
-    let other = standby(&dir.path().join("other"), 1, &source, &[]).remove(0);
-    tokio::join!(following(&member), following(&other));
+    // One standby for each kind of request, because the first request that sees the fence ends the others too.
+    let [reader, renewer] =
+        ["reader", "renewer"].map(|name| standby(&dir.path().join(name), 1, &source, &[]).remove(0));
+    tokio::join!(following(&member), following(&reader), following(&renewer));
+    let renew = async || {
+        let request = tokio_stream::once(pb::LeaseKeepAliveRequest { id: 7 });
+        renewer.lease().lease_keep_alive(request).await?.into_inner().message().await
+    };
+    assert_eq!(renew().await.unwrap().unwrap().ttl, 300);
     source[0].lease().lease_revoke(pb::LeaseRevokeRequest { id: 7 }).await.unwrap();
     source[0].lease().lease_grant(pb::LeaseGrantRequest { ttl: 600, id: 7 }).await.unwrap();
     promote(&member, PromoteRequest { allow_clients: true, ..Default::default() }).await.unwrap();
     let life = member.lease().lease_time_to_live(pb::LeaseTimeToLiveRequest { id: 7, keys: false }).await.unwrap();
     assert_eq!(life.into_inner().granted_ttl, 600);
-    other.until(|_| other.metric("quorate_standby_lag_seconds") > 2.0).await;
-    let read = other.kv().range(pb::RangeRequest { key: "first".into(), ..Default::default() }).await.unwrap_err();
-    assert!(read.message().contains("another standby has fenced the source"), "{read}");
+    let mut kv = reader.kv();
+    let (read, renewed) =
+        tokio::join!(kv.range(pb::RangeRequest { key: "first".into(), ..Default::default() }), renew());
+    let life = pb::LeaseTimeToLiveRequest { id: 7, keys: false };
+    for error in [read.unwrap_err(), renewed.unwrap_err(), renewer.lease().lease_time_to_live(life).await.unwrap_err()]
+    {
+        assert!(error.message().contains("another standby has fenced the source"), "{error}");
+    }
+    assert_eq!(renewer.get("/readyz").0, 503);
 }
 
 #[tokio::test]

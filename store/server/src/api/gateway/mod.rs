@@ -1,8 +1,8 @@
 //! The JSON gateway: serves the etcd API as HTTP requests under `/v3/`, compatible with etcd's gRPC gateway.
 //!
-//! Only the route table (`routes`) names individual RPCs. A request is transcoded using its descriptor (`request` and
+//! The table of methods has the routes (`routes`). A request is transcoded using its descriptor (`request` and
 //! `decode`, with `splitter` for streams) and passed to the gRPC router, so the same admission checks, memory budget and
-//! counters apply. `answer` converts the response to JSON. A token in the `Authorization` header identifies the caller.
+//! counters apply. `response` converts the response to JSON. A token in the `Authorization` header identifies the caller.
 //! `websocket` serves the same RPCs over WebSocket messages.
 
 pub(crate) mod decode;
@@ -23,11 +23,15 @@ use tonic::Status;
 
 pub use response::Json;
 
-use crate::api::grpc::{Router, is_always_admitted, keeps_reservation, message_bytes_max};
+use crate::api::grpc::part_of;
+use crate::api::grpc::{Router, message_bytes_max};
 use crate::api::http::discard;
+use crate::methods::Kind;
+use crate::methods::Memory;
 use crate::state::auth::Credentials;
+use crate::state::call::Call;
 use crate::state::store::Store;
-use crate::sys::memory::{Budget, Part, Share};
+use crate::sys::memory::{Budget, Part};
 use request::Text;
 use routes::{Route, Routes};
 
@@ -68,22 +72,22 @@ impl Gateway {
     }
 
     /// Handles one request.
-    pub async fn answer(&self, request: Request<Incoming>) -> Response<Json> {
+    pub(crate) async fn serve(&self, call: Call, request: Request<Incoming>) -> Response<Json> {
         let (parts, body) = request.into_parts();
         // A body error means that the client aborted the request or closed the connection.
         let mut body = body.map_err(|error| Status::cancelled(error.to_string()));
-        let answer = match self.admit(&parts) {
-            Ok((route, metadata)) => self.call(route, metadata, body).await,
+        let answer = match self.admit(&call, &parts) {
+            Ok((route, metadata)) => self.execute(&call, route, metadata, body).await,
             Err(status) => {
                 discard(&mut body).await;
                 Err(status)
             }
         };
-        answer.unwrap_or_else(|status| self.refuse(&status))
+        answer.unwrap_or_else(|status| self.reject(&call, &status))
     }
 
-    fn refuse(&self, status: &Status) -> Response<Json> {
-        response::refusal(self.store.budget(), status)
+    fn reject(&self, call: &Call, status: &Status) -> Response<Json> {
+        response::failure(status).map(|body| body.charged(self.budget(), call, Part::Answers))
     }
 
     /// Maximum size of one JSON request.
@@ -92,39 +96,43 @@ impl Gateway {
     }
 
     /// Executes an admitted call.
-    async fn call(&self, route: &Route, metadata: HeaderMap, body: impl Text) -> Result<Response<Json>, Status> {
+    async fn execute(
+        &self,
+        call: &Call,
+        route: &Route,
+        metadata: HeaderMap,
+        body: impl Text,
+    ) -> Result<Response<Json>, Status> {
         let (budget, json_bytes_max) = (self.store.budget(), self.json_bytes_max());
-        let charge = || budget.charge(Part::Requests, 0);
-        let (messages, reservation) = match route.client_streams {
+        let charge = || budget.charge_for(call.share(), Part::Requests, 0);
+        let (messages, reservation) = match route.method.kind == Kind::BidiStream {
             true => (request::stream(body, route.input.clone(), json_bytes_max, charge()), None),
             false => request::single(body, &route.input, json_bytes_max, &charge()).await?,
         };
-        let _reservation = reservation.filter(|_| keeps_reservation(route.method));
-        let mut call = Request::new(messages);
-        *call.method_mut() = Method::POST;
-        *call.uri_mut() = http::Uri::from_static(route.method);
-        *call.headers_mut() = metadata;
-        call.headers_mut().insert(CONTENT_TYPE, HeaderValue::from_static(response::GRPC));
-        call.headers_mut().insert(TE, HeaderValue::from_static("trailers"));
-        let response = self.router.call(call).await;
-        match route.server_streams {
-            true => Ok(response::stream(
-                response,
-                route.output.clone(),
-                (budget.clone(), crate::api::grpc::part_of(route.method)),
-            )
-            .await),
-            false => response::single(response, route.output.clone(), budget).await,
-        }
+        let _reservation = reservation.filter(|_| route.method.memory == Memory::Bulk);
+        let mut request = Request::new(messages);
+        *request.method_mut() = Method::POST;
+        *request.uri_mut() = http::Uri::from_static(route.method.path);
+        *request.headers_mut() = metadata;
+        request.headers_mut().insert(CONTENT_TYPE, HeaderValue::from_static(response::GRPC));
+        request.headers_mut().insert(TE, HeaderValue::from_static("trailers"));
+        let response = self.router.dispatch(call.clone(), None, request).await;
+        let response = match route.method.kind {
+            Kind::Unary => response::single(response, route.output.clone(), budget, call).await?,
+            Kind::ServerStream | Kind::BidiStream => response::stream(response, route.output.clone()).await,
+        };
+        Ok(response.map(|body| body.charged(budget, call, part_of(route.method))))
     }
 
     /// Resolves the route and metadata of a call, and checks admission, before the body is read.
-    fn admit(&self, parts: &Parts) -> Result<(&Route, HeaderMap), Status> {
+    fn admit(&self, call: &Call, parts: &Parts) -> Result<(&Route, HeaderMap), Status> {
         let route = self.route(&parts.method, parts.uri.path())?;
         let metadata = request::metadata(&parts.headers)?;
-        Share::current().inspect(|share| self.store.classify(share, Credentials::of_call(parts).as_ref()));
-        if !is_always_admitted(route.method) && !self.store.budget().admits() {
-            return Err(quorate_api::Error::RequestTooManyRequests.into());
+        // The router takes the credentials that count from the metadata.
+        let claimed = Call { credentials: Credentials::of_call(parts).unwrap_or_default(), ..call.clone() };
+        self.store.permissions(&claimed).classify();
+        if !route.method.memory.is_reserved() {
+            self.budget().admit(call.share())?;
         }
         Ok((route, metadata))
     }

@@ -74,7 +74,7 @@ pub(super) async fn single(
     bytes_max: usize,
     charge: &Charge,
 ) -> Result<(Body, Option<Reservation>), Status> {
-    let mut upload = Upload::new();
+    let mut upload = Upload::new(charge.share());
     let mut text = BytesMut::new();
     let length = body.size_hint().exact().map(|bytes| usize::try_from(bytes).unwrap_or(usize::MAX).min(bytes_max));
     loop {
@@ -104,7 +104,8 @@ pub(super) async fn single(
 
 /// Streams the messages of a call, each as soon as its JSON value is complete. An invalid message ends the call.
 pub fn stream(body: impl Text, input: MessageDescriptor, bytes_max: usize, charge: Charge) -> Body {
-    let reader = Reader { body, pieces: JsonSplitter::default(), input, bytes_max, charge, upload: Upload::new() };
+    let reader =
+        Reader { body, pieces: JsonSplitter::default(), input, bytes_max, upload: Upload::new(charge.share()), charge };
     let messages = futures::stream::unfold(Some(reader), |reader| async {
         let mut reader = reader?;
         let next = reader.next().await.transpose()?;

@@ -16,6 +16,7 @@ use prost_reflect::{DynamicMessage, MessageDescriptor, SerializeOptions};
 use tonic::{Code, Status};
 
 use crate::api::grpc::{Outbound, Sent};
+use crate::state::call::Call;
 use crate::sys::memory::{Budget, Part};
 
 /// Field names as in the .proto files, 64-bit numbers as strings, default values omitted.
@@ -63,9 +64,21 @@ impl Body for Json {
     }
 }
 
+impl Json {
+    /// Charges the body to the call's connection until it is sent.
+    pub(crate) fn charged(self, budget: &Arc<Budget>, call: &Call, part: Part) -> Json {
+        let (account, share) = (budget.account().clone(), call.share.clone());
+        let charge = move |sent: Sent| sent.charged_to(&account, share.as_ref(), part);
+        match self {
+            Json::Whole(body) => Json::Whole(body.map(charge)),
+            Json::Lines(lines) => Json::Lines(lines.map(charge).boxed()),
+        }
+    }
+}
+
 /// The error response for a rejected request or a failed call.
-pub fn refusal(budget: &Arc<Budget>, status: &Status) -> Response<Json> {
-    let body = Sent::charged(budget, error(status).to_string().into());
+pub fn failure(status: &Status) -> Response<Json> {
+    let body = Bytes::from(error(status).to_string()).into();
     let mut response = response(http_status(status.code()), Json::Whole(Some(body)));
     if status.code() == Code::Unauthenticated
         && let Ok(text) = HeaderValue::from_str(status.message())
@@ -82,7 +95,8 @@ pub fn refusal(budget: &Arc<Budget>, status: &Status) -> Response<Json> {
 pub async fn single(
     answer: Response<Outbound>,
     output: MessageDescriptor,
-    budget: &Arc<Budget>,
+    budget: &Budget,
+    call: &Call,
 ) -> Result<Response<Json>, Status> {
     check_status(answer.headers())?;
     let answer = answer.into_body().collect().await?;
@@ -92,7 +106,7 @@ pub async fn single(
         return Err(Status::internal("the call returned no response message"));
     }
     message.advance(FRAME_HEAD_BYTES);
-    let held = budget.charge(Part::Answers, message.len().saturating_mul(CONVERSION_COPIES));
+    let held = budget.charge_for(call.share(), Part::Answers, message.len().saturating_mul(CONVERSION_COPIES));
     let json = if message.len() > CONVERTED_IN_PLACE_MAX {
         let converted = tokio::task::spawn_blocking(move || json(message, output, Vec::new())).await;
         converted.map_err(|error| Status::internal(error.to_string()))??
@@ -100,17 +114,13 @@ pub async fn single(
         json(message, output, Vec::new())?
     };
     drop(held);
-    let mut response = response(StatusCode::OK, Json::Whole(Some(Sent::charged(budget, json.into()))));
+    let mut response = response(StatusCode::OK, Json::Whole(Some(Bytes::from(json).into())));
     response.headers_mut().insert(CALL_CONTENT_TYPE, HeaderValue::from_static(GRPC));
     Ok(response)
 }
 
 /// Converts the response of a streaming call. Waits for the first message or error, which determines the HTTP status.
-pub async fn stream(
-    answer: Response<Outbound>,
-    output: MessageDescriptor,
-    (budget, part): (Arc<Budget>, Part),
-) -> Response<Json> {
+pub async fn stream(answer: Response<Outbound>, output: MessageDescriptor) -> Response<Json> {
     let refused = check_status(answer.headers()).err();
     let mut lines = Lines { messages: answer.into_body(), received: BytesMut::new(), output, refused, is_over: false };
     let Some(first) = lines.next().await else { return Response::new(Json::Whole(None)) };
@@ -121,7 +131,7 @@ pub async fn stream(
     let rest = futures::stream::unfold(lines, |mut lines| async { Some((lines.next().await?, lines)) });
     let all = futures::stream::once(std::future::ready(first)).chain(rest).map(move |line| {
         let line = line.unwrap_or_else(|status| format!("{{\"error\":{}}}\n", error(&status)).into());
-        Sent::charged_to(budget.account(), part, line.into())
+        Bytes::from(line).into()
     });
     let mut response = response(status, Json::Lines(all.boxed()));
     if has_started {

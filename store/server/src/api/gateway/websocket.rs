@@ -29,6 +29,9 @@ use tonic::Status;
 
 use super::{Gateway, Json, request};
 use crate::api::http::{Page, error};
+pub use crate::compat::in_websocket::*;
+use crate::methods::Kind;
+use crate::state::call::Call;
 use crate::sys::memory::{Charge, Part, Upload};
 
 /// The only WebSocket protocol version.
@@ -56,7 +59,11 @@ pub fn is_wanted(headers: &HeaderMap) -> bool {
 }
 
 /// Returns the response to an upgrade request, and the future that then serves the connection.
-pub fn open(gateway: Arc<Gateway>, mut request: Request<Incoming>) -> (Page, Option<Conversation>) {
+pub(crate) fn upgrade(
+    gateway: Arc<Gateway>,
+    call: Call,
+    mut request: Request<Incoming>,
+) -> (Page, Option<Conversation>) {
     let mut page = match create_response_with_body(&request, Full::default) {
         Ok(page) => page,
         Err(reason) => {
@@ -66,17 +73,17 @@ pub fn open(gateway: Arc<Gateway>, mut request: Request<Incoming>) -> (Page, Opt
         }
     };
     let upgraded = hyper::upgrade::on(&mut request);
-    let (mut call, _) = request.into_parts();
+    let (mut parts, _) = request.into_parts();
     // A WebSocket handshake always uses GET, but the routes require POST.
-    call.method = Method::POST;
-    if let Some(token) = token(&call.headers) {
-        call.headers.insert(AUTHORIZATION, token);
+    parts.method = Method::POST;
+    if let Some(token) = token(&parts.headers) {
+        parts.headers.insert(AUTHORIZATION, token);
         page.headers_mut().insert(SEC_WEBSOCKET_PROTOCOL, HeaderValue::from_static(TOKEN_PROTOCOL));
     }
     let conversation = async move {
         // The client may have disconnected before the response was sent.
         if let Ok(upgraded) = upgraded.await {
-            serve_call(&gateway, &call, TokioIo::new(upgraded)).await;
+            serve_call(&gateway, &call, &parts, TokioIo::new(upgraded)).await;
         }
     };
     (page, Some(Box::pin(conversation)))
@@ -89,17 +96,17 @@ fn token(headers: &HeaderMap) -> Option<HeaderValue> {
 }
 
 /// Runs one call with the client's messages. Returns when both sides have closed the WebSocket.
-async fn serve_call(gateway: &Gateway, call: &Parts, io: impl AsyncRead + AsyncWrite + Send + Unpin) {
+async fn serve_call(gateway: &Gateway, call: &Call, parts: &Parts, io: impl AsyncRead + AsyncWrite + Send + Unpin) {
     let json_bytes_max = gateway.json_bytes_max();
     let config = config(json_bytes_max);
     // Charges the bytes of the incomplete message.
     let budget = gateway.store.budget();
-    let arriving = budget.charge(Part::Requests, 0);
+    let arriving = budget.charge_for(call.share(), Part::Requests, 0);
     let io = InspectReader::new(io, |bytes: &[u8]| arriving.add(bytes.len()));
     let (socket, mut messages) = WebSocketStream::from_raw_socket(io, Role::Server, Some(config)).await.split();
 
-    let admitted = gateway.admit(call);
-    let is_stream = admitted.as_ref().is_ok_and(|(route, _)| route.client_streams);
+    let admitted = gateway.admit(call, parts);
+    let is_stream = admitted.as_ref().is_ok_and(|(route, _)| route.method.kind == Kind::BidiStream);
     let (texts, waiting) = mpsc::channel::<Result<(Bytes, Charge), Status>>(TEXTS_MAX);
     let reading = async {
         // `None` once the call needs no more input.
@@ -119,7 +126,7 @@ async fn serve_call(gateway: &Gateway, call: &Parts, io: impl AsyncRead + AsyncW
             let Some(open) = &texts else { continue };
             // As in etcd, each message is a line of one text.
             for part in [text, Bytes::from_static(b"\n")] {
-                let held = budget.charge(Part::Requests, part.len());
+                let held = budget.charge_for(call.share(), Part::Requests, part.len());
                 // The send fails if the call has ended.
                 let _ = open.send(Ok((part, held))).await;
             }
@@ -132,10 +139,10 @@ async fn serve_call(gateway: &Gateway, call: &Parts, io: impl AsyncRead + AsyncW
         let texts = ReceiverStream::new(waiting);
         let body = StreamBody::new(texts.map(|text| text.map(|(text, _held)| Frame::data(text))));
         let answer = match admitted {
-            Ok((route, metadata)) => gateway.call(route, metadata, body).await,
+            Ok((route, metadata)) => gateway.execute(call, route, metadata, body).await,
             Err(status) => Err(status),
         };
-        write(socket, answer.unwrap_or_else(|status| gateway.refuse(&status)).into_body()).await
+        write(socket, answer.unwrap_or_else(|status| gateway.reject(call, &status)).into_body()).await
     };
     tokio::pin!(reading, answering);
     tokio::select! {
@@ -168,7 +175,7 @@ pub(crate) async fn next_text(
     bytes_max: usize,
 ) -> Result<Option<Bytes>, Status> {
     const CONTROL_HEADER_BYTES: usize = 6;
-    let mut upload = Upload::new();
+    let mut upload = Upload::new(arriving.share());
     std::future::poll_fn(|cx| {
         loop {
             let before = arriving.bytes();
@@ -236,7 +243,12 @@ mod tests {
     async fn a_long_response_is_one_message_and_stays_charged_until_read() {
         const BYTES: usize = 1 << 20;
         let budget = Budget::new(0);
-        let answer = Json::Whole(Some(Sent::charged(&budget, [vec![b'x'; BYTES], b"\n".to_vec()].concat().into())));
+        let answer =
+            Json::Whole(Some(Sent::from(Bytes::from([vec![b'x'; BYTES], b"\n".to_vec()].concat())).charged_to(
+                budget.account(),
+                None,
+                Part::Answers,
+            )));
         // The connection buffers little until the client reads.
         let (ours, theirs) = tokio::io::duplex(READ_BYTES);
         let server = WebSocketStream::from_raw_socket(ours, Role::Server, None).await;

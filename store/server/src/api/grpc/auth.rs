@@ -9,8 +9,10 @@ use quorate_core::auth::{Auth as State, Caller, Change, Proof};
 use quorate_core::command::Request as Command;
 use tonic::{Request, Response, Status};
 
-use super::router::Remote;
+use super::request::accept;
+use crate::standby::Primary;
 use crate::state::auth;
+use crate::state::call::Call;
 use crate::state::store::Store;
 
 /// Maximum number of password checks for one login. A check is repeated if users or roles change during it.
@@ -22,18 +24,19 @@ const NAME_SHOWN_MAX: usize = 64;
 /// The Auth service.
 pub struct Auth {
     store: Store,
+    primary: Primary,
 }
 
 impl Auth {
-    pub fn new(store: Store) -> Auth {
-        Auth { store }
+    pub fn new(primary: Primary) -> Auth {
+        Auth { store: primary.store().clone(), primary }
     }
 
     /// Replicates a change, logs the user who made it, and returns the response header.
-    async fn change(&self, change: Change) -> Result<Option<pb::ResponseHeader>, Error> {
+    async fn change(&self, call: &Call, change: Change) -> Result<Option<pb::ResponseHeader>, Error> {
         let (kind, subject) = (change.name(), change.subject().to_owned());
-        let by = self.store.caller().await?.user;
-        match self.store.propose(Command::Auth(change)).await? {
+        let by = self.store.permissions(call).caller().await?.user;
+        match self.primary.propose(call, Command::Auth(change)).await? {
             apply::Response::Auth(header) => {
                 tracing::info!(change = kind, subject, by, "users or roles changed");
                 Ok(Some(self.store.header(header.map_or(0, |header| header.revision))))
@@ -43,15 +46,15 @@ impl Auth {
     }
 
     /// Hashes a password for storage. Hashing is expensive, so it requires the root role.
-    async fn hash(&self, password: String) -> Result<String, Error> {
-        self.query(|auth, caller| auth.permit_root(caller)).await?;
+    async fn hash(&self, call: &Call, password: String) -> Result<String, Error> {
+        self.query(call, |auth, caller| auth.permit_root(caller)).await?;
         self.store.access().hasher().hash(password).await
     }
 
     /// Runs a query on the up-to-date users and roles.
-    async fn query<T>(&self, query: impl FnOnce(&State, &Caller) -> Result<T, Error>) -> Result<T, Error> {
-        self.store.agreed().await?;
-        let caller = self.store.caller().await?;
+    async fn query<T>(&self, call: &Call, query: impl FnOnce(&State, &Caller) -> Result<T, Error>) -> Result<T, Error> {
+        self.store.reader(call).linearizable_as_proposal().await?;
+        let caller = self.store.permissions(call).caller().await?;
         query(&self.store.auth(), &caller)
     }
 
@@ -86,18 +89,18 @@ impl Auth {
 
     /// Checks a password and issues a token. Repeats the check if users or roles changed during it, because the
     /// password may have changed too.
-    async fn token(&self, name: String, password: String) -> Result<pb::AuthenticateResponse, Error> {
+    async fn token(&self, call: &Call, name: String, password: String) -> Result<pb::AuthenticateResponse, Error> {
         if self.store.access().repair().is_needed() {
             return self.repairer(&name, &password).await;
         }
-        self.store.linearizable().await?;
+        self.store.reader(call).linearizable().await?;
         for _ in 0..CHECKS_MAX {
             let auth = self.store.auth();
             self.verify_password(&auth, &name, &password).await?;
             let caller = Caller { user: name.clone(), auth_revision: auth.revision() };
             let response = match self.store.access().sign(&caller) {
                 Some(token) => pb::AuthenticateResponse { header: self.header(), token: token? },
-                None => self.assigned(&name).await?,
+                None => self.assigned(call, &name).await?,
             };
             if auth.revision() == self.store.auth().revision() {
                 return Ok(response);
@@ -107,14 +110,14 @@ impl Auth {
     }
 
     /// Issues a simple token, which is replicated to every member.
-    async fn assigned(&self, name: &str) -> Result<pb::AuthenticateResponse, Error> {
+    async fn assigned(&self, call: &Call, name: &str) -> Result<pb::AuthenticateResponse, Error> {
         let request = pb::InternalAuthenticateRequest {
             name: name.to_owned(),
             password: String::new(),
             simple_token: auth::draw(),
         };
         // The caller is not authenticated yet.
-        match self.store.propose_own(Command::Auth(Change::Authenticate(request))).await? {
+        match self.store.writer(call).propose_own(Command::Auth(Change::Authenticate(request))).await? {
             apply::Response::Authenticate(response) => {
                 let revision = response.header.as_ref().map_or(0, |header| header.revision);
                 Ok(pb::AuthenticateResponse { header: Some(self.store.header(revision)), ..response })
@@ -130,17 +133,19 @@ macro_rules! auth_service {
         #[tonic::async_trait]
         impl auth_server::Auth for Auth {
             $(async fn $method(&self, request: Request<pb::$request>) -> Result<Response<pb::$response>, Status> {
-                let header = self.change(Change::$change(request.into_inner())).await?;
+                let (call, request) = accept(request);
+                let header = self.change(&call, Change::$change(request)).await?;
                 Ok(Response::new(pb::$response { header }))
             })*
 
             /// Needs no authentication, but a token that is sent must be valid.
             async fn auth_status(
                 &self,
-                _: Request<pb::AuthStatusRequest>,
+                request: Request<pb::AuthStatusRequest>,
             ) -> Result<Response<pb::AuthStatusResponse>, Status> {
-                self.store.agreed().await?;
-                self.store.caller().await?;
+                let (call, _) = accept(request);
+                self.store.reader(&call).linearizable_as_proposal().await?;
+                self.store.permissions(&call).caller().await?;
                 let auth = self.store.auth();
                 let (enabled, auth_revision) = (auth.is_enabled(), auth.revision());
                 Ok(Response::new(pb::AuthStatusResponse { header: self.header(), enabled, auth_revision }))
@@ -150,12 +155,13 @@ macro_rules! auth_service {
                 &self,
                 request: Request<pb::AuthenticateRequest>,
             ) -> Result<Response<pb::AuthenticateResponse>, Status> {
-                let remote = request.extensions().get::<Remote>().map(|remote| remote.0.clone());
-                let pb::AuthenticateRequest { name, password } = request.into_inner();
+                let (call, request) = accept(request);
+                let remote = call.share().map(|share| &*share.remote);
+                let pb::AuthenticateRequest { name, password } = request;
                 let user: String = name.chars().take(NAME_SHOWN_MAX).collect();
-                let answer = self.token(name, password).await;
+                let answer = self.token(&call, name, password).await;
                 if let Err(error @ (Error::AuthFailed | Error::NoPasswordUser | Error::PermissionDenied)) = &answer {
-                    tracing::warn!(user, remote = remote.as_deref(), %error, "invalid authentication was requested");
+                    tracing::warn!(user, remote, %error, "invalid authentication was requested");
                 }
                 Ok(Response::new(answer?))
             }
@@ -164,13 +170,13 @@ macro_rules! auth_service {
                 &self,
                 request: Request<pb::AuthUserAddRequest>,
             ) -> Result<Response<pb::AuthUserAddResponse>, Status> {
-                let mut request = request.into_inner();
+                let (call, mut request) = accept(request);
                 let password = std::mem::take(&mut request.password);
                 request.hashed_password = match request.options {
                     Some(pb_auth::UserAddOptions { no_password: true }) => String::new(),
-                    _ => self.hash(password).await?,
+                    _ => self.hash(&call, password).await?,
                 };
-                let header = self.change(Change::AuthUserAdd(request)).await?;
+                let header = self.change(&call, Change::AuthUserAdd(request)).await?;
                 Ok(Response::new(pb::AuthUserAddResponse { header }))
             }
 
@@ -178,11 +184,11 @@ macro_rules! auth_service {
                 &self,
                 request: Request<pb::AuthUserChangePasswordRequest>,
             ) -> Result<Response<pb::AuthUserChangePasswordResponse>, Status> {
-                let mut request = request.into_inner();
+                let (call, mut request) = accept(request);
                 let password = std::mem::take(&mut request.password);
                 // As in etcd, an empty password means no password, and no password login succeeds.
-                request.hashed_password = if password.is_empty() { String::new() } else { self.hash(password).await? };
-                let header = self.change(Change::AuthUserChangePassword(request)).await?;
+                request.hashed_password = if password.is_empty() { String::new() } else { self.hash(&call, password).await? };
+                let header = self.change(&call, Change::AuthUserChangePassword(request)).await?;
                 Ok(Response::new(pb::AuthUserChangePasswordResponse { header }))
             }
 
@@ -191,8 +197,9 @@ macro_rules! auth_service {
                 &self,
                 request: Request<pb::AuthUserGetRequest>,
             ) -> Result<Response<pb::AuthUserGetResponse>, Status> {
-                let name = request.into_inner().name;
-                let roles = self.query(|auth, caller| {
+                let (call, request) = accept(request);
+                let name = request.name;
+                let roles = self.query(&call, |auth, caller| {
                     auth.permit_root(caller).or_else(|refused| if caller.user == name { Ok(()) } else { Err(refused) })?;
                     Ok(auth.roles_of(&name)?.map(str::to_owned).collect())
                 });
@@ -202,9 +209,10 @@ macro_rules! auth_service {
 
             async fn user_list(
                 &self,
-                _: Request<pb::AuthUserListRequest>,
+                request: Request<pb::AuthUserListRequest>,
             ) -> Result<Response<pb::AuthUserListResponse>, Status> {
-                let users = self.query(|auth, caller| {
+                let (call, _) = accept(request);
+                let users = self.query(&call, |auth, caller| {
                     auth.permit_root(caller)?;
                     Ok(auth.users().map(str::to_owned).collect())
                 });
@@ -217,8 +225,9 @@ macro_rules! auth_service {
                 &self,
                 request: Request<pb::AuthRoleGetRequest>,
             ) -> Result<Response<pb::AuthRoleGetResponse>, Status> {
-                let role = request.into_inner().role;
-                let perm = self.query(|auth, caller| {
+                let (call, request) = accept(request);
+                let role = request.role;
+                let perm = self.query(&call, |auth, caller| {
                     let is_own = || auth.roles_of(&caller.user).is_ok_and(|mut roles| roles.any(|own| own == role));
                     auth.permit_root(caller).or_else(|refused| if is_own() { Ok(()) } else { Err(refused) })?;
                     auth.permissions_of(&role)
@@ -229,9 +238,10 @@ macro_rules! auth_service {
 
             async fn role_list(
                 &self,
-                _: Request<pb::AuthRoleListRequest>,
+                request: Request<pb::AuthRoleListRequest>,
             ) -> Result<Response<pb::AuthRoleListResponse>, Status> {
-                let roles = self.query(|auth, caller| {
+                let (call, _) = accept(request);
+                let roles = self.query(&call, |auth, caller| {
                     auth.permit_root(caller)?;
                     Ok(auth.roles().map(str::to_owned).collect())
                 });

@@ -5,6 +5,7 @@ use quorate_api::etcdserverpb::{self as pb, cluster_server};
 use quorate_core::membership::{Change, Member, added_member_id};
 use tonic::{Request, Response, Status};
 
+use super::request::accept;
 use crate::config::url;
 use crate::state::store::Store;
 use crate::sys::clock::unix_seconds;
@@ -44,12 +45,13 @@ impl cluster_server::Cluster for Cluster {
         &self,
         request: Request<pb::MemberAddRequest>,
     ) -> Result<Response<pb::MemberAddResponse>, Status> {
-        let pb::MemberAddRequest { peer_ur_ls, is_learner } = request.into_inner();
+        let (call, request) = accept(request);
+        let pb::MemberAddRequest { peer_ur_ls, is_learner } = request;
         let peer_urls = peer_urls(&peer_ur_ls)?;
         let id = added_member_id(&peer_urls, unix_seconds());
         let member = Member { id, peer_urls, learner: is_learner, ..Member::default() };
         let change = if is_learner { Change::AddLearner(member) } else { Change::AddVoter(member) };
-        let members = self.store.change_membership(change).await?;
+        let members = self.store.cluster(&call).change_membership(change).await?;
         let member = members.iter().find(|member| member.id == id).cloned();
         Ok(Response::new(pb::MemberAddResponse { header: self.header(), member, members }))
     }
@@ -58,7 +60,8 @@ impl cluster_server::Cluster for Cluster {
         &self,
         request: Request<pb::MemberRemoveRequest>,
     ) -> Result<Response<pb::MemberRemoveResponse>, Status> {
-        let members = self.store.change_membership(Change::Remove(request.into_inner().id)).await?;
+        let (call, request) = accept(request);
+        let members = self.store.cluster(&call).change_membership(Change::Remove(request.id)).await?;
         Ok(Response::new(pb::MemberRemoveResponse { header: self.header(), members }))
     }
 
@@ -66,12 +69,13 @@ impl cluster_server::Cluster for Cluster {
         &self,
         request: Request<pb::MemberUpdateRequest>,
     ) -> Result<Response<pb::MemberUpdateResponse>, Status> {
-        let pb::MemberUpdateRequest { id, peer_ur_ls } = request.into_inner();
+        let (call, request) = accept(request);
+        let pb::MemberUpdateRequest { id, peer_ur_ls } = request;
         if self.store.membership().get(id).is_none() {
             return Err(Error::MemberNotFound.into());
         }
         let change = Change::UpdatePeerUrls { id, peer_urls: peer_urls(&peer_ur_ls)? };
-        let members = self.store.change_membership(change).await?;
+        let members = self.store.cluster(&call).change_membership(change).await?;
         Ok(Response::new(pb::MemberUpdateResponse { header: self.header(), members }))
     }
 
@@ -79,8 +83,9 @@ impl cluster_server::Cluster for Cluster {
         &self,
         request: Request<pb::MemberListRequest>,
     ) -> Result<Response<pb::MemberListResponse>, Status> {
-        if request.into_inner().linearizable {
-            self.store.linearizable().await?;
+        let (call, request) = accept(request);
+        if request.linearizable {
+            self.store.reader(&call).linearizable().await?;
         }
         Ok(Response::new(pb::MemberListResponse { header: self.header(), members: self.store.members() }))
     }
@@ -89,7 +94,8 @@ impl cluster_server::Cluster for Cluster {
         &self,
         request: Request<pb::MemberPromoteRequest>,
     ) -> Result<Response<pb::MemberPromoteResponse>, Status> {
-        let members = self.store.change_membership(Change::Promote(request.into_inner().id)).await?;
+        let (call, request) = accept(request);
+        let members = self.store.cluster(&call).change_membership(Change::Promote(request.id)).await?;
         Ok(Response::new(pb::MemberPromoteResponse { header: self.header(), members }))
     }
 }

@@ -3,7 +3,6 @@
 //! are sent as they are stored (`api/grpc/list`). RangeStream messages are also encoded here, because tonic would keep an
 //! uncharged buffer for each stream. Other compressed requests and all other calls go to the generated service.
 
-use std::convert::Infallible;
 use std::future::poll_fn;
 use std::pin::Pin;
 use std::sync::Arc;
@@ -23,15 +22,17 @@ use quorate_core::mvcc;
 use tonic::Status;
 use tonic::body::Body;
 use tonic::server::NamedService;
-use tower_service::Service;
 
 use super::bounded::{Bounded, message_bytes_max};
 use super::inbound::Inbound;
 use super::kv::Kv;
 use super::memory::{Built, Read};
+use super::request::Ranges;
+use super::router::{Generated, Rpc};
 use super::wire::Answer;
 use super::wire::{PREFIX_BYTES, failure, prefix, success};
 use super::{GZIP, list, list_tail, memory};
+use crate::state::call::Call;
 use crate::state::store::Store;
 use crate::sys::memory::{Budget, Part};
 
@@ -41,109 +42,98 @@ const ENCODED_HERE_BYTES_MAX: usize = 256 << 10;
 /// The same for responses with more keys, however short, because computing their length takes as long.
 const ENCODED_HERE_KEYS_MAX: usize = 2_048;
 
+pub(super) const SERVICE: &str = KvServer::<Kv>::NAME;
+
 /// The service for all calls of KV.
-#[derive(Clone)]
 pub(super) struct Direct(Arc<Parts>);
 
 struct Parts {
     kv: Arc<Kv>,
     store: Store,
-    generated: Bounded<KvServer<Kv>>,
+    generated: Generated<Bounded<KvServer<Kv>>>,
 }
 
 impl Direct {
     pub fn new(kv: Kv, store: &Store) -> Direct {
         let kv = Arc::new(kv);
         let generated = KvServer::from_arc(kv.clone()).accept_compressed(GZIP).send_compressed(GZIP);
-        let generated = Bounded::new(generated, store, KvServer::max_decoding_message_size);
+        let generated = Generated(Bounded::new(generated, store, KvServer::max_decoding_message_size));
         Direct(Arc::new(Parts { kv, store: store.clone(), generated }))
     }
 }
 
-impl NamedService for Direct {
-    const NAME: &'static str = KvServer::<Kv>::NAME;
-}
-
-impl Service<Request<Inbound>> for Direct {
-    type Response = Response<Body>;
-    type Error = Infallible;
-    type Future = Answer;
-
-    fn poll_ready(&mut self, _context: &mut Context<'_>) -> Poll<Result<(), Infallible>> {
-        Poll::Ready(Ok(()))
-    }
-
-    fn call(&mut self, request: Request<Inbound>) -> Answer {
+impl Rpc for Direct {
+    fn serve(&self, call: Call, request: Request<Inbound>) -> Answer {
         let parts = Arc::clone(&self.0);
         match request.uri().path() {
             "/etcdserverpb.KV/RangeStream" if request.body().is_plain() => Box::pin(async move {
-                let answer = range_stream(&parts, &mut request.into_body()).await;
+                let answer = range_stream(&parts, &call, &mut request.into_body()).await;
                 Ok(answer.unwrap_or_else(|status| status.into_http()))
             }),
-            _ if request.body().is_compressed() => self.0.generated.clone().call(request),
+            _ if request.body().is_compressed() => self.0.generated.serve(call, request),
             // The futures hold only the body, and lend it: each `async fn` that took it by value would store another copy.
             "/etcdserverpb.KV/Range" => {
                 let mut body = request.into_body();
                 Box::pin(async move {
-                    let answer = range(&parts, &mut body).await;
+                    let answer = range(&parts, &call, &mut body).await;
                     Ok(answer.unwrap_or_else(|status| status.into_http()))
                 })
             }
             "/etcdserverpb.KV/Put" => {
                 let mut body = request.into_body();
                 Box::pin(async move {
-                    let kv = &*parts.kv;
-                    Ok(serve(&parts.store, &mut body, move |request| kv.answer_put(request)).await)
+                    let (kv, call) = (&*parts.kv, &call);
+                    Ok(serve(&parts.store, call, &mut body, move |request| kv.serve_put(call, request)).await)
                 })
             }
             "/etcdserverpb.KV/Txn" => {
                 let mut body = request.into_body();
                 Box::pin(async move {
-                    let kv = &*parts.kv;
-                    Ok(serve(&parts.store, &mut body, move |request| kv.answer_txn(request)).await)
+                    let (kv, call) = (&*parts.kv, &call);
+                    Ok(serve(&parts.store, call, &mut body, move |request| kv.serve_txn(call, request)).await)
                 })
             }
             "/etcdserverpb.KV/DeleteRange" => {
                 let mut body = request.into_body();
                 Box::pin(async move {
-                    let kv = &*parts.kv;
-                    Ok(serve(&parts.store, &mut body, move |request| kv.answer_delete(request)).await)
+                    let (kv, call) = (&*parts.kv, &call);
+                    Ok(serve(&parts.store, call, &mut body, move |request| kv.serve_delete(call, request)).await)
                 })
             }
-            _ => self.0.generated.clone().call(request),
+            _ => self.0.generated.serve(call, request),
         }
     }
 }
 
-async fn serve<Q, A, F>(store: &Store, body: &mut Inbound, answer: impl FnOnce(Q) -> F) -> Response<Body>
+async fn serve<Q, A, F>(store: &Store, call: &Call, body: &mut Inbound, answer: impl FnOnce(Q) -> F) -> Response<Body>
 where
-    Q: Message + Default,
+    Q: Message + Default + Ranges,
     A: Message + Keys + 'static,
     F: Future<Output = Result<Read<A>, Status>>,
 {
     let answered = async {
-        let request = read(body, message_bytes_max(store)).await?;
-        finish(store.budget(), answer(request).await?).await
+        let request = read(call, body, message_bytes_max(store)).await?;
+        finish(store.budget(), call, answer(request).await?).await
     };
     answered.await.unwrap_or_else(|status| status.into_http())
 }
 
-async fn range(parts: &Parts, body: &mut Inbound) -> Result<Response<Body>, Status> {
+async fn range(parts: &Parts, call: &Call, body: &mut Inbound) -> Result<Response<Body>, Status> {
     // The gateway converts a response as a whole, so all of it must fit into the budget.
     let head_bytes =
         if body.is_from_gateway() { usize::MAX..=usize::MAX } else { list_tail::head_bytes(parts.store.budget()) };
-    let request = read(body, message_bytes_max(&parts.store)).await?;
+    let request = read(call, body, message_bytes_max(&parts.store)).await?;
     let list = match () {
-        () if mvcc::is_point(&request) => parts.kv.answer_point(&request).await?.map(|list| (list, None)),
+        () if mvcc::is_point(&request) => parts.kv.serve_point(call, &request).await?.map(|list| (list, None)),
         // Boxed, to keep the future of a point read small.
-        () if mvcc::is_list(&request) => Box::pin(parts.kv.answer_list(request, head_bytes)).await?,
-        () => return finish(parts.store.budget(), Box::pin(parts.kv.answer_range(request)).await?).await,
+        () if mvcc::is_list(&request) => Box::pin(parts.kv.serve_list(call, request, head_bytes)).await?,
+        () => return finish(parts.store.budget(), call, Box::pin(parts.kv.serve_range(call, request)).await?).await,
     };
     list::respond(parts.store.header(list.answer.0.revision), list)
 }
 
-async fn range_stream(parts: &Parts, body: &mut Inbound) -> Result<Response<Body>, Status> {
-    let messages = parts.kv.answer_stream(read(body, message_bytes_max(&parts.store)).await?).await?;
+async fn range_stream(parts: &Parts, call: &Call, body: &mut Inbound) -> Result<Response<Body>, Status> {
+    let messages = parts.kv.serve_stream(call, read(call, body, message_bytes_max(&parts.store)).await?).await?;
     let frames = futures::stream::unfold(Some(Box::pin(messages)), async |messages| {
         let mut messages = messages?;
         Some(match messages.next().await.map(|read| framed(&read?.answer)) {
@@ -197,14 +187,21 @@ fn is_long<A: Message + Keys>(answer: &A) -> bool {
     answer.keys() > ENCODED_HERE_KEYS_MAX || answer.encoded_len() > ENCODED_HERE_BYTES_MAX
 }
 
-async fn finish<A: Message + Keys + 'static>(budget: &Arc<Budget>, answer: Read<A>) -> Result<Response<Body>, Status> {
+async fn finish<A: Message + Keys + 'static>(
+    budget: &Arc<Budget>,
+    call: &Call,
+    answer: Read<A>,
+) -> Result<Response<Body>, Status> {
     if !is_long(&answer.answer) {
-        return encode(memory::answer(budget, answer));
+        return encode(memory::respond(budget, call.share(), answer));
     }
     // The charge starts here, because the other thread does not know the connection.
     let (budget, (answer, charge)) = (budget.clone(), answer.into_parts());
-    let answer = Read::new(answer, charge.or_else(|| Some(budget.charge(Part::Answers, ENCODED_HERE_BYTES_MAX))));
-    let encoded = tokio::task::spawn_blocking(move || encode(memory::answer(&budget, answer)));
+    let answer = Read::new(
+        answer,
+        charge.or_else(|| Some(budget.charge_for(call.share(), Part::Answers, ENCODED_HERE_BYTES_MAX))),
+    );
+    let encoded = tokio::task::spawn_blocking(move || encode(memory::respond(&budget, None, answer)));
     encoded.await.unwrap_or_else(|_| Err(Error::Stopped.into()))
 }
 
@@ -266,7 +263,7 @@ impl Received {
 }
 
 /// Reads the one message of a request.
-async fn read<Q: Message + Default>(body: &mut Inbound, bytes_max: usize) -> Result<Q, Status> {
+async fn read<Q: Message + Default + Ranges>(call: &Call, body: &mut Inbound, bytes_max: usize) -> Result<Q, Status> {
     let mut received = Received::default();
     // Also wait for the end of the stream, because the request must be finished before the response is sent.
     while !received.is_complete(bytes_max)? || !body.is_end_stream() {
@@ -282,7 +279,7 @@ async fn read<Q: Message + Default>(body: &mut Inbound, bytes_max: usize) -> Res
     }
     let mut message = received.into_bytes();
     message.advance(PREFIX_BYTES);
-    Q::decode(message).map_err(|error| Status::internal(error.to_string()))
+    Ok(Q::decode(message).map_err(|error| Status::internal(error.to_string()))?.visible_to(call))
 }
 
 /// A message with its prefix.
@@ -343,7 +340,7 @@ mod tests {
     use quorate_api::mvccpb::KeyValue;
 
     use super::super::memory::Held;
-    use super::super::observe::Call;
+    use super::super::observe::PendingResponse;
     use super::*;
     use crate::sys::memory::ReadAllowance;
 
@@ -352,7 +349,7 @@ mod tests {
         let pieces: Vec<Result<Frame<Bytes>, Status>> =
             framed.chunks(piece).map(|piece| Ok(Frame::data(Bytes::copy_from_slice(piece)))).collect();
         let body = Body::new(http_body_util::StreamBody::new(futures::stream::iter(pieces)));
-        read(&mut Inbound::new(body.into(), None, None), bytes_max).await
+        read(Call::internal(), &mut Inbound::new(body.into(), None, None), bytes_max).await
     }
 
     fn framed(message: &impl Message) -> Vec<u8> {
@@ -374,8 +371,13 @@ mod tests {
         ] {
             assert_eq!(is_long(&answer), expected, "{} keys", answer.kvs.len());
             let expected = framed(&answer);
-            let sent =
-                finish(&Budget::new(0), Read::new(answer, None)).await.unwrap().into_body().collect().await.unwrap();
+            let sent = finish(&Budget::new(0), Call::internal(), Read::new(answer, None))
+                .await
+                .unwrap()
+                .into_body()
+                .collect()
+                .await
+                .unwrap();
             assert_eq!(sent.trailers().unwrap()["grpc-status"], "0");
             assert!(sent.to_bytes() == expected);
         }
@@ -393,12 +395,18 @@ mod tests {
         let pair = KeyValue { value: vec![7; BYTES].into(), ..Default::default() };
         let answer = RangeResponse { kvs: vec![pair], ..Default::default() };
         let bytes = answer.encoded_len();
-        let answer = memory::answer(&budget, Read::new(answer, charge));
+        let answer = memory::respond(&budget, None, Read::new(answer, charge));
         assert_eq!(charged(), 2 * bytes, "it is about to be encoded");
         let response = encode(answer).unwrap();
         assert_eq!(charged(), PREFIX_BYTES + bytes, "the unencoded response is dropped");
-        let answered = Box::pin(async move { Ok::<_, Infallible>(response) });
-        let mut body = Call::accepted(answered, None, Some(Held::new(&budget))).await.into_body();
+        let answered = Box::pin(async move { Ok(response) });
+        let mut body = PendingResponse::accepted(
+            answered,
+            None,
+            Some(Held::new(&budget, None, crate::methods::find("/etcdserverpb.KV/Range"), None)),
+        )
+        .await
+        .into_body();
         assert_eq!(charged(), PREFIX_BYTES + bytes, "the connection has not taken it yet");
         let sent = body.frame().await.unwrap().unwrap().into_data().ok().unwrap();
         assert_eq!(charged(), PREFIX_BYTES + bytes);

@@ -6,7 +6,8 @@ use quorate_core::apply;
 use quorate_core::command::Request;
 use quorate_core::feature;
 
-use crate::state::downgrade::cancel_downgrade;
+use crate::state::call::Call;
+use crate::state::downgrade;
 use crate::state::store::Store;
 use crate::version;
 
@@ -16,25 +17,25 @@ const UNKNOWN_ACTION: &str = "etcdserver: unknown method";
 ///
 /// # Errors
 /// etcd's errors, in etcd's order, and then an error that names what prevents this cluster from downgrading.
-pub(super) async fn answer(store: &Store, request: pb::DowngradeRequest) -> Result<String, Error> {
-    let before = execute(store, request).await?;
+pub(super) async fn serve(store: &Store, call: &Call, request: pb::DowngradeRequest) -> Result<String, Error> {
+    let before = execute(store, call, request).await?;
     Ok(version::minor(&before).to_owned())
 }
 
-async fn execute(store: &Store, request: pb::DowngradeRequest) -> Result<String, Error> {
+async fn execute(store: &Store, call: &Call, request: pb::DowngradeRequest) -> Result<String, Error> {
     match DowngradeAction::try_from(request.action) {
-        Ok(DowngradeAction::Validate) => Ok(validate(store, &request.version).await?.before),
+        Ok(DowngradeAction::Validate) => Ok(validate(store, call, &request.version).await?.before),
         Ok(DowngradeAction::Enable) => {
-            let Step { before, target } = validate(store, &request.version).await?;
-            store.propose(Request::Downgrade { target: target.clone() }).await?;
+            let Step { before, target } = validate(store, call, &request.version).await?;
+            store.writer(call).propose(Request::Downgrade { target: target.clone() }).await?;
             tracing::info!(target_version = target, "enabled downgrade");
             Ok(before)
         }
         Ok(DowngradeAction::Cancel) => {
-            store.linearizable().await?;
+            store.reader(call).linearizable().await?;
             let status = store.status();
             if status.is_downgrading() {
-                cancel_downgrade(store).await?;
+                downgrade::cancel(store, call).await?;
             } else {
                 tracing::warn!(error = %Error::NoInflightDowngrade, "failed to cancel downgrade");
             }
@@ -50,9 +51,9 @@ struct Step {
     target: String,
 }
 
-async fn validate(store: &Store, version: &str) -> Result<Step, Error> {
+async fn validate(store: &Store, call: &Call, version: &str) -> Result<Step, Error> {
     let (major, minor) = parse(version).ok_or(Error::WrongDowngradeVersionFormat)?;
-    store.linearizable().await?;
+    store.reader(call).linearizable().await?;
     let status = store.status();
     let before = status.cluster_version().to_owned();
     if parse(&before) != Some((major, minor.saturating_add(1))) {

@@ -12,7 +12,8 @@ use tonic::metadata::MetadataMap;
 use tonic::{Request, Response, Status};
 
 use super::queues::{Events, Queues, queue_error_status};
-use crate::state::auth::Credentials;
+use super::request::accept;
+use crate::state::call::Call;
 
 pub struct Election {
     queues: Queues,
@@ -35,11 +36,12 @@ impl election_server::Election for Election {
         &self,
         request: Request<election::CampaignRequest>,
     ) -> Result<Response<election::CampaignResponse>, Status> {
-        let election::CampaignRequest { name, lease, value } = request.into_inner();
-        let lease = self.queues.session(lease).await.map_err(queue_error_status)?;
-        let mut entry = self.queues.enter(&name, lease, Some(value)).await.map_err(queue_error_status)?;
-        if self.queues.turn(&name, &mut entry).await?
-            && self.queues.confirm(&entry).await.map_err(queue_error_status)?.is_none()
+        let (call, request) = accept(request);
+        let election::CampaignRequest { name, lease, value } = request;
+        let lease = self.queues.session(&call, lease).await.map_err(queue_error_status)?;
+        let mut entry = self.queues.enter(&call, &name, lease, Some(value)).await.map_err(queue_error_status)?;
+        if self.queues.turn(&call, &name, &mut entry).await?
+            && self.queues.confirm(&call, &entry).await.map_err(queue_error_status)?.is_none()
         {
             // The lease expired during the wait, so another candidate leads or will lead.
             entry.keep();
@@ -54,10 +56,11 @@ impl election_server::Election for Election {
         &self,
         request: Request<election::ProclaimRequest>,
     ) -> Result<Response<election::ProclaimResponse>, Status> {
-        let election::ProclaimRequest { leader, value } = request.into_inner();
+        let (call, request) = accept(request);
+        let election::ProclaimRequest { leader, value } = request;
         let election::LeaderKey { name: _, key, rev, lease } = require_leader_key(leader)?;
-        let lease = self.queues.session(lease).await.map_err(queue_error_status)?;
-        match self.queues.proclaim(&key, rev, lease, value).await.map_err(queue_error_status)? {
+        let lease = self.queues.session(&call, lease).await.map_err(queue_error_status)?;
+        match self.queues.proclaim(&call, &key, rev, lease, value).await.map_err(queue_error_status)? {
             None => Err(Error::ElectionNotLeader.into()),
             header => Ok(Response::new(election::ProclaimResponse { header })),
         }
@@ -67,10 +70,11 @@ impl election_server::Election for Election {
         &self,
         request: Request<election::LeaderRequest>,
     ) -> Result<Response<election::LeaderResponse>, Status> {
-        let name = request.into_inner().name;
-        self.queues.store().linearizable_keys().await.map_err(queue_error_status)?;
-        let user = self.queues.authorize(&name).await.map_err(queue_error_status)?;
-        match self.queues.oldest(&user, &name).await.map_err(queue_error_status)? {
+        let (call, request) = accept(request);
+        let name = request.name;
+        self.queues.primary().linearizable(&call).await.map_err(queue_error_status)?;
+        let user = self.queues.authorize(&call, &name).await.map_err(queue_error_status)?;
+        match self.queues.oldest(&call, &user, &name).await.map_err(queue_error_status)? {
             (_, None) => Err(Error::ElectionNoLeader.into()),
             (revision, kv) => {
                 let header = Some(self.queues.store().header(revision));
@@ -85,15 +89,14 @@ impl election_server::Election for Election {
         &self,
         request: Request<election::LeaderRequest>,
     ) -> Result<Response<Self::ObserveStream>, Status> {
-        self.queues.store().linearizable_keys().await.map_err(queue_error_status)?;
-        let (metadata, _, request) = request.into_parts();
-        let credentials = Credentials::current();
+        let metadata = request.metadata().clone();
+        let (call, request) = accept(request);
+        self.queues.primary().linearizable(&call).await.map_err(queue_error_status)?;
         let (queues, name) = (self.queues.clone(), request.name);
-        let observer = Observer { queues, name, metadata, credentials, user: None, leader: None };
+        let observer = Observer { queues, name, metadata, call: call.detached(), user: None, leader: None };
         let leaders = futures::stream::unfold(Some(observer), |observer| async {
             let mut observer = observer?;
-            // The handler has returned by now, so its credentials must be put in scope again.
-            let next = observer.credentials.clone().scope(observer.next()).await;
+            let next = observer.next().await;
             let continues = next.is_ok();
             Some((next, continues.then_some(observer)))
         });
@@ -104,8 +107,9 @@ impl election_server::Election for Election {
         &self,
         request: Request<election::ResignRequest>,
     ) -> Result<Response<election::ResignResponse>, Status> {
-        let election::LeaderKey { key, rev, .. } = require_leader_key(request.into_inner().leader)?;
-        let header = self.queues.leave(&key, rev).await.map_err(queue_error_status)?;
+        let (call, request) = accept(request);
+        let election::LeaderKey { key, rev, .. } = require_leader_key(request.leader)?;
+        let header = self.queues.leave(&call, &key, rev).await.map_err(queue_error_status)?;
         Ok(Response::new(election::ResignResponse { header }))
     }
 }
@@ -115,7 +119,7 @@ struct Observer {
     queues: Queues,
     name: bytes::Bytes,
     metadata: MetadataMap,
-    credentials: Credentials,
+    call: Call,
     /// The observing user; `None` before the first lookup. It is kept because the token may expire before the next
     /// leader is elected.
     user: Option<String>,
@@ -140,23 +144,24 @@ impl Observer {
     /// Returns the leader, waiting until there is one. A client without permission to read its key gets an error; etcd
     /// ends the stream without one.
     async fn elected(&mut self) -> Result<election::LeaderResponse, Status> {
+        let call = &self.call;
         let user = match self.user.take() {
             Some(user) => user,
-            None => self.queues.authorize(&self.name).await?,
+            None => self.queues.authorize(call, &self.name).await?,
         };
         let user = &*self.user.insert(user);
         loop {
-            let (revision, found) = self.queues.oldest(user, &self.name).await?;
+            let (revision, found) = self.queues.oldest(call, user, &self.name).await?;
             let (header, kv) = match found {
                 Some(kv) => (self.queues.store().header(revision), kv),
                 None => {
-                    let mut events = self.queues.watch_all(user, &self.name, revision + 1, &self.metadata);
+                    let mut events = self.queues.watch_all(call, user, &self.name, revision + 1, &self.metadata);
                     let Some((header, event)) = events.next().await? else { continue };
                     let Some(kv) = event.kv else { continue };
                     (ResponseHeader { revision: kv.mod_revision, ..header.unwrap_or_default() }, kv)
                 }
             };
-            self.leader = Some(self.queues.watch_one(user, kv.key.clone(), header.revision + 1, &self.metadata));
+            self.leader = Some(self.queues.watch_one(call, user, kv.key.clone(), header.revision + 1, &self.metadata));
             return Ok(election::LeaderResponse { header: Some(header), kv: Some(kv) });
         }
     }

@@ -11,7 +11,8 @@ use tonic::{Request, Response, Status};
 
 use super::memory::{self, Read};
 use super::read_pool::ReadPool;
-use super::v2_keys;
+use super::request::accept;
+use crate::state::call::Call;
 use crate::state::store::{ReadView, Store};
 use crate::sys::clock::millis;
 
@@ -42,20 +43,22 @@ impl History {
     /// Runs a linearizable read. The caller must be allowed to read `keys` or, without keys, must be authenticated.
     async fn read<T: Send + 'static>(
         &self,
+        call: &Call,
         keys: Option<(Bytes, Bytes)>,
         read: impl Fn(&ReadView, Readable) -> Result<T, history::Error> + Send + 'static,
     ) -> Result<Read<T>, Status> {
-        self.store.linearizable().await?;
-        self.read_locally(keys, read).await
+        self.store.reader(call).linearizable().await?;
+        self.read_locally(call, keys, read).await
     }
 
     /// Like `read`, but serializable.
     async fn read_locally<T: Send + 'static>(
         &self,
+        call: &Call,
         keys: Option<(Bytes, Bytes)>,
         read: impl Fn(&ReadView, Readable) -> Result<T, history::Error> + Send + 'static,
     ) -> Result<Read<T>, Status> {
-        let permit = self.store.permit(|auth, caller| match &keys {
+        let permit = self.store.permissions(call).permit(|auth, caller| match &keys {
             Some((key, range_end)) => auth.permit_read(caller, key, range_end),
             None => auth.permit_user(caller),
         });
@@ -64,18 +67,17 @@ impl History {
             Err(history::Error::Rows(error)) => Err(error),
             result => Ok(result.map_err(|error| status(&error))),
         };
-        let (found, charge) = self.read_pool.answer(&self.store, Store::served_view, read).await?.into_parts();
+        let (found, charge) = self.read_pool.read(&self.store, call, read).await?.into_parts();
         permit.confirm(&self.store)?;
         Ok(Read::new(found?, charge))
     }
 }
 
-/// Validates the keys of a request, and hides those of the v2 API.
-fn checked_keys(key: &Bytes, range_end: &mut Bytes) -> Result<Option<(Bytes, Bytes)>, Error> {
+/// Validates the keys of a request.
+fn checked_keys(key: &Bytes, range_end: &Bytes) -> Result<Option<(Bytes, Bytes)>, Error> {
     if key.is_empty() {
         return Err(Error::EmptyKey);
     }
-    v2_keys::exclude(key, range_end);
     Ok(Some((key.clone(), range_end.clone())))
 }
 
@@ -83,8 +85,9 @@ fn checked_keys(key: &Bytes, range_end: &mut Bytes) -> Result<Option<(Bytes, Byt
 impl history_server::History for History {
     async fn status(
         &self,
-        _: Request<api::HistoryStatusRequest>,
+        request: Request<api::HistoryStatusRequest>,
     ) -> Result<Response<api::HistoryStatusResponse>, Status> {
+        let (call, _) = accept(request);
         let store = self.store.clone();
         let read = move |view: &ReadView, readable: Readable| {
             let settings = store.retention().settings();
@@ -99,18 +102,19 @@ impl history_server::History for History {
                 records_authors: store.status_ref().feature_level >= feature::AUTHORS,
             })
         };
-        Ok(Response::new(self.read(None, read).await?.answer))
+        Ok(Response::new(self.read(&call, None, read).await?.answer))
     }
 
     async fn revision_at(
         &self,
         request: Request<api::RevisionAtRequest>,
     ) -> Result<Response<api::RevisionAtResponse>, Status> {
-        let time_ms = request.get_ref().time_ms;
+        let (call, request) = accept(request);
+        let time_ms = request.time_ms;
         let read = move |view: &ReadView, readable| {
             Ok((history::revision_at(view, readable, time_ms)?, history::oldest_time_ms(view, readable)?))
         };
-        let reason = match self.read(None, read).await?.answer {
+        let reason = match self.read(&call, None, read).await?.answer {
             (Some(revision), _) => return Ok(Response::new(api::RevisionAtResponse { revision })),
             (None, Some(oldest)) if oldest > time_ms => format!(
                 "the oldest commit time in this member's history is {}. Use a later time, a revision or a backup; \
@@ -125,50 +129,51 @@ impl history_server::History for History {
     }
 
     async fn log(&self, request: Request<api::LogRequest>) -> Result<Response<api::LogResponse>, Status> {
-        let mut request = request.into_inner();
-        let keys = checked_keys(&request.key, &mut request.range_end)?;
-        let page = self.read(keys, move |view, readable| history::log(view, readable, &request, PAGE)).await?;
-        Ok(memory::answer(self.store.budget(), page))
+        let (call, request) = accept(request);
+        let keys = checked_keys(&request.key, &request.range_end)?;
+        let page = self.read(&call, keys, move |view, readable| history::log(view, readable, &request, PAGE)).await?;
+        Ok(memory::respond(self.store.budget(), call.share(), page))
     }
 
     async fn diff(&self, request: Request<api::DiffRequest>) -> Result<Response<api::DiffResponse>, Status> {
-        let mut request = request.into_inner();
-        let keys = checked_keys(&request.key, &mut request.range_end)?;
+        let (call, request) = accept(request);
+        let keys = checked_keys(&request.key, &request.range_end)?;
         if request.from_revision < 1 {
             return Err(Status::invalid_argument("from_revision must be 1 or higher"));
         }
-        let page = self.read(keys, move |view, readable| history::diff(view, readable, &request, PAGE)).await?;
-        Ok(memory::answer(self.store.budget(), page))
+        let page = self.read(&call, keys, move |view, readable| history::diff(view, readable, &request, PAGE)).await?;
+        Ok(memory::respond(self.store.budget(), call.share(), page))
     }
 
     async fn range(&self, request: Request<pb::RangeRequest>) -> Result<Response<pb::RangeResponse>, Status> {
-        let mut request = request.into_inner();
+        let (call, request) = accept(request);
         validate::range(&request)?;
-        let keys = checked_keys(&request.key, &mut request.range_end)?;
+        let keys = checked_keys(&request.key, &request.range_end)?;
         if !request.serializable {
-            self.store.linearizable().await?;
+            self.store.reader(&call).linearizable().await?;
         }
         let read = move |view: &ReadView, readable: Readable| {
             readable.check(request.revision.max(0))?;
             Ok(mvcc::range(view, &mvcc::State { compact_revision: readable.oldest, ..view.state }, &request)?)
         };
-        let mut found = self.read_locally(keys, read).await?;
+        let mut found = self.read_locally(&call, keys, read).await?;
         found.answer.header = Some(self.store.header(found.answer.header.map_or(0, |header| header.revision)));
-        Ok(memory::answer(self.store.budget(), found))
+        Ok(memory::respond(self.store.budget(), call.share(), found))
     }
 
     async fn purge(&self, request: Request<api::PurgeRequest>) -> Result<Response<api::PurgeResponse>, Status> {
-        let revision = Some(request.get_ref().revision).filter(|revision| *revision > 0).unwrap_or(i64::MAX);
-        self.store.linearizable().await?;
-        self.store.require_root().await?;
+        let (call, request) = accept(request);
+        let revision = Some(request.revision).filter(|revision| *revision > 0).unwrap_or(i64::MAX);
+        self.store.reader(&call).linearizable().await?;
+        self.store.permissions(&call).require_root().await?;
         // Below this level no member retains anything.
         if self.store.status_ref().feature_level >= feature::AUTHORS {
-            self.store.propose(Command::PurgeHistory { revision }).await?;
+            self.store.writer(&call).propose(Command::PurgeHistory { revision }).await?;
         }
         self.store.swept(self.store.status().compact_revision).await?;
         let read = |view: &ReadView, readable: Readable| {
             Ok(api::PurgeResponse { oldest_revision: readable.oldest, compact_revision: view.state.compact_revision })
         };
-        Ok(Response::new(self.read(None, read).await?.answer))
+        Ok(Response::new(self.read(&call, None, read).await?.answer))
     }
 }

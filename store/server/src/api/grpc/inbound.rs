@@ -9,8 +9,9 @@ use hyper::body::{Body, Frame, SizeHint};
 use tonic::Status;
 
 use super::gzip::{Compressed, Step};
-use super::memory::{Held, Received, keeps_reservation};
+use super::memory::{Held, Received};
 use super::observe::{Messages, Observation, Requests};
+use crate::methods::Memory;
 use crate::sys::memory::Upload;
 use crate::telemetry::metrics::{Kind, Method};
 
@@ -38,8 +39,8 @@ impl Inbound {
             body,
             counting: counting.cloned(),
             messages: Messages::default(),
-            upload: Upload::new(),
-            keeps_reservation: method.is_some_and(|method| keeps_reservation(method.path())),
+            upload: Upload::new(held.and_then(|held| held.share.as_ref())),
+            keeps_reservation: held.is_some_and(|held| held.method.memory == Memory::Bulk),
             received: held.and_then(Held::received),
             is_compressed: false,
             gzip: None,

@@ -6,7 +6,9 @@ use quorate_api::Error;
 use tonic::Status;
 use tonic::metadata::MetadataMap;
 
-use crate::state::store::{FENCED, ServingState, Store};
+use super::admission::end_stream;
+use crate::state::serving::Operation;
+use crate::state::store::{ServingState, Store};
 
 /// A stream ends after this many consecutive election timeouts in which its member has no leader, as in etcd, or does
 /// not follow it.
@@ -15,41 +17,27 @@ const TIMEOUTS_MAX: u32 = 3;
 /// Completes when the stream of a request with this metadata must end. If `watches` is set, it also ends on a member
 /// that is left behind: the stream would stay silent until that member has free disk space, while other members have
 /// the events.
-pub(super) fn lost(
-    store: Store,
-    metadata: &MetadataMap,
-    watches: bool,
-) -> impl Future<Output = Status> + Send + 'static {
+pub(super) fn lost(store: Store, metadata: &MetadataMap, watches: bool) -> impl Future<Output = Status> + Send + use<> {
     let needs_leader = metadata.get("hasleader").is_some_and(|value| value == "true");
-    let is_lost = move |now: &ServingState| needs_leader && !now.follows() || watches && now.left_behind;
+    let is_lost = move |now: &ServingState| {
+        needs_leader && !now.follows() || watches && now.check(Operation::FollowLeader).is_err()
+    };
     // Every stream has one of these futures, so it waits on a single state change for all reasons.
     async move {
         loop {
-            store.until_standing(|now| ends_all(now) || is_lost(now)).await;
-            match store.standing() {
-                now if now.fenced => return Status::unavailable(FENCED),
-                now if now.quarantined => return corrupt_here(),
-                now if !is_lost(&now) => {}
-                _ => tokio::select! {
-                    () = tokio::time::sleep(store.election_timeout() * TIMEOUTS_MAX) => {
-                        // After NoLeader, Go clients end their watches; after NoConnection, they resume on another
-                        // member.
-                        let has_leader = store.standing().leader != 0;
-                        return if has_leader { Error::NoConnection } else { Error::NoLeader }.into();
-                    }
-                    () = store.until_standing(|now| ends_all(now) || !is_lost(now)) => {}
-                },
+            let now = store.health().until(|now| ends_all(now) || is_lost(now)).await;
+            if let Err(rejection) = now.check(Operation::Stream) {
+                return end_stream(rejection);
+            }
+            let recovered = store.health().until(|now| ends_all(now) || !is_lost(now));
+            if tokio::time::timeout(store.election_timeout() * TIMEOUTS_MAX, recovered).await.is_err() {
+                // After NoLeader, Go clients end their watches; after NoConnection, they resume on another member.
+                return if store.serving_state().leader == 0 { Error::NoLeader } else { Error::NoConnection }.into();
             }
         }
     }
 }
 
-/// The error that ends or rejects a stream on a member that serves no data. After Unavailable, Go clients resume on
-/// another member; after the error's usual code, they would cancel their watches permanently.
-pub(super) fn corrupt_here() -> Status {
-    Status::unavailable(Error::Corrupt.message())
-}
-
 fn ends_all(now: &ServingState) -> bool {
-    now.fenced || now.quarantined
+    now.check(Operation::Stream).is_err()
 }

@@ -1,6 +1,8 @@
 //! The Lease service. Grants and revocations are replicated; keep-alives and remaining TTLs are served from the
 //! leader's memory.
 
+use std::sync::Arc;
+
 use futures::{StreamExt, TryStreamExt};
 use quorate_api::Error;
 use quorate_api::etcdserverpb as pb;
@@ -12,25 +14,28 @@ use tonic::{Request, Response, Status, Streaming};
 use super::memory::Read;
 use super::read_pool::ReadPool;
 use super::renewals::{Leases, Renewals};
+use super::request::accept;
 use super::{leader_loss, memory};
-use crate::state::auth::Credentials;
+use crate::standby::Primary;
+use crate::state::call::Call;
 use crate::state::lease::TimeToLive;
 use crate::state::store::{ReadView, Store};
 
 #[derive(Clone)]
 pub struct Lease {
     store: Store,
+    primary: Primary,
     read_pool: ReadPool,
 }
 
 impl Lease {
-    pub fn new(store: Store) -> Lease {
-        Lease { store, read_pool: ReadPool::new() }
+    pub fn new(primary: Primary) -> Lease {
+        Lease { store: primary.store().clone(), primary, read_pool: ReadPool::new() }
     }
 
     /// Returns these leases, or an error if the caller may not read one of the keys that are attached to them.
-    async fn permitted(&self, leases: Vec<i64>) -> Result<Vec<i64>, Error> {
-        let Some((auth, caller)) = self.store.limited_reader().await? else { return Ok(leases) };
+    async fn permitted(&self, call: &Call, leases: Vec<i64>) -> Result<Vec<i64>, Error> {
+        let Some((auth, caller)) = self.store.permissions(call).limited_reader().await? else { return Ok(leases) };
         let check = move |view: &ReadView| {
             let mut outcome = Ok(());
             for lease in &leases {
@@ -44,7 +49,7 @@ impl Lease {
             }
             Ok(outcome.map(|()| leases.clone()))
         };
-        self.read_pool.walk(&self.store, Store::served_view, check).await?
+        self.read_pool.walk(&self.store, call, check).await?
     }
 }
 
@@ -57,13 +62,18 @@ fn header(store: &Store, applied: Option<pb::ResponseHeader>) -> Option<pb::Resp
 ///
 /// # Errors
 /// The errors of any proposal, or the ID is in use.
-pub(super) async fn grant(store: &Store, request: pb::LeaseGrantRequest) -> Result<pb::LeaseGrantResponse, Error> {
+pub(super) async fn grant(
+    primary: &Primary,
+    call: &Call,
+    request: pb::LeaseGrantRequest,
+) -> Result<pb::LeaseGrantResponse, Error> {
     let pb::LeaseGrantRequest { ttl, id } = request;
+    let store = primary.store();
     let minimum_s = store.lessor().minimum_ttl_s();
     // A TTL that is too large is rejected at apply time, so that errors caused by alarms take precedence.
     let ttl = effective_ttl_s(ttl, minimum_s).unwrap_or(ttl);
     let id = if id == 0 { rand::random_range(1..=i64::MAX) } else { id };
-    match store.propose(Command::LeaseGrant(pb::LeaseGrantRequest { ttl, id })).await? {
+    match primary.propose(call, Command::LeaseGrant(pb::LeaseGrantRequest { ttl, id })).await? {
         quorate_core::apply::Response::LeaseGrant(granted) => {
             Ok(pb::LeaseGrantResponse { header: header(store, granted.header), ..granted })
         }
@@ -81,15 +91,17 @@ impl pb::lease_server::Lease for Lease {
         &self,
         request: Request<pb::LeaseGrantRequest>,
     ) -> Result<Response<pb::LeaseGrantResponse>, Status> {
-        Ok(Response::new(grant(&self.store, request.into_inner()).await?))
+        let (call, request) = accept(request);
+        Ok(Response::new(grant(&self.primary, &call, request).await?))
     }
 
     async fn lease_revoke(
         &self,
         request: Request<pb::LeaseRevokeRequest>,
     ) -> Result<Response<pb::LeaseRevokeResponse>, Status> {
-        let command = Command::LeaseRevoke { id: request.into_inner().id, expiry: None };
-        match self.store.propose(command).await? {
+        let (call, request) = accept(request);
+        let command = Command::LeaseRevoke { id: request.id, expiry: None };
+        match self.primary.propose(&call, command).await? {
             quorate_core::apply::Response::LeaseRevoke(revoked) => {
                 Ok(Response::new(pb::LeaseRevokeResponse { header: header(&self.store, revoked.header) }))
             }
@@ -103,8 +115,9 @@ impl pb::lease_server::Lease for Lease {
         &self,
         request: Request<Streaming<pb::LeaseKeepAliveRequest>>,
     ) -> Result<Response<Self::LeaseKeepAliveStream>, Status> {
-        let (store, credentials) = (self.store.clone(), Credentials::current());
+        let store = &self.store;
         let lost = leader_loss::lost(store.clone(), request.metadata(), false);
+        let (call, requests) = accept(request);
         let ended = {
             let lessor = store.lessor().clone();
             async move {
@@ -117,46 +130,47 @@ impl pb::lease_server::Lease for Lease {
             }
         };
         let failures = store.metrics().streams.keep_alive_receive.clone();
-        let requests = request.into_inner().inspect_err(move |error| {
+        let requests = requests.inspect_err(move |error| {
             tracing::warn!(%error, "failed to receive lease keepalive request from gRPC stream");
             failures.inc();
         });
         let requests = requests.map_ok(|request| request.id).boxed();
-        Ok(Response::new(Renewals::new(Leases { store, credentials }, requests, Box::pin(ended))))
+        Ok(Response::new(Renewals::new(
+            Leases { primary: self.primary.clone(), call: Arc::new(call.detached()) },
+            requests,
+            Box::pin(ended),
+        )))
     }
 
     async fn lease_time_to_live(
         &self,
         request: Request<pb::LeaseTimeToLiveRequest>,
     ) -> Result<Response<pb::LeaseTimeToLiveResponse>, Status> {
-        let pb::LeaseTimeToLiveRequest { id, keys } = request.into_inner();
-        self.store.require_user().await?;
-        let TimeToLive { ttl_seconds, granted_seconds, .. } = self.store.lessor().time_to_live(&self.store, id).await?;
+        let (call, request) = accept(request);
+        let pb::LeaseTimeToLiveRequest { id, keys } = request;
+        self.store.permissions(&call).require_user().await?;
+        let TimeToLive { ttl_seconds, granted_seconds, .. } = self.primary.time_to_live(&call, id).await?;
         let found = if keys && ttl_seconds >= 0 {
-            self.store.linearizable_keys().await?;
+            self.primary.linearizable(&call).await?;
             // There may be any number of attached keys.
-            self.read_pool.answer(&self.store, Store::served_view, move |view| attached_keys(view, id)).await?
+            self.read_pool.read(&self.store, &call, move |view| attached_keys(view, id)).await?
         } else {
             Read::new(Vec::new(), None)
         };
-        self.store.permit_keys(&found.answer).await?;
+        self.store.permissions(&call).permit_keys(&found.answer).await?;
         let header = Some(self.store.header(0));
         let (ttl, granted_ttl) = (ttl_seconds, granted_seconds);
         let answer = found.map(|keys| pb::LeaseTimeToLiveResponse { header, id, ttl, granted_ttl, keys });
-        Ok(memory::answer(self.store.budget(), answer))
+        Ok(memory::respond(self.store.budget(), call.share(), answer))
     }
 
     async fn lease_leases(
         &self,
-        _request: Request<pb::LeaseLeasesRequest>,
+        request: Request<pb::LeaseLeasesRequest>,
     ) -> Result<Response<pb::LeaseLeasesResponse>, Status> {
-        let standby = self.store.standby();
-        let leases = match standby.source().filter(|source| standby.is_standby() && !source.settings().read_only) {
-            // The standby's own list lags by a few seconds.
-            Some(_) => self.store.ask_source(|source| source.leases()).await?,
-            None => None,
-        };
-        let leases = self.permitted(leases.unwrap_or_else(|| self.store.lessor().list())).await?;
+        let (call, _) = accept(request);
+
+        let leases = self.permitted(&call, self.primary.leases(&call).await?).await?;
         let leases = leases.into_iter().map(|id| pb::LeaseStatus { id }).collect();
         Ok(Response::new(pb::LeaseLeasesResponse { header: Some(self.store.header(0)), leases }))
     }

@@ -10,8 +10,9 @@ use tokio::sync::mpsc;
 
 use super::memory::Read;
 use super::read_pool::ReadPool;
+use crate::state::call::Call;
 use crate::state::store::{ReadView, Store};
-use crate::sys::memory::{Budget, Part, Share};
+use crate::sys::memory::{Budget, Part};
 
 /// A list keeps this fraction of the budget in memory. Only longer lists pay for reading their tail twice.
 const HEAD_PART: usize = 16;
@@ -35,15 +36,16 @@ pub(super) struct Tail {
 }
 
 impl Tail {
-    pub fn spawn(store: Store, pool: ReadPool, view: ReadView, tail: ListTail) -> Tail {
+    pub fn spawn(store: Store, call: &Call, pool: ReadPool, view: ReadView, tail: ListTail) -> Tail {
         let ((sender, pieces), bytes) = (mpsc::channel(1), tail.bytes());
-        tokio::spawn(Share::scope(Share::current(), send(store, pool, view, tail, sender)));
+        tokio::spawn(send(store, call.detached(), pool, view, tail, sender));
         Tail { bytes, pieces }
     }
 }
 
 async fn send(
     store: Store,
+    call: Call,
     pool: ReadPool,
     mut view: ReadView,
     mut tail: ListTail,
@@ -59,12 +61,12 @@ async fn send(
         };
         match piece {
             Ok(piece) => {
-                let charge = store.budget().charge(Part::Answers, piece.len());
+                let charge = store.budget().charge_for(call.share(), Part::Answers, piece.len());
                 slot.send(Ok(Read::new(piece, Some(charge))));
             }
             // An error in a replaced database is not corruption of the current one.
             Err(_) if view.is_replaced() => return slot.send(Err(Error::NoConnection)),
-            Err(error) => return slot.send(Err(store.told(error))),
+            Err(error) => return slot.send(Err(store.health().client_error(error))),
         }
     }
 }

@@ -9,6 +9,8 @@ use quorate_core::{apply, validate};
 use tonic::{Request, Response, Status};
 
 use super::queues::{Queues, queue_error_status};
+use super::request::accept;
+use crate::state::call::Call;
 
 pub struct Lock {
     queues: Queues,
@@ -19,11 +21,11 @@ impl Lock {
         Lock { queues }
     }
 
-    async fn delete(&self, key: Bytes) -> Result<Option<pb::ResponseHeader>, Error> {
+    async fn delete(&self, call: &Call, key: Bytes) -> Result<Option<pb::ResponseHeader>, Error> {
         let request = pb::DeleteRangeRequest { key, ..Default::default() };
         validate::delete_range(&request)?;
         let store = self.queues.store();
-        match store.propose(Command::DeleteRange(request)).await? {
+        match self.queues.primary().propose(call, Command::DeleteRange(request)).await? {
             apply::Response::DeleteRange(deleted) => {
                 Ok(Some(store.header(deleted.header.map_or(0, |header| header.revision))))
             }
@@ -35,12 +37,13 @@ impl Lock {
 #[tonic::async_trait]
 impl lock_server::Lock for Lock {
     async fn lock(&self, request: Request<lock::LockRequest>) -> Result<Response<lock::LockResponse>, Status> {
-        let lock::LockRequest { name, lease } = request.into_inner();
-        let lease = self.queues.session(lease).await.map_err(queue_error_status)?;
-        let mut entry = self.queues.enter(&name, lease, None).await.map_err(queue_error_status)?;
-        if self.queues.turn(&name, &mut entry).await? {
+        let (call, request) = accept(request);
+        let lock::LockRequest { name, lease } = request;
+        let lease = self.queues.session(&call, lease).await.map_err(queue_error_status)?;
+        let mut entry = self.queues.enter(&call, &name, lease, None).await.map_err(queue_error_status)?;
+        if self.queues.turn(&call, &name, &mut entry).await? {
             // The lease may have expired during the wait, and another client may hold the lock.
-            match self.queues.confirm(&entry).await.map_err(queue_error_status)? {
+            match self.queues.confirm(&call, &entry).await.map_err(queue_error_status)? {
                 Some(header) => entry.header = Some(header),
                 None => {
                     entry.keep();
@@ -53,7 +56,8 @@ impl lock_server::Lock for Lock {
     }
 
     async fn unlock(&self, request: Request<lock::UnlockRequest>) -> Result<Response<lock::UnlockResponse>, Status> {
-        let header = self.delete(request.into_inner().key).await.map_err(queue_error_status)?;
+        let (call, request) = accept(request);
+        let header = self.delete(&call, request.key).await.map_err(queue_error_status)?;
         Ok(Response::new(lock::UnlockResponse { header }))
     }
 }

@@ -13,7 +13,9 @@ use tonic::{Request, Response, Status};
 
 use super::downgrade;
 use super::read_pool::ReadPool;
-use crate::maintenance::etcd_snapshot::Snapshots;
+use super::request::accept;
+use crate::etcd::snapshot::Snapshots;
+use crate::state::serving::ServingState;
 use crate::state::store::{ReadView, Store};
 use crate::telemetry::metrics::Metrics;
 use crate::version;
@@ -27,17 +29,17 @@ pub struct Maintenance {
 
 impl Maintenance {
     pub fn new(store: Store, metrics: Arc<Metrics>) -> Maintenance {
-        Maintenance { store, metrics, read_pool: ReadPool::new(), snapshots: Snapshots::default() }
+        Maintenance { store, metrics, read_pool: ReadPool::for_hashes(), snapshots: Snapshots::default() }
     }
 }
 
 /// This member's current errors, in etcd's format.
-fn errors(status: &crate::state::store::Status) -> Vec<String> {
+fn errors(store: &Store, state: &ServingState) -> Vec<String> {
     let mut errors = Vec::new();
-    if status.leader == 0 {
+    if state.leader == 0 {
         errors.push(Error::NoLeader.to_string());
     }
-    errors.extend(status.alarms.iter().map(|alarm| {
+    errors.extend(store.health().alarms().iter().map(|alarm| {
         let kind = AlarmType::try_from(alarm.alarm).map_or("UNKNOWN", |kind| kind.as_str_name());
         // As in Go's text format for a message, zero fields are omitted.
         if alarm.member_id == 0 {
@@ -46,7 +48,7 @@ fn errors(status: &crate::state::store::Status) -> Vec<String> {
             format!("memberID:{} alarm:{kind}", alarm.member_id)
         }
     }));
-    errors.extend(status.disk_full.as_ref().map(|full| format!("the disk is full: {}", full.reason)));
+    errors.extend(store.status().disk_full.as_ref().map(|full| format!("the disk is full: {}", full.reason)));
     errors
 }
 
@@ -66,7 +68,8 @@ fn to_i64(bytes: u64) -> i64 {
 #[tonic::async_trait]
 impl maintenance_server::Maintenance for Maintenance {
     async fn alarm(&self, request: Request<pb::AlarmRequest>) -> Result<Response<pb::AlarmResponse>, Status> {
-        match self.store.propose(Command::Alarm(request.into_inner())).await? {
+        let (call, request) = accept(request);
+        match self.store.writer(&call).propose(Command::Alarm(request)).await? {
             apply::Response::Alarm(mut response) => {
                 let revision = response.header.as_ref().map_or(0, |header| header.revision);
                 response.header = Some(self.store.header(revision));
@@ -77,18 +80,18 @@ impl maintenance_server::Maintenance for Maintenance {
     }
 
     async fn status(&self, _: Request<pb::StatusRequest>) -> Result<Response<pb::StatusResponse>, Status> {
-        let status = self.store.status();
+        let (status, state) = (self.store.status(), self.store.serving_state());
         Ok(Response::new(pb::StatusResponse {
             header: Some(self.store.header(0)),
             version: version::ETCD.to_owned(),
             db_size: to_i64(status.db_size),
-            leader: status.leader,
+            leader: state.leader,
             raft_index: status.committed,
-            raft_term: status.term,
+            raft_term: state.term,
             raft_applied_index: status.applied,
-            errors: errors(&status),
+            errors: errors(&self.store, &state),
             db_size_in_use: to_i64(status.db_size_in_use),
-            is_learner: status.is_learner,
+            is_learner: state.learner,
             storage_version: status.cluster_version().to_owned(),
             db_size_quota: self.store.limits().quota_bytes.map_or(-1, to_i64),
             downgrade_info: Some(downgrade_info(&status)),
@@ -100,22 +103,24 @@ impl maintenance_server::Maintenance for Maintenance {
         Ok(Response::new(pb::DefragmentResponse { header: None }))
     }
 
-    async fn hash(&self, _: Request<pb::HashRequest>) -> Result<Response<pb::HashResponse>, Status> {
+    async fn hash(&self, request: Request<pb::HashRequest>) -> Result<Response<pb::HashResponse>, Status> {
+        let (call, _) = accept(request);
         let started = std::time::Instant::now();
         let read = |view: &ReadView| Ok((mvcc::hash_all(&**view)?, view.state.revision));
-        let (hash, current) = self.read_pool.walk(&self.store, Store::view, read).await?;
+        let (hash, current) = self.read_pool.walk(&self.store, &call, read).await?;
         self.metrics.mvcc.hash.observe(started.elapsed().as_secs_f64());
         Ok(Response::new(pb::HashResponse { header: Some(self.store.header(current)), hash }))
     }
 
     async fn hash_kv(&self, request: Request<pb::HashKvRequest>) -> Result<Response<pb::HashKvResponse>, Status> {
-        let revision = request.into_inner().revision;
+        let (call, request) = accept(request);
+        let revision = request.revision;
         let started = std::time::Instant::now();
-        let kept = if revision > 0 { self.store.witness().at(revision).await } else { None };
+        let kept = if revision > 0 { self.store.compaction_hashes().at(revision).await } else { None };
         let read = move |view: &ReadView| Ok((mvcc::hash_kv(&**view, &view.state, revision)?, view.state.revision));
         let (hashed, current) = match kept {
             Some(hashed) => (hashed, self.store.status().revision),
-            None => self.read_pool.walk(&self.store, Store::view, read).await?,
+            None => self.read_pool.walk(&self.store, &call, read).await?,
         };
         let mvcc::HashKv { hash, compact_revision, hash_revision } = hashed;
         self.metrics.mvcc.hash_rev.observe(started.elapsed().as_secs_f64());
@@ -125,24 +130,28 @@ impl maintenance_server::Maintenance for Maintenance {
 
     type SnapshotStream = Pin<Box<dyn Stream<Item = Result<pb::SnapshotResponse, Status>> + Send>>;
 
-    async fn snapshot(&self, _: Request<pb::SnapshotRequest>) -> Result<Response<Self::SnapshotStream>, Status> {
+    async fn snapshot(&self, request: Request<pb::SnapshotRequest>) -> Result<Response<Self::SnapshotStream>, Status> {
+        let (call, _) = accept(request);
         // A member that is left behind must fail, or a nightly backup would silently stop changing. Without a leader,
         // its data may be the best copy left.
-        let status = self.store.status();
+        let state = self.store.serving_state();
         // A full disk may hold back entries before the member counts as left behind.
-        let may_lag = status.disk_full.as_ref().is_some_and(|full| full.sends_away);
-        if status.leader != 0 && (status.is_left_behind() || (may_lag && self.store.linearizable().await.is_err())) {
+        let may_lag = state.others_have_space;
+        if state.leader != 0
+            && (state.left_behind || (may_lag && self.store.reader(&call).linearizable().await.is_err()))
+        {
             // After Unavailable, `etcdctl snapshot save` would retry indefinitely.
-            return Err(Status::failed_precondition(super::unavailable::BEHIND));
+            return Err(Status::failed_precondition(super::admission::BEHIND));
         }
-        Ok(Response::new(Box::pin(self.snapshots.send(&self.store)?)))
+        Ok(Response::new(Box::pin(self.snapshots.start(&self.store, &call)?)))
     }
 
     async fn move_leader(
         &self,
         request: Request<pb::MoveLeaderRequest>,
     ) -> Result<Response<pb::MoveLeaderResponse>, Status> {
-        self.store.move_leader(request.into_inner().target_id).await?;
+        let (call, request) = accept(request);
+        self.store.cluster(&call).move_leader(request.target_id).await?;
         Ok(Response::new(pb::MoveLeaderResponse { header: None }))
     }
 
@@ -150,7 +159,8 @@ impl maintenance_server::Maintenance for Maintenance {
         &self,
         request: Request<pb::DowngradeRequest>,
     ) -> Result<Response<pb::DowngradeResponse>, Status> {
-        let version = downgrade::answer(&self.store, request.into_inner()).await?;
+        let (call, request) = accept(request);
+        let version = downgrade::serve(&self.store, &call, request).await?;
         Ok(Response::new(pb::DowngradeResponse { header: Some(self.store.header(0)), version }))
     }
 }

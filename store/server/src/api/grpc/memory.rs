@@ -8,6 +8,8 @@ use prost::Message;
 use tonic::Response;
 
 use super::slow_log::RequestHead;
+use crate::methods::{Kind, Memory, Method};
+use crate::sys::memory::Share;
 use crate::sys::memory::{Account, Budget, Charge, HELD_TIMES, Part, Reservation, Tally};
 
 /// The memory of a call apart from its messages: its task, its HTTP/2 stream and its headers.
@@ -19,26 +21,22 @@ const BUILT_BYTES_MIN: usize = 64 << 10;
 pub(super) const COMPRESSED_BYTES_MAX: usize = 256 << 10;
 
 /// The budget part that this method's responses are charged to.
-pub(crate) fn part_of(path: &str) -> Part {
-    match path {
-        "/etcdserverpb.Watch/Watch" | "/v3electionpb.Election/Observe" => Part::Watches,
-        _ => Part::Answers,
+pub(crate) fn part_of(method: &Method) -> Part {
+    match method.memory {
+        Memory::Events | Memory::ReservedEvents => Part::Watches,
+        Memory::Normal | Memory::Bulk | Memory::Reserved => Part::Answers,
     }
-}
-
-/// Whether a call keeps its reservation while it is processed. Other calls, such as Lock, may wait indefinitely.
-pub(crate) fn keeps_reservation(path: &str) -> bool {
-    path.starts_with("/etcdserverpb.KV/")
 }
 
 /// The charges of one call.
 pub struct Held {
     account: Arc<Account>,
-    /// The budget part of the call's responses.
-    part: Part,
+    pub(super) share: Option<Arc<Share>>,
+    pub(super) method: &'static Method,
     /// `None` for a stream of requests, which are not held.
     received: Option<Arc<Received>>,
-    _stream: Option<Tally>,
+    /// Counts the call among those of its connection.
+    _tally: Option<Tally>,
 }
 
 /// The received requests of a call.
@@ -103,33 +101,22 @@ impl Built {
 }
 
 impl Held {
-    pub fn new(budget: &Arc<Budget>) -> Held {
-        let received = Received {
-            charge: budget.charge(Part::Requests, CALL_BYTES),
-            begin: OnceLock::new(),
-            reservation: Mutex::default(),
-        };
-        Held { received: Some(Arc::new(received)), ..Held::of_stream(budget) }
-    }
-
-    /// For a call with a stream of requests.
-    pub fn of_stream(budget: &Arc<Budget>) -> Held {
-        Held { account: Arc::clone(budget.account()), part: Part::Answers, received: None, _stream: None }
-    }
-
-    /// Counts the call among the streams of its connection.
-    pub(super) fn with_stream(self, stream: Option<Tally>) -> Held {
-        Held { _stream: stream, ..self }
+    pub(super) fn new(
+        budget: &Budget,
+        share: Option<&Arc<Share>>,
+        method: &'static Method,
+        tally: Option<Tally>,
+    ) -> Held {
+        let received = (method.kind != Kind::BidiStream).then(|| {
+            let charge = budget.charge_for(share, Part::Requests, CALL_BYTES);
+            Arc::new(Received { charge, begin: OnceLock::new(), reservation: Mutex::default() })
+        });
+        Held { account: Arc::clone(budget.account()), share: share.cloned(), method, received, _tally: tally }
     }
 
     /// Releases the request's reservation, because the request has been processed.
     pub(super) fn responds(&self) {
         self.received.as_ref().inspect(|received| received.set_reservation(None));
-    }
-
-    /// Charges the responses to the budget part of the method with this path.
-    pub fn of_method(self, path: &str) -> Held {
-        Held { part: part_of(path), ..self }
     }
 
     /// The handle that charges the request's bytes as they arrive.
@@ -139,7 +126,7 @@ impl Held {
 
     /// Charges a chunk of the response that is passed to the connection.
     pub fn sends(&self, bytes: Bytes) -> Sent {
-        Sent::charged_to(&self.account, self.part, bytes)
+        Sent::from(bytes).charged_to(&self.account, self.share.as_ref(), part_of(self.method))
     }
 }
 
@@ -152,13 +139,9 @@ pub struct Sent {
 
 impl Sent {
     /// Charges the bytes until they are written.
-    pub fn charged(budget: &Arc<Budget>, bytes: Bytes) -> Sent {
-        Sent::charged_to(budget.account(), Part::Answers, bytes)
-    }
-
-    pub(crate) fn charged_to(account: &Arc<Account>, part: Part, bytes: Bytes) -> Sent {
-        let charge = Charge::to(account, part, bytes.len());
-        Sent { bytes, _unsent: charge.unsent(), _charge: Some(charge) }
+    pub(crate) fn charged_to(self, account: &Arc<Account>, share: Option<&Arc<Share>>, part: Part) -> Sent {
+        let charge = Charge::to(account, share, part, self.bytes.len());
+        Sent { bytes: self.bytes, _unsent: charge.unsent(), _charge: Some(charge) }
     }
 }
 
@@ -188,14 +171,18 @@ impl Buf for Sent {
 }
 
 /// Builds and charges a response whose size cannot be predicted from its request.
-pub fn answer<T: Message>(budget: &Arc<Budget>, Read { answer, charge }: Read<T>) -> Response<T> {
+pub fn respond<T: Message>(
+    budget: &Budget,
+    share: Option<&Arc<Share>>,
+    Read { answer, charge }: Read<T>,
+) -> Response<T> {
     let bytes = answer.encoded_len();
     let mut response = Response::new(answer);
     if bytes > COMPRESSED_BYTES_MAX {
         response.disable_compression();
     }
     if bytes >= BUILT_BYTES_MIN {
-        let charge = charge.unwrap_or_else(|| budget.charge(Part::Answers, 0));
+        let charge = charge.unwrap_or_else(|| budget.charge_for(share, Part::Answers, 0));
         charge.set(bytes.saturating_mul(HELD_TIMES));
         response.extensions_mut().insert(Built(Arc::new(charge)));
     }

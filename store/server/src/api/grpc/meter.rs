@@ -1,12 +1,11 @@
 //! Attributes a call's requests and bytes to its client, while `quoratectl top` is sampling.
 
-use crate::state::auth::Credentials;
 use crate::state::store::Store;
-use crate::sys::memory::Share;
 use crate::telemetry::activity::{Activity, ClientName, Counts};
 use crate::telemetry::metrics::{Kind, Method};
 
 use super::slow_log::RequestHead;
+use crate::state::call::Call;
 
 const KEEP_ALIVE: &str = "/etcdserverpb.Lease/LeaseKeepAlive";
 
@@ -17,10 +16,10 @@ pub(super) struct Meter {
 
 impl Meter {
     /// A stream always gets a meter, because it may outlive the start of a sample. The member's own calls get none.
-    pub fn of_call(store: &Store, method: &Method, credentials: Option<&Credentials>) -> Option<Box<Meter>> {
+    pub fn of_call(store: &Store, call: &Call, kind: Kind) -> Option<Box<Meter>> {
         let activity = store.activity();
-        ((activity.is_sampling() || method.kind() != Kind::Unary) && Share::current().is_some()).then(|| {
-            let client = store.client_name(credentials.unwrap_or(&Credentials::default()));
+        ((activity.is_sampling() || kind != Kind::Unary) && call.share.is_some()).then(|| {
+            let client = store.permissions(call).client_name();
             Box::new(Meter { activity: activity.clone(), client })
         })
     }

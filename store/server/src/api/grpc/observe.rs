@@ -101,7 +101,7 @@ impl Drop for Observation {
 }
 
 /// The future of a call's response.
-pub struct Call {
+pub struct PendingResponse {
     state: State,
     observation: Option<Observation>,
     /// The span of a traced call, until the call ends.
@@ -123,36 +123,36 @@ enum State {
     },
 }
 
-impl Call {
+impl PendingResponse {
     pub fn accepted(
         answer: BoxFuture<'static, Result<Response<tonic::body::Body>, Infallible>>,
         observation: Option<Observation>,
         held: Option<Held>,
-    ) -> Call {
-        Call { state: State::Accepted(answer), observation, span: None, held, deadline: None }
+    ) -> PendingResponse {
+        PendingResponse { state: State::Accepted(answer), observation, span: None, held, deadline: None }
     }
 
     /// Ends a stream when its client's timeout has passed.
-    pub fn within(mut self, timeout: Option<Duration>) -> Call {
+    pub fn within(mut self, timeout: Option<Duration>) -> PendingResponse {
         let streams = self.observation.as_ref().is_some_and(|observation| observation.method.kind() != Kind::Unary);
         self.deadline = timeout.filter(|_| streams).map(|timeout| Box::pin(tokio::time::sleep(timeout)));
         self
     }
 
     /// Ends this span with the call's status.
-    pub(super) fn traced(self, span: Option<Span>) -> Call {
-        Call { span, ..self }
+    pub(super) fn traced(self, span: Option<Span>) -> PendingResponse {
+        PendingResponse { span, ..self }
     }
 
     /// A call that fails without reaching its service.
-    pub fn refused(observation: Option<Observation>, status: &Status) -> Call {
+    pub fn refused(observation: Option<Observation>, status: &Status) -> PendingResponse {
         let state = State::Refused { response: Some(status.clone().into_http()), unread: None };
-        Call { state, observation, span: None, held: None, deadline: None }
+        PendingResponse { state, observation, span: None, held: None, deadline: None }
     }
 
     /// Delays the response to a rejected call until its request has ended, as for any other call. Otherwise the stream
     /// would be reset while the client is sending, and some clients would report the reset instead of the error.
-    pub fn after(mut self, requests: Requests) -> Call {
+    pub fn after(mut self, requests: Requests) -> PendingResponse {
         if let State::Refused { unread, .. } = &mut self.state {
             *unread = Some(Box::new(requests));
         }
@@ -160,7 +160,7 @@ impl Call {
     }
 }
 
-impl Future for Call {
+impl Future for PendingResponse {
     type Output = Response<Outbound>;
 
     fn poll(self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<Response<Outbound>> {

@@ -31,7 +31,8 @@ use tonic::metadata::MetadataMap;
 use super::read_pool::ReadPool;
 use super::watch::Client;
 use super::{leader_loss, lease};
-use crate::state::auth::Credentials;
+use crate::standby::Primary;
+use crate::state::call::Call;
 use crate::state::store::{ReadView, Store};
 use crate::state::watch::Responses;
 use crate::sys::memory::{Charge, Part};
@@ -48,12 +49,14 @@ const LEAVING_TRIES: usize = 5;
 #[derive(Clone)]
 pub struct Queues {
     store: Store,
+    primary: Primary,
     read_pool: ReadPool,
 }
 
 /// A contender's key in a queue, with its create revision.
 pub struct QueueEntry {
-    store: Store,
+    primary: Primary,
+    call: Call,
     /// The user who owns the key; empty while authentication is disabled.
     user: String,
     pub key: Bytes,
@@ -116,21 +119,25 @@ fn equals(key: &Bytes, target: CompareTarget, revision: TargetUnion) -> pb::Comp
 }
 
 impl Queues {
-    pub fn new(store: Store) -> Queues {
-        Queues { store, read_pool: ReadPool::new() }
+    pub fn new(primary: Primary) -> Queues {
+        Queues { store: primary.store().clone(), primary, read_pool: ReadPool::new() }
     }
 
     pub fn store(&self) -> &Store {
         &self.store
     }
 
+    pub fn primary(&self) -> &Primary {
+        &self.primary
+    }
+
     /// The lease to put a key with: the given one, or a new one for 0.
     ///
     /// # Errors
     /// The errors of a lease grant.
-    pub async fn session(&self, lease: i64) -> Result<i64, Error> {
+    pub async fn session(&self, call: &Call, lease: i64) -> Result<i64, Error> {
         match lease {
-            0 => Ok(lease::grant(&self.store, pb::LeaseGrantRequest { ttl: SESSION_TTL_S, id: 0 }).await?.id),
+            0 => Ok(lease::grant(&self.primary, call, pb::LeaseGrantRequest { ttl: SESSION_TTL_S, id: 0 }).await?.id),
             given => Ok(given),
         }
     }
@@ -144,13 +151,19 @@ impl Queues {
     ///
     /// # Errors
     /// The lease does not exist, permission is denied, or the put fails.
-    pub async fn enter(&self, name: &[u8], lease: i64, proclaimed: Option<Bytes>) -> Result<QueueEntry, Error> {
-        let user = self.authorize(name).await?;
-        let entering = enqueue(self.store.clone(), user, Bytes::copy_from_slice(name), lease, proclaimed);
+    pub async fn enter(
+        &self,
+        call: &Call,
+        name: &[u8],
+        lease: i64,
+        proclaimed: Option<Bytes>,
+    ) -> Result<QueueEntry, Error> {
+        let user = self.authorize(call, name).await?;
+        let entering =
+            enqueue(self.primary.clone(), call.detached(), user, Bytes::copy_from_slice(name), lease, proclaimed);
         // The task continues if the client cancels. Its result is then dropped, which deletes the key as soon as it
         // exists.
-        let entering = tokio::spawn(Credentials::current().scope(entering));
-        entering.await.unwrap_or(Err(Error::Stopped))
+        tokio::spawn(entering).await.unwrap_or(Err(Error::Stopped))
     }
 
     /// Checks that the client may read all keys under a name, and returns the user. This precedes entering the queue,
@@ -158,15 +171,15 @@ impl Queues {
     ///
     /// # Errors
     /// Permission is denied, or the check times out without a quorum.
-    pub async fn authorize(&self, name: &[u8]) -> Result<String, Error> {
+    pub async fn authorize(&self, call: &Call, name: &[u8]) -> Result<String, Error> {
         let (key, range_end) = under(name);
         let check = |auth: &Auth, caller: &Caller| auth.permit_read(caller, &key, &range_end);
-        if self.store.permit(check).await.is_err() {
+        if self.store.permissions(call).permit(check).await.is_err() {
             // A permission that was just granted may not be applied here yet.
-            self.store.linearizable().await?;
-            self.store.permit(check).await.map(drop)?;
+            self.store.reader(call).linearizable().await?;
+            self.store.permissions(call).permit(check).await.map(drop)?;
         }
-        Ok(self.store.caller().await?.user)
+        Ok(self.store.permissions(call).caller().await?.user)
     }
 
     /// Replaces the value of the key that was created at this revision; `None` if that key no longer exists.
@@ -175,13 +188,15 @@ impl Queues {
     /// The errors of any transaction.
     pub async fn proclaim(
         &self,
+        call: &Call,
         key: &Bytes,
         revision: i64,
         lease: i64,
         value: Bytes,
     ) -> Result<Option<pb::ResponseHeader>, Error> {
         let put = pb::PutRequest { key: key.clone(), value, lease, ..Default::default() };
-        let answer = transact(&self.store, None, created_at(key, revision), Op::RequestPut(put), Vec::new()).await?;
+        let answer =
+            transact(&self.primary, call, None, created_at(key, revision), Op::RequestPut(put), Vec::new()).await?;
         Ok(answer.header.filter(|_| answer.succeeded))
     }
 
@@ -189,8 +204,8 @@ impl Queues {
     ///
     /// # Errors
     /// The errors of any transaction.
-    pub async fn leave(&self, key: &Bytes, revision: i64) -> Result<Option<pb::ResponseHeader>, Error> {
-        leave(&self.store, None, key, created_at(key, revision)).await
+    pub async fn leave(&self, call: &Call, key: &Bytes, revision: i64) -> Result<Option<pb::ResponseHeader>, Error> {
+        leave(&self.primary, call, None, key, created_at(key, revision)).await
     }
 
     /// Waits until no key under the name is older than the entry, and returns whether there was one. The entry itself
@@ -198,7 +213,7 @@ impl Queues {
     ///
     /// # Errors
     /// This member stops or no longer serves data, or the user may no longer read these keys.
-    pub async fn turn(&self, name: &[u8], entry: &mut QueueEntry) -> Result<bool, Status> {
+    pub async fn turn(&self, call: &Call, name: &[u8], entry: &mut QueueEntry) -> Result<bool, Status> {
         let (key, range_end) = under(name);
         let before = pb::RangeRequest {
             key,
@@ -212,7 +227,7 @@ impl Queues {
         };
         let mut waited = false;
         loop {
-            let (revision, next) = self.applied(&entry.user, before.clone()).await.map_err(queue_error_status)?;
+            let (revision, next) = self.applied(call, &entry.user, before.clone()).await.map_err(queue_error_status)?;
             let Some(next) = next else { return Ok(waited) };
             waited = true;
             entry.kept = false;
@@ -223,7 +238,7 @@ impl Queues {
                 ..Default::default()
             };
             // This returns no event after a compaction or a revoked permission. The loop then reads the keys again.
-            self.watch(&entry.user, deletion, &MetadataMap::new()).next().await?;
+            self.watch(call, &entry.user, deletion, &MetadataMap::new()).next().await?;
         }
     }
 
@@ -231,10 +246,10 @@ impl Queues {
     ///
     /// # Errors
     /// The errors of any linearizable read.
-    pub async fn confirm(&self, entry: &QueueEntry) -> Result<Option<pb::ResponseHeader>, Error> {
-        self.store.linearizable_keys().await?;
+    pub async fn confirm(&self, call: &Call, entry: &QueueEntry) -> Result<Option<pb::ResponseHeader>, Error> {
+        self.primary.linearizable(call).await?;
         let request = pb::RangeRequest { key: entry.key.clone(), keys_only: true, ..Default::default() };
-        let (revision, found) = self.applied(&entry.user, request).await?;
+        let (revision, found) = self.applied(call, &entry.user, request).await?;
         let is_there = found.is_some_and(|kv| kv.create_revision == entry.revision);
         Ok(is_there.then(|| self.store.header(revision)))
     }
@@ -244,21 +259,26 @@ impl Queues {
     ///
     /// # Errors
     /// The errors of any read.
-    pub async fn oldest(&self, user: &str, name: &[u8]) -> Result<(i64, Option<mvccpb::KeyValue>), Error> {
-        self.applied(user, oldest_under(name)).await
+    pub async fn oldest(&self, call: &Call, user: &str, name: &[u8]) -> Result<(i64, Option<mvccpb::KeyValue>), Error> {
+        self.applied(call, user, oldest_under(name)).await
     }
 
-    async fn applied(&self, user: &str, request: pb::RangeRequest) -> Result<(i64, Option<mvccpb::KeyValue>), Error> {
+    async fn applied(
+        &self,
+        call: &Call,
+        user: &str,
+        request: pb::RangeRequest,
+    ) -> Result<(i64, Option<mvccpb::KeyValue>), Error> {
         let check = |auth: &Auth, caller: &Caller| auth.permit_read(caller, &request.key, &request.range_end);
         // Repeats only if users or roles changed during the read, so that the user may have lost access to these keys.
         loop {
-            let permit = self.store.permit_known(user, check)?;
+            let permit = self.store.permissions(call).permit_known(user, check)?;
             let request = request.clone();
             let read = move |view: &ReadView| {
                 let found = mvcc::range(view, &view.state, &request)?;
                 Ok((view.state.revision, found.kvs.into_iter().next()))
             };
-            let found = self.read_pool.walk(&self.store, Store::served_view, read).await?;
+            let found = self.read_pool.walk(&self.store, call, read).await?;
             if permit.confirm(&self.store).is_ok() {
                 return Ok(found);
             }
@@ -266,37 +286,44 @@ impl Queues {
     }
 
     /// Watches the keys under a name from a revision on. `user` comes from `authorize`, and `metadata` is the call's.
-    pub fn watch_all(&self, user: &str, name: &[u8], revision: i64, metadata: &MetadataMap) -> Events {
+    pub fn watch_all(&self, call: &Call, user: &str, name: &[u8], revision: i64, metadata: &MetadataMap) -> Events {
         let (key, range_end) = under(name);
         let create = pb::WatchCreateRequest { key, range_end, start_revision: revision, ..Default::default() };
-        self.watch(user, create, metadata)
+        self.watch(call, user, create, metadata)
     }
 
     /// Like `watch_all`, for one key.
-    pub fn watch_one(&self, user: &str, key: Bytes, revision: i64, metadata: &MetadataMap) -> Events {
-        self.watch(user, pb::WatchCreateRequest { key, start_revision: revision, ..Default::default() }, metadata)
+    pub fn watch_one(&self, call: &Call, user: &str, key: Bytes, revision: i64, metadata: &MetadataMap) -> Events {
+        self.watch(call, user, pb::WatchCreateRequest { key, start_revision: revision, ..Default::default() }, metadata)
     }
 
-    fn watch(&self, user: &str, create: pb::WatchCreateRequest, metadata: &MetadataMap) -> Events {
+    fn watch(&self, call: &Call, user: &str, create: pb::WatchCreateRequest, metadata: &MetadataMap) -> Events {
         let lost = leader_loss::lost(self.store.clone(), metadata, false);
         let request = pb::WatchRequest { request_union: Some(RequestUnion::CreateRequest(create)) };
         let client = Client::known(self.store.clone(), user);
         Events {
-            messages: self.store.watch_hub().serve(client, futures::stream::iter([Ok(request)]), lost),
+            messages: self.store.watch_hub().serve_for(
+                call.share(),
+                client,
+                futures::stream::iter([Ok(request)]),
+                lost,
+            ),
             waiting: VecDeque::new(),
             _charge: self.store.budget().charge(Part::Watches, WAITING_BYTES),
         }
     }
 }
 
-/// Runs a transaction as `caller`, or as the client of the current call if that is `None`.
+/// Runs a transaction as `caller`, or as the call's client if that is `None`.
 async fn transact(
-    store: &Store,
+    primary: &Primary,
+    call: &Call,
     caller: Option<Caller>,
     condition: pb::Compare,
     then: Op,
     otherwise: Vec<Op>,
 ) -> Result<pb::TxnResponse, Error> {
+    let store = primary.store();
     let op = |request| pb::RequestOp { request: Some(request) };
     let request = pb::TxnRequest {
         compare: vec![condition],
@@ -305,8 +332,8 @@ async fn transact(
     };
     validate::txn(&request, store.limits().txn_ops_max)?;
     let answer = match caller {
-        None => store.propose(Command::Txn(request)).await?,
-        Some(caller) => store.propose_for(caller, Command::Txn(request)).await?,
+        None => primary.propose(call, Command::Txn(request)).await?,
+        Some(caller) => primary.propose_for(call, caller, Command::Txn(request)).await?,
     };
     match answer {
         apply::Response::Txn(mut answer) => {
@@ -320,7 +347,8 @@ async fn transact(
 
 /// See `Queues::enter`.
 async fn enqueue(
-    store: Store,
+    primary: Primary,
+    call: Call,
     user: String,
     name: Bytes,
     lease: i64,
@@ -335,7 +363,8 @@ async fn enqueue(
     };
     let again = Op::RequestPut(pb::PutRequest { prev_kv: true, ..again });
     let oldest = Op::RequestRange(pb::RangeRequest { keys_only: true, ..oldest_under(&name) });
-    let answer = transact(&store, None, created_at(&key, 0), Op::RequestPut(first), vec![again, oldest]).await?;
+    let answer =
+        transact(&primary, &call, None, created_at(&key, 0), Op::RequestPut(first), vec![again, oldest]).await?;
     let put = answer.header.as_ref().map_or(0, |header| header.revision);
     let (mut before, mut oldest) = (None, None);
     for answer in answer.responses {
@@ -346,20 +375,21 @@ async fn enqueue(
         }
     }
     // As in etcd, a client that already had the key gets a header from before its proclamation.
-    let header = if before.is_some() { Some(store.header(put - 1)) } else { answer.header };
+    let header = if before.is_some() { Some(primary.store().header(put - 1)) } else { answer.header };
     let revision = before.map_or(put, |kv| kv.create_revision);
     let kept = oldest.is_some_and(|kv| kv.create_revision == revision);
-    Ok(QueueEntry { store, user, key, revision, put, header, kept })
+    Ok(QueueEntry { primary, call, user, key, revision, put, header, kept })
 }
 
 async fn leave(
-    store: &Store,
+    primary: &Primary,
+    call: &Call,
     caller: Option<Caller>,
     key: &Bytes,
     condition: pb::Compare,
 ) -> Result<Option<pb::ResponseHeader>, Error> {
     let delete = pb::DeleteRangeRequest { key: key.clone(), ..Default::default() };
-    Ok(transact(store, caller, condition, Op::RequestDeleteRange(delete), Vec::new()).await?.header)
+    Ok(transact(primary, call, caller, condition, Op::RequestDeleteRange(delete), Vec::new()).await?.header)
 }
 
 impl QueueEntry {
@@ -377,11 +407,13 @@ impl Drop for QueueEntry {
         if self.kept {
             return;
         }
-        let (store, key, put) = (self.store.clone(), std::mem::take(&mut self.key), self.put);
-        let user = std::mem::take(&mut self.user);
-        self.store.runtime().spawn(async move {
+        let (primary, key, put) = (self.primary.clone(), std::mem::take(&mut self.key), self.put);
+        let (user, call) = (std::mem::take(&mut self.user), self.call.clone());
+        self.primary.store().runtime().spawn(async move {
+            let store = primary.store();
             for _ in 0..LEAVING_TRIES {
-                match leave(&store, Some(store.known(&user)), &key, put_at(&key, put)).await {
+                match leave(&primary, &call, Some(Store::known_to(&store.auth(), &user)), &key, put_at(&key, put)).await
+                {
                     Ok(_) | Err(Error::Stopped) => return,
                     Err(error) => tracing::debug!(%error, "cannot delete the key of a canceled lock or campaign call"),
                 }

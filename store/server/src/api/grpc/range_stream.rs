@@ -15,7 +15,7 @@ use tonic::Status;
 
 use super::memory::Read;
 use super::read_pool::ReadPool;
-use crate::state::auth::Credentials;
+use crate::state::call::Call;
 use crate::state::store::Store;
 
 /// Number of keys in the first message, before their size is known. The same as etcd's.
@@ -49,7 +49,7 @@ pub fn check(request: &pb::RangeRequest) -> Result<(), Status> {
 /// The state of a stream.
 struct Progress {
     store: Store,
-    credentials: Credentials,
+    call: Call,
     read_pool: ReadPool,
     /// The request for the rest of the range. The first chunk pins its revision.
     request: pb::RangeRequest,
@@ -66,15 +66,16 @@ struct Progress {
 /// The messages of a range whose request was checked and, unless serializable, linearized.
 pub fn stream(
     store: Store,
+    call: Call,
     read_pool: ReadPool,
     request: pb::RangeRequest,
 ) -> impl Stream<Item = Result<Read<pb::RangeStreamResponse>, Status>> {
     let left = Some(request.limit).filter(|limit| *limit > 0);
     // A negative limit means no limit, and etcd then sends a single message.
     let chunk_keys = if request.limit < 0 { i64::MAX } else { FIRST_KEYS };
-    let credentials = Credentials::current();
+
     let (sent, revision, done) = (0, 0, false);
-    let progress = Progress { store, credentials, read_pool, request, left, chunk_keys, sent, revision, done };
+    let progress = Progress { store, call, read_pool, request, left, chunk_keys, sent, revision, done };
     futures::stream::try_unfold(progress, |mut progress| async move {
         if progress.done {
             return Ok(None);
@@ -92,11 +93,11 @@ impl Progress {
         let may_leave_keys = self.left.is_some_and(|left| left <= self.chunk_keys);
         // Each chunk is a separate read, so revoking the permission ends the stream.
         let check = |auth: &Auth, caller: &Caller| auth.permit_read(caller, &request.key, &request.range_end);
-        let permit = self.store.permit_as(&self.credentials, check).await?;
+        let permit = self.store.permissions(&self.call).permit(check).await?;
         let bytes_max = (self.store.budget().bytes_max() / MESSAGE_PART).clamp(1, MESSAGE_BYTES_MAX);
         let read = self
             .read_pool
-            .answer(&self.store, Store::served_view, move |view| {
+            .read(&self.store, &self.call, move |view| {
                 mvcc::range_part(view, &view.state, &request, bytes_max, may_leave_keys)
             })
             .await?;

@@ -10,9 +10,9 @@ use tokio::sync::{Mutex, Semaphore};
 use tokio::time::{Instant, timeout_at};
 
 use super::memory::Read;
+use crate::state::call::Call;
 use crate::state::count_index;
 use crate::state::store::{ReadView, Store};
-use crate::sys::memory::Share;
 
 /// Concurrent scans per core. More would only compete for the disk and the cache, so the others wait in order.
 const SCANS_PER_CORE: usize = 4;
@@ -29,12 +29,18 @@ pub struct ReadPool {
     /// Held by the one read that is being retried for lack of memory. Concurrent retries would take memory from each
     /// other.
     again: Arc<Mutex<()>>,
+    serves_rows: bool,
 }
 
 impl ReadPool {
     pub fn new() -> ReadPool {
         let cores = std::thread::available_parallelism().map_or(1, usize::from);
-        ReadPool { walks: Arc::new(Semaphore::new(cores * SCANS_PER_CORE)), again: Arc::default() }
+        ReadPool { walks: Arc::new(Semaphore::new(cores * SCANS_PER_CORE)), again: Arc::default(), serves_rows: true }
+    }
+
+    /// A pool for reads whose rows stay on this member, so that a quarantined member runs them too.
+    pub fn for_hashes() -> ReadPool {
+        ReadPool { serves_rows: false, ..ReadPool::new() }
     }
 
     /// Runs a read that has its snapshot and its memory.
@@ -51,10 +57,10 @@ impl ReadPool {
     pub async fn walk<T: Send + 'static>(
         &self,
         store: &Store,
-        view: impl Fn(&Store) -> Result<ReadView, Error>,
+        call: &Call,
         read: impl Fn(&ReadView) -> Result<T, mvcc::Error> + Send + 'static,
     ) -> Result<T, Error> {
-        self.answer(store, view, read).await.map(|read| read.answer)
+        self.read(store, call, read).await.map(|read| read.answer)
     }
 
     /// Like `walk`, for a result that becomes a response. It stays charged to the memory budget without a gap until the
@@ -62,21 +68,23 @@ impl ReadPool {
     ///
     /// # Errors
     /// As `walk`.
-    pub async fn answer<T: Send + 'static>(
+    pub async fn read<T: Send + 'static>(
         &self,
         store: &Store,
-        view: impl Fn(&Store) -> Result<ReadView, Error>,
+        call: &Call,
         mut read: impl Fn(&ReadView) -> Result<T, mvcc::Error> + Send + 'static,
     ) -> Result<Read<T>, Error> {
         let (mut turn, mut retry) = (None, None);
         loop {
             let permit = self.walks.clone().acquire_owned().await.expect("the semaphore is never closed");
-            if let Some(share) = Share::backlogged().filter(|_| turn.is_none() && retry.is_none()) {
+            if let Some(share) = call.share().filter(|share| turn.is_none() && retry.is_none() && share.is_backlogged())
+            {
                 drop(permit);
                 Box::pin(share.drained()).await;
                 continue;
             }
-            let snapshot = view(store)?;
+            let snapshot =
+                if self.serves_rows { store.reader(call).served_view()? } else { store.reader(call).view()? };
             if turn.is_none() && retry.is_none() {
                 snapshot.room().allow_deferral();
             }
@@ -94,23 +102,21 @@ impl ReadPool {
                 }
                 // Otherwise this read would wait for its own memory.
                 Err(mvcc::Error::NoRoom) => drop(charge),
-                Err(error) => return Err(store.told(error)),
+                Err(error) => return Err(store.health().client_error(error)),
             }
             read = again;
             if let Some(share) = deferred_by {
                 turn = Some(Box::pin(share.read_turn()).await);
                 continue;
             }
-            let needed = needed.ok_or_else(|| too_large(store))?;
+            let needed = needed.ok_or_else(|| too_large(store, call))?;
             let timeout = if needed < store.budget().available() { MEMORY_TIMEOUT } else { WATCHERS_TIMEOUT };
             let until = match &retry {
                 Some((_, until)) => *until,
                 None => retry.insert((self.again.lock().await, Instant::now() + timeout)).1,
             };
             if Instant::now() >= until || Box::pin(timeout_at(until, store.budget().wait_for(needed))).await.is_err() {
-                store
-                    .budget()
-                    .note_rejection(Share::current().as_ref(), "a large response has waited too long for memory");
+                store.budget().note_rejection(call.share(), "a large response has waited too long for memory");
                 return Err(Error::RequestTooManyRequests);
             }
         }
@@ -118,8 +124,8 @@ impl ReadPool {
 }
 
 /// The error for a response that is too large even for an otherwise unused memory budget.
-fn too_large(store: &Store) -> Error {
-    store.budget().note_rejection(Share::current().as_ref(), "a response exceeds half of --memory-budget-bytes");
+fn too_large(store: &Store, call: &Call) -> Error {
+    store.budget().note_rejection(call.share(), "a response exceeds half of --memory-budget-bytes");
     Error::Unmapped(format!(
         "etcdserver: the response is too large for this member's memory budget of {} MiB \
          (--memory-budget-bytes), which all clients share: request fewer keys at a time, with a limit or with \

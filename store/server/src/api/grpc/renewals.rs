@@ -3,6 +3,7 @@
 
 use std::collections::VecDeque;
 use std::pin::Pin;
+use std::sync::Arc;
 use std::task::{Context, Poll, ready};
 
 use futures::future::BoxFuture;
@@ -13,8 +14,8 @@ use tokio::sync::mpsc;
 use tokio_stream::wrappers::ReceiverStream;
 use tonic::Status;
 
-use crate::state::auth::Credentials;
-use crate::state::store::Store;
+use crate::standby::Primary;
+use crate::state::call::Call;
 
 /// Maximum number of keep-alives in a batch.
 const BATCH_MAX: usize = 256;
@@ -40,31 +41,33 @@ pub trait Renew: Send + Unpin + 'static {
 
 /// Renews the cluster's leases on behalf of one client.
 pub struct Leases {
-    pub store: Store,
-    pub credentials: Credentials,
+    pub primary: Primary,
+    pub call: Arc<Call>,
 }
 
 impl Renew for Leases {
     fn at_once(&self, ids: &[i64], answers: &mut VecDeque<Answer>) -> usize {
-        if self.store.access().has_users() {
+        let store = self.primary.store();
+        if store.access().has_users() {
             // The permission to renew a lease depends on its keys.
             return 0;
         }
         // As in etcd the header is older than the renewal.
-        let header = Some(self.store.header(0));
+        let header = Some(store.header(0));
         let respond = |id, ttl| answers.push_back(Ok(pb::LeaseKeepAliveResponse { header, id, ttl }));
-        self.store.lessor().keep_alive_alone(&self.store, ids, respond)
+        store.lessor().keep_alive_alone(store, ids, respond)
     }
 
     fn later(&self, id: i64) -> BoxFuture<'static, Answer> {
-        Box::pin(renew(self.store.clone(), self.credentials.clone(), id))
+        Box::pin(renew(self.primary.clone(), self.call.clone(), id))
     }
 }
 
-async fn renew(store: Store, credentials: Credentials, id: i64) -> Answer {
-    store.permit_renewal(&credentials, id).await?;
+async fn renew(primary: Primary, call: Arc<Call>, id: i64) -> Answer {
+    let store = primary.store();
+    store.permissions(&call).permit_renewal(id).await?;
     let header = Some(store.header(0));
-    let ttl = store.lessor().keep_alive(&store, id).await?;
+    let ttl = primary.keep_alive(&call, id).await?;
     Ok(pb::LeaseKeepAliveResponse { header, id, ttl })
 }
 
@@ -205,7 +208,7 @@ fn read_ahead(mut requests: Requests) -> Requests {
 
 #[cfg(test)]
 mod tests {
-    use std::sync::Arc;
+
     use std::time::Duration;
 
     use futures::stream;

@@ -27,20 +27,20 @@ impl recovery_server::Recovery for Repair {
                 "cannot rebuild: this member is the only voter, so no other copy exists; restore it from a backup";
             return Err(Status::failed_precondition(text));
         }
-        if membership.voter_ids().filter(|id| *id != this).all(|id| self.store.is_corrupt(id)) {
+        if membership.voter_ids().filter(|id| *id != this).all(|id| self.store.status().alarms.is_corrupt(id)) {
             let text = "cannot rebuild: every other voter is also corrupt (alarm CORRUPT); restore a backup";
             return Err(Status::failed_precondition(text));
         }
         // A member that has started to rebuild serves no clients until the snapshot is installed.
         let backend = self.store.backend();
         let (needed, free) = (backend.metrics().live_file_bytes + SPACE_MARGIN_BYTES, backend.free_bytes());
-        if free < needed && !self.store.is_wrong() {
+        if free < needed && !self.store.serving_state().corrupt {
             return Err(Status::failed_precondition(format!(
                 "cannot rebuild: the second copy of the data needs about {needed} bytes, but the volume has {free} bytes \
                  free; expand the volume, or replace this member"
             )));
         }
-        let rebuilt = self.store.rebuild().await?;
+        let rebuilt = self.store.health().rebuild().await?;
         Ok(Response::new(RebuildResponse { member_id: this, index: rebuilt.index, revision: rebuilt.revision }))
     }
 }

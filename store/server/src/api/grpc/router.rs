@@ -1,67 +1,48 @@
-//! Routes a gRPC call to its service by path, after the admission checks, and counts it.
+//! The path of every gRPC call, including those of the gateway and the v2 API: finds the method's row, admits the call, completes its
+//! [`Call`], authorizes it, and passes it to its service.
 
+use std::collections::HashMap;
 use std::convert::Infallible;
 use std::sync::Arc;
 use std::time::Duration;
 
 use http::request::Parts;
 use http::{HeaderMap, Request, Response};
-use quorate_api::Error;
 use quorate_api::history::{UNDO_METADATA, parse_undo_id};
 use quorate_v2::layout::ALL_KEYS;
+use tokio::time::Instant;
 use tonic::Status;
 use tonic::body::Body;
 use tonic::server::NamedService;
 
 use super::bounded::message_bytes_max;
-use super::guard::{self, Need};
 use super::inbound::Inbound;
 use super::memory::Held;
 use super::metadata::MetadataKeys;
 use super::meter::Meter;
-use super::observe::{Call, Observation, Requests};
+use super::observe::{Observation, PendingResponse, Requests};
 use super::wire::{Answer, late};
+use super::{admission, guard};
+use crate::methods::{Kind, METHODS, Method, Permission};
 use crate::state::auth::Credentials;
-use crate::state::store::{Store, as_undo, within};
-use crate::sys::memory::{Budget, Share};
-use crate::telemetry::metrics::{Kind, Metrics};
+use crate::state::call::Call;
+use crate::state::store::Store;
+use crate::sys::memory::{Budget, Share, Tally};
+use crate::telemetry::metrics::{self, Metrics};
 use crate::telemetry::traces::{Span, Tracer};
 
-/// Path prefixes of the calls that the memory budget never rejects. They are small, and rejecting them would make an
-/// overload worse: leases would expire, and the member would be considered dead. Go clients cancel their watches
-/// permanently if they cannot open the watch stream, or log in before that, and many do so concurrently after a member
-/// restarts. An administrator needs status, alarms and membership during an overload.
-const ALWAYS_ADMITTED: [&str; 7] = [
-    "/etcdserverpb.Maintenance/Status",
-    "/etcdserverpb.Maintenance/Alarm",
-    "/etcdserverpb.Cluster/",
-    "/etcdserverpb.Lease/LeaseKeepAlive",
-    "/etcdserverpb.Watch/Watch",
-    AUTHENTICATE,
-    "/grpc.health.v1.Health/",
-];
-/// The name prefix of the services that only Quorate has.
-const QUORATE_PREFIX: &str = "quorate.";
-
-/// The call that exchanges a password for a token. Its service logs wrong passwords with the client's address.
-const AUTHENTICATE: &str = "/etcdserverpb.Auth/Authenticate";
-
-/// The address of a client, passed in the extensions of those requests that need it.
-#[derive(Clone)]
-pub(super) struct Remote(pub Arc<str>);
-
-/// Decides by the call's path and metadata whether it may run now.
+/// An additional check of a call's path and metadata.
 pub type Gate = Box<dyn Fn(&Parts, MetadataKeys) -> Result<(), Status> + Send + Sync>;
 
 /// The services of a listener.
 pub struct Router {
-    /// By the name in the path; a handful, so a scan is the fastest lookup.
-    services: Vec<(&'static str, Box<dyn Rpc>)>,
-    gate: Gate,
+    /// By path.
+    routes: HashMap<&'static str, Route>,
+    gate: Option<Gate>,
     /// The memory budget of calls; `None` if they are few and small.
     budget: Option<Arc<Budget>>,
-    /// The store that authorizes callers; `None` disables authorization.
-    users: Option<Store>,
+    /// The store whose state and users decide about calls; `None` admits all.
+    store: Option<Store>,
     metrics: Arc<Metrics>,
     /// A unary call that takes longer is logged. Zero disables this.
     warning_unary: Duration,
@@ -70,29 +51,43 @@ pub struct Router {
     hides_v2: bool,
 }
 
-/// A tonic service that can be called through a shared reference.
-trait Rpc: Send + Sync {
-    fn call(&self, request: Request<Inbound>) -> Answer;
+struct Route {
+    method: &'static Method,
+    counters: Option<Arc<metrics::Method>>,
+    service: Arc<dyn Rpc>,
 }
 
-impl<S> Rpc for S
+/// A gRPC service.
+pub(crate) trait Rpc: Send + Sync {
+    fn serve(&self, call: Call, request: Request<Inbound>) -> Answer;
+}
+
+/// A tonic service. Its handlers take the `Call` from the request with `accept`.
+pub(crate) struct Generated<S>(pub S);
+
+impl<S> Rpc for Generated<S>
 where
     S: tower_service::Service<Request<Inbound>, Response = Response<Body>, Error = Infallible, Future = Answer>,
     S: Clone + Send + Sync,
 {
-    fn call(&self, request: Request<Inbound>) -> Answer {
+    fn serve(&self, call: Call, mut request: Request<Inbound>) -> Answer {
+        request.extensions_mut().insert(call);
         // Cloning only increments reference counts, and tonic services are always ready.
-        tower_service::Service::call(&mut self.clone(), request)
+        tower_service::Service::call(&mut self.0.clone(), request)
     }
 }
 
 impl Router {
     pub fn new(metrics: Arc<Metrics>, gate: Gate, warning_unary: Duration) -> Router {
+        Router { gate: Some(gate), ..Router::empty(metrics, warning_unary) }
+    }
+
+    pub(crate) fn empty(metrics: Arc<Metrics>, warning_unary: Duration) -> Router {
         Router {
-            services: Vec::new(),
-            gate,
+            routes: HashMap::new(),
+            gate: None,
             budget: None,
-            users: None,
+            store: None,
             metrics,
             warning_unary,
             tracer: None,
@@ -110,9 +105,9 @@ impl Router {
         self.budget.as_ref()
     }
 
-    /// Authorizes calls against the users of this store, while authentication is enabled.
+    /// Admits calls by the serving state of this store, and authorizes them against its users.
     pub fn guarded_by(mut self, store: Store) -> Router {
-        self.users = Some(store);
+        self.store = Some(store);
         self
     }
 
@@ -127,121 +122,143 @@ impl Router {
     }
 
     /// Adds a generated service.
-    pub fn with<S>(mut self, service: S) -> Router
+    pub(crate) fn with_generated<S>(self, service: S) -> Router
     where
         S: tower_service::Service<Request<Inbound>, Response = Response<Body>, Error = Infallible, Future = Answer>,
         S: NamedService + Clone + Send + Sync + 'static,
     {
-        self.services.push((S::NAME, Box::new(service)));
+        self.serving(S::NAME, Generated(service))
+    }
+
+    /// Adds the methods that have a row for this service.
+    pub(crate) fn serving(mut self, name: &str, service: impl Rpc + 'static) -> Router {
+        let service: Arc<dyn Rpc> = Arc::new(service);
+        for method in METHODS.iter().filter(|method| method.service == name) {
+            let counters = self.metrics.grpc.method(method.path).cloned();
+            self.routes.insert(method.path, Route { method, counters, service: service.clone() });
+        }
         self
     }
 
-    /// Starts a call of a client with an unknown address.
-    pub fn call(&self, request: Request<impl Into<Requests>>) -> Call {
-        self.call_from(None, request)
-    }
-
-    /// Starts a call.
-    pub fn call_from(&self, remote: Option<Arc<str>>, request: Request<impl Into<Requests>>) -> Call {
+    /// Starts a call. `remote` is the client's address.
+    pub(crate) fn dispatch(
+        &self,
+        mut call: Call,
+        remote: Option<Arc<str>>,
+        request: Request<impl Into<Requests>>,
+    ) -> PendingResponse {
         let (mut parts, body) = request.into_parts();
         let body: Requests = body.into();
-        // The gateway checked the budget before it read the request.
-        let is_admitted = matches!(body, Requests::Gateway(_));
-        let named = MetadataKeys::of(&parts.headers);
-        let is_compressed = named.encoding && is_compressed(&parts.headers);
-        if named.accepted_encodings && !is_compressed {
-            // As in etcd, a client that does not compress its requests gets no compressed responses, whatever it
-            // accepts.
-            parts.headers.remove("grpc-accept-encoding");
-        }
-        let path = parts.uri.path();
-        // These errors use grpc-go's texts.
-        let unknown = |what: String| Call::refused(None, &Status::unimplemented(what));
-        let Some((name, method)) = path.strip_prefix('/').and_then(|path| path.rsplit_once('/')) else {
-            return unknown(format!("malformed method name: {path:?}"));
+        let Some(route @ Route { method, .. }) = self.routes.get(parts.uri.path()) else {
+            return PendingResponse::refused(None, &self.unknown_method(parts.uri.path()));
         };
-        let Some((_, service)) = self.services.iter().find(|(known, _)| *known == name) else {
-            return unknown(format!("unknown service {name}"));
+        let keys = MetadataKeys::of(&parts.headers);
+        let tracer = self.tracer.as_ref().filter(|_| call.is_traceable);
+        let span = tracer.and_then(|tracer| tracer.span(method.path, &parts.headers));
+        let observation = route.counters.clone().map(|counters| Observation::start(counters, self.warning_unary));
+        let tally = match self.admit(method, &parts, keys).and_then(|()| self.admit_memory(method, &call, &body)) {
+            Ok(tally) => tally,
+            Err(status) => {
+                let rejected = PendingResponse::refused(observation, &status).traced(span);
+                return if method.kind == Kind::BidiStream { rejected } else { rejected.after(body) };
+            }
         };
-        let counters = self.metrics.grpc.method(path);
-        if counters.is_none() && !name.starts_with(QUORATE_PREFIX) {
-            return unknown(format!("unknown method {method} for service {name}"));
-        }
-        let span = self.tracer.as_ref().and_then(|tracer| tracer.span(path, &parts.headers));
-        let traced = span.as_ref().map(Span::scope);
-        let observation = counters.map(|counters| Observation::start(counters.clone(), self.warning_unary));
-        let has_one_request = counters.is_none_or(|method| method.kind() != Kind::BidiStream);
-        let refuse = |observation, span, status: &Status, requests: Requests| {
-            let call = Call::refused(observation, status).traced(span);
-            if has_one_request { call.after(requests) } else { call }
-        };
-        if let Err(status) = (self.gate)(&parts, named) {
-            return refuse(observation, span, &status, body);
-        }
-        let (share, is_always_admitted) = (Share::current(), is_always_admitted(path));
-        // The calls that the budget never rejects are limited in number.
-        let open = if has_one_request { Share::open_reserved_call } else { Share::open_stream };
-        let stream = match share.as_ref().filter(|_| is_always_admitted).cloned().map(open).transpose() {
-            Ok(stream) => stream,
-            Err(limit) => return refuse(observation, span, &Status::resource_exhausted(limit.to_string()), body),
-        };
-        if let Some(budget) = &self.budget
-            && !is_always_admitted
-            && !is_admitted
-            && !budget.admits()
+
+        let timeout = if keys.timeout { grpc_timeout(&parts.headers) } else { None };
+        // On overflow, the deadline is later than any request lives.
+        call.deadline = timeout.and_then(|timeout| Instant::now().checked_add(timeout));
+        call.spans = span.as_ref().map(Span::spans);
+        call.on_standby = method.on_standby;
+        call.hides_v2_keys = self.hides_v2 && !parts.headers.contains_key(ALL_KEYS);
+        call.undo_id = keys.undo.then(|| parse_undo_id(parts.headers.get(UNDO_METADATA)?.to_str().ok()?)).flatten();
+        // The name in a client's certificate is among the extensions.
+        if (keys.credentials || !parts.extensions.is_empty())
+            && let Some(credentials) = Credentials::of_call(&parts)
         {
-            return refuse(observation, span, &Error::RequestTooManyRequests.into(), body);
+            call.credentials = credentials;
         }
-        if let Some(remote) = remote.as_ref().filter(|_| path == AUTHENTICATE) {
-            parts.extensions.insert(Remote(remote.clone()));
-        }
-        let held = if has_one_request { Held::new } else { Held::of_stream };
-        let held = self.budget.as_ref().map(|budget| held(budget).of_method(path).with_stream(stream));
+
+        let held = self.budget.as_ref().map(|budget| Held::new(budget, call.share(), method, tally));
         let mut observation = observation.map(|observation| observation.of(remote, held.as_ref()));
-        let mut inbound = Inbound::new(body, observation.as_ref(), held.as_ref());
-        if is_compressed {
-            inbound = match self.users.as_ref().filter(|_| parts.headers["grpc-encoding"] == "gzip") {
+        if let Some(store) = &self.store {
+            store.permissions(&call).classify();
+            if let Some(observation) = &mut observation {
+                observation.meter = Meter::of_call(store, &call, method.kind);
+            }
+        }
+        let inbound = self.decode(Inbound::new(body, observation.as_ref(), held.as_ref()), &mut parts.headers, keys);
+        let answer = self.serve(route, call, Request::from_parts(parts, inbound));
+        PendingResponse::accepted(answer, observation, held).traced(span).within(timeout)
+    }
+
+    /// The error has grpc-go's text.
+    fn unknown_method(&self, path: &str) -> Status {
+        let is_known = |service: &str| self.routes.values().any(|route| route.method.service == service);
+        Status::unimplemented(match path.strip_prefix('/').and_then(|path| path.rsplit_once('/')) {
+            None => format!("malformed method name: {path:?}"),
+            Some((service, method)) if is_known(service) => format!("unknown method {method} for service {service}"),
+            Some((service, _)) => format!("unknown service {service}"),
+        })
+    }
+
+    fn admit(&self, method: &Method, parts: &Parts, keys: MetadataKeys) -> Result<(), Status> {
+        self.gate.as_ref().map_or(Ok(()), |gate| gate(parts, keys))?;
+        let Some(store) = &self.store else { return Ok(()) };
+        admission::admit(method, &store.serving_state(), (&parts.headers, keys), |version| {
+            if method.has_metrics {
+                self.metrics.server.asked(method.kind != Kind::Unary, version);
+            }
+        })
+    }
+
+    /// Checks the budget. A call that the budget never rejects is counted instead, for as long as the result is kept.
+    fn admit_memory(&self, method: &Method, call: &Call, body: &Requests) -> Result<Option<Tally>, Status> {
+        if method.memory.is_reserved() {
+            let open = if method.kind == Kind::BidiStream { Share::open_stream } else { Share::open_reserved_call };
+            let tally = call.share.clone().map(open).transpose();
+            return tally.map_err(|limit| Status::resource_exhausted(limit.to_string()));
+        }
+        // The gateway and the v2 API check the budget before they read their requests.
+        if let (Some(budget), Requests::Connection(_)) = (&self.budget, body) {
+            budget.admit(call.share())?;
+        }
+        Ok(None)
+    }
+
+    fn decode(&self, inbound: Inbound, headers: &mut HeaderMap, keys: MetadataKeys) -> Inbound {
+        if keys.encoding && is_compressed(headers) {
+            return match self.store.as_ref().filter(|_| headers["grpc-encoding"] == "gzip") {
                 Some(store) => inbound.compressed(message_bytes_max(store)),
                 None => inbound.encoded(),
             };
         }
-        let timeout = if named.timeout { grpc_timeout(&parts.headers) } else { None };
-        // The name in a client's certificate is among the extensions.
-        let may_have_credentials = named.credentials || !parts.extensions.is_empty();
-        let credentials = if may_have_credentials { Credentials::of_call(&parts) } else { None };
-        let need = Need::of(path);
-        let hides_v2 = self.hides_v2 && !parts.headers.contains_key(ALL_KEYS);
-        let undo_id = named.undo.then(|| parse_undo_id(parts.headers.get(UNDO_METADATA)?.to_str().ok()?)).flatten();
-        if let Some((observation, store)) = observation.as_mut().zip(self.users.as_ref()) {
-            observation.meter = Meter::of_call(store, &observation.method, credentials.as_ref());
+        if keys.accepted_encodings {
+            // As in etcd, a client that does not compress its requests gets no compressed responses, whatever it accepts.
+            headers.remove("grpc-accept-encoding");
         }
-        let mut answer = service.call(Request::from_parts(parts, inbound));
-        if let Some(id) = undo_id {
-            answer = Box::pin(as_undo(id, answer));
-        }
-        if hides_v2 {
-            answer = Box::pin(super::v2_keys::hide(answer));
-        }
-        if let Some(store) = &self.users {
-            share.inspect(|share| store.classify(share, credentials.as_ref()));
-            answer = guard::guarded(store, need, answer);
-        }
-        if let Some(traced) = traced {
-            answer = Box::pin(traced.run(answer));
-        }
-        if let Some(credentials) = credentials {
-            answer = Box::pin(credentials.scope(answer));
-        }
-        let answer: Answer = match timeout {
-            Some(timeout) => Box::pin(with_timeout(timeout, answer)),
-            None => answer,
-        };
-        Call::accepted(answer, observation, held).traced(span).within(timeout)
+        inbound
     }
-}
 
-pub(crate) fn is_always_admitted(path: &str) -> bool {
-    ALWAYS_ADMITTED.iter().any(|prefix| path.starts_with(prefix))
+    /// Authorizes and serves an admitted call, within its deadline.
+    fn serve(&self, route: &Route, call: Call, request: Request<Inbound>) -> Answer {
+        let (permission, deadline) = (route.method.permission, call.deadline);
+        let answer: Answer = match self.store.as_ref().filter(|_| permission != Permission::ByHandler) {
+            None => route.service.serve(call, request),
+            Some(store) => {
+                let (store, service) = (store.clone(), route.service.clone());
+                Box::pin(async move {
+                    match guard::authorize(&store, &call, permission).await {
+                        Ok(()) => service.serve(call, request).await,
+                        Err(error) => Ok(Status::from(error).into_http()),
+                    }
+                })
+            }
+        };
+        match deadline {
+            Some(deadline) => Box::pin(with_deadline(deadline, answer)),
+            None => answer,
+        }
+    }
 }
 
 fn is_compressed(headers: &HeaderMap) -> bool {
@@ -250,8 +267,8 @@ fn is_compressed(headers: &HeaderMap) -> bool {
 
 /// Fails a call when its client's timeout passes. A client that leaves earlier resets the stream, which also drops the
 /// call.
-async fn with_timeout(timeout: Duration, answer: Answer) -> Result<Response<Body>, Infallible> {
-    within(timeout, answer).await.unwrap_or_else(|| Ok(late().into_http()))
+async fn with_deadline(deadline: Instant, answer: Answer) -> Result<Response<Body>, Infallible> {
+    tokio::time::timeout_at(deadline, answer).await.unwrap_or_else(|_| Ok(late().into_http()))
 }
 
 /// Parses the client's `grpc-timeout`: up to eight digits and a unit. `None` if it is missing or malformed.
@@ -290,11 +307,11 @@ mod tests {
     async fn a_rejection_waits_for_the_end_of_the_request() {
         let health = HealthServer::new(Health::new(CancellationToken::new()));
         let refuses: Gate = Box::new(|_, _| Err(Status::unavailable("closed")));
-        let router = Router::new(Arc::new(Metrics::new(false)), refuses, Duration::ZERO).with(health);
+        let router = Router::new(Arc::new(Metrics::new(false)), refuses, Duration::ZERO).with_generated(health);
         let (client, pieces) = tokio::sync::mpsc::channel::<Result<Frame<Bytes>, Status>>(1);
         let request = Request::builder().uri("/grpc.health.v1.Health/Check");
         let request = request.body(Body::new(StreamBody::new(ReceiverStream::new(pieces)))).unwrap();
-        let mut call = router.call(request);
+        let mut call = router.dispatch(Call::of_connection(None), None, request);
         client.send(Ok(Frame::data(Bytes::from_static(b"a part of it")))).await.unwrap();
         assert!(futures::poll!(&mut call).is_pending());
         drop(client);
@@ -327,7 +344,7 @@ mod tests {
     #[tokio::test]
     async fn a_call_ends_at_its_clients_timeout() {
         let never: Answer = Box::pin(std::future::pending());
-        let answer = with_timeout(Duration::from_millis(1), never).await.unwrap();
+        let answer = with_deadline(Instant::now() + Duration::from_millis(1), never).await.unwrap();
         assert_eq!(answer.headers()["grpc-status"], "4");
     }
 }

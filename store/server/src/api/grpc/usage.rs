@@ -9,8 +9,11 @@ use quorate_api::admin::{self as api, usage_server};
 use quorate_core::mvcc::{self, Interval};
 use tonic::{Request, Response, Status};
 
+use super::memory;
 use super::read_pool::ReadPool;
-use super::{memory, v2_keys};
+use super::request::accept;
+use super::request::prefix_range;
+use crate::state::call::Call;
 use crate::state::store::{ReadView, Store};
 
 const ENTRIES_MAX: usize = 1_000;
@@ -23,14 +26,6 @@ pub(super) struct Usage {
     read_pool: ReadPool,
 }
 
-/// The key and range end for all keys with a prefix.
-fn prefix_range(prefix: &Bytes) -> (Bytes, Bytes) {
-    let zero = Bytes::from_static(&[0]);
-    let end =
-        prefix.iter().rposition(|byte| *byte < u8::MAX).map(|last| [&prefix[..last], &[prefix[last] + 1]].concat());
-    (if prefix.is_empty() { zero.clone() } else { prefix.clone() }, end.map_or(zero, Bytes::from))
-}
-
 impl Usage {
     pub fn new(store: Store) -> Usage {
         Usage { store, read_pool: ReadPool::new() }
@@ -39,33 +34,38 @@ impl Usage {
     /// Runs a linearizable read of the keys with a prefix.
     async fn read<T: Message + 'static>(
         &self,
+        call: &Call,
         prefix: Bytes,
         read: impl Fn(&ReadView, &Interval) -> Result<T, mvcc::Error> + Send + 'static,
     ) -> Result<Response<T>, Status> {
-        let (key, mut range_end) = prefix_range(&prefix);
-        v2_keys::exclude(&key, &mut range_end);
-        self.store.linearizable().await?;
-        let permit = self.store.permit(|auth, caller| auth.permit_read(caller, &key, &range_end)).await?;
+        let (key, range_end) = prefix_range(call, &prefix);
+        self.store.reader(call).linearizable().await?;
+        let permit =
+            self.store.permissions(call).permit(|auth, caller| auth.permit_read(caller, &key, &range_end)).await?;
         let interval = Interval::new(&key, &range_end);
-        let found = self.read_pool.answer(&self.store, Store::served_view, move |view| read(view, &interval)).await?;
+        let found = self.read_pool.read(&self.store, call, move |view| read(view, &interval)).await?;
         permit.confirm(&self.store)?;
-        Ok(memory::answer(self.store.budget(), found))
+        Ok(memory::respond(self.store.budget(), call.share(), found))
     }
 }
 
 #[tonic::async_trait]
 impl usage_server::Usage for Usage {
     async fn browse(&self, request: Request<api::BrowseRequest>) -> Result<Response<api::BrowseResponse>, Status> {
-        let api::BrowseRequest { prefix, start, limit } = request.into_inner();
+        let (call, request) = accept(request);
+        let api::BrowseRequest { prefix, start, limit } = request;
         let limit = if limit == 0 { ENTRIES_MAX } else { ENTRIES_MAX.min(limit as usize) };
-        self.read(prefix.clone(), move |view, keys| mvcc::browse(view, &view.state, (&prefix, keys), &start, limit))
-            .await
+        self.read(&call, prefix.clone(), move |view, keys| {
+            mvcc::browse(view, &view.state, (&prefix, keys), &start, limit)
+        })
+        .await
     }
 
     async fn sizes(&self, request: Request<api::SizesRequest>) -> Result<Response<api::SizesResponse>, Status> {
-        let api::SizesRequest { grouping, start } = request.into_inner();
+        let (call, request) = accept(request);
+        let api::SizesRequest { grouping, start } = request;
         let grouping = grouping.unwrap_or_default();
-        self.read(grouping.prefix.clone(), move |view, keys| {
+        self.read(&call, grouping.prefix.clone(), move |view, keys| {
             mvcc::sizes(view, (&grouping, keys), &start, SIZED_KEYS_MAX)
         })
         .await

@@ -10,6 +10,8 @@ use quorate_core::replica::Role;
 use quorate_core::standby::is_fence_id;
 
 use super::{Facts, Probe};
+use crate::state::call::Call;
+use crate::state::serving::Operation;
 use crate::state::store::Store;
 use crate::telemetry::metrics::Metrics;
 
@@ -19,30 +21,23 @@ fn to_i64(value: u64) -> i64 {
 
 impl Probe for Store {
     fn facts(&self) -> Facts {
-        let status = self.status();
-        let alarms = status.alarms.iter().filter_map(|alarm| AlarmType::try_from(alarm.alarm).ok());
-        // Corruption that was detected locally may not be a cluster alarm yet.
-        let own = self.is_damaged().then_some(AlarmType::Corrupt);
-        let own = own.filter(|own| !status.alarms.is_raised(*own));
+        let (status, state, alarms) = (self.status(), self.serving_state(), self.health().alarms());
         Facts {
-            has_leader: status.leader != 0,
-            is_learner: status.is_learner,
-            alarms: alarms.chain(own).collect(),
+            has_leader: state.leader != 0,
+            is_learner: state.learner,
+            alarms: alarms.iter().filter_map(|alarm| AlarmType::try_from(alarm.alarm).ok()).collect(),
             cluster_version: Some(status.cluster_version().to_owned()),
             disk_full: status.disk_full.as_ref().map(|full| full.reason.clone()),
-            left_behind: status.is_left_behind(),
+            left_behind: state.left_behind,
             is_only_fenced: self.standby().role().fence.is_some()
-                && !self.is_damaged()
-                && status
-                    .alarms
-                    .iter()
-                    .all(|alarm| alarm.alarm() != AlarmType::Corrupt || is_fence_id(alarm.member_id)),
+                && !state.corruption_detected
+                && alarms.iter().all(|alarm| alarm.alarm() != AlarmType::Corrupt || is_fence_id(alarm.member_id)),
         }
     }
 
     /// Reads one key, as etcd's checks do.
     fn serializable_read(&self) -> Result<(), Error> {
-        let view = self.view()?;
+        let view = self.reader(Call::internal()).view()?;
         let request = RangeRequest { key: "_".into(), limit: 1, ..Default::default() };
         match mvcc::range(&*view, &view.state, &request) {
             Ok(_) => Ok(()),
@@ -52,15 +47,14 @@ impl Probe for Store {
 
     fn linearizable_read(&self) -> BoxFuture<'_, Result<(), Error>> {
         Box::pin(async {
-            self.refuse_seeding()?;
-            self.refuse_mismatch()?;
-            self.linearizable_by_round().await?;
+            self.serving_state().check(Operation::ProbeRead)?;
+            self.reader(Call::internal()).linearizable_by_round().await?;
             self.serializable_read()
         })
     }
 
     fn lag(&self, timeout: Duration) -> BoxFuture<'_, Result<Option<u64>, Error>> {
-        Box::pin(Store::lag(self, timeout))
+        Box::pin(self.reader(Call::internal()).lag(timeout))
     }
 
     fn raft(&self) -> serde_json::Value {
@@ -83,20 +77,17 @@ impl Probe for Store {
 
     fn observe(&self, metrics: &Metrics) {
         let status = self.status();
-        let server = &metrics.server;
-        server.has_leader.set(i64::from(status.leader != 0));
+        let (server, state) = (&metrics.server, self.serving_state());
+        server.has_leader.set(i64::from(state.leader != 0));
         server.is_leader.set(i64::from(status.is_leader()));
-        server.is_learner.set(i64::from(status.is_learner));
+        server.is_learner.set(i64::from(state.learner));
         server.voters.set(to_i64(self.membership().voters() as u64));
         server.feature_level.set(status.feature_level.into());
         server.set_cluster_version(status.cluster_version());
         server.proposals_committed.set(to_i64(status.committed));
         server.proposals_applied.set(to_i64(status.applied));
         server.proposals_pending.set(to_i64(self.pending_proposals() as u64));
-        // Include locally detected corruption: if no other member can apply the alarm, the cluster never records it.
-        let own = AlarmMember { member_id: self.identity().member_id, alarm: AlarmType::Corrupt.into() };
-        let own = self.is_damaged().then_some(own);
-        let alarms: Vec<AlarmMember> = status.alarms.iter().chain(own).collect();
+        let alarms: Vec<AlarmMember> = self.health().alarms().iter().collect();
         metrics.alarms.set(&alarms);
         metrics.memory.set(self.budget());
         server.quota_bytes.set(self.limits().quota_bytes.map_or(-1.0, |bytes| bytes as f64));

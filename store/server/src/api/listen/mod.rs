@@ -38,6 +38,7 @@ use crate::sys::fd_limit;
 use crate::sys::memory::{Budget, Share};
 use crate::telemetry::metrics::Metrics;
 use authority::AnyAuthority;
+use hyper_util::rt::TokioExecutor;
 use stream::{Counted, Moved, Stream, Transport};
 
 /// Deadline for a client's TLS handshake. One handshake is fast, but thousands of concurrent ones, as when all API
@@ -152,18 +153,8 @@ impl Server {
     }
 }
 
-/// Runs the streams of an HTTP/2 connection in the scope of its share.
-#[derive(Clone)]
-struct Executor;
-
-impl<F: Future<Output: Send> + Send + 'static> hyper::rt::Executor<F> for Executor {
-    fn execute(&self, stream: F) {
-        tokio::spawn(Share::scope(Share::current(), stream));
-    }
-}
-
-fn builder(settings: &Settings, budget: Option<&Arc<Budget>>) -> Builder<Executor> {
-    let mut builder = Builder::new(Executor);
+fn builder(settings: &Settings, budget: Option<&Arc<Budget>>) -> Builder<TokioExecutor> {
+    let mut builder = Builder::new(TokioExecutor::new());
     // HTTP/1 must always use vectored writes, whatever the connection reports (`Counted`). Otherwise it would copy each
     // chunk into a buffer that is not charged to any budget.
     builder
@@ -202,7 +193,7 @@ fn builder(settings: &Settings, budget: Option<&Arc<Budget>>) -> Builder<Executo
 /// State shared by the connections of one listener.
 #[derive(Clone)]
 struct Acceptor {
-    builder: Builder<Executor>,
+    builder: Builder<TokioExecutor>,
     header_timeout: Duration,
     metrics: Arc<Metrics>,
     connections: Arc<Semaphore>,
@@ -270,7 +261,7 @@ impl Acceptor {
         let share = registration.as_ref().map(|registration| &registration.share);
         tokio::select! {
             biased;
-            () = Share::scope(share.cloned(), Box::pin(self.http(transport))) => {}
+            () = Box::pin(self.http(transport, share)) => {}
             Some(()) = OptionFuture::from(share.map(|share| share.evicted())) => {}
         }
         connected.dec();
@@ -313,13 +304,13 @@ impl Acceptor {
         None
     }
 
-    async fn http(&self, transport: Transport) {
+    async fn http(&self, transport: Transport, share: Option<&Arc<Share>>) {
         let (remote, common_name) = (transport.remote(), transport.common_name());
-        Share::current().inspect(|share| share.identify(common_name.as_ref().map_or("", |name| &name.0)));
+        share.inspect(|share| share.identify(common_name.as_ref().map_or("", |name| &name.0)));
         let is_secure = matches!(transport, Transport::Tls(_));
-        let (io, rpc, begun) = Counted::new(transport, self.metrics.clone());
+        let (io, rpc, begun) = Counted::new(transport, share.cloned(), self.metrics.clone());
         let service = self.service.clone().of_connection(is_secure, rpc, begun.clone(), io.half_close());
-        let service = service.of_client(remote.as_str().into(), common_name);
+        let service = service.of_client(remote.as_str().into(), common_name, share.cloned());
         let io = Rewritten::new(io, AnyAuthority::default());
         let after_upgrade = service.after_upgrade();
         let connection = self.builder.serve_connection_with_upgrades(TokioIo::new(io), service);

@@ -17,12 +17,14 @@ use hyper::body::{Body, Frame, Incoming, SizeHint};
 use super::half_close::HalfClose;
 use super::stream::ClientStarted;
 use crate::api::gateway::{Gateway, Json, websocket};
-use crate::api::grpc::{Call, Outbound, Router, Sent};
+use crate::api::grpc::{Outbound, PendingResponse, Router, Sent};
 use crate::api::http::{Page, Pages, Surface, discard, error, moved, reject_invalid_host, unescape};
 use crate::api::v2::V2;
 use crate::config::{Hosts, Origins};
 use crate::state::auth::CommonName;
+use crate::state::call::Call;
 use crate::sys::memory::Budget;
+use crate::sys::memory::Share;
 
 /// etcd's error text.
 const NAME_IGNORED: &str =
@@ -78,6 +80,7 @@ pub struct Service {
     common_name: Option<CommonName>,
     /// The client's address.
     remote: Option<Arc<str>>,
+    share: Option<Arc<Share>>,
     after_upgrade: AfterUpgrade,
 }
 
@@ -158,8 +161,13 @@ impl Service {
     }
 
     /// The service for the connection of a client at this address, with the name in the client's certificate if there is one.
-    pub(super) fn of_client(self, remote: Arc<str>, common_name: Option<CommonName>) -> Service {
-        Service { remote: Some(remote), common_name, ..self }
+    pub(super) fn of_client(
+        self,
+        remote: Arc<str>,
+        common_name: Option<CommonName>,
+        share: Option<Arc<Share>>,
+    ) -> Service {
+        Service { remote: Some(remote), common_name, share, ..self }
     }
 
     fn reject(&self, request: Request<Incoming>, page: Page, reason: &str) -> ResponseFuture {
@@ -174,7 +182,7 @@ impl Service {
         }))
     }
 
-    fn call_v2(&self, v2: Arc<V2>, mut request: Request<Incoming>) -> ResponseFuture {
+    fn call_v2(&self, v2: Arc<V2>, call: Call, mut request: Request<Incoming>) -> ResponseFuture {
         if let Some(name) = &self.common_name {
             request.extensions_mut().insert(name.clone());
         }
@@ -184,7 +192,7 @@ impl Service {
             (!request.uri().query().is_some_and(|query| query.contains("wait="))).then(|| self.half_close.delay());
         ResponseFuture::Http(Box::pin(async move {
             let _delay = delay;
-            let mut answer = v2.answer(request).await.map(Answer::Json);
+            let mut answer = v2.serve(&call, request).await.map(Answer::Json);
             origins.allow(origin.as_ref(), answer.headers_mut());
             answer
         }))
@@ -221,6 +229,7 @@ impl hyper::service::Service<Request<Incoming>> for Service {
             let response = handler.handle(self.remote.clone().unwrap_or_default(), request);
             return ResponseFuture::Http(Box::pin(response.map(|response| response.map(Answer::Forwarded))));
         }
+        let call = Call::of_connection(self.share.clone());
         if let Some(rpc) = &self.rpc
             && is_grpc(&request)
         {
@@ -235,7 +244,7 @@ impl hyper::service::Service<Request<Incoming>> for Service {
             if let Some(name) = &self.common_name {
                 request.extensions_mut().insert(name.clone());
             }
-            return ResponseFuture::Rpc(rpc.call_from(self.remote.clone(), request));
+            return ResponseFuture::Rpc(rpc.dispatch(call, self.remote.clone(), request));
         }
         let moved = moved(request.method(), request.uri(), self.gateway.is_some());
         if let Some(page) = self.refuse_host(&request) {
@@ -247,7 +256,7 @@ impl hyper::service::Service<Request<Incoming>> for Service {
         }
         let is_for_v2 = V2::serves(request.uri().path()) && request.method() != Method::OPTIONS && moved.is_none();
         if let Some(v2) = self.v2.clone().filter(|_| is_for_v2) {
-            return self.call_v2(v2, request);
+            return self.call_v2(v2, call, request);
         }
         if let Some(page) = unescape(request.uri_mut()) {
             return self.reject(request, page, "the path is invalid");
@@ -280,13 +289,13 @@ impl hyper::service::Service<Request<Incoming>> for Service {
                 }
                 (None, Some(gateway)) if websocket::is_wanted(request.headers()) => {
                     let (page, conversation) = match origins.allows(request.headers()) {
-                        true => websocket::open(gateway, request),
+                        true => websocket::upgrade(gateway, call, request),
                         false => (error(StatusCode::FORBIDDEN, ORIGIN_REFUSED), None),
                     };
                     after_upgrade.set(conversation);
                     page.map(Answer::Page)
                 }
-                (None, Some(gateway)) => gateway.answer(request).await.map(Answer::Json),
+                (None, Some(gateway)) => gateway.serve(call, request).await.map(Answer::Json),
                 (None, None) => {
                     let (parts, mut body) = request.into_parts();
                     discard(&mut body).await;
@@ -307,7 +316,7 @@ impl hyper::service::Service<Request<Incoming>> for Service {
     reason = "nearly all requests are gRPC calls, and boxing would cost each an allocation"
 )]
 pub enum ResponseFuture {
-    Rpc(Call),
+    Rpc(PendingResponse),
     Http(BoxFuture<'static, Response<Answer>>),
 }
 

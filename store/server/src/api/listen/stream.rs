@@ -135,7 +135,11 @@ impl Stream {
 impl Counted {
     /// Returns the counting transport, the flag that enables counting, and the flag that is set once the client has
     /// started.
-    pub fn new(transport: Transport, metrics: Arc<Metrics>) -> (Counted, Arc<AtomicBool>, Arc<ClientStarted>) {
+    pub fn new(
+        transport: Transport,
+        share: Option<Arc<Share>>,
+        metrics: Arc<Metrics>,
+    ) -> (Counted, Arc<AtomicBool>, Arc<ClientStarted>) {
         let (rpc, begun) = (Arc::new(AtomicBool::new(false)), Arc::new(ClientStarted::default()));
         (
             Counted {
@@ -144,7 +148,7 @@ impl Counted {
                 rpc: rpc.clone(),
                 begun: begun.clone(),
                 half_close: Arc::default(),
-                share: Share::current(),
+                share,
                 metrics,
             },
             rpc,
@@ -273,7 +277,8 @@ mod tests {
     #[tokio::test]
     async fn vectored_writes_are_reported_only_after_the_first_write() {
         let (client, server) = UnixStream::pair().unwrap();
-        let (mut counted, ..) = Counted::new(Transport::Plain(Stream::Unix(server)), Arc::new(Metrics::new(false)));
+        let (mut counted, ..) =
+            Counted::new(Transport::Plain(Stream::Unix(server)), None, Arc::new(Metrics::new(false)));
         assert!(!counted.is_write_vectored());
         counted.write_all(b"settings").await.unwrap();
         assert!(counted.is_write_vectored());

@@ -44,8 +44,8 @@ async fn serve_by(
     make: impl FnOnce(Arc<Router>, Arc<Pages>) -> Service,
 ) -> Listening {
     let metrics = Arc::new(Metrics::new(false));
-    let router = Router::new(metrics.clone(), Box::new(|_, _| Ok(())), Duration::ZERO)
-        .with(HealthServer::new(Health::new(CancellationToken::new())).max_decoding_message_size(1024));
+    let router = Router::empty(metrics.clone(), Duration::ZERO)
+        .with_generated(HealthServer::new(Health::new(CancellationToken::new())).max_decoding_message_size(1024));
     let pages = Pages::new(Arc::new(healthy()), metrics.clone());
     let server = set(Server::new(settings, metrics.clone()));
     let listener = Listener::bind(url, None, false).await.unwrap();
@@ -226,10 +226,14 @@ async fn an_unread_http_1_response_stays_charged_until_the_client_disconnects() 
     const BYTES: usize = 16 << 20;
     let budget = Budget::new(0);
     let (mut client, server) = tokio::net::UnixStream::pair().unwrap();
-    let (io, ..) = Counted::new(Transport::Plain(Stream::Unix(server)), Arc::new(Metrics::new(false)));
+    let (io, ..) = Counted::new(Transport::Plain(Stream::Unix(server)), None, Arc::new(Metrics::new(false)));
     let charged = budget.clone();
     let answer = hyper::service::service_fn(move |_: http::Request<hyper::body::Incoming>| {
-        let body = Json::Whole(Some(Sent::charged(&charged, vec![b'x'; BYTES].into())));
+        let body = Json::Whole(Some(Sent::from(bytes::Bytes::from(vec![b'x'; BYTES])).charged_to(
+            charged.account(),
+            None,
+            Part::Answers,
+        )));
         std::future::ready(Ok::<_, std::convert::Infallible>(http::Response::new(body)))
     });
     let served = tokio::spawn(async move {

@@ -18,8 +18,9 @@ use tonic::body::Body;
 
 use super::V2;
 use crate::api::grpc::Router;
-use crate::state::auth::AsMember;
-use crate::state::store::{Store, on_behalf_of};
+use crate::state::auth::Credentials;
+use crate::state::call::Call;
+use crate::state::store::Store;
 use crate::sys::clock::since_1970;
 use crate::sys::memory::{Charge, Part, ReadAllowance};
 
@@ -30,6 +31,7 @@ const LISTING_COPIES: usize = 3;
 #[derive(Clone)]
 pub(super) struct Channel {
     router: Arc<Router>,
+    call: Call,
     /// The trace context of the v2 request.
     metadata: HeaderMap,
 }
@@ -45,13 +47,12 @@ impl tower_service::Service<Request<Body>> for Channel {
 
     fn call(&mut self, mut request: Request<Body>) -> Self::Future {
         request.headers_mut().extend(self.metadata.clone());
-        request.extensions_mut().insert(AsMember);
-        let call = self.router.call(request);
+        let response = self.router.dispatch(self.call.clone(), None, request);
         Box::pin(async move {
             let plain = |body: crate::api::grpc::Outbound| {
                 Body::new(body.map_frame(|frame| frame.map_data(|mut sent| sent.copy_to_bytes(sent.remaining()))))
             };
-            Ok(call.await.map(plain))
+            Ok(response.await.map(plain))
         })
     }
 }
@@ -66,18 +67,25 @@ pub(super) struct Client {
 }
 
 impl Client {
-    pub fn new(v2: &V2, user: Option<String>, headers: &HeaderMap) -> Client {
+    pub fn new(v2: &V2, call: &Call, user: Option<String>, headers: &HeaderMap) -> Client {
         let traced = headers.iter().filter(|(name, _)| ["traceparent", "tracestate"].contains(&name.as_str()));
         let metadata = traced.map(|(name, value)| (name.clone(), value.clone())).collect();
-        let (channel, store) = (Channel { router: v2.router.clone(), metadata }, v2.store.clone());
-        Client { channel, listing: store.budget().charge(Part::Answers, 0), store, user }
+        let author = user.as_deref().filter(|user| !user.is_empty()).map(Arc::from);
+        let listing = v2.budget().charge_for(call.share(), Part::Answers, 0);
+        let call = Call { credentials: Credentials::MEMBER, author, ..call.clone() };
+        Client {
+            channel: Channel { router: v2.router.clone(), call, metadata },
+            listing,
+            store: v2.store.clone(),
+            user,
+        }
     }
 }
 
 impl Backend for Client {
     async fn txn(&self, request: pb::TxnRequest) -> Result<pb::TxnResponse, ApiError> {
         let mut kv = KvClient::new(self.channel.clone()).max_decoding_message_size(usize::MAX);
-        let response = on_behalf_of(self.user.clone().unwrap_or_default(), kv.txn(request)).await;
+        let response = kv.txn(request).await;
         response.map(tonic::Response::into_inner).map_err(|status| match status.code() {
             tonic::Code::OutOfRange | tonic::Code::ResourceExhausted
                 if status.message().contains("larger than max") =>

@@ -3,12 +3,13 @@
 use std::time::Duration;
 
 use futures::{StreamExt, TryStreamExt};
-use http::{HeaderMap, HeaderName, HeaderValue};
-use quorate_trace::TRACEPARENT;
+use http::HeaderMap;
 use quorate_v2::Error;
 
 use super::V2;
 use super::client::Client;
+use crate::state::call::Call;
+use crate::state::serving::Operation;
 
 /// How late a node may expire; the same as in etcd.
 const INTERVAL: Duration = Duration::from_millis(500);
@@ -16,17 +17,14 @@ const INTERVAL: Duration = Duration::from_millis(500);
 const RETRY_INTERVAL: Duration = Duration::from_secs(2);
 /// The deletions in flight. They share syncs of the WAL.
 const BATCH: usize = 256;
-/// A trace context without the `sampled` flag, so that the polls do not appear as traces of client calls.
-const NOT_SAMPLED: &str = "00-00000000000000000000000000000001-0000000000000001-00";
 
 /// Never returns.
 pub(super) async fn run(v2: &V2) {
-    let headers = HeaderMap::from_iter([(HeaderName::from_static(TRACEPARENT), HeaderValue::from_static(NOT_SAMPLED))]);
-    let (store, client) = (&v2.store, Client::new(v2, None, &headers));
+    let (store, client) = (&v2.store, Client::new(v2, Call::internal(), None, &HeaderMap::new()));
     loop {
-        store.wait_status(|status| status.is_leader()).await;
-        if store.closed().is_some() {
-            tokio::time::sleep(INTERVAL / 10).await;
+        store.health().until(|state| state.check(Operation::Admit).is_ok()).await;
+        if !store.is_leader() {
+            store.wait_status(|status| status.is_leader()).await;
             continue;
         }
         // A standby replicates the deletions of its source.

@@ -22,8 +22,7 @@ use tonic::Streaming;
 use super::client::Client;
 use super::{JSON, V2, login, media_type};
 use crate::api::gateway::Json;
-use crate::api::grpc::Sent;
-use crate::sys::memory::Part;
+use crate::state::call::Call;
 
 /// A form escapes a byte as three, and may have both `value` and `prevValue`.
 const FORM_BYTES_PER_BYTE: usize = 6;
@@ -44,13 +43,13 @@ impl Locks {
     }
 }
 
-pub(super) async fn answer(v2: &Arc<V2>, parts: &Parts, path: &str, body: &mut Incoming) -> Response<Json> {
+pub(super) async fn serve(v2: &Arc<V2>, call: &Call, parts: &Parts, path: &str, body: &mut Incoming) -> Response<Json> {
     let Some(method) = Method::parse(parts.method.as_str()) else {
         return v2.reject_method(&parts.method, "HEAD,GET,PUT,POST,DELETE").unwrap_or_else(|| v2.not_found());
     };
     let (metrics, name, started) = (&v2.store.metrics().v2, parts.method.as_str(), Instant::now());
     metrics.received.with_label_values(&[name]).inc();
-    let response = match execute(v2, parts, method, path, body).await {
+    let response = match execute(v2, call, parts, method, path, body).await {
         Ok(response) => {
             metrics.duration.with_label_values(&[name]).observe(started.elapsed().as_secs_f64());
             response
@@ -69,16 +68,15 @@ pub(super) async fn answer(v2: &Arc<V2>, parts: &Parts, path: &str, body: &mut I
 
 async fn execute(
     v2: &Arc<V2>,
+    call: &Call,
     parts: &Parts,
     method: Method,
     path: &str,
     body: &mut Incoming,
 ) -> Result<Response<Json>, Error> {
-    if !v2.store.budget().admits() {
-        return Err(ApiError::RequestTooManyRequests.into());
-    }
-    let user = login::user(v2, parts, !matches!(method, Method::Get | Method::Head)).await?;
-    let client = Client::new(v2, Some(user), &parts.headers);
+    v2.budget().admit(call.share())?;
+    let user = login::user(v2, call, parts, !matches!(method, Method::Get | Method::Head)).await?;
+    let client = Client::new(v2, call, Some(user), &parts.headers);
     if v2.store.standby().is_standby() && !has_replicated_data(v2, &client).await? {
         return Err(Code::RaftInternal.because(
             "this cluster is a standby, and has no v2 data of its source: use the source until the promotion",
@@ -88,7 +86,7 @@ async fn execute(
     let has_form = matches!(method, Method::Put | Method::Post)
         && media_type(parts).eq_ignore_ascii_case("application/x-www-form-urlencoded");
     let bytes_max = v2.store.limits().request_bytes_max.saturating_mul(FORM_BYTES_PER_BYTE);
-    let received = if has_form { Some(v2.receive(body, bytes_max).await?) } else { None };
+    let received = if has_form { Some(v2.receive(call, body, bytes_max).await?) } else { None };
     let query = parts.uri.query().unwrap_or_default();
     let form = Form::parse(received.as_ref().map_or(&[], |received| &received.bytes), query.as_bytes())?;
     let (index, mut response) = match Request::parse(method, path.as_bytes(), &form, client.now_ns())? {
@@ -156,11 +154,11 @@ async fn wait(v2: &V2, client: Client, wait: Wait) -> Result<(i64, Response<Json
     if created.canceled {
         return Err(Code::RaftInternal.because(created.cancel_reason));
     }
-    let (waiting, budget) = (v2.store.metrics().v2.waiting(), v2.store.budget().clone());
+    let waiting = v2.store.metrics().v2.waiting();
     let limit = if wait.stream { usize::MAX } else { 1 };
     let lines = events(client, wait, responses).take(limit).map(move |event| {
         let _waiting = &waiting;
-        Sent::charged_to(budget.account(), Part::Watches, json::line(&json::Response::of_event(&event)).into())
+        Bytes::from(json::line(&json::Response::of_event(&event))).into()
     });
     Ok((status.revision, v2.respond(StatusCode::OK, JSON, Bytes::new()).map(|_| Json::Lines(lines.boxed()))))
 }

@@ -13,6 +13,7 @@ use sha2::{Digest, Sha256};
 
 use super::V2;
 use crate::state::auth::CommonName;
+use crate::state::call::Call;
 
 /// More than the passwords that are in use concurrently. When it is reached, all are verified again.
 const VERIFIED_MAX: usize = 4_096;
@@ -41,11 +42,11 @@ fn basic(parts: &Parts) -> Option<(String, String)> {
 ///
 /// # Errors
 /// Too many passwords are waiting to be verified, or `writes` is set and this member cannot catch up.
-pub(super) async fn user(v2: &V2, parts: &Parts, writes: bool) -> Result<String, ApiError> {
+pub(super) async fn user(v2: &V2, call: &Call, parts: &Parts, writes: bool) -> Result<String, ApiError> {
     let store = &v2.store;
     // A write is not authorized again when it is applied, so a lagging member must first learn the current users.
-    if writes && (!store.has_heard() || store.known_lag() > 0) {
-        store.linearizable().await?;
+    if writes && (!store.health().has_read_index() || store.health().known_lag() > 0) {
+        store.reader(call).linearizable().await?;
     }
     if !store.access().has_users() {
         return Ok(String::new());

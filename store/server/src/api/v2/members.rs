@@ -12,6 +12,7 @@ use super::client::Client;
 use super::{JSON, TEXT, V2, login, media_type};
 use crate::api::gateway::Json;
 use crate::config::Url;
+use crate::state::call::Call;
 use crate::state::store::Store;
 
 /// Far more than the peer URLs of a member.
@@ -38,11 +39,11 @@ pub(super) fn machines(v2: &V2, parts: &Parts) -> Response<Json> {
 }
 
 /// `rest` is the path below `/v2/members/`.
-pub(super) async fn answer(v2: &V2, parts: &Parts, rest: &str, body: &mut Incoming) -> Response<Json> {
+pub(super) async fn serve(v2: &V2, call: &Call, parts: &Parts, rest: &str, body: &mut Incoming) -> Response<Json> {
     if let Some(rejected) = v2.reject_method(&parts.method, "GET,POST,DELETE,PUT") {
         return rejected;
     }
-    let response = if parts.method == Method::GET { list(v2, rest) } else { change(v2, parts, rest, body).await };
+    let response = if parts.method == Method::GET { list(v2, rest) } else { change(v2, call, parts, rest, body).await };
     v2.with_cluster_id(response.unwrap_or_else(|(status, message)| v2.message(status, message)))
 }
 
@@ -59,9 +60,15 @@ fn list(v2: &V2, rest: &str) -> Result<Response<Json>, Failure> {
     Ok(v2.respond(StatusCode::OK, JSON, body))
 }
 
-async fn change(v2: &V2, parts: &Parts, rest: &str, body: &mut Incoming) -> Result<Response<Json>, Failure> {
+async fn change(
+    v2: &V2,
+    call: &Call,
+    parts: &Parts,
+    rest: &str,
+    body: &mut Incoming,
+) -> Result<Response<Json>, Failure> {
     let internal = |error: ApiError| (StatusCode::INTERNAL_SERVER_ERROR, error.to_string());
-    let (user, auth) = (login::user(v2, parts, true).await.map_err(internal)?, v2.store.auth());
+    let (user, auth) = (login::user(v2, call, parts, true).await.map_err(internal)?, v2.store.auth());
     if auth.permit_root(&Store::known_to(&auth, &user)).is_err() {
         return Err((StatusCode::UNAUTHORIZED, "Insufficient credentials".to_owned()));
     }
@@ -72,9 +79,9 @@ async fn change(v2: &V2, parts: &Parts, rest: &str, body: &mut Incoming) -> Resu
         ApiError::MemberExist => (StatusCode::CONFLICT, "membership: ID exists".to_owned()),
         error => internal(error),
     };
-    let mut cluster = ClusterClient::new(Client::new(v2, None, &parts.headers).channel);
+    let mut cluster = ClusterClient::new(Client::new(v2, call, None, &parts.headers).channel);
     if parts.method == Method::POST {
-        let request = pb::MemberAddRequest { peer_ur_ls: peer_urls(v2, parts, body).await?, is_learner: false };
+        let request = pb::MemberAddRequest { peer_ur_ls: peer_urls(v2, call, parts, body).await?, is_learner: false };
         let member = cluster.member_add(request).await.map_err(failure)?.into_inner().member.unwrap_or_default();
         return Ok(v2.respond(StatusCode::CREATED, JSON, json::line(&describe(member))));
     }
@@ -83,7 +90,7 @@ async fn change(v2: &V2, parts: &Parts, rest: &str, body: &mut Incoming) -> Resu
     }
     let id = u64::from_str_radix(rest, 16).map_err(|_| missing())?;
     if parts.method == Method::PUT {
-        let request = pb::MemberUpdateRequest { id, peer_ur_ls: peer_urls(v2, parts, body).await? };
+        let request = pb::MemberUpdateRequest { id, peer_ur_ls: peer_urls(v2, call, parts, body).await? };
         cluster.member_update(request).await.map_err(failure)?;
     } else if v2.store.membership().is_removed(id) {
         return Err((StatusCode::GONE, format!("Member permanently removed: {rest}")));
@@ -95,13 +102,13 @@ async fn change(v2: &V2, parts: &Parts, rest: &str, body: &mut Incoming) -> Resu
     Ok(response)
 }
 
-async fn peer_urls(v2: &V2, parts: &Parts, body: &mut Incoming) -> Result<Vec<String>, Failure> {
+async fn peer_urls(v2: &V2, call: &Call, parts: &Parts, body: &mut Incoming) -> Result<Vec<String>, Failure> {
     if media_type(parts) != JSON {
         let message = format!("Bad Content-Type {}, accept {JSON}", media_type(parts));
         return Err((StatusCode::UNSUPPORTED_MEDIA_TYPE, message));
     }
     let invalid = |reason: &dyn ToString| (StatusCode::BAD_REQUEST, reason.to_string());
-    let body = v2.receive(body, BODY_BYTES_MAX).await.map_err(|error| invalid(&error))?;
+    let body = v2.receive(call, body, BODY_BYTES_MAX).await.map_err(|error| invalid(&error))?;
     let urls = serde_json::from_slice::<json::Member>(&body.bytes).map_err(|error| invalid(&error))?.peer_urls;
     urls.iter().try_for_each(|url| url.parse::<Url>().map(drop)).map_err(|error| invalid(&error))?;
     if urls.is_empty() { Err(invalid(&"no valid URLs given")) } else { Ok(urls) }

@@ -24,6 +24,7 @@ use quorate_v2::json;
 use crate::api::gateway::Json;
 use crate::api::grpc::{Router, Sent};
 use crate::api::http::discard;
+use crate::state::call::Call;
 use crate::state::store::Store;
 use crate::sys::memory::{Budget, Charge, Part, Reservation, Upload};
 
@@ -81,13 +82,13 @@ impl V2 {
     }
 
     /// Handles one request. Its path is still escaped.
-    pub(crate) async fn answer(self: Arc<Self>, request: Request<Incoming>) -> Response<Json> {
+    pub(crate) async fn serve(self: Arc<Self>, call: &Call, request: Request<Incoming>) -> Response<Json> {
         let (parts, mut body) = request.into_parts();
         let path = parts.uri.path();
         let response = if let Some(rest) = below(path, "/v2/keys") {
-            keys::answer(&self, &parts, rest, &mut body).await
+            keys::serve(&self, call, &parts, rest, &mut body).await
         } else if let Some(rest) = below(path, "/v2/members") {
-            members::answer(&self, &parts, rest.trim_start_matches('/'), &mut body).await
+            members::serve(&self, call, &parts, rest.trim_start_matches('/'), &mut body).await
         } else if path == "/v2/machines" {
             members::machines(&self, &parts)
         } else if let Some(name) = path.strip_prefix("/v2/stats/") {
@@ -95,6 +96,8 @@ impl V2 {
         } else {
             self.not_found()
         };
+        let part = if matches!(response.body(), Json::Lines(_)) { Part::Watches } else { Part::Answers };
+        let response = response.map(|body| body.charged(self.budget(), call, part));
         discard(&mut body).await;
         response
     }
@@ -103,9 +106,9 @@ impl V2 {
     ///
     /// # Errors
     /// `RequestTooLarge` above `bytes_max`, the budget is exhausted, or the client has aborted the request.
-    async fn receive(&self, body: &mut Incoming, bytes_max: usize) -> Result<Received, ApiError> {
-        let (mut upload, mut bytes) = (Upload::new(), BytesMut::new());
-        let charge = self.store.budget().charge(Part::Requests, 0);
+    async fn receive(&self, call: &Call, body: &mut Incoming, bytes_max: usize) -> Result<Received, ApiError> {
+        let (mut upload, mut bytes) = (Upload::new(call.share()), BytesMut::new());
+        let charge = self.store.budget().charge_for(call.share(), Part::Requests, 0);
         let length =
             body.size_hint().exact().map(|length| usize::try_from(length).unwrap_or(usize::MAX).min(bytes_max));
         loop {
@@ -127,7 +130,7 @@ impl V2 {
     }
 
     fn respond(&self, status: StatusCode, content_type: &'static str, body: impl Into<Bytes>) -> Response<Json> {
-        let mut response = Response::new(Json::Whole(Some(Sent::charged(self.store.budget(), body.into()))));
+        let mut response = Response::new(Json::Whole(Some(Sent::from(body.into()))));
         *response.status_mut() = status;
         response.headers_mut().insert(CONTENT_TYPE, HeaderValue::from_static(content_type));
         response

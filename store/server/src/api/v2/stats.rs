@@ -28,7 +28,7 @@ impl Times {
     pub async fn follow(&self, store: &Store) {
         loop {
             let leader = store.status().leader;
-            store.until_standing(|now| now.leader != leader).await;
+            store.health().until(|now| now.leader != leader).await;
             *self.leader_known.lock().unwrap_or_else(PoisonError::into_inner) = Timestamp::now();
         }
     }

@@ -20,6 +20,8 @@ use tokio::time::{Instant, timeout};
 use tokio_util::sync::CancellationToken;
 
 use crate::config::AuditLog;
+use crate::state::call::Call;
+use crate::state::serving::Operation;
 use crate::state::store::Store;
 use crate::telemetry::logging::LogFile;
 use line::Tail;
@@ -173,9 +175,9 @@ impl Audit {
         if last > opened_at {
             // Usually the WAL is still being replayed.
             store.retention().set_audited(Some(opened_at));
-            store.clone().until_current().await;
+            store.reader(Call::internal()).until_current().await;
         }
-        let Ok(view) = store.view() else { return };
+        let Ok(view) = store.reader(Call::internal()).view() else { return };
         let readable =
             Position::load(&view).map(|sweep| Readable { oldest: sweep.target.max(1), newest: view.state.revision });
         let at_time = self
@@ -197,12 +199,12 @@ impl Audit {
         if self.output.is_none() || matches!(&self.settings, AuditLog::File { path, .. } if !path.exists()) {
             self.reopen()?;
         }
-        let (view, cluster) = (self.store.served_view()?, self.store.identity().cluster_id);
+        let (view, cluster) = (self.store.reader(Call::internal()).served_view()?, self.store.identity().cluster_id);
         let (oldest, newest) =
             (Position::load(&view).map_err(history::Error::from)?.target.max(1), view.state.revision);
         let (mut text, mut next) = (Vec::new(), self.next);
         // The copy of a standby's source has holes, which are known only when it is complete.
-        if next.revision > newest || self.store.refuse_seeding().is_err() {
+        if next.revision > newest || self.store.serving_state().check(Operation::AdmitCopy).is_err() {
             return Ok(false);
         }
         // The sweep keeps all changes of its target revision, so a log that ends inside that revision has no gap.

@@ -10,6 +10,7 @@ use tonic::Status;
 use super::{AdminService, blocking, disk, refused};
 use crate::config;
 use crate::config::Timers;
+use crate::state::call::Call;
 use crate::state::store::Store;
 use crate::storage::datadir::{self, Member, Setting};
 
@@ -49,7 +50,7 @@ impl AdminService {
         }
         self.keep(push).await?;
         if let Some(store) = store {
-            let leaderless = store.set_fenced(fenced).await?;
+            let leaderless = store.health().set_fenced(fenced).await?;
             if fenced && !was_fenced && leaderless {
                 self.keep(|member| {
                     member.fenced_leaderless = true;
@@ -76,8 +77,8 @@ async fn transfer_leadership(store: &Store) {
     if !store.status().is_leader() {
         return;
     }
-    let Ok(successor) = store.successor().await else { return };
-    match tokio::time::timeout(TRANSFER_TIMEOUT, store.move_leader(successor)).await {
+    let Ok(successor) = store.cluster(Call::internal()).successor().await else { return };
+    match tokio::time::timeout(TRANSFER_TIMEOUT, store.cluster(Call::internal()).move_leader(successor)).await {
         Ok(Ok(())) => {}
         Ok(Err(error)) => tracing::warn!(%error, "cannot transfer leadership before fencing"),
         Err(_) => tracing::warn!("leadership transfer timed out before fencing"),

@@ -9,6 +9,7 @@ use quorate_core::membership::{Change, Member, Refused, added_member_id};
 use tonic::Status;
 
 use crate::member::{self, NotRaised};
+use crate::state::call::Call;
 use crate::state::store::Store;
 use crate::sys::clock::unix_seconds;
 
@@ -47,15 +48,20 @@ fn learner(member: admin::Member) -> Result<Member, Status> {
 }
 
 /// Applies a membership change. Must run on the leader.
-pub(super) async fn apply_change(store: &Store, change: Change, expected_index: u64) -> Result<(), Status> {
+pub(super) async fn apply_change(
+    store: &Store,
+    call: &Call,
+    change: Change,
+    expected_index: u64,
+) -> Result<(), Status> {
     let promotes = matches!(change, Change::Promote(_));
     let changed = match change {
-        Change::Joint(changes) => store.change_jointly(changes, expected_index).await,
-        Change::Promote(id) if !store.is_caught_up(id).await? => Err(ApiError::LearnerNotReady.into()),
-        change => store.change(change, Some(expected_index)).await,
+        Change::Joint(changes) => store.cluster(call).change_jointly(changes, expected_index).await,
+        Change::Promote(id) if !store.cluster(call).is_caught_up(id).await? => Err(ApiError::LearnerNotReady.into()),
+        change => store.cluster(call).change(change, Some(expected_index)).await,
     };
     if promotes {
-        store.note_promotion(changed.as_ref().err());
+        store.cluster(call).note_promotion(changed.as_ref().err());
     }
     changed.map_err(|refused| {
         let text = refused.to_string();

@@ -17,9 +17,10 @@ use quorate_core::membership::{Member, Membership};
 use quorate_core::replica::Role;
 use tonic::{Request, Response, Status};
 
+use crate::api::grpc::accept;
 use crate::config::Timers;
-use crate::maintenance::standby;
 use crate::member::{Lifecycle, Phase, Planes};
+use crate::standby;
 use crate::state::auth::equal_in_constant_time;
 use crate::state::store::{Limits, Store};
 use crate::storage::datadir::{self, Owner, Seed, Setting};
@@ -221,8 +222,9 @@ impl Admin for AdminService {
         request: Request<admin::ConfigurationRequest>,
     ) -> Result<Response<admin::ConfigurationResponse>, Status> {
         self.enter(&request)?;
+        let (call, _) = accept(request);
         let store = self.store()?;
-        store.linearizable().await?;
+        store.reader(&call).linearizable().await?;
         let configuration = configuration(store.identity().cluster_id, &store.membership());
         Ok(Response::new(admin::ConfigurationResponse { configuration: Some(configuration) }))
     }
@@ -232,15 +234,16 @@ impl Admin for AdminService {
         request: Request<admin::ChangeMembershipRequest>,
     ) -> Result<Response<admin::ChangeMembershipResponse>, Status> {
         self.enter(&request)?;
+        let (call, request) = accept(request);
         let store = self.store()?;
         if !store.status().is_leader() {
             return Err(ApiError::NotLeader.into());
         }
-        let admin::ChangeMembershipRequest { expected_index, change } = request.into_inner();
+        let admin::ChangeMembershipRequest { expected_index, change } = request;
         let change = membership::requested(change)?;
         let member_ids = change.members();
         let member_id = member_ids.first().copied().unwrap_or_default();
-        membership::apply_change(&store, change, expected_index).await?;
+        membership::apply_change(&store, &call, change, expected_index).await?;
         let configuration = configuration(store.identity().cluster_id, &store.membership());
         let configuration = Some(configuration);
         Ok(Response::new(admin::ChangeMembershipResponse { member_id, configuration, member_ids }))
@@ -312,7 +315,8 @@ impl Admin for AdminService {
         request: Request<admin::SetAuthRequest>,
     ) -> Result<Response<admin::SetAuthResponse>, Status> {
         self.enter(&request)?;
-        self.enable_auth(request.into_inner().enabled).await?;
+        let (call, request) = accept(request);
+        self.enable_auth(&call, request.enabled).await?;
         Ok(Response::new(admin::SetAuthResponse {}))
     }
 
@@ -376,13 +380,15 @@ impl Admin for AdminService {
         request: Request<admin::CompactRequest>,
     ) -> Result<Response<admin::CompactResponse>, Status> {
         self.enter(&request)?;
-        self.compact_to(request.into_inner().revision).await?;
+        let (call, request) = accept(request);
+        self.compact_to(&call, request.revision).await?;
         Ok(Response::new(admin::CompactResponse {}))
     }
 
     async fn disarm(&self, request: Request<admin::DisarmRequest>) -> Result<Response<admin::DisarmResponse>, Status> {
         self.enter(&request)?;
-        self.disarm_no_space(request.into_inner().member_id).await?;
+        let (call, request) = accept(request);
+        self.disarm_no_space(&call, request.member_id).await?;
         Ok(Response::new(admin::DisarmResponse {}))
     }
 
@@ -391,7 +397,8 @@ impl Admin for AdminService {
         request: Request<admin::Attempt>,
     ) -> Result<Response<admin::StartPromotionResponse>, Status> {
         self.enter(&request)?;
-        standby::start_promotion(&*self.store()?, request.into_inner()).await?;
+        let (call, request) = accept(request);
+        standby::start_promotion(&*self.store()?, &call, request).await?;
         Ok(Response::new(admin::StartPromotionResponse {}))
     }
 
@@ -421,10 +428,11 @@ impl Admin for AdminService {
         request: Request<admin::HandOverRequest>,
     ) -> Result<Response<admin::HandOverResponse>, Status> {
         self.enter(&request)?;
+        let (call, request) = accept(request);
         let store = self.store()?;
-        let wanted = request.into_inner().member_id;
-        let target = if wanted == 0 { store.successor().await? } else { wanted };
-        store.move_leader(target).await?;
+        let wanted = request.member_id;
+        let target = if wanted == 0 { store.cluster(&call).successor().await? } else { wanted };
+        store.cluster(&call).move_leader(target).await?;
         Ok(Response::new(admin::HandOverResponse { leader_id: store.status().leader }))
     }
 }
@@ -475,7 +483,7 @@ async fn running_state(store: &Store, state: &mut admin::MemberStateResponse) {
     state.term = status.term;
     state.committed_index = status.committed;
     state.applied_index = status.applied;
-    state.lag_entries = store.known_lag();
+    state.lag_entries = store.health().known_lag();
     state.revision = status.revision;
     state.compact_revision = status.compact_revision;
     state.db_size_bytes = i64::try_from(status.db_size).unwrap_or(i64::MAX);

@@ -11,6 +11,7 @@ use quorate_core::command::Request as Command;
 use tonic::Status;
 
 use super::AdminService;
+use crate::state::call::Call;
 use crate::state::store::Store;
 
 /// The defragmentations that the operator has started.
@@ -66,18 +67,18 @@ impl AdminService {
         Ok(())
     }
 
-    pub(super) async fn compact_to(&self, revision: i64) -> Result<(), Status> {
+    pub(super) async fn compact_to(&self, call: &Call, revision: i64) -> Result<(), Status> {
         let compaction = pb::CompactionRequest { revision, physical: false };
-        match self.store()?.propose_own(Command::Compact(compaction)).await {
+        match self.store()?.writer(call).propose_own(Command::Compact(compaction)).await {
             // The revision is already compacted.
             Ok(_) | Err(ApiError::Compacted) => Ok(()),
             Err(error) => Err(error.into()),
         }
     }
 
-    pub(super) async fn disarm_no_space(&self, member_id: u64) -> Result<(), Status> {
+    pub(super) async fn disarm_no_space(&self, call: &Call, member_id: u64) -> Result<(), Status> {
         let disarm = alarms::request(pb::AlarmType::Nospace, member_id, false);
-        self.store()?.propose_own(Command::Alarm(disarm)).await?;
+        self.store()?.writer(call).propose_own(Command::Alarm(disarm)).await?;
         Ok(())
     }
 }

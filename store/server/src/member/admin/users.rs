@@ -11,6 +11,7 @@ use sha2::{Digest, Sha256};
 use tonic::Status;
 
 use super::AdminService;
+use crate::state::call::Call;
 use crate::state::store::Store;
 
 /// The digest and the bcrypt hash of each managed user's password. The operator repeats its request every minute, and bcrypt is slow.
@@ -36,8 +37,8 @@ impl KnownPasswords {
 }
 
 /// Replicates the changes that follow from the current users and roles.
-async fn change(store: &Store, changes: impl FnOnce(&Auth) -> Vec<Change>) -> Result<(), ApiError> {
-    store.linearizable().await?;
+async fn change(store: &Store, call: &Call, changes: impl FnOnce(&Auth) -> Vec<Change>) -> Result<(), ApiError> {
+    store.reader(call).linearizable().await?;
     let changes = changes(&store.auth());
     for change in changes {
         if store.status().feature_level < feature::USERS {
@@ -48,15 +49,15 @@ async fn change(store: &Store, changes: impl FnOnce(&Auth) -> Vec<Change>) -> Re
             return Err(quorate_core::standby::rejection());
         }
         let (kind, subject) = (change.name(), change.subject().to_owned());
-        store.propose_own(Command::Auth(change)).await?;
+        store.writer(call).propose_own(Command::Auth(change)).await?;
         tracing::info!(change = kind, subject, by = "the operator", "users or roles changed");
     }
     Ok(())
 }
 
 impl AdminService {
-    pub(super) async fn enable_auth(&self, enabled: bool) -> Result<(), Status> {
-        Ok(change(&*self.store()?, |auth| auth.changes_to_enable(enabled)).await?)
+    pub(super) async fn enable_auth(&self, call: &Call, enabled: bool) -> Result<(), Status> {
+        Ok(change(&*self.store()?, call, |auth| auth.changes_to_enable(enabled)).await?)
     }
 
     /// Returns whether authentication is enabled.
@@ -77,7 +78,7 @@ impl AdminService {
                 user.password = Some(passwords.hash(&store, &user.name, password).await?);
             }
         }
-        change(&store, |auth| auth.changes_to_manage(&users)).await?;
+        change(&store, Call::internal(), |auth| auth.changes_to_manage(&users)).await?;
         Ok(store.auth().is_enabled())
     }
 }

@@ -67,7 +67,7 @@ impl Storage {
     /// Stops applying because rows in the database are corrupt. The process keeps running, because a restart would find
     /// the same corruption. It serves no data, keeps the committed entries in the log, and waits to be repaired.
     fn halt(&mut self, error: apply::Error, entries: Vec<Entry>) -> Result<(), Fatal> {
-        if !self.store.report_damage_to_apply(&error) {
+        if !self.store.health().report_apply_error(&error) {
             return Err(error.into());
         }
         self.give_back(entries)?;
@@ -210,7 +210,7 @@ impl Storage {
         } = applied;
         let store = &self.store;
         self.key_counter.changed(keys_change);
-        store.witness().compacted(store, at.index, &compactions, &self.backend);
+        store.compaction_hashes().compacted(store, at.index, &compactions, &self.backend);
         if !compactions.is_empty() {
             // This fails while no stream of the change log is open.
             let _ = store.compacted_views().send(Arc::new(self.backend.snapshot().past_the_cache()));
@@ -223,7 +223,7 @@ impl Storage {
         store.metrics().mvcc.put_bytes.add(i64::try_from(put_bytes).unwrap_or(i64::MAX));
         store.metrics().lease.applied(&leases);
         if members_changed {
-            store.publish_membership(self.machine.membership().clone());
+            store.publisher().publish_membership(self.machine.membership().clone());
         }
         store.lessor().apply(&leases, took);
         store.access().apply(tokens);
@@ -238,12 +238,12 @@ impl Storage {
         }
         self.publish(at.index);
         if alarms_changed || members_changed || level_changed {
-            store.notify_changes();
+            store.publisher().notify_changes();
         }
         store.proposals().answer(store.identity().member_id, store.identity().boot, outcomes);
         store.read_waiters().applied(at.index);
         if no_space {
-            store.raise_no_space();
+            store.health().raise_no_space();
         }
     }
 }

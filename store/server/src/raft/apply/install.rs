@@ -56,7 +56,7 @@ impl Storage {
         if self.machine.is_seeding() {
             self.store.watch_hub().close();
         }
-        self.store.publish_backend(backend.clone());
+        self.store.publisher().publish_backend(backend.clone());
         let old = std::mem::replace(&mut self.backend, backend);
         old.remove_when_closed();
         old.leave_parts();
@@ -65,16 +65,16 @@ impl Storage {
         self.key_counter.move_to(&self.backend);
         let (store, machine) = (&self.store, &self.machine);
         let membership = machine.membership().clone();
-        store.publish_membership(membership);
+        store.publisher().publish_membership(membership);
         store.lessor().reset(machine.leases().iter().map(|(id, lease)| (*id, lease.ttl_seconds, lease.grant_index)));
         // Logged before publishing, so that the log already explains the new revision when a client sees it.
         tracing::info!(index = meta.index, revision = machine.revision(), "applied snapshot");
         self.publish(meta.index);
         self.update_count_index(None);
-        store.witness().reset();
+        store.compaction_hashes().reset();
         self.reset_watches();
         store.read_waiters().applied(meta.index);
-        store.notify_changes();
+        store.publisher().notify_changes();
         (self.sweeper.swept, self.notes_peak) = (None, false);
         self.pace = super::backpressure::Pace::default();
         self.reports.push(Input::Installed { number, troubles: self.backend.troubles() });

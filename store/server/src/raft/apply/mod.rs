@@ -190,7 +190,7 @@ impl Storage {
         let (machine, this) = (&self.machine, self.store.identity().member_id);
         let membership = machine.membership();
         self.store.peers().local().feature_level.store(u64::from(machine.feature_level()), Ordering::Relaxed);
-        self.store.update_status(|status| {
+        self.store.publisher().update_status(|status| {
             status.applied = applied;
             // The driver publishes the commit index only after its turn.
             status.committed = status.committed.max(applied);
@@ -204,7 +204,9 @@ impl Storage {
             status.db_size_in_use = machine.size_in_use_bytes();
             status.db_size = self.peak.bytes();
         });
-        self.store.standby().publish(machine);
-        self.store.publish_integrity(machine.integrity().report());
+        if self.store.standby().publish(machine) {
+            self.store.publisher().notify_changes();
+        }
+        self.store.publisher().publish_integrity(machine.integrity().report());
     }
 }

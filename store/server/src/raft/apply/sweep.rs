@@ -217,7 +217,7 @@ impl Storage {
             Ok(step) => step,
             // As when an applied command finds corruption: the member serves no data, and the sweep stops until the
             // rows are replaced.
-            Err(error) if self.store.report_damage_of(&error) => {
+            Err(error) if self.store.health().report_read_error(&error) => {
                 self.sweeper.swept = Some(self.machine.compact_revision());
                 return Ok(false);
             }

@@ -25,7 +25,7 @@ impl Loop {
         let is_ready =
             is_log_ready && !self.store.backend().is_in_parts() && self.driver.directory.is_readable_as_flat();
         if is_ready != status.is_downgradable {
-            self.store.update_status(|status| status.is_downgradable = is_ready);
+            self.store.publisher().update_status(|status| status.is_downgradable = is_ready);
         }
         if is_ready && !status.is_downgradable {
             tracing::info!("The server is ready to downgrade");

@@ -14,7 +14,7 @@ impl Loop {
         self.driver.heartbeat = heartbeat;
         let (tick_ms, election_ticks) = (timers.tick_ms(), timers.election_ticks());
         self.events.push(Event::Timers { tick_ms, election_ticks });
-        self.store.publish_timers(timers);
+        self.store.publisher().publish_timers(timers);
         // The caller may have stopped waiting.
         let _ = done.send(());
     }
@@ -27,16 +27,16 @@ impl Loop {
             tracing::warn!(
                 "this member is fenced: it does not participate in raft or serve clients until the fence is lifted"
             );
-            store.publish_fenced(true);
+            store.publisher().publish_fenced(true);
         }
         self.events.push(Event::Fence { fenced });
         self.turn()?;
         if !fenced {
             tracing::info!("the fence is lifted");
-            store.publish_fenced(false);
+            store.publisher().publish_fenced(false);
         }
         // Notify even if neither role nor leader changed, because this signal closes the clients' streams.
-        store.notify_changes();
+        store.publisher().notify_changes();
         let _ = done.send(self.driver.node.is_leaderless());
         Ok(())
     }

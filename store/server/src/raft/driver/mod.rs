@@ -41,6 +41,7 @@ use crate::peer::inbox::{Awaited, Input, Inspection};
 use crate::peer::{Snapshots, StallDetector};
 use crate::raft::apply::{StorageThread, Work};
 use crate::raft::fatal::Fatal;
+use crate::state::call::Call;
 use crate::state::store::{Inner, Store};
 use crate::state::waiters::Confirmed;
 use crate::storage::datadir::Directory;
@@ -143,7 +144,7 @@ impl Driver {
             store.inbox().close();
             store.read_waiters().set_alone(0);
             runtime.linger();
-            store.stop_waiting();
+            store.publisher().stop_waiting();
             if !matches!(ended, Ended::Failed(_))
                 && let Err(error) = driver_loop.close()
             {
@@ -186,7 +187,7 @@ impl Loop {
     }
 
     async fn run(&mut self) -> Result<Ended, Fatal> {
-        if self.store.is_fenced() {
+        if self.store.serving_state().fenced {
             self.events.push(Event::Fence { fenced: true });
         }
         // Committed entries that are not applied are replayed before the first tick.
@@ -202,7 +203,7 @@ impl Loop {
             // A member that is not serving yet waits until its log is applied.
             let applied = self.driver.node.awaits_applied()
                 || self.stranded.awaits_applied()
-                || !store.is_open()
+                || store.serving_state().joining
                 || store.traces().is_some_and(|traces| traces.is_applying());
             let awaited = Awaited { read_after: self.read_token, applied };
             waiter.wait(next_tick, |context| store.inbox().poll_filled(context, awaited)).await;
@@ -444,7 +445,7 @@ impl Loop {
 
     /// The most caught-up other voter, when this member leads.
     fn successor(&self) -> Option<MemberId> {
-        self.store.successor_among(&self.driver.node.progress())
+        self.store.cluster(Call::internal()).successor_among(&self.driver.node.progress())
     }
 
     fn ended(&mut self) -> Option<Ended> {

@@ -18,7 +18,7 @@ impl Loop {
         let known = |before: NodeStatus| (before.role, before.leader, before.term);
         if self.published.map(known) != Some(known(now)) {
             self.driver.snapshots.set_term(now.term);
-            self.store.update_status(|status| {
+            self.store.publisher().update_status(|status| {
                 (status.role, status.leader, status.term) = (now.role, now.leader, now.term);
             });
         }
@@ -50,7 +50,7 @@ impl Loop {
         }
         let store = self.store.clone();
         let disk_full = self.disk_full();
-        store.update_status(|status| {
+        store.publisher().update_status(|status| {
             (status.role, status.leader, status.term) = (now.role, now.leader, now.term);
             // Entries that were applied concurrently are committed too.
             status.committed = now.commit.max(status.applied);
@@ -68,7 +68,7 @@ impl Loop {
             tracing::info!(role = ?now.role, term = now.term, leader = id(now.leader), "raft state changed");
         }
         if moved || self.changes > 0 || before.is_none_or(|before| before.applied != now.applied) {
-            store.notify_changes();
+            store.publisher().notify_changes();
         }
         self.changes = 0;
     }

@@ -28,8 +28,8 @@ impl Loop {
         let status = store.status();
         let leader = Leader::of(&self.driver.node.status(), &status.alarms);
         let corrupt = status.alarms.is_corrupt(store.identity().member_id);
-        let step = self.rebuild.steps.step(self.now_ms(), leader, store.is_damaged(), corrupt);
-        store.set_rebuilding(step == Some(Step::AskForSnapshot));
+        let step = self.rebuild.steps.step(self.now_ms(), leader, store.serving_state().corruption_detected, corrupt);
+        store.health().set_rebuilding(step == Some(Step::AskForSnapshot));
         match step {
             Some(Step::AskForSnapshot) => self.events.push(Event::RequestSnapshot),
             Some(Step::HandOver) => {
@@ -40,7 +40,7 @@ impl Loop {
             }
             Some(Step::TakeAlarmBack) => {
                 self.store.runtime().spawn(async move {
-                    if let Err(error) = store.set_corrupt(false).await {
+                    if let Err(error) = store.health().set_corrupt_alarm(false).await {
                         tracing::warn!(%error, "cannot disarm the CORRUPT alarm; will retry");
                     }
                 });
@@ -58,8 +58,8 @@ impl Loop {
         let rebuilt = Rebuilt { index: status.applied, revision: status.revision };
         tracing::info!(index = rebuilt.index, revision = rebuilt.revision, "this member's data was replaced");
         let store = self.store.clone();
-        store.damage_is_healed();
-        store.set_rebuilding(false);
+        store.health().clear_corruption();
+        store.health().set_rebuilding(false);
         if let Some(caller) = self.rebuild.caller.take() {
             // The caller may have stopped waiting.
             let _ = caller.send(rebuilt);

@@ -1,10 +1,5 @@
 //! The credentials of a request: a token in its metadata, or the common name in its connection's client certificate.
-//!
-//! Like the deadline, credentials are task-local rather than passed as an argument, so that they apply to every
-//! service. Code that runs after the handler returns, such as a stream, must capture them with
-//! [`Credentials::current`].
 
-use std::future::Future;
 use std::sync::Arc;
 
 use http::request::Parts;
@@ -13,24 +8,19 @@ use http::request::Parts;
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct CommonName(pub Arc<str>);
 
-/// Marks a call that this process makes for a request which it has already authorized. As an extension, no client can set it.
-#[derive(Debug, Clone, Copy)]
-pub(crate) struct AsMember;
-
 /// The token and the certificate common name that came with a request.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Credentials {
     pub(super) token: Option<Arc<str>>,
     pub(crate) common_name: Option<Arc<str>>,
-    /// Whether the call has [`AsMember`].
+    /// Whether this process makes the call, for a request that it has already authorized.
     pub(crate) is_member: bool,
 }
 
-tokio::task_local! {
-    static CREDENTIALS: Credentials;
-}
-
 impl Credentials {
+    pub(crate) const NONE: Credentials = Credentials { token: None, common_name: None, is_member: false };
+    pub(crate) const MEMBER: Credentials = Credentials { token: None, common_name: None, is_member: true };
+
     /// Extracts the credentials. Returns `None` if the request has none.
     pub fn of_call(call: &Parts) -> Option<Credentials> {
         let header = |name| call.headers.get(name).map(|value| String::from_utf8_lossy(value.as_bytes()));
@@ -38,18 +28,7 @@ impl Credentials {
         let token = header("token").or_else(|| header("authorization"));
         let token = token.map(|token| token.strip_prefix("Bearer ").unwrap_or(&token).into());
         let common_name = call.extensions.get::<CommonName>().map(|name| name.0.clone());
-        let is_member = call.extensions.get::<AsMember>().is_some();
-        (token.is_some() || common_name.is_some() || is_member).then_some(Credentials { token, common_name, is_member })
-    }
-
-    /// The credentials of the current request; empty outside a request.
-    pub fn current() -> Credentials {
-        CREDENTIALS.try_with(Clone::clone).unwrap_or_default()
-    }
-
-    /// Runs `call` with these credentials.
-    pub fn scope<F: Future>(self, call: F) -> impl Future<Output = F::Output> {
-        CREDENTIALS.scope(self, call)
+        (token.is_some() || common_name.is_some()).then_some(Credentials { token, common_name, is_member: false })
     }
 }
 
@@ -75,16 +54,13 @@ mod tests {
         Credentials::of_call(&parts).map(|found| (text(found.token), text(found.common_name)))
     }
 
-    #[tokio::test]
-    async fn credentials_come_from_the_token_header_or_the_certificate() {
+    #[test]
+    fn credentials_come_from_the_token_header_or_the_certificate() {
         let some = |text: &str| Some(text.to_owned());
         assert_eq!(of(&[("x", "y")], None), None);
         assert_eq!(of(&[("token", "t.1")], None), Some((some("t.1"), None)));
         assert_eq!(of(&[("authorization", "Bearer t.1")], None), Some((some("t.1"), None)));
         assert_eq!(of(&[("authorization", "a"), ("token", "b")], Some("n")), Some((some("b"), some("n"))));
         assert_eq!(of(&[], Some("n")), Some((None, some("n"))));
-        let credentials = Credentials { token: Some("t".into()), ..Credentials::default() };
-        assert_eq!(credentials.clone().scope(async { Credentials::current() }).await, credentials);
-        assert_eq!(Credentials::current(), Credentials::default());
     }
 }

@@ -20,7 +20,7 @@ use quorate_core::auth::{Auth, Caller, NAME_BYTES_MAX};
 use quorate_core::log::Index;
 use tokio::sync::watch;
 
-pub(crate) use credentials::{AsMember, equal_in_constant_time};
+pub(crate) use credentials::equal_in_constant_time;
 pub use credentials::{CommonName, Credentials};
 pub use password::Hasher;
 pub use repair::Repair;

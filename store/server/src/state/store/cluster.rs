@@ -6,40 +6,46 @@ use quorate_api::etcdserverpb as pb;
 use quorate_core::log::{Index, MemberId, Progress};
 use quorate_core::membership::{self, Change, Proposed, Refused};
 use quorate_core::node::{Event, Payload, Proposal};
-use tokio::sync::oneshot;
 
 use super::{Begun, Store};
-use crate::peer::inbox::{Input, Inspection};
-use crate::peer::{Call, Reply};
+use crate::peer::inbox::Input;
+use crate::peer::{self, Reply};
+use crate::state::call::Call;
 use crate::state::reconfig;
+use crate::state::serving::Operation;
 
-impl Store {
+/// Changes the members or the leader for one call.
+#[derive(Clone, Copy)]
+pub(crate) struct Cluster<'a> {
+    pub(super) store: &'a Store,
+    pub(super) call: &'a Call,
+}
+
+impl Cluster<'_> {
     /// Changes the membership, and waits until this member has applied the change. `expected_index` guards against
     /// concurrent changes.
     ///
     /// # Errors
     /// An error of etcd's Cluster service, or the guard failed.
-    pub async fn change(&self, change: Change, expected_index: Option<Index>) -> Result<(), Refused> {
-        if self.is_rebuilding() {
-            // This member would not learn the result.
-            return Err(ApiError::NoConnection.into());
-        }
-        let id = self.next_id();
+    pub async fn change(self, change: Change, expected_index: Option<Index>) -> Result<(), Refused> {
+        self.store.serving_state().check(Operation::AwaitApply).map_err(ApiError::from)?;
+        let id = self.store.writer(self.call).next_id();
         // A joint change promotes two learners, so that the number of voters stays odd.
         let learners_max = match &change {
-            Change::Joint(_) => self.0.learners_max.max(membership::JOINT_LEARNERS_MAX),
-            _ => self.0.learners_max,
+            Change::Joint(_) => self.store.0.learners_max.max(membership::JOINT_LEARNERS_MAX),
+            _ => self.store.0.learners_max,
         };
         let proposed = Proposed { id, change, expected_index, learners_max };
-        self.0.membership.load().check(&proposed, self.status().feature_level)?;
-        let (begun, until) = (Begun::now(&self.status()), self.deadline());
-        let (waiting, answer) = self.0.proposals.wait_change(&self.0.inbox, id, until);
+        self.store.0.membership.load().check(&proposed, self.store.status().feature_level)?;
+        let (begun, until) =
+            (Begun::now(&self.store.status()), self.call.deadline_within(self.store.request_timeout()));
+        let (waiting, answer) = self.store.0.proposals.wait_change(&self.store.0.inbox, id, until);
         let patience_ms = Some(waiting.patience_ms());
-        self.hand_over(Proposal { id, payload: Payload::Change(proposed), patience_ms }).await?;
+        self.store.writer(self.call).enqueue(Proposal { id, payload: Payload::Change(proposed), patience_ms }).await?;
         match tokio::time::timeout_at(until, answer).await {
             Ok(Ok(result)) => result,
             Ok(Err(_)) => Err(ApiError::Stopped.into()),
-            Err(_) => Err(begun.overdue(&self.status()).into()),
+            Err(_) => Err(begun.overdue(&self.store.status()).into()),
         }
     }
 
@@ -48,7 +54,7 @@ impl Store {
     ///
     /// # Errors
     /// An error of etcd's Cluster service.
-    pub async fn change_membership(&self, change: Change) -> Result<Vec<pb::Member>, ApiError> {
+    pub async fn change_membership(self, change: Change) -> Result<Vec<pb::Member>, ApiError> {
         let promotes = matches!(change, Change::Promote(_));
         let changed = self.change_checked(change).await;
         if promotes {
@@ -58,32 +64,37 @@ impl Store {
     }
 
     /// Records the outcome of a promotion in the metrics. As in etcd, only the leader does so.
-    pub fn note_promotion(&self, failed: Option<&impl std::fmt::Display>) {
-        if !self.status().is_leader() {
+    pub fn note_promotion(self, failed: Option<&impl std::fmt::Display>) {
+        if !self.store.status().is_leader() {
             return;
         }
         match failed {
-            None => self.metrics().server.promotions.inc(),
-            Some(error) => self.metrics().server.promotion_failed(&error.to_string()),
+            None => self.store.metrics().server.promotions.inc(),
+            Some(error) => self.store.metrics().server.promotion_failed(&error.to_string()),
         }
     }
 
-    async fn change_checked(&self, change: Change) -> Result<Vec<pb::Member>, ApiError> {
-        if self.0.strict_reconfig {
-            reconfig::check(&self.membership(), &change, self.0.identity.member_id, &self.0.peers.connected())?;
+    async fn change_checked(self, change: Change) -> Result<Vec<pb::Member>, ApiError> {
+        if self.store.0.strict_reconfig {
+            reconfig::check(
+                &self.store.membership(),
+                &change,
+                self.store.0.identity.member_id,
+                &self.store.0.peers.connected(),
+            )?;
         }
         match change {
             Change::Promote(id) => self.check_caught_up(id).await?,
             // A leader that has applied its own removal can no longer tell the others that it is committed. With two
             // voters, the remaining one could then wait indefinitely for the removed one's vote.
-            Change::Remove(id) if id == self.0.identity.member_id => self.step_down().await,
+            Change::Remove(id) if id == self.store.0.identity.member_id => self.step_down().await,
             _ => {}
         }
         self.change(change, None).await.map_err(|refused| match refused {
             Refused::Api(error) => error,
             other => ApiError::Unmapped(other.to_string()),
         })?;
-        Ok(self.members())
+        Ok(self.store.members())
     }
 
     /// Changes several members in one guarded joint change, and waits until the cluster has left the joint
@@ -91,8 +102,8 @@ impl Store {
     /// configuration shows that it is joint.
     ///
     /// # Errors
-    /// As [`Store::change`]; learners that have not caught up, or an old or new majority that is not alive.
-    pub async fn change_jointly(&self, changes: Vec<Change>, expected_index: Index) -> Result<(), Refused> {
+    /// As [`Cluster::change`]; learners that have not caught up, or an old or new majority that is not alive.
+    pub async fn change_jointly(self, changes: Vec<Change>, expected_index: Index) -> Result<(), Refused> {
         for change in &changes {
             if let Change::Promote(id) = change
                 && !self.is_caught_up(*id).await?
@@ -100,27 +111,27 @@ impl Store {
                 return Err(ApiError::LearnerNotReady.into());
             }
         }
-        if self.0.strict_reconfig {
-            let progress = self.inspect().await?.progress;
+        if self.store.0.strict_reconfig {
+            let progress = self.store.inspect().await?.progress;
             let active = progress.iter().filter(|one| one.recently_active).map(|one| one.id).collect();
-            reconfig::check_joint(&self.membership(), &changes, &active)?;
+            reconfig::check_joint(&self.store.membership(), &changes, &active)?;
         }
         self.change(Change::Joint(changes), Some(expected_index)).await?;
-        let mut changes = self.changes();
+        let mut changes = self.store.changes();
         let left = async {
-            while self.membership().is_joint() {
+            while self.store.membership().is_joint() {
                 if changes.changed().await.is_err() {
                     return;
                 }
             }
         };
         // A timeout is not an error, because the caller reads the configuration.
-        let _ = tokio::time::timeout(self.request_timeout(), left).await;
+        let _ = tokio::time::timeout(self.store.request_timeout(), left).await;
         Ok(())
     }
 
     /// Transfers leadership if another member can take it. Otherwise the removal proceeds anyway.
-    async fn step_down(&self) {
+    async fn step_down(self) {
         if let Ok(successor) = self.successor().await
             && let Err(error) = self.move_leader(successor).await
         {
@@ -129,13 +140,13 @@ impl Store {
     }
 
     /// A learner may be promoted once it has 90% of the leader's log.
-    async fn check_caught_up(&self, id: MemberId) -> Result<(), ApiError> {
-        if !self.membership().get(id).is_some_and(|member| member.learner) {
+    async fn check_caught_up(self, id: MemberId) -> Result<(), ApiError> {
+        if !self.store.membership().get(id).is_some_and(|member| member.learner) {
             // The change itself reports the right error for an unknown member or a voter.
             return Ok(());
         }
-        if !self.status().is_leader() {
-            return match self.call_leader(Call::IsCaughtUp { member: id }).await? {
+        if !self.store.status().is_leader() {
+            return match self.store.call_leader(peer::Call::IsCaughtUp { member: id }).await? {
                 Reply::CaughtUp(true) => Ok(()),
                 _ => Err(ApiError::LearnerNotReady),
             };
@@ -147,8 +158,8 @@ impl Store {
     ///
     /// # Errors
     /// The server is stopping.
-    pub async fn is_caught_up(&self, id: MemberId) -> Result<bool, ApiError> {
-        let inspection = self.inspect().await?;
+    pub async fn is_caught_up(self, id: MemberId) -> Result<bool, ApiError> {
+        let inspection = self.store.inspect().await?;
         let progress = inspection.progress.iter().find(|progress| progress.id == id);
         Ok(progress.is_some_and(|progress| progress.match_index * 10 >= inspection.last_index * 9))
     }
@@ -157,56 +168,48 @@ impl Store {
     ///
     /// # Errors
     /// This member is not the leader, or no other member can become the leader.
-    pub async fn successor(&self) -> Result<MemberId, ApiError> {
-        let best = self.successor_among(&self.inspect().await?.progress);
-        best.ok_or(if self.status().is_leader() { ApiError::BadLeaderTransferee } else { ApiError::NotLeader })
+    pub async fn successor(self) -> Result<MemberId, ApiError> {
+        let best = self.successor_among(&self.store.inspect().await?.progress);
+        best.ok_or(if self.store.status().is_leader() { ApiError::BadLeaderTransferee } else { ApiError::NotLeader })
     }
 
     /// Chooses the successor from the leader's progress of each member.
-    pub(crate) fn successor_among(&self, progress: &[Progress]) -> Option<MemberId> {
+    pub fn successor_among(self, progress: &[Progress]) -> Option<MemberId> {
         // Raft counts a member that has just stopped as active for another election timeout.
-        let connected = self.peers().connected();
-        let is_last_choice = |id| self.is_corrupt(id) || !connected.contains_key(&id);
-        membership::successor(progress, &self.membership(), self.0.identity.member_id, is_last_choice)
-    }
-
-    /// Queries the driver's state.
-    ///
-    /// # Errors
-    /// The server is stopping.
-    pub async fn inspect(&self) -> Result<Inspection, ApiError> {
-        let (sender, receiver) = oneshot::channel();
-        if !self.0.inbox.push(Input::Inspect(sender)) {
-            return Err(ApiError::Stopped);
-        }
-        receiver.await.map_err(|_| ApiError::Stopped)
+        let connected = self.store.peers().connected();
+        let is_last_choice = |id| self.store.status().alarms.is_corrupt(id) || !connected.contains_key(&id);
+        membership::successor(progress, &self.store.membership(), self.store.0.identity.member_id, is_last_choice)
     }
 
     /// Transfers leadership to `target`, and waits until it is the leader.
     ///
     /// # Errors
     /// The errors of etcd's MoveLeader.
-    pub async fn move_leader(&self, target: MemberId) -> Result<(), ApiError> {
-        let status = self.status();
+    pub async fn move_leader(self, target: MemberId) -> Result<(), ApiError> {
+        let status = self.store.status();
         if !status.is_leader() {
             return Err(ApiError::NotLeader);
         }
-        if target == self.0.identity.member_id {
+        if target == self.store.0.identity.member_id {
             return Ok(());
         }
-        if !self.membership().is_lasting_voter(target) {
+        if !self.store.membership().is_lasting_voter(target) {
             return Err(ApiError::BadLeaderTransferee);
         }
         self.push(Event::Transfer { to: target })?;
-        let moved = self.wait_status(|status| status.leader == target);
-        let transferred = tokio::time::timeout(self.request_timeout(), moved).await;
+        let moved = self.store.wait_status(|status| status.leader == target);
+        let transferred = tokio::time::timeout(self.store.request_timeout(), moved).await;
         transferred
             .map_err(|_| ApiError::Unmapped("etcdserver: request timed out, leader transfer took too long".into()))
     }
 
     /// Asks the leader to transfer leadership to this member, without waiting for the result.
-    pub(crate) fn request_leadership(&self) {
+    pub fn request_leadership(self) {
         // This fails only while the member stops.
-        let _ = self.push(Event::Transfer { to: self.0.identity.member_id });
+        let _ = self.push(Event::Transfer { to: self.store.0.identity.member_id });
+    }
+
+    fn push(self, event: Event) -> Result<(), ApiError> {
+        if self.store.0.inbox.push(Input::Event(event)) { Ok(()) } else { Err(ApiError::Stopped) }
     }
 }

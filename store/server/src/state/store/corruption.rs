@@ -8,46 +8,48 @@ use quorate_api::Error as ApiError;
 use quorate_core::apply;
 use quorate_core::command::Request;
 use quorate_core::integrity;
-use quorate_core::log::MemberId;
 use quorate_core::mvcc;
 use tokio::sync::oneshot;
 
-use super::{ReadView, Store};
+use super::Health;
 use crate::peer::inbox::{Input, Rebuilt};
-use crate::storage::rocksdb::{self, Newest};
+use crate::state::call::Call;
+use crate::state::serving::Operation;
+use crate::storage::rocksdb::{self};
 
 /// Interval between checks of whether a rebuilt member is serving, when no change is signalled.
 const SERVING_CHECK_INTERVAL: Duration = Duration::from_secs(1);
 
-impl Store {
+impl Health<'_> {
     /// Replaces this member's state with the leader's, and returns once this member serves clients from it. A started
     /// rebuild continues even if the caller goes away, because the member's alarm blocks writes in the whole cluster.
     ///
     /// # Errors
     /// The server is stopping, another rebuild superseded this one, or the new data is corrupt too.
-    pub async fn rebuild(&self) -> Result<Rebuilt, ApiError> {
+    pub async fn rebuild(self) -> Result<Rebuilt, ApiError> {
         let (sender, done) = oneshot::channel();
-        if !self.0.inbox.push(Input::Rebuild(sender)) {
+        if !self.store.0.inbox.push(Input::Rebuild(sender)) {
             return Err(ApiError::Stopped);
         }
-        let store = self.clone();
+        let store = self.store.clone();
         let serving = tokio::spawn(async move {
             let rebuilt = done.await.map_err(|_| ApiError::Stopped)?;
-            store.serves_again().await?;
+            store.health().serves_again().await?;
             Ok::<Rebuilt, ApiError>(rebuilt)
         });
         serving.await.map_err(|error| ApiError::Unmapped(error.to_string()))?
     }
 
     /// Waits until this member has applied the entries committed during the rebuild, and its alarm is disarmed.
-    async fn serves_again(&self) -> Result<(), ApiError> {
-        let (this, mut changes) = (self.identity().member_id, self.changes());
+    async fn serves_again(self) -> Result<(), ApiError> {
+        let (this, mut changes) = (self.store.identity().member_id, self.store.changes());
         let mut is_disarmed = false;
-        while !self.0.inbox.is_closed() {
+        while !self.store.0.inbox.is_closed() {
             // A member that started with corrupt data has not joined the cluster yet.
-            let is_up_to_date = self.closed().is_none() && self.linearizable_by_round().await.is_ok();
-            let is_corrupt = self.is_corrupt(this);
-            if self.is_damaged() || (is_disarmed && is_corrupt) {
+            let is_up_to_date = self.store.serving_state().check(Operation::Admit).is_ok()
+                && self.store.reader(Call::internal()).linearizable_by_round().await.is_ok();
+            let is_corrupt = self.store.status().alarms.is_corrupt(this);
+            if self.store.serving_state().corruption_detected || (is_disarmed && is_corrupt) {
                 return Err(ApiError::Corrupt);
             }
             if is_up_to_date && !is_corrupt {
@@ -55,116 +57,69 @@ impl Store {
             }
             if is_up_to_date {
                 // This member learns only now of an alarm that was raised during the rebuild.
-                is_disarmed = self.set_corrupt(false).await.is_ok();
+                is_disarmed = self.set_corrupt_alarm(false).await.is_ok();
             }
             let _ = tokio::time::timeout(SERVING_CHECK_INTERVAL, changes.changed()).await;
         }
         Err(ApiError::Stopped)
     }
 
-    /// Whether this member is waiting for the leader's data. It applies nothing until then, so requests that would wait
-    /// for that are sent to another member.
-    pub fn is_rebuilding(&self) -> bool {
-        self.0.rebuilding.load(Ordering::Acquire)
-    }
-
     /// Records the start or end of a rebuild.
-    pub fn set_rebuilding(&self, rebuilding: bool) {
-        let was_rebuilding = self.0.rebuilding.swap(rebuilding, Ordering::AcqRel);
+    pub fn set_rebuilding(self, rebuilding: bool) {
+        let was_rebuilding = self.store.0.rebuilding.swap(rebuilding, Ordering::AcqRel);
         if rebuilding && !was_rebuilding {
-            self.0.read_waiters.give_up();
+            self.store.0.read_waiters.give_up();
             // These proposals may already have reached the leader.
-            self.0.proposals.give_up(&ApiError::TimeoutDueToConnectionLost);
+            self.store.0.proposals.give_up(&ApiError::TimeoutDueToConnectionLost);
         }
-    }
-
-    /// Whether a member's CORRUPT alarm is raised; see also `integrity::NOBODY`.
-    pub fn is_corrupt(&self, member: MemberId) -> bool {
-        self.status().alarms.is_corrupt(member)
-    }
-
-    /// Whether this member's data is known to be corrupt: its CORRUPT alarm is raised, or it has detected corruption
-    /// that other members may not know of yet.
-    pub fn is_wrong(&self) -> bool {
-        self.is_damaged() || self.is_corrupt(self.identity().member_id)
-    }
-
-    /// Whether this member serves no data, because its data is corrupt, or members diverge and it is unknown which is
-    /// correct.
-    pub fn is_quarantined(&self) -> bool {
-        self.standing().quarantined
-    }
-
-    /// Like `view`, for data that is served to clients.
-    ///
-    /// # Errors
-    /// As `view`. A quarantined member also fails requests that arrived before the quarantine.
-    pub fn served_view(&self) -> Result<ReadView, ApiError> {
-        if self.is_quarantined() { Err(ApiError::Corrupt) } else { self.view() }
-    }
-
-    /// Runs a small read on the rows that `served_view` would currently show.
-    ///
-    /// # Errors
-    /// As `served_view`.
-    pub fn look<T>(&self, read: impl FnOnce(&Newest<'_>, &mvcc::State) -> T) -> Result<T, ApiError> {
-        if self.is_quarantined() {
-            return Err(ApiError::Corrupt);
+        if rebuilding != was_rebuilding {
+            self.store.publisher().notify_changes();
         }
-        self.0.backend.load().look(|rows| {
-            let state = rows.state().map_err(|error| ApiError::Unmapped(error.to_string()))?;
-            Ok(read(rows, &state))
-        })
-    }
-
-    /// Completes when this member is quarantined, which may be never.
-    pub async fn quarantined(&self) {
-        self.until_standing(|standing| standing.quarantined).await;
     }
 
     /// Reports corrupt data. This member stops serving data, and CORRUPT is raised (`integrity::confess`).
-    pub fn report_damage(&self, what: &dyn Display) {
-        if self.0.damaged.swap(true, Ordering::AcqRel) {
+    pub fn report_corruption(self, what: &dyn Display) {
+        if self.store.0.damaged.swap(true, Ordering::AcqRel) {
             return;
         }
         tracing::error!(
-            member = format!("{:x}", self.identity().member_id),
+            member = format!("{:x}", self.store.identity().member_id),
             error = %what,
             "this member's data is corrupt and is no longer served; rebuild it from the others: quoratectl \
              member rebuild"
         );
-        self.0.tell_changes();
+        self.store.publisher().notify_changes();
     }
 
     /// Reports corruption if it caused this read error, and returns whether it did.
-    pub fn report_damage_of(&self, error: &mvcc::Error) -> bool {
-        let damage = error.is_damage(rocksdb::is_corruption);
-        if damage {
-            self.report_damage(error);
+    pub fn report_read_error(self, error: &mvcc::Error) -> bool {
+        let is_corruption = error.is_damage(rocksdb::is_corruption);
+        if is_corruption {
+            self.report_corruption(error);
         }
-        damage
+        is_corruption
     }
 
     /// Converts a read error into the error for the client. Corruption quarantines this member; other database failures
     /// are logged.
-    pub fn told(&self, error: mvcc::Error) -> ApiError {
-        if let Some(told) = error.for_client() {
-            return told;
+    pub fn client_error(self, error: mvcc::Error) -> ApiError {
+        if let Some(error) = error.for_client() {
+            return error;
         }
         tracing::error!(%error, "a read failed");
-        match self.report_damage_of(&error) {
+        match self.report_read_error(&error) {
             true => ApiError::Corrupt,
             false => ApiError::Unmapped(error.to_string()),
         }
     }
 
-    /// Like `report_damage_of`, for an error that prevented a committed entry from being applied. An invalid entry
+    /// Like `report_read_error`, for an error that prevented a committed entry from being applied. An invalid entry
     /// fails the same way on every member, and is not corruption of this one.
-    pub fn report_damage_to_apply(&self, error: &apply::Error) -> bool {
+    pub fn report_apply_error(self, error: &apply::Error) -> bool {
         match error {
-            apply::Error::Rows(rows) => self.report_damage_of(rows),
+            apply::Error::Rows(rows) => self.report_read_error(rows),
             apply::Error::Members(_) | apply::Error::Torn { .. } => {
-                self.report_damage(error);
+                self.report_corruption(error);
                 true
             }
             apply::Error::Command { .. } | apply::Error::Change { .. } | apply::Error::FeatureLevel { .. } => false,
@@ -172,25 +127,24 @@ impl Store {
     }
 
     /// Clears the corruption flag after the state was replaced with another member's.
-    pub fn damage_is_healed(&self) {
-        self.0.damaged.store(false, Ordering::Release);
-        self.0.tell_changes();
-    }
-
-    /// Whether corruption was detected locally and has not been repaired yet.
-    pub fn is_damaged(&self) -> bool {
-        self.0.damaged.load(Ordering::Acquire)
+    pub fn clear_corruption(self) {
+        self.store.0.damaged.store(false, Ordering::Release);
+        self.store.publisher().notify_changes();
     }
 
     /// Raises or disarms this member's CORRUPT alarm. Does nothing if the alarm is already in that state.
     ///
     /// # Errors
     /// As `propose`.
-    pub async fn set_corrupt(&self, corrupt: bool) -> Result<(), ApiError> {
-        let member_id = self.identity().member_id;
-        if self.is_corrupt(member_id) == corrupt {
+    pub async fn set_corrupt_alarm(self, corrupt: bool) -> Result<(), ApiError> {
+        let member_id = self.store.identity().member_id;
+        if self.store.status().alarms.is_corrupt(member_id) == corrupt {
             return Ok(());
         }
-        self.propose_own(Request::Alarm(integrity::corrupt(member_id, corrupt))).await.map(|_| ())
+        self.store
+            .writer(Call::internal())
+            .propose_own(Request::Alarm(integrity::corrupt(member_id, corrupt)))
+            .await
+            .map(|_| ())
     }
 }

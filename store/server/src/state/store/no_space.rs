@@ -12,8 +12,9 @@ use quorate_core::command::Request;
 use quorate_core::log::MemberId;
 use quorate_core::membership::{ResponderState, SpaceResponder};
 
-use super::Store;
+use super::Health;
 use crate::peer::DiskSpaceReport;
+use crate::state::call::Call;
 use crate::sys::clock::millis;
 
 /// Counts alarm proposals with an unknown outcome, which may still raise the alarm.
@@ -78,18 +79,20 @@ impl NoSpaceAlarm {
     }
 }
 
-impl Store {
+impl Health<'_> {
     /// Proposes the alarm once; does nothing while it is raised.
-    pub(crate) fn raise_no_space(&self) {
-        let state = &self.0.no_space;
-        let status = self.0.status.load();
+    pub fn raise_no_space(self) {
+        let state = &self.store.0.no_space;
+        let status = self.store.0.status.load();
         let mut proposed = state.proposed.lock().unwrap_or_else(PoisonError::into_inner);
-        let Some(alarm) = proposed.alarm(state.now_ms(), self.0.identity.member_id, &status.alarms) else { return };
+        let Some(alarm) = proposed.alarm(state.now_ms(), self.store.0.identity.member_id, &status.alarms) else {
+            return;
+        };
         drop(proposed);
         state.unsettled.begin();
-        let store = self.clone();
-        self.0.runtime.spawn(async move {
-            let raised = store.propose_own(Request::Alarm(alarm)).await;
+        let store = self.store.clone();
+        self.store.0.runtime.spawn(async move {
+            let raised = store.writer(Call::internal()).propose_own(Request::Alarm(alarm)).await;
             store.0.no_space.unsettled.end(raised.is_ok());
             if let Err(error) = raised {
                 tracing::warn!(%error, "cannot raise the NOSPACE alarm");
@@ -98,12 +101,12 @@ impl Store {
     }
 
     /// Proposes to disarm the alarm, including one whose proposal may still be applied.
-    pub(crate) fn disarm_no_space(&self) {
-        let disarm = alarms::request(AlarmType::Nospace, self.0.identity.member_id, false);
-        let before = self.0.no_space.unsettled.begin_later();
-        let store = self.clone();
-        self.0.runtime.spawn(async move {
-            let disarmed = store.propose_own(Request::Alarm(disarm)).await;
+    pub fn disarm_no_space(self) {
+        let disarm = alarms::request(AlarmType::Nospace, self.store.0.identity.member_id, false);
+        let before = self.store.0.no_space.unsettled.begin_later();
+        let store = self.store.clone();
+        self.store.0.runtime.spawn(async move {
+            let disarmed = store.writer(Call::internal()).propose_own(Request::Alarm(disarm)).await;
             store.0.no_space.unsettled.end_later(before, disarmed.is_ok());
             if let Err(error) = disarmed {
                 tracing::warn!(%error, "cannot disarm the NOSPACE alarm");
@@ -112,13 +115,17 @@ impl Store {
     }
 
     /// The response to a member that asks about disk space because its own disk is full.
-    pub async fn disk_room(&self, asker: MemberId) -> DiskSpaceReport {
+    pub async fn disk_space_report(self, asker: MemberId) -> DiskSpaceReport {
         // An error means that this member is stopping.
-        let hears = if self.is_leader() { self.inspect().await.ok().map(|inspection| inspection.hears) } else { None };
-        let (status, membership, state) = (self.status(), self.membership(), &self.0.no_space);
+        let hears = if self.store.is_leader() {
+            self.store.inspect().await.ok().map(|inspection| inspection.hears)
+        } else {
+            None
+        };
+        let (status, membership, state) = (self.store.status(), self.store.membership(), &self.store.0.no_space);
         let this = ResponderState {
             is_full: status.disk_full.is_some(),
-            is_fenced: self.is_fenced(),
+            is_fenced: self.store.serving_state().fenced,
             alarm_raised: status.alarms.lacks_space(asker),
             membership: &membership,
             hears: hears.as_ref(),
@@ -127,8 +134,8 @@ impl Store {
     }
 
     /// Whether a proposal with an unknown outcome may still raise the alarm.
-    pub(crate) fn no_space_may_come(&self) -> bool {
-        self.0.no_space.unsettled.is_any()
+    pub fn is_no_space_pending(self) -> bool {
+        self.store.0.no_space.unsettled.is_any()
     }
 }
 

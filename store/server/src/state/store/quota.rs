@@ -7,11 +7,12 @@ use quorate_core::alarms;
 use quorate_core::apply;
 use quorate_core::command::Request;
 
-use super::Store;
+use super::Writer;
+use crate::state::serving::Operation;
 
-impl Store {
+impl Writer<'_> {
     /// As in etcd, rejects a write that would exceed the quota before proposing it, and raises the alarm.
-    pub(super) async fn refuse_over_quota(&self, request: &Request) -> Result<(), ApiError> {
+    pub async fn ensure_quota(self, request: &Request) -> Result<(), ApiError> {
         let cost = match request {
             Request::Put(put) => apply::put_cost(put),
             Request::Txn(txn) => apply::txn_cost(txn),
@@ -21,24 +22,19 @@ impl Store {
         if cost == 0 {
             return Ok(());
         }
-        let status = self.0.status.load();
-        if let Some(full) = status.disk_full.as_ref().filter(|full| full.refuses_growth) {
-            // The outcome of a write that waits for the disk would be unknown to its client.
-            return Err(if full.sends_away { ApiError::NoConnection } else { ApiError::NoSpace });
-        }
-        drop(status);
-        let mut fits = self.has_room_for(cost);
+        self.store.serving_state().check(Operation::Grow)?;
+        let mut fits = self.fits_quota(cost);
         if !fits {
             // Another member may just have compacted the history and disarmed the alarm, which must not be raised again
             // based on a stale size.
-            self.agreed().await?;
-            fits = self.has_room_for(cost);
+            self.store.reader(self.call).linearizable_as_proposal().await?;
+            fits = self.fits_quota(cost);
         }
         if fits {
-            return self.refuse_while_alarmed().await;
+            return self.ensure_no_space_alarm().await;
         }
-        let member_id = self.0.identity.member_id;
-        if self.0.status.load().alarms.lacks_space(member_id) {
+        let member_id = self.store.0.identity.member_id;
+        if self.store.0.status.load().alarms.lacks_space(member_id) {
             // Retrying clients would otherwise fill the log with the same alarm.
             return Err(ApiError::NoSpace);
         }
@@ -49,20 +45,20 @@ impl Store {
     }
 
     /// Whether a write of this cost stays below the quota, as far as this member knows.
-    fn has_room_for(&self, cost: u64) -> bool {
-        let quota = self.0.limits.load().quota_bytes;
-        quota.is_none_or(|quota| self.0.status.load().db_size_in_use + cost < quota)
+    fn fits_quota(self, cost: u64) -> bool {
+        let quota = self.store.0.limits.load().quota_bytes;
+        quota.is_none_or(|quota| self.store.0.status.load().db_size_in_use + cost < quota)
     }
 
     /// Rejects a write that needs space while the NOSPACE alarm is raised, even if a compaction has freed space. The
     /// write would also be rejected at apply time, but then rejected writes would fill the log. Another member may have
     /// disarmed the alarm, so this member catches up first.
-    async fn refuse_while_alarmed(&self) -> Result<(), ApiError> {
-        if !self.0.status.load().alarms.is_raised(AlarmType::Nospace) {
+    async fn ensure_no_space_alarm(self) -> Result<(), ApiError> {
+        if !self.store.0.status.load().alarms.is_raised(AlarmType::Nospace) {
             return Ok(());
         }
-        self.agreed().await?;
-        let status = self.status();
+        self.store.reader(self.call).linearizable_as_proposal().await?;
+        let status = self.store.status();
         match () {
             () if !status.alarms.is_raised(AlarmType::Nospace) => Ok(()),
             () if status.alarms.is_raised(AlarmType::Corrupt) => Err(ApiError::Corrupt),

@@ -24,83 +24,16 @@ impl Store {
     pub async fn defragment(&self) -> Result<(), ApiError> {
         tokio::select! {
             biased;
-            reason = self.database_full() => Err(ApiError::Unmapped(format!(
+            reason = database_full(self) => Err(ApiError::Unmapped(format!(
                 "etcdserver: cannot defragment, because the disk of this member is full ({reason}): free some space or enlarge the volume, and try again"
             ))),
-            result = self.defragment_in_turn() => result,
+            result = defragment_in_turn(self) => result,
         }
-    }
-
-    /// Completes when RocksDB cannot write. Its compactions then wait for space indefinitely.
-    async fn database_full(&self) -> String {
-        loop {
-            if let Some(BackgroundError::Full(reason)) = self.backend().trouble() {
-                return reason;
-            }
-            tokio::time::sleep(SPACE_CHECK_INTERVAL).await;
-        }
-    }
-
-    async fn defragment_in_turn(&self) -> Result<(), ApiError> {
-        let turn = self.0.defragments.clone().lock_owned().await;
-        let store = self.clone();
-        let done = tokio::spawn(async move {
-            let disk = &store.0.metrics.disk;
-            disk.defrag_inflight.inc();
-            let (started, before) = (Instant::now(), store.status().db_size);
-            let timer = disk.defrag.start_timer();
-            let result = store.reclaim().await;
-            timer.observe_duration();
-            let (took, after) = (format!("{:?}", started.elapsed()), store.status().db_size);
-            match &result {
-                Ok(()) => tracing::info!(took, db_size_before = before, db_size = after, "finished defragmenting"),
-                Err(error) => tracing::warn!(took, %error, "defragmentation failed"),
-            }
-            disk.defrag_inflight.dec();
-            drop(turn);
-            result
-        });
-        done.await.map_err(|error| ApiError::Unmapped(error.to_string()))?
     }
 
     /// Whether a defragmentation is under way.
     pub fn is_defragmenting(&self) -> bool {
         self.0.metrics.disk.defrag_inflight.get() > 0
-    }
-
-    /// Rejects a defragmentation that would fill the disk of a working member, because compactions delete their input
-    /// last. If the disk is full already, an attempt can only help.
-    fn check_free_space(&self) -> Result<(), ApiError> {
-        let (backend, status) = (self.backend(), self.status());
-        let needed = compaction_space(status.db_size_in_use.min(backend.metrics().live_file_bytes));
-        let free = backend.free_bytes();
-        if free >= needed || status.disk_full.is_some() {
-            return Ok(());
-        }
-        Err(ApiError::Unmapped(format!(
-            "etcdserver: cannot defragment, because this member has {} MiB of free space and needs up to {} MiB: free some space or enlarge the volume, and try again",
-            free >> 20,
-            needed.div_ceil(1 << 20)
-        )))
-    }
-
-    async fn reclaim(&self) -> Result<(), ApiError> {
-        self.check_free_space()?;
-        self.swept(self.status().compact_revision).await?;
-        let backend = self.backend();
-        let compacted =
-            tokio::task::spawn_blocking(move || Family::ALL.into_iter().try_for_each(|family| backend.compact(family)));
-        let failed = |error: String| ApiError::Unmapped(error);
-        compacted.await.map_err(|error| failed(error.to_string()))?.map_err(|error| failed(error.to_string()))?;
-        let (sender, done) = oneshot::channel();
-        if !self.0.inbox.push(Input::Defragmented(sender)) {
-            return Err(ApiError::Stopped);
-        }
-        done.await.map_err(|_| ApiError::Stopped)?;
-        // The new size is not in the log. A compaction of its column family flushes it, so that it survives a crash.
-        let backend = self.backend();
-        let flushed = tokio::task::spawn_blocking(move || backend.compact(Family::Meta));
-        flushed.await.map_err(|error| failed(error.to_string()))?.map_err(|error| failed(error.to_string()))
     }
 
     /// Completes when the rows made obsolete by a compaction to `revision` are deleted from this member's database, except for
@@ -113,6 +46,75 @@ impl Store {
         if !self.0.inbox.push(Input::SweepTo { revision, done }) {
             return Err(ApiError::Stopped);
         }
-        swept.await.map_err(|_| if self.is_damaged() { ApiError::Corrupt } else { ApiError::Stopped })
+        swept
+            .await
+            .map_err(|_| if self.serving_state().corruption_detected { ApiError::Corrupt } else { ApiError::Stopped })
     }
+}
+
+/// Completes when RocksDB cannot write. Its compactions then wait for space indefinitely.
+async fn database_full(store: &Store) -> String {
+    loop {
+        if let Some(BackgroundError::Full(reason)) = store.backend().trouble() {
+            return reason;
+        }
+        tokio::time::sleep(SPACE_CHECK_INTERVAL).await;
+    }
+}
+
+async fn defragment_in_turn(store: &Store) -> Result<(), ApiError> {
+    let turn = store.0.defragments.clone().lock_owned().await;
+    let store = store.clone();
+    let done = tokio::spawn(async move {
+        let disk = &store.0.metrics.disk;
+        disk.defrag_inflight.inc();
+        let (started, before) = (Instant::now(), store.status().db_size);
+        let timer = disk.defrag.start_timer();
+        let result = reclaim(&store).await;
+        timer.observe_duration();
+        let (took, after) = (format!("{:?}", started.elapsed()), store.status().db_size);
+        match &result {
+            Ok(()) => tracing::info!(took, db_size_before = before, db_size = after, "finished defragmenting"),
+            Err(error) => tracing::warn!(took, %error, "defragmentation failed"),
+        }
+        disk.defrag_inflight.dec();
+        drop(turn);
+        result
+    });
+    done.await.map_err(|error| ApiError::Unmapped(error.to_string()))?
+}
+
+/// Rejects a defragmentation that would fill the disk of a working member, because compactions delete their input
+/// last. If the disk is full already, an attempt can only help.
+fn check_free_space(store: &Store) -> Result<(), ApiError> {
+    let (backend, status) = (store.backend(), store.status());
+    let needed = compaction_space(status.db_size_in_use.min(backend.metrics().live_file_bytes));
+    let free = backend.free_bytes();
+    if free >= needed || status.disk_full.is_some() {
+        return Ok(());
+    }
+    Err(ApiError::Unmapped(format!(
+        "etcdserver: cannot defragment, because this member has {} MiB of free space and needs up to {} MiB: free some space or enlarge the volume, and try again",
+        free >> 20,
+        needed.div_ceil(1 << 20)
+    )))
+}
+
+async fn reclaim(store: &Store) -> Result<(), ApiError> {
+    check_free_space(store)?;
+    store.swept(store.status().compact_revision).await?;
+    let backend = store.backend();
+    let compacted =
+        tokio::task::spawn_blocking(move || Family::ALL.into_iter().try_for_each(|family| backend.compact(family)));
+    let failed = |error: String| ApiError::Unmapped(error);
+    compacted.await.map_err(|error| failed(error.to_string()))?.map_err(|error| failed(error.to_string()))?;
+    let (sender, done) = oneshot::channel();
+    if !store.0.inbox.push(Input::Defragmented(sender)) {
+        return Err(ApiError::Stopped);
+    }
+    done.await.map_err(|_| ApiError::Stopped)?;
+    // The new size is not in the log. A compaction of its column family flushes it, so that it survives a crash.
+    let backend = store.backend();
+    let flushed = tokio::task::spawn_blocking(move || backend.compact(Family::Meta));
+    flushed.await.map_err(|error| failed(error.to_string()))?.map_err(|error| failed(error.to_string()))
 }

@@ -66,9 +66,14 @@ enum TaskState {
     Failed(Status),
 }
 
-pub(super) fn outbox(counters: Arc<Counters>, shares: Arc<Shares>, budget: &Arc<Budget>) -> (Outbox, Responses) {
+pub(super) fn outbox(
+    counters: Arc<Counters>,
+    shares: Arc<Shares>,
+    budget: &Arc<Budget>,
+    share: Option<&Arc<Share>>,
+) -> (Outbox, Responses) {
     let (budget, charge) = (Arc::clone(budget), budget.charge(Part::Watches, 0));
-    let from_log = Share::current().map(|share| share.tally(Counter::HistoryBytes, 0));
+    let from_log = share.cloned().map(|share| share.tally(Counter::HistoryBytes, 0));
     let shared =
         Arc::new(Shared { ends: Mutex::new(Ends { from_log, ..Ends::default() }), counters, budget, shares, charge });
     (Outbox(Arc::clone(&shared)), Responses(shared))
@@ -184,7 +189,7 @@ impl Responses {
     /// The responses of a stream that has already ended.
     #[cfg(test)]
     pub(crate) fn of(messages: Vec<Message>, end: Status, budget: &Arc<Budget>) -> Responses {
-        let (outbox, responses) = outbox(Arc::default(), Arc::new(Shares::new(budget)), budget);
+        let (outbox, responses) = outbox(Arc::default(), Arc::new(Shares::new(budget)), budget, None);
         outbox.push(messages);
         outbox.fail(end);
         responses

@@ -35,13 +35,20 @@ const JITTER_DIVISOR: u32 = 10;
 impl WatchHub {
     /// Serves one stream: takes the client's `requests`, and returns the response stream. `lost` completes when the
     /// stream must end for an external reason, such as a lost leader. Must be called inside a tokio runtime.
-    pub fn serve<S, R, L>(&self, source: S, mut requests: R, lost: L) -> Responses
+    pub(crate) fn serve_for<S, R, L>(
+        &self,
+        share: Option<&Arc<Share>>,
+        source: S,
+        mut requests: R,
+        lost: L,
+    ) -> Responses
     where
         S: Source,
         R: Stream<Item = Result<pb::WatchRequest, Status>> + Send + Unpin + 'static,
         L: Future<Output = Status> + Send + 'static,
     {
-        let (outbox, responses) = outbox(Arc::clone(&self.0.counters), Arc::clone(&self.0.shares), &self.0.budget);
+        let (outbox, responses) =
+            outbox(Arc::clone(&self.0.counters), Arc::clone(&self.0.shares), &self.0.budget, share);
         // Take the token before the stream can be woken. Otherwise it could be woken for revisions that the store then
         // rolls back, and would not end.
         let ends = lock(&self.0.streams).clone();
@@ -60,7 +67,7 @@ impl WatchHub {
             seldom: PollOnWake::new(),
             counted: Counted::default(),
             read_due: None,
-            watchers: Share::current().map(Watchers::new),
+            watchers: share.cloned().map(Watchers::new),
             lull: Debounce::default(),
             turn: None,
         };

@@ -166,14 +166,9 @@ impl Budget {
         self.accounts.charged_at_most() >= bytes && self.bytes_max - self.left() >= bytes
     }
 
-    /// Whether a new request of the current connection is accepted. A rejection is counted and logged.
-    pub fn admits(&self) -> bool {
-        let share = Share::current();
-        let admits = share.as_ref().map_or_else(|| !self.is_full(), |share| share.admits());
-        if !admits {
-            self.reject(share.as_ref());
-        }
-        admits
+    /// Whether a new request of this connection is accepted. A rejection is counted and logged.
+    pub(crate) fn admit(&self, share: Option<&Arc<Share>>) -> Result<(), quorate_api::Error> {
+        if share.map_or_else(|| !self.is_full(), |share| share.admits()) { Ok(()) } else { Err(self.reject(share)) }
     }
 
     fn reject(&self, share: Option<&Arc<Share>>) -> quorate_api::Error {
@@ -193,7 +188,12 @@ impl Budget {
 
     /// Charges these bytes until the returned value is dropped.
     pub fn charge(self: &Arc<Self>, part: Part, bytes: usize) -> Charge {
-        Charge::to(self.account(), part, bytes)
+        self.charge_for(None, part, bytes)
+    }
+
+    /// Like `charge`, for memory that a client's connection holds.
+    pub(crate) fn charge_for(&self, share: Option<&Arc<Share>>, part: Part, bytes: usize) -> Charge {
+        Charge::to(self.account(), share, part, bytes)
     }
 
     /// The account of the calling thread. Unlike the budget, it can be cloned without writing to a counter that all
@@ -213,12 +213,8 @@ pub struct Charge {
 }
 
 impl Charge {
-    /// Also counts towards the share of the current connection.
-    pub(crate) fn to(account: &Arc<Account>, part: Part, bytes: usize) -> Charge {
-        Charge::of(Counter::of(part).and_then(|_| Share::current()), account, part, bytes)
-    }
-
-    fn of(share: Option<Arc<Share>>, account: &Arc<Account>, part: Part, bytes: usize) -> Charge {
+    pub(crate) fn to(account: &Arc<Account>, share: Option<&Arc<Share>>, part: Part, bytes: usize) -> Charge {
+        let share = Counter::of(part).and(share).cloned();
         let charge = Charge { account: Arc::clone(account), share, part, bytes: AtomicUsize::new(bytes) };
         charge.change(0, bytes);
         charge
@@ -229,6 +225,11 @@ impl Charge {
         if let Some((share, counter)) = self.share.as_ref().zip(Counter::of(self.part)) {
             share.change(counter, before, now);
         }
+    }
+
+    /// The connection that holds these bytes.
+    pub(crate) fn share(&self) -> Option<&Arc<Share>> {
+        self.share.as_ref()
     }
 
     pub(crate) fn bytes(&self) -> usize {
@@ -260,7 +261,7 @@ impl Charge {
 
     /// Converts memory promised to a response into memory held by the response.
     pub fn kept(self) -> Charge {
-        Charge::of(self.share.clone(), &self.account, Part::Answers, self.bytes())
+        Charge::to(&self.account, self.share(), Part::Answers, self.bytes())
     }
 }
 
@@ -299,12 +300,17 @@ pub const HELD_TIMES: usize = 2;
 
 impl ReadAllowance {
     pub fn new(budget: &Arc<Budget>) -> ReadAllowance {
+        ReadAllowance::of(budget, None)
+    }
+
+    /// The allowance of a read for a client's connection.
+    pub(crate) fn of(budget: &Arc<Budget>, share: Option<&Arc<Share>>) -> ReadAllowance {
         ReadAllowance {
             budget: budget.clone(),
             held: AtomicUsize::new(0),
             charge: OnceLock::new(),
             part: Part::Answers,
-            share: Share::current(),
+            share: share.cloned(),
             is_deferrable: AtomicBool::new(false),
             is_deferred: AtomicBool::new(false),
         }
@@ -327,7 +333,7 @@ impl ReadAllowance {
     }
 
     fn charge(&self, part: Part, bytes: usize) -> Charge {
-        Charge::of(self.share.clone(), self.budget.account(), part, bytes)
+        self.budget.charge_for(self.share.as_ref(), part, bytes)
     }
 
     /// Excludes the part of the budget that is reserved for requests.

@@ -35,14 +35,14 @@ impl Budget {
     }
 
     /// Lets a write skip measuring its response, if even the largest possible one fits.
-    pub(crate) fn skip_measuring(&self, bytes_max: usize) -> Option<SemaphorePermit<'_>> {
+    pub(crate) fn skip_measuring(&self, share: Option<&Arc<Share>>, bytes_max: usize) -> Option<SemaphorePermit<'_>> {
         let kibibytes = u32::try_from(bytes_max >> 10).ok()?;
-        let is_deferred = Share::current().is_some_and(|share| share.defers_large_reads());
+        let is_deferred = share.is_some_and(|share| share.defers_large_reads());
         if is_deferred { None } else { self.unmeasured.try_acquire_many(kibibytes).ok() }
     }
 
     /// Waits as a read of this size would, and reserves the memory for the response of a write.
-    pub(crate) async fn promise(self: &Arc<Self>, bytes: usize) -> Charge {
+    pub(crate) async fn promise(&self, share: Option<&Arc<Share>>, bytes: usize) -> Charge {
         let (bytes, mut _turn) = (bytes.saturating_mul(HELD_TIMES).min(self.bytes_max), None);
         // Without a quorum, promises last until their writes time out. Serializable reads must not wait for that.
         let is_exhausted = || self.charged(Part::Promised) > self.available() / 4;
@@ -53,13 +53,13 @@ impl Budget {
             })
             .await;
         }
-        if let Some(share) = Share::current().filter(|share| share.defers_large_reads()) {
+        if let Some(share) = share.filter(|share| share.defers_large_reads()) {
             match bytes > ROOM_STEP_BYTES {
                 true => _turn = Some(Box::pin(share.read_turn()).await),
                 false => Box::pin(share.drained()).await,
             }
         }
-        self.charge(Part::Promised, bytes)
+        self.charge_for(share, Part::Promised, bytes)
     }
 
     /// Closes stalled connections if `lacks_memory` is true. Returns its argument.
@@ -107,12 +107,8 @@ impl Share {
         ReadTurn { _own: own, _shared: shared }
     }
 
-    /// The current connection, if even its small reads must wait for [`Share::drained`].
-    pub fn backlogged() -> Option<Arc<Share>> {
-        Share::current().filter(|share| share.is_backlogged())
-    }
-
-    fn is_backlogged(&self) -> bool {
+    /// Whether even small reads must wait for [`Share::drained`].
+    pub fn is_backlogged(&self) -> bool {
         let unsent = self.get(Counter::UnsentBytes);
         unsent > BACKLOG_BYTES_MIN
             && (self.budget.relieve_if(self.budget.is_congested(true)) || unsent > self.budget.available() / 4)

@@ -1,4 +1,4 @@
-//! The part of the budget that one client connection holds. Its tasks run in the share's scope, so charges find it without being passed it.
+//! The part of the budget that one client connection holds.
 
 use std::net::SocketAddr;
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
@@ -22,10 +22,6 @@ const WATCHERS_PER_STREAM: usize = 8;
 const WATCH_KEY_BYTES: usize = 512;
 /// Once all connections together have twice the limit of one, each gets an equal part of that limit, and at least this.
 const GUARANTEED_STREAMS: usize = 16;
-
-tokio::task_local! {
-    static CURRENT: Option<Arc<Share>>;
-}
 
 /// What is counted for each connection.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -74,7 +70,7 @@ pub(crate) struct LimitReached {
 
 pub(crate) struct Share {
     pub(super) budget: Arc<Budget>,
-    pub(super) remote: Arc<str>,
+    pub remote: Arc<str>,
     /// The origin of the connection's writes.
     origin: OnceLock<Origin>,
     counters: [AtomicUsize; Counter::Watchers as usize + 1],
@@ -113,29 +109,20 @@ impl Share {
         }
     }
 
-    /// The share of the connection that the current task serves.
-    pub fn current() -> Option<Arc<Share>> {
-        CURRENT.try_with(Clone::clone).ok().flatten()
-    }
-
     /// Records the common name in the client's certificate, or an empty one.
     pub fn identify(&self, common_name: &str) {
         let address = self.remote.parse().ok().map(|remote: SocketAddr| remote.ip());
         self.origin.get_or_init(|| Origin::new(address, common_name));
     }
 
-    /// The origin of the current task's writes; unknown outside a connection.
-    pub fn current_origin() -> Origin {
-        CURRENT.try_with(|share| share.as_ref()?.origin.get().cloned()).ok().flatten().unwrap_or_default()
+    /// The origin of the connection's writes.
+    pub fn origin(&self) -> Origin {
+        self.origin.get().cloned().unwrap_or_default()
     }
 
     /// The client's address without the port.
     pub fn host(&self) -> &str {
         self.remote.rsplit_once(':').map_or(&self.remote, |(host, _)| host.trim_matches(['[', ']']))
-    }
-
-    pub fn scope<F: Future>(share: Option<Arc<Share>>, task: F) -> impl Future<Output = F::Output> {
-        CURRENT.scope(share, task)
     }
 
     /// Completes when the connection must be closed to free its memory.

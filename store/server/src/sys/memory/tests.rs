@@ -6,15 +6,15 @@ use super::*;
 fn a_full_budget_admits_nothing_new_until_a_charge_is_dropped() {
     let budget = Budget::new(100);
     let request = budget.charge(Part::Requests, 60);
-    assert!(budget.admits());
+    assert!(budget.admit(None).is_ok());
     // Work in flight is charged beyond the limit instead of being aborted.
     let answer = budget.charge(Part::Answers, 30);
     answer.add(20);
     assert_eq!((budget.charged(Part::Requests), budget.charged(Part::Answers)), (60, 50));
-    assert!(!budget.admits() && !budget.admits());
+    assert!(budget.admit(None).is_err() && budget.admit(None).is_err());
     assert_eq!(budget.refused(), 2);
     answer.set(39);
-    assert!(budget.admits(), "99 of 100");
+    assert!(budget.admit(None).is_ok(), "99 of 100");
     drop(request);
     drop(answer);
     assert_eq!(Part::ALL.map(|part| budget.charged(part)), [0; Part::ALL.len()]);
@@ -44,11 +44,11 @@ fn watchers_cannot_use_the_quarter_reserved_for_requests() {
     let mib = 1 << 20;
     let budget = Budget::new(64 * mib);
     let _watchers = [Part::Watches, Part::Versions].map(|part| budget.charge(part, 50 * mib));
-    assert!(budget.is_short() && budget.admits());
+    assert!(budget.is_short() && budget.admit(None).is_ok());
     let read = |room: ReadAllowance| (0..100).take_while(|_| room.admits(mib)).count();
     assert_eq!([read(ReadAllowance::new(&budget)), read(ReadAllowance::new(&budget).for_watchers())], [7, 2]);
     let _requests = budget.charge(Part::Requests, 16 * mib);
-    assert!(!budget.admits());
+    assert!(budget.admit(None).is_err());
 }
 
 #[test]
@@ -93,9 +93,7 @@ fn only_a_connection_that_waits_for_its_client_without_progress_is_closed() {
     let (budget, start) = (Budget::new(64 << 20), std::time::Instant::now());
     let connections =
         ["stalled", "slow", "waits for this member", "stalled with little"].map(|name| budget.connect(name.into()));
-    let charge = |index: usize, bytes| {
-        Charge::of(Some(connections[index].share.clone()), budget.account(), Part::Answers, bytes)
-    };
+    let charge = |index: usize, bytes| budget.charge_for(Some(&connections[index].share), Part::Answers, bytes);
     let charges = [charge(0, 8 << 20), charge(1, 16 << 20), charge(2, 16 << 20), charge(3, 1 << 20)];
     let _unsent = [0, 1, 3].map(|index| charges[index].unsent());
     let closed = |now| {
@@ -115,7 +113,7 @@ async fn anonymous_uploads_wait_in_a_pool_that_users_do_not_need() {
     for (has_user, is_read) in [(false, true), (false, false), (false, false), (false, false), (true, true)] {
         let connection = budget.connect("client".into());
         connection.share.authenticate(true, || has_user);
-        let mut upload = Share::scope(Some(connection.share.clone()), async { Upload::new() }).await;
+        let mut upload = Upload::new(Some(&connection.share));
         assert_eq!(futures::poll!(Box::pin(upload.ready(2 << 20, 2 << 20))).is_ready(), is_read);
         uploads.push(upload);
     }
@@ -166,7 +164,7 @@ fn anonymous_connections_leave_half_of_the_budget_to_users() {
     let held = [false, true].map(|has_user| {
         let share = budget.connect("client".into()).share.clone();
         share.authenticate(true, || has_user);
-        let charge = || Charge::of(Some(share.clone()), budget.account(), Part::Requests, 1 << 20);
+        let charge = || budget.charge_for(Some(&share), Part::Requests, 1 << 20);
         std::iter::from_fn(|| share.admits().then(charge)).collect::<Vec<_>>()
     });
     assert_eq!(held.map(|charges| charges.len()), [32, 32]);
@@ -176,11 +174,11 @@ fn anonymous_connections_leave_half_of_the_budget_to_users() {
 async fn slow_uploads_delay_no_other_while_the_budget_has_headroom() {
     let budget = Budget::new(64 << 20);
     let start = |_| {
-        Share::scope(Some(budget.connect("slow".into()).share.clone()), async {
-            let mut upload = Upload::new();
+        let mut upload = Upload::new(Some(&budget.connect("slow".into()).share));
+        async move {
             upload.ready(1 << 20, 1 << 20).await.unwrap();
             upload
-        })
+        }
     };
     let uploads = futures::future::join_all((0..35).map(start));
     let mut uploads = tokio::time::timeout(std::time::Duration::from_secs(60), uploads).await.unwrap();
@@ -193,7 +191,7 @@ async fn writes_that_wait_for_a_quorum_leave_memory_to_reads() {
     let (budget, mut promises) = (Budget::new(64 << 20), Vec::new());
     for _ in 0..100 {
         let share = budget.connect("writer".into()).share.clone();
-        promises.push(futures::poll!(Box::pin(Share::scope(Some(share), budget.promise(1 << 20)))));
+        promises.push(futures::poll!(Box::pin(budget.promise(Some(&share), 1 << 20))));
     }
     assert!(promises[0].is_ready() && !budget.connect("reader".into()).share.defers_large_reads());
 }

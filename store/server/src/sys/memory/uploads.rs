@@ -76,8 +76,8 @@ impl Budget {
     }
 
     /// Waits until a client's command of this length may be proposed. Connections take turns.
-    pub(crate) async fn proposal_turn(&self, bytes: usize) -> Option<SemaphorePermit<'_>> {
-        let share = (bytes >= PROPOSAL_BYTES_MIN).then(Share::current)??;
+    pub(crate) async fn proposal_turn(&self, share: Option<&Arc<Share>>, bytes: usize) -> Option<SemaphorePermit<'_>> {
+        let share = share.filter(|_| bytes >= PROPOSAL_BYTES_MIN)?;
         let (pool, count) = (&self.uploads.proposals, permits(bytes.min(self.uploads.bytes)));
         if let Ok(permit) = pool.try_acquire_many(count) {
             return Some(permit);
@@ -129,7 +129,7 @@ async fn reserve(share: Arc<Share>, bytes: usize) -> Reservation {
         permits.push(tokio::select! {
             biased;
             permit = acquire(&pools.all) => permit,
-            () = borrow => return Some(Charge::of(Some(share.clone()), budget.account(), Part::Requests, count as usize)),
+            () = borrow => return Some(budget.charge_for(Some(&share), Part::Requests, count as usize)),
             Ok(permit) = spare => permit,
         });
         None
@@ -164,9 +164,9 @@ struct Current {
 }
 
 impl Upload {
-    /// For a stream of the current connection.
-    pub fn new() -> Upload {
-        Upload { share: Share::current(), current: None }
+    /// For a stream of this connection.
+    pub fn new(share: Option<&Arc<Share>>) -> Upload {
+        Upload { share: share.cloned(), current: None }
     }
 
     /// Ready when more may be read of an incomplete request whose length is in this range.
@@ -183,7 +183,7 @@ impl Upload {
         }
         let current = self.current.get_or_insert_with(|| {
             Box::new(Current {
-                _window: Charge::of(Some(share.clone()), share.budget.account(), Part::Requests, at_most.min(window)),
+                _window: share.budget.charge_for(Some(share), Part::Requests, at_most.min(window)),
                 unreceived: share.clone().tally(Counter::UnreceivedBytes, at_most.min(window)),
                 waiting: None,
                 reservation: None,

@@ -11,15 +11,9 @@ use prometheus::{Histogram, HistogramOpts, HistogramVec, IntCounter, IntCounterV
 
 use super::register;
 use super::registry::Registry;
+pub use crate::methods::Kind;
+use crate::methods::{self, METHODS};
 use crate::sys::per_thread::PerThread;
-
-/// How a method streams.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Kind {
-    Unary,
-    ServerStream,
-    BidiStream,
-}
 
 impl Kind {
     fn label(self) -> &'static str {
@@ -52,51 +46,6 @@ const CODES: [&str; 17] = [
     "Unauthenticated",
 ];
 
-use Kind::{BidiStream, ServerStream, Unary};
-
-const METHODS: &[(&str, Kind, &[&str])] = &[
-    ("etcdserverpb.KV", Unary, &["Range", "Put", "DeleteRange", "Txn", "Compact"]),
-    ("etcdserverpb.KV", ServerStream, &["RangeStream"]),
-    ("etcdserverpb.Watch", BidiStream, &["Watch"]),
-    ("etcdserverpb.Lease", Unary, &["LeaseGrant", "LeaseRevoke", "LeaseTimeToLive", "LeaseLeases"]),
-    ("etcdserverpb.Lease", BidiStream, &["LeaseKeepAlive"]),
-    ("etcdserverpb.Cluster", Unary, &["MemberAdd", "MemberRemove", "MemberUpdate", "MemberList", "MemberPromote"]),
-    (
-        "etcdserverpb.Maintenance",
-        Unary,
-        &["Alarm", "Status", "Defragment", "Hash", "HashKV", "MoveLeader", "Downgrade"],
-    ),
-    ("etcdserverpb.Maintenance", ServerStream, &["Snapshot"]),
-    (
-        "etcdserverpb.Auth",
-        Unary,
-        &[
-            "AuthEnable",
-            "AuthDisable",
-            "AuthStatus",
-            "Authenticate",
-            "UserAdd",
-            "UserGet",
-            "UserList",
-            "UserDelete",
-            "UserChangePassword",
-            "UserGrantRole",
-            "UserRevokeRole",
-            "RoleAdd",
-            "RoleGet",
-            "RoleList",
-            "RoleDelete",
-            "RoleGrantPermission",
-            "RoleRevokePermission",
-        ],
-    ),
-    ("v3lockpb.Lock", Unary, &["Lock", "Unlock"]),
-    ("v3electionpb.Election", Unary, &["Campaign", "Proclaim", "Leader", "Resign"]),
-    ("v3electionpb.Election", ServerStream, &["Observe"]),
-    ("grpc.health.v1.Health", Unary, &["Check", "List"]),
-    ("grpc.health.v1.Health", ServerStream, &["Watch"]),
-];
-
 /// The counters of one thread slot.
 #[derive(Default)]
 struct Tally {
@@ -108,15 +57,14 @@ struct Tally {
 
 /// The counters of all methods by path.
 pub struct Grpc {
-    methods: HashMap<String, Arc<Method>>,
+    methods: HashMap<&'static str, Arc<Method>>,
     /// Held while the per-thread values are summed.
     shows: Mutex<()>,
 }
 
 /// The counters of one method.
 pub struct Method {
-    path: String,
-    kind: Kind,
+    row: &'static methods::Method,
     tallies: PerThread<Tally>,
     started: IntCounter,
     /// By the number of the code.
@@ -148,22 +96,18 @@ impl Grpc {
             vec
         });
         let mut methods = HashMap::new();
-        for (service, kind, names) in METHODS {
-            for name in *names {
-                let labels = [kind.label(), *service, *name];
-                let path = format!("/{service}/{name}");
-                let method = Method {
-                    path: path.clone(),
-                    kind: *kind,
-                    tallies: Default::default(),
-                    started: started.with_label_values(&labels),
-                    handled: CODES.map(|code| handled.with_label_values(&[labels[0], labels[1], labels[2], code])),
-                    received: received.with_label_values(&labels),
-                    sent: sent.with_label_values(&labels),
-                    seconds: seconds.as_ref().map(|vec| vec.with_label_values(&labels)),
-                };
-                methods.insert(path, Arc::new(method));
-            }
+        for row in METHODS.iter().filter(|row| row.has_metrics) {
+            let labels = [row.kind.label(), row.service, row.name];
+            let method = Method {
+                row,
+                tallies: Default::default(),
+                started: started.with_label_values(&labels),
+                handled: CODES.map(|code| handled.with_label_values(&[labels[0], labels[1], labels[2], code])),
+                received: received.with_label_values(&labels),
+                sent: sent.with_label_values(&labels),
+                seconds: seconds.as_ref().map(|vec| vec.with_label_values(&labels)),
+            };
+            methods.insert(row.path, Arc::new(method));
         }
         Grpc { methods, shows: Mutex::default() }
     }
@@ -182,11 +126,11 @@ impl Grpc {
 
 impl Method {
     pub fn path(&self) -> &str {
-        &self.path
+        self.row.path
     }
 
     pub fn kind(&self) -> Kind {
-        self.kind
+        self.row.kind
     }
 
     fn tally(&self) -> &Tally {

@@ -5,7 +5,7 @@ use prometheus::{Gauge, IntGauge};
 use super::registry::Registry;
 use super::{float_gauge, gauge};
 
-/// Updated every second by `maintenance::standby`.
+/// Updated every second by `standby`.
 pub(crate) struct Standby {
     pub phase: IntGauge,
     pub lag_revisions: IntGauge,

@@ -3,14 +3,11 @@
 
 mod responses;
 
-use std::convert::Infallible;
-use std::task::{Context, Poll};
+use std::sync::Arc;
 
 use futures::TryStreamExt as _;
-use futures::future::BoxFuture;
 use http::header::CONTENT_TYPE;
 use http::{HeaderMap, HeaderValue};
-use hyper::body::Body as HttpBody;
 use prost::Message as _;
 use quorate_api::etcdserverpb::{ResponseHeader, WatchRequest};
 use quorate_api::{Error, codec};
@@ -20,14 +17,16 @@ use quorate_core::watch::KeyRange;
 use tokio::sync::watch;
 use tonic::body::Body;
 use tonic::codec::{BufferSettings, CompressionEncoding, DecodeBuf, Decoder};
-use tonic::server::NamedService;
 use tonic::{Request, Status, Streaming};
 
 use self::responses::Answers;
 use super::bounded::message_bytes_max;
-use super::v2_keys;
+use super::inbound::Inbound;
+use super::request::Ranges;
+use super::router::Rpc;
+use super::wire::Answer;
 use super::{GZIP, leader_loss};
-use crate::state::auth::Credentials;
+use crate::state::call::Call;
 use crate::state::store::{ReadView, Store};
 use crate::state::watch::{Responses, Source};
 use crate::telemetry::activity::ClientName;
@@ -36,9 +35,8 @@ use crate::telemetry::activity::ClientName;
 const BUFFER_BYTES: usize = 64;
 const ENCODING: &str = "grpc-encoding";
 
-type StdError = Box<dyn std::error::Error + Send + Sync>;
+pub(super) const SERVICE: &str = "etcdserverpb.Watch";
 
-#[derive(Clone)]
 pub struct Watch {
     store: Store,
 }
@@ -49,16 +47,12 @@ impl Watch {
         Watch { store }
     }
 
-    fn answer<B>(&self, request: http::Request<B>) -> Result<http::Response<Body>, Status>
-    where
-        B: HttpBody + Send + 'static,
-        B::Error: Into<StdError> + Send + 'static,
-    {
+    fn respond(&self, call: &Call, request: http::Request<Inbound>) -> Result<http::Response<Body>, Status> {
         let (encoding, max) = (encoding(request.headers())?, message_bytes_max(&self.store));
         let compresses = encoding.is_some() && accepts_gzip(request.headers());
         let request = request.map(|body| Streaming::new_request(RequestDecoder, body, encoding, Some(max)));
         let failures = self.store.metrics().streams.watch_send.clone();
-        let answers = Answers::new(self.open(Request::from_http(request)), compresses, failures);
+        let answers = Answers::new(self.open(call, Request::from_http(request)), compresses, failures);
         let mut response = http::Response::new(Body::new(answers));
         response.headers_mut().insert(CONTENT_TYPE, HeaderValue::from_static("application/grpc"));
         if compresses {
@@ -67,45 +61,23 @@ impl Watch {
         Ok(response)
     }
 
-    fn open(&self, request: Request<Streaming<WatchRequest>>) -> Responses {
+    fn open(&self, call: &Call, request: Request<Streaming<WatchRequest>>) -> Responses {
         let lost = leader_loss::lost(self.store.clone(), request.metadata(), true);
         let failures = self.store.metrics().streams.watch_receive.clone();
         let requests = request.into_inner().inspect_err(move |error| {
             tracing::warn!(%error, "failed to receive watch request from gRPC stream");
             failures.inc();
         });
-        let hides_v2 = v2_keys::are_hidden();
-        let requests = requests.map_ok(move |mut request| {
-            if hides_v2 {
-                v2_keys::exclude_from_watch(&mut request);
-            }
-            request
-        });
-        self.store.watch_hub().serve(Client::of_call(self.store.clone()), requests, lost)
+        let stream_call = Arc::new(call.detached());
+        let client = Client::of_call(self.store.clone(), stream_call.clone());
+        let requests = requests.map_ok(move |request| request.visible_to(&stream_call));
+        self.store.watch_hub().serve_for(call.share(), client, requests, lost)
     }
 }
 
-impl NamedService for Watch {
-    const NAME: &'static str = "etcdserverpb.Watch";
-}
-
-impl<B> tower_service::Service<http::Request<B>> for Watch
-where
-    B: HttpBody + Send + 'static,
-    B::Error: Into<StdError> + Send + 'static,
-{
-    type Response = http::Response<Body>;
-    type Error = Infallible;
-    type Future = BoxFuture<'static, Result<Self::Response, Infallible>>;
-
-    fn poll_ready(&mut self, _context: &mut Context<'_>) -> Poll<Result<(), Infallible>> {
-        Poll::Ready(Ok(()))
-    }
-
-    fn call(&mut self, request: http::Request<B>) -> Self::Future {
-        let watch = self.clone();
-        // Deferred until the first poll, because only then are the call's credentials in scope.
-        Box::pin(async move { Ok(watch.answer(request).unwrap_or_else(|status| status.into_http())) })
+impl Rpc for Watch {
+    fn serve(&self, call: Call, request: http::Request<Inbound>) -> Answer {
+        Box::pin(std::future::ready(Ok(self.respond(&call, request).unwrap_or_else(|status| status.into_http()))))
     }
 }
 
@@ -151,19 +123,17 @@ pub(super) struct Client {
 #[derive(Clone)]
 enum Principal {
     /// Identified when a watch is created.
-    Bearer(Credentials),
+    Bearer(Arc<Call>),
     /// A user who was identified before.
     User(String),
 }
 
 impl Client {
-    /// The client of the current call.
-    pub fn of_call(store: Store) -> Client {
-        let credentials = Credentials::current();
-        Client { name: store.client_name(&credentials), store, principal: Principal::Bearer(credentials) }
+    fn of_call(store: Store, call: Arc<Call>) -> Client {
+        Client { name: store.permissions(&call).client_name(), store, principal: Principal::Bearer(call) }
     }
 
-    /// An already identified user, as in `Store::known`.
+    /// An already identified user, as in `Store::known_to`.
     pub fn known(store: Store, user: &str) -> Client {
         Client {
             store,
@@ -181,7 +151,7 @@ impl Source for Client {
     }
 
     fn view(&self) -> Result<(ReadView, mvcc::State), Error> {
-        let view = self.store.view()?.for_watchers();
+        let view = self.store.reader(Call::internal()).view()?.for_watchers();
         let state = view.state;
         Ok((view, state))
     }
@@ -196,12 +166,12 @@ impl Source for Client {
     }
 
     fn told(&self, error: mvcc::Error) -> Error {
-        self.store.told(error)
+        self.store.health().client_error(error)
     }
 
     async fn authorize(&self, key: &[u8], range_end: &[u8]) -> Result<Option<String>, Error> {
         let (caller, auth) = match &self.principal {
-            Principal::Bearer(credentials) => (self.store.identify(credentials).await?, self.store.auth()),
+            Principal::Bearer(call) => (self.store.permissions(call).identify().await?, self.store.auth()),
             Principal::User(user) => {
                 let auth = self.store.auth();
                 (Store::known_to(&auth, user), auth)

@@ -19,6 +19,7 @@ use tokio::task::JoinHandle;
 
 use super::{Fatal, Loop};
 use crate::peer::inbox::LogShortage;
+use crate::state::call::Call;
 use crate::state::store::DiskFull;
 use crate::storage::datadir::Directory;
 use crate::storage::rocksdb::{self, BackgroundError};
@@ -135,7 +136,7 @@ impl Loop {
             Some(true) => {
                 self.claim_alarm(true);
                 if self.full.mark.is_written() && self.own_alarm().should_raise() {
-                    self.store.clone().raise_no_space();
+                    self.store.health().raise_no_space();
                 }
             }
             Some(false) if self.full.raised => self.disarm_alarm(),
@@ -151,7 +152,7 @@ impl Loop {
             Some(BackgroundError::Full(reason)) => Ok(Some(format!("the database cannot write: {reason}"))),
             // The repair replaces this database. Until then the member serves no data and compacts nothing.
             Some(BackgroundError::Corrupt(reason)) => {
-                self.store.clone().report_damage(&reason);
+                self.store.health().report_corruption(&reason);
                 Ok(None)
             }
             Some(BackgroundError::Failed(reason)) => {
@@ -203,7 +204,7 @@ impl Loop {
     fn own_alarm(&self) -> OwnAlarm {
         let store = &self.store;
         // Read first, so that an alarm that is applied concurrently shows in at least one of the two.
-        let is_in_flight = store.no_space_may_come();
+        let is_in_flight = store.health().is_no_space_pending();
         let is_applied = store.status_ref().alarms.lacks_space(store.identity().member_id);
         OwnAlarm { is_stuck: self.full.is_stuck, is_applied, is_reported: self.full.others.know_alarm(), is_in_flight }
     }
@@ -241,7 +242,8 @@ impl Loop {
             );
         }
         if was_left && !left_behind {
-            let task = self.store.runtime().spawn(self.store.clone().until_current());
+            let store = self.store.clone();
+            let task = self.store.runtime().spawn(async move { store.reader(Call::internal()).until_current().await });
             if let Some(earlier) = self.full.catching_up.replace(task) {
                 earlier.abort();
             }
@@ -299,8 +301,8 @@ impl Loop {
     fn has_replayed(&mut self) -> bool {
         let store = self.store.clone();
         let applied = store.status().applied;
-        if self.full.heard.is_none() && store.has_heard() {
-            self.full.heard = Some(applied + store.known_lag());
+        if self.full.heard.is_none() && store.health().has_read_index() {
+            self.full.heard = Some(applied + store.health().known_lag());
         }
         // A proposal of the previous process may still have been on its way to the leader when that process ended.
         self.began.elapsed() >= store.request_timeout() && self.full.heard.is_some_and(|heard| applied >= heard)
@@ -311,7 +313,7 @@ impl Loop {
     fn disarm_alarm(&mut self) {
         let has_replayed = self.has_replayed();
         let store = &self.store;
-        if !store.is_open() {
+        if store.serving_state().joining {
             return;
         }
         let size = store.status_ref().db_size_in_use;
@@ -325,6 +327,6 @@ impl Loop {
             return;
         }
         self.full.disarm_proposed = Some(Instant::now());
-        store.disarm_no_space();
+        store.health().disarm_no_space();
     }
 }

@@ -195,7 +195,8 @@ pub struct Client {
 impl Client {
     pub fn open(store: &Store) -> Client {
         let (requests, receiver) = mpsc::channel(1024);
-        let responses = store.hub.serve(store.clone(), ReceiverStream::new(receiver), std::future::pending::<Status>());
+        let responses =
+            store.hub.serve_for(None, store.clone(), ReceiverStream::new(receiver), std::future::pending::<Status>());
         Client { requests: Some(requests), responses }
     }
 

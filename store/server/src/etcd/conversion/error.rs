@@ -1,0 +1,95 @@
+//! Why etcd's data directory cannot be converted, and what to do about it.
+
+use std::io;
+use std::path::{Path, PathBuf};
+
+use quorate_core::log::Index;
+
+use crate::etcd::snapshot::{import, source};
+use crate::storage::{datadir, rocksdb, wal};
+
+/// The remedy for a member whose files are unusable.
+const REPLACE: &str = "If etcd does not start on this directory either, convert the other members, and then remove this member and add it again";
+
+#[derive(Debug, thiserror::Error)]
+pub enum Error {
+    #[error("etcd is running on {}", .path.display())]
+    Running { path: PathBuf },
+    #[error(
+        "these members still run etcd: {members}. etcd and Quorate cannot form one cluster: stop etcd on all members, and then start \
+         Quorate on all of them. The directory is unchanged, so etcd can also be started on it again"
+    )]
+    PeersRunEtcd { members: String },
+    #[error(
+        "its v2 store has keys ({count}, such as {example:?}), which are not converted. Set \
+         --v2-deprecation=write-only-drop-data to continue without them, and then run `quoratectl import-v2 --from-data-dir`"
+    )]
+    V2Data { count: usize, example: String },
+    #[error(
+        "the member has been permanently removed from the cluster: move the directory away, add the member again (`quoratectl member \
+         add`), and start it with --initial-cluster-state=existing"
+    )]
+    Removed,
+    #[error(
+        "this member has never received an entry from its cluster. Convert the other members, move this directory away, and start this \
+         member with --initial-cluster-state=existing"
+    )]
+    NeverJoined,
+    #[error(
+        "the conversion needs {needed} bytes of free space in {}, and {free} are free. etcd's files are unchanged: free some space or \
+         grow the volume, or restore a snapshot into another directory",
+        .path.display()
+    )]
+    NoSpace { path: PathBuf, needed: u64, free: u64 },
+    #[error(
+        "the database has applied entry {applied}, which the WAL does not contain. If the database was copied from another directory or \
+         from a snapshot, use `quoratectl snapshot restore --skip-hash-check` on it. Otherwise, start etcd again until the member has \
+         caught up, and stop it with SIGTERM. If the other members are already converted, remove this member and add it again"
+    )]
+    DatabaseAhead { applied: Index },
+    #[error(
+        "entry {index} of the WAL is a transaction of user {user:?} that only some releases of etcd deny, and the database does not have \
+         its result yet. Start etcd again on all members, and stop it with SIGTERM. If the other members are already converted, remove this \
+         member and add it again"
+    )]
+    Ambiguous { index: Index, user: String },
+    #[error("{} is corrupt: {reason}. {REPLACE}", .path.display())]
+    Corrupt { path: PathBuf, reason: String },
+    #[error("entry {index} of the WAL is unusable: {reason}. {REPLACE}")]
+    Entry { index: Index, reason: String },
+    #[error("cannot read {}: {source}", .path.display())]
+    Read { path: PathBuf, source: io::Error },
+    #[error(transparent)]
+    Source(source::Error),
+    #[error(transparent)]
+    Import(#[from] import::Error),
+    #[error(transparent)]
+    Directory(#[from] datadir::Error),
+    #[error(transparent)]
+    Open(#[from] rocksdb::OpenError),
+    #[error(transparent)]
+    Log(#[from] wal::Error),
+}
+
+impl Error {
+    pub(super) fn reading(path: &Path) -> impl Fn(io::Error) -> Error {
+        move |source| Error::Read { path: path.to_owned(), source }
+    }
+
+    pub(super) fn corrupt(path: &Path, reason: impl ToString) -> Error {
+        Error::Corrupt { path: path.to_owned(), reason: reason.to_string() }
+    }
+
+    pub(super) fn entry(index: Index, reason: impl ToString) -> Error {
+        Error::Entry { index, reason: reason.to_string() }
+    }
+}
+
+impl From<source::Error> for Error {
+    fn from(error: source::Error) -> Error {
+        match error {
+            source::Error::InUse { path } => Error::Running { path },
+            error => Error::Source(error),
+        }
+    }
+}

@@ -1,0 +1,179 @@
+//! Converts etcd's data directory in place (`docs/design/conversion.md`). The member keeps its ids, term, vote and log, so to Raft the
+//! conversion is a restart.
+//!
+//! `log`, `database` and `v2` read etcd's files, `translate` rewrites log entries, and `state` combines them. This file writes the new
+//! member, and `storage::datadir` swaps the files.
+
+mod database;
+mod error;
+mod formats;
+mod log;
+mod state;
+mod translate;
+mod v2;
+
+pub use error::Error;
+pub(crate) use state::v2_store;
+
+use std::time::{Duration, Instant};
+
+use quorate_core::command;
+use quorate_core::log::{EntryKind, HardState, SnapshotMeta};
+use quorate_core::membership::Member;
+use quorate_core::wal_format::{Group, SnapshotMarker};
+
+use crate::config::Config;
+use crate::etcd::snapshot::import;
+use crate::storage::datadir::{self, Admission, Directory, EtcdDirectory, Identity, Origin, Seed};
+use crate::storage::rocksdb::{self, Backend};
+use crate::storage::wal::{self, Wal};
+use crate::sys::volume::Volume;
+use state::State;
+
+/// Interval between progress lines in the log.
+const PROGRESS_INTERVAL: Duration = Duration::from_secs(2);
+/// Entries are written in groups of about this size, which is that of the smallest WAL segment.
+const GROUP_BYTES: usize = 4 << 20;
+/// The new WAL starts with one segment and two spares.
+const SEGMENTS: u64 = 3;
+/// The space for an empty database, with its manifest and log.
+const DATABASE_BYTES_MIN: u64 = 8 << 20;
+
+/// A conversion that has passed its checks, and has not changed anything yet.
+pub(crate) struct Conversion {
+    directory: EtcdDirectory,
+    state: State,
+}
+
+impl Conversion {
+    /// Reads etcd's files.
+    ///
+    /// # Errors
+    /// etcd is running on them, or they cannot be converted.
+    pub(crate) fn prepare(directory: EtcdDirectory, config: &Config) -> Result<Conversion, Error> {
+        let state = State::read(&directory.snap(), directory.log(), config)?;
+        Ok(Conversion { directory, state })
+    }
+
+    /// The other members of the cluster.
+    pub(crate) fn peers(&self) -> &[Member] {
+        &self.state.peers
+    }
+
+    /// Builds the member next to etcd's files, and then replaces them.
+    ///
+    /// # Errors
+    /// The disk is too full or fails, or the database is corrupt.
+    pub(crate) fn run(self, config: &Config) -> Result<(), Error> {
+        let Conversion { directory, state } = self;
+        let began = Instant::now();
+        tracing::info!(
+            cluster_id = format!("{:x}", state.ids.cluster_id),
+            member_id = format!("{:x}", state.ids.member_id),
+            term = state.hard_state.term,
+            applied_index = state.applied.index,
+            commit_index = state.hard_state.commit,
+            unapplied_entries = state.tail.len(),
+            database_bytes = state.database.bytes(),
+            "converting etcd's data directory"
+        );
+        directory.discard_staged()?;
+        let options = wal::Options::new([0; 16]).on_volume(directory.log(), &directory.snap());
+        check_space(&directory, &state, options)?;
+        let built = directory.stage().map_err(Error::from).and_then(|staged| build(&staged, &state, config, options));
+        if built.is_err() {
+            // If this fails, the next start removes the files.
+            let _ = directory.discard_staged();
+        }
+        let revision = built?;
+        directory.commit()?;
+        let seconds = format!("{:.1}", began.elapsed().as_secs_f64());
+        tracing::info!(database_revision = revision, seconds, "converted etcd's data directory");
+        Ok(())
+    }
+}
+
+/// Checks that the new database and WAL fit next to etcd's.
+fn check_space(directory: &EtcdDirectory, state: &State, options: wal::Options) -> Result<(), Error> {
+    let (snap, log) = (directory.snap(), directory.log());
+    let tail_bytes: u64 = state.tail.iter().map(|entry| entry.data.len() as u64).sum();
+    let log_bytes = SEGMENTS * options.segment_bytes + options.leave_bytes + tail_bytes;
+    let require = |path: &std::path::Path, needed: u64| match Volume::of(path) {
+        Ok(Volume { size_bytes: 1.., free_bytes: free }) if free < needed => {
+            Err(Error::NoSpace { path: path.to_owned(), needed, free })
+        }
+        _ => Ok(()),
+    };
+    // A quarter is added for the indexes, and for RocksDB's compactions.
+    let besides = DATABASE_BYTES_MIN + if wal::share_volume(log, &snap) { log_bytes } else { 0 };
+    let needed = |bytes: u64| bytes + bytes / 4 + besides;
+    // Most of the file may be free pages, but only reading all of it shows that.
+    require(&snap, needed(state.database.bytes())).or_else(|_| require(&snap, needed(state.database.key_bytes()?)))?;
+    require(log, log_bytes)
+}
+
+/// Writes the member into the staged directory, durably. Returns its revision.
+fn build(staged: &Directory, state: &State, config: &Config, options: wal::Options) -> Result<i64, Error> {
+    let name = staged.database()?;
+    let database =
+        Backend::open(&staged.databases().join(&name), rocksdb::Options::for_budget(config.memory_budget_bytes))?;
+    datadir::sync_directory(&staged.databases())?;
+    let revision = fill(&database, state).inspect_err(|_| database.abandon())?;
+    let meta = SnapshotMeta {
+        index: state.applied.index,
+        term: state.applied.term,
+        conf_state: state.membership.conf_state(),
+    };
+    let (wal, _) = Wal::open(staged.log(), wal::Options { identity: staged.disk_id()?, ..options }, 0)?;
+    write_log(wal, state, &SnapshotMarker { meta, directory: name })?;
+    let (cluster_id, member_id) = (state.ids.cluster_id, state.ids.member_id);
+    let members = state.membership.members().map(|member| Seed::from(member.to_message())).collect();
+    let identity = Identity { cluster_id, member_id, name: config.name.clone() };
+    staged.bind(&identity, Admission { origin: Origin::Admitted, members }, None)?;
+    staged.note_log_begun()?;
+    staged.end_restore()?;
+    Ok(revision)
+}
+
+fn fill(database: &Backend, state: &State) -> Result<i64, Error> {
+    let mut logged = Instant::now();
+    let progress = |read_bytes: u64| {
+        if logged.elapsed() >= PROGRESS_INTERVAL {
+            logged = Instant::now();
+            tracing::info!(read_bytes, database_bytes = state.database.bytes(), "converting etcd's database");
+        }
+    };
+    let mut machine = import::load(&mut state.database.buckets()?, database, 0, false, progress)?;
+    let alarms = state.database.alarms()?;
+    import::turn(database, &mut machine, |turn| {
+        turn.take_over(state.applied, state.membership.clone(), &alarms);
+        Ok(())
+    })?;
+    for entry in state.tail.iter().filter(|entry| entry.kind == EntryKind::Normal) {
+        for command in command::decode(entry.data.clone()).map_err(|error| Error::entry(entry.index, error))? {
+            if machine.is_ambiguous(&database.live(), &command).map_err(import::Error::from)? {
+                return Err(Error::Ambiguous { index: entry.index, user: command.user });
+            }
+        }
+    }
+    database.flush_or_fail().map_err(import::Error::from)?;
+    Ok(machine.revision())
+}
+
+/// Writes the marker of the database's position, and then the entries after it.
+fn write_log(mut wal: Wal, state: &State, marker: &SnapshotMarker) -> Result<(), Error> {
+    let (mut marker, mut rest) = (Some(marker), &state.tail[..]);
+    let mut last = state.applied.index;
+    while marker.is_some() || !rest.is_empty() {
+        let (mut count, mut bytes) = (0, 0);
+        while count < rest.len() && bytes < GROUP_BYTES {
+            (count, bytes) = (count + 1, bytes + size_of_val(&rest[count]) + rest[count].data.len());
+        }
+        let (entries, later) = rest.split_at(count);
+        (rest, last) = (later, last + entries.len() as u64);
+        let commit = state.hard_state.commit.min(last);
+        let hard_state = Some(HardState { commit, ..state.hard_state });
+        wal.append(Group { number: wal.last_group() + 1, commit, hard_state, entries, marker: marker.take() })?;
+    }
+    Ok(())
+}

@@ -1,0 +1,4 @@
+//! etcd's stored formats: its snapshots, which backups and restores also use, and the conversion of its data directory.
+
+pub(crate) mod conversion;
+pub mod snapshot;

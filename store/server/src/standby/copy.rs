@@ -1,0 +1,114 @@
+//! Copies what a watch does not report: the source's compactions, leases and users.
+
+use std::collections::HashSet;
+use std::time::Duration;
+
+use futures::future::try_join_all;
+use quorate_api::Error as ApiError;
+use quorate_api::admin::{SourceLease, SourceLeases};
+use quorate_api::etcdserverpb as pb;
+use quorate_core::standby::{SeedError, Step};
+
+use super::SourceError;
+use super::error::Error;
+use super::leader::{Leader, blocking};
+use super::snapshot::Snapshot;
+
+/// About 200 kB.
+pub const LEASES_PER_STEP: usize = 10_000;
+/// Concurrent TimeToLive calls, below etcd's default limit of streams in older versions.
+const LEASES_AT_ONCE: usize = 128;
+/// etcd reports a compaction to a watcher within 100 ms.
+const WATCH_TIMEOUT: Duration = Duration::from_secs(3);
+
+impl Leader<'_> {
+    /// Compacts the history where the source has. HashKV depends on that.
+    pub(super) async fn copy_compaction(&self) -> Result<(), Error> {
+        let oldest = self.store.status().compact_revision.max(1);
+        match self.source.read_at(oldest).await {
+            Err(SourceError::Api(ApiError::Compacted)) => {}
+            // The source is fenced, or its member lags.
+            Ok(()) | Err(SourceError::Api(ApiError::Corrupt | ApiError::FutureRev)) => return Ok(()),
+            Err(error) => return Err(error.into()),
+        }
+        // Only a watch, or the expensive HashKV, reports the revision of the compaction.
+        let create = pb::WatchCreateRequest { key: "\0".into(), start_revision: oldest, ..Default::default() };
+        let (mut responses, _) = self.source.watch(&create).await?;
+        while let Ok(response) = tokio::time::timeout(WATCH_TIMEOUT, responses.message()).await {
+            match response? {
+                Some(response) if response.compact_revision > 0 => {
+                    return self.compact(response.compact_revision).await;
+                }
+                Some(response) if response.created && !response.canceled => {}
+                _ => break,
+            }
+        }
+        Ok(())
+    }
+
+    /// Compacts at this revision of the source, unless it was not replicated yet.
+    pub(super) async fn compact(&self, revision: i64) -> Result<(), Error> {
+        let status = self.store.status();
+        match (status.compact_revision + 1..=status.revision).contains(&revision) {
+            true => self.step(Step::Compact(revision)).await,
+            false => Ok(()),
+        }
+    }
+
+    /// Makes the next `copy_leases` read all TTLs again, unless there are more than `leases_max`. An id may have been revoked and granted
+    /// again with another TTL.
+    pub(super) async fn forget_ttls(&self, leases_max: usize) {
+        let mut copied = self.copied_leases.lock().await;
+        if copied.len() <= leases_max {
+            copied.clear();
+        }
+    }
+
+    /// Makes the leases and their TTLs equal to the source's.
+    pub(super) async fn copy_leases(&self) -> Result<(), Error> {
+        let mut copied = self.copied_leases.lock().await;
+        let local = self.store.lessor().list();
+        let listed: HashSet<i64> = self.source.leases().await?.into_iter().collect();
+        copied.retain(|id| listed.contains(id));
+        let revoked: Vec<i64> = local.into_iter().filter(|id| !listed.contains(id)).collect();
+        for revoked in revoked.chunks(LEASES_PER_STEP) {
+            self.step(Step::Leases(SourceLeases { granted: Vec::new(), revoked: revoked.to_vec() })).await?;
+        }
+        let new: Vec<i64> = listed.difference(&copied).copied().collect();
+        for ids in new.chunks(LEASES_AT_ONCE) {
+            let mut found = try_join_all(ids.iter().map(|id| self.source.time_to_live(*id))).await?;
+            found.retain(|lease| lease.granted_ttl > 0);
+            let granted = found.iter().map(|lease| SourceLease { id: lease.id, ttl: lease.granted_ttl });
+            self.step(Step::Leases(SourceLeases { granted: granted.collect(), revoked: Vec::new() })).await?;
+            copied.extend(found.iter().map(|lease| lease.id));
+        }
+        Ok(())
+    }
+
+    /// Whether the users and roles equal the source's; `None` if the source does not report their revision.
+    pub(super) async fn has_current_users(&self) -> Result<Option<bool>, Error> {
+        let (source, auth) = (self.source.auth_status().await?, self.store.auth());
+        Ok(source.map(|source| source == (auth.is_enabled(), auth.revision())))
+    }
+
+    /// Copies the users and roles if they have changed. Only a snapshot contains password hashes. If the source does not report changes,
+    /// they are copied only if `when_unknown` is set.
+    pub(super) async fn copy_users(&self, when_unknown: bool) -> Result<(), Error> {
+        let _users = self.copying_users.lock().await;
+        let is_needed = match self.has_current_users().await? {
+            Some(is_current) => !is_current,
+            None if !self.store.auth().is_enabled() && self.source.requires_login().await? => true,
+            None => when_unknown && (self.store.auth().users().next().is_some() || self.source.has_users().await?),
+        };
+        if !is_needed {
+            return Ok(());
+        }
+        let snapshot = Snapshot::download(self).await?;
+        let users = blocking(move || snapshot.users()).await?;
+        if users.revision < self.store.auth().revision() {
+            return Err(SeedError::OldSnapshot.into());
+        }
+        tracing::info!(auth_revision = users.revision, enabled = users.enabled, "copying the source's users and roles");
+        self.step(Step::Users(users)).await
+    }
+}

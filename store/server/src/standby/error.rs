@@ -1,0 +1,84 @@
+//! Why a standby's leader cannot do a piece of its work now. Everything is retried, except within a promotion.
+
+use std::io;
+
+use quorate_api::Error as ApiError;
+use quorate_core::mvcc;
+use quorate_core::standby::{SeedError, promotion};
+
+use super::SourceError;
+use crate::etcd::snapshot::{import, source};
+
+#[derive(Debug, thiserror::Error)]
+pub enum Error {
+    #[error(transparent)]
+    Source(#[from] SourceError),
+    #[error(transparent)]
+    Local(#[from] ApiError),
+    #[error(transparent)]
+    Rows(#[from] mvcc::Error),
+    #[error("cannot store the source's snapshot: {0}")]
+    Download(#[from] io::Error),
+    #[error("the source's snapshot is unusable: {0}")]
+    File(#[from] source::Error),
+    #[error(transparent)]
+    Import(#[from] import::Error),
+    #[error("the source's snapshot has a malformed row in the bucket {0}")]
+    Row(&'static str),
+    #[error(transparent)]
+    Seed(#[from] SeedError),
+    #[error(transparent)]
+    Promotion(#[from] promotion::Error),
+    #[error("the source has compacted revisions that were not replicated yet")]
+    Compacted,
+    #[error(
+        "the source's revision is {source_revision}, but revision {revision} was already replicated: the source has lost data"
+    )]
+    WentBack { revision: i64, source_revision: i64 },
+    #[error("the source's history up to revision {0} is not the one that was replicated: the source has lost data")]
+    OtherHistory(i64),
+    #[error(
+        "the source has lost data, so replication has stopped: stop the source and promote this standby with --force, or recreate it"
+    )]
+    Diverged,
+    #[error("HashKV at revision {revision} is {found}, but {expected} in the source")]
+    Mismatch { revision: i64, found: u32, expected: u32 },
+    #[error(
+        "the hashes cannot be compared, because the source keeps compacting or its member lags; retry, or use --skip-hash-check"
+    )]
+    Incomparable,
+    #[error(
+        "the source's members {one} and {other} have different hashes at revision {revision}: repair the source, and create the standby again"
+    )]
+    MembersDiffer { one: String, other: String, revision: i64 },
+    #[error(
+        "the hashes cannot be compared, because the source was restored with --bump-revision; use --skip-hash-check"
+    )]
+    Unverifiable,
+    #[error("{0}: move these clients to the standby, or use --allow-clients")]
+    Clients(String),
+    #[error("this cluster would not accept writes after a promotion: {0}")]
+    NotWritable(&'static str),
+    #[error("the standby is {0} revisions behind, and does not catch up; see `quoratectl standby status`")]
+    Behind(i64),
+    #[error("the source is itself a standby: promote that one first")]
+    SourceIsStandby,
+    #[error("the source has lost its data, and waits to be seeded: promote this standby with --force")]
+    SourceIsEmpty,
+    #[error(
+        "--standby-source names a standby of this cluster: if this cluster has lost its data, promote that standby with --force. Otherwise remove the flag until this cluster has data"
+    )]
+    Cycle,
+}
+
+impl From<quorate_bolt::Error> for Error {
+    fn from(error: quorate_bolt::Error) -> Error {
+        Error::Import(error.into())
+    }
+}
+
+impl From<tonic::Status> for Error {
+    fn from(status: tonic::Status) -> Error {
+        Error::Source(SourceError::of(&status))
+    }
+}

@@ -1,0 +1,66 @@
+//! What the tasks of a standby's leader share for one term.
+
+use std::collections::HashSet;
+use std::path::Path;
+use std::time::{Duration, Instant};
+
+use quorate_core::log::Term;
+use quorate_core::standby::{Phase, Step};
+use tokio::sync::Mutex;
+
+use super::error::Error;
+use super::propose_step;
+use super::{Source, SourceError};
+use crate::state::call::Call;
+use crate::state::standby::Role;
+use crate::state::store::Store;
+use crate::sys::rate_limit::RateLimit;
+
+pub struct Leader<'a> {
+    pub store: &'a Store,
+    pub source: &'a Source,
+    pub term: Term,
+    /// The directory for downloaded snapshots, which every start empties.
+    pub downloads: &'a Path,
+    /// The leases whose TTLs were copied from the source in this term. Locked while leases are copied.
+    pub copied_leases: Mutex<HashSet<i64>>,
+    /// Locked while users are copied, so that an older snapshot cannot replace a newer one.
+    pub copying_users: Mutex<()>,
+}
+
+impl Leader<'_> {
+    pub async fn step(&self, step: Step) -> Result<(), Error> {
+        Ok(propose_step(self.store, Call::internal(), self.term, step).await?)
+    }
+
+    pub fn role(&self) -> Role {
+        self.store.standby().role()
+    }
+
+    /// Runs `work` after every `interval`, and logs its failures. Never returns.
+    pub async fn repeat<F: Future<Output = Result<(), Error>>>(
+        &self,
+        what: &str,
+        interval: Duration,
+        work: impl Fn() -> F,
+    ) {
+        let mut failures = RateLimit::default();
+        loop {
+            self.store.standby().until(|role| role.phase() != Phase::Seeding && !role.state.diverged).await;
+            match work().await {
+                // An unreachable source is reported by the task that follows it.
+                Ok(()) | Err(Error::Source(SourceError::Unreachable(_))) => {}
+                Err(error) if failures.allows(&error.to_string(), Instant::now()) => {
+                    tracing::warn!(%error, "cannot {what}; retrying")
+                }
+                Err(_) => {}
+            }
+            tokio::time::sleep(interval).await;
+        }
+    }
+}
+
+/// Runs blocking work on another thread.
+pub async fn blocking<T: Send + 'static>(work: impl FnOnce() -> Result<T, Error> + Send + 'static) -> Result<T, Error> {
+    tokio::task::spawn_blocking(work).await.unwrap_or(Err(quorate_api::Error::Stopped.into()))
+}

@@ -1,0 +1,148 @@
+//! The clock, the I/O and the checks that the promotion protocol (`quorate_core::standby::promotion`) needs from a standby's leader.
+
+use std::sync::Arc;
+use std::time::{Duration, Instant};
+
+use quorate_api::admin::{PromoteRequest, Promotion};
+use quorate_api::etcdserverpb as pb;
+use quorate_core::log::MemberId;
+use quorate_core::standby::promotion::{self, Stage};
+use quorate_core::standby::{self, StandbyState, Step};
+
+use super::clients;
+use super::error::Error;
+use super::leader::Leader;
+use super::requests::{check_writable, is_source_alive};
+use crate::sys::clock::millis;
+
+/// How long the standby may take to catch up before writes are paused.
+const CATCH_UP_TIMEOUT: Duration = Duration::from_secs(30);
+/// If a comparison of the hashes took longer, the last one follows the promotion instead of prolonging the pause.
+const HASH_IN_PAUSE_MAX: Duration = Duration::from_millis(500);
+/// If there are more leases, only the TTLs of new ones are read during the pause.
+const LEASES_IN_PAUSE_MAX: usize = 512;
+
+/// The result of the checks before the pause.
+pub struct Prepared {
+    warnings: Vec<String>,
+    verified_revision: i64,
+    hashes_again: bool,
+    paused: Instant,
+}
+
+impl promotion::Leader for Leader<'_> {
+    type Error = Error;
+    type Prepared = Prepared;
+
+    fn state(&self) -> Arc<StandbyState> {
+        self.role().state
+    }
+
+    async fn until(&self, wanted: impl Fn(&StandbyState, i64) -> bool) -> Arc<StandbyState> {
+        self.store.standby().until(|role| wanted(&role.state, role.revision)).await.state
+    }
+
+    async fn step(&self, step: Step) -> Result<(), Error> {
+        Leader::step(self, step).await
+    }
+
+    async fn alarm(&self, request: pb::AlarmRequest) -> Result<(Vec<MemberId>, i64), Error> {
+        let (alarms, revision) = self.source.alarm(request).await?;
+        Ok((alarms.into_iter().map(|alarm| alarm.member_id).collect(), revision))
+    }
+
+    async fn is_source_alive(&self) -> bool {
+        is_source_alive(self.store, Some(self.source)).await
+    }
+
+    async fn prepare(&self, request: PromoteRequest) -> Result<Prepared, Error> {
+        check_writable(self.store)?;
+        self.check_source_is_primary().await?;
+        let warnings = if request.allow_clients { Vec::new() } else { clients::reject(self.source).await? };
+        self.copy_users(true).await?;
+        self.catch_up().await?;
+        let began = Instant::now();
+        let verified_revision = if request.skip_hash_check { 0 } else { self.verify().await? };
+        let hashes_again = !request.skip_hash_check && began.elapsed() <= HASH_IN_PAUSE_MAX;
+        if !request.skip_hash_check {
+            self.compare_source_members(verified_revision).await?;
+        }
+        self.forget_ttls(usize::MAX).await;
+        self.copy_leases().await?;
+        self.catch_up().await?;
+        Ok(Prepared { warnings, verified_revision, hashes_again, paused: Instant::now() })
+    }
+
+    async fn reconcile(&self, prepared: &Prepared) -> Result<(), Error> {
+        self.forget_ttls(LEASES_IN_PAUSE_MAX).await;
+        self.copy_leases().await?;
+        if prepared.hashes_again {
+            self.verify().await?;
+        }
+        self.check_source_is_primary().await?;
+        match self.has_current_users().await? {
+            Some(false) => Err(promotion::Error::Changed.into()),
+            Some(true) | None => Ok(()),
+        }
+    }
+
+    fn record(&self, prepared: Prepared, revision: i64) -> Promotion {
+        let Prepared { warnings, verified_revision, hashes_again, paused } = prepared;
+        let verified_revision = if hashes_again { revision } else { verified_revision };
+        Promotion { verified_revision, pause_ms: millis(paused.elapsed()), warnings, ..Default::default() }
+    }
+
+    fn random(&self) -> u32 {
+        rand::random_range(1..=u32::MAX)
+    }
+
+    async fn sleep(&self, duration: Duration) {
+        tokio::time::sleep(duration).await;
+    }
+
+    async fn timeout<T>(&self, duration: Duration, work: impl Future<Output = T>) -> Option<T> {
+        tokio::time::timeout(duration, work).await.ok()
+    }
+
+    fn reached(&self, stage: Stage<'_>) {
+        match stage {
+            Stage::BeforeFence { attempt } => {
+                tracing::info!(attempt, "fencing the source");
+                fail::fail_point!("standby::before_fence");
+            }
+            Stage::AfterFence => {
+                fail::fail_point!("standby::after_fence");
+            }
+            Stage::BeforePromotion => {
+                fail::fail_point!("standby::before_promotion");
+            }
+            Stage::BeforeAbort { attempt, failure } => {
+                tracing::warn!(attempt, error = failure, "aborting the promotion")
+            }
+            Stage::BeforeDisarm => {
+                fail::fail_point!("standby::before_disarm");
+            }
+            Stage::AfterDisarm => {
+                tracing::info!("disarmed the fence of an aborted promotion; the source accepts writes again");
+            }
+        }
+    }
+}
+
+impl Leader<'_> {
+    /// Fencing another standby would not stop the primary behind it.
+    async fn check_source_is_primary(&self) -> Result<(), Error> {
+        match self.source.standby_state().await? {
+            state if standby::is_unseeded(&state) => Err(Error::SourceIsEmpty),
+            state if standby::is_standby(&state) => Err(Error::SourceIsStandby),
+            _ => Ok(()),
+        }
+    }
+
+    async fn catch_up(&self) -> Result<(), Error> {
+        let revision = self.check_source_is_ahead().await?;
+        let caught_up =
+            tokio::time::timeout(CATCH_UP_TIMEOUT, self.store.standby().until(|role| role.revision >= revision));
+        caught_up.await.map(drop).map_err(|_| Error::Behind(revision - self.role().revision))
+    }
+}

@@ -1,0 +1,177 @@
+//! The side of the member that receives a request for the status or for a promotion.
+
+use std::time::Duration;
+
+use quorate_api::Error as ApiError;
+use quorate_api::admin::{Attempt, PromoteRequest, Promotion, StandbyStatusResponse};
+use quorate_core::standby::{self, ATTEMPTS_MAX, Phase, StandbyState, Step};
+use tokio::time::timeout;
+
+use super::SourceError;
+use super::error::Error;
+use super::verify::{Comparison, compare};
+use super::{Primary, Source, propose_step};
+use crate::state::call::Call;
+use crate::state::standby::Role;
+use crate::state::store::Store;
+
+/// How long a forced promotion waits for a response from the source.
+const PROBE_TIMEOUT: Duration = Duration::from_secs(3);
+
+/// How long a request for the status waits for the source. Clients give up after 5 s by default.
+const STATUS_TIMEOUT: Duration = Duration::from_secs(2);
+
+/// Why a cluster was not promoted.
+#[derive(Debug, thiserror::Error)]
+pub enum NotPromoted {
+    #[error("this cluster is not a standby")]
+    Primary,
+    #[error("the standby is being seeded, so its data is incomplete; see `quoratectl standby status`")]
+    Seeding,
+    #[error("this member has no --standby-source")]
+    NoSource,
+    #[error(
+        "the source still responds, so both clusters would accept writes: promote without --force, or stop all its members first"
+    )]
+    SourceAlive,
+    #[error("this standby has used all {ATTEMPTS_MAX} attempts: recreate it")]
+    Attempts,
+    #[error(
+        "the promotion was aborted: {0}. This cluster remains a standby, and disarms any fence that it has raised as soon as it reaches the source"
+    )]
+    Aborted(String),
+    #[error(transparent)]
+    Api(#[from] ApiError),
+}
+
+/// # Errors
+/// A timeout without a quorum.
+pub async fn status(primary: &Primary, call: &Call) -> Result<StandbyStatusResponse, ApiError> {
+    let store = primary.store();
+    store.reader(call).linearizable().await?;
+    let (role, revision) = (store.standby().role(), store.status().revision);
+    let mut state = store.standby().to_message();
+    if let Some(error) = check_writable(store).err().filter(|_| role.is_standby() && state.problem.is_empty()) {
+        state.problem = error.to_string();
+    }
+    // During a switchover, or after it has lost its data, the source asks for this status while it serves no reads.
+    let probed = match primary.source().filter(|_| matches!(role.phase(), Phase::Following | Phase::Checking)) {
+        Some(source) => match timeout(STATUS_TIMEOUT, source.revision()).await {
+            Ok(revision) => revision.map_err(|error| error.to_string()),
+            Err(_) => Err(format!("the source did not respond within {} s", STATUS_TIMEOUT.as_secs())),
+        },
+        None if role.phase() == Phase::Following => Err(NotPromoted::NoSource.to_string()),
+        None => Ok(0),
+    };
+    let (source_revision, source_error) = probed.map_or_else(|error| (0, error), |revision| (revision, String::new()));
+    Ok(StandbyStatusResponse { state: Some(state), revision, source_revision, source_error })
+}
+
+/// Requests a promotion, or joins one that is in progress, and waits for its result. On a cluster that was promoted, returns that
+/// promotion again.
+///
+/// # Errors
+/// The cluster remains a standby, or the outcome is unknown after a timeout.
+pub async fn promote(primary: &Primary, call: &Call, request: PromoteRequest) -> Result<Promotion, NotPromoted> {
+    let store = primary.store();
+    store.reader(call).linearizable().await?;
+    let mut role = store.standby().role();
+    if request.force && !store.status().is_leader() && is_attempting(&role.state) {
+        // Only the leader can force a promotion during an attempt, which aborts soon if the source is down.
+        role = attempt_ended(store, role.state.attempt).await?;
+    }
+    let attempt = match role.phase() {
+        Phase::Primary => {
+            return role.state.promotion.clone().filter(|_| role.fence.is_none()).ok_or(NotPromoted::Primary);
+        }
+        Phase::Seeding => return Err(NotPromoted::Seeding),
+        _ if primary.source().is_none() => return Err(NotPromoted::NoSource),
+        _ if request.force && is_source_alive(store, primary.source()).await => return Err(NotPromoted::SourceAlive),
+        // Otherwise the leader checks too, because it may reach the source although this member does not.
+        _ if request.force && (store.status().is_leader() || role.state.attempt == ATTEMPTS_MAX) => {
+            return force(store, call).await;
+        }
+        Phase::Following if role.state.attempt == ATTEMPTS_MAX => return Err(NotPromoted::Attempts),
+        Phase::Following => {
+            let number = role.state.attempt + 1;
+            let requested = Attempt { number, request: Some(request), ..Default::default() };
+            // A concurrent request may have started this attempt.
+            if let Err(error) = propose_step(store, call, 0, Step::Request(requested)).await
+                && store.standby().role().state.attempt < number
+            {
+                return Err(error.into());
+            }
+            number
+        }
+        Phase::Checking | Phase::Fencing => role.state.attempt,
+    };
+    let state = attempt_ended(store, attempt).await?.state;
+    let mut promotion = state.promotion.clone().ok_or_else(|| NotPromoted::Aborted(state.failure.clone()))?;
+    // The fenced source does not change any more, so a slow comparison can follow the promotion.
+    if let Some(source) = primary
+        .source()
+        .filter(|_| !request.skip_hash_check && !promotion.forced && promotion.verified_revision < promotion.revision)
+    {
+        match compare(store, source, promotion.revision).await {
+            Ok(Comparison::Equal(revision)) => promotion.verified_revision = revision,
+            Ok(Comparison::Compacted(_) | Comparison::Moved) => {}
+            Err(error) => promotion.warnings.push(format!("the last revisions were not verified: {error}")),
+        }
+    }
+    Ok(promotion)
+}
+
+fn is_attempting(state: &StandbyState) -> bool {
+    matches!(state.phase(), Phase::Checking | Phase::Fencing)
+}
+
+/// Waits until an attempt is promoted or aborted.
+async fn attempt_ended(store: &Store, attempt: u32) -> Result<Role, ApiError> {
+    tokio::select! {
+        role = store.standby().until(|role| !role.is_standby() || standby::is_aborted(&role.state, attempt)) => Ok(role),
+        () = store.lessor().stopped() => Err(ApiError::Stopped),
+    }
+}
+
+/// Requests a promotion without waiting for it. The leader records the result, even of a forced one.
+///
+/// # Errors
+/// A timeout without a quorum, or this attempt cannot start in the current phase.
+pub async fn start_promotion(store: &Store, call: &Call, attempt: Attempt) -> Result<(), ApiError> {
+    match attempt.number <= store.standby().role().state.attempt {
+        true => Ok(()),
+        false => propose_step(store, call, 0, Step::Request(attempt)).await,
+    }
+}
+
+/// Fails if this cluster would reject writes as a primary.
+pub(super) fn check_writable(store: &Store) -> Result<(), Error> {
+    let (status, quota) = (store.status(), store.limits().quota_bytes);
+    if !status.alarms.is_empty() {
+        return Err(Error::NotWritable("it has an alarm; see `quoratectl alarm list`"));
+    }
+    match quota.is_some_and(|quota| status.db_size_in_use >= quota) {
+        true => Err(Error::NotWritable("its data exceeds --quota-backend-bytes")),
+        false => Ok(()),
+    }
+}
+
+/// Whether any member of the source responds, unless the source is known to have lost replicated revisions.
+pub(super) async fn is_source_alive(store: &Store, source: Option<&Source>) -> bool {
+    let role = store.standby().role();
+    let Some(source) = source.filter(|_| !role.state.diverged) else { return false };
+    if matches!(timeout(PROBE_TIMEOUT, source.standby_state()).await, Ok(Ok(state)) if standby::is_unseeded(&state)) {
+        return false;
+    }
+    match timeout(PROBE_TIMEOUT, source.revision()).await {
+        Ok(Ok(revision)) => revision >= role.revision,
+        // A member without a quorum may regain it.
+        Err(_) | Ok(Err(SourceError::Unreachable(_) | SourceError::Lost(_))) => source.any_member_responds().await,
+        Ok(Err(_)) => true,
+    }
+}
+
+async fn force(store: &Store, call: &Call) -> Result<Promotion, NotPromoted> {
+    propose_step(store, call, 0, Step::Promote(Promotion { forced: true, ..Default::default() })).await?;
+    store.standby().role().state.promotion.clone().ok_or(NotPromoted::Primary)
+}

@@ -1,0 +1,213 @@
+//! Every reason why a member does not serve, and the operations that each one prevents. Pure: `store/health.rs` gathers the state.
+//!
+//! The state may change while a request waits. So it is checked at the admission (`api/grpc/admission.rs`), and again at each later step.
+
+use quorate_api::Error;
+use quorate_core::log::{MemberId, Term};
+use quorate_core::standby::Phase;
+
+/// The error for every request to a fenced member.
+pub const FENCED: &str =
+    "etcdserver: this member is fenced: its operator keeps it out of the cluster; use another endpoint";
+
+pub(crate) const JOINING: &str =
+    "etcdserver: this member is catching up with its cluster; try again, or use another endpoint";
+
+/// What decides whether a member serves. Client streams wait for changes of this value, so it holds nothing that a write changes.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
+pub struct ServingState {
+    /// 0 when unknown.
+    pub leader: MemberId,
+    pub term: Term,
+    /// Whether there is another voter that clients can use.
+    pub has_other_voters: bool,
+    pub learner: bool,
+    /// The member has neither joined the cluster since it started, nor stopped waiting for the others (`member/ready`).
+    pub joining: bool,
+    /// The operator has fenced the member off from raft.
+    pub fenced: bool,
+    /// The member has found corruption, of which other members may not know yet.
+    pub corruption_detected: bool,
+    /// `corruption_detected`, or the member's CORRUPT alarm is raised.
+    pub corrupt: bool,
+    /// `corrupt`, or members diverge and it is unknown which is correct.
+    pub quarantined: bool,
+    /// The member waits for the leader's data, and applies nothing until then.
+    pub rebuilding: bool,
+    /// The member's disk is full, and the outcome of a write that waits for it would be unknown.
+    pub lacks_space: bool,
+    /// The member's disk is full, but other members can store writes.
+    pub others_have_space: bool,
+    /// The member's disk is or was full, and it has stopped following the leader.
+    pub left_behind: bool,
+    /// `None` for a primary that no standby has fenced.
+    pub standby: Option<Replication>,
+}
+
+/// The state of a standby, or of a primary that a standby has fenced.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
+pub struct Replication {
+    /// `Primary` for a fenced primary.
+    pub phase: Phase,
+    /// Whether this member has `--standby-source`.
+    pub has_source: bool,
+    pub read_only: bool,
+    /// Another standby had fenced the source at the last check.
+    pub superseded: bool,
+    /// The source has lost revisions that were replicated.
+    pub diverged: bool,
+    /// HashKV differs from the source's.
+    pub mismatch: bool,
+}
+
+/// A step of a request.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Operation {
+    /// Admitting any call of a client.
+    Admit,
+    /// Admitting a call that uses keys or leases.
+    AdmitData,
+    /// Admitting a call that copies the database.
+    AdmitCopy,
+    /// Anything that etcd's learners reject.
+    ServeAsVoter,
+    /// Serving a watch, or a client that requires a leader.
+    FollowLeader,
+    /// Keeping a client's stream open.
+    Stream,
+    /// Reading rows that will leave this member.
+    ReadRows,
+    /// Any proposal or ReadIndex round.
+    UseRaft,
+    /// Waiting until this member has applied an entry.
+    AwaitApply,
+    /// Proposing a client's write.
+    Write,
+    /// Proposing a write that needs space.
+    Grow,
+    /// Sending a write or a lease call to the primary, which may be this cluster.
+    Forward,
+    /// A linearizable read of the primary's keys.
+    ReadPrimary,
+    /// The linearizable read of a health check.
+    ProbeRead,
+    /// The readiness check `current`.
+    ProbeLag,
+}
+
+/// Why an operation is rejected.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Rejection {
+    Fenced,
+    Joining,
+    Quarantined,
+    Learner,
+    LeftBehind,
+    Rebuilding,
+    /// Other members have space.
+    DiskFull,
+    NoSpace,
+    FencedByStandby,
+    NoSource,
+    /// Primary and standby are exchanging their roles.
+    Switching,
+    Seeding,
+    ReadOnly,
+    Superseded,
+    Diverged,
+    Mismatch,
+}
+
+impl ServingState {
+    /// Whether the member is receiving committed entries from a leader.
+    pub fn follows(&self) -> bool {
+        self.leader != 0 && !self.left_behind
+    }
+
+    pub(crate) fn is_standby(&self) -> bool {
+        self.standby.is_some_and(|standby| standby.phase != Phase::Primary)
+    }
+
+    /// Returns the first reason that prevents the operation.
+    #[inline]
+    pub(crate) fn check(&self, operation: Operation) -> Result<(), Rejection> {
+        use Operation::*;
+        // Without `..`, so that a new field does not compile until it has a rule.
+        let ServingState {
+            leader: _,
+            term: _,
+            has_other_voters: _,
+            corruption_detected: _,
+            corrupt: _,
+            learner,
+            joining,
+            fenced,
+            quarantined,
+            rebuilding,
+            lacks_space,
+            others_have_space,
+            left_behind,
+            standby,
+        } = *self;
+        let rule = |holds: bool, rejection: Rejection, prevented: &[Operation]| {
+            if holds && prevented.contains(&operation) { Err(rejection) } else { Ok(()) }
+        };
+        rule(fenced, Rejection::Fenced, &[Admit, Stream, UseRaft, ProbeLag])?;
+        // A quarantined member may never join, and must be reachable for its repair.
+        rule(joining && !quarantined, Rejection::Joining, &[Admit, ProbeLag])?;
+        rule(quarantined, Rejection::Quarantined, &[AdmitData, Stream, ReadRows])?;
+        rule(learner, Rejection::Learner, &[ServeAsVoter])?;
+        rule(left_behind, Rejection::LeftBehind, &[FollowLeader, Write])?;
+        rule(rebuilding, Rejection::Rebuilding, &[AwaitApply, Write])?;
+        rule(lacks_space && others_have_space, Rejection::DiskFull, &[Grow])?;
+        rule(lacks_space, Rejection::NoSpace, &[Grow])?;
+
+        let Some(Replication { phase, has_source, read_only, superseded, diverged, mismatch }) = standby else {
+            return Ok(());
+        };
+        rule(!has_source && phase == Phase::Primary, Rejection::FencedByStandby, &[Forward, ReadPrimary])?;
+        rule(!has_source, Rejection::NoSource, &[Forward, ReadPrimary])?;
+        rule(matches!(phase, Phase::Primary | Phase::Fencing), Rejection::Switching, &[Forward, ReadPrimary])?;
+        let needs_keys = [AdmitData, AdmitCopy, Forward, ReadPrimary, ProbeRead, ProbeLag];
+        rule(phase == Phase::Seeding, Rejection::Seeding, &needs_keys)?;
+        rule(read_only, Rejection::ReadOnly, &[Forward])?;
+        rule(superseded, Rejection::Superseded, &[Forward, ReadPrimary, ProbeRead])?;
+        rule(diverged, Rejection::Diverged, &[Forward, ReadPrimary])?;
+        rule(mismatch, Rejection::Mismatch, &[ReadPrimary, ProbeRead])
+    }
+}
+
+impl From<Rejection> for Error {
+    fn from(rejection: Rejection) -> Error {
+        let text = match rejection {
+            // etcd, whose fence is a CORRUPT alarm, returns the same error.
+            Rejection::Quarantined | Rejection::FencedByStandby => return Error::Corrupt,
+            Rejection::Learner => return Error::NotSupportedForLearner,
+            Rejection::NoSpace => return Error::NoSpace,
+            // After this error, clients retry even a write at another endpoint.
+            Rejection::LeftBehind | Rejection::Rebuilding | Rejection::DiskFull | Rejection::Switching => {
+                return Error::NoConnection;
+            }
+            Rejection::Fenced => FENCED,
+            Rejection::Joining => JOINING,
+            Rejection::NoSource => "etcdserver: this cluster is a standby, but this member has no --standby-source",
+            Rejection::Seeding => {
+                "etcdserver: this standby is being seeded from its source; see `quoratectl standby status`"
+            }
+            Rejection::ReadOnly => {
+                "etcdserver: this cluster is a read-only standby: send the request to its source, or promote it first"
+            }
+            Rejection::Superseded => {
+                "etcdserver: another standby has fenced the source of this standby: use the promoted cluster"
+            }
+            Rejection::Diverged => {
+                "etcdserver: the source of this standby has lost revisions that were replicated: stop the source and \
+                 promote the standby with --force, or recreate it"
+            }
+            Rejection::Mismatch => {
+                "etcdserver: the data of this standby differs from its source; see `quoratectl standby status`"
+            }
+        };
+        Error::Unmapped(text.to_owned())
+    }
+}
