@@ -22,8 +22,8 @@ use tokio::sync::mpsc;
 use tonic::Status;
 
 use crate::api::gateway::{Gateway, Json};
-use crate::api::grpc::wire::Answer;
-use crate::api::grpc::{Generated, Inbound, PendingResponse, Requests, Router, Rpc, Sent};
+use crate::api::grpc::wire::RpcFuture;
+use crate::api::grpc::{Generated, Inbound, Observation, PendingResponse, Requests, Router, Rpc, Sent};
 use crate::methods::OnStandby;
 use crate::peer::inbox::Rebuilt;
 use crate::peer::{DiskSpaceReport, IncomingCall};
@@ -254,7 +254,7 @@ fn scoped_for(request: &Request) -> Call {
 struct Scoped<S>(S);
 
 impl<S: Rpc> Rpc for Scoped<S> {
-    fn serve(&self, call: Call, request: hyper::Request<Inbound>) -> Answer {
+    fn serve(&self, call: Call, request: hyper::Request<Inbound>) -> RpcFuture {
         Box::pin(SCOPED.scope(call.clone(), self.0.serve(call, request)))
     }
 }
@@ -263,7 +263,7 @@ impl Router {
     deprecated! {
         pub fn with<S>(self, service: S) -> Router
         where
-            S: tower_service::Service<hyper::Request<Inbound>, Response = hyper::Response<tonic::body::Body>, Error = Infallible, Future = Answer>,
+            S: tower_service::Service<hyper::Request<Inbound>, Response = hyper::Response<tonic::body::Body>, Error = Infallible, Future = RpcFuture>,
             S: tonic::server::NamedService + Clone + Send + Sync + 'static,
         {
             self.serving(S::NAME, Scoped(Generated(service)))
@@ -437,4 +437,39 @@ impl Store {
         pub fn view(&self) -> Result<ReadView, Error> { self.reader(&scoped()).view() }
         pub fn witness(&self) -> &CompactionHashes { self.compaction_hashes() }
     }
+}
+
+/// Like `deprecated`, for one method of each type.
+macro_rules! renamed {
+    ($($type:ty: $item:item)*) => { $(impl $type { deprecated! { $item } })* };
+}
+
+renamed! {
+    PendingResponse: pub fn refused(observation: Option<Observation>, status: &Status) -> Self { Self::rejected(observation, status) }
+    http::Pages: pub async fn answer(&self, method: &hyper::Method, uri: &hyper::Uri, headers: &hyper::HeaderMap, surface: http::Surface) -> http::Page {
+        self.serve(method, uri, headers, surface).await
+    }
+    crate::config::Config: pub fn check_founding(&self) -> Result<(), crate::config::Error> { self.check_bootstrap() }
+    http::Hosts: pub fn refuse(&self, host: &str) -> Option<http::Page> { self.reject(host) }
+    crate::member::Lifecycle: pub fn awaits_room(&self) -> bool { self.awaits_space() }
+    crate::member::Lifecycle: pub fn set_awaits_room(&self, awaits: bool) { self.set_awaits_space(awaits) }
+    crate::member::Lifecycle: pub fn refusal(&self) -> Option<&str> { self.rejection() }
+    crate::peer::Peers: pub fn refuse(&self, to: MemberId, proposals: Vec<quorate_core::node::Proposal>) { self.reject(to, proposals) }
+    crate::peer::Peers: pub fn tells_disk_room(&self, id: MemberId) -> bool { self.reports_disk_space(id) }
+    driver::LogThread: pub fn yield_room(&self, yields: bool) { self.yield_space(yields) }
+    ReadView: pub fn room(&self) -> &memory::ReadAllowance { self.allowance() }
+    waiters::Waiting<'_>: pub fn patience_ms(&self) -> u32 { self.timeout_ms() }
+    waiters::Proposals: pub fn answer(&self, member: u64, boot: u64, outcomes: Vec<apply::Outcome>) { self.respond(member, boot, outcomes) }
+    waiters::Proposals: pub fn answer_change(&self, counter: u64, result: Result<(), Refused>) { self.respond_to_change(counter, result) }
+    waiters::Proposals: pub fn refuse(&self, counter: u64, error: Error) { self.reject(counter, error) }
+    backend::Backend: pub fn trouble(&self) -> Option<backend::BackgroundError> { self.background_error() }
+    backend::Backend: pub fn troubles(&self) -> backend::BackgroundErrors { self.background_errors() }
+    backend::Backend: pub fn flush_into_room(&self) -> Result<(), quorate_core::backend::Error> { self.flush_into_free_space() }
+    backend::OpenError: pub fn is_refusal(&self) -> bool { self.is_permanent() }
+    directory::Error: pub fn is_refusal(&self) -> bool { self.is_permanent() }
+    snapshot::StartError: pub fn is_refusal(&self) -> bool { self.is_permanent() }
+    wal::Error: pub fn is_refusal(&self) -> bool { self.is_permanent() }
+    wal::Wal: pub fn yield_room(&mut self, yields: bool) -> Result<(), wal::Error> { self.yield_space(yields) }
+    Budget: pub fn left_for_answers(&self) -> usize { self.left_for_responses() }
+    Budget: pub fn refused(&self) -> u64 { self.rejected() }
 }

@@ -43,14 +43,14 @@ fn a_flush_waits_for_space_and_the_database_resumes() {
     let flushing = backend.clone();
     let flush = std::thread::spawn(move || flushing.flush());
     let deadline = Instant::now() + TIMEOUT;
-    let trouble = loop {
+    let error = loop {
         assert!(Instant::now() < deadline, "nothing was reported");
-        if let Some(trouble) = backend.trouble() {
-            break trouble;
+        if let Some(error) = backend.background_error() {
+            break error;
         }
         std::thread::yield_now();
     };
-    assert!(matches!(&trouble, BackgroundError::Full(text) if text.contains("No space left on device")), "{trouble:?}");
+    assert!(matches!(&error, BackgroundError::Full(text) if text.contains("No space left on device")), "{error:?}");
     assert_eq!(backend.durable_applied().unwrap(), (0, 0));
     // It still reads, and takes writes into memory.
     backend.write(&batch(u64::from(ROWS) + 1, 0)).unwrap();
@@ -59,7 +59,7 @@ fn a_flush_waits_for_space_and_the_database_resumes() {
 
     disk.free();
     flush.join().unwrap().unwrap();
-    assert_eq!(backend.trouble(), None);
+    assert_eq!(backend.background_error(), None);
     backend.flush().unwrap();
     assert_eq!(backend.durable_applied().unwrap(), (u64::from(ROWS) + 1, 1));
     drop(backend);
@@ -75,7 +75,7 @@ fn a_flush_waits_for_space_and_the_database_resumes() {
     let flushing = copy.clone();
     let flush = std::thread::spawn(move || flushing.flush());
     let deadline = Instant::now() + TIMEOUT;
-    while copy.trouble().is_none() {
+    while copy.background_error().is_none() {
         assert!(Instant::now() < deadline, "nothing was reported");
         std::thread::yield_now();
     }
@@ -89,8 +89,8 @@ fn a_flush_waits_for_space_and_the_database_resumes() {
     // During a restore nothing else would free space, so the flush fails instead of waiting.
     copy.write(&batch(u64::from(ROWS) + 2, 0)).unwrap();
     disk.fill(4 << 10);
-    let refused = copy.flush_or_fail().unwrap_err();
-    assert!(refused.reason.contains("No space left on device"), "{refused}");
+    let rejection = copy.flush_or_fail().unwrap_err();
+    assert!(rejection.reason.contains("No space left on device"), "{rejection}");
     copy.abandon();
     drop(copy);
     disk.free();

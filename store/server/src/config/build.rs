@@ -74,7 +74,7 @@ impl Config {
             listen_metrics_urls: values.urls("listen-metrics-urls"),
             advertise_peer_urls: values.urls("initial-advertise-peer-urls"),
             advertise_client_urls: values.urls("advertise-client-urls"),
-            founding: founding(&values, &name)?,
+            founding: bootstrap_mode(&values, &name)?,
             heartbeat,
             election,
             early_election: values.bool("initial-election-tick-advance"),
@@ -141,7 +141,7 @@ impl Config {
     ///
     /// # Errors
     /// [`Error::NameNotInCluster`], [`Error::AdvertisedDiffers`] or [`Error::DuplicateUrl`].
-    pub fn check_founding(&self) -> Result<(), Error> {
+    pub fn check_bootstrap(&self) -> Result<(), Error> {
         let (BootstrapMode::New { members, .. } | BootstrapMode::Existing { members, .. }) = &self.founding else {
             return Ok(());
         };
@@ -308,9 +308,9 @@ fn keepalive(values: &Values) -> Keepalive {
     Keepalive { interval: interval.filter(|interval| !interval.is_zero() && !timeout.is_zero()), timeout }
 }
 
-fn founding(values: &Values, name: &str) -> Result<BootstrapMode, Error> {
+fn bootstrap_mode(values: &Values, name: &str) -> Result<BootstrapMode, Error> {
     let state = values.text("initial-cluster-state");
-    let discovered = discovery::founding(values)?;
+    let discovered = discovery::bootstrap_mode(values)?;
     if state == "await" {
         if !values.text("initial-cluster").is_empty() || discovered.is_some() {
             return Err(Error::AwaitWithCluster);
@@ -320,8 +320,8 @@ fn founding(values: &Values, name: &str) -> Result<BootstrapMode, Error> {
         }
         return Ok(BootstrapMode::Await);
     }
-    if let Some(founding) = discovered {
-        return Ok(founding);
+    if let Some(mode) = discovered {
+        return Ok(mode);
     }
     let members = match values.text("initial-cluster").as_str() {
         "" => vec![InitialMember { name: name.to_owned(), peer_urls: values.urls("initial-advertise-peer-urls") }],

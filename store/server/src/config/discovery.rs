@@ -96,7 +96,7 @@ pub struct DnsCluster {
 }
 
 /// The discovery method that the flags select, if any.
-pub(super) fn founding(values: &Values) -> Result<Option<BootstrapMode>, Error> {
+pub(super) fn bootstrap_mode(values: &Values) -> Result<Option<BootstrapMode>, Error> {
     let (domain, token) = (values.text("discovery-srv"), values.text("discovery-token"));
     let endpoints = values.list("discovery-endpoints");
     let has_url = values.is_given("discovery");

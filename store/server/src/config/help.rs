@@ -119,7 +119,7 @@ pub fn flags_doc() -> String {
         for flag in group.flags {
             let variables: Vec<String> = flag.variables().iter().map(|name| format!("`{name}`")).collect();
             let default = if has_default(flag) { format!("`{}`", flag.default) } else { String::new() };
-            let (standing, meaning) = match flag.standing {
+            let (support, meaning) = match flag.standing {
                 Support::Etcd | Support::Renamed(_) => ("etcd", meaning(flag)),
                 Support::Ours => ("Quorate only", flag.help.to_owned()),
                 Support::Inert(reason) | Support::Replaced(reason) => {
@@ -128,7 +128,7 @@ pub fn flags_doc() -> String {
             };
             let _ = writeln!(
                 out,
-                "| `--{}` | {} | {default} | {standing} | {meaning} | {} |",
+                "| `--{}` | {} | {default} | {support} | {meaning} | {} |",
                 flag.name,
                 variables.join(" "),
                 flag.since

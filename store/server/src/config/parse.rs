@@ -178,8 +178,8 @@ impl Values {
 
     /// Moves the values of renamed flags to their current names.
     fn move_to_successors(&mut self) {
-        for Flag { name, standing, .. } in table::all() {
-            let Support::Renamed(successor) = *standing else { continue };
+        for Flag { name, standing: support, .. } in table::all() {
+            let Support::Renamed(successor) = *support else { continue };
             let Some(set) = self.set.remove(name) else { continue };
             self.warnings.push(Warning::Renamed { name, successor, is_overridden: self.set.contains_key(successor) });
             self.set.entry(successor).or_insert(set);

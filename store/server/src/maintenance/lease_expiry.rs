@@ -29,7 +29,7 @@ struct InFlight {
 }
 
 impl InFlight {
-    fn room(&self) -> usize {
+    fn allowance(&self) -> usize {
         IN_FLIGHT_MAX.saturating_sub(self.changes)
     }
 
@@ -62,9 +62,9 @@ impl InFlight {
 }
 
 /// Runs `choose` on the current data, on a blocking thread. Returns `None` if the data cannot be read.
-async fn choose_now(store: &Store, due: Vec<Due>, room: usize, alone: bool) -> Option<Vec<(Due, usize)>> {
+async fn choose_now(store: &Store, due: Vec<Due>, allowance: usize, alone: bool) -> Option<Vec<(Due, usize)>> {
     let view = store.backend().snapshot();
-    match tokio::task::spawn_blocking(move || choose(&view, &due, room, alone)).await {
+    match tokio::task::spawn_blocking(move || choose(&view, &due, allowance, alone)).await {
         Ok(Ok(chosen)) => Some(chosen),
         Ok(Err(error)) => {
             if !store.health().report_read_error(&error) {
@@ -96,7 +96,7 @@ impl Lessor {
                 // The source expires the leases. The promotion resets their deadlines.
                 store.standby().until(|role| !role.is_standby()).await;
             }
-            if in_flight.room() < IN_FLIGHT_MAX / 2 {
+            if in_flight.allowance() < IN_FLIGHT_MAX / 2 {
                 // Wait until half of the capacity is free, so that one leadership confirmation serves many expiries.
                 in_flight.wait_for_one().await;
                 continue;
@@ -108,13 +108,13 @@ impl Lessor {
             if !std::mem::take(&mut more_are_due) {
                 tokio::time::sleep(sleep).await;
             }
-            let room = in_flight.room();
-            let due = self.lock().leases.due(now_ms(), room);
+            let allowance = in_flight.allowance();
+            let due = self.lock().leases.due(now_ms(), allowance);
             if due.is_empty() {
                 continue;
             }
             let count = due.len();
-            let Some(mut chosen) = choose_now(&store, due, room, in_flight.changes == 0).await else {
+            let Some(mut chosen) = choose_now(&store, due, allowance, in_flight.changes == 0).await else {
                 tokio::time::sleep(RETRY_AFTER).await;
                 continue;
             };
@@ -124,7 +124,7 @@ impl Lessor {
                 more_are_due = true;
                 continue;
             }
-            let is_full = count == room || chosen.len() < count;
+            let is_full = count == allowance || chosen.len() < count;
             // When renewals wait for entries to be applied, expiry waits too. A lease whose TTL elapsed only because of
             // that wait does not expire (`Leases::stand_still`).
             let Ok(term) = store.reader(Call::internal()).confirm_leadership().await else {

@@ -106,7 +106,7 @@ mod tests {
             let urls = |text: &str| vec![text.parse::<Url>().unwrap()];
             assert_eq!(config.advertise_client_urls, urls(clients), "{address} {more}");
             assert_eq!(config.advertise_peer_urls, urls(peers), "{address} {more}");
-            assert_eq!(config.check_founding(), Ok(()), "{address} {more}");
+            assert_eq!(config.check_bootstrap(), Ok(()), "{address} {more}");
         }
     }
 

@@ -38,10 +38,10 @@ pub async fn resolves_to_advertised(config: &Config) -> bool {
     let until = Instant::now() + RESOLVE_TIMEOUT;
     let mut advertised = Vec::new();
     for url in &config.advertise_peer_urls {
-        advertised.extend(places(url, until).await);
+        advertised.extend(addresses(url, until).await);
     }
     for url in &own.peer_urls {
-        if !places(url, until).await.iter().any(|address| advertised.contains(address)) {
+        if !addresses(url, until).await.iter().any(|address| advertised.contains(address)) {
             return false;
         }
     }
@@ -49,9 +49,9 @@ pub async fn resolves_to_advertised(config: &Config) -> bool {
 }
 
 /// Resolves a URL to its addresses, retrying until `until`.
-async fn places(url: &Url, until: Instant) -> Vec<(Scheme, SocketAddr)> {
+async fn addresses(url: &Url, until: Instant) -> Vec<(Scheme, SocketAddr)> {
     match url.host_port() {
-        Some(_) => poll_until_found(until, RESOLVE_INTERVAL, async || discovery::places(url).await).await,
+        Some(_) => poll_until_found(until, RESOLVE_INTERVAL, async || discovery::addresses(url).await).await,
         None => Vec::new(),
     }
 }
@@ -83,18 +83,18 @@ pub async fn found(
         .iter()
         .map(|member| (member.name.clone(), member.peer_urls.iter().map(ToString::to_string).collect(), String::new()))
         .collect();
-    let founding = membership::founding(&named, token);
-    let own = founding.by_name(&config.name).expect("validation ensures that this member is in the list");
+    let ids = membership::founding(&named, token);
+    let own = ids.by_name(&config.name).expect("validation ensures that this member is in the list");
     let (began, mut warnings) = (Instant::now(), RateLimit::default());
     loop {
         let known = configurations_of_peers(config, members, tls, directory, own.id).await?;
-        let Some(cluster) = expecting(&known, (founding.cluster_id, own.id), &own.peer_urls) else { break };
+        let Some(cluster) = expecting(&known, (ids.cluster_id, own.id), &own.peer_urls) else { break };
         let error = Error::Expected { cluster, urls: own.peer_urls.join(",") };
         // A cluster may be replaced in place by one with another token, one member at a time.
         let has_run = |member: &admin::Member| {
             !member.client_urls.is_empty() && member.peer_urls.iter().any(|url| own.peer_urls.contains(url))
         };
-        let is_replaced = cluster != founding.cluster_id && known.iter().any(|known| known.members.iter().any(has_run));
+        let is_replaced = cluster != ids.cluster_id && known.iter().any(|known| known.members.iter().any(has_run));
         if !is_replaced || began.elapsed() >= REPLACEMENT_TIMEOUT {
             return Err(error);
         }
@@ -121,10 +121,10 @@ async fn configurations_of_peers(
     // After a power failure, a member with data starts listening later than members that lost their data.
     let deadline = Instant::now() + QUERY_TIMEOUT;
     loop {
-        let answers = query_peers::ask(config, members, tls, QUERY_TIMEOUT).await;
-        query_peers::refuse_second_start(config, directory, &answers, own)?;
-        if answers.failures.is_empty() || Instant::now() >= deadline {
-            return Ok(answers.configurations);
+        let responses = query_peers::ask(config, members, tls, QUERY_TIMEOUT).await;
+        query_peers::ensure_first_start(config, directory, &responses, own)?;
+        if responses.failures.is_empty() || Instant::now() >= deadline {
+            return Ok(responses.configurations);
         }
         tokio::time::sleep(QUERY_TIMEOUT / 10).await;
     }
@@ -133,8 +133,8 @@ async fn configurations_of_peers(
 /// Warns if the member forms a single-member cluster although its flags list others. As in etcd, these flags are
 /// ignored once the data directory has data, so several such members would each look healthy while holding different
 /// data.
-pub fn warn_if_alone(founding: &BootstrapMode, membership: &Membership) {
-    let (BootstrapMode::New { members, .. } | BootstrapMode::Existing { members, .. }) = founding else { return };
+pub fn warn_if_alone(mode: &BootstrapMode, membership: &Membership) {
+    let (BootstrapMode::New { members, .. } | BootstrapMode::Existing { members, .. }) = mode else { return };
     if members.len() > 1 && membership.members().count() == 1 {
         tracing::warn!(
             "--initial-cluster lists {} members, but according to its data directory this member is a \

@@ -28,9 +28,9 @@ pub async fn join(
     tls: Option<&Plane>,
     directory: &Directory,
 ) -> Result<(), Error> {
-    let answers = query_peers::ask(config, members, tls, QUERY_TIMEOUT).await;
-    let Some(newest) = answers.configurations.first() else {
-        let failures = match &answers.failures[..] {
+    let responses = query_peers::ask(config, members, tls, QUERY_TIMEOUT).await;
+    let Some(newest) = responses.configurations.first() else {
+        let failures = match &responses.failures[..] {
             [] => "it lists only this member".to_owned(),
             failures => failures.join("; "),
         };
@@ -41,7 +41,7 @@ pub async fn join(
     let urls = own.map_or(&config.advertise_peer_urls, |own| &own.peer_urls);
     let own = find(&newest.members, urls).await;
     let own = own.ok_or_else(|| Error::NotAdded { urls: comma_separated(urls), cluster: newest.cluster_id })?;
-    query_peers::refuse_second_start(config, directory, &answers, own.id)?;
+    query_peers::ensure_first_start(config, directory, &responses, own.id)?;
     check_list(members, newest).await?;
     let identity = Identity { cluster_id: newest.cluster_id, member_id: own.id, name: config.name.clone() };
     let seeds = newest.members.iter().cloned().map(Seed::from).collect();

@@ -67,7 +67,7 @@ pub struct Lifecycle {
     /// Invariant: `None` only if `refusal` is set.
     directory: Option<Directory>,
     /// Why the data directory is unusable.
-    refusal: OnceLock<String>,
+    rejection: OnceLock<String>,
     pub log: logging::Handle,
     /// The level of the flags, which applies unless the operator has pushed another.
     pub(super) configured_log_level: crate::config::LogLevel,
@@ -85,7 +85,7 @@ pub struct Lifecycle {
     planes: Planes,
     drain: Arc<Drain>,
     /// Whether the disk is too full for the member to start.
-    awaits_room: AtomicBool,
+    awaits_space: AtomicBool,
 }
 
 /// The TLS configuration of each listener; `None` for a listener without TLS.
@@ -136,7 +136,7 @@ impl Lifecycle {
         }
         Ok(Lifecycle {
             directory,
-            refusal: OnceLock::new(),
+            rejection: OnceLock::new(),
             log,
             configured_log_level: config.log.level,
             token,
@@ -152,18 +152,18 @@ impl Lifecycle {
                 .map(|own| Owner { uid: own.uid, name: own.name }),
             planes,
             drain: Arc::default(),
-            awaits_room: AtomicBool::new(false),
+            awaits_space: AtomicBool::new(false),
         })
     }
 
     /// Whether the member is waiting for free disk space before it starts.
-    pub fn awaits_room(&self) -> bool {
-        self.awaits_room.load(Ordering::Relaxed)
+    pub fn awaits_space(&self) -> bool {
+        self.awaits_space.load(Ordering::Relaxed)
     }
 
     /// Records whether the member is waiting for free disk space.
-    pub fn set_awaits_room(&self, awaits_room: bool) {
-        self.awaits_room.store(awaits_room, Ordering::Relaxed);
+    pub fn set_awaits_space(&self, awaits_space: bool) {
+        self.awaits_space.store(awaits_space, Ordering::Relaxed);
     }
 
     /// The data directory.
@@ -171,9 +171,9 @@ impl Lifecycle {
     /// # Errors
     /// The data directory is unusable.
     pub fn directory(&self) -> Result<&Directory, Refused> {
-        match (&self.directory, self.refusal.get()) {
+        match (&self.directory, self.rejection.get()) {
             (Some(directory), None) => Ok(directory),
-            (_, refusal) => Err(Refused::Refusal(refusal.cloned().unwrap_or_default())),
+            (_, rejection) => Err(Refused::Refusal(rejection.cloned().unwrap_or_default())),
         }
     }
 
@@ -183,13 +183,13 @@ impl Lifecycle {
     }
 
     /// Why the data directory is unusable; `None` if it is usable.
-    pub fn refusal(&self) -> Option<&str> {
-        self.refusal.get().map(String::as_str)
+    pub fn rejection(&self) -> Option<&str> {
+        self.rejection.get().map(String::as_str)
     }
 
     /// Marks the data directory as unusable. From now on it is neither read nor modified.
-    pub(super) fn refuse(&self, error: &Error) {
-        self.refusal.get_or_init(|| error.to_string());
+    pub(super) fn reject(&self, error: &Error) {
+        self.rejection.get_or_init(|| error.to_string());
         self.store.store(None);
     }
 
@@ -302,9 +302,9 @@ impl Lifecycle {
         let disk_id = self.check_disk(disk_id)?;
         let token = owner.uid.clone();
         let members = [(name.to_owned(), peer_urls, disk_id)];
-        let founding = membership::founding(&members, &token);
-        if founding.cluster_id != expected_cluster_id {
-            return Err(Refused::ClusterId { expected: expected_cluster_id, actual: founding.cluster_id });
+        let ids = membership::founding(&members, &token);
+        if ids.cluster_id != expected_cluster_id {
+            return Err(Refused::ClusterId { expected: expected_cluster_id, actual: ids.cluster_id });
         }
         let identity = bind_bootstrapped(self.directory()?, &members, &token, name, Some(owner))?;
         self.changed();
@@ -423,10 +423,10 @@ pub fn bind_bootstrapped(
     name: &str,
     owner: Option<Owner>,
 ) -> Result<Identity, datadir::Error> {
-    let founding = membership::founding(members, token);
-    let own = founding.by_name(name).expect("the caller checked that this member is in the list");
-    let identity = Identity { cluster_id: founding.cluster_id, member_id: own.id, name: name.to_owned() };
-    let seeds = founding
+    let ids = membership::founding(members, token);
+    let own = ids.by_name(name).expect("the caller checked that this member is in the list");
+    let identity = Identity { cluster_id: ids.cluster_id, member_id: own.id, name: name.to_owned() };
+    let seeds = ids
         .members
         .iter()
         .map(|member| Seed {

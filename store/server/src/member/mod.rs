@@ -15,7 +15,7 @@ mod publish;
 mod query_peers;
 mod ready;
 mod recovery;
-mod refusal;
+mod rejection;
 mod serve;
 mod upkeep;
 mod wait;
@@ -154,14 +154,14 @@ impl Error {
     }
 
     /// Whether the data directory is unusable, so that every restart would fail in the same way.
-    fn is_refusal(&self) -> bool {
+    fn is_permanent(&self) -> bool {
         match self {
-            Error::Directory(error) => error.is_refusal(),
-            Error::Start(error) => error.is_refusal(),
+            Error::Directory(error) => error.is_permanent(),
+            Error::Start(error) => error.is_permanent(),
             Error::Store(error) => rocksdb::is_corruption(&error.reason),
-            Error::Wal(error) => error.is_refusal(),
+            Error::Wal(error) => error.is_permanent(),
             Error::Replay(error) => matches!(error, wal::ReadError::Corrupt { .. }),
-            Error::Recover(error) => error.is_refusal(),
+            Error::Recover(error) => error.is_permanent(),
             Error::State(error) => error.store_failure().is_none_or(|error| rocksdb::is_corruption(&error.reason)),
             Error::Fatal(Fatal::OtherDisk { .. } | Fatal::UnknownPeer { .. }) => true,
             _ => false,
@@ -196,7 +196,7 @@ pub async fn run(mut config: Config, log: logging::Handle) -> Result<(), Error> 
     let open_unlocked = async || wait::for_lock(&open_directory).await;
     let convert_and_open = async {
         convert::if_etcd(&config).await?;
-        wait::for_room(open_unlocked, |_| {}).await
+        wait::for_space(open_unlocked, |_| {}).await
     };
     let opened = tokio::select! {
         opened = convert_and_open => opened,
@@ -204,7 +204,7 @@ pub async fn run(mut config: Config, log: logging::Handle) -> Result<(), Error> 
     };
     let directory = match opened {
         Ok(directory) => directory,
-        Err(error) => return refusal::tell(error, &config, log, stop).await,
+        Err(error) => return rejection::report(error, &config, log, stop).await,
     };
     convert::log_kept_files(&directory);
     if let Some(tombstone) = directory.member().tombstone
@@ -236,7 +236,7 @@ pub async fn run(mut config: Config, log: logging::Handle) -> Result<(), Error> 
     };
     let serving = match started {
         Ok(serving) => serving,
-        Err(error) => return refusal::hold(error, &config, &lifecycle, early, stop).await,
+        Err(error) => return rejection::hold(error, &config, &lifecycle, early, stop).await,
     };
     let stop_requested = tokio::select! {
         () = serving.ended() => false,
@@ -261,8 +261,8 @@ pub async fn run(mut config: Config, log: logging::Handle) -> Result<(), Error> 
             return if let Ended::Removed = ended { lifecycle.bury().map_err(Error::from) } else { Ok(()) };
         }
     };
-    if error.is_refusal() && !stop_requested {
-        return refusal::hold(error, &config, &lifecycle, early, stop).await;
+    if error.is_permanent() && !stop_requested {
+        return rejection::hold(error, &config, &lifecycle, early, stop).await;
     }
     early.stop().await;
     Err(error)
@@ -283,11 +283,11 @@ async fn start(
     };
     let note = |is_full: bool| {
         full.set(i64::from(is_full));
-        lifecycle.set_awaits_room(is_full);
+        lifecycle.set_awaits_space(is_full);
     };
     // A process of an older version releases the directory lock before it has closed the database.
     let open_unlocked = async || wait::for_lock(&open_blocking).await;
-    let opened = wait::for_room(open_unlocked, note).await?;
+    let opened = wait::for_space(open_unlocked, note).await?;
     serve::Serving::start(config, opened, lifecycle, early.metrics().clone()).await
 }
 
@@ -300,7 +300,7 @@ async fn bind_by_flags(config: &Config, lifecycle: &Lifecycle, directory: &Direc
     if config.proxy.is_requested {
         return Err(Error::Proxy);
     }
-    match config.check_founding() {
+    match config.check_bootstrap() {
         Err(config::Error::AdvertisedDiffers { .. }) if bootstrap::resolves_to_advertised(config).await => {}
         checked => checked?,
     }

@@ -21,7 +21,7 @@ const GRACE_PERIOD: Duration = Duration::from_secs(1);
 
 /// The responses of the other members.
 #[derive(Debug, Default)]
-pub struct Answers {
+pub struct Replies {
     /// Newest first. Older configurations still show which members existed.
     pub configurations: Vec<admin::Configuration>,
     /// The errors for the members that did not respond.
@@ -29,27 +29,27 @@ pub struct Answers {
 }
 
 /// Queries all other members concurrently, and waits at most `timeout`.
-pub async fn ask(config: &Config, members: &[InitialMember], tls: Option<&Plane>, timeout: Duration) -> Answers {
+pub async fn ask(config: &Config, members: &[InitialMember], tls: Option<&Plane>, timeout: Duration) -> Replies {
     let others = members.iter().filter(|member| member.name != config.name);
     let mut asked: FuturesUnordered<_> = others.map(|member| ask_one(member, tls, config.peer_local_address)).collect();
-    let mut answers = Answers::default();
+    let mut responses = Replies::default();
     let mut end = tokio::time::Instant::now() + timeout;
-    while let Ok(Some(answer)) = tokio::time::timeout_at(end, asked.next()).await {
-        match answer {
+    while let Ok(Some(response)) = tokio::time::timeout_at(end, asked.next()).await {
+        match response {
             Ok(configuration) => {
-                if answers.configurations.is_empty() {
+                if responses.configurations.is_empty() {
                     end = end.min(tokio::time::Instant::now() + GRACE_PERIOD);
                 }
-                answers.configurations.push(configuration);
+                responses.configurations.push(configuration);
             }
-            Err(failure) => answers.failures.push(failure),
+            Err(failure) => responses.failures.push(failure),
         }
     }
     if !asked.is_empty() {
-        answers.failures.push(format!("{} of them did not respond in time", asked.len()));
+        responses.failures.push(format!("{} of them did not respond in time", asked.len()));
     }
-    answers.configurations.sort_by_key(|configuration| std::cmp::Reverse(configuration.index));
-    answers
+    responses.configurations.sort_by_key(|configuration| std::cmp::Reverse(configuration.index));
+    responses
 }
 
 /// Queries one member, trying its URLs in order.
@@ -72,15 +72,15 @@ async fn ask_one(
 ///
 /// # Errors
 /// `Bootstrapped`, if another member knows its client URLs or a different disk id for it.
-pub fn refuse_second_start(
+pub fn ensure_first_start(
     config: &Config,
     directory: &Directory,
-    answers: &Answers,
+    responses: &Replies,
     member_id: u64,
 ) -> Result<(), Error> {
     let own_disk = directory.member().disk_id;
     let has_run = |member: &admin::Member| startup::has_run_before(&member.client_urls, &member.disk_id, &own_disk);
-    for configuration in &answers.configurations {
+    for configuration in &responses.configurations {
         if configuration.members.iter().any(|member| member.id == member_id && has_run(member)) {
             return Err(Error::Bootstrapped {
                 member: member_id,

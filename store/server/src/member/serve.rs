@@ -72,8 +72,8 @@ struct LifecycleProbe(Arc<Lifecycle>);
 impl LifecycleProbe {
     /// The error for reads while raft is not running.
     fn idle(&self) -> ApiError {
-        ApiError::Unmapped(match self.0.refusal() {
-            Some(refusal) => format!("raft is not running, the data directory is unusable: {refusal}"),
+        ApiError::Unmapped(match self.0.rejection() {
+            Some(rejection) => format!("raft is not running, the data directory is unusable: {rejection}"),
             None => format!("raft is not running: phase {:?}", self.0.phase()),
         })
     }
@@ -106,7 +106,7 @@ impl Probe for LifecycleProbe {
         async move {
             match self.0.store() {
                 Some(store) => store.reader(Call::internal()).lag(wait_timeout).await,
-                None if self.0.refusal().is_some() => Err(self.idle()),
+                None if self.0.rejection().is_some() => Err(self.idle()),
                 None => Ok(None),
             }
         }
@@ -267,7 +267,7 @@ impl Serving {
         let both = http.is_empty();
         let server = self.server.clone();
         let advertised: Vec<String> = config.advertise_client_urls.iter().map(Url::to_string).collect();
-        let (wait_timeout, founding) = (config.wait_cluster_ready, config.founding.clone());
+        let (wait_timeout, mode) = (config.wait_cluster_ready, config.founding.clone());
         let levels = publish::Levels { raises: config.raise_feature_level, downgrade_check: config.downgrade_check };
         let serving = async move {
             let opened = async {
@@ -312,7 +312,7 @@ impl Serving {
             // Returns immediately if the member has already joined.
             ready::joined(&store, serve_from, &advertised).await;
             tracing::info!(cluster = format!("{:x}", store.identity().cluster_id), "ready to serve client requests");
-            bootstrap::warn_if_alone(&founding, &store.membership());
+            bootstrap::warn_if_alone(&mode, &store.membership());
             publish::follow_up(&store, &advertised, levels).await;
         };
         // A member that stops before it has joined the cluster must stop trying.
@@ -496,7 +496,7 @@ fn build(
         identity,
     });
     let snapshots = Snapshots::new(directory.clone(), peers, inbox.clone(), Handle::current(), schedule);
-    let troubles = backend.troubles();
+    let troubles = backend.background_errors();
     let storage = Storage::new(inner.clone(), machine, peak, backend, config.warning_apply);
     let storage = StorageThread::spawn(storage, inbox).map_err(Error::Thread)?;
     let driver = Driver {

@@ -23,7 +23,7 @@ pub async fn on_thread<T: Send + 'static>(work: impl FnOnce() -> T + Send + 'sta
 ///
 /// # Errors
 /// Any error other than a full disk.
-pub async fn for_room<T>(attempt: impl AsyncFn() -> Result<T, Error>, full: impl Fn(bool)) -> Result<T, Error> {
+pub async fn for_space<T>(attempt: impl AsyncFn() -> Result<T, Error>, full: impl Fn(bool)) -> Result<T, Error> {
     let note = |reason: Option<&Error>| {
         match reason {
             Some(reason) => tracing::error!(

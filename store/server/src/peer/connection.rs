@@ -299,10 +299,10 @@ mod tests {
     fn a_certificate_error_is_not_mistaken_for_a_peer_without_tls() {
         let advice_for =
             |error: rustls::Error| Error::Tls(io::Error::new(io::ErrorKind::InvalidData, error)).remedy(1).unwrap();
-        let refused = advice_for(rustls::CertificateError::UnknownIssuer.into());
-        assert!(refused.contains("--peer-trusted-ca-file") && !refused.contains("without TLS"), "{refused}");
-        let refused = advice_for(rustls::Error::AlertReceived(rustls::AlertDescription::CertificateUnknown));
-        assert!(refused.contains("rejects this member's certificate"), "{refused}");
+        let rejected = advice_for(rustls::CertificateError::UnknownIssuer.into());
+        assert!(rejected.contains("--peer-trusted-ca-file") && !rejected.contains("without TLS"), "{rejected}");
+        let rejected = advice_for(rustls::Error::AlertReceived(rustls::AlertDescription::CertificateUnknown));
+        assert!(rejected.contains("rejects this member's certificate"), "{rejected}");
         let other = advice_for(rustls::Error::InvalidMessage(rustls::InvalidMessage::InvalidContentType));
         assert!(other.contains("if the peer listens without TLS"), "{other}");
     }
@@ -327,19 +327,19 @@ mod tests {
 
     #[tokio::test]
     async fn an_unresponsive_address_does_not_block_the_others() {
-        let [silent, refusing, answering] = [1, 2, 3].map(|last| SocketAddr::from(([127, 0, 0, last], 1)));
+        let [silent, refusing, responding] = [1, 2, 3].map(|last| SocketAddr::from(([127, 0, 0, last], 1)));
         let connect = |address: SocketAddr| async move {
             if address == silent {
                 std::future::pending::<()>().await;
             }
             if address == refusing { Err(io::Error::from(io::ErrorKind::ConnectionRefused)) } else { Ok(address) }
         };
-        let answer = async |addresses: &[SocketAddr]| {
+        let response = async |addresses: &[SocketAddr]| {
             first_of(addresses.to_vec(), Duration::ZERO, connect).await.map_err(|error| error.kind())
         };
-        assert_eq!(answer(&[silent, refusing, answering]).await, Ok(answering));
-        assert_eq!(answer(&[refusing, refusing]).await, Err(io::ErrorKind::ConnectionRefused));
-        assert_eq!(answer(&[]).await, Err(io::ErrorKind::AddrNotAvailable));
+        assert_eq!(response(&[silent, refusing, responding]).await, Ok(responding));
+        assert_eq!(response(&[refusing, refusing]).await, Err(io::ErrorKind::ConnectionRefused));
+        assert_eq!(response(&[]).await, Err(io::ErrorKind::AddrNotAvailable));
     }
 
     #[tokio::test]

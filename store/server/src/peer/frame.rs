@@ -417,11 +417,11 @@ fn take_reply(data: &mut Bytes) -> Result<Reply, DecodeError> {
             Reply::Integrity(Report { since, points })
         }
         6 => {
-            let room = u8(data)?;
+            let space = u8(data)?;
             Reply::DiskRoom(DiskSpaceReport {
-                has_room: room != 0,
+                has_room: space != 0,
                 alarm_raised: u8(data)? != 0,
-                goes_on: room & GOES_ON != 0,
+                goes_on: space & GOES_ON != 0,
             })
         }
         kind => return Err(DecodeError::Kind(kind)),

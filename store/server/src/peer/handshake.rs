@@ -381,12 +381,12 @@ mod tests {
     }
 
     /// The response that a caller receives to this hello.
-    async fn heard(said: Hello, decision: Result<&Acceptance, &Refusal>) -> Result<Acceptance, Error> {
+    async fn heard(hello: Hello, decision: Result<&Acceptance, &Refusal>) -> Result<Acceptance, Error> {
         let (mut caller, mut acceptor) = tokio::io::duplex(1024);
-        let sent = said.clone();
+        let sent = hello.clone();
         let calling = tokio::spawn(async move { call(&mut caller, &sent).await });
-        assert_eq!(receive(&mut acceptor).await.unwrap(), said);
-        answer(&mut acceptor, said.protocol_max, decision).await.unwrap();
+        assert_eq!(receive(&mut acceptor).await.unwrap(), hello);
+        answer(&mut acceptor, hello.protocol_max, decision).await.unwrap();
         calling.await.unwrap()
     }
 
@@ -419,8 +419,8 @@ mod tests {
         let mut tls = rustls::server::Acceptor::default();
         tls.read_tls(&mut &MAGIC.to_be_bytes()[..]).unwrap();
         tls.read_tls(&mut &[0; 8][..]).unwrap();
-        let Err((said, _)) = tls.accept() else { panic!("taken for TLS") };
-        let error = Error::of_tls(std::io::Error::new(std::io::ErrorKind::InvalidData, said), 0xa1);
+        let Err((output, _)) = tls.accept() else { panic!("taken for TLS") };
+        let error = Error::of_tls(std::io::Error::new(std::io::ErrorKind::InvalidData, output), 0xa1);
         assert!(matches!(error, Error::Plain(0xa1)), "{error}");
     }
 

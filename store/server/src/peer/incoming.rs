@@ -124,7 +124,7 @@ async fn exchange_frames(stream: Stream, hello: Hello, peers: Peers) -> Result<(
     let _hangup = Hangup { peers, id: hello.from };
     tokio::select! {
         ended = receive::frames(&mut reader, from, &line, peers) => ended,
-        error = line.answer_pings() => Err(error.into()),
+        error = line.respond_to_pings() => Err(error.into()),
         error = send_back(&line, hello.from, peers), if line.is_both_ways() => Err(error.into()),
     }
 }
@@ -194,6 +194,6 @@ async fn accept_handshake(stream: Stream, tls: bool, local: &Arc<Local>) -> Resu
     handshake::answer(&mut stream, hello.protocol_max, decision.as_ref().map(|()| &acceptance)).await?;
     match decision {
         Ok(()) => Ok((stream, hello)),
-        Err(refusal) => Err(handshake::Error::Refused(refusal.to_string())),
+        Err(rejection) => Err(handshake::Error::Refused(rejection.to_string())),
     }
 }

@@ -61,7 +61,7 @@ pub(super) struct Line {
     pending_ping: AtomicU64,
     pinged: Notify,
     /// The latest ping that the peer has answered.
-    answered: watch::Sender<u64>,
+    last_pong: watch::Sender<u64>,
 }
 
 impl Line {
@@ -72,7 +72,7 @@ impl Line {
             established: Instant::now(),
             pending_ping: AtomicU64::new(0),
             pinged: Notify::new(),
-            answered: watch::Sender::new(0),
+            last_pong: watch::Sender::new(0),
         }
     }
 
@@ -93,7 +93,7 @@ impl Line {
 
     /// Records a pong, and returns the round-trip time.
     pub fn pong_came(&self, sent: u64) -> Duration {
-        self.answered.send_replace(sent);
+        self.last_pong.send_replace(sent);
         Duration::from_nanos(self.now().saturating_sub(sent))
     }
 
@@ -104,7 +104,7 @@ impl Line {
     }
 
     /// Answers pings until the connection breaks.
-    pub async fn answer_pings(&self) -> io::Error {
+    pub async fn respond_to_pings(&self) -> io::Error {
         let mut buffer = BytesMut::with_capacity(16);
         loop {
             self.pinged.notified().await;
@@ -125,7 +125,7 @@ impl Line {
         if matches!(queued.frame, Frame::Trace { .. }) && self.protocol < PROTOCOL_TRACE {
             return;
         }
-        if let Some(for_ms) = queued.patience().filter(|_| self.is_both_ways()) {
+        if let Some(for_ms) = queued.timeouts_ms().filter(|_| self.is_both_ways()) {
             put(buffer, &Frame::Patience { sent: self.now(), for_ms });
         }
         put(buffer, &queued.frame);
@@ -177,11 +177,11 @@ impl Line {
 
     /// Waits until the peer has handled everything that was written, for at most `SETTLE_MAX`.
     async fn settle(&self) -> io::Result<()> {
-        let (mut answered, sent) = (self.answered.subscribe(), self.now());
+        let (mut last_pong, sent) = (self.last_pong.subscribe(), self.now());
         let mut buffer = BytesMut::with_capacity(16);
         put(&mut buffer, &Frame::Ping { sent });
         self.write(&mut buffer).await?;
-        let _ = tokio::time::timeout(SETTLE_MAX, answered.wait_for(|answered| *answered >= sent)).await;
+        let _ = tokio::time::timeout(SETTLE_MAX, last_pong.wait_for(|last_pong| *last_pong >= sent)).await;
         Ok(())
     }
 

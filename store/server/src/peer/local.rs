@@ -61,19 +61,19 @@ pub struct Answered {
 impl Local {
     /// Records whether a peer reports that this member was removed.
     pub(super) fn note_removal(&self, by: MemberId, is_removed: bool) {
-        let mut answers = self.removers.lock().unwrap_or_else(PoisonError::into_inner);
-        let answered = answers.entry(by).or_default();
-        answered.removed = is_removed.then(Instant::now);
-        answered.taken |= !is_removed;
+        let mut reports = self.removers.lock().unwrap_or_else(PoisonError::into_inner);
+        let report = reports.entry(by).or_default();
+        report.removed = is_removed.then(Instant::now);
+        report.taken |= !is_removed;
     }
 
     /// The peers that report this member's removal, and whether each has previously accepted a connection from this
     /// process.
     fn removers(&self, now: Instant) -> Vec<(MemberId, bool)> {
-        let answers = self.removers.lock().unwrap_or_else(PoisonError::into_inner);
-        let reports_removal = |answered: &Answered| answered.removed.is_some_and(|at| now < at + REMOVED_LASTS);
-        let removers = answers.iter().filter(|(_, answered)| reports_removal(answered));
-        removers.map(|(id, answered)| (*id, answered.taken)).collect()
+        let reports = self.removers.lock().unwrap_or_else(PoisonError::into_inner);
+        let reports_removal = |report: &Answered| report.removed.is_some_and(|at| now < at + REMOVED_LASTS);
+        let removers = reports.iter().filter(|(_, report)| reports_removal(report));
+        removers.map(|(id, report)| (*id, report.taken)).collect()
     }
 
     /// How certain this member's removal is; `None` if no peer reports it.
@@ -87,19 +87,19 @@ impl Local {
     }
 
     /// Records a peer's rejection of this member's disk id, or `None` if the peer accepts it.
-    pub(super) fn note_disk_refusal(&self, by: MemberId, refusal: Option<&str>) {
-        let mut refusals = self.disk_refusals.lock().unwrap_or_else(PoisonError::into_inner);
-        match refusal {
-            Some(refusal) => drop(refusals.insert(by, refusal.to_owned())),
-            None => drop(refusals.remove(&by)),
+    pub(super) fn note_disk_rejection(&self, by: MemberId, rejection: Option<&str>) {
+        let mut rejections = self.disk_refusals.lock().unwrap_or_else(PoisonError::into_inner);
+        match rejection {
+            Some(rejection) => drop(rejections.insert(by, rejection.to_owned())),
+            None => drop(rejections.remove(&by)),
         }
     }
 
     /// The rejection message, if there is no majority without the peers that reject this member's disk id.
     pub fn other_disk(&self) -> Option<String> {
-        let refusals = self.disk_refusals.lock().unwrap_or_else(PoisonError::into_inner);
-        let refusal = refusals.values().next()?;
-        let has_majority = self.membership.load().can_do_without(&refusals.keys().copied().collect());
-        (!has_majority).then(|| refusal.clone())
+        let rejections = self.disk_refusals.lock().unwrap_or_else(PoisonError::into_inner);
+        let rejection = rejections.values().next()?;
+        let has_majority = self.membership.load().can_do_without(&rejections.keys().copied().collect());
+        (!has_majority).then(|| rejection.clone())
     }
 }

@@ -312,7 +312,7 @@ impl Peers {
     }
 
     /// Returns proposals to the member that forwarded them. If this frame is lost, their clients time out.
-    pub fn refuse(&self, to: MemberId, proposals: Vec<Proposal>) {
+    pub fn reject(&self, to: MemberId, proposals: Vec<Proposal>) {
         let _ = self.queue(to, Frame::Refused { proposals });
     }
 
@@ -415,9 +415,9 @@ impl Peers {
     }
 
     /// Whether a member can currently be asked about its free disk space.
-    pub fn tells_disk_room(&self, id: MemberId) -> bool {
-        let tells = |link: &Link| link.connected_since.is_some() && link.protocol >= handshake::PROTOCOL_DISK_ROOM;
-        self.all_links().get(&id).is_some_and(tells)
+    pub fn reports_disk_space(&self, id: MemberId) -> bool {
+        let reports = |link: &Link| link.connected_since.is_some() && link.protocol >= handshake::PROTOCOL_DISK_ROOM;
+        self.all_links().get(&id).is_some_and(reports)
     }
 
     /// The name of a member of the current configuration, for logs.

@@ -54,7 +54,7 @@ async fn keep_connected(peers: &Peers, id: MemberId, urls: &watch::Receiver<Vec<
         match connect(peers.local(), id, &url, Channel::Frames).await {
             Ok(connected) => {
                 failing = RateLimit::default();
-                peers.local().note_disk_refusal(id, None);
+                peers.local().note_disk_rejection(id, None);
                 peers.local().note_removal(id, false);
                 // etcd's text, which the entrypoint of Bitnami's image waits for.
                 tracing::info!(
@@ -129,7 +129,7 @@ fn note_verdict(peers: &Peers, id: MemberId, error: &connection::Error) {
             peers.local().note_removal(id, true);
         }
         connection::Error::Handshake(handshake::Error::Disk(text)) => {
-            peers.local().note_disk_refusal(id, Some(text));
+            peers.local().note_disk_rejection(id, Some(text));
         }
         _ => {}
     }
@@ -172,7 +172,7 @@ async fn exchange_frames(
     };
     tokio::select! {
         ended = receive => ended,
-        error = line.answer_pings() => Err(error.into()),
+        error = line.respond_to_pings() => Err(error.into()),
         ended = send => ended.map_err(Into::into),
     }
 }

@@ -48,7 +48,7 @@ impl Drop for Reservation {
 
 impl Queued {
     /// The remaining client timeouts of forwarded proposals, in milliseconds; `None` for any other frame.
-    pub fn patience(&self) -> Option<Vec<u32>> {
+    pub fn timeouts_ms(&self) -> Option<Vec<u32>> {
         let Frame::Forward { proposals, .. } = &self.frame else { return None };
         let waited_ms = u32::try_from(self.since.elapsed().as_millis()).unwrap_or(u32::MAX);
         let left = |proposal: &Proposal| proposal.patience_ms.map_or(u32::MAX, |ms| ms.saturating_sub(waited_ms));

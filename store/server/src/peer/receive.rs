@@ -41,7 +41,7 @@ impl Sender {
             return Ok(());
         }
         handshake::check_disk(membership, self.id, &self.disk_id)
-            .map_err(|refusal| handshake::Error::Refused(refusal.to_string()))
+            .map_err(|rejection| handshake::Error::Refused(rejection.to_string()))
     }
 }
 
@@ -85,7 +85,7 @@ pub(super) async fn frames(
                 if let Some((late, for_ms)) = timeouts.take() {
                     let given_back = apply_timeouts(&mut proposals, late, for_ms)?;
                     if !given_back.is_empty() {
-                        peers.refuse(from.id, given_back);
+                        peers.reject(from.id, given_back);
                     }
                     if proposals.is_empty() {
                         continue;
@@ -95,7 +95,7 @@ pub(super) async fn frames(
             }
             Frame::Refused { proposals } => Event::Refused { proposals },
             Frame::Call { number, call } => {
-                answer_call(peers.clone(), from.id, number, call);
+                serve_call(peers.clone(), from.id, number, call);
                 continue;
             }
             Frame::Reply { number, reply } => {
@@ -192,8 +192,8 @@ async fn deliver(inbox: &Inbox, mut event: Event, bytes: usize) -> bool {
 }
 
 /// Dispatches a call and sends its reply back.
-fn answer_call(peers: Peers, from: MemberId, number: u64, call: Call) {
-    let (reply, answered) = oneshot::channel();
+fn serve_call(peers: Peers, from: MemberId, number: u64, call: Call) {
+    let (reply, responded) = oneshot::channel();
     if peers.requests().calls.try_send(IncomingCall { from, call, reply }).is_err() {
         let busy = Reply::Failed(quorate_api::Error::RequestTooManyRequests);
         peers.queue(from, Frame::Reply { number, reply: busy });
@@ -202,7 +202,7 @@ fn answer_call(peers: Peers, from: MemberId, number: u64, call: Call) {
     // Use the main runtime: in this one, thousands of these tasks would delay connections that have a heartbeat to
     // write.
     peers.0.runtime.clone().spawn(async move {
-        if let Ok(reply) = answered.await {
+        if let Ok(reply) = responded.await {
             peers.queue(from, Frame::Reply { number, reply });
         }
     });

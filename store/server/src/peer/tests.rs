@@ -175,16 +175,16 @@ async fn a_caller_from_a_newer_configuration_is_answered_while_it_is_connected()
 async fn a_removal_reported_by_a_peer_that_split_from_a_running_majority_is_doubted() {
     let three = membership(&["http://a:1", "http://b:1", "http://c:1"].map(str::to_owned));
     let peers = peers(1, &three, Inbox::default());
-    let said = |by, is_removed| {
+    let output = |by, is_removed| {
         peers.local().note_removal(by, is_removed);
         peers.local().reported_removal(Instant::now())
     };
     assert_eq!(peers.local().reported_removal(Instant::now()), None);
-    assert_eq!(said(3, true), Some(Removal::Claimed), "it may have gone on alone when the others were lost");
-    assert_eq!(said(2, true), Some(Removal::Certain), "no majority is left without these two");
-    assert_eq!([said(3, false), said(2, false)], [Some(Removal::Claimed), None], "they take its calls");
-    assert_eq!(said(3, true), Some(Removal::Doubtful), "this process ran when it parted from the others");
-    assert_eq!(said(2, true), Some(Removal::Certain));
+    assert_eq!(output(3, true), Some(Removal::Claimed), "it may have gone on alone when the others were lost");
+    assert_eq!(output(2, true), Some(Removal::Certain), "no majority is left without these two");
+    assert_eq!([output(3, false), output(2, false)], [Some(Removal::Claimed), None], "they take its calls");
+    assert_eq!(output(3, true), Some(Removal::Doubtful), "this process ran when it parted from the others");
+    assert_eq!(output(2, true), Some(Removal::Certain));
     assert_eq!(peers.local().reported_removal(Instant::now() + REMOVED_LASTS), None, "they have been stopped");
 }
 
@@ -243,7 +243,7 @@ async fn a_call_fails_when_its_connection_closes_or_there_is_none() {
     until("it is dialled", || path(&here, 2) == Some(Path::Dialled)).await;
     let caller = here.clone();
     let called = tokio::spawn(async move { caller.call(2, Call::Integrity, LONG).await });
-    let _unanswered = requests.calls.recv().await.unwrap();
+    let _pending = requests.calls.recv().await.unwrap();
     // A reply to the first call of the previous process, whose boot counter was 0.
     here.replied(0, Reply::KeepAlive { ttl_seconds: 1 });
     there.local().inbox.close();
@@ -267,7 +267,7 @@ async fn members_of_protocols_3_to_6_send_to_each_other_over_the_connections_tha
             until("it is dialled", || path(peers, to) == Some(Path::Dialled)).await;
             if own >= 5 {
                 until("it has said what it speaks", || peers.all_links()[&to].protocol == theirs).await;
-                assert_eq!(peers.tells_disk_room(to), theirs >= 5, "an older one would hang up");
+                assert_eq!(peers.reports_disk_space(to), theirs >= 5, "an older one would hang up");
             }
             assert!(peers.queue(to, frame()));
             until("the round trip is known", || !peers.all_links()[&to].round_trip.is_zero()).await;
@@ -432,9 +432,9 @@ async fn a_member_with_another_disk_id_is_rejected_in_both_directions_with_the_r
     accept(here_listener, here.clone());
     accept(there_listener, there.clone());
     let url = here.urls(2).remove(0);
-    let refused = connect(here.local(), 2, &url, handshake::Channel::Frames).await.err().unwrap().to_string();
+    let error = connect(here.local(), 2, &url, handshake::Channel::Frames).await.err().unwrap().to_string();
     let why = "member 2 has disk disk-2, but was added with disk lost";
-    assert!(refused.contains(why), "{refused}");
+    assert!(error.contains(why), "{error}");
     there.update(&known);
     until("it is told", || there.local().other_disk().is_some()).await;
     assert!(there.local().other_disk().unwrap().contains(why));

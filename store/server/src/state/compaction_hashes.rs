@@ -137,15 +137,15 @@ mod tests {
     async fn a_hash_is_computed_faster_while_a_client_waits_for_it() {
         let dir = tempfile::tempdir().unwrap();
         let backend = Backend::open(&dir.path().join("db"), Options::default()).unwrap();
-        let witness = CompactionHashes::new(0);
+        let hashes = CompactionHashes::new(0);
         let compaction = Compaction { previous: -1, revision: 7 };
-        witness.state().waiting.push_back(Waiting { compaction, view: Arc::new(backend.snapshot()) });
-        assert_eq!(witness.sleep_factor(), SLEEP_FACTOR);
+        hashes.state().waiting.push_back(Waiting { compaction, view: Arc::new(backend.snapshot()) });
+        assert_eq!(hashes.sleep_factor(), SLEEP_FACTOR);
         {
-            let mut hash = std::pin::pin!(witness.at(7));
+            let mut hash = std::pin::pin!(hashes.at(7));
             assert!(futures::poll!(&mut hash).is_pending());
-            assert_eq!(witness.sleep_factor(), SLEEP_FACTOR_AWAITED);
+            assert_eq!(hashes.sleep_factor(), SLEEP_FACTOR_AWAITED);
         }
-        assert_eq!(witness.sleep_factor(), SLEEP_FACTOR, "nobody waits any more");
+        assert_eq!(hashes.sleep_factor(), SLEEP_FACTOR, "nobody waits any more");
     }
 }

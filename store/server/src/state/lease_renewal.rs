@@ -171,7 +171,7 @@ async fn ask<T, F: Future<Output = Result<T, Error>>>(
 ) -> Result<T, Error> {
     let asked = async {
         loop {
-            let answer = if store.is_leader() {
+            let response = if store.is_leader() {
                 here().await
             } else {
                 match store.call_leader(call.clone()).await {
@@ -180,7 +180,7 @@ async fn ask<T, F: Future<Output = Result<T, Error>>>(
                     Err(error) => Err(error),
                 }
             };
-            match answer {
+            match response {
                 Ok(known) => return Ok(known),
                 // Give up only if this member is stopping. A stopping leader returns the same error, but soon has a
                 // successor.

@@ -30,8 +30,8 @@ fn current_runtime() -> Option<Handle> {
 }
 
 /// Responds to a caller, which may have gone away.
-fn send<T>((answer, value): (oneshot::Sender<T>, T)) {
-    let _ = answer.send(value);
+fn send<T>((response, value): (oneshot::Sender<T>, T)) {
+    let _ = response.send(value);
 }
 
 /// Callers that wait for their command to be applied. A caller that goes away is removed, and its command is no longer
@@ -45,7 +45,7 @@ pub struct Proposals {
 }
 
 struct Waiter<T> {
-    answer: oneshot::Sender<T>,
+    sender: oneshot::Sender<T>,
     runtime: Option<Handle>,
     until: Instant,
     /// The term of the leader that has its proposal, if that is another member.
@@ -68,7 +68,7 @@ impl Waiting<'_> {
     }
 
     /// The caller's remaining timeout.
-    pub fn patience_ms(&self) -> u32 {
+    pub fn timeout_ms(&self) -> u32 {
         left_ms(self.until)
     }
 }
@@ -80,9 +80,9 @@ fn left_ms(until: Instant) -> u32 {
 impl Drop for Waiting<'_> {
     fn drop(&mut self) {
         let proposals = self.proposals;
-        let unanswered = lock(&proposals.waiting).remove(&self.id.counter).is_some()
+        let pending = lock(&proposals.waiting).remove(&self.id.counter).is_some()
             || lock(&proposals.changes).remove(&self.id.counter).is_some();
-        if unanswered {
+        if pending {
             self.inbox.push(Input::Event(Event::Withdraw(self.id)));
         }
     }
@@ -96,8 +96,12 @@ impl Proposals {
         id: CommandId,
         until: Instant,
     ) -> (Waiting<'a>, oneshot::Receiver<Answer>) {
-        let (answer, receiver) = oneshot::channel();
-        self.enter(&self.waiting, id, Waiter { answer, runtime: current_runtime(), until, forwarded_in: None });
+        let (response, receiver) = oneshot::channel();
+        self.enter(
+            &self.waiting,
+            id,
+            Waiter { sender: response, runtime: current_runtime(), until, forwarded_in: None },
+        );
         (Waiting { proposals: self, inbox, id, until }, receiver)
     }
 
@@ -108,8 +112,12 @@ impl Proposals {
         id: CommandId,
         until: Instant,
     ) -> (Waiting<'a>, oneshot::Receiver<Result<(), Refused>>) {
-        let (answer, receiver) = oneshot::channel();
-        self.enter(&self.changes, id, Waiter { answer, runtime: current_runtime(), until, forwarded_in: None });
+        let (response, receiver) = oneshot::channel();
+        self.enter(
+            &self.changes,
+            id,
+            Waiter { sender: response, runtime: current_runtime(), until, forwarded_in: None },
+        );
         (Waiting { proposals: self, inbox, id, until }, receiver)
     }
 
@@ -157,40 +165,40 @@ impl Proposals {
     }
 
     /// Delivers the outcomes of the commands that this process proposed.
-    pub fn answer(&self, member: u64, boot: u64, outcomes: Vec<Outcome>) {
-        let mut answers = WakeUps::new(send);
+    pub fn respond(&self, member: u64, boot: u64, outcomes: Vec<Outcome>) {
+        let mut responses = WakeUps::new(send);
         let mut waiting = lock(&self.waiting);
         for Outcome { id, result, .. } in outcomes {
             if id.member == member
                 && id.boot == boot
                 && let Some(waiter) = waiting.remove(&id.counter)
             {
-                answers.add(waiter.runtime, (waiter.answer, result));
+                responses.add(waiter.runtime, (waiter.sender, result));
             }
         }
         drop(waiting);
-        answers.run();
+        responses.run();
     }
 
     /// Fails all waiters with this error, because this member will not learn the outcome of their commands.
     pub fn give_up(&self, error: &ApiError) {
         let waiting = std::mem::take(&mut *lock(&self.waiting));
         for waiter in waiting.into_values() {
-            let _ = waiter.answer.send(Err(error.clone()));
+            let _ = waiter.sender.send(Err(error.clone()));
         }
         let changes = std::mem::take(&mut *lock(&self.changes));
         for waiter in changes.into_values() {
-            let _ = waiter.answer.send(Err(Refused::Api(error.clone())));
+            let _ = waiter.sender.send(Err(Refused::Api(error.clone())));
         }
     }
 
     /// Fails the commands that were forwarded to the leader of this term.
     pub(crate) fn fail_forwarded_in(&self, term: Term, error: &ApiError) {
-        let mut answers = WakeUps::new(send);
+        let mut responses = WakeUps::new(send);
         for (_, waiter) in lock(&self.waiting).extract_if(|_, waiter| waiter.forwarded_in == Some(term)) {
-            answers.add(waiter.runtime, (waiter.answer, Err(error.clone())));
+            responses.add(waiter.runtime, (waiter.sender, Err(error.clone())));
         }
-        answers.run();
+        responses.run();
     }
 
     /// Fails all current and future waiters, because this member is stopping.
@@ -199,19 +207,19 @@ impl Proposals {
         self.give_up(&ApiError::Stopped);
     }
 
-    pub fn answer_change(&self, counter: u64, result: Result<(), Refused>) {
+    pub fn respond_to_change(&self, counter: u64, result: Result<(), Refused>) {
         if let Some(waiter) = lock(&self.changes).remove(&counter) {
-            let _ = waiter.answer.send(result);
+            let _ = waiter.sender.send(result);
         }
     }
 
     /// Fails a command that was not passed to raft.
-    pub fn refuse(&self, counter: u64, error: ApiError) {
+    pub fn reject(&self, counter: u64, error: ApiError) {
         if let Some(waiter) = lock(&self.waiting).remove(&counter) {
-            let _ = waiter.answer.send(Err(error.clone()));
+            let _ = waiter.sender.send(Err(error.clone()));
         }
         if let Some(waiter) = lock(&self.changes).remove(&counter) {
-            let _ = waiter.answer.send(Err(Refused::Api(error)));
+            let _ = waiter.sender.send(Err(Refused::Api(error)));
         }
     }
 }
@@ -236,7 +244,7 @@ struct Reader {
     token: u64,
     /// Whether it also waits until the index is applied.
     until_applied: bool,
-    answer: oneshot::Sender<Confirmed>,
+    sender: oneshot::Sender<Confirmed>,
     runtime: Option<Handle>,
 }
 
@@ -257,11 +265,11 @@ impl ReadState {
     /// Removes cancelled callers, up to the first one that still waits. None waits longer than the request timeout.
     /// Without this they would accumulate while there is no quorum or nothing is applied.
     fn forget_gone(&mut self) {
-        while self.unconfirmed.front().is_some_and(|reader| reader.answer.is_closed()) {
+        while self.unconfirmed.front().is_some_and(|reader| reader.sender.is_closed()) {
             self.unconfirmed.pop_front();
         }
         while let Some(first) = self.unapplied.first_entry()
-            && first.get().iter().all(|(reader, _)| reader.answer.is_closed())
+            && first.get().iter().all(|(reader, _)| reader.sender.is_closed())
         {
             first.remove();
         }
@@ -290,20 +298,20 @@ impl ReadWaiters {
 
     /// Registers a caller, which must then request the returned token from the inbox.
     pub fn wait(&self, until_applied: bool) -> (u64, oneshot::Receiver<Confirmed>) {
-        let ((answer, receiver), runtime) = (oneshot::channel(), current_runtime());
+        let ((response, receiver), runtime) = (oneshot::channel(), current_runtime());
         let mut state = lock(&self.state);
         state.forget_gone();
         state.next_token += 1;
         let token = state.next_token;
         if !state.closed {
-            state.unconfirmed.push_back(Reader { token, until_applied, answer, runtime });
+            state.unconfirmed.push_back(Reader { token, until_applied, sender: response, runtime });
         }
         (token, receiver)
     }
 
     /// A round confirmed all tokens up to `token` at `index`.
     pub fn confirm(&self, token: u64, index: u64, confirmed: Confirmed) {
-        let mut answers = WakeUps::new(send);
+        let mut responses = WakeUps::new(send);
         let mut state = lock(&self.state);
         state.heard = state.heard.max(index);
         while state.unconfirmed.front().is_some_and(|reader| reader.token <= token) {
@@ -311,11 +319,11 @@ impl ReadWaiters {
             if reader.until_applied && index > state.applied {
                 state.unapplied.entry(index).or_default().push((reader, confirmed));
             } else {
-                answers.add(reader.runtime, (reader.answer, confirmed));
+                responses.add(reader.runtime, (reader.sender, confirmed));
             }
         }
         drop(state);
-        answers.run();
+        responses.run();
     }
 
     /// Drops, without a response, all callers that wait for an index to be applied.
@@ -344,7 +352,7 @@ impl ReadWaiters {
 
     /// Records that everything up to `applied` is readable, and wakes the callers that waited for it.
     pub fn applied(&self, applied: u64) {
-        let mut answers = WakeUps::new(send);
+        let mut responses = WakeUps::new(send);
         let mut state = lock(&self.state);
         state.applied = state.applied.max(applied);
         while let Some(entry) = state.unapplied.first_entry() {
@@ -352,11 +360,11 @@ impl ReadWaiters {
                 break;
             }
             for (reader, confirmed) in entry.remove() {
-                answers.add(reader.runtime, (reader.answer, confirmed));
+                responses.add(reader.runtime, (reader.sender, confirmed));
             }
         }
         drop(state);
-        answers.run();
+        responses.run();
     }
 }
 
@@ -388,11 +396,11 @@ mod tests {
         let until = Instant::now() + Duration::from_secs(60);
         drop(proposals.wait(&inbox, id(1, 1), until));
         drop(proposals.wait_change(&inbox, id(1, 2), until));
-        let answered = proposals.wait(&inbox, id(1, 3), until);
-        proposals.refuse(3, ApiError::Stopped);
-        drop(answered);
-        let (waiting, _answer) = proposals.wait(&inbox, id(1, 4), until);
-        proposals.refuse(4, ApiError::Stopped);
+        let responded = proposals.wait(&inbox, id(1, 3), until);
+        proposals.reject(3, ApiError::Stopped);
+        drop(responded);
+        let (waiting, _response) = proposals.wait(&inbox, id(1, 4), until);
+        proposals.reject(4, ApiError::Stopped);
         waiting.settled();
         assert_eq!(proposals.pending(), 0);
         assert_eq!(withdrawn(&inbox), [id(1, 1), id(1, 2)]);
@@ -435,9 +443,9 @@ mod tests {
     #[test]
     fn giving_up_fails_apply_waiters_and_keeps_read_index_waiters() {
         let (proposals, inbox) = (Proposals::default(), Inbox::default());
-        let (_waiting, mut answer) = proposals.wait(&inbox, id(1, 1), Instant::now() + Duration::from_secs(60));
+        let (_waiting, mut response) = proposals.wait(&inbox, id(1, 1), Instant::now() + Duration::from_secs(60));
         proposals.give_up(&ApiError::TimeoutDueToConnectionLost);
-        assert!(matches!(answer.try_recv(), Ok(Err(ApiError::TimeoutDueToConnectionLost))));
+        assert!(matches!(response.try_recv(), Ok(Err(ApiError::TimeoutDueToConnectionLost))));
         assert_eq!(proposals.pending(), 0);
 
         let read_waiters = ReadWaiters::default();
@@ -467,7 +475,9 @@ mod tests {
         read_waiters.close();
         let (_, mut after) = read_waiters.wait(false);
         assert!(
-            [&mut before, &mut after].into_iter().all(|answer| matches!(answer.try_recv(), Err(TryRecvError::Closed)))
+            [&mut before, &mut after]
+                .into_iter()
+                .all(|response| matches!(response.try_recv(), Err(TryRecvError::Closed)))
         );
         assert_eq!(waiting(&read_waiters), (0, 0));
     }
@@ -476,21 +486,21 @@ mod tests {
     fn callers_that_gave_up_are_forgotten() {
         let read_waiters = ReadWaiters::default();
         for _ in 0..100 {
-            let (_, answer) = read_waiters.wait(true);
-            drop(answer);
+            let (_, response) = read_waiters.wait(true);
+            drop(response);
         }
-        let (token, answer) = read_waiters.wait(true);
+        let (token, response) = read_waiters.wait(true);
         assert_eq!(waiting(&read_waiters), (1, 0), "without a quorum");
         read_waiters.applied(6);
         read_waiters.confirm(token, 7, Confirmed { term: 1, leads: false });
         assert_eq!(waiting(&read_waiters), (0, 1));
-        drop(answer);
-        let (token, mut answer) = read_waiters.wait(true);
+        drop(response);
+        let (token, mut response) = read_waiters.wait(true);
         assert_eq!(waiting(&read_waiters), (1, 0), "and while nothing is applied");
         read_waiters.confirm(token, 8, Confirmed { term: 1, leads: false });
-        assert!(answer.try_recv().is_err());
+        assert!(response.try_recv().is_err());
         read_waiters.applied(8);
-        assert!(answer.try_recv().is_ok());
+        assert!(response.try_recv().is_ok());
         assert_eq!((waiting(&read_waiters), read_waiters.heard()), ((0, 0), Some(8)));
     }
 }

@@ -9,12 +9,12 @@ pub(crate) const THREAD_SLOTS: usize = 8;
 static THREADS: AtomicUsize = AtomicUsize::new(0);
 
 thread_local! {
-    static PLACE: usize = THREADS.fetch_add(1, Ordering::Relaxed) % THREAD_SLOTS;
+    static SLOT: usize = THREADS.fetch_add(1, Ordering::Relaxed) % THREAD_SLOTS;
 }
 
 /// The calling thread's slot, below [`THREAD_SLOTS`]. Slots are assigned round-robin on first use.
-pub(crate) fn place() -> usize {
-    PLACE.with(|place| *place)
+pub(crate) fn slot() -> usize {
+    SLOT.with(|slot| *slot)
 }
 
 /// One `T` per slot.
@@ -33,7 +33,7 @@ impl<T> PerThread<T> {
 
     /// The calling thread's value.
     pub fn here(&self) -> &T {
-        &self.0[place()].0
+        &self.0[slot()].0
     }
 
     pub fn all(&self) -> impl Iterator<Item = &T> {

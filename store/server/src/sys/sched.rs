@@ -125,7 +125,7 @@ mod tests {
     fn a_failure_to_start_the_thread_is_an_error() {
         let mut done = false;
         // No address space can hold such a stack.
-        let refused = on_thread_with_lower_priority(Builder::new().stack_size(1 << 60), || done = true);
-        assert!(refused.is_err() && !done);
+        let rejected = on_thread_with_lower_priority(Builder::new().stack_size(1 << 60), || done = true);
+        assert!(rejected.is_err() && !done);
     }
 }

@@ -70,8 +70,8 @@ fn corrupt_value(member: &Member, key: &str) {
     while let Some(row) = cursor.next().unwrap() {
         let kv = KeyValue::decode(row.value).unwrap();
         if kv.key == key.as_bytes() {
-            let damaged = KeyValue { value: "damaged".into(), ..kv };
-            batch.put(Family::Values, row.key.to_vec(), damaged.encode_to_vec());
+            let corrupt = KeyValue { value: "damaged".into(), ..kv };
+            batch.put(Family::Values, row.key.to_vec(), corrupt.encode_to_vec());
         }
     }
     drop(cursor);
@@ -117,11 +117,11 @@ async fn a_diverged_member_is_identified_quarantined_and_rebuilt_by_one_call() {
     until_corrupt(&members[2], &[id]).await;
     let leader = members.iter().find(|member| member.log().contains("rebuild it: quoratectl member rebuild"));
     assert!(leader.is_some_and(|leader| leader.log().contains(&format!("{id:x}"))), "nobody named it");
-    let refused = value(&members[2], "key").await.unwrap_err();
-    assert_eq!((refused.code(), refused.message()), (Code::Unavailable, WRONG));
+    let error = value(&members[2], "key").await.unwrap_err();
+    assert_eq!((error.code(), error.message()), (Code::Unavailable, WRONG));
     assert_eq!(value(&members[1], "key").await.unwrap(), b"sound", "the others still serve reads");
-    let refused = kv.put(pb::PutRequest { key: "more".into(), ..Default::default() }).await.unwrap_err();
-    assert_eq!((refused.code(), refused.message()), (Code::DataLoss, CORRUPT), "writes wait, as with etcd");
+    let error = kv.put(pb::PutRequest { key: "more".into(), ..Default::default() }).await.unwrap_err();
+    assert_eq!((error.code(), error.message()), (Code::DataLoss, CORRUPT), "writes wait, as with etcd");
     let (status, body) = members[2].get("/readyz");
     assert_eq!(status, 503);
     assert!(body.contains("[-]data_corruption failed: alarm activated: CORRUPT"), "{body}");
@@ -181,8 +181,8 @@ async fn without_a_majority(dir: &Path) -> (Vec<Member>, u64) {
 
     for member in &members[..2] {
         until_corrupt(member, &[CLUSTER_WIDE_ALARM_ID]).await;
-        let refused = value(member, "key").await.unwrap_err();
-        assert_eq!((refused.code(), refused.message()), (Code::DataLoss, CORRUPT), "either may be the wrong one");
+        let error = value(member, "key").await.unwrap_err();
+        assert_eq!((error.code(), error.message()), (Code::DataLoss, CORRUPT), "either may be the wrong one");
     }
     (members, wrong)
 }
@@ -262,11 +262,11 @@ async fn a_bit_that_flips_in_a_file_is_found_by_the_scrub_and_nothing_is_served_
     rot(&members[2]);
     let ended = responses.message().await.unwrap_err();
     assert_eq!((ended.code(), ended.message()), (Code::Unavailable, CORRUPT), "clients go on at another member");
-    let refused = watch.watch(requests()).await.unwrap_err();
-    assert_eq!((refused.code(), refused.message()), (Code::Unavailable, CORRUPT), "also those that come anew");
+    let error = watch.watch(requests()).await.unwrap_err();
+    assert_eq!((error.code(), error.message()), (Code::Unavailable, CORRUPT), "also those that come anew");
     until_corrupt(&members[0], &[id]).await;
-    let refused = value(&members[2], "k000").await.unwrap_err();
-    assert_eq!((refused.code(), refused.message()), (Code::Unavailable, WRONG));
+    let error = value(&members[2], "k000").await.unwrap_err();
+    assert_eq!((error.code(), error.message()), (Code::Unavailable, WRONG));
     let log = members[2].log();
     assert!(
         log.contains("rebuild it from the others: quoratectl member rebuild") && log.contains("Corruption"),
@@ -323,7 +323,7 @@ async fn a_member_that_hits_corruption_while_applying_keeps_running_and_is_rebui
             members[2].start();
         }
         let deadline = Instant::now() + TIMEOUT;
-        while !value(&members[2], "after").await.is_err_and(|refused| refused.message() == WRONG) {
+        while !value(&members[2], "after").await.is_err_and(|rejected| rejected.message() == WRONG) {
             assert!(Instant::now() < deadline, "{}", members[2].log());
             tokio::time::sleep(LOOK_AGAIN).await;
         }
@@ -364,18 +364,18 @@ async fn a_halted_member_lets_root_log_in_to_rebuild_it() {
 
     assert_eq!(rebuild(&members[2]).await.unwrap_err().message(), users::NOBODY);
     let request = pb::AuthenticateRequest { name: "u".to_owned(), password: "u".to_owned() };
-    let refused = users::auth(&members[2]).authenticate(request).await.unwrap_err();
-    assert_eq!(refused.message(), users::DENIED);
+    let error = users::auth(&members[2]).authenticate(request).await.unwrap_err();
+    assert_eq!(error.message(), users::DENIED);
     let repairer = users::log_in(&members[2], "root").await;
     for member in &members {
         let asked = users::with(&repairer, pb::StatusRequest {});
-        let refused = member.maintenance().status(asked).await.unwrap_err();
-        assert_eq!(refused.message(), users::UNKNOWN, "it is good for nothing else");
+        let error = member.maintenance().status(asked).await.unwrap_err();
+        assert_eq!(error.message(), users::UNKNOWN, "it is good for nothing else");
     }
     assert_eq!(rebuild_with(&repairer, &members[2]).await.unwrap().revision, revision + 1);
     let root = users::log_in(&members[2], "root").await;
     let deadline = Instant::now() + TIMEOUT;
-    while !users::refusals(&members[2], &root, "after").await.is_empty() {
+    while !users::denials(&members[2], &root, "after").await.is_empty() {
         assert!(Instant::now() < deadline, "{}", members[2].log());
         tokio::time::sleep(LOOK_AGAIN).await;
     }
@@ -396,13 +396,13 @@ async fn a_snapshot_stream_fails_if_the_data_is_replaced_during_it() {
     assert!(pieces.message().await.unwrap().is_some());
     // Rebuild as if its data had been found corrupt. Afterwards the member is healthy again.
     rebuild(&members[2]).await.unwrap();
-    let refused = loop {
+    let rejected = loop {
         match pieces.message().await {
             Ok(piece) => assert!(piece.is_some(), "it came to its end"),
-            Err(refused) => break refused,
+            Err(rejected) => break rejected,
         }
     };
-    assert!(refused.code() == Code::Unavailable && refused.message().contains("was replaced"), "{refused}");
+    assert!(rejected.code() == Code::Unavailable && rejected.message().contains("was replaced"), "{rejected}");
     members[2].maintenance().snapshot(pb::SnapshotRequest {}).await.unwrap();
 }
 
@@ -434,12 +434,12 @@ async fn a_rebuild_takes_one_snapshot_sends_clients_to_others_and_ends_when_the_
             assert!(Instant::now() < deadline, "{}", members[2].log());
             let write = pb::PutRequest { key: "meanwhile".into(), ..Default::default() };
             match kv.put(write).await {
-                Err(refused) if refused.message() == ASK_ANOTHER => break,
-                Err(refused) => assert_eq!(refused.message(), UNKNOWN),
+                Err(rejected) if rejected.message() == ASK_ANOTHER => break,
+                Err(rejected) => assert_eq!(rejected.message(), UNKNOWN),
                 Ok(_) => {}
             }
         }
-        let refused = kv.range(read()).await.unwrap_err();
+        let rejected = kv.range(read()).await.unwrap_err();
         // An alarm raised from now on about the old data is not in the snapshot.
         while !members.iter().any(|member| member.log().contains("built a snapshot")) {
             assert!(Instant::now() < deadline, "{}", members[2].log());
@@ -448,10 +448,10 @@ async fn a_rebuild_takes_one_snapshot_sends_clients_to_others_and_ends_when_the_
         let action = pb::alarm_request::AlarmAction::Activate.into();
         let alarm = pb::AlarmRequest { action, member_id: id, alarm: AlarmType::Corrupt.into() };
         members[0].maintenance().alarm(alarm).await.unwrap();
-        refused
+        rejected
     };
-    let (rebuilt, refused) = tokio::join!(rebuild(&members[2]), sent_away);
-    assert_eq!((refused.code(), refused.message()), (Code::Unavailable, ASK_ANOTHER));
+    let (rebuilt, rejected) = tokio::join!(rebuild(&members[2]), sent_away);
+    assert_eq!((rejected.code(), rejected.message()), (Code::Unavailable, ASK_ANOTHER));
     assert!(rebuilt.unwrap().revision >= revision);
     assert_eq!(members[2].kv().range(read()).await.unwrap().into_inner().count, 1, "it serves at once");
     assert_eq!(members[2].log().matches("applying snapshot").count(), 1, "{}", members[2].log());
@@ -463,9 +463,9 @@ async fn the_only_voter_cannot_be_rebuilt_and_says_so() {
     let mut member = Member::static_cluster(dir.path(), 1).remove(0);
     member.start();
     member.put("key", "v").await;
-    let refused = rebuild(&member).await.unwrap_err();
-    assert_eq!(refused.code(), Code::FailedPrecondition);
-    assert!(refused.message().contains("only voter") && refused.message().contains("backup"), "{refused}");
+    let error = rebuild(&member).await.unwrap_err();
+    assert_eq!(error.code(), Code::FailedPrecondition);
+    assert!(error.message().contains("only voter") && error.message().contains("backup"), "{error}");
 }
 
 #[tokio::test]

@@ -22,11 +22,11 @@ const TIMEOUT: Duration = Duration::from_secs(180);
 const LOOK_AGAIN: Duration = Duration::from_millis(50);
 
 /// Puts numbered values until one is refused for lack of space; returns how many were acknowledged.
-async fn put_until_refused(member: &Member, prefix: &str) -> usize {
-    put_until_refused_over(member.kv(), member, prefix).await
+async fn put_until_rejected(member: &Member, prefix: &str) -> usize {
+    put_until_rejected_over(member.kv(), member, prefix).await
 }
 
-async fn put_until_refused_over(mut kv: KvClient<Channel>, member: &Member, prefix: &str) -> usize {
+async fn put_until_rejected_over(mut kv: KvClient<Channel>, member: &Member, prefix: &str) -> usize {
     let deadline = Instant::now() + TIMEOUT;
     for i in 0.. {
         let key = format!("{prefix}{i:06}");
@@ -84,7 +84,7 @@ async fn a_single_member_rejects_writes_while_its_disk_is_full_and_resumes_autom
     let id = member.until(|_| true).await.member_id;
     until_spares(&member).await;
     disk.fill(1 << 20);
-    let acknowledged = put_until_refused(&member, "full-").await;
+    let acknowledged = put_until_rejected(&member, "full-").await;
     assert!(acknowledged > 10, "only {acknowledged} puts were taken by the segments that are preallocated");
 
     until_alarms(&member, &[id]).await;
@@ -122,7 +122,7 @@ async fn a_member_out_of_file_descriptors_rejects_writes_as_on_a_full_disk_and_r
     let (mut kv, first) = (member.kv(), pb::RangeRequest { key: "first".into(), ..Default::default() });
     kv.range(first.clone()).await.unwrap();
     member.limit_open_files(3);
-    let acknowledged = put_until_refused_over(kv.clone(), &member, "full-").await;
+    let acknowledged = put_until_rejected_over(kv.clone(), &member, "full-").await;
     until_log(&member, 0, "no space for another WAL segment").await;
     // The database is flushed to make room for the log, and needs files for that.
     until_log(&member, 0, "Waiting after background flush error").await;
@@ -248,7 +248,7 @@ async fn a_full_disk_alarm_is_disarmed_even_if_the_member_was_killed_before_spac
     let id = member.until(|state| state.leader_id != 0).await.member_id;
     until_spares(&member).await;
     disk.fill(1 << 20);
-    put_until_refused(&member, "full-").await;
+    put_until_rejected(&member, "full-").await;
     until_alarms(&member, &[id]).await;
     member.kill();
     disk.free();
@@ -266,7 +266,7 @@ async fn a_full_disk_alarm_is_disarmed_when_space_is_freed_after_a_restart() {
     let id = member.until(|state| state.leader_id != 0).await.member_id;
     until_spares(&member).await;
     disk.fill(1 << 20);
-    put_until_refused(&member, "full-").await;
+    put_until_rejected(&member, "full-").await;
     until_alarms(&member, &[id]).await;
     member.kill();
     member.start();
@@ -335,8 +335,8 @@ async fn put_until(member: &Member, full: &Member, mut count: usize, is_enough: 
         assert!(count < PUTS_MAX, "{count} puts change nothing\n{}", member.log());
         let key = format!("full-{count:06}");
         let request = pb::PutRequest { key: key.into(), value: noise(count, 512 << 10).into(), ..Default::default() };
-        let answer = member.kv().put(request).await;
-        answer.unwrap_or_else(|status| panic!("put {count}: {status}\n{}\n{}", member.log(), full.log()));
+        let response = member.kv().put(request).await;
+        response.unwrap_or_else(|status| panic!("put {count}: {status}\n{}\n{}", member.log(), full.log()));
         count += 1;
     }
     count
@@ -380,23 +380,23 @@ async fn the_others_continue_without_a_member(leads: bool) {
     let state = full.until(|state| state.left_behind).await;
     assert!(state.disk_full.contains("no space"), "{}", state.disk_full);
     assert_eq!(count(full, "first", true).await.unwrap(), 1, "it serves what it has");
-    let refused = full.kv().put(pb::PutRequest { key: "more".into(), ..Default::default() }).await.unwrap_err();
-    assert_eq!((refused.code(), refused.message()), ASK_ANOTHER);
+    let error = full.kv().put(pb::PutRequest { key: "more".into(), ..Default::default() }).await.unwrap_err();
+    assert_eq!((error.code(), error.message()), ASK_ANOTHER);
     other.until(|state| state.leader_id != 0 && state.leader_id != ids[0]).await;
     for member in &members[1..] {
         member.put("meanwhile", "v").await;
         assert_eq!(count(member, "full-", false).await.unwrap(), acknowledged);
     }
-    let refused = count(full, "full-", false).await.unwrap_err();
-    assert_eq!((refused.code(), refused.message()), ASK_ANOTHER, "it does not know them all");
+    let error = count(full, "full-", false).await.unwrap_err();
+    assert_eq!((error.code(), error.message()), ASK_ANOTHER, "it does not know them all");
     let list = pb::RangeRequest { key: "full-".into(), range_end: "full.".into(), ..Default::default() };
-    let refused = full.kv().range_stream(list).await.unwrap_err();
-    assert_eq!(refused.code(), Code::Unimplemented, "clients in Go repeat no stream at another member: {refused}");
-    let refused = full.maintenance().snapshot(pb::SnapshotRequest {}).await.unwrap_err();
-    assert_eq!(refused.code(), Code::FailedPrecondition, "a backup of it would be old: {refused}");
+    let error = full.kv().range_stream(list).await.unwrap_err();
+    assert_eq!(error.code(), Code::Unimplemented, "clients in Go repeat no stream at another member: {error}");
+    let error = full.maintenance().snapshot(pb::SnapshotRequest {}).await.unwrap_err();
+    assert_eq!(error.code(), Code::FailedPrecondition, "a backup of it would be old: {error}");
     let ended = watched.message().await.unwrap_err();
     assert!(!ends_clients(&ended), "a watch goes on at another member: {ended}");
-    assert!(watch(full, "unchanged", 0).await.is_err_and(|refused| !ends_clients(&refused)), "and does not come back");
+    assert!(watch(full, "unchanged", 0).await.is_err_and(|error| !ends_clients(&error)), "and does not come back");
 
     disk.free();
     let revision = full.put("after", "v").await.header.unwrap().revision;
@@ -429,7 +429,7 @@ async fn with_two_of_three_disks_full_writes_are_rejected_until_one_has_space() 
         until_spares(member).await;
     }
     disks.iter().for_each(|disk| disk.fill(1 << 20));
-    let acknowledged = put_until_refused(&members[2], "full-").await;
+    let acknowledged = put_until_rejected(&members[2], "full-").await;
     until_alarms(&members[2], &full).await;
     assert_eq!(count(&members[2], "full-", false).await.unwrap(), acknowledged, "reads go on");
 
@@ -494,11 +494,11 @@ async fn a_member_that_was_left_behind_still_sends_clients_away_when_another_dis
     let mut acknowledged = put_until(other, first, 0, || first.log().contains(LEFT_BEHIND)).await;
     until_spares(&members[1]).await;
     disks[1].fill(1 << 20);
-    acknowledged += put_until_refused(other, "full-later-").await;
+    acknowledged += put_until_rejected(other, "full-later-").await;
     until_log(first, 0, "no majority has free space without this member").await;
 
-    let refused = count(first, "full-", false).await.unwrap_err();
-    assert_eq!((refused.code(), refused.message()), ASK_ANOTHER);
+    let error = count(first, "full-", false).await.unwrap_err();
+    assert_eq!((error.code(), error.message()), ASK_ANOTHER);
     assert_eq!(first.get("/readyz/current").0, 503);
     assert_eq!(count(&members[1], "full-", false).await.unwrap(), acknowledged);
     disks.iter().for_each(SmallDisk::free);
@@ -522,8 +522,8 @@ async fn a_member_that_was_left_behind_sends_clients_away_until_it_has_caught_up
     members[1..].iter_mut().for_each(Member::kill);
     disk.free();
     assert!(members[0].until(|state| state.disk_full.is_empty()).await.left_behind);
-    let refused = members[0].kv().put(pb::PutRequest { key: "k".into(), ..Default::default() }).await.unwrap_err();
-    assert_eq!((refused.code(), refused.message()), ASK_ANOTHER);
+    let error = members[0].kv().put(pb::PutRequest { key: "k".into(), ..Default::default() }).await.unwrap_err();
+    assert_eq!((error.code(), error.message()), ASK_ANOTHER);
 
     members[1..].iter_mut().for_each(Member::start);
     members[0].until(|state| !state.left_behind).await;

@@ -27,7 +27,7 @@ async fn until_storage_version(member: &Member, version: &str) {
 
 async fn downgrade(member: &Member, action: DowngradeAction) -> Result<String, tonic::Status> {
     let request = pb::DowngradeRequest { action: action.into(), version: "3.6".to_owned() };
-    member.maintenance().downgrade(request).await.map(|answer| answer.into_inner().version)
+    member.maintenance().downgrade(request).await.map(|response| response.into_inner().version)
 }
 
 #[tokio::test]
@@ -105,12 +105,12 @@ async fn authentication_prevents_a_downgrade() {
         member.maintenance().downgrade(with(&root, request)).await
     };
     for action in [DowngradeAction::Validate, DowngradeAction::Enable] {
-        let refused = ask(action).await.unwrap_err();
-        assert!(refused.message().contains("while authentication is on"), "{refused}");
+        let error = ask(action).await.unwrap_err();
+        assert!(error.message().contains("while authentication is on"), "{error}");
     }
     let off = with(&root, pb::AuthDisableRequest {});
     auth(&member).auth_disable(off).await.unwrap();
     ask(DowngradeAction::Enable).await.unwrap();
-    let refused = auth(&member).auth_enable(pb::AuthEnableRequest {}).await.unwrap_err();
-    assert_eq!(refused.message(), "etcdserver: not capable");
+    let error = auth(&member).auth_enable(pb::AuthEnableRequest {}).await.unwrap_err();
+    assert_eq!(error.message(), "etcdserver: not capable");
 }

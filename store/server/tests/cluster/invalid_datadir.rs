@@ -31,7 +31,7 @@ fn segments(member: &Member) -> Vec<PathBuf> {
 }
 
 /// Starts the member and expects it to fail, with all these texts in its last error line.
-fn refused(member: &mut Member, wanted: &[&str]) {
+fn expect_failure(member: &mut Member, wanted: &[&str]) {
     member.start();
     assert_ne!(member.wait(), Some(0), "it started");
     let log = member.log();
@@ -49,7 +49,7 @@ fn name(path: &Path) -> &str {
 async fn a_log_that_is_corrupt_before_its_end_is_rejected_with_file_and_offset() {
     let dir = tempfile::tempdir().unwrap();
     let mut member = stopped(dir.path()).await;
-    let damage = |segment: &Path| {
+    let corruption = |segment: &Path| {
         let good = fs::read(segment).unwrap();
         let mut bytes = good.clone();
         bytes[1_500_000] ^= 1;
@@ -58,12 +58,12 @@ async fn a_log_that_is_corrupt_before_its_end_is_rejected_with_file_and_offset()
     };
     let segments = segments(&member);
     let newest = &segments[segments.len() - 1];
-    let good = damage(newest);
-    refused(&mut member, &[name(newest), "offset", "rebuild"]);
+    let good = corruption(newest);
+    expect_failure(&mut member, &[name(newest), "offset", "rebuild"]);
     fs::write(newest, good).unwrap();
 
     // The database already contains everything in the oldest segment.
-    damage(&segments[0]);
+    corruption(&segments[0]);
     member.start();
     member.put("works", "again").await;
     assert!(member.log().contains(name(&segments[0])) && !segments[0].exists(), "{}", member.log());
@@ -78,10 +78,10 @@ async fn a_log_without_one_of_its_segments_is_refused() {
     // The other segments do not reveal that the newest is missing, but the database has applied more than the remaining
     // log holds.
     fs::rename(&segments[segments.len() - 1], dir.path().join("kept")).unwrap();
-    refused(&mut member, &["applied", "rebuild"]);
+    expect_failure(&mut member, &["applied", "rebuild"]);
     fs::rename(dir.path().join("kept"), &segments[segments.len() - 1]).unwrap();
     fs::remove_dir_all(member.member_dir().join("wal")).unwrap();
-    refused(&mut member, &["wal", "--wal-dir"]);
+    expect_failure(&mut member, &["wal", "--wal-dir"]);
 }
 
 #[tokio::test]
@@ -92,7 +92,7 @@ async fn the_log_of_another_member_is_refused_by_a_new_one() {
     let mut new = Member::static_cluster(&dir.path().join("new"), 1).remove(0);
     new = new.with_flag(&format!("--wal-dir={}", log.display()));
     let segment = segments(&first).remove(0);
-    refused(&mut new, &[name(&segment), "another data directory", "has disk id", "an empty --wal-dir"]);
+    expect_failure(&mut new, &[name(&segment), "another data directory", "has disk id", "an empty --wal-dir"]);
 }
 
 #[tokio::test]
@@ -102,12 +102,12 @@ async fn formats_of_a_later_version_are_refused() {
     let format = member.member_dir().join("FORMAT");
     let now = fs::read(&format).unwrap();
     fs::write(&format, "quorate-data 99\n").unwrap();
-    refused(&mut member, &["99", "version"]);
+    expect_failure(&mut member, &["99", "version"]);
     fs::write(&format, now).unwrap();
     let file = member.member_dir().join("member.json");
     let text = fs::read_to_string(&file).unwrap();
     fs::write(&file, text.replacen("\"format\": 1", "\"format\": 99", 1)).unwrap();
-    refused(&mut member, &["member.json", "99", "version"]);
+    expect_failure(&mut member, &["member.json", "99", "version"]);
     fs::write(&file, text).unwrap();
     member.start();
     member.put("works", "again").await;

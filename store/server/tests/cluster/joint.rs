@@ -84,9 +84,9 @@ async fn replace_under_writes(leader_goes: bool) {
     let stop = Arc::new(AtomicBool::new(false));
     let writer = write((0..3).filter(|i| *i != gone).map(|i| members[i].kv()).collect(), stop.clone());
     let leading = &members[at];
-    let answer = change_when_in_sync(leading, replace(learner, ids[gone])).await;
-    assert_eq!(answer.member_ids, [learner, ids[gone]]);
-    let after = answer.configuration.unwrap();
+    let response = change_when_in_sync(leading, replace(learner, ids[gone])).await;
+    assert_eq!(response.member_ids, [learner, ids[gone]]);
+    let after = response.configuration.unwrap();
     assert!(!after.joint && after.leaving.is_empty(), "answered when it is over: {after:?}");
     let mut voters: Vec<u64> = after.members.iter().filter(|m| !m.learner).map(|m| m.id).collect();
     let mut expected: Vec<u64> = (0..4).filter(|i| *i != gone).map(|i| ids[i]).collect();

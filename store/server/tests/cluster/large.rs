@@ -42,8 +42,8 @@ fn all() -> pb::DeleteRangeRequest {
 async fn count(member: &Member) -> Option<(i64, i64)> {
     let (key, range_end) = (all().key, all().range_end);
     let request = pb::RangeRequest { key, range_end, count_only: true, serializable: true, ..Default::default() };
-    let answer = member.kv().range(request).await.ok()?.into_inner();
-    Some((answer.count, answer.header?.revision))
+    let response = member.kv().range(request).await.ok()?.into_inner();
+    Some((response.count, response.header?.revision))
 }
 
 /// Waits until no key is left, which may take longer than the delete's request timeout. Returns the revision.
@@ -146,13 +146,13 @@ async fn an_oversized_response_is_rejected_with_advice_before_anything_is_change
     let reads = pb::TxnRequest { success: ranges.clone().collect(), ..Default::default() };
     let writes = pb::TxnRequest { success: ranges.chain([put]).collect(), ..Default::default() };
     let previous = pb::DeleteRangeRequest { prev_kv: true, ..all() };
-    for refused in [
+    for rejected in [
         member.kv().range(pb::RangeRequest { sort_order: SortOrder::Descend.into(), ..range.clone() }).await.map(drop),
         member.kv().txn(reads).await.map(drop),
         member.kv().txn(writes).await.map(drop),
         member.kv().delete_range(previous).await.map(drop),
     ] {
-        let status = refused.unwrap_err();
+        let status = rejected.unwrap_err();
         let text = status.message();
         assert!(
             text.contains("memory budget of 16 MiB (--memory-budget-bytes)") && text.contains("a limit"),

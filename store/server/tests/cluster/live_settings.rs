@@ -120,8 +120,8 @@ async fn timers_change_on_running_members_under_writes_and_no_write_fails() {
     let leader = split_off_leader(&mut members).await;
     leader.pause();
     let wait = Duration::from_secs(11);
-    let unanswered = tokio::time::timeout(wait, put_once(members[0].kv(), "nobody leads")).await;
-    assert!(!matches!(unanswered, Ok(Ok(_))), "{unanswered:?}");
+    let pending = tokio::time::timeout(wait, put_once(members[0].kv(), "nobody leads")).await;
+    assert!(!matches!(pending, Ok(Ok(_))), "{pending:?}");
     // With short timers it is replaced immediately, long before the next tick of the long ones.
     for member in &members {
         set_timers(member, 7, 50, 500).await.unwrap();
@@ -167,10 +167,10 @@ async fn page(member: &Member, path: &str) -> (u16, String) {
     let mut stream = tokio::net::TcpStream::connect(("127.0.0.1", member.client)).await.unwrap();
     let request = format!("GET {path} HTTP/1.1\r\nHost: localhost\r\nConnection: close\r\n\r\n");
     stream.write_all(request.as_bytes()).await.unwrap();
-    let mut answer = String::new();
-    stream.read_to_string(&mut answer).await.unwrap();
-    let status = answer.split(' ').nth(1).and_then(|code| code.parse().ok());
-    (status.unwrap_or_else(|| panic!("{answer:?}")), answer)
+    let mut response = String::new();
+    stream.read_to_string(&mut response).await.unwrap();
+    let status = response.split(' ').nth(1).and_then(|code| code.parse().ok());
+    (status.unwrap_or_else(|| panic!("{response:?}")), response)
 }
 
 #[tokio::test]

@@ -22,7 +22,7 @@ async fn stopped(dir: &Path) -> Member {
 }
 
 /// Starts the member, waits for phase `Refused` with a reason that contains these texts, and stops it gracefully.
-async fn expect_refusal(member: &mut Member, wanted: &[&str]) -> admin::MemberStateResponse {
+async fn expect_rejection(member: &mut Member, wanted: &[&str]) -> admin::MemberStateResponse {
     member.start();
     let state = member.until_phase(Phase::Refused).await;
     // The member reports the phase before it logs the reason.
@@ -92,7 +92,7 @@ async fn a_directory_of_a_later_version_is_reported_with_file_and_remedy_and_lef
     assert!(std::net::TcpStream::connect(("127.0.0.1", member.client)).is_err(), "clients are not served");
     assert!(std::net::TcpStream::connect(("127.0.0.1", member.peer)).is_err(), "nor peers");
 
-    let refused = [
+    let rejected = [
         member.admin().found(authorized(admin::FoundRequest::default())).await.err(),
         member.admin().adopt(authorized(admin::AdoptRequest::default())).await.err(),
         member.admin().set_aside(authorized(admin::SetAsideRequest::default())).await.err(),
@@ -104,7 +104,7 @@ async fn a_directory_of_a_later_version_is_reported_with_file_and_remedy_and_lef
         member.admin().configuration(authorized(admin::ConfigurationRequest {})).await.err(),
         member.admin().reload_tls(authorized(admin::ReloadTlsRequest {})).await.err(),
     ];
-    for status in refused.map(Option::unwrap) {
+    for status in rejected.map(Option::unwrap) {
         assert_eq!(status.code(), Code::FailedPrecondition, "{status}");
         assert!(status.message().starts_with("the data directory is unusable"), "{status}");
         assert!(status.message().contains("format 99"), "{status}");
@@ -125,9 +125,9 @@ async fn corruption_is_reported_until_it_is_repaired() {
     let file = data.join("member.json");
     let text = fs::read_to_string(&file).unwrap();
     fs::write(&file, &text[..text.len() / 2]).unwrap();
-    expect_refusal(&mut member, &["member.json is malformed", "restore the file"]).await;
+    expect_rejection(&mut member, &["member.json is malformed", "restore the file"]).await;
     fs::remove_file(&file).unwrap();
-    expect_refusal(&mut member, &["has a database but no member.json"]).await;
+    expect_rejection(&mut member, &["has a database but no member.json"]).await;
     fs::write(&file, &text).unwrap();
 
     let log = data.join("wal");
@@ -137,13 +137,14 @@ async fn corruption_is_reported_until_it_is_repaired() {
     // In the first group, which others follow.
     bad[100] ^= 1;
     fs::write(&segment, bad).unwrap();
-    let state = expect_refusal(&mut member, &["WAL segment", "rebuild"]).await;
+    let state = expect_rejection(&mut member, &["WAL segment", "rebuild"]).await;
     assert_ne!((state.member_id, state.cluster_id), (0, 0), "what the directory says of itself is known");
     assert!(!state.disk_id.is_empty());
     fs::write(&segment, good).unwrap();
 
     fs::rename(&log, dir.path().join("kept")).unwrap();
-    expect_refusal(&mut member, &["holds no write-ahead log although this member has written one", "--wal-dir"]).await;
+    expect_rejection(&mut member, &["holds no write-ahead log although this member has written one", "--wal-dir"])
+        .await;
     assert!(!log.exists(), "nothing is made in its place");
     fs::rename(dir.path().join("kept"), &log).unwrap();
 
@@ -151,7 +152,7 @@ async fn corruption_is_reported_until_it_is_repaired() {
     let table = first(database, |name| name.ends_with(".sst"));
     let aside = dir.path().join("table");
     fs::rename(&table, &aside).unwrap();
-    expect_refusal(&mut member, &["is corrupt", table.file_name().unwrap().to_str().unwrap(), "rebuild this member"])
+    expect_rejection(&mut member, &["is corrupt", table.file_name().unwrap().to_str().unwrap(), "rebuild this member"])
         .await;
     fs::rename(&aside, &table).unwrap();
 
@@ -178,7 +179,7 @@ async fn an_awaiting_member_never_uses_the_log_of_another_and_starts_once_it_is_
     let segment = first_name(&log, ".wal");
     let wanted = [format!("{segment} has disk id {disk_id}"), format!("{} (which is new)", new.data_dir().display())];
     let wanted: Vec<&str> = wanted.iter().map(String::as_str).chain(["an empty --wal-dir"]).collect();
-    let state = expect_refusal(&mut new, &wanted).await;
+    let state = expect_rejection(&mut new, &wanted).await;
     assert!(state.disk_id.is_empty(), "it is no disk that a learner could be added for: {}", state.disk_id);
     assert!(segments().eq(before), "the log was touched");
 
@@ -189,8 +190,11 @@ async fn an_awaiting_member_never_uses_the_log_of_another_and_starts_once_it_is_
     assert_eq!(new.terminate(), Some(0), "{}", new.log());
     fs::remove_dir_all(&log).unwrap();
     fs::rename(&kept, &log).unwrap();
-    expect_refusal(&mut new, &[&format!("has disk id {disk_id}"), &format!("(disk id {waiting}) has not written one")])
-        .await;
+    expect_rejection(
+        &mut new,
+        &[&format!("has disk id {disk_id}"), &format!("(disk id {waiting}) has not written one")],
+    )
+    .await;
 
     first.start();
     first.until_phase(Phase::Running).await;
@@ -214,7 +218,7 @@ async fn a_lost_or_foreign_log_is_reported() {
     }
     let kept = dir.path().join("kept");
     fs::rename(log(0), &kept).unwrap();
-    let state = expect_refusal(
+    let state = expect_rejection(
         &mut members[0],
         &["holds no write-ahead log although this member has written one", "--wal-dir"],
     )
@@ -223,7 +227,7 @@ async fn a_lost_or_foreign_log_is_reported() {
     fs::rename(log(1), log(0)).unwrap();
     let segment = first_name(&log(0), ".wal");
     let wanted = [&segment, "belongs to another data directory", &state.disk_id, "--wal-dir"];
-    expect_refusal(&mut members[0], &wanted).await;
+    expect_rejection(&mut members[0], &wanted).await;
     fs::remove_dir_all(log(0)).unwrap();
     fs::rename(&kept, log(0)).unwrap();
     members[0].start();

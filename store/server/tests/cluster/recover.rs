@@ -40,10 +40,10 @@ fn request(state: &MemberStateResponse) -> RecoverRequest {
     }
 }
 
-async fn assert_refused(member: &Member, request: RecoverRequest, text: &str) {
-    let refused = recover(member, request).await.unwrap_err();
-    assert_eq!(refused.code(), Code::FailedPrecondition, "{refused}");
-    assert!(refused.message().contains(text), "{text:?} is not in {:?}", refused.message());
+async fn assert_rejected(member: &Member, request: RecoverRequest, text: &str) {
+    let error = recover(member, request).await.unwrap_err();
+    assert_eq!(error.code(), Code::FailedPrecondition, "{error}");
+    assert!(error.message().contains(text), "{text:?} is not in {:?}", error.message());
 }
 
 /// A lease of ten minutes with a key, that is granted before the quorum is lost.
@@ -125,13 +125,13 @@ async fn quorum_lost(dir: &Path) -> (Member, Member, Vec<String>) {
 async fn recovered(survivor: &mut Member) -> (MemberStateResponse, RecoverResponse) {
     let before = survivor.until(|state| state.leaderless).await;
     fence(survivor, 1, true).await.unwrap();
-    let answer = recover(survivor, request(&before)).await.unwrap();
+    let response = recover(survivor, request(&before)).await.unwrap();
     assert_eq!(survivor.until_exit().await, Some(0), "{}", survivor.log());
     survivor.start();
     survivor.until(|state| state.role() == Role::Leader).await;
     // A joining member may stall briefly, and this one must remain the leader.
     set_timers(survivor, 2, 100, 5_000).await.unwrap();
-    (before, answer)
+    (before, response)
 }
 
 #[tokio::test]
@@ -140,9 +140,9 @@ async fn a_survivor_keeps_every_acknowledged_write_and_accepts_new_ones_as_a_new
     let (mut survivor, mut old, acknowledged) = quorum_lost(dir.path()).await;
     let at_first = survivor.until(|state| state.leaderless).await;
     let hash = survivor.hash_kv(at_first.revision).await;
-    let (before, answer) = recovered(&mut survivor).await;
+    let (before, response) = recovered(&mut survivor).await;
     let id = recovered_cluster_id(before.cluster_id, before.member_id, INCIDENT);
-    assert_eq!((answer.cluster_id, answer.member_id), (id, before.member_id));
+    assert_eq!((response.cluster_id, response.member_id), (id, before.member_id));
 
     let (count, revision) = survivor.count().await;
     assert!(count > i64::try_from(acknowledged.len()).unwrap(), "{count} of {} keys are there", acknowledged.len());
@@ -168,17 +168,17 @@ async fn a_survivor_keeps_every_acknowledged_write_and_accepts_new_ones_as_a_new
     assert_eq!(survivor.get("/readyz").0, 200);
 
     // The same request again, and others.
-    assert_eq!(recover(&survivor, request(&before)).await.unwrap(), answer, "a repeat is answered alike");
+    assert_eq!(recover(&survivor, request(&before)).await.unwrap(), response, "a repeat is answered alike");
     let other = RecoverRequest { incident: "another".into(), ..request(&before) };
-    assert_refused(&survivor, other, &format!("must name cluster {id:x}")).await;
+    assert_rejected(&survivor, other, &format!("must name cluster {id:x}")).await;
     fence(&survivor, 2, true).await.unwrap();
-    assert_refused(&survivor, request(&after), "is the only voter of its cluster").await;
+    assert_rejected(&survivor, request(&after), "is the only voter of its cluster").await;
     fence(&survivor, 3, false).await.unwrap();
 
     // A member of the old cluster comes back with its old data.
     old.start();
-    let refused = format!("this member belongs to cluster {id:x}, the caller to {:x}", before.cluster_id);
-    old.until(|_| old.log().contains(&refused)).await;
+    let rejected = format!("this member belongs to cluster {id:x}, the caller to {:x}", before.cluster_id);
+    old.until(|_| old.log().contains(&rejected)).await;
     let revision = survivor.put("beside the old", "v").await.header.unwrap().revision;
     assert_eq!(revision, survivor.count().await.1);
     assert_eq!(configuration(&survivor).await.members, members);
@@ -188,14 +188,14 @@ async fn a_survivor_keeps_every_acknowledged_write_and_accepts_new_ones_as_a_new
 async fn an_empty_member_joins_a_recovered_cluster_by_a_snapshot_and_never_sees_the_old_members() {
     let dir = tempfile::tempdir().unwrap();
     let (mut survivor, _old, acknowledged) = quorum_lost(dir.path()).await;
-    let (before, answer) = recovered(&mut survivor).await;
+    let (before, response) = recovered(&mut survivor).await;
     let mut joiner = Member::awaiting(dir.path(), "joiner");
     joiner.start();
     let id = add_learner(&survivor, &joiner).await;
     let change = admin::change_membership_request::Change::Promote(id);
     crate::admission::change_when_in_sync(&survivor, change).await;
     let joined = joiner.until(|state| state.role() == Role::Follower).await;
-    assert_eq!(joined.cluster_id, answer.cluster_id);
+    assert_eq!(joined.cluster_id, response.cluster_id);
     assert!(joiner.log().contains("applied snapshot"), "it replayed the old log:\n{}", joiner.log());
     for lost in before.configuration.unwrap().members.iter().filter(|member| member.id != before.member_id) {
         let lost_id = format!("{:x}", lost.id);
@@ -217,7 +217,7 @@ async fn an_empty_member_joins_a_recovered_cluster_by_a_snapshot_and_never_sees_
     let before = survivor.until(|state| state.leaderless).await;
     fence(&survivor, 2, true).await.unwrap();
     let again = recover(&survivor, request(&before)).await.unwrap();
-    assert_eq!(again.cluster_id, recovered_cluster_id(answer.cluster_id, answer.member_id, INCIDENT));
+    assert_eq!(again.cluster_id, recovered_cluster_id(response.cluster_id, response.member_id, INCIDENT));
     assert_eq!(survivor.until_exit().await, Some(0), "{}", survivor.log());
     survivor.start();
     let header = survivor.put("again", "v").await.header.unwrap();
@@ -231,11 +231,11 @@ async fn an_unnecessary_or_unsafe_recovery_is_rejected_and_the_member_continues(
     members.iter_mut().for_each(Member::start);
     let [a, b, learner] = &members[..] else { unreachable!("three were made") };
     let awaiting = a.until_phase(Phase::AwaitingAdmission).await;
-    assert_refused(a, request(&awaiting), "belongs to no cluster").await;
+    assert_rejected(a, request(&awaiting), "belongs to no cluster").await;
     found(a).await;
     let alone = a.until_phase(Phase::Running).await;
     fence(a, 1, true).await.unwrap();
-    assert_refused(a, request(&alone), "is the only voter of its cluster").await;
+    assert_rejected(a, request(&alone), "is the only voter of its cluster").await;
     fence(a, 2, false).await.unwrap();
     a.put("k", "v").await;
 
@@ -243,20 +243,20 @@ async fn an_unnecessary_or_unsafe_recovery_is_rejected_and_the_member_continues(
     add_learner(a, learner).await;
     let learns = learner.until(|state| state.role() == Role::Learner).await;
     fence(learner, 1, true).await.unwrap();
-    assert_refused(learner, request(&learns), "is not a voter in its applied configuration").await;
+    assert_rejected(learner, request(&learns), "is not a voter in its applied configuration").await;
 
     let state = b.until(|state| state.leader_id != 0).await;
     assert!(!state.leaderless);
-    assert_refused(b, request(&state), "fence it first").await;
+    assert_rejected(b, request(&state), "fence it first").await;
     fence(b, 1, true).await.unwrap();
-    assert_refused(b, request(&state), "heard from a leader").await;
+    assert_rejected(b, request(&state), "heard from a leader").await;
     for (request, text) in [
         (RecoverRequest { cluster_id: 7, ..request(&state) }, "the request is for 7"),
         (RecoverRequest { member_id: 7, ..request(&state) }, "the request is for member 7"),
         (RecoverRequest { disk_id: "7".into(), ..request(&state) }, "the request is for disk id 7"),
         (RecoverRequest { owner_uid: "7".into(), ..request(&state) }, "the request is from \"7\""),
     ] {
-        assert_refused(b, request, text).await;
+        assert_rejected(b, request, text).await;
     }
     let unnamed = recover(b, RecoverRequest { incident: String::new(), ..request(&state) }).await.unwrap_err();
     assert_eq!(unnamed.code(), Code::InvalidArgument);
@@ -270,7 +270,7 @@ async fn an_unnecessary_or_unsafe_recovery_is_rejected_and_the_member_continues(
     members[1].wait();
     members[1].start();
     let removed = members[1].until_phase(Phase::Removed).await;
-    assert_refused(&members[1], request(&removed), "was removed from cluster").await;
+    assert_rejected(&members[1], request(&removed), "was removed from cluster").await;
 }
 
 #[tokio::test]
@@ -295,15 +295,15 @@ async fn the_leaderless_state_of_a_fence_survives_a_restart_and_ends_with_the_fe
     set_timers(survivor, 2, 100, 50_000).await.unwrap();
     fence(survivor, 2, false).await.unwrap();
     fence(survivor, 3, true).await.unwrap();
-    assert_refused(survivor, request(&state), "heard from a leader").await;
+    assert_rejected(survivor, request(&state), "heard from a leader").await;
     set_timers(survivor, 3, 100, 1_000).await.unwrap();
     fence(survivor, 4, false).await.unwrap();
     let again = survivor.until(|state| state.leaderless).await;
     fence(survivor, 5, true).await.unwrap();
-    let answer = recover(survivor, request(&again)).await.unwrap();
+    let response = recover(survivor, request(&again)).await.unwrap();
     assert_eq!(survivor.until_exit().await, Some(0), "{}", survivor.log());
     survivor.start();
-    assert_eq!(survivor.put("k", "w").await.header.unwrap().cluster_id, answer.cluster_id);
+    assert_eq!(survivor.put("k", "w").await.header.unwrap().cluster_id, response.cluster_id);
 }
 
 #[tokio::test]

@@ -10,7 +10,7 @@ use quorate_testkit::Member;
 use crate::leadership::follow_another;
 
 /// Starts the member and expects it to fail, with all these texts in its log.
-async fn refused(member: &mut Member, wanted: &[&str]) {
+async fn expect_failure(member: &mut Member, wanted: &[&str]) {
     member.start();
     assert_eq!(member.until_exit().await, Some(1), "{}", member.log());
     for text in wanted {
@@ -35,7 +35,8 @@ async fn a_removed_member_exits_with_the_reason_at_every_start() {
     members[0].cluster().member_remove(pb::MemberRemoveRequest { id }).await.unwrap();
     assert_eq!(members[1].until_exit().await, Some(0), "{}", members[1].log());
     for _ in 0..2 {
-        refused(&mut members[1], &[&format!("member {id:x} was removed from cluster"), "add the member again"]).await;
+        expect_failure(&mut members[1], &[&format!("member {id:x} was removed from cluster"), "add the member again"])
+            .await;
     }
     members[0].put("k", "w").await;
 }
@@ -46,7 +47,7 @@ async fn two_members_with_one_url_are_refused() {
     let member = Member::static_cluster(dir.path(), 1).remove(0);
     let list = format!("m1={url},other={url}", url = member.peer_url());
     let mut member = member.with_flag(&format!("--initial-cluster={list}"));
-    refused(&mut member, &[&format!("initial cluster {list} has duplicate url")]).await;
+    expect_failure(&mut member, &[&format!("initial cluster {list} has duplicate url")]).await;
 }
 
 #[tokio::test]
@@ -59,7 +60,7 @@ async fn a_wrong_flag_at_the_first_start_spoils_no_directory() {
     members[..2].iter_mut().for_each(Member::start);
     members[0].put("k", "v").await;
     let mut third = members.remove(2).with_flag(TYPO);
-    refused(
+    expect_failure(
         &mut third,
         &["is running and has a member with the peer URLs", "--initial-cluster-token of the other members"],
     )
@@ -77,7 +78,7 @@ async fn a_wrong_flag_at_the_first_start_spoils_no_directory() {
     members[0].cluster().member_remove(pb::MemberRemoveRequest { id }).await.unwrap();
     let add = pb::MemberAddRequest { peer_ur_ls: vec![third.peer_url()], is_learner: false };
     members[0].cluster().member_add(add).await.unwrap();
-    refused(&mut third, &["--initial-cluster-state=existing"]).await;
+    expect_failure(&mut third, &["--initial-cluster-state=existing"]).await;
     let mut third = third.with_flag("--initial-cluster-state=existing");
     third.start();
     third.put("k", "x").await;
@@ -88,7 +89,7 @@ async fn a_wrong_flag_at_the_first_start_spoils_no_directory() {
     members[0].cluster().member_add(add).await.unwrap();
     let all = [&members[0], &members[1], &third, &new].map(|member| format!("{}={}", member.name, member.peer_url()));
     let mut new = new.with_flag(&format!("--initial-cluster={}", all.join(",")));
-    refused(&mut new, &["--initial-cluster-state=existing"]).await;
+    expect_failure(&mut new, &["--initial-cluster-state=existing"]).await;
     let mut new = new.with_flag("--initial-cluster-state=existing");
     new.start();
     new.until(|state| state.role() == Role::Learner).await;
@@ -131,8 +132,11 @@ async fn a_joining_member_must_list_the_members_of_the_cluster() {
 
     let more = format!("--initial-cluster=joiner={own},m1={other},m2=http://127.0.0.1:1");
     let mut joiner = joiner.with_flag(&more);
-    refused(&mut joiner, &["member count is unequal: the flag lists 3, the cluster has 2", "quoratectl member list"])
-        .await;
+    expect_failure(
+        &mut joiner,
+        &["member count is unequal: the flag lists 3, the cluster has 2", "quoratectl member list"],
+    )
+    .await;
     // The first list was correct, and the other member may be listed by host name or by address. The list also has this
     // member's URL, so the advertised one may keep its default.
     let named = other.replace("127.0.0.1", "localhost");

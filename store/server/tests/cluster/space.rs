@@ -64,11 +64,11 @@ async fn a_key_that_is_overwritten_and_compacted_indefinitely_does_not_fill_the_
 }
 
 /// Asserts that repeated writes are rejected without growing the log.
-async fn is_refused_without_a_trace_in_the_log(member: &Member) {
+async fn is_rejected_without_a_trace_in_the_log(member: &Member) {
     let before = status(member).await;
     for _ in 0..50 {
-        let refused = put(member).await.expect_err("the alarm is still raised");
-        assert_eq!(refused.message(), "etcdserver: mvcc: database space exceeded");
+        let rejected = put(member).await.expect_err("the alarm is still raised");
+        assert_eq!(rejected.message(), "etcdserver: mvcc: database space exceeded");
     }
     let after = status(member).await;
     // The member may have proposed something itself.
@@ -81,11 +81,11 @@ async fn writes_rejected_by_the_alarm_do_not_grow_the_log_and_deletes_are_accept
     let member = serving(dir.path(), QUOTA).await;
     while put(&member).await.is_ok() {}
     let full = status(&member).await;
-    is_refused_without_a_trace_in_the_log(&member).await;
+    is_rejected_without_a_trace_in_the_log(&member).await;
     compact(&member, full.header.unwrap().revision).await;
     let compacted = status(&member).await;
     assert!(compacted.db_size_in_use + 5_000 < full.db_size_in_use, "there is room again: {compacted:?}");
-    is_refused_without_a_trace_in_the_log(&member).await;
+    is_rejected_without_a_trace_in_the_log(&member).await;
     let delete = pb::DeleteRangeRequest { key: "k".into(), ..Default::default() };
     assert_eq!(member.kv().delete_range(delete).await.unwrap().into_inner().deleted, 1);
 }
@@ -94,12 +94,12 @@ async fn writes_rejected_by_the_alarm_do_not_grow_the_log_and_deletes_are_accept
 async fn a_full_database_takes_writes_again_when_it_is_compacted_and_its_alarm_disarmed() {
     let dir = tempfile::tempdir().unwrap();
     let member = serving(dir.path(), QUOTA).await;
-    let (mut revision, refused) = loop {
-        if let Err(refused) = put(&member).await {
-            break (status(&member).await.header.unwrap().revision, refused);
+    let (mut revision, rejected) = loop {
+        if let Err(rejected) = put(&member).await {
+            break (status(&member).await.header.unwrap().revision, rejected);
         }
     };
-    assert_eq!(refused.message(), "etcdserver: mvcc: database space exceeded");
+    assert_eq!(rejected.message(), "etcdserver: mvcc: database space exceeded");
     assert!(status(&member).await.errors.iter().any(|error| error.contains("NOSPACE")));
     for again in [false, true] {
         compact(&member, revision).await;

@@ -12,7 +12,7 @@ use quorate_testkit::{Member, TIMEOUT};
 use tokio_stream::wrappers::ReceiverStream;
 use tonic::{Status, Streaming};
 
-use crate::users::{DENIED, auth, log_in, make_users, refusals, with};
+use crate::users::{DENIED, auth, denials, log_in, make_users, with};
 
 const CORRUPT: &str = "etcdserver: corrupt cluster";
 
@@ -234,8 +234,8 @@ async fn a_standby_enforces_the_current_permissions_of_its_source() {
     let member = standby(dir.path(), 1, &source, &["--standby-user=root:root"]).remove(0);
     member.until(|_| member.log().contains("the standby is seeded")).await;
     let (user, root) = (log_in(&member, "u").await, log_in(&source[0], "root").await);
-    assert_eq!(refusals(&member, &user, "a1").await, [""; 0]);
-    assert_eq!(refusals(&member, &user, "b1").await, [DENIED; 2]);
+    assert_eq!(denials(&member, &user, "a1").await, [""; 0]);
+    assert_eq!(denials(&member, &user, "b1").await, [DENIED; 2]);
     let revoke = pb::AuthUserRevokeRoleRequest { name: "u".to_owned(), role: "some".to_owned() };
     let rejected =
         auth(&member).user_revoke_role(with(&log_in(&member, "root").await, revoke.clone())).await.unwrap_err();
@@ -243,7 +243,7 @@ async fn a_standby_enforces_the_current_permissions_of_its_source() {
     auth(&source[0]).user_revoke_role(with(&root, revoke)).await.unwrap();
     let revision = source[0].metric("etcd_debugging_auth_revision");
     member.until(|_| member.metric("etcd_debugging_auth_revision") == revision).await;
-    assert_eq!(refusals(&member, &user, "a1").await, [DENIED; 2]);
+    assert_eq!(denials(&member, &user, "a1").await, [DENIED; 2]);
 }
 
 #[tokio::test]

@@ -71,7 +71,7 @@ pub async fn add_users(member: &Member) {
 }
 
 /// The errors that a member returns for a put and a serializable read; empty if both succeed.
-pub async fn refusals(member: &Member, token: &str, key: &str) -> Vec<String> {
+pub async fn denials(member: &Member, token: &str, key: &str) -> Vec<String> {
     let key = bytes::Bytes::copy_from_slice(key.as_bytes());
     let put = pb::PutRequest { key: key.clone(), value: "v".into(), ..Default::default() };
     let range = pb::RangeRequest { key, serializable: true, ..Default::default() };
@@ -94,9 +94,9 @@ async fn every_member_requires_authentication_after_snapshots_and_restarts() {
     let (root, u) = (log_in(&members[0], "root").await, log_in(&members[0], "u").await);
     for member in &members {
         // No wait is needed: a member waits for a token that it has not applied yet.
-        assert_eq!(refusals(member, &u, "a1").await, [""; 0]);
-        assert_eq!(refusals(member, &u, "z").await, [DENIED; 2]);
-        assert_eq!(refusals(member, "", "a1").await, [NOBODY; 2]);
+        assert_eq!(denials(member, &u, "a1").await, [""; 0]);
+        assert_eq!(denials(member, &u, "z").await, [DENIED; 2]);
+        assert_eq!(denials(member, "", "a1").await, [NOBODY; 2]);
     }
 
     // The permission is revoked while one member is down, for longer than the log reaches back.
@@ -114,21 +114,21 @@ async fn every_member_requires_authentication_after_snapshots_and_restarts() {
     members[2].until(|state| state.revision >= revision).await;
     members[2].listens().await;
     assert!(members[2].log().contains("applied snapshot"), "it caught up by the log:\n{}", members[2].log());
-    assert_eq!(refusals(&members[2], "", "a1").await, [NOBODY; 2]);
-    assert_eq!(refusals(&members[2], &u, "a1").await, [UNKNOWN; 2], "it forgot the tokens, and clients ask anew");
+    assert_eq!(denials(&members[2], "", "a1").await, [NOBODY; 2]);
+    assert_eq!(denials(&members[2], &u, "a1").await, [UNKNOWN; 2], "it forgot the tokens, and clients ask anew");
     let again = log_in(&members[2], "u").await;
     for member in &members {
-        assert_eq!(refusals(member, &again, "a1").await, [DENIED; 2]);
+        assert_eq!(denials(member, &again, "a1").await, [DENIED; 2]);
     }
 
     members.iter_mut().for_each(Member::kill);
     members.iter_mut().for_each(Member::start);
     for member in &members {
         member.until(|state| state.leader_id != 0 && state.revision >= revision).await;
-        assert_eq!(refusals(member, "", "a1").await, [NOBODY; 2]);
-        assert_eq!(refusals(member, &root, "a1").await, [UNKNOWN; 2]);
+        assert_eq!(denials(member, "", "a1").await, [NOBODY; 2]);
+        assert_eq!(denials(member, &root, "a1").await, [UNKNOWN; 2]);
         let root = log_in(member, "root").await;
-        assert_eq!(refusals(member, &root, "z").await, [""; 0]);
+        assert_eq!(denials(member, &root, "z").await, [""; 0]);
     }
 }
 
@@ -139,9 +139,9 @@ async fn a_cluster_of_an_operator_has_users_too() {
     member.start();
     found(&member).await;
     make_users(&member).await;
-    assert_eq!(refusals(&member, "", "a").await, [NOBODY; 2]);
+    assert_eq!(denials(&member, "", "a").await, [NOBODY; 2]);
     let root = log_in(&member, "root").await;
-    assert_eq!(refusals(&member, &root, "z").await, [""; 0]);
+    assert_eq!(denials(&member, &root, "z").await, [""; 0]);
 }
 
 /// The feature level of commit 7852fcb, which does not support users.
@@ -156,9 +156,9 @@ pub fn call_as_released(called: &Member, cluster_id: u64, from: u64, to: u64) ->
     let length = u32::try_from(hello.len()).unwrap().to_be_bytes();
     let mut stream = TcpStream::connect(("127.0.0.1", called.peer)).unwrap();
     stream.write_all(&[b"QRTP", &length[..], &hello].concat()).unwrap();
-    let mut answer = [0; 10];
-    stream.read_exact(&mut answer).unwrap();
-    &answer == b"QRTP\0\0\0\0\x013"
+    let mut response = [0; 10];
+    stream.read_exact(&mut response).unwrap();
+    &response == b"QRTP\0\0\0\0\x013"
 }
 
 #[tokio::test]
@@ -185,17 +185,17 @@ async fn users_cannot_be_added_before_every_member_supports_them() {
     for member in &members {
         member.put("k", "v").await;
         member.until(|state| state.feature_level == RELEASED).await;
-        let refused = auth(member).user_add(user("root")).await.unwrap_err();
-        assert_eq!(refused.message(), "etcdserver: not capable");
+        let error = auth(member).user_add(user("root")).await.unwrap_err();
+        assert_eq!(error.message(), "etcdserver: not capable");
     }
     let request = authorized(admin::RaiseFeatureLevelRequest { level: feature::KNOWN });
-    let refused = members[0].admin().raise_feature_level(request).await.unwrap_err();
-    assert!(refused.message().contains(&format!("members {older:x} do not support feature level")), "{refused}");
+    let error = members[0].admin().raise_feature_level(request).await.unwrap_err();
+    assert!(error.message().contains(&format!("members {older:x} do not support feature level")), "{error}");
 
     // It is upgraded.
     last.start();
     make_users(&last).await;
     for member in members.iter().chain([&last]) {
-        assert_eq!(refusals(member, "", "a").await, [NOBODY; 2]);
+        assert_eq!(denials(member, "", "a").await, [NOBODY; 2]);
     }
 }

@@ -241,8 +241,8 @@ async fn no_value_reaches_the_log() {
     let mut client = Client::connect(&server.address()).await;
     client.put("k", SECRET).await;
     client.get("k").await;
-    let refused = pb::PutRequest { key: bytes("k"), value: bytes(SECRET), ignore_value: true, ..Default::default() };
-    client.kv.put(refused).await.unwrap_err();
+    let rejected = pb::PutRequest { key: bytes("k"), value: bytes(SECRET), ignore_value: true, ..Default::default() };
+    client.kv.put(rejected).await.unwrap_err();
     let login = pb::AuthenticateRequest { name: "root".to_owned(), password: SECRET.to_owned() };
     client.auth.authenticate(login.clone()).await.unwrap_err();
     for path in ["/v3/kv/put", "/v3/watch", "/v3/lease/keepalive"] {
@@ -318,9 +318,9 @@ async fn a_physical_compaction_responds_after_its_rows_are_deleted() {
     let compact = |revision, physical| pb::CompactionRequest { revision, physical };
     client.kv.compact(compact(half, false)).await.unwrap();
     assert!(metric(&server, SWEPT).await < half, "a logical compaction does not wait");
-    let answered = client.kv.compact(compact(last, true)).await.unwrap().into_inner();
+    let responded = client.kv.compact(compact(last, true)).await.unwrap().into_inner();
     assert_eq!(metric(&server, SWEPT).await, last);
-    assert_eq!(answered.header.unwrap().revision, last);
+    assert_eq!(responded.header.unwrap().revision, last);
     let status = client.kv.compact(compact(last, true)).await.unwrap_err();
     assert_eq!(status.code(), Code::OutOfRange);
 }
@@ -347,10 +347,10 @@ async fn with_a_full_memory_budget_only_the_connection_that_holds_it_is_rejected
     client.maintenance.status(pb::StatusRequest {}).await.unwrap();
     client.maintenance.alarm(pb::AlarmRequest::default()).await.unwrap();
     client.cluster.member_list(pb::MemberListRequest::default()).await.unwrap();
-    let refused = client.kv.range(all.clone()).await.unwrap_err();
-    assert_eq!((refused.code(), refused.message()), (Code::Unknown, "etcdserver: too many requests"));
-    let refused = client.kv.put(pb::PutRequest { key: bytes("k"), ..Default::default() }).await.unwrap_err();
-    assert_eq!(refused.message(), "etcdserver: too many requests");
+    let error = client.kv.range(all.clone()).await.unwrap_err();
+    assert_eq!((error.code(), error.message()), (Code::Unknown, "etcdserver: too many requests"));
+    let error = client.kv.put(pb::PutRequest { key: bytes("k"), ..Default::default() }).await.unwrap_err();
+    assert_eq!(error.message(), "etcdserver: too many requests");
     // A Go client closes its watch channels if these calls are rejected.
     let create = pb::WatchCreateRequest { key: bytes("k"), ..Default::default() };
     let create = pb::WatchRequest { request_union: Some(RequestUnion::CreateRequest(create)) };
@@ -370,7 +370,7 @@ async fn with_a_full_memory_budget_only_the_connection_that_holds_it_is_rejected
 
 #[tokio::test]
 async fn a_list_gets_the_memory_that_a_stalled_client_holds() {
-    const ANSWERS: &str = "quorate_memory_charged_bytes{part=\"answers\"}";
+    const RESPONSES: &str = "quorate_memory_charged_bytes{part=\"answers\"}";
     const MIB: i64 = 1 << 20;
     let server = Server::quorate(&["--memory-budget-bytes=16777216"]);
     let endpoint = Endpoint::try_from(format!("http://{}", server.address())).unwrap();
@@ -386,7 +386,7 @@ async fn a_list_gets_the_memory_that_a_stalled_client_holds() {
     let request = all.clone();
     let held = tokio::spawn(async move { Client::over(slow).kv.range(request).await });
     // While the response is being read it is charged twice, which is an even number of MiB.
-    while !(7 * MIB..8 * MIB).contains(&metric(&server, ANSWERS).await) {
+    while !(7 * MIB..8 * MIB).contains(&metric(&server, RESPONSES).await) {
         tokio::time::sleep(Duration::from_millis(5)).await;
     }
     assert_eq!(client.kv.range(all).await.unwrap().into_inner().kvs.len(), 7);
@@ -443,8 +443,8 @@ async fn clients_may_compress_what_they_send() {
     let mut watch = WatchClient::new(channel).send_compressed(CompressionEncoding::Gzip);
     let create = pb::WatchCreateRequest { key: "k".into(), start_revision: 2, ..Default::default() };
     let create = pb::WatchRequest { request_union: Some(RequestUnion::CreateRequest(create)) };
-    let mut answers = watch.watch(futures::stream::iter([create])).await.unwrap().into_inner();
-    assert!(answers.message().await.unwrap().unwrap().created);
+    let mut responses = watch.watch(futures::stream::iter([create])).await.unwrap().into_inner();
+    assert!(responses.message().await.unwrap().unwrap().created);
 }
 
 #[tokio::test]
@@ -456,10 +456,10 @@ async fn a_client_that_compresses_requests_gets_compressed_responses_as_from_etc
         for (mut client, expected) in
             [(taking.clone().send_compressed(CompressionEncoding::Gzip), Some("gzip")), (taking, None)]
         {
-            let answer = client.range(range.clone()).await.unwrap();
-            let encoding = answer.metadata().get("grpc-encoding").map(|encoding| encoding.to_str().unwrap());
+            let response = client.range(range.clone()).await.unwrap();
+            let encoding = response.metadata().get("grpc-encoding").map(|encoding| encoding.to_str().unwrap());
             assert_eq!(encoding, expected);
-            assert_eq!(answer.get_ref().count, 0);
+            assert_eq!(response.get_ref().count, 0);
         }
     }
 }

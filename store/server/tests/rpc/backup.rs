@@ -79,8 +79,8 @@ async fn save_for(side: &mut Side, who: &str, file: &Path) {
 /// Runs a tool that must succeed, and returns its standard output.
 fn run(program: PathBuf, arguments: &[&str]) -> String {
     let output = Command::new(&program).args(arguments).output().unwrap();
-    let said = String::from_utf8_lossy(&output.stderr);
-    assert!(output.status.success(), "{} {arguments:?}: {said}", program.display());
+    let text = String::from_utf8_lossy(&output.stderr);
+    assert!(output.status.success(), "{} {arguments:?}: {text}", program.display());
     String::from_utf8(output.stdout).unwrap()
 }
 
@@ -208,8 +208,8 @@ async fn users_and_roles_go_to_etcd_and_back() {
     let before = users(&mut side).await;
     assert_eq!((before.0, before.4.len()), (true, 3));
     let authed = side.ask("u", pb::SnapshotRequest {});
-    let refused = side.client.maintenance.snapshot(authed).await.unwrap_err();
-    assert_eq!(refused.message(), "etcdserver: permission denied", "a snapshot contains the keys of all users");
+    let error = side.client.maintenance.snapshot(authed).await.unwrap_err();
+    assert_eq!(error.message(), "etcdserver: permission denied", "a snapshot contains the keys of all users");
     for is_etcd in [true, false] {
         let file = files.path().join("file");
         save_for(&mut side, "root", &file).await;
@@ -260,8 +260,8 @@ async fn a_restore_that_bumps_the_revision_marks_older_ones_compacted() {
 fn restored_cluster(file: &Path) -> String {
     let dir = tempfile::tempdir().unwrap();
     let data = format!("--data-dir={}", dir.path().join("data").display());
-    let said = run(quorate_path(), &["snapshot", "restore", file.to_str().unwrap(), &data]);
-    said.trim_end().rsplit_once(" of cluster ").unwrap().1.to_owned()
+    let output = run(quorate_path(), &["snapshot", "restore", file.to_str().unwrap(), &data]);
+    output.trim_end().rsplit_once(" of cluster ").unwrap().1.to_owned()
 }
 
 #[tokio::test]
@@ -334,13 +334,13 @@ fn etcd_exits_on_a_quorate_data_directory_instead_of_serving_an_empty_database()
     ];
     // If etcd starts anyway, `timeout` stops it.
     let etcd = Command::new("timeout").arg("30").arg(tool_path("etcd")).arg(data).args(urls).output().unwrap();
-    let said = String::from_utf8_lossy(&etcd.stderr);
-    assert!(etcd.status.code() == Some(2) && said.contains("member/snap/db: is a directory"), "{said}");
+    let output = String::from_utf8_lossy(&etcd.stderr);
+    assert!(etcd.status.code() == Some(2) && output.contains("member/snap/db: is a directory"), "{output}");
     drop(Server::quorate_on(dir));
 }
 
 /// Runs a restore that must fail, and returns its standard error.
-fn refused(file: &Path, data: &Path, more: &[&str]) -> String {
+fn expect_failure(file: &Path, data: &Path, more: &[&str]) -> String {
     let data = format!("--data-dir={}", data.display());
     let output = Command::new(quorate_path())
         .args(["snapshot", "restore", file.to_str().unwrap(), &data])
@@ -361,7 +361,7 @@ async fn an_invalid_restore_fails_and_leaves_no_files() {
     let whole = fs::read(&file).unwrap();
     let mut changed = whole.clone();
     changed[5_000] ^= 1;
-    for (bytes, said) in [
+    for (bytes, output) in [
         (&changed[..], "expected sha256"),
         (&whole[..whole.len() - 32], "snapshot missing hash but --skip-hash-check=false"),
         (&whole[..whole.len() - 33], "snapshot missing hash but --skip-hash-check=false"),
@@ -369,15 +369,15 @@ async fn an_invalid_restore_fails_and_leaves_no_files() {
         (b"\x1f\x8b\x08 and so on", "is compressed"),
     ] {
         fs::write(&file, bytes).unwrap();
-        let refusal = refused(&file, &data, &[]);
-        assert!(refusal.contains(said) && !data.exists(), "{refusal}");
+        let rejection = expect_failure(&file, &data, &[]);
+        assert!(rejection.contains(output) && !data.exists(), "{rejection}");
     }
     fs::write(&file, &whole[..whole.len() - 5_000]).unwrap();
-    assert!(refused(&file, &data, &["--skip-hash-check"]).contains("it is truncated") && !data.exists());
+    assert!(expect_failure(&file, &data, &["--skip-hash-check"]).contains("it is truncated") && !data.exists());
     fs::write(&file, &whole).unwrap();
     fs::create_dir(&data).unwrap();
     fs::write(data.join("mine"), "").unwrap();
-    let refusal = refused(&file, &data, &[]);
-    assert!(refusal.contains("not empty or could not be read") && data.join("mine").exists(), "{refusal}");
-    assert!(refused(&files.path().join("none"), &data, &[]).contains("No such file"));
+    let rejection = expect_failure(&file, &data, &[]);
+    assert!(rejection.contains("not empty or could not be read") && data.join("mine").exists(), "{rejection}");
+    assert!(expect_failure(&files.path().join("none"), &data, &[]).contains("No such file"));
 }

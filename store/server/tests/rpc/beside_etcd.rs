@@ -39,7 +39,7 @@ enum Call {
     Defragment,
 }
 
-async fn answer(client: &mut Client, call: Call) -> String {
+async fn response_to(client: &mut Client, call: Call) -> String {
     let urls = |urls: &[&str]| urls.iter().map(|url| (*url).to_owned()).collect();
     match call {
         Call::Range(request) => show(client.kv.range(request).await),
@@ -101,8 +101,8 @@ async fn check(flags: &[&str], calls: Vec<Call>) {
     let mut ours = Client::connect(&quorate.address()).await;
     let mut theirs = Client::connect(&etcd.address()).await;
     for (number, call) in calls.into_iter().enumerate() {
-        let expected = answer(&mut theirs, call.clone()).await;
-        let found = answer(&mut ours, call.clone()).await;
+        let expected = response_to(&mut theirs, call.clone()).await;
+        let found = response_to(&mut ours, call.clone()).await;
         assert_eq!(found, expected, "call {number}, {call:?}: left is Quorate, right is etcd");
     }
 }
@@ -346,26 +346,26 @@ async fn the_hash_of_a_compacted_revision_is_kept_as_long_as_in_etcd() {
 #[tokio::test]
 async fn after_a_restart_the_hash_of_a_compacted_revision_is_recomputed_as_in_etcd() {
     let servers = [Server::quorate(&[]), Server::etcd(&[])];
-    let mut answers = Vec::new();
+    let mut responses = Vec::new();
     for server in servers {
         let mut client = Client::connect(&server.address()).await;
         let compact = Call::Compact(pb::CompactionRequest { revision: 9, physical: true });
         for call in load().into_iter().chain([Call::HashKv(9), compact]) {
-            answer(&mut client, call).await;
+            response_to(&mut client, call).await;
         }
-        let kept = answer(&mut client, Call::HashKv(9)).await;
-        let is_quorate = answers.is_empty();
+        let kept = response_to(&mut client, Call::HashKv(9)).await;
+        let is_quorate = responses.is_empty();
         let dir = server.stop_and_keep();
         let server = if is_quorate { Server::quorate_on(dir) } else { Server::etcd_on(dir) };
         let mut client = Client::connect(&server.address()).await;
-        let recomputed = answer(&mut client, Call::HashKv(9)).await;
+        let recomputed = response_to(&mut client, Call::HashKv(9)).await;
         assert!(
             kept.contains("compact_revision: -1") && recomputed.contains("compact_revision: 9"),
             "{kept}\n{recomputed}"
         );
-        answers.push((kept, recomputed.replace("raft_term: 3", "raft_term: 2")));
+        responses.push((kept, recomputed.replace("raft_term: 3", "raft_term: 2")));
     }
-    assert_eq!(answers[0], answers[1]);
+    assert_eq!(responses[0], responses[1]);
 }
 
 #[tokio::test]
@@ -454,12 +454,12 @@ async fn watch(server: &Server, key_bytes: usize) -> String {
     let create = pb::WatchCreateRequest { key: vec![b'k'; key_bytes].into(), ..Default::default() };
     let request = pb::WatchRequest { request_union: Some(RequestUnion::CreateRequest(create)) };
     let requests = futures::stream::iter([request]).chain(futures::stream::pending());
-    let answer = match client.watch.watch(requests).await {
-        Ok(answers) => answers.into_inner().message().await,
+    let response = match client.watch.watch(requests).await {
+        Ok(responses) => responses.into_inner().message().await,
         Err(status) => Err(status),
     };
-    match answer {
-        Ok(answer) => format!("created: {}", answer.unwrap().created),
+    match response {
+        Ok(response) => format!("created: {}", response.unwrap().created),
         Err(status) => show_error(&status),
     }
 }

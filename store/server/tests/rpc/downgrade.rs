@@ -60,12 +60,12 @@ async fn a_downgrade_responds_as_in_etcd_from_start_to_end() {
             assert_eq!(status(client).await.downgrade_info, Some(DowngradeInfo { enabled, target_version }));
         }
         for (action, version) in calls {
-            let mut answers = Vec::new();
+            let mut responses = Vec::new();
             for client in &mut sides {
                 let request = pb::DowngradeRequest { action: *action, version: (*version).to_owned() };
-                answers.push(show(client.maintenance.downgrade(request).await));
+                responses.push(show(client.maintenance.downgrade(request).await));
             }
-            assert_eq!(answers[0], answers[1], "{action} {version}: left is Quorate, right is etcd");
+            assert_eq!(responses[0], responses[1], "{action} {version}: left is Quorate, right is etcd");
         }
     }
 }

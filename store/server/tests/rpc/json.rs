@@ -39,7 +39,7 @@ impl Request {
 
 /// A response as it is compared: without the cluster and member IDs, and without the JSON library's error texts.
 #[derive(Debug, PartialEq)]
-pub struct Answer {
+pub struct Response {
     pub status: String,
     headers: Vec<String>,
     body: Vec<Value>,
@@ -108,12 +108,12 @@ pub fn blank(mut value: Value) -> Value {
     value
 }
 
-pub async fn ask(address: &str, request: &Request) -> Answer {
+pub async fn ask(address: &str, request: &Request) -> Response {
     let mut stream = send(address, request).await;
     let (status, headers) = head(&mut stream).await;
     let mut body = String::new();
     tokio::time::timeout(TIMEOUT, stream.read_to_string(&mut body)).await.expect("the answer ends").unwrap();
-    Answer { status, headers, body: values(&body) }
+    Response { status, headers, body: values(&body) }
 }
 
 /// Sends each request to both servers, one at a time, and compares the responses.
@@ -265,13 +265,13 @@ async fn a_request_without_exactly_one_host_is_rejected() {
     let (quorate, etcd) = (Server::quorate(&[]), Server::etcd(&[]));
     for hosts in ["", "Host: a\r\nHost: a\r\n", "Host: a b\r\n", "Host: a\r\n"] {
         let request = format!("GET /health HTTP/1.1\r\n{hosts}Connection: close\r\n\r\n");
-        let mut answers = Vec::new();
+        let mut responses = Vec::new();
         for server in [&quorate, &etcd] {
-            let answer = raw(&server.address(), request.as_bytes()).await;
-            let (head, body) = answer.split_once("\r\n\r\n").unwrap();
-            answers.push((head.split(' ').nth(1).map(|status| status[..3].to_owned()), body.to_owned()));
+            let response = raw(&server.address(), request.as_bytes()).await;
+            let (head, body) = response.split_once("\r\n\r\n").unwrap();
+            responses.push((head.split(' ').nth(1).map(|status| status[..3].to_owned()), body.to_owned()));
         }
-        assert_eq!(answers[0], answers[1], "{hosts:?}: left is Quorate, right is etcd");
+        assert_eq!(responses[0], responses[1], "{hosts:?}: left is Quorate, right is etcd");
     }
 }
 
@@ -300,7 +300,7 @@ async fn invalid_json_is_rejected_with_the_code_of_etcd() {
     ] {
         let request = post("/v3/kv/range", body);
         let (mut found, mut expected) = (ask(&quorate.address(), &request).await, ask(&etcd.address(), &request).await);
-        let [ours, theirs] = [&mut found, &mut expected].map(|answer| match answer.body[0]["message"].take() {
+        let [ours, theirs] = [&mut found, &mut expected].map(|response| match response.body[0]["message"].take() {
             // Go's library uses one of two kinds of space, depending on its build.
             Value::String(text) if !text.is_empty() => text.replace('\u{a0}', " "),
             other => panic!("{body}: expected an error message, found {other}"),
@@ -320,10 +320,10 @@ async fn invalid_encodings_are_rejected_even_in_ignored_fields() {
     let head = format!("POST /v3/kv/range HTTP/1.0\r\nHost: a\r\nContent-Length: {}\r\n\r\n", text.len());
     let binary = post("/v3/kv/range", r#"{"key":"YQ=="}"#).with(&["Grpc-Metadata-x-bin: !!"]);
     for server in [&quorate, &etcd] {
-        let answer = raw(&server.address(), &[head.as_bytes(), text].concat()).await;
-        assert!(answer.contains(" 400 Bad Request") && answer.contains("invalid UTF-8 in string"), "{answer}");
-        let answer = ask(&server.address(), &binary).await;
-        assert_eq!((&answer.status[..], &answer.body[0]["code"]), ("400", &Value::from(3)));
+        let response = raw(&server.address(), &[head.as_bytes(), text].concat()).await;
+        assert!(response.contains(" 400 Bad Request") && response.contains("invalid UTF-8 in string"), "{response}");
+        let response = ask(&server.address(), &binary).await;
+        assert_eq!((&response.status[..], &response.body[0]["code"]), ("400", &Value::from(3)));
     }
 }
 
@@ -331,9 +331,9 @@ async fn invalid_encodings_are_rejected_even_in_ignored_fields() {
 async fn raw(address: &str, request: &[u8]) -> String {
     let mut stream = TcpStream::connect(address).await.unwrap();
     stream.write_all(request).await.unwrap();
-    let mut answer = Vec::new();
-    tokio::time::timeout(TIMEOUT, stream.read_to_end(&mut answer)).await.expect("the answer ends").unwrap();
-    String::from_utf8_lossy(&answer).into_owned()
+    let mut response = Vec::new();
+    tokio::time::timeout(TIMEOUT, stream.read_to_end(&mut response)).await.expect("the answer ends").unwrap();
+    String::from_utf8_lossy(&response).into_owned()
 }
 
 #[tokio::test]
@@ -365,19 +365,19 @@ async fn a_token_in_a_header_identifies_the_caller() {
     let mut tokens = Vec::new();
     for server in &servers {
         Side::new(Client::connect(&server.address()).await).make_users().await;
-        let answer = ask(&server.address(), &post("/v3/auth/authenticate", r#"{"name":"u","password":"u"}"#)).await;
-        tokens.push(answer.body[0]["token"].as_str().unwrap().to_owned());
+        let response = ask(&server.address(), &post("/v3/auth/authenticate", r#"{"name":"u","password":"u"}"#)).await;
+        tokens.push(response.body[0]["token"].as_str().unwrap().to_owned());
     }
     for header in ["X: TOKEN", "Authorization: TOKEN", "Authorization: nobody", "Grpc-Metadata-Token: TOKEN"] {
         for (path, key) in [("/v3/kv/range", "a"), ("/v3/kv/put", "a"), ("/v3/kv/put", "z"), ("/v3/lock/unlock", "z")] {
-            let mut answers = Vec::new();
+            let mut responses = Vec::new();
             for (server, token) in servers.iter().zip(&tokens) {
                 let request = post(path, format!(r#"{{"key":"{}"}}"#, base64(key)));
-                answers.push(ask(&server.address(), &request.with(&[&header.replace("TOKEN", token)])).await);
+                responses.push(ask(&server.address(), &request.with(&[&header.replace("TOKEN", token)])).await);
             }
-            assert_eq!(answers[0], answers[1], "{path} of {key} with {header}: left is Quorate, right is etcd");
+            assert_eq!(responses[0], responses[1], "{path} of {key} with {header}: left is Quorate, right is etcd");
             let is_permitted = header.ends_with("TOKEN") && !header.starts_with('X') && key == "a";
-            assert_eq!(answers[0].status == "200", is_permitted, "{path} of {key} with {header}");
+            assert_eq!(responses[0].status == "200", is_permitted, "{path} of {key} with {header}");
         }
     }
 }
@@ -445,7 +445,7 @@ async fn streams_end_at_their_clients_timeout() {
     for (request, found, expected) in futures::future::join_all(ended).await {
         // etcd returns either its own error text or its library's, whichever comes first.
         assert_eq!((&found.status, &found.headers), (&expected.status, &expected.headers), "{request:?}");
-        let [ours, etcds] = [&found, &expected].map(|answer| &answer.body.last().unwrap()["error"]);
+        let [ours, etcds] = [&found, &expected].map(|response| &response.body.last().unwrap()["error"]);
         assert_eq!((&ours["code"], &ours["message"]), (&4.into(), &"context deadline exceeded".into()));
         assert_eq!(etcds["code"], 4, "{request:?}");
     }
@@ -471,8 +471,8 @@ async fn a_watch_ends_when_its_client_disconnects_or_sends_invalid_json() {
         assert!(std::time::Instant::now() < until, "the watch outlives its client");
         tokio::task::yield_now().await;
     }
-    let refused = ask(&server.address(), &post("/v3/watch", "no JSON")).await;
-    assert_eq!((refused.status.as_str(), &refused.body[0]["error"]["code"]), ("400", &Value::from(3)));
+    let rejected = ask(&server.address(), &post("/v3/watch", "no JSON")).await;
+    assert_eq!((rejected.status.as_str(), &rejected.body[0]["error"]["code"]), ("400", &Value::from(3)));
 }
 
 #[tokio::test]

@@ -48,15 +48,15 @@ async fn left_alone_with(program: &Path, values: usize) -> (Server, Client, i64)
 
 async fn renewed(mut client: Client, id: i64) -> String {
     let requests = tokio_stream::once(pb::LeaseKeepAliveRequest { id });
-    let answers = match client.lease.lease_keep_alive(requests).await {
-        Ok(answers) => answers.into_inner().message().await,
+    let responses = match client.lease.lease_keep_alive(requests).await {
+        Ok(responses) => responses.into_inner().message().await,
         Err(status) => Err(status),
     };
-    show_error(&answers.unwrap_err())
+    show_error(&responses.unwrap_err())
 }
 
 /// The member's responses to many concurrent calls.
-async fn answers(client: &Client, lease: i64) -> Vec<String> {
+async fn responses_of(client: &Client, lease: i64) -> Vec<String> {
     let [
         mut put,
         mut delete,
@@ -99,7 +99,7 @@ async fn answers(client: &Client, lease: i64) -> Vec<String> {
         renewed(client.clone(), lease),
         auth,
     );
-    let queues = [lock.map(|_| ()), election.map(|_| ())].map(|answer| show_error(&answer.unwrap_err()));
+    let queues = [lock.map(|_| ()), election.map(|_| ())].map(|response| show_error(&response.unwrap_err()));
     [
         vec![
             show(put),
@@ -122,7 +122,8 @@ async fn answers(client: &Client, lease: i64) -> Vec<String> {
 async fn without_a_quorum_each_call_fails_as_with_etcd() {
     let (_ours, our_client, our_lease) = left_alone(&quorate_path()).await;
     let (_theirs, their_client, their_lease) = left_alone(&etcd_path()).await;
-    let (found, expected) = tokio::join!(answers(&our_client, our_lease), answers(&their_client, their_lease));
+    let (found, expected) =
+        tokio::join!(responses_of(&our_client, our_lease), responses_of(&their_client, their_lease));
     assert_eq!(found, expected, "left is Quorate, right is etcd");
     assert_eq!(found[0], "DeadlineExceeded: context deadline exceeded");
 }
@@ -164,7 +165,7 @@ async fn calls_that_wait_for_a_quorum_fail_when_the_member_stops() {
             holder.lease.lease_time_to_live(pb::LeaseTimeToLiveRequest { id: lease, keys: false }),
             writer.kv.put(pb::PutRequest { key: "k".into(), ..Default::default() }),
         );
-        [read.map(drop), remaining.map(drop), put.map(drop)].map(|answer| show_error(&answer.unwrap_err()))
+        [read.map(drop), remaining.map(drop), put.map(drop)].map(|response| show_error(&response.unwrap_err()))
     });
     let deadline = Instant::now() + TIMEOUT;
     while proposals(&server, "pending").await == 0 {

@@ -126,18 +126,18 @@ async fn put_json(server: &Server, trusted: &Ca, identity: (String, String)) -> 
     let body = r#"{"key":"YQ=="}"#;
     let head = format!("POST /v3/kv/put HTTP/1.0\r\nHost: a\r\nContent-Length: {}\r\n\r\n", body.len());
     stream.write_all((head + body).as_bytes()).await.unwrap();
-    let mut answer = Vec::new();
+    let mut response = Vec::new();
     // The connection may end without close_notify.
-    let _ = stream.read_to_end(&mut answer).await;
-    String::from_utf8(answer).unwrap()
+    let _ = stream.read_to_end(&mut response).await;
+    String::from_utf8(response).unwrap()
 }
 
 /// Whether a member responds on this stream.
 async fn is_alive(mut stream: impl AsyncRead + AsyncWrite + Unpin) -> bool {
     stream.write_all(b"GET /livez HTTP/1.0\r\nHost: a\r\n\r\n").await.unwrap();
-    let mut answer = Vec::new();
-    let _ = stream.read_to_end(&mut answer).await;
-    answer.ends_with(b"ok\n")
+    let mut response = Vec::new();
+    let _ = stream.read_to_end(&mut response).await;
+    response.ends_with(b"ok\n")
 }
 
 #[tokio::test]
@@ -190,8 +190,8 @@ async fn the_common_name_of_a_certificate_identifies_its_user() {
     as_user("x").await.make_users().await;
     // This applies only to gRPC, because a gateway calls on behalf of others.
     for (name, expected) in [("root", "CommonName of client"), ("", "etcdserver: user name is empty")] {
-        let answer = put_json(&server, &ours, named_leaf(&ours, name)).await;
-        assert!(answer.contains("400 Bad Request") && answer.contains(expected), "{name:?}: {answer}");
+        let response = put_json(&server, &ours, named_leaf(&ours, name)).await;
+        assert!(response.contains("400 Bad Request") && response.contains(expected), "{name:?}: {response}");
     }
     let put = |key: &'static str| pb::PutRequest { key: key.into(), ..Default::default() };
     const DENIED: &str = "PermissionDenied: etcdserver: permission denied";
@@ -202,8 +202,9 @@ async fn the_common_name_of_a_certificate_identifies_its_user() {
         ("x", "a", Some(DENIED)),
         ("", "a", Some(DENIED)),
     ] {
-        let refused = as_user(name).await.client.kv.put(put(key)).await.map(|_| ()).map_err(|error| show_error(&error));
-        assert_eq!(refused.err().as_deref(), expected, "{name:?} puts {key}");
+        let rejected =
+            as_user(name).await.client.kv.put(put(key)).await.map(|_| ()).map_err(|error| show_error(&error));
+        assert_eq!(rejected.err().as_deref(), expected, "{name:?} puts {key}");
     }
     // A token takes precedence over the certificate.
     let mut root = as_user("root").await;

@@ -127,14 +127,14 @@ pub async fn both(flags: &[&str]) -> ([Server; 2], [Side; 2]) {
 macro_rules! same {
     ($sides:ident, $show:ident, $who:expr, $service:ident.$method:ident($request:expr)) => {{
         let (who, request) = ($who, $request);
-        let mut answers = Vec::new();
+        let mut responses_of = Vec::new();
         for side in &mut $sides {
             let asked = side.ask(who, request.clone());
-            answers.push($show(side.client.$service.$method(asked).await));
+            responses_of.push($show(side.client.$service.$method(asked).await));
         }
         let call = concat!(stringify!($service), ".", stringify!($method));
-        assert_eq!(answers[0], answers[1], "{call}({request:?}) by {who:?}: left is Quorate, right is etcd");
-        answers.remove(0)
+        assert_eq!(responses_of[0], responses_of[1], "{call}({request:?}) by {who:?}: left is Quorate, right is etcd");
+        responses_of.remove(0)
     }};
 }
 
@@ -323,9 +323,9 @@ async fn every_call_authorizes_its_caller() {
         same!(sides, outcome, who, cluster.member_promote(pb::MemberPromoteRequest { id: member }));
         same!(sides, show, who, auth.auth_status(pb::AuthStatusRequest {}));
     }
-    let refused = sides[0].client.kv.txn(pb::TxnRequest::default()).await.unwrap_err();
+    let error = sides[0].client.kv.txn(pb::TxnRequest::default()).await.unwrap_err();
     assert_eq!(
-        show_error(&refused),
+        show_error(&error),
         "InvalidArgument: etcdserver: user name is empty",
         "also without keys, unlike in etcd"
     );
@@ -381,8 +381,8 @@ async fn a_watcher_from_before_auth_was_enabled_continues_and_a_new_one_needs_a_
         let put = side.ask("u", pb::PutRequest { key: bytes("a"), value: bytes("v"), ..Default::default() });
         side.client.kv.put(put).await.unwrap();
         assert_eq!(seen.message().await.unwrap().unwrap().events[0].r#type(), EventType::Put);
-        let (_requests, mut refused) = side.watch("nobody", watch("a", "")).await;
-        assert!(refused.message().await.unwrap().unwrap().canceled);
+        let (_requests, mut rejected) = side.watch("nobody", watch("a", "")).await;
+        assert!(rejected.message().await.unwrap().unwrap().canceled);
     }
 }
 
@@ -474,14 +474,14 @@ async fn renewing_a_lease_requires_write_permission_on_its_keys() {
     }
     for who in ["", "stranger", "root", "u"] {
         for id in [1, 2, 3] {
-            let mut answers = Vec::new();
+            let mut responses = Vec::new();
             for side in &mut sides {
                 let requests = tokio_stream::iter([pb::LeaseKeepAliveRequest { id }]);
                 let asked = side.ask(who, requests);
-                let answer = first(side.client.lease.lease_keep_alive(asked).await).await;
-                answers.push(answer.map(|answer| answer.map(|answer| answer.ttl)));
+                let response = first(side.client.lease.lease_keep_alive(asked).await).await;
+                responses.push(response.map(|response| response.map(|response| response.ttl)));
             }
-            assert_eq!(answers[0], answers[1], "lease {id} by {who:?}");
+            assert_eq!(responses[0], responses[1], "lease {id} by {who:?}");
         }
     }
 }
@@ -504,8 +504,8 @@ async fn signed_tokens_are_those_of_etcd() {
         std::mem::swap(&mut ours.tokens, &mut theirs.tokens);
         let put = pb::PutRequest { key: bytes("a"), ..Default::default() };
         for who in ["u", "root", "stranger"] {
-            let answer = same!(sides, show, who, kv.put(put.clone()));
-            assert_eq!(answer.starts_with("PutResponse"), who != "stranger", "{method}: {answer}");
+            let response = same!(sides, show, who, kv.put(put.clone()));
+            assert_eq!(response.starts_with("PutResponse"), who != "stranger", "{method}: {response}");
         }
         // Any auth change makes all tokens stale, but root can still administer the cluster with one.
         same!(sides, show, "root", auth.user_add(user("more")));

@@ -27,11 +27,11 @@ async fn slow(server: &Server) -> WatchClient<Channel> {
 async fn stream(client: &mut WatchClient<Channel>, watchers: usize) -> Streaming<pb::WatchResponse> {
     let create = pb::WatchCreateRequest { key: bytes("k"), prev_kv: true, ..Default::default() };
     let create = pb::WatchRequest { request_union: Some(RequestUnion::CreateRequest(create)) };
-    let mut answers = client.watch(futures::stream::iter(vec![create; watchers])).await.unwrap().into_inner();
+    let mut responses = client.watch(futures::stream::iter(vec![create; watchers])).await.unwrap().into_inner();
     for _ in 0..watchers {
-        assert!(answers.message().await.unwrap().unwrap().created);
+        assert!(responses.message().await.unwrap().unwrap().created);
     }
-    answers
+    responses
 }
 
 async fn until(server: &Server, name: &str, is_reached: impl Fn(i64) -> bool) {
@@ -43,8 +43,8 @@ async fn until(server: &Server, name: &str, is_reached: impl Fn(i64) -> bool) {
     tokio::time::timeout(Duration::from_secs(60), reached).await.expect(name);
 }
 
-async fn next_value(answers: &mut Streaming<pb::WatchResponse>) -> bytes::Bytes {
-    answers.message().await.unwrap().unwrap().events.remove(0).kv.unwrap().value
+async fn next_value(responses: &mut Streaming<pb::WatchResponse>) -> bytes::Bytes {
+    responses.message().await.unwrap().unwrap().events.remove(0).kv.unwrap().value
 }
 
 #[tokio::test]
@@ -76,14 +76,14 @@ async fn unread_streams_that_fill_the_budget_do_not_block_requests() {
     const BUDGET: i64 = 1 << 20;
     let server = Server::quorate(&[&format!("--memory-budget-bytes={BUDGET}")]);
     let (mut client, mut slow) = (Client::connect(&server.address()).await, slow(&server).await);
-    let mut answers = stream(&mut slow, 2).await;
+    let mut responses = stream(&mut slow, 2).await;
     let value = "v".repeat(1_200_000);
     client.put("k", &value).await;
     until(&server, WATCHES, |bytes| bytes > BUDGET).await;
     client.put("other", "v").await;
     let all = pb::RangeRequest { key: bytes("a"), range_end: bytes("z"), keys_only: true, ..Default::default() };
     assert_eq!(client.kv.range(all).await.unwrap().into_inner().count, 2);
-    assert!(next_value(&mut answers).await == value && next_value(&mut answers).await == value);
+    assert!(next_value(&mut responses).await == value && next_value(&mut responses).await == value);
 }
 
 #[tokio::test]
@@ -92,11 +92,11 @@ async fn a_client_that_compresses_requests_gets_compressed_events_unless_they_ar
     let server = Server::quorate(&[]);
     let mut client = Client::connect(&server.address()).await;
     let gzip = CompressionEncoding::Gzip;
-    let mut answers = stream(&mut slow(&server).await.send_compressed(gzip).accept_compressed(gzip), 1).await;
+    let mut responses = stream(&mut slow(&server).await.send_compressed(gzip).accept_compressed(gzip), 1).await;
     for (length, sent) in [(100_000, 0..20_000), (MEGABYTE, 1_000_000..1_200_000)] {
         let value = "v".repeat(length);
         client.put("k", &value).await;
-        assert!(next_value(&mut answers).await == value);
+        assert!(next_value(&mut responses).await == value);
         assert!(sent.contains(&metric(&server, SENT).await), "{length}");
     }
 }

@@ -16,13 +16,13 @@ async fn creating_a_watcher_requires_read_permission_on_its_keys() {
     }
     for who in ["", "stranger", "root", "u"] {
         for (key, end) in [("r", ""), ("r", "\0"), ("a", "c"), ("a", "d"), ("", "\0"), ("", ""), ("w", ""), ("z", "")] {
-            let mut answers = Vec::new();
+            let mut replies = Vec::new();
             for side in &mut sides {
                 let (_requests, mut responses) = side.watch(who, watch(key, end)).await;
-                let answer = responses.message().await.unwrap().unwrap();
-                answers.push((answer.created, answer.canceled, answer.watch_id, answer.cancel_reason));
+                let response = responses.message().await.unwrap().unwrap();
+                replies.push((response.created, response.canceled, response.watch_id, response.cancel_reason));
             }
-            assert_eq!(answers[0], answers[1], "{key:?} to {end:?} by {who:?}");
+            assert_eq!(replies[0], replies[1], "{key:?} to {end:?} by {who:?}");
         }
     }
 }
@@ -51,8 +51,8 @@ async fn a_watcher_ends_at_the_first_event_that_its_user_may_not_read() {
     // The user may still read some of its keys.
     let asked = side.ask("root", permitted("some", Type::Read, "a", ""));
     side.client.auth.role_grant_permission(asked).await.unwrap();
-    let refused = "rpc error: code = PermissionDenied desc = etcdserver: permission denied";
-    for (key, watch_id, reason) in [("a", 0, ""), ("b", 0, refused), ("r", 1, "")] {
+    let rejected = "rpc error: code = PermissionDenied desc = etcdserver: permission denied";
+    for (key, watch_id, reason) in [("a", 0, ""), ("b", 0, rejected), ("r", 1, "")] {
         let asked = side.ask("root", put(key));
         side.client.kv.put(asked).await.unwrap();
         let response = responses.message().await.unwrap().unwrap();
@@ -66,7 +66,7 @@ async fn a_watcher_ends_at_the_first_event_that_its_user_may_not_read() {
     let asked = side.ask("root", pb::AuthUserDeleteRequest { name: "u".to_owned() });
     side.client.auth.user_delete(asked).await.unwrap();
     let ended = responses.message().await.unwrap().unwrap();
-    assert_eq!((ended.watch_id, ended.canceled, &ended.cancel_reason[..]), (1, true, refused), "without an event");
+    assert_eq!((ended.watch_id, ended.canceled, &ended.cancel_reason[..]), (1, true, rejected), "without an event");
     // As in etcd, a watcher from the time without authentication continues.
     for expected in ["a", "a", "b", "r"] {
         let seen = from_before.message().await.unwrap().unwrap();

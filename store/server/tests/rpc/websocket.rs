@@ -37,7 +37,7 @@ async fn open(server: &Server, path: &str, headers: &[(&'static str, &str)]) -> 
 }
 
 impl Page {
-    async fn say(&mut self, text: &str) {
+    async fn send_text(&mut self, text: &str) {
         self.0.send(Message::text(text)).await.unwrap();
     }
 
@@ -67,12 +67,12 @@ async fn a_page_watches_as_with_etcd() {
         let (mut page, protocol) = open(server, "/v3/watch?method=PUT", &[(PROTOCOL, "Bearer, nobody")]).await.unwrap();
         let mut values = vec![json!(protocol)];
         // A message may end within a value.
-        page.say(r#"{"create_request":{"key":"aw==","#).await;
-        page.say(r#""watch_id":"7"}}"#).await;
+        page.send_text(r#"{"create_request":{"key":"aw==","#).await;
+        page.send_text(r#""watch_id":"7"}}"#).await;
         values.push(page.value().await);
         Client::connect(&server.address()).await.put("k", "v").await;
         values.push(page.value().await);
-        page.say(r#"{"cancel_request":{"watch_id":"7"}}"#).await;
+        page.send_text(r#"{"cancel_request":{"watch_id":"7"}}"#).await;
         values.push(page.value().await);
         page.0.send(Message::Ping("here?".into())).await.unwrap();
         assert_eq!(page.hear().await, Some(Message::Pong("here?".into())));
@@ -89,7 +89,7 @@ async fn a_page_watches_as_with_etcd() {
 async fn a_call_with_one_request_is_answered_and_the_websocket_closed() {
     let server = Server::quorate(&[]);
     let (mut page, _) = open(&server, "/v3/kv/put", &[]).await.unwrap();
-    page.say(PUT).await;
+    page.send_text(PUT).await;
     assert_eq!(page.value().await["header"]["revision"], "2");
     assert!(page.is_closed().await);
     let (mut page, _) = open(&server, "/v3/absent", &[]).await.unwrap();
@@ -97,9 +97,9 @@ async fn a_call_with_one_request_is_answered_and_the_websocket_closed() {
     assert!(page.is_closed().await);
     for path in ["/v3/kv/range", "/v3/watch"] {
         let (mut page, _) = open(&server, path, &[]).await.unwrap();
-        page.say("no JSON").await;
-        let answer = page.value().await;
-        assert_eq!(answer.get("error").unwrap_or(&answer)["code"], 3, "{path}: {answer}");
+        page.send_text("no JSON").await;
+        let response = page.value().await;
+        assert_eq!(response.get("error").unwrap_or(&response)["code"], 3, "{path}: {response}");
         assert!(page.is_closed().await);
     }
 }
@@ -108,7 +108,7 @@ async fn a_call_with_one_request_is_answered_and_the_websocket_closed() {
 async fn a_write_is_applied_even_if_its_client_closes_the_websocket_immediately() {
     let server = Server::quorate(&[]);
     let (mut page, _) = open(&server, "/v3/kv/put", &[]).await.unwrap();
-    page.say(PUT).await;
+    page.send_text(PUT).await;
     page.0.close(None).await.unwrap();
     let mut client = Client::connect(&server.address()).await;
     let until = Instant::now() + TIMEOUT;
@@ -122,13 +122,13 @@ async fn values_of_any_size_and_snapshots_pass() {
     let server = Server::quorate(&[]);
     let value = "A".repeat(1 << 20);
     let (mut page, _) = open(&server, "/v3/kv/put", &[]).await.unwrap();
-    page.say(&format!(r#"{{"key":"aw==","value":"{value}"}}"#)).await;
+    page.send_text(&format!(r#"{{"key":"aw==","value":"{value}"}}"#)).await;
     assert_eq!(page.value().await["header"]["revision"], "2");
     let (mut page, _) = open(&server, "/v3/kv/range", &[]).await.unwrap();
-    page.say(READ).await;
+    page.send_text(READ).await;
     assert_eq!(page.value().await["kvs"][0]["value"], value.as_str());
     let (mut page, _) = open(&server, "/v3/maintenance/snapshot", &[]).await.unwrap();
-    page.say("{}").await;
+    page.send_text("{}").await;
     let mut bytes = 0;
     while let Some(Message::Text(text)) = page.hear().await {
         let part: Value = serde_json::from_str(&text).unwrap();
@@ -141,7 +141,7 @@ async fn values_of_any_size_and_snapshots_pass() {
 async fn an_open_watch_does_not_delay_shutdown() {
     let server = Server::quorate(&[]);
     let (mut page, _) = open(&server, "/v3/watch", &[]).await.unwrap();
-    page.say(r#"{"create_request":{"key":"aw=="}}"#).await;
+    page.send_text(r#"{"create_request":{"key":"aw=="}}"#).await;
     assert_eq!(page.value().await["result"]["created"], true);
     let stopped = tokio::task::spawn_blocking(move || server.stop());
     while page.hear().await.is_some() {}
@@ -165,12 +165,12 @@ async fn a_page_must_authenticate_and_come_from_an_allowed_origin() {
     ] {
         let opened = open(&server, "/v3/kv/range", headers).await;
         let Some(field) = expected else {
-            assert!(matches!(&opened, Err(Error::Http(answer)) if answer.status() == 403), "{headers:?}");
+            assert!(matches!(&opened, Err(Error::Http(response)) if response.status() == 403), "{headers:?}");
             continue;
         };
         let (mut page, _) = opened.unwrap();
-        page.say(READ).await;
-        let answer = page.value().await;
-        assert!(answer.get(field).is_some(), "{headers:?}: {answer}");
+        page.send_text(READ).await;
+        let response = page.value().await;
+        assert!(response.get(field).is_some(), "{headers:?}: {response}");
     }
 }

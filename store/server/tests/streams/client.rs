@@ -94,8 +94,8 @@ impl Client {
     /// One renewal on a separate stream.
     pub async fn keep_alive(&mut self, id: i64) -> Result<pb::LeaseKeepAliveResponse, Status> {
         let requests = tokio_stream::once(pb::LeaseKeepAliveRequest { id });
-        let mut answers = self.lease.lease_keep_alive(requests).await?.into_inner();
-        answers.message().await.map(|answer| answer.expect("each request is answered"))
+        let mut responses = self.lease.lease_keep_alive(requests).await?.into_inner();
+        responses.message().await.map(|response| response.expect("each request is answered"))
     }
 
     pub fn open_watch(&mut self) -> Watching {

@@ -56,34 +56,34 @@ async fn listed(client: &mut Client) -> String {
 
 async fn script(server: &Server) -> Vec<String> {
     let mut client = Client::connect(&server.address()).await;
-    let (mut said, began) = (Vec::new(), Instant::now());
+    let (mut output, began) = (Vec::new(), Instant::now());
     for (ttl, id) in [(60, 7), (60, 7), (0, 8), (-5, 9), (1, -3), (9_000_000_000, 10), (9_000_000_001, 11)] {
-        said.push(granted(client.grant(ttl, id).await));
+        output.push(granted(client.grant(ttl, id).await));
     }
-    said.push(listed(&mut client).await);
+    output.push(listed(&mut client).await);
     client.put_leased("b", "1", 7).await;
     client.put_leased("a", "1", 7).await;
     client.put_leased("c", "1", 7).await;
     client.put("c", "detached").await;
     for id in [7, 10, -3, 99, 0] {
-        said.push(life(&mut client, id, began).await);
-        said.push(renewed(&mut client, id).await);
+        output.push(life(&mut client, id, began).await);
+        output.push(renewed(&mut client, id).await);
     }
     let unknown = pb::PutRequest { key: "k".into(), lease: 99, ..Default::default() };
-    said.push(error(&client.kv.put(unknown).await.unwrap_err()));
+    output.push(error(&client.kv.put(unknown).await.unwrap_err()));
     for id in [7, 7, 0] {
-        said.push(match client.revoke(id).await {
+        output.push(match client.revoke(id).await {
             Ok(pb::LeaseRevokeResponse { header }) => format!("revoked {id} at {}", revision(header)),
             Err(status) => error(&status),
         });
     }
-    said.push(format!(
+    output.push(format!(
         "{} of 3 keys are left",
         client.count("a").await + client.count("b").await + client.count("c").await
     ));
-    said.push(life(&mut client, 7, began).await);
-    said.push(renewed(&mut client, 7).await);
-    said
+    output.push(life(&mut client, 7, began).await);
+    output.push(renewed(&mut client, 7).await);
+    output
 }
 
 #[tokio::test]
@@ -126,7 +126,7 @@ async fn a_lease_that_is_not_renewed_expires_with_its_keys_and_a_renewed_one_sta
         let asked = Instant::now();
         tokio::select! {
             gone = watching.next() => break gone,
-            answer = client.keep_alive(2) => assert_eq!(answer.unwrap().ttl, TTL),
+            response = client.keep_alive(2) => assert_eq!(response.unwrap().ttl, TTL),
         }
         renewed = asked;
     };
@@ -149,12 +149,12 @@ async fn a_burst_of_renewals_on_one_stream_is_answered_in_order() {
     }
     let ids = || (0..5000).map(|n| n % 11);
     let requests = tokio_stream::iter(ids().map(|id| pb::LeaseKeepAliveRequest { id }));
-    let mut answers = client.lease.lease_keep_alive(requests).await.unwrap().into_inner();
+    let mut responses = client.lease.lease_keep_alive(requests).await.unwrap().into_inner();
     for id in ids() {
-        let answer = answers.message().await.unwrap().unwrap();
-        assert_eq!((answer.id, answer.ttl), (id, if id == 0 { 0 } else { 100 + id }));
+        let response = responses.message().await.unwrap().unwrap();
+        assert_eq!((response.id, response.ttl), (id, if id == 0 { 0 } else { 100 + id }));
     }
-    assert!(answers.message().await.unwrap().is_none(), "the stream ends after the client's side of it");
+    assert!(responses.message().await.unwrap().is_none(), "the stream ends after the client's side of it");
 }
 
 #[tokio::test]

@@ -74,7 +74,7 @@ async fn a_leader_that_was_stopped_does_not_renew_what_expired_without_it() {
     assert_eq!(gone.events[0].r#type, 1, "{gone:?}");
     cluster.resume(leader);
     match renewal.await.unwrap() {
-        Ok(answer) => assert_eq!(answer.ttl, 0, "the lease is gone: {answer:?}"),
+        Ok(response) => assert_eq!(response.ttl, 0, "the lease is gone: {response:?}"),
         Err(status) => panic!("the member is back, so it can ask the leader: {status:?}"),
     }
 }

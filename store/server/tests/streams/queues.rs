@@ -21,10 +21,10 @@ struct Session {
 }
 
 /// Renders a response without the cluster and member ids.
-fn show<T: Debug>(answer: Result<Response<T>, Status>) -> String {
-    match answer {
-        Ok(answer) => {
-            let text = format!("{:?}", answer.into_inner());
+fn show<T: Debug>(response: Result<Response<T>, Status>) -> String {
+    match response {
+        Ok(response) => {
+            let text = format!("{:?}", response.into_inner());
             let ids = ["cluster_id: ", "member_id: "];
             ids.into_iter().fold(text, |text, name| {
                 let (before, after) = text.split_once(name).expect("who answers is told");
@@ -36,46 +36,46 @@ fn show<T: Debug>(answer: Result<Response<T>, Status>) -> String {
 }
 
 impl Session {
-    fn note<T: Debug>(&mut self, answer: Result<Response<T>, Status>) {
-        self.transcript.push(show(answer));
+    fn note<T: Debug>(&mut self, response: Result<Response<T>, Status>) {
+        self.transcript.push(show(response));
     }
 
     async fn lock(&mut self, name: &str, lease: i64) {
-        let answer = self.client.lock.lock(lock::LockRequest { name: bytes(name), lease }).await;
-        self.note(answer);
+        let response = self.client.lock.lock(lock::LockRequest { name: bytes(name), lease }).await;
+        self.note(response);
     }
 
     async fn unlock(&mut self, key: &str) {
-        let answer = self.client.lock.unlock(lock::UnlockRequest { key: bytes(key) }).await;
-        self.note(answer);
+        let response = self.client.lock.unlock(lock::UnlockRequest { key: bytes(key) }).await;
+        self.note(response);
     }
 
     async fn campaign(&mut self, name: &str, lease: i64, value: &str) {
         let request = election::CampaignRequest { name: bytes(name), lease, value: bytes(value) };
-        let answer = self.client.election.campaign(request).await;
-        self.note(answer);
+        let response = self.client.election.campaign(request).await;
+        self.note(response);
     }
 
     async fn proclaim(&mut self, leader: Option<LeaderKey>, value: &str) {
-        let answer = self.client.election.proclaim(election::ProclaimRequest { leader, value: bytes(value) }).await;
-        self.note(answer);
+        let response = self.client.election.proclaim(election::ProclaimRequest { leader, value: bytes(value) }).await;
+        self.note(response);
     }
 
     async fn leader(&mut self, name: &str) {
-        let answer = self.client.election.leader(election::LeaderRequest { name: bytes(name) }).await;
-        self.note(answer);
+        let response = self.client.election.leader(election::LeaderRequest { name: bytes(name) }).await;
+        self.note(response);
     }
 
     async fn resign(&mut self, leader: Option<LeaderKey>) {
-        let answer = self.client.election.resign(election::ResignRequest { leader }).await;
-        self.note(answer);
+        let response = self.client.election.resign(election::ResignRequest { leader }).await;
+        self.note(response);
     }
 
     /// All keys with their values and leases.
     async fn keys(&mut self) {
         let all = pb::RangeRequest { key: bytes("\0"), range_end: bytes("\0"), ..Default::default() };
-        let answer = self.client.kv.range(all).await;
-        self.note(answer);
+        let response = self.client.kv.range(all).await;
+        self.note(response);
     }
 }
 
@@ -325,6 +325,6 @@ async fn a_campaign_whose_lease_ended_while_it_waited_does_not_win() {
     }
     client.revoke(2).await.unwrap();
     client.revoke(1).await.unwrap();
-    let refused = waiting.await.unwrap().unwrap_err();
-    assert_eq!((refused.code(), refused.message()), (tonic::Code::Unknown, "election: not leader"));
+    let error = waiting.await.unwrap().unwrap_err();
+    assert_eq!((error.code(), error.message()), (tonic::Code::Unknown, "election: not leader"));
 }

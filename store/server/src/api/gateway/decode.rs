@@ -320,7 +320,7 @@ mod tests {
     use super::*;
     use crate::api::gateway::routes::Routes;
 
-    fn refused(path: &str, json: impl AsRef<[u8]>) -> String {
+    fn error_of(path: &str, json: impl AsRef<[u8]>) -> String {
         decode(json.as_ref(), &Routes::new().find(path).unwrap().input).unwrap_err().to_string()
     }
 
@@ -366,13 +366,13 @@ mod tests {
                 r#"proto: (line 1:26): error parsing "value", oneof etcdserverpb.Compare.target_union is already set"#,
             ),
         ] {
-            assert_eq!(refused(path, json), expected, "{json}");
+            assert_eq!(error_of(path, json), expected, "{json}");
         }
         assert_eq!(
-            refused("kv/range", b"{\"unknown\":{\"a\":\"b\xff\"}}"),
+            error_of("kv/range", b"{\"unknown\":{\"a\":\"b\xff\"}}"),
             "proto: syntax error (line 1:19): invalid UTF-8 in string"
         );
-        assert!(refused("kv/range", r#"{"limit":}"#).contains("line 1 column"));
+        assert!(error_of("kv/range", r#"{"limit":}"#).contains("line 1 column"));
     }
 
     #[test]

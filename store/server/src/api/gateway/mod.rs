@@ -76,14 +76,14 @@ impl Gateway {
         let (parts, body) = request.into_parts();
         // A body error means that the client aborted the request or closed the connection.
         let mut body = body.map_err(|error| Status::cancelled(error.to_string()));
-        let answer = match self.admit(&call, &parts) {
+        let response = match self.admit(&call, &parts) {
             Ok((route, metadata)) => self.execute(&call, route, metadata, body).await,
             Err(status) => {
                 discard(&mut body).await;
                 Err(status)
             }
         };
-        answer.unwrap_or_else(|status| self.reject(&call, &status))
+        response.unwrap_or_else(|status| self.reject(&call, &status))
     }
 
     fn reject(&self, call: &Call, status: &Status) -> Response<Json> {

@@ -93,15 +93,15 @@ pub fn failure(status: &Status) -> Response<Json> {
 /// # Errors
 /// Returns the status of a failed call.
 pub async fn single(
-    answer: Response<Outbound>,
+    reply: Response<Outbound>,
     output: MessageDescriptor,
     budget: &Budget,
     call: &Call,
 ) -> Result<Response<Json>, Status> {
-    check_status(answer.headers())?;
-    let answer = answer.into_body().collect().await?;
-    answer.trailers().map_or(Ok(()), check_status)?;
-    let mut message = answer.to_bytes();
+    check_status(reply.headers())?;
+    let reply = reply.into_body().collect().await?;
+    reply.trailers().map_or(Ok(()), check_status)?;
+    let mut message = reply.to_bytes();
     if message.len() < FRAME_HEAD_BYTES {
         return Err(Status::internal("the call returned no response message"));
     }
@@ -120,9 +120,9 @@ pub async fn single(
 }
 
 /// Converts the response of a streaming call. Waits for the first message or error, which determines the HTTP status.
-pub async fn stream(answer: Response<Outbound>, output: MessageDescriptor) -> Response<Json> {
-    let refused = check_status(answer.headers()).err();
-    let mut lines = Lines { messages: answer.into_body(), received: BytesMut::new(), output, refused, is_over: false };
+pub async fn stream(reply: Response<Outbound>, output: MessageDescriptor) -> Response<Json> {
+    let failed = check_status(reply.headers()).err();
+    let mut lines = Lines { messages: reply.into_body(), received: BytesMut::new(), output, failed, is_over: false };
     let Some(first) = lines.next().await else { return Response::new(Json::Whole(None)) };
     let (has_started, status) = match &first {
         Ok(_) => (true, StatusCode::OK),
@@ -146,7 +146,7 @@ struct Lines {
     received: BytesMut,
     output: MessageDescriptor,
     /// The error status from the response headers, if the call failed before its first message.
-    refused: Option<Status>,
+    failed: Option<Status>,
     is_over: bool,
 }
 
@@ -156,7 +156,7 @@ impl Lines {
         if self.is_over {
             return None;
         }
-        let next = match self.refused.take() {
+        let next = match self.failed.take() {
             Some(status) => Err(status),
             None => self.message().await,
         };

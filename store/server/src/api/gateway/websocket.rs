@@ -135,25 +135,25 @@ async fn serve_call(gateway: &Gateway, call: &Call, parts: &Parts, io: impl Asyn
             }
         }
     };
-    let answering = async {
+    let responding = async {
         let texts = ReceiverStream::new(waiting);
         let body = StreamBody::new(texts.map(|text| text.map(|(text, _held)| Frame::data(text))));
-        let answer = match admitted {
+        let response = match admitted {
             Ok((route, metadata)) => gateway.execute(call, route, metadata, body).await,
             Err(status) => Err(status),
         };
-        write(socket, answer.unwrap_or_else(|status| gateway.reject(call, &status)).into_body()).await
+        write(socket, response.unwrap_or_else(|status| gateway.reject(call, &status)).into_body()).await
     };
-    tokio::pin!(reading, answering);
+    tokio::pin!(reading, responding);
     tokio::select! {
         () = &mut reading => {
             // A stream ends when its client leaves. Other calls continue: a client may close the WebSocket right after
             // its request.
             if !is_stream {
-                let _ = timeout(CLOSE_TIMEOUT, answering).await;
+                let _ = timeout(CLOSE_TIMEOUT, responding).await;
             }
         }
-        _ = &mut answering => {
+        _ = &mut responding => {
             let _ = timeout(CLOSE_TIMEOUT, reading).await;
         }
     }
@@ -200,8 +200,8 @@ pub(crate) async fn next_text(
 }
 
 /// Sends each line of a response as a message, and then closes the WebSocket.
-async fn write(mut socket: impl Sink<Message, Error = Error> + Unpin, mut answer: Json) -> Result<(), Error> {
-    while let Some(Ok(part)) = answer.frame().await {
+async fn write(mut socket: impl Sink<Message, Error = Error> + Unpin, mut response: Json) -> Result<(), Error> {
+    while let Some(Ok(part)) = response.frame().await {
         // The line stays charged to the budget until it is completely written.
         let Ok(mut line) = part.into_data() else { continue };
         let mut left = line.remaining() - usize::from(line.chunk().ends_with(b"\n"));
@@ -243,7 +243,7 @@ mod tests {
     async fn a_long_response_is_one_message_and_stays_charged_until_read() {
         const BYTES: usize = 1 << 20;
         let budget = Budget::new(0);
-        let answer =
+        let response =
             Json::Whole(Some(Sent::from(Bytes::from([vec![b'x'; BYTES], b"\n".to_vec()].concat())).charged_to(
                 budget.account(),
                 None,
@@ -253,7 +253,7 @@ mod tests {
         let (ours, theirs) = tokio::io::duplex(READ_BYTES);
         let server = WebSocketStream::from_raw_socket(ours, Role::Server, None).await;
         let mut client = WebSocketStream::from_raw_socket(theirs, Role::Client, None).await;
-        let mut writing = Box::pin(write(server, answer));
+        let mut writing = Box::pin(write(server, response));
         assert!(futures::poll!(&mut writing).is_pending());
         assert_eq!(budget.charged(Part::Answers), BYTES + 1);
         let reading = async { (client.next().await.unwrap().unwrap(), client.next().await.unwrap().unwrap()) };

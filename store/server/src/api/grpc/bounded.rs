@@ -9,7 +9,7 @@ use tonic::server::NamedService;
 use tower_service::Service;
 
 use super::inbound::Inbound;
-use super::wire::Answer;
+use super::wire::RpcFuture;
 use crate::state::store::Store;
 
 /// How far a message may exceed the request size limit, as in etcd: an allowance for names, IDs and framing.
@@ -41,17 +41,17 @@ impl<S: NamedService> NamedService for Bounded<S> {
 
 impl<S> Service<Request<Inbound>> for Bounded<S>
 where
-    S: Service<Request<Inbound>, Response = Response<Body>, Error = Infallible, Future = Answer> + Clone,
+    S: Service<Request<Inbound>, Response = Response<Body>, Error = Infallible, Future = RpcFuture> + Clone,
 {
     type Response = Response<Body>;
     type Error = Infallible;
-    type Future = Answer;
+    type Future = RpcFuture;
 
     fn poll_ready(&mut self, context: &mut Context<'_>) -> Poll<Result<(), Infallible>> {
         self.service.poll_ready(context)
     }
 
-    fn call(&mut self, request: Request<Inbound>) -> Answer {
+    fn call(&mut self, request: Request<Inbound>) -> RpcFuture {
         let max = message_bytes_max(&self.store);
         // A tonic service is cheap to clone: a reference and a few settings.
         (self.bound)(self.service.clone(), max).call(request)

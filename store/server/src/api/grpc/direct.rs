@@ -17,7 +17,7 @@ use hyper::body::{Body as HttpBody, Frame};
 use prost::Message;
 use quorate_api::Error;
 use quorate_api::etcdserverpb::kv_server::KvServer;
-use quorate_api::etcdserverpb::{self as pb, response_op::Response as Answered};
+use quorate_api::etcdserverpb::{self as pb, response_op::Response as OpResponse};
 use quorate_core::mvcc;
 use tonic::Status;
 use tonic::body::Body;
@@ -29,7 +29,7 @@ use super::kv::Kv;
 use super::memory::{Built, Read};
 use super::request::Ranges;
 use super::router::{Generated, Rpc};
-use super::wire::Answer;
+use super::wire::RpcFuture;
 use super::wire::{PREFIX_BYTES, failure, prefix, success};
 use super::{GZIP, list, list_tail, memory};
 use crate::state::call::Call;
@@ -63,20 +63,20 @@ impl Direct {
 }
 
 impl Rpc for Direct {
-    fn serve(&self, call: Call, request: Request<Inbound>) -> Answer {
+    fn serve(&self, call: Call, request: Request<Inbound>) -> RpcFuture {
         let parts = Arc::clone(&self.0);
         match request.uri().path() {
             "/etcdserverpb.KV/RangeStream" if request.body().is_plain() => Box::pin(async move {
-                let answer = range_stream(&parts, &call, &mut request.into_body()).await;
-                Ok(answer.unwrap_or_else(|status| status.into_http()))
+                let handler = range_stream(&parts, &call, &mut request.into_body()).await;
+                Ok(handler.unwrap_or_else(|status| status.into_http()))
             }),
             _ if request.body().is_compressed() => self.0.generated.serve(call, request),
             // The futures hold only the body, and lend it: each `async fn` that took it by value would store another copy.
             "/etcdserverpb.KV/Range" => {
                 let mut body = request.into_body();
                 Box::pin(async move {
-                    let answer = range(&parts, &call, &mut body).await;
-                    Ok(answer.unwrap_or_else(|status| status.into_http()))
+                    let handler = range(&parts, &call, &mut body).await;
+                    Ok(handler.unwrap_or_else(|status| status.into_http()))
                 })
             }
             "/etcdserverpb.KV/Put" => {
@@ -105,17 +105,17 @@ impl Rpc for Direct {
     }
 }
 
-async fn serve<Q, A, F>(store: &Store, call: &Call, body: &mut Inbound, answer: impl FnOnce(Q) -> F) -> Response<Body>
+async fn serve<Q, A, F>(store: &Store, call: &Call, body: &mut Inbound, handler: impl FnOnce(Q) -> F) -> Response<Body>
 where
     Q: Message + Default + Ranges,
     A: Message + Keys + 'static,
     F: Future<Output = Result<Read<A>, Status>>,
 {
-    let answered = async {
+    let responded = async {
         let request = read(call, body, message_bytes_max(store)).await?;
-        finish(store.budget(), call, answer(request).await?).await
+        finish(store.budget(), call, handler(request).await?).await
     };
-    answered.await.unwrap_or_else(|status| status.into_http())
+    responded.await.unwrap_or_else(|status| status.into_http())
 }
 
 async fn range(parts: &Parts, call: &Call, body: &mut Inbound) -> Result<Response<Body>, Status> {
@@ -129,14 +129,14 @@ async fn range(parts: &Parts, call: &Call, body: &mut Inbound) -> Result<Respons
         () if mvcc::is_list(&request) => Box::pin(parts.kv.serve_list(call, request, head_bytes)).await?,
         () => return finish(parts.store.budget(), call, Box::pin(parts.kv.serve_range(call, request)).await?).await,
     };
-    list::respond(parts.store.header(list.answer.0.revision), list)
+    list::respond(parts.store.header(list.value.0.revision), list)
 }
 
 async fn range_stream(parts: &Parts, call: &Call, body: &mut Inbound) -> Result<Response<Body>, Status> {
     let messages = parts.kv.serve_stream(call, read(call, body, message_bytes_max(&parts.store)).await?).await?;
     let frames = futures::stream::unfold(Some(Box::pin(messages)), async |messages| {
         let mut messages = messages?;
-        Some(match messages.next().await.map(|read| framed(&read?.answer)) {
+        Some(match messages.next().await.map(|read| framed(&read?.value)) {
             Some(Ok(data)) => (Frame::data(data), Some(messages)),
             Some(Err(status)) => (Frame::trailers(failure(&status)), None),
             None => (Frame::trailers(success()), None),
@@ -172,36 +172,36 @@ impl Keys for pb::DeleteRangeResponse {
 
 impl Keys for pb::TxnResponse {
     fn keys(&self) -> usize {
-        let keys = |answer: &pb::ResponseOp| match &answer.response {
-            Some(Answered::ResponseRange(range)) => range.keys(),
-            Some(Answered::ResponsePut(put)) => put.keys(),
-            Some(Answered::ResponseDeleteRange(delete)) => delete.keys(),
-            Some(Answered::ResponseTxn(nested)) => nested.keys(),
+        let keys = |response: &pb::ResponseOp| match &response.response {
+            Some(OpResponse::ResponseRange(range)) => range.keys(),
+            Some(OpResponse::ResponsePut(put)) => put.keys(),
+            Some(OpResponse::ResponseDeleteRange(delete)) => delete.keys(),
+            Some(OpResponse::ResponseTxn(nested)) => nested.keys(),
             None => 0,
         };
         self.responses.iter().map(keys).sum()
     }
 }
 
-fn is_long<A: Message + Keys>(answer: &A) -> bool {
-    answer.keys() > ENCODED_HERE_KEYS_MAX || answer.encoded_len() > ENCODED_HERE_BYTES_MAX
+fn is_long<A: Message + Keys>(response: &A) -> bool {
+    response.keys() > ENCODED_HERE_KEYS_MAX || response.encoded_len() > ENCODED_HERE_BYTES_MAX
 }
 
 async fn finish<A: Message + Keys + 'static>(
     budget: &Arc<Budget>,
     call: &Call,
-    answer: Read<A>,
+    response: Read<A>,
 ) -> Result<Response<Body>, Status> {
-    if !is_long(&answer.answer) {
-        return encode(memory::respond(budget, call.share(), answer));
+    if !is_long(&response.value) {
+        return encode(memory::respond(budget, call.share(), response));
     }
     // The charge starts here, because the other thread does not know the connection.
-    let (budget, (answer, charge)) = (budget.clone(), answer.into_parts());
-    let answer = Read::new(
-        answer,
+    let (budget, (response, charge)) = (budget.clone(), response.into_parts());
+    let response = Read::new(
+        response,
         charge.or_else(|| Some(budget.charge_for(call.share(), Part::Answers, ENCODED_HERE_BYTES_MAX))),
     );
-    let encoded = tokio::task::spawn_blocking(move || encode(memory::respond(&budget, None, answer)));
+    let encoded = tokio::task::spawn_blocking(move || encode(memory::respond(&budget, None, response)));
     encoded.await.unwrap_or_else(|_| Err(Error::Stopped.into()))
 }
 
@@ -292,8 +292,8 @@ fn framed(message: &impl Message) -> Result<Bytes, Status> {
     Ok(data.freeze())
 }
 
-fn encode<A: Message>(answer: tonic::Response<A>) -> Result<Response<Body>, Status> {
-    let (metadata, message, extensions) = answer.into_parts();
+fn encode<A: Message>(reply: tonic::Response<A>) -> Result<Response<Body>, Status> {
+    let (metadata, message, extensions) = reply.into_parts();
     let data = framed(&message)?;
     drop(message);
     if let Some(built) = extensions.get::<Built>() {
@@ -359,19 +359,19 @@ mod tests {
 
     #[tokio::test]
     async fn long_responses_are_encoded_on_another_thread_and_framed_like_short_ones() {
-        let answer = |keys: usize, value: usize| {
+        let response = |keys: usize, value: usize| {
             let pair = KeyValue { key: "k".into(), value: vec![7; value].into(), ..Default::default() };
             RangeResponse { kvs: vec![pair; keys], ..Default::default() }
         };
-        for (answer, expected) in [
-            (answer(0, 0), false),
-            (answer(ENCODED_HERE_KEYS_MAX, 100), false),
-            (answer(ENCODED_HERE_KEYS_MAX + 1, 0), true),
-            (answer(1, ENCODED_HERE_BYTES_MAX), true),
+        for (response, expected) in [
+            (response(0, 0), false),
+            (response(ENCODED_HERE_KEYS_MAX, 100), false),
+            (response(ENCODED_HERE_KEYS_MAX + 1, 0), true),
+            (response(1, ENCODED_HERE_BYTES_MAX), true),
         ] {
-            assert_eq!(is_long(&answer), expected, "{} keys", answer.kvs.len());
-            let expected = framed(&answer);
-            let sent = finish(&Budget::new(0), Call::internal(), Read::new(answer, None))
+            assert_eq!(is_long(&response), expected, "{} keys", response.kvs.len());
+            let expected = framed(&response);
+            let sent = finish(&Budget::new(0), Call::internal(), Read::new(response, None))
                 .await
                 .unwrap()
                 .into_body()
@@ -388,20 +388,20 @@ mod tests {
         const BYTES: usize = 1 << 20;
         let budget = Budget::new(64 << 20);
         let charged = || budget.charged(Part::Answers);
-        let room = ReadAllowance::new(&budget);
-        assert!(room.admits(BYTES));
-        let charge = room.into_charge();
+        let allowance = ReadAllowance::new(&budget);
+        assert!(allowance.admits(BYTES));
+        let charge = allowance.into_charge();
         assert_eq!(charged(), 2 * BYTES, "it waits for its turn to be encoded");
         let pair = KeyValue { value: vec![7; BYTES].into(), ..Default::default() };
-        let answer = RangeResponse { kvs: vec![pair], ..Default::default() };
-        let bytes = answer.encoded_len();
-        let answer = memory::respond(&budget, None, Read::new(answer, charge));
+        let reply = RangeResponse { kvs: vec![pair], ..Default::default() };
+        let bytes = reply.encoded_len();
+        let reply = memory::respond(&budget, None, Read::new(reply, charge));
         assert_eq!(charged(), 2 * bytes, "it is about to be encoded");
-        let response = encode(answer).unwrap();
+        let response = encode(reply).unwrap();
         assert_eq!(charged(), PREFIX_BYTES + bytes, "the unencoded response is dropped");
-        let answered = Box::pin(async move { Ok(response) });
+        let responded = Box::pin(async move { Ok(response) });
         let mut body = PendingResponse::accepted(
-            answered,
+            responded,
             None,
             Some(Held::new(&budget, None, crate::methods::find("/etcdserverpb.KV/Range"), None)),
         )
@@ -421,12 +421,12 @@ mod tests {
         for piece in 1..=bytes.len() {
             assert_eq!(arrives(&bytes, piece, 100).await.unwrap(), request, "in pieces of {piece}");
         }
-        let refused = async |bytes: &[u8], max| arrives(bytes, 4, max).await.unwrap_err().message().to_owned();
-        assert_eq!(refused(&[], 100).await, "Missing request message.");
-        assert_eq!(refused(&bytes[..bytes.len() - 1], 100).await, "Unexpected EOF decoding stream.");
-        assert_eq!(refused(&[&bytes[..], &bytes].concat(), 100).await, "More than one request message.");
-        assert!(refused(&bytes, 3).await.starts_with("Error, decoded message length too large: found 12 bytes"));
-        assert!(refused(&[1, 0, 0, 0, 0], 100).await.contains("compressed-flag"));
-        assert!(refused(&[2, 0, 0, 0, 0], 100).await.contains("invalid compression flag: 2"));
+        let error = async |bytes: &[u8], max| arrives(bytes, 4, max).await.unwrap_err().message().to_owned();
+        assert_eq!(error(&[], 100).await, "Missing request message.");
+        assert_eq!(error(&bytes[..bytes.len() - 1], 100).await, "Unexpected EOF decoding stream.");
+        assert_eq!(error(&[&bytes[..], &bytes].concat(), 100).await, "More than one request message.");
+        assert!(error(&bytes, 3).await.starts_with("Error, decoded message length too large: found 12 bytes"));
+        assert!(error(&[1, 0, 0, 0, 0], 100).await.contains("compressed-flag"));
+        assert!(error(&[2, 0, 0, 0, 0], 100).await.contains("invalid compression flag: 2"));
     }
 }

@@ -22,7 +22,7 @@ impl Health {
         Health { stopping }
     }
 
-    fn answer(&self) -> HealthCheckResponse {
+    fn response(&self) -> HealthCheckResponse {
         let status = if self.stopping.is_cancelled() { ServingStatus::NotServing } else { ServingStatus::Serving };
         HealthCheckResponse { status: status.into() }
     }
@@ -32,13 +32,13 @@ impl Health {
 impl health_server::Health for Health {
     async fn check(&self, request: Request<HealthCheckRequest>) -> Result<Response<HealthCheckResponse>, Status> {
         match request.get_ref().service.as_str() {
-            "" => Ok(Response::new(self.answer())),
+            "" => Ok(Response::new(self.response())),
             _ => Err(Status::not_found("unknown service")),
         }
     }
 
     async fn list(&self, _: Request<HealthListRequest>) -> Result<Response<HealthListResponse>, Status> {
-        let statuses = [(String::new(), self.answer())].into();
+        let statuses = [(String::new(), self.response())].into();
         Ok(Response::new(HealthListResponse { statuses }))
     }
 
@@ -49,12 +49,12 @@ impl health_server::Health for Health {
         let health = self.clone();
         let service = request.into_inner().service;
         let first = match service.as_str() {
-            "" => self.answer(),
+            "" => self.response(),
             _ => HealthCheckResponse { status: ServingStatus::ServiceUnknown.into() },
         };
         let stopped = async move {
             health.stopping.cancelled().await;
-            Ok(if service.is_empty() { health.answer() } else { first })
+            Ok(if service.is_empty() { health.response() } else { first })
         };
         Ok(Response::new(Box::pin(
             futures::stream::once(async move { Ok(first) }).chain(futures::stream::once(stopped)),

@@ -102,7 +102,7 @@ impl history_server::History for History {
                 records_authors: store.status_ref().feature_level >= feature::AUTHORS,
             })
         };
-        Ok(Response::new(self.read(&call, None, read).await?.answer))
+        Ok(Response::new(self.read(&call, None, read).await?.value))
     }
 
     async fn revision_at(
@@ -114,7 +114,7 @@ impl history_server::History for History {
         let read = move |view: &ReadView, readable| {
             Ok((history::revision_at(view, readable, time_ms)?, history::oldest_time_ms(view, readable)?))
         };
-        let reason = match self.read(&call, None, read).await?.answer {
+        let reason = match self.read(&call, None, read).await?.value {
             (Some(revision), _) => return Ok(Response::new(api::RevisionAtResponse { revision })),
             (None, Some(oldest)) if oldest > time_ms => format!(
                 "the oldest commit time in this member's history is {}. Use a later time, a revision or a backup; \
@@ -157,7 +157,7 @@ impl history_server::History for History {
             Ok(mvcc::range(view, &mvcc::State { compact_revision: readable.oldest, ..view.state }, &request)?)
         };
         let mut found = self.read_locally(&call, keys, read).await?;
-        found.answer.header = Some(self.store.header(found.answer.header.map_or(0, |header| header.revision)));
+        found.value.header = Some(self.store.header(found.value.header.map_or(0, |header| header.revision)));
         Ok(memory::respond(self.store.budget(), call.share(), found))
     }
 
@@ -174,6 +174,6 @@ impl history_server::History for History {
         let read = |view: &ReadView, readable: Readable| {
             Ok(api::PurgeResponse { oldest_revision: readable.oldest, compact_revision: view.state.compact_revision })
         };
-        Ok(Response::new(self.read(&call, None, read).await?.answer))
+        Ok(Response::new(self.read(&call, None, read).await?.value))
     }
 }

@@ -54,9 +54,9 @@ impl Kv {
     ) -> Result<Read<T>, Error> {
         validate::range(&request)?;
         let timed = self.metrics.server.request("Range");
-        let answer = self.read_valid_range(call, request, read).await;
-        timed.ended(answer.is_ok());
-        answer
+        let result = self.read_valid_range(call, request, read).await;
+        timed.ended(result.is_ok());
+        result
     }
 
     async fn read_valid_range<T: Send + 'static>(
@@ -120,7 +120,7 @@ impl Kv {
     ) -> Result<Read<T>, Error> {
         {
             let view = self.store.reader(call).served_view()?;
-            view.room().allow_deferral();
+            view.allowance().allow_deferral();
             match read(&view, request) {
                 Ok(found) => return Ok(Read::new(found, view.into_charge())),
                 Err(mvcc::Error::NoRoom) => {}
@@ -134,9 +134,9 @@ impl Kv {
     /// A read-only transaction bypasses the Raft log.
     async fn read_txn(&self, call: &Call, request: pb::TxnRequest) -> Result<Read<pb::TxnResponse>, Error> {
         let timed = self.metrics.server.request("ReadonlyTxn");
-        let answer = self.read_only_txn(call, request).await;
-        timed.ended(answer.is_ok());
-        answer
+        let result = self.read_only_txn(call, request).await;
+        timed.ended(result.is_ok());
+        result
     }
 
     async fn read_only_txn(&self, call: &Call, request: pb::TxnRequest) -> Result<Read<pb::TxnResponse>, Error> {
@@ -147,30 +147,30 @@ impl Kv {
         let read = move |view: &ReadView| mvcc::txn_read(view, &view.state, &request);
         let mut response = self.read_pool.read(&self.store, call, read).await?;
         permit.confirm(&self.store)?;
-        self.metrics.mvcc.txn(&response.answer);
-        self.complete(&mut response.answer.header);
+        self.metrics.mvcc.txn(&response.value);
+        self.complete(&mut response.value.header);
         Ok(response)
     }
 
     /// Proposes a write when there is memory for its response, which cannot wait once the write is committed.
     async fn write(&self, call: &Call, mut request: Command) -> Result<(apply::Response, Option<Charge>), Error> {
-        let (budget, mut keys, mut room, mut _unmeasured) = (self.store.budget(), 0_usize, None, None);
+        let (budget, mut keys, mut reserved, mut _unmeasured) = (self.store.budget(), 0_usize, None, None);
         apply::each_returned_key(&request, &mut |_| keys += 1);
         if apply::reads_ranges(&request) {
             let (measured, charge) =
                 Box::pin(self.store.writer(call).while_applying(self.reserve_response_memory(call, request))).await??;
-            (request, room) = (measured, Some(charge));
+            (request, reserved) = (measured, Some(charge));
         } else if keys > 0 {
             _unmeasured =
                 budget.skip_measuring(call.share(), keys.saturating_mul(self.store.limits().request_bytes_max));
             if _unmeasured.is_none() {
                 self.store.permissions(call).authorize(&request).await?;
                 let bytes = self.store.reader(call).read_newest(|rows, _| apply::returned_bytes(rows, &request))?;
-                room =
+                reserved =
                     Some(Box::pin(self.store.writer(call).while_applying(budget.promise(call.share(), bytes))).await?);
             }
         }
-        Ok((self.primary.propose(call, request).await?, room.map(Charge::kept)))
+        Ok((self.primary.propose(call, request).await?, reserved.map(Charge::kept)))
     }
 
     /// Reserves memory for what a write will read for its response. If that does not fit, the write is rejected now,
@@ -181,10 +181,10 @@ impl Kv {
         let asked = Arc::clone(&request);
         let admit = move |view: &ReadView| {
             apply::admit_response(view, &asked)?;
-            Ok(view.room().promise())
+            Ok(view.allowance().promise())
         };
-        let room = self.read_pool.walk(&self.store, call, admit).await?;
-        Ok((Arc::unwrap_or_clone(request), room))
+        let reserved = self.read_pool.walk(&self.store, call, admit).await?;
+        Ok((Arc::unwrap_or_clone(request), reserved))
     }
 
     async fn write_txn(&self, call: &Call, request: pb::TxnRequest) -> Result<Read<pb::TxnResponse>, Error> {
@@ -200,7 +200,7 @@ impl Kv {
     pub async fn serve_range(&self, call: &Call, request: pb::RangeRequest) -> Result<Read<pb::RangeResponse>, Status> {
         let read = self.read_range(call, request, |view, request| mvcc::range(view, &view.state, request));
         let mut response = read.await?;
-        self.complete(&mut response.answer.header);
+        self.complete(&mut response.value.header);
         Ok(response)
     }
 
@@ -240,9 +240,9 @@ impl Kv {
     pub async fn serve_point(&self, call: &Call, request: &pb::RangeRequest) -> Result<Read<mvcc::List>, Status> {
         validate::range(request)?;
         let timed = self.metrics.server.request("Range");
-        let answer = self.read_point(call, request).await;
-        timed.ended(answer.is_ok());
-        answer.map_err(Into::into)
+        let result = self.read_point(call, request).await;
+        timed.ended(result.is_ok());
+        result.map_err(Into::into)
     }
 
     pub async fn serve_put(&self, call: &Call, request: pb::PutRequest) -> Result<Read<pb::PutResponse>, Status> {
@@ -296,7 +296,7 @@ impl kv_server::Kv for Kv {
         request: Request<pb::RangeRequest>,
     ) -> Result<Response<Self::RangeStreamStream>, Status> {
         let (call, request) = accept(request);
-        Ok(Response::new(Box::pin(self.serve_stream(&call, request).await?.map_ok(|read| read.answer))))
+        Ok(Response::new(Box::pin(self.serve_stream(&call, request).await?.map_ok(|read| read.value))))
     }
 
     async fn put(&self, request: Request<pb::PutRequest>) -> Result<Response<pb::PutResponse>, Status> {

@@ -157,11 +157,11 @@ impl pb::lease_server::Lease for Lease {
         } else {
             Read::new(Vec::new(), None)
         };
-        self.store.permissions(&call).permit_keys(&found.answer).await?;
+        self.store.permissions(&call).permit_keys(&found.value).await?;
         let header = Some(self.store.header(0));
         let (ttl, granted_ttl) = (ttl_seconds, granted_seconds);
-        let answer = found.map(|keys| pb::LeaseTimeToLiveResponse { header, id, ttl, granted_ttl, keys });
-        Ok(memory::respond(self.store.budget(), call.share(), answer))
+        let response = found.map(|keys| pb::LeaseTimeToLiveResponse { header, id, ttl, granted_ttl, keys });
+        Ok(memory::respond(self.store.budget(), call.share(), response))
     }
 
     async fn lease_leases(

@@ -76,8 +76,8 @@ impl HttpBody for Pieces {
         if let Some(tail) = this.tail.as_mut().filter(|tail| tail.bytes > 0 && this.pieces.len() == 1) {
             let frame = match ready!(tail.pieces.poll_recv(context)).unwrap_or(Err(Error::Timeout)) {
                 Ok(piece) => {
-                    tail.bytes -= piece.answer.len();
-                    Frame::data(piece.answer)
+                    tail.bytes -= piece.value.len();
+                    Frame::data(piece.value)
                 }
                 Err(error) => {
                     (this.pieces, this.is_over) = (vec::IntoIter::default(), true);
@@ -135,9 +135,9 @@ mod tests {
     async fn unsent_pieces_stay_charged() {
         let budget = Budget::new(64 << 20);
         let charged = || budget.charged(Part::Answers);
-        let room = ReadAllowance::new(&budget);
-        assert!(room.admits(1 << 20));
-        let response = respond(ResponseHeader::default(), read(&kvs(10, 100_000), 1, room.into_charge())).unwrap();
+        let allowance = ReadAllowance::new(&budget);
+        assert!(allowance.admits(1 << 20));
+        let response = respond(ResponseHeader::default(), read(&kvs(10, 100_000), 1, allowance.into_charge())).unwrap();
         let mut body = response.into_body();
         assert_eq!(charged(), 2 << 20, "the body has not been polled yet");
         let (mut pieces, mut before) = (0, usize::MAX);

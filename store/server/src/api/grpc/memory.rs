@@ -70,21 +70,21 @@ impl Received {
 /// A response, with the charge for the data read for it. The charge lasts until the response itself is charged.
 /// Otherwise many reads that finish at the same time would all be admitted.
 pub struct Read<T> {
-    pub answer: T,
+    pub value: T,
     charge: Option<Charge>,
 }
 
 impl<T> Read<T> {
-    pub fn new(answer: T, charge: Option<Charge>) -> Read<T> {
-        Read { answer, charge }
+    pub fn new(value: T, charge: Option<Charge>) -> Read<T> {
+        Read { value, charge }
     }
 
     pub fn map<U>(self, make: impl FnOnce(T) -> U) -> Read<U> {
-        Read { answer: make(self.answer), charge: self.charge }
+        Read { value: make(self.value), charge: self.charge }
     }
 
     pub fn into_parts(self) -> (T, Option<Charge>) {
-        (self.answer, self.charge)
+        (self.value, self.charge)
     }
 }
 
@@ -174,10 +174,10 @@ impl Buf for Sent {
 pub fn respond<T: Message>(
     budget: &Budget,
     share: Option<&Arc<Share>>,
-    Read { answer, charge }: Read<T>,
+    Read { value, charge }: Read<T>,
 ) -> Response<T> {
-    let bytes = answer.encoded_len();
-    let mut response = Response::new(answer);
+    let bytes = value.encoded_len();
+    let mut response = Response::new(value);
     if bytes > COMPRESSED_BYTES_MAX {
         response.disable_compression();
     }

@@ -62,6 +62,7 @@ pub use health::Health;
 pub use inbound::Inbound;
 pub use memory::Sent;
 pub(crate) use memory::part_of;
+pub(crate) use observe::Observation;
 pub use observe::{Outbound, PendingResponse, Requests};
 pub(crate) use request::accept;
 pub use router::{Gate, Router, grpc_timeout};

@@ -115,7 +115,7 @@ type Deadline = Pin<Box<Sleep>>;
 
 enum State {
     Accepted(BoxFuture<'static, Result<Response<tonic::body::Body>, Infallible>>),
-    Refused {
+    Rejected {
         /// `None` after the response has been returned.
         response: Option<Response<tonic::body::Body>>,
         /// The request body that the client may still be sending; `None` if the response does not wait for it.
@@ -125,11 +125,11 @@ enum State {
 
 impl PendingResponse {
     pub fn accepted(
-        answer: BoxFuture<'static, Result<Response<tonic::body::Body>, Infallible>>,
+        future: BoxFuture<'static, Result<Response<tonic::body::Body>, Infallible>>,
         observation: Option<Observation>,
         held: Option<Held>,
     ) -> PendingResponse {
-        PendingResponse { state: State::Accepted(answer), observation, span: None, held, deadline: None }
+        PendingResponse { state: State::Accepted(future), observation, span: None, held, deadline: None }
     }
 
     /// Ends a stream when its client's timeout has passed.
@@ -145,15 +145,15 @@ impl PendingResponse {
     }
 
     /// A call that fails without reaching its service.
-    pub fn refused(observation: Option<Observation>, status: &Status) -> PendingResponse {
-        let state = State::Refused { response: Some(status.clone().into_http()), unread: None };
+    pub fn rejected(observation: Option<Observation>, status: &Status) -> PendingResponse {
+        let state = State::Rejected { response: Some(status.clone().into_http()), unread: None };
         PendingResponse { state, observation, span: None, held: None, deadline: None }
     }
 
     /// Delays the response to a rejected call until its request has ended, as for any other call. Otherwise the stream
     /// would be reset while the client is sending, and some clients would report the reset instead of the error.
     pub fn after(mut self, requests: Requests) -> PendingResponse {
-        if let State::Refused { unread, .. } = &mut self.state {
+        if let State::Rejected { unread, .. } = &mut self.state {
             *unread = Some(Box::new(requests));
         }
         self
@@ -166,11 +166,11 @@ impl Future for PendingResponse {
     fn poll(self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<Response<Outbound>> {
         let this = self.get_mut();
         let mut response = match &mut this.state {
-            State::Accepted(answer) => match ready!(answer.as_mut().poll(cx)) {
+            State::Accepted(future) => match ready!(future.as_mut().poll(cx)) {
                 Ok(response) => response,
                 Err(never) => match never {},
             },
-            State::Refused { response, unread } => {
+            State::Rejected { response, unread } => {
                 if let Some(requests) = unread {
                     ready!(requests.poll_end(cx));
                 }

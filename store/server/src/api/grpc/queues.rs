@@ -17,7 +17,7 @@ use quorate_api::Error;
 use quorate_api::etcdserverpb::compare::{CompareResult, CompareTarget, TargetUnion};
 use quorate_api::etcdserverpb::range_request::{SortOrder, SortTarget};
 use quorate_api::etcdserverpb::request_op::Request as Op;
-use quorate_api::etcdserverpb::response_op::Response as Answer;
+use quorate_api::etcdserverpb::response_op::Response as OpResponse;
 use quorate_api::etcdserverpb::watch_create_request::FilterType;
 use quorate_api::etcdserverpb::watch_request::RequestUnion;
 use quorate_api::etcdserverpb::{self as pb};
@@ -195,9 +195,9 @@ impl Queues {
         value: Bytes,
     ) -> Result<Option<pb::ResponseHeader>, Error> {
         let put = pb::PutRequest { key: key.clone(), value, lease, ..Default::default() };
-        let answer =
+        let response =
             transact(&self.primary, call, None, created_at(key, revision), Op::RequestPut(put), Vec::new()).await?;
-        Ok(answer.header.filter(|_| answer.succeeded))
+        Ok(response.header.filter(|_| response.succeeded))
     }
 
     /// Deletes a key if it is the one that was created at this revision.
@@ -331,15 +331,15 @@ async fn transact(
         failure: otherwise.into_iter().map(op).collect(),
     };
     validate::txn(&request, store.limits().txn_ops_max)?;
-    let answer = match caller {
+    let response = match caller {
         None => primary.propose(call, Command::Txn(request)).await?,
         Some(caller) => primary.propose_for(call, caller, Command::Txn(request)).await?,
     };
-    match answer {
-        apply::Response::Txn(mut answer) => {
-            let revision = answer.header.as_ref().map_or(0, |header| header.revision);
-            answer.header = Some(store.header(revision));
-            Ok(answer)
+    match response {
+        apply::Response::Txn(mut response) => {
+            let revision = response.header.as_ref().map_or(0, |header| header.revision);
+            response.header = Some(store.header(revision));
+            Ok(response)
         }
         other => unreachable!("unexpected response to a transaction: {other:?}"),
     }
@@ -363,19 +363,19 @@ async fn enqueue(
     };
     let again = Op::RequestPut(pb::PutRequest { prev_kv: true, ..again });
     let oldest = Op::RequestRange(pb::RangeRequest { keys_only: true, ..oldest_under(&name) });
-    let answer =
+    let response =
         transact(&primary, &call, None, created_at(&key, 0), Op::RequestPut(first), vec![again, oldest]).await?;
-    let put = answer.header.as_ref().map_or(0, |header| header.revision);
+    let put = response.header.as_ref().map_or(0, |header| header.revision);
     let (mut before, mut oldest) = (None, None);
-    for answer in answer.responses {
-        match answer.response {
-            Some(Answer::ResponsePut(again)) => before = again.prev_kv,
-            Some(Answer::ResponseRange(found)) => oldest = found.kvs.into_iter().next(),
+    for response in response.responses {
+        match response.response {
+            Some(OpResponse::ResponsePut(again)) => before = again.prev_kv,
+            Some(OpResponse::ResponseRange(found)) => oldest = found.kvs.into_iter().next(),
             _ => {}
         }
     }
     // As in etcd, a client that already had the key gets a header from before its proclamation.
-    let header = if before.is_some() { Some(primary.store().header(put - 1)) } else { answer.header };
+    let header = if before.is_some() { Some(primary.store().header(put - 1)) } else { response.header };
     let revision = before.map_or(put, |kv| kv.create_revision);
     let kept = oldest.is_some_and(|kv| kv.create_revision == revision);
     Ok(QueueEntry { primary, call, user, key, revision, put, header, kept })

@@ -60,7 +60,7 @@ impl ReadPool {
         call: &Call,
         read: impl Fn(&ReadView) -> Result<T, mvcc::Error> + Send + 'static,
     ) -> Result<T, Error> {
-        self.read(store, call, read).await.map(|read| read.answer)
+        self.read(store, call, read).await.map(|read| read.value)
     }
 
     /// Like `walk`, for a result that becomes a response. It stays charged to the memory budget without a gap until the
@@ -86,12 +86,12 @@ impl ReadPool {
             let snapshot =
                 if self.serves_rows { store.reader(call).served_view()? } else { store.reader(call).view()? };
             if turn.is_none() && retry.is_none() {
-                snapshot.room().allow_deferral();
+                snapshot.allowance().allow_deferral();
             }
             let task = tokio::task::spawn_blocking(move || {
                 let found = read(&snapshot);
                 drop(permit);
-                let (needed, deferred_by) = (snapshot.room().needed(), snapshot.room().deferred_by());
+                let (needed, deferred_by) = (snapshot.allowance().needed(), snapshot.allowance().deferred_by());
                 (found, needed, deferred_by, snapshot.into_charge(), read)
             });
             let (found, needed, deferred_by, charge, again) = task.await.map_err(|_| Error::Stopped)?;

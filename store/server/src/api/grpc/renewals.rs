@@ -24,7 +24,7 @@ const WAITING_MAX: usize = 1_024;
 /// Maximum number of keep-alives read ahead, at 8 bytes each.
 const READ_AHEAD_MAX: usize = 65_536;
 
-pub type Answer = Result<pb::LeaseKeepAliveResponse, Status>;
+pub type Renewed = Result<pb::LeaseKeepAliveResponse, Status>;
 
 /// The leases that a client wants to renew. An error is the last item.
 pub type Requests = BoxStream<'static, Result<i64, Status>>;
@@ -33,10 +33,10 @@ pub type Requests = BoxStream<'static, Result<i64, Status>>;
 pub trait Renew: Send + Unpin + 'static {
     /// Renews these leases in order, stopping before the first that has to wait. Appends their responses, and returns
     /// their number.
-    fn at_once(&self, ids: &[i64], answers: &mut VecDeque<Answer>) -> usize;
+    fn immediately(&self, ids: &[i64], answers: &mut VecDeque<Renewed>) -> usize;
 
     /// Renews a lease, however long it has to wait.
-    fn later(&self, id: i64) -> BoxFuture<'static, Answer>;
+    fn later(&self, id: i64) -> BoxFuture<'static, Renewed>;
 }
 
 /// Renews the cluster's leases on behalf of one client.
@@ -46,7 +46,7 @@ pub struct Leases {
 }
 
 impl Renew for Leases {
-    fn at_once(&self, ids: &[i64], answers: &mut VecDeque<Answer>) -> usize {
+    fn immediately(&self, ids: &[i64], responses: &mut VecDeque<Renewed>) -> usize {
         let store = self.primary.store();
         if store.access().has_users() {
             // The permission to renew a lease depends on its keys.
@@ -54,16 +54,16 @@ impl Renew for Leases {
         }
         // As in etcd the header is older than the renewal.
         let header = Some(store.header(0));
-        let respond = |id, ttl| answers.push_back(Ok(pb::LeaseKeepAliveResponse { header, id, ttl }));
+        let respond = |id, ttl| responses.push_back(Ok(pb::LeaseKeepAliveResponse { header, id, ttl }));
         store.lessor().keep_alive_alone(store, ids, respond)
     }
 
-    fn later(&self, id: i64) -> BoxFuture<'static, Answer> {
+    fn later(&self, id: i64) -> BoxFuture<'static, Renewed> {
         Box::pin(renew(self.primary.clone(), self.call.clone(), id))
     }
 }
 
-async fn renew(primary: Primary, call: Arc<Call>, id: i64) -> Answer {
+async fn renew(primary: Primary, call: Arc<Call>, id: i64) -> Renewed {
     let store = primary.store();
     store.permissions(&call).permit_renewal(id).await?;
     let header = Some(store.header(0));
@@ -79,9 +79,9 @@ pub struct Renewals<R> {
     is_read_ahead: bool,
     /// IDs that were read but whose renewal has not started. Empty between polls, and kept to reuse its allocation.
     read: Vec<i64>,
-    answers: VecDeque<Answer>,
+    responses: VecDeque<Renewed>,
     /// Renewals that have to wait. They come after `answers`.
-    waiting: FuturesOrdered<BoxFuture<'static, Answer>>,
+    waiting: FuturesOrdered<BoxFuture<'static, Renewed>>,
     /// The error that has ended the requests.
     failed: Option<Status>,
     /// Completes with the error when the stream must end. In this set, the future is polled only after it is woken, not
@@ -98,7 +98,7 @@ impl<R: Renew> Renewals<R> {
             requests: Some(requests),
             is_read_ahead: false,
             read: Vec::new(),
-            answers: VecDeque::new(),
+            responses: VecDeque::new(),
             waiting: FuturesOrdered::new(),
             failed: None,
             ended: std::iter::once(ended).collect(),
@@ -106,10 +106,10 @@ impl<R: Renew> Renewals<R> {
         }
     }
 
-    fn answer(&mut self, context: &mut Context<'_>) -> Poll<Option<Answer>> {
+    fn poll_response(&mut self, context: &mut Context<'_>) -> Poll<Option<Renewed>> {
         loop {
-            if let Some(answer) = self.answers.pop_front() {
-                return Poll::Ready(Some(answer));
+            if let Some(response) = self.responses.pop_front() {
+                return Poll::Ready(Some(response));
             }
             // Checked before each batch, so that the stream ends even if its client sends continuously.
             if let Poll::Ready(Some(status)) = self.ended.poll_next_unpin(context) {
@@ -117,13 +117,13 @@ impl<R: Renew> Renewals<R> {
             }
             let may_have_more = self.read(context);
             self.begin();
-            if !self.answers.is_empty() {
+            if !self.responses.is_empty() {
                 continue;
             }
             if !self.waiting.is_empty()
-                && let Poll::Ready(Some(answer)) = self.waiting.poll_next_unpin(context)
+                && let Poll::Ready(Some(response)) = self.waiting.poll_next_unpin(context)
             {
-                return Poll::Ready(Some(answer));
+                return Poll::Ready(Some(response));
             }
             if !may_have_more {
                 break;
@@ -165,7 +165,7 @@ impl<R: Renew> Renewals<R> {
             return;
         }
         let mut read = std::mem::take(&mut self.read);
-        let done = if self.waiting.is_empty() { self.renew.at_once(&read, &mut self.answers) } else { 0 };
+        let done = if self.waiting.is_empty() { self.renew.immediately(&read, &mut self.responses) } else { 0 };
         for id in read.drain(..).skip(done) {
             self.waiting.push_back(self.renew.later(id));
         }
@@ -174,16 +174,16 @@ impl<R: Renew> Renewals<R> {
 }
 
 impl<R: Renew> Stream for Renewals<R> {
-    type Item = Answer;
+    type Item = Renewed;
 
-    fn poll_next(self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<Option<Answer>> {
+    fn poll_next(self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<Option<Renewed>> {
         let this = self.get_mut();
         if this.is_over {
             return Poll::Ready(None);
         }
-        let answer = ready!(this.answer(context));
-        this.is_over = !matches!(answer, Some(Ok(_)));
-        Poll::Ready(answer)
+        let response = ready!(this.poll_response(context));
+        this.is_over = !matches!(response, Some(Ok(_)));
+        Poll::Ready(response)
     }
 }
 
@@ -227,24 +227,24 @@ mod tests {
         is_known: Arc<Semaphore>,
     }
 
-    fn answer(id: i64) -> Answer {
+    fn renewed(id: i64) -> Renewed {
         Ok(pb::LeaseKeepAliveResponse { header: None, id, ttl: 60 })
     }
 
     impl Renew for SomeWait {
-        fn at_once(&self, ids: &[i64], answers: &mut VecDeque<Answer>) -> usize {
+        fn immediately(&self, ids: &[i64], responses: &mut VecDeque<Renewed>) -> usize {
             let done = ids.iter().take_while(|id| !(self.waits)(**id)).count();
-            answers.extend(ids[..done].iter().map(|id| answer(*id)));
+            responses.extend(ids[..done].iter().map(|id| renewed(*id)));
             done
         }
 
-        fn later(&self, id: i64) -> BoxFuture<'static, Answer> {
+        fn later(&self, id: i64) -> BoxFuture<'static, Renewed> {
             let waits_for = (self.waits)(id).then(|| self.is_known.clone());
             Box::pin(async move {
                 if let Some(is_known) = waits_for {
                     is_known.acquire().await.unwrap().forget();
                 }
-                answer(id)
+                renewed(id)
             })
         }
     }
@@ -253,8 +253,8 @@ mod tests {
         Box::pin(std::future::pending())
     }
 
-    fn ids(answers: &[Answer]) -> Vec<i64> {
-        answers.iter().map(|answer| answer.as_ref().unwrap().id).collect()
+    fn ids(responses: &[Renewed]) -> Vec<i64> {
+        responses.iter().map(|response| response.as_ref().unwrap().id).collect()
     }
 
     #[tokio::test]
@@ -264,11 +264,11 @@ mod tests {
         let requests = stream::iter(asked.clone()).map(Ok).boxed();
         let one_waits = SomeWait { waits: |id| id == 700, is_known: is_known.clone() };
         let mut renewals = Renewals::new(one_waits, requests, never());
-        let first: Vec<Answer> = renewals.by_ref().take(700).collect().await;
+        let first: Vec<Renewed> = renewals.by_ref().take(700).collect().await;
         assert_eq!(ids(&first), asked[..700]);
         assert!(futures::poll!(renewals.next()).is_pending());
         is_known.add_permits(1);
-        let others: Vec<Answer> = renewals.collect().await;
+        let others: Vec<Renewed> = renewals.collect().await;
         assert_eq!(ids(&others), asked[700..], "and the stream ends with the requests");
     }
 
@@ -280,16 +280,16 @@ mod tests {
             let (client, requests) = mpsc::channel(READ_AHEAD_MAX);
             let some_wait = SomeWait { waits: |id| id % 97 == 0, is_known: is_known.clone() };
             let mut renewals = Renewals::new(some_wait, ReceiverStream::new(requests).boxed(), never());
-            let (answers, mut taken) = mpsc::channel(64);
+            let (responses, mut taken) = mpsc::channel(64);
             tokio::spawn(async move {
-                while let Some(answer) = renewals.next().await {
-                    answers.send(answer).await.unwrap();
+                while let Some(response) = renewals.next().await {
+                    responses.send(response).await.unwrap();
                 }
             });
-            let (mut asked, mut answered) = (0, 0);
-            let mut take = |answer: Answer| {
-                assert_eq!(answer.unwrap().id, answered, "seed {seed}");
-                answered += 1;
+            let (mut asked, mut responded) = (0, 0);
+            let mut take = |response: Renewed| {
+                assert_eq!(response.unwrap().id, responded, "seed {seed}");
+                responded += 1;
             };
             for _ in 0..100 {
                 let count = random.next_u32() % 600;
@@ -301,8 +301,8 @@ mod tests {
                     1 => is_known.add_permits(count as usize / 97),
                     _ => {
                         for _ in 0..count {
-                            if let Ok(answer) = taken.try_recv() {
-                                take(answer);
+                            if let Ok(response) = taken.try_recv() {
+                                take(response);
                             }
                             tokio::task::yield_now().await;
                         }
@@ -312,12 +312,12 @@ mod tests {
             drop(client);
             is_known.add_permits(asked as usize);
             let rest = async {
-                while let Some(answer) = taken.recv().await {
-                    take(answer);
+                while let Some(response) = taken.recv().await {
+                    take(response);
                 }
             };
             tokio::time::timeout(TIMEOUT, rest).await.expect("a wake-up was lost");
-            assert_eq!(answered, asked, "seed {seed}");
+            assert_eq!(responded, asked, "seed {seed}");
         }
     }
 
@@ -334,7 +334,7 @@ mod tests {
         let mut renewals = Renewals::new(none_waits, requests, never());
         assert_eq!(renewals.next().await.unwrap().unwrap().id, 0);
         is_read.await.unwrap();
-        let mut others: Vec<Answer> = renewals.collect().await;
+        let mut others: Vec<Renewed> = renewals.collect().await;
         assert_eq!(others.pop().unwrap().unwrap_err().message(), "broken");
         assert_eq!(ids(&others), (1..burst).collect::<Vec<_>>());
     }
@@ -358,7 +358,7 @@ mod tests {
         let endless = stream::iter((0..).map(Ok)).boxed();
         let none_waits = SomeWait { waits: |_| false, is_known: Arc::new(Semaphore::new(0)) };
         let ended = Box::pin(async { Status::unavailable("stopped") });
-        let answers: Vec<Answer> = Renewals::new(none_waits, endless, ended).take(10 * BATCH_MAX).collect().await;
-        assert_eq!(answers.last().unwrap().as_ref().unwrap_err().message(), "stopped");
+        let responses: Vec<Renewed> = Renewals::new(none_waits, endless, ended).take(10 * BATCH_MAX).collect().await;
+        assert_eq!(responses.last().unwrap().as_ref().unwrap_err().message(), "stopped");
     }
 }

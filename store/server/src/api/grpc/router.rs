@@ -21,7 +21,7 @@ use super::memory::Held;
 use super::metadata::MetadataKeys;
 use super::meter::Meter;
 use super::observe::{Observation, PendingResponse, Requests};
-use super::wire::{Answer, late};
+use super::wire::{RpcFuture, late};
 use super::{admission, guard};
 use crate::methods::{Kind, METHODS, Method, Permission};
 use crate::state::auth::Credentials;
@@ -59,7 +59,7 @@ struct Route {
 
 /// A gRPC service.
 pub(crate) trait Rpc: Send + Sync {
-    fn serve(&self, call: Call, request: Request<Inbound>) -> Answer;
+    fn serve(&self, call: Call, request: Request<Inbound>) -> RpcFuture;
 }
 
 /// A tonic service. Its handlers take the `Call` from the request with `accept`.
@@ -67,10 +67,10 @@ pub(crate) struct Generated<S>(pub S);
 
 impl<S> Rpc for Generated<S>
 where
-    S: tower_service::Service<Request<Inbound>, Response = Response<Body>, Error = Infallible, Future = Answer>,
+    S: tower_service::Service<Request<Inbound>, Response = Response<Body>, Error = Infallible, Future = RpcFuture>,
     S: Clone + Send + Sync,
 {
-    fn serve(&self, call: Call, mut request: Request<Inbound>) -> Answer {
+    fn serve(&self, call: Call, mut request: Request<Inbound>) -> RpcFuture {
         request.extensions_mut().insert(call);
         // Cloning only increments reference counts, and tonic services are always ready.
         tower_service::Service::call(&mut self.0.clone(), request)
@@ -124,7 +124,7 @@ impl Router {
     /// Adds a generated service.
     pub(crate) fn with_generated<S>(self, service: S) -> Router
     where
-        S: tower_service::Service<Request<Inbound>, Response = Response<Body>, Error = Infallible, Future = Answer>,
+        S: tower_service::Service<Request<Inbound>, Response = Response<Body>, Error = Infallible, Future = RpcFuture>,
         S: NamedService + Clone + Send + Sync + 'static,
     {
         self.serving(S::NAME, Generated(service))
@@ -150,7 +150,7 @@ impl Router {
         let (mut parts, body) = request.into_parts();
         let body: Requests = body.into();
         let Some(route @ Route { method, .. }) = self.routes.get(parts.uri.path()) else {
-            return PendingResponse::refused(None, &self.unknown_method(parts.uri.path()));
+            return PendingResponse::rejected(None, &self.unknown_method(parts.uri.path()));
         };
         let keys = MetadataKeys::of(&parts.headers);
         let tracer = self.tracer.as_ref().filter(|_| call.is_traceable);
@@ -159,7 +159,7 @@ impl Router {
         let tally = match self.admit(method, &parts, keys).and_then(|()| self.admit_memory(method, &call, &body)) {
             Ok(tally) => tally,
             Err(status) => {
-                let rejected = PendingResponse::refused(observation, &status).traced(span);
+                let rejected = PendingResponse::rejected(observation, &status).traced(span);
                 return if method.kind == Kind::BidiStream { rejected } else { rejected.after(body) };
             }
         };
@@ -187,8 +187,8 @@ impl Router {
             }
         }
         let inbound = self.decode(Inbound::new(body, observation.as_ref(), held.as_ref()), &mut parts.headers, keys);
-        let answer = self.serve(route, call, Request::from_parts(parts, inbound));
-        PendingResponse::accepted(answer, observation, held).traced(span).within(timeout)
+        let future = self.serve(route, call, Request::from_parts(parts, inbound));
+        PendingResponse::accepted(future, observation, held).traced(span).within(timeout)
     }
 
     /// The error has grpc-go's text.
@@ -240,9 +240,9 @@ impl Router {
     }
 
     /// Authorizes and serves an admitted call, within its deadline.
-    fn serve(&self, route: &Route, call: Call, request: Request<Inbound>) -> Answer {
+    fn serve(&self, route: &Route, call: Call, request: Request<Inbound>) -> RpcFuture {
         let (permission, deadline) = (route.method.permission, call.deadline);
-        let answer: Answer = match self.store.as_ref().filter(|_| permission != Permission::ByHandler) {
+        let future: RpcFuture = match self.store.as_ref().filter(|_| permission != Permission::ByHandler) {
             None => route.service.serve(call, request),
             Some(store) => {
                 let (store, service) = (store.clone(), route.service.clone());
@@ -255,8 +255,8 @@ impl Router {
             }
         };
         match deadline {
-            Some(deadline) => Box::pin(with_deadline(deadline, answer)),
-            None => answer,
+            Some(deadline) => Box::pin(with_deadline(deadline, future)),
+            None => future,
         }
     }
 }
@@ -267,8 +267,8 @@ fn is_compressed(headers: &HeaderMap) -> bool {
 
 /// Fails a call when its client's timeout passes. A client that leaves earlier resets the stream, which also drops the
 /// call.
-async fn with_deadline(deadline: Instant, answer: Answer) -> Result<Response<Body>, Infallible> {
-    tokio::time::timeout_at(deadline, answer).await.unwrap_or_else(|_| Ok(late().into_http()))
+async fn with_deadline(deadline: Instant, future: RpcFuture) -> Result<Response<Body>, Infallible> {
+    tokio::time::timeout_at(deadline, future).await.unwrap_or_else(|_| Ok(late().into_http()))
 }
 
 /// Parses the client's `grpc-timeout`: up to eight digits and a unit. `None` if it is missing or malformed.
@@ -306,8 +306,8 @@ mod tests {
     #[tokio::test]
     async fn a_rejection_waits_for_the_end_of_the_request() {
         let health = HealthServer::new(Health::new(CancellationToken::new()));
-        let refuses: Gate = Box::new(|_, _| Err(Status::unavailable("closed")));
-        let router = Router::new(Arc::new(Metrics::new(false)), refuses, Duration::ZERO).with_generated(health);
+        let rejects: Gate = Box::new(|_, _| Err(Status::unavailable("closed")));
+        let router = Router::new(Arc::new(Metrics::new(false)), rejects, Duration::ZERO).with_generated(health);
         let (client, pieces) = tokio::sync::mpsc::channel::<Result<Frame<Bytes>, Status>>(1);
         let request = Request::builder().uri("/grpc.health.v1.Health/Check");
         let request = request.body(Body::new(StreamBody::new(ReceiverStream::new(pieces)))).unwrap();
@@ -343,8 +343,8 @@ mod tests {
 
     #[tokio::test]
     async fn a_call_ends_at_its_clients_timeout() {
-        let never: Answer = Box::pin(std::future::pending());
-        let answer = with_deadline(Instant::now() + Duration::from_millis(1), never).await.unwrap();
-        assert_eq!(answer.headers()["grpc-status"], "4");
+        let never: RpcFuture = Box::pin(std::future::pending());
+        let future = with_deadline(Instant::now() + Duration::from_millis(1), never).await.unwrap();
+        assert_eq!(future.headers()["grpc-status"], "4");
     }
 }

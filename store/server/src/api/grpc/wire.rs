@@ -8,7 +8,7 @@ use tonic::Status;
 use tonic::body::Body;
 
 /// The future of a service's response.
-pub(crate) type Answer = BoxFuture<'static, Result<Response<Body>, Infallible>>;
+pub(crate) type RpcFuture = BoxFuture<'static, Result<Response<Body>, Infallible>>;
 
 /// Each message starts with a flag and its length.
 pub(super) const PREFIX_BYTES: usize = 5;

@@ -107,7 +107,7 @@ impl Endpoint {
     }
 }
 
-pub(super) async fn answer(pages: &Pages, endpoint: Endpoint, uri: &Uri) -> Page {
+pub(super) async fn serve(pages: &Pages, endpoint: Endpoint, uri: &Uri) -> Page {
     let mut lines = String::new();
     let mut healthy = true;
     for check in endpoint.checks {

@@ -17,8 +17,8 @@ fn is_accepted(request: &HeaderMap) -> bool {
     let listed = request.get_all(ACCEPT_ENCODING).iter().filter_map(|value| value.to_str().ok());
     listed.flat_map(|value| value.split(',')).any(|coding| {
         let (name, weight) = coding.split_once(';').unwrap_or((coding, ""));
-        let is_refused = weight.trim().strip_prefix("q=").is_some_and(|weight| weight.parse::<f32>() == Ok(0.0));
-        name.trim().eq_ignore_ascii_case(GZIP) && !is_refused
+        let is_rejected = weight.trim().strip_prefix("q=").is_some_and(|weight| weight.parse::<f32>() == Ok(0.0));
+        name.trim().eq_ignore_ascii_case(GZIP) && !is_rejected
     })
 }
 

@@ -6,7 +6,7 @@ use quorate_api::etcdserverpb::AlarmType;
 
 use super::{Page, Pages, TEXT, error, page, query};
 
-pub(super) async fn answer(pages: &Pages, uri: &Uri) -> Page {
+pub(super) async fn serve(pages: &Pages, uri: &Uri) -> Page {
     match reason(pages, uri).await {
         None => {
             pages.metrics.health.success.inc();

@@ -10,7 +10,7 @@ use crate::config::Hosts;
 
 impl Hosts {
     /// Returns etcd's error response if this host is not allowed.
-    pub fn refuse(&self, host: &str) -> Option<Page> {
+    pub fn reject(&self, host: &str) -> Option<Page> {
         let name = self.disallowed(host)?;
         tracing::warn!(host, "rejecting HTTP request from untrusted host");
         let text = format!(
@@ -63,10 +63,10 @@ mod tests {
             ("[::1]", false),
             ("", false),
         ] {
-            assert_eq!(hosts.refuse(host).is_none(), is_allowed, "{host:?}");
+            assert_eq!(hosts.reject(host).is_none(), is_allowed, "{host:?}");
         }
-        assert!(Hosts::new(vec!["a.test".to_owned(), "*".to_owned()]).refuse("b.test").is_none());
-        assert!(Hosts::new(Vec::new()).refuse("b.test").is_none());
+        assert!(Hosts::new(vec!["a.test".to_owned(), "*".to_owned()]).reject("b.test").is_none());
+        assert!(Hosts::new(Vec::new()).reject("b.test").is_none());
     }
 
     #[test]
@@ -82,12 +82,12 @@ mod tests {
             (Version::HTTP_10, &["a", "b"], false),
             (Version::HTTP_2, &[], true),
         ];
-        for (version, names, is_answered) in cases {
+        for (version, names, is_served) in cases {
             let mut headers = HeaderMap::new();
             for name in names {
                 headers.append(HOST, HeaderValue::from_static(name));
             }
-            assert_eq!(reject_invalid_host(version, &headers).is_none(), is_answered, "{version:?} {names:?}");
+            assert_eq!(reject_invalid_host(version, &headers).is_none(), is_served, "{version:?} {names:?}");
         }
     }
 }

@@ -106,15 +106,15 @@ impl Pages {
     }
 
     /// Handles one request. No endpoint uses the request body.
-    pub async fn answer(&self, method: &Method, uri: &Uri, headers: &HeaderMap, surface: Surface) -> Page {
+    pub async fn serve(&self, method: &Method, uri: &Uri, headers: &HeaderMap, surface: Surface) -> Page {
         match (method, uri.path(), surface) {
             (&Method::OPTIONS, _, Surface::Client) => page(StatusCode::OK, ""),
             (_, "/metrics", _) => self.metrics_page(headers),
-            (_, "/health", _) => get_only(method, health::answer(self, uri)).await,
+            (_, "/health", _) => get_only(method, health::serve(self, uri)).await,
             (_, "/version", Surface::Client) => get_only(method, async { self.version_page() }).await,
-            (_, "/debug/vars", Surface::Client) => get_only(method, async { vars::answer(self) }).await,
+            (_, "/debug/vars", Surface::Client) => get_only(method, async { vars::serve(self) }).await,
             (_, path, _) => match checks::Endpoint::find(path) {
-                Some(endpoint) => get_only(method, checks::answer(self, endpoint, uri)).await,
+                Some(endpoint) => get_only(method, checks::serve(self, endpoint, uri)).await,
                 None => error(StatusCode::NOT_FOUND, "404 page not found"),
             },
         }
@@ -141,9 +141,9 @@ impl Pages {
     }
 }
 
-async fn get_only(method: &Method, answer: impl Future<Output = Page>) -> Page {
+async fn get_only(method: &Method, response: impl Future<Output = Page>) -> Page {
     if method == Method::GET {
-        return answer.await;
+        return response.await;
     }
     let mut page = error(StatusCode::METHOD_NOT_ALLOWED, "Method Not Allowed");
     page.headers_mut().insert(ALLOW, HeaderValue::from_static("GET"));

@@ -133,8 +133,8 @@ mod tests {
             ("/health%+1", None),
         ] {
             let mut uri: Uri = path.parse().unwrap();
-            let is_refused = unescape(&mut uri).is_some();
-            let found = (!is_refused).then(|| uri.to_string());
+            let is_rejected = unescape(&mut uri).is_some();
+            let found = (!is_rejected).then(|| uri.to_string());
             assert_eq!(found.as_deref(), expected, "{path}");
         }
     }

@@ -57,7 +57,7 @@ fn pages(member: Member) -> Pages {
 }
 
 async fn get(pages: &Pages, path: &str) -> (u16, String) {
-    let page = pages.answer(&Method::GET, &path.parse().unwrap(), &HeaderMap::new(), Surface::Client).await;
+    let page = pages.serve(&Method::GET, &path.parse().unwrap(), &HeaderMap::new(), Surface::Client).await;
     let status = page.status().as_u16();
     let body = page.into_body().collect().await.unwrap().to_bytes();
     (status, String::from_utf8(body.to_vec()).unwrap())
@@ -185,11 +185,11 @@ async fn an_unhealthy_member_reports_the_reason() {
 async fn endpoints_accept_only_get_and_metrics_listeners_serve_a_subset() {
     let pages = pages(healthy());
     for path in ["/health", "/readyz", "/version"] {
-        let page = pages.answer(&Method::POST, &path.parse().unwrap(), &HeaderMap::new(), Surface::Client).await;
+        let page = pages.serve(&Method::POST, &path.parse().unwrap(), &HeaderMap::new(), Surface::Client).await;
         assert_eq!((page.status().as_u16(), page.headers()[ALLOW].to_str().unwrap()), (405, "GET"), "{path}");
     }
     for (path, status) in [("/version", 404), ("/health", 200), ("/livez", 200), ("/metrics", 200)] {
-        let page = pages.answer(&Method::GET, &path.parse().unwrap(), &HeaderMap::new(), Surface::Metrics).await;
+        let page = pages.serve(&Method::GET, &path.parse().unwrap(), &HeaderMap::new(), Surface::Metrics).await;
         assert_eq!(page.status().as_u16(), status, "{path}");
     }
 }

@@ -7,7 +7,7 @@ use serde_json::json;
 
 use super::{Page, Pages, page};
 
-pub(super) fn answer(pages: &Pages) -> Page {
+pub(super) fn serve(pages: &Pages) -> Page {
     let vars = json!({
         "cmdline": redact(std::env::args_os().map(|argument| argument.to_string_lossy().into_owned())),
         "file_descriptor_limit": getrlimit(Resource::RLIMIT_NOFILE).map_or(0, |(soft, _)| soft),

@@ -52,7 +52,7 @@ impl ClientThreads {
     }
 
     /// Reserves a slot on the thread with the fewest connections.
-    pub(super) fn place(&self) -> Slot {
+    pub(super) fn assign(&self) -> Slot {
         let quietest = self.threads.iter().min_by_key(|thread| thread.connections.load(Ordering::Relaxed));
         let ClientThread { runtime, connections } = quietest.expect("there is at least one thread");
         connections.fetch_add(1, Ordering::Relaxed);
@@ -66,7 +66,7 @@ impl ClientThread {
         let handle = runtime.handle().clone();
         std::thread::Builder::new().name("clients".into()).spawn(move || {
             // Claim the per-thread slot now, so that no two of these threads share one.
-            crate::sys::per_thread::place();
+            crate::sys::per_thread::slot();
             runtime.block_on(async { while tokio::time::timeout(NEXT_TIMER, ended.cancelled()).await.is_err() {} });
             // Do not wait for running reads: no client is left to receive their responses.
             runtime.shutdown_background();
@@ -98,9 +98,9 @@ mod tests {
         let taken = |threads: &ClientThreads| -> Vec<usize> {
             threads.threads.iter().map(|thread| thread.connections.load(Ordering::Relaxed)).collect()
         };
-        let mut places: Vec<Slot> = (0..2 * count).map(|_| threads.place()).collect();
+        let mut slots: Vec<Slot> = (0..2 * count).map(|_| threads.assign()).collect();
         assert_eq!(taken(&threads), vec![2; count]);
-        let left = places.pop().unwrap().runtime().id();
-        assert_eq!(threads.place().runtime().id(), left, "the freed slot is reused");
+        let left = slots.pop().unwrap().runtime().id();
+        assert_eq!(threads.assign().runtime().id(), left, "the freed slot is reused");
     }
 }

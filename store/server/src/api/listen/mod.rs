@@ -226,7 +226,7 @@ impl Acceptor {
             match accepted {
                 Ok(stream) => {
                     let (acceptor, tls) = (self.clone(), tls.clone());
-                    let Some(slot) = self.threads.as_ref().map(|threads| threads.place()) else {
+                    let Some(slot) = self.threads.as_ref().map(|threads| threads.assign()) else {
                         self.tasks.spawn(async move {
                             acceptor.connection(stream, plain, tls).await;
                             drop(permit);

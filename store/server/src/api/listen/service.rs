@@ -32,7 +32,7 @@ const NAME_IGNORED: &str =
 
 const GRPC: &[u8] = b"application/grpc";
 
-const ORIGIN_REFUSED: &str = "this origin is not allowed by --cors";
+const ORIGIN_DENIED: &str = "this origin is not allowed by --cors";
 
 /// The future that serves a connection after an upgrade from HTTP; none by default.
 #[derive(Clone, Default)]
@@ -147,7 +147,7 @@ impl Service {
     }
 
     /// The error page for a request without a host, or with a host that this member does not accept.
-    fn refuse_host(&self, request: &Request<Incoming>) -> Option<Page> {
+    fn host_error(&self, request: &Request<Incoming>) -> Option<Page> {
         let unnamed = reject_invalid_host(request.version(), request.headers());
         if unnamed.is_some() {
             return unnamed;
@@ -157,7 +157,7 @@ impl Service {
         }
         let named = request.headers().get(HOST).and_then(|host| host.to_str().ok());
         let host = named.or_else(|| request.uri().authority().map(|authority| authority.as_str()));
-        self.hosts.refuse(host.unwrap_or_default())
+        self.hosts.reject(host.unwrap_or_default())
     }
 
     /// The service for the connection of a client at this address, with the name in the client's certificate if there is one.
@@ -178,7 +178,7 @@ impl Service {
         ResponseFuture::Http(Box::pin(async move {
             let _delay = delay;
             discard(&mut request.into_body()).await;
-            page.map(Answer::Page)
+            page.map(ResponseBody::Page)
         }))
     }
 
@@ -192,9 +192,9 @@ impl Service {
             (!request.uri().query().is_some_and(|query| query.contains("wait="))).then(|| self.half_close.delay());
         ResponseFuture::Http(Box::pin(async move {
             let _delay = delay;
-            let mut answer = v2.serve(&call, request).await.map(Answer::Json);
-            origins.allow(origin.as_ref(), answer.headers_mut());
-            answer
+            let mut response = v2.serve(&call, request).await.map(ResponseBody::Json);
+            origins.allow(origin.as_ref(), response.headers_mut());
+            response
         }))
     }
 
@@ -210,7 +210,7 @@ fn is_grpc(request: &Request<Incoming>) -> bool {
 }
 
 /// The error response for a request that grpc-go would not accept as a call.
-fn refuse_grpc(request: &Request<Incoming>) -> Option<Page> {
+fn grpc_error(request: &Request<Incoming>) -> Option<Page> {
     let subtype = request.headers().get(CONTENT_TYPE)?.as_bytes().get(GRPC.len());
     if !matches!(subtype, None | Some(b'+' | b';')) {
         return Some(error(StatusCode::UNSUPPORTED_MEDIA_TYPE, "invalid gRPC request content-type"));
@@ -219,7 +219,7 @@ fn refuse_grpc(request: &Request<Incoming>) -> Option<Page> {
 }
 
 impl hyper::service::Service<Request<Incoming>> for Service {
-    type Response = Response<Answer>;
+    type Response = Response<ResponseBody>;
     type Error = Infallible;
     type Future = ResponseFuture;
 
@@ -227,13 +227,13 @@ impl hyper::service::Service<Request<Incoming>> for Service {
         self.begun.note();
         if let Some(handler) = self.handler.clone() {
             let response = handler.handle(self.remote.clone().unwrap_or_default(), request);
-            return ResponseFuture::Http(Box::pin(response.map(|response| response.map(Answer::Forwarded))));
+            return ResponseFuture::Http(Box::pin(response.map(|response| response.map(ResponseBody::Forwarded))));
         }
         let call = Call::of_connection(self.share.clone());
         if let Some(rpc) = &self.rpc
             && is_grpc(&request)
         {
-            if let Some(page) = refuse_grpc(&request) {
+            if let Some(page) = grpc_error(&request) {
                 return self.reject(
                     request,
                     page,
@@ -247,7 +247,7 @@ impl hyper::service::Service<Request<Incoming>> for Service {
             return ResponseFuture::Rpc(rpc.dispatch(call, self.remote.clone(), request));
         }
         let moved = moved(request.method(), request.uri(), self.gateway.is_some());
-        if let Some(page) = self.refuse_host(&request) {
+        if let Some(page) = self.host_error(&request) {
             return self.reject(
                 request,
                 page,
@@ -275,37 +275,37 @@ impl hyper::service::Service<Request<Incoming>> for Service {
             let Some((pages, surface)) = pages else {
                 let mut page = Response::new(Full::new(Bytes::from_static(b"only gRPC is served here\n")));
                 *page.status_mut() = StatusCode::NOT_FOUND;
-                return page.map(Answer::Page);
+                return page.map(ResponseBody::Page);
             };
             let origin = request.headers().get(ORIGIN).cloned();
-            let mut answer = match (moved, gateway) {
+            let mut reply = match (moved, gateway) {
                 (Some(page), _) => {
                     discard(&mut request.into_body()).await;
-                    page.map(Answer::Page)
+                    page.map(ResponseBody::Page)
                 }
                 (None, Some(gateway)) if is_named && gateway.ignores_names() => {
                     discard(&mut request.into_body()).await;
-                    error(StatusCode::BAD_REQUEST, NAME_IGNORED).map(Answer::Page)
+                    error(StatusCode::BAD_REQUEST, NAME_IGNORED).map(ResponseBody::Page)
                 }
                 (None, Some(gateway)) if websocket::is_wanted(request.headers()) => {
                     let (page, conversation) = match origins.allows(request.headers()) {
                         true => websocket::upgrade(gateway, call, request),
-                        false => (error(StatusCode::FORBIDDEN, ORIGIN_REFUSED), None),
+                        false => (error(StatusCode::FORBIDDEN, ORIGIN_DENIED), None),
                     };
                     after_upgrade.set(conversation);
-                    page.map(Answer::Page)
+                    page.map(ResponseBody::Page)
                 }
-                (None, Some(gateway)) => gateway.serve(call, request).await.map(Answer::Json),
+                (None, Some(gateway)) => gateway.serve(call, request).await.map(ResponseBody::Json),
                 (None, None) => {
                     let (parts, mut body) = request.into_parts();
                     discard(&mut body).await;
-                    pages.answer(&parts.method, &parts.uri, &parts.headers, surface).await.map(Answer::Page)
+                    pages.serve(&parts.method, &parts.uri, &parts.headers, surface).await.map(ResponseBody::Page)
                 }
             };
             if surface == Surface::Client {
-                origins.allow(origin.as_ref(), answer.headers_mut());
+                origins.allow(origin.as_ref(), reply.headers_mut());
             }
-            answer
+            reply
         }))
     }
 }
@@ -317,38 +317,38 @@ impl hyper::service::Service<Request<Incoming>> for Service {
 )]
 pub enum ResponseFuture {
     Rpc(PendingResponse),
-    Http(BoxFuture<'static, Response<Answer>>),
+    Http(BoxFuture<'static, Response<ResponseBody>>),
 }
 
 impl Future for ResponseFuture {
-    type Output = Result<Response<Answer>, Infallible>;
+    type Output = Result<Response<ResponseBody>, Infallible>;
 
     fn poll(self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<Self::Output> {
         Poll::Ready(Ok(match self.get_mut() {
-            ResponseFuture::Rpc(call) => ready!(Pin::new(call).poll(cx)).map(Answer::Rpc),
-            ResponseFuture::Http(answer) => ready!(answer.as_mut().poll(cx)),
+            ResponseFuture::Rpc(call) => ready!(Pin::new(call).poll(cx)).map(ResponseBody::Rpc),
+            ResponseFuture::Http(response) => ready!(response.as_mut().poll(cx)),
         }))
     }
 }
 
 /// The body of a response.
-pub enum Answer {
+pub enum ResponseBody {
     Rpc(Outbound),
     Json(Json),
     Page(Full<Bytes>),
     Forwarded(tonic::body::Body),
 }
 
-impl Body for Answer {
+impl Body for ResponseBody {
     type Data = Sent;
     type Error = tonic::Status;
 
     fn poll_frame(self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<Option<Result<Frame<Sent>, tonic::Status>>> {
         match self.get_mut() {
-            Answer::Rpc(body) => Pin::new(body).poll_frame(cx),
-            Answer::Json(body) => Pin::new(body).poll_frame(cx),
-            Answer::Forwarded(body) => Pin::new(body).poll_frame(cx).map_ok(|frame| frame.map_data(Sent::from)),
-            Answer::Page(body) => {
+            ResponseBody::Rpc(body) => Pin::new(body).poll_frame(cx),
+            ResponseBody::Json(body) => Pin::new(body).poll_frame(cx),
+            ResponseBody::Forwarded(body) => Pin::new(body).poll_frame(cx).map_ok(|frame| frame.map_data(Sent::from)),
+            ResponseBody::Page(body) => {
                 let frame = ready!(Pin::new(body).poll_frame(cx));
                 Poll::Ready(
                     frame.map(|frame| frame.map(|frame| frame.map_data(Sent::from)).map_err(|never| match never {})),
@@ -359,19 +359,19 @@ impl Body for Answer {
 
     fn is_end_stream(&self) -> bool {
         match self {
-            Answer::Rpc(body) => body.is_end_stream(),
-            Answer::Json(body) => body.is_end_stream(),
-            Answer::Page(body) => body.is_end_stream(),
-            Answer::Forwarded(body) => body.is_end_stream(),
+            ResponseBody::Rpc(body) => body.is_end_stream(),
+            ResponseBody::Json(body) => body.is_end_stream(),
+            ResponseBody::Page(body) => body.is_end_stream(),
+            ResponseBody::Forwarded(body) => body.is_end_stream(),
         }
     }
 
     fn size_hint(&self) -> SizeHint {
         match self {
-            Answer::Rpc(body) => body.size_hint(),
-            Answer::Json(body) => body.size_hint(),
-            Answer::Page(body) => body.size_hint(),
-            Answer::Forwarded(body) => body.size_hint(),
+            ResponseBody::Rpc(body) => body.size_hint(),
+            ResponseBody::Json(body) => body.size_hint(),
+            ResponseBody::Page(body) => body.size_hint(),
+            ResponseBody::Forwarded(body) => body.size_hint(),
         }
     }
 }

@@ -78,8 +78,8 @@ async fn grpc_and_pages_share_a_port() {
     let text = get(listening.address, "/health").await;
     assert!(text.starts_with("HTTP/1.1 200 OK\r\n") && text.ends_with(r#"{"health":"true","reason":""}"#), "{text}");
     let mut client = client(listening.address).await;
-    let answer = client.check(check_request("")).await.unwrap();
-    assert_eq!(answer.into_inner().status(), ServingStatus::Serving);
+    let response = client.check(check_request("")).await.unwrap();
+    assert_eq!(response.into_inner().status(), ServingStatus::Serving);
     let unknown = client.check(check_request("x")).await.unwrap_err();
     assert_eq!((unknown.code(), unknown.message()), (tonic::Code::NotFound, "unknown service"));
     let large = client.check(check_request(&"x".repeat(2000))).await.unwrap_err();
@@ -213,9 +213,9 @@ async fn used_connection(address: SocketAddr) -> TcpStream {
     let mut stream = TcpStream::connect(address).await.unwrap();
     stream.write_all(b"GET /livez HTTP/1.1\r\nHost: a\r\n\r\n").await.unwrap();
     // The response may arrive in pieces. Read all of it, so that later reads do not see its remainder.
-    let mut answer = Vec::new();
-    while !answer.ends_with(b"ok\n") {
-        assert!(stream.read_buf(&mut answer).await.unwrap() > 0);
+    let mut response = Vec::new();
+    while !response.ends_with(b"ok\n") {
+        assert!(stream.read_buf(&mut response).await.unwrap() > 0);
     }
     stream
 }
@@ -228,7 +228,7 @@ async fn an_unread_http_1_response_stays_charged_until_the_client_disconnects() 
     let (mut client, server) = tokio::net::UnixStream::pair().unwrap();
     let (io, ..) = Counted::new(Transport::Plain(Stream::Unix(server)), None, Arc::new(Metrics::new(false)));
     let charged = budget.clone();
-    let answer = hyper::service::service_fn(move |_: http::Request<hyper::body::Incoming>| {
+    let response = hyper::service::service_fn(move |_: http::Request<hyper::body::Incoming>| {
         let body = Json::Whole(Some(Sent::from(bytes::Bytes::from(vec![b'x'; BYTES])).charged_to(
             charged.account(),
             None,
@@ -238,7 +238,7 @@ async fn an_unread_http_1_response_stays_charged_until_the_client_disconnects() 
     });
     let served = tokio::spawn(async move {
         // This ends when its client disconnects.
-        let _ = builder(&settings(), None).serve_connection(TokioIo::new(io), answer).await;
+        let _ = builder(&settings(), None).serve_connection(TokioIo::new(io), response).await;
     });
     client.write_all(b"GET / HTTP/1.1\r\nHost: a\r\n\r\n").await.unwrap();
     assert!(client.read(&mut [0; 64]).await.unwrap() > 0);

@@ -92,7 +92,7 @@ impl V2 {
         } else if path == "/v2/machines" {
             members::machines(&self, &parts)
         } else if let Some(name) = path.strip_prefix("/v2/stats/") {
-            stats::answer(&self, &parts, name)
+            stats::serve(&self, &parts, name)
         } else {
             self.not_found()
         };

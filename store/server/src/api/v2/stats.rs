@@ -34,7 +34,7 @@ impl Times {
     }
 }
 
-pub(super) fn answer(v2: &V2, parts: &Parts, name: &str) -> Response<Json> {
+pub(super) fn serve(v2: &V2, parts: &Parts, name: &str) -> Response<Json> {
     let body = match name {
         "self" => Some(own(v2)),
         "leader" => leader(&v2.store),

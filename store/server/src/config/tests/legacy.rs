@@ -49,7 +49,7 @@ fn removed_flags_and_gates_without_effect_are_accepted_with_a_warning() {
     let config = serve(&[&ignored[..], &["--name=a", "--logger=capnslog", "--debug", "--proxy=off"]].concat(), &[]);
     let config = config.unwrap();
     assert_eq!(warnings(&config).matches("does nothing").count(), ignored.len(), "{}", warnings(&config));
-    assert_eq!((config.log.level, config.check_founding()), (LogLevel::Debug, Ok(())));
+    assert_eq!((config.log.level, config.check_bootstrap()), (LogLevel::Debug, Ok(())));
 }
 
 #[test]

@@ -23,7 +23,7 @@ fn conflicting_bootstrap_flags_are_rejected_with_etcds_messages() {
     let config = serve(&["--discovery-endpoints=a:1,https://b:2", "--discovery-token=t"], &[]).unwrap();
     let BootstrapMode::Register(registry) = &config.founding else { panic!("{:?}", config.founding) };
     assert_eq!((registry.token.as_str(), registry.endpoints.len()), ("t", 2));
-    assert_eq!(config.check_founding(), Ok(()));
+    assert_eq!(config.check_bootstrap(), Ok(()));
     let config = serve(&["--discovery-srv=d", "--initial-cluster-state=existing"], &[]).unwrap();
     assert!(matches!(config.founding, BootstrapMode::Dns(cluster) if cluster.exists && cluster.domain == "d"));
 }

@@ -36,7 +36,7 @@ fn without_flags_a_single_member_serves_on_etcds_ports() {
     );
     let members = vec![InitialMember { name: "default".to_owned(), peer_urls: urls("http://localhost:2380") }];
     assert_eq!(config.founding, BootstrapMode::New { members, token: "etcd-cluster".to_owned() });
-    assert_eq!(config.check_founding(), Ok(()));
+    assert_eq!(config.check_bootstrap(), Ok(()));
     assert_eq!(config.warnings, [Warning::DefaultName]);
     assert_eq!(config.wait_cluster_ready, None, "what a member has without a quorum may be old");
 }
@@ -122,7 +122,7 @@ fn an_initial_cluster_gathers_the_urls_of_each_name() {
         InitialMember { name: "b".to_owned(), peer_urls: urls("http://h:2,http://h:3") },
     ];
     assert_eq!(config.founding, BootstrapMode::Existing { members, token: "etcd-cluster".to_owned() });
-    assert_eq!(config.check_founding(), Ok(()));
+    assert_eq!(config.check_bootstrap(), Ok(()));
 }
 
 #[test]
@@ -137,10 +137,10 @@ fn bootstrap_is_rejected_unless_the_cluster_lists_this_member_as_advertised() {
             "--initial-cluster has default=http://localhost:2388 but missing from --initial-advertise-peer-urls=http://localhost:2380",
         ),
     ] {
-        assert_eq!(serve(&arguments, &[]).unwrap().check_founding().unwrap_err().to_string(), text);
+        assert_eq!(serve(&arguments, &[]).unwrap().check_bootstrap().unwrap_err().to_string(), text);
     }
     let joins = ["--name=b", "--initial-cluster=a=http://h:1,b=http://h:2", "--initial-cluster-state=existing"];
-    assert_eq!(serve(&joins, &[]).unwrap().check_founding(), Ok(()));
+    assert_eq!(serve(&joins, &[]).unwrap().check_bootstrap(), Ok(()));
 }
 
 #[test]
@@ -322,7 +322,7 @@ fn the_flags_of_kubeadms_manifest_are_accepted() {
         --trusted-ca-file=/etc/kubernetes/pki/etcd/ca.crt --watch-progress-notify-interval=5s";
     let flags: Vec<&str> = flags.split_whitespace().collect();
     let config = serve(&flags, &[]).unwrap();
-    assert_eq!(config.check_founding(), Ok(()));
+    assert_eq!(config.check_bootstrap(), Ok(()));
     assert_eq!(config.warnings.len(), 2, "{:?}", config.warnings);
 }
 
@@ -378,7 +378,7 @@ fn etcds_sample_config_file_is_accepted() {
     let path = dir.path().join("etcd.conf.yml").display().to_string();
     std::fs::write(&path, SAMPLE).unwrap();
     let config = serve(&["--config-file", &path], &[]).unwrap();
-    assert_eq!(config.check_founding(), Ok(()));
+    assert_eq!(config.check_bootstrap(), Ok(()));
     assert_eq!((config.log.level, config.strict_reconfig_check), (LogLevel::Debug, false));
     assert!(config.auto_compaction.is_some() && config.client_tls.is_none() && config.peer_tls.is_none());
 }

@@ -58,7 +58,7 @@ fn unsupported_cipher_suites_are_ignored_while_others_stay() {
     assert_eq!(suites("TLS_AES_128_GCM_SHA256"), Ok(vec![]), "then TLS 1.2 is not spoken");
     let warned = suites(&format!("{good},TLS_RSA_WITH_AES_128_GCM_SHA256")).unwrap();
     assert!(warned.len() == 1 && warned[0].contains("TLS_RSA_WITH_AES_128_GCM_SHA256 ignored"), "{warned:?}");
-    for refused in ["TLS_RSA_WITH_AES_128_GCM_SHA256", &format!("{good},TLS_FOO")] {
-        assert!(matches!(suites(refused), Err(Error::CipherSuite { .. })), "{refused}");
+    for rejected in ["TLS_RSA_WITH_AES_128_GCM_SHA256", &format!("{good},TLS_FOO")] {
+        assert!(matches!(suites(rejected), Err(Error::CipherSuite { .. })), "{rejected}");
     }
 }

@@ -124,7 +124,7 @@ pub fn parse(arguments: impl IntoIterator<Item = String>) -> Result<Option<Argum
     let Request::Serve(config) = config::read(member_flags, [])? else {
         unreachable!("none of these flags requests help or version output");
     };
-    config.check_founding()?;
+    config.check_bootstrap()?;
     Ok(Some(Arguments { file: std::mem::take(file), skip_hash_check, bump_revision, mark_compacted, once, config }))
 }
 

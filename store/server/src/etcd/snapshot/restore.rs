@@ -155,7 +155,7 @@ fn into_directory(arguments: &Arguments, source: &mut impl import::Source) -> Re
 }
 
 /// The cluster that the flags describe.
-fn founding(config: &Config) -> BootstrapIds {
+fn bootstrap_ids(config: &Config) -> BootstrapIds {
     let config::BootstrapMode::New { members, token } = &config.founding else {
         unreachable!("the flags of a restore always describe a new cluster");
     };
@@ -169,18 +169,17 @@ fn founding(config: &Config) -> BootstrapIds {
 /// Whether a restore with these flags can have created this identity. The member id depends only on the flags, so the
 /// cluster that is being rolled back usually has the same one. But a restore always derives a new cluster id.
 fn is_restored_as(identity: &Identity, config: &Config) -> bool {
-    let founding = founding(config);
-    identity.cluster_id != founding.cluster_id
-        && founding.by_name(&config.name).is_some_and(|own| own.id == identity.member_id)
+    let ids = bootstrap_ids(config);
+    identity.cluster_id != ids.cluster_id && ids.by_name(&config.name).is_some_and(|own| own.id == identity.member_id)
 }
 
 fn fill(arguments: &Arguments, source: &mut impl import::Source, directory: &Directory) -> Result<String, Error> {
     let Arguments { config, bump_revision, mark_compacted, .. } = arguments;
-    let founding = founding(config);
+    let ids = bootstrap_ids(config);
     let name = directory.database()?;
     let database = Backend::open(&directory.databases().join(&name), rocksdb::Options::of_this_machine())?;
     datadir::sync_directory(&directory.databases())?;
-    let adopted = adopt(source, &database, &founding, *bump_revision, *mark_compacted);
+    let adopted = adopt(source, &database, &ids, *bump_revision, *mark_compacted);
     if adopted.is_err() {
         // The database is closed without writing data that is not needed any more.
         database.abandon();
@@ -192,8 +191,8 @@ fn fill(arguments: &Arguments, source: &mut impl import::Source, directory: &Dir
     let state = machine.state();
     let hash = mvcc::hash_kv(&database.live(), &state, 0).map_err(import::Error::from)?;
     let restored = format!("restored {} {:08x} {}", state.revision, hash.hash, digest(&machine));
-    let identity = identity(&founding, &config.name, &restored);
-    let seeds = founding.members.into_iter().map(|member| Seed {
+    let identity = identity(&ids, &config.name, &restored);
+    let seeds = ids.members.into_iter().map(|member| Seed {
         id: member.id,
         name: member.name,
         peer_urls: member.peer_urls,
@@ -229,10 +228,10 @@ fn digest(machine: &Machine) -> String {
 }
 
 /// Derives the cluster id from the members and their initial state.
-fn identity(founding: &BootstrapIds, name: &str, state: &str) -> Identity {
-    let own = founding.by_name(name).expect("it was checked that this member is in the list");
-    let first = founding.members.first().map_or(0, |member| member.id);
-    let cluster_id = membership::recovered_cluster_id(founding.cluster_id, first, state);
+fn identity(ids: &BootstrapIds, name: &str, state: &str) -> Identity {
+    let own = ids.by_name(name).expect("it was checked that this member is in the list");
+    let first = ids.members.first().map_or(0, |member| member.id);
+    let cluster_id = membership::recovered_cluster_id(ids.cluster_id, first, state);
     Identity { cluster_id, member_id: own.id, name: name.to_owned() }
 }
 

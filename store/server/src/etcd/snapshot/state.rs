@@ -22,7 +22,7 @@ use super::buckets::{self, Target, fill};
 use super::client::Client;
 use super::slots::Slots;
 use super::throttle::{self, ThrottledView};
-use super::validity::{refusal, replaced};
+use super::validity::{invalidity, replaced};
 use crate::state::call::Call;
 use crate::state::store::{ReadView, Store};
 use crate::version;
@@ -81,7 +81,7 @@ fn send(
             tracing::info!(revision, seconds, "sent the data for a backup");
             None
         }
-        Ok(refusal) => refusal,
+        Ok(invalid) => invalid,
         // An error in a replaced database does not mean that the current data is corrupt.
         Err(_) if view.is_replaced() => Some(replaced()),
         Err(buckets::Error::State(apply::Error::Rows(error))) if store.health().report_read_error(&error) => {
@@ -139,11 +139,11 @@ fn write(
     }
     // A state without its end block is invalid. So data that was found to be corrupt during the scan never becomes a
     // backup.
-    let refusal = refusal(store, view);
-    if refusal.is_none() {
+    let error = invalidity(store, view);
+    if error.is_none() {
         blocks.send(Content::End(end))?;
     }
-    Ok(refusal)
+    Ok(error)
 }
 
 /// The disk ids of this member, and of the others that have registered theirs.

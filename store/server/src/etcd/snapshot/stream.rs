@@ -20,7 +20,7 @@ use super::buckets;
 use super::client::Client;
 use super::slots::Slots;
 use super::throttle::{self, ThrottledView};
-use super::validity::{refusal, replaced};
+use super::validity::{invalidity, replaced};
 use crate::state::call::Call;
 use crate::state::store::{ReadView, Store};
 
@@ -64,7 +64,7 @@ impl Snapshots {
 fn send(store: &Store, view: ReadView, timeout: Option<Duration>, client: Client<SnapshotResponse>) {
     let began = Instant::now();
     let failure = match write(store, &view, timeout, &client) {
-        Ok(Err(refusal)) => Some(refusal),
+        Ok(Err(invalid)) => Some(invalid),
         Ok(Ok(bytes)) => {
             let seconds = began.elapsed().as_secs_f64();
             store.metrics().disk.snapshot.observe(seconds);
@@ -110,8 +110,8 @@ fn write(
     buckets::write(&rows, &version, layout, &mut out)?;
     // A file without its checksum is invalid. So data that was found to be corrupt during the scan never becomes a
     // backup.
-    if let Some(refusal) = refusal(store, view) {
-        return Ok(Err(refusal));
+    if let Some(error) = invalidity(store, view) {
+        return Ok(Err(error));
     }
     out.finish().map_err(quorate_bolt::Error::Io)?;
     Ok(Ok(bytes))

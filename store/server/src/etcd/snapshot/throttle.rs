@@ -132,12 +132,15 @@ impl View for ThrottledView<'_> {
 
 /// Runs `work` on a thread with lower priority than those that serve clients. If the thread cannot be started, the
 /// client gets an error.
-pub(super) fn spawn<T: Send + 'static>(answers: mpsc::Sender<Result<T, Status>>, work: impl FnOnce() + Send + 'static) {
+pub(super) fn spawn<T: Send + 'static>(
+    responses: mpsc::Sender<Result<T, Status>>,
+    work: impl FnOnce() + Send + 'static,
+) {
     tokio::task::spawn_blocking(move || {
         if let Err(error) = on_thread_with_lower_priority(Builder::new().name("backup".to_owned()), work) {
             let reason = format!("cannot start a thread to read the data: {error}; raise the limit of tasks");
             // The client may have disconnected.
-            let _ = answers.blocking_send(Err(Status::unavailable(reason)));
+            let _ = responses.blocking_send(Err(Status::unavailable(reason)));
         }
     });
 }

@@ -8,7 +8,7 @@ use crate::state::store::{ReadView, Store};
 const REPLACED: &str = "etcdserver: this member's data was replaced during the backup; start the backup again";
 
 /// Why the data read through this view must be discarded; `None` if it is valid. Call it after everything was read.
-pub(super) fn refusal(store: &Store, view: &ReadView) -> Option<Status> {
+pub(super) fn invalidity(store: &Store, view: &ReadView) -> Option<Status> {
     // Checked in this order, because the quarantine ends as soon as the corrupt data is replaced.
     if store.serving_state().quarantined { Some(Error::Corrupt.into()) } else { view.is_replaced().then(replaced) }
 }

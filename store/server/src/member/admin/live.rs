@@ -7,7 +7,7 @@ use std::time::Duration;
 use quorate_api::admin;
 use tonic::Status;
 
-use super::{AdminService, blocking, disk, refused};
+use super::{AdminService, blocking, disk, lifecycle_status};
 use crate::config;
 use crate::config::Timers;
 use crate::state::call::Call;
@@ -36,12 +36,12 @@ impl AdminService {
     pub(super) async fn push_fence(&self, request: admin::FenceRequest) -> Result<(), Status> {
         let admin::FenceRequest { generation, fenced, disk_id } = request;
         if !disk_id.is_empty() {
-            self.lifecycle.check_disk(&disk_id).map_err(refused)?;
+            self.lifecycle.check_disk(&disk_id).map_err(lifecycle_status)?;
         }
         let push = move |member: &mut Member| member.set_fence(generation, fenced);
         let _one = self.changing.lock().await;
         // Validate first: a rejected request must not cost the leadership.
-        let mut member = self.lifecycle.directory().map_err(refused)?.member();
+        let mut member = self.lifecycle.directory().map_err(lifecycle_status)?.member();
         let was_fenced = member.is_fenced();
         push(&mut member).map_err(disk)?;
         let store = self.lifecycle.store();
@@ -67,7 +67,7 @@ impl AdminService {
         &self,
         change: impl FnOnce(&mut Member) -> Result<(), datadir::Error> + Send + 'static,
     ) -> Result<(), Status> {
-        let directory = self.lifecycle.directory().map_err(refused)?.clone();
+        let directory = self.lifecycle.directory().map_err(lifecycle_status)?.clone();
         blocking(move || directory.update(change)).await?.map_err(disk)
     }
 }

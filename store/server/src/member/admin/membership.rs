@@ -63,9 +63,9 @@ pub(super) async fn apply_change(
     if promotes {
         store.cluster(call).note_promotion(changed.as_ref().err());
     }
-    changed.map_err(|refused| {
-        let text = refused.to_string();
-        match refused {
+    changed.map_err(|rejected| {
+        let text = rejected.to_string();
+        match rejected {
             Refused::Api(error) => Status::from(error),
             Refused::Moved { .. } | Refused::InFlight => Status::aborted(text),
             Refused::Malformed { .. } => Status::invalid_argument(text),
@@ -76,8 +76,8 @@ pub(super) async fn apply_change(
 
 /// Raises the feature level, once every member is known to support it.
 pub(super) async fn raise_feature_level(store: &Store, level: u32) -> Result<(), Status> {
-    member::raise_feature_level(store, level).await.map_err(|refused| match refused {
+    member::raise_feature_level(store, level).await.map_err(|rejected| match rejected {
         NotRaised::Api(error) => error.into(),
-        refused => Status::failed_precondition(refused.to_string()),
+        rejected => Status::failed_precondition(rejected.to_string()),
     })
 }

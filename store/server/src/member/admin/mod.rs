@@ -61,7 +61,7 @@ impl AdminService {
     /// queried.
     fn enter<T>(&self, request: &Request<T>) -> Result<(), Status> {
         self.authorize(request)?;
-        self.lifecycle.directory().map(drop).map_err(refused)
+        self.lifecycle.directory().map(drop).map_err(lifecycle_status)
     }
 
     fn store(&self) -> Result<Arc<Store>, Status> {
@@ -71,7 +71,7 @@ impl AdminService {
     }
 }
 
-fn refused(error: crate::member::Refused) -> Status {
+fn lifecycle_status(error: crate::member::Refused) -> Status {
     Status::failed_precondition(error.to_string())
 }
 
@@ -134,7 +134,7 @@ impl Admin for AdminService {
         let lifecycle = self.lifecycle.clone();
         let bootstrapped =
             blocking(move || lifecycle.found(owner, &member_name, peer_urls, expected_cluster_id, &disk_id));
-        let identity = bootstrapped.await?.map_err(refused)?;
+        let identity = bootstrapped.await?.map_err(lifecycle_status)?;
         Ok(Response::new(admin::FoundResponse { cluster_id: identity.cluster_id, member_id: identity.member_id }))
     }
 
@@ -146,7 +146,9 @@ impl Admin for AdminService {
         let owner = Owner { uid: owner_uid, name: owner_name };
         let lifecycle = self.lifecycle.clone();
         let cluster_id = configuration.cluster_id;
-        blocking(move || lifecycle.admit(owner, member_id, cluster_id, seeds, &disk_id)).await?.map_err(refused)?;
+        blocking(move || lifecycle.admit(owner, member_id, cluster_id, seeds, &disk_id))
+            .await?
+            .map_err(lifecycle_status)?;
         Ok(Response::new(admin::AdmitResponse {}))
     }
 
@@ -155,7 +157,7 @@ impl Admin for AdminService {
         let admin::AdoptRequest { cluster_id, owner_uid, owner_name } = request.into_inner();
         let lifecycle = self.lifecycle.clone();
         let owner = Owner { uid: owner_uid, name: owner_name };
-        blocking(move || lifecycle.adopt(cluster_id, owner)).await?.map_err(refused)?;
+        blocking(move || lifecycle.adopt(cluster_id, owner)).await?.map_err(lifecycle_status)?;
         Ok(Response::new(admin::AdoptResponse {}))
     }
 
@@ -183,7 +185,7 @@ impl Admin for AdminService {
             disk_age_seconds: member
                 .as_ref()
                 .map_or(0, |member| unix_seconds().saturating_sub(member.born_unix_seconds)),
-            refusal: self.lifecycle.refusal().unwrap_or_default().to_owned(),
+            refusal: self.lifecycle.rejection().unwrap_or_default().to_owned(),
             // The persisted value, because a fenced member would lose this on restart.
             leaderless: member.as_ref().is_some_and(|member| member.fenced_leaderless),
             draining: self.lifecycle.drain().is_on(),
@@ -201,7 +203,7 @@ impl Admin for AdminService {
                 |pushed| admin::SetLogLevelRequest { generation: pushed.generation, level: pushed.value },
             )),
             fenced: member.as_ref().is_some_and(|member| member.is_fenced()),
-            disk_full: if self.lifecycle.awaits_room() { "the member cannot start".to_owned() } else { String::new() },
+            disk_full: if self.lifecycle.awaits_space() { "the member cannot start".to_owned() } else { String::new() },
             ..Default::default()
         };
         if let Some(store) = self.lifecycle.store() {
@@ -408,7 +410,7 @@ impl Admin for AdminService {
     ) -> Result<Response<admin::SetAsideResponse>, Status> {
         self.enter(&request)?;
         let owner_uid = request.into_inner().owner_uid;
-        let directory = self.lifecycle.directory().map_err(refused)?.clone();
+        let directory = self.lifecycle.directory().map_err(lifecycle_status)?.clone();
         let path = blocking(move || directory.set_aside(&owner_uid)).await?.map_err(disk)?;
         let name = path.file_name().map_or_else(String::new, |name| name.to_string_lossy().into_owned());
         Ok(Response::new(admin::SetAsideResponse { path: name }))

@@ -3,7 +3,7 @@
 use quorate_api::admin;
 use tonic::Status;
 
-use super::{AdminService, blocking, refused};
+use super::{AdminService, blocking, lifecycle_status};
 use crate::member::INCIDENT_BYTES_MAX;
 
 impl AdminService {
@@ -20,7 +20,7 @@ impl AdminService {
         // The lock keeps the fence from being lifted during this call.
         let _one = self.changing.lock().await;
         let lifecycle = self.lifecycle.clone();
-        let recovery = blocking(move || lifecycle.recover(&request)).await?.map_err(refused)?;
+        let recovery = blocking(move || lifecycle.recover(&request)).await?.map_err(lifecycle_status)?;
         Ok(admin::RecoverResponse { cluster_id: recovery.cluster_id, member_id })
     }
 }

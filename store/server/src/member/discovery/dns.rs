@@ -25,7 +25,7 @@ pub struct Found {
 pub async fn named(resolver: &Resolver, cluster: &DnsCluster, config: &Config) -> Result<Found, Error> {
     let mut own_addresses = Vec::new();
     for url in &config.advertise_peer_urls {
-        own_addresses.extend(places(url).await);
+        own_addresses.extend(addresses(url).await);
     }
     let mut members: Vec<InitialMember> = Vec::new();
     let mut own = None;
@@ -34,7 +34,7 @@ pub async fn named(resolver: &Resolver, cluster: &DnsCluster, config: &Config) -
         if members.iter().any(|member| member.name == url.address()) {
             continue;
         }
-        if own.is_none() && places(&url).await.iter().any(|address| own_addresses.contains(address)) {
+        if own.is_none() && addresses(&url).await.iter().any(|address| own_addresses.contains(address)) {
             own = Some(url.address().to_owned());
         }
         tracing::info!(%url, "got a member from DNS");
@@ -70,7 +70,7 @@ async fn urls(resolver: &Resolver, cluster: &DnsCluster) -> Result<Vec<Url>, Err
 }
 
 /// Resolves a URL to its addresses; empty if the host name does not currently resolve.
-pub async fn places(url: &Url) -> Vec<(Scheme, SocketAddr)> {
+pub async fn addresses(url: &Url) -> Vec<(Scheme, SocketAddr)> {
     let Some(host_port) = url.host_port() else { return Vec::new() };
     match tokio::net::lookup_host(host_port).await {
         Ok(found) => found.map(|address| (url.scheme(), address)).collect(),
@@ -96,19 +96,19 @@ mod tests {
         let mut question = [0; 512];
         loop {
             let (length, client) = socket.recv_from(&mut question).await.unwrap();
-            let mut answer = Packet::parse(&question[..length]).unwrap().into_reply();
-            answer.set_flags(PacketFlag::AUTHORITATIVE_ANSWER);
-            let name = answer.questions[0].qname.to_string();
+            let mut response = Packet::parse(&question[..length]).unwrap().into_reply();
+            response.set_flags(PacketFlag::AUTHORITATIVE_ANSWER);
+            let name = response.questions[0].qname.to_string();
             if name.starts_with("_etcd-server-blue._tcp.example.test") {
                 for port in &ports {
                     let record = SRV { priority: 0, weight: 0, port: *port, target: Name::new("localhost").unwrap() };
                     let name = Name::new("_etcd-server-blue._tcp.example.test").unwrap();
-                    answer.answers.push(ResourceRecord::new(name, CLASS::IN, 60, RData::SRV(record)));
+                    response.answers.push(ResourceRecord::new(name, CLASS::IN, 60, RData::SRV(record)));
                 }
             } else {
-                *answer.rcode_mut() = RCODE::NameError;
+                *response.rcode_mut() = RCODE::NameError;
             }
-            socket.send_to(&answer.build_bytes_vec().unwrap(), client).await.unwrap();
+            socket.send_to(&response.build_bytes_vec().unwrap(), client).await.unwrap();
         }
     }
 

@@ -6,7 +6,7 @@ mod registry;
 mod url;
 
 pub(crate) use dns::peer_urls;
-pub use dns::{named, places};
+pub use dns::{addresses, named};
 pub use registry::registered;
 pub(crate) use url::listed_at;
 pub use url::registered_at;

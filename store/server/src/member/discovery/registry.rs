@@ -122,12 +122,12 @@ impl Session<'_> {
         if let Some(RegistryUser { name, password }) = &registry.user {
             let request = pb::AuthenticateRequest { name: name.clone(), password: password.clone() };
             let request = session.request(request);
-            let answer = match AuthClient::new(session.channel.clone()).authenticate(request).await {
+            let response = match AuthClient::new(session.channel.clone()).authenticate(request).await {
                 // As in etcd's client, continue without a token if authentication is disabled.
                 Err(status) if status.message() == ApiError::AuthNotEnabled.message() => return Ok(session),
-                answer => answer.map_err(classify_error)?,
+                response => response.map_err(classify_error)?,
             };
-            let token: MetadataValue<Ascii> = answer
+            let token: MetadataValue<Ascii> = response
                 .into_inner()
                 .token
                 .parse()
@@ -153,15 +153,15 @@ impl Session<'_> {
 
     async fn get(&self, key: String, range_end: String) -> Result<pb::RangeResponse, Error> {
         let request = pb::RangeRequest { key: key.into(), range_end: range_end.into(), ..Default::default() };
-        let answer = KvClient::new(self.channel.clone()).range(self.request(request)).await;
-        answer.map(tonic::Response::into_inner).map_err(classify_error)
+        let response = KvClient::new(self.channel.clone()).range(self.request(request)).await;
+        response.map(tonic::Response::into_inner).map_err(classify_error)
     }
 
     /// The expected cluster size.
     async fn size(&self) -> Result<usize, Error> {
         let key = format!("{}/_config/size", key_prefix(self.registry));
-        let answer = self.get(key.clone(), String::new()).await?;
-        let found = answer.kvs.first().ok_or(Error::SizeMissing(key))?;
+        let response = self.get(key.clone(), String::new()).await?;
+        let found = response.kvs.first().ok_or(Error::SizeMissing(key))?;
         let text = String::from_utf8_lossy(&found.value).into_owned();
         text.parse::<usize>().ok().filter(|size| *size > 0).ok_or(Error::Size(text))
     }
@@ -176,17 +176,17 @@ impl Session<'_> {
     /// The registered members in registration order, and the revision of the read.
     async fn members(&self) -> Result<(Vec<Registered>, i64), Error> {
         let (first, end) = self.range();
-        let mut answer = self.get(first, end).await?;
-        answer.kvs.sort_by_key(|kv| kv.create_revision);
+        let mut response = self.get(first, end).await?;
+        response.kvs.sort_by_key(|kv| kv.create_revision);
         let text = |bytes: &[u8]| String::from_utf8_lossy(bytes).into_owned();
-        let members = answer.kvs.iter().map(|kv| (text(&kv.key), text(&kv.value))).collect();
-        Ok((members, answer.header.map_or(0, |header| header.revision)))
+        let members = response.kvs.iter().map(|kv| (text(&kv.key), text(&kv.value))).collect();
+        Ok((members, response.header.map_or(0, |header| header.revision)))
     }
 
     async fn put(&self, key: &str, value: String) -> Result<(), Error> {
         let request = pb::PutRequest { key: key.to_owned().into(), value: value.into(), ..Default::default() };
-        let answer = KvClient::new(self.channel.clone()).put(self.request(request)).await;
-        answer.map(|_| ()).map_err(classify_error)
+        let response = KvClient::new(self.channel.clone()).put(self.request(request)).await;
+        response.map(|_| ()).map_err(classify_error)
     }
 
     /// Returns when another member has registered.
@@ -201,12 +201,12 @@ impl Session<'_> {
         let request = pb::WatchRequest { request_union: Some(RequestUnion::CreateRequest(create)) };
         // Keep the request stream open for as long as the watch runs.
         let requests = tokio_stream::once(request).chain(tokio_stream::pending());
-        let answers = WatchClient::new(self.channel.clone()).watch(self.with_token(requests)).await;
-        let mut answers = answers.map_err(classify_error)?.into_inner();
+        let responses = WatchClient::new(self.channel.clone()).watch(self.with_token(requests)).await;
+        let mut responses = responses.map_err(classify_error)?.into_inner();
         loop {
-            match answers.message().await.map_err(classify_error)? {
-                Some(answer) if answer.canceled => return Err(Error::Unavailable(answer.cancel_reason)),
-                Some(answer) if answer.events.is_empty() => {}
+            match responses.message().await.map_err(classify_error)? {
+                Some(response) if response.canceled => return Err(Error::Unavailable(response.cancel_reason)),
+                Some(response) if response.events.is_empty() => {}
                 Some(_) => return Ok(()),
                 None => return Err(Error::Unavailable("the watch for other members ended".to_owned())),
             }

@@ -74,14 +74,14 @@ impl Error {
     }
 
     /// Whether the data directory is permanently unrecoverable.
-    pub fn is_refusal(&self) -> bool {
+    pub fn is_permanent(&self) -> bool {
         match self {
-            Error::Snapshot(error) => error.is_refusal(),
-            Error::Open(error) => error.is_refusal(),
+            Error::Snapshot(error) => error.is_permanent(),
+            Error::Open(error) => error.is_permanent(),
             Error::State(error) => error.store_failure().is_none_or(|error| rocksdb::is_corruption(&error.reason)),
             Error::Read(error) => matches!(error, wal::ReadError::Corrupt { .. }),
-            Error::Log(error) => error.is_refusal(),
-            Error::Directory(error) => error.is_refusal(),
+            Error::Log(error) => error.is_permanent(),
+            Error::Directory(error) => error.is_permanent(),
             Error::Change { .. } => true,
         }
     }
@@ -279,9 +279,9 @@ mod tests {
     fn log(volume: &TempDir, committed: Index, more: Vec<(EntryKind, Bytes)>) -> Wal {
         let options = wal::Options { segment_bytes: 64 << 10, ..wal::Options::new([7; 16]) };
         let (mut wal, _) = Wal::open(&volume.path().join("wal"), options, 0).unwrap();
-        let founding = (1..=3).map(|id| changed(Change::AddVoter(member(id))));
+        let initial = (1..=3).map(|id| changed(Change::AddVoter(member(id))));
         let entries: Vec<Entry> = (1..)
-            .zip(founding.chain(more))
+            .zip(initial.chain(more))
             .map(|(index, (kind, data))| Entry { index, term: TERM, kind, data })
             .collect();
         let hard_state = Some(HardState { term: TERM, vote: 1, commit: committed });

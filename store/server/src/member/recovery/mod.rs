@@ -236,7 +236,7 @@ mod tests {
 
     #[test]
     fn a_request_with_any_mismatching_field_is_rejected() {
-        let refusals = [
+        let rejections = [
             (RecoverRequest { cluster_id: 9, ..request() }, Refused::Cluster { own: OLD, given: 9 }),
             (RecoverRequest { member_id: 2, ..request() }, Refused::Member { own: 1, given: 2 }),
             (
@@ -252,8 +252,8 @@ mod tests {
                 Refused::NewCluster { made: recovered_cluster_id(OLD, 1, "i-1"), expected: 5 },
             ),
         ];
-        for (request, refused) in refusals {
-            assert_eq!(decided(&member(), &voters(&[1, 2, 3]), &request), Err(refused));
+        for (request, rejected) in rejections {
+            assert_eq!(decided(&member(), &voters(&[1, 2, 3]), &request), Err(rejected));
         }
     }
 
@@ -313,8 +313,8 @@ mod tests {
     fn the_fence_cannot_be_lifted_while_a_recovery_is_pending() {
         let (_, recovery) = recovered();
         let mut pending = Member { recovery: Some(recovery), ..member() };
-        let refused = pending.set_fence(2, false).unwrap_err().to_string();
-        assert!(refused.contains("incident \"i-1\""), "{refused}");
+        let error = pending.set_fence(2, false).unwrap_err().to_string();
+        assert!(error.contains("incident \"i-1\""), "{error}");
         assert!(pending.is_fenced());
         pending.set_fence(2, true).unwrap();
     }

@@ -114,10 +114,10 @@ async fn both_sides_must_present_a_certificate_of_the_ca() {
     let b = load("b", &ours, &ours);
     let stranger = load("stranger", &theirs, &ours);
     assert!(handshake(&a, &b).await.is_ok());
-    let refused = handshake(&a, &stranger).await.unwrap_err();
-    assert!(refused.contains("UnknownIssuer"), "{refused}");
-    let refused = handshake(&stranger, &a).await.unwrap_err();
-    assert!(refused.contains("UnknownCA") || refused.contains("UnknownIssuer"), "{refused}");
+    let error = handshake(&a, &stranger).await.unwrap_err();
+    assert!(error.contains("UnknownIssuer"), "{error}");
+    let error = handshake(&stranger, &a).await.unwrap_err();
+    assert!(error.contains("UnknownCA") || error.contains("UnknownIssuer"), "{error}");
     assert_eq!(a.ca_sha256(), b.ca_sha256());
     assert_eq!(a.ca_sha256().len(), 64);
 }
@@ -270,8 +270,8 @@ async fn certificates_that_go_accepts_are_accepted_and_otherwise_fully_checked()
         }
         let strict = plane(&leaf(dir, "their-own", "a", &theirs), &theirs, Version::Tls13);
         let shown = plane(&pair, &theirs, Version::Tls13);
-        for refused in [handshake(&strict, &shown).await, handshake(&shown, &strict).await] {
-            assert!(refused.is_err(), "{name} of another CA");
+        for rejected in [handshake(&strict, &shown).await, handshake(&shown, &strict).await] {
+            assert!(rejected.is_err(), "{name} of another CA");
         }
         let wrong: [(&str, Change); 3] = [
             ("expired", &|params| params.not_after = date_time_ymd(2020, 1, 1)),
@@ -304,8 +304,8 @@ async fn a_client_may_present_a_version_1_certificate() {
     assert!(handshake(&Plane::load(&server, &["h2"]).unwrap(), &client).await.is_err(), "another CA signed it");
     // As a server's certificate it contains no name.
     let both = Plane::load(&Files { server: pair.clone(), client: pair, ..trusting }, &["h2"]).unwrap();
-    let refused = handshake(&both, &both).await.unwrap_err();
-    assert!(refused.contains("BadCertificate"), "{refused}");
+    let error = handshake(&both, &both).await.unwrap_err();
+    assert!(error.contains("BadCertificate"), "{error}");
 }
 
 #[test]

@@ -139,7 +139,7 @@ impl Handler for Proxy {
     fn handle(self: Arc<Self>, remote: Arc<str>, request: Request<Incoming>) -> BoxFuture<'static, Response<Body>> {
         Box::pin(async move {
             if !wire::is_grpc(request.headers()) {
-                return pages::answer(&self, request.uri().path()).await;
+                return pages::serve(&self, request.uri().path()).await;
             }
             let uri = request.uri().clone();
             let response = self.call(request).await.unwrap_or_else(Status::into_http);

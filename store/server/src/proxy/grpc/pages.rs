@@ -25,7 +25,7 @@ pub(super) struct Only(pub Arc<Proxy>);
 
 impl Handler for Only {
     fn handle(self: Arc<Self>, _remote: Arc<str>, request: Request<Incoming>) -> BoxFuture<'static, Response<Body>> {
-        Box::pin(async move { answer(&self.0, request.uri().path()).await })
+        Box::pin(async move { serve(&self.0, request.uri().path()).await })
     }
 }
 
@@ -36,7 +36,7 @@ fn page(status: StatusCode, content_type: &'static str, body: impl Into<Bytes>) 
     page
 }
 
-pub(super) async fn answer(proxy: &Proxy, path: &str) -> Response<Body> {
+pub(super) async fn serve(proxy: &Proxy, path: &str) -> Response<Body> {
     match path {
         "/health" | "/proxy/health" => health(proxy).await,
         "/proxy/metrics" => {

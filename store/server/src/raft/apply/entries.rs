@@ -53,7 +53,7 @@ impl Storage {
         let (identity, budget) = (&self.store.identity(), &self.store.budget());
         let limits = Limits {
             quota_bytes: self.store.limits().quota_bytes,
-            answer_bytes: Some(budget.left_for_answers()),
+            answer_bytes: Some(budget.left_for_responses()),
             answers_to: Some((identity.member_id, identity.boot)),
         };
         let view = self.backend.live();
@@ -164,8 +164,8 @@ impl Storage {
                 let before = self.store.membership();
                 self.finish(applied, began.elapsed());
                 let change = describe::changes(&before, &self.store.membership());
-                let refused = outcome.result.as_ref().err().map(ToString::to_string);
-                tracing::info!(index, change, refused, "applied a membership change");
+                let error = outcome.result.as_ref().err().map(ToString::to_string);
+                tracing::info!(index, change, refused = error, "applied a membership change");
                 self.reports.push(Input::ChangeApplied { index, outcome });
             }
         }
@@ -240,7 +240,7 @@ impl Storage {
         if alarms_changed || members_changed || level_changed {
             store.publisher().notify_changes();
         }
-        store.proposals().answer(store.identity().member_id, store.identity().boot, outcomes);
+        store.proposals().respond(store.identity().member_id, store.identity().boot, outcomes);
         store.read_waiters().applied(at.index);
         if no_space {
             store.health().raise_no_space();

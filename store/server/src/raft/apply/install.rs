@@ -77,7 +77,7 @@ impl Storage {
         store.publisher().notify_changes();
         (self.sweeper.swept, self.notes_peak) = (None, false);
         self.pace = super::backpressure::Pace::default();
-        self.reports.push(Input::Installed { number, troubles: self.backend.troubles() });
+        self.reports.push(Input::Installed { number, troubles: self.backend.background_errors() });
         Ok(())
     }
 }

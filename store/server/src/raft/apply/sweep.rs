@@ -58,7 +58,7 @@ pub(super) struct Sweeper {
     /// The progress of the current sweep, from 0 to 1.
     part: f64,
     /// The database did not accept a step; it is retried at this time.
-    refused_until: Option<Instant>,
+    paused_until: Option<Instant>,
     /// A compaction came since `begins_to_sweep` was called last.
     begins: bool,
     /// Versions that were deleted since a sweep last asked for a flush.
@@ -138,9 +138,9 @@ impl Storage {
         if is_asked && !has_work && self.is_unswept(self.sweep_limit()) {
             Some(now + AUDITED_POLL)
         } else if is_asked {
-            Some(self.sweeper.refused_until.unwrap_or(now))
+            Some(self.sweeper.paused_until.unwrap_or(now))
         } else if has_work {
-            Some(self.sweeper.refused_until.max(self.sweeper.rests_until).unwrap_or(now))
+            Some(self.sweeper.paused_until.max(self.sweeper.rests_until).unwrap_or(now))
         } else {
             self.is_unswept(self.machine.compact_revision()).then(|| now + RETAINED_POLL)
         }
@@ -167,14 +167,14 @@ impl Storage {
         self.asked.retain(|(_, done)| !done.is_closed());
         while self.sweep_due(now).is_some_and(|at| at <= now) {
             if self.is_full() {
-                self.sweeper.refused_until = Some(now + FULL_RETRY);
+                self.sweeper.paused_until = Some(now + FULL_RETRY);
                 return Ok(());
             }
-            self.sweeper.refused_until = None;
+            self.sweeper.paused_until = None;
             if self.sweeper.since.is_none() && self.sweeper.swept.is_some() && self.is_unswept(self.sweep_target()) {
                 self.sweeper.note_compaction(now);
             }
-            self.answer_swept()?;
+            self.notify_swept()?;
             let asked = !self.asked.is_empty();
             if !self.sweep_step()? {
                 // Dropping the senders reports the failure to the callers.
@@ -183,7 +183,7 @@ impl Storage {
             self.sweeper.rest(now, now.elapsed());
             if asked {
                 // Let other work run between two steps.
-                return self.answer_swept();
+                return self.notify_swept();
             }
             now = Instant::now();
         }
@@ -191,7 +191,7 @@ impl Storage {
     }
 
     /// Responds to the callers whose rows are deleted, and removes those that stopped waiting.
-    fn answer_swept(&mut self) -> Result<(), Fatal> {
+    fn notify_swept(&mut self) -> Result<(), Fatal> {
         if self.asked.is_empty() {
             return Ok(());
         }
@@ -228,7 +228,7 @@ impl Storage {
             fail::fail_point!("sweep::before_write");
             if !self.backend.try_write(&step.batch)? {
                 // Nothing was written: the same step is repeated later.
-                self.sweeper.refused_until = Some(began + WRITE_RETRY_INTERVAL);
+                self.sweeper.paused_until = Some(began + WRITE_RETRY_INTERVAL);
                 return Ok(true);
             }
             fail::fail_point!("sweep::after_write");

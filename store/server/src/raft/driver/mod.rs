@@ -179,8 +179,8 @@ impl Loop {
                 one, which would reject that state");
         }
         // This flush may be the first to find the disk full.
-        backend.flush_into_room()?;
-        if backend.trouble().is_some() {
+        backend.flush_into_free_space()?;
+        if backend.background_error().is_some() {
             backend.abandon();
         }
         Ok(())
@@ -319,7 +319,7 @@ impl Loop {
         self.events.push(Event::ChangeApplied { index, accepted: result.as_ref().ok().cloned() });
         let store = &self.store;
         if id.member == store.identity().member_id && id.boot == store.identity().boot {
-            store.proposals().answer_change(id.counter, result.map(|_| ()));
+            store.proposals().respond_to_change(id.counter, result.map(|_| ()));
         }
     }
 
@@ -369,7 +369,7 @@ impl Loop {
                     store.peers().forward(to, sequence, term, proposals);
                 }
             }
-            Effect::Refuse { to, proposals } => store.peers().refuse(to, proposals),
+            Effect::Refuse { to, proposals } => store.peers().reject(to, proposals),
             Effect::Persist { number, hard_state, entries, snapshot } => {
                 if let Some(meta) = snapshot {
                     return self.install(number, meta, hard_state, entries);
@@ -393,7 +393,7 @@ impl Loop {
                 store.read_waiters().confirm(token, index, Confirmed { term, leads });
             }
             Effect::Overloaded(id) => {
-                store.proposals().refuse(id.counter, ApiError::RequestTooManyRequests);
+                store.proposals().reject(id.counter, ApiError::RequestTooManyRequests);
             }
             Effect::ReadLog(range) => self.driver.log_reads.read(range)?,
             Effect::CutLog { below, wanted_from } => self.driver.log.cut(below, wanted_from)?,

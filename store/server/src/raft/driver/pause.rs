@@ -38,7 +38,7 @@ impl Loop {
             Event::Forwarded { from, boot, sequence, term, mut proposals } => {
                 let expired = age(&mut proposals, ms);
                 if !expired.is_empty() {
-                    store.peers().refuse(from, expired);
+                    store.peers().reject(from, expired);
                 }
                 (!proposals.is_empty()).then_some(Event::Forwarded { from, boot, sequence, term, proposals })
             }

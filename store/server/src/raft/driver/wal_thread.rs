@@ -261,7 +261,7 @@ impl LogThread {
     }
 
     /// Sets whether the database lacks space. While it does, the WAL frees its spare segments (`Wal::yield_room`).
-    pub fn yield_room(&self, yields: bool) {
+    pub fn yield_space(&self, yields: bool) {
         self.shared.yields.store(yields, Ordering::Release);
     }
 
@@ -354,7 +354,7 @@ impl Writer {
             // The WAL itself may free the space, because flushed entries can be deleted.
             self.cut()?;
             self.remover.settle();
-            self.yield_room()?;
+            self.yield_space()?;
         }
     }
 
@@ -371,8 +371,8 @@ impl Writer {
         Ok(())
     }
 
-    fn yield_room(&self) -> Result<(), wal::Error> {
-        self.shared.lock().yield_room(self.shared.yields.load(Ordering::Acquire))
+    fn yield_space(&self) -> Result<(), wal::Error> {
+        self.shared.lock().yield_space(self.shared.yields.load(Ordering::Acquire))
     }
 
     /// Tries to preallocate missing segments, at most once in `FULL_RETRY`.
@@ -388,7 +388,7 @@ impl Writer {
             // Deleting the truncated segments may free enough space.
             self.remover.settle();
         }
-        self.yield_room()?;
+        self.yield_space()?;
         // Reported under the lock, so that a concurrent inline write that uses the last space reports its shortage
         // afterwards.
         match self.shared.lock().check_space() {

@@ -39,10 +39,10 @@ impl Cluster<'_> {
         self.store.0.membership.load().check(&proposed, self.store.status().feature_level)?;
         let (begun, until) =
             (Begun::now(&self.store.status()), self.call.deadline_within(self.store.request_timeout()));
-        let (waiting, answer) = self.store.0.proposals.wait_change(&self.store.0.inbox, id, until);
-        let patience_ms = Some(waiting.patience_ms());
+        let (waiting, response) = self.store.0.proposals.wait_change(&self.store.0.inbox, id, until);
+        let patience_ms = Some(waiting.timeout_ms());
         self.store.writer(self.call).enqueue(Proposal { id, payload: Payload::Change(proposed), patience_ms }).await?;
-        match tokio::time::timeout_at(until, answer).await {
+        match tokio::time::timeout_at(until, response).await {
             Ok(Ok(result)) => result,
             Ok(Err(_)) => Err(ApiError::Stopped.into()),
             Err(_) => Err(begun.overdue(&self.store.status()).into()),
@@ -90,7 +90,7 @@ impl Cluster<'_> {
             Change::Remove(id) if id == self.store.0.identity.member_id => self.step_down().await,
             _ => {}
         }
-        self.change(change, None).await.map_err(|refused| match refused {
+        self.change(change, None).await.map_err(|rejected| match rejected {
             Refused::Api(error) => error,
             other => ApiError::Unmapped(other.to_string()),
         })?;

@@ -63,13 +63,13 @@ pub struct NoSpaceAlarm {
     proposed: Mutex<NoSpace>,
     unsettled: Unsettled,
     /// State for responding to other members whose disks are full.
-    answers: Mutex<SpaceResponder>,
+    responder: Mutex<SpaceResponder>,
 }
 
 impl Default for NoSpaceAlarm {
     fn default() -> Self {
-        let (proposed, unsettled, answers) = (Mutex::default(), Unsettled::default(), Mutex::default());
-        NoSpaceAlarm { began: Instant::now(), proposed, unsettled, answers }
+        let (proposed, unsettled, responses) = (Mutex::default(), Unsettled::default(), Mutex::default());
+        NoSpaceAlarm { began: Instant::now(), proposed, unsettled, responder: responses }
     }
 }
 
@@ -130,7 +130,7 @@ impl Health<'_> {
             membership: &membership,
             hears: hears.as_ref(),
         };
-        state.answers.lock().unwrap_or_else(PoisonError::into_inner).answer(state.now_ms(), asker, this)
+        state.responder.lock().unwrap_or_else(PoisonError::into_inner).answer(state.now_ms(), asker, this)
     }
 
     /// Whether a proposal with an unknown outcome may still raise the alarm.

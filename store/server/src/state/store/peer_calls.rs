@@ -15,9 +15,9 @@ impl Store {
         while let Some(IncomingCall { from, call, reply }) = calls.recv().await {
             let store = self.clone();
             tokio::spawn(async move {
-                let answer = serve_peer_call(&store, from, call).await;
+                let response = serve_peer_call(&store, from, call).await;
                 // The connection may have closed by now.
-                let _ = reply.send(answer.unwrap_or_else(Reply::Failed));
+                let _ = reply.send(response.unwrap_or_else(Reply::Failed));
             });
         }
     }

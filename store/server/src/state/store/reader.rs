@@ -39,7 +39,7 @@ impl Reader<'_> {
         let begun = Begun::now(&self.store.0.status.load());
         match self.linearizable().await {
             Err(ApiError::Timeout) => Err(begun.overdue(&self.store.0.status.load())),
-            answer => answer,
+            response => response,
         }
     }
 
@@ -56,9 +56,9 @@ impl Reader<'_> {
     pub async fn until_current(self) {
         while !self.store.0.read_waiters.is_closed() {
             let until = tokio::time::Instant::now() + self.store.election_timeout();
-            let (token, answer) = self.store.0.read_waiters.wait(true);
+            let (token, response) = self.store.0.read_waiters.wait(true);
             self.store.0.inbox.request_read(token);
-            match tokio::time::timeout_at(until, answer).await {
+            match tokio::time::timeout_at(until, response).await {
                 Ok(Ok(_)) => return,
                 Ok(Err(_)) | Err(_) => tokio::time::sleep_until(until).await,
             }
@@ -121,7 +121,7 @@ impl Reader<'_> {
         // other members.
         let left_behind = until_applied && state.left_behind;
         let lacks_some = || left_behind && self.store.health().known_lag() > 0;
-        let (token, answer) = self.store.0.read_waiters.wait(until_applied && !left_behind);
+        let (token, response) = self.store.0.read_waiters.wait(until_applied && !left_behind);
         // Checked after the waiter is registered, so that a rebuild that starts later fails the waiter.
         if until_applied {
             self.store.serving_state().check(Operation::AwaitApply)?;
@@ -132,7 +132,7 @@ impl Reader<'_> {
         self.store.0.inbox.request_read(token);
         let timeout = if left_behind { self.store.election_timeout() } else { self.store.request_timeout() };
         let until = self.call.deadline_within(timeout);
-        match tokio::time::timeout_at(until, answer).await {
+        match tokio::time::timeout_at(until, response).await {
             Ok(Ok(_)) if lacks_some() => Err(ApiError::NoConnection),
             Ok(Ok(confirmed)) => Ok(confirmed),
             Ok(Err(_)) if self.store.0.read_waiters.is_closed() => Err(ApiError::Stopped),
@@ -151,7 +151,7 @@ impl Reader<'_> {
     pub fn view(self) -> Result<ReadView, ApiError> {
         let snapshot = self.store.0.backend.load().snapshot();
         let state = snapshot.state().map_err(|error| ApiError::Unmapped(error.to_string()))?;
-        Ok(ReadView { snapshot, state, room: ReadAllowance::of(&self.store.0.budget, self.call.share()) })
+        Ok(ReadView { snapshot, state, allowance: ReadAllowance::of(&self.store.0.budget, self.call.share()) })
     }
 
     /// Like `view`, for data that is served to clients.

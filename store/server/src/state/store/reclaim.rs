@@ -55,7 +55,7 @@ impl Store {
 /// Completes when RocksDB cannot write. Its compactions then wait for space indefinitely.
 async fn database_full(store: &Store) -> String {
     loop {
-        if let Some(BackgroundError::Full(reason)) = store.backend().trouble() {
+        if let Some(BackgroundError::Full(reason)) = store.backend().background_error() {
             return reason;
         }
         tokio::time::sleep(SPACE_CHECK_INTERVAL).await;

@@ -128,7 +128,7 @@ impl Status {
 pub struct ReadView {
     pub(super) snapshot: Snapshot,
     pub state: mvcc::State,
-    pub(super) room: ReadAllowance,
+    pub(super) allowance: ReadAllowance,
 }
 
 impl ReadView {
@@ -139,22 +139,22 @@ impl ReadView {
 
     /// Another view of the same snapshot, which has read nothing yet.
     pub(crate) fn fork(&self) -> ReadView {
-        ReadView { snapshot: self.snapshot.clone(), state: self.state, room: self.room.fork() }
+        ReadView { snapshot: self.snapshot.clone(), state: self.state, allowance: self.allowance.fork() }
     }
 
     /// The same view with the memory allowance for watchers.
     pub fn for_watchers(self) -> ReadView {
-        ReadView { room: self.room.for_watchers(), ..self }
+        ReadView { allowance: self.allowance.for_watchers(), ..self }
     }
 
     /// The memory budget counts what was read through this view as long as the view exists.
-    pub fn room(&self) -> &ReadAllowance {
-        &self.room
+    pub fn allowance(&self) -> &ReadAllowance {
+        &self.allowance
     }
 
     /// Closes the view. What was read through it stays charged until the returned charge is dropped.
     pub fn into_charge(self) -> Option<Charge> {
-        self.room.into_charge()
+        self.allowance.into_charge()
     }
 }
 
@@ -184,7 +184,7 @@ impl View for ReadView {
     }
 
     fn admits(&self, bytes: usize) -> bool {
-        self.room.admits(bytes)
+        self.allowance.admits(bytes)
     }
 
     fn count(&self, lower: &[u8], upper: Option<&[u8]>, revision: i64) -> Option<usize> {

@@ -102,14 +102,14 @@ impl Writer<'_> {
         let timed = request.etcds_name().map(|kind| self.store.0.metrics.server.request(kind));
         let encoded = self.encode(caller, request);
         async move {
-            let answer = match encoded {
+            let response = match encoded {
                 Ok((id, data)) => self.replicate(id, data, proposer).await,
                 Err(error) => Err(error),
             };
             if let Some(timed) = timed {
-                timed.ended(answer.is_ok());
+                timed.ended(response.is_ok());
             }
-            answer
+            response
         }
     }
 
@@ -152,15 +152,15 @@ impl Writer<'_> {
         }
         let (begun, until) =
             (Begun::now(&self.store.0.status.load()), self.call.deadline_within(self.store.request_timeout()));
-        let (waiting, answer) = self.store.0.proposals.wait(&self.store.0.inbox, id, until);
+        let (waiting, response) = self.store.0.proposals.wait(&self.store.0.inbox, id, until);
         if proposer == Proposer::Client {
             // A rebuild fails only the proposals that are registered when it starts.
             self.store.serving_state().check(Operation::Write)?;
         }
-        let patience_ms = Some(waiting.patience_ms());
+        let patience_ms = Some(waiting.timeout_ms());
         self.enqueue(Proposal { id, payload: Payload::Command(data), patience_ms }).await?;
         let counted = self.store.0.metrics.server.proposal();
-        match tokio::time::timeout_at(until, answer).await {
+        match tokio::time::timeout_at(until, response).await {
             Ok(Ok(result)) => {
                 counted.answered();
                 waiting.settled();

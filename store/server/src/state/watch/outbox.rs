@@ -82,7 +82,7 @@ pub(super) fn outbox(
 impl Shared {
     /// While memory is short, a stream gets more events only after its client has read all queued ones. Until then it
     /// falls behind, and later reads what it missed from the log.
-    fn has_room(&self, ends: &Ends) -> bool {
+    fn has_capacity(&self, ends: &Ends) -> bool {
         ends.queue.has_room() && (ends.queue.is_empty() || !self.budget.is_short())
     }
 
@@ -132,11 +132,11 @@ impl Outbox {
     }
 
     /// Whether the queue accepts more events. `None` if the client is gone.
-    pub fn has_room(&self) -> Option<bool> {
+    pub fn has_capacity(&self) -> Option<bool> {
         let mut ends = lock(&self.0.ends);
-        let room = self.0.has_room(&ends);
-        ends.starved = !room;
-        (!ends.abandoned).then_some(room)
+        let has_capacity = self.0.has_capacity(&ends);
+        ends.starved = !has_capacity;
+        (!ends.abandoned).then_some(has_capacity)
     }
 
     pub fn takes_requests(&self) -> bool {
@@ -205,11 +205,11 @@ impl Stream for Responses {
         if let Some(message) = ends.queue.pop() {
             ends.shared_bytes -= self.0.shares.remove(&message);
             self.0.charge.set(ends.queue.bytes() - ends.shared_bytes);
-            let room = ends.starved && self.0.has_room(&ends);
-            ends.starved &= !room;
+            let has_capacity = ends.starved && self.0.has_capacity(&ends);
+            ends.starved &= !has_capacity;
             let requests = !took_requests && ends.queue.takes_requests();
             self.0.count(|events| &events.sent, message.events.len());
-            if room || requests {
+            if has_capacity || requests {
                 notify_drained(ends);
             }
             return Poll::Ready(Some(Ok(message)));

@@ -81,7 +81,7 @@ pub(super) struct Member<S> {
     pub hub: Arc<Hub>,
     pub source: S,
     /// The stream's slot in the index.
-    pub place: usize,
+    pub slot: usize,
     /// Cancelled when the hub stops, or the store rolls back to an earlier revision.
     pub ends: CancellationToken,
 }
@@ -96,7 +96,7 @@ impl<S> Member<S> {
 /// An error that ends a stream.
 pub(super) enum Failed {
     /// An error that is already in its form for the client.
-    Told(Error),
+    Client(Error),
     /// A failed database read.
     Read(mvcc::Error),
 }
@@ -132,15 +132,15 @@ impl<S: Source> Port for Member<S> {
     }
 
     fn watch(&self, range: &KeyRange) -> i64 {
-        self.hub.watch(self.place, range)
+        self.hub.watch(self.slot, range)
     }
 
     fn unwatch(&self, range: &KeyRange) {
-        self.hub.unwatch(self.place, range);
+        self.hub.unwatch(self.slot, range);
     }
 
     fn view(&self) -> Result<(S::View, mvcc::State), Failed> {
-        self.source.view().map_err(Failed::Told)
+        self.source.view().map_err(Failed::Client)
     }
 
     fn stretch(&self, view: &S::View, revision: mvcc::Revision) -> Option<Arc<EventChunk>> {

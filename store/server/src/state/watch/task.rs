@@ -52,10 +52,10 @@ impl WatchHub {
         // Take the token before the stream can be woken. Otherwise it could be woken for revisions that the store then
         // rolls back, and would not end.
         let ends = lock(&self.0.streams).clone();
-        let (place, wake) = self.0.open();
+        let (slot, wake) = self.0.open();
         let guard = Guard::new(source.permissions());
         let notices = Notices::new(ends.clone(), lost, source.permissions());
-        let member = Member { hub: Arc::clone(&self.0), source, place, ends };
+        let member = Member { hub: Arc::clone(&self.0), source, slot, ends };
         let session = Session::new(member.dispatched());
         let mut task = Task {
             member,
@@ -210,7 +210,7 @@ impl From<Error> for End {
 impl<S: Source> Drop for Task<S> {
     fn drop(&mut self) {
         self.session.close(&self.member);
-        self.member.hub.close(self.member.place);
+        self.member.hub.close(self.member.slot);
         self.count(true);
     }
 }
@@ -218,10 +218,10 @@ impl<S: Source> Drop for Task<S> {
 impl<S: Source> Task<S> {
     /// Adds the changes since the last call to the hub's counters. If the outbox is full, all watchers count as slow,
     /// as in etcd.
-    fn count(&mut self, has_room: bool) {
+    fn count(&mut self, has_capacity: bool) {
         let stream = self.session.watchers();
         let (watchers, with_previous) = (stream.len(), stream.with_previous_len());
-        let slow = if has_room { stream.lagging_len() } else { watchers };
+        let slow = if has_capacity { stream.lagging_len() } else { watchers };
         let now = Counted { watchers, slow, with_previous };
         let before = std::mem::replace(&mut self.counted, now);
         let change = |counter: &AtomicI64, before: usize, now: usize| {
@@ -255,8 +255,8 @@ impl<S: Source> Task<S> {
         let mut half_closed = false;
         let mut needs_log = false;
         loop {
-            let Some(room) = self.outbox.has_room() else { return End::ClientGone };
-            let next = if room {
+            let Some(has_capacity) = self.outbox.has_capacity() else { return End::ClientGone };
+            let next = if has_capacity {
                 match self.deliver().await {
                     Ok(next) => next,
                     Err(end) => return end,
@@ -266,7 +266,7 @@ impl<S: Source> Task<S> {
                 self.send(Vec::new());
                 Next::default()
             };
-            self.count(room);
+            self.count(has_capacity);
             // Every second pass serves only the live watchers. If the others no longer need the log, release the queue
             // position for another stream.
             let needed_log = std::mem::replace(&mut needs_log, next.read_log);
@@ -302,7 +302,7 @@ impl<S: Source> Task<S> {
                     Ok(turn) => Box::pin(self.catch_up(turn)).await,
                     Err(end) => Err(end),
                 },
-                () = poll_fn(|context| self.wake.poll(context)), if room && !next.more && !only_reads => Ok(()),
+                () = poll_fn(|context| self.wake.poll(context)), if has_capacity && !next.more && !only_reads => Ok(()),
                 samples = poll_fn(|context| self.wake.poll_samples(context)) => {
                     self.add_to(&samples);
                     Ok(())
@@ -392,7 +392,7 @@ impl<S: Source> Task<S> {
     /// clients abandon their watches.
     fn end_of(&self, failed: Failed) -> End {
         let error = match failed {
-            Failed::Told(error) => error,
+            Failed::Client(error) => error,
             // Events from before the rollback refer to versions that the current data never had, which is not
             // corruption.
             Failed::Read(_) if self.member.went_back() => Error::Stopped,
@@ -411,26 +411,26 @@ impl<S: Source> Task<S> {
     /// Sends events, and cancels the watchers whose user may not read the next event or was deleted.
     fn send(&mut self, mut messages: Vec<Message>) {
         let gone = self.guard.take_lost(&self.member.source, self.session.watchers());
-        let mut refused = Vec::new();
+        let mut rejected = Vec::new();
         messages.retain(|message| {
             let watch_id = message.head.watch_id;
-            if gone.contains(&watch_id) || refused.contains(&watch_id) {
+            if gone.contains(&watch_id) || rejected.contains(&watch_id) {
                 return false;
             }
             let is_permitted = self.guard.permits(&self.member.source, message);
             if !is_permitted {
-                refused.push(watch_id);
+                rejected.push(watch_id);
             }
             is_permitted
         });
-        refused.iter().for_each(|watch_id| take_back_parts(&mut messages, *watch_id));
+        rejected.iter().for_each(|watch_id| take_back_parts(&mut messages, *watch_id));
         self.outbox.push(messages);
         let reason = || guard::reason(&Error::PermissionDenied);
         for watch_id in gone {
             let handled = self.session.end(&self.member, watch_id, reason());
             self.send_result(handled);
         }
-        for watch_id in refused {
+        for watch_id in rejected {
             // Keep the events that are already queued, because they were written before the change.
             let handled = self.session.end(&self.member, watch_id, reason());
             self.send_result(Handled { purge: None, ..handled });

@@ -169,7 +169,7 @@ impl Error {
 
     /// Whether the directory's content is permanently unusable: it needs an administrator, and retries, free space or
     /// permissions do not help.
-    pub fn is_refusal(&self) -> bool {
+    pub fn is_permanent(&self) -> bool {
         match self {
             Error::Future { .. }
             | Error::Malformed { .. }

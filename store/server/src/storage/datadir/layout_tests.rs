@@ -42,7 +42,7 @@ fn open_whole(data: &Path, log: Option<&Path>, disk_id: &str) -> Directory {
 
 fn error(data: &Path) -> Error {
     let error = Directory::open(data, None).expect_err("it must be rejected");
-    assert!(error.is_refusal(), "{error}");
+    assert!(error.is_permanent(), "{error}");
     error
 }
 

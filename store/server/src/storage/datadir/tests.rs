@@ -12,7 +12,7 @@ fn open(volume: &TempDir) -> Result<Directory, Error> {
     Directory::open(&volume.path().join("data"), None)
 }
 
-fn refusal(volume: &TempDir) -> String {
+fn open_error(volume: &TempDir) -> String {
     open(volume).expect_err("it must be refused").to_string()
 }
 
@@ -82,7 +82,7 @@ fn a_second_process_is_rejected_with_the_pid_of_the_lock_holder() {
     let directory = open(&volume).unwrap();
     let clone = directory.clone();
     drop(directory);
-    let message = refusal(&volume);
+    let message = open_error(&volume);
     assert!(message.contains(&format!("(pid {})", std::process::id())), "{message}");
     drop(clone);
     open(&volume).unwrap();
@@ -124,9 +124,9 @@ fn a_layout_of_a_later_version_is_rejected_unread() {
     drop(open(&volume).unwrap());
     let file = volume.path().join("data/member").join(FORMAT_FILE);
     std::fs::write(&file, "quorate-data 2\n").unwrap();
-    assert!(refusal(&volume).contains("written by a later version (format 2"));
+    assert!(open_error(&volume).contains("written by a later version (format 2"));
     std::fs::write(&file, "nonsense").unwrap();
-    assert!(refusal(&volume).contains("FORMAT is malformed"));
+    assert!(open_error(&volume).contains("FORMAT is malformed"));
 }
 
 #[test]
@@ -134,12 +134,12 @@ fn no_member_starts_on_an_unfinished_restore() {
     let volume = TempDir::new().unwrap();
     let path = volume.path().join("data");
     let directory = Directory::begin_restore(&path, None).unwrap();
-    assert!(refusal(&volume).contains("a restore into"));
+    assert!(open_error(&volume).contains("a restore into"));
     // The restore is interrupted.
     drop(directory);
-    assert!(refusal(&volume).contains("did not finish: remove"));
+    assert!(open_error(&volume).contains("did not finish: remove"));
     let again = Directory::begin_restore(&path, None).expect_err("half of another stands there");
-    assert!(again.is_refusal(), "{again}");
+    assert!(again.is_permanent(), "{again}");
 
     std::fs::remove_dir_all(&path).unwrap();
     Directory::begin_restore(&path, None).unwrap().give_up_restore();
@@ -189,7 +189,7 @@ fn foreign_content_is_rejected_by_name_and_left_alone() {
     // Other software, such as k3s, keeps its files next to etcd's, and a directory is listed in any order.
     for name in ["a", "config", "name", "notes.txt"] {
         std::fs::write(path.join(name), "mine").unwrap();
-        assert!(refusal(&volume).contains("holds an etcd data directory"));
+        assert!(open_error(&volume).contains("holds an etcd data directory"));
     }
     for name in ["a", "config", "name"] {
         std::fs::remove_file(path.join(name)).unwrap();
@@ -197,7 +197,7 @@ fn foreign_content_is_rejected_by_name_and_left_alone() {
     std::fs::remove_dir_all(path.join("member/snap")).unwrap();
     std::fs::rename(path.join("notes.txt"), path.join("member/notes.txt")).unwrap();
     let path = path.join(MEMBER_DIR);
-    assert!(refusal(&volume).contains("\"notes.txt\""));
+    assert!(open_error(&volume).contains("\"notes.txt\""));
     assert_eq!(std::fs::read_dir(&path).unwrap().count(), 1);
     std::fs::remove_file(path.join("notes.txt")).unwrap();
     std::fs::create_dir(path.join(LOST_AND_FOUND)).unwrap();
@@ -209,17 +209,17 @@ fn a_directory_takes_the_name_of_the_database_that_etcd_needs() {
     let volume = TempDir::new().unwrap();
     let snap = volume.path().join("data/member").join(etcd::SNAP);
     std::fs::create_dir_all(snap.join("db")).unwrap();
-    assert!(refusal(&volume).contains("partial copy"));
+    assert!(open_error(&volume).contains("partial copy"));
     std::fs::remove_dir(snap.join("db")).unwrap();
     for _ in 0..2 {
         drop(open(&volume).unwrap());
         std::fs::write(snap.join("db/snapshot.db"), "").unwrap();
-        assert!(refusal(&volume).contains("restores nothing"));
+        assert!(open_error(&volume).contains("restores nothing"));
         std::fs::remove_dir_all(&snap).unwrap();
     }
     std::fs::create_dir(&snap).unwrap();
     std::fs::write(snap.join("db"), "").unwrap();
-    assert!(refusal(&volume).contains("holds an etcd data directory"));
+    assert!(open_error(&volume).contains("holds an etcd data directory"));
 }
 
 #[test]
@@ -229,11 +229,11 @@ fn a_lost_or_corrupt_member_file_is_never_replaced_by_a_new_identity() {
     let file = volume.path().join("data/member").join(MEMBER_FILE);
     let good = std::fs::read_to_string(&file).unwrap();
     std::fs::write(&file, good.replace("\"format\": 1", "\"format\": 7")).unwrap();
-    assert!(refusal(&volume).contains("later version (format 7"));
+    assert!(open_error(&volume).contains("later version (format 7"));
     std::fs::write(&file, &good[..good.len() / 2]).unwrap();
-    assert!(refusal(&volume).contains("member.json is malformed"));
+    assert!(open_error(&volume).contains("member.json is malformed"));
     std::fs::remove_file(&file).unwrap();
-    assert!(refusal(&volume).contains("no member.json"));
+    assert!(open_error(&volume).contains("no member.json"));
 }
 
 #[test]
@@ -330,8 +330,8 @@ fn an_empty_log_is_rejected_once_one_was_written() {
     directory.check_log_is_there().unwrap();
     directory.note_log_begun().unwrap();
     directory.check_log(1).unwrap();
-    for refused in [directory.check_log(0), directory.check_log_is_there()] {
-        let message = refused.expect_err("the log is gone").to_string();
+    for rejected in [directory.check_log(0), directory.check_log_is_there()] {
+        let message = rejected.expect_err("the log is gone").to_string();
         assert!(
             message.contains("holds no write-ahead log although this member has written one: check --wal-dir"),
             "{message}"
@@ -351,14 +351,14 @@ fn begin_log(dir: &Path, disk_id: [u8; 16]) {
 fn the_log_of_another_directory_is_rejected_by_one_that_has_written_none() {
     let volume = TempDir::new().unwrap();
     let (path, log, kept) = (volume.path().join("data"), volume.path().join("log"), volume.path().join("kept"));
-    let refusal = || {
+    let rejection = || {
         let error = Directory::open(&path, Some(&log)).expect_err("it must be refused");
-        assert!(matches!(error, Error::ForeignLog { .. }) && error.is_refusal(), "{error}");
+        assert!(matches!(error, Error::ForeignLog { .. }) && error.is_permanent(), "{error}");
         error.to_string()
     };
     begin_log(&log, [0xab; 16]);
     for _ in 0..2 {
-        let message = refusal();
+        let message = rejection();
         let segment = format!("(0000000000000001-0000000000000001.wal has disk id {})", "ab".repeat(16));
         for wanted in [log.to_str().unwrap(), &segment, "(which is new)", "give this member an empty --wal-dir"] {
             assert!(message.contains(wanted), "{wanted:?} is missing in {message}");
@@ -370,17 +370,17 @@ fn the_log_of_another_directory_is_rejected_by_one_that_has_written_none() {
     // The member is waiting for its cluster, and its WAL directory is replaced by another member's.
     std::fs::remove_dir_all(&log).unwrap();
     std::fs::rename(&kept, &log).unwrap();
-    assert!(refusal().contains(&format!("(disk id {disk_id}) has not written one")));
+    assert!(rejection().contains(&format!("(disk id {disk_id}) has not written one")));
     // etcd's WAL has segments with the same names.
     std::fs::write(log.join("0000000000000001-0000000000000001.wal"), "etcd").unwrap();
-    assert!(refusal().contains("has no segment header that this version knows"));
+    assert!(rejection().contains("has no segment header that this version knows"));
 }
 
 #[test]
 fn a_leftover_log_is_never_used_by_a_new_directory() {
     let volume = TempDir::new().unwrap();
     begin_log(&volume.path().join("data/member").join(LOG), [0xab; 16]);
-    assert!(refusal(&volume).contains(&format!("has disk id {}", "ab".repeat(16))));
+    assert!(open_error(&volume).contains(&format!("has disk id {}", "ab".repeat(16))));
 }
 
 /// A data directory with a separate, non-empty WAL directory, and both paths.
@@ -440,7 +440,7 @@ fn the_database_pointer_is_replaced_durably_and_never_leads_elsewhere() {
 fn a_path_that_cannot_be_a_directory_is_named() {
     let volume = TempDir::new().unwrap();
     std::fs::write(volume.path().join("data"), "file").unwrap();
-    assert!(refusal(&volume).contains("is not a directory"));
+    assert!(open_error(&volume).contains("is not a directory"));
 }
 
 #[test]

@@ -45,13 +45,13 @@ impl BackgroundErrors {
     /// The current background error, if any.
     pub fn current(&self) -> Option<BackgroundError> {
         let last = self.last.lock().unwrap_or_else(PoisonError::into_inner);
-        last.as_ref().filter(|(at, _)| at.elapsed() < SILENCE).map(|(_, trouble)| trouble.clone())
+        last.as_ref().filter(|(at, _)| at.elapsed() < SILENCE).map(|(_, error)| error.clone())
     }
 
     /// Clears a disk-full error after a successful flush, without waiting for `SILENCE`.
     pub(super) fn flushed(&self) {
         let mut last = self.last.lock().unwrap_or_else(PoisonError::into_inner);
-        last.take_if(|(_, trouble)| matches!(trouble, BackgroundError::Full(_)));
+        last.take_if(|(_, error)| matches!(error, BackgroundError::Full(_)));
         drop(last);
         let left_out = self.full_lines.swap(0, Ordering::Relaxed).saturating_sub(1);
         if left_out > 0 {
@@ -76,17 +76,17 @@ impl BackgroundErrors {
     }
 
     fn note(&self, message: &str) {
-        if let Some(trouble) = read(message) {
-            *self.last.lock().unwrap_or_else(PoisonError::into_inner) = Some((Instant::now(), trouble));
+        if let Some(error) = read(message) {
+            *self.last.lock().unwrap_or_else(PoisonError::into_inner) = Some((Instant::now(), error));
         }
     }
 
     /// A logger that forwards RocksDB's messages to the member's log and records background errors.
     pub(super) fn logger(&self) -> InfoLogger {
-        let troubles = self.clone();
+        let errors = self.clone();
         InfoLogger::new_callback_logger(LogLevel::Warn, move |level, message| {
-            troubles.note(message);
-            if troubles.is_logged(message) {
+            errors.note(message);
+            if errors.is_logged(message) {
                 log(level, message);
             }
         })
@@ -216,14 +216,14 @@ mod tests {
 
     #[test]
     fn a_full_disk_is_logged_once_until_something_is_flushed_and_everything_else_each_time() {
-        let troubles = BackgroundErrors::default();
+        let errors = BackgroundErrors::default();
         let (full, failed) = ("IO error: No space left on device: /d/1.sst", "IO error: Input/output error: /d/1.sst");
         for _ in 0..2 {
             assert_eq!(
-                [full, full, failed, full, failed].map(|line| troubles.is_logged(line)),
+                [full, full, failed, full, failed].map(|line| errors.is_logged(line)),
                 [true, false, true, false, true]
             );
-            troubles.flushed();
+            errors.flushed();
         }
     }
 

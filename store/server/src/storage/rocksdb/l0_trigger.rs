@@ -25,7 +25,7 @@ pub(super) struct Behind(Mutex<[bool; Family::ALL.len()]>);
 impl Database {
     /// Updates the trigger of column families whose L0 size has crossed `behind_bytes` in either direction. May write a
     /// file.
-    pub(super) fn order_merges(&self, files: &[LiveFile], behind_bytes: u64) {
+    pub(super) fn schedule_compactions(&self, files: &[LiveFile], behind_bytes: u64) {
         let mut raised = self.behind.0.lock().unwrap_or_else(PoisonError::into_inner);
         for (family, was_behind) in Family::ALL.into_iter().zip(raised.iter_mut()) {
             let flushed = files.iter().filter(|file| file.level == 0 && file.column_family_name == family.name());

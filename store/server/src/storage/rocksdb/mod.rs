@@ -295,7 +295,7 @@ impl Backend {
     }
 
     fn fail_if_stalled(&self, operation: &'static str, began: Instant) -> Result<(), Error> {
-        match self.trouble() {
+        match self.background_error() {
             Some(
                 BackgroundError::Full(reason) | BackgroundError::Corrupt(reason) | BackgroundError::Failed(reason),
             ) if began.elapsed() >= STALL_MAX => Err(Error { operation, family: "all", reason }),
@@ -315,8 +315,8 @@ impl Backend {
         if !self.has_memory_left() {
             return Ok(false);
         }
-        let room = batch.bytes() + ROW_HEAD_BYTES * (1 + batch.writes().len());
-        let mut rocks = rocksdb::WriteBatch::with_capacity_bytes(room);
+        let space = batch.bytes() + ROW_HEAD_BYTES * (1 + batch.writes().len());
+        let mut rocks = rocksdb::WriteBatch::with_capacity_bytes(space);
         for write in batch.writes() {
             match write {
                 Write::Put { family, key, value } => rocks.put_cf(self.database.family(*family), key, value),
@@ -374,13 +374,13 @@ impl Backend {
     }
 
     /// The current error of background flushes and compactions, if any.
-    pub fn trouble(&self) -> Option<BackgroundError> {
-        self.database.tuning.troubles().current()
+    pub fn background_error(&self) -> Option<BackgroundError> {
+        self.database.tuning.background_errors().current()
     }
 
     /// Whether writes are stalled until space is freed, because both the disk and the memtables are full.
     pub fn is_stuck(&self) -> bool {
-        matches!(self.trouble(), Some(BackgroundError::Full(_))) && self.unflushed_part() >= 1.0
+        matches!(self.background_error(), Some(BackgroundError::Full(_))) && self.unflushed_part() >= 1.0
     }
 
     /// Free bytes on the database's volume; `u64::MAX` if the system does not report them.
@@ -389,8 +389,8 @@ impl Backend {
     }
 
     /// A handle to the background error that does not keep the database open.
-    pub fn troubles(&self) -> BackgroundErrors {
-        self.database.tuning.troubles().clone()
+    pub fn background_errors(&self) -> BackgroundErrors {
+        self.database.tuning.background_errors().clone()
     }
 
     /// Cancels background jobs, including those waiting for free space, so that the database can close. Unflushed data remains in the Raft log.
@@ -406,15 +406,15 @@ impl Backend {
     }
 
     /// Like `flush`, but does not wait for a full, failing or missing disk. Unflushed data remains in the Raft log.
-    pub fn flush_into_room(&self) -> Result<(), Error> {
-        self.flush_unless(|| Ok(self.trouble().is_some()))
+    pub fn flush_into_free_space(&self) -> Result<(), Error> {
+        self.flush_unless(|| Ok(self.background_error().is_some()))
     }
 
     fn flush_unless(&self, gives_up: impl Fn() -> Result<bool, Error>) -> Result<(), Error> {
         let before = self.database.unflushed.load(Ordering::Relaxed);
         let written = self.read_applied(Family::Meta, ReadTier::All)?.unwrap_or((0, 0));
         fail::fail_point!("backend::before_flush");
-        let mut room = self.free_bytes();
+        let mut space = self.free_bytes();
         let stops = || -> Result<bool, Error> {
             if gives_up()? {
                 return Ok(true);
@@ -426,7 +426,7 @@ impl Backend {
         let files = self.database.rocks.live_files().ok();
         if let Some(files) = &files {
             self.merge_small_files(files);
-            self.database.order_merges(files, l0_trigger::BASE_BYTES);
+            self.database.schedule_compactions(files, l0_trigger::BASE_BYTES);
         }
         while !self.try_begin_flush()? {
             if stops()? {
@@ -443,23 +443,23 @@ impl Backend {
                 return Ok(());
             }
             if looked.elapsed() >= FLUSH_RETRY
-                && let Some(trouble) = self.trouble()
+                && let Some(error) = self.background_error()
             {
                 looked = Instant::now();
                 let free = self.free_bytes();
                 // Each attempt seals the active memtable, and the number of memtables is limited.
-                if matches!(trouble, BackgroundError::Full(_)) && free <= room && began.elapsed() < FLUSH_RETRY_FULL {
-                    self.database.tuning.troubles().lasts();
+                if matches!(error, BackgroundError::Full(_)) && free <= space && began.elapsed() < FLUSH_RETRY_FULL {
+                    self.database.tuning.background_errors().lasts();
                 } else {
                     self.begin_flush()?;
-                    (began, room) = (looked, free);
+                    (began, space) = (looked, free);
                 }
             }
             std::thread::sleep(FLUSH_POLL);
         }
         fail::fail_point!("backend::after_flush");
         self.database.unflushed.fetch_sub(before, Ordering::Relaxed);
-        self.database.tuning.troubles().flushed();
+        self.database.tuning.background_errors().flushed();
         Ok(())
     }
 
@@ -543,7 +543,7 @@ impl Backend {
         options.set_bottommost_level_compaction(rocksdb::BottommostLevelCompaction::ForceOptimized);
         let handle = self.database.family(family);
         self.database.rocks.compact_range_cf_opt(handle, None::<&[u8]>, None::<&[u8]>, &options);
-        match self.trouble() {
+        match self.background_error() {
             None => Ok(()),
             Some(
                 BackgroundError::Full(reason) | BackgroundError::Corrupt(reason) | BackgroundError::Failed(reason),

@@ -52,7 +52,7 @@ impl OpenError {
     }
 
     /// Whether the database's content is permanently unusable.
-    pub fn is_refusal(&self) -> bool {
+    pub fn is_permanent(&self) -> bool {
         match self {
             OpenError::Damaged { .. } | OpenError::UnknownFamily { .. } | OpenError::FamiliesDiffer { .. } => true,
             OpenError::RocksDb { .. }

@@ -90,7 +90,7 @@ pub(super) struct Tuning {
     cache: Cache,
     memtables: WriteBufferManager,
     environment: Env,
-    troubles: BackgroundErrors,
+    errors: BackgroundErrors,
 }
 
 impl Tuning {
@@ -102,7 +102,7 @@ impl Tuning {
         let memtables =
             WriteBufferManager::new_write_buffer_manager_with_cache(options.memory_bytes / 2, false, cache.clone());
         let environment = Env::new().expect("the default environment is a static of RocksDB");
-        Tuning { options, cache, memtables, environment, troubles: BackgroundErrors::default() }
+        Tuning { options, cache, memtables, environment, errors: BackgroundErrors::default() }
     }
 
     /// Starts the flush and compaction threads. They are process-wide, so only the active database may call this.
@@ -119,8 +119,8 @@ impl Tuning {
         Ok(())
     }
 
-    pub fn troubles(&self) -> &BackgroundErrors {
-        &self.troubles
+    pub fn background_errors(&self) -> &BackgroundErrors {
+        &self.errors
     }
 
     pub fn memory_bytes(&self) -> usize {
@@ -158,7 +158,7 @@ impl Tuning {
         options.set_max_manifest_file_size(MANIFEST_BYTES);
         options.set_skip_stats_update_on_db_open(true);
         options.set_stats_dump_period_sec(0);
-        options.set_info_logger(self.troubles.logger());
+        options.set_info_logger(self.errors.logger());
         // A full disk must not make the database read-only; see `trouble`.
         options.set_paranoid_checks(false);
         options

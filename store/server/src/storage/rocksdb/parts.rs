@@ -98,15 +98,15 @@ impl Backend {
     /// The disk is full or failing, or rows are corrupt.
     pub fn take_back_unfinished(&self) -> Result<(), OpenError> {
         let path = self.path();
-        let damaged = |error: quorate_core::mvcc::Error| match error {
+        let corrupt = |error: quorate_core::mvcc::Error| match error {
             quorate_core::mvcc::Error::Backend(error) => OpenError::Read(error),
             error => OpenError::Damaged { path: path.to_owned(), reason: error.to_string() },
         };
         let (mut unfinished, mut batches) = (Unfinished::default(), 0_u64);
-        while let Some(batch) = unfinished.take_back(&self.live(), ROLLBACK_BATCH_KEYS).map_err(damaged)? {
+        while let Some(batch) = unfinished.take_back(&self.live(), ROLLBACK_BATCH_KEYS).map_err(corrupt)? {
             let mut tried = Instant::now();
             while !self.try_write(&batch)? {
-                if let Some(BackgroundError::Full(reason)) = self.trouble() {
+                if let Some(BackgroundError::Full(reason)) = self.background_error() {
                     return Err(OpenError::NoSpace { path: path.to_owned(), reason });
                 }
                 self.flush_again(&mut tried)?;

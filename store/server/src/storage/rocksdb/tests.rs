@@ -54,7 +54,7 @@ fn a_column_family_with_a_backlog_has_a_higher_l0_trigger_until_it_has_caught_up
     let database = &backend.database;
     let unmerged_after = |index: Index, behind_bytes| {
         backend.write(&batch(index, &[(Family::Values, "k", "v")])).unwrap();
-        database.order_merges(&database.rocks.live_files().unwrap(), behind_bytes);
+        database.schedule_compactions(&database.rocks.live_files().unwrap(), behind_bytes);
         backend.begin_flush().unwrap();
         database.rocks.wait_for_compact(&rocksdb::WaitForCompactOptions::default()).unwrap();
         database.unmerged_files()
@@ -481,7 +481,7 @@ fn step() -> impl Strategy<Value = Step> {
 /// The rows between the bounds and a position among them: `2 * i + 1` is row i, and even numbers are between rows.
 struct Model {
     rows: Vec<(Vec<u8>, Vec<u8>)>,
-    place: Option<usize>,
+    position: Option<usize>,
 }
 
 impl Model {
@@ -491,11 +491,11 @@ impl Model {
             Step::Seek(key) => self.rows.iter().position(|(at, _)| at >= key),
             Step::SeekBack(key) => self.rows.iter().rposition(|(at, _)| at <= key),
             // An unmoved cursor is before the first row for `next` and after the last row for `back`.
-            Step::Next => Some(self.place.map_or(0, |place| place.div_ceil(2))),
-            Step::Back => self.place.map_or(count, |place| place / 2).checked_sub(1),
+            Step::Next => Some(self.position.map_or(0, |position| position.div_ceil(2))),
+            Step::Back => self.position.map_or(count, |position| position / 2).checked_sub(1),
         };
         let row = row.filter(|row| *row < count);
-        self.place = Some(match (row, step) {
+        self.position = Some(match (row, step) {
             (Some(row), _) => 2 * row + 1,
             (None, Step::Seek(_) | Step::Next) => 2 * count,
             (None, Step::SeekBack(_) | Step::Back) => 0,
@@ -535,7 +535,7 @@ proptest! {
         for (lower, upper, steps) in walks {
             let inside = |key: &Vec<u8>| *key >= lower && upper.as_ref().is_none_or(|upper| key < upper);
             let rows: Vec<_> = map.iter().filter(|(key, _)| inside(key)).map(|(k, v)| (k.clone(), v.clone())).collect();
-            let mut model = Model { rows, place: None };
+            let mut model = Model { rows, position: None };
             let mut cursors = [
                 live.cursor(Family::Values, &lower, upper.as_deref()).unwrap(),
                 snapshot.cursor(Family::Values, &lower, upper.as_deref()).unwrap(),
@@ -570,7 +570,7 @@ fn the_error_for_a_failing_disk_does_not_advise_a_rebuild() {
         let error = OpenError::of(Path::new("/db"), reason.to_owned());
         let text = error.to_string();
         assert!(text.contains(reason) && text.contains(remedy) && !text.contains("rebuild"), "{text}");
-        assert!(!error.is_refusal());
+        assert!(!error.is_permanent());
     }
 }
 
@@ -578,6 +578,6 @@ fn the_error_for_a_failing_disk_does_not_advise_a_rebuild() {
 fn the_error_for_a_locked_database_does_not_advise_a_rebuild() {
     let reason = "IO error: While lock file: /db/LOCK: Resource temporarily unavailable";
     let error = OpenError::of(Path::new("/db"), reason.to_owned());
-    assert!(matches!(&error, OpenError::Locked { .. }) && !error.is_refusal());
+    assert!(matches!(&error, OpenError::Locked { .. }) && !error.is_permanent());
     assert!(!error.to_string().contains("rebuild"), "{error}");
 }

@@ -37,7 +37,7 @@ pub struct Incoming {
     next: Progress,
     open: Option<OpenFile>,
     /// A file is corrupt or the disk failed, so the transfer cannot be resumed.
-    damaged: bool,
+    corrupt: bool,
     /// Time that syncs took.
     synced: Duration,
 }
@@ -71,7 +71,7 @@ impl Incoming {
             manifest,
             next: Progress::default(),
             open: None,
-            damaged: false,
+            corrupt: false,
             synced: Duration::ZERO,
         };
         incoming.advance(Progress::default())?;
@@ -80,7 +80,7 @@ impl Incoming {
 
     /// Whether this transfer is for the offered snapshot and can be resumed. Otherwise the caller must discard it.
     pub fn is_of(&self, offered: &Manifest) -> bool {
-        !self.damaged && without_checksums(self.manifest.clone()) == without_checksums(offered.clone())
+        !self.corrupt && without_checksums(self.manifest.clone()) == without_checksums(offered.clone())
     }
 
     /// What the sender must send next.
@@ -109,7 +109,7 @@ impl Incoming {
     pub fn write(&mut self, chunk: &Chunk) -> Result<(), Error> {
         let result = self.add(chunk);
         // A chunk that does not fit is rejected before anything is written.
-        self.damaged |= !matches!(&result, Ok(()) | Err(Error::Order { .. } | Error::Chunk { .. }));
+        self.corrupt |= !matches!(&result, Ok(()) | Err(Error::Order { .. } | Error::Chunk { .. }));
         result
     }
 
@@ -174,7 +174,7 @@ impl Incoming {
             return Err(Error::Incomplete { file, offset });
         }
         let result = settle_files(&self.directory, self.name.clone(), &self.path, &self.manifest);
-        self.damaged |= result.is_err();
+        self.corrupt |= result.is_err();
         result
     }
 

@@ -85,7 +85,7 @@ impl Error {
     }
 
     /// Whether the snapshot itself is invalid, as opposed to a failure of the system that reads it.
-    pub(crate) fn is_refusal(&self) -> bool {
+    pub(crate) fn is_permanent(&self) -> bool {
         match self {
             Error::Format { .. }
             | Error::Manifest { .. }
@@ -98,8 +98,8 @@ impl Error {
             | Error::Members(RowError::Malformed { .. }) => true,
             Error::Applied(error) => error.store_failure().is_none_or(|error| rocksdb::is_corruption(&error.reason)),
             Error::Backend(error) | Error::Members(RowError::Backend(error)) => rocksdb::is_corruption(&error.reason),
-            Error::Open(error) => error.is_refusal(),
-            Error::Directory(error) => error.is_refusal(),
+            Error::Open(error) => error.is_permanent(),
+            Error::Directory(error) => error.is_permanent(),
             Error::NoSpace { .. } | Error::Io { .. } => false,
         }
     }

@@ -54,14 +54,14 @@ impl StartError {
     }
 
     /// Whether the data on disk is permanently unusable, so that a retry cannot help.
-    pub fn is_refusal(&self) -> bool {
+    pub fn is_permanent(&self) -> bool {
         match self {
-            StartError::Directory(error) => error.is_refusal(),
-            StartError::Backend(error) => error.is_refusal(),
+            StartError::Directory(error) => error.is_permanent(),
+            StartError::Backend(error) => error.is_permanent(),
             StartError::Read(error) => rocksdb::is_corruption(&error.reason),
-            StartError::Wal(error) => error.is_refusal(),
+            StartError::Wal(error) => error.is_permanent(),
             StartError::SnapshotMissing { .. } | StartError::DatabaseOld { .. } => true,
-            StartError::SnapshotBad { source, .. } => source.is_refusal(),
+            StartError::SnapshotBad { source, .. } => source.is_permanent(),
             StartError::SnapshotWaits { .. } => false,
         }
     }

@@ -291,7 +291,7 @@ fn a_marker_whose_database_is_missing_fails_the_start_with_a_remedy() {
 
 #[test]
 fn a_marker_whose_database_is_corrupt_fails_the_start() {
-    for damage in ["truncated", "flipped", "missing"] {
+    for corruption in ["truncated", "flipped", "missing"] {
         let (_sender, outgoing) = sender();
         let mut follower = follower();
         let received = follower.receive(&outgoing);
@@ -299,7 +299,7 @@ fn a_marker_whose_database_is_corrupt_fails_the_start() {
         let entry = outgoing.manifest().files.iter().max_by_key(|file| file.bytes).unwrap();
         let path = follower.directory.databases().join(received.marker().directory).join(&entry.name);
         let mut bytes = std::fs::read(&path).unwrap();
-        match damage {
+        match corruption {
             "truncated" => std::fs::write(&path, &bytes[..bytes.len() - 1]).unwrap(),
             "missing" => std::fs::remove_file(&path).unwrap(),
             _ => {
@@ -311,9 +311,9 @@ fn a_marker_whose_database_is_corrupt_fails_the_start() {
         let Disk { volume, directory, storage } = follower;
         drop((directory, storage));
         let directory = Directory::open(&volume.path().join("data"), None).unwrap();
-        let error = OnDisk::open(&directory, DATABASE, log_options(&directory)).err().expect(damage);
-        assert!(matches!(error, StartError::SnapshotBad { index: 100, .. }), "{damage}: {error}");
-        assert_eq!(directory.database().unwrap(), "0000000000000001", "{damage}: the pointer is left alone");
+        let error = OnDisk::open(&directory, DATABASE, log_options(&directory)).err().expect(corruption);
+        assert!(matches!(error, StartError::SnapshotBad { index: 100, .. }), "{corruption}: {error}");
+        assert_eq!(directory.database().unwrap(), "0000000000000001", "{corruption}: the pointer is left alone");
     }
 }
 
@@ -378,10 +378,10 @@ fn an_out_of_order_or_corrupt_chunk_is_rejected() {
     assert!(matches!(incoming.write(&chunks[1]), Err(Error::Order { .. })));
     let long = Chunk { data: vec![0; chunks[0].data.len() + 1].into(), ..chunks[0].clone() };
     assert!(matches!(incoming.write(&long), Err(Error::Chunk { .. })));
-    let mut damaged = chunks[0].encode().to_vec();
-    let last = damaged.len() - 1;
-    damaged[last] ^= 1;
-    assert!(matches!(Chunk::decode(damaged.into()), Err(Error::Chunk { .. })));
+    let mut corrupt = chunks[0].encode().to_vec();
+    let last = corrupt.len() - 1;
+    corrupt[last] ^= 1;
+    assert!(matches!(Chunk::decode(corrupt.into()), Err(Error::Chunk { .. })));
     let other = chunks[0].file_checksum.map(|checksum| !checksum);
     let wrong = Chunk { file_checksum: other, ..chunks[0].clone() };
     assert!(incoming.is_of(outgoing.manifest()), "refused pieces do no harm");

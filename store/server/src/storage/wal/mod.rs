@@ -126,7 +126,7 @@ impl Error {
     }
 
     /// Whether the content of the log can never be used.
-    pub fn is_refusal(&self) -> bool {
+    pub fn is_permanent(&self) -> bool {
         matches!(self, Error::Scan(_))
     }
 
@@ -377,8 +377,8 @@ impl Wal {
     ///
     /// # Errors
     /// The disk fails. The log accepts nothing more.
-    pub fn yield_room(&mut self, yields: bool) -> Result<(), Error> {
-        let yielded = self.spares.yield_room(yields);
+    pub fn yield_space(&mut self, yields: bool) -> Result<(), Error> {
+        let yielded = self.spares.yield_space(yields);
         self.noted(yielded)
     }
 

@@ -236,7 +236,7 @@ fn scan_needed<'a>(
         Err(error) => error,
     };
     let (dropped, rest) = segments.split_at(format::dispensable_segments(segments, durable_applied));
-    if dropped.is_empty() || !is_damage(&error) {
+    if dropped.is_empty() || !is_corruption(&error) {
         return Err(error);
     }
     // If this fails too, the corruption is in a part of the log that is needed.
@@ -256,7 +256,7 @@ fn scan_needed<'a>(
 const UNREADABLE: [Errno; 3] = [Errno::EIO, Errno::EUCLEAN, Errno::EBADMSG];
 
 /// Whether the content of a file is lost.
-pub(super) fn is_damage(error: &Error) -> bool {
+pub(super) fn is_corruption(error: &Error) -> bool {
     match error {
         Error::Io { source, .. } => UNREADABLE.iter().any(|errno| source.raw_os_error() == Some(*errno as i32)),
         Error::Scan(error) => error.may_be_in_older_segment(),

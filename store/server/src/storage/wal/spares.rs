@@ -119,7 +119,7 @@ impl Spares {
 
     /// While the database lacks space (`yields`), gives it the space of the spare files, except for one small file. Requests that free
     /// space need that one, because they are written to the log first.
-    pub fn yield_room(&mut self, yields: bool) -> Result<(), Error> {
+    pub fn yield_space(&mut self, yields: bool) -> Result<(), Error> {
         // A log on a dedicated volume cannot free space for the database, and continues as usual.
         self.yields = yields && self.leave_bytes > 0;
         if !self.yields {

@@ -31,7 +31,7 @@ pub(crate) use uploads::{Reservation, Upload};
 
 /// The reads for the responses of one apply turn may use this fraction even when the budget is full, because their
 /// calls were already admitted.
-const ANSWERS_PART: usize = 4;
+const RESPONSES_PART: usize = 4;
 
 /// Watchers leave this fraction of the budget to other users.
 const KEPT_FROM_WATCHERS_PART: usize = 4;
@@ -89,7 +89,7 @@ impl Part {
 pub struct Budget {
     bytes_max: usize,
     accounts: Accounts,
-    refused: AtomicU64,
+    rejected: AtomicU64,
     connections: Connections,
     uploads: Pools,
     /// The KiB that the responses of writes may take at worst before they are measured.
@@ -107,10 +107,10 @@ impl Budget {
         Arc::new(Budget {
             bytes_max,
             accounts: Accounts::new(bytes_max),
-            refused: AtomicU64::new(0),
+            rejected: AtomicU64::new(0),
             connections: Connections::default(),
             uploads: Pools::new(bytes_max),
-            unmeasured: tokio::sync::Semaphore::new((bytes_max / ANSWERS_PART / HELD_TIMES) >> 10),
+            unmeasured: tokio::sync::Semaphore::new((bytes_max / RESPONSES_PART / HELD_TIMES) >> 10),
             large_reads: Arc::default(),
             promises: tokio::sync::Mutex::default(),
         })
@@ -146,9 +146,9 @@ impl Budget {
 
     /// Bytes that one apply turn may read for its responses. Memory promised to them is available regardless of what
     /// others hold.
-    pub fn left_for_answers(&self) -> usize {
+    pub fn left_for_responses(&self) -> usize {
         let promised = self.charged(Part::Promised) / HELD_TIMES;
-        self.left().max(self.bytes_max / ANSWERS_PART).saturating_add(promised)
+        self.left().max(self.bytes_max / RESPONSES_PART).saturating_add(promised)
     }
 
     pub fn is_full(&self) -> bool {
@@ -177,13 +177,13 @@ impl Budget {
     }
 
     pub(crate) fn note_rejection(&self, share: Option<&Arc<Share>>, reason: &str) {
-        self.refused.fetch_add(1, Ordering::Relaxed);
+        self.rejected.fetch_add(1, Ordering::Relaxed);
         share.inspect(|share| share.log_rejection(reason));
     }
 
     /// Number of requests rejected since startup.
-    pub fn refused(&self) -> u64 {
-        self.refused.load(Ordering::Relaxed)
+    pub fn rejected(&self) -> u64 {
+        self.rejected.load(Ordering::Relaxed)
     }
 
     /// Charges these bytes until the returned value is dropped.
@@ -238,7 +238,8 @@ impl Charge {
 
     /// Marks these bytes as waiting for the client to read them.
     pub(crate) fn unsent(&self) -> Option<Tally> {
-        let counter = if self.bytes() > 2 * ROOM_STEP_BYTES { Counter::UnsentLargeBytes } else { Counter::UnsentBytes };
+        let counter =
+            if self.bytes() > 2 * ALLOWANCE_STEP_BYTES { Counter::UnsentLargeBytes } else { Counter::UnsentBytes };
         self.share.clone().map(|share| share.tally(counter, self.bytes()))
     }
 
@@ -289,9 +290,9 @@ pub struct ReadAllowance {
 }
 
 /// More than a single key and value take with the default limits.
-const ROOM_BYTES_MIN: usize = 4 << 20;
+const ALLOWANCE_BYTES_MIN: usize = 4 << 20;
 /// A reader is charged in steps of this size, because the counters are shared.
-const ROOM_STEP_BYTES: usize = 64 << 10;
+const ALLOWANCE_STEP_BYTES: usize = 64 << 10;
 /// Requests, watches and peers always hold some memory. So a reader that has used all of the budget except this fraction would not fit without
 /// other readers, either.
 const OTHERS_PART: usize = 16;
@@ -343,7 +344,7 @@ impl ReadAllowance {
 
     /// The most that one reader may hold when the budget is otherwise unused.
     pub fn bytes_max(budget: &Budget) -> usize {
-        budget.bytes_max.max(ROOM_BYTES_MIN) / HELD_TIMES
+        budget.bytes_max.max(ALLOWANCE_BYTES_MIN) / HELD_TIMES
     }
 
     /// Charges bytes that are about to be held. Returns false if they do not fit.
@@ -351,7 +352,7 @@ impl ReadAllowance {
         let bytes = bytes.saturating_mul(HELD_TIMES);
         let before = self.held.fetch_add(bytes, Ordering::Relaxed);
         let held = before.saturating_add(bytes);
-        if held / ROOM_STEP_BYTES == before / ROOM_STEP_BYTES {
+        if held / ALLOWANCE_STEP_BYTES == before / ALLOWANCE_STEP_BYTES {
             return true;
         }
         if self.is_deferrable.swap(false, Ordering::Relaxed)
@@ -361,7 +362,7 @@ impl ReadAllowance {
             return false;
         }
         self.charge.get_or_init(|| self.charge(self.part, 0)).set(held);
-        held <= ROOM_BYTES_MIN || !self.budget.is_full_for(self.part)
+        held <= ALLOWANCE_BYTES_MIN || !self.budget.is_full_for(self.part)
     }
 
     /// After a rejection: the free bytes that the budget needs before a retry of the read can get further. `None` if

@@ -7,7 +7,7 @@ use std::time::Duration;
 use tokio::sync::{OwnedMutexGuard, SemaphorePermit};
 
 use super::share::{Counter, GUARANTEED_BYTES, Share};
-use super::{Budget, Charge, HELD_TIMES, Part, ROOM_STEP_BYTES};
+use super::{ALLOWANCE_STEP_BYTES, Budget, Charge, HELD_TIMES, Part};
 
 /// Only the head of a queue polls, with exponential backoff in this range, so that freeing memory costs no notification.
 const POLL_INTERVAL: (Duration, Duration) = (Duration::from_millis(1), Duration::from_millis(32));
@@ -46,7 +46,7 @@ impl Budget {
         let (bytes, mut _turn) = (bytes.saturating_mul(HELD_TIMES).min(self.bytes_max), None);
         // Without a quorum, promises last until their writes time out. Serializable reads must not wait for that.
         let is_exhausted = || self.charged(Part::Promised) > self.available() / 4;
-        if bytes > ROOM_STEP_BYTES && is_exhausted() {
+        if bytes > ALLOWANCE_STEP_BYTES && is_exhausted() {
             Box::pin(async {
                 let _head = self.promises.lock().await;
                 wait_while(is_exhausted).await;
@@ -54,7 +54,7 @@ impl Budget {
             .await;
         }
         if let Some(share) = share.filter(|share| share.defers_large_reads()) {
-            match bytes > ROOM_STEP_BYTES {
+            match bytes > ALLOWANCE_STEP_BYTES {
                 true => _turn = Some(Box::pin(share.read_turn()).await),
                 false => Box::pin(share.drained()).await,
             }

@@ -8,15 +8,15 @@ fn a_full_budget_admits_nothing_new_until_a_charge_is_dropped() {
     let request = budget.charge(Part::Requests, 60);
     assert!(budget.admit(None).is_ok());
     // Work in flight is charged beyond the limit instead of being aborted.
-    let answer = budget.charge(Part::Answers, 30);
-    answer.add(20);
+    let response = budget.charge(Part::Answers, 30);
+    response.add(20);
     assert_eq!((budget.charged(Part::Requests), budget.charged(Part::Answers)), (60, 50));
     assert!(budget.admit(None).is_err() && budget.admit(None).is_err());
-    assert_eq!(budget.refused(), 2);
-    answer.set(39);
+    assert_eq!(budget.rejected(), 2);
+    response.set(39);
     assert!(budget.admit(None).is_ok(), "99 of 100");
     drop(request);
-    drop(answer);
+    drop(response);
     assert_eq!(Part::ALL.map(|part| budget.charged(part)), [0; Part::ALL.len()]);
 }
 
@@ -45,7 +45,7 @@ fn watchers_cannot_use_the_quarter_reserved_for_requests() {
     let budget = Budget::new(64 * mib);
     let _watchers = [Part::Watches, Part::Versions].map(|part| budget.charge(part, 50 * mib));
     assert!(budget.is_short() && budget.admit(None).is_ok());
-    let read = |room: ReadAllowance| (0..100).take_while(|_| room.admits(mib)).count();
+    let read = |allowance: ReadAllowance| (0..100).take_while(|_| allowance.admits(mib)).count();
     assert_eq!([read(ReadAllowance::new(&budget)), read(ReadAllowance::new(&budget).for_watchers())], [7, 2]);
     let _requests = budget.charge(Part::Requests, 16 * mib);
     assert!(budget.admit(None).is_err());
@@ -55,18 +55,18 @@ fn watchers_cannot_use_the_quarter_reserved_for_requests() {
 fn memory_promised_before_a_write_is_available_when_it_is_applied() {
     let mib = 1 << 20;
     let budget = Budget::new(64 * mib);
-    let room = ReadAllowance::new(&budget);
-    assert!((0..30).all(|_| room.admits(mib)));
-    let promised = room.promise();
-    drop(room);
+    let allowance = ReadAllowance::new(&budget);
+    assert!((0..30).all(|_| allowance.admits(mib)));
+    let promised = allowance.promise();
+    drop(allowance);
     let others = budget.charge(Part::Requests, 10 * mib);
     assert!(budget.is_full());
-    assert!(budget.left_for_answers() >= (30 + 16) * mib, "other responses do not reduce the promise");
+    assert!(budget.left_for_responses() >= (30 + 16) * mib, "other responses do not reduce the promise");
     let held = promised.kept();
     let charged = [Part::Promised, Part::Answers].map(|part| budget.charged(part));
     assert_eq!(charged, [0, 60 * mib], "the promise has become a response");
     drop((held, others));
-    assert_eq!(budget.left_for_answers(), 64 * mib);
+    assert_eq!(budget.left_for_responses(), 64 * mib);
 }
 
 #[test]

@@ -189,7 +189,7 @@ impl Memory {
             self.charged.with_label_values(&[part.label()]).set(signed(budget.charged(part)));
         }
         // Two concurrent scrapes may both add the same increase. A later scrape corrects a counter that is ahead.
-        self.refused.inc_by(budget.refused().saturating_sub(self.refused.get()));
+        self.refused.inc_by(budget.rejected().saturating_sub(self.refused.get()));
         self.evictions.inc_by(budget.evictions().saturating_sub(self.evictions.get()));
         self.waiting.set(signed(budget.waiting_uploads()));
         self.largest_connection.set(signed(budget.largest_connection_bytes()));

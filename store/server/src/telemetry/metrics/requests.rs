@@ -128,19 +128,19 @@ impl Drop for Request<'_> {
 /// A proposal that awaits its result. It counts as failed if it is dropped before `answered`.
 pub struct Proposal<'a> {
     failed: &'a IntCounter,
-    is_answered: bool,
+    is_applied: bool,
 }
 
 impl Proposal<'_> {
     /// Records that the proposal has a result, successful or not.
     pub fn answered(mut self) {
-        self.is_answered = true;
+        self.is_applied = true;
     }
 }
 
 impl Drop for Proposal<'_> {
     fn drop(&mut self) {
-        if !self.is_answered {
+        if !self.is_applied {
             self.failed.inc();
         }
     }
@@ -154,7 +154,7 @@ impl Server {
 
     /// Counts a proposal as failed unless `answered` is called on the returned guard.
     pub fn proposal(&self) -> Proposal<'_> {
-        Proposal { failed: &self.proposals_failed, is_answered: false }
+        Proposal { failed: &self.proposals_failed, is_applied: false }
     }
 }
 

@@ -19,12 +19,12 @@ use tonic::body::Body;
 use tonic::codec::{BufferSettings, CompressionEncoding, DecodeBuf, Decoder};
 use tonic::{Request, Status, Streaming};
 
-use self::responses::Answers;
+use self::responses::ResponseBody;
 use super::bounded::message_bytes_max;
 use super::inbound::Inbound;
 use super::request::Ranges;
 use super::router::Rpc;
-use super::wire::Answer;
+use super::wire::RpcFuture;
 use super::{GZIP, leader_loss};
 use crate::state::call::Call;
 use crate::state::store::{ReadView, Store};
@@ -52,8 +52,8 @@ impl Watch {
         let compresses = encoding.is_some() && accepts_gzip(request.headers());
         let request = request.map(|body| Streaming::new_request(RequestDecoder, body, encoding, Some(max)));
         let failures = self.store.metrics().streams.watch_send.clone();
-        let answers = Answers::new(self.open(call, Request::from_http(request)), compresses, failures);
-        let mut response = http::Response::new(Body::new(answers));
+        let responses = ResponseBody::new(self.open(call, Request::from_http(request)), compresses, failures);
+        let mut response = http::Response::new(Body::new(responses));
         response.headers_mut().insert(CONTENT_TYPE, HeaderValue::from_static("application/grpc"));
         if compresses {
             response.headers_mut().insert(ENCODING, HeaderValue::from_static("gzip"));
@@ -76,7 +76,7 @@ impl Watch {
 }
 
 impl Rpc for Watch {
-    fn serve(&self, call: Call, request: http::Request<Inbound>) -> Answer {
+    fn serve(&self, call: Call, request: http::Request<Inbound>) -> RpcFuture {
         Box::pin(std::future::ready(Ok(self.respond(&call, request).unwrap_or_else(|status| status.into_http()))))
     }
 }

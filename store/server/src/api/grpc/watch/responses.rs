@@ -22,12 +22,12 @@ use crate::api::grpc::wire::{PREFIX_BYTES, prefix};
 use crate::state::watch::{Held, Responses};
 
 /// Maximum response size: Go clients accept no larger message, and etcd sends none.
-const ANSWER_BYTES_MAX: usize = i32::MAX as usize;
+const RESPONSE_BYTES_MAX: usize = i32::MAX as usize;
 /// Size of a piece passed to the connection: one HTTP/2 frame. A client that reads nothing holds two such pieces.
 const PIECE_BYTES: usize = 16 << 10;
 
 /// The body of a stream.
-pub(super) struct Answers {
+pub(super) struct ResponseBody {
     responses: Responses,
     /// Whether the client accepts gzip.
     compresses: bool,
@@ -56,17 +56,17 @@ struct Long {
 impl Long {
     /// Appends bytes until `data` is a full piece. Returns whether any may remain.
     fn fill(&mut self, data: &mut Vec<u8>) -> bool {
-        while let Some(room) = PIECE_BYTES.checked_sub(data.len()).filter(|room| *room > 0) {
+        while let Some(allowance) = PIECE_BYTES.checked_sub(data.len()).filter(|allowance| *allowance > 0) {
             if let Some(mut part) = self.rest.pop_front() {
-                if part.len() > room {
-                    self.rest.push_front(part.split_off(room));
+                if part.len() > allowance {
+                    self.rest.push_front(part.split_off(allowance));
                 }
                 data.put_slice(&part);
                 continue;
             }
             let Some(event) = self.message.events.get(self.next) else { return false };
             self.next += 1;
-            match event.wire_bytes() <= room {
+            match event.wire_bytes() <= allowance {
                 true => event.encode(data),
                 false => self.rest.extend(event.parts()),
             }
@@ -78,11 +78,11 @@ impl Long {
 /// Rejects a response that is too large. For a watcher without fragmentation, all events of a transaction, with their
 /// previous values, form one message.
 fn fits(bytes: usize, failures: &IntCounter) -> Result<(), Status> {
-    if bytes <= ANSWER_BYTES_MAX {
+    if bytes <= RESPONSE_BYTES_MAX {
         return Ok(());
     }
     failures.inc();
-    let text = format!("trying to send message larger than max ({bytes} vs. {ANSWER_BYTES_MAX})");
+    let text = format!("trying to send message larger than max ({bytes} vs. {RESPONSE_BYTES_MAX})");
     tracing::warn!(error = text, "failed to send watch response to gRPC stream");
     Err(Status::resource_exhausted(text))
 }
@@ -98,9 +98,9 @@ fn compress(message: &Message, bytes: usize, data: &mut Vec<u8>) -> Result<(), S
     Ok(())
 }
 
-impl Answers {
-    pub fn new(responses: Responses, compresses: bool, failures: IntCounter) -> Answers {
-        Answers { responses, compresses, failures, state: State::BetweenMessages }
+impl ResponseBody {
+    pub fn new(responses: Responses, compresses: bool, failures: IntCounter) -> ResponseBody {
+        ResponseBody { responses, compresses, failures, state: State::BetweenMessages }
     }
 
     /// Appends a message with its prefix, or the start of a long one.
@@ -145,7 +145,7 @@ impl Answers {
     }
 }
 
-impl Body for Answers {
+impl Body for ResponseBody {
     type Data = Bytes;
     type Error = Status;
 
@@ -184,9 +184,9 @@ mod tests {
         let failures = failures();
         fits(2_147_483_647, &failures).unwrap();
         assert_eq!(failures.get(), 0);
-        let refused = fits(2_147_483_648, &failures).unwrap_err();
-        assert_eq!(refused.code(), tonic::Code::ResourceExhausted);
-        assert_eq!(refused.message(), "trying to send message larger than max (2147483648 vs. 2147483647)");
+        let error = fits(2_147_483_648, &failures).unwrap_err();
+        assert_eq!(error.code(), tonic::Code::ResourceExhausted);
+        assert_eq!(error.message(), "trying to send message larger than max (2147483648 vs. 2147483647)");
         assert_eq!(failures.get(), 1);
     }
 
@@ -211,9 +211,9 @@ mod tests {
             }
             let budget = Budget::new(0);
             let responses = Responses::of(messages, Status::unavailable("it stops: 100 %"), &budget);
-            let (mut answers, mut received) = (Answers::new(responses, false, failures()), Vec::new());
+            let (mut replies, mut received) = (ResponseBody::new(responses, false, failures()), Vec::new());
             let trailers = loop {
-                match answers.frame().await.unwrap().unwrap().into_data() {
+                match replies.frame().await.unwrap().unwrap().into_data() {
                     Ok(piece) if piece.len() < 2 * PIECE_BYTES + PREFIX_BYTES => received.extend(piece),
                     Ok(piece) => panic!("{} bytes at once", piece.len()),
                     Err(last) => break last.into_trailers().unwrap(),
@@ -221,7 +221,7 @@ mod tests {
                 let left = expected.len() - received.len();
                 assert!(budget.charged(Part::Watches) >= left, "{left} bytes are still held");
             };
-            assert!(received == expected && answers.frame().await.is_none());
+            assert!(received == expected && replies.frame().await.is_none());
             assert_eq!(Status::from_header_map(&trailers).unwrap().message(), "it stops: 100 %");
             assert_eq!(budget.charged(Part::Watches), 0);
         }

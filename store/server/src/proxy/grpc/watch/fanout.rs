@@ -40,7 +40,7 @@ pub(super) struct Topic {
 #[derive(Debug, Default)]
 pub(super) struct Signals {
     /// A stream has room again, or the feed has new watchers.
-    pub room: Notify,
+    pub capacity: Notify,
     pub progress: Notify,
     pub removed: CancellationToken,
 }
@@ -79,7 +79,7 @@ struct Stream {
     requires_leader: bool,
     end: Option<Status>,
     waker: Option<Waker>,
-    room: Arc<Notify>,
+    capacity: Arc<Notify>,
 }
 
 impl Stream {
@@ -139,7 +139,7 @@ impl Fanout {
     pub fn open(&mut self, requires_leader: bool) -> (StreamId, Arc<Notify>) {
         self.last_id += 1;
         let stream = self.streams.entry(self.last_id).or_insert(Stream { requires_leader, ..Stream::default() });
-        (self.last_id, stream.room.clone())
+        (self.last_id, stream.capacity.clone())
     }
 
     pub fn is_full(&self, stream: StreamId) -> bool {
@@ -175,12 +175,12 @@ impl Fanout {
             taken.push(outgoing);
         }
         if was_full && !stream.is_full() {
-            stream.room.notify_one();
+            stream.capacity.notify_one();
             stream
                 .watchers
                 .values()
                 .filter_map(|watcher| self.feeds.get(&watcher.feed))
-                .for_each(|feed| feed.signals.room.notify_one());
+                .for_each(|feed| feed.signals.capacity.notify_one());
         }
         if taken.is_empty() {
             stream.waker = Some(waker.clone());
@@ -287,7 +287,7 @@ impl Fanout {
             feed.signals.progress.notify_one();
         }
         feed.watchers.entry(stream_id).or_default().extend(watch_ids);
-        feed.signals.room.notify_one();
+        feed.signals.capacity.notify_one();
     }
 
     fn remove_feed(&mut self, id: FeedId) -> Option<Feed> {
@@ -313,12 +313,12 @@ impl Fanout {
     }
 
     /// Whether any stream of a feed can take events. If none can, the feed waits, and falls behind.
-    pub fn has_room(&mut self, id: FeedId) -> bool {
+    pub fn has_capacity(&mut self, id: FeedId) -> bool {
         let Some(feed) = self.feeds.get_mut(&id) else { return false };
-        let has_room =
+        let has_capacity =
             feed.watchers.keys().any(|stream| self.streams.get(stream).is_some_and(|stream| !stream.is_full()));
-        feed.is_current &= has_room;
-        has_room
+        feed.is_current &= has_capacity;
+        has_capacity
     }
 
     /// The revision from which a feed must watch again; `None` if it was removed, or another feed has taken its watchers.
@@ -337,8 +337,8 @@ impl Fanout {
     pub fn deliver(&mut self, id: FeedId, batch: &Arc<Batch>) -> Vec<Started> {
         let Some(feed) = self.feeds.get_mut(&id) else { return Vec::new() };
         let is_full = |stream: &StreamId| self.streams.get(stream).is_some_and(Stream::is_full);
-        let has_room = !feed.watchers.keys().all(is_full);
-        let slow: Vec<_> = feed.watchers.extract_if(.., |stream, _| has_room && is_full(stream)).collect();
+        let has_capacity = !feed.watchers.keys().all(is_full);
+        let slow: Vec<_> = feed.watchers.extract_if(.., |stream, _| has_capacity && is_full(stream)).collect();
         let (topic, before, last) = (feed.topic.clone(), feed.next, batch.last_revision());
         for (stream, watch_ids) in &feed.watchers {
             let Some(stream) = self.streams.get_mut(stream) else { continue };

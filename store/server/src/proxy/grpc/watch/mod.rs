@@ -107,11 +107,11 @@ impl Hub {
     }
 
     pub fn serve(self: &Arc<Self>, metadata: HeaderMap, requests: Messages) -> Response<Body> {
-        let (id, room) = self.lock().open(wire::requires_leader(&metadata));
+        let (id, capacity) = self.lock().open(wire::requires_leader(&metadata));
         // Boxed, because each future that it is moved into would keep a copy.
         let (hub, token, requests) = (self.clone(), wire::token(&metadata), Box::new(requests));
         let requests = tokio::spawn(async move {
-            if let Err(status) = hub.read_requests(id, token, &room, requests).await {
+            if let Err(status) = hub.read_requests(id, token, &capacity, requests).await {
                 hub.lock().end(id, status);
             }
         });
@@ -138,12 +138,12 @@ impl Hub {
         self: &Arc<Self>,
         id: StreamId,
         token: Option<HeaderValue>,
-        room: &Notify,
+        capacity: &Notify,
         mut requests: Box<Messages>,
     ) -> Result<(), Status> {
         while let Some(request) = requests.message().await? {
             while self.lock().is_full(id) {
-                room.notified().await;
+                capacity.notified().await;
             }
             match wire::decode::<pb::WatchRequest>(Bytes::copy_from_slice(&request))?.request_union {
                 Some(RequestUnion::CreateRequest(create)) => {
@@ -219,14 +219,14 @@ impl Hub {
         }
     }
 
-    async fn until_room(&self, id: FeedId, signals: &Signals) {
-        while !self.lock().has_room(id) {
-            signals.room.notified().await;
+    async fn until_capacity(&self, id: FeedId, signals: &Signals) {
+        while !self.lock().has_capacity(id) {
+            signals.capacity.notified().await;
         }
     }
 
     async fn resume(&self, id: FeedId, topic: &Topic, signals: &Signals) -> Result<Watch, Status> {
-        self.until_room(id, signals).await;
+        self.until_capacity(id, signals).await;
         let next = self.lock().restart(id).ok_or_else(|| Status::cancelled("the feed was removed"))?;
         match self.upstream.watch(topic.token.as_ref(), create_request(topic, next)).await? {
             // The token has probably expired. Clients log in again when they reopen their streams.
@@ -238,7 +238,7 @@ impl Hub {
     /// Returns when the member has canceled the watch.
     async fn follow(self: &Arc<Self>, id: FeedId, signals: &Signals, mut watch: Watch) -> Result<(), Status> {
         loop {
-            self.until_room(id, signals).await;
+            self.until_capacity(id, signals).await;
             let mut response = tokio::select! {
                 response = watch.next() => response?,
                 _ = tokio::time::timeout(IDLE_PROGRESS_INTERVAL, signals.progress.notified()) => {

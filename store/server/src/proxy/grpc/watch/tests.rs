@@ -61,7 +61,7 @@ impl World {
     /// What the task of a feed does in one iteration.
     fn advance(&mut self, id: FeedId) {
         let ((_, topic, _), position) = self.feeds.get_mut(&id).unwrap();
-        if !self.fanout.has_room(id) {
+        if !self.fanout.has_capacity(id) {
             return;
         }
         let Some(next) = *position else { return *position = self.fanout.restart(id) };

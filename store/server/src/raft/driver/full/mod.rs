@@ -120,7 +120,7 @@ impl Loop {
         let was_full = self.full.reason().is_some();
         self.full.database = self.database_shortage()?;
         self.disk_changed(was_full);
-        self.driver.log.yield_room(self.full.database.is_some());
+        self.driver.log.yield_space(self.full.database.is_some());
         self.flush_for_log();
         let needs_alarm = self.needs_alarm();
         self.evaluate_disk();

@@ -39,7 +39,7 @@ impl Others {
         let (heard, runtime) = (self.heard.clone(), store.runtime().clone());
         runtime.spawn(async move {
             let this = store.identity().member_id;
-            let others = membership.voter_ids().filter(|id| *id != this && store.peers().tells_disk_room(*id));
+            let others = membership.voter_ids().filter(|id| *id != this && store.peers().reports_disk_space(*id));
             join_all(others.map(|id| ask_one(&store, id, &heard))).await;
         });
     }
@@ -62,7 +62,7 @@ impl Others {
 }
 
 async fn ask_one(store: &Store, id: MemberId, heard: &Mutex<PeerSpacePoll>) {
-    if let Ok(Reply::DiskRoom(room)) = store.peers().call(id, Call::DiskRoom, CALL_TIMEOUT).await {
-        lock(heard).answered(id, room);
+    if let Ok(Reply::DiskRoom(space)) = store.peers().call(id, Call::DiskRoom, CALL_TIMEOUT).await {
+        lock(heard).answered(id, space);
     }
 }

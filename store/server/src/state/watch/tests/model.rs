@@ -110,8 +110,8 @@ impl Stream {
             assert!(response.canceled && next < response.compact_revision, "{case}: {next} {response:?}");
             return;
         }
-        let is_answer = response.events.is_empty();
-        let before = if is_answer { self.header } else { 0 };
+        let is_response = response.events.is_empty();
+        let before = if is_response { self.header } else { 0 };
         assert!((before..=store.revision()).contains(&header), "{case}: header {header} after {before}");
         self.header = self.header.max(header);
         if response.created {
@@ -121,7 +121,7 @@ impl Stream {
             assert!(self.watchers.insert(response.watch_id, watcher).is_none(), "{case}: an id is used twice");
             return;
         }
-        if is_answer {
+        if is_response {
             for (id, watcher) in &self.watchers {
                 if response.watch_id == -1 || response.watch_id == *id {
                     let missed = watcher

@@ -35,7 +35,7 @@ fn a_full_disk_is_reported_while_writes_still_succeed_and_loses_no_data() {
         }
         wal.spares.settle();
         assert!(wal.check_space().unwrap_err().is_no_space());
-        let refused = loop {
+        let rejected = loop {
             let next = wal.reader().last_index() + 1;
             let entries = [entry(next, 1, 200)];
             let group = Group {
@@ -49,7 +49,7 @@ fn a_full_disk_is_reported_while_writes_still_succeed_and_loses_no_data() {
                 break error;
             }
         };
-        assert!(refused.is_no_space(), "{refused}");
+        assert!(rejected.is_no_space(), "{rejected}");
         assert_eq!(wal.tail.seq, 3, "both spares were written first");
         let last = wal.reader().last_index();
         std::fs::remove_file(&ballast).unwrap();
@@ -68,11 +68,11 @@ fn spares_leave_space_for_the_database_and_are_freed_when_it_runs_out() {
         let (mut wal, _) = Wal::open(&volume.join("wal"), options, 0).unwrap();
         wal.spares.settle();
         wal.check_space().unwrap();
-        wal.yield_room(true).unwrap();
+        wal.yield_space(true).unwrap();
         assert!(wal.check_space().unwrap_err().is_no_space());
         wal.spares.settle();
         assert_eq!(wal.spares.ready(), 1, "one is kept for what frees space");
-        wal.yield_room(false).unwrap();
+        wal.yield_space(false).unwrap();
         assert!(wal.check_space().is_err(), "it only asks for the other one");
         wal.spares.settle();
         wal.check_space().unwrap();
@@ -91,11 +91,11 @@ fn a_log_on_a_dedicated_volume_continues_while_the_database_lacks_space() {
     let directory = TempDir::new().unwrap();
     let (mut wal, _) = open(&directory, 0).unwrap();
     wal.spares.settle();
-    wal.yield_room(true).unwrap();
+    wal.yield_space(true).unwrap();
     assert_eq!(wal.spares.ready(), SPARES);
     while wal.tail.seq <= 2 * SPARES as u64 {
         fill(&mut wal, 1);
-        wal.yield_room(true).unwrap();
+        wal.yield_space(true).unwrap();
     }
     assert!(wal.shortage().is_none());
 }

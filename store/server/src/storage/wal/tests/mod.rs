@@ -407,7 +407,7 @@ fn corruption_is_fatal_only_where_the_database_still_needs_the_log() {
 fn a_transient_read_error_is_not_treated_as_corruption() {
     use nix::libc::{EACCES, EIO, EMFILE};
     let reading = |code| Error::io("reading", Path::new("/wal"))(io::Error::from_raw_os_error(code));
-    assert_eq!([EIO, EMFILE, EACCES].map(|code| super::open::is_damage(&reading(code))), [true, false, false]);
+    assert_eq!([EIO, EMFILE, EACCES].map(|code| super::open::is_corruption(&reading(code))), [true, false, false]);
 }
 
 #[test]

@@ -13,14 +13,14 @@ use crate::telemetry::logging;
 
 /// Whether to keep running so that the operator can query this error.
 fn is_reported_to_operator(error: &Error, config: &Config) -> bool {
-    error.is_refusal() && config.is_for_operator()
+    error.is_permanent() && config.is_for_operator()
 }
 
 /// Reports a data directory that could not be opened, until `stop` completes.
 ///
 /// # Errors
 /// Returns `error` if there is no operator, or an error from the listeners.
-pub async fn tell(
+pub async fn report(
     error: Error,
     config: &Config,
     log: logging::Handle,
@@ -31,7 +31,7 @@ pub async fn tell(
     }
     let lifecycle = Arc::new(Lifecycle::new(None, config, log)?);
     // Set the phase before the listeners start, so that no other phase is ever visible.
-    lifecycle.refuse(&error);
+    lifecycle.reject(&error);
     let early = Early::start(config, &lifecycle).await?;
     wait(&error, early, stop).await;
     Ok(())
@@ -52,7 +52,7 @@ pub async fn hold(
     if !is_reported_to_operator(&error, config) {
         return Err(error);
     }
-    lifecycle.refuse(&error);
+    lifecycle.reject(&error);
     wait(&error, early, stop).await;
     Ok(())
 }
