@@ -1,16 +1,15 @@
 //! `backup follow`: continuous backup. Uploads every change soon after it is committed, which enables point-in-time
 //! recovery.
 //!
-//! [`timeline`] reads the members' change log. Below feature level 6 there is none, and this file assembles the legacy
-//! log from a watch on all keys. A slow or unreachable destination delays only the log, because the member keeps the
-//! missing changes until they are compacted. [`lag`] tracks how far the destination is behind, and [`status`] reports
-//! that.
+//! [`timeline`] reads the members' change log. Below feature level 6 there is none, and [`legacy`] watches all keys
+//! instead. A slow or unreachable destination delays only the log, because the member keeps the missing changes until
+//! they are compacted. [`lag`] tracks how far the destination is behind, and [`status`] reports that.
 
 mod lag;
+mod legacy;
 mod status;
 mod timeline;
 
-use std::cell::Cell;
 use std::pin::pin;
 use std::sync::Arc;
 use std::time::Duration;
@@ -22,22 +21,18 @@ use quorate_api::Error as Api;
 use quorate_api::admin::StateBegin;
 use quorate_api::admin::state_block::Content;
 use quorate_api::backup::FailureReason;
-use quorate_api::etcdserverpb::{RangeRequest, WatchResponse};
+use quorate_api::etcdserverpb::RangeRequest;
 use quorate_backup::changes::timeline::TimelineId;
 use quorate_backup::create::Created;
-use quorate_backup::follow::{Change, Shipper, check_no_gap, reached};
-use quorate_backup::history::{archive_of, enter, note_disk};
 use quorate_backup::log::SmallBuckets;
-use quorate_backup::owner::{Heartbeat, check_ownership};
-use quorate_backup::{Archive, Destination, Error as Backup, Key, destination};
-use tokio::sync::{mpsc, watch};
-use tokio::time::{Instant, sleep, timeout, timeout_at};
+use quorate_backup::{Destination, Error as Backup, Key, destination};
+use tokio::sync::watch;
+use tokio::time::{Instant, sleep, timeout};
 use tonic::{Code, Status};
 
 use super::create::{Predecessor, back_up, state};
 use super::{Context, connect, opened, report};
 use crate::Error;
-use crate::client::events::Events;
 use crate::client::{self, Client, Options, is_transient, reconnect};
 use crate::command::signals::Signals;
 use crate::flags::{Flag, Kind, flag};
@@ -66,14 +61,6 @@ On SIGTERM or SIGINT, it uploads the pending changes and exits.";
 
 /// Maximum size of the changes in one segment.
 const SEGMENT_BYTES_MAX: usize = 4 << 20;
-/// Minimum batching time, however long the changes have already waited. Otherwise a slow destination would get many
-/// small objects.
-const COLLECTED_MIN: Duration = Duration::from_secs(1);
-/// If a slow destination keeps the watch from being read for this long, the changes committed in that time count as
-/// late.
-const UNREAD_MAX: Duration = Duration::from_secs(5);
-/// Capacity of the queue of watch responses. When it is full, backpressure makes the member wait.
-const WAITING_MAX: usize = 4;
 /// Delay before retrying a member that does not respond.
 const PAUSE: Duration = Duration::from_millis(200);
 /// Delay before restarting after an error.
@@ -81,8 +68,6 @@ const RESTART_DELAY: Duration = Duration::from_secs(2);
 /// Interval between checks of leases and users while no key changes. They are also checked with every batch of key
 /// changes.
 const IDLE: Duration = Duration::from_secs(5);
-/// How long key changes wait for the matching leases and users. A cluster that has just failed no longer sends them.
-const SMALL_TIMEOUT: Duration = Duration::from_secs(10);
 /// How long an exiting process waits for the cluster's newest revision. The cluster may be shutting down too.
 const LAST_REVISION_TIMEOUT: Duration = Duration::from_secs(3);
 /// Minimum interval between identical messages, so that a long outage does not fill a log.
@@ -230,168 +215,11 @@ impl Follower {
     /// Resumes where the archive ends, or starts with a backup.
     async fn follow(&mut self, resumes: bool, has_begun: &mut bool) -> Result<(), Error> {
         let state = self.state().await?;
-        let (now, time) = (state.begin.revision, Timestamp::now());
-        self.shared.lag().found(now);
+        self.shared.lag().found(state.begin.revision);
         self.cluster.send_replace(Some(state.begin.clone()));
-        if state.begin.position.is_some() {
-            return self.follow_timeline(&state.begin, resumes, has_begun).await;
-        }
-        let archive = archive_of(&self.destination, self.key.as_ref(), &state.begin, time).await?;
-        let reached = if resumes { reached(&archive).await? } else { None };
-        if reached.is_none() {
-            // Check before shipping anything: the log of a cluster without a backup in the destination would never be
-            // pruned.
-            check_ownership(&self.destination, &state.begin, self.before.of(state.begin.cluster_id)).await?;
-        }
-        enter(&archive, &state.begin).await?;
-        // Another `follow` may be ahead by now.
-        let after = reached.map_or(now, |reached| reached.min(now));
-        self.shared.lag().begin(after, reached.is_some());
-        // After an outage, the cluster is ahead of the log.
-        self.shared.lag().found(now);
-        if let Some(reached) = reached
-            && let Some(last) = Change::last(&archive, reached).await?
-        {
-            reject_diverged_history(&self.client, self.destination.url(), &last).await?;
-        }
-        eprintln!("Following cluster {} after revision {after}", archive.cluster());
-        *has_begun = true;
-        let mut shipper = Shipper::new(archive.clone(), after);
-        let merger = shipper.merger();
-        let (client, destination, key, shared) =
-            (self.client.clone(), self.destination.clone(), self.key.clone(), self.shared.clone());
-        let options = self.options.clone();
-        let polling = poll_revision(client.clone(), options.clone(), shared.clone(), self.is_watched);
-        // Segments that are unmerged at exit are merged by the next `follow`.
-        let sign = Heartbeat::new(&archive)?;
-        let background = async { tokio::join!(polling, merger.run(), sign.renew()) };
-        // Take the backup concurrently with shipping, because the log needs a backup to start from.
-        let is_backed_up = Cell::new(false);
-        let begin = async {
-            let mut revision = reached.unwrap_or(0);
-            while revision < after {
-                revision = base_backup((&client, &options), &destination, key.as_ref(), None).await?;
-            }
-            is_backed_up.set(true);
-            shared.lag().backed_up();
-            Err::<(), Error>(loss(&archive, &shared).await.into())
-        };
-        let shipped = tokio::select! {
-            shipped = self.ship(&archive, shipper, state) => shipped,
-            failed = begin => failed,
-            // These tasks never finish.
-            _ = background => Ok(()),
-        };
-        sign.remove().await;
-        // Without an earlier backup the log is useless.
-        if is_backed_up.get() { shipped } else { shipped.and(Err(Error::NotShipped)) }
-    }
-
-    /// Ships the changes after the shipper's revision, until the member no longer has the next ones.
-    async fn ship(&mut self, archive: &Archive, mut shipper: Shipper, mut known: State) -> Result<(), Error> {
-        let all = || Bytes::from_static(&[0]);
-        let mut watch = Events::new(&self.client, &self.options, all(), all(), shipper.last() + 1);
-        let (sender, mut waiting) = mpsc::channel(WAITING_MAX);
-        let (client, url) = (self.client.clone(), self.destination.url().to_owned());
-        let read = async move {
-            // The last change, and the number of the stream that delivered it.
-            let mut last: Option<(u64, Change)> = None;
-            loop {
-                let mut next = watch.next().await.map_err(Error::from);
-                if let Some((_, change)) = last.as_ref().filter(|(stream, _)| next.is_ok() && *stream != watch.stream())
-                    && let Err(error) = reject_diverged_history(&client, &url, change).await
-                {
-                    next = Err(error);
-                }
-                let (heard, is_over) = (Instant::now(), next.is_err());
-                let next = next.map(|response| {
-                    last = response.events.last().and_then(Change::of).map(|change| (watch.stream(), change));
-                    Received { at: Timestamp::now(), is_late: watch.is_late(&response), response }
-                });
-                if sender.send((heard, next)).await.is_err() || is_over {
-                    break;
-                }
-                if heard.elapsed() >= UNREAD_MAX {
-                    watch.reopen();
-                }
-            }
-            // The writer still stores the queued changes, and then returns.
-            drop(sender);
-            std::future::pending::<()>().await;
-        };
-        let mut ends = self.ends.clone();
-        let (shared, is_supervised) = (self.shared.clone(), self.is_supervised);
-        let write = async {
-            // The last revision to wait for.
-            let mut last: Option<i64> = None;
-            loop {
-                let first = tokio::select! {
-                    () = shutdown_requested(&mut ends), if last.is_none() => {
-                        last = Some(0);
-                        if let Ok(Ok(state)) = timeout(LAST_REVISION_TIMEOUT, self.state()).await
-                            && is_same(&known.begin, &state.begin, shipper.last())
-                        {
-                            last = Some(state.begin.revision);
-                            known = state;
-                        }
-                        continue;
-                    }
-                    first = timeout(IDLE, waiting.recv()), if last.is_none_or(|last| shipper.last() < last) => first,
-                    else => {
-                        if has_small_changes_only(&shipper, &known) {
-                            ship(&mut shipper, &known, &shared, is_supervised).await?;
-                        }
-                        eprintln!("Everything up to revision {} is uploaded", shipper.last());
-                        return Ok(());
-                    }
-                };
-                let (heard, mut ended) = match first {
-                    Ok(Some((heard, first))) => (heard, take(&mut shipper, known.begin.cluster_id, first)),
-                    Ok(None) => return Ok(()),
-                    Err(_) => (Instant::now(), Ok(())),
-                };
-                // Count the interval from when the change arrived, which may have been during the previous upload.
-                let due = (heard + self.interval).max(Instant::now() + self.interval.min(COLLECTED_MIN));
-                while ended.is_ok()
-                    && !shipper.is_empty()
-                    && shipper.bytes() < SEGMENT_BYTES_MAX
-                    && last.is_none_or(|last| shipper.last() < last)
-                {
-                    let next = tokio::select! {
-                        next = timeout_at(due, waiting.recv()) => next,
-                        () = shutdown_requested(&mut ends), if last.is_none() => break,
-                    };
-                    match next {
-                        Ok(Some((_, next))) => ended = take(&mut shipper, known.begin.cluster_id, next),
-                        Ok(None) | Err(_) => break,
-                    }
-                }
-                let read = match timeout(SMALL_TIMEOUT, self.state()).await {
-                    Ok(Ok(state)) if !is_same(&known.begin, &state.begin, shipper.last()) => {
-                        return Err(Error::OtherCluster);
-                    }
-                    // The cluster has reached feature level 6.
-                    Ok(Ok(state)) if state.begin.position.is_some() => Err(Error::TimelineEnded),
-                    Ok(Ok(state)) => {
-                        // Members are replaced one at a time. If this fails, the next backup records their disk ids.
-                        for disk in state.begin.disks.iter().filter(|disk| !known.begin.disks.contains(disk)) {
-                            let _ = note_disk(archive, disk).await;
-                        }
-                        known = state;
-                        Ok(())
-                    }
-                    Ok(Err(error)) => Err(error),
-                    Err(_) => Ok(()),
-                };
-                if !shipper.is_empty() || has_small_changes_only(&shipper, &known) {
-                    ship(&mut shipper, &known, &shared, is_supervised).await?;
-                }
-                ended.and(read)?;
-            }
-        };
-        tokio::select! {
-            written = write => written,
-            () = read => Ok(()),
+        match state.begin.position {
+            Some(_) => self.follow_timeline(&state.begin, resumes, has_begun).await,
+            None => self.follow_legacy(state, resumes, has_begun).await,
         }
     }
 
@@ -454,32 +282,6 @@ async fn shutdown_requested(ends: &mut watch::Receiver<bool>) {
     let _ = ends.wait_for(|ends| *ends).await;
 }
 
-/// Returns when stored objects have disappeared from the destination.
-async fn loss(archive: &Archive, shared: &SharedLag) -> Backup {
-    loop {
-        let stored = shared.lag().stored();
-        sleep(AUDIT_INTERVAL).await;
-        // Other errors are left to the shipper, which reports them and buffers the changes until the destination
-        // recovers.
-        if let Err(error @ Backup::Gap { .. }) = check_no_gap(archive, stored).await {
-            return error;
-        }
-    }
-}
-
-/// Whether leases or users have changed while no key has. A segment with only those also asserts that no key has
-/// changed by now, so the watch must have delivered all changes.
-fn has_small_changes_only(shipper: &Shipper, known: &State) -> bool {
-    shipper.last() >= known.begin.revision && shipper.is_news(&known.small)
-}
-
-async fn ship(shipper: &mut Shipper, known: &State, shared: &SharedLag, is_supervised: bool) -> Result<(), Error> {
-    let mut outage = Outage::new(shared, is_supervised);
-    let stretch = shipper.ship(known.small.clone(), |error| outage.retries(error)).await?;
-    outage.end(stretch.last);
-    Ok(())
-}
-
 /// Reports the failed attempts to store one segment.
 struct Outage<'a> {
     shared: &'a SharedLag,
@@ -533,28 +335,6 @@ async fn poll_revision(mut client: Client, mut options: Options, shared: SharedL
     }
 }
 
-/// Whether this is still the same cluster. Another cluster with the same flags has the same id, but different disk ids,
-/// and lacks the revisions that were received.
-fn is_same(before: &StateBegin, now: &StateBegin, heard: i64) -> bool {
-    let is_disk_left = now.disks.iter().any(|disk| before.disks.contains(disk));
-    before.cluster_id == now.cluster_id && is_disk_left && now.revision >= heard
-}
-
-/// Fails if the cluster no longer has this change: its data directories were rolled back, and it may since have reused
-/// the same revisions.
-async fn reject_diverged_history(client: &Client, url: &str, change: &Change) -> Result<(), Error> {
-    let Change { key, revision, kv } = change;
-    let request = RangeRequest { key: key.clone(), revision: *revision, ..RangeRequest::default() };
-    let is_there = match client.kv().range(request).await {
-        Ok(reply) => reply.into_inner().kvs.first() == kv.as_ref(),
-        Err(status) if status.message() == Api::FutureRev.message() => false,
-        // The history is compacted, so the change can no longer be checked.
-        Err(status) if status.message() == Api::Compacted.message() => true,
-        Err(status) => return Err(status.into()),
-    };
-    if is_there { Ok(()) } else { Err(Backup::OtherHistory { url: url.to_owned(), revision: *revision }.into()) }
-}
-
 async fn state_of(client: &Client) -> Result<State, Error> {
     let mut blocks = state(client, true).await?;
     let mut found = State { begin: StateBegin::default(), small: SmallBuckets::default() };
@@ -567,20 +347,4 @@ async fn state_of(client: &Client) -> Result<State, Error> {
         }
     }
     Err(Status::unavailable("the member stopped before it had sent its whole state").into())
-}
-
-/// A watch response with its arrival time.
-struct Received {
-    response: WatchResponse,
-    at: Timestamp,
-    is_late: bool,
-}
-
-fn take(shipper: &mut Shipper, cluster_id: u64, next: Result<Received, Error>) -> Result<(), Error> {
-    let Received { response, at, is_late } = next?;
-    if response.header.is_some_and(|header| header.cluster_id != cluster_id) {
-        return Err(Error::OtherCluster);
-    }
-    shipper.add(response.events, at, is_late);
-    Ok(())
 }
