@@ -32,9 +32,15 @@ pub(crate) const ANNOTATION_CHANGED_AT: &str = "quorate.io/ca-changed-at";
 /// Capacity of the cache of the operator's client certificates. It is cleared when full.
 const CERTIFICATES_MAX: usize = 1_024;
 
-/// The Secrets of one cluster, the lazily computed expiry times of their certificates, and the Secrets that other sources provide.
+/// The Secrets of one cluster.
 #[derive(Default)]
-pub struct Secrets(BTreeMap<SecretKind, Secret>, OnceLock<Vec<CertificateStatus>>, BTreeMap<Plane, Secret>);
+pub struct Secrets {
+    owned: BTreeMap<SecretKind, Secret>,
+    /// The expiry times of the certificates in `owned`, computed lazily.
+    expiries: OnceLock<Vec<CertificateStatus>>,
+    /// The Secrets that other sources provide.
+    supplied: BTreeMap<Plane, Secret>,
+}
 
 /// One value of a Secret as text.
 pub(super) fn text_of(secret: &Secret, key: &str) -> Option<String> {
@@ -43,11 +49,11 @@ pub(super) fn text_of(secret: &Secret, key: &str) -> Option<String> {
 
 impl Secrets {
     pub fn new(secrets: BTreeMap<SecretKind, Secret>) -> Self {
-        Self(secrets, OnceLock::new(), BTreeMap::new())
+        Self { owned: secrets, ..Self::default() }
     }
 
     pub(super) fn source(&self, plane: Plane) -> Option<&Secret> {
-        self.2.get(&plane)
+        self.supplied.get(&plane)
     }
 
     /// Whether `tls::staged` manages the leaves of a plane.
@@ -58,7 +64,7 @@ impl Secrets {
     }
 
     pub(super) fn changed_at(&self, leaf: LeafKind) -> Option<Timestamp> {
-        self.0.get(&SecretKind::Leaf(leaf))?.annotations().get(ANNOTATION_CHANGED_AT)?.parse().ok()
+        self.owned.get(&SecretKind::Leaf(leaf))?.annotations().get(ANNOTATION_CHANGED_AT)?.parse().ok()
     }
 
     /// Reads the Secrets that the cluster needs.
@@ -73,7 +79,7 @@ impl Secrets {
         let mut secrets = Self::new(found.into_iter().filter_map(|(kind, secret)| Some((kind, secret?))).collect());
         for plane in Plane::CONFIGURABLE {
             if let Some(name) = plane.source_secret(desired) {
-                secrets.2.extend(api.get_opt(&name).await?.map(|secret| (plane, secret)));
+                secrets.supplied.extend(api.get_opt(&name).await?.map(|secret| (plane, secret)));
             }
         }
         Ok(secrets)
@@ -81,7 +87,7 @@ impl Secrets {
 
     /// Whether both sets have the same Secrets with the same contents.
     pub fn are_those_of(&self, other: &Self) -> bool {
-        self.0 == other.0 && self.2 == other.2
+        self.owned == other.owned && self.supplied == other.supplied
     }
 
     /// The CA of a plane.
@@ -92,7 +98,7 @@ impl Secrets {
 
     /// One value as text.
     pub fn text(&self, kind: SecretKind, key: &str) -> Option<String> {
-        text_of(self.0.get(&kind)?, key)
+        text_of(self.owned.get(&kind)?, key)
     }
 
     /// The contents of a leaf's Secret, if it is complete.
@@ -126,25 +132,25 @@ impl Secrets {
 
     /// Whether a Secret exists.
     pub fn has(&self, kind: SecretKind) -> bool {
-        self.0.contains_key(&kind)
+        self.owned.contains_key(&kind)
     }
 
     /// The contents of a CA's Secret, if the CA can still sign.
     pub fn sound_authority(&self, kind: SecretKind, now: Timestamp) -> Option<BTreeMap<String, Vec<u8>>> {
         let SecretKind::Authority(plane) = kind else { return None };
         self.authority(plane).filter(|authority| tls::spent(authority, now).is_none())?;
-        let data = self.0.get(&kind)?.data.as_ref()?;
+        let data = self.owned.get(&kind)?.data.as_ref()?;
         Some(data.iter().map(|(key, value)| (key.clone(), value.0.clone())).collect())
     }
 
     /// Secrets that are retained with the volumes when the cluster is deleted.
     pub fn retained(&self) -> impl Iterator<Item = &Secret> {
-        self.0.iter().filter(|(kind, _)| kind.is_retained()).map(|(_, secret)| secret)
+        self.owned.iter().filter(|(kind, _)| kind.is_retained()).map(|(_, secret)| secret)
     }
 
     /// The CA Secrets and their owners.
     pub fn authorities(&self, desired: &Desired) -> Vec<ObservedCa> {
-        let retained = self.0.iter().filter(|(kind, _)| kind.is_retained());
+        let retained = self.owned.iter().filter(|(kind, _)| kind.is_retained());
         retained
             .map(|(kind, secret)| ObservedCa {
                 name: kind.name(desired),
@@ -159,7 +165,7 @@ impl Secrets {
     pub fn lives(&self, desired: &Desired) -> Vec<CertificateStatus> {
         use k8s_openapi::apimachinery::pkg::apis::meta::v1::Time;
         let lives = || {
-            let lives = self.0.keys().filter_map(|kind| {
+            let lives = self.owned.keys().filter_map(|kind| {
                 let life = tls::life(self.text(*kind, LEAF_CERTIFICATE)?.as_bytes()).ok()?;
                 let name = kind.name(desired);
                 Some(CertificateStatus { name, not_after: Time(life.not_after), renew_at: Time(life.renew_at) })
@@ -175,7 +181,8 @@ impl Secrets {
                 renew_at: Time(life.renew_at),
             })
         });
-        let mut all: Vec<CertificateStatus> = self.1.get_or_init(lives).iter().cloned().chain(supplied).collect();
+        let mut all: Vec<CertificateStatus> =
+            self.expiries.get_or_init(lives).iter().cloned().chain(supplied).collect();
         // Both planes may use one CA.
         all.dedup();
         all
@@ -200,7 +207,7 @@ impl Secrets {
     ) -> Option<(String, Option<String>)> {
         // `observe_stages` judges the contents of these.
         let is_staged = matches!(kind, SecretKind::Leaf(leaf) if self.is_staged(desired, leaf.plane()));
-        let Some(secret) = self.0.get(&kind) else {
+        let Some(secret) = self.owned.get(&kind) else {
             return (!is_staged).then(|| ("it does not exist".to_owned(), None));
         };
         let owner = secret.annotations().get(ANNOTATION_OWNER_UID).map(String::as_str);
@@ -249,7 +256,7 @@ impl Credentials {
             return secrets.text(SecretKind::Token, TOKEN).map(Access::Token);
         }
         // Pods mount the admin plane's Secret, so no member runs before it exists.
-        secrets.0.get(&SecretKind::Leaf(LeafKind::Admin))?;
+        secrets.owned.get(&SecretKind::Leaf(LeafKind::Admin))?;
         let authority = secrets.authority(Plane::Admin)?;
         let held = secrets.held(LeafKind::Admin);
         // After the CA is lost, members trust its successor only once their kubelets have updated the mounted Secret.

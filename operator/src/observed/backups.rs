@@ -109,6 +109,9 @@ pub enum JobState {
     Failed { said: Option<String>, why: String },
 }
 
+/// The normal lag of continuous backup: changes are batched before they are written.
+pub(crate) const NORMAL_LAG: SignedDuration = SignedDuration::from_secs(10);
+
 /// The observed state of continuous backup.
 #[derive(Clone, Debug, Default, PartialEq)]
 pub struct ObservedContinuousBackup {

@@ -22,6 +22,7 @@ use crate::record::{BoundVolumes, Record};
 use crate::tls::Plane;
 
 pub use crate::compat::in_observed::*;
+pub(crate) use backups::NORMAL_LAG;
 pub use backups::{
     BackupListError, FollowReport, JobState, ObjectKey, ObservedBackup, ObservedContinuousBackup, ObservedJob,
     ObservedSchedule,

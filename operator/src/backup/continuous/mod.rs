@@ -13,14 +13,12 @@ use crate::crd::QuorateClusterStatus;
 use crate::crd::destination::DestinationSpec;
 use crate::crd::status::ContinuousBackupStatus;
 use crate::desired::Desired;
-use crate::observed::{Failure, FollowReport, Observed};
+use crate::observed::{Failure, FollowReport, NORMAL_LAG, Observed};
 use crate::reason::BackupReason;
 use crate::render::{self, job};
 
 use super::{Act, Backups, Cluster};
 
-/// The normal lag: changes are batched before they are written.
-const NORMAL_LAG: SignedDuration = SignedDuration::from_secs(10);
 /// A higher lag is reported as a failure. Elections, rolling updates and a slow bucket cause less.
 const BEHIND_MAX: SignedDuration = SignedDuration::from_secs(60);
 

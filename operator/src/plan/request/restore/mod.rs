@@ -12,8 +12,8 @@ use crate::crd::{id, whole_seconds};
 use crate::desired::claim::Claim;
 use crate::desired::restore::{destination_of, restore_name};
 use crate::observed::{
-    Child, JobState, MemberPhase, MemberState, Observed, ObservedRecord, ObservedVolume, OperationRequest, Restored,
-    Task, failure,
+    Child, JobState, MemberPhase, MemberState, NORMAL_LAG, Observed, ObservedRecord, ObservedVolume, OperationRequest,
+    Restored, Task, failure,
 };
 use crate::plan::facts::{answered, is_switching, state};
 use crate::plan::open_requests::is_running;
@@ -24,7 +24,7 @@ use crate::record::{InPlaceRestore, Phase, Record, RecordedMember, RestoreStage,
 use super::{OperationPhase, Progress, Refused, Request, open};
 
 /// The normal lag of continuous backup. Its pod stores the rest while the old members stop.
-const LAG_SECONDS_MAX: i64 = 10;
+const LAG_SECONDS_MAX: i64 = NORMAL_LAG.as_secs();
 
 /// The next step of the stages that run next to other work.
 pub(in crate::plan) fn next(context: Context<'_>) -> Option<Step> {
