@@ -4,7 +4,7 @@ SHELL := /bin/bash
 NODES ?= 3
 PROFILE ?= quick
 
-.PHONY: help setup build fmt lint deny advisories generate check-generated test test-unit test-integration test-e2e test-long sim differential chaos sim-hours fuzz run up down deploy bench bench-kubernetes bench-capacity soak pgo site pictures image packages release publish clean
+.PHONY: help setup build fmt lint deny advisories generate check-generated test test-unit test-integration test-e2e test-long test-long-results sim differential chaos sim-hours fuzz run up down deploy bench bench-kubernetes bench-capacity soak pgo site pictures image packages release publish clean
 
 help: ## List the targets
 	@awk -F ':.*## ' '/^[a-z0-9-]+:.*## / {printf "  %-18s %s\n", $$1, $$2}' $(MAKEFILE_LIST)
@@ -46,11 +46,14 @@ test-integration: ## Run the integration tests (real RocksDB, loopback, one proc
 test-e2e: ## Run the end-to-end tests (real processes, real Kubernetes; needs root)
 	@scripts/in-copy scripts/stages.sh e2e
 
-test-long: ## Run the slow tests: simulation, crashes, alerts, upgrades, third-party clients and more (hours; see CONTRIBUTING.md)
-	@scripts/test.sh long
+test-long: ## Run the slow tests that have not yet passed on this commit (hours; STEPS="crash sim-*" runs these steps; see CONTRIBUTING.md)
+	@set -f && scripts/setup.sh --for run && scripts/in-copy scripts/test-long.sh $(STEPS)
 
-sim: ## Simulate clusters under faults (SEEDS=2000, FIRST_SEED=1, at most MEMBERS=3 voters)
-	@QUORATE_COMMIT=$$(git describe --always --dirty=+) scripts/in-copy scripts/sim.sh --seeds $(or $(SEEDS),2000) --first-seed $(or $(FIRST_SEED),1) --members $(or $(MEMBERS),3)
+test-long-results: ## List the steps of test-long, each with its latest commit, result and duration
+	@set -f && scripts/test-long.sh --results $(STEPS)
+
+sim: ## Simulate clusters under faults (SEEDS=2000, from a random seed or FIRST_SEED, at most MEMBERS=3 voters)
+	@QUORATE_COMMIT=$$(git describe --always --dirty=+) scripts/in-copy scripts/sim.sh --seeds $(or $(SEEDS),2000) $(if $(FIRST_SEED),--first-seed $(FIRST_SEED)) --members $(or $(MEMBERS),3)
 
 sim-hours: ## Print the total time simulated on this machine
 	@. scripts/env.sh && scripts/in-copy scripts/cargo run -q --profile sim -p quorate-sim -- hours --log "$$QUORATE_CACHE/logs/sim-hours.tsv"

@@ -5,6 +5,7 @@
 #   scripts/etcd-tests.sh [PATTERN]     all, or those whose names match (as in bash: 'TestCtlV3Auth*'), also where they are left out else
 #
 # $QUORATE_BIN selects another server, such as a real etcd, to check whether Quorate causes a failure.
+# $QUORATE_ETCD_SUITES selects one of the suites common and e2e.
 set -euo pipefail
 here=$(cd "$(dirname "$0")" && pwd)
 . "$here/env.sh"
@@ -38,7 +39,7 @@ excepted() { # NAME
 
 chosen() { # "SUITE NAME" of each test to run
   local suite name
-  for suite in common e2e; do
+  for suite in ${QUORATE_ETCD_SUITES:-common e2e}; do
     for name in $("$tests/$suite.test" -test.list . | grep ^Test); do
       if [ -n "$1" ]; then
         # shellcheck disable=SC2053  # a pattern on purpose

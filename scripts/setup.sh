@@ -244,7 +244,7 @@ case "$purpose" in
     "$here/tool" actionlint -version >/dev/null
     "$here/clients.sh"
     if [ "$purpose" = long ]; then
-      "$here/tools.sh" --long
+      [ "${3:-}" = --no-tools ] || "$here/tools.sh" --long
       "$here/clients.sh" --long
     fi
     [ "$purpose" != pictures ] || "$here/clients.sh" --pictures

@@ -3,7 +3,7 @@
 # ends with the line "N passed, N failed" over all test runners. A failed stage does not stop the later ones.
 #
 #   scripts/stages.sh                the stages of `make test`
-#   scripts/stages.sh STAGE ...      only these: format lint deny generated site unit integration differential chaos e2e long
+#   scripts/stages.sh STAGE ...      only these: format lint deny generated site unit integration differential chaos e2e
 set -uo pipefail
 here=$(cd "$(dirname "$0")" && pwd)
 . "$here/env.sh"
@@ -34,11 +34,10 @@ budget() {
     differential) echo 200 280 900 ;;
     e2e) echo 750 1200 3000 ;;
     chaos) echo 300 350 900 ;;
-    long) echo 12000 12900 21600 ;;
   esac
 }
 
-# Every test of quorate-e2e but chaos, which is a stage of its own, those of the stage long, and pictures (`make pictures`). In the group `beside` are
+# Every test of quorate-e2e but chaos, which is a stage of its own, those of `make test-long`, and pictures (`make pictures`). In the group `beside` are
 # those that run beside operator_lifecycle: they need no Kubernetes, look at nothing that the whole machine shares, and bear to be slowed down. The group
 # `rest` has all others.
 LONG_E2E="alerts gitops interrupted programs quiet three_nodes undo"
@@ -75,7 +74,6 @@ await_tools() { # STAGE
   case "$1" in
     integration | differential | chaos) scripts/tools.sh etcd etcdctl versitygw fake-gcs-server ;;
     e2e) scripts/tools.sh --ready ;;
-    long) scripts/tools.sh ;;
   esac
 }
 
@@ -96,9 +94,14 @@ run_lint() {
 run_deny() { scripts/deny.sh; }
 run_generated() { scripts/generate.sh --check; }
 run_site() { scripts/site.sh; }
-run_unit() { cargo test --workspace --no-fail-fast --lib $(tested_programs); }
+run_unit() {
+  local status=0
+  cargo test --workspace --no-fail-fast --lib $(tested_programs) || status=1
+  scripts/test-long-runner.sh || status=1
+  return $status
+}
 SOAK=two_minutes_of_soak
-# Tests that are left to the stage long, although others of their programs are not.
+# Tests that are left to `make test-long`, although others of their programs are not.
 LEFT_TO_LONG="--skip a_soak_that_found_its_rate --skip a_short_burst --skip a_scale_scenario --skip five_members_keep_every_promise"
 run_integration() {
   RUST_TEST_THREADS=$SERVER_TESTS cargo test --workspace --no-fail-fast --exclude quorate-e2e --exclude quorate-differential --test '*' -- --skip $SOAK $LEFT_TO_LONG
@@ -143,36 +146,9 @@ run_e2e() {
 }
 # With all output: the seed of a failure is in it.
 run_chaos() { cargo build --workspace --bins && cargo test --workspace --test chaos -- --nocapture $LEFT_TO_LONG; }
-run_long() {
-  local status=0
-  # Each suite ends with its summary; a failing seed names the command that replays it.
-  scripts/sim.sh --seeds 3000 || status=1
-  scripts/sim.sh --seeds 500 --members 5 || status=1
-  scripts/sim.sh --seeds 1000 --standby || status=1
-  scripts/failpoints.sh && cargo build --workspace --bins &&
-    QUORATE_TEST_LONG=1 cargo test --workspace $(printf -- '--test %s ' $LONG_E2E crash soak one_node operator_lifecycle chart up_and_down) --no-fail-fast -- --nocapture || status=1
-  scripts/tools.sh kwok && QUORATE_TEST_LONG=1 cargo test --workspace --test scale -- --nocapture || status=1
-  scripts/client-matrix.sh || status=1
-  scripts/console.sh test || status=1
-  scripts/etcd-tests.sh || status=1
-  QUORATE_TEST_LONG=1 cargo test --workspace --test cluster -- --nocapture any_number_of_keys || status=1
-  QUORATE_TEST_LONG=1 cargo test --workspace --test chaos -- --nocapture members_restarted five_members_keep_every_promise || status=1
-  scripts/tools.sh otelcol && QUORATE_TEST_LONG=1 cargo test --workspace --test streams -- traces:: || status=1
-  QUORATE_TEST_LONG=1 cargo test --workspace --test model -- --nocapture || status=1
-  QUORATE_TEST_LONG=1 cargo test --workspace --lib -- --nocapture plan::model::disruptions || status=1
-  scripts/semver.sh || status=1
-  scripts/cross-packages.sh || status=1
-  scripts/test-release.sh || status=1 # After cross-packages.sh, which installs the cross compiler.
-  scripts/test-dockerfile.sh || status=1
-  scripts/test-etcd-chart-live.sh || status=1
-  scripts/image.sh --profile dev --output "$QUORATE_CACHE/images-dev" && scripts/cgroup-v2.sh "$(profile_folder dev)" "$QUORATE_CACHE/images-dev" || status=1
-  scripts/site.sh --browse || status=1
-  scripts/cargo-install.sh || status=1
-  return $status
-}
 
 # Stages in which a run of no test at all is a failure: it means that the runner found nothing, not that all is well.
-has_tests() { case "$1" in unit | integration | differential | e2e | chaos | long) return 0 ;; *) return 1 ;; esac }
+has_tests() { case "$1" in unit | integration | differential | e2e | chaos) return 0 ;; *) return 1 ;; esac }
 
 # Sums the closing lines of cargo's test runner in a log: "PASSED FAILED".
 count() {
@@ -191,7 +167,6 @@ longest() {
 condensed() {
   case "$1" in
     e2e) grep --line-buffered -E '^ +Running|^test |^error|^tools: .*(waiting|building|built in)' ;;
-    long) grep --line-buffered -E '^ +Running|^test |^error|^seed |^[0-9]+ seeds|^(setup|rust-std|rocksdb|packages|cross-packages|cargo-install|try-programs|matrix|semver|site|test-release|test-dockerfile|test-etcd-chart-live|cgroup-v2): ' ;;
     *) grep --line-buffered -E '^ +Running|^test result|^test .* FAILED|^error' ;;
   esac || true
 }
@@ -257,7 +232,7 @@ if [ "${1:-}" = --only ]; then
 fi
 [ $# -gt 0 ] || set -- format lint deny generated site unit integration differential chaos e2e
 for stage in "$@"; do
-  [ -n "$(budget "$stage")" ] || { echo "stages: unknown stage $stage (there are: format lint deny generated site unit integration differential chaos e2e long)" >&2; exit 2; }
+  [ -n "$(budget "$stage")" ] || { echo "stages: unknown stage $stage (there are: format lint deny generated site unit integration differential chaos e2e)" >&2; exit 2; }
 done
 for stage in "$@"; do run_stage "$stage"; done
 

@@ -4,6 +4,7 @@
 #   scripts/test-dockerfile.sh [BASE-IMAGE]
 #
 # So that it needs no image registry, the default base is made here: Debian 12 with this machine's Rust toolchain and CA certificates.
+# $QUORATE_DOCKERFILE_TARGETS selects one of the images quorate and quorate-operator.
 set -euo pipefail
 here=$(cd "$(dirname "$0")" && pwd)
 . "$here/env.sh"
@@ -28,7 +29,8 @@ if [ $# = 0 ]; then
   buildah commit --quiet --rm "$container" "$base"
 fi
 
-for name in quorate quorate-operator; do
+targets=${QUORATE_DOCKERFILE_TARGETS:-quorate quorate-operator}
+for name in $targets; do
   buildah build --from "$base" --target $name --tag localhost/$name .
   container=$(buildah from --pull-never localhost/$name)
   # As the image's user, with the image's libraries.
@@ -40,4 +42,4 @@ for name in quorate quorate-operator; do
     scripts/try-programs.sh "$tree/usr/bin"
   fi
 done
-echo "test-dockerfile: both images build and run ($SECONDS s)"
+echo "test-dockerfile: built and ran $targets ($SECONDS s)"

@@ -18,10 +18,8 @@ budget=15
 [ "$QUORATE_CACHE_WAS" = warm ] || budget=480
 printf '== setup (budget %d s, %s cache)\n' "$budget" "$QUORATE_CACHE_WAS"
 status=0
-purpose=test
-case " $* " in *" long "*) purpose=long ;; esac
 # Each stage waits for the Go binaries that it needs (scripts/stages.sh).
-"$here/setup.sh" --for "$purpose" --no-tools 2>&1 | tee "$log" || status=$?
+"$here/setup.sh" --for test --no-tools 2>&1 | tee "$log" || status=$?
 took=$(($(date +%s) - QUORATE_TEST_STARTED))
 if [ "$status" != 0 ]; then
   printf '== setup FAILED after %d s (budget %d s); log: %s\n0 passed, 1 failed\n' "$took" "$budget" "$log"

@@ -22,7 +22,8 @@ use crate::five::cordon;
 use crate::requests;
 use crate::trial::Trial;
 
-const SECONDS: u64 = 30 * 60;
+/// `make test-long` has two such runs.
+const SECONDS: u64 = 15 * 60;
 /// A drain, or a series of evictions, lasts for this many writes: long enough to overlap with the update of several members.
 const EVICTING_WRITES: usize = 60;
 

@@ -109,7 +109,7 @@ fn events(mut stream: HttpResponse, last: &str) -> Vec<Value> {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn generated_requests_get_etcds_responses_and_events_and_its_keys_are_imported() {
-    let seed = std::env::var("QUORATE_SEED").map_or(1, |seed| seed.parse().unwrap());
+    let seed = std::env::var("QUORATE_SEED").map_or_else(|_| rand::random(), |seed| seed.parse().unwrap());
     println!("QUORATE_SEED={seed}");
     let (mut random, dir) = (ChaCha8Rng::seed_from_u64(seed), tempfile::tempdir().unwrap());
     // The keys are then partly in a snapshot, and partly in the log.

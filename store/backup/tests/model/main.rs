@@ -1,7 +1,7 @@
 //! A randomized model test of backups. Each seed draws a history of writes, backups, faults and recoveries on the real state machine and a
 //! real directory. Every restore must equal the model's state at its target or fail, and must not fail while nothing was lost.
 //!
-//! `QUORATE_SEED=N` runs one seed, and `QUORATE_TEST_LONG=1` runs many.
+//! `QUORATE_SEED=N` runs one seed, and `QUORATE_TEST_LONG=1` runs many, starting at a random one.
 
 #![allow(clippy::unwrap_used)]
 
@@ -35,7 +35,8 @@ use tempfile::TempDir;
 use cluster::{Cluster, Database, Moment};
 
 const SEEDS: u64 = 18;
-const SEEDS_LONG: u64 = 1_000;
+/// `make test-long` has two such runs.
+const SEEDS_LONG: u64 = 500;
 const STEPS: usize = 150;
 const HOUR_MS: i64 = 3_600_000;
 
@@ -423,9 +424,10 @@ impl World {
 
 #[tokio::test]
 async fn every_restore_equals_the_model_or_fails_and_none_fails_without_a_loss() {
-    let count = if std::env::var_os("QUORATE_TEST_LONG").is_some() { SEEDS_LONG } else { SEEDS };
+    let is_long = std::env::var_os("QUORATE_TEST_LONG").is_some();
+    let (first, count) = if is_long { (u64::from(rand::random::<u32>()), SEEDS_LONG) } else { (1, SEEDS) };
     let one = std::env::var("QUORATE_SEED").ok().map(|seed| seed.parse::<u64>().unwrap());
-    let (seeds, mut counts) = (one.map_or(1..=count, |seed| seed..=seed), Counts::default());
+    let (seeds, mut counts) = (one.map_or(first..=first + count - 1, |seed| seed..=seed), Counts::default());
     for seed in seeds.clone() {
         eprintln!("QUORATE_SEED={seed}");
         let mut world = World::new(seed);
