@@ -1,13 +1,13 @@
 #!/usr/bin/env bash
-# Checks with cargo-semver-checks that the public Rust items of the released commit still exist and have the same shape.
-# The clone must have that commit.
+# Checks with cargo-semver-checks that the public Rust items of the released commits still exist and have the same shape.
+# The clone must have those commits.
 #
 #   scripts/in-copy scripts/semver.sh
 set -euo pipefail
 here=$(cd "$(dirname "$0")" && pwd)
 . "$here/env.sh"
 
-RELEASED=3559fd1b
+RELEASED="3559fd1b de479461"
 work=$QUORATE_CACHE/build/semver
 mkdir -p "$work"
 exec 9>"$work/lock"
@@ -27,16 +27,18 @@ describe() { # SOURCES OUTPUT: writes rustdoc's JSON for each library
   mv "$CARGO_TARGET_DIR/doc" "$2"
 }
 
-released=$work/$RELEASED-rust-$QUORATE_RUST_VERSION
-if [ ! -d "$released" ]; then
+baseline_dir() { echo "$work/$1-rust-$QUORATE_RUST_VERSION"; } # COMMIT
+
+for commit in $RELEASED; do
+  [ ! -d "$(baseline_dir "$commit")" ] || continue
   rm -rf "$work/sources" && mkdir "$work/sources"
-  git -C "${QUORATE_CLONE:-$here/..}" archive "$RELEASED" | tar --extract --directory="$work/sources" ||
-    { echo "semver: cannot read commit $RELEASED: in a shallow clone, run 'git fetch --unshallow'" >&2; exit 1; }
-  # With the same version, these crates would overwrite the current ones in the target directory.
-  sed -i '0,/^version = ".*"$/s//version = "0.0.0-released"/' "$work/sources/Cargo.toml"
-  describe "$work/sources" "$released"
+  git -C "${QUORATE_CLONE:-$here/..}" archive "$commit" | tar --extract --directory="$work/sources" ||
+    { echo "semver: cannot read commit $commit: in a shallow clone, run 'git fetch --unshallow'" >&2; exit 1; }
+  # With the same version, these crates would overwrite those of another commit in the target directory.
+  sed -i '0,/^version = ".*"$/s//version = "0.0.0-released-'"$commit"'"/' "$work/sources/Cargo.toml"
+  describe "$work/sources" "$(baseline_dir "$commit")"
   rm -rf "$work/sources"
-fi
+done
 describe "$here/.." "$work/current"
 
 # Prints the findings of a report that are not allowed. CRDs, protocols and errors gain fields, variants and methods with every feature. That breaks
@@ -52,18 +54,20 @@ forbidden() { # REPORT
 }
 
 status=0
-for baseline in "$released"/*.json; do
-  crate=$(basename "$baseline" .json)
-  report=$work/$crate.log
-  if "$here/tool" cargo-semver-checks semver-checks --color never --release-type minor --baseline-rustdoc "$baseline" --current-rustdoc "$work/current/$crate.json" \
-    >"$report" 2>&1; then
-    echo "semver: $crate is compatible"
-  elif grep -q '^--- failure ' "$report" && [ -z "$(forbidden "$report")" ]; then
-    echo "semver: $crate has only allowed changes ($report)"
-  else
-    echo "error: $crate is incompatible with $RELEASED ($report)"
-    forbidden "$report"
-    status=1
-  fi
+for commit in $RELEASED; do
+  for baseline in "$(baseline_dir "$commit")"/*.json; do
+    crate=$(basename "$baseline" .json)
+    report=$work/$crate-$commit.log
+    if "$here/tool" cargo-semver-checks semver-checks --color never --release-type minor --baseline-rustdoc "$baseline" --current-rustdoc "$work/current/$crate.json" \
+      >"$report" 2>&1; then
+      echo "semver: $crate is compatible with $commit"
+    elif grep -q '^--- failure ' "$report" && [ -z "$(forbidden "$report")" ]; then
+      echo "semver: $crate has only allowed changes since $commit ($report)"
+    else
+      echo "error: $crate is incompatible with $commit ($report)"
+      forbidden "$report"
+      status=1
+    fi
+  done
 done
 exit $status
