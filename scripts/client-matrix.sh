@@ -10,7 +10,7 @@ here=$(cd "$(dirname "$0")" && pwd)
 
 clients="$QUORATE_CACHE/clients"
 etcd="$QUORATE_CACHE/tools/bin/etcd"
-server=${QUORATE_BIN:-$(profile_folder dev)/quorate}
+server=${QUORATE_BIN:-$(profile_dir dev)/quorate}
 [ -x "$server" ] || { echo "matrix: $server is missing: run 'scripts/cargo build -p quorate'" >&2; exit 1; }
 for needed in "$etcd" "$clients"/{python,node/matrix.js,go-3.7,proxies}; do
   [ -e "$needed" ] || { echo "matrix: $needed is missing: run 'scripts/setup.sh --for long'" >&2; exit 1; }

@@ -28,13 +28,13 @@ named() { tar -xOf "$archive" manifest.json | sed "s/.*\"$1\":\[*\"\([^\"]*\)\".
 tar -xOf "$archive" "$(named Layers)" | tar -x -C image
 [[ $(tar -xOf "$archive" "$(named Config)") == *"\"architecture\":\"$QUORATE_ARCH\""* ]] || fail "the image is not one for $QUORATE_ARCH"
 
-for folder in installed/usr/bin unpacked image/usr/bin; do
+for dir in installed/usr/bin unpacked image/usr/bin; do
   for program in quorate quoratectl; do
-    found=$(readelf --file-header "$folder/$program" | sed -n 's/^ *Machine: *//p')
-    [ "$found" = "$machine" ] || fail "$folder/$program is for $found"
+    found=$(readelf --file-header "$dir/$program" | sed -n 's/^ *Machine: *//p')
+    [ "$found" = "$machine" ] || fail "$dir/$program is for $found"
   done
-  "$emulator" -L image "$folder/quorate" --version
-  "$emulator" -L image "$folder/quoratectl" version
+  "$emulator" -L image "$dir/quorate" --version
+  "$emulator" -L image "$dir/quoratectl" version
 done
 # All three hold the same binaries.
 "$here/try-programs.sh" image/usr/bin "$emulator" -L image

@@ -48,7 +48,7 @@ fi
 unset machine
 
 # The directory for a profile's binaries. Cargo names that of the dev profile debug.
-profile_folder() { printf '%s/%s' "$CARGO_TARGET_DIR${CARGO_BUILD_TARGET:+/$CARGO_BUILD_TARGET}" "${1/#dev/debug}"; }
+profile_dir() { printf '%s/%s' "$CARGO_TARGET_DIR${CARGO_BUILD_TARGET:+/$CARGO_BUILD_TARGET}" "${1/#dev/debug}"; }
 
 # Takes the lock of an open file. A second run hears why it waits.
 await_lock() { # DESCRIPTOR WHO-ASKS

@@ -16,7 +16,7 @@ PARALLEL=2              # Tests wait more than they work.
 [ "$(id -u)" = 0 ] || { echo "etcd-tests: needs root, because each test has a network of its own: run it with sudo" >&2; exit 1; }
 export tests="$QUORATE_CACHE/clients/etcd-tests"
 [ -x "$tests/e2e.test" ] || { echo "etcd-tests: etcd's tests are missing: run 'scripts/setup.sh --for long'" >&2; exit 1; }
-server=${QUORATE_BIN:-$(profile_folder dev)/quorate}
+server=${QUORATE_BIN:-$(profile_dir dev)/quorate}
 [ -x "$server" ] || { echo "etcd-tests: $server is missing: run 'scripts/cargo build -p quorate'" >&2; exit 1; }
 
 work=$(mktemp -d)

@@ -7,7 +7,7 @@ here=$(cd "$(dirname "$0")" && pwd)
 cd "$here/.."
 
 # The directories that hold generated files, among others.
-folders="crds charts config docs operator store/ctl/console/dist"
+dirs="crds charts config docs operator store/ctl/console/dist"
 
 # The rules of an object in config/operator.yaml, of the kind $1 with the name $2, as the Helm chart includes them.
 rules() {
@@ -62,15 +62,15 @@ case "${1:-}" in
     fresh=$(mktemp -d)
     trap 'rm -rf "$fresh"' EXIT
     # shellcheck disable=SC2086  # words on purpose
-    cp -r --parents $folders "$fresh/"
+    cp -r --parents $dirs "$fresh/"
     generate "$fresh" >/dev/null
     stale=0
-    for folder in $folders; do diff -ru "$folder" "$fresh/$folder" || stale=1; done
+    for dir in $dirs; do diff -ru "$dir" "$fresh/$dir" || stale=1; done
     if [ $stale = 1 ]; then
       echo "generate: what is marked with - above is stale: run 'make generate' and commit the result" >&2
       exit 1
     fi
     echo "generate: all generated files are up to date"
     ;;
-  *) echo "usage: scripts/generate.sh [--check | --into FOLDER]" >&2; exit 2 ;;
+  *) echo "usage: scripts/generate.sh [--check | --into DIRECTORY]" >&2; exit 2 ;;
 esac

@@ -39,7 +39,7 @@ stage_line() { # NAME KEYWORD
 ingredients() { # NAME
   local programs program files=("$root/Dockerfile" "$root/LICENSE" "$root/Cargo.lock" "$here/licences.sh" "$here"/image/*.sh "$packer")
   programs=$(image_programs "$1")
-  for program in $programs; do files+=("$(profile_folder "$profile")/$program"); done
+  for program in $programs; do files+=("$(profile_dir "$profile")/$program"); done
   printf '%s\n' "${tags[*]}"
   stat --format='%n %s %y' "${files[@]}"
 }

@@ -18,10 +18,10 @@ crates=$(cargo tree --quiet --locked --edges normal,no-proc-macro --prefix none 
   sed -n 's/^\([^ ]*\) v\([^ |]*\)|/\1-\2 /p' | sort -u)
 platform=${CARGO_BUILD_TARGET:-$(rustc --version --verbose | sed -n 's/^host: //p')}
 # Where cargo keeps their sources.
-mapfile -t folders < <(cargo metadata --quiet --locked --format-version 1 --filter-platform "$platform" | grep -o '"manifest_path":"[^"]*/Cargo.toml"' | cut -d'"' -f4 |
+mapfile -t dirs < <(cargo metadata --quiet --locked --format-version 1 --filter-platform "$platform" | grep -o '"manifest_path":"[^"]*/Cargo.toml"' | cut -d'"' -f4 |
   awk -F/ 'NR == FNR {split($0, words, " "); linked[words[1]] = 1; next} $(NF - 1) in linked {sub("/Cargo.toml$", ""); print}' <(echo "$crates") - | sort)
 count=$(wc -l <<<"$crates")
-[ "${#folders[@]}" = "$count" ] || { echo "licences: cargo has the sources of ${#folders[@]} crates of $count: run 'cargo fetch --locked'" >&2; exit 1; }
+[ "${#dirs[@]}" = "$count" ] || { echo "licences: cargo has the sources of ${#dirs[@]} crates of $count: run 'cargo fetch --locked'" >&2; exit 1; }
 
 cat <<TEXT
 Linked into $*: Rust's standard library (MIT OR Apache-2.0), and the crates below. The texts of their licences follow.
@@ -29,7 +29,7 @@ Linked into $*: Rust's standard library (MIT OR Apache-2.0), and the crates belo
 $crates
 TEXT
 # A licence text that several crates share is printed once, with all their names; whitespace differences are ignored.
-find "${folders[@]}" -type f \( -iname 'licen[cs]e*' -o -iname 'unlicense*' -o -iname 'notice*' -o -iname 'copyright*' \) -printf '%H\t%p\n' | sort |
+find "${dirs[@]}" -type f \( -iname 'licen[cs]e*' -o -iname 'unlicense*' -o -iname 'notice*' -o -iname 'copyright*' \) -printf '%H\t%p\n' | sort |
   awk -F'\t' '{
     text = ""
     while ((getline line < $2) > 0) text = text line "\n"

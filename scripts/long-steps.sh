@@ -105,7 +105,7 @@ cargo_test() { # ARGUMENT ...
 }
 long_test() { QUORATE_TEST_LONG=1 cargo_test "$@"; }
 scenarios() { long_test --test operator_lifecycle -- "$1"; } # PARTS-OF-NAMES
-cgroup_v2() { scripts/cgroup-v2.sh "$(profile_folder dev)" "$QUORATE_CACHE/images-dev" "$1"; }
+cgroup_v2() { scripts/cgroup-v2.sh "$(profile_dir dev)" "$QUORATE_CACHE/images-dev" "$1"; }
 
 step() { # NAME NEEDS COMMAND ...
   local need

@@ -3,7 +3,7 @@
 # knows one more feature level, and uses it for data that this version cannot read (store/core/src/next_minor.rs). The binaries of the dev profile
 # must be built already.
 #
-#   scripts/next-minor.sh [FOLDER]     FOLDER is $QUORATE_CACHE/images; prints the archive's path
+#   scripts/next-minor.sh [DIRECTORY]     DIRECTORY is $QUORATE_CACHE/images; prints the archive's path
 set -euo pipefail
 here=$(cd "$(dirname "$0")" && pwd)
 . "$here/env.sh"

@@ -1,11 +1,11 @@
 #!/usr/bin/env bash
 # Packs Quorate for machines without a clone: Debian packages, a tarball and the server's image, with their checksums.
 #
-#   scripts/packages.sh [--profile quick|release] [--quick] [--version VERSION] [--output FOLDER]
-#   scripts/packages.sh --programs FOLDER [--quick] [--version VERSION] [--output FOLDER]
+#   scripts/packages.sh [--profile quick|release] [--quick] [--version VERSION] [--output DIRECTORY]
+#   scripts/packages.sh --programs DIRECTORY [--quick] [--version VERSION] [--output DIRECTORY]
 #
 # The first form builds the binaries, for another architecture if QUORATE_ARCH (scripts/env.sh) is set. The second takes prebuilt binaries, and builds
-# no image. --quick uses minimal compression. Defaults: the release profile, FOLDER $QUORATE_CACHE/packages, and the workspace's VERSION.
+# no image. --quick uses minimal compression. Defaults: the release profile, DIRECTORY $QUORATE_CACHE/packages, and the workspace's VERSION.
 #
 # The packages are reproducible from the same binaries: every file in them has the timestamp SOURCE_DATE_EPOCH.
 set -euo pipefail
@@ -46,7 +46,7 @@ if [ -z "$programs" ]; then
   [ -n "$QUORATE_TOOLS" ] || [ "$(id -u)" != 0 ] || packer=(--with quorate-image)
   echo "packages: building quorate and quoratectl (on two cores some 5 minutes the first time, 10 with the profile release)"
   "$here/image/build.sh" "$profile" "${packer[@]}" quorate
-  programs=$(profile_folder "$profile")
+  programs=$(profile_dir "$profile")
 fi
 for program in quorate quoratectl; do
   [ -x "$programs/$program" ] || fail "$programs holds no $program: build it, or name the folder that holds it"
@@ -65,7 +65,7 @@ trap 'rm -rf "$work"' EXIT
 made=()
 
 # Gives everything below a directory the same timestamp, and modes that do not depend on the building user.
-settle() { # FOLDER
+settle() { # DIRECTORY
   chmod -R u=rwX,go=rX "$1"
   find "$1" -exec touch --no-dereference --date="@$SOURCE_DATE_EPOCH" {} +
 }
@@ -115,7 +115,7 @@ completion() { # PACKAGE NAME
 }
 
 # Copies the manual, and all that it links to.
-manual() { # FOLDER
+manual() { # DIRECTORY
   mkdir -p "$1"
   (cd "$root" && cp -r --parents LICENSE {README,CHANGELOG,CONTRIBUTING,SECURITY}.md docs {store,operator,e2e}/README.md config/monitoring \
     docker-compose.yml charts/quorate-operator/{README.md,values.yaml} "$1/")
@@ -132,7 +132,7 @@ done
 name=quorate-$version-linux-$arch
 mkdir "$work/$name"
 cp "$work"/quorate/usr/bin/quorate "$work"/quoratectl/usr/bin/quoratectl "$work/$name/"
-for folder in "$work/$name" "$work/quoratectl/usr/bin"; do ln -s quoratectl "$folder/kubectl-quorate"; done
+for dir in "$work/$name" "$work/quoratectl/usr/bin"; do ln -s quoratectl "$dir/kubectl-quorate"; done
 cp "$work/licences" "$work/$name/third-party-licences.txt"
 manual "$work/$name"
 settle "$work/$name"

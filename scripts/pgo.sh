@@ -32,7 +32,7 @@ fi
 
 cargo_with_pgo "$here" $'-Cprofile-generate\n-Cllvm-args=-runtime-counter-relocation' \
   build --profile instrumented -p quorate -p quorate-bench --bin quorate --bin quorate-bench
-binaries=$(profile_folder instrumented)
+binaries=$(profile_dir instrumented)
 work=$(mktemp -d "$QUORATE_CACHE/pgo.XXXXXX")
 trap 'rm -rf "$work"' EXIT
 

@@ -8,7 +8,7 @@ here=$(cd "$(dirname "$0")" && pwd)
 . "$here/env.sh"
 
 profile=quick
-programs=$(profile_folder "$profile")
+programs=$(profile_dir "$profile")
 if [ "${1:-}" = --build ]; then
   echo "run: building quorate and quoratectl (some 5 minutes the first time on two cores, seconds after)"
   exec cargo build --profile "$profile" -p quorate -p quoratectl --bins

@@ -173,12 +173,12 @@ condensed() {
 
 # Why a stage failed: what the failed tests said, compile errors, or else the end of the log.
 explain() {
-  local said
-  said=$(awk '/^failures:$/ {on = 1} on {print} /^test result/ {on = 0} /^error/ {lines = 12}
+  local output
+  output=$(awk '/^failures:$/ {on = 1} on {print} /^test result/ {on = 0} /^error/ {lines = 12}
     # Scenarios say it below their own line.
     / \.\.\. FAILED \(/ {lines = 8} lines-- > 0 && !on {print}' "$1" | head -200)
   printf -- '-- from %s\n' "$1"
-  if [ -n "$said" ]; then printf '%s\n' "$said"; else tail -60 "$1"; fi
+  if [ -n "$output" ]; then printf '%s\n' "$output"; else tail -60 "$1"; fi
 }
 
 # An interrupted run takes the stage with it: `timeout` passes the signal on to all that it started.

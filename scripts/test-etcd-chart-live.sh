@@ -9,7 +9,7 @@ set -euo pipefail
 here=$(cd "$(dirname "$0")" && pwd)
 . "$here/env.sh"
 cd "$here/.."
-PATH=${BINARIES:-$(profile_folder dev)}:$QUORATE_CACHE/tools/bin:$PATH
+PATH=${BINARIES:-$(profile_dir dev)}:$QUORATE_CACHE/tools/bin:$PATH
 # The caller's settings must not direct this test at a real cluster.
 unset "${!HELM_KUBE@}" HELM_NAMESPACE
 work=$(realpath "$(mktemp -d)")
@@ -19,8 +19,8 @@ namespace=default
 # The limit of every wait: the kubelet's backoff can delay a pod by minutes on a busy machine.
 TIMEOUT=300
 
-say() { printf 'test-etcd-chart-live: %s: %s\n' "$namespace" "$*"; }
-fail() { say "$*" >&2; exit 1; }
+report() { printf 'test-etcd-chart-live: %s: %s\n' "$namespace" "$*"; }
+fail() { report "$*" >&2; exit 1; }
 kubectl() { command kubectl --namespace="$namespace" "$@"; }
 helm() { command "${HELM:-helm}" --namespace="$namespace" "$@"; }
 stop() {
@@ -96,7 +96,7 @@ check_ledger() { # STEP
   local lost
   lost=$(sort "$work/await.log" | comm -23 "$work/acknowledged" -)
   [ -z "$lost" ] || fail "$1: acknowledged writes are lost: $lost"
-  say "$1: all $(wc -l <"$work/acknowledged") acknowledged writes are there ($SECONDS s)"
+  report "$1: all $(wc -l <"$work/acknowledged") acknowledged writes are there ($SECONDS s)"
 }
 
 longest_pause() {
@@ -168,7 +168,7 @@ scenario_install() {
   kubectl rollout restart statefulset/shop-etcd >/dev/null
   rolled_out
   await kubectl exec shop-etcd-0 -- quoratectl --user=root get ledger/1
-  say "the password is changed"
+  report "the password is changed"
 }
 
 scenario_takeover() {
@@ -194,7 +194,7 @@ scenario_takeover() {
   deploy after --wait
   runs_quorate
   check_ledger takeover
-  say "writes paused for $(longest_pause) s"
+  report "writes paused for $(longest_pause) s"
   equal password "$password" "$(secret shop-etcd etcd-root-password)"
   equal "JWT key" "$key" "$(secret shop-etcd-jwt-token jwt-token.pem)"
   equal members "$members" "$(etcdctl member list | cut -d, -f1-4)"
@@ -222,7 +222,7 @@ scenario_milvus() {
   deploy after --wait
   runs_quorate
   check_ledger takeover
-  say "writes paused for $(longest_pause) s"
+  report "writes paused for $(longest_pause) s"
   deploy after --set etcd.auth.rbac.create=true
   rolled_out
   needs_login
@@ -281,7 +281,7 @@ scenario_tls() {
   await "${get[@]}" --cert=$certs/cert.pem --key=$certs/key.pem
   rejected "Error: " "${get[@]}"
   grep --quiet "peer sent no certificates" <(kubectl logs --selector=app.kubernetes.io/component=etcd --tail=-1) || fail "no member rejected the client without a certificate"
-  say "mTLS works"
+  report "mTLS works"
 
   helm uninstall shop --wait >/dev/null
   kubectl delete pvc --all >/dev/null
@@ -289,7 +289,7 @@ scenario_tls() {
   deploy after --wait
   await kubectl exec shop-etcd-0 -- quoratectl --endpoints=https://shop-etcd:2379 --insecure-skip-tls-verify --user=root auth status
   grep --quiet "Status: true" "$work/await.log" || fail "authentication is not enabled"
-  say "automatic TLS works"
+  report "automatic TLS works"
 }
 
 [ $# -gt 0 ] || set -- install takeover milvus apisix mayastor tls

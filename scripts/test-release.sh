@@ -5,7 +5,7 @@ set -euo pipefail
 here=$(cd "$(dirname "$0")" && pwd)
 . "$here/env.sh"
 cd "$here/.."
-PATH=$QUORATE_CACHE/tools/bin:$(profile_folder dev):$PATH
+PATH=$QUORATE_CACHE/tools/bin:$(profile_dir dev):$PATH
 # The caller's settings must not direct this test at a real registry, repository or cluster.
 unset GH_REPO REGISTRY_PASSWORD TAG PLATFORM CONTAINER_HOST CONTAINER_CONNECTION MAKEFLAGS "${!HELM_KUBE@}"
 work=$(realpath "$(mktemp -d)")

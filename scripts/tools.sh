@@ -21,7 +21,7 @@ long="source-controller kustomize-controller otelcol cert-manager kwok"
 tune_go
 
 # The folder of a module: its content and the recipe that builds it name it.
-folder() { # NAME
+module_dir() { # NAME
   local hash
   hash=$( (cd "$sources/$1" && cat go.mod go.sum ./*.go 2>/dev/null || true; declare -f tune_go build_unoptimised "build_$1") | sha256sum | cut -c1-12)
   printf '%s/%s-%s' "$tools" "$1" "$hash"
@@ -79,10 +79,10 @@ build_kubernetes() {
 
 # The newest Kubernetes that conda-forge has. It is somewhat older than ours, which `make test-long` runs on.
 READY_KUBERNETES=1.34.3
-take_kubernetes() { # FOLDER
+take_kubernetes() { # DIRECTORY
   built kubernetes "$1" || take_ready "$1" kubernetes-{server,node,client}="$READY_KUBERNETES"
 }
-take_helm() { # FOLDER
+take_helm() { # DIRECTORY
   take_ready "$1" "kubernetes-helm=$(cd "$sources/helm" && version helm.sh/helm/v4 | tr -d v)"
 }
 
@@ -109,14 +109,14 @@ progress() { # NAME
   while sleep 60 >/dev/null 2>&1 && kill -0 $$ 2>/dev/null; do echo "tools: still building $1, for $((SECONDS - start)) s now"; done
 }
 
-built() { # NAME FOLDER
+built() { # NAME DIRECTORY
   local program
   for program in $(programs "$1"); do [ -x "$2/$program" ] || return 1; done
 }
 
 if [ "${1:-}" = --list ]; then
   for name in $modules $long; do
-    target=$(folder "$name")
+    target=$(module_dir "$name")
     if built "$name" "$target"; then state=built; else state=missing; fi
     printf '%-8s %-20s %s\n' "$state" "$name" "$target"
   done
@@ -136,7 +136,7 @@ for name in $modules; do
   # One builder of a module at a time; a second one waits and then finds it built.
   exec 9> "$tools/.$name.lock"
   await_lock 9 "tools: $name"
-  target=$(folder "$name")
+  target=$(module_dir "$name")
   if built "$name" "$target"; then
     echo "tools: $name is built ($target)"
   elif [ "$name$ready" = kubernetes1 ] && take_kubernetes "$tools/kubernetes-$READY_KUBERNETES"; then

@@ -2,10 +2,10 @@
 # Starts a member from a directory of binaries, and writes and reads a key with the client from the same directory: successful linking does not show
 # that the embedded database works. They use Unix sockets, so no port is needed.
 #
-#   scripts/try-programs.sh FOLDER [EMULATOR ...]     EMULATOR is the command that runs programs of another architecture
+#   scripts/try-programs.sh DIRECTORY [EMULATOR ...]     EMULATOR is the command that runs programs of another architecture
 set -euo pipefail
 [ $# -gt 0 ] || { sed -n 's/^#   \(scripts.*\)/usage: \1/p' "$0" >&2; exit 2; }
-folder=$1
+dir=$1
 shift
 emulator=("$@")
 
@@ -25,25 +25,25 @@ trap stop EXIT
 
 peers=unix://$work/peers clients=unix://$work/clients
 mkfifo "$work/log"
-"${emulator[@]}" "$folder/quorate" --data-dir="$work/data" --listen-peer-urls="$peers" --initial-advertise-peer-urls="$peers" \
+"${emulator[@]}" "$dir/quorate" --data-dir="$work/data" --listen-peer-urls="$peers" --initial-advertise-peer-urls="$peers" \
   --initial-cluster="default=$peers" --listen-client-urls="$clients" --advertise-client-urls="$clients" >"$work/log" 2>&1 &
 member=$!
 # It stays open, or the member could not write its log any more.
 exec 7<"$work/log"
-said="" ready=""
+output="" ready=""
 while [ -z "$ready" ] && [ $SECONDS -lt $START_SECONDS_MAX ] && read -r -t $START_SECONDS_MAX -u 7 line; do
-  said+=$line$'\n'
+  output+=$line$'\n'
   [[ $line != *"ready to serve client requests"* ]] || ready=1
 done
-[ -n "$ready" ] || { printf 'try-programs: %s does not start:\n%s' "$folder/quorate" "$said" >&2; exit 1; }
+[ -n "$ready" ] || { printf 'try-programs: %s does not start:\n%s' "$dir/quorate" "$output" >&2; exit 1; }
 
-client=("${emulator[@]}" "$folder/quoratectl" --endpoints="$clients")
+client=("${emulator[@]}" "$dir/quoratectl" --endpoints="$clients")
 "${client[@]}" put greeting hello >/dev/null
 found=$("${client[@]}" get greeting --print-value-only)
-[ "$found" = hello ] || { echo "try-programs: $folder/quoratectl reads '$found' where it wrote 'hello'" >&2; exit 1; }
+[ "$found" = hello ] || { echo "try-programs: $dir/quoratectl reads '$found' where it wrote 'hello'" >&2; exit 1; }
 kill "$member"
 status=0
 wait "$member" || status=$?
 member=""
-[ "$status" = 0 ] || { echo "try-programs: $folder/quorate ended with $status when it was told to stop" >&2; exit 1; }
-echo "try-programs: $folder/quorate keeps a key, and $folder/quoratectl reads it"
+[ "$status" = 0 ] || { echo "try-programs: $dir/quorate ended with $status when it was told to stop" >&2; exit 1; }
+echo "try-programs: $dir/quorate keeps a key, and $dir/quoratectl reads it"

@@ -36,5 +36,5 @@ wait "$tools" || { echo "up: Kubernetes was not built; 'tools' or 'go' said why 
 trap - EXIT
 # Where `make down` finds it, whatever the profile was.
 mkdir -p "$QUORATE_CACHE/bin"
-install -m 755 "$(profile_folder "$profile")/quorate-local" "$QUORATE_CACHE/bin/quorate-local"
-exec "$(profile_folder "$profile")/quorate-local" demo --nodes "$nodes" --images "$images"
+install -m 755 "$(profile_dir "$profile")/quorate-local" "$QUORATE_CACHE/bin/quorate-local"
+exec "$(profile_dir "$profile")/quorate-local" demo --nodes "$nodes" --images "$images"

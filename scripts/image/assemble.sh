@@ -11,11 +11,11 @@ here=$(cd "$(dirname "$0")" && pwd)
 name=$1 profile=$2 root=$3
 
 programs=$(image_programs "$name")
-folder=$(profile_folder "$profile")
+dir=$(profile_dir "$profile")
 paths=()
 for program in $programs; do
-  [ -x "$folder/$program" ] || { echo "$0: $folder/$program is missing: run scripts/image/build.sh $profile" >&2; exit 1; }
-  paths+=("$folder/$program")
+  [ -x "$dir/$program" ] || { echo "$0: $dir/$program is missing: run scripts/image/build.sh $profile" >&2; exit 1; }
+  paths+=("$dir/$program")
 done
 "$here/rootfs.sh" "$root" "${paths[@]}"
 if [ "$name" = quorate ]; then

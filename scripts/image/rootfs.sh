@@ -14,7 +14,7 @@ user=65532
 
 rm -rf "$root"
 mkdir -p "$root"/{usr/bin,usr/lib,usr/lib64,etc/ssl/certs,var/lib,proc,sys,dev}
-for folder in bin lib lib64; do ln -s "usr/$folder" "$root/$folder"; done
+for dir in bin lib lib64; do ln -s "usr/$dir" "$root/$dir"; done
 install -d -m 1777 "$root/tmp"
 install -d -m 0700 -o $user -g $user "$root/var/lib/quorate"
 
