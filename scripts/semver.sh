@@ -47,8 +47,9 @@ ALLOWED='constructible_struct_adds_field constructible_struct_adds_private_field
 forbidden() { # REPORT
   awk -v allowed=" $ALLOWED " '
     /^--- failure / {lint = $3; sub(/:$/, "", lint); listing = 0}
-    /^Failed in:/ {listing = 1; next}
-    !listing || !/^  [a-z]/ || index(allowed, " " lint " ") || /UnwindSafe/ {next}
+    /^--- warning / {lint = ""; listing = 0}
+    /^Failed in:/ {listing = lint != ""; next}
+    !listing || !/^  [^ ]/ || index(allowed, " " lint " ") || /UnwindSafe/ {next}
     lint ~ /^trait_(method|associated_type)_added$/ && /_server::/ {next}
     {print lint ":" $0}' "$1"
 }
