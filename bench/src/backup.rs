@@ -33,10 +33,10 @@ impl Backup {
     pub async fn begin(program: &Path, endpoint: Endpoint, dir: PathBuf) -> Result<Self> {
         let dir = ScratchDir::new(dir)?;
         let path = dir.0.canonicalize().map_err(Error::file(&dir.0))?;
-        let place = format!("file://{}", path.display());
-        Quoratectl::start(program, "create", endpoint, &place)?.succeeds().await?;
-        let mut following = Quoratectl::start(program, "follow", endpoint, &place)?;
-        following.says(BEGUN).await?;
+        let destination = format!("file://{}", path.display());
+        Quoratectl::start(program, "create", endpoint, &destination)?.succeeds().await?;
+        let mut following = Quoratectl::start(program, "follow", endpoint, &destination)?;
+        following.await_output(BEGUN).await?;
         Ok(Self { following, _dir: dir })
     }
 
@@ -56,14 +56,14 @@ struct Quoratectl {
     process: Child,
     stderr: BufReader<ChildStderr>,
     /// The output read so far.
-    said: String,
+    output: String,
 }
 
 impl Quoratectl {
-    fn start(program: &Path, action: &str, endpoint: Endpoint, place: &str) -> Result<Self> {
+    fn start(program: &Path, action: &str, endpoint: Endpoint, destination: &str) -> Result<Self> {
         let mut command = std::process::Command::new(program);
         tie(&mut command)
-            .args(["backup", action, place, &format!("--endpoints={}", endpoint.url())])
+            .args(["backup", action, destination, &format!("--endpoints={}", endpoint.url())])
             // Members with TLS have made their certificates themselves.
             .arg("--insecure-skip-tls-verify")
             // The user's variables are about other clusters.
@@ -74,13 +74,13 @@ impl Quoratectl {
         let mut command = tokio::process::Command::from(command);
         let mut process = command.kill_on_drop(true).spawn().map_err(Error::file(program))?;
         let stderr = BufReader::new(process.stderr.take().expect("it is piped"));
-        Ok(Self { process, stderr, said: String::new() })
+        Ok(Self { process, stderr, output: String::new() })
     }
 
     /// Waits until it has printed this text.
-    async fn says(&mut self, text: &str) -> Result<()> {
-        while !self.said.contains(text) {
-            if self.stderr.read_line(&mut self.said).await? == 0 {
+    async fn await_output(&mut self, text: &str) -> Result<()> {
+        while !self.output.contains(text) {
+            if self.stderr.read_line(&mut self.output).await? == 0 {
                 return Err(self.failure());
             }
         }
@@ -97,12 +97,12 @@ impl Quoratectl {
 
     /// Waits for its end.
     async fn succeeds(&mut self) -> Result<()> {
-        self.stderr.read_to_string(&mut self.said).await?;
+        self.stderr.read_to_string(&mut self.output).await?;
         if self.process.wait().await?.success() { Ok(()) } else { Err(self.failure()) }
     }
 
     fn failure(&mut self) -> Error {
-        Error::Backup { said: std::mem::take(&mut self.said) }
+        Error::Backup { said: std::mem::take(&mut self.output) }
     }
 }
 

@@ -14,7 +14,7 @@ use tokio::task::JoinSet;
 use crate::arguments::Burst;
 use crate::comparison::Comparison;
 use crate::error::{Error, Result};
-use crate::grpc::AFTER_REFUSAL;
+use crate::grpc::RETRY_DELAY;
 use crate::machine::Machine;
 use crate::server::Kind;
 use crate::soak::cluster::{Cluster, MEMBERS};
@@ -75,10 +75,10 @@ pub async fn run(arguments: &Burst) -> Result<()> {
     println!("{}", aligned(&results(&taken)));
     let report = Report { machine, versions, command: arguments.command(), taken };
     arguments.output.write(&report, || page(&report))?;
-    let Taken { refused, elections, .. } = report.taken[0];
-    if refused + elections > 0 {
+    let Taken { refused: rejected, elections, .. } = report.taken[0];
+    if rejected + elections > 0 {
         return Err(Error::OutOfBounds(vec![format!(
-            "{refused} writes refused and {elections} elections, and neither may be"
+            "{rejected} writes refused and {elections} elections, and neither may be"
         )]));
     }
     Ok(())
@@ -106,15 +106,15 @@ impl Observed {
         }
     }
 
-    fn answered(&self, sent: Instant, answer: &PutResponse) {
+    fn record_response(&self, sent: Instant, response: &PutResponse) {
         let now = Instant::now();
         self.silence.set(self.silence.get().max(now - self.last.replace(now)));
         self.latencies.borrow_mut().saturating_record(u64::try_from((now - sent).as_nanos()).unwrap_or(u64::MAX));
-        self.hear(answer);
+        self.hear(response);
     }
 
-    fn hear(&self, answer: &PutResponse) {
-        let term = answer.header.as_ref().map_or(0, |header| header.raft_term);
+    fn hear(&self, response: &PutResponse) {
+        let term = response.header.as_ref().map_or(0, |header| header.raft_term);
         self.term.set(self.term.get().max(term));
     }
 }
@@ -128,10 +128,10 @@ async fn client(connection: Connection, mut source: Source, seen: Rc<Observed>) 
     while !seen.ended.get() {
         let sent = Instant::now();
         match connection.call::<PutResponse>(Method::Put, &put(&mut source)).await {
-            Ok(answer) => seen.answered(sent, &answer),
+            Ok(response) => seen.record_response(sent, &response),
             Err(_) => {
                 seen.refused.set(seen.refused.get() + 1);
-                tokio::time::sleep(AFTER_REFUSAL).await;
+                tokio::time::sleep(RETRY_DELAY).await;
             }
         }
     }
@@ -242,13 +242,13 @@ mod tests {
     #[test]
     fn the_longest_time_without_a_response_is_kept() {
         let seen = Observed::new();
-        let (began, answer) = (Instant::now(), |raft_term| PutResponse {
+        let (began, response) = (Instant::now(), |raft_term| PutResponse {
             header: Some(ResponseHeader { raft_term, ..ResponseHeader::default() }),
             ..PutResponse::default()
         });
         seen.last.set(began.checked_sub(Duration::from_secs(5)).unwrap_or(began));
         for term in [3, 2] {
-            seen.answered(began, &answer(term));
+            seen.record_response(began, &response(term));
         }
         assert!(seen.silence.get() >= Duration::from_secs(5), "{:?}", seen.silence.get());
         assert_eq!((seen.term.get(), seen.latencies.borrow().len()), (3, 2));

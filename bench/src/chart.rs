@@ -52,7 +52,7 @@ impl Scale {
         Self { low: low as i32, high: high as i32 }
     }
 
-    fn place(&self, factor: f64) -> f64 {
+    fn position(&self, factor: f64) -> f64 {
         let part = (factor.log2() - f64::from(self.low)) / f64::from(self.high - self.low);
         NAMES + part * (WIDTH - NAMES - NUMBERS)
     }
@@ -83,7 +83,7 @@ pub fn bars(name: String, title: &str, bars: &[Bar]) -> Option<Picture> {
         title = escaped(title),
     );
     for exponent in scale.lines() {
-        let (x, colour) = (scale.place(2.0_f64.powi(exponent)), if exponent == 0 { "#333" } else { "#ddd" });
+        let (x, colour) = (scale.position(2.0_f64.powi(exponent)), if exponent == 0 { "#333" } else { "#ddd" });
         content += &format!(
             "<line x1=\"{x:.1}\" x2=\"{x:.1}\" y1=\"{TOP}\" y2=\"{bottom}\" stroke=\"{colour}\"/>\n\
              <text x=\"{x:.1}\" y=\"{y}\" text-anchor=\"middle\" fill=\"#666\">{label}</text>\n",
@@ -98,7 +98,7 @@ pub fn bars(name: String, title: &str, bars: &[Bar]) -> Option<Picture> {
 }
 
 fn row(scale: &Scale, top: f64, Bar { name, factor }: &Bar) -> String {
-    let (one, end) = (scale.place(1.0), scale.place(factor.median));
+    let (one, end) = (scale.position(1.0), scale.position(factor.median));
     let colour = match factor {
         Spread { min, .. } if *min > 1.0 => BETTER,
         Spread { max, .. } if *max < 1.0 => WORSE,
@@ -116,8 +116,8 @@ fn row(scale: &Scale, top: f64, Bar { name, factor }: &Bar) -> String {
         x = one.min(end),
         y = middle - BAR / 2.0,
         width = (end - one).abs(),
-        least = scale.place(factor.min),
-        most = scale.place(factor.max),
+        least = scale.position(factor.min),
+        most = scale.position(factor.max),
         right = WIDTH - 10.0,
         median = shown(factor.median),
     )
@@ -147,8 +147,8 @@ mod tests {
     #[test]
     fn twice_and_half_are_as_far_from_one() {
         let scale = Scale::of(&[bar("a", [0.5, 1.0, 2.0])]);
-        let places = [0.5, 1.0, 2.0].map(|factor| scale.place(factor));
-        assert!((places[1] - places[0] - (places[2] - places[1])).abs() < 1e-9, "{places:?}");
+        let positions = [0.5, 1.0, 2.0].map(|factor| scale.position(factor));
+        assert!((positions[1] - positions[0] - (positions[2] - positions[1])).abs() < 1e-9, "{positions:?}");
         assert_eq!(scale.lines().collect::<Vec<_>>(), [-1, 0, 1]);
         let wide = Scale::of(&[bar("a", [0.5, 1.0, 3000.0])]);
         assert!(wide.lines().count() <= 10 && wide.lines().any(|exponent| exponent == 0));

@@ -21,3 +21,24 @@ pub(crate) mod in_server {
 pub(crate) mod in_soak_row {
     pub use crate::soak::row::Interval as Stretch;
 }
+
+/// Re-exported by `grpc`.
+pub(crate) mod in_grpc {
+    pub use crate::grpc::RETRY_DELAY as AFTER_REFUSAL;
+}
+
+/// Re-exported by `floor`.
+pub(crate) mod in_floor {
+    pub mod answer {
+        pub use crate::floor::response::send_response as answer;
+        pub use crate::floor::response::*;
+    }
+}
+
+impl crate::window::Shared {
+    #[deprecated(note = "use `record_rejection`")]
+    #[doc(hidden)]
+    pub fn refuse(&self, due: std::time::Instant) {
+        self.record_rejection(due);
+    }
+}

@@ -51,9 +51,9 @@ pub async fn measure(members: &Members, cell: &Cell) -> Result<Window> {
     let before = Costs::now(&members.pids)?;
     let (mut latencies, leases) = (histogram(), u64::from(cell.clients));
     while latencies.len() < leases {
-        let answer = timeout(SILENCE_MAX, events.next()).await;
-        let answer: WatchResponse = read(answer.map_err(|_| Error::NoAnswer { seconds: SILENCE_MAX.as_secs() })??)?;
-        let deleted = answer.events.iter().filter_map(|event| number_of(&event.kv.as_ref()?.key));
+        let response = timeout(SILENCE_MAX, events.next()).await;
+        let response: WatchResponse = read(response.map_err(|_| Error::NoAnswer { seconds: SILENCE_MAX.as_secs() })??)?;
+        let deleted = response.events.iter().filter_map(|event| number_of(&event.kv.as_ref()?.key));
         for due in deleted.filter_map(|number| due.get(number)) {
             latencies.saturating_record(nanoseconds(due.elapsed()));
         }

@@ -59,8 +59,8 @@ pub async fn start(
     Ok(load)
 }
 
-fn created(answer: WatchResponse) -> Result<()> {
-    if answer.created && !answer.canceled { Ok(()) } else { Err(wrong("a new watch", answer.cancel_reason)) }
+fn created(response: WatchResponse) -> Result<()> {
+    if response.created && !response.canceled { Ok(()) } else { Err(wrong("a new watch", response.cancel_reason)) }
 }
 
 async fn write(
@@ -85,11 +85,11 @@ async fn write(
 async fn follow(mut stream: Stream, watches: u64, turn: Rc<Turn>, shared: Rc<Shared>) -> Result<()> {
     let mut seen = 0;
     loop {
-        let answer: WatchResponse = read(stream.next().await?)?;
-        if answer.canceled {
-            return Err(wrong("a watch", format!("its end: {}", answer.cancel_reason)));
+        let response: WatchResponse = read(stream.next().await?)?;
+        if response.canceled {
+            return Err(wrong("a watch", format!("its end: {}", response.cancel_reason)));
         }
-        let events = answer.events.len() as u64;
+        let events = response.events.len() as u64;
         if shared.is_counted() {
             shared.record(turn.sent.get().elapsed(), events);
         }

@@ -3,6 +3,8 @@
 //! Client and server share the machine, so every microsecond that the client takes lowers the throughput of both servers and
 //! draws their ratio towards one.
 
+pub use crate::compat::in_grpc::*;
+
 use std::future::poll_fn;
 use std::net::SocketAddr;
 use std::time::{Duration, Instant};
@@ -26,9 +28,9 @@ pub(crate) const CONNECTION_WINDOW: u32 = 1 << 24;
 /// The header with a call's final status.
 pub(crate) const STATUS: &str = "grpc-status";
 /// The delay before a rejected request is retried.
-pub const AFTER_REFUSAL: Duration = Duration::from_millis(10);
+pub const RETRY_DELAY: Duration = Duration::from_millis(10);
 /// For so long a request is sent again.
-const REFUSALS_LIMIT: Duration = Duration::from_secs(120);
+const RETRY_TIMEOUT: Duration = Duration::from_secs(120);
 
 /// Where a member listens for clients.
 #[derive(Debug, Clone, Copy)]
@@ -97,9 +99,9 @@ impl Channel {
     /// One call: sends a framed message (see [`frame`]) and returns the message of the response.
     pub async fn call(&mut self, method: &Uri, framed: Bytes) -> Result<Bytes> {
         poll_fn(|context| self.sender.poll_ready(context)).await?;
-        let (answer, mut body) = self.sender.send_request(request(method), false)?;
+        let (response, mut body) = self.sender.send_request(request(method), false)?;
         body.send_data(framed, true)?;
-        let (head, mut body) = answer.await?.into_parts();
+        let (head, mut body) = response.await?.into_parts();
         let message = read_body(&mut body).await?;
         match body.trailers().await? {
             Some(trailers) => succeeded(&trailers)?,
@@ -110,46 +112,46 @@ impl Channel {
     }
 
     /// Like [`Channel::call`], but retries the request, as clients do, while the server is overloaded or unavailable.
-    /// `refused` is called for each rejection.
-    pub async fn call_until_taken(&mut self, method: &Uri, framed: Bytes, refused: impl Fn()) -> Result<Bytes> {
+    /// `on_rejection` is called for each rejection.
+    pub async fn call_until_taken(&mut self, method: &Uri, framed: Bytes, on_rejection: impl Fn()) -> Result<Bytes> {
         let mut first = None;
         loop {
             match self.call(method, framed.clone()).await {
-                Err(error) if passes(&error) && first.get_or_insert_with(Instant::now).elapsed() < REFUSALS_LIMIT => {
-                    refused()
+                Err(error) if passes(&error) && first.get_or_insert_with(Instant::now).elapsed() < RETRY_TIMEOUT => {
+                    on_rejection()
                 }
-                answer => return answer,
+                response => return response,
             }
-            tokio::time::sleep(AFTER_REFUSAL).await;
+            tokio::time::sleep(RETRY_DELAY).await;
         }
     }
 
     /// A call whose responses are too large to keep. Returns their length in bytes.
     pub async fn download(&mut self, method: &Uri, framed: Bytes) -> Result<u64> {
         poll_fn(|context| self.sender.poll_ready(context)).await?;
-        let (answer, mut request) = self.sender.send_request(self::request(method), false)?;
+        let (response, mut request) = self.sender.send_request(self::request(method), false)?;
         request.send_data(framed, true)?;
-        let (head, mut answers) = answer.await?.into_parts();
+        let (head, mut responses) = response.await?.into_parts();
         let mut bytes = 0;
-        while let Some(piece) = answers.data().await {
+        while let Some(piece) = responses.data().await {
             let piece = piece?;
-            answers.flow_control().release_capacity(piece.len())?;
+            responses.flow_control().release_capacity(piece.len())?;
             bytes += piece.len() as u64;
         }
-        succeeded(&answers.trailers().await?.unwrap_or(head.headers))?;
+        succeeded(&responses.trailers().await?.unwrap_or(head.headers))?;
         Ok(bytes)
     }
 
     /// A call with one request and any number of responses. It returns when the first of them is under way.
     pub async fn stream(&mut self, method: &Uri, framed: Bytes) -> Result<Stream> {
         poll_fn(|context| self.sender.poll_ready(context)).await?;
-        let (answer, mut request) = self.sender.send_request(self::request(method), false)?;
+        let (response, mut request) = self.sender.send_request(self::request(method), false)?;
         request.send_data(framed, false)?;
-        let (head, answers) = answer.await?.into_parts();
+        let (head, responses) = response.await?.into_parts();
         if head.headers.contains_key(STATUS) {
             succeeded(&head.headers)?;
         }
-        Ok(Stream { request, answers, received: BytesMut::new() })
+        Ok(Stream { request, responses, received: BytesMut::new() })
     }
 }
 
@@ -157,7 +159,7 @@ impl Channel {
 pub struct Stream {
     /// The call lasts as long as its client may still send.
     request: SendStream<Bytes>,
-    answers: RecvStream,
+    responses: RecvStream,
     received: BytesMut,
 }
 
@@ -179,12 +181,12 @@ impl Stream {
             if let Some(message) = first_message(&mut self.received)? {
                 return Ok(message);
             }
-            let Some(piece) = self.answers.data().await else {
-                succeeded(&self.answers.trailers().await?.unwrap_or_default())?;
+            let Some(piece) = self.responses.data().await else {
+                succeeded(&self.responses.trailers().await?.unwrap_or_default())?;
                 return Err(Error::WrongAnswer { operation: "a stream", found: "its end".into() });
             };
             let piece = piece?;
-            self.answers.flow_control().release_capacity(piece.len())?;
+            self.responses.flow_control().release_capacity(piece.len())?;
             self.received.extend_from_slice(&piece);
         }
     }

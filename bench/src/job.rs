@@ -165,11 +165,11 @@ async fn catch_up(channel: &mut Channel, from: i64, newest: i64) -> Result<()> {
     let method = channel.method(WATCH);
     let mut stream = channel.stream(&method, watch(ALL, from, &[])).await?;
     loop {
-        let answer: WatchResponse = read(stream.next().await?)?;
-        if answer.canceled {
-            return Err(wrong("a watch", format!("its end: {}", answer.cancel_reason)));
+        let response: WatchResponse = read(stream.next().await?)?;
+        if response.canceled {
+            return Err(wrong("a watch", format!("its end: {}", response.cancel_reason)));
         }
-        let last = answer.events.last().and_then(|event| event.kv.as_ref());
+        let last = response.events.last().and_then(|event| event.kv.as_ref());
         if last.is_some_and(|pair| pair.mod_revision >= newest) {
             return Ok(());
         }
@@ -181,7 +181,7 @@ async fn catch_up(channel: &mut Channel, from: i64, newest: i64) -> Result<()> {
 /// # Errors No response, or a wrong one.
 pub async fn newest_revision(channel: &mut Channel) -> Result<i64> {
     let method = channel.method(Workload::Get.path());
-    let answer = channel.call(&method, frame(&RangeRequest { key: ALL.0.into(), ..Default::default() })).await?;
-    let answer: RangeResponse = read(answer)?;
-    Ok(answer.header.unwrap_or_default().revision)
+    let response = channel.call(&method, frame(&RangeRequest { key: ALL.0.into(), ..Default::default() })).await?;
+    let response: RangeResponse = read(response)?;
+    Ok(response.header.unwrap_or_default().revision)
 }

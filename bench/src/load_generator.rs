@@ -138,9 +138,9 @@ impl Line {
         }
     }
 
-    async fn ask(&mut self, request: Bytes, refused: impl Fn()) -> Result<Bytes> {
+    async fn ask(&mut self, request: Bytes, on_rejection: impl Fn()) -> Result<Bytes> {
         match self {
-            Self::Calls(channel, method) => channel.call_until_taken(method, request, refused).await,
+            Self::Calls(channel, method) => channel.call_until_taken(method, request, on_rejection).await,
             Self::Stream(stream) => stream.ask(request).await,
         }
     }
@@ -156,9 +156,9 @@ async fn client(
     while !shared.is_over() {
         let request = workload.request(&mut source, subject);
         let sent = Instant::now();
-        let answer = line.ask(request, || shared.refuse(sent)).await?;
+        let response = line.ask(request, || shared.record_rejection(sent)).await?;
         let latency = sent.elapsed();
-        workload.check(answer, &source)?;
+        workload.check(response, &source)?;
         if is_counted && shared.is_counted() {
             shared.record(latency, 1);
         }

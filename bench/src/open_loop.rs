@@ -70,8 +70,8 @@ struct Client {
 
 impl Client {
     async fn ask(mut self, request: Bytes, due: Instant) {
-        let answer = self.channel.call_until_taken(&self.method, request, || self.shared.refuse(due)).await;
-        match answer.and_then(|answer| self.workload.check(answer, &self.source)) {
+        let response = self.channel.call_until_taken(&self.method, request, || self.shared.record_rejection(due)).await;
+        match response.and_then(|response| self.workload.check(response, &self.source)) {
             Ok(()) if self.shared.holds(due) => self.shared.record(due.elapsed(), 1),
             Ok(()) => {}
             Err(error) => *self.failure.borrow_mut() = Some(error),

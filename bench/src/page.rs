@@ -76,7 +76,7 @@ static WITH_JOB: [Column; 2] = [
 ];
 
 /// Where requests had to be sent again.
-static REFUSED: Column = Column { heading: "rejected", figure: |of| format!("{:.0}", of.refused), ratio: |_| None };
+static REJECTED: Column = Column { heading: "rejected", figure: |of| format!("{:.0}", of.refused), ratio: |_| None };
 
 /// Three rows for each cell: the other server, Quorate, and Quorate's ratio to the other.
 pub fn results(summary: &[Summary]) -> Table {
@@ -85,7 +85,7 @@ pub fn results(summary: &[Summary]) -> Table {
         columns.extend(WITH_JOB.iter());
     }
     if summary.iter().flat_map(|row| row.servers.values()).any(|figures| figures.refused > 0.0) {
-        columns.push(&REFUSED);
+        columns.push(&REJECTED);
     }
     if summary.iter().any(|row| row.cell.kept().is_some()) {
         columns.extend(WITH_DATA.iter());

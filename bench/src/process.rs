@@ -56,13 +56,13 @@ impl Usage {
     }
 }
 
-/// Waits until each process uses less than a tenth of a core, but no longer than `patience`.
-pub async fn until_quiet(pids: &[u32], patience: Duration) -> Result<()> {
+/// Waits until each process uses less than a tenth of a core, but no longer than `timeout`.
+pub async fn until_quiet(pids: &[u32], timeout: Duration) -> Result<()> {
     const LOOK: Duration = Duration::from_millis(500);
     const QUIET_US: u64 = 50_000;
     let began = Instant::now();
     let used = || pids.iter().map(|pid| Ok(Usage::of(*pid)?.cpu_us())).collect::<Result<Vec<u64>>>();
-    while began.elapsed() < patience {
+    while began.elapsed() < timeout {
         let before = used()?;
         tokio::time::sleep(LOOK).await;
         if used()?.iter().zip(before).all(|(after, before)| after - before < QUIET_US) {

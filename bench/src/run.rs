@@ -48,7 +48,7 @@ pub async fn run(arguments: &Run) -> Result<()> {
     let Comparison { programs, data, machine, versions } =
         Comparison::of(kinds, programs, arguments.servers.data.clone(), &command)?;
     let client = client.map(|client| data.hold("quoratectl", &client)).transpose()?;
-    check_room(&plan, false, &data.0)?;
+    ensure_free_space(&plan, false, &data.0)?;
     let memory = match plan.cells.iter().any(|cell| cell.in_memory) {
         true => Some(memory_dir(&plan, arguments.memory_data.clone())?),
         false => None,
@@ -105,7 +105,7 @@ pub async fn run(arguments: &Run) -> Result<()> {
 }
 
 /// Rejects up front a plan that would fill the disk an hour into the run.
-fn check_room(Plan { cells, seconds, floor, .. }: &Plan, in_memory: bool, dir: &Path) -> Result<()> {
+fn ensure_free_space(Plan { cells, seconds, floor, .. }: &Plan, in_memory: bool, dir: &Path) -> Result<()> {
     let written = cells.iter().filter(|cell| cell.in_memory == in_memory);
     let of_floor = |cell: &Cell| u64::from(*floor && floor::serves(cell)) * u64::from(cell.members) * cell.payload();
     let needed = written.map(|cell| cell.needed_bytes(*seconds) + of_floor(cell)).max().unwrap_or(0);
@@ -119,7 +119,7 @@ fn memory_dir(plan: &Plan, given: Option<PathBuf>) -> Result<ScratchDir> {
     if found != "tmpfs" {
         return Err(Error::NotInMemory { path: dir.0.clone(), found });
     }
-    check_room(plan, true, &dir.0)?;
+    ensure_free_space(plan, true, &dir.0)?;
     Ok(dir)
 }
 
@@ -414,9 +414,9 @@ mod tests {
         let dir = tempfile::tempdir().unwrap();
         let endless = Cell { keys: 1 << 50, value_bytes: 1, ..Cell::default() };
         let plan = Plan { title: String::new(), cells: vec![endless], rounds: 1, seconds: 1, floor: false };
-        let refusal = check_room(&plan, false, dir.path()).unwrap_err().to_string();
-        assert!(refusal.contains("--gigabytes"), "{refusal}");
-        check_room(&plan, true, dir.path()).unwrap();
+        let rejection = ensure_free_space(&plan, false, dir.path()).unwrap_err().to_string();
+        assert!(rejection.contains("--gigabytes"), "{rejection}");
+        ensure_free_space(&plan, true, dir.path()).unwrap();
     }
 
     #[test]

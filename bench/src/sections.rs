@@ -15,7 +15,7 @@ pub const AFTER_RESULTS: &str = "Comparing two builds";
 pub fn with_other_suites(new: &str, old: &str) -> String {
     let is_named = |section: &str, title: &str| section.lines().next() == Some(title);
     let mut sections: Vec<&str> = new.split(SECTION).collect();
-    let Some(mut place) = sections.iter().position(|section| is_named(section, AFTER_RESULTS)) else {
+    let Some(mut index) = sections.iter().position(|section| is_named(section, AFTER_RESULTS)) else {
         return new.into();
     };
     if let Some((summary, _)) = old.split_once(SECTION)
@@ -25,9 +25,9 @@ pub fn with_other_suites(new: &str, old: &str) -> String {
     }
     for title in Suite::value_variants().iter().map(|suite| suite.title()).chain([CHOSEN]).rev() {
         if let Some(found) = sections.iter().position(|section| is_named(section, title)) {
-            place = found;
+            index = found;
         } else if let Some(kept) = old.split(SECTION).find(|section| is_named(section, title)) {
-            sections.insert(place, kept);
+            sections.insert(index, kept);
         }
     }
     sections.join(SECTION)

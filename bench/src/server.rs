@@ -217,7 +217,7 @@ impl Server {
             if self.child.try_wait()?.is_some() {
                 break;
             }
-            if matches!(timeout(left, answers(self.endpoint())).await, Ok(Ok(()))) {
+            if matches!(timeout(left, responds(self.endpoint())).await, Ok(Ok(()))) {
                 return Ok(());
             }
             tokio::time::sleep(POLL).await;
@@ -257,7 +257,7 @@ fn launch(program: &Path, flags: &[String], dir: &Path) -> Result<Child> {
         .map_err(Error::file(program))
 }
 
-async fn answers(endpoint: Endpoint) -> Result<()> {
+async fn responds(endpoint: Endpoint) -> Result<()> {
     let mut channel = Channel::open(endpoint).await?;
     let method = channel.method(Workload::Get.path());
     channel.call(&method, frame(&RangeRequest { key: "any".into(), ..Default::default() })).await.map(drop)

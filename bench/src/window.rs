@@ -90,7 +90,7 @@ impl Shared {
     }
 
     /// Counts a rejection of a request that was due then.
-    pub fn refuse(&self, due: Instant) {
+    pub fn record_rejection(&self, due: Instant) {
         self.refused.set(self.refused.get() + u64::from(self.holds(due)));
     }
 
@@ -150,11 +150,11 @@ impl Costs {
     }
 
     /// The window between two moments, with the latencies in it and the number of rejected requests.
-    pub fn window(before: &Self, after: &Self, (latencies, refused): (Histogram<u64>, u64)) -> Window {
+    pub fn window(before: &Self, after: &Self, (latencies, rejected): (Histogram<u64>, u64)) -> Window {
         Window {
             length: after.at - before.at,
             latencies,
-            refused,
+            refused: rejected,
             job_seconds: None,
             server: (before.server, after.server),
             loader_cpu_us: after.loader_us - before.loader_us,

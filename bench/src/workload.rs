@@ -199,52 +199,52 @@ impl Workload {
 
     /// Checks the response to a request from this source: a read finds its keys with whole values, a put has a
     /// revision, and a lease still exists.
-    pub fn check(self, answer: Bytes, source: &Source) -> Result<()> {
+    pub fn check(self, response: Bytes, source: &Source) -> Result<()> {
         let wrong = |found: String| Error::WrongAnswer { operation: self.name(), found };
         match self {
             Self::Put | Self::Watch | Self::WatchOneStream | Self::Expiry => {
-                let answer = PutResponse::decode(answer).map_err(|error| wrong(error.to_string()))?;
-                has_revision(answer.header).map_err(wrong)
+                let response = PutResponse::decode(response).map_err(|error| wrong(error.to_string()))?;
+                has_revision(response.header).map_err(wrong)
             }
             Self::TxnPut => {
-                let answer = TxnResponse::decode(answer).map_err(|error| wrong(error.to_string()))?;
-                has_revision(answer.header).map_err(wrong)
+                let response = TxnResponse::decode(response).map_err(|error| wrong(error.to_string()))?;
+                has_revision(response.header).map_err(wrong)
             }
             Self::Churn => {
-                let answer = TxnResponse::decode(answer).map_err(|error| wrong(error.to_string()))?;
-                match answer.responses.last().and_then(|last| last.response.as_ref()) {
+                let response = TxnResponse::decode(response).map_err(|error| wrong(error.to_string()))?;
+                match response.responses.last().and_then(|last| last.response.as_ref()) {
                     Some(Response::ResponseRange(list)) if list.kvs.len() == CHURNED_KEYS => Ok(()),
                     Some(Response::ResponseRange(list)) => Err(wrong(format!("{} keys", list.kvs.len()))),
                     _ => Err(wrong("no list".into())),
                 }
             }
             Self::KeepAlive | Self::KeepAliveMany => {
-                let answer = LeaseKeepAliveResponse::decode(answer).map_err(|error| wrong(error.to_string()))?;
-                if answer.ttl > 0 { Ok(()) } else { Err(wrong(format!("lease {:x} is over", answer.id))) }
+                let response = LeaseKeepAliveResponse::decode(response).map_err(|error| wrong(error.to_string()))?;
+                if response.ttl > 0 { Ok(()) } else { Err(wrong(format!("lease {:x} is over", response.id))) }
             }
             Self::List | Self::Page | Self::PagePinned | Self::Count | Self::KeysOnly | Self::ListDeleted => {
-                let answer = RangeResponse::decode(answer).map_err(|error| wrong(error.to_string()))?;
+                let response = RangeResponse::decode(response).map_err(|error| wrong(error.to_string()))?;
                 let (pairs, value_bytes) = match self {
                     Self::List => (LIST_KEYS, source.value_bytes),
                     Self::Page | Self::PagePinned => (PAGE_KEYS, source.value_bytes),
                     Self::KeysOnly => (source.keys, 0),
                     _ => (0, 0),
                 };
-                let is_whole = answer.kvs.iter().all(|pair| pair.value.len() == value_bytes);
-                let found = u64::try_from(answer.kvs.len()).expect("a length fits 64 bits");
+                let is_whole = response.kvs.iter().all(|pair| pair.value.len() == value_bytes);
+                let found = u64::try_from(response.kvs.len()).expect("a length fits 64 bits");
                 // After a random key there are fewer keys.
                 let is_page = matches!(self, Self::Page | Self::PagePinned);
                 let keys = if self == Self::ListDeleted { 0 } else { source.keys };
-                let is_counted = is_page || u64::try_from(answer.count) == Ok(keys);
+                let is_counted = is_page || u64::try_from(response.count) == Ok(keys);
                 if found == pairs && is_whole && is_counted {
                     Ok(())
                 } else {
-                    Err(wrong(format!("{found} keys of {}, with whole values: {is_whole}", answer.count)))
+                    Err(wrong(format!("{found} keys of {}, with whole values: {is_whole}", response.count)))
                 }
             }
             Self::Get | Self::GetSerializable | Self::GetBesideLists => {
-                let answer = RangeResponse::decode(answer).map_err(|error| wrong(error.to_string()))?;
-                match answer.kvs.as_slice() {
+                let response = RangeResponse::decode(response).map_err(|error| wrong(error.to_string()))?;
+                match response.kvs.as_slice() {
                     [pair] if pair.value.len() == source.value_bytes => Ok(()),
                     [pair] => Err(wrong(format!("a value of {} bytes", pair.value.len()))),
                     pairs => Err(wrong(format!("{} keys", pairs.len()))),
@@ -370,8 +370,8 @@ impl Source {
 
     /// This many random bytes from the pool, which is much larger.
     pub fn bytes(&mut self, length: usize) -> Bytes {
-        let places = u64::try_from(self.pool.len() - length).expect("a length fits 64 bits");
-        let start = usize::try_from(self.below(places)).expect("it is below the length of the pool");
+        let offsets = u64::try_from(self.pool.len() - length).expect("a length fits 64 bits");
+        let start = usize::try_from(self.below(offsets)).expect("it is below the length of the pool");
         let start = start - start % self.alignment;
         self.pool.slice(start..start + length)
     }
@@ -424,24 +424,24 @@ mod tests {
 
     #[test]
     fn a_list_must_hold_all_requested_keys_and_report_their_count() {
-        let answer = |keys: u64, value: usize, count: u64| {
+        let response = |keys: u64, value: usize, count: u64| {
             let pair = KeyValue { value: vec![1; value].into(), ..Default::default() };
             let kvs = vec![pair; usize::try_from(keys).unwrap()];
             let count = i64::try_from(count).unwrap();
             Bytes::from(RangeResponse { kvs, count, ..Default::default() }.encode_to_vec())
         };
         let source = Source::new(1).over(KEYS, 100);
-        for (workload, answer, is_right) in [
-            (Workload::Page, answer(PAGE_KEYS, 100, 700), true),
-            (Workload::PagePinned, answer(PAGE_KEYS, 100, 700), true),
-            (Workload::PagePinned, answer(PAGE_KEYS - 1, 100, 700), false),
-            (Workload::Count, answer(0, 0, KEYS), true),
-            (Workload::Count, answer(0, 0, KEYS - 1), false),
-            (Workload::List, answer(LIST_KEYS, 100, KEYS), true),
-            (Workload::List, answer(LIST_KEYS, 0, KEYS), false),
-            (Workload::List, answer(LIST_KEYS - 1, 100, KEYS), false),
+        for (workload, response, is_right) in [
+            (Workload::Page, response(PAGE_KEYS, 100, 700), true),
+            (Workload::PagePinned, response(PAGE_KEYS, 100, 700), true),
+            (Workload::PagePinned, response(PAGE_KEYS - 1, 100, 700), false),
+            (Workload::Count, response(0, 0, KEYS), true),
+            (Workload::Count, response(0, 0, KEYS - 1), false),
+            (Workload::List, response(LIST_KEYS, 100, KEYS), true),
+            (Workload::List, response(LIST_KEYS, 0, KEYS), false),
+            (Workload::List, response(LIST_KEYS - 1, 100, KEYS), false),
         ] {
-            assert_eq!(workload.check(answer, &source).is_ok(), is_right, "{workload:?}");
+            assert_eq!(workload.check(response, &source).is_ok(), is_right, "{workload:?}");
         }
     }
 
@@ -469,13 +469,13 @@ mod tests {
 
     #[test]
     fn a_put_must_have_a_revision() {
-        let answer = |revision| {
+        let response = |revision| {
             let header = Some(ResponseHeader { revision, ..Default::default() });
             Bytes::from(PutResponse { header, ..Default::default() }.encode_to_vec())
         };
         let source = Source::new(1);
-        assert!(Workload::Put.check(answer(2), &source).is_ok());
-        assert!(Workload::Put.check(answer(0), &source).is_err());
+        assert!(Workload::Put.check(response(2), &source).is_ok());
+        assert!(Workload::Put.check(response(0), &source).is_err());
     }
 
     #[test]

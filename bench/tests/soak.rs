@@ -65,31 +65,31 @@ fn two_minutes_of_soak_lose_no_write_and_the_exit_status_tells_the_verdict() {
     let mut command = load("soak", dir.path(), seconds);
     command.args(["--etcd-seconds", etcd_seconds, "--rate", "100"]);
     let output = command.arg("--json").arg(&json).arg("--write-page").arg(&page).output().unwrap();
-    let said = format!("{}{}", String::from_utf8_lossy(&output.stdout), String::from_utf8_lossy(&output.stderr));
-    println!("{said}");
+    let text = format!("{}{}", String::from_utf8_lossy(&output.stdout), String::from_utf8_lossy(&output.stderr));
+    println!("{text}");
 
     let report: Value = serde_json::from_str(&fs::read_to_string(json).unwrap()).unwrap();
     let soaked = report["soaked"].as_array().unwrap();
     assert_eq!(soaked.iter().map(|of| of["server"].as_str().unwrap()).collect::<Vec<_>>(), ["quorate", "etcd"]);
     for (of, row_count) in soaked.iter().zip([row_count, etcd_row_count]) {
-        assert_eq!(of["wrong"]["count"], 0, "{said}");
+        assert_eq!(of["wrong"]["count"], 0, "{text}");
         let rows = of["rows"].as_array().unwrap();
         assert_eq!(rows.len(), row_count);
         let all_rows = || rows.iter().chain([&of["warm_up"]]);
         let is_above = |figure: &str, limit: f64| all_rows().any(|row| row[figure].as_f64() > Some(limit));
         let stood_still = is_above("slowest_ms", STOOD_STILL_MS) || is_above("elections", 0.0);
-        assert!(stood_still || of["refused"]["count"] == 0, "{said}");
+        assert!(stood_still || of["refused"]["count"] == 0, "{text}");
         for figure in ["operations_per_second", "resident_bytes", "disk_bytes", "disk_over_use", "cpu_us_per_operation"]
         {
-            assert!(is_above(figure, 0.0), "{figure}: {said}");
+            assert!(is_above(figure, 0.0), "{figure}: {text}");
         }
     }
 
     let bounds = report["bounds"].as_array().unwrap();
     let holds = |bound: &&Value| bound["found"].as_f64().is_some_and(|found| found <= bound["limit"].as_f64().unwrap());
-    assert_eq!(output.status.success(), bounds.iter().all(|bound| holds(&bound)), "{said}");
+    assert_eq!(output.status.success(), bounds.iter().all(|bound| holds(&bound)), "{text}");
     for broken in bounds.iter().filter(|bound| !holds(bound)) {
-        assert!(said.contains(&format!("{}: ", broken["figure"].as_str().unwrap())), "{broken} is not named: {said}");
+        assert!(text.contains(&format!("{}: ", broken["figure"].as_str().unwrap())), "{broken} is not named: {text}");
     }
     assert!(fs::read_to_string(page).unwrap().contains("| elections | 0 |"));
     assert!(!dir.path().join("data").exists(), "the servers' data are left");
@@ -122,9 +122,9 @@ fn a_run_shows_both_servers_and_its_file_can_be_compared_and_made_a_page() {
         command.args(row.split(' ')).args(["--rounds", "1", "--memory-data"]);
         command.arg(Path::new("/dev/shm").join(dir.path().file_name().unwrap())).arg("--output").arg(&json);
         let output = command.output().unwrap();
-        let said = format!("{}{}", String::from_utf8_lossy(&output.stdout), String::from_utf8_lossy(&output.stderr));
-        println!("{said}");
-        assert!(output.status.success(), "{row}: {said}");
+        let text = format!("{}{}", String::from_utf8_lossy(&output.stdout), String::from_utf8_lossy(&output.stderr));
+        println!("{text}");
+        assert!(output.status.success(), "{row}: {text}");
         let report: Value = serde_json::from_str(&fs::read_to_string(&json).unwrap()).unwrap();
         for summary in report["summary"].as_array().unwrap() {
             for server in ["etcd", "quorate"] {
@@ -257,14 +257,14 @@ fn a_short_burst_shows_both_servers_and_its_exit_status_shows_whether_all_writes
     let mut command = load("burst", dir.path(), "3");
     let output = command.args(["--quiet", "1", "--clients", "64", "--output"]).arg(&json).arg("--output").arg(&page);
     let output = output.output().unwrap();
-    let said = format!("{}{}", String::from_utf8_lossy(&output.stdout), String::from_utf8_lossy(&output.stderr));
-    println!("{said}");
+    let text = format!("{}{}", String::from_utf8_lossy(&output.stdout), String::from_utf8_lossy(&output.stderr));
+    println!("{text}");
     let report: Value = serde_json::from_str(&fs::read_to_string(json).unwrap()).unwrap();
     let taken = report["taken"].as_array().unwrap();
     assert_eq!(taken.iter().map(|of| of["server"].as_str().unwrap()).collect::<Vec<_>>(), ["quorate", "etcd"]);
-    assert!(taken.iter().all(|of| of["puts_per_second"].as_f64() > Some(0.0)), "{said}");
+    assert!(taken.iter().all(|of| of["puts_per_second"].as_f64() > Some(0.0)), "{text}");
     let all_taken = ["refused", "elections"].iter().all(|figure| taken[0][figure] == 0);
-    assert_eq!(output.status.success(), all_taken, "{said}");
+    assert_eq!(output.status.success(), all_taken, "{text}");
     assert!(fs::read_to_string(page).unwrap().contains("| quorate |"));
     assert!(!dir.path().join("data").exists(), "the servers' data are left");
 }

@@ -13,6 +13,21 @@ pub(crate) mod in_kubernetes {
     }
 }
 
+/// Re-exported by `crash::member`.
+pub(crate) mod in_crash_member {
+    pub use crate::crash::member::MemberFailure as Refusal;
+}
+
+/// Re-exported by `history`.
+pub(crate) mod in_history {
+    pub use crate::history::Response as Answer;
+}
+
+/// Re-exported by `history::record`.
+pub(crate) mod in_history_record {
+    pub use crate::history::record::Response as Answer;
+}
+
 impl chaos::cluster::Cluster {
     /// The former name of [`Self::dir`].
     pub fn folder(&self) -> PathBuf {
@@ -31,5 +46,25 @@ impl kubernetes::Layout {
     /// The former name of [`Self::create_dirs`].
     pub fn make_folders(&self) -> kubernetes::Result<()> {
         self.create_dirs()
+    }
+}
+
+impl chaos::longlived::Line {
+    #[deprecated(note = "use `is_rejection_by_learner`")]
+    #[doc(hidden)]
+    pub fn is_refusal_by_learner(&self, learning: &[std::ops::Range<std::time::SystemTime>]) -> bool {
+        self.is_rejection_by_learner(learning)
+    }
+}
+
+impl crash::member::Member {
+    #[deprecated(note = "use `call`")]
+    #[doc(hidden)]
+    pub async fn answer<T>(
+        &self,
+        what: &'static str,
+        ask: impl AsyncFn() -> tonic::Result<tonic::Response<T>>,
+    ) -> Result<T, crash::Error> {
+        self.call(what, ask).await
     }
 }

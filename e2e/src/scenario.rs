@@ -121,16 +121,16 @@ mod tests {
     async fn lanes_run_concurrently_and_their_scenarios_one_at_a_time() {
         let filter = Some("wanted".to_owned());
         let mut runner = Runner { filter, start: Instant::now(), passed: 0, failed: Vec::new(), filtered: 0 };
-        let (tell, told) = tokio::sync::oneshot::channel();
-        let waits = async move { Outcome::Ok(told.await?) };
+        let (sender, receiver) = tokio::sync::oneshot::channel();
+        let waits = async move { Outcome::Ok(receiver.await?) };
         let fails = async { Outcome::Err("as it should".into()) };
-        let tells = async move { Outcome::Ok(tell.send(()).map_err(|()| "nobody waits")?) };
+        let sends = async move { Outcome::Ok(sender.send(()).map_err(|()| "nobody waits")?) };
         let lanes: Vec<Lane<'_>> = vec![
             vec![("wanted: waits", waits.boxed_local())],
             vec![
                 ("wanted: fails", fails.boxed_local()),
                 ("other", async { Outcome::Err("it is not selected".into()) }.boxed_local()),
-                ("wanted: tells", tells.boxed_local()),
+                ("wanted: tells", sends.boxed_local()),
             ],
         ];
         tokio::time::timeout(Duration::from_secs(60), runner.side_by_side(lanes)).await.expect("nobody waits for ever");

@@ -8,7 +8,7 @@ fn local(dir: &std::path::Path, arguments: &[&str]) -> Output {
     command.args(arguments).arg("--state-dir").arg(dir).output().expect("the program was built for this test")
 }
 
-fn said(output: &Output) -> String {
+fn output_of(output: &Output) -> String {
     format!("{}{}", String::from_utf8_lossy(&output.stdout), String::from_utf8_lossy(&output.stderr))
 }
 
@@ -19,8 +19,8 @@ fn missing_binaries_are_named_with_the_command_that_builds_them() {
     command.env("QUORATE_CACHE", dir.path()).arg("up").arg("--state-dir").arg(dir.path().join("cluster"));
     let output = command.output().unwrap();
     assert!(!output.status.success());
-    let said = said(&output);
-    assert!(said.contains("kube-apiserver is not in") && said.contains("run `make setup`"), "{said}");
+    let text = output_of(&output);
+    assert!(text.contains("kube-apiserver is not in") && text.contains("run `make setup`"), "{text}");
     assert!(!dir.path().join("cluster").exists(), "nothing was begun");
 }
 
@@ -29,13 +29,13 @@ fn a_directory_without_a_cluster_has_no_status_and_nothing_to_take_down() {
     let dir = tempfile::tempdir().unwrap();
     let status = local(dir.path(), &["status"]);
     assert!(!status.status.success());
-    assert!(said(&status).contains("quorate-local up"), "{}", said(&status));
+    assert!(output_of(&status).contains("quorate-local up"), "{}", output_of(&status));
     let down = local(dir.path(), &["down"]);
     assert!(down.status.success());
-    assert!(said(&down).contains("no cluster"), "{}", said(&down));
+    assert!(output_of(&down).contains("no cluster"), "{}", output_of(&down));
     let kubectl = local(dir.path(), &["kubeconfig"]);
     assert!(!kubectl.status.success());
-    assert!(said(&kubectl).contains("start one"), "{}", said(&kubectl));
+    assert!(output_of(&kubectl).contains("start one"), "{}", output_of(&kubectl));
 }
 
 #[test]
@@ -45,7 +45,7 @@ fn unrelated_files_are_neither_used_nor_deleted() {
     fs::write(&file, "42").unwrap();
     let up = local(dir.path(), &["up"]);
     assert!(!up.status.success());
-    assert!(said(&up).contains("choose an empty folder"), "{}", said(&up));
+    assert!(output_of(&up).contains("choose an empty folder"), "{}", output_of(&up));
     assert!(local(dir.path(), &["down"]).status.success());
     assert_eq!(fs::read_to_string(&file).unwrap(), "42");
 }

@@ -70,7 +70,7 @@ async fn without_fdatasync_a_power_cut_is_found_out() {
     // nothing.
     let found = |violation: &Violation| match violation {
         Violation::Lost { .. } => true,
-        Violation::Refused(refusal) => refusal.log.contains("rebuild this member"),
+        Violation::Refused(failure) => failure.log.contains("rebuild this member"),
         _ => false,
     };
     assert!(report.violations.iter().any(found), "the checker would miss a server that never syncs: {report}");

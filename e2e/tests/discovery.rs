@@ -53,14 +53,14 @@ struct Site {
 
 /// The output of a command that must be the same for both clients.
 #[derive(Debug, Clone, PartialEq, Eq)]
-struct Said {
+struct CommandOutput {
     code: Option<i32>,
     out: String,
     err: String,
 }
 
-fn said(code: i32, out: &str, err: &str) -> Said {
-    Said { code: Some(code), out: out.into(), err: err.into() }
+fn command_output(code: i32, out: &str, err: &str) -> CommandOutput {
+    CommandOutput { code: Some(code), out: out.into(), err: err.into() }
 }
 
 impl Site {
@@ -133,15 +133,15 @@ impl Site {
         let deadline = Instant::now() + READY_TIMEOUT;
         let arguments = [&["--command-timeout=5s"], arguments].concat();
         loop {
-            let said = self.client(&self.quoratectl, &[], &arguments);
-            if said.code == Some(0) {
+            let output = self.client(&self.quoratectl, &[], &arguments);
+            if output.code == Some(0) {
                 return;
             }
-            assert!(Instant::now() < deadline, "{arguments:?}: {said:?}");
+            assert!(Instant::now() < deadline, "{arguments:?}: {output:?}");
         }
     }
 
-    fn client(&self, program: &Path, environment: &[(&str, &str)], arguments: &[&str]) -> Said {
+    fn client(&self, program: &Path, environment: &[(&str, &str)], arguments: &[&str]) -> CommandOutput {
         let ca = self.dir.path().join("ca").display().to_string();
         let mut command = self.namespace.command(program);
         if !arguments.iter().any(|argument| argument.starts_with("--command-timeout")) {
@@ -156,11 +156,11 @@ impl Site {
         }
         let output = command.envs(environment.iter().copied()).stdin(Stdio::null()).output().unwrap();
         let text = |bytes: Vec<u8>| blank(&String::from_utf8(bytes).unwrap());
-        Said { code: output.status.code(), out: text(output.stdout), err: text(output.stderr) }
+        CommandOutput { code: output.status.code(), out: text(output.stdout), err: text(output.stderr) }
     }
 
     /// Runs both clients and checks that their output is the same. Returns that output.
-    fn both(&self, environment: &[(&str, &str)], arguments: &[&str]) -> Said {
+    fn both(&self, environment: &[(&str, &str)], arguments: &[&str]) -> CommandOutput {
         let theirs = self.client(&self.etcdctl, environment, arguments);
         let ours = self.client(&self.quoratectl, environment, arguments);
         assert_eq!(ours, theirs, "quoratectl (left) and etcdctl (right) with {environment:?} {arguments:?}");
@@ -170,8 +170,8 @@ impl Site {
     /// Checks that both clients fail. Each may print its own reason on standard error.
     fn neither(&self, arguments: &[&str]) {
         for client in [&self.etcdctl, &self.quoratectl] {
-            let said = self.client(client, &[], arguments);
-            assert_eq!((said.code, said.out.as_str()), (Some(1), ""), "{}: {}", client.display(), said.err);
+            let output = self.client(client, &[], arguments);
+            assert_eq!((output.code, output.out.as_str()), (Some(1), ""), "{}: {}", client.display(), output.err);
         }
     }
 }
@@ -194,17 +194,18 @@ fn endpoints_are_found_by_srv_records_as_etcdctl_finds_them() {
     let site = Site::start();
 
     // The first discovered member is dead, and the discovered endpoints replace --endpoints.
-    assert_eq!(site.both(&[], &["-d", "example.test", "put", "place", "here"]), said(0, "OK\n", ""));
+    assert_eq!(site.both(&[], &["-d", "example.test", "put", "place", "here"]), command_output(0, "OK\n", ""));
     let elsewhere = ["--discovery-srv=example.test", "--endpoints=127.0.0.1:1", "get", "name"];
-    assert_eq!(site.both(&[], &elsewhere), said(0, PLAIN, ""));
-    assert_eq!(site.both(&[("ETCDCTL_DISCOVERY_SRV", "example.test")], &["get", "name"]), said(0, PLAIN, ""));
+    assert_eq!(site.both(&[], &elsewhere), command_output(0, PLAIN, ""));
+    assert_eq!(site.both(&[("ETCDCTL_DISCOVERY_SRV", "example.test")], &["get", "name"]), command_output(0, PLAIN, ""));
     let blue = ["-d", "example.test", "--discovery-srv-name=blue", "get", "name"];
-    assert_eq!(site.both(&[], &blue), said(0, "name\nblue\n", ""));
+    assert_eq!(site.both(&[], &blue), command_output(0, "name\nblue\n", ""));
     // Only the domain in the resolver's settings has this name.
-    assert_eq!(site.both(&[], &["-d", "short", "get", "name"]), said(0, PLAIN, ""));
+    assert_eq!(site.both(&[], &["-d", "short", "get", "name"]), command_output(0, PLAIN, ""));
 
     // The commands about endpoints ask those of --endpoints, or the members that those of DNS know.
-    let healthy = |url: &str| said(0, &format!("{url} is healthy: successfully committed proposal: took = TIME\n"), "");
+    let healthy =
+        |url: &str| command_output(0, &format!("{url} is healthy: successfully committed proposal: took = TIME\n"), "");
     let blue = ["-d", "example.test", "--discovery-srv-name=blue", "endpoint", "health"];
     assert_eq!(site.both(&[], &blue), healthy("127.0.0.1:2379"));
     assert_eq!(site.both(&[], &[&blue[..], &["--cluster"]].concat()), healthy("http://127.0.0.1:2479"));
@@ -218,11 +219,11 @@ fn tls_and_insecure_discovery_are_as_etcdctls() {
 
     // Members without TLS do not count.
     let secure = ["--discovery-srv=secure.example.test", "--insecure-discovery=false"];
-    assert_eq!(site.both(&[], &[&secure[..], &get].concat()), said(0, SECURE, &ignored(2379)));
+    assert_eq!(site.both(&[], &[&secure[..], &get].concat()), command_output(0, SECURE, &ignored(2379)));
     let environment = [("ETCDCTL_DISCOVERY_SRV", "secure.example.test"), ("ETCDCTL_INSECURE_DISCOVERY", "false")];
-    assert_eq!(site.both(&environment, &get), said(0, SECURE, &ignored(2379)));
+    assert_eq!(site.both(&environment, &get), command_output(0, SECURE, &ignored(2379)));
     // With this flag they count, but those with TLS come first.
-    assert_eq!(site.both(&[], &[&["-d", "secure.example.test"], &get[..]].concat()), said(0, SECURE, ""));
+    assert_eq!(site.both(&[], &[&["-d", "secure.example.test"], &get[..]].concat()), command_output(0, SECURE, ""));
     // The same member under a name that its certificate does not have. The certificate has the name of the domain, but that does not help.
     for insecure in ["--insecure-discovery", "--insecure-discovery=false"] {
         site.neither(&[&["-d", "other.example.test", insecure, "--command-timeout=1s"], &get[..]].concat());
@@ -232,16 +233,20 @@ fn tls_and_insecure_discovery_are_as_etcdctls() {
     let plain = ["-d", "example.test", "--insecure-discovery=false"];
     let both = format!("ignoring discovered insecure endpoint \"http://m1.example.test.:1\"\n{}", ignored(2379));
     let fallback = [&plain[..], &["--endpoints=127.0.0.1:3379"], &get].concat();
-    assert_eq!(site.both(&[], &fallback), said(0, SECURE, &both));
+    assert_eq!(site.both(&[], &fallback), command_output(0, SECURE, &both));
     site.neither(&[&plain[..], &["--command-timeout=1s"], &get].concat());
 }
 
 #[test]
 fn a_domain_without_records_fails_with_etcdctls_message() {
     let site = Site::start();
-    let refused = |domain: &str, reason: &str| {
+    let rejected = |domain: &str, reason: &str| {
         let lookup = |service: &str| format!("lookup _{service}._tcp.{domain}{reason}");
-        said(1, "", &format!("Error: dns lookup errors: {} and {}\n", lookup("etcd-client-ssl"), lookup("etcd-client")))
+        command_output(
+            1,
+            "",
+            &format!("Error: dns lookup errors: {} and {}\n", lookup("etcd-client-ssl"), lookup("etcd-client")),
+        )
     };
     for (domain, reason) in [
         ("nobody.example.test", " on 127.0.0.1:53: no such host"),
@@ -253,11 +258,11 @@ fn a_domain_without_records_fails_with_etcdctls_message() {
         ("no name", ": no such host"),
     ] {
         for flags in [&["get", "name"][..], &["--insecure-discovery=false", "endpoint", "status"]] {
-            assert_eq!(site.both(&[], &[&["-d", domain], flags].concat()), refused(domain, reason));
+            assert_eq!(site.both(&[], &[&["-d", domain], flags].concat()), rejected(domain, reason));
         }
     }
     let red = site.both(&[], &["-d", "example.test", "--discovery-srv-name=red", "get", "name"]);
     let lookup = |service: &str| format!("lookup _{service}-red._tcp.example.test on 127.0.0.1:53: no such host");
     let both = format!("Error: dns lookup errors: {} and {}\n", lookup("etcd-client-ssl"), lookup("etcd-client"));
-    assert_eq!(red, said(1, "", &both));
+    assert_eq!(red, command_output(1, "", &both));
 }

@@ -60,8 +60,8 @@ impl Run {
     /// output.
     fn end(mut self, signal: Signal) -> (Option<i32>, String) {
         killpg(Pid::from_raw(self.harness.id().try_into().unwrap()), signal).unwrap();
-        let said: Vec<String> = self.output.by_ref().map(Result::unwrap).collect();
-        (self.harness.wait().unwrap().code(), said.join("\n"))
+        let output: Vec<String> = self.output.by_ref().map(Result::unwrap).collect();
+        (self.harness.wait().unwrap().code(), output.join("\n"))
     }
 }
 
@@ -79,11 +79,11 @@ async fn a_run_that_is_asked_to_stop_reports_what_it_did_and_leaves_nothing() {
         let dir = tempfile::tempdir().unwrap();
         let run = Run::under_fault(dir.path(), "disk-stall");
         let footprint = run.footprint(dir.path());
-        let (ended, said) = run.end(signal);
-        assert_eq!(ended, Some(code), "{said}");
+        let (ended, output) = run.end(signal);
+        assert_eq!(ended, Some(code), "{output}");
         let summary =
-            said.lines().find(|line| line.starts_with("chaos: 3 members")).unwrap_or_else(|| panic!("{said}"));
-        assert!(summary.contains(&format!("interrupted by {signal}")) && summary.contains("(disk-stall "), "{said}");
+            output.lines().find(|line| line.starts_with("chaos: 3 members")).unwrap_or_else(|| panic!("{output}"));
+        assert!(summary.contains(&format!("interrupted by {signal}")) && summary.contains("(disk-stall "), "{output}");
         footprint.await_gone().await.unwrap();
         let left: Vec<_> = fs::read_dir(dir.path()).unwrap().map(|entry| entry.unwrap().path()).collect();
         assert_eq!(left, [dir.path().join("cache")], "the test's own alone");

@@ -16,7 +16,7 @@ use tokio::io::{AsyncBufReadExt, AsyncWriteExt, BufReader, Lines};
 use tokio::process::{Child, ChildStdin, ChildStdout};
 
 /// On a busy machine, a client gets its first response in a second or two.
-const ANSWER_LIMIT: Duration = Duration::from_secs(300);
+const RESPONSE_TIMEOUT: Duration = Duration::from_secs(300);
 
 /// The output for a put, a get and a watch. It is the last step of `make up` before the hints for the user.
 const TRANSCRIPT: [&str; 14] = [
@@ -139,7 +139,7 @@ async fn go_on(local: &Local, hints: &[String]) -> Outcome {
     assert_eq!(*kubeconfig, format!("export KUBECONFIG={}", run(&mut local.command("kubeconfig"))?.trim()));
     let mut shell = Shell::start()?;
     shell.paste(kubeconfig, &[]).await?;
-    let deadline = Instant::now() + ANSWER_LIMIT;
+    let deadline = Instant::now() + RESPONSE_TIMEOUT;
     loop {
         let listed = shell.paste(kubectl, &["main"]).await?;
         let columns = listed.iter().find(|line| line.contains("main")).map(|line| line.split_whitespace().collect());
@@ -206,20 +206,20 @@ impl Shell {
         const ENDED: &str = "ended with ";
         println!("$ {line}");
         self.input.write_all(format!("exec 2>&1\n{line}\necho '{ENDED}'$?\n").as_bytes()).await?;
-        let (mut said, mut status) = (Vec::<String>::new(), None);
-        let whole = |said: &[String]| expected.iter().all(|text| said.iter().any(|line| line.contains(text)));
-        while status.is_none() || !whole(&said) {
-            let read = tokio::time::timeout(ANSWER_LIMIT, self.output.next_line()).await;
-            let read = read.map_err(|_| format!("{line}: {expected:?} was not said: {said:#?}"))??;
-            let read = read.ok_or_else(|| format!("{line} ended the shell: {said:#?}"))?;
+        let (mut output, mut status) = (Vec::<String>::new(), None);
+        let whole = |output: &[String]| expected.iter().all(|text| output.iter().any(|line| line.contains(text)));
+        while status.is_none() || !whole(&output) {
+            let read = tokio::time::timeout(RESPONSE_TIMEOUT, self.output.next_line()).await;
+            let read = read.map_err(|_| format!("{line}: {expected:?} was not said: {output:#?}"))??;
+            let read = read.ok_or_else(|| format!("{line} ended the shell: {output:#?}"))?;
             match read.strip_prefix(ENDED) {
                 Some(code) => status = Some(code.to_owned()),
-                None => said.push(read),
+                None => output.push(read),
             }
-            assert!(status.as_deref().is_none_or(|status| status == "0"), "{line} failed: {said:#?}");
+            assert!(status.as_deref().is_none_or(|status| status == "0"), "{line} failed: {output:#?}");
         }
-        println!("{}", said.join("\n"));
-        Ok(said)
+        println!("{}", output.join("\n"));
+        Ok(output)
     }
 }
 

@@ -1,6 +1,9 @@
 //! Former names and paths of public items, so that code written for earlier releases still compiles. Code in this
 //! repository does not use them.
 
+use crate::crd::raft::Timers;
+use crate::desired::{Limits, Template};
+
 pub use crate::controller::leader;
 pub use crate::controller::rbac as rights;
 pub use crate::desired::claim;
@@ -25,6 +28,7 @@ pub mod api {
 
 /// Re-exported by `backup::continuous`.
 pub(crate) mod in_backup_continuous {
+    pub use crate::backup::continuous::problem as trouble;
     pub use crate::observed::FollowReport as Shipped;
     pub use crate::observed::ObservedContinuousBackup as ContinuousSeen;
 }
@@ -32,6 +36,7 @@ pub(crate) mod in_backup_continuous {
 /// Re-exported by `backup`.
 pub(crate) mod in_backup {
     pub use crate::backup::idle_time as rests;
+    pub use crate::backup::rejected as refused;
     pub use crate::crd::backup::OF_CLUSTER;
     pub use crate::crd::backup::OF_HIBERNATION;
     pub use crate::crd::backup::OF_UPDATE;
@@ -117,4 +122,91 @@ pub(crate) mod in_status {
 pub(crate) mod in_tls {
     pub use crate::tls::ROTATE_BEFORE as SUCCEED_BEFORE;
     pub use crate::tls::rotate as succeed;
+}
+
+/// Re-exported by `plan::guard`.
+pub(crate) mod in_plan_guard {
+    pub use crate::plan::guard::Rejection as Refusal;
+}
+
+/// Re-exported by `render`.
+pub(crate) mod in_render {
+    pub use crate::render::template_revision as edition;
+}
+
+/// Re-exported by `status::rejection`.
+pub(crate) mod in_status_rejection {
+    pub use crate::status::rejection::previous_stall as standing;
+}
+
+impl crate::act::Error {
+    #[deprecated(note = "use `is_rejected`")]
+    #[doc(hidden)]
+    pub fn is_refused(&self) -> bool {
+        self.is_rejected()
+    }
+
+    #[deprecated(note = "use `is_timeout`")]
+    #[doc(hidden)]
+    pub fn is_unanswered(&self) -> bool {
+        self.is_timeout()
+    }
+}
+
+impl crate::crd::destination::DestinationSpec {
+    #[deprecated(note = "use `location`")]
+    #[doc(hidden)]
+    pub fn place(&self) -> String {
+        self.location()
+    }
+}
+
+impl crate::observed::MemberState {
+    #[deprecated(note = "use `reports_log_end`")]
+    #[doc(hidden)]
+    pub fn tells_its_log(&self) -> bool {
+        self.reports_log_end()
+    }
+}
+
+impl crate::plan::Stall {
+    #[deprecated(note = "use `summary`")]
+    #[doc(hidden)]
+    pub fn said(&self) -> String {
+        self.summary()
+    }
+}
+
+impl crate::record::Tuning {
+    #[deprecated(note = "use `at_bootstrap`")]
+    #[doc(hidden)]
+    pub fn of_founding(timers: Timers, limits: Limits) -> Self {
+        Self::at_bootstrap(timers, limits)
+    }
+}
+
+impl crate::record::Record {
+    #[deprecated(note = "use `template_revision`")]
+    #[doc(hidden)]
+    pub fn edition(&self, template: &Template) -> Option<u32> {
+        self.template_revision(template)
+    }
+
+    #[deprecated(note = "use `other_template_revision`")]
+    #[doc(hidden)]
+    pub fn other_edition(&self, number: u32) -> Option<&crate::record::TemplateRevision> {
+        self.other_template_revision(number)
+    }
+
+    #[deprecated(note = "use `add_template_revision`")]
+    #[doc(hidden)]
+    pub fn add_edition(&mut self, template: Template) -> u32 {
+        self.add_template_revision(template)
+    }
+
+    #[deprecated(note = "use `prune_template_revisions`")]
+    #[doc(hidden)]
+    pub fn tidy_editions(&mut self, wanted: u32, spec: &Template, is_used: impl Fn(u32) -> bool) {
+        self.prune_template_revisions(wanted, spec, is_used);
+    }
 }

@@ -92,34 +92,34 @@ fn operation_has_exactly_one_action_and_is_immutable() {
         value["spec"]["cluster"] = json!("main");
         serde_json::from_value(value).unwrap()
     };
-    let refusal =
+    let rejection =
         |spec: Value| validate_cel(&operation(spec)).err().map(|errors| errors.to_string()).unwrap_or_default();
     let (restart, compact) = (json!({"restart": {"member": "main-1"}}), json!({"compact": {}}));
     for taken in [&restart, &compact, &json!({"moveLeader": {}}), &json!({"defragment": {"member": "main-0"}})] {
-        assert_eq!(refusal(taken.clone()), "", "{taken}");
+        assert_eq!(rejection(taken.clone()), "", "{taken}");
     }
-    assert_eq!(refusal(json!({"finalizeUpgrade": {"version": "0.2.0"}})), "");
-    assert_eq!(refusal(json!({"fence": {"member": "main-1"}})), "");
+    assert_eq!(rejection(json!({"finalizeUpgrade": {"version": "0.2.0"}})), "");
+    assert_eq!(rejection(json!({"fence": {"member": "main-1"}})), "");
     let member = |id: &str| json!({"member": "main-1", "memberID": id});
     let replace = |id: &str| json!({"replaceMember": member(id)});
     let recover = |id: &str| json!({"recoverQuorum": {"lost": [member(id)]}});
     let named: [&dyn Fn(&str) -> Value; 2] = [&replace, &recover];
     for asked in named {
-        assert_eq!(refusal(asked("0123456789abcdef")), "");
-        assert!(refusal(asked("main-1")).contains("memberID must be the 16 hex digits"));
+        assert_eq!(rejection(asked("0123456789abcdef")), "");
+        assert!(rejection(asked("main-1")).contains("memberID must be the 16 hex digits"));
     }
     let restore = |mut source: Value| {
         source["clusterID"] = json!("0123456789abcdef");
-        refusal(json!({"restore": source}))
+        rejection(json!({"restore": source}))
     };
     assert_eq!(restore(json!({"backup": {}})), "");
     assert!(restore(json!({})).contains("exactly one of backup and etcdSnapshot"));
     assert!(restore(json!({"backup": {"ifExists": true}})).contains("applies only to spec.bootstrap"));
-    assert!(refusal(json!({"restore": {"clusterID": "main", "backup": {}}})).contains("16 hex digits"));
-    for refused in [json!({}), json!({"restart": {"member": "main-1"}, "compact": {}})] {
-        assert!(refusal(refused.clone()).contains("exactly one of"), "{refused}");
+    assert!(rejection(json!({"restore": {"clusterID": "main", "backup": {}}})).contains("16 hex digits"));
+    for rejected in [json!({}), json!({"restart": {"member": "main-1"}, "compact": {}})] {
+        assert!(rejection(rejected.clone()).contains("exactly one of"), "{rejected}");
     }
-    assert!(refusal(json!({"compact": {}, "ttlSecondsAfterFinished": -1})).contains("from 0 to 31536000"));
+    assert!(rejection(json!({"compact": {}, "ttlSecondsAfterFinished": -1})).contains("from 0 to 31536000"));
     assert!(validate_cel_update(&operation(restart.clone()), &operation(restart.clone())).is_ok());
     let changed = validate_cel_update(&operation(compact), &operation(restart)).unwrap_err().to_string();
     assert!(changed.contains("create another QuorateOperation"), "{changed}");
@@ -134,14 +134,14 @@ fn backup_is_immutable_and_its_name_is_valid_for_jobs() {
         value["spec"]["cluster"] = json!("main");
         serde_json::from_value(value).unwrap()
     };
-    let refusal =
+    let rejection =
         |backup: &QuorateBackup| validate_cel(backup).err().map(|errors| errors.to_string()).unwrap_or_default();
     let plain = backup("before-the-move", json!({}));
-    assert_eq!(refusal(&plain), "");
-    assert!(refusal(&backup(&"a".repeat(57), json!({}))).contains("at most 56 characters"));
-    assert!(refusal(&backup("a.b", json!({}))).contains("lower-case letters, digits and '-'"));
+    assert_eq!(rejection(&plain), "");
+    assert!(rejection(&backup(&"a".repeat(57), json!({}))).contains("at most 56 characters"));
+    assert!(rejection(&backup("a.b", json!({}))).contains("lower-case letters, digits and '-'"));
     let encrypted = json!({"etcdSnapshot": true, "destination": {"gcs": {"bucket": "b"}, "encryptionKeySecret": "k"}});
-    assert!(refusal(&backup("a", encrypted)).contains("etcdSnapshot cannot be combined with"));
+    assert!(rejection(&backup("a", encrypted)).contains("etcdSnapshot cannot be combined with"));
     let changed = validate_cel_update(&backup("before-the-move", json!({"etcdSnapshot": true})), &plain);
     assert!(changed.unwrap_err().to_string().contains("create another QuorateBackup"));
 }
@@ -157,19 +157,19 @@ fn schedule_can_be_changed_and_backups_can_be_named_after_it() {
     };
     let nightly = schedule("nightly", "0 3 * * *");
     assert!(validate_cel_update(&schedule("nightly", "0 4 * * *"), &nightly).is_ok());
-    for (refused, expected) in [
+    for (rejected, expected) in [
         (schedule(&"a".repeat(41), "0 3 * * *"), "at most 40 characters"),
         (schedule("nightly", "@reboot"), "schedule must have five fields"),
     ] {
-        assert!(validate_cel(&refused).unwrap_err().to_string().contains(expected));
+        assert!(validate_cel(&rejected).unwrap_err().to_string().contains(expected));
     }
 }
 
 /// Sets a field, creating its parent objects as needed.
 fn set(object: &mut Value, path: &str, value: &Value) {
-    let mut place = object;
+    let mut field = object;
     for key in path.trim_start_matches('/').split('/') {
-        place = &mut place[key];
+        field = &mut field[key];
     }
-    *place = value.clone();
+    *field = value.clone();
 }

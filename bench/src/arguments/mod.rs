@@ -532,9 +532,9 @@ mod tests {
     #[test]
     fn workloads_that_depend_on_earlier_responses_have_no_fixed_rate() {
         for wrong in [["--load", "70%"], ["--beside", "snapshot"]] {
-            let refusal =
+            let rejection =
                 run(&[&["--workload", "keep-alive"][..], &wrong[..]].concat()).plan().unwrap_err().to_string();
-            assert!(refusal.starts_with("keep-alive can be measured neither"), "{refusal}");
+            assert!(rejection.starts_with("keep-alive can be measured neither"), "{rejection}");
         }
     }
 

@@ -15,9 +15,9 @@ use quorate_api::etcdserverpb as pb;
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 use tokio::net::{TcpListener, TcpStream};
 
-use super::answer::{answer, begin};
 use super::command::Kind;
 use super::member::Member;
+use super::response::{begin, send_response};
 use crate::error::Result;
 use crate::grpc::{CONNECTION_WINDOW, STREAM_WINDOW, first_message, frame, read_body, unframe};
 use crate::soak::connection::read;
@@ -55,7 +55,7 @@ async fn call(request: Request<RecvStream>, mut respond: SendResponse<Bytes>, me
         "/etcdserverpb.KV/Range" => Kind::Range,
         "/etcdserverpb.Lease/LeaseGrant" => {
             read_body(&mut body).await?;
-            answer(respond, frame(&pb::LeaseGrantResponse { id: 1, ttl: TTL, ..Default::default() }));
+            send_response(respond, frame(&pb::LeaseGrantResponse { id: 1, ttl: TTL, ..Default::default() }));
             return Ok(());
         }
         "/etcdserverpb.Lease/LeaseKeepAlive" => return renew(body, begin(&mut respond)?).await,
@@ -72,7 +72,7 @@ async fn call(request: Request<RecvStream>, mut respond: SendResponse<Bytes>, me
     if kind == Kind::Range {
         let range: pb::RangeRequest = read(request.clone())?;
         if member.is_alone || range.serializable {
-            answer(respond, member.rows.borrow_mut().range(&range)?);
+            send_response(respond, member.rows.borrow_mut().range(&range)?);
             return Ok(());
         }
     }
@@ -80,14 +80,14 @@ async fn call(request: Request<RecvStream>, mut respond: SendResponse<Bytes>, me
     Ok(())
 }
 
-async fn renew(mut requests: RecvStream, mut answers: SendStream<Bytes>) -> Result<()> {
+async fn renew(mut requests: RecvStream, mut responses: SendStream<Bytes>) -> Result<()> {
     let mut received = BytesMut::new();
     while let Some(piece) = requests.data().await.transpose()? {
         requests.flow_control().release_capacity(piece.len())?;
         received.extend_from_slice(&piece);
         while let Some(request) = first_message(&mut received)? {
             let pb::LeaseKeepAliveRequest { id } = read(request)?;
-            answers.send_data(frame(&pb::LeaseKeepAliveResponse { id, ttl: TTL, header: None }), false)?;
+            responses.send_data(frame(&pb::LeaseKeepAliveResponse { id, ttl: TTL, header: None }), false)?;
         }
     }
     Ok(())

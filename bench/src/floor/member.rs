@@ -12,10 +12,10 @@ use h2::server::SendResponse;
 use tokio::sync::Notify;
 use tokio::task::JoinSet;
 
-use super::answer::answer;
 use super::command::{Command, Kind, commands};
 use super::link::{Frame, Incoming, Outgoing};
 use super::log::Log;
+use super::response::send_response;
 use super::rows::Rows;
 use crate::error::Result;
 use crate::tasks::first_failure;
@@ -150,7 +150,7 @@ impl Member {
             let is_asked = command.origin == self.number;
             if let Some(framed) = rows.carry_out(&command, is_asked)? {
                 // It leaves when this task waits again, so after the rows are written.
-                answer(self.waiting.borrow_mut().pop_front().expect("each of its commands has a call"), framed);
+                send_response(self.waiting.borrow_mut().pop_front().expect("each of its commands has a call"), framed);
             }
             if command.kind == Kind::Put && !watchers.is_empty() {
                 let event = rows.last_event();

@@ -7,15 +7,17 @@
 //! the last written value.
 //!
 //! [`calls`] accepts the requests, [`member`] orders them over its [`link`]s and writes them to its [`log`], and
-//! [`rows`] applies them for their [`answer`].
+//! [`rows`] applies them for their [`response`].
 
-pub mod answer;
 pub mod calls;
 pub mod command;
 pub mod link;
 pub mod log;
 pub mod member;
+pub mod response;
 pub mod rows;
+
+pub use crate::compat::in_floor::*;
 
 use std::net::SocketAddr;
 use std::path::PathBuf;

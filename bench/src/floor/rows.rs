@@ -97,18 +97,18 @@ impl Rows {
 
     /// The response with its prefix. A range has keys without values; a single key is that of the last put.
     pub fn range(&mut self, request: &pb::RangeRequest) -> Result<Bytes> {
-        let mut answer = pb::RangeResponse { header: self.header(), ..Default::default() };
+        let mut response = pb::RangeResponse { header: self.header(), ..Default::default() };
         if request.range_end.is_empty() {
-            return Ok(frame(&pb::RangeResponse { kvs: vec![self.last.clone()], count: 1, ..answer }));
+            return Ok(frame(&pb::RangeResponse { kvs: vec![self.last.clone()], count: 1, ..response }));
         }
         let mut framed = vec![0; PREFIX];
         self.visit(&request.key, &request.range_end, |_, row| {
             framed.push(KVS);
             prost::encoding::encode_varint(row.len() as u64, &mut framed);
             framed.extend_from_slice(row);
-            answer.count += 1;
+            response.count += 1;
         })?;
-        answer.encode_raw(&mut framed);
+        response.encode_raw(&mut framed);
         let length = u32::try_from(framed.len() - PREFIX).expect("the keys of a row with a floor take less");
         framed[1..PREFIX].copy_from_slice(&length.to_be_bytes());
         Ok(framed.into())
@@ -197,8 +197,8 @@ mod tests {
         let (mut rows, mut source) = (Rows::open(dir.path())?, Source::new(1));
         for _ in 0..3 {
             let request = Workload::Churn.request(&mut source, 7).slice(PREFIX..);
-            let answer = rows.carry_out(&Command { origin: 0, kind: Kind::Txn, request }, true)?.unwrap();
-            Workload::Churn.check(answer.slice(PREFIX..), &source)?;
+            let response = rows.carry_out(&Command { origin: 0, kind: Kind::Txn, request }, true)?.unwrap();
+            Workload::Churn.check(response.slice(PREFIX..), &source)?;
         }
         let count = |name| rows.rocks.iterator_cf(family(&rows.rocks, name), IteratorMode::Start).count();
         assert_eq!([KEYS, VALUES, LOG].map(count), [100, 500, 500]);
@@ -210,8 +210,8 @@ mod tests {
         let (dir, mut source) = (tempfile::tempdir()?, Source::new(1));
         for (workload, kind) in [(Workload::Put, Kind::Put), (Workload::Get, Kind::Range)] {
             let (mut rows, request) = (Rows::open(dir.path())?, workload.request(&mut source, 0).slice(PREFIX..));
-            let answer = rows.carry_out(&Command { origin: 0, kind, request }, true)?.unwrap();
-            workload.check(answer.slice(PREFIX..), &source)?;
+            let response = rows.carry_out(&Command { origin: 0, kind, request }, true)?.unwrap();
+            workload.check(response.slice(PREFIX..), &source)?;
             rows.write()?;
         }
         Ok(())

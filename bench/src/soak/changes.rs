@@ -103,9 +103,9 @@ mod tests {
     use super::Change::{Delete, Put};
     use super::*;
 
-    fn seen(answers: &[&[(Change, i64)]]) -> Result<Changes, String> {
+    fn seen(responses: &[&[(Change, i64)]]) -> Result<Changes, String> {
         let mut seen = Seen::default();
-        answers.iter().try_for_each(|answer| seen.take(answer.iter().copied()))?;
+        responses.iter().try_for_each(|response| seen.take(response.iter().copied()))?;
         Ok(seen.changes)
     }
 

@@ -46,13 +46,13 @@ pub struct Members {
 impl Members {
     /// Otherwise it would be chance whether the requests of a single client are forwarded.
     pub async fn put_leader_first(&mut self) -> Result<()> {
-        for place in 1..self.endpoints.len() {
-            let mut channel = Channel::open(self.endpoints[place]).await?;
+        for index in 1..self.endpoints.len() {
+            let mut channel = Channel::open(self.endpoints[index]).await?;
             let method = channel.method("/etcdserverpb.Maintenance/Status");
             let status =
                 StatusResponse::decode(channel.call_until_taken(&method, frame(&StatusRequest {}), || ()).await?);
             if status.is_ok_and(|status| status.header.is_some_and(|header| header.member_id == status.leader)) {
-                self.endpoints.swap(0, place);
+                self.endpoints.swap(0, index);
             }
         }
         Ok(())

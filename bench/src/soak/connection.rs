@@ -62,10 +62,10 @@ impl Connection {
     }
 
     /// One request and its response.
-    pub async fn call<Answer: Message + Default>(&self, method: Method, request: &impl Message) -> Result<Answer> {
+    pub async fn call<Response: Message + Default>(&self, method: Method, request: &impl Message) -> Result<Response> {
         let mut channel = self.channel.clone();
-        let answer = timeout(method.limit(), channel.call(&self.methods[method as usize], frame(request))).await;
-        read(answer.map_err(|_| Error::NoAnswer { seconds: method.limit().as_secs() })??)
+        let response = timeout(method.limit(), channel.call(&self.methods[method as usize], frame(request))).await;
+        read(response.map_err(|_| Error::NoAnswer { seconds: method.limit().as_secs() })??)
     }
 
     /// One request and any number of responses.
@@ -77,8 +77,8 @@ impl Connection {
 }
 
 /// Decodes a response.
-pub fn read<Answer: Message + Default>(answer: bytes::Bytes) -> Result<Answer> {
-    Answer::decode(answer).map_err(|error| wrong("a call", error))
+pub fn read<Response: Message + Default>(response: bytes::Bytes) -> Result<Response> {
+    Response::decode(response).map_err(|error| wrong("a call", error))
 }
 
 /// The error for an incorrect response.

@@ -80,13 +80,13 @@ pub fn number(number: f64) -> String {
 /// All metrics that have a limit, always in the same order. Events that must never happen also count during the
 /// warm-up.
 pub fn judge(soaked: &Soaked) -> Vec<Verdict> {
-    let Soaked { first_p99_ms, last_p99_ms, refused, wrong, .. } = soaked;
+    let Soaked { first_p99_ms, last_p99_ms, refused: rejected, wrong, .. } = soaked;
     let largest = |figure: fn(&Row) -> f64| soaked.all_rows().map(figure).reduce(f64::max);
     // Rows without the metric are skipped. If no row has it, it is unknown.
     let disk_over_use = soaked.all_rows().filter_map(|row| row.disk_over_use).reduce(f64::max);
     let verdict = |figure, found, limit| Verdict { figure, found, limit };
     vec![
-        verdict("requests refused", Some(float(refused.count)), FAILURES_MAX),
+        verdict("requests refused", Some(float(rejected.count)), FAILURES_MAX),
         verdict("wrong answers, watches and states", Some(float(wrong.count)), FAILURES_MAX),
         verdict("elections", Some(float(soaked.all_rows().map(|row| row.elections).sum())), FAILURES_MAX),
         verdict(

@@ -55,7 +55,7 @@ impl Meter {
         Self { latencies: histogram(), writes: 0 }
     }
 
-    fn answered(&mut self, due: Instant) {
+    fn record_response(&mut self, due: Instant) {
         self.latencies.saturating_record(u64::try_from(due.elapsed().as_nanos()).unwrap_or(u64::MAX));
     }
 }
@@ -119,8 +119,8 @@ impl Load {
             let puts =
                 written.iter().map(|(number, content)| operation(put(keys::object(*number), content.clone(), 0)));
             let request = TxnRequest { success: puts.collect(), ..TxnRequest::default() };
-            let answer: TxnResponse = self.connection().call(Method::Txn, &request).await?;
-            let header = answer.header.unwrap_or_default();
+            let response: TxnResponse = self.connection().call(Method::Txn, &request).await?;
+            let header = response.header.unwrap_or_default();
             let mut ledger = self.ledger.borrow_mut();
             ledger.hear(&header);
             for (number, content) in written {
@@ -157,7 +157,7 @@ impl Load {
                 return self.list(all, due).await.map(drop);
             }
         }
-        self.meter.borrow_mut().answered(due);
+        self.meter.borrow_mut().record_response(due);
         Ok(())
     }
 
@@ -238,14 +238,14 @@ impl Load {
         let read = Request::RequestRange(RangeRequest { key: key.clone(), ..RangeRequest::default() });
         let request =
             TxnRequest { compare: vec![unchanged], success: vec![operation(write)], failure: vec![operation(read)] };
-        let answer: TxnResponse = self.connection().call(Method::Txn, &request).await?;
-        let header = answer.header.unwrap_or_default();
+        let response: TxnResponse = self.connection().call(Method::Txn, &request).await?;
+        let header = response.header.unwrap_or_default();
         self.ledger.borrow_mut().hear(&header);
-        if answer.succeeded {
+        if response.succeeded {
             self.meter.borrow_mut().writes += 1;
             return Ok(Outcome::Written(header.revision));
         }
-        match answer.responses.into_iter().next().and_then(|first| first.response) {
+        match response.responses.into_iter().next().and_then(|first| first.response) {
             Some(Response::ResponseRange(range)) => {
                 Ok(Outcome::Changed(range.kvs.first().map_or(0, |pair| pair.mod_revision)))
             }
@@ -279,21 +279,21 @@ impl Load {
         let ttl = i64::try_from(self.event_ttl.as_secs()).expect("an event lives for minutes");
         let asked = Instant::now();
         let request = LeaseGrantRequest { ttl, id: 0 };
-        let answer: LeaseGrantResponse = self.connection().call(Method::LeaseGrant, &request).await?;
-        *shared = Some(Lease { id: answer.id, until: asked + self.event_ttl / LEASE_SHARED_FOR, events: 1 });
-        Ok(answer.id)
+        let response: LeaseGrantResponse = self.connection().call(Method::LeaseGrant, &request).await?;
+        *shared = Some(Lease { id: response.id, until: asked + self.event_ttl / LEASE_SHARED_FOR, events: 1 });
+        Ok(response.id)
     }
 
     async fn read(&self, number: u64) -> Result<()> {
         let shared: Shared = self.ledger.borrow_mut().object(number);
         let object = shared.lock().await;
         let request = RangeRequest { key: keys::object(number), ..RangeRequest::default() };
-        let answer: RangeResponse = self.connection().call(Method::Range, &request).await?;
+        let response: RangeResponse = self.connection().call(Method::Range, &request).await?;
         let is_as_written = |pair: &KeyValue| pair.mod_revision == object.revision && pair.value == object.content;
-        if object.unsure || answer.kvs.first().is_some_and(is_as_written) {
+        if object.unsure || response.kvs.first().is_some_and(is_as_written) {
             return Ok(());
         }
-        let found = answer.kvs.first().map_or(0, |pair| pair.mod_revision);
+        let found = response.kvs.first().map_or(0, |pair| pair.mod_revision);
         Err(wrong("a read", format!("object {number} at revision {found}, and {} was acknowledged", object.revision)))
     }
 
@@ -302,7 +302,7 @@ impl Load {
         let (connection, mut pairs) = (self.connection(), Vec::new());
         loop {
             let page: RangeResponse = connection.call(Method::Range, &request).await?;
-            self.meter.borrow_mut().answered(due);
+            self.meter.borrow_mut().record_response(due);
             due = Instant::now();
             if request.revision == 0 {
                 request.revision = page.header.unwrap_or_default().revision;

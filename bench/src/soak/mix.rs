@@ -84,8 +84,8 @@ impl Mix {
 
     fn turn_over(&mut self) -> Operation {
         if self.existing.len() as u64 > OBJECTS {
-            let place = self.place();
-            return Operation::Delete(self.existing.swap_remove(place));
+            let position = self.position();
+            return Operation::Delete(self.existing.swap_remove(position));
         }
         self.existing.push(self.created);
         self.created += 1;
@@ -93,11 +93,11 @@ impl Mix {
     }
 
     fn any(&mut self) -> u64 {
-        let place = self.place();
-        self.existing[place]
+        let position = self.position();
+        self.existing[position]
     }
 
-    fn place(&mut self) -> usize {
+    fn position(&mut self) -> usize {
         usize::try_from(self.source.below(self.existing.len() as u64)).expect("it is below a length")
     }
 }

@@ -125,10 +125,10 @@ async fn find_rate(program: &Path, dir: &Path, arguments: &Soak) -> Result<u64> 
     observer.wait_until(started + warm_up + window).await?;
     let (row, latencies) = observer.row(window).await?;
 
-    let (answered, refused) = (latencies.len(), load.refused.take());
-    report(kind, &refused);
-    if refused.count >= answered {
-        return Err(Error::NoMost { server: kind.name(), answered, refused: refused.count });
+    let (completed, rejected) = (latencies.len(), load.refused.take());
+    report(kind, &rejected);
+    if rejected.count >= completed {
+        return Err(Error::NoMost { server: kind.name(), answered: completed, refused: rejected.count });
     }
     let most = row.operations_per_second as u64;
     eprintln!("{} answers {most} requests a second at most", kind.name());
@@ -182,11 +182,19 @@ async fn soak(kind: Kind, program: &Path, dir: &Path, (rate, arguments): (u64, &
         Ok(complaints) => load.wrong.borrow_mut().join(complaints),
         Err(error) => load.complain(&error),
     }
-    let (refused, wrong) = (load.refused.take(), load.wrong.take());
-    report(kind, &refused);
+    let (rejected, wrong) = (load.refused.take(), load.wrong.take());
+    report(kind, &rejected);
     report(kind, &wrong);
     let p99 = |part: &hdrhistogram::Histogram<u64>| milliseconds(part.value_at_quantile(0.99));
-    Ok(Soaked { server: kind, warm_up, rows, first_p99_ms: p99(&first), last_p99_ms: p99(&last), refused, wrong })
+    Ok(Soaked {
+        server: kind,
+        warm_up,
+        rows,
+        first_p99_ms: p99(&first),
+        last_p99_ms: p99(&last),
+        refused: rejected,
+        wrong,
+    })
 }
 
 /// Prints the first complaints.

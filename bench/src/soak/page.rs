@@ -42,9 +42,9 @@ pub struct Report {
 pub fn bounds(soaked: &[Soaked]) -> Table {
     let all: Vec<Vec<Verdict>> = soaked.iter().map(judge).collect();
     let heading = ["metric", "limit"].into_iter().chain(soaked.iter().map(|soaked| soaked.server.name()));
-    let row = |(place, verdict): (usize, &Verdict)| {
+    let row = |(index, verdict): (usize, &Verdict)| {
         let found = all.iter().map(|verdicts| {
-            let verdict = &verdicts[place];
+            let verdict = &verdicts[index];
             if verdict.holds() { verdict.shown() } else { format!("{} !", verdict.shown()) }
         });
         [verdict.figure.into(), number(verdict.limit)].into_iter().chain(found).collect()
@@ -57,7 +57,7 @@ pub fn bounds(soaked: &[Soaked]) -> Table {
 pub fn minutes(soaked: &[Soaked]) -> Table {
     let count = soaked.iter().map(|soaked| soaked.all_rows().count()).max().unwrap_or(0);
     let at =
-        |place: usize| soaked.iter().filter_map(move |soaked| Some(soaked.all_rows().nth(place)?.cells(soaked.server)));
+        |index: usize| soaked.iter().filter_map(move |soaked| Some(soaked.all_rows().nth(index)?.cells(soaked.server)));
     Table { heading: HEADING.map(String::from).to_vec(), rows: (0..count).flat_map(at).collect() }
 }
 

@@ -28,8 +28,8 @@ pub async fn compact(load: Rc<Load>, schedule: Schedule) {
         }
         compacted = revision;
         let request = CompactionRequest { revision, physical: false };
-        let answer = load.connection_to(0).call::<CompactionResponse>(Method::Compact, &request).await;
-        match answer {
+        let response = load.connection_to(0).call::<CompactionResponse>(Method::Compact, &request).await;
+        match response {
             Ok(_) => load.ledger.borrow_mut().given_up = superseded,
             Err(error) => load.complain(&error),
         }
@@ -43,8 +43,8 @@ pub async fn defragment(load: Rc<Load>, schedule: Schedule) {
         sleep_until(started + at).await;
         for member in 0..MEMBERS {
             let connection = load.connection_to(member);
-            let answer = connection.call::<DefragmentResponse>(Method::Defragment, &DefragmentRequest {}).await;
-            if let Err(error) = answer {
+            let response = connection.call::<DefragmentResponse>(Method::Defragment, &DefragmentRequest {}).await;
+            if let Err(error) = response {
                 load.complain(&error);
             }
         }

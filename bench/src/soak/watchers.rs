@@ -81,13 +81,13 @@ impl Watchers {
 async fn follow(mut stream: Stream, of: usize, counts: Option<Rc<Load>>) -> Result<Changes> {
     let (closing, mut seen) = (keys::closing(of), Seen::default());
     loop {
-        let answer: WatchResponse = read(stream.next().await?)?;
-        if answer.canceled {
-            return Err(wrong("a watch", format!("its end: {}", answer.cancel_reason)));
+        let response: WatchResponse = read(stream.next().await?)?;
+        if response.canceled {
+            return Err(wrong("a watch", format!("its end: {}", response.cancel_reason)));
         }
         let is_last = |event: &Event| event.kv.as_ref().is_some_and(|pair| pair.key == closing);
-        let last = answer.events.iter().position(is_last);
-        let events = &answer.events[..last.unwrap_or(answer.events.len())];
+        let last = response.events.iter().position(is_last);
+        let events = &response.events[..last.unwrap_or(response.events.len())];
         let before = seen.changes.deletes.count;
         seen.take(events.iter().map(change)).map_err(|disorder| wrong("a watch", disorder))?;
         if let Some(load) = &counts {

@@ -89,7 +89,7 @@ impl Coverage {
     }
 
     /// Counts a response on which both servers agree.
-    pub fn answered(&mut self, outcome: &Outcome) {
+    pub fn record_response(&mut self, outcome: &Outcome) {
         outcome.messages.iter().for_each(|message| fields(message, &mut self.answers));
         if let Some(error) = &outcome.error {
             add(&mut self.errors, &format!("{:?}: {}", error.code, error.text));
@@ -101,11 +101,11 @@ impl Coverage {
     }
 
     pub fn merge(&mut self, other: &Coverage) {
-        let Coverage { calls, options, answers, errors, rules } = other;
+        let Coverage { calls, options, answers: responses, errors, rules } = other;
         for (into, from) in [
             (&mut self.calls, calls),
             (&mut self.options, options),
-            (&mut self.answers, answers),
+            (&mut self.answers, responses),
             (&mut self.errors, errors),
         ] {
             from.iter().for_each(|(name, count)| *into.entry(name.clone()).or_default() += count);
@@ -116,11 +116,11 @@ impl Coverage {
     /// The items that should have been covered but were not.
     pub fn missing(&self) -> Vec<String> {
         let listed = |name: &String| NOT_REACHED.iter().any(|(known, _)| name.starts_with(known));
-        let (mut calls, mut options, mut answers) = (BTreeSet::new(), BTreeSet::new(), BTreeSet::new());
+        let (mut calls, mut options, mut responses) = (BTreeSet::new(), BTreeSet::new(), BTreeSet::new());
         for method in wire::methods().iter().filter(|method| !is_elsewhere(&method.name)) {
             calls.insert(method.name.clone());
             universe(&method.request, &mut options);
-            universe(&method.response, &mut answers);
+            universe(&method.response, &mut responses);
         }
         options.extend(METADATA.iter().map(|(name, _)| format!("metadata.{name}")));
         let absent = |wanted: BTreeSet<String>, counts: &Counts| -> Vec<String> {
@@ -128,7 +128,7 @@ impl Coverage {
         };
         let mut missing = absent(calls, &self.calls);
         missing.extend(absent(options, &self.options));
-        missing.extend(absent(answers, &self.answers));
+        missing.extend(absent(responses, &self.answers));
         for known in &ERRORS {
             if !self.errors.keys().any(|error| error.ends_with(known.message())) {
                 missing.push(format!("the error {known:?} ({known})"));

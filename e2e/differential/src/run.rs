@@ -269,7 +269,7 @@ impl Pair {
             let _ = count.transcode_from(&interval);
             let count = self.theirs.resolve(&count, self.facts.now, self.facts.compacted);
             let outcome = self.theirs.call(0, method, &count, None).await;
-            let keys = outcome.messages.first().map_or(0, |answer| wire::number(answer, &["count"]));
+            let keys = outcome.messages.first().map_or(0, |response| wire::number(response, &["count"]));
             if keys + puts > STABLE_KEYS_MAX {
                 return true;
             }
@@ -311,7 +311,7 @@ impl Pair {
             let what = "the answers differ".to_owned();
             return Ok(Some(Difference { what, quorate: show_outcome(&ours), etcd: show_outcome(&theirs) }));
         }
-        self.coverage.answered(&ours);
+        self.coverage.record_response(&ours);
         Ok(None)
     }
 
@@ -341,7 +341,8 @@ impl Pair {
             facts.refused_change |=
                 [Known::PeerURLExist, Known::TooManyLearners].contains(&Known::from_message(&error.text));
         }
-        let (Some(our_answer), Some(answer), None) = (ours.messages.first(), theirs.messages.first(), &theirs.error)
+        let (Some(our_response), Some(response), None) =
+            (ours.messages.first(), theirs.messages.first(), &theirs.error)
         else {
             return;
         };
@@ -355,7 +356,7 @@ impl Pair {
                 let Ok(typed) = request.transcode_to::<pb::TxnRequest>() else { return };
                 let ops = Ops::of(&typed);
                 if ops.put && ops.delete_from_key {
-                    facts.kept.insert(wire::number(answer, &["header", "revision"]));
+                    facts.kept.insert(wire::number(response, &["header", "revision"]));
                 }
                 facts.hash_has_chosen |= ops.chosen_lease;
             }
@@ -363,15 +364,15 @@ impl Pair {
             "Lease.LeaseGrant" => {
                 let mut id = wire::number(request, &["ID"]);
                 if id == 0 {
-                    self.theirs.names.leases.push(wire::number(answer, &["ID"]));
-                    self.ours.names.leases.push(wire::number(our_answer, &["ID"]));
+                    self.theirs.names.leases.push(wire::number(response, &["ID"]));
+                    self.ours.names.leases.push(wire::number(our_response, &["ID"]));
                     id = Word::Lease(self.ours.names.leases.len()).number();
                 }
-                facts.ttls.insert(id, wire::number(answer, &["TTL"]));
+                facts.ttls.insert(id, wire::number(response, &["TTL"]));
             }
             "Cluster.MemberAdd" => {
-                self.theirs.names.members.push(wire::number(answer, &["member", "ID"]).cast_unsigned());
-                self.ours.names.members.push(wire::number(our_answer, &["member", "ID"]).cast_unsigned());
+                self.theirs.names.members.push(wire::number(response, &["member", "ID"]).cast_unsigned());
+                self.ours.names.members.push(wire::number(our_response, &["member", "ID"]).cast_unsigned());
             }
             _ => {}
         }
@@ -410,7 +411,7 @@ impl Pair {
         let started = Instant::now();
         for side in [&self.ours, &self.theirs] {
             let request = side.resolve(request, self.facts.now, self.facts.compacted);
-            while started.elapsed() < crate::session::ANSWER_TIMEOUT {
+            while started.elapsed() < crate::session::RESPONSE_TIMEOUT {
                 let outcome = side.call(0, method, &request, None).await;
                 if outcome.messages.first().is_none_or(|life| wire::number(life, &["TTL"]) < 0) {
                     break;

@@ -1,5 +1,7 @@
 //! One side of the comparison: its servers, connections and watch streams, and its values for the symbolic names.
 
+pub use crate::compat::in_session::*;
+
 use std::collections::BTreeMap;
 use std::time::Duration;
 
@@ -22,7 +24,7 @@ use crate::stream::WatchStream;
 use crate::wire::{self, Method, RawCodec};
 
 /// Response timeout, sufficient even on a busy machine.
-pub const ANSWER_TIMEOUT: Duration = Duration::from_secs(20);
+pub const RESPONSE_TIMEOUT: Duration = Duration::from_secs(20);
 /// Polling interval for a server's background work.
 const LOOK_EVERY: Duration = Duration::from_millis(5);
 /// Watchers that are behind, by both servers' metrics.
@@ -86,12 +88,12 @@ impl Session {
             let request = DynamicMessage::parse_text_format(method.request.clone(), "key: \"a\"")
                 .expect("a range of one key is well formed");
             let outcome = self.call(client, method, &request, None).await;
-            let Some(answer) = outcome.messages.first().filter(|_| outcome.error.is_none()) else {
+            let Some(response) = outcome.messages.first().filter(|_| outcome.error.is_none()) else {
                 let url = self.servers[client].url();
                 return Err(Error::Introduce { url, reason: format!("{:?}", outcome.error) });
             };
-            self.names.founders.push(wire::number(answer, &["header", "member_id"]).cast_unsigned());
-            self.names.cluster = wire::number(answer, &["header", "cluster_id"]).cast_unsigned();
+            self.names.founders.push(wire::number(response, &["header", "member_id"]).cast_unsigned());
+            self.names.cluster = wire::number(response, &["header", "cluster_id"]).cast_unsigned();
         }
         Ok(())
     }
@@ -134,19 +136,19 @@ impl Session {
         metadata: Option<Metadata>,
     ) -> Outcome {
         let mut messages = Vec::new();
-        let answered = self.answer(client, method, request, metadata, &mut messages);
-        let error = match tokio::time::timeout(ANSWER_TIMEOUT, answered).await {
+        let received = self.read_responses(client, method, request, metadata, &mut messages);
+        let error = match tokio::time::timeout(RESPONSE_TIMEOUT, received).await {
             Ok(Ok(())) => None,
             Ok(Err(status)) => Some(status),
             Err(_) => Some(Status {
                 code: tonic::Code::DeadlineExceeded,
-                text: format!("(judge) no answer within {ANSWER_TIMEOUT:?}"),
+                text: format!("(judge) no answer within {RESPONSE_TIMEOUT:?}"),
             }),
         };
         Outcome { messages, error }
     }
 
-    async fn answer(
+    async fn read_responses(
         &self,
         client: usize,
         method: &'static Method,
@@ -217,7 +219,7 @@ impl Session {
     async fn wait_while(&self, name: &str, is_unsettled: impl Fn(u64) -> bool) -> Result<(), Error> {
         let started = std::time::Instant::now();
         for server in &self.servers {
-            while started.elapsed() < ANSWER_TIMEOUT && is_unsettled(metric(server, name).await?) {
+            while started.elapsed() < RESPONSE_TIMEOUT && is_unsettled(metric(server, name).await?) {
                 tokio::time::sleep(LOOK_EVERY).await;
             }
         }

@@ -20,7 +20,7 @@ use crate::wire::{self, flag};
 /// Until both sides have been sent the same; events come within milliseconds.
 const SAME_TIMEOUT: Duration = Duration::from_secs(10);
 /// Timeout for a response that etcd may omit.
-const ANSWER_TIMEOUT: Duration = Duration::from_secs(2);
+const RESPONSE_TIMEOUT: Duration = Duration::from_secs(2);
 /// Steps during which watchers may stay behind.
 const RACE_STEPS_MAX: usize = 6;
 
@@ -100,7 +100,7 @@ impl Watching {
         for side in [&mut *ours, &mut *theirs] {
             side.stream(stream, metadata).send(bytes.clone()).await;
         }
-        let answered: Box<dyn Fn(&DynamicMessage) -> bool + Send> = match part(request) {
+        let is_response: Box<dyn Fn(&DynamicMessage) -> bool + Send> = match part(request) {
             Some(("create_request", create)) => {
                 let start = wire::number(&create, &["start_revision"]);
                 state.creating = start;
@@ -118,9 +118,9 @@ impl Watching {
                 if state.watchers.is_empty() || state.watchers.values().any(|start| *start > facts.now) {
                     // This request gets no response now, but might get one later. So an invalid request follows: its
                     // error comes immediately, and shows that the server has read both.
-                    let refused = Step::parse("Watch.Watch/0 create_request { key: \"a\" start_revision: -1 }")
+                    let rejected = Step::parse("Watch.Watch/0 create_request { key: \"a\" start_revision: -1 }")
                         .expect("the line is a step");
-                    let bytes = Bytes::from(refused.request().map(DynamicMessage::encode_to_vec).unwrap_or_default());
+                    let bytes = Bytes::from(rejected.request().map(DynamicMessage::encode_to_vec).unwrap_or_default());
                     for side in [&mut *ours, &mut *theirs] {
                         side.stream(stream, metadata).send(bytes.clone()).await;
                     }
@@ -131,12 +131,12 @@ impl Watching {
             }
             _ => return,
         };
-        let deadline = Instant::now() + ANSWER_TIMEOUT;
+        let deadline = Instant::now() + RESPONSE_TIMEOUT;
         for side in [&*ours, &*theirs] {
             let Some(stream) = side.streams.get(&stream) else { continue };
             loop {
                 let taken = stream.pending();
-                if taken.end.is_some() || taken.messages.iter().any(&answered) {
+                if taken.end.is_some() || taken.messages.iter().any(&is_response) {
                     break;
                 }
                 if tokio::time::timeout_at(deadline, stream.changed()).await.is_err() {

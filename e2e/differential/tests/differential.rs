@@ -90,10 +90,10 @@ async fn a_server_that_takes_smaller_transactions_is_found_out_by_a_single_reque
     // Only sequences with one member and without custom low limits.
     let plain =
         (1..).map(|seed| generate::sequence(seed, 150)).filter(|sequence| sequence.setting == Setting::default());
-    let (small, said) = found_out(&["--max-txn-ops=2"], plain).await;
-    assert_eq!(small.steps.len(), 1, "{said}");
-    assert_eq!(small.steps[0].name(), "KV.Txn", "{said}");
-    assert!(said.contains("too many operations"), "{said}");
+    let (small, output) = found_out(&["--max-txn-ops=2"], plain).await;
+    assert_eq!(small.steps.len(), 1, "{output}");
+    assert_eq!(small.steps[0].name(), "KV.Txn", "{output}");
+    assert!(output.contains("too many operations"), "{output}");
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -108,7 +108,7 @@ async fn a_server_that_sends_more_over_a_watch_stream_is_found_out() {
     ];
     let steps = lines.iter().map(|line| Step::parse(line).unwrap()).collect();
     let sequence = Sequence { setting: Setting::default(), steps };
-    let (small, said) = found_out(&["--watch-progress-notify-interval=100ms"], std::iter::once(sequence)).await;
-    assert!(said.contains("watch stream 1 differs"), "{said}");
-    assert!(small.steps.iter().any(|step| step.name() == "Watch.Watch"), "{said}");
+    let (small, output) = found_out(&["--watch-progress-notify-interval=100ms"], std::iter::once(sequence)).await;
+    assert!(output.contains("watch stream 1 differs"), "{output}");
+    assert!(small.steps.iter().any(|step| step.name() == "Watch.Watch"), "{output}");
 }

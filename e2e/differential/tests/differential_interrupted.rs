@@ -60,9 +60,9 @@ async fn a_comparison_that_is_asked_to_stop_reports_what_it_compared_and_leaves_
     assert!(output.any(|line| line.unwrap().starts_with("first seed 1")), "past findings were not replayed");
     let servers = judge.servers().await;
     judge.signal(Signal::SIGTERM);
-    let said: Vec<String> = output.map(Result::unwrap).collect();
-    assert_eq!(judge.0.wait().unwrap().code(), Some(143), "{said:?}");
-    assert!(said.iter().any(|line| line.ends_with("0 differences, interrupted by SIGTERM")), "{said:?}");
+    let text: Vec<String> = output.map(Result::unwrap).collect();
+    assert_eq!(judge.0.wait().unwrap().code(), Some(143), "{text:?}");
+    assert!(text.iter().any(|line| line.ends_with("0 differences, interrupted by SIGTERM")), "{text:?}");
     wait_until(|| !servers.iter().any(Identity::is_alive)).await;
     let left: Vec<_> = fs::read_dir(dir.path()).unwrap().map(|entry| entry.unwrap().path()).collect();
     assert!(left.is_empty(), "{left:?}");

@@ -114,8 +114,8 @@ mod tests {
     #[test]
     fn missing_or_truncated_fields_are_named() {
         for text in ["Name:\tkthreadd\n", "VmRSS:\t12\n", "VmRSS:\tmany kB\n"] {
-            let said = status(text).resident_bytes().unwrap_err().to_string();
-            assert!(said.contains("/proc/42/status") && said.contains("VmRSS"), "{text}: {said}");
+            let message = status(text).resident_bytes().unwrap_err().to_string();
+            assert!(message.contains("/proc/42/status") && message.contains("VmRSS"), "{text}: {message}");
         }
         assert!(matches!(status("SigCgt:\txyz\n").handles(Signal::SIGTERM), Err(Error::Field { field: "SigCgt", .. })));
     }

@@ -151,15 +151,15 @@ fn write_archive(path: &Path, config: &Config, layer: Layer) -> io::Result<()> {
     });
     let index = json!({"schemaVersion": 2, "manifests": named.collect::<Vec<Value>>()});
     let for_docker = json!([
-        {"Config": place(&configuration.sha256), "RepoTags": config.references, "Layers": [place(&layer.sha256)]},
+        {"Config": blob_path(&configuration.sha256), "RepoTags": config.references, "Layers": [blob_path(&layer.sha256)]},
     ]);
     let mut builder = Builder::new(io::BufWriter::new(File::create(path)?));
     let mut append = |name: &str, bytes: u64, data: &mut dyn Read| {
         builder.append_data(&mut header(EntryType::Regular, 0o644, bytes), name, data)
     };
-    append(&place(&layer.sha256), layer.bytes, &mut io::BufReader::new(layer.file))?;
+    append(&blob_path(&layer.sha256), layer.bytes, &mut io::BufReader::new(layer.file))?;
     for Blob { bytes, sha256 } in [&configuration, &manifest] {
-        append(&place(sha256), bytes.len() as u64, &mut bytes.as_slice())?;
+        append(&blob_path(sha256), bytes.len() as u64, &mut bytes.as_slice())?;
     }
     let layout = json!({"imageLayoutVersion": "1.0.0"});
     for (name, value) in [("index.json", index), ("manifest.json", for_docker), ("oci-layout", layout)] {
@@ -192,7 +192,7 @@ fn descriptor(kind: &str, sha256: &str, bytes: u64) -> Value {
 }
 
 /// The path of a file with this digest in the archive.
-fn place(sha256: &str) -> String {
+fn blob_path(sha256: &str) -> String {
     format!("blobs/sha256/{sha256}")
 }
 
@@ -265,7 +265,7 @@ mod tests {
         // The file of a descriptor must have the digest and size that the descriptor names.
         let follow = |descriptor: &Value| -> &Vec<u8> {
             let sha256 = descriptor["digest"].as_str().unwrap().strip_prefix("sha256:").unwrap();
-            let bytes = &found[&place(sha256)];
+            let bytes = &found[&blob_path(sha256)];
             assert_eq!(
                 (hex::encode(Sha256::digest(bytes)), bytes.len() as u64),
                 (sha256.into(), descriptor["size"].as_u64().unwrap())

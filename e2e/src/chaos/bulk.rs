@@ -39,7 +39,7 @@ impl Bulk {
 }
 
 async fn run(endpoints: Endpoints, board: Board) -> u64 {
-    let mut answered = 0;
+    let mut responses = 0;
     for round in 0.. {
         let lease = if round % 2 == 0 { 0 } else { FIRST_LEASE + round };
         fill(&endpoints, &board, lease).await;
@@ -49,18 +49,20 @@ async fn run(endpoints: Endpoints, board: Board) -> u64 {
         let member = usize::try_from(round).unwrap_or_default() % endpoints.len();
         let is_done = if lease == 0 {
             let all = DeleteRangeRequest { key: "bulk/".into(), range_end: "bulk0".into(), prev_kv: false };
-            timeout(BULK_TIMEOUT, endpoints.kv(member).delete_range(all)).await.is_ok_and(|answer| answer.is_ok())
+            timeout(BULK_TIMEOUT, endpoints.kv(member).delete_range(all)).await.is_ok_and(|response| response.is_ok())
         } else {
             let revoke = LeaseRevokeRequest { id: lease };
-            timeout(BULK_TIMEOUT, endpoints.lease(member).lease_revoke(revoke)).await.is_ok_and(|answer| answer.is_ok())
+            timeout(BULK_TIMEOUT, endpoints.lease(member).lease_revoke(revoke))
+                .await
+                .is_ok_and(|response| response.is_ok())
         };
-        answered += u64::from(is_done);
+        responses += u64::from(is_done);
         tokio::select! {
             () = board.stopped() => break,
             () = tokio::time::sleep(PAUSE) => {}
         }
     }
-    answered
+    responses
 }
 
 /// Writes all keys. Failed writes are not repeated: the test works with a few keys less.

@@ -199,8 +199,8 @@ impl Cluster {
             let mut client = self.endpoints.maintenance(index);
             let alarms = AlarmRequest { action: AlarmAction::Get.into(), ..AlarmRequest::default() };
             match within(client.alarm(alarms)).await {
-                Ok(answer) if answer.alarms.is_empty() => return Ok(()),
-                Ok(answer) => last = format!("{:?}", answer.alarms),
+                Ok(response) if response.alarms.is_empty() => return Ok(()),
+                Ok(response) => last = format!("{:?}", response.alarms),
                 Err(why) => last = why,
             }
             tokio::time::sleep(POLL_INTERVAL).await;
@@ -409,18 +409,18 @@ fn log_end(member: &Member) -> String {
 }
 
 /// If the member to remove does not exist, an earlier attempt has removed it, whose response was lost.
-fn gone<T>(answer: Result<T, String>) -> Result<(), String> {
-    match answer {
+fn gone<T>(response: Result<T, String>) -> Result<(), String> {
+    match response {
         Err(why) if why.ends_with("member not found") => Ok(()),
-        answer => answer.map(|_| ()),
+        response => response.map(|_| ()),
     }
 }
 
 /// If the member to promote is not a learner, an earlier attempt has promoted it.
-fn promoted<T>(answer: Result<T, String>) -> Result<(), String> {
-    match answer {
+fn promoted<T>(response: Result<T, String>) -> Result<(), String> {
+    match response {
         Err(why) if why.ends_with("can only promote a learner member") => Ok(()),
-        answer => answer.map(|_| ()),
+        response => response.map(|_| ()),
     }
 }
 
@@ -432,7 +432,7 @@ async fn read(endpoints: &Endpoints, index: usize, serializable: bool) -> Result
 
 async fn within<T>(call: impl Future<Output = tonic::Result<tonic::Response<T>>>) -> Result<T, String> {
     match tokio::time::timeout(CALL_TIMEOUT, call).await {
-        Ok(Ok(answer)) => Ok(answer.into_inner()),
+        Ok(Ok(response)) => Ok(response.into_inner()),
         Ok(Err(status)) => Err(format!("{:?}: {}", status.code(), status.message())),
         Err(_) => Err(format!("no answer within {CALL_TIMEOUT:?}")),
     }

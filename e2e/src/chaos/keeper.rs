@@ -144,14 +144,14 @@ impl Keeper {
         let start = self.board.now();
         let mut client = self.endpoints.lease(self.member);
         let request = futures::stream::iter([LeaseKeepAliveRequest { id: lease.id }]);
-        let answer = async {
-            let mut answers = client.lease_keep_alive(request).await?.into_inner();
-            answers.message().await
+        let response = async {
+            let mut responses = client.lease_keep_alive(request).await?.into_inner();
+            responses.message().await
         };
-        let answer = tokio::time::timeout(REQUEST_TIMEOUT, answer).await;
+        let response = tokio::time::timeout(REQUEST_TIMEOUT, response).await;
         self.kept.last_asked.insert(lease.id, self.board.now());
-        match answer {
-            Ok(Ok(Some(answer))) if answer.ttl > 0 => {
+        match response {
+            Ok(Ok(Some(response))) if response.ttl > 0 => {
                 lease.renewed.push(start);
                 Renewal::Done
             }

@@ -10,7 +10,7 @@ use tokio::task::JoinHandle;
 use super::board::Board;
 use super::endpoints::{Endpoints, REQUEST_TIMEOUT};
 use super::wire;
-use crate::history::{Answer, Operation, Outcome, Put, Request, Write};
+use crate::history::{Operation, Outcome, Put, Request, Response, Write};
 
 /// Enough clients to conflict on keys and to make the server form batches, but few enough that two CPU cores still have
 /// time for the members.
@@ -166,26 +166,26 @@ fn read(from: Bytes, end: Bytes, revision: i64, serializable: bool) -> Request {
 pub async fn ask(endpoints: &Endpoints, board: &Board, client: u32, member: usize, request: Request) -> Operation {
     let mut kv = endpoints.kv(member);
     let start = board.now();
-    let answer = async {
+    let response = async {
         match &request {
             Request::Write(write) => {
-                let answer = kv.txn(wire::transaction(write)).await?.into_inner();
-                let revision = answer.header.unwrap_or_default().revision;
-                let deleted = wire::deleted(&answer);
-                Ok(Answer::Written { revision, held: answer.succeeded, deleted })
+                let response = kv.txn(wire::transaction(write)).await?.into_inner();
+                let revision = response.header.unwrap_or_default().revision;
+                let deleted = wire::deleted(&response);
+                Ok(Response::Written { revision, held: response.succeeded, deleted })
             }
             Request::Read { from, end, revision, serializable } => {
                 let request = wire::range(from, end, *revision, *serializable);
-                let answer = kv.range(request).await?.into_inner();
-                let revision = answer.header.unwrap_or_default().revision;
-                Ok(Answer::Rows { revision, rows: answer.kvs.into_iter().map(wire::seen_row).collect() })
+                let response = kv.range(request).await?.into_inner();
+                let revision = response.header.unwrap_or_default().revision;
+                Ok(Response::Rows { revision, rows: response.kvs.into_iter().map(wire::seen_row).collect() })
             }
         }
     };
-    let outcome = match tokio::time::timeout(REQUEST_TIMEOUT, answer).await {
-        Ok(Ok(answer)) => {
-            board.saw(answer.revision());
-            Outcome::Done(answer)
+    let outcome = match tokio::time::timeout(REQUEST_TIMEOUT, response).await {
+        Ok(Ok(response)) => {
+            board.saw(response.revision());
+            Outcome::Done(response)
         }
         Ok(Err(status)) if wire::promises_nothing_was_done(&status) => Outcome::Refused,
         Ok(Err(_)) | Err(_) => Outcome::Unknown,

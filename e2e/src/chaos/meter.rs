@@ -29,7 +29,7 @@ const PAUSE: Duration = Duration::from_millis(50);
 
 /// A put that was acknowledged.
 #[derive(Debug, Clone, Copy)]
-struct Answered {
+struct Acknowledged {
     begun: Instant,
     latency: Duration,
 }
@@ -37,7 +37,7 @@ struct Answered {
 /// The measurements between two calls of `lap`.
 #[derive(Debug, Default, Clone)]
 pub struct Lap {
-    puts: Vec<Answered>,
+    puts: Vec<Acknowledged>,
     pub failed: u64,
     /// The longest time without a response to any put.
     pub longest_gap: Duration,
@@ -80,12 +80,12 @@ impl Lap {
         self
     }
 
-    fn answered(&mut self, begun: Instant) {
+    fn record_response(&mut self, begun: Instant) {
         let now = Instant::now();
         if let Some(last) = self.last.replace(now) {
             self.longest_gap = self.longest_gap.max(now - last);
         }
-        self.puts.push(Answered { begun, latency: now - begun });
+        self.puts.push(Acknowledged { begun, latency: now - begun });
     }
 }
 
@@ -175,7 +175,7 @@ impl Load {
                 let done = tokio::time::timeout(PUT_TIMEOUT, put).await.is_ok();
                 under_way.fetch_sub(1, Ordering::Relaxed);
                 let mut lap = lock(&lap);
-                if done { lap.answered(started) } else { lap.failed += 1 }
+                if done { lap.record_response(started) } else { lap.failed += 1 }
             });
         }
     }
@@ -188,7 +188,7 @@ mod tests {
     #[test]
     fn a_percentile_is_the_value_that_so_many_do_not_exceed() {
         let begun = Instant::now();
-        let puts = (1..=200).rev().map(|ms| Answered { begun, latency: Duration::from_millis(ms) }).collect();
+        let puts = (1..=200).rev().map(|ms| Acknowledged { begun, latency: Duration::from_millis(ms) }).collect();
         let lap = Lap { puts, ..Lap::default() };
         assert_eq!(lap.percentile(99.0), Duration::from_millis(198));
         assert_eq!(lap.percentile(100.0), Duration::from_millis(200));
@@ -199,7 +199,7 @@ mod tests {
     fn latencies_are_grouped_by_the_second_in_which_the_puts_started() {
         let first = Instant::now();
         let ms = Duration::from_millis;
-        let put = |begun, latency| Answered { begun: first + ms(begun), latency: ms(latency) };
+        let put = |begun, latency| Acknowledged { begun: first + ms(begun), latency: ms(latency) };
         let lap = Lap { puts: vec![put(3_100, 9), put(0, 5), put(900, 1_500), put(1_999, 6)], ..Lap::default() };
         assert_eq!(lap.by_second(), [vec![ms(5), ms(1_500)], vec![ms(6)], vec![], vec![ms(9)]]);
         assert!(Lap::default().by_second().is_empty());

@@ -244,8 +244,8 @@ impl Draws {
         if self.left.is_empty() {
             self.left.clone_from(&self.kinds);
         }
-        let place = self.rng.random_range(0..self.left.len());
-        self.left.swap_remove(place)
+        let index = self.rng.random_range(0..self.left.len());
+        self.left.swap_remove(index)
     }
 
     fn fault(&mut self, kind: Kind) -> Fault {

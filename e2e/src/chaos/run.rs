@@ -119,7 +119,7 @@ async fn run_inside(
     let seen = activity.end(report).await;
     if let Some(go_clients) = go_clients.filter(|_| back) {
         let mut lines = interrupt.or(go_clients.end()).await?;
-        lines.retain(|line| !line.is_refusal_by_learner(&cluster.learning));
+        lines.retain(|line| !line.is_rejection_by_learner(&cluster.learning));
         let (summary, violations) = longlived::judge::judge(&lines, Treatment::Faults);
         report.go_clients = Some(summary);
         report.violations.extend(violations);

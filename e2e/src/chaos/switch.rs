@@ -153,17 +153,17 @@ fn device(node: usize, process: u32) -> Result<File, Error> {
 fn open_tun() -> Result<File, Error> {
     let path = "/dev/net/tun";
     let file = File::options().read(true).write(true).open(path).map_err(Error::io("open", path))?;
-    let refused = |errno: nix::Error| Error::Io { doing: "make a device of", path: path.into(), source: errno.into() };
+    let failed = |errno: nix::Error| Error::Io { doing: "make a device of", path: path.into(), source: errno.into() };
     // SAFETY: all zeroes is a valid ifreq: bytes and integers.
     let mut request: nix::libc::ifreq = unsafe { std::mem::zeroed() };
-    for (place, byte) in request.ifr_name.iter_mut().zip(b"lan0") {
-        *place = nix::libc::c_char::from_ne_bytes([*byte]);
+    for (slot, byte) in request.ifr_name.iter_mut().zip(b"lan0") {
+        *slot = nix::libc::c_char::from_ne_bytes([*byte]);
     }
     request.ifr_ifru.ifru_flags = nix::libc::c_short::try_from(nix::libc::IFF_TUN | nix::libc::IFF_NO_PI)
         .expect("both flags are among the low 15 bits");
     // SAFETY: the descriptor is open and the request lives through the call.
-    unsafe { ioctl::tun_set_iff(file.as_raw_fd(), &request) }.map_err(refused)?;
-    fcntl(&file, FcntlArg::F_SETFL(OFlag::O_NONBLOCK)).map_err(refused)?;
+    unsafe { ioctl::tun_set_iff(file.as_raw_fd(), &request) }.map_err(failed)?;
+    fcntl(&file, FcntlArg::F_SETFL(OFlag::O_NONBLOCK)).map_err(failed)?;
     Ok(file)
 }
 

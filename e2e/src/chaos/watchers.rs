@@ -116,7 +116,7 @@ impl Watcher {
         let short = Duration::from_millis(self.rng.random_range(100..SHORT_MS_MAX));
         let end = if self.short { self.board.now() + short } else { Duration::MAX };
         // In etcd, the header of an event message may be ahead of events that are still to come.
-        let events_tell = !server_is_etcd();
+        let events_show_progress = !server_is_etcd();
         while self.board.now() < end {
             let response = tokio::select! {
                 () = self.board.stopped() => return 0,
@@ -126,7 +126,7 @@ impl Watcher {
             if response.canceled {
                 return response.compact_revision;
             }
-            take(session, response, events_tell);
+            take(session, response, events_show_progress);
             if self.rng.random_ratio(1, ASK_PROGRESS_ONE_IN) {
                 stream.ask_progress();
             }
@@ -139,9 +139,9 @@ fn session(watcher: String, from: Bytes, end: Bytes, start_revision: i64) -> Ses
     Session { watcher, from, end, start_revision, seen: Vec::new(), told: 0 }
 }
 
-/// `events_tell`: also with events, everything up to the header's revision has been delivered, as always with a progress message.
-fn take(session: &mut Session, response: WatchResponse, events_tell: bool) {
-    if !response.created && (events_tell || response.events.is_empty()) {
+/// `events_show_progress`: also with events, everything up to the header's revision has been delivered, as always with a progress message.
+fn take(session: &mut Session, response: WatchResponse, events_show_progress: bool) {
+    if !response.created && (events_show_progress || response.events.is_empty()) {
         session.told = session.told.max(response.header.unwrap_or_default().revision);
     }
     session.seen.extend(response.events.into_iter().map(|event| {

@@ -38,8 +38,8 @@ pub fn transaction(write: &Write) -> TxnRequest {
 }
 
 /// How many keys a transaction has deleted according to its response.
-pub fn deleted(answer: &TxnResponse) -> u64 {
-    let deleted = answer.responses.iter().map(|response| match &response.response {
+pub fn deleted(reply: &TxnResponse) -> u64 {
+    let deleted = reply.responses.iter().map(|response| match &response.response {
         Some(Response::ResponseDeleteRange(response)) => response.deleted.unsigned_abs(),
         _ => 0,
     });

@@ -7,7 +7,7 @@ use std::fmt;
 use bytes::Bytes;
 
 use super::load::{Outcome, Write};
-use super::member::Refusal;
+use super::member::MemberFailure;
 
 /// The data of one member at one revision.
 #[derive(Debug, Clone, Default)]
@@ -33,9 +33,9 @@ pub enum Violation {
     /// Members have different data at the same revision.
     HashesDiffer { revision: i64, hashes: Vec<(String, u32, i64)> },
     /// A member does not serve after its restart.
-    Refused(Refusal),
+    Refused(MemberFailure),
     /// A member does not exit after its disk failed, or does not give the reason.
-    Lingers(Refusal),
+    Lingers(MemberFailure),
 }
 
 impl fmt::Display for Violation {
@@ -45,8 +45,8 @@ impl fmt::Display for Violation {
             Violation::Lost { member, key, revision } => {
                 write!(f, "{member}: {} acknowledged at revision {revision} is lost", text(key))
             }
-            Violation::Moved { member, key, told, found } => {
-                write!(f, "{member}: {} was acknowledged at revision {told} and stands at {found}", text(key))
+            Violation::Moved { member, key, told: reported, found } => {
+                write!(f, "{member}: {} was acknowledged at revision {reported} and stands at {found}", text(key))
             }
             Violation::RevisionTwice { key, other, revision } => {
                 write!(f, "{} and {} were both acknowledged at revision {revision}", text(key), text(other))
@@ -57,10 +57,10 @@ impl fmt::Display for Violation {
             Violation::HashesDiffer { revision, hashes } => {
                 write!(f, "HashKV at revision {revision} differs: {hashes:?}")
             }
-            Violation::Refused(Refusal { member, reason, log }) => {
+            Violation::Refused(MemberFailure { member, reason, log }) => {
                 write!(f, "{member} does not come back: {reason}; the end of its log:\n{log}")
             }
-            Violation::Lingers(Refusal { member, reason, log }) => {
+            Violation::Lingers(MemberFailure { member, reason, log }) => {
                 write!(f, "{member} has a disk that failed: {reason}; the end of its log:\n{log}")
             }
         }
@@ -78,7 +78,7 @@ pub fn check(writes: &[Write], revision: i64, holdings: &[Holding]) -> Vec<Viola
         }
         violations.extend(invented(holding, &histories));
     }
-    violations.extend(revisions_told_twice(writes));
+    violations.extend(duplicate_revisions(writes));
     if holdings.windows(2).any(|pair| pair[0].hash != pair[1].hash) {
         let hashes = holdings.iter().map(|holding| (holding.member.clone(), holding.hash.0, holding.hash.1)).collect();
         violations.push(Violation::HashesDiffer { revision, hashes });
@@ -111,14 +111,14 @@ fn histories(writes: &[Write]) -> BTreeMap<Bytes, History> {
 }
 
 fn judge_key(holding: &Holding, key: &Bytes, history: &History) -> Option<Violation> {
-    let (told, value) = history.last.as_ref()?;
-    let lost = || Violation::Lost { member: holding.member.clone(), key: key.clone(), revision: *told };
+    let (reported, value) = history.last.as_ref()?;
+    let lost = || Violation::Lost { member: holding.member.clone(), key: key.clone(), revision: *reported };
     match holding.rows.get(key) {
         None => Some(lost()),
-        Some((found, at)) if found == value && at != told => {
-            Some(Violation::Moved { member: holding.member.clone(), key: key.clone(), told: *told, found: *at })
+        Some((found, at)) if found == value && at != reported => {
+            Some(Violation::Moved { member: holding.member.clone(), key: key.clone(), told: *reported, found: *at })
         }
-        Some((found, at)) if found != value && at <= told => Some(lost()),
+        Some((found, at)) if found != value && at <= reported => Some(lost()),
         Some(_) => None,
     }
 }
@@ -137,7 +137,7 @@ fn invented(holding: &Holding, histories: &BTreeMap<Bytes, History>) -> Vec<Viol
         .collect()
 }
 
-fn revisions_told_twice(writes: &[Write]) -> Vec<Violation> {
+fn duplicate_revisions(writes: &[Write]) -> Vec<Violation> {
     let mut seen: HashMap<i64, &Bytes> = HashMap::new();
     let mut violations = Vec::new();
     for write in writes {

@@ -12,7 +12,7 @@ use tonic::transport::Channel;
 use super::Error;
 use super::checker::Holding;
 use super::disk::Disk;
-use super::member::{Address, Member, Refusal, Settings};
+use super::member::{Address, Member, MemberFailure, Settings};
 use super::namespace::Namespace;
 use super::plan::{Fault, Plan};
 use super::workspace::Workspace;
@@ -47,11 +47,11 @@ impl Cluster {
         };
         let mut members = Vec::new();
         for address in addresses {
-            let place = workspace.path().join(&address.name);
+            let path = workspace.path().join(&address.name);
             let log = workspace.path().join(format!("{}.log", address.name));
             let disk = match &namespace {
-                None => Disk::dir(place)?,
-                Some(namespace) => Disk::ext4(place, Arc::clone(namespace))?,
+                None => Disk::dir(path)?,
+                Some(namespace) => Disk::ext4(path, Arc::clone(namespace))?,
             };
             members.push(Member::new(address, disk, settings.clone(), log));
         }
@@ -66,7 +66,7 @@ impl Cluster {
     }
 
     /// Waits until every member serves linearizable reads.
-    pub async fn ready(&mut self) -> Result<(), Refusal> {
+    pub async fn ready(&mut self) -> Result<(), MemberFailure> {
         for member in &mut self.members {
             member.ready().await?;
         }
@@ -86,7 +86,7 @@ impl Cluster {
                 other => other.map(|_| Response::new(())),
             }
         };
-        member.answer("compact", compact).await
+        member.call("compact", compact).await
     }
 
     /// The data of every member at the same revision, which is the newest that any of them knows.
@@ -125,6 +125,6 @@ async fn holding(member: &Member, revision: i64) -> Result<Holding, Error> {
             break;
         }
     }
-    let hash = member.answer("HashKV", async || member.maintenance().hash_kv(HashKvRequest { revision }).await).await?;
+    let hash = member.call("HashKV", async || member.maintenance().hash_kv(HashKvRequest { revision }).await).await?;
     Ok(Holding { member: member.name().to_owned(), rows, hash: (hash.hash, hash.compact_revision) })
 }

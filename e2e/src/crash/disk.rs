@@ -229,8 +229,8 @@ mod tests {
         assert_eq!(fs::read(&synced).unwrap(), b"kept");
         assert!(!unsynced.exists(), "what was not synced is gone");
         disk.turn_read_only().unwrap();
-        let refused = fs::write(&synced, b"late").unwrap_err();
-        assert_eq!(refused.kind(), std::io::ErrorKind::ReadOnlyFilesystem);
+        let error = fs::write(&synced, b"late").unwrap_err();
+        assert_eq!(error.kind(), std::io::ErrorKind::ReadOnlyFilesystem);
         disk.restore_power().unwrap();
         assert_eq!(fs::read(&synced).unwrap(), b"kept");
         fs::write(&synced, b"new").unwrap();

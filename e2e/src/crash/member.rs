@@ -1,5 +1,7 @@
 //! One real `quorate` process with its addresses, its disk and its log. Tests start and kill it.
 
+pub use crate::compat::in_crash_member::*;
+
 use std::io::ErrorKind;
 use std::net::{IpAddr, TcpListener};
 use std::path::{Path, PathBuf};
@@ -155,29 +157,29 @@ impl Member {
     }
 
     /// Waits until this member serves a linearizable read. The error holds the end of its log.
-    pub async fn ready(&mut self) -> Result<(), Refusal> {
+    pub async fn ready(&mut self) -> Result<(), MemberFailure> {
         let started = Instant::now();
         while started.elapsed() < READY_TIMEOUT {
             if let Some(status) = self.process.as_mut().and_then(Process::ended) {
                 self.process = None;
-                return Err(self.refusal(format!("the process ended with {status}")));
+                return Err(self.failure(format!("the process ended with {status}")));
             }
             if self.kv().range(RangeRequest { key: "ready".into(), ..Default::default() }).await.is_ok() {
                 return Ok(());
             }
             tokio::time::sleep(LOOK_EVERY).await;
         }
-        Err(self.refusal(format!("no linearizable read was answered within {READY_TIMEOUT:?}")))
+        Err(self.failure(format!("no linearizable read was answered within {READY_TIMEOUT:?}")))
     }
 
     /// Waits until the process exits because its disk failed. It is an error if it does not exit or does not give this reason.
-    pub async fn ends_for_its_disk(&mut self) -> Result<(), Refusal> {
+    pub async fn ends_for_its_disk(&mut self) -> Result<(), MemberFailure> {
         let started = Instant::now();
         let status = loop {
             match self.process.as_mut().and_then(Process::ended) {
                 Some(status) => break status,
                 None if started.elapsed() > READY_TIMEOUT => {
-                    return Err(self.refusal(format!("the process is still there after {READY_TIMEOUT:?}")));
+                    return Err(self.failure(format!("the process is still there after {READY_TIMEOUT:?}")));
                 }
                 None => tokio::time::sleep(LOOK_EVERY).await,
             }
@@ -187,26 +189,26 @@ impl Member {
         let last = log.lines().rfind(|line| line.contains("the member failed")).unwrap_or_default();
         let disk = self.disk.path().display().to_string();
         // A sync that was running when the file system failed gets another error code than later ones.
-        let says = |cause, remedy| last.contains(cause) && last.contains(remedy);
-        let told = last.contains(&disk)
-            && (says("ead-only file system", "ount it")
-                || says("Input/output error", "recovers from what is on disk")
-                || says("Input/output error", "check the disk"));
+        let mentions = |cause, remedy| last.contains(cause) && last.contains(remedy);
+        let is_explained = last.contains(&disk)
+            && (mentions("ead-only file system", "ount it")
+                || mentions("Input/output error", "recovers from what is on disk")
+                || mentions("Input/output error", "check the disk"));
         match status.code() {
-            Some(1) if told => Ok(()),
-            Some(1) => Err(self.refusal("it does not say for which file, what cause, or with what remedy".to_owned())),
-            _ => Err(self.refusal(format!("the process ended with {status}"))),
+            Some(1) if is_explained => Ok(()),
+            Some(1) => Err(self.failure("it does not say for which file, what cause, or with what remedy".to_owned())),
+            _ => Err(self.failure(format!("the process ended with {status}"))),
         }
     }
 
     /// Retries a read until it gets a response.
     pub async fn range(&self, request: RangeRequest) -> Result<RangeResponse, Error> {
-        self.answer("range", async || self.kv().range(request.clone()).await).await
+        self.call("range", async || self.kv().range(request.clone()).await).await
     }
 
     /// Retries a request until it gets a response, because an election may be in progress. The request must be
     /// idempotent.
-    pub async fn answer<T>(
+    pub async fn call<T>(
         &self,
         what: &'static str,
         ask: impl AsyncFn() -> Result<Response<T>, Status>,
@@ -228,14 +230,14 @@ impl Member {
         }
     }
 
-    fn refusal(&self, reason: String) -> Refusal {
-        Refusal { member: self.address.name.clone(), reason, log: tail(&self.log) }
+    fn failure(&self, reason: String) -> MemberFailure {
+        MemberFailure { member: self.address.name.clone(), reason, log: tail(&self.log) }
     }
 }
 
 /// A member that does not serve after its restart.
 #[derive(Debug)]
-pub struct Refusal {
+pub struct MemberFailure {
     pub member: String,
     pub reason: String,
     /// The last lines of its log.

@@ -64,8 +64,8 @@ pub async fn run(plan: Plan) -> Result<Report, Error> {
     let mut rng = ChaCha8Rng::seed_from_u64(plan.seed);
     let mut cluster = Cluster::start(&plan)?;
     let mut report = Report { plan, rounds: 0, strikes: 0, acknowledged: 0, unknown: 0, violations: Vec::new() };
-    if let Err(refusal) = cluster.ready().await {
-        report.violations.push(Violation::Refused(refusal));
+    if let Err(failure) = cluster.ready().await {
+        report.violations.push(Violation::Refused(failure));
         return Ok(report);
     }
     // A real cluster is old when its first fault comes, so the files from the bootstrap are made durable now. Otherwise
@@ -125,8 +125,8 @@ async fn strike(
         raise(cluster, &victims[..1])?;
         *strikes += 1;
     }
-    if let Err(refusal) = cluster.ready().await {
-        return Ok(Err(Violation::Refused(refusal)));
+    if let Err(failure) = cluster.ready().await {
+        return Ok(Err(Violation::Refused(failure)));
     }
     load.acknowledge(PUTS_AFTER_RESTART, READY_TIMEOUT).await?;
     Ok(Ok(()))
@@ -152,8 +152,8 @@ async fn fell(cluster: &mut Cluster, victims: &[usize], fault: Fault) -> Result<
         for victim in victims {
             let member = &mut cluster.members[*victim];
             member.disk.turn_read_only()?;
-            if let Err(refusal) = member.ends_for_its_disk().await {
-                return Ok(Err(Violation::Lingers(refusal)));
+            if let Err(failure) = member.ends_for_its_disk().await {
+                return Ok(Err(Violation::Lingers(failure)));
             }
         }
         return Ok(Ok(()));

@@ -16,7 +16,9 @@ mod verdict;
 pub mod watches;
 pub mod writes;
 
-pub use record::{Answer, Event, Lease, Operation, Outcome, Put, Request, Row, SeenRow, Write, digest};
+pub use crate::compat::in_history::*;
+
+pub use record::{Event, Lease, Operation, Outcome, Put, Request, Response, Row, SeenRow, Write, digest};
 pub use truth::Truth;
 pub use verdict::{Judged, Violation};
 pub use watches::Session;

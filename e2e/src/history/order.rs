@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 
-use super::record::{Answer, Operation, Outcome, Request};
+use super::record::{Operation, Outcome, Request, Response};
 use super::truth::Truth;
 use super::verdict::{Judged, Violation};
 
@@ -75,16 +75,16 @@ fn point(operation: &Operation, values: &HashMap<&Bytes, i64>) -> Option<Point> 
             Some(Point { client, start, end: None, revision, bound: Bound::Above })
         }
         (_, Outcome::Unknown | Outcome::Refused) => None,
-        (Request::Write(write), Outcome::Done(Answer::Written { revision, held, deleted })) => {
+        (Request::Write(write), Outcome::Done(Response::Written { revision, held, deleted })) => {
             // A transaction that changed nothing creates no revision. Its header has the revision of the state that it saw.
             let changed = *held && (!write.puts.is_empty() || *deleted > 0);
             let bound = if changed { Bound::Above } else { Bound::AtLeast };
             Some(Point { client, start, end: Some(operation.end), revision: *revision, bound })
         }
-        (Request::Read { serializable, .. }, Outcome::Done(answer)) => {
+        (Request::Read { serializable, .. }, Outcome::Done(response)) => {
             let bound = if *serializable { Bound::None } else { Bound::AtLeast };
-            Some(Point { client, start, end: Some(operation.end), revision: answer.revision(), bound })
+            Some(Point { client, start, end: Some(operation.end), revision: response.revision(), bound })
         }
-        (Request::Write(_), Outcome::Done(Answer::Rows { .. })) => None,
+        (Request::Write(_), Outcome::Done(Response::Rows { .. })) => None,
     }
 }

@@ -1,6 +1,6 @@
 //! Checks reads: each read, linearizable or serializable, must show exactly the state at its revision.
 
-use super::record::{Answer, Operation, Outcome, Request};
+use super::record::{Operation, Outcome, Request, Response};
 use super::truth::Truth;
 use super::verdict::{Judged, Violation};
 
@@ -8,7 +8,7 @@ pub fn check(truth: &Truth, operations: &[Operation], judged: &mut Judged) -> Ve
     let mut violations = Vec::new();
     for operation in operations {
         let Request::Read { from, end, revision: asked, serializable } = &operation.request else { continue };
-        let Outcome::Done(Answer::Rows { revision: header, rows }) = &operation.outcome else { continue };
+        let Outcome::Done(Response::Rows { revision: header, rows }) = &operation.outcome else { continue };
         let client = operation.client;
         match (serializable, asked) {
             (_, 1..) => judged.past_reads += 1,

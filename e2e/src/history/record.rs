@@ -1,6 +1,8 @@
 //! The records of a history: operations (with start, end and outcome), events, and leases. All times are measured by one clock from the
 //! start of the run.
 
+pub use crate::compat::in_history_record::*;
+
 use std::hash::Hasher;
 use std::time::Duration;
 
@@ -47,7 +49,7 @@ pub struct Put {
 
 #[derive(Debug, Clone)]
 pub enum Outcome {
-    Done(Answer),
+    Done(Response),
     /// The response guarantees that the request was not executed and never will be.
     Refused,
     /// There was no response, or one that does not show whether the request was executed. It may still be executed
@@ -57,7 +59,7 @@ pub enum Outcome {
 
 /// The content of a response. `revision` is that of the header.
 #[derive(Debug, Clone)]
-pub enum Answer {
+pub enum Response {
     /// `held` is whether the condition was true, and `deleted` how many keys were deleted according to the response. If
     /// the write changed nothing, `revision` is that of the state that it saw.
     Written {
@@ -71,10 +73,10 @@ pub enum Answer {
     },
 }
 
-impl Answer {
+impl Response {
     pub fn revision(&self) -> i64 {
         match self {
-            Answer::Written { revision, .. } | Answer::Rows { revision, .. } => *revision,
+            Response::Written { revision, .. } | Response::Rows { revision, .. } => *revision,
         }
     }
 }

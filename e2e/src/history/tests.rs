@@ -43,7 +43,7 @@ fn done(revision: i64) -> Outcome {
 }
 
 fn deleted(revision: i64, deleted: u64) -> Outcome {
-    Outcome::Done(Answer::Written { revision, held: true, deleted })
+    Outcome::Done(Response::Written { revision, held: true, deleted })
 }
 
 fn puts(puts: &[Put]) -> Write {
@@ -74,7 +74,7 @@ impl Small {
             write(5, 6, delete, done(5)),
             write(5, 6, puts(&[put("lease/1", "5", 7)]), done(6)),
             write(6, 7, puts(&[put("a", "refused", 0)]), Outcome::Refused),
-            write(6, 7, late, Outcome::Done(Answer::Written { revision: 6, held: false, deleted: 0 })),
+            write(6, 7, late, Outcome::Done(Response::Written { revision: 6, held: false, deleted: 0 })),
         ];
         let leases = vec![Lease { id: 7, ttl: at(10), renewed: vec![at(5), at(8)], revoked: None }];
         Small { events, observed: Observed { operations, leases, sessions: Vec::new() } }
@@ -90,7 +90,7 @@ impl Small {
         let (from, until) = (bytes("a"), bytes("z"));
         let rows = self.truth().rows(&from, &until, seen_at);
         let request = Request::Read { from, end: until, revision: 0, serializable };
-        let outcome = Outcome::Done(Answer::Rows { revision, rows });
+        let outcome = Outcome::Done(Response::Rows { revision, rows });
         self.observed.operations.push(Operation { client: 2, start: at(start), end: at(end), request, outcome });
     }
 
@@ -122,7 +122,7 @@ fn a_right_history_passes_and_every_checker_judges_it() {
     let (from, end) = (bytes("a"), Bytes::new());
     let rows = small.truth().rows(&from, &end, 2);
     let request = Request::Read { from, end, revision: 2, serializable: false };
-    let outcome = Outcome::Done(Answer::Rows { revision: 7, rows });
+    let outcome = Outcome::Done(Response::Rows { revision: 7, rows });
     small.observed.operations.push(Operation { client: 2, start: at(8), end: at(9), request, outcome });
     small.watch(3);
     let judged = small.expect(&[]);

@@ -54,20 +54,20 @@ impl Truth {
 
     /// The events of one revision; empty if the revision does not exist.
     pub fn at(&self, revision: i64) -> &[Event] {
-        self.place(revision).map_or(&[], |place| &self.events[self.span(place)])
+        self.position(revision).map_or(&[], |position| &self.events[self.span(position)])
     }
 
     /// The events from a revision on.
     pub fn from(&self, revision: i64) -> &[Event] {
-        let place = usize::try_from(revision.max(EMPTY + 1) - EMPTY - 1).unwrap_or(usize::MAX);
-        self.begins.get(place).map_or(&[], |begin| &self.events[*begin..])
+        let position = usize::try_from(revision.max(EMPTY + 1) - EMPTY - 1).unwrap_or(usize::MAX);
+        self.begins.get(position).map_or(&[], |begin| &self.events[*begin..])
     }
 
     /// The last event of a key at or below a revision.
     pub fn last_event(&self, key: &Bytes, revision: i64) -> Option<&Event> {
-        let places = self.keys.get(key)?;
-        let after = places.partition_point(|place| self.events[*place].revision <= revision);
-        Some(&self.events[places[after.checked_sub(1)?]])
+        let positions = self.keys.get(key)?;
+        let after = positions.partition_point(|position| self.events[*position].revision <= revision);
+        Some(&self.events[positions[after.checked_sub(1)?]])
     }
 
     /// The key's mod revision at a revision, 0 if it did not exist.
@@ -93,14 +93,14 @@ impl Truth {
             .collect()
     }
 
-    fn place(&self, revision: i64) -> Option<usize> {
-        let place = usize::try_from(revision - EMPTY - 1).ok()?;
-        (place < self.begins.len()).then_some(place)
+    fn position(&self, revision: i64) -> Option<usize> {
+        let position = usize::try_from(revision - EMPTY - 1).ok()?;
+        (position < self.begins.len()).then_some(position)
     }
 
-    fn span(&self, place: usize) -> Range<usize> {
-        let end = self.begins.get(place + 1).copied().unwrap_or(self.events.len());
-        self.begins[place]..end
+    fn span(&self, position: usize) -> Range<usize> {
+        let end = self.begins.get(position + 1).copied().unwrap_or(self.events.len());
+        self.begins[position]..end
     }
 
     /// Returns a violation unless the event's counters follow from the previous event of its key.

@@ -99,8 +99,11 @@ impl fmt::Display for Violation {
             Self::WatchWrong { watcher, revision, expected: None } => {
                 write!(f, "{watcher}: delivered an event of revision {revision} beyond the end of the history")
             }
-            Self::WatchShort { watcher, revision, told } => {
-                write!(f, "{watcher}: ended without the event of revision {revision}, though a header told of {told}")
+            Self::WatchShort { watcher, revision, told: reported } => {
+                write!(
+                    f,
+                    "{watcher}: ended without the event of revision {revision}, though a header told of {reported}"
+                )
             }
             Self::ExpiredEarly { lease, key, revision, early_by } => write!(
                 f,

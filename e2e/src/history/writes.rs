@@ -5,7 +5,7 @@ use std::collections::{BTreeMap, HashMap, HashSet};
 
 use bytes::Bytes;
 
-use super::record::{Answer, Event, Lease, Operation, Outcome, Request, Write};
+use super::record::{Event, Lease, Operation, Outcome, Request, Response, Write};
 use super::truth::Truth;
 use super::verdict::{Judged, Violation};
 
@@ -18,7 +18,7 @@ pub fn check(truth: &Truth, operations: &[Operation], leases: &[Lease], judged: 
     let mut claimed: HashSet<i64> = HashSet::new();
     let mut violations = Vec::new();
     for (operation, write) in &writes {
-        let Outcome::Done(Answer::Written { revision, held, deleted }) = operation.outcome else { continue };
+        let Outcome::Done(Response::Written { revision, held, deleted }) = operation.outcome else { continue };
         judged.acknowledged += 1;
         violations.extend(judge_condition(truth, operation, write, revision, held, judged));
         let right = if held && (!write.puts.is_empty() || deleted > 0) {
@@ -91,17 +91,17 @@ fn open_writes(
     claimed: &mut HashSet<i64>,
     judged: &mut Judged,
 ) -> Vec<Violation> {
-    let mut places: HashMap<&Bytes, Vec<i64>> = HashMap::new();
+    let mut revisions_by_key: HashMap<&Bytes, Vec<i64>> = HashMap::new();
     for event in truth.events() {
         if let Some(row) = &event.row {
-            places.entry(&row.value).or_default().push(event.revision);
+            revisions_by_key.entry(&row.value).or_default().push(event.revision);
         }
     }
     let mut violations = Vec::new();
     for (operation, write) in writes {
         let (client, key) = (operation.client, first_key(write));
         let mut revisions: Vec<i64> =
-            write.puts.iter().filter_map(|put| places.get(&put.value)).flatten().copied().collect();
+            write.puts.iter().filter_map(|put| revisions_by_key.get(&put.value)).flatten().copied().collect();
         revisions.sort_unstable();
         revisions.dedup();
         if let [one, two, ..] = revisions[..] {

@@ -188,8 +188,8 @@ mod tests {
     fn a_directory_with_unrelated_files_is_rejected() {
         let dir = tempfile::tempdir().unwrap();
         fs::write(dir.path().join("thesis.tex"), "").unwrap();
-        let refused = Layout::prepare(dir.path());
-        assert!(matches!(refused, Err(Error::FolderNotOurs { entry, .. }) if entry == "thesis.tex"));
+        let rejected = Layout::prepare(dir.path());
+        assert!(matches!(rejected, Err(Error::FolderNotOurs { entry, .. }) if entry == "thesis.tex"));
     }
 
     #[test]

@@ -102,10 +102,10 @@ pub fn mount(disk: &Path, programs: &[(&str, PathBuf)]) -> Result<()> {
     bind(&disk, "/var/lib")?;
     bind(&log, "/var/log")?;
     for (name, file) in files {
-        bind(&file, &place(Path::new(PROGRAMS).join(name), "")?)?;
+        bind(&file, &write_file(Path::new(PROGRAMS).join(name), "")?)?;
     }
     for (path, value) in SYSCTLS.iter().filter(|(path, _)| Path::new(path).exists()) {
-        let file = place(Path::new("/run/sysctl").join(path.trim_start_matches('/')), value)?;
+        let file = write_file(Path::new("/run/sysctl").join(path.trim_start_matches('/')), value)?;
         bind(&open_path(Path::new(&file))?, path)?;
     }
     Ok(())
@@ -129,7 +129,7 @@ fn bind(from: &File, to: &str) -> Result<()> {
 }
 
 /// Creates a file and its directories. It is the source or the target of a bind mount.
-fn place(path: PathBuf, text: &str) -> Result<String> {
+fn write_file(path: PathBuf, text: &str) -> Result<String> {
     if let Some(dir) = path.parent() {
         fs::create_dir_all(dir).map_err(io("create the directory", dir))?;
     }

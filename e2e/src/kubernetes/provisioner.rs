@@ -97,7 +97,7 @@ async fn claim_changed(claim: Arc<PersistentVolumeClaim>, context: Arc<Context>)
     match (spec.volume_name, claim.annotations().get(SELECTED_NODE)) {
         (None, Some(node)) if spec.volume_mode.as_deref() == Some("Block") => {
             let note = format!("volumeMode Block is not supported by class {STORAGE_CLASS}: choose Filesystem");
-            refuse(&claim, node, note, &context).await?
+            reject(&claim, node, note, &context).await?
         }
         (None, Some(node)) => provision(&claim, node, requested, &context).await?,
         (Some(volume), _) => expand(&claim, &volume, requested, &context).await?,
@@ -108,7 +108,7 @@ async fn claim_changed(claim: Arc<PersistentVolumeClaim>, context: Arc<Context>)
 }
 
 /// Records an event on the PVC with the reason why it gets no volume.
-async fn refuse(claim: &PersistentVolumeClaim, node: &str, note: String, context: &Context) -> Result<()> {
+async fn reject(claim: &PersistentVolumeClaim, node: &str, note: String, context: &Context) -> Result<()> {
     let reporter = Reporter { controller: PROVISIONER.into(), instance: Some(node.to_owned()) };
     let event = Event {
         type_: EventType::Warning,
@@ -128,7 +128,7 @@ async fn provision(claim: &PersistentVolumeClaim, node: &str, size: Quantity, co
     let Some(bytes) = volume::bytes(&size.0).filter(|bytes| *bytes >= volume::BYTES_MIN) else {
         let note =
             format!("{} is too small for a file system: ask for {} MiB or more", size.0, volume::BYTES_MIN >> 20);
-        return refuse(claim, node, note, context).await;
+        return reject(claim, node, note, context).await;
     };
     with_volume(context, number, &name, move |volume| volume.make(bytes)).await?;
     let volume = persistent_volume(claim, &name, node, size);

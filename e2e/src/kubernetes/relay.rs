@@ -39,8 +39,8 @@ impl Dialer {
             if failed {
                 return;
             }
-            while let Some(answer) = queue.blocking_recv() {
-                let _ = answer.send(TcpSocket::new_v4());
+            while let Some(reply) = queue.blocking_recv() {
+                let _ = reply.send(TcpSocket::new_v4());
             }
         };
         thread.spawn(dial).map_err(io_error("start a thread", "dialer"))?;
@@ -50,8 +50,8 @@ impl Dialer {
 
     pub async fn connect(&self, target: SocketAddr) -> io::Result<TcpStream> {
         let ended = || io::Error::other("the dialer has ended");
-        let (answer, socket) = oneshot::channel();
-        self.0.send(answer).await.map_err(|_| ended())?;
+        let (reply, socket) = oneshot::channel();
+        self.0.send(reply).await.map_err(|_| ended())?;
         let socket = socket.await.map_err(|_| ended())??;
         tokio::time::timeout(CONNECT_LIMIT, socket.connect(target)).await.map_err(io::Error::from)?
     }
@@ -100,10 +100,10 @@ where
     Find: Fn() -> Found,
     Found: Future<Output = io::Result<SocketAddr>> + Send + 'static,
 {
-    let places = Arc::new(Semaphore::new(CONNECTIONS_MAX));
+    let permits = Arc::new(Semaphore::new(CONNECTIONS_MAX));
     let mut connections = tokio::task::JoinSet::new();
     loop {
-        let place = places.clone().acquire_owned().await.expect("the semaphore is never closed");
+        let permit = permits.clone().acquire_owned().await.expect("the semaphore is never closed");
         // There are no free file descriptors. Accepting continues when one of our connections ends.
         let Ok((mut outside, _)) = listener.accept().await else {
             connections.join_next().await;
@@ -111,7 +111,7 @@ where
         };
         let (dialer, target) = (dialer.clone(), find());
         connections.spawn(async move {
-            let _place = place;
+            let _permit = permit;
             // If no target is found, or the inner connection is refused or breaks, the client's connection is closed
             // too.
             if let Ok(Ok(target)) = tokio::time::timeout(CONNECT_LIMIT, target).await
@@ -136,8 +136,8 @@ mod tests {
     fn dialer() -> Dialer {
         let (requests, mut queue) = mpsc::channel::<oneshot::Sender<io::Result<TcpSocket>>>(DIALER_QUEUE);
         tokio::spawn(async move {
-            while let Some(answer) = queue.recv().await {
-                let _ = answer.send(TcpSocket::new_v4());
+            while let Some(reply) = queue.recv().await {
+                let _ = reply.send(TcpSocket::new_v4());
             }
         });
         Dialer(requests)

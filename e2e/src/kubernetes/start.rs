@@ -281,8 +281,8 @@ async fn await_pods_possible(cluster: &Cluster, status: &Status) -> Result<()> {
     loop {
         let account = accounts.get_opt("default").await.map_err(kube_error("read the account default"))?;
         let dns = sets.get(COREDNS).await.map_err(kube_error("read CoreDNS"))?;
-        let answering = dns.status.map_or(0, |status| status.number_ready);
-        if account.is_some() && u32::try_from(answering) == Ok(cluster.nodes()) {
+        let ready = dns.status.map_or(0, |status| status.number_ready);
+        if account.is_some() && u32::try_from(ready) == Ok(cluster.nodes()) {
             break;
         }
         cluster.check_running()?;

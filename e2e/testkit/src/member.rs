@@ -23,7 +23,7 @@ use crate::ports::free_port;
 use crate::process::{Process, TIMEOUT};
 
 /// No successful call takes this long.
-const ANSWER_MAX: Duration = Duration::from_secs(180);
+const RESPONSE_TIMEOUT: Duration = Duration::from_secs(180);
 /// The polling interval for conditions that have no event to await.
 const LOOK_AGAIN: Duration = Duration::from_millis(20);
 
@@ -273,7 +273,7 @@ impl Member {
     fn channel_to(port: u16) -> Channel {
         let endpoint = Endpoint::from_shared(format!("http://127.0.0.1:{port}")).expect("the URL is valid");
         // A member that does not serve yet accepts connections but does not respond.
-        endpoint.timeout(ANSWER_MAX).connect_lazy()
+        endpoint.timeout(RESPONSE_TIMEOUT).connect_lazy()
     }
 
     /// A channel to the client listener.

@@ -13,10 +13,10 @@ const COUNT: u16 = 20_000;
 pub fn free_port() -> u16 {
     static NEXT: AtomicU16 = AtomicU16::new(0);
     // Concurrent test binaries start at different offsets.
-    let place = std::process::id().wrapping_mul(313);
+    let offset = std::process::id().wrapping_mul(313);
     (0..COUNT)
         .map(|_| {
-            let next = place.wrapping_add(u32::from(NEXT.fetch_add(1, Ordering::Relaxed)));
+            let next = offset.wrapping_add(u32::from(NEXT.fetch_add(1, Ordering::Relaxed)));
             FIRST + u16::try_from(next % u32::from(COUNT)).expect("the remainder is below COUNT")
         })
         .find(|port| TcpListener::bind(("127.0.0.1", *port)).is_ok())

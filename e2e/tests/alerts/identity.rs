@@ -68,23 +68,23 @@ async fn disk_corruption_alerts_until_the_member_is_rebuilt() {
     let flags = ["--scrub-interval=200ms".to_owned()];
     let mut members = Member::cluster(&workspace, addresses(&workspace, &["m1", "m2", "m3"]), &flags);
     members.iter_mut().for_each(Member::start);
-    let damaged = &members[2];
+    let corrupted = &members[2];
     for key in 0..KEYS {
-        damaged.put(&format!("k{key}"), noise(key, VALUE_BYTES)).await;
+        corrupted.put(&format!("k{key}"), noise(key, VALUE_BYTES)).await;
     }
-    damaged.maintenance().defragment(DefragmentRequest {}).await.unwrap();
+    corrupted.maintenance().defragment(DefragmentRequest {}).await.unwrap();
     let prometheus = watch(&workspace, &members).await;
 
-    damage(&damaged.data.join("member/db/0000000000000001"));
+    corrupt_database(&corrupted.data.join("member/db/0000000000000001"));
     let corrupt = ["QuorateCorrupt"];
     prometheus.begin(&corrupt).await;
-    let mut recovery = RecoveryClient::connect(damaged.address.client_url.clone()).await.unwrap();
+    let mut recovery = RecoveryClient::connect(corrupted.address.client_url.clone()).await.unwrap();
     recovery.rebuild(RebuildRequest {}).await.unwrap();
     prometheus.end(&corrupt).await;
 }
 
 /// Flips one bit in the middle of the largest file of a database.
-fn damage(database: &Path) {
+fn corrupt_database(database: &Path) {
     let files = fs::read_dir(database).unwrap().map(|entry| entry.unwrap().path());
     let tables = files.filter(|path| path.extension().is_some_and(|extension| extension == "sst"));
     let largest = tables.max_by_key(|path| path.metadata().unwrap().len()).expect("the database was flushed");

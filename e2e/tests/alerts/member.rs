@@ -101,7 +101,7 @@ impl Member {
         let request = PutRequest { key: key.to_owned().into(), value: value.into(), ..Default::default() };
         loop {
             match self.kv().put(request.clone()).await {
-                Ok(answer) => return answer.into_inner().header.unwrap().revision,
+                Ok(response) => return response.into_inner().header.unwrap().revision,
                 Err(status) => assert!(since.elapsed() < TIMEOUT, "{status}: {}", tail(&self.log)),
             }
             tokio::time::sleep(LOOK_EVERY).await;

@@ -24,7 +24,7 @@ fn blocks<'a>(page: &'a str, language: &str) -> Vec<&'a str> {
 fn every_command_of_the_page_does_what_it_says() {
     let page = fs::read_to_string(Path::new(env!("CARGO_MANIFEST_DIR")).join("../docs/backups.md")).unwrap();
     let dir = tempfile::tempdir().unwrap();
-    let place = |name: &str| dir.path().join(name);
+    let member_dir = |name: &str| dir.path().join(name);
     let [begin, cluster, drill] = blocks(&page, "bash")[..] else { panic!("the page has other blocks") };
     // A line starts with five fields for the time, and one for the user.
     let cron =
@@ -46,11 +46,11 @@ fn every_command_of_the_page_does_what_it_says() {
         ("cluster", cluster),
         ("drill", drill),
     ] {
-        fs::write(place(&format!("page.{name}")), format!("{}\n", commands.trim_end())).unwrap();
+        fs::write(member_dir(&format!("page.{name}")), format!("{}\n", commands.trim_end())).unwrap();
     }
-    fs::create_dir(place("bin")).unwrap();
-    symlink(server_binary().unwrap(), place("bin/quorate")).unwrap();
-    symlink(workspace_program("quoratectl").unwrap(), place("bin/quoratectl")).unwrap();
+    fs::create_dir(member_dir("bin")).unwrap();
+    symlink(server_binary().unwrap(), member_dir("bin/quorate")).unwrap();
+    symlink(workspace_program("quoratectl").unwrap(), member_dir("bin/quoratectl")).unwrap();
     let script = Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/backups/follow.sh");
     // The script gets its own network and its own /srv, and all its processes end with it.
     let mut command = Command::new("unshare");
@@ -65,7 +65,7 @@ fn every_command_of_the_page_does_what_it_says() {
         SECONDS_MAX,
         "bash",
     ]);
-    let path = format!("{}:{}", place("bin").display(), std::env::var("PATH").unwrap());
+    let path = format!("{}:{}", member_dir("bin").display(), std::env::var("PATH").unwrap());
     command.arg(script).env("PATH", path).current_dir(dir.path()).stdin(Stdio::null());
     let output = tie(&mut command).output().unwrap();
     assert!(output.status.success(), "{}; it said:\n{}", output.status, String::from_utf8_lossy(&output.stderr));

@@ -92,8 +92,8 @@ async fn may_get_secrets(client: &Client, namespace: &str) -> Result<bool, Error
     let user = format!("system:serviceaccount:{NAMESPACE}:{NAME}");
     let review = json!({"spec": {"user": user, "resourceAttributes": attributes}});
     let reviews = Api::<SubjectAccessReview>::all(client.clone());
-    let answer = reviews.create(&PostParams::default(), &serde_json::from_value(review)?).await?;
-    Ok(answer.status.is_some_and(|status| status.allowed))
+    let response = reviews.create(&PostParams::default(), &serde_json::from_value(review)?).await?;
+    Ok(response.status.is_some_and(|status| status.allowed))
 }
 
 /// Gives the operator that kubectl installed the permissions of an earlier version: a single role, with access to
@@ -127,8 +127,8 @@ pub async fn from_manifests_to_rollback(helm: &Helm) -> Outcome {
     assert!(removed.contains("deployment.apps/quorate-operator") && !removed.contains("namespace/"), "{removed}");
 
     make_earlier(&cluster)?;
-    let refused = release.install(&[]).err().ok_or("it took what it did not make")?.to_string();
-    assert!(refused.contains("cannot be imported into the current release"), "{refused}");
+    let error = release.install(&[]).err().ok_or("it took what it did not make")?.to_string();
+    assert!(error.contains("cannot be imported into the current release"), "{error}");
     release.install(&["--take-ownership", "--server-side=false"])?;
     assert_eq!(settings(&client).await?, (Some(2), Some("info".to_owned())));
     assert!(may_get_secrets(&client, "").await?, "the operator that was replaced had to work to its end");

@@ -184,11 +184,11 @@ pub async fn with_values(helm: &Helm) -> Outcome {
     assert_eq!(missing, ["resources.requests.cpu", "resources.requests.memory"], "values that this test does not set");
     let page = fs::read_to_string(chart.join("README.md"))?;
     let is_documented = |key: &str| page.contains(&format!("`{key}`"));
-    let untold: Vec<&String> = listed
+    let undocumented: Vec<&String> = listed
         .iter()
         .filter(|key| !is_documented(key) && !is_documented(key.split('.').next().unwrap_or_default()))
         .collect();
-    assert!(untold.is_empty(), "not on the chart's page: {untold:?}");
+    assert!(undocumented.is_empty(), "not on the chart's page: {undocumented:?}");
     Ok(())
 }
 
@@ -331,9 +331,9 @@ pub async fn wrong_values(helm: &Helm) -> Outcome {
         ("image.repository=registry.example/operator:v9", "repository"),
     ] {
         let set = format!("--set={value}");
-        let refused = helm.template("mine", "ops", &[&set]).err();
-        let refused = refused.ok_or_else(|| format!("{value} is taken"))?.to_string();
-        assert!(refused.contains("schema") && refused.contains(named), "{refused}");
+        let error = helm.template("mine", "ops", &[&set]).err();
+        let error = error.ok_or_else(|| format!("{value} is taken"))?.to_string();
+        assert!(error.contains("schema") && error.contains(named), "{error}");
     }
     Ok(())
 }

@@ -18,7 +18,7 @@ fn quoratectl(endpoint: &str, arguments: &[&str]) -> Command {
 }
 
 /// The output of a successful command.
-fn said(endpoint: &str, arguments: &[&str]) -> String {
+fn output_of(endpoint: &str, arguments: &[&str]) -> String {
     let output = quoratectl(endpoint, arguments).output().unwrap();
     assert!(output.status.success(), "{arguments:?}: {}", String::from_utf8_lossy(&output.stderr));
     String::from_utf8(output.stdout).unwrap()
@@ -38,25 +38,28 @@ async fn a_lease_granted_at_one_member_is_renewed_queried_and_revoked_at_the_oth
     let cluster = three_members(ELECTION).await;
     let &[one, two, three] = endpoints(&cluster).as_slice() else { panic!("three members") };
 
-    let granted = said(one, &["lease", "grant", "600"]);
+    let granted = output_of(one, &["lease", "grant", "600"]);
     let id = granted.split(' ').nth(1).unwrap().to_owned();
     assert_eq!(granted, format!("lease {id} granted with TTL(600s)\n"));
-    assert_eq!(said(two, &["put", "--lease", &id, "leased", "value"]), "OK\n");
-    assert_eq!(said(three, &["lease", "keep-alive", "--once", &id]), format!("lease {id} keepalived with TTL(600)\n"));
+    assert_eq!(output_of(two, &["put", "--lease", &id, "leased", "value"]), "OK\n");
+    assert_eq!(
+        output_of(three, &["lease", "keep-alive", "--once", &id]),
+        format!("lease {id} keepalived with TTL(600)\n")
+    );
     for endpoint in [one, two, three] {
-        assert_eq!(said(endpoint, &["get", "leased"]), "leased\nvalue\n");
-        let reported = said(endpoint, &["lease", "timetolive", "--keys", &id]);
+        assert_eq!(output_of(endpoint, &["get", "leased"]), "leased\nvalue\n");
+        let reported = output_of(endpoint, &["lease", "timetolive", "--keys", &id]);
         let remaining = reported.strip_prefix(&format!("lease {id} granted with TTL(600s), remaining("));
         let (seconds, keys) =
             remaining.and_then(|rest| rest.split_once("s), ")).unwrap_or_else(|| panic!("{reported}"));
         assert!((500..=600).contains(&seconds.parse::<u32>().unwrap()), "{reported}");
         assert_eq!(keys, "attached keys([leased])\n");
-        assert_eq!(said(endpoint, &["lease", "list"]), format!("found 1 leases\n{id}\n"));
+        assert_eq!(output_of(endpoint, &["lease", "list"]), format!("found 1 leases\n{id}\n"));
     }
-    assert_eq!(said(three, &["lease", "revoke", &id]), format!("lease {id} revoked\n"));
+    assert_eq!(output_of(three, &["lease", "revoke", &id]), format!("lease {id} revoked\n"));
     for endpoint in [one, two, three] {
-        assert_eq!(said(endpoint, &["get", "leased"]), "");
-        assert_eq!(said(endpoint, &["lease", "timetolive", &id]), format!("lease {id} already expired\n"));
+        assert_eq!(output_of(endpoint, &["get", "leased"]), "");
+        assert_eq!(output_of(endpoint, &["lease", "timetolive", &id]), format!("lease {id} already expired\n"));
     }
 }
 
@@ -64,15 +67,15 @@ async fn a_lease_granted_at_one_member_is_renewed_queried_and_revoked_at_the_oth
 async fn a_lease_lives_as_long_as_quoratectl_keeps_it_and_takes_its_keys_along() {
     let cluster = three_members(ELECTION).await;
     let &[one, two, three] = endpoints(&cluster).as_slice() else { panic!("three members") };
-    let granted = said(one, &["lease", "grant", "12"]);
+    let granted = output_of(one, &["lease", "grant", "12"]);
     let id = granted.split(' ').nth(1).unwrap().to_owned();
-    said(two, &["put", "--lease", &id, "leased", "value"]);
+    output_of(two, &["put", "--lease", &id, "leased", "value"]);
     // A third of the time between two of them: the fifth comes when the lease would have ended.
     let kept = first_lines(three, &["lease", "keep-alive", &id], 5);
     assert_eq!(kept, vec![format!("lease {id} keepalived with TTL(12)"); 5]);
-    assert_eq!(said(one, &["get", "leased"]), "leased\nvalue\n");
+    assert_eq!(output_of(one, &["get", "leased"]), "leased\nvalue\n");
     // No client renews the lease any more.
     let watched = first_lines(two, &["watch", "leased", "--rev", "1"], 5);
     assert_eq!(watched, ["PUT", "leased", "value", "DELETE", "leased"]);
-    assert_eq!(said(three, &["lease", "timetolive", &id]), format!("lease {id} already expired\n"));
+    assert_eq!(output_of(three, &["lease", "timetolive", &id]), format!("lease {id} already expired\n"));
 }

@@ -45,8 +45,8 @@ impl Known {
     /// Writes a key; the write must be acknowledged.
     async fn put(&mut self, server: &Server, key: String, value: Vec<u8>) {
         let put = PutRequest { key: key.clone().into(), value: value.clone().into(), ..Default::default() };
-        let answer = settled(async || server.kv().put(put.clone()).await).await.unwrap();
-        self.acknowledged.insert(key, (value, answer.header.unwrap().revision));
+        let response = settled(async || server.kv().put(put.clone()).await).await.unwrap();
+        self.acknowledged.insert(key, (value, response.header.unwrap().revision));
     }
 
     /// Writes, compacts and flushes until the server is gone.
@@ -56,11 +56,11 @@ impl Known {
             let mut value = format!("{number}-{}", server.starts()).into_bytes();
             value.resize(value_bytes.max(value.len()), b'.');
             let put = PutRequest { key: key.clone().into(), value: value.clone().into(), ..Default::default() };
-            let Ok(answer) = settled(async || server.kv().put(put.clone()).await).await else {
+            let Ok(response) = settled(async || server.kv().put(put.clone()).await).await else {
                 self.unknown.insert(key, value);
                 return server.gone().await;
             };
-            let revision = answer.header.unwrap().revision;
+            let revision = response.header.unwrap().revision;
             self.unknown.remove(&key);
             self.acknowledged.insert(key, (value, revision));
             if number % COMPACT_EVERY == COMPACT_EVERY - 1 {
@@ -85,9 +85,9 @@ impl Known {
     /// Checks that acknowledged writes exist, compacted ones do not, and that there are no others.
     async fn check(&self, server: &Server) {
         let all = RangeRequest { key: "key-".into(), range_end: "key.".into(), ..Default::default() };
-        let answer = settled(async || server.kv().range(all.clone()).await).await.unwrap();
-        let revision = answer.header.as_ref().unwrap().revision;
-        let found: BTreeMap<String, (Vec<u8>, i64)> = answer
+        let response = settled(async || server.kv().range(all.clone()).await).await.unwrap();
+        let revision = response.header.as_ref().unwrap().revision;
+        let found: BTreeMap<String, (Vec<u8>, i64)> = response
             .kvs
             .iter()
             .map(|row| (String::from_utf8(row.key.to_vec()).unwrap(), (row.value.to_vec(), row.mod_revision)))
@@ -125,8 +125,8 @@ impl Known {
 }
 
 async fn hash(server: &Server) -> (u32, i64, i64) {
-    let answer = settled(async || server.maintenance().hash_kv(HashKvRequest { revision: 0 }).await).await.unwrap();
-    (answer.hash, answer.hash_revision, answer.compact_revision)
+    let response = settled(async || server.maintenance().hash_kv(HashKvRequest { revision: 0 }).await).await.unwrap();
+    (response.hash, response.hash_revision, response.compact_revision)
 }
 
 /// One member dies at the failpoint after passing it `passes` times. This runs twice, so that the second run starts
@@ -206,9 +206,9 @@ async fn count_many_keys(server: &Server) -> i64 {
 async fn keep_alive(server: &Server, id: i64) -> i64 {
     loop {
         let requests = futures::stream::iter([pb::LeaseKeepAliveRequest { id }]);
-        let Ok(answers) = server.lease().lease_keep_alive(requests).await else { continue };
-        if let Ok(Some(answer)) = answers.into_inner().message().await {
-            return answer.ttl;
+        let Ok(responses) = server.lease().lease_keep_alive(requests).await else { continue };
+        if let Ok(Some(response)) = responses.into_inner().message().await {
+            return response.ttl;
         }
     }
 }
@@ -264,9 +264,9 @@ async fn a_member_that_dies_in_the_middle_of_a_large_delete_applies_all_of_it_af
     server.start(Build::WithPoints, "");
     server.ready().await;
     let range = RangeRequest { key: all.key, range_end: all.range_end, count_only: true, ..Default::default() };
-    let answer = server.kv().range(range.clone()).await.unwrap().into_inner();
+    let response = server.kv().range(range.clone()).await.unwrap().into_inner();
     assert_eq!(
-        (answer.count, answer.header.unwrap().revision),
+        (response.count, response.header.unwrap().revision),
         (0, revision + 1),
         "it was in the log: {}",
         server.log()

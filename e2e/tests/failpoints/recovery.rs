@@ -63,10 +63,10 @@ async fn intended(dir: &Workspace) -> (Server, Known, RecoverResponse) {
         incident: "lost".to_owned(),
         ..Default::default()
     };
-    let answer = survivor.admin().recover(authorized(request)).await.unwrap().into_inner();
-    assert_ne!(answer.cluster_id, state.cluster_id);
+    let response = survivor.admin().recover(authorized(request)).await.unwrap().into_inner();
+    assert_ne!(response.cluster_id, state.cluster_id);
     survivor.gone().await;
-    (survivor, known, answer)
+    (survivor, known, response)
 }
 
 fn copy(from: &Path, to: &Path) {
@@ -80,7 +80,7 @@ fn copy(from: &Path, to: &Path) {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_survivor_that_dies_at_any_step_of_its_recovery_is_recovered_by_the_next_start() {
     let dir = Workspace::create().unwrap();
-    let (mut server, known, answer) = intended(&dir).await;
+    let (mut server, known, response) = intended(&dir).await;
     let data = server.data().to_owned();
     let saved = dir.path().join("saved");
     copy(&data, &saved);
@@ -101,7 +101,7 @@ async fn a_survivor_that_dies_at_any_step_of_its_recovery_is_recovered_by_the_ne
         let members: Vec<u64> = configuration.members.iter().map(|member| member.id).collect();
         assert_eq!(
             (state.cluster_id, state.member_id, members),
-            (answer.cluster_id, answer.member_id, vec![answer.member_id])
+            (response.cluster_id, response.member_id, vec![response.member_id])
         );
         server.kill();
         server.start(Build::WithPoints, "");

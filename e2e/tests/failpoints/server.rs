@@ -43,7 +43,7 @@ pub async fn settled<T>(ask: impl AsyncFn() -> Result<Response<T>, Status>) -> R
             {
                 tokio::time::sleep(LOOK_EVERY).await;
             }
-            answer => return answer.map(Response::into_inner),
+            response => return response.map(Response::into_inner),
         }
     }
 }
@@ -169,8 +169,8 @@ impl Server {
     pub async fn state(&self, wanted: impl Fn(&MemberStateResponse) -> bool) -> MemberStateResponse {
         let since = Instant::now();
         loop {
-            let answer = self.admin().member_state(authorized(MemberStateRequest {})).await;
-            match answer.map(Response::into_inner) {
+            let response = self.admin().member_state(authorized(MemberStateRequest {})).await;
+            match response.map(Response::into_inner) {
                 Ok(state) if wanted(&state) => return state,
                 other => assert!(since.elapsed() < TIMEOUT, "{other:?}: {}", self.log()),
             }
@@ -240,8 +240,8 @@ impl Server {
         let since = Instant::now();
         let look = RangeRequest { key: "ready".into(), serializable: true, ..Default::default() };
         loop {
-            let answer = self.kv().range(look.clone()).await;
-            if answer.is_ok_and(|answer| answer.into_inner().header.unwrap().revision >= revision) {
+            let response = self.kv().range(look.clone()).await;
+            if response.is_ok_and(|response| response.into_inner().header.unwrap().revision >= revision) {
                 return;
             }
             assert!(since.elapsed() < TIMEOUT, "{} does not catch up: {}", self.address.name, self.log());

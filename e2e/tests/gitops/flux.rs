@@ -58,7 +58,7 @@ impl Flux {
         let kustomize = Command::new(tools.program(KUSTOMIZE)?);
         let processes = [start(world, dir.path(), SOURCE, source)?, start(world, dir.path(), KUSTOMIZE, kustomize)?];
 
-        let manifests = SOONER.iter().fold(manual()?, |text, (said, sooner)| text.replace(said, sooner));
+        let manifests = SOONER.iter().fold(manual()?, |text, (original, sooner)| text.replace(original, sooner));
         let manifests = manifests.replace("https://git.example.org/clusters.git", &repository.url());
         world.cluster.apply(&manifests).await?;
         let kind = GroupVersionKind::gvk("kustomize.toolkit.fluxcd.io", "v1", "Kustomization");
@@ -77,17 +77,17 @@ impl Flux {
 
     /// Waits until Flux has timed out waiting for this revision. Returns its message.
     pub async fn await_failed(&self, world: &World, revision: &str) -> Result<String, Error> {
-        let mut said = String::new();
+        let mut output = String::new();
         world
             .await_until(&format!("{revision} failed"), async || {
                 let status = self.status().await?;
                 let failed = |one: &&Value| one["type"] == "Ready" && one["reason"] == "HealthCheckFailed";
                 let failed = status["conditions"].as_array().and_then(|all| all.iter().find(failed));
-                said = failed.and_then(|one| one["message"].as_str()).unwrap_or_default().to_owned();
-                Ok(status["lastAttemptedRevision"] == *revision && !said.is_empty())
+                output = failed.and_then(|one| one["message"].as_str()).unwrap_or_default().to_owned();
+                Ok(status["lastAttemptedRevision"] == *revision && !output.is_empty())
             })
             .await?;
-        Ok(said)
+        Ok(output)
     }
 
     async fn status(&self) -> Result<Value, Error> {

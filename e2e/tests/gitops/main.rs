@@ -162,8 +162,8 @@ async fn pruned(Story { world, repository, flux }: &Story, records: &[Record]) -
 
     // A new cluster of the same name must explicitly adopt them.
     let revision = repository.revert()?;
-    let said = flux.await_failed(world, &revision).await?;
-    assert!(said.contains("QuorateCluster/default/main status: 'Failed'"), "{said}");
+    let message = flux.await_failed(world, &revision).await?;
+    assert!(message.contains("QuorateCluster/default/main status: 'Failed'"), "{message}");
     let stalled = world.condition("main", "Stalled").await?.ok_or("no condition Stalled")?;
     let annotation = format!("quorate.io/adopt: \"{id}\"");
     assert!(stalled.message.contains(&annotation), "{}", stalled.message);

@@ -43,7 +43,7 @@ impl Repository {
         let (address, served) = (listener.local_addr()?, Arc::<Path>::from(root.path()));
         let router = Router::new().fallback(move |request: Request| {
             let served = served.clone();
-            async move { answer(&served, request).await.unwrap_or_else(|error| refusal(error.as_ref())) }
+            async move { respond(&served, request).await.unwrap_or_else(|error| error_response(error.as_ref())) }
         });
         let server = tokio::spawn(async move { axum::serve(listener, router).await });
         Ok(Self { root, address, server })
@@ -97,7 +97,7 @@ impl Drop for Repository {
 }
 
 /// Passes a request to git. It uses CGI (RFC 3875): variables, and a response that starts with its headers.
-async fn answer(root: &Path, request: Request) -> Result<Response, Error> {
+async fn respond(root: &Path, request: Request) -> Result<Response, Error> {
     let (head, body) = request.into_parts();
     let body = to_bytes(body, REQUEST_BYTES_MAX).await?;
     let header = |name: &str| head.headers.get(name).and_then(|value| value.to_str().ok()).unwrap_or_default();
@@ -122,7 +122,7 @@ async fn answer(root: &Path, request: Request) -> Result<Response, Error> {
     Ok(response.body(Body::from(output[end + END.len()..].to_vec()))?)
 }
 
-fn refusal(error: &(dyn std::error::Error + Send + Sync)) -> Response {
+fn error_response(error: &(dyn std::error::Error + Send + Sync)) -> Response {
     let mut response = Response::new(Body::from(error.to_string()));
     *response.status_mut() = StatusCode::INTERNAL_SERVER_ERROR;
     response

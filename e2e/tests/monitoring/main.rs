@@ -88,7 +88,7 @@ fn scrape_settings(members: &str, alone: &str, operator: &str) -> String {
 async fn alarm(cluster: &Cluster, action: AlarmAction) {
     let member = &cluster.members[1];
     let request = || AlarmRequest { action: action.into(), member_id: 1, alarm: AlarmType::Nospace.into() };
-    member.answer("alarm", async || member.maintenance().alarm(request()).await).await.unwrap();
+    member.call("alarm", async || member.maintenance().alarm(request()).await).await.unwrap();
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -117,11 +117,11 @@ async fn the_dashboard_is_full_and_alerts_fire_and_resolve_with_their_cause() {
     until_nothing("a healthy cluster raises no alert", others).await;
 
     let missing = |alert: &str| if prometheus.alerts().contains(alert) { vec![] } else { vec![alert.to_owned()] };
-    let standing = |alert: &str| if prometheus.alerts().contains(alert) { vec![alert.to_owned()] } else { vec![] };
+    let firing = |alert: &str| if prometheus.alerts().contains(alert) { vec![alert.to_owned()] } else { vec![] };
     alarm(&cluster, AlarmAction::Activate).await;
     until_nothing("an alarm is an alert", || missing("QuorateNoSpace")).await;
     alarm(&cluster, AlarmAction::Deactivate).await;
-    until_nothing("which ends with it", || standing("QuorateNoSpace")).await;
+    until_nothing("which ends with it", || firing("QuorateNoSpace")).await;
 
     let mut series: BTreeSet<String> = BTreeSet::new();
     files::alerts().iter().for_each(|alert| series.extend(prometheus.series_of(&alert.expr)));
@@ -137,26 +137,26 @@ async fn the_dashboard_is_full_and_alerts_fire_and_resolve_with_their_cause() {
     cluster.members[0].kill();
     until_nothing("a member that is down is an alert", || missing("etcdMembersDown")).await;
     cluster.members[0].start().unwrap();
-    until_nothing("which ends when the member is back", || standing("etcdMembersDown")).await;
+    until_nothing("which ends when the member is back", || firing("etcdMembersDown")).await;
     work.abort();
 }
 
 #[test]
-fn every_alert_fires_for_its_trouble_and_no_other() {
+fn every_alert_fires_for_its_fault_and_no_other() {
     let promtool = Tools::find().unwrap().program("promtool").unwrap();
-    let [troubles, harmless] =
+    let [problems, harmless] =
         ["troubles", "harmless"].map(|name| repository().join(format!("e2e/tests/monitoring/{name}.yaml")));
     run(Command::new(&promtool).args(["check", "rules", "--lint=all", "--lint-fatal"]).arg(files::ALERTS.path()))
         .unwrap();
-    run(Command::new(&promtool).args(["test", "rules"]).args([&troubles, &harmless])).unwrap();
-    let text = std::fs::read_to_string(troubles).unwrap();
+    run(Command::new(&promtool).args(["test", "rules"]).args([&problems, &harmless])).unwrap();
+    let text = std::fs::read_to_string(problems).unwrap();
     let untried: Vec<_> = files::alerts().into_iter().map(|alert| alert.name).collect();
     let untried: Vec<_> = untried.iter().filter(|name| !text.contains(&format!("alertname=\"{name}\""))).collect();
     assert!(untried.is_empty(), "troubles.yaml has no trouble for {untried:?}");
 }
 
 #[test]
-fn every_alert_has_a_real_trouble_in_the_long_tests() {
+fn every_alert_has_a_real_fault_in_the_long_tests() {
     let tests = repository().join("e2e/tests");
     let members = std::fs::read_dir(tests.join("alerts")).unwrap().map(|entry| entry.unwrap().path());
     let sources = members.chain([tests.join("operator_lifecycle/alerts.rs")]);

@@ -38,28 +38,28 @@ fn client(number: usize) -> PathBuf {
 /// Runs a line in a dedicated directory. Returns the failure, if any.
 fn carry_out(page: &Page, line: &Line) -> Result<String, String> {
     let dir = tempfile::tempdir().unwrap();
-    let place = |name: &str| dir.path().join(name);
-    fs::create_dir(place("bin")).unwrap();
-    fs::create_dir(place("members")).unwrap();
-    symlink(server_binary().unwrap(), place("bin/quorate")).unwrap();
-    symlink(client(line.number), place("bin/etcdctl")).unwrap();
-    fs::write(place("functions"), &page.functions).unwrap();
-    fs::write(place("commands"), line.commands.join("\n")).unwrap();
+    let member_dir = |name: &str| dir.path().join(name);
+    fs::create_dir(member_dir("bin")).unwrap();
+    fs::create_dir(member_dir("members")).unwrap();
+    symlink(server_binary().unwrap(), member_dir("bin/quorate")).unwrap();
+    symlink(client(line.number), member_dir("bin/etcdctl")).unwrap();
+    fs::write(member_dir("functions"), &page.functions).unwrap();
+    fs::write(member_dir("commands"), line.commands.join("\n")).unwrap();
     let script = Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/operations/carry-out.sh");
     // A network in which every line has the same addresses, and processes that end with the first of them.
     let mut command = Command::new("unshare");
     command.args(["--net", "--pid", "--fork", "--kill-child", "--mount-proc", "timeout", SECONDS_MAX, "bash"]);
-    command.arg(script).arg(place("functions")).arg(place("commands")).arg(longlived::program().unwrap());
-    let path = format!("{}:{}", place("bin").display(), std::env::var("PATH").unwrap());
-    command.env("PATH", path).current_dir(place("members")).stdin(Stdio::null());
+    command.arg(script).arg(member_dir("functions")).arg(member_dir("commands")).arg(longlived::program().unwrap());
+    let path = format!("{}:{}", member_dir("bin").display(), std::env::var("PATH").unwrap());
+    command.env("PATH", path).current_dir(member_dir("members")).stdin(Stdio::null());
     let output = tie(&mut command).output().unwrap();
     let mut wrong = String::new();
     if !output.status.success() {
-        let said = String::from_utf8_lossy(&output.stderr);
-        let _ = writeln!(wrong, "{}; it said:\n{said}", output.status);
+        let text = String::from_utf8_lossy(&output.stderr);
+        let _ = writeln!(wrong, "{}; it said:\n{text}", output.status);
     }
     // A permanent loss of quorum also loses leases and locks.
-    let seen = fs::read_to_string(place("members/seen")).unwrap_or_default();
+    let seen = fs::read_to_string(member_dir("members/seen")).unwrap_or_default();
     let seen: Vec<judge::Line> = seen.lines().map(judge::Line::read).collect();
     let (summary, violations) = judge::judge(&seen, Treatment::Restarts);
     if !line.loses_data() {
@@ -68,7 +68,7 @@ fn carry_out(page: &Page, line: &Line) -> Result<String, String> {
     if wrong.is_empty() {
         return Ok(summary.to_string());
     }
-    for log in fs::read_dir(place("members")).unwrap().map(|entry| entry.unwrap().path()) {
+    for log in fs::read_dir(member_dir("members")).unwrap().map(|entry| entry.unwrap().path()) {
         if log.extension().is_some_and(|extension| extension == "log") {
             let _ = writeln!(wrong, "the end of {}:\n{}", log.display(), tail(&log));
         }

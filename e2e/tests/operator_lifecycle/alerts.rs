@@ -101,7 +101,7 @@ async fn failing(world: &World, prometheus: &Prometheus) -> Outcome {
     let begins = async {
         tokio::select! {
             () = prometheus.begin(&failing) => Ok(()),
-            refused = change(world) => refused,
+            rejected = change(world) => rejected,
         }
     };
     let begun = AssertUnwindSafe(begins).catch_unwind().await;

@@ -25,7 +25,7 @@ use tower::{Layer, Service};
 
 const BUDGET: &str = "QUORATE_E2E_OPERATOR_REQUESTS";
 /// Whether the operator receives the response to its last request before it dies.
-const ANSWERED: &str = "QUORATE_E2E_OPERATOR_ANSWERED";
+const AFTER_RESPONSE: &str = "QUORATE_E2E_OPERATOR_ANSWERED";
 const NAMESPACE: &str = "QUORATE_E2E_OPERATOR_NAMESPACE";
 /// The number of requests in the life of an operator. It starts with 11 lists, and a round has about 16 requests. So deaths hit every part
 /// of a round, and some operators live for two or three rounds.
@@ -45,7 +45,8 @@ pub fn budget() -> Option<u64> {
 /// Runs the operator until it has made this many requests.
 pub async fn operate(requests: u64) -> ExitCode {
     let _ = rustls::crypto::ring::default_provider().install_default();
-    let mortal = Mortal { left: Arc::new(AtomicU64::new(requests)), answered: std::env::var_os(ANSWERED).is_some() };
+    let mortal =
+        Mortal { left: Arc::new(AtomicU64::new(requests)), after_response: std::env::var_os(AFTER_RESPONSE).is_some() };
     let config = kube::Config::infer().await.expect("KUBECONFIG is set by the test");
     let client = ClientBuilder::try_from(config).expect("the configuration is sound").with_layer(&mortal).build();
     let (platform, metrics) = (Platform::default(), Arc::new(Metrics::default()));
@@ -59,7 +60,7 @@ pub async fn operate(requests: u64) -> ExitCode {
 #[derive(Clone)]
 struct Mortal {
     left: Arc<AtomicU64>,
-    answered: bool,
+    after_response: bool,
 }
 
 #[derive(Clone)]
@@ -93,16 +94,16 @@ where
         // Requests for watches do not count. They come at the start and again at any time, and change nothing.
         let watches = request.uri().query().is_some_and(|query| query.contains("watch="));
         let dies = !watches && self.mortal.left.fetch_sub(1, Ordering::SeqCst) == 1;
-        if dies && !self.mortal.answered {
+        if dies && !self.mortal.after_response {
             die();
         }
-        let answer = self.inner.call(request);
+        let response = self.inner.call(request);
         async move {
-            let answer = answer.await;
+            let response = response.await;
             if dies {
                 die();
             }
-            answer
+            response
         }
         .boxed()
     }
@@ -143,7 +144,7 @@ pub async fn until(
 struct Operator(tokio::process::Child);
 
 impl Operator {
-    fn start(world: &World, requests: u64, answered: bool) -> Result<Self, Error> {
+    fn start(world: &World, requests: u64, after_response: bool) -> Result<Self, Error> {
         let program = std::env::current_exe()?;
         let kubeconfig = world.cluster.layout().pki("admin.kubeconfig");
         let namespace = world.client.default_namespace();
@@ -153,8 +154,8 @@ impl Operator {
             let _entered = runtime.enter();
             let mut command = Command::new(&program);
             command.env(BUDGET, requests.to_string()).env("KUBECONFIG", &kubeconfig).env(NAMESPACE, namespace);
-            if answered {
-                command.env(ANSWERED, "");
+            if after_response {
+                command.env(AFTER_RESPONSE, "");
             }
             command.stdin(Stdio::null());
             Ok(tokio::process::Command::from(command).kill_on_drop(true).spawn())

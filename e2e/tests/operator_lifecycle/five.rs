@@ -39,12 +39,12 @@ pub async fn on_one_node(world: &World) -> Outcome {
     world
         .await_until("pods that find no node", async || {
             let pods = world.pods().list(&pods).await?;
-            let is_refused = |pod: &&Pod| {
+            let is_rejected = |pod: &&Pod| {
                 let mut conditions = pod.status.iter().flat_map(|status| status.conditions.iter().flatten());
                 conditions.any(|one| one.type_ == "PodScheduled" && one.status == "False")
             };
             Ok(pods.iter().all(|pod| !before.contains(&pod.metadata.uid))
-                && pods.iter().filter(is_refused).count() >= 3)
+                && pods.iter().filter(is_rejected).count() >= 3)
         })
         .await?;
     world.resume("five").await?;
@@ -79,8 +79,9 @@ pub async fn moved(world: &World, name: &str, members: usize) -> Outcome {
     let mut named = None;
     world
         .await_until("a message that names a PVC to delete", async || {
-            let said = world.condition(name, "ProtectionReduced").await?.map(|one| one.message).unwrap_or_default();
-            named = (0..members).find(|ordinal| said.contains(&format!("`kubectl delete pvc data-{name}-{ordinal} ")));
+            let message = world.condition(name, "ProtectionReduced").await?.map(|one| one.message).unwrap_or_default();
+            named =
+                (0..members).find(|ordinal| message.contains(&format!("`kubectl delete pvc data-{name}-{ordinal} ")));
             Ok(named.is_some())
         })
         .await?;

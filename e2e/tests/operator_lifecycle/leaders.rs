@@ -20,7 +20,7 @@ const LOOKS_BETWEEN_LISTS: u32 = 20;
 const TIMEOUT: Duration = Duration::from_millis(300);
 
 /// A member's last response, and when it was requested.
-struct Said {
+struct LastResponse {
     asked: Instant,
     leader: u64,
     term: u64,
@@ -41,17 +41,17 @@ pub async fn while_recorded<T>(world: &World, name: &str, work: impl Future<Outp
 
 async fn record(world: &World, name: &str, changes: &mut Vec<Change>) -> std::convert::Infallible {
     let mut sessions = BTreeMap::<String, Session>::new();
-    let mut all_said = BTreeMap::<String, Said>::new();
+    let mut responses = BTreeMap::<String, LastResponse>::new();
     for look in 0_u32.. {
         if look % LOOKS_BETWEEN_LISTS == 0 {
-            connect(world, name, &mut sessions, &mut all_said).await;
+            connect(world, name, &mut sessions, &mut responses).await;
         }
         let asked = sessions.iter().map(async |(pod, session)| (pod.clone(), ask(session).await));
-        for (pod, said) in join_all(asked).await {
-            match said {
-                Some(said) => {
-                    let (leader, term) = (said.leader, said.term);
-                    let last = all_said.insert(pod, said);
+        for (pod, latest) in join_all(asked).await {
+            match latest {
+                Some(latest) => {
+                    let (leader, term) = (latest.leader, latest.term);
+                    let last = responses.insert(pod, latest);
                     if let Some(last) = last.filter(|last| (last.leader, last.term) != (leader, term)) {
                         changes.push(Change { after: last.asked, before: Instant::now() });
                     }
@@ -72,7 +72,7 @@ async fn connect(
     world: &World,
     name: &str,
     sessions: &mut BTreeMap<String, Session>,
-    all_said: &mut BTreeMap<String, Said>,
+    responses: &mut BTreeMap<String, LastResponse>,
 ) {
     let Ok(pods) = world.pods_of(name).await else { return };
     let serves = |pod: &&Pod| {
@@ -81,9 +81,9 @@ async fn connect(
     };
     let serving: Vec<&Pod> = pods.iter().filter(serves).collect();
     // While a member serves no clients, no request can fail there: only what it sees after that counts.
-    for (pod, said) in all_said {
+    for (pod, last) in responses {
         if !serving.iter().any(|one| one.name_any() == *pod) {
-            said.asked = Instant::now();
+            last.asked = Instant::now();
         }
     }
     let ready: Vec<String> = serving.into_iter().filter(|pod| is_ready(pod)).map(ResourceExt::name_any).collect();
@@ -98,9 +98,9 @@ async fn connect(
     }
 }
 
-async fn ask(session: &Session) -> Option<Said> {
+async fn ask(session: &Session) -> Option<LastResponse> {
     let (mut client, asked) = (MaintenanceClient::new(session.channel()), Instant::now());
-    let answer = tokio::time::timeout(TIMEOUT, client.status(StatusRequest {})).await;
-    let status = answer.ok()?.ok()?.into_inner();
-    Some(Said { asked, leader: status.leader, term: status.raft_term })
+    let response = tokio::time::timeout(TIMEOUT, client.status(StatusRequest {})).await;
+    let status = response.ok()?.ok()?.into_inner();
+    Some(LastResponse { asked, leader: status.leader, term: status.raft_term })
 }

@@ -26,11 +26,11 @@ async fn compete(world: &World) -> Outcome {
     let mut first = Operator::start(world, "first")?;
     world.await_until("the first operator leading", async || Ok(holder(world).await? == "first")).await?;
     let mut second = Operator::start(world, "second")?;
-    second.await_said(world, "another replica leads").await?;
+    second.await_log(world, "another replica leads").await?;
 
     // Only one operator acts.
     world.patch("main", json!({"spec": {"limits": {"maxTxnOps": 100}}})).await?;
-    first.await_said(world, "SetLimits").await?;
+    first.await_log(world, "SetLimits").await?;
     world.await_ready("main", 3).await?;
     assert_eq!(second.acts()?, 0, "the second one waits");
 
@@ -117,7 +117,7 @@ impl Operator {
         Ok(std::fs::read_to_string(&self.log)?)
     }
 
-    async fn await_said(&self, world: &World, text: &str) -> Result<(), Error> {
+    async fn await_log(&self, world: &World, text: &str) -> Result<(), Error> {
         world.await_until(&format!("an operator saying {text:?}"), async || Ok(self.log()?.contains(text))).await
     }
 

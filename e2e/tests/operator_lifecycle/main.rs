@@ -74,10 +74,10 @@ async fn scenarios() -> ExitCode {
     runner.always("the_operator_starts_with_its_own_rights", start(&mut slot).boxed_local()).await;
     let Some(world) = slot else { return runner.finish() };
     runner
-        .run("the_api_server_refuses_what_is_not_allowed_and_says_what_is", schema::refusals(&world).boxed_local())
+        .run("the_api_server_refuses_what_is_not_allowed_and_says_what_is", schema::rejections(&world).boxed_local())
         .await;
-    runner.run("what_keeps_a_child_from_being_made_is_said_in_the_status", refused(&world).boxed_local()).await;
-    runner.run("one_member_is_founded_and_serves", founding(&world).boxed_local()).await;
+    runner.run("what_keeps_a_child_from_being_made_is_said_in_the_status", rejected(&world).boxed_local()).await;
+    runner.run("one_member_is_founded_and_serves", bootstrap(&world).boxed_local()).await;
     runner.run("one_member_grows_to_three_under_load", growing(&world).boxed_local()).await;
     runner.run("members_are_spread_over_the_nodes", nodes::spread(&world).boxed_local()).await;
     let mut ends = None;
@@ -98,7 +98,7 @@ async fn scenarios() -> ExitCode {
     runner.run("a_paused_update_touches_nobody", update::paused(&world).boxed_local()).await;
     runner.run("leadership_goes_where_a_person_asks", requests::leader_moved(&world).boxed_local()).await;
     runner
-        .run("a_restart_that_would_cost_the_quorum_is_refused", requests::refused_for_the_quorum(&world).boxed_local())
+        .run("a_restart_that_would_cost_the_quorum_is_refused", requests::rejected_for_the_quorum(&world).boxed_local())
         .await;
     runner.run("a_person_has_a_member_restarted", requests::restarted(&world).boxed_local()).await;
     runner.run("a_person_has_a_member_replaced_and_not_its_successor", requests::replaced(&world).boxed_local()).await;
@@ -150,7 +150,9 @@ async fn scenarios() -> ExitCode {
     runner.run("new_connections_work_after_the_old_leaves", certificates::outlived(&world, ends).boxed_local()).await;
     runner.run("members_on_retained_disks_wait_for_adoption", adoption(&world).boxed_local()).await;
     runner.run("three_shrink_to_one_under_load", shrinking(&world).boxed_local()).await;
-    runner.run("the_only_member_is_not_replaced_when_that_is_asked_for", requests::refused(&world).boxed_local()).await;
+    runner
+        .run("the_only_member_is_not_replaced_when_that_is_asked_for", requests::rejected(&world).boxed_local())
+        .await;
     runner.run("deletion_leaves_nothing_when_that_is_asked_for", deletion(&world).boxed_local()).await;
     if std::env::var_os("QUORATE_TEST_LONG").is_some() {
         runner.side_by_side(vec![disruptions::scenarios(&world)]).await;
@@ -202,7 +204,7 @@ async fn start(slot: &mut Option<World>) -> Outcome {
 /// Tests three rejections. An unrelated Service has the name of an owned object. The schema of our resource accepts a
 /// toleration that Kubernetes does not know and rejects in the pod template. And no node has the requested memory. All
 /// this happens with the CRD of another release, and next to an object that the operator cannot read.
-async fn refused(world: &World) -> Outcome {
+async fn rejected(world: &World) -> Outcome {
     schema::of_another_release(world).await?;
     let services: Api<Service> = Api::default_namespaced(world.client.clone());
     let foreign = json!({"metadata": {"name": "odd"}, "spec": {"selector": {"app": "odd"}, "ports": [{"port": 80}]}});
@@ -212,18 +214,18 @@ async fn refused(world: &World) -> Outcome {
     let pods = json!({"tolerations": [toleration], "resources": {"requests": {"memory": "9000Gi"}}});
     world.create("odd", 1, json!({"spec": {"pods": pods, "storage": storage}})).await?;
     world.await_condition("odd", "Stalled", "NameConflict").await?;
-    let said = world.condition("odd", "Stalled").await?.map(|condition| condition.message).unwrap_or_default();
-    assert!(said.starts_with("Service odd exists and is not controlled by this QuorateCluster"), "{said}");
+    let message = world.condition("odd", "Stalled").await?.map(|condition| condition.message).unwrap_or_default();
+    assert!(message.starts_with("Service odd exists and is not controlled by this QuorateCluster"), "{message}");
     assert_eq!(services.get("odd").await?, foreign, "it is left as it was");
     services.delete("odd", &DeleteParams::default()).await?;
     world.await_condition("odd", "Stalled", "Refused").await?;
-    let said = world.condition("odd", "Stalled").await?.map(|condition| condition.message).unwrap_or_default();
+    let message = world.condition("odd", "Stalled").await?.map(|condition| condition.message).unwrap_or_default();
     assert!(
-        said.starts_with("Apply: StatefulSet.apps \"odd\" is invalid: spec.template.spec.tolerations[0].operator"),
-        "{said}"
+        message.starts_with("Apply: StatefulSet.apps \"odd\" is invalid: spec.template.spec.tolerations[0].operator"),
+        "{message}"
     );
-    assert!(said.contains("Sometimes"), "{said}");
-    refusal_stands(world).await?;
+    assert!(message.contains("Sometimes"), "{message}");
+    rejection_persists(world).await?;
     let quotas: Api<ResourceQuota> = Api::default_namespaced(world.client.clone());
     let none = json!({"metadata": {"name": "none"}, "spec": {"hard": {"persistentvolumeclaims": "0"}}});
     quotas.create(&PostParams::default(), &serde_json::from_value(none)?).await?;
@@ -240,32 +242,32 @@ async fn refused(world: &World) -> Outcome {
 }
 
 /// The operator retries every few seconds. While the reason for the rejection is the same, it writes nothing.
-async fn refusal_stands(world: &World) -> Outcome {
-    let (before, tries) = (world.clusters().get("odd").await?, statefulsets_refused(world).await?);
-    world.await_until("one more try", async || Ok(statefulsets_refused(world).await? > tries)).await?;
+async fn rejection_persists(world: &World) -> Outcome {
+    let (before, tries) = (world.clusters().get("odd").await?, statefulsets_rejected(world).await?);
+    world.await_until("one more try", async || Ok(statefulsets_rejected(world).await? > tries)).await?;
     assert_eq!(world.clusters().get("odd").await?, before, "the object after one more try");
     Ok(())
 }
 
 /// The number of StatefulSets that the API server has rejected as invalid since it started.
-async fn statefulsets_refused(world: &World) -> Result<u64, Error> {
+async fn statefulsets_rejected(world: &World) -> Result<u64, Error> {
     let metrics = world.client.request_text(Request::get("/metrics").body(Vec::new())?).await?;
-    let refusals = metrics.lines().filter(|line| {
+    let rejections = metrics.lines().filter(|line| {
         line.starts_with("apiserver_request_total{")
             && line.contains("code=\"422\"")
             && line.contains("resource=\"statefulsets\"")
     });
-    refusals.map(|line| Ok(line.rsplit(' ').next().unwrap_or_default().parse::<u64>()?)).sum()
+    rejections.map(|line| Ok(line.rsplit(' ').next().unwrap_or_default().parse::<u64>()?)).sum()
 }
 
-async fn founding(world: &World) -> Outcome {
+async fn bootstrap(world: &World) -> Outcome {
     world.create("main", 1, json!({})).await?;
     world.await_ready("main", 1).await?;
     let mut session = world.session("main", 0).await?;
     session.put("first", "1").await?;
     assert_eq!(session.get("first").await?.as_deref(), Some("1"));
-    let refused = async { world.anonymous_session("main", 0).await?.get("first").await }.await;
-    assert!(refused.is_err(), "it asks its clients for certificates");
+    let rejected = async { world.anonymous_session("main", 0).await?.get("first").await }.await;
+    assert!(rejected.is_err(), "it asks its clients for certificates");
     // Fields that cannot be changed.
     for (patch, expected) in [
         (json!({"spec": {"storage": {"size": "256Mi"}}}), "cannot be less than status.storage.minCapacity"),

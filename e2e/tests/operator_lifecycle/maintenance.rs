@@ -62,8 +62,8 @@ async fn ask(world: &World, maintenance: Value) -> Outcome {
 async fn await_condition(world: &World, name: &str, kind: &str, expected: (&str, &str)) -> Outcome {
     world
         .await_until(&format!("{kind} being {expected:?}"), async || {
-            let said = world.condition(name, kind).await?;
-            Ok(said.is_some_and(|one| (one.status.as_str(), one.reason.as_str()) == expected))
+            let message = world.condition(name, kind).await?;
+            Ok(message.is_some_and(|one| (one.status.as_str(), one.reason.as_str()) == expected))
         })
         .await
 }
@@ -101,8 +101,8 @@ async fn fill(session: &mut Session) -> Outcome {
     let value = "x".repeat(1_000_000);
     for _ in 0..WRITES_MAX {
         if let Err(error) = session.put("large", &value).await {
-            let refused = error.to_string();
-            assert!(refused.contains("etcdserver: mvcc: database space exceeded"), "{refused}");
+            let rejection = error.to_string();
+            assert!(rejection.contains("etcdserver: mvcc: database space exceeded"), "{rejection}");
             return Ok(());
         }
     }

@@ -83,7 +83,7 @@ pub async fn deleted_node(world: &World) -> Outcome {
 struct Away {
     pod: String,
     node: u32,
-    witness: u32,
+    observer: u32,
     /// The ids of the members before the fault.
     ids: Vec<Option<String>>,
 }
@@ -97,28 +97,28 @@ impl Away {
         let member = candidate.ok_or("every member runs beside the operator")?;
         let pod = member.name.clone();
         let node = (1..=3).find(|node| Some(node_name(*node)) == member.node).ok_or("a node of another cluster")?;
-        let witness = (0..3).find(|ordinal| format!("main-{ordinal}") != pod).ok_or("there is no other member")?;
+        let observer = (0..3).find(|ordinal| format!("main-{ordinal}") != pod).ok_or("there is no other member")?;
         world.lead("main", &pod).await?;
         println!("       {pod} on {} goes away; the operator is on {operator}", node_name(node));
-        Ok(Self { pod, node, witness, ids: world.member_ids("main").await? })
+        Ok(Self { pod, node, observer, ids: world.member_ids("main").await? })
     }
 
     /// The node fails, and the other members continue to serve.
     async fn be_gone(&self, world: &World, go: impl FnOnce() -> quorate_e2e::kubernetes::Result<()>) -> Outcome {
-        let load = Load::start(world.session("main", self.witness).await?);
+        let load = Load::start(world.session("main", self.observer).await?);
         world.await_until("the first puts", async || Ok(load.successes() > 10)).await?;
         // On a busy machine there may have been an election since, and a member that misses probes is out of service
         // until it responds.
         world.lead("main", &self.pod).await?;
         self.await_in_service(world).await?;
-        let witness = world.session("main", self.witness).await?;
+        let observer = world.session("main", self.observer).await?;
         let led = u64::from_str_radix(self.ids[self.ordinal()?].as_ref().ok_or("the leader has no id")?, 16)?;
         let since = Timestamp::now();
         go()?;
         self.await_out_of_service(world, since).await?;
         world
             .await_until("another leader", async || {
-                let status = MaintenanceClient::new(witness.channel()).status(StatusRequest {}).await;
+                let status = MaintenanceClient::new(observer.channel()).status(StatusRequest {}).await;
                 Ok(status.is_ok_and(|status| ![0, led].contains(&status.get_ref().leader)))
             })
             .await?;

@@ -25,14 +25,14 @@ pub async fn lost_majority(world: &World) -> Outcome {
     let (cluster_id, ids) = (world.status("vital").await?.cluster_id, world.member_ids("vital").await?);
     let lost = |ordinal: usize| json!({"member": format!("vital-{ordinal}"), "memberID": ids[ordinal]});
     let task: Value = json!({"cluster": "vital", "recoverQuorum": {"lost": [lost(1), lost(2)]}});
-    let refused = requests::ended(world, "too-early", task.clone()).await?;
-    assert_eq!((refused.phase, refused.reason.as_str()), (OperationPhase::Failed, "QuorumHeld"));
+    let rejected = requests::ended(world, "too-early", task.clone()).await?;
+    assert_eq!((rejected.phase, rejected.reason.as_str()), (OperationPhase::Failed, "QuorumHeld"));
 
     // The operator would replace the first before the second is lost.
     world.without_operator(lose_two(world, "vital")).await?;
     world.await_condition("vital", "Stalled", "DisksLost").await?;
-    let said = world.condition("vital", "Stalled").await?.map(|condition| condition.message).unwrap_or_default();
-    println!("       {said}");
+    let message = world.condition("vital", "Stalled").await?.map(|condition| condition.message).unwrap_or_default();
+    println!("       {message}");
     requests::done(world, "recover", task).await?;
     world.await_ready("vital", 3).await?;
     assert_ne!(world.status("vital").await?.cluster_id, cluster_id, "the lost members would be let in again");

@@ -29,16 +29,16 @@ pub async fn leader_moved(world: &World) -> Outcome {
 
 /// While one of three members hangs, no other one is restarted. The operation is rejected, and the message names the
 /// missing member.
-pub async fn refused_for_the_quorum(world: &World) -> Outcome {
+pub async fn rejected_for_the_quorum(world: &World) -> Outcome {
     let (uids, [silent, other]) = (world.pod_uids("main").await?, followers(world).await?);
     world.signal_server(&silent, Signal::SIGSTOP)?;
-    let refused = ended(world, "at-risk", json!({"restart": {"member": other}})).await;
+    let rejected = ended(world, "at-risk", json!({"restart": {"member": other}})).await;
     // This is also done after a failure, because the next scenarios need the member. The kubelet may have restarted it already.
     let _ = world.signal_server(&silent, Signal::SIGCONT);
-    let refused = refused?;
-    println!("       {}", refused.message);
-    assert_eq!((refused.phase, refused.reason.as_str()), (OperationPhase::Failed, "QuorumAtRisk"));
-    assert_eq!(refused.message, format!("cannot restart {other}: {silent} is not ready"));
+    let rejected = rejected?;
+    println!("       {}", rejected.message);
+    assert_eq!((rejected.phase, rejected.reason.as_str()), (OperationPhase::Failed, "QuorumAtRisk"));
+    assert_eq!(rejected.message, format!("cannot restart {other}: {silent} is not ready"));
     assert_eq!(world.pod_uids("main").await?, uids, "nobody was touched");
     world.await_ready("main", 3).await
 }
@@ -76,20 +76,20 @@ pub async fn fenced(world: &World) -> Outcome {
     create(world, "fence", json!({"fence": {"member": member}})).await?;
     world
         .await_until("a fenced member", async || {
-            let status = orders(world).get("fence").await?.status;
+            let status = operations(world).get("fence").await?.status;
             Ok(status.is_some_and(|status| status.reason == "Fenced") && world.ready_pods("main").await?.len() == 2)
         })
         .await?;
-    let refused = ended(world, "fence-again", json!({"fence": {"member": other}})).await?;
-    assert_eq!((refused.phase, refused.reason.as_str()), (OperationPhase::Failed, "QuorumAtRisk"));
-    assert!(refused.message.contains(&format!("{member} is not ready")), "{}", refused.message);
+    let rejected = ended(world, "fence-again", json!({"fence": {"member": other}})).await?;
+    assert_eq!((rejected.phase, rejected.reason.as_str()), (OperationPhase::Failed, "QuorumAtRisk"));
+    assert!(rejected.message.contains(&format!("{member} is not ready")), "{}", rejected.message);
     // The nodes learn a little later than the operator that the Service no longer leads to the fenced member.
     world
         .await_until("a put beside the fence", async || {
             Ok(world.service_session("main").await?.put_once("beside the fence", "1").await.is_ok())
         })
         .await?;
-    orders(world).delete("fence", &DeleteParams::default()).await?;
+    operations(world).delete("fence", &DeleteParams::default()).await?;
     world.await_until("three pods ready", async || Ok(world.ready_pods("main").await?.len() == 3)).await?;
     world.await_ready("main", 3).await?;
     assert_eq!((world.pod_uids("main").await?, world.member_ids("main").await?), (uids, ids));
@@ -105,8 +105,8 @@ pub async fn fenced(world: &World) -> Outcome {
 pub async fn tidied(world: &World) -> Outcome {
     done(world, "compact", json!({"compact": {}})).await?;
     done(world, "defragment", json!({"defragment": {}})).await?;
-    let refused = ended(world, "unknown", json!({"restart": {"member": "main-9"}})).await?;
-    assert_eq!((refused.phase, refused.reason.as_str()), (OperationPhase::Failed, "NoSuchMember"));
+    let rejected = ended(world, "unknown", json!({"restart": {"member": "main-9"}})).await?;
+    assert_eq!((rejected.phase, rejected.reason.as_str()), (OperationPhase::Failed, "NoSuchMember"));
     let two = json!({"restart": {"member": "main-1"}, "compact": {}});
     let error = create(world, "two", two).await.expect_err("one at a time").to_string();
     assert!(error.contains("exactly one of moveLeader, restart, replaceMember"), "{error}");
@@ -114,7 +114,7 @@ pub async fn tidied(world: &World) -> Outcome {
     create(world, "brief-unknown", json!({"restart": {"member": "main-9"}, "ttlSecondsAfterFinished": 1})).await?;
     world
         .await_until("both gone", async || {
-            let left = (orders(world).get_opt("brief").await?, orders(world).get_opt("brief-unknown").await?);
+            let left = (operations(world).get_opt("brief").await?, operations(world).get_opt("brief-unknown").await?);
             Ok(left == (None, None))
         })
         .await
@@ -141,31 +141,31 @@ async fn under_load(world: &World, prefix: &'static str, work: impl Future<Outpu
 }
 
 /// The only member of a cluster has all data, so it is not replaced.
-pub async fn refused(world: &World) -> Outcome {
+pub async fn rejected(world: &World) -> Outcome {
     let id = world.member_ids("main").await?.swap_remove(0);
-    let refused = ended(world, "last", json!({"replaceMember": {"member": "main-0", "memberID": id}})).await?;
-    println!("       {}", refused.message);
-    assert_eq!((refused.phase, refused.reason.as_str()), (OperationPhase::Failed, "QuorumAtRisk"));
+    let rejected = ended(world, "last", json!({"replaceMember": {"member": "main-0", "memberID": id}})).await?;
+    println!("       {}", rejected.message);
+    assert_eq!((rejected.phase, rejected.reason.as_str()), (OperationPhase::Failed, "QuorumAtRisk"));
     assert_eq!(
-        refused.conditions.iter().map(|one| one.type_.as_str()).collect::<Vec<_>>(),
+        rejected.conditions.iter().map(|one| one.type_.as_str()).collect::<Vec<_>>(),
         ["Failed", "Ready", "Stalled"]
     );
     world.await_ready("main", 1).await
 }
 
-fn orders(world: &World) -> Api<QuorateOperation> {
+fn operations(world: &World) -> Api<QuorateOperation> {
     Api::default_namespaced(world.client.clone())
 }
 
 pub async fn create(world: &World, name: &str, task: Value) -> Result<(), Error> {
-    let mut order = json!({
+    let mut request = json!({
         "apiVersion": "quorate.io/v1alpha1", "kind": "QuorateOperation", "metadata": {"name": name},
         "spec": {"cluster": "main"},
     });
     for (key, value) in task.as_object().into_iter().flatten() {
-        order["spec"][key] = value.clone();
+        request["spec"][key] = value.clone();
     }
-    orders(world).create(&PostParams::default(), &serde_json::from_value(order)?).await?;
+    operations(world).create(&PostParams::default(), &serde_json::from_value(request)?).await?;
     Ok(())
 }
 
@@ -181,10 +181,10 @@ pub async fn ended(world: &World, name: &str, task: Value) -> Result<QuorateOper
     let mut ended = None;
     world
         .await_until(&format!("the end of operation {name}"), async || {
-            ended = orders(world).get(name).await?.status.filter(|status| status.finished_at.is_some());
+            ended = operations(world).get(name).await?.status.filter(|status| status.finished_at.is_some());
             Ok(ended.is_some())
         })
         .await?;
-    orders(world).delete(name, &DeleteParams::default()).await?;
+    operations(world).delete(name, &DeleteParams::default()).await?;
     ended.ok_or_else(|| "it has ended".into())
 }

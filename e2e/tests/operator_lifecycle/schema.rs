@@ -59,8 +59,8 @@ pub async fn of_another_release(world: &World) -> Outcome {
     world
         .await_until("the operator saying what it cannot read", async || {
             let conditions = world.dynamic().get(STRANGE).await?.data["status"]["conditions"].take();
-            let said = |one: &Value| one["type"] == "Stalled" && one["reason"] == "InvalidSpec";
-            let stalled = conditions.as_array().and_then(|all| all.iter().find(|one| said(one)).cloned());
+            let is_reported = |one: &Value| one["type"] == "Stalled" && one["reason"] == "InvalidSpec";
+            let stalled = conditions.as_array().and_then(|all| all.iter().find(|one| is_reported(one)).cloned());
             Ok(stalled.is_some_and(|one| {
                 one["message"].as_str().is_some_and(|text| text.contains("spec.raft: unknown variant `Lan`"))
             }))
@@ -83,7 +83,7 @@ pub async fn of_this_release(world: &World) -> Outcome {
 }
 
 /// Checks the whole table by dry runs, which the API server checks but does not store.
-pub async fn refusals(world: &World) -> Outcome {
+pub async fn rejections(world: &World) -> Outcome {
     let table: Table = serde_json::from_str(include_str!("../../../operator/tests/objects.json"))?;
     let api = world.dynamic();
     let dry = PostParams { dry_run: true, ..PostParams::default() };
@@ -174,9 +174,9 @@ fn object(name: &str) -> Value {
 
 /// Sets a field, and creates missing parent objects.
 fn set(object: &mut Value, path: &str, value: &Value) {
-    let mut place = object;
+    let mut field = object;
     for key in path.trim_start_matches('/').split('/') {
-        place = &mut place[key];
+        field = &mut field[key];
     }
-    *place = value.clone();
+    *field = value.clone();
 }

@@ -20,8 +20,8 @@ pub async fn while_it_is(world: &World) -> Outcome {
     world.await_ready("main", 3).await?;
     let (object, members) = (world.clusters().get("main").await?, world.member_ids("main").await?);
     uninstall(world)?;
-    let refused = delete_dry(world).await.err().ok_or("a protected cluster can be deleted")?.to_string();
-    assert!(refused.contains("kubectl patch qc NAME --type=merge"), "{refused}");
+    let error = delete_dry(world).await.err().ok_or("a protected cluster can be deleted")?.to_string();
+    assert!(error.contains("kubectl patch qc NAME --type=merge"), "{error}");
     let before: Vec<Option<String>> = world.pod_uids("main").await?;
     let selector = ListParams::default().labels("quorate.io/cluster=main");
     world.pods().delete_collection(&DeleteParams::default(), &selector).await?;
@@ -83,9 +83,9 @@ fn uninstall(world: &World) -> Outcome {
     let [definitions, operator] = ["crds", "config/operator.yaml"].map(|path| sources.join(path).display().to_string());
     for _ in 0..2 {
         let delete = ["delete", "--ignore-not-found", "-f", &definitions, "-f", &operator];
-        let refused = world.cluster.kubectl(delete).err().ok_or("the definition was deleted")?.to_string();
-        if !refused.contains("every QuorateCluster would be deleted with this CRD") {
-            return Err(Error::from(refused));
+        let error = world.cluster.kubectl(delete).err().ok_or("the definition was deleted")?.to_string();
+        if !error.contains("every QuorateCluster would be deleted with this CRD") {
+            return Err(Error::from(error));
         }
     }
     Ok(())

@@ -39,7 +39,7 @@ pub async fn there_and_back(world: &World) -> Outcome {
     let storage = json!({"retention": {"whenDeleted": "Delete"}});
     world.create(NAME, 3, json!({"spec": {"update": update, "storage": storage}})).await?;
     world.await_ready(NAME, 3).await?;
-    refused(world, &after_next).await?;
+    rejected(world, &after_next).await?;
 
     let level = world.status(NAME).await?.feature_level;
     let mut loads = Vec::new();
@@ -62,7 +62,7 @@ pub async fn there_and_back(world: &World) -> Outcome {
         record.check_against(&changes, ELECTION_MIN)?;
         record.check_kept(&mut world.session(NAME, 0).await?).await?;
     }
-    refused(world, THIS).await?;
+    rejected(world, THIS).await?;
     cannot_be_read(world).await?;
 
     let session = world.session(NAME, 0).await?;
@@ -90,7 +90,7 @@ async fn go(world: &World, version: &str) -> Outcome {
 }
 
 /// The API server rejects this version, and its message says where the allowed versions are listed.
-async fn refused(world: &World, version: &str) -> Outcome {
+async fn rejected(world: &World, version: &str) -> Outcome {
     let error = world.patch(NAME, json!({"spec": {"version": version}})).await.expect_err(version).to_string();
     println!("       {error}");
     assert!(error.contains("one of the minor versions in status.versions"), "{error}");

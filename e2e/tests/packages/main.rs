@@ -24,9 +24,9 @@ fn source(path: &str) -> PathBuf {
 /// Runs a command that must succeed, and returns its output.
 fn run(command: &mut Command) -> String {
     let Output { status, stdout, stderr } = tie(command).stdin(Stdio::null()).output().unwrap();
-    let (said, wrong) = (String::from_utf8_lossy(&stdout), String::from_utf8_lossy(&stderr));
-    assert!(status.success(), "{command:?}: {status}; it said:\n{said}\n{wrong}");
-    said.into_owned()
+    let (output, wrong) = (String::from_utf8_lossy(&stdout), String::from_utf8_lossy(&stderr));
+    assert!(status.success(), "{command:?}: {status}; it said:\n{output}\n{wrong}");
+    output.into_owned()
 }
 
 /// Packs the binaries that were built for this test.
@@ -67,8 +67,8 @@ fn packages_run_a_member_whose_data_stay_until_they_are_purged() {
     let mut command = Command::new("bash");
     command.arg(source("e2e/tests/packages/boot.sh")).arg(dir.path()).arg("installed.sh").args(group.0.entries());
     let status = tie(&mut command).stdin(Stdio::null()).status().unwrap();
-    let said = fs::read_to_string(dir.path().join("said")).unwrap_or_default();
-    assert!(status.success() && said.ends_with("all of it holds\n"), "{status}; it said:\n{said}");
+    let output = fs::read_to_string(dir.path().join("said")).unwrap_or_default();
+    assert!(status.success() && output.ends_with("all of it holds\n"), "{status}; it said:\n{output}");
 }
 
 /// The checksum file in a directory of packages.

@@ -78,9 +78,9 @@ impl Node {
         let mut stream = TcpStream::connect((self.host.as_str(), self.patroni_port())).ok()?;
         stream.set_read_timeout(Some(Duration::from_secs(5))).ok()?;
         stream.write_all(b"GET /cluster HTTP/1.0\r\n\r\n").ok()?;
-        let mut answer = String::new();
-        stream.read_to_string(&mut answer).ok()?;
-        let view: Value = serde_json::from_str(answer.split_once("\r\n\r\n")?.1).ok()?;
+        let mut response = String::new();
+        stream.read_to_string(&mut response).ok()?;
+        let view: Value = serde_json::from_str(response.split_once("\r\n\r\n")?.1).ok()?;
         Some(view["members"].as_array()?.clone())
     }
 }
@@ -110,9 +110,9 @@ impl Database {
         let mut nodes = Vec::new();
         for number in 1..=NODES {
             let name = format!("pg{number}");
-            let place = dir.path().join(&name);
-            fs::create_dir(&place).unwrap();
-            let mut node = Node { name, host: host.clone(), number, dir: place, init: None };
+            let path = dir.path().join(&name);
+            fs::create_dir(&path).unwrap();
+            let mut node = Node { name, host: host.clone(), number, dir: path, init: None };
             let settings = settings(&node, &programs, &endpoints(&store).join(","), login);
             fs::write(node.dir.join("patroni.yml"), settings).unwrap();
             node.start();

@@ -49,8 +49,9 @@ pub async fn act(client: &Client, namespace: &str, cluster: Option<&Cluster<'_>>
             create_job(client, namespace, document).await
         }
         Act::Verify { backup, destination, stored } => {
-            let Cluster { desired, template, room, .. } = cluster.ok_or(Error::NoMember)?;
-            create_job(client, namespace, job::verify(desired, template, backup, destination, stored, room)).await
+            let Cluster { desired, template, room: volume_size, .. } = cluster.ok_or(Error::NoMember)?;
+            create_job(client, namespace, job::verify(desired, template, backup, destination, stored, volume_size))
+                .await
         }
         Act::Ship { document } => ship(client, namespace, document).await,
         Act::StopShipping { name, uid } => {

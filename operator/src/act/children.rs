@@ -74,7 +74,7 @@ pub async fn apply(context: &Context<'_>, child: &Child) -> Result<(), Error> {
     } else if *child == Child::StatefulSet {
         // If a PVC is rejected, for example by a quota, the StatefulSet controller tries it too and reports the error.
         if let Err(error) = volumes::create(context, render::claims_to_come(desired, observed)).await
-            && !error.is_refused()
+            && !error.is_rejected()
         {
             return Err(error);
         }
@@ -99,8 +99,10 @@ fn check_kept(live: &impl Serialize, wanted: &Value, child: Child, desired: &Des
 /// template that is rejected or mutated.
 pub async fn try_template(context: &Context<'_>, record: &Record) -> Result<(), Error> {
     let (desired, observed) = (context.desired, &context.observation.observed);
-    let Some(edition) = record.editions.others.last().filter(|_| observed.statefulset.is_some()) else { return Ok(()) };
-    let document = render::statefulset_of(desired, observed, (edition.number, &edition.template));
+    let Some(revision) = record.editions.others.last().filter(|_| observed.statefulset.is_some()) else {
+        return Ok(());
+    };
+    let document = render::statefulset_of(desired, observed, (revision.number, &revision.template));
     let api: Api<StatefulSet> = Api::namespaced(context.client.clone(), &desired.namespace);
     let field_manager = Some(FIELD_MANAGER.to_owned());
     let parameters = PatchParams { field_manager, dry_run: true, ..PatchParams::default() };
@@ -205,7 +207,7 @@ mod tests {
     use crate::tls::{Plane, SecretKind};
 
     /// A mock API server that is empty and accepts one create request.
-    async fn answer(State(has): State<Arc<AtomicBool>>, method: Method, uri: Uri, body: Bytes) -> Response {
+    async fn respond(State(has): State<Arc<AtomicBool>>, method: Method, uri: Uri, body: Bytes) -> Response {
         let is_list = ["/pods", "/persistentvolumeclaims"].iter().any(|end| uri.path().ends_with(end));
         let (code, reason) = match method {
             Method::GET if is_list => {
@@ -220,7 +222,7 @@ mod tests {
     }
 
     /// A mock API server whose quota is exhausted.
-    async fn refuse(method: Method) -> Response {
+    async fn reject(method: Method) -> Response {
         match method {
             Method::POST => failure(StatusCode::FORBIDDEN, "Forbidden"),
             _ => failure(StatusCode::METHOD_NOT_ALLOWED, "MethodNotAllowed"),
@@ -249,14 +251,17 @@ mod tests {
             check_untracked(&desired, &secret).map_err(|error| error.to_string())
         };
         assert_eq!(judge("another"), Ok(()));
-        let said = judge("main").unwrap_err();
-        assert!(said.starts_with("Secret ca was modified") && said.contains("app.kubernetes.io/instance"), "{said}");
+        let message = judge("main").unwrap_err();
+        assert!(
+            message.starts_with("Secret ca was modified") && message.contains("app.kubernetes.io/instance"),
+            "{message}"
+        );
     }
 
     #[tokio::test]
     async fn late_request_to_create_a_ca_does_not_replace_one_created_since() {
         let has = Arc::new(AtomicBool::new(false));
-        let server: Router = Router::new().fallback(answer).with_state(has);
+        let server: Router = Router::new().fallback(respond).with_state(has);
         let (client, desired) = (Client::new(server, "team"), fixture::desired(1));
         let observation = observation(&client, &desired).await;
         let context = Context { client: &client, desired: &desired, observation: &observation };
@@ -269,7 +274,7 @@ mod tests {
     #[tokio::test]
     async fn pvcs_of_the_current_size_are_created_before_their_pods_and_a_quota_does_not_block_pods() {
         let has = Arc::new(AtomicBool::new(false));
-        let server: Router = Router::new().fallback(answer).with_state(Arc::clone(&has));
+        let server: Router = Router::new().fallback(respond).with_state(Arc::clone(&has));
         let (client, mut desired) = (Client::new(server, "team"), fixture::desired(3));
         desired.storage.size = "2Gi".to_owned();
         let mut observed = fixture::running(&desired, 2);
@@ -280,11 +285,11 @@ mod tests {
         record.operation = Some(fixture::operation(2, Work::Join { disk: None }));
         let mut observation = observation(&client, &desired).await;
         observation.observed = observed;
-        let server: Router = Router::new().fallback(refuse);
+        let server: Router = Router::new().fallback(reject);
         for client in [client, Client::new(server, "team")] {
             let context = Context { client: &client, desired: &desired, observation: &observation };
             let error = apply(&context, &Child::StatefulSet).await.expect_err("neither server changes anything");
-            assert!(!error.is_refused(), "the StatefulSet was to be changed: {error}");
+            assert!(!error.is_rejected(), "the StatefulSet was to be changed: {error}");
         }
         assert!(has.load(Ordering::Relaxed), "the claim was created");
     }

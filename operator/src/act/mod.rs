@@ -74,7 +74,7 @@ impl Error {
 
     /// Whether the API server or an admission controller rejected the write. Only a change of the spec or the policy
     /// helps.
-    pub fn is_refused(&self) -> bool {
+    pub fn is_rejected(&self) -> bool {
         matches!(self, Self::Kubernetes(kube::Error::Api(status)) if matches!(status.code, 400 | 403 | 422))
     }
 
@@ -89,7 +89,7 @@ impl Error {
     }
 
     /// Whether the request to the API server timed out. It may still have been applied.
-    pub fn is_unanswered(&self) -> bool {
+    pub fn is_timeout(&self) -> bool {
         matches!(self, Self::Kubernetes(error) if kubernetes::is_timeout(error))
     }
 

@@ -17,18 +17,18 @@ pub fn message(error: &Error) -> String {
 /// The stall for an action's failure, if it needs an administrator. `tries` counts the earlier failures.
 pub fn stall(action: &'static str, error: &Error, tries: u32) -> Option<Stall> {
     let reason = match error {
-        error if error.is_refused() => StallReason::Refused,
+        error if error.is_rejected() => StallReason::Refused,
         error if error.is_unsupported() => StallReason::NotSupported,
         Error::Overruled { .. } => StallReason::Overruled,
-        error if error.is_unanswered() => StallReason::NoAnswer,
+        error if error.is_timeout() => StallReason::NoAnswer,
         _ if tries >= TRIES_MIN => StallReason::Failing,
         _ => return None,
     };
-    let said = match error {
-        error if error.is_unanswered() => {
+    let reported = match error {
+        error if error.is_timeout() => {
             format!("{error}: check for a hanging admission webhook, and see the API server's log")
         }
         error => message(error),
     };
-    Some(Stall::new(reason, format!("{action}: {said}")))
+    Some(Stall::new(reason, format!("{action}: {reported}")))
 }

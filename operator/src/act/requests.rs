@@ -38,11 +38,11 @@ pub async fn write_status(
 
 /// Reports in the status of a `QuorateOperation` that its cluster does not exist, conditional on the version that was
 /// read.
-pub async fn report_no_cluster(client: &Client, namespace: &str, order: &DynamicObject) -> Result<(), kube::Error> {
-    let cluster = order.data["spec"]["cluster"].as_str().unwrap_or_default();
-    let (uid, resource_version) = (order.uid().unwrap_or_default(), order.resource_version().unwrap_or_default());
-    let (api, status) = (orders(client, namespace), request_without_cluster(cluster));
-    patch_operation_status(&api, &order.name_any(), &uid, &resource_version, &status).await
+pub async fn report_no_cluster(client: &Client, namespace: &str, request: &DynamicObject) -> Result<(), kube::Error> {
+    let cluster = request.data["spec"]["cluster"].as_str().unwrap_or_default();
+    let (uid, resource_version) = (request.uid().unwrap_or_default(), request.resource_version().unwrap_or_default());
+    let (api, status) = (requests(client, namespace), request_without_cluster(cluster));
+    patch_operation_status(&api, &request.name_any(), &uid, &resource_version, &status).await
 }
 
 async fn patch_operation_status(
@@ -98,10 +98,10 @@ fn to_status(status: &OperationRequestStatus, now: Timestamp) -> QuorateOperatio
 }
 
 fn api(context: &Context<'_>) -> Api<DynamicObject> {
-    orders(context.client, &context.desired.namespace)
+    requests(context.client, &context.desired.namespace)
 }
 
-fn orders(client: &Client, namespace: &str) -> Api<DynamicObject> {
+fn requests(client: &Client, namespace: &str) -> Api<DynamicObject> {
     let resource = ApiResource::erase::<QuorateOperation>(&());
     Api::namespaced_with(client.clone(), namespace, &resource)
 }

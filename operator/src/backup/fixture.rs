@@ -53,8 +53,8 @@ pub fn asks(schedule: &str) -> ClusterBackupSpec {
 
 /// A cluster with two members that can serve as backup sources.
 pub fn cluster(desired: &Desired) -> Cluster<'_> {
-    let (template, sources, room) = (desired.template.clone(), vec![1, 0], "1Gi".to_owned());
-    Cluster { desired, template, sources, sleeps: false, room, missing: Vec::new() }
+    let (template, sources, volume_size) = (desired.template.clone(), vec![1, 0], "1Gi".to_owned());
+    Cluster { desired, template, sources, sleeps: false, room: volume_size, missing: Vec::new() }
 }
 
 /// A Job of a backup.

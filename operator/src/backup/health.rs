@@ -36,8 +36,8 @@ pub fn health(desired: &Desired, observed: &Observed, now: Timestamp) -> Option<
         let message = format!("cannot create the next backup: {message}; {}", health.message);
         return Some(Health { is_good: false, reason, message, ..health });
     }
-    let trouble = inventory::taken(observed).or_else(|| continuous::trouble(observed)).filter(|_| health.is_good);
-    Some(match trouble {
+    let problem = inventory::taken(observed).or_else(|| continuous::problem(observed)).filter(|_| health.is_good);
+    Some(match problem {
         Some(Failure { reason, message }) => {
             Health { is_good: false, reason, message: format!("{message}; {}", health.message), ..health }
         }
@@ -49,8 +49,8 @@ pub fn health(desired: &Desired, observed: &Observed, now: Timestamp) -> Option<
 }
 
 fn of_backups(desired: &Desired, made: &[ObservedBackup], now: Timestamp) -> Option<Health> {
-    let place = desired.backup.as_ref()?.destination.place();
-    let is_here = |one: &ObservedBackup| one.status.place.as_ref().is_none_or(|its| *its == place);
+    let location = desired.backup.as_ref()?.destination.location();
+    let is_here = |one: &ObservedBackup| one.status.place.as_ref().is_none_or(|its| *its == location);
     let own: Vec<&ObservedBackup> = made.iter().filter(|one| one.is_of(desired) && is_here(one)).collect();
     let good = own.iter().filter(|one| one.is_complete()).filter_map(|one| {
         let (name, time) = (one.status.name.clone()?, whole_seconds(one.status.time.as_ref()?.0));
@@ -65,8 +65,8 @@ fn of_backups(desired: &Desired, made: &[ObservedBackup], now: Timestamp) -> Opt
     };
     let ended = own.iter().filter(|one| one.status.phase.is_over()).max_by_key(|one| one.finished_at());
     let failed = ended.filter(|one| one.status.phase == BackupPhase::Failed);
-    let trouble = if let Some(trouble) = schedule::trouble(desired) {
-        Some((BackupReason::InvalidSchedule.as_str(), trouble))
+    let problem = if let Some(problem) = schedule::problem(desired) {
+        Some((BackupReason::InvalidSchedule.as_str(), problem))
     } else if let Some(blocked) = own.iter().find(|one| run::is_blocked(one, now)) {
         Some((BackupReason::NotRunning.as_str(), format!("{} makes no progress{}", blocked.name, run::stuck(blocked))))
     } else if let Some(lost) = ended.filter(|one| one.is_missing()) {
@@ -81,7 +81,7 @@ fn of_backups(desired: &Desired, made: &[ObservedBackup], now: Timestamp) -> Opt
     } else {
         last.is_none().then(|| (BackupReason::NoBackup.as_str(), none_yet(desired, &own)))
     };
-    Some(match trouble {
+    Some(match problem {
         Some((reason, message)) => {
             Health { is_good: false, reason: reason.to_owned(), message: format!("{message}; {newest}"), first, last }
         }
@@ -139,32 +139,41 @@ mod tests {
             (vec![good.clone(), waits.clone()], 2, "Verified", "good-stored"),
             (vec![good.clone(), waits], 3, "RunLate", "for 2026-01-03T00:00:00Z is waiting for waits to finish"),
         ] {
-            let said = of_backups(&desired, &made, time(day) + jiff::SignedDuration::from_hours(2)).unwrap();
-            assert_eq!((said.is_good, said.reason.as_str()), (reason == "Verified", reason), "{}", said.message);
-            assert!(said.message.contains(message), "{}", said.message);
+            let reported = of_backups(&desired, &made, time(day) + jiff::SignedDuration::from_hours(2)).unwrap();
+            assert_eq!(
+                (reported.is_good, reported.reason.as_str()),
+                (reason == "Verified", reason),
+                "{}",
+                reported.message
+            );
+            assert!(reported.message.contains(message), "{}", reported.message);
         }
         desired.backup = Some(asks("0 25 * * *"));
-        let said = of_backups(&desired, &[good], time(2)).unwrap();
-        assert!(said.message.starts_with("no backups are scheduled: spec.backup.schedule: \"25\""), "{}", said.message);
+        let reported = of_backups(&desired, &[good], time(2)).unwrap();
+        assert!(
+            reported.message.starts_with("no backups are scheduled: spec.backup.schedule: \"25\""),
+            "{}",
+            reported.message
+        );
     }
 
     #[test]
     fn missing_permission_is_reported_instead_of_no_backups() {
         let desired = Desired { backup: Some(asks("0 0 * * *")), ..fixture::desired(3) };
         let mut observed = fixture::running(&desired, 3);
-        let said = |observed: &Observed| {
-            let said = health(&desired, observed, time(2)).unwrap();
-            (said.is_good, said.reason, said.message)
+        let reported = |observed: &Observed| {
+            let reported = health(&desired, observed, time(2)).unwrap();
+            (reported.is_good, reported.reason, reported.message)
         };
         let failure = |reason: &str, message: &str| Failure { reason: reason.to_owned(), message: message.to_owned() };
         observed.backups = vec![complete("good", 2)];
         observed.refused_backup = Some(failure("Refused", "it may not be created"));
         let expected = "cannot create the next backup: it may not be created; the newest good backup is good-stored";
-        assert_eq!(said(&observed), (false, "Refused".to_owned(), expected.to_owned()));
+        assert_eq!(reported(&observed), (false, "Refused".to_owned(), expected.to_owned()));
         observed.backups.clear();
         observed.unread_backups =
             Some(BackupListError { why: failure("NotPermitted", "it may not list"), may_pass: false });
-        assert_eq!(said(&observed), (false, "NotPermitted".to_owned(), "it may not list".to_owned()));
+        assert_eq!(reported(&observed), (false, "NotPermitted".to_owned(), "it may not list".to_owned()));
     }
 
     #[test]
@@ -173,21 +182,24 @@ mod tests {
         desired.backup = Some(asks("0 0 * * *"));
         let mut observed = fixture::running(&desired, 3);
         observed.backups = vec![complete("good", 2)];
-        let said = |observed: &Observed| {
-            let said = health(&desired, observed, time(2)).unwrap();
-            (said.is_good, said.reason, said.message)
+        let reported = |observed: &Observed| {
+            let reported = health(&desired, observed, time(2)).unwrap();
+            (reported.is_good, reported.reason, reported.message)
         };
-        assert_eq!(said(&observed).2, "the newest good backup is good-stored");
+        assert_eq!(reported(&observed).2, "the newest good backup is good-stored");
         observed.continuous = Some(ObservedContinuousBackup::default());
-        assert!(said(&observed).2.ends_with("good-stored, and continuous backup is up to date"));
+        assert!(reported(&observed).2.ends_with("good-stored, and continuous backup is up to date"));
         observed.continuous.as_mut().unwrap().behind = jiff::SignedDuration::from_secs(11);
-        assert_eq!(said(&observed), (true, "Verified".to_owned(), "the newest good backup is good-stored".to_owned()));
+        assert_eq!(
+            reported(&observed),
+            (true, "Verified".to_owned(), "the newest good backup is good-stored".to_owned())
+        );
         observed.continuous.as_mut().unwrap().behind = jiff::SignedDuration::from_mins(5);
-        let (is_good, reason, message) = said(&observed);
+        let (is_good, reason, message) = reported(&observed);
         assert_eq!((is_good, reason.as_str()), (false, "NoAnswer"));
         assert!(message.ends_with("; the newest good backup is good-stored"), "{message}");
         observed.backups.clear();
-        assert_eq!(said(&observed).1, "NoBackup", "that is worse");
+        assert_eq!(reported(&observed).1, "NoBackup", "that is worse");
     }
 
     #[test]

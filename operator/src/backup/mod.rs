@@ -30,7 +30,7 @@ use crate::reason::{BackupReason, EventReason, NewEvent};
 pub use crate::compat::in_backup::*;
 pub use health::{Health, health};
 pub(crate) use inventory::missing;
-pub use run::refused;
+pub use run::rejected;
 
 /// The observed backup objects of a cluster.
 #[derive(Clone, Debug, Default)]
@@ -76,8 +76,15 @@ impl<'a> Cluster<'a> {
         sources.sort_by_key(|ordinal| facts.leads(*ordinal));
         let template = observed.record.record().map_or(&desired.template, |record| &record.template).clone();
         let sizes = observed.volumes.values().map(|volume| &volume.request).chain([&desired.storage.size]);
-        let room = sizes.max_by_key(|size| quantity_bytes(size).unwrap_or(0)).cloned().unwrap_or_default();
-        Self { desired, template, sources, sleeps: is_stopped(desired, observed), room, missing: missing(observed) }
+        let volume_size = sizes.max_by_key(|size| quantity_bytes(size).unwrap_or(0)).cloned().unwrap_or_default();
+        Self {
+            desired,
+            template,
+            sources,
+            sleeps: is_stopped(desired, observed),
+            room: volume_size,
+            missing: missing(observed),
+        }
     }
 
     /// The future time until which the continuous backup pod from before an in-place restore may still write. A backup would take it for a
@@ -183,10 +190,10 @@ pub fn event(
         }
         Act::WriteScheduleStatus { schedule, status } => {
             let before = seen.schedules.iter().find(|one| one.uid == schedule.uid)?;
-            let trouble = status.conditions.iter().find(|one| one.status == "False")?;
-            let is_new = !before.status.conditions.iter().any(|one| one.message == trouble.message);
+            let problem = status.conditions.iter().find(|one| one.status == "False")?;
+            let is_new = !before.status.conditions.iter().any(|one| one.message == problem.message);
             is_new.then(|| {
-                ("QuorateBackupSchedule", schedule.clone(), event(true, EventReason::NotReady, &trouble.reason))
+                ("QuorateBackupSchedule", schedule.clone(), event(true, EventReason::NotReady, &problem.reason))
             })
         }
         Act::Ship { .. } | Act::StopShipping { .. } => {

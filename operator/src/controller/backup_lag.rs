@@ -18,16 +18,16 @@ pub(super) struct BackupLag(Mutex<HashMap<String, Memory>>);
 struct Memory {
     /// All changes before this time were reported as stored.
     until: Option<Timestamp>,
-    refused: Option<Failure>,
+    rejection: Option<Failure>,
 }
 
 impl BackupLag {
     /// Sets or clears the reason for which Kubernetes rejects the Deployment.
-    pub(super) fn note(&self, cluster: &str, refused: Option<Failure>) {
+    pub(super) fn note(&self, cluster: &str, rejection: Option<Failure>) {
         let mut all = self.all();
-        match refused {
-            Some(_) => all.entry(cluster.to_owned()).or_default().refused = refused,
-            None => drop(all.get_mut(cluster).and_then(|memory| memory.refused.take())),
+        match rejection {
+            Some(_) => all.entry(cluster.to_owned()).or_default().rejection = rejection,
+            None => drop(all.get_mut(cluster).and_then(|memory| memory.rejection.take())),
         }
     }
 
@@ -49,9 +49,9 @@ impl BackupLag {
             observed.continuous = None;
             return;
         }
-        let refused = all.get(&cluster).and_then(|memory| memory.refused.clone());
-        if refused.is_some() {
-            observed.continuous.get_or_insert_default().trouble = refused;
+        let rejected = all.get(&cluster).and_then(|memory| memory.rejection.clone());
+        if rejected.is_some() {
+            observed.continuous.get_or_insert_default().trouble = rejected;
         }
         let Some(seen) = &mut observed.continuous else {
             all.insert(cluster, Memory::default());
@@ -93,8 +93,8 @@ mod tests {
                 Observed { continuous: seen, backups: vec![complete("good", 2)], ..fixture::running(&desired, 3) };
             let shown = shown.map(|behind_seconds| ContinuousBackupStatus { behind_seconds, behind_revisions: None });
             shipping.complete(&desired, &mut observed, shown.as_ref(), now);
-            let said = backup::health(&desired, &observed, now).unwrap();
-            (observed.continuous.map(|seen| seen.behind.as_secs()), said.is_good)
+            let reported = backup::health(&desired, &observed, now).unwrap();
+            (observed.continuous.map(|seen| seen.behind.as_secs()), reported.is_good)
         };
         let (reason, message) = ("PlaceFull".to_owned(), "no room is left".to_owned());
         let report =
@@ -105,8 +105,8 @@ mod tests {
         assert_eq!(behind(&BackupLag::default(), Some(4_096), ready), (Some(0), true));
         let silent = || Some(ObservedContinuousBackup::default());
         for (shown, seconds) in [(None, 0), (Some(0), 0), (Some(64), 32)] {
-            let said = behind(&BackupLag::default(), shown, silent());
-            assert_eq!(said, (Some(seconds), true), "its pod is started anew, too");
+            let reported = behind(&BackupLag::default(), shown, silent());
+            assert_eq!(reported, (Some(seconds), true), "its pod is started anew, too");
         }
         let begins = BackupLag::default();
         assert_eq!(behind(&begins, None, None), (None, true));
@@ -139,8 +139,8 @@ mod tests {
             Some(ObservedContinuousBackup { is_ready: true, ..ObservedContinuousBackup::default() });
         assert_eq!(behind(1_300, reached_by_its_kubelet), Some(0));
         assert_eq!((behind(1_400, None), behind(1_500, silent())), (None, Some(0)), "it began anew");
-        let refused = Failure { reason: "Refused".to_owned(), message: "it is forbidden".to_owned() };
-        shipping.note("team/main", Some(refused));
+        let rejection = Failure { reason: "Refused".to_owned(), message: "it is forbidden".to_owned() };
+        shipping.note("team/main", Some(rejection));
         assert_eq!((behind(1_600, None), behind(1_700, None)), (Some(100), Some(200)));
         shipping.note("team/main", None);
         assert_eq!(behind(1_800, None), None);

@@ -37,7 +37,7 @@ const RETRY: Duration = Duration::from_secs(10);
 /// this release cannot read. A reconcile that sees a new spec ends the delay.
 const UNKNOWN: Duration = Duration::from_secs(120);
 /// Delay after Kubernetes rejects a new backup or the continuous backup Deployment.
-const REFUSED: Duration = Duration::from_secs(60);
+const REJECTION_BACKOFF: Duration = Duration::from_secs(60);
 
 pub(super) type WorkQueue = super::work_queue::WorkQueue<ClusterSummary>;
 
@@ -48,7 +48,7 @@ pub(super) struct ClusterSummary {
     pub generation: i64,
     pub has_quorum: bool,
     /// The last known good template revision, whose image continuous backup runs.
-    pub edition: u32,
+    pub template_revision: u32,
     /// Number of backups that have disappeared from the destination and are still shown as complete.
     pub missing: usize,
     pub is_stopped: bool,
@@ -136,7 +136,7 @@ async fn round(shared: &Shared, name: &str) -> Result<Option<Duration>, Error> {
         }
         let now = Timestamp::now();
         let Some((act, why)) = backup::next(of_cluster.as_ref(), &seen, now) else {
-            shared.backups.refuse(name, None);
+            shared.backups.set_rejection(name, None);
             let pause = backup::idle_time(of_cluster.as_ref(), &seen, now);
             return Ok(Some(pause.unsigned_abs()));
         };
@@ -166,29 +166,29 @@ async fn perform(
     shared.check_lease()?;
     let mut done = act::backups::act(&shared.client, namespace, cluster, &act).await;
     // A quota or policy that rejects the Job fails only this backup.
-    let refused = match (&done, &act) {
-        (Err(error), Act::Create { backup, .. } | Act::Verify { backup, .. }) if error.is_refused() => {
-            backup::refused(backup, &error.to_string(), Timestamp::now())
+    let rejected = match (&done, &act) {
+        (Err(error), Act::Create { backup, .. } | Act::Verify { backup, .. }) if error.is_rejected() => {
+            backup::rejected(backup, &error.to_string(), Timestamp::now())
         }
         _ => None,
     };
-    if let Some(refused) = refused {
-        (act, why) = refused;
+    if let Some(rejected) = rejected {
+        (act, why) = rejected;
         shared.check_lease()?;
         done = act::backups::act(&shared.client, namespace, cluster, &act).await;
     }
     let name = act.name();
     if matches!(act, Act::Ask { .. } | Act::Ship { .. } | Act::StopShipping { .. }) {
         // These actions have no object whose status could report a rejection.
-        let refused = done.as_ref().err().and_then(|error| persistent_rejection(&act, error));
+        let rejected = done.as_ref().err().and_then(|error| persistent_rejection(&act, error));
         match act {
-            Act::Ask { .. } => shared.backups.refuse(owner, refused.clone()),
-            _ => shared.backup_lag.note(owner, refused.clone()),
+            Act::Ask { .. } => shared.backups.set_rejection(owner, rejected.clone()),
+            _ => shared.backup_lag.note(owner, rejected.clone()),
         }
-        if let Some(Failure { message, .. }) = refused {
+        if let Some(Failure { message, .. }) = rejected {
             tracing::warn!(cluster = owner, action = name, error = message, "Kubernetes rejected the action");
             shared.metrics.action(name, "failed");
-            return Ok(Some(REFUSED));
+            return Ok(Some(REJECTION_BACKOFF));
         }
     }
     match done {
@@ -223,10 +223,10 @@ async fn perform(
 /// Why Kubernetes rejects an action, if the rejection will persist. The backup's name is omitted: it changes every
 /// minute, and every status change triggers a reconcile.
 fn persistent_rejection(act: &Act, error: &act::Error) -> Option<Failure> {
-    let said = (error.is_refused() || error.is_overruled()).then(|| act::rejection::message(error))?;
+    let reported = (error.is_rejected() || error.is_overruled()).then(|| act::rejection::message(error))?;
     let message = match act {
-        Act::Ask { name, .. } => said.replace(&format!(" \"{name}\""), ""),
-        _ => said,
+        Act::Ask { name, .. } => reported.replace(&format!(" \"{name}\""), ""),
+        _ => reported,
     };
     Some(Failure::new(BackupReason::Refused, message))
 }
@@ -241,14 +241,14 @@ mod tests {
 
     #[test]
     fn repeatedly_rejected_backup_has_a_stable_message() {
-        let said = |name: &str| {
+        let reported = |name: &str| {
             let ask = Act::Ask { name: name.to_owned(), spec: Box::new(fixture::backup(name).spec) };
             let words = format!("quoratebackups.quorate.io \"{name}\" is forbidden: exceeded quota");
             let status = Status::failure(&words, "Forbidden").with_code(403);
             persistent_rejection(&ask, &act::Error::Kubernetes(kube::Error::Api(Box::new(status)))).unwrap().message
         };
         let words = "quoratebackups.quorate.io is forbidden: exceeded quota";
-        assert_eq!([said("main-202601010000"), said("main-202601010001")], [words, words]);
+        assert_eq!([reported("main-202601010000"), reported("main-202601010001")], [words, words]);
     }
 
     #[test]
@@ -258,7 +258,7 @@ mod tests {
         let seen = |generation, has_quorum| ClusterSummary {
             generation,
             has_quorum,
-            edition: 0,
+            template_revision: 0,
             missing: 0,
             is_stopped: false,
             since: None,
@@ -281,9 +281,9 @@ mod tests {
         queue.end("team/main", Some(Duration::from_secs(60)), at(63));
         queue.wake_all();
         assert_eq!(queue.take(8, at(64)), ["team/main"], "something of it may be gone");
-        let refused = Some(Failure { reason: "Refused".to_owned(), message: "it is forbidden".to_owned() });
-        queue.refuse("team/main", refused.clone());
-        assert_eq!((queue.refused("team/main"), queue.refused("team/other")), (refused, None));
+        let rejection = Some(Failure { reason: "Refused".to_owned(), message: "it is forbidden".to_owned() });
+        queue.set_rejection("team/main", rejection.clone());
+        assert_eq!((queue.rejection("team/main"), queue.rejection("team/other")), (rejection, None));
         queue.end("team/main", None, at(64));
         queue.wake_all();
         assert!(queue.take(8, at(65)).is_empty(), "it is forgotten");

@@ -24,7 +24,7 @@ struct Memory {
     requests: AtomicU32,
 }
 
-async fn answer(State(memory): State<Arc<Memory>>, method: Method, uri: Uri, body: Bytes) -> Response {
+async fn respond(State(memory): State<Arc<Memory>>, method: Method, uri: Uri, body: Bytes) -> Response {
     memory.requests.fetch_add(1, Ordering::Relaxed);
     let (path, mut object) = (uri.path(), memory.object.lock().unwrap());
     let is_list = ["/pods", "/persistentvolumeclaims"].iter().any(|end| path.ends_with(end));
@@ -62,7 +62,7 @@ async fn of_half_an_hour(change: impl FnOnce(&mut Value), kind: &str) -> (u32, S
     });
     change(&mut object);
     let memory = Arc::new(Memory { object: Mutex::new(object), requests: AtomicU32::new(0) });
-    let server: Router = Router::new().fallback(answer).with_state(memory.clone());
+    let server: Router = Router::new().fallback(respond).with_state(memory.clone());
     let (client, platform) = (Client::new(server, "team"), Platform::default());
     let shared = Shared::new(client, platform, Arc::default(), "counted", OwnLease::unlimited());
     shared.open_requests.note(None, watcher::Event::InitDone);
@@ -81,8 +81,8 @@ async fn of_half_an_hour(change: impl FnOnce(&mut Value), kind: &str) -> (u32, S
         passed += pause.unwrap_or_else(|| panic!("it is not at rest after {passed:?}: {next:?}"));
     }
     let conditions = memory.object.lock().unwrap()["status"]["conditions"].take();
-    let said = conditions.as_array().unwrap().iter().find(|one| one["type"] == kind);
-    let reason = said.map(|one| one["reason"].as_str().unwrap_or_default().to_owned()).unwrap_or_default();
+    let reported = conditions.as_array().unwrap().iter().find(|one| one["type"] == kind);
+    let reason = reported.map(|one| one["reason"].as_str().unwrap_or_default().to_owned()).unwrap_or_default();
     (memory.requests.load(Ordering::Relaxed) - before, reason)
 }
 

@@ -247,16 +247,16 @@ pub(super) async fn poll_idle(shared: &Shared, trigger: &Trigger, cluster: &str,
         None => Desired { platform: shared.platform.clone(), ..Desired::parse(object).ok()? },
     };
     // A watch event for an operation ends the idle state, so here one can only have become due through time.
-    let orders = &shared.open_requests;
-    let is_due = orders.is_due(&desired.namespace, &desired.name, now) && !observation.has_orders;
-    if is_due || !orders.is_complete(&desired.namespace) {
+    let requests = &shared.open_requests;
+    let is_due = requests.is_due(&desired.namespace, &desired.name, now) && !observation.has_orders;
+    if is_due || !requests.is_complete(&desired.namespace) {
         return None;
     }
     let mut observed = observe::members_of(&desired, observation).await;
     shared.recall(object, &desired, &mut observed, now);
     let desired = shared.settle(desired, &observed, now);
     let decision = plan::plan(&desired, &observed, now, 0);
-    let decided = Decided { decision: &decision, step: &decision.step, refusal: None };
+    let decided = Decided { decision: &decision, step: &decision.step, rejection: None };
     let status = status_of(&desired, &observed, &observation.secrets, &decided, object, now);
     let is_same = is_idle(&decision.step) && !status::is_significant_change(object.status.as_ref(), &status);
     if !is_same {
@@ -363,7 +363,7 @@ mod tests {
                 progress.round_trip_microseconds = microseconds;
             }
             let decision = plan::plan(&desired, &observed, Timestamp::UNIX_EPOCH, 7);
-            let decided = Decided { decision: &decision, step: &decision.step, refusal: None };
+            let decided = Decided { decision: &decision, step: &decision.step, rejection: None };
             let secrets = Secrets::default();
             let status = status_of(&desired, &observed, &secrets, &decided, object, Timestamp::UNIX_EPOCH);
             let (changes, at) = (shared.idle.begin("team/main"), start + Duration::from_secs(second));

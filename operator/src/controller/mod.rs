@@ -178,7 +178,7 @@ impl Shared {
     fn recall(&self, object: &QuorateCluster, desired: &Desired, observed: &mut Observed, now: Timestamp) {
         let shown = object.status.as_ref().and_then(|status| status.continuous_backup.as_ref());
         self.backup_lag.complete(desired, observed, shown, now);
-        observed.refused_backup = self.backups.refused(&desired.owner_name());
+        observed.refused_backup = self.backups.rejection(&desired.owner_name());
     }
 
     /// Number of consecutive failed reconciles of this object.

@@ -155,16 +155,16 @@ async fn report_missing_cluster(
     if clusters.get_opt(cluster).await?.is_some() {
         return Ok(());
     }
-    let orders = observe::backups::list::<QuorateOperation>(client, namespace, cluster).await?;
-    for order in &orders {
-        let is_of_it = order.data["spec"]["cluster"] == cluster && order.metadata.deletion_timestamp.is_none();
+    let requests = observe::backups::list::<QuorateOperation>(client, namespace, cluster).await?;
+    for request in &requests {
+        let is_of_it = request.data["spec"]["cluster"] == cluster && request.metadata.deletion_timestamp.is_none();
         if !is_of_it
-            || order.data["status"]["reason"].as_str().is_some_and(|reason| !reason.is_empty())
+            || request.data["status"]["reason"].as_str().is_some_and(|reason| !reason.is_empty())
             || !shared.own_lease.holds()
         {
             continue;
         }
-        act::requests::report_no_cluster(client, namespace, order).await?;
+        act::requests::report_no_cluster(client, namespace, request).await?;
     }
     Ok(())
 }
@@ -183,7 +183,7 @@ mod tests {
     use crate::controller::leader::OwnLease;
     use crate::kubernetes::platform::Platform;
 
-    fn order(name: &str, spec: Value, status: Value) -> DynamicObject {
+    fn request(name: &str, spec: Value, status: Value) -> DynamicObject {
         let object = json!({
             "apiVersion": "quorate.io/v1alpha1", "kind": "QuorateOperation", "spec": spec, "status": status,
             "metadata": {"name": name, "namespace": "team", "uid": name},
@@ -197,48 +197,48 @@ mod tests {
 
     #[test]
     fn operations_are_read_for_clusters_with_open_ones_and_for_all_until_the_first_list() {
-        let orders = OpenRequests::default();
-        let is_due = |cluster: &str, seconds| orders.is_due("team", cluster, at(seconds));
+        let requests = OpenRequests::default();
+        let is_due = |cluster: &str, seconds| requests.is_due("team", cluster, at(seconds));
         assert!(is_due("idle", 1), "nobody knows yet");
         let finished = json!({"finishedAt": "1970-01-01T00:01:00Z"});
-        orders.note(None, Event::Init);
-        orders.note(None, Event::InitApply(order("new", json!({"cluster": "main"}), Value::Null)));
+        requests.note(None, Event::Init);
+        requests.note(None, Event::InitApply(request("new", json!({"cluster": "main"}), Value::Null)));
         let goes = json!({"cluster": "goes", "ttlSecondsAfterFinished": 60});
-        orders.note(None, Event::InitApply(order("old", goes, finished.clone())));
+        requests.note(None, Event::InitApply(request("old", goes, finished.clone())));
         assert!(is_due("idle", 1), "there may be more");
-        orders.note(None, Event::InitDone);
+        requests.note(None, Event::InitDone);
         assert!(is_due("main", 1) && !is_due("idle", 1));
-        assert!(!orders.is_due("other", "main", at(1)), "in another namespace");
+        assert!(!requests.is_due("other", "main", at(1)), "in another namespace");
         assert!(!is_due("goes", 119) && is_due("goes", 120), "it is deleted then");
-        orders.note(None, Event::Apply(order("new", json!({"cluster": "main"}), finished)));
+        requests.note(None, Event::Apply(request("new", json!({"cluster": "main"}), finished)));
         assert!(!is_due("main", 9_999), "it is over and stays");
-        let old = order("old", json!({"cluster": "goes"}), Value::Null);
-        orders.note(None, Event::Delete(old));
+        let old = request("old", json!({"cluster": "goes"}), Value::Null);
+        requests.note(None, Event::Delete(old));
         assert!(!is_due("goes", 9_999));
     }
 
     #[test]
     fn known_operations_are_kept_until_a_restarted_watch_has_relisted() {
-        let orders = OpenRequests::default();
-        let open = |name: &str| order(name, json!({"cluster": name}), Value::Null);
-        let is_due = |cluster: &str| orders.is_due("team", cluster, at(1));
-        orders.note(None, Event::InitDone);
+        let requests = OpenRequests::default();
+        let open = |name: &str| request(name, json!({"cluster": name}), Value::Null);
+        let is_due = |cluster: &str| requests.is_due("team", cluster, at(1));
+        requests.note(None, Event::InitDone);
         for name in ["stays", "goes"] {
-            orders.note(None, Event::Apply(open(name)));
+            requests.note(None, Event::Apply(open(name)));
         }
-        orders.note(None, Event::Init);
+        requests.note(None, Event::Init);
         assert!(is_due("stays") && is_due("goes") && !is_due("idle"));
-        assert_eq!(orders.note(None, Event::InitApply(open("stays"))), None, "it is not new");
-        orders.note(None, Event::InitDone);
+        assert_eq!(requests.note(None, Event::InitApply(open("stays"))), None, "it is not new");
+        requests.note(None, Event::InitDone);
         assert!(is_due("stays") && !is_due("goes"), "it was deleted meanwhile");
     }
 
     #[test]
     fn cluster_is_triggered_when_an_operation_is_created_or_deleted_but_not_changed() {
-        let orders = OpenRequests::default();
+        let requests = OpenRequests::default();
         let reported = |name: &str, status: Value| {
-            let order = order(name, json!({"cluster": "main"}), status);
-            orders.note(None, Event::Apply(order))
+            let request = request(name, json!({"cluster": "main"}), status);
+            requests.note(None, Event::Apply(request))
         };
         for name in ["first", "second"] {
             assert_eq!(reported(name, Value::Null), Some(ObjectRef::new("main").within("team")), "{name}");
@@ -246,8 +246,8 @@ mod tests {
             assert_eq!(reported(name, json!({"finishedAt": "1970-01-01T00:01:00Z"})), None, "{name} is over");
         }
         let deleted = |status: Value| {
-            orders.note(None, Event::Apply(order("fence", json!({"cluster": "main"}), status)));
-            orders.note(None, Event::Delete(order("fence", json!({"cluster": "main"}), Value::Null)))
+            requests.note(None, Event::Apply(request("fence", json!({"cluster": "main"}), status)));
+            requests.note(None, Event::Delete(request("fence", json!({"cluster": "main"}), Value::Null)))
         };
         assert_eq!(deleted(Value::Null), Some(ObjectRef::new("main").within("team")), "its member serves again");
         assert_eq!(deleted(json!({"finishedAt": "1970-01-01T00:01:00Z"})), None, "it was over");
@@ -255,44 +255,44 @@ mod tests {
 
     #[test]
     fn namespaces_are_tracked_independently() {
-        let orders = OpenRequests::default();
+        let requests = OpenRequests::default();
         for scope in ["team", "other"] {
-            orders.note(Some(scope), Event::Init);
+            requests.note(Some(scope), Event::Init);
         }
-        orders.note(Some("team"), Event::InitApply(order("new", json!({"cluster": "main"}), Value::Null)));
-        orders.note(Some("team"), Event::InitDone);
-        assert!(!orders.is_due("team", "idle", at(1)) && orders.is_due("other", "idle", at(1)));
-        orders.note(Some("other"), Event::Init);
-        assert!(orders.is_due("team", "main", at(1)), "that of one leaves the others");
+        requests.note(Some("team"), Event::InitApply(request("new", json!({"cluster": "main"}), Value::Null)));
+        requests.note(Some("team"), Event::InitDone);
+        assert!(!requests.is_due("team", "idle", at(1)) && requests.is_due("other", "idle", at(1)));
+        requests.note(Some("other"), Event::Init);
+        assert!(requests.is_due("team", "main", at(1)), "that of one leaves the others");
     }
     #[tokio::test]
     async fn operation_reports_that_its_cluster_does_not_exist() {
         let written: Arc<Mutex<Vec<(String, Value)>>> = Arc::default();
         let writes = written.clone();
-        let answer = move |method: Method, uri: Uri, body: Bytes| async move {
+        let respond = move |method: Method, uri: Uri, body: Bytes| async move {
             let reported = json!({"phase": "Waiting", "reason": "Paused", "message": ""});
-            let orders = [
-                order("new", json!({"cluster": "gone"}), Value::Null),
-                order("told", json!({"cluster": "gone"}), reported),
+            let requests = [
+                request("new", json!({"cluster": "gone"}), Value::Null),
+                request("told", json!({"cluster": "gone"}), reported),
             ];
             if method == Method::PATCH {
                 let body: Value = serde_json::from_slice(&body).unwrap();
                 writes.lock().unwrap().push((uri.path().to_owned(), body["status"].clone()));
-                return Json(json!(orders[0])).into_response();
+                return Json(json!(requests[0])).into_response();
             }
             if uri.path().ends_with("/quorateoperations") {
-                let list = json!({"apiVersion": "v1", "kind": "List", "metadata": {}, "items": orders});
+                let list = json!({"apiVersion": "v1", "kind": "List", "metadata": {}, "items": requests});
                 return Json(list).into_response();
             }
             if uri.path().ends_with("/quorateclusters/main") {
-                return Json(json!(order("main", json!({}), Value::Null))).into_response();
+                return Json(json!(request("main", json!({}), Value::Null))).into_response();
             }
             let missing = json!({
                 "apiVersion": "v1", "kind": "Status", "status": "Failure", "reason": "NotFound", "code": 404, "message": "",
             });
             (StatusCode::NOT_FOUND, Json(missing)).into_response()
         };
-        let client = Client::new(Router::<()>::new().fallback(answer), "team");
+        let client = Client::new(Router::<()>::new().fallback(respond), "team");
         let (platform, lease) = (Platform::default(), OwnLease::unlimited());
         let shared = Shared::new(client.clone(), platform, Arc::default(), "orders", lease);
         for cluster in ["main", "gone"] {

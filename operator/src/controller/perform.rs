@@ -50,7 +50,7 @@ pub(super) async fn perform(
             }
             Ok(None)
         }
-        Err(error) if error.is_stale() && !(error.is_refused() && applies_the_spec(action)) => {
+        Err(error) if error.is_stale() && !(error.is_rejected() && applies_the_spec(action)) => {
             tracing::info!(%cluster, action = name, %error, "the observed state is stale; replanning");
             shared.metrics.action(name, "stale");
             Ok(Some(Next::requeue(shared.rejections.note(&context.desired.uid, name, &error, Instant::now()))))

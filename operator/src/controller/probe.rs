@@ -241,8 +241,8 @@ async fn probe(shared: Arc<Shared>, known: Arc<Known>, mut lines: Lines) {
         }
     }
     let (mut heard, mut lines) = (BTreeSet::new(), Lines::new());
-    for (ordinal, has_answered, member, line) in join_all(asked).await {
-        heard.extend(has_answered.then_some(ordinal));
+    for (ordinal, has_responded, member, line) in join_all(asked).await {
+        heard.extend(has_responded.then_some(ordinal));
         lines.insert(member, line);
     }
     let uids = observation.observed.pods.iter().map(|(ordinal, pod)| (*ordinal, pod.uid.as_str())).collect();
@@ -354,9 +354,9 @@ mod tests {
 
     #[tokio::test]
     async fn probe_succeeds_only_while_the_member_responds() {
-        for place in ["127.0.0.1:0", "[::1]:0"] {
+        for address in ["127.0.0.1:0", "[::1]:0"] {
             // A machine may have no IPv6.
-            let Ok(listener) = TcpListener::bind(place).await else { continue };
+            let Ok(listener) = TcpListener::bind(address).await else { continue };
             let mut member = PodConnection::to(listener.local_addr().unwrap());
             // The kernel accepts the connection, but no process responds.
             assert!(!responds(&mut member, Duration::from_millis(20)).await);

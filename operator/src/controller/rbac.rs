@@ -146,14 +146,14 @@ mod tests {
 
     const USER: &str = "system:serviceaccount:ops:mine";
 
-    /// Responds to each RoleBinding creation with the next of `answers`, and records the bindings.
+    /// Responds to each RoleBinding creation with the next of `responses`, and records the bindings.
     #[derive(Default)]
     struct Server {
-        answers: Vec<(StatusCode, Value)>,
+        responses: Vec<(StatusCode, Value)>,
         bindings: Vec<Value>,
     }
 
-    async fn answer(State(server): State<Arc<Mutex<Server>>>, uri: Uri, Json(mut body): Json<Value>) -> Response {
+    async fn respond(State(server): State<Arc<Mutex<Server>>>, uri: Uri, Json(mut body): Json<Value>) -> Response {
         if uri.path() == "/apis/authentication.k8s.io/v1/selfsubjectreviews" {
             body["status"] = json!({"userInfo": {"username": USER}});
             return (StatusCode::CREATED, Json(body)).into_response();
@@ -161,8 +161,8 @@ mod tests {
         assert_eq!(uri.path(), "/apis/rbac.authorization.k8s.io/v1/namespaces/team/rolebindings");
         let mut server = server.lock().unwrap();
         server.bindings.push(body.clone());
-        let (code, answer) = server.answers.remove(0);
-        (code, Json(if code == StatusCode::CREATED { body } else { answer })).into_response()
+        let (code, response) = server.responses.remove(0);
+        (code, Json(if code == StatusCode::CREATED { body } else { response })).into_response()
     }
 
     fn failure(code: u16, reason: &str, details: &Value) -> Value {
@@ -176,21 +176,21 @@ mod tests {
     #[tokio::test]
     async fn operator_grants_itself_access_to_secrets_and_reports_when_it_cannot() {
         let terminating = json!({"causes": [{"reason": TERMINATING}]});
-        let answers = vec![
+        let responses = vec![
             (StatusCode::CREATED, Value::Null),
             (StatusCode::CONFLICT, failure(409, "AlreadyExists", &json!({}))),
             (StatusCode::FORBIDDEN, failure(403, "Forbidden", &terminating)),
             (StatusCode::FORBIDDEN, failure(403, "Forbidden", &json!({}))),
         ];
-        let server = Arc::new(Mutex::new(Server { answers, ..Server::default() }));
-        let router: Router = Router::new().fallback(answer).with_state(server.clone());
+        let server = Arc::new(Mutex::new(Server { responses, ..Server::default() }));
+        let router: Router = Router::new().fallback(respond).with_state(server.clone());
         let (client, desired) = (Client::new(router, "team"), fixture::desired(1));
         for expected in [Obtained::Now, Obtained::Before, Obtained::Never] {
             assert_eq!(obtain(&client, &desired).await.unwrap(), expected);
         }
-        let said = obtain(&client, &desired).await.unwrap_err().to_string();
+        let message = obtain(&client, &desired).await.unwrap_err().to_string();
         let end = "create rolebinding mine-secrets -n team --clusterrole=mine-secrets --serviceaccount=ops:mine";
-        assert!(said.ends_with(end), "{said}");
+        assert!(message.ends_with(end), "{message}");
 
         let binding = server.lock().unwrap().bindings.remove(0);
         assert_eq!(binding["roleRef"]["name"], "mine-secrets");
@@ -198,7 +198,7 @@ mod tests {
         assert_eq!(binding["metadata"]["ownerReferences"][0]["uid"], "uid-1", "it goes with the cluster");
     }
 
-    fn refusal(code: u16, kind: &str) -> kube::Error {
+    fn rejection(code: u16, kind: &str) -> kube::Error {
         let status = failure(code, "Forbidden", &json!({"kind": kind}));
         kube::Error::Api(Box::new(serde_json::from_value(status).unwrap()))
     }
@@ -209,17 +209,17 @@ mod tests {
             let metadata = json!({"name": "main", "namespace": "team", "deletionTimestamp": deleted});
             serde_json::from_value(json!({"metadata": metadata})).unwrap()
         };
-        let (deleted, refused) = (cluster(json!("2026-01-01T00:00:00Z")), refusal(403, "quorateclusters"));
-        let said = lost(&deleted, &refused).unwrap().to_string();
+        let (deleted, rejected) = (cluster(json!("2026-01-01T00:00:00Z")), rejection(403, "quorateclusters"));
+        let message = lost(&deleted, &rejected).unwrap().to_string();
         let remedy = r#"kubectl patch qc main -n team --type=merge -p '{"metadata":{"finalizers":null}}'"#;
-        assert!(said.ends_with(remedy), "{said}");
-        assert!(lost(&cluster(Value::Null), &refused).is_none(), "somebody may give the rights back");
+        assert!(message.ends_with(remedy), "{message}");
+        assert!(lost(&cluster(Value::Null), &rejected).is_none(), "somebody may give the rights back");
         assert!(lost(&deleted, &kube::Error::LinesCodecMaxLineLengthExceeded).is_none());
     }
 
     #[test]
     fn only_a_forbidden_secret_request_counts_as_the_missing_permission() {
-        assert!(is_missing(&refusal(403, "secrets")));
-        assert!(!is_missing(&refusal(403, "configmaps")) && !is_missing(&refusal(404, "secrets")));
+        assert!(is_missing(&rejection(403, "secrets")));
+        assert!(!is_missing(&rejection(403, "configmaps")) && !is_missing(&rejection(404, "secrets")));
     }
 }

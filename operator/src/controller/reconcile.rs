@@ -144,11 +144,12 @@ async fn reconcile_once(
     }
     let lasting = shared.rejections.lasting(&desired.uid);
     let show = |step: &Step| {
-        let decided = Decided { decision: &decision, step, refusal: lasting.as_ref() };
+        let decided = Decided { decision: &decision, step, rejection: lasting.as_ref() };
         status_of(&desired, &observation.observed, &observation.secrets, &decided, object, now)
     };
-    let refused = rejection::standing(object.status.as_ref(), desired.generation, &decision.step).map(Step::Stall);
-    let status = show(refused.as_ref().unwrap_or(&decision.step));
+    let rejected =
+        rejection::previous_stall(object.status.as_ref(), desired.generation, &decision.step).map(Step::Stall);
+    let status = show(rejected.as_ref().unwrap_or(&decision.step));
     shared.check_lease()?;
     let written = write_status(shared, object, object.status.as_ref(), &status).await;
     idle::conclude(shared, object, (&decision, &status), written.map_err(Error::Status)?, changes, at);
@@ -174,9 +175,9 @@ async fn reconcile_once(
                 if let Some(stall) = act::rejection::stall(action, &source, shared.tries(object)) {
                     let (is_one_done, others) = act_on_other_lanes(shared, object, &context, &decision).await;
                     let stall = rejection::together(stall, &others);
-                    let refused = show(&Step::Stall(stall.clone()));
+                    let rejected = show(&Step::Stall(stall.clone()));
                     shared.check_lease()?;
-                    write_status(shared, object, Some(&status), &refused).await.map_err(Error::Status)?;
+                    write_status(shared, object, Some(&status), &rejected).await.map_err(Error::Status)?;
                     announce(shared, object, &stall).await;
                     shared.metrics.stall(stall.reason);
                     if is_one_done {
@@ -207,7 +208,7 @@ fn share_observation(shared: &Shared, object: &QuorateCluster, desired: &Desired
     let seen = backups::ClusterSummary {
         generation: desired.generation,
         has_quorum: observed.configuration.is_some(),
-        edition: observed.record.record().map_or(0, |record| record.editions.proven),
+        template_revision: observed.record.record().map_or(0, |record| record.editions.proven),
         missing: crate::backup::missing(observed).len(),
         is_stopped: crate::backup::is_stopped(desired, observed),
         since: desired.created_at,
@@ -242,17 +243,17 @@ async fn act_on_other_lanes(
     context: &Context<'_>,
     decision: &Decision,
 ) -> (bool, Vec<Stall>) {
-    let mut refused = Vec::new();
+    let mut rejected = Vec::new();
     for (action, why) in decision.beside() {
         match perform(shared, object, context, action, why).await {
-            Ok(_) => return (true, refused),
+            Ok(_) => return (true, rejected),
             Err(error) => {
                 tracing::warn!(cluster = %name_of(object), error = plain(&error), "the action of another lane also failed");
                 if let Error::Act { action, source } = &error {
-                    refused.extend(act::rejection::stall(action, source, shared.tries(object)));
+                    rejected.extend(act::rejection::stall(action, source, shared.tries(object)));
                 }
             }
         }
     }
-    (false, refused)
+    (false, rejected)
 }

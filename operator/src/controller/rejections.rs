@@ -19,12 +19,12 @@ const APART_MAX: Duration = Duration::from_secs(60);
 
 /// The current rejection of each cluster, by UID. An entry is removed when an action succeeds or none is planned.
 #[derive(Default)]
-pub(super) struct Rejections(Mutex<HashMap<String, Refused>>);
+pub(super) struct Rejections(Mutex<HashMap<String, Rejected>>);
 
-struct Refused {
+struct Rejected {
     since: Instant,
     last: Instant,
-    refusal: PersistentRejection,
+    rejection: PersistentRejection,
 }
 
 impl Rejections {
@@ -35,17 +35,18 @@ impl Rejections {
         let since = known.as_ref().map_or(now, |known| known.since);
         // Keep the first message. Later ones may contain different numbers, and every status change triggers a
         // reconcile.
-        let said = known.map(|known| known.refusal).filter(|refusal| refusal.action == action);
-        let refusal = said.unwrap_or_else(|| PersistentRejection { action, said: act::rejection::message(error) });
-        all.insert(uid.to_owned(), Refused { since, last: now, refusal });
+        let reported = known.map(|known| known.rejection).filter(|rejection| rejection.action == action);
+        let rejection =
+            reported.unwrap_or_else(|| PersistentRejection { action, said: act::rejection::message(error) });
+        all.insert(uid.to_owned(), Rejected { since, last: now, rejection });
         requeue::after_waiting(now.duration_since(since))
     }
 
     /// The rejection to show in the status, if it has persisted.
     pub(super) fn lasting(&self, uid: &str) -> Option<PersistentRejection> {
         let all = self.all();
-        let refused = all.get(uid).filter(|refused| refused.last.duration_since(refused.since) >= SHOWN_AFTER)?;
-        Some(refused.refusal.clone())
+        let rejected = all.get(uid).filter(|rejected| rejected.last.duration_since(rejected.since) >= SHOWN_AFTER)?;
+        Some(rejected.rejection.clone())
     }
 
     /// Clears the rejection, because an action succeeded or none is planned.
@@ -53,7 +54,7 @@ impl Rejections {
         self.all().remove(uid);
     }
 
-    fn all(&self) -> MutexGuard<'_, HashMap<String, Refused>> {
+    fn all(&self) -> MutexGuard<'_, HashMap<String, Rejected>> {
         self.0.lock().expect("nothing panics while it holds this lock")
     }
 }
@@ -64,27 +65,27 @@ mod tests {
 
     use super::*;
 
-    fn refused(words: &str) -> act::Error {
+    fn rejected(words: &str) -> act::Error {
         let source = Status::failed_precondition(words).into();
         act::Error::Member { pod: "main-0".to_owned(), source }
     }
 
     #[test]
     fn persistent_rejection_is_shown_with_its_first_message_until_an_action_succeeds() {
-        let (refusals, start) = (Rejections::default(), Instant::now());
+        let (rejections, start) = (Rejections::default(), Instant::now());
         let note = |action, words: &str, second| {
-            let pause = refusals.note("uid-1", action, &refused(words), start + Duration::from_secs(second));
-            (pause.as_millis(), refusals.lasting("uid-1").map(|refusal| (refusal.action, refusal.said)))
+            let pause = rejections.note("uid-1", action, &rejected(words), start + Duration::from_secs(second));
+            (pause.as_millis(), rejections.lasting("uid-1").map(|rejection| (rejection.action, rejection.said)))
         };
         assert_eq!(note("Fence", "generation 1", 0), (500, None));
         assert_eq!(note("Fence", "generation 2", 9), (900, None));
         let (pause, shown) = note("Fence", "generation 3", 10);
-        let (action, said) = shown.unwrap();
-        assert!(pause == 1_000 && action == "Fence" && said.ends_with("generation 1"), "{said}");
+        let (action, message) = shown.unwrap();
+        assert!(pause == 1_000 && action == "Fence" && message.ends_with("generation 1"), "{message}");
         assert_eq!(note("Recover", "generation 4", 40).1.unwrap().0, "Recover");
         assert_eq!(note("Recover", "generation 5", 100), (500, None), "that is long ago");
         note("Recover", "generation 5", 120);
-        refusals.end("uid-1");
-        assert_eq!(refusals.lasting("uid-1"), None);
+        rejections.end("uid-1");
+        assert_eq!(rejections.lasting("uid-1"), None);
     }
 }

@@ -92,7 +92,7 @@ fn with_note_hash(action: &str, note: &str) -> String {
 pub(super) struct Decided<'a> {
     pub decision: &'a Decision,
     pub step: &'a Step,
-    pub refusal: Option<&'a PersistentRejection>,
+    pub rejection: Option<&'a PersistentRejection>,
 }
 
 /// The status of a cluster.
@@ -100,7 +100,7 @@ pub(super) fn status_of(
     desired: &Desired,
     observed: &Observed,
     secrets: &Secrets,
-    &Decided { decision, step, refusal }: &Decided<'_>,
+    &Decided { decision, step, rejection }: &Decided<'_>,
     object: &QuorateCluster,
     now: Timestamp,
 ) -> QuorateClusterStatus {
@@ -111,7 +111,7 @@ pub(super) fn status_of(
         step,
         answers: &decision.answers,
         overdue: decision.overdue.as_ref(),
-        refusal,
+        refusal: rejection,
         certificates: secrets.lives(desired),
         previous: object.status.as_ref(),
         now,
@@ -159,12 +159,12 @@ mod tests {
     async fn events_of_one_reason_are_aggregated_only_while_their_notes_are_equal() {
         let heard: Arc<Mutex<Vec<(Method, String)>>> = Arc::default();
         let hears = heard.clone();
-        let answer = move |method: Method, body: Bytes| async move {
+        let respond = move |method: Method, body: Bytes| async move {
             let event: Value = serde_json::from_slice(&body).unwrap();
             hears.lock().unwrap().push((method, event["note"].as_str().unwrap().to_owned()));
             Json(event)
         };
-        let client = Client::new(Router::<()>::new().fallback(answer), "team");
+        let client = Client::new(Router::<()>::new().fallback(respond), "team");
         let shared = Shared::new(client, Platform::default(), Arc::default(), "telling", OwnLease::unlimited());
         let (name, namespace) = (Some("main".to_owned()), Some("team".to_owned()));
         let about = ObjectReference { name, namespace, ..ObjectReference::default() };

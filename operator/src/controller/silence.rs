@@ -22,7 +22,7 @@ fn object() -> Value {
 }
 
 /// A mock API server with a cluster, its only pod, and its admin token.
-async fn answer(uri: Uri) -> Response {
+async fn respond(uri: Uri) -> Response {
     let (collection, name) = uri.path().rsplit_once('/').unwrap_or_default();
     let owner =
         json!({"apiVersion": "apps/v1", "kind": "StatefulSet", "name": "main", "uid": "set", "controller": true});
@@ -46,7 +46,7 @@ async fn answer(uri: Uri) -> Response {
 #[tokio::test]
 async fn reconcile_waiting_for_an_unresponsive_member_releases_its_read_permit() {
     let member = TcpListener::bind((SILENT, PORT)).await.unwrap();
-    let client = Client::new(Router::<()>::new().fallback(answer), "team");
+    let client = Client::new(Router::<()>::new().fallback(respond), "team");
     let shared = Shared::new(client, Platform::default(), Arc::default(), "waiting", OwnLease::unlimited());
     let (trigger, others) = (serde_json::from_value::<Trigger>(object()).unwrap(), shared.clone());
     let waiting = tokio::spawn(async move { reconcile_until_idle(&trigger, &others, Instant::now()).await });

@@ -12,9 +12,9 @@ use crate::reason::StallReason;
 use crate::status;
 
 /// The desired state. For an invalid spec, only the parts that deletion needs or that must keep working.
-pub(super) fn of(Stored { object, trouble, is_certain }: &Stored) -> Result<Desired, String> {
+pub(super) fn of(Stored { object, trouble: problem, is_certain }: &Stored) -> Result<Desired, String> {
     let parse = || Desired::parse(object).map_err(|error| error.to_string());
-    trouble.clone().map_or_else(parse, Err).or_else(|error| {
+    problem.clone().map_or_else(parse, Err).or_else(|error| {
         let is_deleted = object.metadata.deletion_timestamp.is_some();
         // Nothing has been created yet for an object without the operator's finalizer.
         let has_begun = object.finalizers().iter().any(|one| one == FINALIZER);

@@ -182,7 +182,7 @@ mod tests {
         }
     }
 
-    fn refusal(code: u16) -> Error {
+    fn rejection(code: u16) -> Error {
         let status = Status::failure("there is no such kind", "NotFound").with_code(code);
         Error::InitialListFailed(kube::Error::Api(Box::new(status)))
     }
@@ -190,14 +190,14 @@ mod tests {
     /// Simulates a list attempt that fails with `code`, and returns the backoff.
     fn attempt(watch: &mut Watch<'_, impl FnMut(Event<DynamicObject>)>, code: u16) -> Duration {
         watch.handle(Event::Init);
-        watch.fail(&refusal(code), Instant::now())
+        watch.fail(&rejection(code), Instant::now())
     }
 
     #[tokio::test]
     async fn backoff_resets_between_occasional_watch_failures() {
         let (shared, start) = (shared(), Instant::now());
         let mut watch = Watch::new(&shared, None, "QuorateOperation", Read::All, |_| {});
-        let mut pause = |second| watch.fail(&refusal(500), start + Duration::from_secs(second)).as_millis();
+        let mut pause = |second| watch.fail(&rejection(500), start + Duration::from_secs(second)).as_millis();
         assert_eq!([pause(0), pause(1), pause(100)], [500, 1_000, 2_000]);
         assert_eq!([pause(220), pause(400), pause(401)], [500, 500, 1_000], "nothing happened in between");
     }

@@ -30,7 +30,7 @@ struct Item<S> {
     is_busy: bool,
     seen: Option<S>,
     /// Why the next `QuorateBackup` cannot be created. There is no object whose status could hold this.
-    refused: Option<Failure>,
+    rejection: Option<Failure>,
 }
 
 impl<S: PartialEq> WorkQueue<S> {
@@ -38,7 +38,7 @@ impl<S: PartialEq> WorkQueue<S> {
     pub(super) fn wake(&self, cluster: &str) {
         let now = Instant::now();
         let mut all = self.all();
-        let new = || Item { due: now, is_busy: false, seen: None, refused: None };
+        let new = || Item { due: now, is_busy: false, seen: None, rejection: None };
         let item = all.entry(cluster.to_owned()).or_insert_with(new);
         item.due = item.due.min(now);
     }
@@ -61,21 +61,21 @@ impl<S: PartialEq> WorkQueue<S> {
     }
 
     /// Sets or clears the reason for which Kubernetes rejects the next backup.
-    pub(super) fn refuse(&self, cluster: &str, refused: Option<Failure>) {
+    pub(super) fn set_rejection(&self, cluster: &str, rejection: Option<Failure>) {
         if let Some(item) = self.all().get_mut(cluster) {
-            item.refused = refused;
+            item.rejection = rejection;
         }
     }
 
     /// Why the next backup cannot be created.
-    pub(super) fn refused(&self, cluster: &str) -> Option<Failure> {
-        self.all().get(cluster).and_then(|item| item.refused.clone())
+    pub(super) fn rejection(&self, cluster: &str) -> Option<Failure> {
+        self.all().get(cluster).and_then(|item| item.rejection.clone())
     }
 
-    /// Claims up to `room` clusters that are due and not already being processed.
-    pub(super) fn take(&self, room: usize, now: Instant) -> Vec<String> {
+    /// Claims up to `capacity` clusters that are due and not already being processed.
+    pub(super) fn take(&self, capacity: usize, now: Instant) -> Vec<String> {
         let mut all = self.all();
-        let due = all.iter_mut().filter(|(_, item)| !item.is_busy && item.due <= now).take(room);
+        let due = all.iter_mut().filter(|(_, item)| !item.is_busy && item.due <= now).take(capacity);
         due.map(|(cluster, item)| {
             (item.is_busy, item.due) = (true, now + NEVER);
             cluster.clone()

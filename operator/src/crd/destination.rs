@@ -56,7 +56,7 @@ impl DestinationSpec {
     }
 
     /// A description of the location. It does not depend on credentials or pod settings.
-    pub fn place(&self) -> String {
+    pub fn location(&self) -> String {
         let url = self.url().unwrap_or_default();
         match self {
             Self { s3: Some(S3Spec { endpoint: Some(endpoint), .. }), .. }
@@ -72,7 +72,7 @@ impl DestinationSpec {
 
     /// Whether both destinations have the same location and encryption key, and so hold the same series of backups.
     pub fn continues(&self, there: &Self) -> bool {
-        self.place() == there.place() && self.encryption_key_secret == there.encryption_key_secret
+        self.location() == there.location() && self.encryption_key_secret == there.encryption_key_secret
     }
 
     /// The Secret with the CA certificate of the endpoint.

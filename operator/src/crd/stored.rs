@@ -19,9 +19,9 @@ impl Stored {
     /// Parses the object. An unparsable status is treated as absent, and rewritten.
     pub fn read(object: DynamicObject) -> Self {
         let DynamicObject { metadata, data, .. } = object;
-        let (spec, trouble, is_certain) = spec(&data["spec"]);
+        let (spec, problem, is_certain) = spec(&data["spec"]);
         let status = serde_json::from_value(data["status"].clone()).ok();
-        Self { object: QuorateCluster { metadata, spec, status }, trouble, is_certain }
+        Self { object: QuorateCluster { metadata, spec, status }, trouble: problem, is_certain }
     }
 }
 
@@ -82,9 +82,9 @@ mod tests {
     fn unparsable_fields_are_named_and_the_rest_is_kept() {
         let storage = json!({"size": true, "retention": {"whenDeleted": "Delete"}});
         let stored = read(json!({"version": "0.1.0", "replicas": "many", "storage": storage}));
-        let trouble = stored.trouble.unwrap();
-        assert!(trouble.contains("spec.replicas: invalid type: string \"many\""), "{trouble}");
-        assert!(trouble.contains("spec.storage.size: expected a quantity"), "{trouble}");
+        let problem = stored.trouble.unwrap();
+        assert!(problem.contains("spec.replicas: invalid type: string \"many\""), "{problem}");
+        assert!(problem.contains("spec.storage.size: expected a quantity"), "{problem}");
         assert_eq!(stored.object.spec.storage.retention.when_deleted, VolumePolicy::Delete);
         assert_eq!((stored.object.spec.version.as_str(), stored.object.status), ("0.1.0", None));
         assert!(stored.is_certain);
@@ -93,8 +93,8 @@ mod tests {
         assert!(!stored.is_certain, "the TLS modes are unknown");
         let stored = read(json!({"version": "0.1.0", "storage": {"size": "1Gi", "walStorage": 1}}));
         assert!(!stored.is_certain, "the WAL location is unknown");
-        let trouble = read(json!({"storage": {"size": "1Gi"}})).trouble.unwrap();
-        assert!(trouble.starts_with("spec: missing field `version`"), "{trouble}");
+        let problem = read(json!({"storage": {"size": "1Gi"}})).trouble.unwrap();
+        assert!(problem.starts_with("spec: missing field `version`"), "{problem}");
         assert!(read(json!({"version": "0.1.0", "storage": {"size": "1Gi"}, "later": 1})).trouble.is_none());
     }
 }

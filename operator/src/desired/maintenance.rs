@@ -142,8 +142,8 @@ mod tests {
             spec.compact_when_full = true;
             let maintenance = Maintenance::of(&spec);
             assert_eq!((maintenance.reclaimable_min, maintenance.compacts_when_full), (None, true));
-            let trouble = maintenance.trouble.unwrap();
-            assert!(trouble.contains(expected), "{trouble}");
+            let problem = maintenance.trouble.unwrap();
+            assert!(problem.contains(expected), "{problem}");
         }
     }
 

@@ -90,10 +90,10 @@ where
     }
 
     fn call(&mut self, request: Request<Body>) -> Self::Future {
-        let (answer, response_timeout) = (self.inner.call(request), self.response_timeout);
+        let (response, response_timeout) = (self.inner.call(request), self.response_timeout);
         async move {
-            match tokio::time::timeout(response_timeout, answer).await {
-                Ok(answer) => answer.map_err(Into::into),
+            match tokio::time::timeout(response_timeout, response).await {
+                Ok(response) => response.map_err(Into::into),
                 Err(_) => Err(RequestTimeout(response_timeout).into()),
             }
         }

@@ -166,14 +166,14 @@ mod tests {
 
     #[tokio::test]
     async fn openshift_is_known_by_its_api() {
-        let answers = |names: &[&str]| {
+        let resolves = |names: &[&str]| {
             let versions = json!([{"groupVersion": "a/v1", "version": "v1"}]);
             let groups: Vec<_> = names.iter().map(|name| json!({"name": name, "versions": versions})).collect();
             let list = json!({"kind": "APIGroupList", "apiVersion": "v1", "groups": groups});
             let server: Router = Router::new().fallback(move || std::future::ready(Json(list.clone())));
             Client::new(server, "team")
         };
-        let (plain, openshift) = (answers(&["apps"]), answers(&["apps", OPENSHIFT]));
+        let (plain, openshift) = (resolves(&["apps"]), resolves(&["apps", OPENSHIFT]));
         let assigns = async |client: &Client, users| Platform::find(client, "", users).await.assigns_users;
         assert!(!assigns(&plain, PodUsers::Auto).await && assigns(&openshift, PodUsers::Auto).await);
         assert!(assigns(&plain, PodUsers::Assigned).await && !assigns(&openshift, PodUsers::Fixed).await);

@@ -180,7 +180,7 @@ mod tests {
     use super::*;
 
     /// Responds with this status code, and echoes the applied object on success.
-    async fn answer(State(code): State<Arc<AtomicU16>>, body: Bytes) -> Response {
+    async fn respond(State(code): State<Arc<AtomicU16>>, body: Bytes) -> Response {
         let code = StatusCode::from_u16(code.load(Ordering::Relaxed)).unwrap();
         let status = json!({
             "apiVersion": "v1", "kind": "Status", "status": "Failure", "reason": "", "code": code.as_u16(), "message": "",
@@ -191,11 +191,11 @@ mod tests {
     #[tokio::test]
     async fn policy_is_in_force_only_while_the_operator_has_permission() {
         let code = Arc::new(AtomicU16::new(0));
-        let server: Router = Router::new().fallback(answer).with_state(code.clone());
+        let server: Router = Router::new().fallback(respond).with_state(code.clone());
         let client = Client::new(server, "team");
-        for (answer, expected) in [(403, Some(false)), (200, Some(true)), (500, None), (404, Some(false))] {
-            code.store(answer, Ordering::Relaxed);
-            assert_eq!(clusters().establish(&client, None).await, expected, "{answer}");
+        for (response, expected) in [(403, Some(false)), (200, Some(true)), (500, None), (404, Some(false))] {
+            code.store(response, Ordering::Relaxed);
+            assert_eq!(clusters().establish(&client, None).await, expected, "{response}");
         }
     }
 }

@@ -95,11 +95,11 @@ fn chain(error: &dyn std::error::Error) -> String {
     let mut parts = vec![error.to_string()];
     let mut source = error.source();
     while let Some(cause) = source {
-        let said = cause.to_string();
+        let message = cause.to_string();
         match parts.last_mut() {
-            Some(last) if said.starts_with(last.as_str()) => *last = said,
-            Some(last) if last.ends_with(&said) => {}
-            _ => parts.push(said),
+            Some(last) if message.starts_with(last.as_str()) => *last = message,
+            Some(last) if last.ends_with(&message) => {}
+            _ => parts.push(message),
         }
         source = cause.source();
     }
@@ -179,8 +179,9 @@ impl Member {
 
     /// The configuration, read linearizably.
     pub async fn configuration(&mut self) -> Result<Configuration, Error> {
-        let answer = self.client.configuration(timed(proto::ConfigurationRequest {}, CALL_TIMEOUT)).await?.into_inner();
-        answer.configuration.map(configuration).ok_or(Error::Incomplete { field: "configuration" })
+        let response =
+            self.client.configuration(timed(proto::ConfigurationRequest {}, CALL_TIMEOUT)).await?.into_inner();
+        response.configuration.map(configuration).ok_or(Error::Incomplete { field: "configuration" })
     }
 
     /// Bootstraps a cluster with this member as its only one.
@@ -495,8 +496,8 @@ mod tests {
         let access = Access::Tls { authority: admin.certificate, client };
         let limit = Duration::from_millis(50);
         let connecting = Member::connect_within(limit, address, "member", &access);
-        let answer = tokio::time::timeout(100 * limit, connecting).await.expect("it waits for ever");
-        assert!(matches!(answer, Err(Error::Connect(_))));
+        let response = tokio::time::timeout(100 * limit, connecting).await.expect("it waits for ever");
+        assert!(matches!(response, Err(Error::Connect(_))));
     }
 
     #[test]
@@ -523,7 +524,7 @@ mod tests {
     fn causes_are_named_and_none_is_named_twice() {
         let layers = ["transport error", "tcp connect error", "tcp connect error: too late", "too late", "why"];
         let chain = layers.into_iter().rev().fold(None, |source, text| Some(Box::new(Layer { text, source })));
-        let said = super::chain(&*chain.unwrap());
-        assert_eq!(said, "transport error: tcp connect error: too late: why");
+        let message = super::chain(&*chain.unwrap());
+        assert_eq!(message, "transport error: tcp connect error: too late: why");
     }
 }

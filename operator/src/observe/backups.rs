@@ -180,7 +180,7 @@ mod tests {
     /// The backups that a reconcile observes, and the number of requests that it takes.
     async fn seen_of(server: Server) -> (Vec<String>, Option<BackupListError>, usize) {
         let asked = Arc::new(Mutex::new(Vec::<bool>::new()));
-        let answer = |State((server, asked)): State<(Server, Arc<Mutex<Vec<bool>>>)>, uri: Uri| async move {
+        let respond = |State((server, asked)): State<(Server, Arc<Mutex<Vec<bool>>>)>, uri: Uri| async move {
             let is_selected = uri.query().is_some_and(|query| query.contains("fieldSelector=spec.cluster%3Dmain"));
             let mut asked = asked.lock().unwrap();
             let code = if is_selected { server.selected[asked.len()] } else { server.all };
@@ -197,7 +197,7 @@ mod tests {
             };
             (code, Json(body))
         };
-        let router: Router = Router::new().fallback(answer).with_state((server, asked.clone()));
+        let router: Router = Router::new().fallback(respond).with_state((server, asked.clone()));
         let desired = Desired { backup: Some(asks("0 0 * * *")), ..fixture::desired(1) };
         let (made, unread) = seen(&Client::new(router, "team"), &desired).await;
         let requests = asked.lock().unwrap().len();
@@ -218,7 +218,7 @@ mod tests {
         let (busy, all) = (StatusCode::INTERNAL_SERVER_ERROR, StatusCode::OK);
         let passed = seen_of(Server { selected: vec![busy, StatusCode::OK], all }).await;
         assert_eq!((passed.0.len(), passed.1), (1, None), "it was an accident");
-        for (selected, reason, said) in [
+        for (selected, reason, message) in [
             (vec![busy, busy], "NotRead", "error 500"),
             (vec![StatusCode::FORBIDDEN], "NotPermitted", "cannot list resource \"quoratebackups\""),
             (vec![StatusCode::NOT_FOUND], "NotDefined", "apply crds/"),
@@ -226,7 +226,7 @@ mod tests {
             let (made, unread, requests) = seen_of(Server { selected: selected.clone(), all }).await;
             let BackupListError { why, may_pass } = unread.unwrap();
             assert_eq!((made.len(), requests, why.reason.as_str()), (0, selected.len(), reason));
-            assert!(why.message.contains(said) && may_pass == (reason == "NotRead"), "{}", why.message);
+            assert!(why.message.contains(message) && may_pass == (reason == "NotRead"), "{}", why.message);
         }
     }
 }

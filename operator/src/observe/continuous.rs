@@ -45,11 +45,11 @@ pub async fn seen(client: &Client, desired: &Desired) -> Option<ObservedContinuo
     }
     read(client, desired).await.unwrap_or_else(|error| {
         tracing::warn!(cluster = %desired.owner_name(), error = plain(&error), "cannot read the state of continuous backup");
-        let trouble = Failure::new(
+        let problem = Failure::new(
             FailureReason::NoAnswer,
             "cannot read the state of the continuous backup pod from the API server",
         );
-        Some(ObservedContinuousBackup { trouble: Some(trouble), ..ObservedContinuousBackup::default() })
+        Some(ObservedContinuousBackup { trouble: Some(problem), ..ObservedContinuousBackup::default() })
     })
 }
 
@@ -71,11 +71,11 @@ async fn read(client: &Client, desired: &Desired) -> Result<Option<ObservedConti
 pub async fn ask_beside<T>(seen: Option<&mut ObservedContinuousBackup>, members: impl Future<Output = T>) -> T {
     let Some(seen) = seen else { return members.await };
     let address = seen.address.as_ref().and_then(|address| address.parse::<IpAddr>().ok());
-    let report = async { answer(SocketAddr::new(address?, STATUS_PORT)).await };
+    let report = async { fetch_report(SocketAddr::new(address?, STATUS_PORT)).await };
     seen.asked_at = Timestamp::now();
-    let (answers, report) = concurrently(members, report).await;
+    let (responses, report) = concurrently(members, report).await;
     seen.report = report;
-    answers
+    responses
 }
 
 /// Waits for the members, and at most `LATER_MAX` longer for the pod.
@@ -86,14 +86,14 @@ async fn concurrently<T>(
     let members = std::pin::pin!(members);
     let report = std::pin::pin!(report);
     match select(members, report).await {
-        Either::Left((answers, report)) => (answers, timeout(LATER_MAX, report).await.ok().flatten()),
+        Either::Left((responses, report)) => (responses, timeout(LATER_MAX, report).await.ok().flatten()),
         Either::Right((report, members)) => (members.await, report),
     }
 }
 
-async fn answer(pod: SocketAddr) -> Option<FollowReport> {
-    let answer = http::ask(pod, "/status").await.ok()?;
-    serde_json::from_str(answer.split_once("\r\n\r\n")?.1).ok()
+async fn fetch_report(pod: SocketAddr) -> Option<FollowReport> {
+    let response = http::ask(pod, "/status").await.ok()?;
+    serde_json::from_str(response.split_once("\r\n\r\n")?.1).ok()
 }
 
 fn judge(desired: &Desired, deployment: &Deployment, pods: &[Pod]) -> ObservedContinuousBackup {
@@ -113,10 +113,10 @@ fn judge(desired: &Desired, deployment: &Deployment, pods: &[Pod]) -> ObservedCo
     let live = pods.iter().filter(|pod| pod.metadata.deletion_timestamp.is_none());
     let Some(pod) = live.max_by_key(|pod| (is_ready(pod), pod.creation_timestamp().map(|at| at.0))) else {
         let mut conditions = deployment.status.iter().flat_map(|status| status.conditions.iter().flatten());
-        let refused = conditions.find(|one| one.type_ == "ReplicaFailure" && one.status == "True");
-        let trouble =
-            refused.map(|refused| Failure::new(BackupReason::Refused, refused.message.as_deref().unwrap_or_default()));
-        return ObservedContinuousBackup { trouble, ..ObservedContinuousBackup::default() };
+        let rejected = conditions.find(|one| one.type_ == "ReplicaFailure" && one.status == "True");
+        let problem = rejected
+            .map(|rejected| Failure::new(BackupReason::Refused, rejected.message.as_deref().unwrap_or_default()));
+        return ObservedContinuousBackup { trouble: problem, ..ObservedContinuousBackup::default() };
     };
     let address = pod.status.as_ref().and_then(|status| status.pod_ip.clone());
     let destination = pod.annotations().get(ANNOTATION_DESTINATION).cloned();
@@ -124,7 +124,7 @@ fn judge(desired: &Desired, deployment: &Deployment, pods: &[Pod]) -> ObservedCo
         address,
         destination,
         is_ready: is_ready(pod),
-        trouble: trouble(pod),
+        trouble: problem(pod),
         ..ObservedContinuousBackup::default()
     }
 }
@@ -135,7 +135,7 @@ fn is_ready(pod: &Pod) -> bool {
 }
 
 /// Why the pod's container last exited, or has not started.
-fn trouble(pod: &Pod) -> Option<Failure> {
+fn problem(pod: &Pod) -> Option<Failure> {
     let container = super::jobs::own_container(pod);
     let states = container.into_iter().flat_map(|container| [&container.state, &container.last_state]).flatten();
     let ended = states.filter_map(|state| state.terminated.as_ref()).find(|ended| has_failed(ended));
@@ -146,7 +146,7 @@ fn trouble(pod: &Pod) -> Option<Failure> {
             Some(Failure::new(FailureReason::OutOfMemory, message))
         }
         Some(ended) => Some(failure(ended.message.as_deref(), "the continuous backup pod exited; see its log")),
-        None => Some(pod_problem::trouble(pod))
+        None => Some(pod_problem::problem(pod))
             .filter(|why| !why.is_empty())
             .map(|why| Failure::new(BackupReason::NotRunning, why)),
     }
@@ -167,13 +167,16 @@ mod tests {
 
     #[tokio::test]
     async fn pod_reports_its_lag() {
-        let said = r#"{"revision":9,"behindRevisions":2,"behindSeconds":3,"reason":"PlaceFull","message":"no room"}"#;
+        let report = r#"{"revision":9,"behindRevisions":2,"behindSeconds":3,"reason":"PlaceFull","message":"no room"}"#;
         let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
         let pod = listener.local_addr().unwrap();
-        let status = Router::new().route("/status", get(move || async move { said }));
+        let status = Router::new().route("/status", get(move || async move { report }));
         tokio::spawn(async move { axum::serve(listener, status).await });
-        let answer = answer(pod).await.unwrap();
-        assert_eq!((answer.behind_revisions, answer.behind_seconds, answer.reason.as_str()), (2, Some(3), "PlaceFull"));
+        let response = fetch_report(pod).await.unwrap();
+        assert_eq!(
+            (response.behind_revisions, response.behind_seconds, response.reason.as_str()),
+            (2, Some(3), "PlaceFull")
+        );
     }
 
     #[tokio::test]
@@ -210,7 +213,7 @@ mod tests {
         };
         let (ours, running) = (deployment("uid-1", json!([])), || json!({"running": {}}));
         let reason = |deployment: &Deployment, pods: &[Pod]| {
-            judge(&desired, deployment, pods).trouble.map(|trouble| trouble.reason).unwrap_or_default()
+            judge(&desired, deployment, pods).trouble.map(|problem| problem.reason).unwrap_or_default()
         };
         assert_eq!(reason(&deployment("other", json!([])), &[]), "NameConflict");
         let mut owned = deployment("uid-1", json!([]));
@@ -220,15 +223,15 @@ mod tests {
         assert_eq!(reason(&deployment("uid-1", quota), &[]), "Refused");
         assert_eq!(reason(&ours, &[]), "", "it will be made soon");
         let ended = |message: &str| json!({"terminated": {"exitCode": 1, "message": message}});
-        let refused = ended("{\"reason\":\"PlaceRefuses\",\"message\":\"the bucket refuses\"}");
+        let rejected = ended("{\"reason\":\"PlaceRefuses\",\"message\":\"the bucket refuses\"}");
         let waits = json!({"waiting": {"reason": "CrashLoopBackOff"}});
-        assert_eq!(reason(&ours, &[pod("a", false, waits, refused.clone())]), "PlaceRefuses");
+        assert_eq!(reason(&ours, &[pod("a", false, waits, rejected.clone())]), "PlaceRefuses");
         let killed = json!({"terminated": {"exitCode": 137, "reason": "OOMKilled"}});
         assert_eq!(reason(&ours, &[pod("a", false, running(), killed)]), "OutOfMemory");
         let unmade = json!({"waiting": {"reason": "CreateContainerConfigError", "message": "secret not found"}});
         assert_eq!(reason(&ours, &[pod("a", false, unmade, json!({}))]), "NotRunning");
         // Of two pods, the ready one counts.
-        let both = [pod("new", false, running(), refused), pod("old", true, running(), json!({}))];
+        let both = [pod("new", false, running(), rejected), pod("old", true, running(), json!({}))];
         let seen = judge(&desired, &ours, &both);
         assert_eq!((seen.is_ready, seen.trouble, seen.address.as_deref()), (true, None, Some("10.0.0.9")));
     }

@@ -39,13 +39,13 @@ pub async fn jobs(client: &Client, desired: &Desired) -> Result<BTreeMap<String,
         let own: Vec<Pod> =
             pods.iter().filter(|pod| pod.owner_references().iter().any(|owner| owner.uid == uid)).cloned().collect();
         let mut one = seen(&job, &own);
-        if let JobState::Running { trouble } = &mut one.state {
-            if trouble.is_empty() {
-                *trouble = problem_from_events(client, desired, &job, &own).await?;
+        if let JobState::Running { trouble: problem } = &mut one.state {
+            if problem.is_empty() {
+                *problem = problem_from_events(client, desired, &job, &own).await?;
             } else if let Some(pod) = own.iter().max_by_key(|pod| pod.creation_timestamp())
-                && trouble.contains("ephemeral volume controller")
+                && problem.contains("ephemeral volume controller")
             {
-                *trouble = unbound(client, desired, pod).await?;
+                *problem = unbound(client, desired, pod).await?;
             }
         }
         all.insert(job.name_any(), one);
@@ -65,7 +65,7 @@ async fn unbound(client: &Client, desired: &Desired, pod: &Pod) -> Result<String
     if events.iter().any(pod_problem::is_warning) {
         events.retain(pod_problem::is_warning);
     }
-    Ok(format!("the PVC {claim} is not bound. {}", refusal(events)).trim_end().to_owned())
+    Ok(format!("the PVC {claim} is not bound. {}", rejection(events)).trim_end().to_owned())
 }
 
 /// Why a Job is not running, if only events say so.
@@ -77,7 +77,7 @@ async fn problem_from_events(
 ) -> Result<String, kube::Error> {
     if pods.is_empty() {
         let about = format!("involvedObject.uid={},reason=FailedCreate", job.uid().unwrap_or_default());
-        let error = refusal(pod_problem::events(client, desired, &about).await?);
+        let error = rejection(pod_problem::events(client, desired, &about).await?);
         // A LimitRange can default a limit to less than the request. A limit from the operator could exceed its maximum instead.
         let remedy = if error.contains(".resources.requests") {
             "; set a higher limit in destination.pods.resources"
@@ -95,24 +95,24 @@ async fn problem_from_events(
     }
 }
 
-fn refusal(events: Vec<Event>) -> String {
-    let said = events.into_iter().filter_map(|event| Some((event.last_timestamp?.0, event.message?)));
-    said.max().map(|(_, message)| message).unwrap_or_default()
+fn rejection(events: Vec<Event>) -> String {
+    let reported = events.into_iter().filter_map(|event| Some((event.last_timestamp?.0, event.message?)));
+    reported.max().map(|(_, message)| message).unwrap_or_default()
 }
 
 fn seen(job: &Job, pods: &[Pod]) -> ObservedJob {
     let conditions = job.status.iter().flat_map(|status| status.conditions.iter().flatten());
     let holds = |kind: &str| conditions.clone().find(|one| one.type_ == kind && one.status == "True");
     let state = match (holds("Complete"), holds("Failed")) {
-        (Some(_), _) => JobState::Complete { said: said(pods, true) },
+        (Some(_), _) => JobState::Complete { said: last_report(pods, true) },
         (None, Some(failed)) => {
             let why = failed.message.clone().or_else(|| failed.reason.clone()).unwrap_or_default();
             // The pod that exceeded the deadline is deleted, and earlier pods may have failed for other reasons.
             let is_late = failed.reason.as_deref() == Some("DeadlineExceeded");
-            let said = if is_late { Some(report(BackupReason::TimedOut, &why)) } else { said(pods, false) };
-            JobState::Failed { said, why }
+            let output = if is_late { Some(report(BackupReason::TimedOut, &why)) } else { last_report(pods, false) };
+            JobState::Failed { said: output, why }
         }
-        (None, None) => JobState::Running { trouble: trouble(pods) },
+        (None, None) => JobState::Running { trouble: problem(pods) },
     };
     ObservedJob {
         uid: job.uid().unwrap_or_default(),
@@ -151,7 +151,7 @@ fn report(reason: impl Into<&'static str>, message: &str) -> String {
 }
 
 /// The report of the last container that succeeded (`well`) or failed. One is synthesized if it was killed or evicted.
-fn said(pods: &[Pod], well: bool) -> Option<String> {
+fn last_report(pods: &[Pod], well: bool) -> Option<String> {
     let newest = pods.iter().max_by_key(|pod| pod.creation_timestamp()).and_then(|pod| pod.status.as_ref());
     if let Some(evicted) = newest.filter(|status| !well && status.reason.as_deref() == Some("Evicted")) {
         let why = evicted.message.as_deref().unwrap_or_default().trim();
@@ -169,12 +169,12 @@ fn said(pods: &[Pod], well: bool) -> Option<String> {
 }
 
 /// Why none of the Job's pods is running. Empty if one is running or starting.
-fn trouble(pods: &[Pod]) -> String {
+fn problem(pods: &[Pod]) -> String {
     let phase = |pod: &Pod| pod.status.as_ref().and_then(|status| status.phase.clone()).unwrap_or_default();
     match pods.iter().find(|pod| !["Failed", "Succeeded"].contains(&phase(pod).as_str())) {
-        Some(pod) => lingering_sidecar(pod).unwrap_or_else(|| pod_problem::trouble(pod)),
-        None => match said(pods, false) {
-            Some(said) => format!("{}; retrying", failure(Some(&said), "the pod failed").message),
+        Some(pod) => lingering_sidecar(pod).unwrap_or_else(|| pod_problem::problem(pod)),
+        None => match last_report(pods, false) {
+            Some(report) => format!("{}; retrying", failure(Some(&report), "the pod failed").message),
             None => String::new(),
         },
     }
@@ -207,22 +207,23 @@ mod tests {
 
     #[test]
     fn result_is_that_of_the_attempt_that_counts() {
-        let refused = "{\"reason\":\"PlaceRefuses\",\"message\":\"the bucket refuses\"}";
-        let pods = [ended(1, 1, refused), ended(0, 9, "{}")];
+        let rejected = "{\"reason\":\"PlaceRefuses\",\"message\":\"the bucket refuses\"}";
+        let pods = [ended(1, 1, rejected), ended(0, 9, "{}")];
         let complete = seen(&job("Complete"), &pods);
         assert_eq!(
             (complete.state, complete.owner_uid.as_str()),
             (JobState::Complete { said: Some("{}".to_owned()) }, "uid-b")
         );
-        let JobState::Failed { said, why } = seen(&job("Failed"), &[ended(1, 1, "first"), ended(1, 5, refused)]).state
+        let JobState::Failed { said: report, why } =
+            seen(&job("Failed"), &[ended(1, 1, "first"), ended(1, 5, rejected)]).state
         else {
             panic!("it has failed")
         };
-        assert_eq!((said.as_deref(), why.as_str()), (Some(refused), "it has failed too often"));
+        assert_eq!((report.as_deref(), why.as_str()), (Some(rejected), "it has failed too often"));
         let mut late = job("Failed");
         late.status.as_mut().unwrap().conditions.as_mut().unwrap()[0].reason = Some("DeadlineExceeded".to_owned());
-        let JobState::Failed { said, .. } = seen(&late, &pods[..1]).state else { panic!("it took too long") };
-        assert_eq!(failure(said.as_deref(), "").reason, "TimedOut");
+        let JobState::Failed { said: report, .. } = seen(&late, &pods[..1]).state else { panic!("it took too long") };
+        assert_eq!(failure(report.as_deref(), "").reason, "TimedOut");
         assert_eq!(seen(&job("Complete"), &[]).state, JobState::Complete { said: None }, "its pod is gone");
         let between = seen(&job("Suspended"), &pods[..1]).state;
         assert_eq!(between, JobState::Running { trouble: "the bucket refuses; retrying".to_owned() });
@@ -233,16 +234,16 @@ mod tests {
         let waiting =
             json!({"waiting": {"reason": "CreateContainerConfigError", "message": "secret \"keys\" not found"}});
         let pods = [ended(1, 1, "before"), pod("Pending", waiting)];
-        assert_eq!(trouble(&pods), "CreateContainerConfigError: secret \"keys\" not found");
-        assert_eq!(trouble(&[pod("Running", json!({"running": {}}))]), "");
-        assert_eq!(trouble(&[]), "");
+        assert_eq!(problem(&pods), "CreateContainerConfigError: secret \"keys\" not found");
+        assert_eq!(problem(&[pod("Running", json!({"running": {}}))]), "");
+        assert_eq!(problem(&[]), "");
     }
 
     #[test]
     fn oom_kill_is_reported_as_out_of_memory() {
         let killed = json!({"terminated": {"exitCode": 137, "reason": "OOMKilled", "message": "Made"}});
-        let said = said(&[pod("Failed", killed)], false);
-        assert_eq!(failure(said.as_deref(), "").reason, "OutOfMemory");
+        let report = last_report(&[pod("Failed", killed)], false);
+        assert_eq!(failure(report.as_deref(), "").reason, "OutOfMemory");
     }
 
     #[test]
@@ -254,14 +255,14 @@ mod tests {
             all.insert(0, ContainerStatus { name: "istio-proxy".to_owned(), ..sidecar });
             [pod]
         };
-        assert!(trouble(&with_sidecar(json!({"running": {}}))).contains("the sidecar istio-proxy keeps"));
-        assert_eq!(said(&with_sidecar(json!({"terminated": {"exitCode": 0}})), true).as_deref(), Some("report"));
+        assert!(problem(&with_sidecar(json!({"running": {}}))).contains("the sidecar istio-proxy keeps"));
+        assert_eq!(last_report(&with_sidecar(json!({"terminated": {"exitCode": 0}})), true).as_deref(), Some("report"));
     }
 
     #[test]
     fn eviction_names_the_setting_for_a_larger_scratch_volume() {
         let mut pod = ended(130, 1, "interrupted");
         pod.status.as_mut().unwrap().reason = Some("Evicted".to_owned());
-        assert!(said(&[pod], false).unwrap().contains("verification.storageClassName"));
+        assert!(last_report(&[pod], false).unwrap().contains("verification.storageClassName"));
     }
 }

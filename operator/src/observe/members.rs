@@ -45,20 +45,21 @@ pub async fn ask(
     connections: &Connections,
 ) -> (BTreeMap<u32, ObservedMember>, Option<Configuration>) {
     let mut kept = std::mem::take(&mut *connections.all());
-    let answers = join_all(hosts.into_iter().map(|(ordinal, address, host)| {
+    let responses = join_all(hosts.into_iter().map(|(ordinal, address, host)| {
         let kept = kept.remove(&ordinal);
         async move { (ordinal, ask_one(&address, &host, access, kept).await) }
     }))
     .await;
-    let members = answers.iter().filter_map(|(ordinal, answer)| Some((*ordinal, answer.as_ref().ok()?.0.clone())));
+    let members =
+        responses.iter().filter_map(|(ordinal, response)| Some((*ordinal, response.as_ref().ok()?.0.clone())));
     connections.all().extend(members);
-    let states = answers.iter().filter_map(|(_, answer)| answer.as_ref().ok().map(|(_, state)| state));
+    let states = responses.iter().filter_map(|(_, response)| response.as_ref().ok().map(|(_, state)| state));
     let cluster =
         cluster.or_else(|| states.filter(|one| one.phase == MemberPhase::Running).find_map(|one| one.cluster_id));
     let mut seen = BTreeMap::new();
     let mut able = Vec::new();
-    for (ordinal, answer) in answers {
-        match answer {
+    for (ordinal, response) in responses {
+        match response {
             Ok((member, state)) => {
                 let is_ours = state.phase == MemberPhase::Running && cluster.is_some() && state.cluster_id == cluster;
                 // A linearizable read needs a leader.
@@ -91,7 +92,7 @@ async fn ask_one(
     kept: Option<Member>,
 ) -> Result<(Member, MemberState), String> {
     let (member, state) = match ask_again(kept).await? {
-        Some(answered) => answered,
+        Some(responded) => responded,
         None => {
             let mut member = Member::connect(address, host, access).await.map_err(|error| error.to_string())?;
             let state = member.state().await.map_err(|error| error.to_string())?;

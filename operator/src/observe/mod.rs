@@ -87,7 +87,7 @@ pub async fn read(
     let pods: Api<Pod> = Api::namespaced(client.clone(), namespace);
     let claims: Api<PersistentVolumeClaim> = Api::namespaced(client.clone(), namespace);
     let record_name = desired.record_name();
-    let (record, set, (documents, pods), claims, secrets, orders, backups, continuous) = futures::try_join!(
+    let (record, set, (documents, pods), claims, secrets, requests, backups, continuous) = futures::try_join!(
         records.get_opt(&record_name),
         sets.get_opt(&desired.name),
         // In this order, a granted eviction shows in at least one of the two: it leaves the PodDisruptionBudget's
@@ -117,7 +117,7 @@ pub async fn read(
     let (record, statefulset) = (record_seen(record), set.as_ref().map(|set| children::statefulset(desired, set)));
     let is_missing =
         statefulset.iter().flat_map(|set| set.first_ordinal..set.replicas).any(|ordinal| !pods.contains_key(&ordinal));
-    let refused_pods = if is_missing { pod_problem::refusals(client, desired).await? } else { BTreeMap::new() };
+    let rejected_pods = if is_missing { pod_problem::rejections(client, desired).await? } else { BTreeMap::new() };
     // The first member may be restored before the StatefulSet exists, and the result is reported when the record is
     // created.
     let is_bootstrapping = desired.bootstrap.is_some() && (set.is_none() || matches!(record, ObservedRecord::Absent));
@@ -129,10 +129,10 @@ pub async fn read(
     let deleted_nodes = nodes::deleted(client, desired, &pods, &claims.items).await?;
     let cordoned_nodes = nodes::cordoned(client, desired, &record, &pods).await?;
     let bound_volumes = volumes::bound(client, desired, &record, &claims.items).await?;
-    let ((orders, has_hidden_orders), (backups, unread_backups)) = (orders, backups);
+    let ((requests, has_hidden_requests), (backups, unread_backups)) = (requests, backups);
     let (optional, problems) = children::optionals(client, desired, &secrets).await?;
     let observed = Observed {
-        refused_pods,
+        refused_pods: rejected_pods,
         finalizer: false,
         status_cluster_id: None,
         record,
@@ -151,8 +151,8 @@ pub async fn read(
         trust: ObservedTrust { problems, ..secrets.trust(jiff::Timestamp::now()) },
         deleted_nodes,
         cordoned_nodes,
-        orders,
-        has_hidden_orders,
+        orders: requests,
+        has_hidden_orders: has_hidden_requests,
         backups,
         unread_backups,
         refused_backup: None,
@@ -171,12 +171,12 @@ impl Objects {
 
     /// Queries the members, which takes as long as the slowest. An unresponsive member costs seconds.
     pub async fn ask(self, client: &Client, desired: &Desired) -> Result<Observation, kube::Error> {
-        let Self { mut observed, secrets, access, documents, optional, set, mut has_orders } = self;
+        let Self { mut observed, secrets, access, documents, optional, set, has_orders: mut has_requests } = self;
         let connections = members::Connections::default();
         ask(desired, &mut observed, access.as_ref(), &connections).await;
-        if !has_orders && depends_on_a_request(&observed) {
+        if !has_requests && depends_on_a_request(&observed) {
             (observed.orders, observed.has_hidden_orders) = requests::list(client, desired).await?;
-            has_orders = true;
+            has_requests = true;
         }
         observed.drift = secrets.drift(desired, observed.record.record(), jiff::Timestamp::now());
         secrets.observe_stages(desired, &mut observed, jiff::Timestamp::now());
@@ -187,7 +187,7 @@ impl Objects {
                 .filter_map(|(child, live)| crate::render::drift(desired, &observed, child, live.as_ref())),
         );
         observed.drift.extend(documents);
-        Ok(Observation { observed, secrets, access, has_orders, connections })
+        Ok(Observation { observed, secrets, access, has_orders: has_requests, connections })
     }
 }
 
@@ -205,10 +205,18 @@ fn depends_on_a_request(observed: &Observed) -> bool {
 /// anyway: an earlier read failed, a pod is not ready and may be waiting for a node or volume, or the continuous backup
 /// pod did not respond.
 pub async fn is_unchanged(client: &Client, desired: &Desired, before: &Observation) -> Result<bool, kube::Error> {
-    let Observed { record, pods, refused_pods, has_hidden_orders, unread_backups, continuous, .. } = &before.observed;
-    let is_unread = *has_hidden_orders || unread_backups.is_some();
+    let Observed {
+        record,
+        pods,
+        refused_pods: rejected_pods,
+        has_hidden_orders: has_hidden_requests,
+        unread_backups,
+        continuous,
+        ..
+    } = &before.observed;
+    let is_unread = *has_hidden_requests || unread_backups.is_some();
     let is_awaited =
-        !before.observed.trust.rotations.is_empty() || !refused_pods.is_empty() || pods.values().any(|pod| !pod.ready);
+        !before.observed.trust.rotations.is_empty() || !rejected_pods.is_empty() || pods.values().any(|pod| !pod.ready);
     let is_silent = continuous.as_ref().is_some_and(|seen| seen.report.is_none());
     let version = match record {
         ObservedRecord::Present { resource_version, .. } => Some(resource_version),
@@ -306,7 +314,7 @@ mod tests {
     use crate::plan::fixture;
 
     /// A mock API server that holds only one Secret, with this resource version.
-    async fn answer(State(version): State<Arc<AtomicU32>>, uri: Uri) -> Response {
+    async fn respond(State(version): State<Arc<AtomicU32>>, uri: Uri) -> Response {
         let is_list = ["/pods", "/persistentvolumeclaims"].iter().any(|end| uri.path().ends_with(end));
         if is_list {
             Json(json!({"apiVersion": "v1", "kind": "List", "metadata": {}, "items": []})).into_response()
@@ -325,7 +333,7 @@ mod tests {
     #[tokio::test]
     async fn changed_secret_or_unready_pod_requires_a_full_read() {
         let version = Arc::new(AtomicU32::new(1));
-        let server: Router = Router::new().fallback(answer).with_state(version.clone());
+        let server: Router = Router::new().fallback(respond).with_state(version.clone());
         let (client, desired) = (Client::new(server, "team"), fixture::desired(1));
         let extras = Extras { orders: false, secrets: true };
         let objects = read(&client, &desired, &Credentials::default(), extras).await.unwrap();

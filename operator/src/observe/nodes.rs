@@ -44,7 +44,7 @@ pub async fn cordoned(
     pods: &BTreeMap<u32, ObservedPod>,
 ) -> Result<BTreeMap<u32, String>, kube::Error> {
     let Some(record) = record.record() else { return Ok(BTreeMap::new()) };
-    let wanted = record.edition(&desired.template);
+    let wanted = record.template_revision(&desired.template);
     let outdated = pods.iter().filter(|(_, pod)| Some(pod.edition) != wanted);
     let mut nodes: BTreeMap<u32, String> =
         outdated.filter_map(|(ordinal, pod)| Some((*ordinal, pod.node.clone()?))).collect();
@@ -80,9 +80,9 @@ async fn deleted_node(client: &Client, volume: &str) -> Result<Option<String>, k
 }
 
 /// `None` if the operator lacks permission for this read, for example when it is limited to some namespaces.
-pub(super) fn allowed<T>(answer: Result<T, kube::Error>) -> Result<Option<T>, kube::Error> {
-    match answer {
-        Ok(answer) => Ok(Some(answer)),
+pub(super) fn allowed<T>(response: Result<T, kube::Error>) -> Result<Option<T>, kube::Error> {
+    match response {
+        Ok(response) => Ok(Some(response)),
         Err(kube::Error::Api(status)) if status.code == 403 => Ok(None),
         Err(error) => Err(error),
     }

@@ -16,7 +16,7 @@ use crate::observed::RejectedPod;
 const STARTING: [&str; 2] = ["ContainerCreating", "PodInitializing"];
 
 /// Why a pod is not running, according to the scheduler and the kubelet.
-pub(super) fn trouble(pod: &Pod) -> String {
+pub(super) fn problem(pod: &Pod) -> String {
     let Some(status) = &pod.status else { return String::new() };
     let waiting =
         status.init_container_statuses.iter().chain(&status.container_statuses).flatten().find_map(|container| {
@@ -64,8 +64,8 @@ fn crashing(pod: &Pod) -> Option<String> {
     let ended = container.last_state.as_ref()?.terminated.as_ref()?;
     let (reason, restarts) = (ended.reason.as_deref().unwrap_or("Ended"), container.restart_count);
     let last = ended.message.iter().flat_map(|text| text.lines()).rfind(|line| !line.trim().is_empty());
-    let said: String = last.unwrap_or("see its log").chars().take(EXCERPT_CHARS_MAX).collect();
-    Some(format!("{reason} with exit code {}, {restarts} restarts: {said}", ended.exit_code))
+    let message: String = last.unwrap_or("see its log").chars().take(EXCERPT_CHARS_MAX).collect();
+    Some(format!("{reason} with exit code {}, {restarts} restarts: {message}", ended.exit_code))
 }
 
 /// Time after which a pod without containers is investigated. Until then, it is assumed to be getting its volumes,
@@ -147,8 +147,8 @@ pub(super) fn is_warning(event: &Event) -> bool {
 
 /// Message and reason of the latest event since `since`.
 fn last_message(events: Vec<Event>, since: Timestamp) -> Option<(String, String)> {
-    let said = |event: Event| Some((event.last_timestamp?.0, event.message?, event.reason.unwrap_or_default()));
-    let (_, message, reason) = events.into_iter().filter_map(said).filter(|(at, ..)| *at >= since).max()?;
+    let reported = |event: Event| Some((event.last_timestamp?.0, event.message?, event.reason.unwrap_or_default()));
+    let (_, message, reason) = events.into_iter().filter_map(reported).filter(|(at, ..)| *at >= since).max()?;
     Some((message, reason))
 }
 
@@ -158,17 +158,17 @@ const OF_VOLUMES: [&str; 3] = ["FailedAttachVolume", "FailedMapVolume", "FailedM
 fn last_warning(events: Vec<Event>, since: Timestamp) -> Option<Warning> {
     let (message, reason) = last_message(events, since)?;
     // Secret volumes are on tmpfs, which counts against the pod's memory limit.
-    let has_no_room = message.contains("kubernetes.io~secret") && message.contains("no space left on device");
-    let why = if has_no_room { "its memory limit is too low to mount its Secrets: " } else { "" };
+    let is_out_of_space = message.contains("kubernetes.io~secret") && message.contains("no space left on device");
+    let why = if is_out_of_space { "its memory limit is too low to mount its Secrets: " } else { "" };
     let text = format!("its containers cannot be created: {why}{message}");
-    Some(Warning { text, is_of_volume: OF_VOLUMES.contains(&reason.as_str()) && !has_no_room })
+    Some(Warning { text, is_of_volume: OF_VOLUMES.contains(&reason.as_str()) && !is_out_of_space })
 }
 
 /// The StatefulSet controller's latest recent error for each pod that it could not create. Usually a quota or policy
 /// rejects the pod or its PVC. The controller reports only in events.
-pub async fn refusals(client: &Client, desired: &Desired) -> Result<BTreeMap<u32, RejectedPod>, kube::Error> {
+pub async fn rejections(client: &Client, desired: &Desired) -> Result<BTreeMap<u32, RejectedPod>, kube::Error> {
     let about = format!("involvedObject.kind=StatefulSet,involvedObject.name={},reason=FailedCreate", desired.name);
-    Ok(refused(desired, events(client, desired, &about).await?, Timestamp::now()))
+    Ok(rejected(desired, events(client, desired, &about).await?, Timestamp::now()))
 }
 
 pub(super) async fn events(client: &Client, desired: &Desired, about: &str) -> Result<Vec<Event>, kube::Error> {
@@ -182,17 +182,17 @@ pub(super) async fn events(client: &Client, desired: &Desired, about: &str) -> R
 }
 
 /// The StatefulSet controller retries at least this often.
-const REFUSAL_LIFE: SignedDuration = SignedDuration::from_mins(20);
+const REJECTION_TTL: SignedDuration = SignedDuration::from_mins(20);
 
-fn refused(desired: &Desired, events: Vec<Event>, now: Timestamp) -> BTreeMap<u32, RejectedPod> {
+fn rejected(desired: &Desired, events: Vec<Event>, now: Timestamp) -> BTreeMap<u32, RejectedPod> {
     let text = |event: Event| {
         let at = event.last_timestamp?.0;
         Some((at, event.first_timestamp.map_or(at, |first| first.0), event.message?))
     };
     let mut texts: Vec<(Timestamp, Timestamp, String)> = events.into_iter().filter_map(text).collect();
-    texts.retain(|(at, ..)| now.duration_since(*at) < REFUSAL_LIFE);
+    texts.retain(|(at, ..)| now.duration_since(*at) < REJECTION_TTL);
     texts.sort();
-    let refusal = |(at, since, message): (Timestamp, Timestamp, String)| {
+    let rejection = |(at, since, message): (Timestamp, Timestamp, String)| {
         let (what, error) = message.split_once(" failed error: ")?;
         let words: Vec<&str> = what.split(' ').collect();
         let pod = words.iter().position(|word| *word == "Pod").and_then(|at| words.get(at + 1))?;
@@ -207,7 +207,7 @@ fn refused(desired: &Desired, events: Vec<Event>, now: Timestamp) -> BTreeMap<u3
         };
         Some((desired.ordinal(pod)?, RejectedPod { why, since, at }))
     };
-    texts.into_iter().filter_map(refusal).collect()
+    texts.into_iter().filter_map(rejection).collect()
 }
 
 #[cfg(test)]
@@ -219,7 +219,7 @@ mod tests {
 
     #[test]
     fn oom_kill_is_reported_with_the_limit_until_the_container_is_ready_again() {
-        let said = |ready: bool| {
+        let reported = |ready: bool| {
             let waiting = json!({"waiting": {"reason": "CrashLoopBackOff", "message": "back-off 40s"}});
             let container = json!({
                 "name": "quorate", "image": "quorate", "imageID": "", "ready": ready, "restartCount": 3,
@@ -232,26 +232,29 @@ mod tests {
                 "spec": {"containers": [{"name": "quorate", "resources": limits}]},
                 "status": {"containerStatuses": [container]},
             });
-            trouble(&serde_json::from_value(pod).unwrap())
+            problem(&serde_json::from_value(pod).unwrap())
         };
-        assert_eq!(said(false), "OOMKilled, 3 restarts: it needs more memory than its limit of 64Mi");
-        assert_eq!(said(true), "");
+        assert_eq!(reported(false), "OOMKilled, 3 restarts: it needs more memory than its limit of 64Mi");
+        assert_eq!(reported(true), "");
     }
 
     #[test]
     fn crash_loop_is_reported_even_while_the_container_is_starting() {
-        let said = |restarts: i32, state: Value| {
+        let reported = |restarts: i32, state: Value| {
             let container = json!({
                 "name": "quorate", "image": "quorate", "imageID": "", "ready": false, "restartCount": restarts, "state": state,
                 "lastState": {"terminated": {"exitCode": 1, "reason": "Error"}},
             });
-            trouble(&serde_json::from_value(json!({"status": {"containerStatuses": [container]}})).unwrap())
+            problem(&serde_json::from_value(json!({"status": {"containerStatuses": [container]}})).unwrap())
         };
         let waiting = json!({"waiting": {"reason": "CrashLoopBackOff"}});
         for state in [waiting.clone(), json!({"running": {}})] {
-            assert_eq!(said(2, state), "Error with exit code 1, 2 restarts: see its log");
+            assert_eq!(reported(2, state), "Error with exit code 1, 2 restarts: see its log");
         }
-        assert_eq!((said(1, json!({"running": {}})), said(1, waiting)), (String::new(), "CrashLoopBackOff".to_owned()));
+        assert_eq!(
+            (reported(1, json!({"running": {}})), reported(1, waiting)),
+            (String::new(), "CrashLoopBackOff".to_owned())
+        );
     }
 
     #[test]
@@ -325,10 +328,13 @@ mod tests {
                 event("2026-01-01T00:09:00Z", &format!("{of_pod}it was another reason")),
                 event("2025-12-31T00:00:00Z", "Create Pod main-0 in StatefulSet main failed error: it is long over"),
             ];
-            let said = refused(&fixture::desired(3), events, "2026-01-01T00:11:00Z".parse().unwrap());
+            let reported = rejected(&fixture::desired(3), events, "2026-01-01T00:11:00Z".parse().unwrap());
             let at: Timestamp = "2026-01-01T00:10:00Z".parse().unwrap();
             let why = format!("the PVC data-main-1 was rejected: {quota}");
-            assert_eq!(said, BTreeMap::from([(1, RejectedPod { why, since: at - SignedDuration::from_secs(60), at })]));
+            assert_eq!(
+                reported,
+                BTreeMap::from([(1, RejectedPod { why, since: at - SignedDuration::from_secs(60), at })])
+            );
         }
     }
 
@@ -339,8 +345,8 @@ mod tests {
             let status = json!({"startTime": "1970-01-01T00:00:00Z", "initContainerStatuses": waiting(reason), "containerStatuses": waiting("PodInitializing")});
             serde_json::from_value(json!({"metadata": {"uid": "1"}, "status": status})).unwrap()
         };
-        assert_eq!(trouble(&pod("PodInitializing")), "");
+        assert_eq!(problem(&pod("PodInitializing")), "");
         assert_eq!(stuck(&[pod("PodInitializing")], Timestamp::UNIX_EPOCH + CREATING_MAX).len(), 1);
-        assert_eq!(trouble(&pod("ImagePullBackOff")), "ImagePullBackOff");
+        assert_eq!(problem(&pod("ImagePullBackOff")), "ImagePullBackOff");
     }
 }

@@ -6,7 +6,7 @@ use jiff::Timestamp;
 use k8s_openapi::api::core::v1::{ContainerStateTerminated, Pod};
 use kube::ResourceExt;
 
-use super::pod_problem::trouble;
+use super::pod_problem::problem;
 use crate::desired::Desired;
 use crate::observed::{ObservedForeignPod, ObservedPod};
 use crate::render;
@@ -42,7 +42,7 @@ fn has_condition(pod: &Pod, kind: &str, status: &str) -> bool {
 }
 
 fn pod_seen(pod: &Pod) -> ObservedPod {
-    let (edition, lenient) = render::edition(pod);
+    let (revision, lenient) = render::template_revision(pod);
     let status = pod.status.as_ref();
     let is_terminal = status
         .and_then(|status| status.phase.as_deref())
@@ -64,9 +64,9 @@ fn pod_seen(pod: &Pod) -> ObservedPod {
         node: pod.spec.as_ref().and_then(|spec| spec.node_name.clone()),
         address: status.and_then(|status| status.pod_ip.clone()).filter(|ip| !ip.is_empty() && !is_terminal),
         revision: pod.labels().get("controller-revision-hash").cloned().unwrap_or_default(),
-        edition,
+        edition: revision,
         lenient,
-        trouble: trouble(pod),
+        trouble: problem(pod),
         awaits_volume: false,
     }
 }

@@ -29,16 +29,16 @@ fn read(desired: &Desired, all: Vec<DynamicObject>) -> (Vec<OperationRequest>, b
         // Only these end when their object is deleted.
         is_open && ["fence", "recoverQuorum", "restore"].iter().any(|task| !spec[task].is_null())
     };
-    let (mut orders, mut are_hidden) = (Vec::new(), false);
+    let (mut requests, mut are_hidden) = (Vec::new(), false);
     for object in all {
         let lasts = lasts(&object);
         match seen(desired, object) {
-            Some(order) => orders.push(order),
+            Some(request) => requests.push(request),
             None => are_hidden |= lasts,
         }
     }
-    orders.sort_by(|one, other| (one.created_at, &one.name).cmp(&(other.created_at, &other.name)));
-    (orders, are_hidden)
+    requests.sort_by(|one, other| (one.created_at, &one.name).cmp(&(other.created_at, &other.name)));
+    (requests, are_hidden)
 }
 
 fn seen(desired: &Desired, object: DynamicObject) -> Option<OperationRequest> {
@@ -123,8 +123,8 @@ mod tests {
             (later(json!({"cluster": "main", "compact": {}}), Value::Null), false),
         ] {
             let restart = object(json!({"cluster": "main", "restart": {"member": "main-1"}}), Value::Null);
-            let (orders, hidden) = super::read(&fixture::desired(3), vec![restart, other]);
-            assert_eq!((orders.len(), hidden), (1, are_hidden));
+            let (requests, hidden) = super::read(&fixture::desired(3), vec![restart, other]);
+            assert_eq!((requests.len(), hidden), (1, are_hidden));
         }
     }
 
@@ -147,14 +147,14 @@ mod tests {
     #[test]
     fn member_to_replace_is_identified_by_its_id() {
         let replaced = json!({"member": "main-1", "memberID": "0000000000000101"});
-        let order =
+        let request =
             read(json!({"cluster": "main", "replaceMember": replaced, "ttlSecondsAfterFinished": 60}), Value::Null);
-        let order = order.unwrap();
-        assert_eq!(order.task, Task::Replace { member: "main-1".to_owned(), id: fixture::member(1) });
-        assert_eq!(order.kept, Some(SignedDuration::from_mins(1)));
+        let request = request.unwrap();
+        assert_eq!(request.task, Task::Replace { member: "main-1".to_owned(), id: fixture::member(1) });
+        assert_eq!(request.kept, Some(SignedDuration::from_mins(1)));
         let lost = json!({"lost": [{"member": "main-1", "memberID": "0000000000000101"}]});
-        let order = read(json!({"cluster": "main", "recoverQuorum": lost}), Value::Null).unwrap();
+        let request = read(json!({"cluster": "main", "recoverQuorum": lost}), Value::Null).unwrap();
         let lost = vec![LostMember { member: "main-1".to_owned(), id: fixture::member(1) }];
-        assert_eq!(order.task, Task::RecoverQuorum { lost });
+        assert_eq!(request.task, Task::RecoverQuorum { lost });
     }
 }

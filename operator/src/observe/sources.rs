@@ -73,9 +73,9 @@ impl Secrets {
     pub(crate) fn user_issuer(&self, desired: &Desired, observed: &Observed, now: Timestamp) -> Option<Issuer> {
         let issuer = self.issuer(desired, LeafKind::Client, now).ok()??;
         // The certificate of root moves to a new CA only after the members have loaded it, so a member that is down delays no renewal.
-        let is_proven = self.held(LeafKind::Client).is_some_and(|root| issuer.anchor_of(&root.leaf).is_some());
+        let is_verified = self.held(LeafKind::Client).is_some_and(|root| issuer.anchor_of(&root.leaf).is_some());
         let is_trusted = self.held(LeafKind::Server)?.trust.contains(issuer.anchors.first()?.trim());
-        (is_trusted && (is_proven || lagging(desired, observed, Plane::Clients).is_empty())).then_some(issuer)
+        (is_trusted && (is_verified || lagging(desired, observed, Plane::Clients).is_empty())).then_some(issuer)
     }
 
     /// The next step for each leaf of a staged plane; none while the operator's CA is unusable.

@@ -114,8 +114,8 @@ fn growth(claim: &PersistentVolumeClaim) -> String {
         format!("its driver has not started to expand it; {RESTART}")
     };
     let messages = conditions().filter_map(|one| one.message.as_deref());
-    let said: Vec<&str> = messages.filter(|message| !message.is_empty()).collect();
-    if said.is_empty() { awaited } else { format!("{awaited} ({})", said.join("; ")) }
+    let reported: Vec<&str> = messages.filter(|message| !message.is_empty()).collect();
+    if reported.is_empty() { awaited } else { format!("{awaited} ({})", reported.join("; ")) }
 }
 
 #[cfg(test)]
@@ -128,26 +128,29 @@ mod tests {
 
     #[test]
     fn expanding_pvc_reports_what_it_is_waiting_for() {
-        let said = |status: Value| {
+        let reported = |status: Value| {
             growth(&serde_json::from_value(json!({"metadata": {"name": "data-main-0"}, "status": status})).unwrap())
         };
         let condition = |kind: &str, message: &str| json!({"type": kind, "status": "True", "message": message});
         assert!(
-            said(json!({}))
+            reported(json!({}))
                 .contains("has not started to expand it; some drivers do that only when the pod is restarted")
         );
-        assert_eq!(said(json!({"conditions": [condition("Resizing", "")]})), "its driver is expanding the volume");
-        let pending = said(json!({"conditions": [condition("FileSystemResizePending", "Waiting for user")]}));
+        assert_eq!(reported(json!({"conditions": [condition("Resizing", "")]})), "its driver is expanding the volume");
+        let pending = reported(json!({"conditions": [condition("FileSystemResizePending", "Waiting for user")]}));
         assert!(
             pending.contains("waiting for the node") && pending.ends_with("`restart` (Waiting for user)"),
             "{pending}"
         );
-        let state = |state: &str| said(json!({"allocatedResourceStatuses": {"storage": state}}));
-        assert_eq!(state("NodeResizePending"), said(json!({"conditions": [condition("FileSystemResizePending", "")]})));
+        let state = |state: &str| reported(json!({"allocatedResourceStatuses": {"storage": state}}));
+        assert_eq!(
+            state("NodeResizePending"),
+            reported(json!({"conditions": [condition("FileSystemResizePending", "")]}))
+        );
         assert!(state("NodeResizeInProgress").ends_with("the node is expanding its file system"));
-        let refused = state("ControllerResizeInfeasible");
-        assert!(refused.contains("can revert the size") && !refused.contains("restart"), "{refused}");
-        let failed = said(json!({"conditions": [condition("ControllerResizeError", "it is in use")]}));
+        let rejected = state("ControllerResizeInfeasible");
+        assert!(rejected.contains("can revert the size") && !rejected.contains("restart"), "{rejected}");
+        let failed = reported(json!({"conditions": [condition("ControllerResizeError", "it is in use")]}));
         assert!(failed.contains("can revert the size") && failed.contains("restart"), "{failed}");
     }
 

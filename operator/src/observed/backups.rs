@@ -50,8 +50,8 @@ impl ObservedBackup {
     }
 
     /// Whether the backup is, or was, stored in this destination.
-    pub(crate) fn is_stored_in(&self, place: &str) -> bool {
-        self.status.name.is_some() && self.status.place.as_deref() == Some(place)
+    pub(crate) fn is_stored_in(&self, location: &str) -> bool {
+        self.status.name.is_some() && self.status.place.as_deref() == Some(location)
     }
 
     pub(crate) fn is_complete(&self) -> bool {

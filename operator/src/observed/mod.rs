@@ -206,8 +206,8 @@ impl ObservedPod {
     /// Whether its volume's node affinity keeps it from being scheduled, so that a new volume would help. If memory or
     /// CPU is short, or node rules exclude every node, replacing the volume would discard a good disk for nothing.
     pub fn lacks_its_volume(&self) -> bool {
-        let says = |words: &str| self.trouble.contains(words);
-        VOLUME_ELSEWHERE.into_iter().any(says) && !says("Insufficient")
+        let mentions = |words: &str| self.trouble.contains(words);
+        VOLUME_ELSEWHERE.into_iter().any(mentions) && !mentions("Insufficient")
     }
 }
 
@@ -471,7 +471,7 @@ impl MemberState {
     }
 
     /// Whether it reports its last log entry, which earlier releases do not.
-    pub fn tells_its_log(&self) -> bool {
+    pub fn reports_log_end(&self) -> bool {
         self.log_end != (0, 0)
     }
 

@@ -46,8 +46,8 @@ pub struct Restored {
 
 impl Restored {
     /// The report of a restore; `None` if it is lost.
-    pub fn read(said: Option<&str>) -> Option<Self> {
-        read(said)
+    pub fn read(report: Option<&str>) -> Option<Self> {
+        read(report)
     }
 
     /// A human-readable summary.
@@ -71,8 +71,8 @@ impl Restored {
 }
 
 /// Whether a restore reports that its destination holds no object.
-pub(crate) fn is_empty_destination(said: Option<&str>) -> bool {
-    read::<serde_json::Value>(said).is_some_and(|report| report["empty"] == true)
+pub(crate) fn is_empty_destination(output: Option<&str>) -> bool {
+    read::<serde_json::Value>(output).is_some_and(|report| report["empty"] == true)
 }
 
 /// A failure, as a machine-readable reason and a message.
@@ -89,8 +89,8 @@ impl Failure {
 }
 
 /// Parses the report of a successful run. `None` if it is lost or comes from an incompatible release.
-pub fn read<T: DeserializeOwned>(said: Option<&str>) -> Option<T> {
-    serde_json::from_str(said?).ok()
+pub fn read<T: DeserializeOwned>(report: Option<&str>) -> Option<T> {
+    serde_json::from_str(report?).ok()
 }
 
 /// Advice of `quoratectl` for the command line, and its equivalent in the spec.
@@ -107,10 +107,10 @@ const REMEDIES: [(&str, &str); 3] = [
 ];
 
 /// Why a Job failed. Without a report, falls back to the end of its log, then to the reason from Kubernetes.
-pub fn failure(said: Option<&str>, why: &str) -> Failure {
+pub fn failure(report: Option<&str>, why: &str) -> Failure {
     let failed = |message: &str| Failure::new(FailureReason::Failed, message);
-    let said = said.map(str::trim).filter(|said| !said.is_empty());
-    let mut failure = read(said).unwrap_or_else(|| failed(said.unwrap_or(why)));
+    let report = report.map(str::trim).filter(|report| !report.is_empty());
+    let mut failure = read(report).unwrap_or_else(|| failed(report.unwrap_or(why)));
     if let Some((advice, remedy)) = REMEDIES.iter().find(|(advice, _)| failure.message.contains(advice)) {
         failure.message = failure.message.replace(advice, remedy);
     }
@@ -137,7 +137,7 @@ mod tests {
     #[test]
     fn failure_comes_from_the_report_or_the_log_or_kubernetes() {
         let why = "Job was active longer than specified deadline";
-        for (said, reason, message) in [
+        for (report, reason, message) in [
             (Some("{\"reason\":\"PlaceFull\",\"message\":\"no room\"}"), "PlaceFull", "no room"),
             (Some("Error: unknown flag: --report\n"), "Failed", "Error: unknown flag: --report"),
             (Some("Set AWS_REGION to its region"), "Failed", "Set destination.s3.region to its region"),
@@ -145,29 +145,29 @@ mod tests {
             (None, "Failed", why),
         ] {
             let expected = Failure { reason: reason.to_owned(), message: message.to_owned() };
-            assert_eq!(failure(said, why), expected, "{said:?}");
+            assert_eq!(failure(report, why), expected, "{report:?}");
         }
     }
 
     #[test]
     fn restore_summary_names_what_was_not_restored() {
-        for (said, expected) in [
+        for (report, expected) in [
             (r#"{"name":"snapshot.db"}"#, "snapshot.db"),
             (r#"{"name":"b","revision":12,"time":"2026-01-01T00:00:00Z","keys":3}"#, "b up to revision 12"),
             (r#"{"name":"b","until":"2026-01-01T00:00:09Z"}"#, "b with all changes up to 2026-01-01T00:00:09Z"),
             (r#"{"name":"b","revision":9,"missingRevision":30}"#, "b up to revision 9; the later changes up to"),
             (r#"{"name":"b","revision":9,"laterRevision":8}"#, "b up to revision 9; another cluster has later changes"),
         ] {
-            let words = Restored::read(Some(said)).unwrap().words();
+            let words = Restored::read(Some(report)).unwrap().words();
             assert!(words.starts_with(expected), "{words}");
         }
     }
 
     #[test]
     fn report_has_what_the_status_shows() {
-        let said = r#"{"name":"20260101T000000Z-r9","cluster":"00c1-ab","time":"2026-01-01T00:00:00Z","revision":9,
+        let report = r#"{"name":"20260101T000000Z-r9","cluster":"00c1-ab","time":"2026-01-01T00:00:00Z","revision":9,
             "compactRevision":1,"hash":7,"keys":3,"bytes":90,"parts":1,"partsWritten":1,"bytesWritten":80}"#;
-        let made: CreateReport = read(Some(said)).unwrap();
+        let made: CreateReport = read(Some(report)).unwrap();
         assert_eq!((made.name.as_str(), made.revision, made.hash), ("20260101T000000Z-r9", 9, 7));
         assert_eq!(read::<CreateReport>(Some("{}")), None);
         assert_eq!(read::<Verified>(Some("{\"seconds\":1.5,\"name\":\"a\"}")), Some(Verified { seconds: 1.5 }));

@@ -31,12 +31,16 @@ pub struct Decision {
 impl Decision {
     /// The stall that an administrator should look at first.
     pub fn stalled(&self) -> Option<&Stall> {
-        self.answers.iter().find_map(|answer| answer.step.stalled()).or(self.step.stalled()).or(self.overdue.as_ref())
+        self.answers
+            .iter()
+            .find_map(|lane_step| lane_step.step.stalled())
+            .or(self.step.stalled())
+            .or(self.overdue.as_ref())
     }
 
     /// The actions of the other lanes, as fallbacks if this reconcile's action is rejected.
     pub fn beside(&self) -> Vec<(&Action, &str)> {
-        let acts = self.answers.iter().filter_map(|answer| match &answer.step {
+        let acts = self.answers.iter().filter_map(|lane_step| match &lane_step.step {
             Step::Act { action, why } => Some((action, why.as_str())),
             _ => None,
         });
@@ -45,7 +49,7 @@ impl Decision {
 
     /// Whether a lane waits for an external event, after which there may be more to do.
     pub fn waits(&self) -> bool {
-        self.answers.iter().any(|answer| matches!(answer.step, Step::Wait { .. }))
+        self.answers.iter().any(|lane_step| matches!(lane_step.step, Step::Wait { .. }))
     }
 }
 
@@ -81,7 +85,7 @@ impl Stall {
     }
 
     /// Reason and message as one text, for appending to another stall.
-    pub fn said(&self) -> String {
+    pub fn summary(&self) -> String {
         format!("{}: {}", self.reason, self.message)
     }
 }

@@ -25,14 +25,14 @@ struct RequiredBackup<'a> {
 }
 
 /// The next step, if any, before the first member is updated to this template revision.
-pub(super) fn of_update(context: Context<'_>, record: &Record, edition: u32) -> Option<Step> {
+pub(super) fn of_update(context: Context<'_>, record: &Record, revision: u32) -> Option<Step> {
     let Context { desired, observed, .. } = context;
     let spec = desired.backup.as_ref().filter(|backup| backup.before_update)?;
-    let has_begun = observed.pods.values().any(|pod| pod.edition == edition);
+    let has_begun = observed.pods.values().any(|pod| pod.edition == revision);
     if has_begun || record.template.version == desired.template.version {
         return None;
     }
-    let (key, next) = (format!("{edition} {}", desired.template.version), "the version change starts");
+    let (key, next) = (format!("{revision} {}", desired.template.version), "the version change starts");
     RequiredBackup { desired, observed, spec, field: OF_UPDATE, key, next }.step()
 }
 
@@ -95,20 +95,20 @@ impl RequiredBackup<'_> {
             });
             return Some(Step::act(Action::AskBackup { name, spec }, format!("{field} is true")));
         };
-        let said = &made.status.message;
+        let reported = &made.status.message;
         match made.status.phase {
             phase if has_succeeded(phase) => None,
             BackupPhase::Failed => Some(Step::stall(
                 StallReason::BackupFailed,
                 format!(
-                    "{next} only after a successful backup, but {name} failed ({said}). Delete this \
+                    "{next} only after a successful backup, but {name} failed ({reported}). Delete this \
                      QuorateBackup to retry, or set {field} to false"
                 ),
             )),
-            _ if said.is_empty() => {
+            _ if reported.is_empty() => {
                 Some(Step::wait(WaitReason::AwaitBackup, format!("{next} after the backup {name}")))
             }
-            _ => Some(Step::wait(WaitReason::AwaitBackup, format!("{next} after the backup {name}: {said}"))),
+            _ => Some(Step::wait(WaitReason::AwaitBackup, format!("{next} after the backup {name}: {reported}"))),
         }
     }
 }
@@ -131,8 +131,8 @@ mod tests {
         asked.before_update = true;
         (desired.backup, desired.template.version) = (Some(asked), "0.2.0".to_owned());
         let ObservedRecord::Present { record, .. } = &mut observed.record else { panic!("no record") };
-        let edition = record.add_edition(desired.template.clone());
-        (desired, observed, edition)
+        let revision = record.add_template_revision(desired.template.clone());
+        (desired, observed, revision)
     }
 
     fn decide(desired: &Desired, observed: &Observed) -> Step {
@@ -153,7 +153,7 @@ mod tests {
 
     #[test]
     fn only_the_first_member_waits_for_a_successful_backup() {
-        let (desired, mut observed, edition) = outdated();
+        let (desired, mut observed, revision) = outdated();
         ask(&desired, &mut observed);
         let made = &observed.backups[0];
         assert!(made.name.starts_with("main-before-"), "{}", made.name);
@@ -179,14 +179,14 @@ mod tests {
         let begins = |step| matches!(step, Step::Act { action: Action::WriteRecord { .. }, .. });
         assert!(begins(decide(&desired, &observed)), "the update begins");
         observed.backups.clear();
-        observed.pods.get_mut(&2).unwrap().edition = edition;
+        observed.pods.get_mut(&2).unwrap().edition = revision;
         let step = decide(&desired, &observed);
         assert!(!matches!(step, Step::Act { action: Action::AskBackup { .. }, .. }), "{step:?}");
     }
 
     #[test]
     fn member_that_is_down_waits_for_the_backup_unless_quorum_depends_on_it() {
-        let (desired, mut observed, edition) = outdated();
+        let (desired, mut observed, revision) = outdated();
         let pod = observed.pods.get_mut(&2).unwrap();
         (pod.ready, pod.trouble) = (false, "ImagePullBackOff".to_owned());
         observed.members.insert(2, ObservedMember::Silent { reason: "refused".to_owned() });
@@ -196,7 +196,7 @@ mod tests {
         let Step::Act { action: Action::WriteRecord { record, .. }, .. } = decide(&desired, &observed) else {
             panic!("nothing can be backed up: {:?}", decide(&desired, &observed))
         };
-        assert_eq!(record.editions.turn.map(|turn| (turn.ordinal, turn.edition)), Some((2, edition)));
+        assert_eq!(record.editions.turn.map(|turn| (turn.ordinal, turn.edition)), Some((2, revision)));
     }
 
     #[test]

@@ -44,26 +44,29 @@ fn create_record(context: Context<'_>) -> Step {
         }
     }
     let member_id = id::bootstrap_member_id(&desired.peer_url(FIRST_MEMBER), &desired.uid);
-    let founder = match awaiting(context).and_then(|disk_id| disk(context, FIRST_MEMBER, member_id, disk_id)) {
-        Ok(founder) => founder,
+    let bootstrap_disk = match awaiting(context).and_then(|disk_id| disk(context, FIRST_MEMBER, member_id, disk_id)) {
+        Ok(bootstrap_disk) => bootstrap_disk,
         Err(step) => return *step,
     };
     if let Some(step) = recheck_destination(context).or_else(|| forbids_bootstrap(context)) {
         return step;
     }
-    Step::act(Action::CreateRecord(Box::new(record(context, founder))), "the first pod is waiting on an empty disk")
+    Step::act(
+        Action::CreateRecord(Box::new(record(context, bootstrap_disk))),
+        "the first pod is waiting on an empty disk",
+    )
 }
 
 /// The record of a cluster that is about to be bootstrapped.
-pub(super) fn record(context: Context<'_>, founder: Disk) -> Record {
+pub(super) fn record(context: Context<'_>, bootstrap_disk: Disk) -> Record {
     let desired = context.desired;
     Record {
         format: FORMAT,
-        cluster_id: id::bootstrap_cluster_id(founder.member_id),
+        cluster_id: id::bootstrap_cluster_id(bootstrap_disk.member_id),
         owner_uid: desired.uid.clone(),
         adopted_from: None,
         phase: Phase::Founding,
-        founder,
+        founder: bootstrap_disk,
         copied: false,
         members: Vec::new(),
         template_epoch: TEMPLATE_EPOCH,
@@ -76,7 +79,7 @@ pub(super) fn record(context: Context<'_>, founder: Disk) -> Record {
         restored_at: None,
         bound_volumes: Default::default(),
         editions: TemplateRevisions::default(),
-        tuning: Tuning::of_founding(desired.timers, desired.limits),
+        tuning: Tuning::at_bootstrap(desired.timers, desired.limits),
     }
 }
 
@@ -111,16 +114,17 @@ pub(super) fn disk(context: Context<'_>, ordinal: u32, member_id: id::Id, disk_i
 
 fn bootstrap(context: Context<'_>, record: &Record, resource_version: &str) -> Step {
     let Context { desired, observed, .. } = context;
-    let founder = &record.founder;
+    let bootstrap_disk = &record.founder;
     let Some(state) = state(observed, FIRST_MEMBER) else { return await_pod(context, FIRST_MEMBER) };
     // A rejected data directory may have no disk id. The PVCs then show whether it is the same disk.
-    let same_id = state.phase == MemberPhase::Refused || state.disk_id == founder.disk_id;
-    let same = same_id && has_its_claims(observed, FIRST_MEMBER, founder);
+    let same_id = state.phase == MemberPhase::Refused || state.disk_id == bootstrap_disk.disk_id;
+    let same = same_id && has_its_claims(observed, FIRST_MEMBER, bootstrap_disk);
     match state.phase {
         MemberPhase::Running if state.cluster_id == Some(record.cluster_id) => {
             let mut bootstrapped = record.clone();
             bootstrapped.phase = Phase::Founded;
-            bootstrapped.members = vec![RecordedMember { ordinal: FIRST_MEMBER, disk: founder.clone(), voter: true }];
+            bootstrapped.members =
+                vec![RecordedMember { ordinal: FIRST_MEMBER, disk: bootstrap_disk.clone(), voter: true }];
             let action = Action::write_record(bootstrapped, resource_version, "the cluster is bootstrapped");
             Step::act(action, "the first member is running")
         }
@@ -141,7 +145,7 @@ fn bootstrap(context: Context<'_>, record: &Record, resource_version: &str) -> S
             if let Some(step) = rederive_ids(context, record, resource_version) {
                 return step;
             }
-            if let Some(step) = mark(context, record.cluster_id, FIRST_MEMBER, founder) {
+            if let Some(step) = mark(context, record.cluster_id, FIRST_MEMBER, bootstrap_disk) {
                 return step;
             }
             let action =
@@ -195,7 +199,7 @@ pub(super) fn await_pod(context: Context<'_>, ordinal: u32) -> Step {
     let pod = context.desired.pod(ordinal);
     let message = match (context.observed.pods.get(&ordinal), context.observed.members.get(&ordinal)) {
         (None, _) => match context.observed.refused_pods.get(&ordinal) {
-            Some(refused) => format!("{pod} cannot be created: {}", refused.why),
+            Some(rejected) => format!("{pod} cannot be created: {}", rejected.why),
             None => format!("{pod} does not exist yet"),
         },
         (Some(seen), _) if !seen.trouble.is_empty() => format!("{pod}: {}", seen.trouble),
@@ -212,14 +216,15 @@ fn may_start_empty(context: Context<'_>) -> bool {
 /// The report of the completed restore Job, if it belongs to the current spec.
 fn own_report(context: Context<'_>) -> Option<&str> {
     let (desired, job) = (context.desired, context.observed.restoration.as_ref()?);
-    let JobState::Complete { said } = &job.state else { return None };
-    said.as_deref().filter(|_| job.owner_uid == desired.uid && job.made_of == restore_made_of(desired))
+    let JobState::Complete { said: report } = &job.state else { return None };
+    report.as_deref().filter(|_| job.owner_uid == desired.uid && job.made_of == restore_made_of(desired))
 }
 
 /// Runs the restore again if its report has expired or is outdated, as when the first pod was slow to start. `restore` needs the pod stopped.
 fn recheck_destination(context: Context<'_>) -> Option<Step> {
     let is_stale = |job: &ObservedJob| {
-        let is_empty = matches!(&job.state, JobState::Complete { said } if is_empty_destination(said.as_deref()));
+        let is_empty =
+            matches!(&job.state, JobState::Complete { said: report } if is_empty_destination(report.as_deref()));
         is_empty && own_report(context).is_none()
     };
     let is_due = may_start_empty(context) && context.observed.restoration.as_ref().is_none_or(is_stale);

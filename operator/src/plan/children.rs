@@ -75,7 +75,7 @@ fn unscheduled(context: Context<'_>) -> Option<Step> {
     let set = context.observed.statefulset.as_ref().filter(|set| set.ours && !set.update_revision.is_empty())?;
     let record = context.observed.record.record();
     let (last_good, turn) = record.map_or((0, None), |record| (record.editions.proven, record.editions.turn));
-    let wanted = record.and_then(|record| record.edition(&context.desired.template));
+    let wanted = record.and_then(|record| record.template_revision(&context.desired.template));
     // `template` handles pods that are not on the last known good revision. The exception is a pod that has yet to join
     // and whose revision is no longer desired: it would join with an earlier version.
     let is_left = |ordinal: u32, pod: &ObservedPod| {
@@ -104,8 +104,8 @@ pub fn retry(desired: &Desired, observed: &Observed, decision: &Decision, now: T
     let is_due = |at: Timestamp| now.duration_since(at) >= RETRY_EVERY;
     let is_missing =
         |ordinal: u32| (set.first_ordinal..set.replicas).contains(&ordinal) && !observed.pods.contains_key(&ordinal);
-    let mut refused = observed.refused_pods.iter().filter(|(_, refused)| is_due(refused.at));
-    let (ordinal, _) = refused.find(|(ordinal, _)| is_missing(**ordinal) && set.retried_at.is_none_or(is_due))?;
+    let mut rejected = observed.refused_pods.iter().filter(|(_, rejected)| is_due(rejected.at));
+    let (ordinal, _) = rejected.find(|(ordinal, _)| is_missing(**ordinal) && set.retried_at.is_none_or(is_due))?;
     let (uid, resource_version) = (set.uid.clone(), set.resource_version.clone());
     let why = format!("retrying the rejected creation of pod {}", desired.pod(*ordinal));
     Some((Action::RetryPods { uid, resource_version }, why))
@@ -247,10 +247,10 @@ mod tests {
         let mut observed = fixture::running(&desired, 3);
         desired.template.version = "0.2.0".to_owned();
         let ObservedRecord::Present { record, .. } = &mut observed.record else { panic!("no record") };
-        let edition = record.add_edition(desired.template.clone());
-        record.prove(edition);
+        let revision = record.add_template_revision(desired.template.clone());
+        record.prove(revision);
         record.operation = Some(fixture::operation(3, Work::Join { disk: None }));
-        observed.pods.values_mut().for_each(|pod| pod.edition = edition);
+        observed.pods.values_mut().for_each(|pod| pod.edition = revision);
         observed.statefulset.as_mut().unwrap().update_revision = "r2".to_owned();
         observed.pods.insert(3, ObservedPod { node: None, ready: false, unschedulable: true, ..fixture::pod(3) });
         let step = plan(&desired, &observed, Timestamp::UNIX_EPOCH, 7).step;

@@ -50,7 +50,7 @@ fn fenced<'a>(context: Context<'a>, record: &Record) -> Result<Vec<Fenced<'a>>, 
         let step = match state.phase {
             // Its volume was not restored, or its member had left.
             MemberPhase::AwaitingAdmission | MemberPhase::Removed => continue,
-            MemberPhase::Fenced if state.configuration.is_some() && !state.tells_its_log() => {
+            MemberPhase::Fenced if state.configuration.is_some() && !state.reports_log_end() => {
                 let message = format!("{pod} does not report where its log ends; earlier releases never do");
                 Step::wait(WaitReason::AwaitPod, message)
             }
@@ -136,7 +136,7 @@ mod tests {
             volume.copy_of = Some(std::mem::replace(&mut volume.uid, format!("pvc-copy-{ordinal}")));
             observed.pods.get_mut(&ordinal).unwrap().serving = false;
             let state = MemberState { phase: MemberPhase::AwaitingAdoption, ..fixture::state(&desired, ordinal, 3) };
-            observed.members.insert(ordinal, fixture::answered(state));
+            observed.members.insert(ordinal, fixture::responding(state));
         }
         let Action::WriteRecord { record, resource_version, .. } = action(&desired, &observed) else { panic!("owner") };
         assert!(record.copied && record.owner_uid == "uid-2");
@@ -148,19 +148,19 @@ mod tests {
             let state = fixture::state(&desired, ordinal, 3);
             let state = MemberState { fenced: true, fence_generation: 1, ..state };
             let waiting = MemberState { phase: MemberPhase::AwaitingAdoption, ..state.clone() };
-            observed.members.insert(ordinal, fixture::answered(waiting));
+            observed.members.insert(ordinal, fixture::responding(waiting));
             assert_eq!(action(&desired, &observed), Action::Adopt { ordinal, cluster_id: fixture::CLUSTER });
             let (phase, configuration) = (MemberPhase::Fenced, configuration.clone());
             // Treating it as the oldest copy could lose data that only it holds.
             let (log_end, known) = ((0, 0), configuration.clone());
             let silent = MemberState { phase, configuration: known, log_end, ..state.clone() };
-            observed.members.insert(ordinal, fixture::answered(silent));
-            let answers = plan(&desired, &observed, Timestamp::UNIX_EPOCH, 7).answers;
+            observed.members.insert(ordinal, fixture::responding(silent));
+            let lane_steps = plan(&desired, &observed, Timestamp::UNIX_EPOCH, 7).answers;
             let is_it = |step: &Step| matches!(step, Step::Wait { message, .. } if message.contains("its log ends"));
-            assert!(answers.iter().any(|answer| is_it(&answer.step)), "{answers:?}");
+            assert!(lane_steps.iter().any(|lane_step| is_it(&lane_step.step)), "{lane_steps:?}");
             let log_end = if ordinal == 1 { (3, 5) } else { (2, 100) };
             let adopted = MemberState { phase, configuration, log_end, ..state };
-            observed.members.insert(ordinal, fixture::answered(adopted));
+            observed.members.insert(ordinal, fixture::responding(adopted));
         }
         let Action::WriteRecord { record, resource_version, .. } = action(&desired, &observed) else { panic!("one") };
         let disk = Disk { pvc_uid: "pvc-copy-1".to_owned(), ..fixture::disk(1) };

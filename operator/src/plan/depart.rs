@@ -53,7 +53,7 @@ fn transfer_leadership(context: Context<'_>, ordinal: u32, id: Id) -> Option<Ste
         return None;
     }
     let pod = desired.pod(ordinal);
-    let wanted = observed.record.record().and_then(|record| record.edition(&desired.template));
+    let wanted = observed.record.record().and_then(|record| record.template_revision(&desired.template));
     let is_outdated = |other: u32| observed.pods.get(&other).map(|pod| pod.edition) != wanted;
     let keeps = |other: u32| !is_full(observed, other) || is_full(observed, ordinal);
     let successors = facts.healthy.iter().filter(|other| **other != ordinal && keeps(**other));

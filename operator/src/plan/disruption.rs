@@ -28,9 +28,9 @@ fn is_target(desired: &Desired, observed: &Observed, ordinal: u32, pod: &Observe
     let Some(record) = observed.record.record() else { return false };
     let operation = record.operation.as_ref().filter(|operation| operation.ordinal == ordinal);
     let has_operation = operation.is_some_and(|operation| match operation.work {
-        Work::Update { edition } => pod.edition != edition,
+        Work::Update { edition: revision } => pod.edition != revision,
         // A rejected removal can wait indefinitely.
-        Work::Remove { .. } => tolerance::refusal(observed, &Facts::new(desired, observed), ordinal).is_none(),
+        Work::Remove { .. } => tolerance::rejection(observed, &Facts::new(desired, observed), ordinal).is_none(),
         Work::Join { .. } | Work::Retire { .. } | Work::Recover { .. } => false,
     });
     record.editions.turn.is_some_and(|turn| turn.ordinal == ordinal && turn.edition != pod.edition)

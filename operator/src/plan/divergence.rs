@@ -6,7 +6,7 @@
 use crate::crd::id::Id;
 use crate::reason::StallReason;
 
-use super::facts::answered;
+use super::facts::responding;
 use super::{Context, Step};
 
 /// The member ID in the CORRUPT alarm when no hash has a majority.
@@ -15,7 +15,7 @@ const CLUSTER_WIDE: Id = Id(0);
 pub(super) fn next(context: Context<'_>) -> Option<Step> {
     let Context { desired, observed, facts, .. } = context;
     // A member that lags or cannot apply entries may still report an alarm that was disarmed.
-    let voters = answered(observed).filter(|(ordinal, _)| facts.healthy.contains(ordinal));
+    let voters = responding(observed).filter(|(ordinal, _)| facts.healthy.contains(ordinal));
     let (_, newest) = voters.max_by_key(|(_, state)| state.applied_index)?;
     newest.corrupt.contains(&CLUSTER_WIDE).then(|| {
         let message = format!(

@@ -34,7 +34,7 @@ impl Facts {
     pub fn new(desired: &Desired, observed: &Observed) -> Self {
         let Some(record) = observed.record.record() else { return Self::default() };
         let voters = voters(desired, observed, record);
-        let corrupt_ids: Vec<Id> = answered(observed).flat_map(|(_, state)| state.corrupt.clone()).collect();
+        let corrupt_ids: Vec<Id> = responding(observed).flat_map(|(_, state)| state.corrupt.clone()).collect();
         let mut facts = Self { leader: leader(observed, record), ..Self::default() };
         for (&ordinal, &id) in &voters {
             let is_healthy = is_healthy(observed, record, ordinal, id);
@@ -75,7 +75,7 @@ impl Facts {
 }
 
 /// The members that responded.
-pub(super) fn answered(observed: &Observed) -> impl Iterator<Item = (u32, &MemberState)> {
+pub(super) fn responding(observed: &Observed) -> impl Iterator<Item = (u32, &MemberState)> {
     observed.members.iter().filter_map(|(ordinal, seen)| Some((*ordinal, seen.state()?)))
 }
 
@@ -117,7 +117,7 @@ fn voters(desired: &Desired, observed: &Observed, record: &Record) -> BTreeMap<u
 /// The newest configuration that any member has applied. Without a quorum it is more accurate than the record, which
 /// lags behind promotions.
 fn newest_applied<'a>(observed: &'a Observed, record: &Record) -> Option<&'a Configuration> {
-    answered(observed)
+    responding(observed)
         .filter(|(_, state)| matches!(state.phase, MemberPhase::Running | MemberPhase::Fenced))
         .filter_map(|(_, state)| state.configuration.as_ref())
         .filter(|configuration| configuration.cluster_id == record.cluster_id)
@@ -127,7 +127,7 @@ fn newest_applied<'a>(observed: &'a Observed, record: &Record) -> Option<&'a Con
 fn leader(observed: &Observed, record: &Record) -> Option<Id> {
     let ours =
         |state: &&MemberState| state.phase == MemberPhase::Running && state.cluster_id == Some(record.cluster_id);
-    let states: Vec<&MemberState> = answered(observed).map(|(_, state)| state).filter(ours).collect();
+    let states: Vec<&MemberState> = responding(observed).map(|(_, state)| state).filter(ours).collect();
     let itself = states.iter().find(|state| state.leads());
     itself.or_else(|| states.iter().find(|state| state.leader_id.is_some())).and_then(|state| state.leader_id)
 }
@@ -145,7 +145,7 @@ fn is_healthy(observed: &Observed, record: &Record, ordinal: u32, id: Id) -> boo
 /// Whether a member has caught up, according to the leader. A member that never heard from the leader does not know
 /// that it lags.
 pub(super) fn has_caught_up(observed: &Observed, id: Id, state: &MemberState) -> bool {
-    let Some((_, leader)) = answered(observed).find(|(_, state)| state.leads()) else { return false };
+    let Some((_, leader)) = responding(observed).find(|(_, state)| state.leads()) else { return false };
     if leader.member_id == Some(id) {
         return true;
     }
@@ -184,5 +184,5 @@ pub(super) fn vacancies(context: Context<'_>) -> impl Iterator<Item = u32> {
 
 /// The standby state that the leader reports.
 pub(super) fn standby(observed: &Observed) -> Option<&crate::observed::Standby> {
-    answered(observed).find(|(_, state)| state.leads()).map(|(_, state)| &state.standby)
+    responding(observed).find(|(_, state)| state.leads()).map(|(_, state)| &state.standby)
 }

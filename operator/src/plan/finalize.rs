@@ -45,13 +45,13 @@ pub(super) fn decide(record: &Record, resource_version: &str, level: u32, why: &
 /// if its pod were recreated now, or a joining pod with another version.
 pub(super) fn unready(context: Context<'_>, record: &Record) -> Option<u32> {
     let Context { desired, observed, facts, .. } = context;
-    let proven = record.editions.proven;
+    let last_good = record.editions.proven;
     let is_idle = record.editions.turn.is_none() && observed.statefulset.as_ref().is_some_and(|set| set.settled);
-    let is_proven = is_idle && record.edition(&desired.template) == Some(proven);
-    let is_up_to_date = |ordinal: u32| observed.pods.get(&ordinal).is_some_and(|pod| pod.edition == proven);
+    let is_last_good = is_idle && record.template_revision(&desired.template) == Some(last_good);
+    let is_up_to_date = |ordinal: u32| observed.pods.get(&ordinal).is_some_and(|pod| pod.edition == last_good);
     let mut voters = facts.voters.keys().copied();
-    let joins = |(ordinal, pod): (&u32, &ObservedPod)| (!pod.deleting && pod.edition != proven).then_some(*ordinal);
-    let voter = voters.find(|ordinal| !is_proven || !is_up_to_date(*ordinal) || !is_whole(context, *ordinal));
+    let joins = |(ordinal, pod): (&u32, &ObservedPod)| (!pod.deleting && pod.edition != last_good).then_some(*ordinal);
+    let voter = voters.find(|ordinal| !is_last_good || !is_up_to_date(*ordinal) || !is_whole(context, *ordinal));
     voter.or_else(|| observed.pods.iter().find_map(joins))
 }
 
@@ -121,7 +121,7 @@ mod tests {
     fn feature_level_is_not_raised_above_what_every_member_supports() {
         let (desired, mut observed) = upgraded();
         let earlier = fixture::state(&desired, 1, 3);
-        observed.members.insert(1, fixture::answered(earlier));
+        observed.members.insert(1, fixture::responding(earlier));
         assert_eq!(act(&desired, &observed), None);
     }
 
@@ -130,7 +130,7 @@ mod tests {
         let (desired, mut observed) = upgraded();
         let ObservedRecord::Present { record, .. } = &mut observed.record else { panic!("no record") };
         // All pods match the spec, but a recreated one would still get the previous version.
-        let wanted = record.add_edition(desired.template.clone());
+        let wanted = record.add_template_revision(desired.template.clone());
         record.template.version = "0.0.9".to_owned();
         observed.pods.values_mut().for_each(|pod| pod.edition = wanted);
         let facts = Facts::new(&desired, &observed);

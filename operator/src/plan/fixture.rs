@@ -90,7 +90,7 @@ pub fn running(desired: &Desired, count: u32) -> Observed {
         restored_at: None,
         bound_volumes: Default::default(),
         editions: TemplateRevisions::default(),
-        tuning: Tuning::of_founding(desired.timers, desired.limits),
+        tuning: Tuning::at_bootstrap(desired.timers, desired.limits),
     };
     let configured = |ordinal| ConfiguredMember {
         id: member(ordinal),
@@ -128,7 +128,7 @@ pub fn running(desired: &Desired, count: u32) -> Observed {
                 Some((ordinal, ObservedVolume { uid: disk_of(desired, ordinal).wal_pvc_uid?, ..volume(ordinal) }))
             })
             .collect(),
-        members: (0..count).map(|ordinal| (ordinal, answered(state(desired, ordinal, count)))).collect(),
+        members: (0..count).map(|ordinal| (ordinal, responding(state(desired, ordinal, count)))).collect(),
         strangers: Vec::new(),
         configuration: Some(Configuration {
             cluster_id: CLUSTER,
@@ -252,7 +252,7 @@ pub fn state(desired: &Desired, ordinal: u32, count: u32) -> MemberState {
 
 /// A member that awaits admission on an empty disk.
 pub fn awaiting(desired: &Desired, ordinal: u32, disk_id: &str) -> ObservedMember {
-    answered(MemberState {
+    responding(MemberState {
         phase: MemberPhase::AwaitingAdmission,
         role: Role::Unknown,
         cluster_id: None,
@@ -268,7 +268,7 @@ pub fn awaiting(desired: &Desired, ordinal: u32, disk_id: &str) -> ObservedMembe
 }
 
 /// A member that responded with this state.
-pub fn answered(state: MemberState) -> ObservedMember {
+pub fn responding(state: MemberState) -> ObservedMember {
     ObservedMember::Answered(Box::new(state))
 }
 

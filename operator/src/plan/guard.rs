@@ -67,7 +67,7 @@ pub fn quorum(voters: usize) -> usize {
 
 /// Why a change of the voters is rejected.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
-pub enum Refusal {
+pub enum Rejection {
     #[error("{healthy} of {voters} voters are healthy, and any change needs {needed}: bring a member back first")]
     Before { healthy: usize, voters: usize, needed: usize },
     #[error(
@@ -97,21 +97,21 @@ impl Votes {
 
 /// Rejects a change of the voters unless the healthy ones form a quorum before and after it. A cluster that tolerates
 /// another failure must still do so afterwards, if its new size allows that.
-pub fn votes(before: Votes, after: Votes) -> Result<(), Refusal> {
+pub fn votes(before: Votes, after: Votes) -> Result<(), Rejection> {
     assert!(before.healthy <= before.voters);
     assert!(after.healthy <= after.voters);
     let needed = quorum(before.voters);
     let Some(margin_before) = before.margin() else {
-        return Err(Refusal::Before { healthy: before.healthy, voters: before.voters, needed });
+        return Err(Rejection::Before { healthy: before.healthy, voters: before.voters, needed });
     };
     let needed = quorum(after.voters);
     let Some(margin_after) = after.margin() else {
-        return Err(Refusal::After { healthy: after.healthy, voters: after.voters, needed });
+        return Err(Rejection::After { healthy: after.healthy, voters: after.voters, needed });
     };
     // Two voters tolerate no failure even if both are healthy, and neither do three of which one is down.
     let inherent = after.voters - needed;
     if margin_after < margin_before.min(1).min(inherent) {
-        return Err(Refusal::Margin);
+        return Err(Rejection::Margin);
     }
     Ok(())
 }
@@ -130,9 +130,9 @@ mod tests {
             ((2, 2), (1, 1), Ok(())),
             // With one of three voters down, that voter may be removed, but a healthy one may not.
             ((3, 2), (2, 2), Ok(())),
-            ((3, 2), (2, 1), Err(Refusal::After { healthy: 1, voters: 2, needed: 2 })),
-            ((3, 1), (2, 1), Err(Refusal::Before { healthy: 1, voters: 3, needed: 2 })),
-            ((5, 4), (4, 3), Err(Refusal::Margin)),
+            ((3, 2), (2, 1), Err(Rejection::After { healthy: 1, voters: 2, needed: 2 })),
+            ((3, 1), (2, 1), Err(Rejection::Before { healthy: 1, voters: 3, needed: 2 })),
+            ((5, 4), (4, 3), Err(Rejection::Margin)),
             ((5, 4), (4, 4), Ok(())),
             ((5, 5), (4, 4), Ok(())),
         ] {
@@ -141,3 +141,4 @@ mod tests {
         }
     }
 }
+pub use crate::compat::in_plan_guard::*;

@@ -49,11 +49,11 @@ pub(super) fn await_member(context: Context<'_>, ordinal: u32) -> Step {
         (Some(_), Some(state)) if state.lag_entries > 0 => format!("it is {}", state.behind()),
         (Some(_), Some(_)) => "it is not ready yet".to_owned(),
         (Some(pod), None) => {
-            let said = "it is starting, or does not respond".to_owned();
-            pod.node.iter().fold(said, |said, node| format!("{said}; its node is {node}"))
+            let message = "it is starting, or does not respond".to_owned();
+            pod.node.iter().fold(message, |message, node| format!("{message}; its node is {node}"))
         }
         (None, _) => match observed.refused_pods.get(&ordinal) {
-            Some(refused) => refused.why.clone(),
+            Some(rejected) => rejected.why.clone(),
             None => "its pod does not exist".to_owned(),
         },
     };
@@ -61,11 +61,11 @@ pub(super) fn await_member(context: Context<'_>, ordinal: u32) -> Step {
 }
 
 /// Why a pod is not running, unless it is ready or merely starting.
-pub(super) fn trouble(observed: &Observed, ordinal: u32) -> Option<String> {
+pub(super) fn problem(observed: &Observed, ordinal: u32) -> Option<String> {
     let pod = observed.pods.get(&ordinal).filter(|pod| !pod.ready && !pod.deleting)?;
     match state(observed, ordinal) {
         Some(state) if state.phase == MemberPhase::Refused => Some(state.refusal.clone()),
         Some(_) => None,
-        None => Some(pod.trouble.clone()).filter(|trouble| !trouble.is_empty()),
+        None => Some(pod.trouble.clone()).filter(|problem| !problem.is_empty()),
     }
 }

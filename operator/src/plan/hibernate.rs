@@ -95,9 +95,9 @@ mod tests {
         let mut observed = fixture::running(&desired, 3);
         desired.template.version = "0.2.0".to_owned();
         let ObservedRecord::Present { record, .. } = &mut observed.record else { panic!("no record") };
-        let edition = record.add_edition(desired.template.clone());
+        let revision = record.add_template_revision(desired.template.clone());
         let (since, until) = (Timestamp::UNIX_EPOCH, Timestamp::MAX);
-        record.editions.turn = Some(PodReplacement { ordinal: 2, edition, since, until });
+        record.editions.turn = Some(PodReplacement { ordinal: 2, edition: revision, since, until });
         observed.pods.remove(&2);
         assert_eq!(in_force(&desired, &observed).1.version, "0.2.0");
         desired.hibernated = true;

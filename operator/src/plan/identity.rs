@@ -6,7 +6,7 @@ use crate::observed::{Child, MemberPhase, MemberState, Observed, ObservedRecord,
 use crate::reason::{StallReason, WaitReason};
 use crate::record::Record;
 
-use super::facts::{answered, has_its_claims};
+use super::facts::{has_its_claims, responding};
 use super::guard::{Guard, is_removed};
 use super::{Action, Context, Step, advice, copies, lost_record, rebind, version};
 
@@ -49,10 +49,10 @@ fn without_record(context: Context<'_>) -> Option<Step> {
     }
     let trace = match trace {
         Trace::Cluster(trace) => trace,
-        Trace::Refused { ordinal, refusal } => {
+        Trace::Refused { ordinal, reason } => {
             return Some(Step::stall(
                 StallReason::DirectoryRefused,
-                format!("{}: {refusal}", context.desired.pod(ordinal)),
+                format!("{}: {reason}", context.desired.pod(ordinal)),
             ));
         }
     };
@@ -77,7 +77,7 @@ enum Trace<'a> {
     /// A cluster or its remains exist. The text describes the evidence.
     Cluster(String),
     /// A non-empty data directory that the server rejects, so its owner is unknown.
-    Refused { ordinal: u32, refusal: &'a str },
+    Refused { ordinal: u32, reason: &'a str },
 }
 
 fn trace_of_a_cluster(observed: &Observed) -> Option<Trace<'_>> {
@@ -89,9 +89,9 @@ fn trace_of_a_cluster(observed: &Observed) -> Option<Trace<'_>> {
     });
     let shown = observed.status_cluster_id.map(|id| format!("the status names cluster {id}"));
     marked.or(shown).map(Trace::Cluster).or_else(|| {
-        answered(observed).find_map(|(ordinal, state)| match state.phase {
+        responding(observed).find_map(|(ordinal, state)| match state.phase {
             MemberPhase::AwaitingAdmission | MemberPhase::Starting => None,
-            MemberPhase::Refused => Some(Trace::Refused { ordinal, refusal: &state.refusal }),
+            MemberPhase::Refused => Some(Trace::Refused { ordinal, reason: &state.refusal }),
             _ => Some(Trace::Cluster(format!("ordinal {ordinal} runs on a disk that is not empty"))),
         })
     })
@@ -125,16 +125,18 @@ fn another_owner(context: Context<'_>, record: &Record, resource_version: &str) 
             "the StatefulSet of the earlier QuorateCluster is still being deleted",
         ));
     }
-    if let Some(refused) = version::refused(context, record) {
-        return Some(refused);
+    if let Some(rejected) = version::rejected(context, record) {
+        return Some(rejected);
     }
     let mut adopted = record.clone();
     adopted.adopted_from = Some(std::mem::replace(&mut adopted.owner_uid, desired.uid.clone()));
     adopted.copied = copies::are_there(context, record);
     // No pod is left, so all pods are created from the new object's spec.
     adopted.editions.passed_over = None;
-    let edition = adopted.edition(&desired.template).unwrap_or_else(|| adopted.add_edition(desired.template.clone()));
-    adopted.prove(edition);
+    let revision = adopted
+        .template_revision(&desired.template)
+        .unwrap_or_else(|| adopted.add_template_revision(desired.template.clone()));
+    adopted.prove(revision);
     adopted.editions.turn = None;
     let action = Action::write_record(adopted, resource_version, "the volumes are adopted");
     Some(Step::act(action, "the annotation quorate.io/adopt names the retained cluster"))
@@ -181,7 +183,7 @@ fn other_volumes(context: Context<'_>, record: &Record) -> Option<Step> {
 /// Stalls on an admitted disk that appears on a different PVC. Such a copy may predate the member's acknowledgements
 /// and votes. That cannot be detected, so a copy is never trusted.
 fn copied_disk(context: Context<'_>, record: &Record) -> Option<Step> {
-    answered(context.observed).find_map(|(ordinal, state)| {
+    responding(context.observed).find_map(|(ordinal, state)| {
         let (claim, volume, admitted) = copied_claim(context, record, ordinal, state)?;
         let (pod, claim) = (context.desired.pod(ordinal), context.desired.claim(claim, ordinal));
         let remedy = without_original(context, record, ordinal);
@@ -241,10 +243,10 @@ fn copied_claim<'a>(
 
 /// Stalls on a member of another cluster, or on one that the operator did not add. Neither is repaired automatically.
 fn foreign_member(context: Context<'_>, record: &Record) -> Option<Step> {
-    for (ordinal, state) in answered(context.observed) {
+    for (ordinal, state) in responding(context.observed) {
         // The bootstrap disk may hold a member before the record lists it.
-        let founder = Some(&record.founder).filter(|founder| founder.disk_id == state.disk_id);
-        let recorded = record.member(ordinal).map(|member| &member.disk).or(founder);
+        let bootstrap_disk = Some(&record.founder).filter(|bootstrap_disk| bootstrap_disk.disk_id == state.disk_id);
+        let recorded = record.member(ordinal).map(|member| &member.disk).or(bootstrap_disk);
         // A WAL on a different PVC may be a copy, and is not read before adoption, so the disk counts as lost.
         let is_whole = |disk| has_its_claims(context.observed, ordinal, disk);
         if state.phase == MemberPhase::AwaitingAdoption && recorded.is_some_and(is_whole) {

@@ -33,23 +33,23 @@ const KEPT: [Concern; 14] = [
 /// The `InvalidSpec` stall, followed by the steps of the lanes that continue.
 pub(super) fn ask(context: Context<'_>, why: &str) -> Vec<LaneStep> {
     let Context { desired, observed, .. } = context;
-    let mut answers = vec![LaneStep { lane: Lane::Settings, step: Step::stall(StallReason::InvalidSpec, why) }];
+    let mut lane_steps = vec![LaneStep { lane: Lane::Settings, step: Step::stall(StallReason::InvalidSpec, why) }];
     let is_act = |step: &Step| matches!(step, Step::Act { .. });
     if desired.paused {
         let step = Some(pause::next(context)).filter(is_act);
-        answers.extend(step.map(|step| LaneStep { lane: Lane::Children, step }));
-        return answers;
+        lane_steps.extend(step.map(|step| LaneStep { lane: Lane::Children, step }));
+        return lane_steps;
     }
     let record = observed.record.record();
     let is_bootstrapped =
         record.is_some_and(|record| record.owner_uid == desired.uid && record.phase == Phase::Founded);
     let serves = is_bootstrapped && !is_hibernating(desired, observed);
-    answers.extend(lanes::ask_some(context, |one| one == Concern::Renewal || serves && KEPT.contains(&one)));
-    if serves && !answers.iter().any(|answer| is_act(&answer.step)) {
+    lane_steps.extend(lanes::ask_some(context, |one| one == Concern::Renewal || serves && KEPT.contains(&one)));
+    if serves && !lane_steps.iter().any(|lane_step| is_act(&lane_step.step)) {
         // This includes members that were about to leave.
-        answers.extend(serving::bring_back(context).map(|step| LaneStep { lane: Lane::Identity, step }));
+        lane_steps.extend(serving::bring_back(context).map(|step| LaneStep { lane: Lane::Identity, step }));
     }
-    answers
+    lane_steps
 }
 
 impl Desired {
@@ -135,10 +135,10 @@ mod tests {
         let mut observed = fixture::running(&before, 3);
         let mut template = before.template.clone();
         template.version = "0.2.0".to_owned();
-        let edition = record(&mut observed).add_edition(template);
+        let revision = record(&mut observed).add_template_revision(template);
         let (since, until) = (Timestamp::UNIX_EPOCH, Timestamp::MAX);
-        record(&mut observed).editions.turn = Some(PodReplacement { ordinal: 2, edition, since, until });
-        record(&mut observed).operation = Some(fixture::operation(2, Work::Update { edition }));
+        record(&mut observed).editions.turn = Some(PodReplacement { ordinal: 2, edition: revision, since, until });
+        record(&mut observed).operation = Some(fixture::operation(2, Work::Update { edition: revision }));
         observed.pods.get_mut(&2).unwrap().serving = false;
         state_of(&mut observed, 2).draining = true;
         assert_eq!(in_force(&decide(&observed).0, &observed).1.version, "0.1.0");
@@ -181,7 +181,8 @@ mod tests {
             observed.members.insert(ordinal, ObservedMember::Silent { reason: "refused".to_owned() });
         }
         let (_, decision) = decide(&observed);
-        let reasons = decision.answers.iter().filter_map(|answer| answer.step.stalled()).map(|stall| stall.reason);
+        let reasons =
+            decision.answers.iter().filter_map(|lane_step| lane_step.step.stalled()).map(|stall| stall.reason);
         assert_eq!(reasons.collect::<Vec<_>>(), ["InvalidSpec", "DisksLost"]);
     }
 }

@@ -213,8 +213,8 @@ impl<'a> Join<'a> {
         let before = Votes { voters: facts.voters.len(), healthy: staying(observed, facts).count() };
         let after = Votes { voters: before.voters + 1, healthy: before.healthy + 1 };
         match guard::votes(before, after) {
-            Err(refusal) if !is_removed(Guard::Votes) => {
-                Step::wait(WaitReason::AwaitVoters, format!("{} is not promoted: {refusal}", learner.name))
+            Err(rejection) if !is_removed(Guard::Votes) => {
+                Step::wait(WaitReason::AwaitVoters, format!("{} is not promoted: {rejection}", learner.name))
             }
             _ => self.change(MembershipChange::Promote(learner.id), "the learner has caught up"),
         }
@@ -334,7 +334,7 @@ mod tests {
             observed.volumes.insert(3, ObservedVolume { marked: None, ..fixture::volume(3) });
             observed.pods.insert(3, fixture::pod(3));
             let found = MemberState { phase, refusal: "it holds data".to_owned(), ..fixture::state(&desired, 3, 3) };
-            observed.members.insert(3, fixture::answered(found));
+            observed.members.insert(3, fixture::responding(found));
             assert_eq!(written(&desired, &mut observed), None, "{phase:?}");
         }
     }

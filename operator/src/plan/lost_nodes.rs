@@ -10,16 +10,16 @@ use super::{Action, Context, Step};
 /// Records which members have lost their node.
 pub(super) fn next(context: Context<'_>) -> Option<Step> {
     let ObservedRecord::Present { record, resource_version } = &context.observed.record else { return None };
-    let homeless = homeless(context, record);
-    if homeless == record.homeless {
+    let on_lost_nodes = members_on_lost_nodes(context, record);
+    if on_lost_nodes == record.homeless {
         return None;
     }
-    let record = Record { homeless, ..(**record).clone() };
+    let record = Record { homeless: on_lost_nodes, ..(**record).clone() };
     let why = "the node that a member's volume is bound to was deleted or has returned";
     Some(Step::act(Action::write_record(record, resource_version, "the members with deleted nodes are recorded"), why))
 }
 
-fn homeless(context: Context<'_>, record: &Record) -> Vec<LostNodeMember> {
+fn members_on_lost_nodes(context: Context<'_>, record: &Record) -> Vec<LostNodeMember> {
     let Context { observed, facts, now, .. } = context;
     let known = |ordinal: u32| record.homeless.iter().find(|one| one.ordinal == ordinal).copied();
     let voters = facts.voters.keys().copied().filter(|ordinal| !facts.healthy.contains(ordinal));
@@ -39,8 +39,8 @@ pub(super) fn due(context: Context<'_>) -> impl Iterator<Item = u32> {
     let Context { desired, observed, now, .. } = context;
     let is_over =
         move |one: &&LostNodeMember| desired.lost_node.is_some_and(|limit| now.duration_since(one.since) >= limit);
-    let homeless = observed.record.record().into_iter().flat_map(|record| &record.homeless);
-    homeless.filter(is_over).map(|one| one.ordinal).filter(|ordinal| observed.deleted_nodes.contains_key(ordinal))
+    let on_lost_nodes = observed.record.record().into_iter().flat_map(|record| &record.homeless);
+    on_lost_nodes.filter(is_over).map(|one| one.ordinal).filter(|ordinal| observed.deleted_nodes.contains_key(ordinal))
 }
 
 #[cfg(test)]
@@ -126,7 +126,7 @@ mod tests {
         let mut behind = observed.clone();
         let mut state = fixture::state(&desired, 2, 3);
         state.lag_entries = 5_000;
-        behind.members.insert(2, fixture::answered(state));
+        behind.members.insert(2, fixture::responding(state));
         assert_eq!(reconcile(&desired, &mut behind, 60), (false, None), "another one lacks data");
         let unasked = Desired { lost_node: None, ..desired };
         observed.deleted_nodes.clear();

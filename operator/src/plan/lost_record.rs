@@ -9,7 +9,7 @@ use crate::desired::claim::Claim;
 use crate::observed::{Configuration, ConfiguredMember, MemberPhase, MemberState, ObservedVolume};
 use crate::record::{Disk, FORMAT, FORMAT_WITH_REVISIONS, Phase, Record, RecordedMember, TemplateRevisions, Tuning};
 
-use super::facts::{answered, state};
+use super::facts::{responding, state};
 use super::{Context, advice, copies, tune, version};
 
 /// The rebuilt record, or a message that says what prevents rebuilding it.
@@ -60,7 +60,7 @@ fn check_single_cluster(context: Context<'_>, cluster: Id) -> Result<(), String>
         let what = format!("PVC {}", desired.claim(claim, ordinal));
         Some((volume.marked.as_ref()?.cluster_id, ordinal, what))
     });
-    let members = answered(observed);
+    let members = responding(observed);
     let members = members.filter_map(|(ordinal, state)| Some((state.cluster_id?, ordinal, desired.pod(ordinal))));
     match claims.chain(members).find(|(other, ..)| *other != cluster) {
         Some((other, ordinal, what)) => Err(format!(
@@ -76,7 +76,7 @@ fn check_single_cluster(context: Context<'_>, cluster: Id) -> Result<(), String>
 fn from_members(context: Context<'_>, configuration: &Configuration) -> Result<Record, String> {
     let cluster_id = configuration.cluster_id;
     let is_running = |state: &&MemberState| state.phase == MemberPhase::Running && state.cluster_id == Some(cluster_id);
-    let running: Vec<&MemberState> = answered(context.observed).map(|(_, state)| state).filter(is_running).collect();
+    let running: Vec<&MemberState> = responding(context.observed).map(|(_, state)| state).filter(is_running).collect();
     let leader = running.iter().find(|state| state.leads());
     let source = leader.or_else(|| running.first()).ok_or("no member responds")?;
     let member = |member: &ConfiguredMember| -> Result<RecordedMember, String> {
@@ -87,7 +87,7 @@ fn from_members(context: Context<'_>, configuration: &Configuration) -> Result<R
     };
     let mut members = configuration.members.iter().map(member).collect::<Result<Vec<_>, String>>()?;
     members.sort_by_key(|member| member.ordinal);
-    let founder = members.first().map(|member| member.disk.clone()).ok_or("the configuration has no member")?;
+    let bootstrap_disk = members.first().map(|member| member.disk.clone()).ok_or("the configuration has no member")?;
     let pushed = running.iter().map(|state| state.timers_generation).max().unwrap_or(0);
     let timers_generation = pushed / tune::PUSHES_PER_GENERATION;
     let tuning = Tuning {
@@ -98,7 +98,7 @@ fn from_members(context: Context<'_>, configuration: &Configuration) -> Result<R
         limits: source.limits,
     };
     let owner_uid = source.owner_uid.clone();
-    Ok(composed(context, cluster_id, owner_uid, Phase::Founded, founder, members, tuning))
+    Ok(composed(context, cluster_id, owner_uid, Phase::Founded, bootstrap_disk, members, tuning))
 }
 
 /// The disk of a member, with the UIDs of its PVCs. If a PVC is missing or the pod waits on another disk, the UID is
@@ -161,9 +161,9 @@ fn from_pvcs(context: Context<'_>, ordinals: Range<u32>) -> Result<Record, Strin
     let owner_uid = if is_ours { context.desired.uid.clone() } else { authorities.unwrap_or_default() };
     // The PVC is annotated before bootstrap, so the annotation alone does not prove that a cluster exists. The disk
     // decides.
-    let is_founder = first.ordinal == 0 && id::bootstrap_cluster_id(first.disk.member_id) == cluster_id;
+    let is_bootstrap_member = first.ordinal == 0 && id::bootstrap_cluster_id(first.disk.member_id) == cluster_id;
     let is_copy = observed.volumes.get(&first.ordinal).is_some_and(|volume| volume.copy_of.is_some());
-    let (phase, members) = if marked.len() == 1 && is_founder && !is_copy {
+    let (phase, members) = if marked.len() == 1 && is_bootstrap_member && !is_copy {
         (Phase::Founding, Vec::new())
     } else {
         (Phase::Founded, marked.into_iter().map(|(_, member)| member).collect())
@@ -171,7 +171,7 @@ fn from_pvcs(context: Context<'_>, ordinals: Range<u32>) -> Result<Record, Strin
     let generation = generation(context);
     let (timers, limits) = (context.desired.timers, context.desired.limits);
     // The members' timers are unknown, so the same ones are pushed to all of them.
-    let tuning = Tuning { generation, timers_generation: generation, ..Tuning::of_founding(timers, limits) };
+    let tuning = Tuning { generation, timers_generation: generation, ..Tuning::at_bootstrap(timers, limits) };
     Ok(composed(context, cluster_id, owner_uid, phase, first.disk, members, tuning))
 }
 
@@ -185,26 +185,26 @@ fn composed(
     cluster_id: Id,
     owner_uid: String,
     phase: Phase,
-    founder: Disk,
+    bootstrap_disk: Disk,
     members: Vec<RecordedMember>,
     tuning: Tuning,
 ) -> Record {
     // CAs of another owner were adopted together with the disks.
     let mut owners = context.observed.authorities.iter().filter_map(|authority| authority.owner_uid.clone());
     let adopted_from = owners.find(|owner| *owner != owner_uid);
-    let editions = editions(context);
+    let revisions = template_revisions(context);
     Record {
-        format: if editions.is_first() { FORMAT } else { FORMAT_WITH_REVISIONS },
+        format: if revisions.is_first() { FORMAT } else { FORMAT_WITH_REVISIONS },
         cluster_id,
         owner_uid,
         adopted_from,
         phase,
-        founder,
+        founder: bootstrap_disk,
         copied: false,
         members,
         template_epoch: TEMPLATE_EPOCH,
         template: context.desired.template.clone(),
-        editions,
+        editions: revisions,
         operation: None,
         postponed: Vec::new(),
         homeless: Vec::new(),
@@ -218,19 +218,19 @@ fn composed(
 
 /// The template revisions, of which only the numbers survive. The spec's template keeps the StatefulSet's revision
 /// number if the fingerprints match. Otherwise it gets a new number, and every pod is recreated.
-fn editions(context: Context<'_>) -> TemplateRevisions {
+fn template_revisions(context: Context<'_>) -> TemplateRevisions {
     let Context { desired, observed, .. } = context;
     let current = observed.statefulset.as_ref().and_then(|set| set.made_of.as_ref());
     let numbers = observed.pods.values().map(|pod| pod.edition).chain(current.map(|(number, _)| *number));
     let newest = numbers.max().unwrap_or(0);
-    let (proven, last) = match current {
+    let (last_good, last) = match current {
         Some((number, fingerprint)) if *fingerprint == desired.template.fingerprint() => (*number, newest),
         Some(_) => (newest + 1, newest + 1),
         // Either an earlier operator version, which allowed no template changes, wrote the StatefulSet, or there is no
         // StatefulSet and no pod.
         None => (newest, newest),
     };
-    TemplateRevisions { proven, last, ..TemplateRevisions::default() }
+    TemplateRevisions { proven: last_good, last, ..TemplateRevisions::default() }
 }
 
 #[cfg(test)]
@@ -291,19 +291,19 @@ mod tests {
         let desired = fixture::desired(3);
         let mut observed = Observed { record: ObservedRecord::Absent, ..fixture::running(&desired, 3) };
         observed.pods.get_mut(&2).unwrap().edition = 5;
-        let mut proven = |made_of: u32, fingerprint: String| {
+        let mut last_good = |made_of: u32, fingerprint: String| {
             observed.statefulset.as_mut().unwrap().made_of = Some((made_of, fingerprint));
-            let TemplateRevisions { proven, last, .. } = restored(&observed).editions;
-            (proven, last)
+            let TemplateRevisions { proven: last_good, last, .. } = restored(&observed).editions;
+            (last_good, last)
         };
-        assert_eq!(proven(4, desired.template.fingerprint()), (4, 5));
-        assert_eq!(proven(4, "of what the spec said before".to_owned()), (6, 6));
+        assert_eq!(last_good(4, desired.template.fingerprint()), (4, 5));
+        assert_eq!(last_good(4, "of what the spec said before".to_owned()), (6, 6));
     }
 
     #[test]
     fn disks_of_two_clusters_are_never_recorded_as_one() {
         let whole = fixture::running(&fixture::desired(3), 3);
-        let said = |observed: &Observed| match step(observed) {
+        let reported = |observed: &Observed| match step(observed) {
             Step::Stall(stall) if stall.reason == "LatchMissing" => stall.message,
             other => panic!("a person has to tell them apart, not {other:?}"),
         };
@@ -312,14 +312,14 @@ mod tests {
         let mut marked = lost.clone();
         marked.volumes.get_mut(&2).unwrap().marked.as_mut().unwrap().cluster_id = other;
         let without_quorum = Observed { configuration: None, ..marked.clone() };
-        assert!(said(&without_quorum).contains("data-main-2 belongs to cluster"), "{}", said(&without_quorum));
+        assert!(reported(&without_quorum).contains("data-main-2 belongs to cluster"), "{}", reported(&without_quorum));
         let mut beside = lost.clone();
         beside.volumes.insert(3, marked.volumes[&2].clone());
-        assert!(said(&beside).contains("data-main-3 belongs to cluster"), "{}", said(&beside));
+        assert!(reported(&beside).contains("data-main-3 belongs to cluster"), "{}", reported(&beside));
         let mut running = lost;
         let ObservedMember::Answered(state) = running.members.get_mut(&1).unwrap() else { panic!("it answers") };
         state.cluster_id = Some(other);
-        assert!(said(&running).contains("main-1 belongs to cluster"), "{}", said(&running));
+        assert!(reported(&running).contains("main-1 belongs to cluster"), "{}", reported(&running));
     }
 
     #[test]

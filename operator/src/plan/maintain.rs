@@ -59,8 +59,8 @@ pub(super) fn next(context: Context<'_>) -> Option<Step> {
 
 /// Computes the maintenance state.
 pub fn maintenance_state(desired: &Desired, observed: &Observed, facts: &Facts, now: Timestamp) -> MaintenanceState {
-    if let Some(trouble) = &desired.maintenance.trouble {
-        return MaintenanceState::Invalid(trouble.clone());
+    if let Some(problem) = &desired.maintenance.trouble {
+        return MaintenanceState::Invalid(problem.clone());
     }
     let Some(reclaimable_min) = desired.maintenance.reclaimable_min else { return MaintenanceState::NotAskedFor };
     // In descending order of ordinals.
@@ -205,7 +205,7 @@ mod tests {
         };
         let ObservedRecord::Present { record, .. } = &mut observed.record else { panic!("no record") };
         desired.template.version = "0.2.0".to_owned();
-        record.add_edition(desired.template.clone());
+        record.add_template_revision(desired.template.clone());
         assert_eq!(state(&desired, &observed), MaintenanceState::AwaitUpdate);
         desired.update_paused = true;
         assert_eq!(state(&desired, &observed), MaintenanceState::Due(2, 5 << 20));
@@ -220,10 +220,10 @@ mod tests {
         state_of(&mut observed, 1).supports_maintenance = false;
         assert_eq!(begins(&desired, &observed, NOW), None);
         let facts = Facts::new(&desired, &observed);
-        let said = |desired: &Desired| maintenance_state(desired, &observed, &facts, NOW.parse().unwrap());
-        assert_eq!(said(&desired), MaintenanceState::NotSupported(1));
+        let reported = |desired: &Desired| maintenance_state(desired, &observed, &facts, NOW.parse().unwrap());
+        assert_eq!(reported(&desired), MaintenanceState::NotSupported(1));
         desired.maintenance.trouble = Some("no such time zone".to_owned());
-        assert_eq!(said(&desired), MaintenanceState::Invalid("no such time zone".to_owned()));
+        assert_eq!(reported(&desired), MaintenanceState::Invalid("no such time zone".to_owned()));
         desired.storage.size = "2Gi".to_owned();
         let step = plan(&desired, &observed, NOW.parse().unwrap(), 7).step;
         assert!(matches!(step, Step::Act { action: Action::ResizeVolume { .. }, .. }), "{step:?}");
@@ -251,8 +251,8 @@ mod tests {
         state_of(&mut observed, 2).defragmentation = ended(3_599, "it is damaged");
         assert_eq!(begins(&desired, &observed, NOW), None);
         let facts = Facts::new(&desired, &observed);
-        let said = maintenance_state(&desired, &observed, &facts, NOW.parse().unwrap());
-        assert_eq!(said, MaintenanceState::Failed(2, "it is damaged".to_owned()));
+        let reported = maintenance_state(&desired, &observed, &facts, NOW.parse().unwrap());
+        assert_eq!(reported, MaintenanceState::Failed(2, "it is damaged".to_owned()));
         state_of(&mut observed, 2).defragmentation = ended(3_600, "it is damaged");
         assert_eq!(begins(&desired, &observed, NOW), Some(2));
     }

@@ -9,7 +9,7 @@ use crate::observed::{MEBIBYTE, ObservedRecord, ObservedVolume};
 use crate::reason::{StallReason, WaitReason};
 use crate::record::{RemovalReason, Work};
 
-use super::facts::answered;
+use super::facts::responding;
 use super::health::is_whole;
 use super::tolerance::{Needed, dispensable};
 use super::{Action, Context, Step, delete, operation};
@@ -83,7 +83,7 @@ pub(super) fn members(context: Context<'_>) -> Option<Step> {
             "a replacement needs other members to copy from: set spec.replicas to 3 until it is done".to_owned(),
         );
     }
-    let database = answered(observed).map(|(_, state)| state.db_size_bytes).max().unwrap_or(0);
+    let database = responding(observed).map(|(_, state)| state.db_size_bytes).max().unwrap_or(0);
     // Rounded up, so that the message is stable.
     let needed = ((database.saturating_mul(2) + SPARE_BYTES) / SPARE_BYTES + 1) * SPARE_BYTES;
     if quantity_bytes(&desired.storage.size).is_ok_and(|size| size < needed) {

@@ -104,21 +104,21 @@ pub fn plan(desired: &Desired, observed: &Observed, now: Timestamp, entropy: u12
     let desired = scaled_out.as_ref().unwrap_or(desired);
     let facts = Facts::new(desired, observed);
     let context = Context { desired, observed, facts: &facts, now, entropy };
-    let (step, answers) = decide(context);
-    let overdue = overdue(context, &answers);
-    Decision { facts, step, answers, overdue }
+    let (step, lane_steps) = decide(context);
+    let overdue = overdue(context, &lane_steps);
+    Decision { facts, step, answers: lane_steps, overdue }
 }
 
 /// What needs an administrator's attention without blocking a lane.
-fn overdue(context: Context<'_>, answers: &[LaneStep]) -> Option<Stall> {
+fn overdue(context: Context<'_>, lane_steps: &[LaneStep]) -> Option<Stall> {
     let Context { desired, observed, .. } = context;
     let is_running = !desired.deleting && !is_hibernating(desired, observed) && !facts::is_switching(observed);
     let all = [
         replace::blocked(context).filter(|_| is_running),
-        operation::overdue(context, answers),
+        operation::overdue(context, lane_steps),
         unavailable::stall(context).filter(|_| is_running && !desired.paused),
     ];
-    let join = |first: Stall, next: Stall| Stall { message: format!("{}; {}", first.message, next.said()), ..first };
+    let join = |first: Stall, next: Stall| Stall { message: format!("{}; {}", first.message, next.summary()), ..first };
     all.into_iter().flatten().reduce(join)
 }
 
@@ -160,10 +160,11 @@ fn decide(context: Context<'_>) -> (Step, Vec<LaneStep>) {
 }
 
 /// Selects the first action, else the first stall, else the first wait.
-fn select(answers: Vec<LaneStep>) -> (Step, Vec<LaneStep>) {
-    let first = |is: fn(&Step) -> bool| answers.iter().map(|answer| &answer.step).find(|step| is(step)).cloned();
+fn select(lane_steps: Vec<LaneStep>) -> (Step, Vec<LaneStep>) {
+    let first =
+        |is: fn(&Step) -> bool| lane_steps.iter().map(|lane_step| &lane_step.step).find(|step| is(step)).cloned();
     let step = first(|step| matches!(step, Step::Act { .. })).or_else(|| first(|step| matches!(step, Step::Stall(_))));
-    (step.or_else(|| first(|_| true)).unwrap_or(Step::Steady), answers)
+    (step.or_else(|| first(|_| true)).unwrap_or(Step::Steady), lane_steps)
 }
 
 #[cfg(test)]

@@ -11,7 +11,7 @@ use crate::reason::{StallReason, WaitReason};
 use crate::record::{Operation, Record, Work};
 
 use super::bootstrap::FIRST_MEMBER;
-use super::facts::answered;
+use super::facts::responding;
 use super::{Action, Context, Lane, LaneStep, Stall, Step};
 
 /// Time to schedule a pod, attach its volume, pull its image and start its server. Kubernetes allows the same for a
@@ -94,7 +94,7 @@ fn deadline(context: Context<'_>, work: &Work) -> Timestamp {
 
 /// Time to transfer the data at the minimum rate.
 fn data(context: Context<'_>) -> SignedDuration {
-    let bytes = answered(context.observed).map(|(_, state)| state.db_size_bytes).max().unwrap_or(0);
+    let bytes = responding(context.observed).map(|(_, state)| state.db_size_bytes).max().unwrap_or(0);
     let seconds = u64::try_from(bytes).unwrap_or(0) / CATCH_UP_RATE_MIN;
     SignedDuration::from_secs(i64::try_from(seconds).unwrap_or(i64::MAX))
 }
@@ -106,9 +106,9 @@ pub(super) fn grace(desired: &Desired) -> SignedDuration {
 
 /// The stall for an operation that missed its deadline. A step that is itself a stall takes precedence, because it is
 /// more specific.
-pub(super) fn overdue(context: Context<'_>, answers: &[LaneStep]) -> Option<Stall> {
+pub(super) fn overdue(context: Context<'_>, lane_steps: &[LaneStep]) -> Option<Stall> {
     // While a pod is recreated, the wait is in the `Children` lane.
-    let step = |lane| answers.iter().find(|answer| answer.lane == lane).map(|answer| &answer.step);
+    let step = |lane| lane_steps.iter().find(|lane_step| lane_step.lane == lane).map(|lane_step| &lane_step.step);
     let step = [Lane::Pending, Lane::Membership, Lane::Children].into_iter().find_map(step)?;
     if matches!(context.observed.record, ObservedRecord::Absent) {
         return first_pod_overdue(context, step);
@@ -138,7 +138,7 @@ fn first_pod_overdue(context: Context<'_>, step: &Step) -> Option<Stall> {
     }
     let since = match observed.pods.get(&FIRST_MEMBER) {
         Some(pod) => pod.readiness_since,
-        None => observed.refused_pods.get(&FIRST_MEMBER).map(|refused| refused.since),
+        None => observed.refused_pods.get(&FIRST_MEMBER).map(|rejected| rejected.since),
     };
     let deadline = since?.saturating_add(POD_MAX).ok().filter(|deadline| *deadline <= now)?;
     let (pod, remedy) = (desired.pod(FIRST_MEMBER), remedy_of_wait(reason, context, FIRST_MEMBER));
@@ -223,8 +223,11 @@ mod tests {
         pod.trouble = "not scheduled: 0/3 nodes are available".to_owned();
         let overdue = |minutes| plan(&desired, &observed, at(minutes), 7).overdue;
         assert_eq!(overdue(9), None);
-        let said = overdue(10).unwrap().message;
-        assert!(said.contains("main-0: not scheduled: 0/3 nodes are available; see `kubectl describe pod"), "{said}");
+        let message = overdue(10).unwrap().message;
+        assert!(
+            message.contains("main-0: not scheduled: 0/3 nodes are available; see `kubectl describe pod"),
+            "{message}"
+        );
     }
 
     /// Two of three members, and the pod of the third on an empty disk.
@@ -334,10 +337,10 @@ mod tests {
             panic!("it is overdue")
         };
         assert_eq!(stall.reason, "OperationOverdue");
-        for said in
+        for message in
             ["main-2 does not exist yet", "missed its deadline 1970-01-01T01:00:00Z", "kubectl describe pod main-2"]
         {
-            assert!(stall.message.contains(said), "{}", stall.message);
+            assert!(stall.message.contains(message), "{}", stall.message);
         }
         // The pod exists, and the next stage has a new deadline.
         let pod = joining(&desired, "disk-2");
@@ -346,9 +349,9 @@ mod tests {
         written(&desired, &mut observed, at(90));
         assert_eq!(decide(&observed, 99).overdue, None);
         // A stall with a more specific reason takes precedence.
-        let refused = fixture::state(&desired, 2, 3);
-        let refused = MemberState { phase: MemberPhase::Refused, refusal: "damaged".to_owned(), ..refused };
-        observed.members.insert(2, fixture::answered(refused));
+        let rejected = fixture::state(&desired, 2, 3);
+        let rejected = MemberState { phase: MemberPhase::Refused, refusal: "damaged".to_owned(), ..rejected };
+        observed.members.insert(2, fixture::responding(rejected));
         let Decision { overdue: None, step: Step::Stall(stall), .. } = decide(&observed, 200) else {
             panic!("stalled")
         };

@@ -60,9 +60,9 @@ fn cancel_update(context: Context<'_>) -> Option<Step> {
 fn revert_template(context: Context<'_>) -> Option<Step> {
     let (record, _) = own_record(context)?;
     let set = context.observed.statefulset.as_ref().filter(|set| set.ours && !set.deleting)?;
-    let (edition, _) = set.made_of.as_ref()?;
+    let (revision, _) = set.made_of.as_ref()?;
     let why = "lost pods must be recreated from the last known good template";
-    (*edition != record.editions.proven).then(|| Step::act(Action::Apply(Child::StatefulSet), why))
+    (*revision != record.editions.proven).then(|| Step::act(Action::Apply(Child::StatefulSet), why))
 }
 
 #[cfg(test)]
@@ -78,11 +78,11 @@ mod tests {
         let mut observed = fixture::running(&desired, 3);
         desired.template.version = "0.2.0".to_owned();
         let ObservedRecord::Present { record, .. } = &mut observed.record else { panic!("no record") };
-        let edition = record.add_edition(desired.template.clone());
+        let revision = record.add_template_revision(desired.template.clone());
         let (since, until) = (Timestamp::UNIX_EPOCH, Timestamp::MAX);
-        record.editions.turn = Some(PodReplacement { ordinal: 2, edition, since, until });
-        record.operation = Some(fixture::operation(2, Work::Update { edition }));
-        observed.statefulset.as_mut().unwrap().made_of = Some((edition, String::new()));
+        record.editions.turn = Some(PodReplacement { ordinal: 2, edition: revision, since, until });
+        record.operation = Some(fixture::operation(2, Work::Update { edition: revision }));
+        observed.statefulset.as_mut().unwrap().made_of = Some((revision, String::new()));
         observed.pods.get_mut(&2).unwrap().serving = false;
         state_of(&mut observed, 2).draining = true;
         assert_eq!(in_force(&desired, &observed).1.version, "0.2.0");

@@ -75,7 +75,7 @@ mod tests {
     fn edited() -> (Desired, Observed) {
         let (mut desired, mut observed) = growing();
         desired.template.version = "0.2.0".to_owned();
-        record(&mut observed).add_edition(desired.template.clone());
+        record(&mut observed).add_template_revision(desired.template.clone());
         (desired, observed)
     }
 
@@ -149,7 +149,7 @@ mod tests {
         let waits = step(&desired, &observed, 60);
         assert!(matches!(waits, Step::Wait { reason: "AwaitPod", .. }), "{waits:?}");
         desired.template.version = "0.2.0".to_owned();
-        record(&mut observed).add_edition(desired.template.clone());
+        record(&mut observed).add_template_revision(desired.template.clone());
         match step(&desired, &observed, 60) {
             Step::Act { action: Action::WriteRecord { record, .. }, .. } => {
                 let work = record.operation.map(|operation| operation.work);
@@ -192,11 +192,14 @@ mod tests {
     fn cause_of_a_stuck_join_is_reported_despite_other_waits() {
         let (mut desired, mut observed) = growing();
         observed.pods.insert(3, ObservedPod { trouble: "not scheduled: 0/3 nodes".to_owned(), ..unscheduled(3) });
-        let said = step(&desired, &observed, 3_600);
-        assert!(matches!(&said, Step::Wait { reason: "AwaitPod", message } if message.contains("0/3")), "{said:?}");
+        let reported = step(&desired, &observed, 3_600);
+        assert!(
+            matches!(&reported, Step::Wait { reason: "AwaitPod", message } if message.contains("0/3")),
+            "{reported:?}"
+        );
         desired.update_paused = true;
         desired.template.version = "0.2.0".to_owned();
-        record(&mut observed).add_edition(desired.template.clone());
+        record(&mut observed).add_template_revision(desired.template.clone());
         let overdue = plan(&desired, &observed, at(3_600), 7).overdue.unwrap();
         assert!(overdue.message.contains("0/3 nodes"), "whatever else is waited for: {}", overdue.message);
     }

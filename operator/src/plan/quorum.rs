@@ -5,7 +5,7 @@
 use crate::observed::MemberPhase;
 use crate::reason::{StallReason, WaitReason};
 
-use super::facts::{answered, state};
+use super::facts::{responding, state};
 use super::{Context, Step};
 
 pub(super) fn next(context: Context<'_>) -> Option<Step> {
@@ -16,7 +16,7 @@ pub(super) fn next(context: Context<'_>) -> Option<Step> {
         return Some(Step::stall(StallReason::DisksLost, disks_lost(context)));
     }
     let Context { desired, observed, facts, .. } = context;
-    let fenced = answered(observed).filter(|(_, state)| state.phase == MemberPhase::Fenced);
+    let fenced = responding(observed).filter(|(_, state)| state.phase == MemberPhase::Fenced);
     let fenced: Vec<String> = fenced.map(|(ordinal, _)| desired.pod(ordinal)).collect();
     let remedy = match fenced.as_slice() {
         [] => "waiting for their pods to restart on their volumes".to_owned(),

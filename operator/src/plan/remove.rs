@@ -12,7 +12,7 @@ use crate::record::{Disk, Record, RemovalReason, Work};
 use super::facts::state;
 use super::guard::{Guard, guard};
 use super::stuck::{self, stays_for_others};
-use super::tolerance::{self, Needed, refusal};
+use super::tolerance::{self, Needed, rejection};
 use super::{Action, Context, MembershipChange, Step, depart, operation, replace, scale, terminating};
 
 /// Time for a working kubelet to kill a pod after its grace period and to report that.
@@ -61,16 +61,16 @@ fn remove(
         if reason == RemovalReason::NodeLost && !context.observed.deleted_nodes.contains_key(&ordinal) {
             return cancel(context, "its node is back, or spec.repair.lostNodeSeconds is no longer set");
         }
-        let refusal = refusal(observed, facts, ordinal);
+        let rejection = rejection(observed, facts, ordinal);
         let is_needed = || matches!(tolerance::dispensable(context, ordinal), Err(Needed::Because(_)));
-        if matches!(reason, RemovalReason::Asked | RemovalReason::NodeLost) && (refusal.is_some() || is_needed()) {
+        if matches!(reason, RemovalReason::Asked | RemovalReason::NodeLost) && (rejection.is_some() || is_needed()) {
             return cancel(context, "the removal would now cost the quorum or the fault tolerance");
         }
-        if refusal.is_some() && reason == RemovalReason::ScaleIn && scale::leaves_next(context) != Some(ordinal) {
+        if rejection.is_some() && reason == RemovalReason::ScaleIn && scale::leaves_next(context) != Some(ordinal) {
             return cancel(context, "another member must be removed or replaced first");
         }
-        if let Some(refusal) = refusal {
-            return Step::stall(StallReason::MembershipGuard, format!("cannot remove {pod}: {refusal}"));
+        if let Some(rejection) = rejection {
+            return Step::stall(StallReason::MembershipGuard, format!("cannot remove {pod}: {rejection}"));
         }
         let operation = context.observed.record.record().and_then(|record| record.operation.as_ref());
         let leaving = "its member is about to leave the cluster";

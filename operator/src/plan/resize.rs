@@ -174,13 +174,13 @@ mod tests {
         let mut desired = fixture::desired(3);
         desired.backup = Some(asks("0 0 * * *"));
         desired.bootstrap = Some(serde_json::from_value(json!({"backup": {}})).unwrap());
-        let said = r#"{"reason":"NotRestored","message":"no space for the restored state in /data"}"#.to_owned();
+        let report = r#"{"reason":"NotRestored","message":"no space for the restored state in /data"}"#.to_owned();
         let failed = ObservedJob {
             uid: "job".to_owned(),
             owner_uid: desired.uid.clone(),
             deleting: false,
             made_of: crate::desired::restore::restore_made_of(&desired),
-            state: JobState::Failed { said: Some(said), why: String::new() },
+            state: JobState::Failed { said: Some(report), why: String::new() },
         };
         let volumes = [(0, ObservedVolume { marked: None, ..fixture::volume(0) })].into();
         let observed = Observed { restoration: Some(failed), volumes, ..fixture::nothing() };

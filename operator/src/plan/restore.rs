@@ -54,7 +54,7 @@ pub(super) fn next(context: Context<'_>) -> Option<Step> {
     let is_outdated = seen.made_of != restore::restore_made_of(desired);
     match &seen.state {
         // A restored volume stays. An empty destination says nothing about the destination of another spec.
-        JobState::Complete { said } if !(is_outdated && is_empty_destination(said.as_deref())) => None,
+        JobState::Complete { said: report } if !(is_outdated && is_empty_destination(report.as_deref())) => None,
         JobState::Complete { .. } => {
             Some(Step::act(Action::DeleteRestoration { name, uid: seen.uid.clone() }, "the spec was changed"))
         }
@@ -62,14 +62,16 @@ pub(super) fn next(context: Context<'_>) -> Option<Step> {
             let action = Action::DeleteRestoration { name, uid: seen.uid.clone() };
             Some(Step::act(action, "the spec was changed"))
         }
-        JobState::Running { trouble } if trouble.is_empty() => Some(Step::wait(
+        JobState::Running { trouble: problem } if problem.is_empty() => Some(Step::wait(
             WaitReason::AwaitRestore,
             format!("{} is being restored; see `kubectl logs job/{name}`", desired.pod(FIRST)),
         )),
-        JobState::Running { trouble } => Some(Step::wait(WaitReason::AwaitRestore, format!("Job {name}: {trouble}"))),
-        JobState::Failed { said, why } => {
-            let message = failure(said.as_deref(), why).message;
-            let is_too_small = NO_SPACE.iter().any(|said| message.contains(said));
+        JobState::Running { trouble: problem } => {
+            Some(Step::wait(WaitReason::AwaitRestore, format!("Job {name}: {problem}")))
+        }
+        JobState::Failed { said: report, why } => {
+            let message = failure(report.as_deref(), why).message;
+            let is_too_small = NO_SPACE.iter().any(|text| message.contains(text));
             let first = if is_too_small { "raise spec.storage.size to expand the volume; " } else { "" };
             let remedy = format!(
                 "{first}the restore is retried after ten minutes, or immediately after a change of \
@@ -106,17 +108,18 @@ pub(super) fn record(context: Context<'_>) -> Option<Record> {
     if !is_its_own || is_marked || observed.status_cluster_id.is_some_and(|shown| shown != cluster_id) {
         return None;
     }
-    let founder = bootstrap::disk(context, FIRST, member_id, restored.disk_id.clone()).ok()?;
-    let members = vec![RecordedMember { ordinal: FIRST, disk: founder.clone(), voter: true }];
-    Some(Record { cluster_id, phase: Phase::Founded, members, ..bootstrap::record(context, founder) })
+    let bootstrap_disk = bootstrap::disk(context, FIRST, member_id, restored.disk_id.clone()).ok()?;
+    let members = vec![RecordedMember { ordinal: FIRST, disk: bootstrap_disk.clone(), voter: true }];
+    Some(Record { cluster_id, phase: Phase::Founded, members, ..bootstrap::record(context, bootstrap_disk) })
 }
 
 /// The reason for creating the record, including what was restored if the Job still reports it.
 pub(super) fn why(context: Context<'_>) -> String {
     let Context { desired, observed, .. } = context;
     let own = observed.restoration.as_ref().filter(|seen| seen.owner_uid == desired.uid);
-    let said = own.and_then(|seen| if let JobState::Complete { said } = &seen.state { said.as_deref() } else { None });
-    match Restored::read(said) {
+    let report = own
+        .and_then(|seen| if let JobState::Complete { said: report } = &seen.state { report.as_deref() } else { None });
+    match Restored::read(report) {
         Some(restored) => restored.words(),
         None => "it was restored for this QuorateCluster".to_owned(),
     }
@@ -169,7 +172,7 @@ mod tests {
             statefulset: whole.statefulset,
             pods: whole.pods,
             volumes: [(0, ObservedVolume { marked: None, ..fixture::volume(0) })].into(),
-            members: [(0, fixture::answered(state))].into(),
+            members: [(0, fixture::responding(state))].into(),
             ..fixture::nothing()
         }
     }
@@ -178,13 +181,13 @@ mod tests {
     fn disk_is_restored_before_there_is_a_pod() {
         let desired = desired();
         assert!(matches!(step(&desired, &fixture::nothing()), Step::Act { action: Action::Restore, .. }));
-        let running = |trouble: &str| with_job(&desired, JobState::Running { trouble: trouble.to_owned() });
+        let running = |problem: &str| with_job(&desired, JobState::Running { trouble: problem.to_owned() });
         for (observed, expected) in [(running(""), "main-0 is being restored"), (running("no node"), "no node")] {
             let Step::Wait { reason: "AwaitRestore", message } = step(&desired, &observed) else { panic!("it waits") };
             assert!(message.contains(expected), "{message}");
         }
-        let said = Some("{\"reason\":\"PlaceRefuses\",\"message\":\"the bucket refuses\"}".to_owned());
-        let failed = with_job(&desired, JobState::Failed { said, why: String::new() });
+        let report = Some("{\"reason\":\"PlaceRefuses\",\"message\":\"the bucket refuses\"}".to_owned());
+        let failed = with_job(&desired, JobState::Failed { said: report, why: String::new() });
         let Step::Stall(stall) = step(&desired, &failed) else { panic!("a person has to look") };
         assert!(stall.reason == "RestoreFailed" && stall.message.contains("the bucket refuses"), "{stall:?}");
         let mut changed = desired.clone();
@@ -202,8 +205,8 @@ mod tests {
     #[test]
     fn restored_member_is_recorded_and_adopted() {
         let desired = desired();
-        let said = Some(r#"{"name":"b","revision":9,"missingRevision":30}"#.to_owned());
-        let Observed { restoration, .. } = with_job(&desired, JobState::Complete { said });
+        let report = Some(r#"{"name":"b","revision":9,"missingRevision":30}"#.to_owned());
+        let Observed { restoration, .. } = with_job(&desired, JobState::Complete { said: report });
         let mut observed = Observed { restoration, ..restored(&desired) };
         let Step::Act { action: Action::CreateRecord(record), why } = step(&desired, &observed) else {
             panic!("{:?}", step(&desired, &observed))

@@ -65,7 +65,7 @@ pub(super) fn leaves_next(context: Context<'_>) -> Option<u32> {
     let Context { desired, observed, facts, .. } = context;
     let mut unwanted = facts.voters.keys().rev().copied().filter(|ordinal| *ordinal >= desired.replicas);
     let highest = unwanted.next()?;
-    let may_go = |ordinal: u32| tolerance::refusal(observed, facts, ordinal).is_none();
+    let may_go = |ordinal: u32| tolerance::rejection(observed, facts, ordinal).is_none();
     if may_go(highest) {
         return Some(highest);
     }
@@ -164,8 +164,8 @@ mod tests {
     fn rejected_removal_yields_to_the_replacement_of_the_member_that_is_down() {
         let (desired, mut observed) = shrinking(1);
         assert!(matches!(written(&desired, &mut observed), Some((4, Work::Remove { .. }))));
-        let refused = step(&desired, &observed);
-        assert_eq!(refused.stalled().map(|stall| stall.reason), Some("MembershipGuard"));
+        let rejected = step(&desired, &observed);
+        assert_eq!(rejected.stalled().map(|stall| stall.reason), Some("MembershipGuard"));
         observed.orders.push(OperationRequest {
             name: "replace".to_owned(),
             uid: "order".to_owned(),

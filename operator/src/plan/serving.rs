@@ -135,8 +135,9 @@ fn leaves(context: Context<'_>, record: &Record, ordinal: u32, pod: &ObservedPod
         // The server decides for itself whether a survivor can serve.
         Work::Remove { .. } | Work::Recover { .. } => true,
         // While another member is down, this one must keep serving.
-        Work::Update { edition } => {
-            let is_asked_for = pod.edition != edition && record.edition(&context.desired.template) == Some(edition);
+        Work::Update { edition: revision } => {
+            let is_asked_for =
+                pod.edition != revision && record.template_revision(&context.desired.template) == Some(revision);
             is_asked_for && !matches!(may_go(context, ordinal, pod), Err(Obstacle::Lasting(_)))
         }
         Work::Join { .. } | Work::Retire { .. } => false,

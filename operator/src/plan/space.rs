@@ -11,7 +11,7 @@ use crate::desired::{Desired, Limits};
 use crate::observed::{MEBIBYTE, MemberPhase, MemberState, Observed, ObservedVolume, StandbyPhase};
 use crate::reason::ConditionReason;
 
-use super::facts::answered;
+use super::facts::responding;
 use super::{Action, Context, Facts, Step};
 
 /// The alarm is disarmed once the quota divided by this is free, and enough for the largest request. Otherwise the next
@@ -133,7 +133,7 @@ pub(super) fn next(context: Context<'_>) -> Option<Step> {
 
 /// All shortages: full disks by ordinal, then the quota.
 pub fn shortages(desired: &Desired, observed: &Observed, facts: &Facts, now: Timestamp) -> Vec<Shortage> {
-    let full = answered(observed).filter(|(_, state)| state.disk_full);
+    let full = responding(observed).filter(|(_, state)| state.disk_full);
     let mut all: Vec<Shortage> = full.map(|(ordinal, state)| of_disk(desired, observed, now, ordinal, state)).collect();
     all.extend(of_quota(desired, observed, facts));
     all
@@ -172,7 +172,7 @@ fn larger(volume: &ObservedVolume, max_bytes: Option<i64>) -> Option<String> {
 /// The quota shortage, if any. Alarms for a full disk are skipped: the member disarms these itself when it has space
 /// again.
 fn of_quota(desired: &Desired, observed: &Observed, facts: &Facts) -> Option<Shortage> {
-    let states = || answered(observed).map(|(_, state)| state);
+    let states = || responding(observed).map(|(_, state)| state);
     let is_of_disk = |member: Id| states().any(|state| state.member_id == Some(member) && state.disk_full);
     let member = states().flat_map(|state| state.no_space.iter().copied()).find(|member| !is_of_disk(*member))?;
     let leader = states().find(|state| state.member_id.is_some() && state.member_id == facts.leader);
@@ -215,14 +215,14 @@ mod tests {
     }
 
     /// The action of this reconcile, and the reasons in the condition.
-    fn answer(desired: &Desired, observed: &Observed, minutes: i64) -> (Option<Action>, Vec<&'static str>) {
+    fn outcome(desired: &Desired, observed: &Observed, minutes: i64) -> (Option<Action>, Vec<&'static str>) {
         let decision = plan(desired, observed, at(minutes), 7);
-        let said = shortages(desired, observed, &decision.facts, at(minutes));
+        let reported = shortages(desired, observed, &decision.facts, at(minutes));
         let action = match decision.step {
             Step::Act { action, .. } => Some(action),
             _ => None,
         };
-        (action, said.iter().map(Shortage::reason).collect())
+        (action, reported.iter().map(Shortage::reason).collect())
     }
 
     #[test]
@@ -235,20 +235,24 @@ mod tests {
             (state.db_in_use_bytes, state.db_size_bytes) = (desired.limits.quota_bytes, desired.limits.quota_bytes);
             state.no_space = vec![fixture::member(1)];
         }
-        assert_eq!(answer(&desired, &observed, 0), (None, vec!["QuotaReached"]), "nobody allowed it");
+        assert_eq!(outcome(&desired, &observed, 0), (None, vec!["QuotaReached"]), "nobody allowed it");
         desired.maintenance.compacts_when_full = true;
-        assert_eq!(answer(&desired, &observed, 0), (Some(Action::Compact { revision: 900 }), vec!["Compacting"]));
+        assert_eq!(outcome(&desired, &observed, 0), (Some(Action::Compact { revision: 900 }), vec!["Compacting"]));
         for ordinal in 0..3 {
             state_of(&mut observed, ordinal).compact_revision = 900;
         }
-        assert_eq!(answer(&desired, &observed, 0), (None, vec!["QuotaReached"]), "the last versions fill it");
+        assert_eq!(outcome(&desired, &observed, 0), (None, vec!["QuotaReached"]), "the last versions fill it");
         for ordinal in 0..3 {
             state_of(&mut observed, ordinal).db_in_use_bytes = 1;
         }
         let disarm = Action::Disarm { member: fixture::member(1) };
-        assert_eq!(answer(&desired, &observed, 0), (Some(disarm), vec!["Disarming"]));
+        assert_eq!(outcome(&desired, &observed, 0), (Some(disarm), vec!["Disarming"]));
         observed.configuration = None;
-        assert_eq!(answer(&desired, &observed, 0), (None, vec!["QuotaReached"]), "without a quorum nothing is decided");
+        assert_eq!(
+            outcome(&desired, &observed, 0),
+            (None, vec!["QuotaReached"]),
+            "without a quorum nothing is decided"
+        );
     }
 
     #[test]
@@ -258,24 +262,24 @@ mod tests {
         let quota = desired.limits.quota_bytes;
         state_of(&mut observed, 0).no_space = vec![fixture::member(0)];
         state_of(&mut observed, 2).db_in_use_bytes = quota - quota / HEADROOM_DIVISOR + 1;
-        assert_eq!(answer(&desired, &observed, 0).1, ["QuotaReached"]);
+        assert_eq!(outcome(&desired, &observed, 0).1, ["QuotaReached"]);
         state_of(&mut observed, 2).db_in_use_bytes -= 1;
-        assert_eq!(answer(&desired, &observed, 0).1, ["Disarming"]);
+        assert_eq!(outcome(&desired, &observed, 0).1, ["Disarming"]);
         // A twentieth of a small quota is less than one request.
         for ordinal in 0..3 {
             let state = state_of(&mut observed, ordinal);
             (state.limits.quota_bytes, state.limits.request_bytes_max) = (16 << 20, 2 << 20);
             state.db_in_use_bytes = (14 << 20) + 1;
         }
-        let said = |observed: &Observed| {
+        let reported = |observed: &Observed| {
             let facts = Facts::new(&desired, observed);
             shortages(&desired, observed, &facts, at(0)).iter().map(Shortage::reason).collect::<Vec<_>>()
         };
-        assert_eq!(said(&observed), ["QuotaReached"]);
+        assert_eq!(reported(&observed), ["QuotaReached"]);
         for ordinal in 0..3 {
             state_of(&mut observed, ordinal).db_in_use_bytes -= 1;
         }
-        assert_eq!(said(&observed), ["Disarming"]);
+        assert_eq!(reported(&observed), ["Disarming"]);
     }
 
     #[test]
@@ -284,10 +288,10 @@ mod tests {
         let mut observed = fixture::running(&desired, 3);
         state_of(&mut observed, 0).no_space = vec![fixture::member(0)];
         state_of(&mut observed, 0).supports_maintenance = false;
-        assert_eq!(answer(&desired, &observed, 0), (None, vec!["QuotaReached"]));
+        assert_eq!(outcome(&desired, &observed, 0), (None, vec!["QuotaReached"]));
         let facts = Facts::new(&desired, &observed);
-        let said = shortages(&desired, &observed, &facts, at(0))[0].message(&desired);
-        assert!(said.ends_with("or compact and disarm"), "{said}");
+        let reported = shortages(&desired, &observed, &facts, at(0))[0].message(&desired);
+        assert!(reported.ends_with("or compact and disarm"), "{reported}");
     }
 
     #[test]
@@ -295,28 +299,28 @@ mod tests {
         let mut desired = fixture::desired(3);
         let mut observed = fixture::running(&desired, 3);
         (state_of(&mut observed, 1).disk_full, state_of(&mut observed, 1).no_space) = (true, vec![fixture::member(1)]);
-        assert_eq!(answer(&desired, &observed, 0), (None, vec!["DiskFull"]), "nobody allowed it");
+        assert_eq!(outcome(&desired, &observed, 0), (None, vec!["DiskFull"]), "nobody allowed it");
         desired.storage.max_bytes = Some(2 << 30);
         let (mut sizes, mut minutes) = (Vec::new(), 0);
-        while let (Some(Action::ResizeVolume { ordinal: 1, size, .. }), _) = answer(&desired, &observed, minutes) {
+        while let (Some(Action::ResizeVolume { ordinal: 1, size, .. }), _) = outcome(&desired, &observed, minutes) {
             let volume = observed.volumes.get_mut(&1).unwrap();
             (volume.request, volume.resized_at) = (size.clone(), Some(at(minutes)));
-            assert_eq!(answer(&desired, &observed, minutes + 60), (None, vec!["Enlarging"]), "it is being given");
+            assert_eq!(outcome(&desired, &observed, minutes + 60), (None, vec!["Enlarging"]), "it is being given");
             observed.volumes.get_mut(&1).unwrap().capacity = Some(size.clone());
-            assert_eq!(answer(&desired, &observed, minutes + 9), (None, vec!["Enlarging"]), "its member looks at it");
+            assert_eq!(outcome(&desired, &observed, minutes + 9), (None, vec!["Enlarging"]), "its member looks at it");
             minutes += 10;
             sizes.push(size);
         }
         assert_eq!(sizes, ["1536Mi", "2048Mi"]);
-        assert_eq!(answer(&desired, &observed, minutes).1, ["DiskFull"]);
+        assert_eq!(outcome(&desired, &observed, minutes).1, ["DiskFull"]);
         // A size that the operator requested is reduced again only if the volume has not grown to it.
         state_of(&mut observed, 1).disk_full = false;
         state_of(&mut observed, 1).no_space.clear();
-        assert_eq!(answer(&desired, &observed, minutes), (None, Vec::new()));
+        assert_eq!(outcome(&desired, &observed, minutes), (None, Vec::new()));
         observed.volumes.get_mut(&1).unwrap().capacity = Some("1Gi".to_owned());
-        assert_eq!(answer(&desired, &observed, minutes).0, None, "it may still be");
+        assert_eq!(outcome(&desired, &observed, minutes).0, None, "it may still be");
         desired.storage.max_bytes = None;
-        let (Some(Action::ResizeVolume { ordinal: 1, size, .. }), _) = answer(&desired, &observed, minutes) else {
+        let (Some(Action::ResizeVolume { ordinal: 1, size, .. }), _) = outcome(&desired, &observed, minutes) else {
             panic!("it goes back")
         };
         assert_eq!(size, "1025Mi", "the API server refuses what the volume has");
@@ -328,15 +332,15 @@ mod tests {
         desired.storage.max_bytes = Some(2 << 30);
         let mut observed = fixture::running(&desired, 3);
         (state_of(&mut observed, 1).disk_full, state_of(&mut observed, 1).log_disk_full) = (true, true);
-        assert_eq!(answer(&desired, &observed, 0), (None, vec!["DiskFull"]));
+        assert_eq!(outcome(&desired, &observed, 0), (None, vec!["DiskFull"]));
         let facts = Facts::new(&desired, &observed);
-        let said = shortages(&desired, &observed, &facts, at(0))[0].message(&desired);
-        assert!(said.contains("raise spec.storage.walStorage.size"), "{said}");
+        let reported = shortages(&desired, &observed, &facts, at(0))[0].message(&desired);
+        assert!(reported.contains("raise spec.storage.walStorage.size"), "{reported}");
         observed.wal_volumes.get_mut(&1).unwrap().request = "2Gi".to_owned();
-        assert_eq!(answer(&desired, &observed, 0).1, ["Enlarging"], "a person has raised it");
+        assert_eq!(outcome(&desired, &observed, 0).1, ["Enlarging"], "a person has raised it");
         observed.wal_volumes.get_mut(&1).unwrap().request = "1Gi".to_owned();
         state_of(&mut observed, 1).log_disk_full = false;
-        assert_eq!(answer(&desired, &observed, 0).1, ["Enlarging"]);
+        assert_eq!(outcome(&desired, &observed, 0).1, ["Enlarging"]);
     }
 
     #[test]

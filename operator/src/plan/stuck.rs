@@ -33,7 +33,7 @@ pub(super) fn hangs(context: Context<'_>, operation: &Operation) -> bool {
                 let is_blocked = pod.unschedulable || !pod.trouble.is_empty();
                 is_blocked && state(observed, ordinal).is_none() && pod.readiness_since.is_some_and(is_long_ago)
             }
-            None => observed.refused_pods.get(&ordinal).is_some_and(|refused| is_long_ago(refused.since)),
+            None => observed.refused_pods.get(&ordinal).is_some_and(|rejected| is_long_ago(rejected.since)),
         },
         Work::Retire { .. } if stays_for_others(context, ordinal) => true,
         Work::Retire { .. } => {

@@ -10,7 +10,7 @@ use crate::observed::{
 use crate::record::{Disk, Operation, RemovalReason, Work};
 use crate::tls::{LeafKind, SecretKind};
 
-use super::fixture::{self, answered, awaiting, desired, running};
+use super::fixture::{self, awaiting, desired, responding, running};
 use super::{Action, MembershipChange, Step, plan};
 
 fn step(desired: &Desired, observed: &Observed) -> Step {
@@ -85,7 +85,7 @@ fn annotated_pvc_without_a_record_forbids_bootstrap() {
 
 #[test]
 fn rejected_data_directory_stalls_with_the_servers_message_and_is_not_repaired() {
-    let refuse = |observed: &mut Observed, ordinal: u32| {
+    let reject = |observed: &mut Observed, ordinal: u32| {
         let mut state = fixture::state(&desired(3), ordinal, 3);
         state = crate::observed::MemberState {
             phase: crate::observed::MemberPhase::Refused,
@@ -95,7 +95,7 @@ fn rejected_data_directory_stalls_with_the_servers_message_and_is_not_repaired()
             refusal: "data/FORMAT was written by a later version (format 9)".to_owned(),
             ..state
         };
-        observed.members.insert(ordinal, answered(state));
+        observed.members.insert(ordinal, responding(state));
     };
     let message = |observed: &Observed| match step(&desired(3), observed) {
         Step::Stall(stall) => (stall.reason, stall.message),
@@ -105,20 +105,20 @@ fn rejected_data_directory_stalls_with_the_servers_message_and_is_not_repaired()
     for ordinal in [0, 2] {
         let mut observed = fixture::nothing();
         observed.pods.insert(ordinal, fixture::pod(ordinal));
-        refuse(&mut observed, ordinal);
+        reject(&mut observed, ordinal);
         let (reason, message) = message(&observed);
         assert_eq!(reason, "DirectoryRefused");
         assert!(message.contains(&format!("main-{ordinal}: data/FORMAT was written by a later")), "{message}");
     }
     // On a voter: the disk may be repairable, so this is not evidence of a loss. The status reports it.
     let mut observed = running(&desired(3), 3);
-    refuse(&mut observed, 1);
+    reject(&mut observed, 1);
     assert!(matches!(step(&desired(3), &observed), Step::Steady));
     // On a joining member.
     let mut observed = running(&desired(3), 2);
     observed.pods.insert(2, fixture::pod(2));
     with_operation(&mut observed, fixture::operation(2, Work::Join { disk: None }));
-    refuse(&mut observed, 2);
+    reject(&mut observed, 2);
     assert_eq!(message(&observed).0, "DirectoryRefused");
 }
 
@@ -147,7 +147,7 @@ fn record_adopted_during_bootstrap_keeps_its_disk_or_bootstraps_for_the_new_owne
     // `Found` had reached the disk.
     let state = fixture::state(&desired, 0, 1);
     let state = MemberState { phase: crate::observed::MemberPhase::AwaitingAdoption, ..state };
-    observed.members.insert(0, answered(state));
+    observed.members.insert(0, responding(state));
     assert_eq!(action(&desired, &observed), Action::Adopt { ordinal: 0, cluster_id: fixture::CLUSTER });
     // It had not.
     observed.members.insert(0, awaiting(&desired, 0, "disk-0"));
@@ -167,7 +167,7 @@ fn copy_of_a_disk_is_not_trusted_and_is_replaced_once_it_is_deleted() {
     // Neither is it adopted.
     let mut state = fixture::state(&desired, 1, 3);
     state.phase = crate::observed::MemberPhase::AwaitingAdoption;
-    observed.members.insert(1, answered(state));
+    observed.members.insert(1, responding(state));
     assert_eq!(stalled(&desired, &observed), "CopiedDisk");
     observed.volumes.remove(&1);
     observed.members.insert(1, ObservedMember::Silent { reason: "gone".to_owned() });
@@ -188,7 +188,7 @@ fn pods_whose_member_does_not_belong_to_the_cluster_are_taken_out_of_service_fir
     assert_eq!(taken_out(&copied), "main-1");
     let mut foreign = whole.clone();
     let state = fixture::state(&desired, 2, 3);
-    foreign.members.insert(2, answered(MemberState { cluster_id: Some(crate::crd::id::Id(9)), ..state }));
+    foreign.members.insert(2, responding(MemberState { cluster_id: Some(crate::crd::id::Id(9)), ..state }));
     assert_eq!(taken_out(&foreign), "main-2");
     let mut unknown = whole.clone();
     unknown.configuration.as_mut().unwrap().members.pop();
@@ -220,7 +220,7 @@ fn disk_of_a_removed_member_is_set_aside_for_the_owner_that_it_had() {
     let mut state = fixture::state(&desired, 2, 3);
     (state.phase, state.owner_uid) = (crate::observed::MemberPhase::Removed, "uid-0".to_owned());
     observed.pods.insert(2, fixture::pod(2));
-    observed.members.insert(2, answered(state));
+    observed.members.insert(2, responding(state));
     let expected = Action::SetAside { ordinal: 2, owner_uid: "uid-0".to_owned() };
     assert_eq!(action(&desired, &observed), expected);
 }
@@ -232,7 +232,7 @@ fn learner_has_the_voters_timers_before_it_votes() {
     let slow = crate::crd::raft::Timers { heartbeat_milliseconds: 500, election_milliseconds: 5_000 };
     for ordinal in 0..2 {
         let state = fixture::state(&desired, ordinal, 3);
-        observed.members.insert(ordinal, answered(MemberState { timers: slow, ..state }));
+        observed.members.insert(ordinal, responding(MemberState { timers: slow, ..state }));
     }
     observed.configuration.as_mut().unwrap().members[2].learner = true;
     let ObservedRecord::Present { record, .. } = &mut observed.record else { panic!("no record") };
@@ -242,7 +242,7 @@ fn learner_has_the_voters_timers_before_it_votes() {
     with_operation(&mut observed, joined);
     assert_eq!(action(&desired, &observed), Action::SetTimers { ordinal: 2, generation: 3, timers: slow });
     let state = fixture::state(&desired, 2, 3);
-    observed.members.insert(2, answered(MemberState { timers: slow, ..state }));
+    observed.members.insert(2, responding(MemberState { timers: slow, ..state }));
     assert!(matches!(
         action(&desired, &observed),
         Action::ChangeMembership { change: MembershipChange::Promote(_), .. }
@@ -270,8 +270,8 @@ fn lost_disk_of_one_of_three_is_replaced_and_a_silent_one_is_not() {
 /// A member that has its data directory but no WAL.
 fn without_log(desired: &Desired, ordinal: u32) -> ObservedMember {
     let state = fixture::state(desired, ordinal, 3);
-    let refusal = "/var/lib/quorate-wal/wal holds no write-ahead log although one was begun".to_owned();
-    answered(MemberState { phase: MemberPhase::Refused, refusal, ..state })
+    let rejection = "/var/lib/quorate-wal/wal holds no write-ahead log although one was begun".to_owned();
+    responding(MemberState { phase: MemberPhase::Refused, refusal: rejection, ..state })
 }
 
 fn retire(desired: &Desired, observed: &mut Observed, ordinal: u32, reason: RemovalReason) {
@@ -346,7 +346,7 @@ fn copy_of_a_wal_is_not_trusted_and_never_adopted() {
     assert!(stall.message.contains("PVC wal-main-1 has UID wal-copy"), "{}", stall.message);
     // The contents of an unopened WAL are unknown. The other members serve.
     let state = MemberState { phase: MemberPhase::AwaitingAdoption, ..fixture::state(&desired, 1, 3) };
-    observed.members.insert(1, answered(state));
+    observed.members.insert(1, responding(state));
     observed.pods.get_mut(&1).unwrap().serving = true;
     let operation = written_operation(&desired, &observed).unwrap();
     assert_eq!(removed(&operation), (1, RemovalReason::DiskLost));
@@ -455,7 +455,7 @@ fn clients_are_drained_for_a_bounded_time_before_their_member_is_removed() {
     observed.pods.get_mut(&2).unwrap().serving = false;
     assert_eq!(action(&desired, &observed), Action::Drain { ordinal: 2, draining: true });
     let draining = |client_connections| {
-        answered(MemberState { draining: true, client_connections, ..fixture::state(&desired, 2, 3) })
+        responding(MemberState { draining: true, client_connections, ..fixture::state(&desired, 2, 3) })
     };
     observed.members.insert(2, draining(1));
     assert!(matches!(step(&desired, &observed), Step::Wait { reason: "AwaitDrain", .. }));
@@ -482,7 +482,7 @@ fn leader_transfers_leadership_before_it_is_removed() {
     for ordinal in 0..2 {
         let mut state = fixture::state(&desired, ordinal, 2);
         (state.leader_id, state.draining) = (Some(fixture::member(1)), ordinal == 1);
-        observed.members.insert(ordinal, answered(state));
+        observed.members.insert(ordinal, responding(state));
     }
     observed.pods.get_mut(&1).unwrap().serving = false;
     assert_eq!(action(&desired, &observed), Action::HandOver { to: fixture::member(0) });

@@ -6,7 +6,7 @@ use crate::observed::{Observed, ObservedPod};
 use crate::reason::WaitReason;
 
 use super::facts::{is_full, staying};
-use super::guard::{self, Guard, Refusal, VOTERS_MIN, Votes, is_removed};
+use super::guard::{self, Guard, Rejection, VOTERS_MIN, Votes, is_removed};
 use super::health::{self, await_member, is_ready, is_whole};
 use super::{Context, Facts, Step, resize, terminating};
 
@@ -28,7 +28,7 @@ pub(super) enum Obstacle {
 pub(super) fn may_go(context: Context<'_>, ordinal: u32, pod: &ObservedPod) -> Result<(), Obstacle> {
     let Context { desired, observed, facts, .. } = context;
     let holds_data = pod.node.is_some() && terminating::includes(observed, ordinal);
-    if !holds_data && (health::trouble(observed, ordinal).is_some() || pod.node.is_none()) {
+    if !holds_data && (health::problem(observed, ordinal).is_some() || pod.node.is_none()) {
         // If the configuration is readable, the other members have a quorum and will respond shortly. Ending the
         // replacement on every missed response would restart it in an endless loop.
         if observed.configuration.is_none() || facts.healthy.len() >= facts.quorum() {
@@ -91,7 +91,7 @@ pub(super) fn dispensable(context: Context<'_>, ordinal: u32) -> Result<(), Need
 }
 
 /// Why removing this voter now would cost the quorum or the fault tolerance, if it would.
-pub(super) fn refusal(observed: &Observed, facts: &Facts, ordinal: u32) -> Option<Refusal> {
+pub(super) fn rejection(observed: &Observed, facts: &Facts, ordinal: u32) -> Option<Rejection> {
     facts.voters.get(&ordinal)?;
     let others = staying(observed, facts).filter(|other| *other != ordinal).count();
     let before = Votes { voters: facts.voters.len(), healthy: others + usize::from(facts.healthy.contains(&ordinal)) };

@@ -8,7 +8,7 @@ use crate::observed::{MemberPhase, MemberState, ObservedRecord};
 use crate::reason::WaitReason;
 use crate::record::{self, Record, Tuning};
 
-use super::facts::answered;
+use super::facts::responding;
 use super::{Action, Context, Step};
 
 /// Push generations per record generation: one for each phase and one for the limits.
@@ -108,7 +108,8 @@ pub(super) fn before_vote(context: Context<'_>, record: &Record, ordinal: u32, l
 /// The running members of this cluster.
 pub(super) fn running(context: Context<'_>) -> impl Iterator<Item = (u32, &MemberState)> {
     let cluster_id = context.observed.record.record().map(|record| record.cluster_id);
-    answered(context.observed).filter(move |(_, one)| one.phase == MemberPhase::Running && one.cluster_id == cluster_id)
+    responding(context.observed)
+        .filter(move |(_, one)| one.phase == MemberPhase::Running && one.cluster_id == cluster_id)
 }
 
 fn push_limits(context: Context<'_>, record: &Record) -> Option<Step> {

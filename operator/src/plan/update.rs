@@ -7,7 +7,7 @@ use crate::observed::ObservedRecord;
 use crate::reason::{StallReason, WaitReason};
 use crate::record::{Operation, Record, Work};
 
-use super::facts::{answered, defragmenting, is_full};
+use super::facts::{defragmenting, is_full, responding};
 use super::health::{self, await_member, has_soaked, is_ready, is_whole};
 use super::tolerance::{Obstacle, may_go};
 use super::{Action, Context, Step, backup_first, depart, operation, stuck, template};
@@ -18,10 +18,12 @@ const HELD: [WaitReason; 3] = [WaitReason::UpdatePaused, WaitReason::Canary, Wai
 pub(super) fn next(context: Context<'_>) -> Option<Step> {
     let ObservedRecord::Present { record, resource_version } = &context.observed.record else { return None };
     // `template` records the spec's revision, and reports when it has failed.
-    let wanted = record.edition(&context.desired.template)?;
+    let wanted = record.template_revision(&context.desired.template)?;
     let update = Update { context, record, resource_version, wanted };
     match &record.operation {
-        Some(operation @ Operation { work: Work::Update { edition }, .. }) => Some(update.go_on(operation, *edition)),
+        Some(operation @ Operation { work: Work::Update { edition: revision }, .. }) => {
+            Some(update.go_on(operation, *revision))
+        }
         Some(operation) if !stuck::hangs(context, operation) => None,
         _ => update.begin(),
     }
@@ -53,12 +55,12 @@ impl Update<'_> {
         if desired.hibernated {
             return None;
         }
-        let edition = |ordinal: u32| observed.pods.get(&ordinal).map(|pod| pod.edition);
+        let revision = |ordinal: u32| observed.pods.get(&ordinal).map(|pod| pod.edition);
         // A pod that got the revision through a repair also counts as a test of it.
-        let mut made = facts.voters.keys().copied().filter(|ordinal| edition(*ordinal) == Some(wanted));
+        let mut made = facts.voters.keys().copied().filter(|ordinal| revision(*ordinal) == Some(wanted));
         let is_proof = |ordinal: u32| is_whole(context, ordinal) && has_soaked(context, ordinal);
         // The StatefulSet recreates a missing pod.
-        let is_outdated = |ordinal: u32| edition(ordinal).is_some_and(|edition| edition != wanted);
+        let is_outdated = |ordinal: u32| revision(ordinal).is_some_and(|revision| revision != wanted);
         let outdated = facts.voters.keys().rev().filter(|ordinal| is_outdated(**ordinal));
         let is_cordoned = |ordinal: u32| observed.cordoned_nodes.contains_key(&ordinal);
         let outdated = outdated.min_by_key(|ordinal| (is_cordoned(**ordinal), facts.leads(**ordinal)));
@@ -79,9 +81,9 @@ impl Update<'_> {
             return held;
         }
         // Another version may need space when it starts.
-        let (now, version) = (self.record.template_of(edition(ordinal)?), &desired.template.version);
+        let (now, version) = (self.record.template_of(revision(ordinal)?), &desired.template.version);
         let is_other = now.is_none_or(|now| now.version != *version);
-        if is_other && answered(observed).any(|(_, state)| !state.no_space.is_empty()) {
+        if is_other && responding(observed).any(|(_, state)| !state.no_space.is_empty()) {
             let pod = desired.pod(ordinal);
             let message =
                 format!("{pod} is updated to {version} once the NOSPACE alarm is cleared; see StorageHealthy");
@@ -154,19 +156,19 @@ impl Update<'_> {
         Some(Step::wait(reason, format!("{message} when spec.update.strategy is Automatic")))
     }
 
-    fn go_on(&self, operation: &Operation, edition: u32) -> Step {
+    fn go_on(&self, operation: &Operation, revision: u32) -> Step {
         let (context, ordinal) = (self.context, operation.ordinal);
         let Context { observed, facts, .. } = context;
         let over = "the member update has ended";
-        let Some(id) = facts.voters.get(&ordinal).copied().filter(|_| edition == self.wanted) else {
+        let Some(id) = facts.voters.get(&ordinal).copied().filter(|_| revision == self.wanted) else {
             let why = "the spec requests a different template, or the member was removed";
             return self.write(over, why, |record| record.operation = None);
         };
         let pod = match observed.pods.get(&ordinal) {
-            Some(pod) if pod.edition == edition && is_whole(context, ordinal) => {
+            Some(pod) if pod.edition == revision && is_whole(context, ordinal) => {
                 return self.write(over, "the member votes and has caught up", |record| record.operation = None);
             }
-            Some(pod) if pod.edition != edition && !pod.deleting => pod,
+            Some(pod) if pod.edition != revision && !pod.deleting => pod,
             _ => return await_member(context, ordinal),
         };
         match may_go(context, ordinal, pod) {
@@ -182,7 +184,7 @@ impl Update<'_> {
         {
             return step;
         }
-        let turn = template::turn(context, ordinal, edition);
+        let turn = template::turn(context, ordinal, revision);
         let why = "its member is drained and is not the leader";
         self.write("a pod is being recreated", why, |record| record.editions.turn = Some(turn))
     }
@@ -202,14 +204,14 @@ fn await_soak(context: Context<'_>, ordinal: u32) -> Step {
 
 /// Whether an update blocks membership changes, because its pod is about to be deleted, is missing, or is starting.
 pub(super) fn is_between(context: Context<'_>, record: &Record) -> bool {
-    let Some(Operation { ordinal, work: Work::Update { edition }, deadline, .. }) = &record.operation else {
+    let Some(Operation { ordinal, work: Work::Update { edition: revision }, deadline, .. }) = &record.operation else {
         return false;
     };
     let is_late = deadline.is_some_and(|deadline| deadline <= context.now);
     let goes = record.editions.turn.is_some_and(|turn| turn.ordinal == *ordinal);
     let pod = context.observed.pods.get(ordinal);
-    let comes_back = || pod.is_none_or(|pod| pod.deleting || pod.edition == *edition);
-    (goes || comes_back()) && !is_late && health::trouble(context.observed, *ordinal).is_none()
+    let comes_back = || pod.is_none_or(|pod| pod.deleting || pod.edition == *revision);
+    (goes || comes_back()) && !is_late && health::problem(context.observed, *ordinal).is_none()
 }
 
 #[cfg(test)]
@@ -261,9 +263,9 @@ mod tests {
                     done.push(format!("{leader} leads"));
                 }
                 Action::DeletePod { ordinal, .. } => {
-                    let (edition, template) = in_force(desired, observed);
+                    let (revision, template) = in_force(desired, observed);
                     done.push(format!("{ordinal} gets {}", template.version));
-                    observed.pods.insert(ordinal, ObservedPod { edition, ..fixture::pod(ordinal) });
+                    observed.pods.insert(ordinal, ObservedPod { edition: revision, ..fixture::pod(ordinal) });
                     state_of(observed, ordinal).draining = false;
                     assert_eq!(
                         in_force(desired, observed).0,
@@ -425,7 +427,7 @@ mod tests {
         let mut observed = fixture::running(&desired, 3);
         desired.template.version = "0.2.0".to_owned();
         let ObservedRecord::Present { record, .. } = &mut observed.record else { panic!("no record") };
-        record.add_edition(desired.template.clone());
+        record.add_template_revision(desired.template.clone());
         let mut busy = observed.clone();
         let Some(ObservedMember::Answered(state)) = busy.members.get_mut(&0) else { panic!("it answers") };
         state.defragmentation.running = true;

@@ -9,16 +9,16 @@ use crate::observed::{MemberPhase, MemberState, Observed};
 use crate::reason::StallReason;
 use crate::record::{Phase, Record};
 
-use super::facts::{answered, state};
+use super::facts::{responding, state};
 use super::guard::{Guard, is_removed};
 use super::{Context, Facts, Step};
 
 /// Stalls if the members cannot move to the spec's version. No pod is created from the spec until that is corrected.
-pub(super) fn refused(context: Context<'_>, record: &Record) -> Option<Step> {
+pub(super) fn rejected(context: Context<'_>, record: &Record) -> Option<Step> {
     let Context { desired, observed, facts, .. } = context;
     let version = &desired.template.version;
     // A cluster can bootstrap with any version, and the last known good revision needs no check.
-    if record.phase == Phase::Founding || record.edition(&desired.template) == Some(record.editions.proven) {
+    if record.phase == Phase::Founding || record.template_revision(&desired.template) == Some(record.editions.proven) {
         return None;
     }
     let too_far = || {
@@ -34,8 +34,8 @@ pub(super) fn refused(context: Context<'_>, record: &Record) -> Option<Step> {
     let image = |template: &Template| (template.version.clone(), template.image.digest.clone());
     let is_other = || image(&desired.template) != image(&record.template);
     let misnamed = || misnamed(desired, observed, record).filter(|_| is_other());
-    let refusal = unreadable(context, record, version).or_else(too_far).or_else(misnamed);
-    refusal.map(|why| Step::stall(StallReason::VersionRefused, why))
+    let rejection = unreadable(context, record, version).or_else(too_far).or_else(misnamed);
+    rejection.map(|why| Step::stall(StallReason::VersionRefused, why))
 }
 
 /// An error message if a running member shows that the spec's image does not have the spec's version. A digest
@@ -92,9 +92,9 @@ pub fn allowed(observed: &Observed, facts: &Facts) -> Vec<String> {
 
 /// The versions of the existing pods and of the last known good revision.
 fn in_use<'a>(observed: &Observed, record: &'a Record) -> Vec<(&'a str, Minor)> {
-    let editions = observed.pods.values().map(|pod| pod.edition).chain([record.editions.proven]);
-    let editions: BTreeSet<u32> = editions.collect();
-    let versions = editions.into_iter().filter_map(|edition| Some(record.template_of(edition)?.version.as_str()));
+    let revisions = observed.pods.values().map(|pod| pod.edition).chain([record.editions.proven]);
+    let revisions: BTreeSet<u32> = revisions.collect();
+    let versions = revisions.into_iter().filter_map(|revision| Some(record.template_of(revision)?.version.as_str()));
     versions.filter_map(|version| Some((version, Minor::of(version)?))).collect()
 }
 
@@ -105,7 +105,7 @@ fn oldest(observed: &Observed, facts: &Facts, record: &Record) -> Option<Minor> 
         let is_ours = state.phase == MemberPhase::Running && state.cluster_id == Some(record.cluster_id);
         Minor::of(&state.oldest_release).filter(|_| is_ours)
     };
-    let reported = answered(observed).filter_map(|(_, state)| of_disk(state)).max();
+    let reported = responding(observed).filter_map(|(_, state)| of_disk(state)).max();
     // Only a downgrade reverts a finalized upgrade. Every member then reports that, and supports no higher feature
     // level than it uses.
     let is_settled = |state: &MemberState| of_disk(state).is_some() && state.known_feature_level <= state.feature_level;
@@ -149,7 +149,7 @@ mod tests {
     }
 
     /// The stall message if this version is rejected.
-    fn refusal(desired: &Desired, observed: &Observed, version: &str) -> Option<String> {
+    fn rejection(desired: &Desired, observed: &Observed, version: &str) -> Option<String> {
         let mut desired = desired.clone();
         desired.template.version = version.to_owned();
         match plan(&desired, observed, Timestamp::UNIX_EPOCH, 7).step {
@@ -167,10 +167,10 @@ mod tests {
         let (desired, observed) = members("0.2.1", "0.0.1");
         assert_eq!(possible(&desired, &observed), ["0.1", "0.2", "0.3"]);
         for version in ["0.3.5", "0.1.0", "0.2.0", "0.2.2-rc.1"] {
-            assert_eq!(refusal(&desired, &observed, version), None, "{version}");
+            assert_eq!(rejection(&desired, &observed, version), None, "{version}");
         }
         for version in ["0.4.0", "0.0.9", "1.2.1"] {
-            let why = refusal(&desired, &observed, version).unwrap();
+            let why = rejection(&desired, &observed, version).unwrap();
             assert!(why.contains("members run 0.2.1") && why.ends_with("Allowed versions: 0.1, 0.2, 0.3"), "{why}");
         }
     }
@@ -179,7 +179,7 @@ mod tests {
     fn no_member_goes_to_a_version_that_cannot_read_its_disk() {
         let (desired, observed) = members("0.2.0", "0.2.0");
         assert_eq!(possible(&desired, &observed), ["0.2", "0.3"]);
-        let why = refusal(&desired, &observed, "0.1.0").unwrap();
+        let why = rejection(&desired, &observed, "0.1.0").unwrap();
         assert!(why.contains("they use features of 0.2: set spec.version to a version of 0.2 or later"), "{why}");
     }
 
@@ -189,13 +189,13 @@ mod tests {
         let digest = |digit: &str| Some(format!("sha256:{}", digit.repeat(64)));
         desired.template.image.digest = digest("a");
         record(&mut observed).template = desired.template.clone();
-        let why = refusal(&desired, &observed, "0.2.0").unwrap();
+        let why = rejection(&desired, &observed, "0.2.0").unwrap();
         assert!(why.starts_with("spec.image.digest is the image of version 0.1.0, which main-0 runs"), "{why}");
         (desired.template.image.digest, desired.template.version) = (digest("b"), "0.2.0".to_owned());
-        assert_eq!(refusal(&desired, &observed, "0.2.0"), None, "nobody runs it yet");
-        let edition = record(&mut observed).add_edition(desired.template.clone());
-        observed.pods.insert(2, ObservedPod { edition, ..fixture::pod(2) });
-        let why = refusal(&desired, &observed, "0.2.0").unwrap();
+        assert_eq!(rejection(&desired, &observed, "0.2.0"), None, "nobody runs it yet");
+        let revision = record(&mut observed).add_template_revision(desired.template.clone());
+        observed.pods.insert(2, ObservedPod { edition: revision, ..fixture::pod(2) });
+        let why = rejection(&desired, &observed, "0.2.0").unwrap();
         assert!(why.contains("which main-2 runs"), "{why}");
         fixture::state_of(&mut observed, 2).version = "0.2.0".to_owned();
         assert_eq!(misnamed(&desired, &observed, observed.record.record().unwrap()), None);
@@ -209,8 +209,8 @@ mod tests {
         states(&mut observed).for_each(|state| state.version = "0.2.0".to_owned());
         assert!(misnamed(&desired, &observed, observed.record.record().unwrap()).is_some());
         desired.template.pods.termination_grace_period_seconds += 1;
-        assert_eq!(refusal(&desired, &observed, "0.1.0"), None);
-        assert!(refusal(&desired, &observed, "0.1.1").is_some());
+        assert_eq!(rejection(&desired, &observed, "0.1.0"), None);
+        assert!(rejection(&desired, &observed, "0.1.1").is_some());
     }
 
     #[test]
@@ -223,7 +223,7 @@ mod tests {
         assert_eq!(possible(&desired, &reported), ["0.2", "0.3"], "the members are about to use new features");
         let mut silent = observed.clone();
         silent.members.insert(1, ObservedMember::Silent { reason: "refused".to_owned() });
-        assert!(refusal(&desired, &silent, "0.1.0").is_some(), "nobody knows what is on its disk");
+        assert!(rejection(&desired, &silent, "0.1.0").is_some(), "nobody knows what is on its disk");
         assert_eq!(possible(&desired, &observed), ["0.1", "0.2", "0.3"], "a downgrade is enabled");
         desired.template.version = "0.1.0".to_owned();
         match plan(&desired, &observed, Timestamp::UNIX_EPOCH, 7).step {
@@ -233,7 +233,7 @@ mod tests {
             }
             other => panic!("the record forgets the upgrade first, and not {other:?}"),
         }
-        assert_eq!(refusal(&desired, &silent, "0.1.0"), None, "a member that goes back restarts");
+        assert_eq!(rejection(&desired, &silent, "0.1.0"), None, "a member that goes back restarts");
     }
 
     #[test]
@@ -242,7 +242,7 @@ mod tests {
         let mut retained = Observed { record: observed.record, volumes: observed.volumes, ..fixture::nothing() };
         record(&mut retained).editions.finalized = Some(Finalized { version: "0.2.0".to_owned(), level: 3 });
         (desired.uid, desired.adopt) = ("uid-2".to_owned(), Some(fixture::CLUSTER));
-        assert!(refusal(&desired, &retained, "0.1.0").is_some());
+        assert!(rejection(&desired, &retained, "0.1.0").is_some());
         let step = plan(&desired, &retained, Timestamp::UNIX_EPOCH, 7).step;
         assert!(matches!(step, Step::Act { action: Action::WriteRecord { .. }, .. }), "it is adopted: {step:?}");
     }
@@ -251,10 +251,10 @@ mod tests {
     fn half_an_update_is_finished_before_the_next_minor_version() {
         let (mut desired, mut observed) = members("0.1.0", "0.1.0");
         desired.template.version = "0.2.0".to_owned();
-        record(&mut observed).add_edition(desired.template.clone());
+        record(&mut observed).add_template_revision(desired.template.clone());
         observed.pods.insert(2, ObservedPod { edition: 1, ..fixture::pod(2) });
         assert_eq!(possible(&desired, &observed), ["0.1", "0.2"]);
-        assert!(refusal(&desired, &observed, "0.3.0").unwrap().contains("members run 0.1.0"));
+        assert!(rejection(&desired, &observed, "0.3.0").unwrap().contains("members run 0.1.0"));
     }
 
     #[test]

@@ -161,7 +161,7 @@ pub struct Tuning {
 
 impl Tuning {
     /// The settings that the members of a new cluster start with.
-    pub fn of_founding(timers: Timers, limits: Limits) -> Self {
+    pub fn at_bootstrap(timers: Timers, limits: Limits) -> Self {
         Self { generation: 0, timers_generation: 0, timers, timers_changed_at: None, limits }
     }
 }
@@ -259,21 +259,25 @@ mod tests {
     fn record_has_the_first_format_until_there_is_another_template_revision() {
         let mut record = Record::parse(WITHOUT_ID).unwrap();
         assert!(record.editions.is_first() && !record.to_text().contains("editions"));
-        assert_eq!(record.edition(&record.template), Some(0));
+        assert_eq!(record.template_revision(&record.template), Some(0));
         let other = Template { version: "0.2.0".to_owned(), ..record.template.clone() };
-        assert_eq!((record.edition(&other), record.add_edition(other.clone())), (None, 1));
-        assert_eq!((record.format, record.edition(&other)), (FORMAT_WITH_REVISIONS, Some(1)));
+        assert_eq!((record.template_revision(&other), record.add_template_revision(other.clone())), (None, 1));
+        assert_eq!((record.format, record.template_revision(&other)), (FORMAT_WITH_REVISIONS, Some(1)));
         assert!(record.to_text().contains("\"late\": 0"), "other releases know the turns that were not taken by this");
         assert_eq!(Record::parse(&record.to_text()), Ok(record.clone()));
         let first = record.template.clone();
         record.prove(1);
-        assert_eq!((&record.template, record.editions.proven, record.edition(&first)), (&other, 1, Some(0)));
-        record.tidy_editions(1, &other, |_| false);
-        assert_eq!((record.edition(&first), record.add_edition(first)), (None, 2), "no number is given twice");
+        assert_eq!((&record.template, record.editions.proven, record.template_revision(&first)), (&other, 1, Some(0)));
+        record.prune_template_revisions(1, &other, |_| false);
+        assert_eq!(
+            (record.template_revision(&first), record.add_template_revision(first)),
+            (None, 2),
+            "no number is given twice"
+        );
         let slower = Template { snapshot_entries: other.snapshot_entries + 1, ..other.clone() };
-        assert_eq!(record.edition(&slower), None);
+        assert_eq!(record.template_revision(&slower), None);
         let timers = Timers { heartbeat_milliseconds: 7, election_milliseconds: 70 };
-        assert_eq!(record.edition(&Template { timers, ..other }), Some(1), "timers need no other pod");
+        assert_eq!(record.template_revision(&Template { timers, ..other }), Some(1), "timers need no other pod");
     }
 
     #[test]

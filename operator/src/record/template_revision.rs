@@ -74,7 +74,7 @@ impl TemplateRevisions {
 
 impl Record {
     /// Number of the revision that produces the same pods as this template.
-    pub fn edition(&self, template: &Template) -> Option<u32> {
+    pub fn template_revision(&self, template: &Template) -> Option<u32> {
         let is_passed_over = || self.editions.passed_over.as_ref().is_some_and(|one| one.is_alike(template));
         if self.template.is_alike(template) || is_passed_over() {
             return Some(self.editions.proven);
@@ -83,18 +83,18 @@ impl Record {
     }
 
     /// A revision other than the last known good one.
-    pub fn other_edition(&self, number: u32) -> Option<&TemplateRevision> {
+    pub fn other_template_revision(&self, number: u32) -> Option<&TemplateRevision> {
         self.editions.others.iter().find(|one| one.number == number)
     }
 
     /// The template of a recorded revision.
     pub fn template_of(&self, number: u32) -> Option<&Template> {
-        let other = || self.other_edition(number).map(|one| &one.template);
+        let other = || self.other_template_revision(number).map(|one| &one.template);
         if number == self.editions.proven { Some(&self.template) } else { other() }
     }
 
     /// Adds a template as a new revision, and returns its number.
-    pub fn add_edition(&mut self, template: Template) -> u32 {
+    pub fn add_template_revision(&mut self, template: Template) -> u32 {
         self.editions.passed_over = None;
         self.editions.last += 1;
         let number = self.editions.last;
@@ -106,8 +106,8 @@ impl Record {
     /// Makes this the last known good revision, which every recreated pod gets from now on.
     pub fn prove(&mut self, number: u32) {
         let Some(index) = self.editions.others.iter().position(|one| one.number == number) else { return };
-        let proven = self.editions.others.remove(index);
-        let template = std::mem::replace(&mut self.template, proven.template);
+        let last_good = self.editions.others.remove(index);
+        let template = std::mem::replace(&mut self.template, last_good.template);
         self.editions.others.push(TemplateRevision {
             number: self.editions.proven,
             template,
@@ -132,11 +132,11 @@ impl Record {
 
     /// Removes the revisions that are neither requested nor in use, and clears the failures of those that are no longer
     /// requested.
-    pub fn tidy_editions(&mut self, wanted: u32, spec: &Template, is_used: impl Fn(u32) -> bool) {
+    pub fn prune_template_revisions(&mut self, wanted: u32, spec: &Template, is_used: impl Fn(u32) -> bool) {
         self.editions.passed_over.take_if(|one| !one.is_alike(spec));
         self.editions.others.retain(|one| one.number == wanted || is_used(one.number));
-        for edition in self.editions.others.iter_mut().filter(|one| one.number != wanted) {
-            edition.failure = None;
+        for revision in self.editions.others.iter_mut().filter(|one| one.number != wanted) {
+            revision.failure = None;
         }
     }
 }

@@ -11,6 +11,8 @@ mod service;
 mod standby;
 mod statefulset;
 
+pub use crate::compat::in_render::*;
+
 use serde_json::{Value, json};
 
 use crate::crd::{GROUP, LABEL_CLUSTER};
@@ -22,7 +24,7 @@ use crate::plan;
 // Public because earlier releases had this path.
 pub use crate::observed::{Child, Drift};
 pub use compare::holds;
-pub use statefulset::{METRICS_PORT, claims_of, edition, is_lenient, made_of, patch as statefulset_patch};
+pub use statefulset::{METRICS_PORT, claims_of, is_lenient, made_of, patch as statefulset_patch, template_revision};
 
 /// The label that the client Service and the PodDisruptionBudget select. The pod template sets it to `true`, and the
 /// operator flips it on pods whose member does not belong to the cluster (`plan/serving`).
@@ -51,11 +53,11 @@ impl Child {
 }
 
 /// The StatefulSet with the given template revision.
-pub fn statefulset_of(desired: &Desired, observed: &Observed, edition: (u32, &Template)) -> Value {
+pub fn statefulset_of(desired: &Desired, observed: &Observed, revision: (u32, &Template)) -> Value {
     let sizes = observed.statefulset.as_ref().map(|set| &set.claim_sizes);
     let first = plan::first_ordinal(desired, observed);
     let replicas = plan::statefulset_replicas(desired, observed).saturating_sub(first);
-    let mut set = statefulset::statefulset(desired, edition, replicas, sizes, plan::is_lenient(observed));
+    let mut set = statefulset::statefulset(desired, revision, replicas, sizes, plan::is_lenient(observed));
     // Only when needed, so that an operator upgrade changes no StatefulSet.
     if first > 0 || observed.statefulset.as_ref().is_some_and(|set| set.first_ordinal > 0) {
         set["spec"]["ordinals"] = json!({"start": first});

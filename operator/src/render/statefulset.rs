@@ -46,9 +46,9 @@ pub(super) const ANNOTATION_EVICTABLE: &str = "cluster-autoscaler.kubernetes.io/
 /// The template revision and its fingerprint. They survive a loss of the record.
 pub(super) const ANNOTATION_MADE_OF: &str = "quorate.io/made-of";
 /// On a pod: the template revision that it was created from.
-const ANNOTATION_EDITION: &str = "quorate.io/edition";
+const ANNOTATION_TEMPLATE_REVISION: &str = "quorate.io/edition";
 /// Suffix of the revision if the inter-pod rules are relaxed to preferences.
-const LENIENT_EDITION: &str = "-lenient";
+const LENIENT_SUFFIX: &str = "-lenient";
 /// Prefix of the hash if the inter-pod rules are relaxed to preferences.
 const LENIENT: &str = "lenient-";
 
@@ -60,7 +60,7 @@ const READY_PATH: &str = "/readyz?exclude=linearizable_read";
 /// StatefulSet, if any. `lenient` relaxes the inter-pod rules, for a member that must share a node.
 pub fn statefulset(
     desired: &Desired,
-    (edition, template): (u32, &Template),
+    (revision, template): (u32, &Template),
     replicas: u32,
     claim_sizes: Option<&BTreeMap<Claim, String>>,
     lenient: bool,
@@ -71,15 +71,15 @@ pub fn statefulset(
         pod(desired, template)
     };
     // A pod without the annotation has revision 0, including one from an operator that predates revisions.
-    if edition > 0 || lenient {
-        let suffix = if lenient { LENIENT_EDITION } else { "" };
-        pod["metadata"]["annotations"][ANNOTATION_EDITION] = json!(format!("{edition}{suffix}"));
+    if revision > 0 || lenient {
+        let suffix = if lenient { LENIENT_SUFFIX } else { "" };
+        pod["metadata"]["annotations"][ANNOTATION_TEMPLATE_REVISION] = json!(format!("{revision}{suffix}"));
     }
     let hash = hash(&pod);
     let mut metadata = metadata(desired, &desired.name);
     metadata["annotations"] = json!({
         ANNOTATION_TEMPLATE: if lenient { format!("{LENIENT}{hash}") } else { hash },
-        ANNOTATION_MADE_OF: format!("{edition} {}", template.fingerprint()),
+        ANNOTATION_MADE_OF: format!("{revision} {}", template.fingerprint()),
     });
     json!({
         "apiVersion": "apps/v1",
@@ -110,9 +110,9 @@ pub fn made_of(set: &StatefulSet) -> Option<(u32, String)> {
 }
 
 /// The template revision of a pod, and whether its inter-pod rules were relaxed.
-pub fn edition(pod: &Pod) -> (u32, bool) {
-    let text = pod.annotations().get(ANNOTATION_EDITION).map_or("0", String::as_str);
-    let number = text.strip_suffix(LENIENT_EDITION);
+pub fn template_revision(pod: &Pod) -> (u32, bool) {
+    let text = pod.annotations().get(ANNOTATION_TEMPLATE_REVISION).map_or("0", String::as_str);
+    let number = text.strip_suffix(LENIENT_SUFFIX);
     (number.unwrap_or(text).parse().unwrap_or(0), number.is_some())
 }
 

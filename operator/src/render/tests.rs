@@ -16,13 +16,13 @@ fn yaml(child: &Child, desired: &Desired, observed: &Observed) -> String {
 fn documents(platform: Platform) -> Vec<Value> {
     let desired = Desired { platform, ..fixture::desired(3) };
     let observed = fixture::running(&desired, 3);
-    let place = serde_json::from_value(json!({"s3": {"bucket": "b"}})).unwrap();
+    let destination = serde_json::from_value(json!({"s3": {"bucket": "b"}})).unwrap();
     let template = &desired.template;
     let mut all = vec![
-        job::create(&desired, template, &backup("b1"), &place, &[1, 0], false),
-        job::verify(&desired, template, &backup("b1"), &place, "20260101T000000Z-r9", "1Gi"),
-        job::restore(&desired, &place),
-        job::continuous::deployment(&desired, template, &place),
+        job::create(&desired, template, &backup("b1"), &destination, &[1, 0], false),
+        job::verify(&desired, template, &backup("b1"), &destination, "20260101T000000Z-r9", "1Gi"),
+        job::restore(&desired, &destination),
+        job::continuous::deployment(&desired, template, &destination),
     ];
     all.extend(Child::DOCUMENTS.iter().filter_map(|child| child.document(&desired, &observed)));
     all
@@ -177,9 +177,9 @@ fn child_of_another_owner_is_a_conflict_and_never_forced() {
     live["metadata"]["ownerReferences"][0]["uid"] = json!("somebody else");
     assert!(conflict(&live).contains("belongs to an earlier QuorateCluster of this name"), "{}", conflict(&live));
     live["metadata"]["ownerReferences"][0]["name"] = json!("other");
-    let said =
+    let message =
         "Service main belongs to QuorateCluster other: delete this QuorateCluster and create it under another name";
-    assert_eq!(conflict(&live), said);
+    assert_eq!(conflict(&live), message);
     live["metadata"]["ownerReferences"] = json!([]);
     assert!(conflict(&live).contains("kubectl delete services main -n team"), "{}", conflict(&live));
 }

@@ -241,8 +241,8 @@ fn stalled(view: &View<'_>) -> Draft {
         return draft(type_::STALLED, false, Reason::Progressing, "no step is blocked");
     }
     let (reason, mut message) = decisions(&stalls);
-    if let Some(refusal) = view.refusal.filter(|_| view.overdue.is_some()) {
-        message = format!("{message}; {} was rejected: {}", refusal.action, refusal.said);
+    if let Some(rejection) = view.refusal.filter(|_| view.overdue.is_some()) {
+        message = format!("{message}; {} was rejected: {}", rejection.action, rejection.said);
     }
     repeat(type_::STALLED, true, reason, message)
 }
@@ -325,7 +325,7 @@ fn up_to_date(view: &View<'_>) -> Draft {
     if let Some(why) = misnamed(view.desired, view.observed, record) {
         return draft(type_::UP_TO_DATE, false, Reason::OtherVersion, why);
     }
-    let wanted = record.edition(&view.desired.template);
+    let wanted = record.template_revision(&view.desired.template);
     let pods = view.observed.pods.iter();
     let outdated: Vec<String> =
         pods.filter(|(_, pod)| Some(pod.edition) != wanted).map(|(ordinal, _)| view.desired.pod(*ordinal)).collect();
@@ -367,13 +367,13 @@ fn storage(view: &View<'_>) -> Draft {
             view.desired.claim(claim, ordinal)
         )
     });
-    let volumes = lost.chain(going).map(|trouble| (Reason::VolumesTroubled, trouble));
+    let volumes = lost.chain(going).map(|problem| (Reason::VolumesTroubled, problem));
     let shortages = shortages(view.desired, view.observed, view.facts, view.now);
     let shortages = shortages.iter().map(|shortage| (shortage.condition_reason(), shortage.message(view.desired)));
-    let (reasons, troubles): (Vec<Reason>, Vec<String>) = volumes.chain(shortages).unzip();
+    let (reasons, problems): (Vec<Reason>, Vec<String>) = volumes.chain(shortages).unzip();
     match reasons.first() {
         None => draft(type_::STORAGE_HEALTHY, true, Reason::VolumesBound, "every voter has its volume"),
-        Some(&reason) => draft(type_::STORAGE_HEALTHY, false, reason, troubles.join("; ")),
+        Some(&reason) => draft(type_::STORAGE_HEALTHY, false, reason, problems.join("; ")),
     }
 }
 

@@ -46,7 +46,7 @@ pub fn of_action(desired: &Desired, record: &ObservedRecord, action: &Action, wh
         Action::WriteRecord { record: written, what, .. } => of_restore(desired, record.record(), written)
             .or_else(|| of_operation(desired, record.record(), written, what)),
         Action::ProposeTemplate { record: written, .. } => {
-            let number = written.editions.others.last().map_or(0, |edition| edition.number);
+            let number = written.editions.others.last().map_or(0, |template_revision| template_revision.number);
             let note = format!("members will be updated one at a time to template revision {number}: {why}");
             normal(EventReason::UpdateAsked, number.to_string(), note)
         }

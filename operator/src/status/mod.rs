@@ -32,7 +32,7 @@ pub use view::{View, view};
 const FIELD_MANAGER: &str = "quorate-operator-status";
 
 /// Most retries after the API server rejects unknown fields. It usually names all of them in one response.
-const REFUSALS_MAX: usize = 4;
+const REJECTIONS_MAX: usize = 4;
 /// Global, because all clusters share one CRD.
 static LACKING: outdated_crd::MissingCrdFields = outdated_crd::MissingCrdFields::nothing();
 
@@ -58,23 +58,23 @@ pub async fn write(
         "status": status,
     });
     let mut lacking = LACKING.fields(Instant::now());
-    let mut refusals = 0;
+    let mut rejections = 0;
     loop {
         if !lacking.is_empty() {
             document["status"] = outdated_crd::without(status, known, &lacking, Timestamp::now());
         }
         let written =
             api.patch_status(name, &PatchParams::apply(FIELD_MANAGER).force(), &Patch::Apply(&document)).await;
-        let refusal = match written {
+        let rejection = match written {
             Ok(written) => return Ok(written.metadata.resource_version),
-            Err(kube::Error::Api(refusal)) if refusals < REFUSALS_MAX => refusal,
+            Err(kube::Error::Api(rejection)) if rejections < REJECTIONS_MAX => rejection,
             Err(error) => return Err(error),
         };
-        let fields = outdated_crd::unknown_fields(&refusal.message);
+        let fields = outdated_crd::unknown_fields(&rejection.message);
         if fields.is_empty() {
-            return Err(kube::Error::Api(refusal));
+            return Err(kube::Error::Api(rejection));
         }
-        refusals += 1;
+        rejections += 1;
         lacking.extend(fields);
         LACKING.note(Instant::now(), &lacking);
     }

@@ -26,21 +26,21 @@ impl MissingCrdFields {
     }
 
     pub fn fields(&self, now: Instant) -> Vec<String> {
-        let said = self.said();
-        let fresh = said.as_ref().filter(|(at, _)| now.duration_since(*at) < CACHE_TTL);
+        let cached = self.cached();
+        let fresh = cached.as_ref().filter(|(at, _)| now.duration_since(*at) < CACHE_TTL);
         fresh.map(|(_, fields)| fields.clone()).unwrap_or_default()
     }
 
     /// The missing fields, however long ago they were reported.
     pub fn latest(&self) -> Vec<String> {
-        self.said().as_ref().map(|(_, fields)| fields.clone()).unwrap_or_default()
+        self.cached().as_ref().map(|(_, fields)| fields.clone()).unwrap_or_default()
     }
 
     pub fn note(&self, now: Instant, fields: &[String]) {
-        *self.said() = Some((now, fields.to_vec()));
+        *self.cached() = Some((now, fields.to_vec()));
     }
 
-    fn said(&self) -> MutexGuard<'_, Option<(Instant, Vec<String>)>> {
+    fn cached(&self) -> MutexGuard<'_, Option<(Instant, Vec<String>)>> {
         self.0.lock().expect("nothing panics while it holds this lock")
     }
 }
@@ -50,9 +50,9 @@ const UNKNOWN: &str = ": field not declared in schema";
 
 /// Paths of the unknown fields in a rejection, without list keys: `.status.members[name="main-0"].node` becomes
 /// `status.members.node`.
-pub fn unknown_fields(refusal: &str) -> Vec<String> {
+pub fn unknown_fields(rejection: &str) -> Vec<String> {
     let named =
-        refusal.lines().filter_map(|line| line.split(UNKNOWN).next().filter(|before| before.len() < line.len()));
+        rejection.lines().filter_map(|line| line.split(UNKNOWN).next().filter(|before| before.len() < line.len()));
     let path = |before: &str| {
         let path = before.rsplit(' ').next().unwrap_or_default();
         let outside = path.split('[').map(|part| part.split_once(']').map_or(part, |(_, rest)| rest));

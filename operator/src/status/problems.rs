@@ -38,7 +38,7 @@ pub(super) fn decisions(stalls: &[&Stall]) -> (&'static str, String) {
     let Some((first, others)) = stalls.split_first() else {
         return (ConditionReason::Progressing.as_str(), String::new());
     };
-    let others = others.iter().map(|stall| stall.said()).filter(|said| !first.message.contains(said.as_str()));
+    let others = others.iter().map(|stall| stall.summary()).filter(|message| !first.message.contains(message.as_str()));
     let messages: Vec<String> = std::iter::once(first.message.clone()).chain(others).collect();
     (first.reason, messages.join("; "))
 }

@@ -2,6 +2,8 @@
 //! removed, and the status keeps the reason until it succeeds. If each retry cleared the condition first, the status
 //! would briefly look healthy, and each status change would trigger the next retry immediately.
 
+pub use crate::compat::in_status_rejection::*;
+
 use crate::crd::{QuorateCluster, QuorateClusterStatus};
 use crate::plan::{Stall, Step};
 use crate::reason::StallReason;
@@ -30,7 +32,7 @@ pub struct PersistentRejection {
 
 /// Combines all rejections of a reconcile into one stall, so that an administrator sees them together.
 pub fn together(first: Stall, others: &[Stall]) -> Stall {
-    let others = others.iter().map(Stall::said);
+    let others = others.iter().map(Stall::summary);
     let messages: Vec<String> = std::iter::once(first.message).chain(others).collect();
     Stall { reason: first.reason, message: messages.join("; ") }
 }
@@ -53,7 +55,7 @@ pub fn unobserved(
 }
 
 /// The previous status's stall for the same kind of action as this step's, if the spec still has this `generation`.
-pub fn standing(previous: Option<&QuorateClusterStatus>, generation: i64, step: &Step) -> Option<Stall> {
+pub fn previous_stall(previous: Option<&QuorateClusterStatus>, generation: i64, step: &Step) -> Option<Stall> {
     let Step::Act { action, .. } = step else { return None };
     let stalled = previous?.conditions.iter().find(|one| one.type_ == type_::STALLED && one.status == "True")?;
     let reason = REASONS.into_iter().find(|reason| stalled.reason == *reason)?;
@@ -100,7 +102,7 @@ mod tests {
         Step::Act { action: Action::Apply(Child::StatefulSet), why: "it is missing".to_owned() }
     }
 
-    fn refused(generation: i64) -> QuorateClusterStatus {
+    fn rejected(generation: i64) -> QuorateClusterStatus {
         let error =
             kube::Error::Api(Box::new(kube::core::Status::failure("no such operator", "Invalid").with_code(422)));
         let stall = stall("Apply", &act::Error::Kubernetes(error), 0).expect("it is a refusal");
@@ -110,41 +112,41 @@ mod tests {
 
     #[test]
     fn rejection_stays_in_the_status_while_the_action_is_retried() {
-        let before = refused(4);
-        let stands = standing(Some(&before), 4, &apply()).expect("the same action, the same spec");
+        let before = rejected(4);
+        let stands = previous_stall(Some(&before), 4, &apply()).expect("the same action, the same spec");
         assert_eq!(status(4, &Step::Stall(stands), Some(&before)), before, "and nothing is written for the try");
     }
 
     #[test]
     fn rejection_is_cleared_for_another_spec_another_action_or_no_action() {
-        let before = refused(4);
-        assert_eq!(standing(Some(&before), 5, &apply()), None, "another spec");
+        let before = rejected(4);
+        assert_eq!(previous_stall(Some(&before), 5, &apply()), None, "another spec");
         let other = Step::Act { action: Action::AddFinalizer, why: "it is missing".to_owned() };
-        assert_eq!(standing(Some(&before), 4, &other), None, "another action");
-        assert_eq!(standing(Some(&before), 4, &Step::Steady), None, "nothing is left to do");
-        assert_eq!(standing(None, 4, &apply()), None, "the first round");
+        assert_eq!(previous_stall(Some(&before), 4, &other), None, "another action");
+        assert_eq!(previous_stall(Some(&before), 4, &Step::Steady), None, "nothing is left to do");
+        assert_eq!(previous_stall(None, 4, &apply()), None, "the first round");
         let conflict = Stall { reason: "NameConflict", message: "Apply: somebody else's".to_owned() };
         let before = status(4, &Step::Stall(conflict), None);
-        assert_eq!(standing(Some(&before), 4, &apply()), None, "planned afresh at every round");
+        assert_eq!(previous_stall(Some(&before), 4, &apply()), None, "planned afresh at every round");
     }
     #[test]
     fn all_rejections_are_shown_together_with_the_stalls_of_other_lanes() {
-        let refused = |message: &str| Stall { reason: "Refused", message: message.to_owned() };
-        let both = together(refused("ResizeVolume: it cannot grow"), &[refused("Apply: more than the limit")]);
+        let rejected = |message: &str| Stall { reason: "Refused", message: message.to_owned() };
+        let both = together(rejected("ResizeVolume: it cannot grow"), &[rejected("Apply: more than the limit")]);
         assert_eq!(both.message, "ResizeVolume: it cannot grow; Refused: Apply: more than the limit");
         let desired = fixture::desired(1);
         let observed: Observed = fixture::running(&desired, 1);
         let (now, entropy) = (Timestamp::UNIX_EPOCH, 7);
         let facts = plan(&desired, &observed, now, entropy).facts;
         let lane = Stall { reason: "UpdateStopped", message: "main-0 does not run".to_owned() };
-        let answers = [LaneStep { lane: Lane::Children, step: Step::Stall(lane) }];
+        let lane_steps = [LaneStep { lane: Lane::Children, step: Step::Stall(lane) }];
         let shown = |stall: Stall, previous: Option<&QuorateClusterStatus>| {
             view(&View {
                 desired: &desired,
                 observed: &observed,
                 facts: &facts,
                 step: &Step::Stall(stall),
-                answers: &answers,
+                answers: &lane_steps,
                 overdue: None,
                 refusal: None,
                 certificates: Vec::new(),
@@ -161,7 +163,7 @@ mod tests {
             size: "2Gi".to_owned(),
         };
         let again = Step::Act { action, why: "it shall grow".to_owned() };
-        let stands = standing(Some(&before), desired.generation, &again).expect("the same action, the same spec");
+        let stands = previous_stall(Some(&before), desired.generation, &again).expect("the same action, the same spec");
         assert_eq!(shown(stands, Some(&before)), before, "nothing is said twice, and nothing is written for the try");
     }
 }

@@ -58,12 +58,12 @@ pub fn outdated(
     if !trusts(&held.trust, authority) {
         return Some("its CA changed".to_owned());
     }
-    let is_refused = || is_ours(&held.leaf.certificate, authority) && accepted(held, other, authority).is_none();
-    let refused = || is_refused().then(|| "its issuer is not trusted".to_owned());
+    let is_rejected = || is_ours(&held.leaf.certificate, authority) && accepted(held, other, authority).is_none();
+    let rejected = || is_rejected().then(|| "its issuer is not trusted".to_owned());
     // The clients' bundle is kept until their certificate is renewed, because members may still present old leaves.
     let is_too_much = || kind == LeafKind::Server && has_obsolete(authority, held, other);
     let obsolete = || is_too_much().then(|| "it trusts a CA that has no certificates in use".to_owned());
-    worn(desired, kind, &held.leaf, now).or_else(refused).or_else(obsolete)
+    worn(desired, kind, &held.leaf, now).or_else(rejected).or_else(obsolete)
 }
 
 /// The CA bundle for a Secret: the current CA, and the issuers of its own leaf and its counterpart's.
@@ -173,8 +173,8 @@ mod tests {
         let leaf = issue::leaf(&desired, LeafKind::Peer, &first, now).unwrap();
         assert_eq!((spent(&first, now), worn(&desired, LeafKind::Peer, &leaf, now)), (None, None));
         let mixed = |pair: &Pair| Pair { key: other.key.clone(), ..pair.clone() };
-        let damaged = Pair { certificate: String::new(), ..first.clone() };
-        assert!(spent(&mixed(&first), now).is_some() && spent(&damaged, now).is_some());
+        let corrupt = Pair { certificate: String::new(), ..first.clone() };
+        assert!(spent(&mixed(&first), now).is_some() && spent(&corrupt, now).is_some());
         assert!(worn(&desired, LeafKind::Peer, &mixed(&leaf), now).is_some());
         let end = life(first.certificate.as_bytes()).unwrap().not_after;
         let last = end - ROTATE_BEFORE - SignedDuration::from_secs(1);

@@ -47,3 +47,19 @@ impl crate::Destination {
         self.dirs().await
     }
 }
+
+impl crate::destination::FailureCause {
+    #[deprecated(note = "use `is_access_denied`")]
+    #[doc(hidden)]
+    pub fn is_refusal(&self) -> bool {
+        self.is_access_denied()
+    }
+}
+
+impl crate::Error {
+    #[deprecated(note = "use `is_corruption`")]
+    #[doc(hidden)]
+    pub fn is_damage(&self) -> bool {
+        self.is_corruption()
+    }
+}

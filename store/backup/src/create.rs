@@ -285,7 +285,7 @@ async fn upload(archive: Archive, stored_parts: Arc<Parts>, index: usize, conten
     let Some(object) = object else { return Ok(Upload { index, id, written: None }) };
     let bytes = object.len() as u64;
     archive.destination.put(&archive.path(&Archive::part_path(&id)), object).await?;
-    if stored_parts.damaged.contains(&id) {
+    if stored_parts.corrupt_parts.contains(&id) {
         // This also repairs older backups that use this part.
         archive.destination.delete(&archive.path(&format!("damaged/{id}"))).await?;
     }

@@ -91,25 +91,25 @@ impl Error {
     /// Whether a lifecycle rule has moved the object to a cold storage class, from which it must be retrieved before it
     /// can be read.
     pub fn is_cold(&self) -> bool {
-        matches!(self, Error::Place(destination::Error::Failed { answer, .. }) if answer.is_cold())
+        matches!(self, Error::Place(destination::Error::Failed { answer: cause, .. }) if cause.is_cold())
     }
 
     /// Whether the destination denies writes to this user.
     pub fn is_read_only(&self) -> bool {
         match self {
             Error::Place(destination::Error::Refused { .. }) => true,
-            Error::Place(destination::Error::Failed { answer, .. }) => answer.is_read_only(),
+            Error::Place(destination::Error::Failed { answer: cause, .. }) => cause.is_read_only(),
             _ => false,
         }
     }
 
     /// Whether the destination is out of space.
     pub fn is_full(&self) -> bool {
-        matches!(self, Error::Place(destination::Error::Failed { answer, .. }) if answer.is_full())
+        matches!(self, Error::Place(destination::Error::Failed { answer: cause, .. }) if cause.is_full())
     }
 
     /// Whether the backup itself is corrupt, as opposed to unreachable.
-    pub fn is_damage(&self) -> bool {
+    pub fn is_corruption(&self) -> bool {
         use seal::Error as Seal;
         matches!(
             self,

@@ -113,7 +113,7 @@ impl Merger {
         for (merged, inputs) in due {
             match superfluous(&self.archive, &merged, inputs).await {
                 Ok(steps) => deleted = self.delete(steps).await,
-                Err(error) if error.is_damage() => {}
+                Err(error) if error.is_corruption() => {}
                 Err(error) => return Err(error),
             }
             if deleted.is_err() {

@@ -116,7 +116,7 @@ pub async fn check_ownership(
     Err(Error::Taken { url: destination.url().to_owned(), cluster: last.archive.cluster().to_owned() })
 }
 
-/// Stricter than [`refuse_other`]: fails if the destination has backups of other clusters and none of the cluster that
+/// Stricter than [`check_ownership`]: fails if the destination has backups of other clusters and none of the cluster that
 /// sent `begin`, even if this cluster was restored from there or is a copy of one of them.
 ///
 /// # Errors
@@ -135,7 +135,7 @@ pub async fn check_not_in_use(destination: &Destination, begin: &StateBegin) -> 
         }
         others.push((backups.iter().filter_map(|found| Manifest::read_name(&found.name)).max(), dir.cluster()));
     }
-    // Name the same owner as `refuse_other`, which checks a takeover.
+    // Name the same owner as `check_ownership`, which checks a takeover.
     match others.into_iter().max() {
         Some((_, cluster)) => Err(Error::Taken { url: destination.url().to_owned(), cluster }),
         None => Ok(()),
@@ -208,8 +208,8 @@ mod tests {
     impl Local {
         fn new() -> Local {
             let dir = tempfile::tempdir().unwrap();
-            let (environment, patience) = (BTreeMap::new(), Duration::from_secs(1));
-            let access = Access { environment, instance_credentials: false, patience, tell: |_| {} };
+            let (environment, timeout) = (BTreeMap::new(), Duration::from_secs(1));
+            let access = Access { environment, instance_credentials: false, patience: timeout, tell: |_| {} };
             let destination = Destination::open(&format!("file://{}", dir.path().display()), &access).unwrap();
             Local { dir, destination: Arc::new(destination) }
         }
@@ -275,8 +275,8 @@ mod tests {
         destination.back_up(&cluster(1, "a", 900), 1, 1).await;
         let owner = destination.back_up(&cluster(2, "b", RAISED + 900), 3, 3).await;
         destination.back_up(&cluster(3, "c", 900), 2, 2).await;
-        let refused = check_not_in_use(&destination.destination, &cluster(4, "d", 5)).await.unwrap_err();
-        assert!(matches!(&refused, Error::Taken { cluster, .. } if cluster == owner.cluster()), "{refused}");
+        let error = check_not_in_use(&destination.destination, &cluster(4, "d", 5)).await.unwrap_err();
+        assert!(matches!(&error, Error::Taken { cluster, .. } if cluster == owner.cluster()), "{error}");
     }
 
     #[tokio::test]

@@ -38,7 +38,7 @@ pub struct LogVerification {
 /// # Errors
 /// A request to the destination failed, or there is no such backup.
 pub async fn verify_log(archive: &Archive, name: &str) -> Result<LogVerification, Error> {
-    let (backups, mut noted, mut log) = (archive.fulls().await?, archive.damaged().await?, archive.log().await?);
+    let (backups, mut noted, mut log) = (archive.fulls().await?, archive.corrupt_parts().await?, archive.log().await?);
     let found = backups.iter().find(|backup| backup.name == name);
     let backup = found.ok_or_else(|| restore_plan::Error::Name(name.to_owned()))?;
     // From that revision on, a restore uses the next backup.
@@ -57,7 +57,7 @@ pub async fn verify_log(archive: &Archive, name: &str) -> Result<LogVerification
                 archive.unmark(&format!("damaged/{}", stretch.name())).await;
                 noted.remove(&stretch.name());
             }
-            Err(error) if error.is_damage() => {
+            Err(error) if error.is_corruption() => {
                 faults.push(format!("{} was previously found to be corrupt", stretch.path()));
             }
             Err(error) => return Err(error),
@@ -82,7 +82,7 @@ pub async fn verify_log(archive: &Archive, name: &str) -> Result<LogVerification
                     let rows = contents.into_iter().flat_map(|(_, blocks)| blocks).map(|(_, rows)| rows);
                     faults.extend(gap(&stretch, rows).map(|gap| format!("{}: {gap}", stretch.path())));
                 }
-                Err(error) if error.is_damage() => {
+                Err(error) if error.is_corruption() => {
                     faults.push(error.to_string());
                     log.retain(|other| *other != stretch);
                 }

@@ -221,7 +221,7 @@ impl Cleaner<'_> {
         for (merged, inputs) in due(log, now).0 {
             let steps = match timeout(self.left(), superfluous(self.archive, &merged, inputs)).await {
                 Ok(Ok(steps)) => steps,
-                Ok(Err(error)) if error.is_damage() => continue,
+                Ok(Err(error)) if error.is_corruption() => continue,
                 _ => return deleted,
             };
             for inputs in steps {

@@ -80,7 +80,7 @@ impl Key {
 #[derive(Clone, Default)]
 pub struct Seal(pub Option<Key>);
 
-fn damaged(path: &str, reason: &'static str) -> Error {
+fn corrupt(path: &str, reason: &'static str) -> Error {
     Error::Damaged { path: path.to_owned(), reason }
 }
 
@@ -140,49 +140,49 @@ impl Seal {
     /// # Errors
     /// The object is corrupt, was stored under another path, or needs another key.
     pub fn open(&self, path: &str, object: &[u8]) -> Result<Vec<u8>, Error> {
-        let (format, rest) = object.split_first_chunk::<8>().ok_or_else(|| damaged(path, "it is too short"))?;
+        let (format, rest) = object.split_first_chunk::<8>().ok_or_else(|| corrupt(path, "it is too short"))?;
         if *format != FORMAT {
             let is_later = format[..7] == FORMAT[..7];
             return Err(if is_later {
                 Error::Later { path: path.to_owned() }
             } else {
-                damaged(path, "it is not in Quorate's backup format")
+                corrupt(path, "it is not in Quorate's backup format")
             });
         }
         match (rest.split_first(), &self.0) {
             (Some((&PLAIN, _)), Some(_)) => Err(Error::NotEncrypted { path: path.to_owned() }),
             (Some((&PLAIN, rest)), None) => {
                 let (expected, body) =
-                    rest.split_at_checked(DIGEST_BYTES).ok_or_else(|| damaged(path, "it is too short"))?;
+                    rest.split_at_checked(DIGEST_BYTES).ok_or_else(|| corrupt(path, "it is too short"))?;
                 if checksum(path, body).as_ref() != expected {
-                    return Err(damaged(path, "its checksum does not match"));
+                    return Err(corrupt(path, "its checksum does not match"));
                 }
                 unpack(path, body)
             }
             (Some((&ENCRYPTED, rest)), key) => {
-                let (id, rest) = rest.split_at_checked(KEY_ID_BYTES).ok_or_else(|| damaged(path, "it is too short"))?;
+                let (id, rest) = rest.split_at_checked(KEY_ID_BYTES).ok_or_else(|| corrupt(path, "it is too short"))?;
                 let id = hex::encode(id);
                 let key = key.as_ref().filter(|key| key.id() == id);
                 let key = key.ok_or_else(|| Error::NeedsKey { path: path.to_owned(), id })?;
                 let (nonce, body) =
-                    rest.split_first_chunk::<NONCE_LEN>().ok_or_else(|| damaged(path, "it is too short"))?;
+                    rest.split_first_chunk::<NONCE_LEN>().ok_or_else(|| corrupt(path, "it is too short"))?;
                 let (nonce, mut body) = (Nonce::assume_unique_for_key(*nonce), body.to_vec());
                 let opened = Seal::cipher(key, path).open_in_place(nonce, Aad::empty(), &mut body);
-                unpack(path, opened.map_err(|_| damaged(path, "it fails authenticated decryption"))?)
+                unpack(path, opened.map_err(|_| corrupt(path, "it fails authenticated decryption"))?)
             }
-            _ => Err(damaged(path, "its kind is unknown")),
+            _ => Err(corrupt(path, "its kind is unknown")),
         }
     }
 }
 
 fn unpack(path: &str, body: &[u8]) -> Result<Vec<u8>, Error> {
-    let (length, compressed) = body.split_first_chunk::<8>().ok_or_else(|| damaged(path, "it is too short"))?;
+    let (length, compressed) = body.split_first_chunk::<8>().ok_or_else(|| corrupt(path, "it is too short"))?;
     let length = u64::from_le_bytes(*length);
     let length = usize::try_from(length).ok().filter(|_| length <= CONTENT_BYTES_MAX);
-    let mut content = vec![0; length.ok_or_else(|| damaged(path, "its length is out of range"))?];
+    let mut content = vec![0; length.ok_or_else(|| corrupt(path, "its length is out of range"))?];
     match zstd_safe::decompress(&mut content[..], compressed) {
         Ok(bytes) if bytes == content.len() => Ok(content),
-        _ => Err(damaged(path, "it cannot be decompressed")),
+        _ => Err(corrupt(path, "it cannot be decompressed")),
     }
 }
 

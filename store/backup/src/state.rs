@@ -154,8 +154,8 @@ pub(crate) async fn segment(archive: &Archive, stretch: &RevisionRange) -> Resul
     if is_missing && let Some(blocks) = within_merged(archive, stretch).await? {
         read = Ok(vec![(*stretch, blocks)]);
     }
-    if read.as_ref().is_err_and(Error::is_damage) {
-        archive.note_damage(&stretch.name()).await;
+    if read.as_ref().is_err_and(Error::is_corruption) {
+        archive.mark_corrupt(&stretch.name()).await;
     }
     read
 }
@@ -178,7 +178,7 @@ async fn within_merged(archive: &Archive, stretch: &RevisionRange) -> Result<Opt
                 }
             }
             // Another merged segment may contain it.
-            Err(error) if error.is_damage() => {}
+            Err(error) if error.is_corruption() => {}
             Err(error) => return Err(error),
         }
     }

@@ -264,8 +264,8 @@ async fn a_destination_with_only_other_clusters_backups_is_in_use() {
     let made = make(&destination, 9, 10).await;
     check_not_in_use(&destination, &own).await.unwrap();
     for other in [&new, &begin(1, "disk")] {
-        let refused = check_not_in_use(&destination, other).await.unwrap_err();
-        assert!(matches!(&refused, Error::Taken { cluster, .. } if cluster == made.archive.cluster()), "{refused}");
+        let error = check_not_in_use(&destination, other).await.unwrap_err();
+        assert!(matches!(&error, Error::Taken { cluster, .. } if cluster == made.archive.cluster()), "{error}");
     }
     make_on(&destination, &["another"], 9).await.unwrap();
     check_not_in_use(&destination, &new).await.unwrap();
@@ -317,8 +317,8 @@ async fn a_rolled_back_cluster_is_rejected() {
     std::fs::create_dir_all(&log).unwrap();
     let until = Timestamp::from_second(Timestamp::now().as_second() - 3_600).unwrap();
     std::fs::write(log.join(RevisionRange { after: 9, last: 99, until, has_small: false }.name()), "").unwrap();
-    let refused = make_on(&destination, &["disk"], 50).await;
-    assert!(matches!(refused, Err(Error::SetBack { held: 99, revision: 50, .. })));
+    let rejected = make_on(&destination, &["disk"], 50).await;
+    assert!(matches!(rejected, Err(Error::SetBack { held: 99, revision: 50, .. })));
     make_on(&destination, &["disk"], 99).await.unwrap();
 }
 
@@ -349,7 +349,7 @@ async fn a_backup_is_skipped_once_it_is_known_to_be_corrupt() {
     let (archive, chosen) = find(&destination, None, &Target::Newest).await.unwrap();
     assert_eq!(chosen.name, second.name);
     let blocks = state::read(&archive, &second.manifest, &chosen).await.unwrap();
-    assert!(blocks.try_collect::<Vec<_>>().await.unwrap_err().is_damage());
+    assert!(blocks.try_collect::<Vec<_>>().await.unwrap_err().is_corruption());
     let (_, chosen) = find(&destination, None, &Target::Newest).await.unwrap();
     assert_eq!((chosen.name, chosen.unreached), (first.name, Some(30)), "the unreached revision is reported");
 }
@@ -471,7 +471,7 @@ async fn repaired_objects_are_used_again_after_a_verification() {
     }
     assert!(!verify_log(&archive, &name).await.unwrap().faults.is_empty());
     let (_, chosen) = find(&destination, None, &Target::Newest).await.unwrap();
-    assert!(state::read(&archive, &manifest, &chosen).await.is_err_and(|error| error.is_damage()));
+    assert!(state::read(&archive, &manifest, &chosen).await.is_err_and(|error| error.is_corruption()));
     taken.iter().for_each(|(path, whole)| std::fs::write(path, whole).unwrap());
     assert!(find(&destination, None, &Target::Newest).await.is_err(), "the repaired objects are not verified yet");
     archive.note(&name, &Verification { time: Timestamp::now(), seconds: 1.0, damage: None }).await.unwrap();

@@ -347,13 +347,13 @@ mod tests {
     #[test]
     fn a_dead_member_is_reported_as_in_etcdctl_and_server_messages_are_unchanged() {
         let broken = |kind, text: &str| Status::from_error(Box::new(io::Error::new(kind, text)));
-        for (status, said) in [
+        for (status, message) in [
             (broken(io::ErrorKind::UnexpectedEof, client::CUT_OFF), client::CUT_OFF),
             (broken(io::ErrorKind::BrokenPipe, "stream closed because of a broken pipe"), client::CUT_OFF),
             (broken(io::ErrorKind::ConnectionRefused, "refused"), "refused"),
             (Status::unavailable("etcdserver: no leader"), "etcdserver: no leader"),
         ] {
-            assert_eq!(Error::from(status).to_string(), said);
+            assert_eq!(Error::from(status).to_string(), message);
         }
     }
 
@@ -361,7 +361,7 @@ mod tests {
     fn a_missing_client_certificate_is_reported_with_its_flags() {
         let mut status = Status::unknown("transport error");
         status.set_source(std::sync::Arc::new(io::Error::other("received fatal alert: CertificateRequired")));
-        let said = Error::from(status).to_string();
-        assert!(said.ends_with("pass --cert and --key"), "{said}");
+        let message = Error::from(status).to_string();
+        assert!(message.ends_with("pass --cert and --key"), "{message}");
     }
 }

@@ -20,7 +20,7 @@ const SUGGESTION_EDITS_MAX: usize = 2;
 /// Runs the command in `args`, which exclude the binary's name. The caller prints the error.
 pub fn run(args: &[Bytes], environment: Environment) -> Result<(), Error> {
     if let Some(words) = args.split_first().and_then(|(name, words)| (*name == completion::COMMAND).then_some(words)) {
-        return Ok(command::write(completion::answer(words).as_bytes())?);
+        return Ok(command::write(completion::complete(words).as_bytes())?);
     }
     let (path, rest) = locate(args);
     if let [Command { name, body: Body::Action(Action::Dump), .. }] = path[..] {

@@ -140,8 +140,8 @@ fn completion_in_each_shell_offers_what_may_come_next() {
         let mut command = Command::new(shell[0]);
         command.args(&shell[1..]).args(["-c", script]).arg(program).env("PATH", &path);
         let output = command.output().unwrap_or_else(|error| panic!("{}: {error}: run `make setup`", shell[0]));
-        let said = String::from_utf8_lossy(&output.stderr);
-        assert_eq!(String::from_utf8(output.stdout).unwrap(), expected, "{shell:?}: {said}");
+        let text = String::from_utf8_lossy(&output.stderr);
+        assert_eq!(String::from_utf8(output.stdout).unwrap(), expected, "{shell:?}: {text}");
     }
 }
 

@@ -41,22 +41,22 @@ fn kv(key: &'static [u8], value: &'static [u8]) -> KeyValue {
     }
 }
 
-fn check(answer: &impl Render, format: Format, style: Style, expected: &str) {
-    let got = String::from_utf8(render(answer, format, style).unwrap()).unwrap();
+fn check(response: &impl Render, format: Format, style: Style, expected: &str) {
+    let got = String::from_utf8(render(response, format, style).unwrap()).unwrap();
     assert_eq!(got, expected.replace("HEADER_FIELDS", HEADER_FIELDS).replace("HEADER", HEADER));
 }
 
 #[test]
 fn keys_are_bytes_and_base64_in_json_and_have_no_table() {
-    let answer = RangeResponse { header: header(), kvs: vec![kv(b"a", b"5")], more: false, count: 1 };
-    check(&answer, Format::Simple, PLAIN, "a\n5\n");
-    check(&answer, Format::Simple, HEX, "\\x61\n\\x35\n");
-    check(&answer, Format::Simple, Style { values_only: true, ..PLAIN }, "5\n");
+    let response = RangeResponse { header: header(), kvs: vec![kv(b"a", b"5")], more: false, count: 1 };
+    check(&response, Format::Simple, PLAIN, "a\n5\n");
+    check(&response, Format::Simple, HEX, "\\x61\n\\x35\n");
+    check(&response, Format::Simple, Style { values_only: true, ..PLAIN }, "5\n");
     let json = r#"{"header":{HEADER},"kvs":[{"key":"YQ==","create_revision":2,"mod_revision":14,"version":10,"value":"NQ=="}],"count":1}"#;
-    check(&answer, Format::Json, HEX, &format!("{json}\n"));
+    check(&response, Format::Json, HEX, &format!("{json}\n"));
     let fields = "HEADER_FIELDS\"Key\" : \"a\"\n\"CreateRevision\" : 2\n\"ModRevision\" : 14\n\"Version\" : 10\n\"Value\" : \"5\"\n\"Lease\" : 0\n\"More\" : false\n\"Count\" : 1\n";
-    check(&answer, Format::Fields, PLAIN, fields);
-    let error = render(&answer, Format::Table, PLAIN).unwrap_err();
+    check(&response, Format::Fields, PLAIN, fields);
+    let error = render(&response, Format::Table, PLAIN).unwrap_err();
     assert_eq!((error.to_string().as_str(), error.exit_code()), ("table not supported as output format", 4));
 
     let nothing = RangeResponse { header: header(), ..RangeResponse::default() };
@@ -91,14 +91,14 @@ fn txn_shows_each_operation() {
         Response::ResponseRange(range),
         Response::ResponseDeleteRange(del),
     ];
-    let answer = TxnResponse {
+    let reply = TxnResponse {
         header: header(),
         succeeded: true,
         responses: responses.into_iter().map(|response| ResponseOp { response: Some(response) }).collect(),
     };
-    check(&answer, Format::Simple, PLAIN, "SUCCESS\n\nOK\n\na\n7\n\n0\n");
+    check(&reply, Format::Simple, PLAIN, "SUCCESS\n\nOK\n\na\n7\n\n0\n");
     let json = r#"{"header":{HEADER},"succeeded":true,"responses":[{"Response":{"response_put":{"header":{"revision":14}}}},{"Response":{"response_range":{"header":{"revision":14},"kvs":[{"key":"YQ==","create_revision":2,"mod_revision":14,"version":10,"value":"Nw=="}],"count":1}}},{"Response":{"response_delete_range":{"header":{"revision":14}}}}]}"#;
-    check(&answer, Format::Json, PLAIN, &format!("{json}\n"));
+    check(&reply, Format::Json, PLAIN, &format!("{json}\n"));
     let failed = TxnResponse { header: header(), ..TxnResponse::default() };
     check(&failed, Format::Simple, PLAIN, "FAILURE\n");
     check(&failed, Format::Fields, PLAIN, "HEADER_FIELDS\"Succeeded\" : false\n");
@@ -109,10 +109,11 @@ fn watch_has_gos_names_in_json() {
     let put = Event { kv: Some(kv(b"k", b"2")), prev_kv: Some(kv(b"k", b"1")), ..Event::default() };
     let gone = KeyValue { key: "k".into(), mod_revision: 15, ..KeyValue::default() };
     let delete = Event { r#type: EventType::Delete.into(), kv: Some(gone), prev_kv: None };
-    let answer = WatchResponse { header: header(), watch_id: 1, events: vec![put, delete], ..WatchResponse::default() };
-    check(&answer, Format::Simple, PLAIN, "PUT\nk\n1\nk\n2\nDELETE\nk\n\n");
+    let response =
+        WatchResponse { header: header(), watch_id: 1, events: vec![put, delete], ..WatchResponse::default() };
+    check(&response, Format::Simple, PLAIN, "PUT\nk\n1\nk\n2\nDELETE\nk\n\n");
     let json = r#"{"Header":{HEADER},"Events":[{"kv":{"key":"aw==","create_revision":2,"mod_revision":14,"version":10,"value":"Mg=="},"prev_kv":{"key":"aw==","create_revision":2,"mod_revision":14,"version":10,"value":"MQ=="}},{"type":1,"kv":{"key":"aw==","mod_revision":15}}],"CompactRevision":0,"Canceled":false,"Created":false,"CancelReason":""}"#;
-    check(&answer, Format::Json, PLAIN, &format!("{json}\n"));
+    check(&response, Format::Json, PLAIN, &format!("{json}\n"));
 
     let progress = WatchResponse { header: header(), ..WatchResponse::default() };
     check(&progress, Format::Simple, PLAIN, "progress notify: 14\n");
@@ -183,18 +184,18 @@ fn members() -> Vec<Member> {
 
 #[test]
 fn a_member_that_has_not_started_has_no_name_and_hex_is_for_ids_in_json_too() {
-    let answer = MemberListResponse { header: header(), members: members() };
+    let response = MemberListResponse { header: header(), members: members() };
     check(
-        &answer,
+        &response,
         Format::Simple,
         PLAIN,
         "463157ce030a151, unstarted, , http://127.0.0.1:1,http://127.0.0.1:2, , true\n\
          667880157b8812c8, started, default, http://127.0.0.1:42380, http://127.0.0.1:42379, false\n",
     );
     let json = r#"{"header":{"cluster_id":"dc50b8daae93b3e0","member_id":"667880157b8812c8","revision":14,"raft_term":2},"members":[{"ID":"463157ce030a151","peerURLs":["http://127.0.0.1:1","http://127.0.0.1:2"],"isLearner":true},{"ID":"667880157b8812c8","name":"default","peerURLs":["http://127.0.0.1:42380"],"clientURLs":["http://127.0.0.1:42379"]}]}"#;
-    check(&answer, Format::Json, HEX, &format!("{json}\n"));
+    check(&response, Format::Json, HEX, &format!("{json}\n"));
     check(
-        &answer,
+        &response,
         Format::Table,
         PLAIN,
         "\
@@ -245,20 +246,20 @@ fn the_status_of_an_endpoint_names_every_alarm_and_has_no_protobuf() {
         db_size_quota: 2147483648,
         downgrade_info: Some(DowngradeInfo::default()),
     };
-    let answer = Statuses(vec![("127.0.0.1:42379".into(), status)]);
+    let response = Statuses(vec![("127.0.0.1:42379".into(), status)]);
     check(
-        &answer,
+        &response,
         Format::Simple,
         PLAIN,
         "127.0.0.1:42379, 667880157b8812c8, 3.7.4, 3.7.0, 25 kB, 20 kB, 17%, 2.1 GB, true, false, 2, 63, 63, \
          memberID:1  alarm:NOSPACE, memberID:77  alarm:CORRUPT, , false\n",
     );
     let json = r#"[{"Endpoint":"127.0.0.1:42379","Status":{"header":{HEADER},"version":"3.7.4","dbSize":24576,"leader":7383792418829112008,"raftIndex":63,"raftTerm":2,"raftAppliedIndex":63,"errors":["memberID:1  alarm:NOSPACE","memberID:77  alarm:CORRUPT"],"dbSizeInUse":20480,"storageVersion":"3.7.0","dbSizeQuota":2147483648,"downgradeInfo":{}}}]"#;
-    check(&answer, Format::Json, PLAIN, &format!("{json}\n"));
-    let fields = String::from_utf8(render(&answer, Format::Fields, PLAIN).unwrap()).unwrap();
+    check(&response, Format::Json, PLAIN, &format!("{json}\n"));
+    let fields = String::from_utf8(render(&response, Format::Fields, PLAIN).unwrap()).unwrap();
     assert!(fields.contains("\"Errors\" : [memberID:1  alarm:NOSPACE memberID:77  alarm:CORRUPT]\n"), "{fields}");
     assert_eq!(
-        render(&answer, Format::Protobuf, PLAIN).unwrap_err().to_string(),
+        render(&response, Format::Protobuf, PLAIN).unwrap_err().to_string(),
         "protobuf not supported as output format"
     );
 }
@@ -287,8 +288,8 @@ fn the_hash_of_an_endpoint_is_printed_with_its_revision() {
 #[test]
 fn an_alarm_is_a_word_and_a_number_in_json() {
     let alarms = vec![AlarmMember { member_id: 77, alarm: AlarmType::Nospace.into() }];
-    let answer = AlarmResponse { header: header(), alarms };
-    check(&answer, Format::Simple, PLAIN, "memberID:77  alarm:NOSPACE\n");
-    check(&answer, Format::Json, PLAIN, "{\"header\":{HEADER},\"alarms\":[{\"memberID\":77,\"alarm\":1}]}\n");
-    check(&answer, Format::Fields, PLAIN, "HEADER_FIELDS\"MemberID\" : 77\n\"AlarmType\" : NOSPACE\n\n");
+    let response = AlarmResponse { header: header(), alarms };
+    check(&response, Format::Simple, PLAIN, "memberID:77  alarm:NOSPACE\n");
+    check(&response, Format::Json, PLAIN, "{\"header\":{HEADER},\"alarms\":[{\"memberID\":77,\"alarm\":1}]}\n");
+    check(&response, Format::Fields, PLAIN, "HEADER_FIELDS\"MemberID\" : 77\n\"AlarmType\" : NOSPACE\n\n");
 }

@@ -33,7 +33,7 @@ impl Question {
     }
 
     /// Whether these bytes are a response to this query, and whether that is truncated.
-    fn is_answered_by(&self, bytes: &[u8]) -> Option<Answered> {
+    fn match_response(&self, bytes: &[u8]) -> Option<Completeness> {
         let packet = Packet::parse(bytes).ok()?;
         let question = packet.questions.first()?;
         let same = packet.id() == self.id
@@ -41,12 +41,12 @@ impl Question {
             && question.qtype == srv()
             && question.qclass == internet()
             && question.qname == Name::new(&self.name).ok()?;
-        same.then(|| if packet.has_flags(PacketFlag::TRUNCATION) { Answered::InPart } else { Answered::Whole })
+        same.then(|| if packet.has_flags(PacketFlag::TRUNCATION) { Completeness::InPart } else { Completeness::Whole })
     }
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-enum Answered {
+enum Completeness {
     Whole,
     InPart,
 }
@@ -62,15 +62,15 @@ const fn internet() -> QCLASS {
 /// Returns the bytes of the response. `limit` applies to UDP and to TCP separately.
 pub async fn exchange(server: SocketAddr, question: &Question, limit: Duration, tcp_only: bool) -> io::Result<Vec<u8>> {
     if !tcp_only {
-        let (answer, answered) = timeout(limit, by_udp(server, question)).await??;
-        if answered == Answered::Whole {
-            return Ok(answer);
+        let (response, completeness) = timeout(limit, by_udp(server, question)).await??;
+        if completeness == Completeness::Whole {
+            return Ok(response);
         }
     }
     timeout(limit, by_tcp(server, question)).await?
 }
 
-async fn by_udp(server: SocketAddr, question: &Question) -> io::Result<(Vec<u8>, Answered)> {
+async fn by_udp(server: SocketAddr, question: &Question) -> io::Result<(Vec<u8>, Completeness)> {
     let local: SocketAddr = match server {
         SocketAddr::V4(_) => (Ipv4Addr::UNSPECIFIED, 0).into(),
         SocketAddr::V6(_) => (Ipv6Addr::UNSPECIFIED, 0).into(),
@@ -78,13 +78,13 @@ async fn by_udp(server: SocketAddr, question: &Question) -> io::Result<(Vec<u8>,
     let socket = UdpSocket::bind(local).await?;
     socket.connect(server).await?;
     socket.send(&question.bytes).await?;
-    let mut answer = vec![0; DATAGRAM_BYTES_MAX.into()];
+    let mut response = vec![0; DATAGRAM_BYTES_MAX.into()];
     // Bounded by the caller's timeout. A datagram that does not match the query may be forged, and is ignored.
     loop {
-        let length = socket.recv(&mut answer).await?;
-        if let Some(answered) = question.is_answered_by(&answer[..length]) {
-            answer.truncate(length);
-            return Ok((answer, answered));
+        let length = socket.recv(&mut response).await?;
+        if let Some(completeness) = question.match_response(&response[..length]) {
+            response.truncate(length);
+            return Ok((response, completeness));
         }
     }
 }
@@ -93,10 +93,10 @@ async fn by_tcp(server: SocketAddr, question: &Question) -> io::Result<Vec<u8>> 
     let mut stream = TcpStream::connect(server).await?;
     let length = u16::try_from(question.bytes.len()).expect("a query holds one name of at most 255 bytes");
     stream.write_all(&[&length.to_be_bytes(), question.bytes.as_slice()].concat()).await?;
-    let mut answer = vec![0; stream.read_u16().await?.into()];
-    stream.read_exact(&mut answer).await?;
-    match question.is_answered_by(&answer) {
-        Some(_) => Ok(answer),
+    let mut response = vec![0; stream.read_u16().await?.into()];
+    stream.read_exact(&mut response).await?;
+    match question.match_response(&response) {
+        Some(_) => Ok(response),
         None => Err(io::ErrorKind::InvalidData.into()),
     }
 }
@@ -123,7 +123,7 @@ mod tests {
     async fn a_response_to_another_query_is_ignored() {
         let server = UdpSocket::bind("127.0.0.1:0").await.unwrap();
         let address = server.local_addr().unwrap();
-        let answering = tokio::spawn(async move {
+        let responder = tokio::spawn(async move {
             let mut question = [0; 512];
             let (length, client) = server.recv_from(&mut question).await.unwrap();
             let question = &question[..length];
@@ -137,8 +137,8 @@ mod tests {
             right
         });
         let question = Question::new("_a._tcp.d.").unwrap();
-        let answer = exchange(address, &question, LIMIT, false).await.unwrap();
-        assert_eq!(answer, answering.await.unwrap());
+        let response = exchange(address, &question, LIMIT, false).await.unwrap();
+        assert_eq!(response, responder.await.unwrap());
     }
 
     #[tokio::test]
@@ -151,21 +151,21 @@ mod tests {
             }
         };
         let address = tcp.local_addr().unwrap();
-        let answering = tokio::spawn(async move {
+        let responder = tokio::spawn(async move {
             let mut question = [0; 512];
             let (length, client) = udp.recv_from(&mut question).await.unwrap();
             udp.send_to(&reply(&question[..length], "_a._tcp.d", true), client).await.unwrap();
             let (mut stream, _) = tcp.accept().await.unwrap();
             let mut question = vec![0; stream.read_u16().await.unwrap().into()];
             stream.read_exact(&mut question).await.unwrap();
-            let answer = reply(&question, "_a._tcp.d", false);
-            stream.write_u16(answer.len().try_into().unwrap()).await.unwrap();
-            stream.write_all(&answer).await.unwrap();
-            answer
+            let response = reply(&question, "_a._tcp.d", false);
+            stream.write_u16(response.len().try_into().unwrap()).await.unwrap();
+            stream.write_all(&response).await.unwrap();
+            response
         });
         let question = Question::new("_a._tcp.d.").unwrap();
-        let answer = exchange(address, &question, LIMIT, false).await.unwrap();
-        assert_eq!(answer, answering.await.unwrap());
+        let response = exchange(address, &question, LIMIT, false).await.unwrap();
+        assert_eq!(response, responder.await.unwrap());
     }
 
     #[tokio::test]

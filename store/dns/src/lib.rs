@@ -164,8 +164,8 @@ impl Resolver {
         let question = Question::new(name).ok_or((None, Reason::NoSuchHost))?;
         let mut last = (None, Reason::NoSuchHost);
         for server in (0..self.attempts).flat_map(|_| &self.servers) {
-            let answer = exchange::exchange(*server, &question, self.timeout, self.tcp_only).await;
-            match answer.map_err(Reason::from).and_then(|answer| parse_response(&answer)) {
+            let response = exchange::exchange(*server, &question, self.timeout, self.tcp_only).await;
+            match response.map_err(Reason::from).and_then(|response| parse_response(&response)) {
                 Ok(services) => return Ok(services),
                 Err(Reason::NoSuchHost) => return Err((Some(*server), Reason::NoSuchHost)),
                 Err(reason) => last = (Some(*server), reason),
@@ -176,16 +176,16 @@ impl Resolver {
 }
 
 /// The SRV records in a response.
-fn parse_response(answer: &[u8]) -> Result<Vec<Service>, Reason> {
-    let answer = Packet::parse(answer).map_err(|_| Reason::Malformed)?;
+fn parse_response(response: &[u8]) -> Result<Vec<Service>, Reason> {
+    let response = Packet::parse(response).map_err(|_| Reason::Malformed)?;
     let knows = PacketFlag::AUTHORITATIVE_ANSWER | PacketFlag::RECURSION_AVAILABLE;
-    match answer.rcode() {
+    match response.rcode() {
         RCODE::NameError => return Err(Reason::NoSuchHost),
         RCODE::NoError => {}
         _ => return Err(Reason::Misbehaving),
     }
-    let additional = answer.opt().is_some() || !answer.additional_records.is_empty();
-    let services = answer.answers.iter().filter_map(|record| match &record.rdata {
+    let additional = response.opt().is_some() || !response.additional_records.is_empty();
+    let services = response.answers.iter().filter_map(|record| match &record.rdata {
         RData::SRV(record) => Some(Service {
             priority: record.priority,
             weight: record.weight,
@@ -197,7 +197,7 @@ fn parse_response(answer: &[u8]) -> Result<Vec<Service>, Reason> {
     });
     match services.collect::<Vec<_>>() {
         found if !found.is_empty() => Ok(found),
-        _ if answer.answers.is_empty() && !additional && !has_any(&answer, knows) => Err(Reason::LameReferral),
+        _ if response.answers.is_empty() && !additional && !has_any(&response, knows) => Err(Reason::LameReferral),
         _ => Err(Reason::NoSuchHost),
     }
 }
@@ -272,7 +272,7 @@ mod tests {
         }
     }
 
-    fn answer(rcode: RCODE, flags: PacketFlag, targets: &[&str]) -> Result<Vec<Service>, Reason> {
+    fn parsed(rcode: RCODE, flags: PacketFlag, targets: &[&str]) -> Result<Vec<Service>, Reason> {
         let mut packet = Packet::new_reply(1);
         *packet.rcode_mut() = rcode;
         packet.set_flags(flags);
@@ -290,13 +290,13 @@ mod tests {
     fn responses_are_classified_as_in_go() {
         let own = PacketFlag::AUTHORITATIVE_ANSWER;
         let service = |target: &str| Service { priority: 1, weight: 2, target: target.into(), port: 2379 };
-        assert_eq!(answer(RCODE::NoError, own, &["m1.d", "m2.d"]).unwrap(), [service("m1.d."), service("m2.d.")]);
-        assert!(matches!(answer(RCODE::NameError, own, &[]), Err(Reason::NoSuchHost)));
-        assert!(matches!(answer(RCODE::NoError, own, &[]), Err(Reason::NoSuchHost)));
-        assert!(matches!(answer(RCODE::NoError, PacketFlag::RECURSION_AVAILABLE, &[]), Err(Reason::NoSuchHost)));
-        assert!(matches!(answer(RCODE::NoError, PacketFlag::empty(), &[]), Err(Reason::LameReferral)));
-        assert!(matches!(answer(RCODE::ServerFailure, own, &[]), Err(Reason::Misbehaving)));
-        assert!(matches!(answer(RCODE::Refused, own, &["m1.d"]), Err(Reason::Misbehaving)));
+        assert_eq!(parsed(RCODE::NoError, own, &["m1.d", "m2.d"]).unwrap(), [service("m1.d."), service("m2.d.")]);
+        assert!(matches!(parsed(RCODE::NameError, own, &[]), Err(Reason::NoSuchHost)));
+        assert!(matches!(parsed(RCODE::NoError, own, &[]), Err(Reason::NoSuchHost)));
+        assert!(matches!(parsed(RCODE::NoError, PacketFlag::RECURSION_AVAILABLE, &[]), Err(Reason::NoSuchHost)));
+        assert!(matches!(parsed(RCODE::NoError, PacketFlag::empty(), &[]), Err(Reason::LameReferral)));
+        assert!(matches!(parsed(RCODE::ServerFailure, own, &[]), Err(Reason::Misbehaving)));
+        assert!(matches!(parsed(RCODE::Refused, own, &["m1.d"]), Err(Reason::Misbehaving)));
         assert!(matches!(parse_response(b"short"), Err(Reason::Malformed)));
     }
 }

@@ -118,8 +118,8 @@ impl Draw {
         if sent && self.percent(2) {
             let (name, metadata) = self.one(&METADATA);
             // Messages on a stream are not corrupted, because that would end the stream and its comparison.
-            let damages = matches!(metadata, Metadata::Cut | Metadata::UnknownField);
-            if !(damages && line.contains("Watch.Watch")) && line != lease::REVOKE_SHORT {
+            let corrupts = matches!(metadata, Metadata::Cut | Metadata::UnknownField);
+            if !(corrupts && line.contains("Watch.Watch")) && line != lease::REVOKE_SHORT {
                 *line = format!("%{name} {line}");
             }
         }

@@ -14,7 +14,7 @@ use super::error::Fallible;
 /// Longer than any line of either side.
 const LINE_BYTES_MAX: u64 = 4_096;
 /// Booting a node takes a second or two; a busy machine is slower.
-const ANSWER_LIMIT: Duration = Duration::from_secs(120);
+const RESPONSE_TIMEOUT: Duration = Duration::from_secs(120);
 
 /// The faults that can be applied to a node.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -76,25 +76,25 @@ pub async fn serve(cluster: &Cluster, socket: &Path) -> Fallible<()> {
     loop {
         let (stream, _) = listener.accept().await?;
         // The client may have disconnected.
-        if let Err(error) = answer(cluster, stream).await {
+        if let Err(error) = respond(cluster, stream).await {
             eprintln!("a request was not answered: {error}");
         }
     }
 }
 
-async fn answer(cluster: &Cluster, mut stream: UnixStream) -> Fallible<()> {
+async fn respond(cluster: &Cluster, mut stream: UnixStream) -> Fallible<()> {
     let (reader, mut writer) = stream.split();
     let mut line = String::new();
     let mut reader = BufReader::new(reader.take(LINE_BYTES_MAX));
-    tokio::time::timeout(ANSWER_LIMIT, reader.read_line(&mut line)).await??;
-    let said = match line.trim().parse() {
+    tokio::time::timeout(RESPONSE_TIMEOUT, reader.read_line(&mut line)).await??;
+    let response = match line.trim().parse() {
         Ok(request) => match tokio::task::block_in_place(|| perform(cluster, &request)) {
-            Ok(said) => format!("ok {said}\n"),
+            Ok(response) => format!("ok {response}\n"),
             Err(error) => format!("error {error}\n"),
         },
         Err(error) => format!("error {error}\n"),
     };
-    Ok(writer.write_all(said.as_bytes()).await?)
+    Ok(writer.write_all(response.as_bytes()).await?)
 }
 
 fn perform(cluster: &Cluster, request: &Request) -> quorate_e2e::kubernetes::Result<String> {
@@ -117,11 +117,11 @@ async fn ask(attached: &Attached, request: &Request) -> Fallible<String> {
         .await
         .map_err(|error| format!("the cluster's supervisor does not listen on {}: {error}", socket.display()))?;
     stream.write_all(format!("{request}\n").as_bytes()).await?;
-    let mut said = String::new();
-    let mut answer = stream.take(LINE_BYTES_MAX);
-    let answered = answer.read_to_string(&mut said);
-    tokio::time::timeout(ANSWER_LIMIT, answered).await.map_err(|_| "the cluster's supervisor does not answer")??;
-    match said.trim_end().split_once(' ').unwrap_or((said.trim_end(), "")) {
+    let mut response = String::new();
+    let mut reader = stream.take(LINE_BYTES_MAX);
+    let read = reader.read_to_string(&mut response);
+    tokio::time::timeout(RESPONSE_TIMEOUT, read).await.map_err(|_| "the cluster's supervisor does not answer")??;
+    match response.trim_end().split_once(' ').unwrap_or((response.trim_end(), "")) {
         ("ok", text) => Ok(text.to_owned()),
         (_, error) => Err(error.to_owned().into()),
     }

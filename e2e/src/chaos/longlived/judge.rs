@@ -86,7 +86,7 @@ impl Line {
 
     /// Whether the client was rejected by a learner at a time when there was one. At any other time, a voter would have
     /// mistaken itself for a learner.
-    pub fn is_refusal_by_learner(&self, learning: &[Range<SystemTime>]) -> bool {
+    pub fn is_rejection_by_learner(&self, learning: &[Range<SystemTime>]) -> bool {
         let seconds = |time: SystemTime| time.duration_since(UNIX_EPOCH).unwrap_or_default().as_secs_f64();
         let was_then =
             |time: &Range<SystemTime>| (seconds(time.start)..seconds(time.end) + PROMOTION_SECONDS).contains(&self.at);
@@ -174,7 +174,7 @@ mod tests {
         let time = |seconds| UNIX_EPOCH + std::time::Duration::from_secs(seconds);
         let is_excused = |at, why: &str| {
             let line = Line { at, saw: "end".into(), why: why.into(), ..Line::default() };
-            line.is_refusal_by_learner(&[time(100)..time(110), time(200)..time(210)])
+            line.is_rejection_by_learner(&[time(100)..time(110), time(200)..time(210)])
         };
         assert_eq!(
             [99.0, 105.0, 112.0, 150.0, 205.0].map(|at| is_excused(at, LEARNER)),

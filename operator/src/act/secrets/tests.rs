@@ -32,7 +32,7 @@ type Stored = BTreeMap<SecretKind, Secret>;
 #[derive(Clone, Copy, Debug, PartialEq)]
 enum Loss {
     Deleted,
-    Damaged,
+    Corrupt,
     /// The Secret is rolled back to before all others were recreated.
     Restored,
 }
@@ -80,7 +80,7 @@ impl World {
         let mut stored = stored.clone();
         match loss {
             Loss::Deleted => drop(stored.remove(&kind)),
-            Loss::Damaged => {
+            Loss::Corrupt => {
                 if let Some(data) = stored.get_mut(&kind).and_then(|secret| secret.data.as_mut()) {
                     data.insert(LEAF_CERTIFICATE.to_owned(), ByteString(b"damaged".to_vec()));
                 }
@@ -188,7 +188,7 @@ fn trust_is_restored_after_any_three_secrets_are_deleted_in_any_order() {
 #[test]
 fn trust_is_restored_after_secrets_are_corrupted_or_restored_from_an_old_backup() {
     for plane in PLANES {
-        let world = World::new(plane, &[Loss::Deleted, Loss::Damaged, Loss::Restored]);
+        let world = World::new(plane, &[Loss::Deleted, Loss::Corrupt, Loss::Restored]);
         // The CAs in the backup are no longer trusted.
         let present = world.settle(&Stored::new());
         world.explore(&present, 0, 2, &[]);

@@ -39,10 +39,10 @@ pub(super) fn next(cluster: &Cluster<'_>, seen: &Backups) -> Option<(Act, String
         let why = format!("stopping continuous backup: {why}");
         return Some((Act::StopShipping { name: job::continuous::name(desired), uid }, why));
     };
-    let place = backup.destination.place();
+    let location = backup.destination.location();
     // After the destination or the key changes, the old settings stay in use until a full backup with the new ones
     // exists.
-    let stored = seen.made.iter().filter(|one| one.is_of(desired) && one.is_stored_in(&place));
+    let stored = seen.made.iter().filter(|one| one.is_of(desired) && one.is_stored_in(&location));
     // A running pod records new members itself, so it is not restarted for another archive.
     let archive =
         live.map_or_else(|| stored.clone().find_map(|one| one.status.archive.as_deref()), job::continuous::archive);
@@ -57,10 +57,10 @@ pub(super) fn next(cluster: &Cluster<'_>, seen: &Backups) -> Option<(Act, String
         job::set_archive(&mut document, archive);
     }
     let why = match live {
-        None => format!("starting continuous backup to {place}"),
+        None => format!("starting continuous backup to {location}"),
         Some(live) => {
             let path = render::holds(live, &document).err()?;
-            format!("updating the Deployment for continuous backup to {place}: {path} differs")
+            format!("updating the Deployment for continuous backup to {location}: {path} differs")
         }
     };
     Some((Act::Ship { document: Box::new(document) }, why))
@@ -73,7 +73,7 @@ pub fn keeps_up(observed: &Observed) -> bool {
 
 /// The failure to report if the lag is too high. Without a quorum there are no writes, and another condition reports
 /// that.
-pub fn trouble(observed: &Observed) -> Option<Failure> {
+pub fn problem(observed: &Observed) -> Option<Failure> {
     let seen = observed.continuous.as_ref().filter(|seen| seen.behind > BEHIND_MAX)?;
     observed.configuration.as_ref()?;
     let Failure { reason, message } = match &seen.report {

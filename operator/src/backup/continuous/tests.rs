@@ -31,7 +31,7 @@ fn act(cluster: &Cluster<'_>, seen: &mut Backups) -> &'static str {
 }
 
 #[test]
-fn continuous_backup_is_told_its_archive_when_it_starts_and_is_not_restarted_for_another() {
+fn continuous_backup_gets_its_archive_when_it_starts_and_is_not_restarted_for_another() {
     let (desired, mut seen) = (asking(), Backups { made: vec![complete("first", 2)], ..Backups::default() });
     for (archive, expected) in [("00c1-ab", "ShipChanges"), ("00c1-cd", "nothing")] {
         seen.made[0].status.archive = Some(archive.to_owned());
@@ -117,7 +117,7 @@ fn foreign_or_terminating_deployment_is_left_alone() {
 #[test]
 fn high_lag_is_reported_with_its_reason() {
     let mut observed = fixture::running(&fixture::desired(3), 3);
-    assert_eq!((trouble(&observed), shown(&observed, None)), (None, None));
+    assert_eq!((problem(&observed), shown(&observed, None)), (None, None));
     let report = |reason: &str| FollowReport {
         behind_revisions: 900,
         inventory: None,
@@ -125,28 +125,34 @@ fn high_lag_is_reported_with_its_reason() {
         reason: reason.to_owned(),
         message: "no room is left".to_owned(),
     };
-    let refused = Failure { reason: "PlaceRefuses".to_owned(), message: "the bucket refuses".to_owned() };
-    for (seconds, answer, pod, status, said) in [
+    let rejection = Failure { reason: "PlaceRefuses".to_owned(), message: "the bucket refuses".to_owned() };
+    for (seconds, response, pod, status, reported) in [
         (10, Some(report("")), None, (0, Some(0)), None),
         (60, Some(report("PlaceFull")), None, (64, Some(1_024)), None),
         (61, Some(report("PlaceFull")), None, (64, Some(1_024)), Some(("PlaceFull", "lags by up to 64 s: no"))),
-        (99, Some(report("")), Some(refused.clone()), (128, Some(1_024)), Some(("Behind", "the destination is slow"))),
-        (99, None, Some(refused), (128, None), Some(("PlaceRefuses", "the bucket refuses"))),
+        (
+            99,
+            Some(report("")),
+            Some(rejection.clone()),
+            (128, Some(1_024)),
+            Some(("Behind", "the destination is slow")),
+        ),
+        (99, None, Some(rejection), (128, None), Some(("PlaceRefuses", "the bucket refuses"))),
         (99, None, None, (128, None), Some(("NoAnswer", "does not respond"))),
     ] {
         let behind = SignedDuration::from_secs(seconds);
         let seen =
-            ObservedContinuousBackup { report: answer, trouble: pod, behind, ..ObservedContinuousBackup::default() };
+            ObservedContinuousBackup { report: response, trouble: pod, behind, ..ObservedContinuousBackup::default() };
         observed.continuous = Some(seen);
         let shown = shown(&observed, None).unwrap();
         assert_eq!((shown.behind_seconds, shown.behind_revisions), status, "{seconds} s");
-        let trouble = trouble(&observed);
-        assert_eq!(trouble.as_ref().map(|trouble| trouble.reason.as_str()), said.map(|(reason, _)| reason));
-        let message = trouble.map(|trouble| trouble.message).unwrap_or_default();
-        assert!(message.contains(said.map_or("", |(_, text)| text)), "{message}");
+        let problem = problem(&observed);
+        assert_eq!(problem.as_ref().map(|problem| problem.reason.as_str()), reported.map(|(reason, _)| reason));
+        let message = problem.map(|problem| problem.message).unwrap_or_default();
+        assert!(message.contains(reported.map_or("", |(_, text)| text)), "{message}");
     }
     observed.configuration = None;
-    assert_eq!(trouble(&observed), None, "nothing can be written");
+    assert_eq!(problem(&observed), None, "nothing can be written");
 }
 
 #[test]

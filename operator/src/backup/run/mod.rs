@@ -47,7 +47,7 @@ pub(super) fn next(cluster: Option<&Cluster<'_>>, seen: &Backups, now: Timestamp
 }
 
 /// Fails a backup for an external reason, such as a Job that Kubernetes rejects.
-pub fn refused(backup: &ObservedBackup, why: &str, now: Timestamp) -> Option<(Act, String)> {
+pub fn rejected(backup: &ObservedBackup, why: &str, now: Timestamp) -> Option<(Act, String)> {
     let failure = Failure::new(BackupReason::Refused, why);
     fails(backup, &failure, now)
 }
@@ -117,10 +117,10 @@ impl Run<'_> {
                 &format!("canceled so that the next backup can start{}", stuck(backup)),
             );
         }
-        let place = destination.place();
-        if let Some(before) = under_way.and_then(|status| status.place.as_ref()).filter(|before| **before != place) {
+        let location = destination.location();
+        if let Some(before) = under_way.and_then(|status| status.place.as_ref()).filter(|before| **before != location) {
             let message = format!(
-                "the backup started in {before}, but spec.backup now names {place}: create another QuorateBackup"
+                "the backup started in {before}, but spec.backup now names {location}: create another QuorateBackup"
             );
             return self.fails(BackupReason::DestinationChanged, &message);
         }
@@ -133,7 +133,7 @@ impl Run<'_> {
             }
             BackupPhase::Waiting => {
                 let begun = |status: &mut QuorateBackupStatus| {
-                    (status.started_at, status.place) = (Some(whole_seconds(now)), Some(place));
+                    (status.started_at, status.place) = (Some(whole_seconds(now)), Some(location));
                 };
                 write_status(
                     backup,
@@ -153,8 +153,8 @@ impl Run<'_> {
                 let create = Act::Create {
                     backup: Box::new(backup.clone()),
                     destination: Box::new(destination.clone()),
-                    unless_taken: self.is_new_to(&place),
-                    archive: self.own_in(&place).find_map(|one| one.status.archive.clone()),
+                    unless_taken: self.is_new_to(&location),
+                    archive: self.own_in(&location).find_map(|one| one.status.archive.clone()),
                 };
                 self.job(&job::create_name(&backup.name), create, |made: CreateReport| self.made(made))
             }
@@ -185,17 +185,18 @@ impl Run<'_> {
 
     /// Whether any backups already in this destination are unrelated to the cluster. Related ones are those it was
     /// restored from, and its own from before a quorum recovery.
-    fn is_new_to(&self, place: &str) -> bool {
+    fn is_new_to(&self, location: &str) -> bool {
         let desired = self.cluster.desired;
-        let is_origin = restore::source(desired).is_some_and(|source| source.place() == place);
+        let is_origin = restore::source(desired).is_some_and(|source| source.location() == location);
         // After an in-place restore, `quoratectl` still requires that the destination's owner has stopped.
-        let is_predecessors = desired.is_restored_in_place && self.seen.made.iter().any(|one| one.is_stored_in(place));
-        !is_origin && !is_predecessors && self.own_in(place).next().is_none()
+        let is_predecessors =
+            desired.is_restored_in_place && self.seen.made.iter().any(|one| one.is_stored_in(location));
+        !is_origin && !is_predecessors && self.own_in(location).next().is_none()
     }
 
     /// The cluster's backups in a destination, newest first.
-    fn own_in(&self, place: &str) -> impl Iterator<Item = &ObservedBackup> {
-        self.seen.made.iter().rev().filter(move |one| one.is_of(self.cluster.desired) && one.is_stored_in(place))
+    fn own_in(&self, location: &str) -> impl Iterator<Item = &ObservedBackup> {
+        self.seen.made.iter().rev().filter(move |one| one.is_of(self.cluster.desired) && one.is_stored_in(location))
     }
 
     /// Whether the create Job exists.
@@ -238,25 +239,26 @@ impl Run<'_> {
         // Jobs of earlier releases have no hash.
         let is_outdated = !made_of.is_empty() && *made_of != current;
         match state {
-            JobState::Running { trouble } if is_outdated && !trouble.is_empty() => {
+            JobState::Running { trouble: problem } if is_outdated && !problem.is_empty() => {
                 self.stop_job(&format!("the pod of {name} cannot run, and its settings have changed"))
             }
-            JobState::Running { trouble } => {
+            JobState::Running { trouble: problem } => {
                 let QuorateBackupStatus { phase, reason, message, .. } = &backup.status;
-                let said = match trouble.as_str() {
+                let reported = match problem.as_str() {
                     "" if !message.starts_with(STUCK) => return None,
                     "" if *phase == BackupPhase::Running => COPYING.to_owned(),
                     "" => "restoring the backup to verify it".to_owned(),
-                    trouble => format!("{STUCK}{trouble}"),
+                    problem => format!("{STUCK}{problem}"),
                 };
-                write_status(backup, *phase, reason, said, now, |_| {})
+                write_status(backup, *phase, reason, reported, now, |_| {})
             }
-            JobState::Complete { said: Some(said) } => match report::read(Some(said.as_str())) {
+            JobState::Complete { said: Some(reported) } => match report::read(Some(reported.as_str())) {
                 Some(report) => done(report),
                 // A retry would have the same result.
                 None => {
-                    let message =
-                        format!("cannot parse the report of {name}, whose image may be from another release: {said:?}");
+                    let message = format!(
+                        "cannot parse the report of {name}, whose image may be from another release: {reported:?}"
+                    );
                     self.fails(FailureReason::NotSupported, &message)
                 }
             },
@@ -265,8 +267,8 @@ impl Run<'_> {
                 let act = Act::DeleteJob { job: name.to_owned(), uid: uid.clone() };
                 Some((act, format!("the result of {name} is lost")))
             }
-            JobState::Failed { said, why } => {
-                let mut failure = report::failure(said.as_deref(), why);
+            JobState::Failed { said: reported, why } => {
+                let mut failure = report::failure(reported.as_deref(), why);
                 if failure.reason == BackupReason::TimedOut {
                     // The pod may have been pending throughout, for example on a missing Secret.
                     failure.message.push_str(&stuck(backup));
@@ -281,8 +283,8 @@ impl Run<'_> {
         if let Some(forgotten) = retention::deleted(self.seen, self.backup, &made, self.now) {
             return Some(forgotten);
         }
-        if let Some((listed, place)) = made.inventory.as_ref().zip(self.backup.status.place.as_ref())
-            && let Some(lost) = self.seen.made.iter().find(|one| listed.lacks(place, one))
+        if let Some((listed, location)) = made.inventory.as_ref().zip(self.backup.status.place.as_ref())
+            && let Some(lost) = self.seen.made.iter().find(|one| listed.lacks(location, one))
         {
             return inventory::mark(lost, self.now);
         }

@@ -10,12 +10,12 @@ use crate::plan::fixture::{self, desired};
 
 const MADE: &str = r#"{"name":"20260101T000000Z-r9","cluster":"00c1-ab","time":"2026-01-01T00:00:00Z","revision":9,"hash":7,"keys":3,"bytes":90}"#;
 
-fn complete(said: &str) -> JobState {
-    JobState::Complete { said: Some(said.to_owned()) }
+fn complete(report: &str) -> JobState {
+    JobState::Complete { said: Some(report.to_owned()) }
 }
 
-fn failed(said: &str) -> JobState {
-    JobState::Failed { said: Some(said.to_owned()), why: "BackoffLimitExceeded".to_owned() }
+fn failed(report: &str) -> JobState {
+    JobState::Failed { said: Some(report.to_owned()), why: "BackoffLimitExceeded".to_owned() }
 }
 
 /// The next action in a cluster that has backups configured.
@@ -63,8 +63,8 @@ fn backups_reported_as_pruned_are_deleted_even_if_the_operator_counts_fewer() {
     of_schedule.spec.schedule = Some("nightly".to_owned());
     let made = vec![of_schedule, good("second", 2), good("third", 3), one];
     let mut seen = Backups { made, ..Backups::default() };
-    let said = MADE.replace('}', r#","deleted":["by-hand","second-stored","first-stored"]}"#);
-    seen.jobs.insert("b-create".to_owned(), job(&seen.made[3], complete(&said)));
+    let report = MADE.replace('}', r#","deleted":["by-hand","second-stored","first-stored"]}"#);
+    seen.jobs.insert("b-create".to_owned(), job(&seen.made[3], complete(&report)));
     let Some(Act::DeleteBackup { backup }) = act(&seen, 0) else { panic!("{:?}", act(&seen, 0)) };
     assert_eq!(backup.name, "first");
     seen.made.remove(0);
@@ -97,7 +97,7 @@ fn failures_are_reported_with_their_reason() {
     }
     // A pod that cannot start is not a failure yet, and the message is cleared when it starts.
     let mut seen = Backups { made: vec![running(BackupPhase::Running)], ..Backups::default() };
-    let pending = |trouble: &str| JobState::Running { trouble: trouble.to_owned() };
+    let pending = |problem: &str| JobState::Running { trouble: problem.to_owned() };
     seen.jobs.insert("b-create".to_owned(), job(&seen.made[0], pending("no node has room")));
     assert_eq!(apply_status(&mut seen).message, "its pod does not run: no node has room");
     assert_eq!(act(&seen, 0), None, "it is said already");
@@ -115,13 +115,13 @@ fn backup_whose_pod_never_ran_reports_why_when_it_times_out() {
     (one.status.phase, one.status.started_at) = (BackupPhase::Running, Some(whole_seconds(time(1))));
     let seen = Backups { made: vec![one], ..Backups::default() };
     let late = || failed("{\"reason\":\"TimedOut\",\"message\":\"it took too long\"}");
-    for (trouble, expected) in
+    for (problem, expected) in
         [("", "it took too long"), ("no Secret", "it took too long: its pod does not run: no Secret")]
     {
         let mut seen = seen.clone();
-        let waiting = JobState::Running { trouble: trouble.to_owned() };
+        let waiting = JobState::Running { trouble: problem.to_owned() };
         seen.jobs.insert("b-create".to_owned(), job(&seen.made[0], waiting));
-        if !trouble.is_empty() {
+        if !problem.is_empty() {
             apply_status(&mut seen);
         }
         seen.jobs.insert("b-create".to_owned(), job(&seen.made[0], late()));
@@ -225,7 +225,7 @@ fn sources_put_the_leader_last_and_omit_fenced_members_and_jobs_use_the_running_
     let seen = Cluster::new(&desired, &observed);
     assert_eq!((seen.sources, seen.template.version.as_str(), seen.room.as_str()), (vec![1, 2, 0], "0.1.0", "1Gi"));
     let fenced = MemberState { phase: MemberPhase::Fenced, ..fixture::state(&desired, 1, 3) };
-    observed.members.insert(1, fixture::answered(fenced));
+    observed.members.insert(1, fixture::responding(fenced));
     assert_eq!(Cluster::new(&desired, &observed).sources, [2, 0]);
     observed.configuration = None;
     assert!(Cluster::new(&desired, &observed).sources.is_empty(), "nobody decides");

@@ -72,7 +72,7 @@ pub(super) fn late(desired: &Desired, made: &[ObservedBackup], now: Timestamp) -
 }
 
 /// Why the schedule in `spec.backup` is invalid, if it is.
-pub(super) fn trouble(desired: &Desired) -> Option<String> {
+pub(super) fn problem(desired: &Desired) -> Option<String> {
     let backup = desired.backup.as_ref()?;
     let error = Times::parse(backup.schedule.as_ref()?, &backup.time_zone).err()?;
     Some(format!("no backups are scheduled: spec.backup.{error}"))

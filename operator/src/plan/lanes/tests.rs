@@ -54,7 +54,8 @@ fn silent() -> ObservedMember {
 
 /// The reason of the membership lane's wait or stall.
 fn membership(decision: &Decision) -> &'static str {
-    match decision.answers.iter().find(|answer| answer.lane == Lane::Membership).map(|answer| &answer.step) {
+    match decision.answers.iter().find(|lane_step| lane_step.lane == Lane::Membership).map(|lane_step| &lane_step.step)
+    {
         Some(Step::Wait { reason, .. }) => reason,
         Some(Step::Stall(stall)) => stall.reason,
         other => panic!("it was to wait, not {other:?}"),

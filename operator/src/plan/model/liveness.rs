@@ -28,12 +28,12 @@ pub enum Repair {
 pub struct Liveness {
     repair: Repair,
     /// States from which a healthy cluster was reached.
-    proven: HashSet<u64>,
+    verified: HashSet<u64>,
 }
 
 impl Liveness {
     pub fn new(repair: Repair) -> Self {
-        Self { repair, proven: HashSet::new() }
+        Self { repair, verified: HashSet::new() }
     }
 
     /// Runs Kubernetes, the operator, the clock and the administrator, each only while those before it have nothing to do.
@@ -46,8 +46,8 @@ impl Liveness {
         for _ in 0..STEPS_MAX {
             world = world.without_history();
             let key = BuildHasherDefault::<DefaultHasher>::default().hash_one((&world, now));
-            if self.proven.contains(&key) {
-                self.proven.extend(path);
+            if self.verified.contains(&key) {
+                self.verified.extend(path);
                 return Ok(());
             }
             path.push(key);
@@ -63,7 +63,7 @@ impl Liveness {
             } else if !world.endangered().is_empty() && !world.is_budget_closed() {
                 return Err(Violation("evictions are allowed while a voter's PVC is terminating".to_owned()));
             } else if is_idle && is_healthy(&world) {
-                self.proven.insert(key);
+                self.verified.insert(key);
             } else if !has_waited {
                 (now, has_waited) = (now + IDLE, true);
             } else {

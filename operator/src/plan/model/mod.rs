@@ -204,7 +204,7 @@ fn successors(state: &State) -> Result<Vec<State>, Violation> {
         let changed = if world.orders.is_empty() {
             vec![world.ordered(fence), world.ordered(world.confirmation())]
         } else {
-            vec![world.without_orders()]
+            vec![world.without_requests()]
         };
         for world in changed {
             push(world, Budget { orders: budget.orders - 1, ..*budget }, held.clone());

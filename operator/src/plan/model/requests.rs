@@ -75,7 +75,7 @@ fn deleting_the_request_cancels_a_recovery_until_the_survivor_has_left_its_clust
     let mut world = lost.ordered(lost.confirmation());
     let mut steps = 0;
     while cluster(&world) == cluster(&lost) {
-        let end = called_off(world.without_orders(), steps);
+        let end = called_off(world.without_requests(), steps);
         let act = next_act(&world, None);
         // An action that another operator planned earlier arrives late.
         if let Some(late) = &act {
@@ -88,7 +88,7 @@ fn deleting_the_request_cancels_a_recovery_until_the_survivor_has_left_its_clust
         steps += 1;
     }
     assert!(steps > 2, "its status, the record and the fence come first");
-    let (end, step) = rest(world.without_orders()).unwrap();
+    let (end, step) = rest(world.without_requests()).unwrap();
     assert!(matches!(step, Step::Steady) && end.is_whole(), "{step:?}");
 }
 
@@ -112,7 +112,7 @@ fn about_to_recover(mut world: World) -> (World, Planned) {
 fn recovery_that_is_cancelled_and_requested_again_completes_despite_a_delayed_first_rpc() {
     let (lost, _) = rest(without_majority(whole(3), Claim::Data)).unwrap();
     let (first, late) = about_to_recover(lost.ordered(lost.confirmation()));
-    let (called_off, _) = rest(first.without_orders()).unwrap();
+    let (called_off, _) = rest(first.without_requests()).unwrap();
     let mut anew = called_off.ordered(called_off.confirmation());
     anew.orders[0].uid = "order-uid-anew".to_owned();
     let (second, own) = about_to_recover(anew);
@@ -131,6 +131,6 @@ fn fenced_member_serves_again_when_its_request_is_deleted() {
     let fence = Task::Fence { member: "main-1".to_owned() };
     let (fenced, _) = rest(whole(3).ordered(fence)).unwrap();
     assert!(fenced.decides() && !fenced.is_whole());
-    let (end, step) = rest(fenced.without_orders()).unwrap();
+    let (end, step) = rest(fenced.without_requests()).unwrap();
     assert!(matches!(step, Step::Steady) && end.is_whole(), "{step:?}");
 }

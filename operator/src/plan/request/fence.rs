@@ -5,8 +5,8 @@
 use crate::observed::{MemberPhase, MemberState, OperationRequest, Task};
 use crate::reason::RequestReason;
 
-use super::{Progress, Refused, Request};
-use crate::plan::facts::{answered, state};
+use super::{Progress, Rejection, Request};
+use crate::plan::facts::{responding, state};
 use crate::plan::open_requests::is_running;
 use crate::plan::{Action, Context, Step};
 
@@ -26,7 +26,7 @@ pub(in crate::plan) fn lift(context: Context<'_>) -> Option<Step> {
     };
     // An earlier release does not report the generation that the next request must exceed.
     let can_be_lifted = |state: &MemberState| state.phase == MemberPhase::Fenced && state.fence_generation > 0;
-    let mut fenced = answered(observed).filter(|(_, state)| can_be_lifted(state));
+    let mut fenced = responding(observed).filter(|(_, state)| can_be_lifted(state));
     let (ordinal, state) = fenced.find(|(ordinal, state)| !is_asked_for(*ordinal, state))?;
     let why =
         if is_needed { "there is no quorum without it" } else { "no QuorateOperation requests its fence any more" };
@@ -47,12 +47,12 @@ fn are_needed_for_quorum(context: Context<'_>) -> bool {
 }
 
 impl Request<'_> {
-    pub(super) fn fence(&self, member: &str) -> Result<Progress, Refused> {
+    pub(super) fn fence(&self, member: &str) -> Result<Progress, Rejection> {
         let observed = self.context.observed;
         let (ordinal, id) = self.voter(member)?;
         let seen = state(observed, ordinal).zip(observed.pods.get(&ordinal));
         let Some(before) = self.before() else {
-            let is_earlier = |state: &MemberState| state.phase == MemberPhase::Running && !state.tells_its_log();
+            let is_earlier = |state: &MemberState| state.phase == MemberPhase::Running && !state.reports_log_end();
             if let Some((state, _)) = seen.filter(|(state, _)| is_earlier(state)) {
                 return self.not_yet(self.not_supported(ordinal, state, "raise spec.version"));
             }
@@ -60,7 +60,7 @@ impl Request<'_> {
         };
         if before != id.to_string() {
             let message = format!("{member} is now member {id}, but member {before} was fenced");
-            return Err(Refused(RequestReason::AnotherMember, message));
+            return Err(Rejection(RequestReason::AnotherMember, message));
         }
         let holds = || {
             let message = format!("{member} is fenced until this QuorateOperation is deleted; its volume is kept");

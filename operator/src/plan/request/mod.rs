@@ -48,7 +48,7 @@ enum Progress {
 }
 
 /// Why a request fails: a one-word reason and a message.
-struct Refused(RequestReason, String);
+struct Rejection(RequestReason, String);
 
 /// Running requests come first, then the oldest. A waiting request is skipped, because it may be waiting for a later
 /// one.
@@ -78,7 +78,7 @@ pub(super) fn ended(context: Context<'_>) -> Option<Step> {
 }
 
 /// Whether a voter with a ready pod did not respond. It may respond in the next reconcile.
-fn misses_an_answer(context: Context<'_>) -> bool {
+fn misses_a_response(context: Context<'_>) -> bool {
     let is_silent = |ordinal: &u32| is_ready(context, *ordinal) && state(context.observed, *ordinal).is_none();
     context.facts.voters.keys().any(is_silent)
 }
@@ -125,11 +125,11 @@ impl Request<'_> {
         };
         if let Some(operation) = self.record.operation.as_ref().filter(is_first) {
             let pod = self.context.desired.pod(operation.ordinal);
-            return self.answer(Progress::Waits(format!("waiting for {} of {pod}", operation.kind())));
+            return self.step_for(Progress::Waits(format!("waiting for {} of {pod}", operation.kind())));
         }
         match self.progress() {
-            Ok(progress) => self.answer(progress),
-            Err(Refused(reason, message)) => self.write_status(OperationPhase::Failed, reason, message, None),
+            Ok(progress) => self.step_for(progress),
+            Err(Rejection(reason, message)) => self.write_status(OperationPhase::Failed, reason, message, None),
         }
     }
 
@@ -148,7 +148,7 @@ impl Request<'_> {
         is_updated && self.context.desired.ordinal(member) == Some(operation.ordinal)
     }
 
-    fn progress(&self) -> Result<Progress, Refused> {
+    fn progress(&self) -> Result<Progress, Rejection> {
         match &self.seen.task {
             Task::MoveLeader { to } => self.move_leader(to.as_deref()),
             Task::Restart { member } => self.restart(member),
@@ -164,11 +164,11 @@ impl Request<'_> {
         }
     }
 
-    fn answer(&self, progress: Progress) -> Option<Step> {
+    fn step_for(&self, progress: Progress) -> Option<Step> {
         let phase = if self.before().is_some() { OperationPhase::Running } else { OperationPhase::Waiting };
         match progress {
             // Keep the message until all members respond. Otherwise every missed response would cause a status write.
-            Progress::Waits(_) if self.is_reported_as_waiting() && misses_an_answer(self.context) => None,
+            Progress::Waits(_) if self.is_reported_as_waiting() && misses_a_response(self.context) => None,
             Progress::Waits(message) => self.write_status(phase, RequestReason::Waiting, message, None),
             Progress::Begins(before) => self.write_status(
                 OperationPhase::Running,
@@ -233,44 +233,44 @@ impl Request<'_> {
     }
 
     /// Waits briefly for a transient obstacle to clear, then fails with `QuorumAtRisk`.
-    fn wait_or_fail_for_quorum(&self, why: String) -> Result<Progress, Refused> {
-        self.not_yet(Refused(RequestReason::QuorumAtRisk, why))
+    fn wait_or_fail_for_quorum(&self, why: String) -> Result<Progress, Rejection> {
+        self.not_yet(Rejection(RequestReason::QuorumAtRisk, why))
     }
 
     /// Waits while the request is younger than `AWAY_MAX`, then fails it.
-    fn not_yet(&self, refused: Refused) -> Result<Progress, Refused> {
-        if self.age() < AWAY_MAX { Ok(Progress::Waits(refused.1)) } else { Err(refused) }
+    fn not_yet(&self, rejection: Rejection) -> Result<Progress, Rejection> {
+        if self.age() < AWAY_MAX { Ok(Progress::Waits(rejection.1)) } else { Err(rejection) }
     }
 
     /// Lets the request continue until it is older than `limit`.
-    fn within(&self, limit: SignedDuration, progress: Progress, remedy: &str) -> Result<Progress, Refused> {
+    fn within(&self, limit: SignedDuration, progress: Progress, remedy: &str) -> Result<Progress, Rejection> {
         let message = || format!("timed out after {} minutes: {remedy}", limit.as_mins());
-        if self.age() < limit { Ok(progress) } else { Err(Refused(RequestReason::TimedOut, message())) }
+        if self.age() < limit { Ok(progress) } else { Err(Rejection(RequestReason::TimedOut, message())) }
     }
 
     /// Fails the request if this member's release does not support it.
-    fn require_support(&self, ordinal: u32, remedy: &str) -> Result<(), Refused> {
+    fn require_support(&self, ordinal: u32, remedy: &str) -> Result<(), Rejection> {
         let state = state(self.context.observed, ordinal).filter(|state| state.lacks_maintenance());
         state.map_or(Ok(()), |state| Err(self.not_supported(ordinal, state, remedy)))
     }
 
-    fn not_supported(&self, ordinal: u32, state: &MemberState, remedy: &str) -> Refused {
+    fn not_supported(&self, ordinal: u32, state: &MemberState, remedy: &str) -> Rejection {
         let (pod, version) = (self.context.desired.pod(ordinal), &state.version);
         let message = format!("{pod} runs release {version}, which does not support this operation: {remedy}");
-        Refused(RequestReason::NotSupported, message)
+        Rejection(RequestReason::NotSupported, message)
     }
 
     /// Ordinal and id of a voter.
-    fn voter(&self, pod: &str) -> Result<(u32, Id), Refused> {
+    fn voter(&self, pod: &str) -> Result<(u32, Id), Rejection> {
         let Context { desired, facts, .. } = self.context;
         let voter = desired.ordinal(pod).and_then(|ordinal| Some((ordinal, *facts.voters.get(&ordinal)?)));
         let voters = || facts.voters.keys().map(|ordinal| desired.pod(*ordinal)).collect::<Vec<_>>().join(", ");
         voter.ok_or_else(|| {
-            Refused(RequestReason::NoSuchMember, format!("{pod} is not among the voting members {}", voters()))
+            Rejection(RequestReason::NoSuchMember, format!("{pod} is not among the voting members {}", voters()))
         })
     }
 
-    fn move_leader(&self, to: Option<&str>) -> Result<Progress, Refused> {
+    fn move_leader(&self, to: Option<&str>) -> Result<Progress, Rejection> {
         let Context { desired, observed, facts, .. } = self.context;
         let Some(leader) = facts.leader else { return Ok(Progress::Waits("the cluster has no leader".to_owned())) };
         let can_lead = |ordinal: u32| facts.healthy.contains(&ordinal) && !is_full(observed, ordinal);
@@ -278,7 +278,7 @@ impl Request<'_> {
             let others = facts.voters.iter().filter(|(_, id)| **id != leader);
             let successor = others.map(|(ordinal, _)| *ordinal).find(|ordinal| can_lead(*ordinal));
             let none = || {
-                Refused(RequestReason::QuorumAtRisk, "no other member is healthy and has free disk space".to_owned())
+                Rejection(RequestReason::QuorumAtRisk, "no other member is healthy and has free disk space".to_owned())
             };
             return Ok(Progress::Begins(desired.pod(successor.ok_or_else(none)?)));
         };
@@ -298,7 +298,7 @@ impl Request<'_> {
         }
     }
 
-    fn restart(&self, member: &str) -> Result<Progress, Refused> {
+    fn restart(&self, member: &str) -> Result<Progress, Rejection> {
         let context = self.context;
         let (ordinal, id) = self.voter(member)?;
         let pod = context.observed.pods.get(&ordinal).filter(|pod| !pod.deleting);
@@ -310,15 +310,15 @@ impl Request<'_> {
             return match self.backup_of(pod) {
                 None => Ok(Progress::Begins(pod.uid.clone())),
                 Some(Step::Wait { message, .. }) => Ok(Progress::Waits(message)),
-                Some(Step::Stall(stall)) => Err(Refused(RequestReason::BackupFailed, stall.message)),
+                Some(Step::Stall(stall)) => Err(Rejection(RequestReason::BackupFailed, stall.message)),
                 Some(step) => Ok(Progress::Does(step)),
             };
         };
         match pod {
             Some(pod) if pod.uid == before => match (self.check_restart(member, ordinal, pod)?, self.update_of(pod)) {
                 (Some(progress), _) => Ok(progress),
-                (None, Some(edition)) if self.backup_of(pod).is_none() => {
-                    let action = self.begin(ordinal, Work::Update { edition }, "a member is being updated");
+                (None, Some(revision)) if self.backup_of(pod).is_none() => {
+                    let action = self.begin(ordinal, Work::Update { edition: revision }, "a member is being updated");
                     Ok(Progress::Does(Step::act(action, "a QuorateOperation requested its restart")))
                 }
                 (None, _) => self.leave(
@@ -348,8 +348,9 @@ impl Request<'_> {
     fn update_of(&self, pod: &ObservedPod) -> Option<u32> {
         let desired = self.context.desired;
         let is_manual = desired.strategy == UpdateStrategy::Manual && !desired.update_paused;
-        let wanted = self.record.edition(&desired.template).filter(|wanted| is_manual && *wanted != pod.edition)?;
-        let has_failed = self.record.other_edition(wanted).is_some_and(|edition| edition.failure.is_some());
+        let wanted =
+            self.record.template_revision(&desired.template).filter(|wanted| is_manual && *wanted != pod.edition)?;
+        let has_failed = self.record.other_template_revision(wanted).is_some_and(|revision| revision.failure.is_some());
         (!has_failed).then_some(wanted)
     }
 
@@ -359,7 +360,7 @@ impl Request<'_> {
     }
 
     /// What must happen before this pod may be deleted; an error if it must not be deleted.
-    fn check_restart(&self, member: &str, ordinal: u32, pod: &ObservedPod) -> Result<Option<Progress>, Refused> {
+    fn check_restart(&self, member: &str, ordinal: u32, pod: &ObservedPod) -> Result<Option<Progress>, Rejection> {
         let Context { desired, observed, facts, .. } = self.context;
         // During another pod's replacement, or before the StatefulSet controller has seen the current template, the pod
         // would be recreated from the wrong template.
@@ -376,7 +377,7 @@ impl Request<'_> {
                 .wait_or_fail_for_quorum(format!("cannot restart {member} while another member does not respond"))
                 .map(Some),
             Err(Obstacle::Lasting(why)) => {
-                Err(Refused(RequestReason::QuorumAtRisk, format!("cannot restart {member}: {why}")))
+                Err(Rejection(RequestReason::QuorumAtRisk, format!("cannot restart {member}: {why}")))
             }
         }
     }
@@ -389,7 +390,7 @@ impl Request<'_> {
         pod: &ObservedPod,
         last: Action,
         why: &'static str,
-    ) -> Result<Progress, Refused> {
+    ) -> Result<Progress, Rejection> {
         let context = self.context;
         let started_at = self.seen.status.as_ref().and_then(|status| status.started_at).unwrap_or(context.now);
         let work = Work::Update { edition: pod.edition };
@@ -397,19 +398,19 @@ impl Request<'_> {
         let others = context.facts.voters.len() > 1;
         let step = others.then(|| depart::next(context, &departure, id, why)).flatten();
         match step {
-            Some(Step::Stall(stall)) => Err(Refused(RequestReason::QuorumAtRisk, stall.message)),
+            Some(Step::Stall(stall)) => Err(Rejection(RequestReason::QuorumAtRisk, stall.message)),
             Some(step) => Ok(Progress::Does(step)),
             None => Ok(Progress::Does(Step::act(last, why))),
         }
     }
 
-    fn replace(&self, member: &str, id: Id) -> Result<Progress, Refused> {
+    fn replace(&self, member: &str, id: Id) -> Result<Progress, Rejection> {
         let Context { desired, facts, .. } = self.context;
         if self.before().is_none() {
             let (ordinal, now) = self.voter(member)?;
             if now != id {
                 let message = format!("{member} is now member {now}, not {id}: no member is replaced");
-                return Err(Refused(RequestReason::AnotherMember, message));
+                return Err(Rejection(RequestReason::AnotherMember, message));
             }
             return Ok(self.spare(member, ordinal)?.unwrap_or_else(|| Progress::Begins(id.to_string())));
         }
@@ -419,7 +420,7 @@ impl Request<'_> {
                 if let Some(progress) = self.spare(member, ordinal)? {
                     return Ok(progress);
                 }
-                let unknown = || Refused(RequestReason::NoSuchMember, format!("the record has no disk for {member}"));
+                let unknown = || Rejection(RequestReason::NoSuchMember, format!("the record has no disk for {member}"));
                 let disk = self.record.member(ordinal).ok_or_else(unknown)?.disk.clone();
                 let work = Work::Remove { disk, reason: RemovalReason::Asked };
                 let action = self.begin(ordinal, work, "a member is being replaced");
@@ -441,11 +442,11 @@ impl Request<'_> {
 
     /// What must happen before this member may be removed or fenced: the other members must have all data, and form a
     /// quorum without it.
-    fn spare(&self, member: &str, ordinal: u32) -> Result<Option<Progress>, Refused> {
+    fn spare(&self, member: &str, ordinal: u32) -> Result<Option<Progress>, Rejection> {
         match dispensable(self.context, ordinal) {
             Ok(()) => Ok(None),
             Err(Needed::Because(why)) => {
-                Err(Refused(RequestReason::QuorumAtRisk, format!("the cluster still needs {member}: {why}")))
+                Err(Rejection(RequestReason::QuorumAtRisk, format!("the cluster still needs {member}: {why}")))
             }
             Err(Needed::Until(other)) => {
                 let other = self.context.desired.pod(other);
@@ -455,7 +456,7 @@ impl Request<'_> {
         }
     }
 
-    fn defragment(&self, member: Option<&str>) -> Result<Progress, Refused> {
+    fn defragment(&self, member: Option<&str>) -> Result<Progress, Rejection> {
         let Context { desired, observed, facts, .. } = self.context;
         let only = member.map(|member| self.voter(member)).transpose()?.map(|(ordinal, _)| ordinal);
         let members: Vec<u32> =
@@ -473,12 +474,12 @@ impl Request<'_> {
         };
         if let Some(ordinal) = members.iter().find(has_crashed) {
             let message = format!("{} crashed during the operation: see its log", desired.pod(*ordinal));
-            return Err(Refused(RequestReason::DefragmentationFailed, message));
+            return Err(Rejection(RequestReason::DefragmentationFailed, message));
         }
         let ended = |ordinal: u32| state(observed, ordinal).and_then(|state| self.ended_since(state));
         for ordinal in &members {
             if let Some(last) = ended(*ordinal).filter(|last| !last.failure.is_empty()) {
-                return Err(Refused(
+                return Err(Rejection(
                     RequestReason::DefragmentationFailed,
                     format!("{}: {}", desired.pod(*ordinal), last.failure),
                 ));
@@ -510,7 +511,7 @@ impl Request<'_> {
         (SignedDuration::from_secs(seconds) <= self.age()).then_some(last)
     }
 
-    fn compact(&self, revision: Option<i64>) -> Result<Progress, Refused> {
+    fn compact(&self, revision: Option<i64>) -> Result<Progress, Rejection> {
         let Context { observed, facts, .. } = self.context;
         let leader = facts.voters.iter().find(|(_, id)| Some(**id) == facts.leader);
         let Some((ordinal, leader)) = leader.and_then(|(ordinal, _)| Some((*ordinal, state(observed, *ordinal)?)))
@@ -520,13 +521,13 @@ impl Request<'_> {
         self.require_support(ordinal, "raise spec.version, or use etcdctl compact")?;
         if leader.standby.phase != StandbyPhase::Primary {
             let message = "the cluster is a standby, which repeats the compactions of its source: compact the source";
-            return Err(Refused(RequestReason::NotSupported, message.to_owned()));
+            return Err(Rejection(RequestReason::NotSupported, message.to_owned()));
         }
         let begun = self.before().and_then(|before| before.parse().ok());
         let revision = begun.or(revision).unwrap_or(leader.revision);
         if revision > leader.revision || revision < 1 {
             let message = format!("revision {revision} does not exist: the valid range is 1 to {}", leader.revision);
-            return Err(Refused(RequestReason::NoSuchRevision, message));
+            return Err(Rejection(RequestReason::NoSuchRevision, message));
         }
         if revision <= leader.compact_revision {
             return Ok(Progress::Complete(format!("the history before revision {revision} is compacted")));
@@ -540,12 +541,12 @@ impl Request<'_> {
         }
     }
 
-    fn finalize(&self, version: &str) -> Result<Progress, Refused> {
+    fn finalize(&self, version: &str) -> Result<Progress, Rejection> {
         let Context { desired, observed, facts, .. } = self.context;
         let now = &desired.template.version;
         if now != version {
             let message = format!("spec.version is now {now}, not {version}: nothing is finalized");
-            return Err(Refused(RequestReason::AnotherVersion, message));
+            return Err(Rejection(RequestReason::AnotherVersion, message));
         }
         if let Some(ordinal) = finalize::unready(self.context, self.record) {
             return Ok(Progress::Waits(format!("{} does not serve with {version} yet", desired.pod(ordinal))));

@@ -7,11 +7,11 @@ use crate::plan::open_requests::is_running;
 use crate::plan::{Action, Step};
 use crate::reason::RequestReason;
 
-use super::{Progress, QUICK_TASK_TIMEOUT, Refused, Request};
+use super::{Progress, QUICK_TASK_TIMEOUT, Rejection, Request};
 
 impl Request<'_> {
-    pub(super) fn promote(&self, options: Promote) -> Result<Progress, Refused> {
-        let refused = |message: String| Err(Refused(RequestReason::NotPromoted, message));
+    pub(super) fn promote(&self, options: Promote) -> Result<Progress, Rejection> {
+        let rejected = |message: String| Err(Rejection(RequestReason::NotPromoted, message));
         let Some(standby) = standby(self.context.observed) else {
             return Ok(Progress::Waits("the cluster has no leader".to_owned()));
         };
@@ -26,15 +26,15 @@ impl Request<'_> {
                 Some(revision) => Ok(Progress::Complete(format!(
                     "the cluster was promoted at revision {revision} of its source: stop the source, unless it is now a standby"
                 ))),
-                None => refused("the cluster is a primary, not a standby; nothing was changed".to_owned()),
+                None => rejected("the cluster is a primary, not a standby; nothing was changed".to_owned()),
             },
             (StandbyPhase::Promoting, _) => Ok(Progress::Goes("the standby is being promoted".to_owned())),
             (_, Some(before)) if standby.attempt > before => {
-                refused(format!("the promotion was aborted, and the cluster remains a standby: {}", standby.failure))
+                rejected(format!("the promotion was aborted, and the cluster remains a standby: {}", standby.failure))
             }
             // A promotion must not happen at a time that nobody chose.
             (StandbyPhase::Seeding, None) => {
-                refused("the standby is being seeded, so its data is incomplete".to_owned())
+                rejected("the standby is being seeded, so its data is incomplete".to_owned())
             }
             // A member that has restarted may report an earlier state until it has replayed its log.
             (StandbyPhase::Seeding, Some(_)) => {
@@ -57,7 +57,7 @@ mod tests {
     use crate::crd::operation::OperationPhase;
     use crate::observed::{Standby, Task};
     use crate::plan::fixture::state_of;
-    use crate::plan::request::tests::{act, asked, said};
+    use crate::plan::request::tests::{act, asked, shown};
 
     #[test]
     fn a_promotion_of_a_primary_and_a_compaction_of_a_standby_fail() {
@@ -69,7 +69,7 @@ mod tests {
             let (desired, mut observed) = asked(3, [task]);
             state_of(&mut observed, 0).standby = standby;
             assert_eq!(act(&desired, &mut observed, 0), None);
-            assert_eq!(said(&observed).0, OperationPhase::Failed);
+            assert_eq!(shown(&observed).0, OperationPhase::Failed);
         }
     }
 
@@ -91,7 +91,7 @@ mod tests {
             assert_eq!(act(&desired, &mut observed, 1), None);
             state_of(&mut observed, 0).standby = result;
             assert_eq!(act(&desired, &mut observed, 2), None);
-            assert!(said(&observed).0 == phase && said(&observed).2.contains(text), "{:?}", said(&observed));
+            assert!(shown(&observed).0 == phase && shown(&observed).2.contains(text), "{:?}", shown(&observed));
         }
     }
 }

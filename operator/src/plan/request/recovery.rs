@@ -10,7 +10,7 @@ use crate::observed::{LostMember, MemberPhase, ObservedRecord, Task};
 use crate::reason::{RequestReason, StallReason, WaitReason};
 use crate::record::{Disk, Operation, Record, RecordedMember, RemovalReason, Work};
 
-use super::{Progress, Refused, Request, open};
+use super::{Progress, Rejection, Request, open};
 use crate::plan::bootstrap::await_pod;
 use crate::plan::facts::state;
 use crate::plan::guard::{Guard, guard};
@@ -52,7 +52,9 @@ impl Recovery<'_> {
     /// existing.
     fn is_asked_for(&self) -> bool {
         let observed = self.context.observed;
-        self.is_copy() || observed.has_hidden_orders || observed.orders.iter().any(|order| order.uid == self.incident)
+        self.is_copy()
+            || observed.has_hidden_orders
+            || observed.orders.iter().any(|request| request.uid == self.incident)
     }
 
     /// Fences the survivor once it has had no leader for an election timeout, then makes it a single-member cluster.
@@ -146,7 +148,7 @@ impl Recovery<'_> {
 }
 
 impl Request<'_> {
-    pub(super) fn recover_quorum(&self, lost: &[LostMember]) -> Result<Progress, Refused> {
+    pub(super) fn recover_quorum(&self, lost: &[LostMember]) -> Result<Progress, Rejection> {
         let Context { desired, observed, facts, .. } = self.context;
         let cluster = self.record.cluster_id;
         let before = self.before();
@@ -162,7 +164,7 @@ impl Request<'_> {
         }
         if observed.configuration.is_some() {
             let message = "the cluster has a quorum, so there is nothing to recover";
-            return Err(Refused(RequestReason::QuorumHeld, message.to_owned()));
+            return Err(Rejection(RequestReason::QuorumHeld, message.to_owned()));
         }
         if let Some(progress) = self.confirm(lost)? {
             return Ok(progress);
@@ -172,7 +174,7 @@ impl Request<'_> {
         if !guard(Guard::Loss, left.len() < facts.quorum()) {
             let pods: Vec<String> = left.iter().map(|ordinal| desired.pod(*ordinal)).collect();
             let message = format!("{} have their disks and are a majority: bring them back", pods.join(", "));
-            return Err(Refused(RequestReason::QuorumMayReturn, message));
+            return Err(Rejection(RequestReason::QuorumMayReturn, message));
         }
         let intact: Vec<u32> = left.into_iter().filter(|ordinal| !facts.corrupt.contains(ordinal)).collect();
         if let Some(progress) = self.awaited(&intact)? {
@@ -182,14 +184,14 @@ impl Request<'_> {
         let states = intact.iter().filter_map(|ordinal| Some((*ordinal, state(observed, *ordinal)?)));
         let newest = states.max_by_key(|(ordinal, state)| (state.log_end, Reverse(*ordinal)));
         let nobody =
-            || Refused(RequestReason::NobodyLeft, "no member with intact data is left: restore a backup".to_owned());
+            || Rejection(RequestReason::NobodyLeft, "no member with intact data is left: restore a backup".to_owned());
         let (ordinal, state) = newest.ok_or_else(nobody)?;
         if before.is_none() {
             let (pod, revision) = (desired.pod(ordinal), state.revision);
             return Ok(Progress::Begins(format!("{cluster}, which {pod} held up to revision {revision} at least")));
         }
         let pod = desired.pod(ordinal);
-        let unknown = || Refused(RequestReason::NoSuchMember, format!("the record has no disk for {pod}"));
+        let unknown = || Rejection(RequestReason::NoSuchMember, format!("the record has no disk for {pod}"));
         let member = self.record.member(ordinal).filter(|member| Some(member.disk.member_id) == state.member_id);
         let disk = member.ok_or_else(unknown)?.disk.clone();
         let incident = self.seen.uid.clone();
@@ -210,26 +212,26 @@ impl Request<'_> {
     }
 
     /// Checks that the named members are exactly the voters whose disks are lost.
-    fn confirm(&self, lost: &[LostMember]) -> Result<Option<Progress>, Refused> {
+    fn confirm(&self, lost: &[LostMember]) -> Result<Option<Progress>, Rejection> {
         let Context { desired, facts, .. } = self.context;
         for LostMember { member, id } in lost {
             let (ordinal, now) = self.voter(member)?;
             if now != *id {
-                return Err(Refused(RequestReason::AnotherMember, format!("{member} is member {now}, not {id}")));
+                return Err(Rejection(RequestReason::AnotherMember, format!("{member} is member {now}, not {id}")));
             }
             if !guard(Guard::Loss, facts.lost_disks.contains(&ordinal)) {
                 let remedy = advice::set_aside(desired, ordinal);
                 let message = format!(
                     "{member} may return, because its volume exists. If the volume is permanently lost, {remedy}"
                 );
-                return self.not_yet(Refused(RequestReason::MayReturn, message)).map(Some);
+                return self.not_yet(Rejection(RequestReason::MayReturn, message)).map(Some);
             }
         }
         let is_named = |ordinal: &u32| lost.iter().any(|one| desired.ordinal(&one.member) == Some(*ordinal));
         match facts.lost_disks.iter().find(|ordinal| !is_named(ordinal)) {
             Some(other) => {
                 let (pod, id) = (desired.pod(*other), facts.voters[other]);
-                Err(Refused(
+                Err(Rejection(
                     RequestReason::NotConfirmed,
                     format!("the disk of {pod} is lost as well: also list it, as member {id}"),
                 ))
@@ -239,7 +241,7 @@ impl Request<'_> {
     }
 
     /// What must happen before the survivor with the newest log can be determined.
-    fn awaited(&self, left: &[u32]) -> Result<Option<Progress>, Refused> {
+    fn awaited(&self, left: &[u32]) -> Result<Option<Progress>, Rejection> {
         let Context { desired, observed, .. } = self.context;
         for ordinal in left {
             let pod = desired.pod(*ordinal);
@@ -253,7 +255,7 @@ impl Request<'_> {
             if state.phase == MemberPhase::Running && !state.leaderless {
                 return Ok(Some(Progress::Waits(format!("{pod} had a leader within the last election timeout"))));
             }
-            if left.len() > 1 && !state.tells_its_log() {
+            if left.len() > 1 && !state.reports_log_end() {
                 let remedy = "use `etcdctl endpoint status` to find the member with the lower raft index, set \
                     persistentVolumeReclaimPolicy to Retain on its volume, delete its PVC and its pod, and list it \
                     as lost too";

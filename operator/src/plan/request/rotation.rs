@@ -5,10 +5,10 @@ use crate::plan::{Action, Step};
 use crate::reason::RequestReason;
 use crate::tls::{Plane, SecretKind, needed};
 
-use super::{Progress, Refused, Request};
+use super::{Progress, Rejection, Request};
 
 impl Request<'_> {
-    pub(super) fn rotate_ca(&self, plane: Plane) -> Result<Progress, Refused> {
+    pub(super) fn rotate_ca(&self, plane: Plane) -> Result<Progress, Rejection> {
         let (desired, observed) = (self.context.desired, self.context.observed);
         let (kind, trust) = (SecretKind::Authority(plane), &observed.trust);
         let name = kind.name(desired);
@@ -22,7 +22,7 @@ impl Request<'_> {
             let message = format!(
                 "the cluster does not use the CA {name}: TLS is disabled, or the certificates have another source, whose CA you rotate there"
             );
-            return Err(Refused(RequestReason::NotSupported, message));
+            return Err(Rejection(RequestReason::NotSupported, message));
         }
         let is_replaced = trust.rotated_by.get(&plane) == Some(&self.seen.uid);
         let ca = observed.authorities.iter().find(|ca| ca.name == name);

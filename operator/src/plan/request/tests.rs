@@ -19,7 +19,7 @@ fn at(seconds: i64) -> Timestamp {
 pub(super) fn asked(replicas: u32, tasks: impl IntoIterator<Item = Task>) -> (Desired, Observed) {
     let desired = fixture::desired(replicas);
     let mut observed = fixture::running(&desired, replicas);
-    let orders = tasks.into_iter().enumerate().map(|(index, task)| OperationRequest {
+    let requests = tasks.into_iter().enumerate().map(|(index, task)| OperationRequest {
         name: format!("order-{index}"),
         uid: format!("uid-{index}"),
         resource_version: "1".to_owned(),
@@ -29,7 +29,7 @@ pub(super) fn asked(replicas: u32, tasks: impl IntoIterator<Item = Task>) -> (De
         kept: Some(SignedDuration::from_hours(1)),
         status: None,
     });
-    observed.orders = orders.collect();
+    observed.orders = requests.collect();
     (desired, observed)
 }
 
@@ -38,7 +38,7 @@ pub(super) fn act(desired: &Desired, observed: &mut Observed, seconds: i64) -> O
     for _ in 0..10 {
         match plan(desired, observed, at(seconds), 7).step {
             Step::Act { action: Action::WriteOrderStatus { name, status, .. }, .. } => {
-                observed.orders.iter_mut().find(|order| order.name == name).unwrap().status = Some(*status);
+                observed.orders.iter_mut().find(|request| request.name == name).unwrap().status = Some(*status);
             }
             Step::Act { action, .. } => return Some(action),
             Step::Wait { .. } | Step::Steady => return None,
@@ -51,7 +51,7 @@ pub(super) fn act(desired: &Desired, observed: &mut Observed, seconds: i64) -> O
 }
 
 /// Phase, reason and message of the first request.
-pub(super) fn said(observed: &Observed) -> (OperationPhase, &str, &str) {
+pub(super) fn shown(observed: &Observed) -> (OperationPhase, &str, &str) {
     let status = observed.orders[0].status.as_ref().unwrap();
     (status.phase, &status.reason, &status.message)
 }
@@ -84,12 +84,12 @@ fn member_is_restarted_when_its_clients_and_its_leadership_are_elsewhere() {
     let state = observed.members.insert(0, ObservedMember::Silent { reason: "refused".to_owned() }).unwrap();
     observed.pods.remove(&0);
     assert_eq!(act(&desired, &mut observed, 4), None);
-    assert_eq!(said(&observed), (OperationPhase::Running, "Going", "main-0 is restarting"));
+    assert_eq!(shown(&observed), (OperationPhase::Running, "Going", "main-0 is restarting"));
     observed.pods.insert(0, ObservedPod { uid: "pod-new".to_owned(), ..fixture::pod(0) });
     observed.members.insert(0, state);
     state_of(&mut observed, 0).draining = false;
     assert_eq!(act(&desired, &mut observed, 5), None);
-    assert_eq!(said(&observed), (OperationPhase::Complete, "Done", "main-0 serves again"));
+    assert_eq!(shown(&observed), (OperationPhase::Complete, "Done", "main-0 serves again"));
     assert_eq!(act(&desired, &mut observed, 6), None, "once is enough");
 }
 
@@ -108,13 +108,13 @@ fn request_that_would_cost_the_quorum_fails_and_names_the_member() {
             observed.pods.get_mut(&missing).unwrap().ready = false;
         }
         assert_eq!(act(&desired, &mut observed, 0), None);
-        let (phase, reason, message) = said(&observed);
+        let (phase, reason, message) = shown(&observed);
         assert_eq!((phase, reason), (OperationPhase::Failed, "QuorumAtRisk"));
         assert!(message.starts_with(expected), "{message}");
     }
     let (desired, mut observed) = asked(3, [Task::Restart { member: main(3) }]);
     assert_eq!(act(&desired, &mut observed, 0), None);
-    assert_eq!(said(&observed).2, "main-3 is not among the voting members main-0, main-1, main-2");
+    assert_eq!(shown(&observed).2, "main-3 is not among the voting members main-0, main-1, main-2");
 }
 
 #[test]
@@ -122,9 +122,9 @@ fn unresponsive_member_is_awaited_only_briefly() {
     let (desired, mut observed) = asked(3, [Task::Restart { member: "main-2".to_owned() }]);
     state_of(&mut observed, 1).lag_entries = 5_000;
     assert_eq!(act(&desired, &mut observed, 59), None);
-    assert_eq!(said(&observed).0, OperationPhase::Waiting);
+    assert_eq!(shown(&observed).0, OperationPhase::Waiting);
     assert_eq!(act(&desired, &mut observed, 60), None);
-    assert_eq!(said(&observed).0, OperationPhase::Failed);
+    assert_eq!(shown(&observed).0, OperationPhase::Failed);
 }
 
 #[test]
@@ -151,11 +151,11 @@ fn replacement_removes_the_member_and_completes_with_its_successor() {
     state_of(&mut observed, 2).member_id = Some(id);
     state_of(&mut observed, 0).progress[1].member_id = id;
     assert_eq!(act(&desired, &mut observed, 90), None);
-    assert_eq!(said(&observed), (OperationPhase::Complete, "Done", "main-2 was replaced by member 0000000000000999"));
+    assert_eq!(shown(&observed), (OperationPhase::Complete, "Done", "main-2 was replaced by member 0000000000000999"));
     // As if a GitOps tool had recreated the deleted request.
     observed.orders[0].status = None;
     assert_eq!(act(&desired, &mut observed, 100), None);
-    assert_eq!((said(&observed).0, said(&observed).1), (OperationPhase::Failed, "AnotherMember"));
+    assert_eq!((shown(&observed).0, shown(&observed).1), (OperationPhase::Failed, "AnotherMember"));
 }
 
 #[test]
@@ -163,12 +163,12 @@ fn replacement_completes_if_the_spec_no_longer_includes_the_ordinal() {
     let replace = Task::Replace { member: "main-2".to_owned(), id: fixture::member(2) };
     let (mut desired, mut observed) = asked(3, [replace]);
     let Some(Action::WriteRecord { .. }) = act(&desired, &mut observed, 0) else { panic!("it begins") };
-    let orders = observed.orders;
+    let requests = observed.orders;
     desired.replicas = 1;
-    observed = Observed { orders, ..fixture::running(&desired, 1) };
+    observed = Observed { orders: requests, ..fixture::running(&desired, 1) };
     assert_eq!(act(&desired, &mut observed, 1), None);
     let expected = (OperationPhase::Complete, "Done", "main-2 was removed, and the spec now requests fewer members");
-    assert_eq!(said(&observed), expected);
+    assert_eq!(shown(&observed), expected);
 }
 
 #[test]
@@ -183,7 +183,7 @@ fn member_that_does_not_return_blocks_other_requests_until_the_timeout() {
     observed.pods.remove(&2);
     assert_eq!(act(&desired, &mut observed, 899), None, "it is waited for");
     assert_eq!(act(&desired, &mut observed, 900), Some(Action::Compact { revision: 1 }));
-    assert_eq!((said(&observed).0, said(&observed).1), (OperationPhase::Failed, "TimedOut"));
+    assert_eq!((shown(&observed).0, shown(&observed).1), (OperationPhase::Failed, "TimedOut"));
 }
 
 #[test]
@@ -191,11 +191,11 @@ fn restart_waits_for_the_current_template_and_for_defragmentation() {
     let (desired, mut observed) = asked(3, [Task::Restart { member: "main-2".to_owned() }]);
     observed.statefulset.as_mut().unwrap().settled = false;
     assert_eq!(act(&desired, &mut observed, 0), None);
-    assert_eq!(said(&observed).2, "the StatefulSet controller has not yet seen the current pod template");
+    assert_eq!(shown(&observed).2, "the StatefulSet controller has not yet seen the current pod template");
     observed.statefulset.as_mut().unwrap().settled = true;
     state_of(&mut observed, 1).defragmentation.running = true;
     assert_eq!(act(&desired, &mut observed, 1), None);
-    assert_eq!(said(&observed).2, "main-2 is not restarted until main-1 has been defragmented");
+    assert_eq!(shown(&observed).2, "main-2 is not restarted until main-1 has been defragmented");
     state_of(&mut observed, 1).defragmentation.running = false;
     assert!(matches!(act(&desired, &mut observed, 2), Some(Action::SetServing { serving: false, .. })));
 }
@@ -209,7 +209,7 @@ fn maintenance_request_fails_on_a_release_that_does_not_support_it() {
         let (desired, mut observed) = asked(3, [task]);
         state_of(&mut observed, 0).supports_maintenance = false;
         assert_eq!(act(&desired, &mut observed, 0), None);
-        let (phase, reason, message) = said(&observed);
+        let (phase, reason, message) = shown(&observed);
         assert_eq!((phase, reason), (OperationPhase::Failed, "NotSupported"));
         assert!(message.starts_with("main-0 runs release 0.1.0") && message.ends_with(remedy), "{message}");
     }
@@ -227,7 +227,7 @@ fn members_are_defragmented_one_at_a_time_and_a_failure_ends_the_request() {
         state_of(&mut observed, ordinal).defragmentation.running = true;
         assert_eq!(act(&desired, &mut observed, seconds), None);
         assert!(
-            said(&observed).2.ends_with(&format!("of 3 members are done, and main-{ordinal} is being defragmented"))
+            shown(&observed).2.ends_with(&format!("of 3 members are done, and main-{ordinal} is being defragmented"))
         );
         state_of(&mut observed, ordinal).defragmentation = ended("");
     }
@@ -236,7 +236,7 @@ fn members_are_defragmented_one_at_a_time_and_a_failure_ends_the_request() {
         let mut observed = observed.clone();
         state_of(&mut observed, 0).defragmentation = last;
         assert_eq!(act(&desired, &mut observed, 3), None);
-        assert_eq!(said(&observed).0, expected);
+        assert_eq!(shown(&observed).0, expected);
     }
 }
 
@@ -248,7 +248,7 @@ fn defragmentation_is_not_repeated_after_the_member_crashes() {
     observed.pods.get_mut(&2).unwrap().crashed_at = Some(at(2));
     assert_eq!(act(&desired, &mut observed, 60), None);
     let message = "main-2 crashed during the operation: see its log";
-    assert_eq!(said(&observed), (OperationPhase::Failed, "DefragmentationFailed", message));
+    assert_eq!(shown(&observed), (OperationPhase::Failed, "DefragmentationFailed", message));
 }
 
 #[test]
@@ -260,10 +260,10 @@ fn compaction_uses_the_revision_that_was_newest_when_it_started() {
     assert_eq!(act(&desired, &mut observed, 1), Some(Action::Compact { revision: 70 }));
     state_of(&mut observed, 0).compact_revision = 70;
     assert_eq!(act(&desired, &mut observed, 2), None);
-    assert_eq!(said(&observed).0, OperationPhase::Complete);
+    assert_eq!(shown(&observed).0, OperationPhase::Complete);
     let (desired, mut observed) = asked(3, [Task::Compact { revision: Some(2) }]);
     assert_eq!(act(&desired, &mut observed, 0), None);
-    assert_eq!(said(&observed).1, "NoSuchRevision");
+    assert_eq!(shown(&observed).1, "NoSuchRevision");
 }
 
 #[test]
@@ -275,7 +275,7 @@ fn upgrade_is_finalized_once_and_never_the_next_one() {
     let mut updating = observed.clone();
     updating.pods.get_mut(&2).unwrap().ready = false;
     assert_eq!(act(&desired, &mut updating, 0), None);
-    assert_eq!(said(&updating).2, "main-2 does not serve with 0.1.0 yet");
+    assert_eq!(shown(&updating).2, "main-2 does not serve with 0.1.0 yet");
     let Some(Action::WriteRecord { record, resource_version, .. }) = act(&desired, &mut observed, 0) else {
         panic!("the record comes first")
     };
@@ -283,10 +283,10 @@ fn upgrade_is_finalized_once_and_never_the_next_one() {
     assert_eq!(act(&desired, &mut observed, 0), Some(Action::RaiseFeatureLevel { level: 3 }));
     (0..3).for_each(|ordinal| state_of(&mut observed, ordinal).feature_level = 3);
     assert_eq!(act(&desired, &mut observed, 1), None);
-    assert_eq!(said(&observed).0, OperationPhase::Complete);
+    assert_eq!(shown(&observed).0, OperationPhase::Complete);
     let (desired, mut observed) = asked(3, [version("0.0.9")]);
     assert_eq!(act(&desired, &mut observed, 0), None);
-    assert_eq!(said(&observed).1, "AnotherVersion");
+    assert_eq!(shown(&observed).1, "AnotherVersion");
 }
 
 #[test]
@@ -294,13 +294,13 @@ fn restart_updates_a_member_under_the_manual_strategy() {
     let (mut desired, mut observed) = asked(3, [Task::Restart { member: "main-1".to_owned() }]);
     desired.strategy = UpdateStrategy::Manual;
     desired.template.version = "0.2.0".to_owned();
-    let orders = std::mem::take(&mut observed.orders);
+    let requests = std::mem::take(&mut observed.orders);
     let Some(Action::ProposeTemplate { record, resource_version }) = act(&desired, &mut observed, 0) else {
         panic!("it is tried on the API server")
     };
     observed.record = ObservedRecord::Present { record, resource_version };
     assert_eq!(act(&desired, &mut observed, 0), None, "no member is updated by itself");
-    observed.orders = orders;
+    observed.orders = requests;
     let Some(Action::WriteRecord { record, resource_version, .. }) = act(&desired, &mut observed, 0) else {
         panic!("the record comes first")
     };
@@ -316,7 +316,7 @@ fn restart_updates_a_member_under_the_manual_strategy() {
     };
     observed.record = ObservedRecord::Present { record, resource_version };
     assert_eq!(act(&desired, &mut observed, 1), None);
-    assert_eq!(said(&observed).0, OperationPhase::Complete);
+    assert_eq!(shown(&observed).0, OperationPhase::Complete);
 }
 
 #[test]
@@ -327,10 +327,10 @@ fn leadership_transfer_completes_or_times_out() {
     let mut stuck = observed.clone();
     assert_eq!(act(&desired, &mut stuck, 299), hand_over);
     assert_eq!(act(&desired, &mut stuck, 300), None);
-    assert_eq!(said(&stuck).1, "TimedOut");
+    assert_eq!(shown(&stuck).1, "TimedOut");
     lead(&mut observed, 2);
     assert_eq!(act(&desired, &mut observed, 1), None);
-    assert_eq!(said(&observed), (OperationPhase::Complete, "Done", "main-2 is the leader"));
+    assert_eq!(shown(&observed), (OperationPhase::Complete, "Done", "main-2 is the leader"));
 }
 
 #[test]
@@ -344,11 +344,11 @@ fn request_is_owned_by_its_cluster_yields_to_an_update_and_expires_after_its_ttl
     let Some(Action::WriteRecord { record, resource_version, .. }) = act(&desired, &mut observed, 0) else {
         panic!("the update ends")
     };
-    assert_eq!(said(&observed).2, "waiting for Update of main-1");
+    assert_eq!(shown(&observed).2, "waiting for Update of main-1");
     observed.record = ObservedRecord::Present { record, resource_version };
     state_of(&mut observed, 0).compact_revision = 1;
     assert_eq!(act(&desired, &mut observed, 10), None);
-    assert_eq!(said(&observed).0, OperationPhase::Complete);
+    assert_eq!(shown(&observed).0, OperationPhase::Complete);
     observed.orders[0].kept = None;
     assert_eq!(act(&desired, &mut observed, 99_999), None, "it stays until a person deletes it");
     observed.orders[0].kept = Some(SignedDuration::from_hours(1));
@@ -362,7 +362,7 @@ fn waiting_request_does_not_block_the_next_one() {
     let (desired, mut observed) = asked(3, tasks);
     state_of(&mut observed, 2).disk_full = true;
     assert_eq!(act(&desired, &mut observed, 0), Some(Action::HandOver { to: fixture::member(1) }));
-    assert!(said(&observed).2.ends_with("main-2 must first serve and have free disk space"), "{}", said(&observed).2);
+    assert!(shown(&observed).2.ends_with("main-2 must first serve and have free disk space"), "{}", shown(&observed).2);
 }
 
 #[test]
@@ -375,9 +375,9 @@ fn status_is_not_written_on_every_missed_response() {
         Task::Defragment { member: None },
     ] {
         let (desired, mut observed) = asked(3, [task.clone()]);
-        let (answers, mut written) = (observed.members.clone(), 0);
+        let (members, mut written) = (observed.members.clone(), 0);
         for round in 0..20 {
-            observed.members = answers.clone();
+            observed.members = members.clone();
             observed.members.insert(round % 3, ObservedMember::Silent { reason: "cut off".to_owned() });
             let Step::Act { action: Action::WriteOrderStatus { status, .. }, .. } =
                 plan(&desired, &observed, at(0), 7).step
@@ -410,7 +410,7 @@ fn fence_lasts_until_its_request_is_deleted_and_a_second_fence_fails() {
     observed.pods.get_mut(&2).unwrap().ready = false;
     assert_eq!(act(&desired, &mut observed, 3), None);
     let message = "main-2 is fenced until this QuorateOperation is deleted; its volume is kept";
-    assert_eq!(said(&observed), (OperationPhase::Running, "Fenced", message));
+    assert_eq!(shown(&observed), (OperationPhase::Running, "Fenced", message));
     observed.orders.remove(0);
     let second = observed.orders[0].status.clone().unwrap();
     assert_eq!((second.phase, second.reason.as_str()), (OperationPhase::Failed, "QuorumAtRisk"));
@@ -455,7 +455,7 @@ fn fence_ends_when_the_others_have_no_quorum_without_its_member() {
     let Some(Action::SetServing { serving: true, .. }) = act(&desired, &mut observed, 10) else { panic!("it is back") };
     observed.pods.get_mut(&2).unwrap().serving = true;
     assert_eq!(act(&desired, &mut observed, 10), None);
-    assert_eq!((said(&observed).0, said(&observed).1), (OperationPhase::Failed, "QuorumAtRisk"));
+    assert_eq!((shown(&observed).0, shown(&observed).1), (OperationPhase::Failed, "QuorumAtRisk"));
 }
 
 /// A cluster of this size in which all but the first `left` members lost their disks, with a recovery request that
@@ -526,7 +526,7 @@ fn survivor_with_the_newest_log_continues_alone_and_the_other_is_replaced_last()
     let joins = act(&desired, &mut observed, 5);
     let operation = written(&mut observed, joins).operation.unwrap();
     assert_eq!((operation.ordinal, operation.work), (2, Work::Join { disk: None }), "main-0 has the only other copy");
-    let (phase, _, message) = said(&observed);
+    let (phase, _, message) = shown(&observed);
     assert_eq!(phase, OperationPhase::Complete);
     assert!(message.contains("which main-1 held up to revision 70 at least"), "{message}");
 }
@@ -557,9 +557,9 @@ fn deleting_the_request_unfences_the_survivor_and_cancels_the_recovery() {
 
 #[test]
 fn recovery_is_rejected_while_the_quorum_could_return() {
-    let refused = |(desired, mut observed): (Desired, Observed)| {
+    let rejected = |(desired, mut observed): (Desired, Observed)| {
         assert_eq!(act(&desired, &mut observed, 60), None);
-        let (phase, reason, message) = said(&observed);
+        let (phase, reason, message) = shown(&observed);
         (phase, reason.to_owned(), message.to_owned())
     };
     for (left, named, reason, expected) in [
@@ -568,17 +568,17 @@ fn recovery_is_rejected_while_the_quorum_could_return() {
         (2, &[2][..], "QuorumMayReturn", "main-0, main-1 have their disks and are a majority"),
         (0, &[0, 1, 2][..], "NobodyLeft", "no member with intact data is left: restore a backup"),
     ] {
-        let (phase, said, message) = refused(without_quorum(3, left, named));
-        assert_eq!((phase, said.as_str()), (OperationPhase::Failed, reason));
+        let (phase, reported, message) = rejected(without_quorum(3, left, named));
+        assert_eq!((phase, reported.as_str()), (OperationPhase::Failed, reason));
         assert!(message.starts_with(expected), "{message}");
     }
     let (desired, lost) = without_quorum(3, 1, &[1, 2]);
     let served = Observed { orders: lost.orders, ..fixture::running(&desired, 3) };
-    assert_eq!(refused((desired, served)).1, "QuorumHeld");
+    assert_eq!(rejected((desired, served)).1, "QuorumHeld");
     // Another survivor may know more.
     let (desired, mut observed) = without_quorum(5, 2, &[2, 3, 4]);
     observed.members.insert(1, ObservedMember::Silent { reason: "refused".to_owned() });
-    let (phase, _, message) = refused((desired, observed));
+    let (phase, _, message) = rejected((desired, observed));
     assert_eq!(phase, OperationPhase::Waiting);
     assert!(message.starts_with("main-1 must respond, because its log may be the newest"), "{message}");
 }

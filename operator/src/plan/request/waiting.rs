@@ -3,7 +3,7 @@
 
 use jiff::Timestamp;
 
-use super::misses_an_answer;
+use super::misses_a_response;
 use crate::crd::operation::OperationPhase;
 use crate::desired::Desired;
 use crate::observed::{Observed, OperationRequest, OperationRequestStatus};
@@ -36,7 +36,7 @@ pub fn report(desired: &Desired, observed: &Observed, decision: &Decision, now: 
         Some(known) if known.phase != OperationPhase::Waiting || *known == wanted => false,
         // Otherwise every missed response would cause a status write.
         Some(known) if reason == RequestReason::Later => {
-            OWN.iter().any(|own| known.reason == *own) && !misses_an_answer(context)
+            OWN.iter().any(|own| known.reason == *own) && !misses_a_response(context)
         }
         Some(_) => true,
     };
@@ -95,7 +95,7 @@ mod tests {
     use crate::plan::{fixture, plan};
     use crate::record::Work;
 
-    fn order(name: &str, status: Option<OperationRequestStatus>) -> OperationRequest {
+    fn request(name: &str, status: Option<OperationRequestStatus>) -> OperationRequest {
         OperationRequest {
             name: name.to_owned(),
             uid: name.to_owned(),
@@ -114,7 +114,7 @@ mod tests {
         let mut names = Vec::new();
         for (action, _) in report(desired, observed, &decision, Timestamp::UNIX_EPOCH) {
             let Action::WriteOrderStatus { name, status, .. } = action else { panic!("{action:?}") };
-            observed.orders.iter_mut().find(|order| order.name == name).unwrap().status = Some(*status);
+            observed.orders.iter_mut().find(|request| request.name == name).unwrap().status = Some(*status);
             names.push(name);
         }
         names
@@ -136,7 +136,7 @@ mod tests {
         {
             let asked = OperationRequestStatus { reason: "Waiting".to_owned(), ..without_cluster("main") };
             let begun = OperationRequestStatus { phase: OperationPhase::Running, ..asked.clone() };
-            observed.orders = vec![order("new", None), order("asked", Some(asked)), order("begun", Some(begun))];
+            observed.orders = vec![request("new", None), request("asked", Some(asked)), request("begun", Some(begun))];
             assert_eq!(write_statuses(&desired, &mut observed), ["new", "asked"]);
             assert_eq!(reason(&observed), expected);
             assert_eq!(write_statuses(&desired, &mut observed), [""; 0], "once");
@@ -156,7 +156,7 @@ mod tests {
         let mut observed = fixture::running(&desired, 3);
         let ObservedRecord::Present { record, .. } = &mut observed.record else { panic!("no record") };
         record.operation = Some(fixture::operation(3, Work::Join { disk: None }));
-        observed.orders = vec![order("new", Some(without_cluster("main")))];
+        observed.orders = vec![request("new", Some(without_cluster("main")))];
         assert_eq!(write_statuses(&desired, &mut observed), ["new"], "there is a cluster now");
         let status = observed.orders[0].status.clone().unwrap();
         assert_eq!((status.reason.as_str(), status.message.as_str()), ("Later", "waiting for ScaleOut of main-3"));

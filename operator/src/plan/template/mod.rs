@@ -14,7 +14,7 @@ use crate::record::{PodReplacement, Record, Work};
 
 use super::bootstrap::await_pod;
 use super::facts::state;
-use super::health::{self, trouble};
+use super::health::{self, problem};
 use super::tolerance::{self, Obstacle};
 use super::{Action, Context, Step, backup_first, disruption, is_lenient, operation, terminating, version};
 
@@ -34,13 +34,13 @@ const FAILING_MAX: SignedDuration = SignedDuration::from_mins(4);
 pub fn in_force<'a>(desired: &'a Desired, observed: &'a Observed) -> (u32, &'a Template) {
     let Some(record) = observed.record.record() else { return (0, &desired.template) };
     let turn = record.editions.turn.filter(|turn| is_open(desired, observed, record, turn));
-    let edition = turn.and_then(|turn| record.other_edition(turn.edition));
-    edition.map_or((record.editions.proven, &record.template), |edition| (edition.number, &edition.template))
+    let revision = turn.and_then(|turn| record.other_template_revision(turn.edition));
+    revision.map_or((record.editions.proven, &record.template), |revision| (revision.number, &revision.template))
 }
 
 /// Whether the pod has yet to be recreated, and the spec still requests that revision.
 fn is_open(desired: &Desired, observed: &Observed, record: &Record, turn: &PodReplacement) -> bool {
-    record.edition(&desired.template) == Some(turn.edition) && !is_recreated(observed, turn)
+    record.template_revision(&desired.template) == Some(turn.edition) && !is_recreated(observed, turn)
 }
 
 /// Whether the replacement pod exists, with the intended revision.
@@ -111,7 +111,7 @@ pub(super) fn next(context: Context<'_>) -> Option<Step> {
         changed.editions.finalized = None;
         return write(changed, "a finalized upgrade is reverted", "every disk is prepared for an earlier version");
     }
-    if let Some(refused) = version::refused(context, record) {
+    if let Some(rejected) = version::rejected(context, record) {
         // A member that was drained for an update returns to service.
         changed.operation.take_if(|operation| matches!(operation.work, Work::Update { .. }));
         if changed != **record {
@@ -120,14 +120,14 @@ pub(super) fn next(context: Context<'_>) -> Option<Step> {
         }
         // The rejection may last indefinitely, so a pod that fails with an earlier edit is rolled back to the last
         // known good revision.
-        let proven = record.editions.proven;
-        let Some(ordinal) = to_be_repaired(context, record, proven) else { return Some(refused) };
-        changed.editions.turn = Some(turn(context, ordinal, proven));
+        let last_good = record.editions.proven;
+        let Some(ordinal) = to_be_repaired(context, record, last_good) else { return Some(rejected) };
+        changed.editions.turn = Some(turn(context, ordinal, last_good));
         let why = "the pod is not running, and the version in the spec is rejected";
         return write(changed, "a pod is rolled back", why);
     }
-    let Some(wanted) = record.edition(&desired.template) else {
-        changed.add_edition(desired.template.clone());
+    let Some(wanted) = record.template_revision(&desired.template) else {
+        changed.add_template_revision(desired.template.clone());
         let (record, resource_version) = (Box::new(changed), resource_version.clone());
         return Some(Step::act(
             Action::ProposeTemplate { record, resource_version },
@@ -135,7 +135,7 @@ pub(super) fn next(context: Context<'_>) -> Option<Step> {
         ));
     };
     let is_used = |number: u32| observed.pods.values().any(|pod| pod.edition == number);
-    changed.tidy_editions(wanted, &desired.template, is_used);
+    changed.prune_template_revisions(wanted, &desired.template, is_used);
     if changed != **record {
         return write(changed, "unused template revisions are removed", "no pod uses them any more");
     }
@@ -154,21 +154,26 @@ pub(super) fn next(context: Context<'_>) -> Option<Step> {
         );
     }
     let rollback = rollback_for_quorum(context, record).or_else(|| failing_for_long(context, record, wanted));
-    if let Some(Rollback { ordinal, edition, failed, trouble, why }) = rollback {
-        changed.prove(edition);
+    if let Some(Rollback { ordinal, revision, failed, problem, why }) = rollback {
+        changed.prove(revision);
         if failed == wanted {
-            changed.give_up(wanted, &format!("{}: {trouble}", desired.pod(ordinal)));
+            changed.give_up(wanted, &format!("{}: {problem}", desired.pod(ordinal)));
         }
-        changed.editions.turn = Some(turn(context, ordinal, edition));
+        changed.editions.turn = Some(turn(context, ordinal, revision));
         return write(changed, "a pod is rolled back", why);
     }
     stopped(context, record, wanted)
 }
 
 /// A pod replacement that starts now.
-pub(super) fn turn(context: Context<'_>, ordinal: u32, edition: u32) -> PodReplacement {
+pub(super) fn turn(context: Context<'_>, ordinal: u32, revision: u32) -> PodReplacement {
     let (since, limit) = (context.now, REPLACEMENT_TIMEOUT + operation::grace(context.desired));
-    PodReplacement { ordinal, edition, since, until: since.saturating_add(limit).unwrap_or(jiff::Timestamp::MAX) }
+    PodReplacement {
+        ordinal,
+        edition: revision,
+        since,
+        until: since.saturating_add(limit).unwrap_or(jiff::Timestamp::MAX),
+    }
 }
 
 /// Why a pod replacement ends.
@@ -214,8 +219,8 @@ impl Ended {
                 record.give_up(turn.edition, &why);
                 why
             }
-            Self::Recovered(edition) => {
-                let given_up = record.editions.others.iter_mut().filter(|one| one.number == edition);
+            Self::Recovered(revision) => {
+                let given_up = record.editions.others.iter_mut().filter(|one| one.number == revision);
                 given_up.for_each(|one| one.failure = None);
                 "the pod has recovered".to_owned()
             }
@@ -226,14 +231,14 @@ impl Ended {
 fn go_on(context: Context<'_>, record: &Record, turn: &PodReplacement) -> Result<Step, Ended> {
     let Context { desired, observed, .. } = context;
     let over = |why: &str| Ended::Over(why.to_owned());
-    let is_proven = turn.edition == record.editions.proven;
+    let is_last_good = turn.edition == record.editions.proven;
     if is_recreated(observed, turn) {
         return Err(over("the pod was recreated"));
     }
-    let is_wanted = record.edition(&desired.template) == Some(turn.edition);
-    let is_rollback = is_proven && trouble(observed, turn.ordinal).is_some();
+    let is_wanted = record.template_revision(&desired.template) == Some(turn.edition);
+    let is_rollback = is_last_good && problem(observed, turn.ordinal).is_some();
     if !is_wanted && !is_rollback {
-        let ready = observed.pods.get(&turn.ordinal).filter(|pod| is_proven && pod.ready && !pod.deleting);
+        let ready = observed.pods.get(&turn.ordinal).filter(|pod| is_last_good && pod.ready && !pod.deleting);
         let other = || over("the spec requests a different template");
         return Err(ready.map_or_else(other, |pod| Ended::Recovered(pod.edition)));
     }
@@ -241,11 +246,11 @@ fn go_on(context: Context<'_>, record: &Record, turn: &PodReplacement) -> Result
     let Some(pod) = observed.pods.get(&turn.ordinal).filter(|pod| !pod.deleting) else {
         // After a failure, the pod can be created from the last known good revision.
         let speaks =
-            |refused: &&RejectedPod| refused.at >= turn.since && counts_as_failure(record, turn.edition, refused);
-        let refused = observed.refused_pods.get(&turn.ordinal).filter(|_| !is_proven).filter(speaks);
-        return match refused {
-            Some(refused) if is_late(context) || is_lasting(context, refused.since.max(turn.since)) => {
-                Err(Ended::Failed(format!("{name} cannot be created: {}", refused.why)))
+            |rejected: &&RejectedPod| rejected.at >= turn.since && counts_as_failure(record, turn.edition, rejected);
+        let rejected = observed.refused_pods.get(&turn.ordinal).filter(|_| !is_last_good).filter(speaks);
+        return match rejected {
+            Some(rejected) if is_late(context) || is_lasting(context, rejected.since.max(turn.since)) => {
+                Err(Ended::Failed(format!("{name} cannot be created: {}", rejected.why)))
             }
             _ if is_late(context) => Err(Ended::Late),
             _ => Ok(await_pod(context, turn.ordinal)),
@@ -277,12 +282,12 @@ fn go_on(context: Context<'_>, record: &Record, turn: &PodReplacement) -> Result
 
 /// Whether a rejected pod counts as a failure of its revision. An unreachable webhook has not evaluated the pod. An
 /// exhausted quota would reject the old revision too, unless this one changes the resources.
-fn counts_as_failure(record: &Record, edition: u32, refused: &RejectedPod) -> bool {
+fn counts_as_failure(record: &Record, revision: u32, rejected: &RejectedPod) -> bool {
     let asks_alike = || {
-        let own = record.template_of(edition).map(|template| &template.pods.resources);
+        let own = record.template_of(revision).map(|template| &template.pods.resources);
         own == Some(&record.template.pods.resources)
     };
-    let is = |words: &str| refused.why.contains(words);
+    let is = |words: &str| rejected.why.contains(words);
     !(is("failed calling webhook") || is("exceeded quota") && asks_alike())
 }
 
@@ -293,24 +298,24 @@ fn is_lasting(context: Context<'_>, since: jiff::Timestamp) -> bool {
 
 /// Why a pod is not running, if recreating it from `other` might help. No template helps a pod whose volume is still
 /// attached to another node, or whose node is down.
-fn trouble_without(observed: &Observed, record: &Record, ordinal: u32, other: &Template) -> Option<String> {
+fn problem_without(observed: &Observed, record: &Record, ordinal: u32, other: &Template) -> Option<String> {
     let pod =
         observed.pods.get(&ordinal).filter(|pod| !pod.awaits_volume && !terminating::includes(observed, ordinal))?;
     // Only different scheduling rules can help an unscheduled pod.
     let is_helped = || record.template_of(pod.edition).is_none_or(|own| !own.is_placed_alike(other));
-    trouble(observed, ordinal).filter(|_| pod.node.is_some() || is_helped() && !lacks_its_node(pod))
+    problem(observed, ordinal).filter(|_| pod.node.is_some() || is_helped() && !lacks_its_node(pod))
 }
 
 /// Whether the scheduler reports only that the pod's volume node is missing, or that nodes are cordoned. No spec change
 /// can fix that.
 fn lacks_its_node(pod: &ObservedPod) -> bool {
-    let says = |words: &str| pod.trouble.contains(words);
-    let is_cordoned = says("were unschedulable") && !says("Insufficient");
-    (pod.lacks_its_volume() || is_cordoned) && !says("Pod's node affinity")
+    let mentions = |words: &str| pod.trouble.contains(words);
+    let is_cordoned = mentions("were unschedulable") && !mentions("Insufficient");
+    (pod.lacks_its_volume() || is_cordoned) && !mentions("Pod's node affinity")
 }
 
 /// Whether its server responds and accepts its data directory.
-fn answers(observed: &Observed, ordinal: u32) -> bool {
+fn responds(observed: &Observed, ordinal: u32) -> bool {
     state(observed, ordinal).is_some_and(|state| state.phase != MemberPhase::Refused)
 }
 
@@ -318,7 +323,7 @@ fn answers(observed: &Observed, ordinal: u32) -> bool {
 /// whether the revision helps until a member with it responds.
 fn to_be_repaired(context: Context<'_>, record: &Record, wanted: u32) -> Option<u32> {
     let Context { observed, facts, .. } = context;
-    let is_given_up = record.other_edition(wanted).is_some_and(|edition| edition.failure.is_some());
+    let is_given_up = record.other_template_revision(wanted).is_some_and(|revision| revision.failure.is_some());
     let strict = observed.pods.iter().find(|(_, pod)| pod.edition == wanted && is_too_strict(observed, pod));
     if let Some((ordinal, _)) = strict.filter(|_| wanted != record.editions.proven) {
         return Some(*ordinal);
@@ -333,23 +338,23 @@ fn to_be_repaired(context: Context<'_>, record: &Record, wanted: u32) -> Option<
     }
     let template = record.template_of(wanted)?;
     let mut pods = observed.pods.iter().filter(|(_, pod)| pod.edition != wanted);
-    let is_helped = |ordinal: u32| trouble_without(observed, record, ordinal, template).is_some();
+    let is_helped = |ordinal: u32| problem_without(observed, record, ordinal, template).is_some();
     pods.find(|(ordinal, _)| is_helped(**ordinal)).map(|(ordinal, _)| *ordinal)
 }
 
 /// Whether a pod with this revision responds.
-fn runs(observed: &Observed, edition: u32) -> bool {
-    observed.pods.iter().any(|(ordinal, pod)| pod.edition == edition && answers(observed, *ordinal))
+fn runs(observed: &Observed, revision: u32) -> bool {
+    observed.pods.iter().any(|(ordinal, pod)| pod.edition == revision && responds(observed, *ordinal))
 }
 
 /// A failing pod that is to be rolled back.
 struct Rollback {
     ordinal: u32,
     /// The revision to roll back to.
-    edition: u32,
-    /// Its current revision. `trouble` says why it is not running.
+    revision: u32,
+    /// Its current revision. `problem` says why it is not running.
     failed: u32,
-    trouble: String,
+    problem: String,
     why: &'static str,
 }
 
@@ -361,20 +366,21 @@ fn rollback_for_quorum(context: Context<'_>, record: &Record) -> Option<Rollback
     if observed.configuration.is_some() || facts.healthy.len() >= facts.quorum() {
         return None;
     }
-    let proven = record.editions.proven;
+    let last_good = record.editions.proven;
     // The last known good revision may fail later, while a member still runs the previous one.
     let others = record.editions.others.iter().filter(|one| one.failure.is_none()).map(|one| one.number);
     // A crash-looping member responds between crashes.
-    let is_sound = |(ordinal, pod): (&u32, &ObservedPod)| pod.trouble.is_empty() && answers(observed, *ordinal);
+    let is_sound = |(ordinal, pod): (&u32, &ObservedPod)| pod.trouble.is_empty() && responds(observed, *ordinal);
     let sound: Vec<u32> = observed.pods.iter().filter(|one| is_sound(*one)).map(|(_, pod)| pod.edition).collect();
-    let remembered = || observed.pods.values().all(|pod| pod.edition != proven).then_some(proven);
-    let edition = std::iter::once(proven).chain(others).find(|edition| sound.contains(edition)).or_else(remembered)?;
-    let template = readable(context, record, edition)?;
-    observed.pods.iter().filter(|(_, pod)| pod.edition != edition).find_map(|(ordinal, pod)| {
+    let remembered = || observed.pods.values().all(|pod| pod.edition != last_good).then_some(last_good);
+    let revision =
+        std::iter::once(last_good).chain(others).find(|revision| sound.contains(revision)).or_else(remembered)?;
+    let template = readable(context, record, revision)?;
+    observed.pods.iter().filter(|(_, pod)| pod.edition != revision).find_map(|(ordinal, pod)| {
         let is_due = pod.readiness_since.is_some_and(|since| is_lasting(context, since));
-        let trouble = trouble_without(observed, record, *ordinal, template).filter(|_| is_due)?;
+        let problem = problem_without(observed, record, *ordinal, template).filter(|_| is_due)?;
         let why = "the quorum is lost without it";
-        Some(Rollback { ordinal: *ordinal, edition, failed: pod.edition, trouble, why })
+        Some(Rollback { ordinal: *ordinal, revision, failed: pod.edition, problem, why })
     })
 }
 
@@ -382,48 +388,48 @@ fn rollback_for_quorum(context: Context<'_>, record: &Record) -> Option<Rollback
 /// members still serve with another one.
 fn failing_for_long(context: Context<'_>, record: &Record, wanted: u32) -> Option<Rollback> {
     let Context { observed, facts, .. } = context;
-    let serves = |edition: u32| {
-        let is_of_it = |ordinal: &u32| observed.pods.get(ordinal).is_some_and(|pod| pod.edition == edition);
+    let serves = |revision: u32| {
+        let is_of_it = |ordinal: &u32| observed.pods.get(ordinal).is_some_and(|pod| pod.edition == revision);
         facts.voters.keys().any(|ordinal| is_of_it(ordinal) && health::is_whole(context, *ordinal))
     };
     let others = record.editions.others.iter().filter(|one| one.failure.is_none()).map(|one| one.number);
-    let before = std::iter::once(record.editions.proven).chain(others).filter(|edition| *edition != wanted);
-    let (edition, template) =
-        before.filter(|edition| serves(*edition)).find_map(|one| Some((one, readable(context, record, one)?)))?;
+    let before = std::iter::once(record.editions.proven).chain(others).filter(|revision| *revision != wanted);
+    let (revision, template) =
+        before.filter(|revision| serves(*revision)).find_map(|one| Some((one, readable(context, record, one)?)))?;
     observed.pods.iter().filter(|(_, pod)| pod.edition == wanted && pod.node.is_some()).find_map(|(ordinal, pod)| {
         let has_failed = pod.readiness_since.is_some_and(|since| context.now.duration_since(since) >= FAILING_MAX);
-        let trouble = trouble_without(observed, record, *ordinal, template).filter(|_| has_failed)?;
+        let problem = problem_without(observed, record, *ordinal, template).filter(|_| has_failed)?;
         // The registry is unavailable, and the kubelet keeps retrying.
-        if is_pulled(&trouble) && runs(observed, wanted) {
+        if is_pulled(&problem) && runs(observed, wanted) {
             return None;
         }
         let why = "it fails with the current spec, and other members serve with an earlier template";
-        let rollback = Rollback { ordinal: *ordinal, edition, failed: wanted, trouble, why };
+        let rollback = Rollback { ordinal: *ordinal, revision, failed: wanted, problem, why };
         tolerance::may_go(context, *ordinal, pod).is_ok().then_some(rollback)
     })
 }
 
 /// Whether an image pull is being retried, and the image is not reported as missing.
-fn is_pulled(trouble: &str) -> bool {
-    trouble.contains("ImagePull") && !trouble.contains("not found")
+fn is_pulled(problem: &str) -> bool {
+    problem.contains("ImagePull") && !problem.contains("not found")
 }
 
 /// The template of a revision, if its version can read the members' disks.
-fn readable<'a>(context: Context<'_>, record: &'a Record, edition: u32) -> Option<&'a Template> {
-    record.template_of(edition).filter(|template| version::unreadable(context, record, &template.version).is_none())
+fn readable<'a>(context: Context<'_>, record: &'a Record, revision: u32) -> Option<&'a Template> {
+    record.template_of(revision).filter(|template| version::unreadable(context, record, &template.version).is_none())
 }
 
 /// Reports why the rolling update has stopped.
 fn stopped(context: Context<'_>, record: &Record, wanted: u32) -> Option<Step> {
     let Context { desired, observed, .. } = context;
-    let is_proven = wanted == record.editions.proven;
-    let is_through = is_proven && observed.pods.values().all(|pod| pod.edition == wanted);
-    let given_up = record.other_edition(wanted).and_then(|edition| edition.failure.clone());
+    let is_last_good = wanted == record.editions.proven;
+    let is_through = is_last_good && observed.pods.values().all(|pod| pod.edition == wanted);
+    let given_up = record.other_template_revision(wanted).and_then(|revision| revision.failure.clone());
     let mut failing = observed.pods.iter().filter(|(_, pod)| pod.edition == wanted && !is_through);
     let failing = failing.find_map(|(ordinal, _)| {
         // The last known good revision is schedulable, so an unscheduled pod with it only waits for its own node.
-        let trouble = trouble_without(observed, record, *ordinal, &record.template)?;
-        Some(format!("{} is not running: {trouble}", desired.pod(*ordinal)))
+        let problem = problem_without(observed, record, *ordinal, &record.template)?;
+        Some(format!("{} is not running: {problem}", desired.pod(*ordinal)))
     });
     let why = given_up.or(failing)?;
     Some(Step::stall(
@@ -437,7 +443,7 @@ fn stopped(context: Context<'_>, record: &Record, wanted: u32) -> Option<Step> {
 
 /// Describes the state of the cluster until the spec changes.
 fn describe_state(context: Context<'_>, record: &Record, wanted: u32) -> String {
-    let (pods, proven) = (&context.observed.pods, record.editions.proven);
+    let (pods, last_good) = (&context.observed.pods, record.editions.proven);
     if pods.len() != 1 {
         return "The other members are not updated".to_owned();
     }
@@ -445,7 +451,7 @@ fn describe_state(context: Context<'_>, record: &Record, wanted: u32) -> String 
         return "The only member was rolled back".to_owned();
     }
     // `rollback_for_quorum` does that.
-    if wanted != proven && readable(context, record, proven).is_some() {
+    if wanted != last_good && readable(context, record, last_good).is_some() {
         let seconds = TRANSIENT_MAX.as_secs();
         return format!("If the only member does not run for {seconds} s, it is rolled back");
     }

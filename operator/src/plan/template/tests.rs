@@ -43,9 +43,13 @@ fn record(observed: &mut Observed) -> &mut Record {
 }
 
 /// Makes a pod crash-loop.
-fn fail(observed: &mut Observed, ordinal: u32, edition: u32) {
-    let pod =
-        ObservedPod { ready: false, edition, trouble: "OOMKilled, 3 restarts".to_owned(), ..fixture::pod(ordinal) };
+fn fail(observed: &mut Observed, ordinal: u32, revision: u32) {
+    let pod = ObservedPod {
+        ready: false,
+        edition: revision,
+        trouble: "OOMKilled, 3 restarts".to_owned(),
+        ..fixture::pod(ordinal)
+    };
     observed.pods.insert(ordinal, pod);
     observed.members.insert(ordinal, ObservedMember::Silent { reason: "refused".to_owned() });
 }
@@ -61,8 +65,8 @@ fn lose_node(observed: &mut Observed, ordinal: u32) {
 const NO_SUCH_NODE: &str = "not scheduled: 3 node(s) didn't match Pod's node affinity/selector";
 
 /// The node was replaced, and the volume is still attached to the old one.
-fn await_volume(observed: &mut Observed, ordinal: u32, edition: u32) {
-    fail(observed, ordinal, edition);
+fn await_volume(observed: &mut Observed, ordinal: u32, revision: u32) {
+    fail(observed, ordinal, revision);
     let pod = observed.pods.get_mut(&ordinal).unwrap();
     (pod.trouble, pod.awaits_volume) = ("its containers are not made: Multi-Attach error".to_owned(), true);
 }
@@ -119,7 +123,7 @@ fn without_a_quorum_one_failing_pod_is_recreated_and_the_others_once_that_helped
     observed.pods.insert(0, ObservedPod { edition: 1, ready: false, ..fixture::pod(0) });
     write(&desired, &mut observed);
     assert!(matches!(step(&desired, &observed), Step::Wait { reason: "AwaitQuorum", .. }), "nobody knows if it helps");
-    observed.members.insert(0, fixture::answered(fixture::state(&desired, 0, 3)));
+    observed.members.insert(0, fixture::responding(fixture::state(&desired, 0, 3)));
     write(&desired, &mut observed);
     assert_eq!(recreated(&desired, &observed), (1, "0.2.0".to_owned()));
     // Its node is gone, but the third member can still restore the quorum.
@@ -159,11 +163,11 @@ fn registry_outage_does_not_fail_a_revision_that_another_member_runs() {
     observed.pods.insert(2, ObservedPod { edition: 1, ..fixture::pod(2) });
     record(&mut observed).prove(1);
     fail(&mut observed, 1, 1);
-    for (trouble, is_condemned) in [
+    for (problem, is_condemned) in [
         ("ImagePullBackOff: Back-off pulling image: 429 Too Many Requests", false),
         ("ImagePullBackOff: Back-off pulling image: no match for platform in manifest: not found", true),
     ] {
-        observed.pods.get_mut(&1).unwrap().trouble = trouble.to_owned();
+        observed.pods.get_mut(&1).unwrap().trouble = problem.to_owned();
         let next = step(&desired, &observed);
         assert_eq!(matches!(next, Step::Act { action: Action::WriteRecord { .. }, .. }), is_condemned, "{next:?}");
     }
@@ -207,11 +211,11 @@ fn unreachable_webhook_or_exhausted_quota_does_not_fail_a_revision() {
         let resources = &mut record(&mut greedy).template.pods.resources;
         resources.requests.insert("memory".to_owned(), crate::crd::pods::QuantityText("1Gi".to_owned()));
         write_at(&desired, &mut greedy, 180);
-        let is_condemned = record(&mut greedy).other_edition(1).unwrap().failure.is_some();
+        let is_condemned = record(&mut greedy).other_template_revision(1).unwrap().failure.is_some();
         assert_eq!(is_condemned, why.starts_with("exceeded"), "{why}");
         write_at(&desired, &mut observed, 180);
-        let editions = &record(&mut observed).editions;
-        assert!(editions.turn.is_none() && editions.others[0].failure.is_none(), "{editions:?}");
+        let revisions = &record(&mut observed).editions;
+        assert!(revisions.turn.is_none() && revisions.others[0].failure.is_none(), "{revisions:?}");
         let waits = step_at(&desired, &observed, 180);
         assert!(matches!(&waits, Step::Wait { reason: "AwaitMember", message } if message.contains(why)), "{waits:?}");
     }
@@ -227,7 +231,7 @@ fn failing_pod_is_rolled_back_when_the_quorum_needs_it() {
     observed.configuration = None;
     write(&desired, &mut observed);
     assert_eq!(recreated(&desired, &observed), (2, "0.1.0".to_owned()));
-    assert!(record(&mut observed).other_edition(1).unwrap().failure.is_some(), "it is not tried again");
+    assert!(record(&mut observed).other_template_revision(1).unwrap().failure.is_some(), "it is not tried again");
 }
 
 #[test]
@@ -241,7 +245,7 @@ fn failing_pod_is_rolled_back_after_a_while_if_the_old_version_can_read_its_disk
     for ordinal in 0..2 {
         let state = fixture::state(&desired, ordinal, 3);
         let state = crate::observed::MemberState { oldest_release: "0.2.0".to_owned(), ..state };
-        newer.members.insert(ordinal, fixture::answered(state));
+        newer.members.insert(ordinal, fixture::responding(state));
     }
     let stays = step_at(&desired, &newer, 240);
     assert!(matches!(stays, Step::Stall(_)), "the members use features of 0.2: {stays:?}");
@@ -250,7 +254,7 @@ fn failing_pod_is_rolled_back_after_a_while_if_the_old_version_can_read_its_disk
     let mut recovered = observed.clone();
     recovered.pods.insert(2, ObservedPod { edition: 1, ..fixture::pod(2) });
     write(&desired, &mut recovered);
-    assert!(record(&mut recovered).other_edition(1).unwrap().failure.is_none(), "it runs after all");
+    assert!(record(&mut recovered).other_template_revision(1).unwrap().failure.is_none(), "it runs after all");
     let whole = running(&desired, 3);
     (observed.pods, observed.members) = (whole.pods, whole.members);
     write(&desired, &mut observed);
@@ -305,7 +309,10 @@ fn unscheduled_pod_is_rolled_back_only_if_that_can_make_it_schedulable() {
     }
     observed.configuration = None;
     let waits = step(&desired, &observed);
-    assert!(record(&mut observed).other_edition(1).unwrap().failure.is_none(), "their nodes come back: {waits:?}");
+    assert!(
+        record(&mut observed).other_template_revision(1).unwrap().failure.is_none(),
+        "their nodes come back: {waits:?}"
+    );
     assert!(!matches!(waits, Step::Act { .. }), "{waits:?}");
     desired.template.pods.node_selector.insert("disk".to_owned(), "fats".to_owned());
     record(&mut observed).editions.others[0].template = desired.template.clone();
@@ -328,7 +335,7 @@ fn last_known_good_revision_that_fails_is_rolled_back_to_the_previous_one() {
     write(&desired, &mut observed);
     assert_eq!(record(&mut observed).editions.proven, 0);
     assert_eq!(recreated(&desired, &observed), (1, "0.1.0".to_owned()));
-    assert!(record(&mut observed).other_edition(1).unwrap().failure.is_some());
+    assert!(record(&mut observed).other_template_revision(1).unwrap().failure.is_some());
 }
 
 #[test]
@@ -388,7 +395,7 @@ fn template_that_keeps_drifting_is_abandoned_and_the_drained_member_returns() {
         observed.pods.get_mut(&2).unwrap().serving = false;
         observed.members.insert(2, {
             let state = fixture::state(&desired, 2, 3);
-            fixture::answered(crate::observed::MemberState { draining: true, ..state })
+            fixture::responding(crate::observed::MemberState { draining: true, ..state })
         });
         write(&desired, &mut observed);
         observed.drift = drift();
@@ -403,7 +410,7 @@ fn template_that_keeps_drifting_is_abandoned_and_the_drained_member_returns() {
         assert!(matches!(back, Step::Act { action: Action::Drain { ordinal: 2, draining: false }, .. }), "{back:?}");
         let whole = running(&desired, 3);
         (observed.pods, observed.members) = (whole.pods, whole.members);
-        assert_eq!(record(&mut observed).other_edition(1).unwrap().failure.is_some(), turn == NOT_TAKEN_MAX);
+        assert_eq!(record(&mut observed).other_template_revision(1).unwrap().failure.is_some(), turn == NOT_TAKEN_MAX);
     }
     assert!(
         stopped_by(&desired, &observed)
@@ -425,6 +432,6 @@ fn members_that_an_earlier_release_adopted_stay_as_they_are_until_the_next_edit(
     let mut next = desired.clone();
     next.template.version = "0.2.1".to_owned();
     write(&next, &mut observed);
-    assert_eq!(record(&mut observed).edition(&next.template), Some(1));
-    assert_eq!(record(&mut observed).edition(&desired.template), None, "to ask for it again is an edit, too");
+    assert_eq!(record(&mut observed).template_revision(&next.template), Some(1));
+    assert_eq!(record(&mut observed).template_revision(&desired.template), None, "to ask for it again is an edit, too");
 }

@@ -72,7 +72,7 @@ pub fn deployment(desired: &Desired, template: &Template, destination: &Destinat
         },
     );
     pod["metadata"]["labels"][LABEL] = json!(COMPONENT);
-    pod["metadata"]["annotations"][ANNOTATION_DESTINATION] = json!(destination.place());
+    pod["metadata"]["annotations"][ANNOTATION_DESTINATION] = json!(destination.location());
     pod["spec"]["restartPolicy"] = json!("Always");
     let leaves = ["not-ready", "unreachable"].map(|state| {
         let key = format!("node.kubernetes.io/{state}");
@@ -129,15 +129,15 @@ mod tests {
     use super::*;
     use crate::plan::fixture;
 
-    fn document(place: Value) -> Value {
+    fn document(destination: Value) -> Value {
         let desired = fixture::desired(3);
-        deployment(&desired, &desired.template, &serde_json::from_value(place).unwrap())
+        deployment(&desired, &desired.template, &serde_json::from_value(destination).unwrap())
     }
 
     #[test]
     fn pod_that_ships_every_change() {
-        let place = json!({"s3": {"bucket": "b", "prefix": "team/main"}, "credentialsSecret": "keys"});
-        insta::assert_snapshot!(serde_yaml::to_string(&document(place)).unwrap());
+        let destination = json!({"s3": {"bucket": "b", "prefix": "team/main"}, "credentialsSecret": "keys"});
+        insta::assert_snapshot!(serde_yaml::to_string(&document(destination)).unwrap());
     }
 
     #[test]

@@ -23,7 +23,7 @@ fn each_destination_has_its_url_and_its_credentials() {
     let desired = fixture::desired(3);
     let s3 = json!({"bucket": "b", "prefix": "team/main", "endpoint": "https://minio:9000", "caSecret": "minio-ca"});
     let azure = json!({"account": "acc", "container": "c", "endpoint": "http://azurite:10000/acc", "caSecret": "ca"});
-    for (place, url, variable) in [
+    for (spec, url, variable) in [
         (json!({"s3": s3, "credentialsSecret": "keys"}), "s3://b/team/main", "AWS_CA_BUNDLE"),
         (json!({"gcs": {"bucket": "b"}}), "gs://b", "TMPDIR"),
         (json!({"gcs": {"bucket": "b", "endpoint": "http://gcs:4443"}}), "gs://b", "GOOGLE_BASE_URL"),
@@ -32,8 +32,8 @@ fn each_destination_has_its_url_and_its_credentials() {
         (json!({"azure": azure}), "az://c", "AZURE_STORAGE_ENDPOINT"),
         (json!({"volumeClaim": {"name": "backups"}}), "file:///backups", "TMPDIR"),
     ] {
-        let place = destination(place);
-        let job = create(&desired, &desired.template, &backup("b1"), &place, &[1, 0], true);
+        let spec = destination(spec);
+        let job = create(&desired, &desired.template, &backup("b1"), &spec, &[1, 0], true);
         let arguments = arguments(&job);
         assert!(arguments.contains(&"--unless-taken"), "{arguments:?}");
         assert_eq!(arguments[..2], ["create", url]);
@@ -42,17 +42,17 @@ fn each_destination_has_its_url_and_its_credentials() {
         let environment = container(&job)["env"].as_array().unwrap();
         assert!(environment.iter().any(|one| one["name"] == variable), "{environment:?}");
         let has_secret = container(&job)["envFrom"][0]["secretRef"]["name"] == "keys";
-        assert_eq!(has_secret, place.credentials_secret.is_some());
+        assert_eq!(has_secret, spec.credentials_secret.is_some());
         let asks_the_cloud = arguments.contains(&"--instance-credentials");
-        assert_eq!(asks_the_cloud, !has_secret && place.volume_claim.is_none(), "{url}");
+        assert_eq!(asks_the_cloud, !has_secret && spec.volume_claim.is_none(), "{url}");
     }
 }
 
 #[test]
 fn backup_job_gets_the_name_of_the_clusters_archive() {
     let desired = fixture::desired(3);
-    let place = destination(json!({"gcs": {"bucket": "b"}}));
-    let mut job = create(&desired, &desired.template, &backup("b1"), &place, &[0], false);
+    let spec = destination(json!({"gcs": {"bucket": "b"}}));
+    let mut job = create(&desired, &desired.template, &backup("b1"), &spec, &[0], false);
     set_archive(&mut job, "00c1-ab");
     let environment = container(&job)["env"].as_array().unwrap();
     assert_eq!(environment.last(), Some(&json!({"name": "QUORATE_ARCHIVE", "value": "00c1-ab"})));
@@ -61,8 +61,8 @@ fn backup_job_gets_the_name_of_the_clusters_archive() {
 #[test]
 fn job_pods_are_not_members_and_are_deleted_with_their_backup() {
     let desired = fixture::desired(3);
-    let place = destination(json!({"gcs": {"bucket": "b"}, "pods": {"labels": {"team": "a"}}}));
-    let job = verify(&desired, &desired.template, &backup("b1"), &place, "20260101T000000Z-r9", "7Gi");
+    let spec = destination(json!({"gcs": {"bucket": "b"}, "pods": {"labels": {"team": "a"}}}));
+    let job = verify(&desired, &desired.template, &backup("b1"), &spec, "20260101T000000Z-r9", "7Gi");
     let labels = &job["spec"]["template"]["metadata"]["labels"];
     assert_eq!((&labels[crate::crd::LABEL_CLUSTER], &labels["team"]), (&Value::Null, &json!("a")));
     assert_eq!(job["metadata"]["ownerReferences"][0]["uid"], "uid-b1");
@@ -73,49 +73,48 @@ fn job_pods_are_not_members_and_are_deleted_with_their_backup() {
 #[test]
 fn restored_member_is_the_one_that_the_record_will_name() {
     let mut desired = fixture::desired_with_wal(3);
-    let place = destination(json!({"s3": {"bucket": "b"}, "encryptionKeySecret": "key"}));
-    let source =
-        BackupSourceSpec { destination: Some(place.clone()), revision: Some(7), ..BackupSourceSpec::default() };
+    let spec = destination(json!({"s3": {"bucket": "b"}, "encryptionKeySecret": "key"}));
+    let source = BackupSourceSpec { destination: Some(spec.clone()), revision: Some(7), ..BackupSourceSpec::default() };
     let source = BackupSourceSpec { timeline: Some("00000000000000ab".into()), allow_incomplete: Some(true), ..source };
     desired.bootstrap = Some(BootstrapSpec { backup: Some(source), etcd_snapshot: None });
-    assert_eq!(crate::desired::restore::source(&desired), Some(&place));
-    let job = restore(&desired, &place);
-    let said = arguments(&job).join(" ");
+    assert_eq!(crate::desired::restore::source(&desired), Some(&spec));
+    let job = restore(&desired, &spec);
+    let message = arguments(&job).join(" ");
     for expected in [
         "restore s3://b --to-revision=7 --timeline=00000000000000ab --allow-incomplete --once",
         "--initial-cluster=main-0=https://main-0.main-peers.team.svc:2380 --initial-cluster-token=uid-1",
         "--wal-dir=/var/lib/quorate-wal/wal",
         "--encryption-key-file=/etc/quorate/key/key",
     ] {
-        assert!(said.contains(expected), "{said}");
+        assert!(message.contains(expected), "{message}");
     }
     let claims = crate::render::claims_of(&desired, 0);
     let names: Vec<&str> = claims.iter().filter_map(|(_, claim)| claim["metadata"]["name"].as_str()).collect();
     assert_eq!(names, ["data-main-0", "wal-main-0"]);
     let before = restore_made_of(&desired);
     assert_eq!(job["metadata"]["annotations"][ANNOTATION_MADE_OF], before.as_str());
-    let snapshot = SnapshotSourceSpec { destination: Some(place.clone()), path: "etcd/a.db".to_owned() };
+    let snapshot = SnapshotSourceSpec { destination: Some(spec.clone()), path: "etcd/a.db".to_owned() };
     desired.bootstrap = Some(BootstrapSpec { backup: None, etcd_snapshot: Some(snapshot) });
     assert_ne!(restore_made_of(&desired), before);
-    assert_eq!(arguments(&restore(&desired, &place))[..3], ["restore", "s3://b/etcd/a.db", "--etcd-snapshot"]);
+    assert_eq!(arguments(&restore(&desired, &spec))[..3], ["restore", "s3://b/etcd/a.db", "--etcd-snapshot"]);
 }
 
-fn creating(place: Value) -> Value {
+fn creating(spec: Value) -> Value {
     let desired = fixture::desired(3);
-    create(&desired, &desired.template, &backup("b1"), &destination(place), &[0], false)
+    create(&desired, &desired.template, &backup("b1"), &destination(spec), &[0], false)
 }
 
 #[test]
 fn slashes_around_a_prefix_name_the_same_destination() {
     for prefix in ["shop/etcd", "shop/etcd/", "/shop/etcd/"] {
-        assert_eq!(destination(json!({"s3": {"bucket": "b", "prefix": prefix}})).place(), "s3://b/shop/etcd");
+        assert_eq!(destination(json!({"s3": {"bucket": "b", "prefix": prefix}})).location(), "s3://b/shop/etcd");
     }
 }
 
 #[test]
 fn region_of_the_secret_applies_unless_the_spec_has_one() {
-    let regions = |place: Value| -> Vec<Value> {
-        let all = container(&creating(place))["env"].as_array().unwrap().clone();
+    let regions = |destination: Value| -> Vec<Value> {
+        let all = container(&creating(destination))["env"].as_array().unwrap().clone();
         all.into_iter().filter(|one| one["name"] == "AWS_REGION").map(|one| one["value"].clone()).collect()
     };
     let pods = json!({"env": [{"name": "AWS_REGION", "value": "of-env"}]});
@@ -170,9 +169,9 @@ fn verification_takes_a_pvc_only_on_request_and_never_of_the_members_class() {
 
 #[test]
 fn backup_from_a_member_that_is_about_to_leave_falls_back_to_the_service() {
-    let (desired, place) = (fixture::desired(3), destination(json!({"s3": {"bucket": "b"}})));
+    let (desired, spec) = (fixture::desired(3), destination(json!({"s3": {"bucket": "b"}})));
     let has_service = |sources: &[u32]| {
-        create(&desired, &desired.template, &backup("b1"), &place, sources, false).to_string().contains("main.team.svc")
+        create(&desired, &desired.template, &backup("b1"), &spec, sources, false).to_string().contains("main.team.svc")
     };
     assert_eq!((has_service(&[3]), has_service(&[3, 2])), (true, false));
 }

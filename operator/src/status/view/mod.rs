@@ -53,13 +53,13 @@ impl View<'_> {
     pub(super) fn unhealthy(&self) -> Option<String> {
         let ordinals = self.facts.voters.keys().filter(|ordinal| !self.facts.healthy.contains(ordinal));
         let all: Vec<String> =
-            ordinals.map(|ordinal| format!("{} ({})", self.desired.pod(*ordinal), self.trouble(*ordinal))).collect();
+            ordinals.map(|ordinal| format!("{} ({})", self.desired.pod(*ordinal), self.problem(*ordinal))).collect();
         (!all.is_empty()).then(|| format!("not healthy: {}", all.join(", ")))
     }
 
     /// All stalls, that of this reconcile's step first.
     pub(super) fn stalls(&self) -> Vec<&Stall> {
-        let lanes = self.answers.iter().filter_map(|answer| answer.step.stalled());
+        let lanes = self.answers.iter().filter_map(|lane_step| lane_step.step.stalled());
         let mut stalls: Vec<&Stall> = Vec::new();
         for stall in self.step.stalled().into_iter().chain(lanes) {
             if !stalls.contains(&stall) {
@@ -71,7 +71,7 @@ impl View<'_> {
 
     /// The reason and message for this reconcile's action, followed by everything that is being waited for.
     pub(super) fn activity(&self) -> (&'static str, String) {
-        let waits = self.answers.iter().filter_map(|answer| match &answer.step {
+        let waits = self.answers.iter().filter_map(|lane_step| match &lane_step.step {
             Step::Wait { reason, message } => Some((*reason, message.clone())),
             _ => None,
         });
@@ -98,8 +98,8 @@ impl View<'_> {
             Action::DeletePod { ordinal, .. } => format!("deleting pod {}: {why}", pod(ordinal)),
             _ => why.to_owned(),
         };
-        match self.refusal.filter(|refusal| refusal.action == action.name()) {
-            Some(refusal) => format!("{why}; it was rejected: {}", refusal.said),
+        match self.refusal.filter(|rejection| rejection.action == action.name()) {
+            Some(rejection) => format!("{why}; it was rejected: {}", rejection.said),
             None => why,
         }
     }
@@ -127,7 +127,7 @@ impl View<'_> {
     }
 
     /// Why a member is unhealthy, as far as is known.
-    pub(super) fn trouble(&self, ordinal: u32) -> String {
+    pub(super) fn problem(&self, ordinal: u32) -> String {
         if let Some((node, after)) = self.observed.deleted_nodes.get(&ordinal).zip(self.desired.lost_node) {
             let voters = self.facts.voters.len();
             if voters < 3 {
@@ -144,7 +144,7 @@ impl View<'_> {
         }
         match (self.observed.pods.get(&ordinal), self.observed.members.get(&ordinal)) {
             (None, _) => match self.observed.refused_pods.get(&ordinal) {
-                Some(refused) => refused.why.clone(),
+                Some(rejected) => rejected.why.clone(),
                 None => "its pod does not exist".to_owned(),
             },
             (Some(pod), _) if pod.unschedulable && pod.lacks_its_volume() && self.can_be_replaced(ordinal) => {
@@ -154,7 +154,7 @@ impl View<'_> {
             }
             (Some(pod), _) if !pod.trouble.is_empty() => pod.trouble.clone(),
             (Some(pod), Some(ObservedMember::Silent { reason })) => {
-                pod.node.iter().fold(reason.clone(), |said, node| format!("{said}; its node is {node}"))
+                pod.node.iter().fold(reason.clone(), |message, node| format!("{message}; its node is {node}"))
             }
             (Some(_), Some(ObservedMember::Answered(state))) if !state.refusal.is_empty() => state.refusal.clone(),
             (Some(_), Some(ObservedMember::Answered(state))) => match state.phase {
@@ -271,10 +271,10 @@ fn signed(value: u64) -> i64 {
 fn operation(view: &View<'_>) -> Option<OperationStatus> {
     let operation = view.observed.record.record()?.operation.as_ref()?;
     // Other lanes run concurrently, so use the operation's own lane. A rejected action is shown as its stall.
-    let of = |lane| view.answers.iter().find(|answer| answer.lane == lane).map(|answer| &answer.step);
+    let of = |lane| view.answers.iter().find(|lane_step| lane_step.lane == lane).map(|lane_step| &lane_step.step);
     let own = of(Lane::Pending).or_else(|| of(Lane::Membership));
-    let is_refused = view.step.stalled().is_some() && own.is_some_and(|own| matches!(own, Step::Act { .. }));
-    let (step, message) = match own.filter(|_| !is_refused).unwrap_or(view.step) {
+    let is_rejected = view.step.stalled().is_some() && own.is_some_and(|own| matches!(own, Step::Act { .. }));
+    let (step, message) = match own.filter(|_| !is_rejected).unwrap_or(view.step) {
         Step::Act { action, why } => (action.name(), view.why(action, why)),
         Step::Wait { reason, message } => (*reason, message.clone()),
         Step::Stall(stall) => (stall.reason, stall.message.clone()),
@@ -348,7 +348,7 @@ fn members(view: &View<'_>) -> Vec<MemberStatus> {
                 .map(|pod| pod.revision.clone())
                 .filter(|revision| !revision.is_empty()),
             ca_bundle_hash: state.and_then(|state| ca_bundle_hash(&state.bundles)),
-            message: (!is_healthy).then(|| view.trouble(ordinal)),
+            message: (!is_healthy).then(|| view.problem(ordinal)),
         }
     };
     ordinals.into_iter().map(member).collect()

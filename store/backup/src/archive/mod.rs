@@ -98,7 +98,7 @@ pub(crate) struct Parts {
     /// Parts that are not known to be corrupt.
     pub whole: HashSet<String>,
     /// Parts that could not be read, or were missing.
-    pub damaged: HashSet<String>,
+    pub corrupt_parts: HashSet<String>,
 }
 
 /// A backup in the archive.
@@ -115,7 +115,7 @@ pub struct Backup {
 impl Backup {
     pub fn verdict(&self) -> Verdict {
         match (&self.manifest, &self.verification) {
-            (Err(error), _) if error.is_damage() => Verdict::Damaged,
+            (Err(error), _) if error.is_corruption() => Verdict::Damaged,
             _ if self.damaged_parts > 0 => Verdict::Damaged,
             (_, None) => Verdict::Unknown,
             (_, Some(Verification { damage: Some(_), .. })) => Verdict::Damaged,
@@ -201,8 +201,8 @@ impl Archive {
             checked.await?
         };
         let read = read.await;
-        if read.as_ref().is_err_and(Error::is_damage) {
-            self.note_damage(id).await;
+        if read.as_ref().is_err_and(Error::is_corruption) {
+            self.mark_corrupt(id).await;
         }
         read
     }
@@ -226,20 +226,20 @@ impl Archive {
     }
 
     /// Marks a part or a log segment as corrupt, for the next backup and the next restore.
-    pub(crate) async fn note_damage(&self, id: &str) {
+    pub(crate) async fn mark_corrupt(&self, id: &str) {
         // This fails with read-only credentials.
         let _ = self.destination.put(&self.path(&format!("damaged/{id}")), Vec::new()).await;
     }
 
     /// The parts and log segments that are marked as corrupt.
-    pub(crate) async fn damaged(&self) -> Result<HashSet<String>, Error> {
+    pub(crate) async fn corrupt_parts(&self) -> Result<HashSet<String>, Error> {
         Ok(self.destination.list(&self.path("damaged")).await?.into_iter().map(|found| found.name).collect())
     }
 
     /// The parts in the archive.
     pub(crate) async fn parts(&self) -> Result<Parts, Error> {
         let id = |found: ObjectInfo| found.name.rsplit('/').next().map(str::to_owned);
-        let damaged = self.damaged().await?;
+        let corrupt = self.corrupt_parts().await?;
         // An interrupted copy leaves empty files.
         let whole = self
             .destination
@@ -248,7 +248,7 @@ impl Archive {
             .into_iter()
             .filter(|found| found.bytes > 0)
             .filter_map(id);
-        Ok(Parts { whole: whole.filter(|id| !damaged.contains(id)).collect(), damaged })
+        Ok(Parts { whole: whole.filter(|id| !corrupt.contains(id)).collect(), corrupt_parts: corrupt })
     }
 
     /// The manifest of a backup.
@@ -266,12 +266,12 @@ impl Archive {
         struct Format {
             format: u32,
         }
-        let damaged = |source| Error::Manifest { path: path.to_owned(), source };
-        let Format { format: found } = serde_json::from_slice(&json).map_err(damaged)?;
+        let corrupt = |source| Error::Manifest { path: path.to_owned(), source };
+        let Format { format: found } = serde_json::from_slice(&json).map_err(corrupt)?;
         if found != FORMAT {
             return Err(Error::Format { path: path.to_owned(), found, known: FORMAT });
         }
-        serde_json::from_slice(&json).map_err(damaged)
+        serde_json::from_slice(&json).map_err(corrupt)
     }
 
     /// All backups, oldest first, including unreadable ones.
@@ -282,18 +282,18 @@ impl Archive {
         let names = self.destination.list(&self.path("full")).await?;
         let verified: HashSet<String> =
             self.destination.list(&self.path("verified")).await?.into_iter().map(|found| found.name).collect();
-        let damaged = &self.damaged().await?;
+        let corrupt = &self.corrupt_parts().await?;
         let read = stream::iter(names).map(|found| {
             let is_verified = verified.contains(&found.name);
             async move {
                 let manifest = match self.manifest(&found.name).await {
                     // The destination failed, not the backup. A backup in cold storage must not hide the others.
-                    Err(error @ Error::Place(_)) if !error.is_damage() && !error.is_cold() => return Err(error),
+                    Err(error @ Error::Place(_)) if !error.is_corruption() && !error.is_cold() => return Err(error),
                     manifest => manifest,
                 };
                 let verification = if is_verified { self.verification(&found.name).await? } else { None };
                 let parts = manifest.iter().flat_map(|manifest| &manifest.parts);
-                let damaged_parts = parts.filter(|part| damaged.contains(&part.id)).count();
+                let damaged_parts = parts.filter(|part| corrupt.contains(&part.id)).count();
                 Ok(Backup { name: found.name, manifest, damaged_parts, verification })
             }
         });
@@ -318,7 +318,7 @@ impl Archive {
     pub(crate) async fn verification(&self, name: &str) -> Result<Option<Verification>, Error> {
         match self.get(&format!("verified/{name}")).await {
             Ok(json) => Ok(serde_json::from_slice(&json).ok()),
-            Err(error) if error.is_damage() || error.is_cold() => Ok(None),
+            Err(error) if error.is_corruption() || error.is_cold() => Ok(None),
             Err(error) => Err(error),
         }
     }
@@ -329,9 +329,9 @@ impl Archive {
     /// # Errors
     /// A request to the destination failed.
     pub async fn note(&self, name: &str, verification: &Verification) -> Result<(), Error> {
-        let damaged = if verification.damage.is_none() { self.damaged().await? } else { HashSet::new() };
-        if !damaged.is_empty() {
-            for part in self.manifest(name).await?.parts.iter().filter(|part| damaged.contains(&part.id)) {
+        let corrupt = if verification.damage.is_none() { self.corrupt_parts().await? } else { HashSet::new() };
+        if !corrupt.is_empty() {
+            for part in self.manifest(name).await?.parts.iter().filter(|part| corrupt.contains(&part.id)) {
                 self.unmark(&format!("damaged/{}", part.id)).await;
             }
         }
@@ -347,11 +347,11 @@ impl Archive {
     pub(crate) async fn fulls(&self) -> Result<Vec<Full>, Error> {
         let (mut fulls, mut cold) = (Vec::new(), None);
         for backup in self.backups().await? {
-            let is_damaged = backup.verdict() == Verdict::Damaged;
+            let is_corrupt = backup.verdict() == Verdict::Damaged;
             match backup.manifest {
                 Ok(Manifest { anchor: Some(_), .. }) => {}
                 Ok(Manifest { time, revision, compact_revision, .. }) => {
-                    fulls.push(Full { name: backup.name, time, revision, compact_revision, is_damaged });
+                    fulls.push(Full { name: backup.name, time, revision, compact_revision, is_damaged: is_corrupt });
                 }
                 Err(error) if error.is_cold() => cold = Some((revision_of(&backup.name), error)),
                 Err(_) => {}
@@ -365,8 +365,8 @@ impl Archive {
 
     /// Filters out the segments that are marked as corrupt or are contained in a merged segment.
     pub(crate) async fn whole(&self, mut log: Vec<RevisionRange>) -> Result<Vec<RevisionRange>, Error> {
-        let damaged = self.damaged().await?;
-        log.retain(|stretch| !damaged.contains(&stretch.name()));
+        let corrupt = self.corrupt_parts().await?;
+        log.retain(|stretch| !corrupt.contains(&stretch.name()));
         Ok(needed(log))
     }
 

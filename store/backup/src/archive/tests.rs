@@ -15,8 +15,8 @@ use crate::prune::prune;
 use crate::{Access, Retention};
 
 fn opened(dir: &TempDir) -> Destination {
-    let (environment, patience) = (BTreeMap::new(), Duration::from_secs(1));
-    let access = Access { environment, instance_credentials: false, patience, tell: |_| {} };
+    let (environment, timeout) = (BTreeMap::new(), Duration::from_secs(1));
+    let access = Access { environment, instance_credentials: false, patience: timeout, tell: |_| {} };
     Destination::open(&format!("file://{}", dir.path().display()), &access).unwrap()
 }
 

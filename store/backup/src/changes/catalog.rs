@@ -91,7 +91,7 @@ impl Catalog {
         let legacy_log = archive.log().await?.into_iter().map(|segment| (segment.until, segment.last)).max();
         let legacy_log = legacy_log.map(|(time, revision)| (time, revision, archive.cluster().to_owned()));
         self.legacy_log = self.legacy_log.take().max(legacy_log);
-        let (mut unreadable, corrupt) = (Vec::new(), archive.damaged().await?);
+        let (mut unreadable, corrupt) = (Vec::new(), archive.corrupt_parts().await?);
         for backup in archive.backups().await? {
             let has_failed = backup.verification.is_some_and(|verification| verification.damage.is_some());
             match backup.manifest {

@@ -35,7 +35,7 @@ pub async fn merge(archive: &Archive, timeline: TimelineId, after: u64) -> Resul
         let last = run[run.len() - 1];
         if run.len() >= INPUTS_MIN {
             match merge_run(archive, run.to_vec()).await {
-                Err(error) if error.is_damage() => {
+                Err(error) if error.is_corruption() => {
                     archive.destination.report(&format!("Some segments cannot be merged: {error}"))
                 }
                 merged => merged?,
@@ -86,7 +86,7 @@ pub(crate) async fn replaced(archive: &Archive, mut listed: Vec<Listed>, now: Ti
         }
         let marks: Vec<Mark> = match Content::read(archive, &outer.name).await {
             Ok(content) => content.entries.iter().map(|entry| entry.position.into()).collect(),
-            Err(error) if error.is_damage() => continue,
+            Err(error) if error.is_corruption() => continue,
             Err(error) => return Err(error),
         };
         // Of two segments with the same range neither is deleted, or two processes could each delete one.

@@ -73,8 +73,8 @@ impl Walk {
                     let listed = segment::list(&self.archive, self.timeline, self.reached.sequence).await?;
                     self.segments = listed.into_iter().map(|listed| listed.name).collect();
                 }
-                Err(error) if error.is_damage() => {
-                    self.archive.note_damage(&name.marker()).await;
+                Err(error) if error.is_corruption() => {
+                    self.archive.mark_corrupt(&name.marker()).await;
                     self.faults.push(error.to_string());
                 }
                 Err(error) => return Err(error),

@@ -158,7 +158,7 @@ impl Head {
     pub(crate) async fn load(archive: &Archive, id: TimelineId) -> Result<Option<Head>, Error> {
         match archive.get(&Head::path(id)).await {
             Ok(json) => Ok(serde_json::from_slice(&json).ok()),
-            Err(error) if error.is_damage() || error.is_cold() => Ok(None),
+            Err(error) if error.is_corruption() || error.is_cold() => Ok(None),
             Err(error) => Err(error),
         }
     }

@@ -70,8 +70,8 @@ impl FailureCause {
     pub fn of(failure: &Failure) -> FailureCause {
         let text = failure.to_string();
         match text.split_once(STATUS) {
-            Some((_, answer)) => {
-                let (status, body) = answer.split_once(": ").unwrap_or((answer, ""));
+            Some((_, response)) => {
+                let (status, body) = response.split_once(": ").unwrap_or((response, ""));
                 FailureCause::read(status, body)
             }
             // Some servers respond with a success status, and send the error afterwards.
@@ -95,7 +95,7 @@ impl FailureCause {
     }
 
     /// Whether the credentials are the problem.
-    pub fn is_refusal(&self) -> bool {
+    pub fn is_access_denied(&self) -> bool {
         let is_forbidden = ["401", "403"].iter().any(|status| self.status.starts_with(status));
         // Some servers use the same status for an exceeded quota, and for an object in cold storage.
         (is_forbidden && !self.is_full() && !self.is_cold())
@@ -108,7 +108,7 @@ impl FailureCause {
 
     /// Whether a permission is missing. S3 also responds like this for a missing object, unless the caller may list the whole bucket.
     pub(super) fn is_forbidden(&self) -> bool {
-        self.status.starts_with("403") && self.is_refusal() && !self.is_protected()
+        self.status.starts_with("403") && self.is_access_denied() && !self.is_protected()
     }
 
     /// Whether the server is overloaded or faulty, so that a retry may succeed.
@@ -128,9 +128,9 @@ impl FailureCause {
 
     /// Whether the destination is out of space.
     pub fn is_full(&self) -> bool {
-        let says = |text: &str| self.message.contains(text);
+        let mentions = |text: &str| self.message.contains(text);
         let has_code = ["QuotaExceeded", "XMinioStorageFull"].contains(&self.code.as_str());
-        has_code || says("No space left on device") || says("quota exceeded")
+        has_code || mentions("No space left on device") || mentions("quota exceeded")
     }
 
     /// Whether this user may not write to the directory.
@@ -145,7 +145,7 @@ impl FailureCause {
 
     /// The advice to show to the user.
     pub fn remedy(&self) -> &'static str {
-        let says = |text: &str| self.message.contains(text);
+        let mentions = |text: &str| self.message.contains(text);
         match self.code.as_str() {
             "NoSuchBucket" | "ContainerNotFound" => "Create the bucket, or correct its name",
             "InvalidAccessKeyId" | "SignatureDoesNotMatch" => {
@@ -162,17 +162,17 @@ impl FailureCause {
             "AuthorizationHeaderMalformed" | "PermanentRedirect" | "IllegalLocationConstraintException" => {
                 "Set AWS_REGION to the region of the bucket"
             }
-            _ if says("incorrectly configured region") => "Set AWS_REGION to the region of the bucket",
+            _ if mentions("incorrectly configured region") => "Set AWS_REGION to the region of the bucket",
             code if REJECTED_IDENTITY.contains(&code) => {
                 "Check the token in AWS_WEB_IDENTITY_TOKEN_FILE, and that the STS endpoint trusts its issuer"
             }
-            _ if says("invalid peer certificate") => {
+            _ if mentions("invalid peer certificate") => {
                 "Set AWS_CA_BUNDLE to the server's CA or self-signed certificate, and use a host name that the certificate is valid for"
             }
             _ if self.is_protected() => {
                 "Keep backups for longer than the immutability policy requires, or remove the blob's legal hold, lease or snapshots"
             }
-            _ if says("failed to authenticate the request") => {
+            _ if mentions("failed to authenticate the request") => {
                 "Correct the credentials: the server does not accept them"
             }
             _ if self.is_cold() => {
@@ -182,7 +182,7 @@ impl FailureCause {
                 "Correct the credentials, or allow this application to use them"
             }
             _ if self.is_denied => "Correct the credentials: the server does not accept them",
-            _ if self.is_refusal() => "Allow these credentials to list, read, write and delete below the prefix",
+            _ if self.is_access_denied() => "Allow these credentials to list, read, write and delete below the prefix",
             _ if self.is_full() => "Free up space in the destination",
             _ if self.is_read_only() => "Give this user read and write access to the directory",
             _ if self.status.is_empty() => "Check that the destination is reachable",
@@ -214,9 +214,9 @@ mod tests {
         let text = format!(
             "Error performing PUT http://h/b/k in 2ms - Server returned non-2xx status code: 403 Forbidden: {body}"
         );
-        let answer = FailureCause::of(&Failure::Generic { store: "S3", source: text.into() });
-        assert_eq!(answer.to_string(), "SignatureDoesNotMatch, Check your key & signing method.");
-        assert!(answer.is_refusal() && answer.remedy().starts_with("Correct AWS_ACCESS_KEY_ID"));
+        let cause = FailureCause::of(&Failure::Generic { store: "S3", source: text.into() });
+        assert_eq!(cause.to_string(), "SignatureDoesNotMatch, Check your key & signing method.");
+        assert!(cause.is_access_denied() && cause.remedy().starts_with("Correct AWS_ACCESS_KEY_ID"));
     }
 
     #[test]
@@ -246,9 +246,9 @@ mod tests {
                 "Correct the credentials",
             ),
         ] {
-            let answer = FailureCause::read(status, body);
-            assert_eq!(answer.to_string(), expected);
-            assert!(answer.is_refusal() && answer.remedy().starts_with(remedy), "{}", answer.remedy());
+            let cause = FailureCause::read(status, body);
+            assert_eq!(cause.to_string(), expected);
+            assert!(cause.is_access_denied() && cause.remedy().starts_with(remedy), "{}", cause.remedy());
         }
     }
 
@@ -256,7 +256,7 @@ mod tests {
     fn expired_credentials_count_as_denied_but_a_full_destination_or_cold_object_does_not() {
         let code = |code: &str| format!("<Error><Code>{code}</Code><Message>It says so.</Message></Error>");
         let deleted = r#"{"error":"invalid_grant","error_description":"Invalid JWT Signature."}"#.to_owned();
-        for (status, body, is_refusal, remedy) in [
+        for (status, body, is_access_denied, remedy) in [
             ("400 Bad Request", code("ExpiredToken"), true, "Get new credentials"),
             ("400 Bad Request", deleted, true, "Correct the credentials"),
             ("400 Bad Request", code("InvalidArgument"), false, "Retry when"),
@@ -264,13 +264,13 @@ mod tests {
             ("403 Forbidden", code("InvalidObjectState"), false, "Retrieve the object"),
             ("409 Conflict", code("BlobArchived"), false, "Retrieve the object"),
         ] {
-            let answer = FailureCause::read(status, &body);
-            assert_eq!(answer.is_refusal(), is_refusal, "{answer}");
-            assert!(answer.remedy().starts_with(remedy), "{answer}: {}", answer.remedy());
+            let cause = FailureCause::read(status, &body);
+            assert_eq!(cause.is_access_denied(), is_access_denied, "{cause}");
+            assert!(cause.remedy().starts_with(remedy), "{cause}: {}", cause.remedy());
         }
         let elsewhere = "Received redirect without LOCATION, this normally indicates an incorrectly configured region";
-        let answer = FailureCause::of(&Failure::Generic { store: "S3", source: elsewhere.into() });
-        assert!(answer.remedy().starts_with("Set AWS_REGION"), "{answer}: {}", answer.remedy());
+        let cause = FailureCause::of(&Failure::Generic { store: "S3", source: elsewhere.into() });
+        assert!(cause.remedy().starts_with("Set AWS_REGION"), "{cause}: {}", cause.remedy());
     }
 
     #[test]
@@ -278,9 +278,9 @@ mod tests {
         let bare = FailureCause::read("503 Service Unavailable", "");
         assert_eq!(bare.to_string(), "503 Service Unavailable");
         let full = std::io::Error::other("No space left on device (os error 28)");
-        let answer = FailureCause::of(&Failure::Generic { store: "LocalFileSystem", source: full.into() });
+        let cause = FailureCause::of(&Failure::Generic { store: "LocalFileSystem", source: full.into() });
         assert!(
-            answer.to_string().starts_with("No space left on device") && answer.remedy().starts_with("Free up space")
+            cause.to_string().starts_with("No space left on device") && cause.remedy().starts_with("Free up space")
         );
     }
 }

@@ -97,8 +97,9 @@ mod tests {
     #[tokio::test]
     async fn a_multipart_object_is_written_atomically() {
         let dir = tempfile::tempdir().unwrap();
-        let patience = Duration::from_secs(1);
-        let access = Access { environment: BTreeMap::new(), instance_credentials: false, patience, tell: |_| {} };
+        let timeout = Duration::from_secs(1);
+        let access =
+            Access { environment: BTreeMap::new(), instance_credentials: false, patience: timeout, tell: |_| {} };
         let destination = Destination::open(&format!("file://{}", dir.path().display()), &access).unwrap();
         let whole: Vec<u8> = (0..PIECE_BYTES * 2 + 5).map(|at| (at % 251) as u8).collect();
         let mut upload = destination.upload("a/large").await.unwrap();

@@ -49,8 +49,9 @@ mod tests {
     #[tokio::test]
     async fn nothing_is_written_below_the_mount_point_of_an_unmounted_volume() {
         let root = tempfile::tempdir().unwrap();
-        let patience = Duration::from_secs(1);
-        let access = Access { environment: BTreeMap::new(), instance_credentials: false, patience, tell: |_| {} };
+        let timeout = Duration::from_secs(1);
+        let access =
+            Access { environment: BTreeMap::new(), instance_credentials: false, patience: timeout, tell: |_| {} };
         for (number, below) in ["", "main"].into_iter().enumerate() {
             let name = |what: &str| root.path().join(format!("{what}{number}"));
             let (volume, unmounted) = (name("volume"), name("unmounted"));

@@ -1,7 +1,7 @@
 //! A backup destination: a bucket or a directory, given by its URL. Errors name the path and a remedy.
 //!
 //! [`s3`], [`gcs`] and [`azure`] find credentials; [`cloud`] holds their shared code. [`transport`] sends requests and
-//! detects stalled connections, [`attempts`] retries them, and [`download`] resumes interrupted reads. [`answer`]
+//! detects stalled connections, [`retry`] retries them, and [`download`] resumes interrupted reads. [`failure`]
 //! summarizes the cause of a failure in one line, and [`missing`] distinguishes a missing object from a denied request.
 //! [`leftovers`] removes files that killed processes left in a directory. [`large`] writes and reads objects that do
 //! not fit into memory, with [`multipart`] for buckets. [`local`] detects that a directory's volume was unmounted.
@@ -138,7 +138,7 @@ pub struct Destination {
     url: String,
     /// The directory, if the destination is not a bucket.
     dir: Option<Local>,
-    tell: fn(&str),
+    notify: fn(&str),
 }
 
 /// An object in a listing.
@@ -190,7 +190,7 @@ impl Destination {
             _ => return Err(unknown()),
         };
         let url = url.trim_end_matches('/').to_owned();
-        Ok(Destination { store, bucket, attempts, root, url, dir: kept_in.map(Local::new), tell: access.tell })
+        Ok(Destination { store, bucket, attempts, root, url, dir: kept_in.map(Local::new), notify: access.tell })
     }
 
     pub fn url(&self) -> &str {
@@ -218,15 +218,15 @@ impl Destination {
 
     /// Shows a notice to the waiting user.
     pub(crate) fn report(&self, text: &str) {
-        (self.tell)(text);
+        (self.notify)(text);
     }
 
     fn failed(&self, path: &str, failure: Failure) -> Error {
-        let (url, path, answer) = (self.url.clone(), path.to_owned(), Box::new(FailureCause::of(&failure)));
+        let (url, path, cause) = (self.url.clone(), path.to_owned(), Box::new(FailureCause::of(&failure)));
         match failure {
-            Failure::NotFound { .. } if !answer.is_about_the_bucket() => Error::Missing { url, path },
-            _ if answer.is_refusal() => Error::Refused { url, path, answer },
-            _ => Error::Failed { url, path, answer },
+            Failure::NotFound { .. } if !cause.is_about_the_bucket() => Error::Missing { url, path },
+            _ if cause.is_access_denied() => Error::Refused { url, path, answer: cause },
+            _ => Error::Failed { url, path, answer: cause },
         }
     }
 

@@ -31,13 +31,18 @@ pub(super) struct Attempts {
     url: String,
     /// Zero disables retries.
     retry_timeout: Duration,
-    tell: fn(&str),
+    notify: fn(&str),
     reported: Mutex<Option<Instant>>,
 }
 
 impl Attempts {
     pub fn new(url: &str, access: &Access) -> Attempts {
-        Attempts { url: url.to_owned(), retry_timeout: access.patience, tell: access.tell, reported: Mutex::new(None) }
+        Attempts {
+            url: url.to_owned(),
+            retry_timeout: access.patience,
+            notify: access.tell,
+            reported: Mutex::new(None),
+        }
     }
 
     /// How long a connection may make no progress.
@@ -52,8 +57,8 @@ impl Attempts {
             return;
         }
         *reported = Some(Instant::now());
-        let Attempts { url, retry_timeout, tell, .. } = self;
-        tell(&format!("{url}: {reason}; each request is tried for up to {} s", retry_timeout.as_secs()));
+        let Attempts { url, retry_timeout, notify, .. } = self;
+        notify(&format!("{url}: {reason}; each request is tried for up to {} s", retry_timeout.as_secs()));
     }
 
     /// The state for a request whose first attempt starts now.

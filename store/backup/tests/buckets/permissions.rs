@@ -131,10 +131,10 @@ async fn a_deletion_that_azure_denies_names_the_cause_and_the_remedy() {
             }
         });
         let error = server.await.destination("az", LONG).delete("a").await.unwrap_err();
-        let Error::Refused { answer, .. } = &error else { panic!("{error}") };
+        let Error::Refused { answer: cause, .. } = &error else { panic!("{error}") };
         let (status, reason) = status_line.split_once(' ').unwrap();
-        assert!(answer.to_string().starts_with(status) && answer.to_string().ends_with(reason), "{error}");
-        assert!(answer.remedy().contains(remedy), "{error}");
+        assert!(cause.to_string().starts_with(status) && cause.to_string().ends_with(reason), "{error}");
+        assert!(cause.remedy().contains(remedy), "{error}");
     }
 }
 

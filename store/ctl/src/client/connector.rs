@@ -102,7 +102,7 @@ impl Connector {
     }
 
     /// A handle to the current endpoint that stays valid after the connector is moved into a channel.
-    pub fn answering(&self) -> CurrentEndpoint {
+    pub fn current_endpoint(&self) -> CurrentEndpoint {
         CurrentEndpoint { targets: self.targets.clone(), last: self.last.clone() }
     }
 
@@ -272,7 +272,7 @@ mod tests {
         let hangs_up = async { drop(absent.accept().await.unwrap()) };
         let (connected, _served, ()) = tokio::join!(connector.connect(), serves, hangs_up);
         assert!(connected.is_ok());
-        assert_eq!(connector.answering().endpoint().0, 2);
+        assert_eq!(connector.current_endpoint().endpoint().0, 2);
     }
 
     #[tokio::test]
@@ -285,7 +285,7 @@ mod tests {
         let options = Options::new([dead_address.clone(), good.local_addr().unwrap().to_string()]);
         let connector = Connector::new(&options, b"http/1.1").unwrap();
         assert!(connector.connect().await.is_ok());
-        assert_eq!(connector.answering().endpoint(), (1, options.endpoints[1].as_str()));
+        assert_eq!(connector.current_endpoint().endpoint(), (1, options.endpoints[1].as_str()));
 
         drop(good);
         let error = connector.connect().await.err().unwrap().to_string();

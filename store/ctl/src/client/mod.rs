@@ -146,7 +146,7 @@ pub type Service = InterceptedService<Channel, Token>;
 #[derive(Debug, Clone)]
 pub struct Client {
     service: Service,
-    answering: connector::CurrentEndpoint,
+    current_endpoint: connector::CurrentEndpoint,
     request_bytes_max: usize,
     response_bytes_max: usize,
 }
@@ -187,7 +187,7 @@ impl Client {
     /// partitioned, it authenticates at the next one.
     pub async fn connect(options: &Options) -> Result<Client, Error> {
         let connector = connector::Connector::new(options, b"h2")?;
-        let answering = connector.answering();
+        let current_endpoint = connector.current_endpoint();
         let mut endpoint = connector.endpoint()?;
         if !options.keepalive_time.is_zero() {
             endpoint = endpoint
@@ -212,7 +212,7 @@ impl Client {
         let or = |bytes: usize, default| if bytes == 0 { default } else { bytes };
         Ok(Client {
             service: InterceptedService::new(channel, token),
-            answering,
+            current_endpoint,
             request_bytes_max: or(options.request_bytes_max, REQUEST_BYTES_MAX_DEFAULT),
             response_bytes_max: or(options.response_bytes_max, usize::MAX),
         })
@@ -220,7 +220,7 @@ impl Client {
 
     /// The endpoint that responded last: its index in the options, and its display name.
     pub fn endpoint(&self) -> (usize, &str) {
-        self.answering.endpoint()
+        self.current_endpoint.endpoint()
     }
 
     /// Connects, retrying all endpoints until `deadline`. `failed` is called after each unsuccessful pass.

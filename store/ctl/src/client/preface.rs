@@ -113,9 +113,9 @@ mod tests {
         let mut stream = exchange(Box::new(client)).await.unwrap();
         stream.write_all(PREFACE).await.unwrap();
         stream.write_all(b"a request").await.unwrap();
-        let mut answer = [0; 8];
-        stream.read_exact(&mut answer).await.unwrap();
-        assert_eq!(&answer, b"settings");
+        let mut response = [0; 8];
+        stream.read_exact(&mut response).await.unwrap();
+        assert_eq!(&response, b"settings");
         drop(stream);
         assert_eq!(served.await.unwrap(), b"a request");
     }

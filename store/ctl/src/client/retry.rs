@@ -131,14 +131,14 @@ mod tests {
         // After a timeout, a write may have been applied.
         let fenced = Api::Unmapped("this member is fenced; use another endpoint".to_owned());
         for (error, repeats_write) in [(Api::NoConnection, true), (Api::Timeout, false), (fenced, false)] {
-            let answer = |client: &Client| match client.endpoint().1 {
+            let respond = |client: &Client| match client.endpoint().1 {
                 name if name == first => Err(Status::unavailable(error.message())),
                 name => Ok(name.to_owned()),
             };
             let client = Client::connect(&options).await.unwrap();
-            let written = call_any(client.clone(), &options, async |client| answer(&client)).await;
+            let written = call_any(client.clone(), &options, async |client| respond(&client)).await;
             assert_eq!(written.ok().as_ref(), repeats_write.then_some(second), "{error}");
-            let read = read_any(client, &options, async |client| answer(&client)).await;
+            let read = read_any(client, &options, async |client| respond(&client)).await;
             assert_eq!(&read.unwrap(), second, "{error}");
         }
     }
@@ -147,11 +147,11 @@ mod tests {
     async fn only_unavailable_is_retried_and_not_indefinitely() {
         for (code, expected) in [(Code::Unavailable, ATTEMPTS_MAX), (Code::NotFound, 1)] {
             let mut calls = 0;
-            let refuse = async || -> Result<(), Status> {
+            let reject = async || -> Result<(), Status> {
                 calls += 1;
                 Err(Status::new(code, "no"))
             };
-            let result = repeat(refuse, Duration::ZERO).await;
+            let result = repeat(reject, Duration::ZERO).await;
             assert_eq!((result.unwrap_err().code(), calls), (code, expected));
         }
     }

@@ -65,11 +65,11 @@ mod tests {
 
     #[tokio::test]
     async fn an_unexpected_eof_is_reported_as_in_etcds_client() {
-        for (kind, said) in
+        for (kind, message) in
             [(ErrorKind::UnexpectedEof, CUT_OFF), (ErrorKind::InvalidData, "see https://docs.rs/rustls")]
         {
             let error = Secured(Ends(kind)).read_u8().await.unwrap_err();
-            assert_eq!((error.kind(), error.to_string().as_str()), (kind, said));
+            assert_eq!((error.kind(), error.to_string().as_str()), (kind, message));
         }
     }
 }

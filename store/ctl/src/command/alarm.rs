@@ -12,7 +12,7 @@ pub async fn list(context: &Context) -> Result<(), Error> {
     if !context.args().is_empty() {
         return Err(Error::Arguments("alarm list command accepts no arguments"));
     }
-    context.settings.format.refuse_table()?;
+    context.settings.format.ensure_not_table()?;
     let response = context.read(async |client| get(&client).await).await?;
     context.print(&response)
 }
@@ -22,7 +22,7 @@ pub async fn disarm(context: &Context) -> Result<(), Error> {
     if !context.args().is_empty() {
         return Err(Error::Arguments("alarm disarm command accepts no arguments"));
     }
-    context.settings.format.refuse_table()?;
+    context.settings.format.ensure_not_table()?;
     let response = context
         .call(async |client| {
             let active = get(&client).await?;

@@ -55,8 +55,8 @@ pub async fn status(context: &Context) -> Result<(), Error> {
     if !context.args().is_empty() {
         return Err(Error::Arguments("auth status command does not accept any arguments"));
     }
-    context.settings.format.refuse_table()?;
-    context.settings.format.refuse_fields()?;
+    context.settings.format.ensure_not_table()?;
+    context.settings.format.ensure_not_fields()?;
     let response = context.read(async |client| client.auth().auth_status(AuthStatusRequest {}).await).await?;
     context.print(response.get_ref())
 }

@@ -15,11 +15,11 @@ const DATA_DIR: Flag = flag("data-dir", Kind::Text(""), "not supported: members 
 
 pub const FLAGS: &[Flag] = &[CLUSTER, DATA_DIR];
 
-const REFUSAL: &str = "a Quorate member is defragmented online and keeps serving: start it, and omit --data-dir";
+const UNSUPPORTED: &str = "a Quorate member is defragmented online and keeps serving: start it, and omit --data-dir";
 
 pub async fn run(context: &Context) -> Result<(), Error> {
     if context.parsed.given(&DATA_DIR) {
-        return Err(Error::NotOffline(REFUSAL));
+        return Err(Error::NotOffline(UNSUPPORTED));
     }
     let mut failed = false;
     for (name, options) in endpoint::endpoints(context, &CLUSTER).await? {

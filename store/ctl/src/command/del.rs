@@ -21,7 +21,7 @@ const PAUSE: Duration = Duration::from_secs(2);
 
 pub async fn run(context: &Context) -> Result<(), Error> {
     let request = request(&context.parsed)?;
-    context.settings.format.refuse_table()?;
+    context.settings.format.ensure_not_table()?;
     warn(&context.parsed).await;
     let response = context.call(async |client| client.kv().delete_range(request.clone()).await).await?;
     context.print(response.get_ref())

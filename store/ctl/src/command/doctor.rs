@@ -21,9 +21,9 @@ pub(super) async fn run(context: &Context) -> Result<(), Error> {
     if !context.args().is_empty() {
         return Err(Error::Arguments("doctor takes no arguments"));
     }
-    settings.format.refuse_table()?;
-    settings.format.refuse_fields()?;
-    settings.format.refuse_protobuf()?;
+    settings.format.ensure_not_table()?;
+    settings.format.ensure_not_fields()?;
+    settings.format.ensure_not_protobuf()?;
     let report = doctor::examine(&settings.client, settings.command_timeout, context.parsed.bool(&CLUSTER)).await?;
     finish(&report, settings.format == Format::Json, context.parsed.text(&BUNDLE))
 }

@@ -29,8 +29,8 @@ fn target(context: &Context) -> Result<String, Error> {
 }
 
 async fn run(context: &Context, action: DowngradeAction, version: String, what: &'static str) -> Result<(), Error> {
-    context.settings.format.refuse_table()?;
-    context.settings.format.refuse_fields()?;
+    context.settings.format.ensure_not_table()?;
+    context.settings.format.ensure_not_fields()?;
     let request = DowngradeRequest { action: action.into(), version };
     let response = context.call(async |client| client.maintenance().downgrade(request.clone()).await).await?;
     context.print(&Downgraded { what, response: response.into_inner() })

@@ -28,7 +28,7 @@ pub async fn run(context: &Context) -> Result<(), Error> {
     match (context.args(), context.parsed.bool(&LISTEN)) {
         ([name], true) => observe(context, name).await,
         ([name, proposal], false) => {
-            context.settings.format.refuse_table()?;
+            context.settings.format.ensure_not_table()?;
             let mut turn = Turn::begin(context, TTL).await?;
             let done = lead(context, &mut turn, name, proposal).await;
             turn.end(done).await
@@ -46,7 +46,7 @@ async fn lead(context: &Context, turn: &mut Turn<'_>, name: &Bytes, proposal: &B
 }
 
 async fn observe(context: &Context, name: &Bytes) -> Result<(), Error> {
-    context.settings.format.refuse_table()?;
+    context.settings.format.ensure_not_table()?;
     let mut signals = Signals::listen()?;
     let prefix = queue::prefix(name);
     tokio::select! {

@@ -20,7 +20,7 @@ pub const FLAGS: &[Flag] = &[CLUSTER];
 pub const HASH_KV: &[Flag] = &[REV];
 
 pub async fn status(context: &Context) -> Result<(), Error> {
-    context.settings.format.refuse_protobuf()?;
+    context.settings.format.ensure_not_protobuf()?;
     let mut statuses = Vec::new();
     let mut failed = false;
     for (endpoint, options) in endpoints(context, &CLUSTER).await? {
@@ -40,7 +40,7 @@ pub async fn status(context: &Context) -> Result<(), Error> {
 }
 
 pub async fn hash_kv(context: &Context) -> Result<(), Error> {
-    context.settings.format.refuse_protobuf()?;
+    context.settings.format.ensure_not_protobuf()?;
     let request = HashKvRequest { revision: context.parsed.int(&REV) };
     let mut hashes = Vec::new();
     let mut failure = None;
@@ -71,7 +71,7 @@ fn applies_to_all(error: &Error) -> bool {
 /// Checks all endpoints concurrently, so that a dead one does not delay the others. Results are printed in the given
 /// order.
 pub async fn health(context: &Context) -> Result<(), Error> {
-    context.settings.format.refuse_protobuf()?;
+    context.settings.format.ensure_not_protobuf()?;
     let timeout = context.settings.command_timeout;
     let mut checks = JoinSet::new();
     for (position, (endpoint, options)) in endpoints(context, &CLUSTER).await?.into_iter().enumerate() {

@@ -63,7 +63,7 @@ pub async fn run(context: &Context) -> Result<(), Error> {
     if values_only && settings.format != Format::Simple {
         return Err(Error::Arguments("print-value-only is only for `--write-out=simple`"));
     }
-    settings.format.refuse_table()?;
+    settings.format.ensure_not_table()?;
     let stream = parsed.bool(&STREAM);
     let response = match super::history::point(context, &AT)? {
         Some(_) if stream || parsed.given(&REV) => {

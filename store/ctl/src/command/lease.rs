@@ -25,7 +25,7 @@ pub const KEEP_ALIVE: &[Flag] = &[ONCE];
 pub async fn grant(context: &Context) -> Result<(), Error> {
     let [ttl] = context.args() else { return Err(Error::Arguments("lease grant command needs TTL argument")) };
     let ttl = number::parse_int(&text(ttl), 10).map_err(Error::BadTtl)?;
-    context.settings.format.refuse_table()?;
+    context.settings.format.ensure_not_table()?;
     let response = context
         .call(async |client| client.lease().lease_grant(LeaseGrantRequest { ttl, id: 0 }).await)
         .await
@@ -36,7 +36,7 @@ pub async fn grant(context: &Context) -> Result<(), Error> {
 pub async fn revoke(context: &Context) -> Result<(), Error> {
     let [id] = context.args() else { return Err(Error::Arguments("lease revoke command needs 1 argument")) };
     let id = parse_id(id)?;
-    context.settings.format.refuse_table()?;
+    context.settings.format.ensure_not_table()?;
     let response = context
         .call(async |client| client.lease().lease_revoke(LeaseRevokeRequest { id }).await)
         .await
@@ -49,13 +49,13 @@ pub async fn time_to_live(context: &Context) -> Result<(), Error> {
         return Err(Error::Arguments("lease timetolive command needs lease ID as argument"));
     };
     let request = LeaseTimeToLiveRequest { id: parse_id(id)?, keys: context.parsed.bool(&KEYS) };
-    context.settings.format.refuse_table()?;
+    context.settings.format.ensure_not_table()?;
     let response = context.read(async |client| client.lease().lease_time_to_live(request).await).await?;
     context.print(response.get_ref())
 }
 
 pub async fn list(context: &Context) -> Result<(), Error> {
-    context.settings.format.refuse_table()?;
+    context.settings.format.ensure_not_table()?;
     let response = context.read(async |client| client.lease().lease_leases(LeaseLeasesRequest {}).await).await?;
     context.print(response.get_ref())
 }
@@ -65,7 +65,7 @@ pub async fn keep_alive(context: &Context) -> Result<(), Error> {
         return Err(Error::Arguments("lease keep-alive command needs lease ID as argument"));
     };
     let id = parse_id(id)?;
-    context.settings.format.refuse_table()?;
+    context.settings.format.ensure_not_table()?;
     if context.parsed.bool(&ONCE) {
         let response = context.call(async |client| renew(&client, id).await).await?;
         return if response.ttl > 0 { context.print(&KeptAlive(response)) } else { Err(Error::LeaseNotKept) };

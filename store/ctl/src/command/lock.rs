@@ -31,7 +31,7 @@ pub async fn run(context: &Context) -> Result<(), Error> {
     let Some((name, command)) = context.args().split_first() else {
         return Err(Error::Arguments("lock takes a lock name argument and an optional command to execute"));
     };
-    context.settings.format.refuse_table()?;
+    context.settings.format.ensure_not_table()?;
     let ttl = Some(context.parsed.int(&TTL)).filter(|ttl| *ttl > 0).unwrap_or(TTL_DEFAULT);
     let mut turn = Turn::begin(context, ttl).await?;
     let done = hold(context, &mut turn, name, command).await;

@@ -30,7 +30,7 @@ pub async fn add(context: &Context) -> Result<(), Error> {
     };
     let given = context.parsed.text(&PEER_URLS).to_owned();
     let peer_ur_ls = peer_urls(&given)?;
-    context.settings.format.refuse_table()?;
+    context.settings.format.ensure_not_table()?;
     let request = MemberAddRequest { peer_ur_ls, is_learner: context.parsed.bool(&LEARNER) };
     let response = context.call(async |client| client.cluster().member_add(request.clone()).await).await?.into_inner();
     context.print(&Added { name, peer_urls: given, response })
@@ -38,7 +38,7 @@ pub async fn add(context: &Context) -> Result<(), Error> {
 
 pub async fn remove(context: &Context) -> Result<(), Error> {
     let id = parse_id(context.args())?;
-    context.settings.format.refuse_table()?;
+    context.settings.format.ensure_not_table()?;
     let request = MemberRemoveRequest { id };
     let response = context.call(async |client| client.cluster().member_remove(request).await).await?.into_inner();
     context.print(&Changed { id, what: "removed from", response })
@@ -47,7 +47,7 @@ pub async fn remove(context: &Context) -> Result<(), Error> {
 pub async fn update(context: &Context) -> Result<(), Error> {
     let id = parse_id(context.args())?;
     let peer_ur_ls = peer_urls(context.parsed.text(&PEER_URLS))?;
-    context.settings.format.refuse_table()?;
+    context.settings.format.ensure_not_table()?;
     let request = MemberUpdateRequest { id, peer_ur_ls };
     let response =
         context.call(async |client| client.cluster().member_update(request.clone()).await).await?.into_inner();
@@ -56,7 +56,7 @@ pub async fn update(context: &Context) -> Result<(), Error> {
 
 pub async fn promote(context: &Context) -> Result<(), Error> {
     let id = parse_id(context.args())?;
-    context.settings.format.refuse_table()?;
+    context.settings.format.ensure_not_table()?;
     let request = MemberPromoteRequest { id };
     let response = context.call(async |client| client.cluster().member_promote(request).await).await?.into_inner();
     context.print(&Changed { id, what: "promoted in", response })

@@ -23,14 +23,14 @@ pub const FLAGS: &[Flag] = &[
     flag("force", Kind::Bool(false), "has no effect: nothing is migrated"),
 ];
 
-const REFUSAL: &str = "Quorate's data directories are not migrated: a later version reads them as they are, and a downgrade is done on \
+const UNSUPPORTED: &str = "Quorate's data directories are not migrated: a later version reads them as they are, and a downgrade is done on \
     the running cluster (quoratectl downgrade enable). To examine an etcd before a migration, run `quoratectl migrate check`";
 
 /// The speed of a download is measured for this long.
 const SAMPLE_TIME: Duration = Duration::from_secs(2);
 
 pub fn run(_: &Context) -> Result<(), Error> {
-    Err(Error::NotOffline(REFUSAL))
+    Err(Error::NotOffline(UNSUPPORTED))
 }
 
 /// Fails after the report if the cluster cannot be a source.

@@ -11,8 +11,8 @@ use crate::render::cluster::Moved;
 pub async fn run(context: &Context) -> Result<(), Error> {
     let [target] = context.args() else { return Err(Error::Arguments("move-leader command needs 1 argument")) };
     let target_id = number::parse_uint(&text(target), 16).map_err(Error::TargetMember)?;
-    context.settings.format.refuse_table()?;
-    context.settings.format.refuse_fields()?;
+    context.settings.format.ensure_not_table()?;
+    context.settings.format.ensure_not_fields()?;
     let (leader, options) = leader(context).await?;
     let request = MoveLeaderRequest { target_id };
     let response = context.call_with(&options, async |client| client.maintenance().move_leader(request).await).await?;

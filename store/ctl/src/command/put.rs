@@ -31,7 +31,7 @@ pub async fn run(context: &Context) -> Result<(), Error> {
         std::io::stdin().lock().read_to_end(&mut value)?;
         Ok(value.into())
     })?;
-    context.settings.format.refuse_table()?;
+    context.settings.format.ensure_not_table()?;
     let response = context.call(async |client| client.kv().put(request.clone()).await).await?;
     context.print(response.get_ref())
 }

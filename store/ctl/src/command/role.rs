@@ -26,7 +26,7 @@ pub async fn add(context: &Context) -> Result<(), Error> {
     let [name] = context.args() else {
         return Err(Error::Arguments("role add command requires role name as its argument"));
     };
-    context.settings.format.refuse_table()?;
+    context.settings.format.ensure_not_table()?;
     let name = text(name);
     let request = AuthRoleAddRequest { name: name.clone() };
     let response = context.call(async |client| client.auth().role_add(request.clone()).await).await?;
@@ -37,7 +37,7 @@ pub async fn delete(context: &Context) -> Result<(), Error> {
     let [name] = context.args() else {
         return Err(Error::Arguments("role delete command requires role name as its argument"));
     };
-    context.settings.format.refuse_table()?;
+    context.settings.format.ensure_not_table()?;
     let role = text(name);
     let request = AuthRoleDeleteRequest { role: role.clone() };
     let response = context.call(async |client| client.auth().role_delete(request.clone()).await).await?;
@@ -48,7 +48,7 @@ pub async fn get(context: &Context) -> Result<(), Error> {
     let [name] = context.args() else {
         return Err(Error::Arguments("role get command requires role name as its argument"));
     };
-    context.settings.format.refuse_table()?;
+    context.settings.format.ensure_not_table()?;
     let name = text(name);
     let request = AuthRoleGetRequest { role: name.clone() };
     let response = context.read(async |client| client.auth().role_get(request.clone()).await).await?.into_inner();
@@ -59,7 +59,7 @@ pub async fn list(context: &Context) -> Result<(), Error> {
     if !context.args().is_empty() {
         return Err(Error::Arguments("role list command requires no arguments"));
     }
-    context.settings.format.refuse_table()?;
+    context.settings.format.ensure_not_table()?;
     let response = context.read(async |client| client.auth().role_list(AuthRoleListRequest {}).await).await?;
     context.print(response.get_ref())
 }
@@ -73,7 +73,7 @@ pub async fn grant_permission(context: &Context) -> Result<(), Error> {
     let kind = text(kind);
     let perm_type = Type::from_str_name(&kind.to_uppercase()).ok_or(Error::PermissionType(kind))?;
     let (key, range_end) = range(&context.parsed, key, end.first())?;
-    context.settings.format.refuse_table()?;
+    context.settings.format.ensure_not_table()?;
     let name = text(role);
     let perm = Some(Permission { perm_type: perm_type.into(), key, range_end });
     let request = AuthRoleGrantPermissionRequest { name: name.clone(), perm };
@@ -88,7 +88,7 @@ pub async fn revoke_permission(context: &Context) -> Result<(), Error> {
         ));
     };
     let (key, range_end) = range(&context.parsed, given, end.first())?;
-    context.settings.format.refuse_table()?;
+    context.settings.format.ensure_not_table()?;
     let role = text(role);
     let request = AuthRoleRevokePermissionRequest { role: role.clone(), key, range_end: range_end.clone() };
     let response = context.call(async |client| client.auth().role_revoke_permission(request.clone()).await).await?;

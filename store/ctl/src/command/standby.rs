@@ -40,8 +40,8 @@ pub async fn promote(context: &Context) -> Result<(), Error> {
     if !context.args().is_empty() {
         return Err(Error::Arguments("promote takes no arguments; to promote a learner, use member promote"));
     }
-    context.settings.format.refuse_table()?;
-    context.settings.format.refuse_fields()?;
+    context.settings.format.ensure_not_table()?;
+    context.settings.format.ensure_not_fields()?;
     let [force, allow_clients, skip_hash_check] =
         [FORCE, ALLOW_CLIENTS, SKIP_HASH_CHECK].map(|flag| context.parsed.bool(&flag));
     let client = connect(&context.settings.client, Instant::now() + context.settings.command_timeout).await?;

@@ -30,7 +30,7 @@ pub async fn run(context: &Context) -> Result<(), Error> {
     if !context.args().is_empty() {
         return Err(Error::Arguments("txn command does not accept argument"));
     }
-    context.settings.format.refuse_table()?;
+    context.settings.format.ensure_not_table()?;
     let request = read(std::io::stdin().lock(), context.parsed.bool(&INTERACTIVE)).await?;
     let response = context.call(async |client| client.kv().txn(request.clone()).await).await?;
     context.print(response.get_ref())

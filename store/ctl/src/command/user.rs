@@ -26,7 +26,7 @@ pub async fn add(context: &Context) -> Result<(), Error> {
     let [given] = context.args() else {
         return Err(Error::Arguments("user add command requires user name as its argument"));
     };
-    context.settings.format.refuse_table()?;
+    context.settings.format.ensure_not_table()?;
     let no_password = context.parsed.bool(&NO_PASSWORD);
     let (name, password) = match no_password {
         true => (text(given), String::new()),
@@ -66,7 +66,7 @@ pub async fn delete(context: &Context) -> Result<(), Error> {
     let [name] = context.args() else {
         return Err(Error::Arguments("user delete command requires user name as its argument"));
     };
-    context.settings.format.refuse_table()?;
+    context.settings.format.ensure_not_table()?;
     let name = text(name);
     let request = AuthUserDeleteRequest { name: name.clone() };
     let response = context.call(async |client| client.auth().user_delete(request.clone()).await).await?;
@@ -77,10 +77,10 @@ pub async fn get(context: &Context) -> Result<(), Error> {
     let [name] = context.args() else {
         return Err(Error::Arguments("user get command requires user name as its argument"));
     };
-    context.settings.format.refuse_table()?;
+    context.settings.format.ensure_not_table()?;
     let detail = context.parsed.bool(&DETAIL);
     if !detail {
-        context.settings.format.refuse_fields()?;
+        context.settings.format.ensure_not_fields()?;
     }
     let name = text(name);
     let request = AuthUserGetRequest { name: name.clone() };
@@ -102,8 +102,8 @@ pub async fn list(context: &Context) -> Result<(), Error> {
     if !context.args().is_empty() {
         return Err(Error::Arguments("user list command requires no arguments"));
     }
-    context.settings.format.refuse_table()?;
-    context.settings.format.refuse_fields()?;
+    context.settings.format.ensure_not_table()?;
+    context.settings.format.ensure_not_fields()?;
     let response = context.read(async |client| client.auth().user_list(AuthUserListRequest {}).await).await?;
     context.print(response.get_ref())
 }
@@ -112,7 +112,7 @@ pub async fn passwd(context: &Context) -> Result<(), Error> {
     let [name] = context.args() else {
         return Err(Error::Arguments("user passwd command requires user name as its argument"));
     };
-    context.settings.format.refuse_table()?;
+    context.settings.format.ensure_not_table()?;
     let name = text(name);
     let password = typed(&context.parsed, &name)?;
     let request = AuthUserChangePasswordRequest { name, password, ..AuthUserChangePasswordRequest::default() };
@@ -124,7 +124,7 @@ pub async fn grant_role(context: &Context) -> Result<(), Error> {
     let [user, role] = context.args() else {
         return Err(Error::Arguments("user grant command requires user name and role name as its argument"));
     };
-    context.settings.format.refuse_table()?;
+    context.settings.format.ensure_not_table()?;
     let (user, role) = (text(user), text(role));
     let request = AuthUserGrantRoleRequest { user: user.clone(), role: role.clone() };
     let response = context.call(async |client| client.auth().user_grant_role(request.clone()).await).await?;
@@ -135,7 +135,7 @@ pub async fn revoke_role(context: &Context) -> Result<(), Error> {
     let [user, role] = context.args() else {
         return Err(Error::Arguments("user revoke-role requires user name and role name as its argument"));
     };
-    context.settings.format.refuse_table()?;
+    context.settings.format.ensure_not_table()?;
     let (name, role) = (text(user), text(role));
     let request = AuthUserRevokeRoleRequest { name: name.clone(), role: role.clone() };
     let response = context.call(async |client| client.auth().user_revoke_role(request.clone()).await).await?;

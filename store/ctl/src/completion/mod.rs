@@ -1,5 +1,7 @@
 //! Shell completion: a script for each shell, which calls `quoratectl` for candidates, and the code that computes them.
 
+pub use crate::compat::in_completion::*;
+
 use bytes::Bytes;
 
 use crate::command_tree::{ALL, Action, Body};
@@ -31,7 +33,7 @@ pub fn script(shell: &str) -> Option<&'static str> {
 }
 
 /// One candidate per line, followed by a tab and its description.
-pub fn answer(words: &[Bytes]) -> String {
+pub fn complete(words: &[Bytes]) -> String {
     let line = |(name, about): &(String, &str)| format!("{name}\t{about}\n");
     candidates(words).iter().map(line).collect()
 }
@@ -101,8 +103,8 @@ mod tests {
 
     #[test]
     fn every_command_is_offered_with_its_description() {
-        let answer = answer(&[Bytes::new()]);
-        assert_eq!(answer.lines().count(), ALL.len());
-        assert!(answer.contains("get\tGets a key"), "{answer}");
+        let output = complete(&[Bytes::new()]);
+        assert_eq!(output.lines().count(), ALL.len());
+        assert!(output.contains("get\tGets a key"), "{output}");
     }
 }

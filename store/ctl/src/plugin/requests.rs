@@ -56,7 +56,7 @@ pub(super) fn backup(cluster: &Cluster, parsed: &Parsed) -> Result<(), Error> {
         object["metadata"] = json!({"name": parsed.text(&NAME), "namespace": cluster.namespace()});
     }
     if let Some(done) = submit(cluster, parsed, &object)? {
-        say(&format!("The backup's name in the destination is {}", text(&done["status"]["name"])))?;
+        print_line(&format!("The backup's name in the destination is {}", text(&done["status"]["name"])))?;
     }
     Ok(())
 }
@@ -212,9 +212,9 @@ fn confirm(cluster: &Cluster, parsed: &Parsed, effect: &str) -> Result<(), Error
         return Err(Error::Usage(format!("{warning}. Pass --yes to confirm")));
     }
     eprint!("Warning: {warning}.\nType the cluster's name to continue: ");
-    let mut answer = String::new();
-    stdin().read_line(&mut answer)?;
-    if answer.trim() == cluster.name() { Ok(()) } else { Err(Error::NotConfirmed) }
+    let mut input = String::new();
+    stdin().read_line(&mut input)?;
+    if input.trim() == cluster.name() { Ok(()) } else { Err(Error::NotConfirmed) }
 }
 
 /// Creates an object, and returns it once it is complete; `None` if the command does not wait.
@@ -224,7 +224,7 @@ fn submit(cluster: &Cluster, parsed: &Parsed, object: &Value) -> Result<Option<V
         return Ok(None);
     }
     let name = cluster.kubectl.create(object)?;
-    say(&format!("{name} created"))?;
+    print_line(&format!("{name} created"))?;
     if !parsed.bool(&WAIT) {
         return Ok(None);
     }
@@ -253,7 +253,7 @@ fn poll<T>(
         match check() {
             Ok((message, result)) => {
                 if message != shown {
-                    say(&message)?;
+                    print_line(&message)?;
                 }
                 (shown, failures) = (message, 0);
                 if let Some(result) = result {
@@ -276,6 +276,6 @@ fn poll<T>(
     }
 }
 
-fn say(line: &str) -> Result<(), Error> {
+fn print_line(line: &str) -> Result<(), Error> {
     Ok(write(format!("{}\n", escape_controls(line)).as_bytes())?)
 }

@@ -19,7 +19,7 @@ const HEADINGS: [&str; 7] = ["backup", "cluster", "time", "revision", "keys", "s
 pub(crate) fn state(backup: &Backup) -> String {
     match (&backup.manifest, &backup.verification) {
         (Err(error), _) => error.to_string(),
-        (_, Some(Verification { damage: Some(damage), .. })) => format!("damaged: {damage}"),
+        (_, Some(Verification { damage: Some(corruption), .. })) => format!("damaged: {corruption}"),
         _ if backup.damaged_parts > 0 => format!("damaged: {} of its parts", backup.damaged_parts),
         (_, None) => "not verified".to_owned(),
         (_, Some(Verification { time, .. })) => format!("verified {time:.0}"),
@@ -68,9 +68,11 @@ impl Render for Listing {
                 Err(error) => object.always("error", string(&error.to_string())),
             };
             let object = object.number("damagedParts", backup.damaged_parts);
-            let Some(Verification { time, seconds, damage }) = &backup.verification else { return object.finish() };
+            let Some(Verification { time, seconds, damage: corruption }) = &backup.verification else {
+                return object.finish();
+            };
             let verified = Object::new().always("time", string(&time.to_string())).always("seconds", seconds);
-            let verified = verified.optional("damage", damage.as_deref().map(string));
+            let verified = verified.optional("damage", corruption.as_deref().map(string));
             object.always("verified", verified.finish()).finish()
         });
         array(backups)

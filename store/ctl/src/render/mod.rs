@@ -41,17 +41,17 @@ impl Format {
     }
 
     /// For commands without a table format: fails before any request is sent.
-    pub fn refuse_table(self) -> Result<(), Error> {
+    pub fn ensure_not_table(self) -> Result<(), Error> {
         if self == Format::Table { Err(Error::FormatUnsupported("table")) } else { Ok(()) }
     }
 
     /// For commands that have no fields format in etcdctl.
-    pub fn refuse_fields(self) -> Result<(), Error> {
+    pub fn ensure_not_fields(self) -> Result<(), Error> {
         if self == Format::Fields { Err(Error::FormatUnsupported("fields")) } else { Ok(()) }
     }
 
     /// For commands whose response is not a single message.
-    pub fn refuse_protobuf(self) -> Result<(), Error> {
+    pub fn ensure_not_protobuf(self) -> Result<(), Error> {
         if self == Format::Protobuf { Err(Error::FormatUnsupported("protobuf")) } else { Ok(()) }
     }
 }

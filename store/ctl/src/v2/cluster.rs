@@ -7,7 +7,7 @@ use http::Method;
 use quorate_v2::{escape, json};
 
 use super::client::{Client, check, decode};
-use super::{Error, say};
+use super::{Error, print_line};
 use crate::command::text;
 
 const MEMBERS: &str = "/v2/members";
@@ -32,7 +32,7 @@ pub(super) async fn member(client: &Client, args: &[Bytes]) -> Result<(), Error>
             let updated =
                 client.send(Method::PUT, &format!("{MEMBERS}/{}", escape(id)), peer_urls(urls.split(','))).await;
             updated.and_then(|response| check(&response)).map_err(Error::other)?;
-            say(format!("Updated member with ID {id} in cluster\n"))
+            print_line(format!("Updated member with ID {id} in cluster\n"))
         }
         ["update", ..] => {
             usage("Provide an ID and a list of comma separated peerURL (0xabcd http://example.com,http://example1.com)")
@@ -51,7 +51,7 @@ async fn list(client: &Client) -> Result<(), Error> {
     let leader = leader.map_err(|failure| Error::Other(format!("Failed to get leader:  {failure}")))?;
     members.into_iter().try_for_each(|json::Member { id, name, peer_urls, client_urls }| {
         let (peers, clients, is_leader) = (peer_urls.join(","), client_urls.join(","), id == leader.id);
-        say(match name.is_empty() {
+        print_line(match name.is_empty() {
             true => format!("{id}[unstarted]: peerURLs={peers}\n"),
             false => format!("{id}: name={name} peerURLs={peers} clientURLs={clients} isLeader={is_leader}\n"),
         })
@@ -61,13 +61,13 @@ async fn list(client: &Client) -> Result<(), Error> {
 async fn add(client: &Client, name: &str, url: &str) -> Result<(), Error> {
     let added = client.send(Method::POST, MEMBERS, peer_urls([url].into_iter())).await;
     let id = added.and_then(|response| decode::<json::Member>(&response)).map_err(Error::other)?.id;
-    say(format!("Added member named {name} with ID {id} to cluster\n"))?;
+    print_line(format!("Added member named {name} with ID {id} to cluster\n"))?;
     let mut cluster = Vec::new();
     for member in client.members().await.map_err(Error::other)? {
         let name = if member.id == id { name } else { &member.name };
         cluster.extend(member.peer_urls.iter().map(|url| format!("{name}={url}")));
     }
-    say(format!(
+    print_line(format!(
         "\nETCD_NAME={name:?}\nETCD_INITIAL_CLUSTER={:?}\nETCD_INITIAL_CLUSTER_STATE=\"existing\"\n",
         cluster.join(",")
     ))
@@ -89,12 +89,12 @@ async fn remove(client: &Client, id: &str) -> Result<(), Error> {
         .await
         .and_then(|response| check(&response));
     removed.map_err(|failure| Error::Other(format!("Received an error trying to remove member {id}: {failure}")))?;
-    say(format!("Removed member {id} from cluster\n"))
+    print_line(format!("Removed member {id} from cluster\n"))
 }
 
 pub(super) async fn health(client: &Client, is_repeated: bool) -> Result<(), Error> {
     let members =
-        client.members().await.inspect_err(|_| _ = say("cluster may be unhealthy: failed to list members\n"))?;
+        client.members().await.inspect_err(|_| _ = print_line("cluster may be unhealthy: failed to list members\n"))?;
     loop {
         let mut healthy = 0;
         for member in &members {
@@ -107,11 +107,11 @@ pub(super) async fn health(client: &Client, is_repeated: bool) -> Result<(), Err
         } else {
             "degraded"
         };
-        say(format!("cluster is {state}\n"))?;
+        print_line(format!("cluster is {state}\n"))?;
         if !is_repeated {
             return if healthy == members.len() { Ok(()) } else { Err(Error::Unhealthy(state)) };
         }
-        say("\nnext check after 10 second...\n\n")?;
+        print_line("\nnext check after 10 second...\n\n")?;
         tokio::time::sleep(HEALTH_INTERVAL).await;
     }
 }
@@ -124,12 +124,13 @@ async fn is_healthy(client: &Client, json::Member { id, client_urls, .. }: &json
                 let is_healthy = serde_json::from_slice::<serde_json::Value>(response.body())
                     .is_ok_and(|body| body["health"] == "true");
                 let state = if is_healthy { "healthy" } else { "unhealthy" };
-                return say(format!("member {id} is {state}: got {state} result from {url}\n")).map(|()| is_healthy);
+                return print_line(format!("member {id} is {state}: got {state} result from {url}\n"))
+                    .map(|()| is_healthy);
             }
-            Err(failure) => say(format!("failed to check the health of member {id} on {url}: {failure}\n"))?,
+            Err(failure) => print_line(format!("failed to check the health of member {id} on {url}: {failure}\n"))?,
         }
     }
-    say(match client_urls.is_empty() {
+    print_line(match client_urls.is_empty() {
         true => format!("member {id} is unreachable: no available published client urls\n"),
         false => format!("member {id} is unreachable: [{}] are all unreachable\n", client_urls.join(" ")),
     })?;

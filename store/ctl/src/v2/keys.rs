@@ -8,7 +8,7 @@ use bytes::Bytes;
 use http::Method;
 
 use super::client::{Client, Keys};
-use super::{Error, OUTPUT, print, say, short};
+use super::{Error, OUTPUT, print, print_line, short};
 use crate::flags::{Flag, Kind, Parsed, flag};
 
 pub(super) const TTL: Flag = flag("ttl", Kind::Int(0), "time to live in seconds");
@@ -84,9 +84,9 @@ pub(super) async fn run(name: &str, client: &Client, parsed: &Parsed) -> Result<
     let node = keys.0.node.clone().unwrap_or_default();
     match name {
         "get" if node.dir => Err(Error::Other(format!("{}: is a directory", node.key))),
-        "ls" if format == "simple" => say(print::listing(&node, parsed.bool(&SLASH))),
+        "ls" if format == "simple" => print_line(print::listing(&node, parsed.bool(&SLASH))),
         _ if node.dir && format == "simple" => Ok(()),
-        _ => say(print::response(&keys, format)),
+        _ => print_line(print::response(&keys, format)),
     }
 }
 
@@ -117,7 +117,7 @@ async fn watch(client: &Client, key: &[u8], parsed: &Parsed) -> Result<(), Error
         let keys = next_change(client, key, parsed, &mut after, false).await?;
         let node = keys.0.node.as_ref().filter(|_| parsed.bool(&RECURSIVE));
         let heading = node.map_or(String::new(), |node| format!("[{}] {}\n", keys.0.action, node.key));
-        say(heading + &print::response(&keys, parsed.text(&OUTPUT)))?;
+        print_line(heading + &print::response(&keys, parsed.text(&OUTPUT)))?;
         if !parsed.bool(&FOREVER) {
             return Ok(());
         }

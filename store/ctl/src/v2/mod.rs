@@ -121,7 +121,7 @@ impl Error {
     }
 }
 
-fn say(text: impl AsRef<str>) -> Result<(), Error> {
+fn print_line(text: impl AsRef<str>) -> Result<(), Error> {
     write(text.as_ref().as_bytes()).map_err(Error::other)
 }
 
@@ -179,7 +179,7 @@ pub fn run(args: &[Bytes], environment: &Environment) -> Result<(), Error> {
     let (name, rest) = split(args);
     let Some(name) = name.filter(|name| !["help", "h"].contains(&name.as_str())) else {
         let is_version = flags::parse(&[GLOBAL], &rest).map_err(Error::other)?.bool(&VERSION);
-        return say(if is_version {
+        return print_line(if is_version {
             format!("quoratectl version: {}\nAPI version: 2\n", env!("CARGO_PKG_VERSION"))
         } else {
             overview()
@@ -194,7 +194,7 @@ pub fn run(args: &[Bytes], environment: &Environment) -> Result<(), Error> {
         COMMANDS.iter().find(|command| command.0 == name).ok_or(Error::UnknownCommand(name))?;
     let mut parsed = flags::parse(&[GLOBAL, own], &rest).map_err(Error::other)?;
     if parsed.help {
-        return say(format!(
+        return print_line(format!(
             "{about}\n\nUsage:\n  quoratectl {name} [flags] {arguments}\n\nFlags:\n{}",
             flags::usage(own, Some(name))
         ));

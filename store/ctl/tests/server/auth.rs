@@ -102,8 +102,8 @@ const TWO_DOWNGRADES: Cases = &[(&["downgrade", "enable", "3.6"], ""), (&["downg
 fn compare(mut ours: Side, cases: Cases) {
     let mut theirs = Side::etcd();
     for (arguments, input) in cases {
-        let (said, expected) = (ours.run(arguments, input), theirs.run(arguments, input));
-        assert_eq!(said, expected, "{arguments:?}");
+        let (actual, expected) = (ours.run(arguments, input), theirs.run(arguments, input));
+        assert_eq!(actual, expected, "{arguments:?}");
     }
 }
 

@@ -50,9 +50,9 @@ fn a_backup_fails_over_when_a_member_stops_while_sending_its_state() {
     let mut create = Command::new(quoratectl());
     let create = create.env_clear().args(["backup", "create", &destination.url, &endpoints]);
     let Output { status, stderr, .. } = create.output().unwrap();
-    let said = String::from_utf8(stderr).unwrap();
+    let output = String::from_utf8(stderr).unwrap();
     let expected = format!("Retrying with the next endpoint: {broken} did not send its whole state: ");
-    assert!(status.success() && said.contains(&expected), "{status}: {said}");
+    assert!(status.success() && output.contains(&expected), "{status}: {output}");
     assert_eq!(destination.list(&server).len(), 1);
     destination.done(&server, &["verify"]);
 }
@@ -120,11 +120,11 @@ fn stored_parts_are_not_rewritten_and_corrupt_ones_are_repaired() {
     let mut changed = whole.clone();
     changed[whole.len() / 2] ^= 1;
     std::fs::write(part, changed).unwrap();
-    let damage = destination.refused(&server, &["verify"]);
-    assert!(damage.contains("is corrupt: its checksum does not match"), "{damage}");
+    let corruption = destination.error_of(&server, &["verify"]);
+    assert!(corruption.contains("is corrupt: its checksum does not match"), "{corruption}");
     assert!(destination.list(&server)[1].contains(", damaged: "));
     std::fs::remove_file(part).unwrap();
-    let missing = destination.refused(&server, &["verify", first["name"].as_str().unwrap()]);
+    let missing = destination.error_of(&server, &["verify", first["name"].as_str().unwrap()]);
     assert!(missing.contains("is missing in file://"), "{missing}");
     let none = destination.try_restore(&server, &[]).unwrap_err();
     assert!(none.contains("there is no good backup"), "{none}");
@@ -175,10 +175,10 @@ fn a_time_after_the_last_backup_is_rejected_with_the_latest_restorable_time() {
     server.output(&["put", "a", "stored"]);
     destination.make(&server, &[]);
     server.output(&["put", "a", "lost"]);
-    let refused = |time: &str| destination.try_restore(&server, &[&format!("--to-time={time}")]).unwrap_err();
-    let future = refused("2999-01-01T00:00:00Z");
+    let error = |time: &str| destination.try_restore(&server, &[&format!("--to-time={time}")]).unwrap_err();
+    let future = error("2999-01-01T00:00:00Z");
     assert!(future.contains("is in the future") && future.contains("another time zone"), "{future}");
-    let unknown = refused(&jiff::Timestamp::now().to_string());
+    let unknown = error(&jiff::Timestamp::now().to_string());
     let window = unknown.lines().find(|line| line.contains("--timeline=")).unwrap();
     let (_, newest) = window.rsplit_once(" to ").unwrap();
     let restored = destination.restore(&server, &[&format!("--to-time={newest}")]);
@@ -196,7 +196,7 @@ fn old_backups_are_pruned_and_the_last_verified_one_is_kept() {
             destination.done(&server, &["verify"]);
         }
     }
-    assert!(destination.refused(&server, &["prune"]).contains("missing a retention policy"));
+    assert!(destination.error_of(&server, &["prune"]).contains("missing a retention policy"));
     assert_eq!(destination.done(&server, &["prune", "--keep-for=1h"]), "");
     let report = tempfile::NamedTempFile::new().unwrap();
     let gone = destination.done(&server, &["prune", "--keep=1", &format!("--report={}", report.path().display())]);
@@ -221,7 +221,7 @@ fn a_new_cluster_takes_over_a_destination_only_on_request() {
     let empty = Side::quorate();
     empty.output(&["put", "k", "new"]);
     for arguments in [&["create"][..], &["create", "--unless-taken"], &["follow"]] {
-        let taken = destination.refused(&empty, arguments);
+        let taken = destination.error_of(&empty, arguments);
         assert!(taken.contains("belongs to another cluster") && taken.contains("use a separate prefix"), "{taken}");
     }
     let replaced = format!("--take-over={}", before["cluster"].as_str().unwrap());
@@ -243,11 +243,11 @@ fn only_one_live_cluster_backs_up_to_a_destination() {
     let owner = destination.make(&first, &[])["cluster"].as_str().unwrap().to_owned();
     let expected = format!("belongs to another cluster ({owner}): use a separate prefix for this cluster");
     for other in [&second, &before] {
-        let refused = destination.refused(other, &["create"]);
-        assert!(refused.contains(&expected), "{refused}");
+        let error = destination.error_of(other, &["create"]);
+        assert!(error.contains(&expected), "{error}");
     }
     destination.make(&second, &[&format!("--take-over={owner}")]);
-    destination.refused(&first, &["create"]);
+    destination.error_of(&first, &["create"]);
     destination.make(&second, &[]);
 }
 
@@ -262,14 +262,14 @@ fn a_cluster_that_ships_its_changes_keeps_its_destination_against_a_restored_one
     let restored = destination.restore_soon(&server, &[&format!("--to-revision={}", revision(&server))]);
     let url = destination.url.as_str();
     let commands = [&["backup", "create", url][..], &["backup", "follow", url, "--interval=100ms"]];
-    for mut refused in commands.map(|words| restored.command(words).spawn().unwrap()) {
-        while refused.try_wait().unwrap().is_none() {
+    for mut rejected in commands.map(|words| restored.command(words).spawn().unwrap()) {
+        while rejected.try_wait().unwrap().is_none() {
             server.output(&["put", "k", "x"]);
             restored.output(&["put", "k", "y"]);
         }
-        let Output { status, stderr, .. } = refused.wait_with_output().unwrap();
-        let said = String::from_utf8(stderr).unwrap();
-        assert!(status.code() == Some(65) && said.contains("belongs to another cluster"), "{status}: {said}");
+        let Output { status, stderr, .. } = rejected.wait_with_output().unwrap();
+        let output = String::from_utf8(stderr).unwrap();
+        assert!(status.code() == Some(65) && output.contains("belongs to another cluster"), "{status}: {output}");
     }
     let clusters = std::fs::read_dir(destination.dir.path()).unwrap().map(|cluster| cluster.unwrap().path());
     assert_eq!(clusters.filter(|cluster| cluster.join("changes").exists()).count(), 1, "nothing else is shipped there");
@@ -313,13 +313,13 @@ fn an_encrypted_backup_reveals_nothing_and_opens_only_with_its_key() {
         let bytes = std::fs::read(&part).unwrap();
         assert!(!bytes.windows(7).any(|window| window == b"correct"), "{}", part.display());
     }
-    let forgotten = destination.refused(&server, &["create"]);
+    let forgotten = destination.error_of(&server, &["create"]);
     assert!(forgotten.contains("holds encrypted backups: pass their key"), "{forgotten}");
-    let locked = destination.refused(&server, &["list"]);
+    let locked = destination.error_of(&server, &["list"]);
     assert!(locked.contains("holds no backups with this encryption, only with these keys"), "{locked}");
     let plain = TestDestination::dir();
     plain.make(&server, &[]);
-    let mixed = plain.refused(&server, &["create", &key]);
+    let mixed = plain.error_of(&server, &["create", &key]);
     assert!(mixed.contains("use another prefix for encrypted backups"), "{mixed}");
     destination.done(&server, &["verify", &key]);
     assert_eq!(destination.restore(&server, &[&key]).output(&["get", "password"]), "password\ncorrect horse\n");
@@ -338,7 +338,7 @@ fn results_are_reported_as_json_and_an_etcd_snapshot_is_restored_idempotently() 
     assert_eq!(result, made);
     destination.done(&server, &["verify", &report]);
     assert_eq!((&reported()["name"], &reported()["revision"]), (&made["name"], &made["revision"]));
-    destination.refused(&server, &["verify", "nonexistent", &report]);
+    destination.error_of(&server, &["verify", "nonexistent", &report]);
     assert_eq!(reported()["reason"], "NoSuchBackup");
 
     let text = |name: &str| made[name].as_str().unwrap().to_owned();
@@ -351,7 +351,7 @@ fn results_are_reported_as_json_and_an_etcd_snapshot_is_restored_idempotently() 
     for flag in ["--once", "--idempotent"] {
         snapshot.done(&server, &[&restore[..], &[flag]].concat());
     }
-    let again = snapshot.refused(&server, &restore);
+    let again = snapshot.error_of(&server, &restore);
     assert!(again.contains("not empty or could not be read"), "{again}");
     assert_eq!(reported()["reason"], "NotRestored");
     server.output(&["put", "a", "2"]);
@@ -362,15 +362,15 @@ fn results_are_reported_as_json_and_an_etcd_snapshot_is_restored_idempotently() 
     assert_eq!(reported()["deleted"], serde_json::json!([made["name"]]), "the last verified one stays");
     let inventory = &reported()["inventory"];
     assert_eq!(inventory["newest"], serde_json::json!([inventory["oldest"], reported()["name"]]));
-    assert!(snapshot.refused(&server, &restore).contains("is missing in file://"), "it went with its backup");
+    assert!(snapshot.error_of(&server, &restore).contains("is missing in file://"), "it went with its backup");
 }
 
 #[test]
 fn a_restore_rejects_an_empty_target_time() {
     let (server, destination) = (Side::quorate(), TestDestination::dir());
     let data = format!("--data-dir={}", destination.dir.path().join("data").display());
-    let refused = destination.refused(&server, &["restore", &data, "--to-time="]);
-    assert!(refused.contains("--to-time takes a time"), "{refused}");
+    let error = destination.error_of(&server, &["restore", &data, "--to-time="]);
+    assert!(error.contains("--to-time takes a time"), "{error}");
 }
 
 #[test]
@@ -381,7 +381,7 @@ fn a_backup_fails_on_a_full_disk_and_the_next_one_reuses_its_parts() {
     }
     let disk = SmallDisk::mount(destination.dir.path(), 64);
     disk.fill(8 << 20);
-    let full = destination.refused(&server, &["create"]);
+    let full = destination.error_of(&server, &["create"]);
     assert!(full.contains("No space left on device"), "{full}");
     disk.free();
     let made = destination.make(&server, &[]);
@@ -405,7 +405,7 @@ fn pruning_a_full_destination_frees_space_for_the_next_backup() {
     let second = destination.make(&server, &[]);
     write(&mut server, 2);
     disk.fill(8 << 20);
-    let full = destination.refused(&server, &["create", "--keep=1"]);
+    let full = destination.error_of(&server, &["create", "--keep=1"]);
     assert!(full.contains("No space left on device"), "{full}");
     let left = destination.list(&server);
     assert!(left.len() == 1 && left[0].starts_with(second["name"].as_str().unwrap()), "{left:?}");
@@ -428,7 +428,7 @@ fn a_restore_without_enough_space_fails_with_the_needed_size_and_leaves_nothing(
         ["restore", &format!("--data-dir={}", data.display())],
         ["verify", &format!("--scratch-dir={}", dir.display())],
     ] {
-        let full = destination.refused(&server, &arguments);
+        let full = destination.error_of(&server, &arguments);
         assert!(full.contains("no space for the restored state in ") && full.contains(" are free"), "{full}");
         assert!(free - disk.free_bytes() < 64 << 10, "{} of {free} bytes are free", disk.free_bytes());
     }
@@ -510,7 +510,7 @@ fn invalid_arguments_are_rejected() {
         (&["prune", "--keep-for=0"], "--keep-for takes a duration, such as 7d, 12h or 1h30m"),
         (&["create", "--keep-for=7"], "--keep-for takes a duration, such as 7d, 12h or 1h30m"),
     ] {
-        let error = destination.refused(&server, arguments);
+        let error = destination.error_of(&server, arguments);
         assert!(error.contains(expected), "{arguments:?}: {error}");
     }
     assert_eq!(std::fs::read_dir(destination.dir.path()).unwrap().count(), 0);
@@ -523,7 +523,7 @@ fn an_unresponsive_bucket_is_retried_and_reported() {
     let destination = TestDestination::bucket(&s3);
     server.output(&["put", "a", "1"]);
     s3.signal(Signal::SIGSTOP);
-    let silent = destination.refused(&server, &["create", "--retry-timeout=1s"]);
+    let silent = destination.error_of(&server, &["create", "--retry-timeout=1s"]);
     assert!(
         silent.contains("each request is tried for up to 1 s")
             && silent.contains(&format!("a request to {} failed", destination.url)),

@@ -31,7 +31,7 @@ struct Cloud {
 fn holds_backups(cloud: &Cloud) {
     let (mut server, destination) = (Side::quorate(), &cloud.destination);
     server.output(&["put", "a", "1"]);
-    let empty = destination.refused(&server, &["list"]);
+    let empty = destination.error_of(&server, &["list"]);
     assert!(empty.contains("holds no backups"), "{empty}");
     let first = destination.make(&server, &["--etcd-snapshot"]);
     destination.done(&server, &["verify"]);
@@ -56,13 +56,10 @@ fn holds_backups(cloud: &Cloud) {
     assert!(gone.contains("is missing in"), "{gone}");
 
     let (stranger, remedy) = &cloud.stranger;
-    let refused = stranger.refused(&server, &["create", "--patience=10s"]);
-    assert!(
-        refused.contains(&format!("{} denied a request: ", destination.url)) && refused.contains(remedy),
-        "{refused}"
-    );
-    assert!(!refused.contains('<') && refused.lines().count() == 2, "{refused}");
-    let missing = cloud.nowhere.refused(&server, &["create", "--patience=10s"]);
+    let error = stranger.error_of(&server, &["create", "--patience=10s"]);
+    assert!(error.contains(&format!("{} denied a request: ", destination.url)) && error.contains(remedy), "{error}");
+    assert!(!error.contains('<') && error.lines().count() == 2, "{error}");
+    let missing = cloud.nowhere.error_of(&server, &["create", "--patience=10s"]);
     assert!(missing.contains(" failed: ") && missing.contains("Create the bucket, or correct its name"), "{missing}");
 }
 
@@ -70,7 +67,7 @@ fn holds_backups(cloud: &Cloud) {
 struct Server {
     _process: Process,
     /// Kept open but not read after startup; the server prints little.
-    _said: BufReader<ChildStdout>,
+    _stdout: BufReader<ChildStdout>,
     dir: TempDir,
 }
 
@@ -81,13 +78,13 @@ impl Server {
         let address = free_address();
         let mut command = command(&address, dir.path());
         let mut process = Process::spawn(command.current_dir(dir.path()).stdout(Stdio::piped()));
-        let mut said = BufReader::new(process.stdout.take().unwrap());
+        let mut output = BufReader::new(process.stdout.take().unwrap());
         let mut line = String::new();
         while !line.contains("listens on") {
             line.clear();
-            assert!(said.read_line(&mut line).unwrap() > 0, "{command:?} has ended");
+            assert!(output.read_line(&mut line).unwrap() > 0, "{command:?} has ended");
         }
-        (Server { _process: process, _said: said, dir }, address)
+        (Server { _process: process, _stdout: output, dir }, address)
     }
 }
 
@@ -134,7 +131,7 @@ fn a_bucket_of_google_holds_backups_and_machines_of_its_cloud_need_no_key() {
     let machine = ["GCE_METADATA_HOST", "GCE_METADATA_IP"].map(|name| (name, address.clone()));
     let without_key = [("GOOGLE_BASE_URL", format!("http://{address}"))].into_iter().chain(machine).collect();
     let machine = TestDestination::at(&url, without_key);
-    assert!(machine.refused(&client, &["list"]).contains("no credentials for gs://"));
+    assert!(machine.error_of(&client, &["list"]).contains("no credentials for gs://"));
     assert_eq!(machine.done(&client, &["list", "--instance-credentials"]).lines().count(), 1);
 }
 
@@ -152,9 +149,9 @@ fn make_container(endpoint: &str, address: &str, key: &str) {
         write!(stream, "{name}: {}\r\n", value.to_str().unwrap()).unwrap();
     }
     write!(stream, "\r\n").unwrap();
-    let mut answer = String::new();
-    stream.read_to_string(&mut answer).unwrap();
-    assert!(answer.lines().next().unwrap().contains(" 201 "), "{answer}");
+    let mut response = String::new();
+    stream.read_to_string(&mut response).unwrap();
+    assert!(response.lines().next().unwrap().contains(" 201 "), "{response}");
 }
 
 #[test]

@@ -54,7 +54,7 @@ impl TestDestination {
     }
 
     /// The error of a command that must fail.
-    pub fn refused(&self, server: &Side, arguments: &[&str]) -> String {
+    pub fn error_of(&self, server: &Side, arguments: &[&str]) -> String {
         let Output { status, stdout, stderr } = self.run(server, arguments);
         assert!(!status.success(), "{arguments:?}: {}", String::from_utf8_lossy(&stdout));
         String::from_utf8(stderr).unwrap()

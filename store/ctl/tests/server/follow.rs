@@ -19,20 +19,20 @@ use super::side::{Running, Side, quoratectl};
 fn fetch(address: &str, path: &str) -> Option<(String, Value)> {
     let mut stream = TcpStream::connect(address).ok()?;
     write!(stream, "GET {path} HTTP/1.0\r\n\r\n").ok()?;
-    let mut answer = String::new();
-    stream.read_to_string(&mut answer).ok()?;
-    let (head, said) = answer.split_once("\r\n\r\n")?;
-    Some((head.lines().next()?.to_owned(), serde_json::from_str(said).ok()?))
+    let mut response = String::new();
+    stream.read_to_string(&mut response).ok()?;
+    let (head, body) = response.split_once("\r\n\r\n")?;
+    Some((head.lines().next()?.to_owned(), serde_json::from_str(body).ok()?))
 }
 
 fn await_response(address: &str, path: &str, holds: impl Fn(&str, &Value) -> bool) {
     let deadline = Instant::now() + TIMEOUT;
     loop {
-        let answer = fetch(address, path);
-        if answer.as_ref().is_some_and(|(status, said)| holds(status, said)) {
+        let response = fetch(address, path);
+        if response.as_ref().is_some_and(|(status, body)| holds(status, body)) {
             return;
         }
-        assert!(Instant::now() < deadline, "{path}: {answer:?}");
+        assert!(Instant::now() < deadline, "{path}: {response:?}");
         std::thread::yield_now();
     }
 }
@@ -55,8 +55,8 @@ fn following_reports_its_lag_and_exits_when_its_credentials_are_rejected() {
     await_response(&address, "/readyz", |status, _| status.ends_with("200 OK"));
     server.output(&["put", "a", "shipped"]);
     let newest: i64 = revision(&server).parse().unwrap();
-    await_response(&address, "/status", |_, said| said["revision"] == newest && said["behindRevisions"] == 0);
-    await_response(&address, "/status", |_, said| said["inventory"]["oldest"].is_string());
+    await_response(&address, "/status", |_, body| body["revision"] == newest && body["behindRevisions"] == 0);
+    await_response(&address, "/status", |_, body| body["inventory"]["oldest"].is_string());
 
     s3.restart("another");
     server.output(&["put", "a", "refused"]);
@@ -64,7 +64,7 @@ fn following_reports_its_lag_and_exits_when_its_credentials_are_rejected() {
     assert_eq!(follow.end(Signal::SIGCONT).0, Some(1));
     destination.variables = s3.variables("another");
     let _follow = start(&server, &destination, &address);
-    await_response(&address, "/status", |_, said| said["revision"] == newest + 1);
+    await_response(&address, "/status", |_, body| body["revision"] == newest + 1);
     assert_eq!(destination.restore(&server, &[]).output(&["get", "a"]), "a\nrefused\n");
 }
 
@@ -100,8 +100,8 @@ fn a_time_when_follow_was_not_running_is_restored_unless_it_was_compacted() {
         let _second = follow();
         std::fs::remove_dir_all(destination.restored_soon(&server, &[&format!("--to-revision={last}")])).unwrap();
         if is_compacted {
-            let refused = destination.try_restore(&server, &[&time]).unwrap_err();
-            assert!(refused.contains("cannot be restored on timeline"), "{refused}");
+            let error = destination.try_restore(&server, &[&time]).unwrap_err();
+            assert!(error.contains("cannot be restored on timeline"), "{error}");
         } else {
             assert_eq!(destination.restore(&server, &[&time]).output(&["get", "a"]), "a\nunheard\n");
         }
@@ -153,16 +153,16 @@ fn changes_wait_while_the_destination_volume_is_not_mounted() {
     server.output(&["put", "a", "stored"]);
     let newest: i64 = revision(&server).parse().unwrap();
     // The head is written after the segment. After that, no write to the directory is in flight.
-    await_response(&address, "/status", |_, said| {
-        said["revision"] == newest && std::fs::read(&head).unwrap() != before
+    await_response(&address, "/status", |_, body| {
+        body["revision"] == newest && std::fs::read(&head).unwrap() != before
     });
     std::fs::rename(&volume, &unmounted).unwrap();
     std::fs::create_dir(&volume).unwrap();
     server.output(&["put", "a", "unmounted"]);
-    await_response(&address, "/status", |_, said| said["reason"] == "PlaceMissing" && said["behindRevisions"] == 1);
+    await_response(&address, "/status", |_, body| body["reason"] == "PlaceMissing" && body["behindRevisions"] == 1);
     std::fs::remove_dir(&volume).expect("nothing was written there");
     std::fs::rename(&unmounted, &volume).unwrap();
-    await_response(&address, "/status", |_, said| said["behindRevisions"] == 0 && said["reason"].is_null());
+    await_response(&address, "/status", |_, body| body["behindRevisions"] == 0 && body["reason"].is_null());
     assert_eq!(destination.restore(&server, &[]).output(&["get", "a"]), "a\nunmounted\n");
 }
 
@@ -180,13 +180,13 @@ fn a_backup_without_a_user_fails_with_advice_once_authentication_is_enabled() {
     let Output { status, stderr, .. } = follow.wait_with_output().unwrap();
     let ended = String::from_utf8(stderr).unwrap();
     assert_eq!(status.code(), Some(1), "{ended}");
-    for said in [ended, destination.refused(&server, &["create"])] {
+    for output in [ended, destination.error_of(&server, &["create"])] {
         let remedy =
             "user name is empty. The cluster has authentication enabled, and backups need a user with the role";
-        assert!(said.contains(remedy) && said.contains("--user=NAME:PASSWORD"), "{said}");
+        assert!(output.contains(remedy) && output.contains("--user=NAME:PASSWORD"), "{output}");
     }
     server.output(&["user", "add", "guest:pw", user]);
-    let refused = destination.refused(&server, &["create", "--user=guest:pw"]);
-    assert!(refused.contains("permission denied. The cluster has authentication enabled"), "{refused}");
+    let error = destination.error_of(&server, &["create", "--user=guest:pw"]);
+    assert!(error.contains("permission denied. The cluster has authentication enabled"), "{error}");
     destination.make(&server, &[user]);
 }

@@ -99,8 +99,8 @@ const CASES: &[(&[&str], &str)] = &[
 fn quoratectl_on_quorate_says_what_etcdctl_says_on_etcd() {
     let (mut ours, mut theirs) = (Side::quorate(), Side::etcd());
     for (arguments, input) in CASES {
-        let (said, expected) = (ours.run(arguments, input), theirs.run(arguments, input));
-        assert_eq!(said, expected, "{arguments:?}");
+        let (actual, expected) = (ours.run(arguments, input), theirs.run(arguments, input));
+        assert_eq!(actual, expected, "{arguments:?}");
     }
     for (arguments, lines) in [
         (&["watch", "", "--prefix", "--rev=9"][..], 12),
@@ -140,13 +140,13 @@ fn leadership_can_be_transferred_to_the_current_leader() {
 fn the_state_of_an_endpoint_has_etcdctls_columns() {
     let (mut ours, mut theirs) = (Side::quorate(), Side::etcd());
     let columns = |text: &str| text.lines().nth(1).unwrap().split(", ").map(str::to_owned).collect::<Vec<_>>();
-    let (said, expected) = (ours.run(&["endpoint", "status"], ""), theirs.run(&["endpoint", "status"], ""));
-    let (said, expected) = (columns(&said), columns(&expected));
-    assert_eq!(said.len(), expected.len(), "{said:?} and {expected:?}");
+    let (actual, expected) = (ours.run(&["endpoint", "status"], ""), theirs.run(&["endpoint", "status"], ""));
+    let (actual, expected) = (columns(&actual), columns(&expected));
+    assert_eq!(actual.len(), expected.len(), "{actual:?} and {expected:?}");
     // Compare address, id and version, and the boolean columns. The sizes between them differ.
-    assert_eq!(said[..3], expected[..3]);
+    assert_eq!(actual[..3], expected[..3]);
     let state = |columns: &[String]| columns.iter().filter(|text| ["true", "false"].contains(&text.as_str())).count();
-    assert_eq!(state(&said), state(&expected), "{said:?} and {expected:?}");
+    assert_eq!(state(&actual), state(&expected), "{actual:?} and {expected:?}");
     for side in [&mut ours, &mut theirs] {
         let version = side.run(&["version"], "");
         assert!(version.contains("API version: 3.7"), "{version}");

@@ -36,9 +36,9 @@ fn the_command_of_a_watch_leaves_standard_input_alone() {
         let mut child = side.command(&arguments).stdin(Stdio::piped()).spawn().unwrap();
         child.stdin.take().unwrap().write_all(b"something\n").unwrap();
         let out = BufReader::new(child.stdout.take().unwrap());
-        let said: Vec<String> = out.lines().take(4).map(Result::unwrap).collect();
+        let output: Vec<String> = out.lines().take(4).map(Result::unwrap).collect();
         child.kill().unwrap();
         child.wait().unwrap();
-        assert_eq!(said, ["PUT", "a", "1", "got ."]);
+        assert_eq!(output, ["PUT", "a", "1", "got ."]);
     }
 }

@@ -152,8 +152,8 @@ impl Side {
             self.lease = id.to_owned();
         }
         let stderr = String::from_utf8(stderr).unwrap();
-        let said: Vec<&str> = stderr.lines().filter(|line| !line.starts_with("{\"level\"")).collect();
-        format!("exit code {:?}\n{}--\n{}", status.code(), self.blank(&stdout), self.blank(&said.join("\n")))
+        let output: Vec<&str> = stderr.lines().filter(|line| !line.starts_with("{\"level\"")).collect();
+        format!("exit code {:?}\n{}--\n{}", status.code(), self.blank(&stdout), self.blank(&output.join("\n")))
     }
 
     /// Starts a long-running command of either client.

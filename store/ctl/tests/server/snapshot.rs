@@ -11,7 +11,7 @@ use quorate_testkit::tool_path;
 use super::side::{Side, etcdctl, quoratectl};
 
 /// The exit code, standard output and standard error of a command.
-fn said(program: &Path, arguments: &[&str]) -> (Option<i32>, String, String) {
+fn output_of(program: &Path, arguments: &[&str]) -> (Option<i32>, String, String) {
     let Output { status, stdout, stderr } = Command::new(program).args(arguments).env_clear().output().unwrap();
     (status.code(), String::from_utf8(stdout).unwrap(), String::from_utf8(stderr).unwrap())
 }
@@ -35,17 +35,17 @@ fn snapshots_are_saved_and_described_as_etcds_tools_do_it() {
         assert_eq!(ours.run(arguments, ""), theirs.run(arguments, ""), "{arguments:?}");
     }
     let from_many = ["snapshot", "save", "--endpoints=a:1,b:2", "x"];
-    assert_eq!(said(&quoratectl(), &from_many), said(&etcdctl(), &from_many));
+    assert_eq!(output_of(&quoratectl(), &from_many), output_of(&etcdctl(), &from_many));
     let (ours_file, theirs_file) = (file("ours"), file("theirs"));
     ours.run(&["snapshot", "save", &ours_file], "");
     theirs.run(&["snapshot", "save", &theirs_file], "");
-    let (damaged, missing) = (file("damaged"), file("missing"));
-    std::fs::write(&damaged, "no database").unwrap();
+    let (corrupt, missing) = (file("damaged"), file("missing"));
+    std::fs::write(&corrupt, "no database").unwrap();
     let etcdutl = tool_path("etcdutl");
-    for file in [&ours_file, &theirs_file, &damaged, &missing] {
+    for file in [&ours_file, &theirs_file, &corrupt, &missing] {
         for format in ["simple", "table", "json", "fields", "protobuf"] {
             let arguments = ["snapshot", "status", file, "-w", format];
-            assert_eq!(said(&quoratectl(), &arguments), said(&etcdutl, &arguments), "{arguments:?}");
+            assert_eq!(output_of(&quoratectl(), &arguments), output_of(&etcdutl, &arguments), "{arguments:?}");
         }
     }
     for file in [&ours_file, &theirs_file, &missing] {
@@ -57,7 +57,7 @@ fn snapshots_are_saved_and_described_as_etcds_tools_do_it() {
             &["hashkv", file, "--rev=99"],
             &["hashkv", file, "-w", "fields"],
         ] {
-            assert_eq!(said(&quoratectl(), arguments), said(&etcdutl, arguments), "{arguments:?}");
+            assert_eq!(output_of(&quoratectl(), arguments), output_of(&etcdutl, arguments), "{arguments:?}");
         }
     }
 }
@@ -85,7 +85,7 @@ fn a_database_that_is_in_use_is_waited_for_and_not_read() {
     let database = side.dir().join("member/snap/db");
     for command in [&["hashkv"][..], &["snapshot", "status"]] {
         let arguments = [command, &[database.to_str().unwrap(), "--timeout=100ms"]].concat();
-        let (code, out, error) = said(&quoratectl(), &arguments);
+        let (code, out, error) = output_of(&quoratectl(), &arguments);
         assert_eq!((code, out.as_str()), (Some(1), ""), "{error}");
         assert!(error.contains("db is in use"), "{error}");
     }
@@ -97,7 +97,7 @@ fn offline_commands_explain_what_to_do_instead() {
         (&["defrag", "--data-dir=x"][..], "start it, and omit --data-dir"),
         (&["migrate", "--data-dir=x", "--target-version=3.6"], "quoratectl downgrade enable"),
     ] {
-        let (code, out, error) = said(&quoratectl(), arguments);
+        let (code, out, error) = output_of(&quoratectl(), arguments);
         assert_eq!((code, out.as_str()), (Some(1), ""), "{error}");
         assert!(error.contains(expected), "{error}");
     }

@@ -66,7 +66,7 @@ fn a_rolled_back_member_is_rejected_until_a_forced_new_cluster_starts_a_timeline
     server.restart_after(|data| copy(&lagging, data));
     ["new1", "new2", "new3"].into_iter().for_each(|key| put(&server, key));
     server.output(&["compaction", "--physical", &revision(&server)]);
-    assert!(destination.refused(&server, &["create"]).contains("rolled back"));
+    assert!(destination.error_of(&server, &["create"]).contains("rolled back"));
 
     server.restart_with(&["--force-new-cluster"], |data| copy(&lagging, data));
     put(&server, "new1");
@@ -126,12 +126,12 @@ fn a_lost_segment_with_only_user_changes_fails_restore_and_verify() {
     for lose in [|path: &Path| std::fs::write(path, "corrupt"), |path: &Path| std::fs::remove_file(path)] {
         lose(&last).unwrap();
         assert!(destination.try_restore(&server, &[]).unwrap_err().contains("--allow-incomplete"));
-        assert!(destination.refused(&server, &["verify"]).contains("missing or corrupt"));
+        assert!(destination.error_of(&server, &["verify"]).contains("missing or corrupt"));
     }
     assert_eq!(destination.restore(&server, &["--allow-incomplete"]).output(&["user", "list"]), "leaver\n");
     std::fs::remove_dir_all(last.ancestors().nth(3).unwrap().join("timelines")).unwrap();
     assert!(destination.try_restore(&server, &[]).unwrap_err().contains("the head of timeline"));
-    assert!(destination.refused(&server, &["verify"]).contains("the head of timeline"));
+    assert!(destination.error_of(&server, &["verify"]).contains("the head of timeline"));
     destination.make(&server, &[]);
     destination.done(&server, &["verify"]);
     assert_eq!(destination.restore(&server, &[]).output(&["user", "list"]), "");
@@ -143,7 +143,7 @@ fn one_verification_finds_all_corrupt_parts_for_the_next_backup_to_rewrite() {
     put(&server, "a");
     destination.make(&server, &[]);
     destination.parts().iter().for_each(|part| std::fs::write(part, "corrupt").unwrap());
-    destination.refused(&server, &["verify"]);
+    destination.error_of(&server, &["verify"]);
     destination.make(&server, &[]);
     destination.done(&server, &["verify"]);
 }

@@ -16,15 +16,15 @@ fn state(server: &Side) -> String {
 /// Starts an undo, and returns it when it has made its plan and waits for the confirmation.
 fn planned(server: &Side, command: &str) -> (Child, impl Iterator<Item = String> + use<>) {
     let mut undo = server.command(&command.split(' ').collect::<Vec<_>>()).stdin(Stdio::piped()).spawn().unwrap();
-    let mut said = BufReader::new(undo.stderr.take().unwrap()).lines().map(Result::unwrap);
-    assert!(said.any(|line| line.starts_with("Plan to return")));
-    (undo, said)
+    let mut output = BufReader::new(undo.stderr.take().unwrap()).lines().map(Result::unwrap);
+    assert!(output.any(|line| line.starts_with("Plan to return")));
+    (undo, output)
 }
 
 /// Confirms an undo, and returns the commands that it prints to resume it and to undo it.
-fn confirm(undo: &mut Child, said: &mut impl Iterator<Item = String>) -> [String; 2] {
+fn confirm(undo: &mut Child, output: &mut impl Iterator<Item = String>) -> [String; 2] {
     undo.stdin.take().unwrap().write_all(b"yes\n").unwrap();
-    let mut commands = said.filter_map(|line| Some(line.strip_prefix("  quoratectl ")?.replace("''", "")));
+    let mut commands = output.filter_map(|line| Some(line.strip_prefix("  quoratectl ")?.replace("''", "")));
     [(); 2].map(|()| commands.next().unwrap())
 }
 
@@ -49,9 +49,9 @@ fn a_compacted_deletion_is_reverted_as_ordinary_events_and_keeps_a_later_change(
 fn a_change_after_the_plan_is_kept_and_the_undo_is_undone_without_the_changes_of_others() {
     let server = retaining(&[]);
     run(&server, &["put /a 1", "put /b 1", "put /a 2", "del /b", "put /c 2", "put /d 2"]);
-    let (mut undo, mut said) = planned(&server, "undo / --prefix --to=3 --force");
+    let (mut undo, mut output) = planned(&server, "undo / --prefix --to=3 --force");
     run(&server, &["put /d racing", "put /e other"]);
-    let [_, revert] = confirm(&mut undo, &mut said);
+    let [_, revert] = confirm(&mut undo, &mut output);
     assert_eq!(undo.wait().unwrap().code(), Some(1));
     assert_eq!(state(&server), "/a 1 /b 1 /d racing /e other");
     run(&server, &[&format!("{revert} --yes")]);
@@ -67,9 +67,9 @@ fn an_undo_survives_a_restart_of_the_member_and_resumes_after_it_was_killed() {
     server.run(&["txn"], &format!("\n{puts}\n\n"));
     run(&server, &["del / --prefix"]);
     let restored = |server: &Side| state(server).matches("old").count();
-    let (mut undo, mut said) = planned(&server, "undo / --prefix --to=2");
+    let (mut undo, mut output) = planned(&server, "undo / --prefix --to=2");
     server.restart_with(&small, |_| {});
-    let [resume, _] = confirm(&mut undo, &mut said);
+    let [resume, _] = confirm(&mut undo, &mut output);
     until_ready(&server);
     until("the undo writes", || restored(&server) > 0);
     undo.kill().and_then(|()| undo.wait()).unwrap();
@@ -82,12 +82,12 @@ fn an_undo_survives_a_restart_of_the_member_and_resumes_after_it_was_killed() {
 fn a_plan_is_not_applied_to_a_cluster_that_has_replaced_its_own() {
     let mut server = retaining(&[]);
     run(&server, &["put /a good", "put /a bad"]);
-    let (mut undo, mut said) = planned(&server, "undo --revision=3");
+    let (mut undo, mut output) = planned(&server, "undo --revision=3");
     server.restart_with(&["--initial-cluster-token=other"], |data| std::fs::remove_dir_all(data).unwrap());
     until_ready(&server);
     run(&server, &["put /a other", "put /a precious"]);
     undo.stdin.take().unwrap().write_all(b"yes\n").unwrap();
-    assert!(said.any(|line| line.contains("another cluster")) && !undo.wait().unwrap().success());
+    assert!(output.any(|line| line.contains("another cluster")) && !undo.wait().unwrap().success());
     assert_eq!(state(&server), "/a precious");
 }
 

@@ -27,12 +27,12 @@ impl World {
         }
         let deleted = self.claims().filter(|(_, ordinal, claim)| claim.deleting && !self.pods.contains_key(ordinal));
         next.extend(deleted.map(|(claim, ordinal, _)| self.without_volume(claim, ordinal)));
-        next.extend(self.with_room());
+        next.extend(self.with_expanded_volume());
         next
     }
 
     /// The driver expands a volume to its requested size.
-    fn with_room(&self) -> Option<World> {
+    fn with_expanded_volume(&self) -> Option<World> {
         let mut world = self.clone();
         let small = world.volumes.values_mut().map(|volume| &mut volume.claim).find(|one| one.size.0 > one.size.1)?;
         small.size.1 = small.size.0;

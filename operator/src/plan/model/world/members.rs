@@ -224,7 +224,7 @@ impl World {
             |(of, volume): (&u32, &_)| Volume::disk_id(volume) == member.disk_id && self.has_its_log(*of, volume);
         let disk_is_there = self.volumes.iter().any(is_there);
         let is_requested = self.has_terminating_claim(ordinal)
-            || self.orders.iter().any(|order| matches!(order.task, Task::Replace { id: of, .. } if of == id))
+            || self.orders.iter().any(|request| matches!(request.task, Task::Replace { id: of, .. } if of == id))
             || self.deleted_nodes().contains_key(&ordinal);
         if disk_is_there && !is_requested && ordinal < self.replicas_min {
             return violation(format!("{} is removed although it has its disk and its place", member.name));

@@ -219,7 +219,7 @@ impl Hash for World {
         (set, budget, children, status, pods, volumes, raft, leader, replicas_min).hash(state);
         (logs, self.records, self.expires, &desired.storage.size, &desired.template.version, self.level).hash(state);
         (&self.former, &self.fences, self.copied, desired.hibernated, desired.paused, &self.budget_status).hash(state);
-        self.orders.iter().for_each(|order| format!("{order:?}").hash(state));
+        self.orders.iter().for_each(|request| format!("{request:?}").hash(state));
     }
 }
 
@@ -238,9 +238,9 @@ pub struct Planned {
 
 /// The StatefulSet's pod template.
 fn made(desired: &Desired, observed: &Observed) -> Made {
-    let (edition, template) = in_force(desired, observed);
+    let (revision, template) = in_force(desired, observed);
     let version = VERSIONS.into_iter().find(|version| *version == template.version);
-    Made { edition, version: version.expect("this world has no other"), lenient: is_lenient(observed) }
+    Made { edition: revision, version: version.expect("this world has no other"), lenient: is_lenient(observed) }
 }
 
 impl World {
@@ -307,8 +307,8 @@ impl World {
             set.version = 1;
         }
         // A restart refers to its pod by uid.
-        let restarts = self.orders.iter_mut().filter(|order| matches!(order.task, Task::Restart { .. }));
-        for before in restarts.filter_map(|order| order.status.as_mut()?.before.as_mut()) {
+        let restarts = self.orders.iter_mut().filter(|request| matches!(request.task, Task::Restart { .. }));
+        for before in restarts.filter_map(|request| request.status.as_mut()?.before.as_mut()) {
             let position = self.pods.values().position(|pod| pod.uid.to_string() == *before);
             *before = position.map_or(0, |position| position + 1).to_string();
         }
@@ -319,7 +319,7 @@ impl World {
         }
         self.volumes.values_mut().for_each(|volume| volume.claim.version = 1);
         self.logs.values_mut().for_each(|log| log.claim.version = 1);
-        self.orders.iter_mut().for_each(|order| order.resource_version = "1".to_owned());
+        self.orders.iter_mut().for_each(|request| request.resource_version = "1".to_owned());
         self
     }
 

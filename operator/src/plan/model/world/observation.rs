@@ -49,7 +49,7 @@ impl World {
                 ObservedMember::Silent { reason: "cut off".to_owned() }
             } else {
                 let (draining, known_feature_level) = (pod.draining, pod.made.level());
-                fixture::answered(MemberState { draining, known_feature_level, ..self.state(*ordinal, pod.owner) })
+                fixture::responding(MemberState { draining, known_feature_level, ..self.state(*ordinal, pod.owner) })
             };
             observed.members.insert(*ordinal, seen);
         }
@@ -194,7 +194,7 @@ impl World {
 
 fn pod_seen(ordinal: u32, pod: &Pod) -> ObservedPod {
     let (usual, unschedulable) = (fixture::pod(ordinal), pod.node == Node::Absent);
-    let trouble = match pod.node {
+    let problem = match pod.node {
         Node::Absent => "not scheduled: volume node affinity conflict",
         _ if pod.made.fails() => "OOMKilled",
         _ => "",
@@ -209,7 +209,7 @@ fn pod_seen(ordinal: u32, pod: &Pod) -> ObservedPod {
         serving: pod.serving,
         edition: pod.made.edition,
         lenient: pod.made.lenient,
-        trouble: trouble.to_owned(),
+        trouble: problem.to_owned(),
         ..usual
     }
 }

@@ -28,7 +28,7 @@ impl World {
     }
 
     /// A user deletes all requests.
-    pub fn without_orders(&self) -> World {
+    pub fn without_requests(&self) -> World {
         World { orders: Vec::new(), ..self.clone() }
     }
 
@@ -52,9 +52,9 @@ impl World {
 
     pub(super) fn write_request_status(&mut self, uid: &str, version: &str, status: &OperationRequestStatus) {
         let is_it = |one: &&mut OperationRequest| one.uid == uid && one.resource_version == version;
-        if let Some(order) = self.orders.iter_mut().find(is_it) {
-            order.status = Some(status.clone());
-            order.resource_version.push('1');
+        if let Some(request) = self.orders.iter_mut().find(is_it) {
+            request.status = Some(status.clone());
+            request.resource_version.push('1');
         }
     }
 

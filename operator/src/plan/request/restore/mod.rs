@@ -15,13 +15,13 @@ use crate::observed::{
     Child, JobState, MemberPhase, MemberState, NORMAL_LAG, Observed, ObservedRecord, ObservedVolume, OperationRequest,
     Restored, Task, failure,
 };
-use crate::plan::facts::{answered, is_switching, state};
+use crate::plan::facts::{is_switching, responding, state};
 use crate::plan::open_requests::is_running;
 use crate::plan::{Action, Context, Step, annotations, bootstrap, children, delete, health, remove, settings};
 use crate::reason::{RequestReason, StallReason, WaitReason};
 use crate::record::{InPlaceRestore, Phase, Record, RecordedMember, RestoreStage, Work};
 
-use super::{OperationPhase, Progress, Refused, Request, open};
+use super::{OperationPhase, Progress, Rejection, Request, open};
 
 /// The normal lag of continuous backup. Its pod stores the rest while the old members stop.
 const LAG_SECONDS_MAX: i64 = NORMAL_LAG.as_secs();
@@ -61,22 +61,22 @@ pub(crate) fn has_stopped_old_cluster(observed: &Observed) -> bool {
 
 impl Request<'_> {
     /// Checks the request, and records the restore.
-    pub(super) fn restore(&self, restore: &Restore) -> Result<Progress, Refused> {
+    pub(super) fn restore(&self, restore: &Restore) -> Result<Progress, Rejection> {
         let Context { desired, observed, .. } = self.context;
         let cluster = self.record.cluster_id;
         if restore.cluster_id.parse().ok() != Some(cluster) {
             let message = format!("the cluster's ID is now {cluster}, not {}: nothing is restored", restore.cluster_id);
-            return Err(Refused(RequestReason::AnotherCluster, message));
+            return Err(Rejection(RequestReason::AnotherCluster, message));
         }
         if desired.template.standby.is_some() {
             let message =
                 "a standby is seeded from its source: promote it, remove spec.standby, and create the operation again";
-            return Err(Refused(RequestReason::NotSupported, message.to_owned()));
+            return Err(Rejection(RequestReason::NotSupported, message.to_owned()));
         }
         if destination_of(desired, &restore.source()).is_none() {
             let message =
                 "the restore has no destination, and the cluster has no spec.backup to take one from: set one of them";
-            return Err(Refused(RequestReason::RestoreFailed, message.to_owned()));
+            return Err(Rejection(RequestReason::RestoreFailed, message.to_owned()));
         }
         if self.record.phase != Phase::Founded {
             return Ok(Progress::Waits("the cluster is not bootstrapped yet".to_owned()));
@@ -189,7 +189,7 @@ impl<'a> Restoring<'a> {
             if destination_of(desired, &restore.source()).is_none() {
                 return self.abort("spec.backup was removed, and the restore has no destination of its own");
             }
-            let seen_revision = answered(observed).map(|(_, state)| state.revision).max().unwrap_or(0);
+            let seen_revision = responding(observed).map(|(_, state)| state.revision).max().unwrap_or(0);
             let action = Action::RestoreInPlace {
                 ordinal: *ordinal,
                 request_uid: request_uid.clone(),
@@ -199,23 +199,25 @@ impl<'a> Restoring<'a> {
             return Step::act(action, "a QuorateOperation requested it");
         };
         match &job.state {
-            JobState::Running { trouble } if trouble.is_empty() => Step::wait(
+            JobState::Running { trouble: problem } if problem.is_empty() => Step::wait(
                 WaitReason::AwaitRestore,
                 format!(
                     "the spare volume of {} is being restored, and the old members are not stopped yet; see `kubectl logs job/{name}`",
                     self.pod()
                 ),
             ),
-            JobState::Running { trouble } => Step::wait(WaitReason::AwaitRestore, format!("Job {name}: {trouble}")),
-            JobState::Failed { said, why } => self.abort(&failure(said.as_deref(), why).message),
+            JobState::Running { trouble: problem } => {
+                Step::wait(WaitReason::AwaitRestore, format!("Job {name}: {problem}"))
+            }
+            JobState::Failed { said: output, why } => self.abort(&failure(output.as_deref(), why).message),
             JobState::Complete { .. } if self.has_unshipped_writes() => Step::wait(
                 WaitReason::AwaitBackup,
                 "waiting until continuous backup has stored the current data, so that this restore can be undone. To continue without that, \
                  set spec.backup.continuous to false",
             ),
-            JobState::Complete { said } => {
+            JobState::Complete { said: output } => {
                 let restored =
-                    Restored::read(said.as_deref()).map_or_else(|| "the backup".to_owned(), |report| report.words());
+                    Restored::read(output.as_deref()).map_or_else(|| "the backup".to_owned(), |report| report.words());
                 // The restored member gets the last known good template, and a rolling update resumes afterwards.
                 let mut record = self.record.clone();
                 record.editions.turn = None;

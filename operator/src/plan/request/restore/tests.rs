@@ -7,7 +7,7 @@ use super::*;
 use crate::backup::fixture::asks;
 use crate::desired::Desired;
 use crate::observed::{Configuration, FollowReport, ObservedContinuousBackup, ObservedJob, ObservedPod};
-use crate::plan::request::tests::{asked, said};
+use crate::plan::request::tests::{asked, shown};
 use crate::plan::{first_ordinal, fixture, plan, statefulset_replicas};
 
 const SPARE: u32 = 3;
@@ -81,7 +81,7 @@ impl World {
             ..fixture::state(&world.desired, SPARE, 1)
         };
         world.observed.pods.insert(SPARE, fixture::pod(SPARE));
-        world.observed.members.insert(SPARE, fixture::answered(state));
+        world.observed.members.insert(SPARE, fixture::responding(state));
         world
     }
 
@@ -122,7 +122,7 @@ fn old_volumes_are_deleted_only_after_the_restored_member_served_a_read() {
     member.id = world.observed.record.record().unwrap().founder.member_id;
     world.observed.configuration = Some(Configuration { cluster_id: RESTORED, index: 1, members: vec![member] });
     assert_eq!((world.clean_up(), world.stage()), (vec![0, 1, 2], Some(RestoreStage::Moving)));
-    let (phase, _, message) = said(&world.observed);
+    let (phase, _, message) = shown(&world.observed);
     assert!(phase == OperationPhase::Complete && message.starts_with("restored b up to revision 9."), "{message}");
     let joining = world.observed.record.record().unwrap().operation.as_ref().map(|operation| operation.ordinal);
     assert_eq!((joining, world.pods()), (Some(2), 2..4), "the other pods are placed after the spare one has left");
@@ -152,10 +152,10 @@ fn pause_during_the_switch_is_reported_as_a_stall() {
 
 #[test]
 fn failed_job_leaves_the_cluster_as_it_was() {
-    let said_by_job = Some(r#"{"reason":"Damaged","message":"a part is corrupt"}"#.to_owned());
-    let mut world = World::staged(JobState::Failed { said: said_by_job, why: String::new() });
+    let job_report = Some(r#"{"reason":"Damaged","message":"a part is corrupt"}"#.to_owned());
+    let mut world = World::staged(JobState::Failed { said: job_report, why: String::new() });
     assert_eq!((world.clean_up(), world.stage(), world.pods()), (vec![SPARE], None, 0..3));
-    let (phase, _, message) = said(&world.observed);
+    let (phase, _, message) = shown(&world.observed);
     assert!(phase == OperationPhase::Failed && message.ends_with("a part is corrupt"), "{message}");
 }
 
@@ -186,7 +186,7 @@ fn old_pod_on_an_unreachable_node_stalls_the_switch() {
 #[test]
 fn request_for_an_earlier_cluster_restores_nothing() {
     let mut world = World::new(RESTORED);
-    assert_eq!((world.act(), said(&world.observed).1), (None, "AnotherCluster"));
+    assert_eq!((world.act(), shown(&world.observed).1), (None, "AnotherCluster"));
 }
 
 #[test]

@@ -54,11 +54,11 @@ fn fence_for_a_recovery_is_not_attributed_to_a_quorate_operation() {
     let desired = fixture::desired(3);
     let mut observed = fixture::running(&desired, 3);
     fixture::state_of(&mut observed, 2).phase = MemberPhase::Fenced;
-    let said = |observed: &Observed| status(observed, 3).members[2].message.clone().unwrap_or_default();
-    assert_eq!(said(&observed), "it is fenced by a QuorateOperation");
+    let reported = |observed: &Observed| status(observed, 3).members[2].message.clone().unwrap_or_default();
+    assert_eq!(reported(&observed), "it is fenced by a QuorateOperation");
     let ObservedRecord::Present { record, .. } = &mut observed.record else { panic!("no record") };
     record.copied = true;
-    assert_eq!(said(&observed), "it is fenced, because the cluster is being recovered from the data of one member");
+    assert_eq!(reported(&observed), "it is fenced, because the cluster is being recovered from the data of one member");
 }
 
 #[test]
@@ -83,28 +83,29 @@ fn persistently_rejected_action_is_shown_with_the_rejection() {
     let ObservedRecord::Present { record, .. } = &mut observed.record else { panic!("no record") };
     record.operation = Some(fixture::operation(0, Work::Update { edition: 0 }));
     let step = Step::Act { action: Action::HandOver { to: fixture::member(1) }, why: "main-0 leads".to_owned() };
-    let answers = [LaneStep { lane: Lane::Membership, step: step.clone() }];
+    let lane_steps = [LaneStep { lane: Lane::Membership, step: step.clone() }];
     let overdue = Stall { reason: "OperationOverdue", message: "it takes too long".to_owned() };
     let shown = |action: &'static str, overdue: Option<&Stall>| {
-        let refusal = PersistentRejection { action, said: "main-0: it lags".to_owned() };
+        let rejection = PersistentRejection { action, said: "main-0: it lags".to_owned() };
         let status = view(&View {
             desired: &desired,
             observed: &observed,
             facts: &facts,
             step: &step,
-            answers: &answers,
+            answers: &lane_steps,
             overdue,
-            refusal: Some(&refusal),
+            refusal: Some(&rejection),
             certificates: Vec::new(),
             previous: None,
             now: Timestamp::UNIX_EPOCH,
         });
-        let said = status.conditions.into_iter().filter(|one| ["Reconciling", "Stalled"].contains(&one.type_.as_str()));
-        (status.operation.unwrap().message, said.map(|one| one.message).collect::<Vec<_>>())
+        let reported =
+            status.conditions.into_iter().filter(|one| ["Reconciling", "Stalled"].contains(&one.type_.as_str()));
+        (status.operation.unwrap().message, reported.map(|one| one.message).collect::<Vec<_>>())
     };
-    let refused = "main-0 leads; it was rejected: main-0: it lags";
+    let rejected = "main-0 leads; it was rejected: main-0: it lags";
     let (operation, conditions) = shown("HandOver", None);
-    assert_eq!((operation.as_str(), conditions[0].as_str()), (refused, refused));
+    assert_eq!((operation.as_str(), conditions[0].as_str()), (rejected, rejected));
     assert_eq!(shown("Drain", None).0, "main-0 leads", "that was another act");
     let (_, conditions) = shown("HandOver", Some(&overdue));
     assert_eq!(conditions[1], "it takes too long; HandOver was rejected: main-0: it lags");
@@ -186,7 +187,7 @@ fn node_that_runs_too_many_voters_reduces_the_protection() {
 fn member_with_a_full_disk_is_reported_with_the_remedy() {
     let desired = fixture::desired(3);
     let mut observed = fixture::running(&desired, 3);
-    let said = |observed: &Observed| {
+    let reported = |observed: &Observed| {
         let conditions = status(observed, 3).conditions;
         ["StorageHealthy", "Degraded"].map(|kind| {
             let found = conditions.iter().find(|one| one.type_ == kind).unwrap();
@@ -196,17 +197,17 @@ fn member_with_a_full_disk_is_reported_with_the_remedy() {
     let is = |status: &str, message: &str| (status.to_owned(), message.to_owned());
     let mut state = fixture::state(&desired, 1, 3);
     (state.disk_full, state.no_space) = (true, vec![fixture::member(1)]);
-    observed.members.insert(1, fixture::answered(state.clone()));
+    observed.members.insert(1, fixture::responding(state.clone()));
     let full = is("False", "the disk of main-1 is full: raise spec.storage.size, or free up space on it");
-    assert_eq!(said(&observed), [full.clone(), is("False", "every voter is healthy")]);
+    assert_eq!(reported(&observed), [full.clone(), is("False", "every voter is healthy")]);
     (state.left_behind, state.no_space) = (true, Vec::new());
-    observed.members.insert(1, fixture::answered(state.clone()));
+    observed.members.insert(1, fixture::responding(state.clone()));
     let left_behind = is("True", "not healthy: main-1 (its disk is full, and the other members continue without it)");
-    assert_eq!(said(&observed), [full, left_behind]);
+    assert_eq!(reported(&observed), [full, left_behind]);
     (state.disk_full, state.left_behind, state.no_space) = (false, false, vec![fixture::member(1)]);
     state.db_in_use_bytes = state.limits.quota_bytes;
-    observed.members.insert(1, fixture::answered(state));
-    let [(_, storage), _] = said(&observed);
+    observed.members.insert(1, fixture::responding(state));
+    let [(_, storage), _] = reported(&observed);
     assert!(
         storage.contains("the database has reached its quota (alarm NOSPACE): raise spec.limits.quotaBytes"),
         "{storage}"
@@ -219,7 +220,7 @@ fn members_are_not_unhealthy_while_hibernated_or_resuming() {
     let mut observed = fixture::running(&desired, 3);
     (observed.pods, observed.members, observed.configuration) = Default::default();
     let mut previous = None;
-    let mut said = |desired: &Desired, observed: &Observed, seconds| {
+    let mut reported = |desired: &Desired, observed: &Observed, seconds| {
         let now = Timestamp::from_second(seconds).unwrap();
         let status = status_after(previous.as_ref(), desired, observed, now);
         let reason = |kind: &str| status.conditions.iter().find(|one| one.type_ == kind).unwrap().reason.clone();
@@ -229,13 +230,13 @@ fn members_are_not_unhealthy_while_hibernated_or_resuming() {
         (reasons, is_counted)
     };
     let all = |reason: &str| [(); 4].map(|()| reason.to_owned());
-    assert_eq!(said(&desired, &observed, 0), (all("Hibernated"), false));
+    assert_eq!(reported(&desired, &observed, 0), (all("Hibernated"), false));
     desired.hibernated = false;
     let readiness_since = Timestamp::from_second(10).ok();
     observed.pods.insert(0, crate::observed::ObservedPod { ready: false, readiness_since, ..fixture::pod(0) });
-    assert_eq!(said(&desired, &observed, 20), (all("Resuming"), false));
+    assert_eq!(reported(&desired, &observed, 20), (all("Resuming"), false));
     let missed = ["NoQuorum", "TooFewVoters", "VotersUnhealthy", "NoMargin"].map(str::to_owned);
-    assert_eq!(said(&desired, &observed, 130), (missed, true));
+    assert_eq!(reported(&desired, &observed, 130), (missed, true));
 }
 
 #[test]
@@ -244,7 +245,7 @@ fn hibernated_cluster_does_not_forget_which_versions_cannot_read_its_disks() {
     desired.template.version = "0.2.0".to_owned();
     let mut observed = fixture::running(&desired, 1);
     let state = MemberState { oldest_release: "0.2.0".to_owned(), ..fixture::state(&desired, 0, 1) };
-    observed.members.insert(0, fixture::answered(state));
+    observed.members.insert(0, fixture::responding(state));
     let awake = status_of(&desired, &observed, Timestamp::UNIX_EPOCH);
     assert_eq!(awake.versions, ["0.2", "0.3"]);
     desired.hibernated = true;
@@ -256,7 +257,7 @@ fn hibernated_cluster_does_not_forget_which_versions_cannot_read_its_disks() {
 #[test]
 fn deletion_protection_is_reported_only_if_it_is_enforced() {
     let mut previous = None;
-    let mut said = |is_protected, has_policy| {
+    let mut reported = |is_protected, has_policy| {
         let desired = Desired { is_protected, has_policy, ..fixture::desired(1) };
         let observed = fixture::running(&desired, 1);
         let status = status_after(previous.as_ref(), &desired, &observed, Timestamp::UNIX_EPOCH);
@@ -265,11 +266,11 @@ fn deletion_protection_is_reported_only_if_it_is_enforced() {
         (found.status, found.reason)
     };
     let is = |status: &str, reason: &str| (status.to_owned(), reason.to_owned());
-    assert_eq!(said(false, None), is("False", "NotAskedFor"));
-    assert_eq!(said(true, None), is("False", "NotYet"));
-    assert_eq!(said(true, Some(true)), is("True", "Protected"));
-    assert_eq!(said(true, None), is("True", "Protected"), "the policy outlives the operator");
-    assert_eq!(said(true, Some(false)), is("False", "NotEnforced"));
+    assert_eq!(reported(false, None), is("False", "NotAskedFor"));
+    assert_eq!(reported(true, None), is("False", "NotYet"));
+    assert_eq!(reported(true, Some(true)), is("True", "Protected"));
+    assert_eq!(reported(true, None), is("True", "Protected"), "the policy outlives the operator");
+    assert_eq!(reported(true, Some(false)), is("False", "NotEnforced"));
 }
 
 #[test]
@@ -292,7 +293,7 @@ fn member_that_is_catching_up_rarely_changes_the_status() {
     let mut observed = fixture::running(&desired, 3);
     let mut behind = |lag_entries| {
         let state = MemberState { lag_entries, ..fixture::state(&desired, 1, 3) };
-        observed.members.insert(1, fixture::answered(state));
+        observed.members.insert(1, fixture::responding(state));
         status(&observed, 3)
     };
     let first = behind(60_000);
@@ -317,7 +318,7 @@ fn value_near_a_rounding_boundary_keeps_its_shown_value() {
     let progress =
         state.progress.iter().map(|one| crate::observed::Progress { round_trip_microseconds: 4_100, ..*one });
     let slower = MemberState { progress: progress.collect(), ..state.clone() };
-    observed.members.insert(0, fixture::answered(slower));
+    observed.members.insert(0, fixture::responding(slower));
     let shown = |previous| {
         let desired = fixture::desired(3);
         let decision = plan(&desired, &observed, Timestamp::UNIX_EPOCH, 7);
@@ -422,7 +423,7 @@ fn replacement_is_advised_only_if_the_volume_is_unreachable_and_the_others_keep_
     let short_at_home =
         "not scheduled: 0/3 nodes are available: 1 Insufficient memory, 2 node(s) had volume node affinity conflict.";
     let forbidden = "not scheduled: 0/3 nodes are available: 3 node(s) didn't match Pod's node affinity/selector.";
-    for (trouble, voters, is_advised) in [
+    for (problem, voters, is_advised) in [
         (elsewhere, 3, true),
         (newer_words, 3, true),
         (elsewhere, 1, false),
@@ -433,9 +434,9 @@ fn replacement_is_advised_only_if_the_volume_is_unreachable_and_the_others_keep_
         let mut observed = fixture::running(&fixture::desired(voters), voters);
         observed.members.insert(0, ObservedMember::Silent { reason: "it has no address".to_owned() });
         let pod = observed.pods.get_mut(&0).unwrap();
-        (pod.node, pod.unschedulable, pod.trouble) = (None, true, trouble.to_owned());
+        (pod.node, pod.unschedulable, pod.trouble) = (None, true, problem.to_owned());
         let message = status(&observed, voters).members[0].message.clone().unwrap();
-        assert!(message.starts_with(trouble), "{message}");
+        assert!(message.starts_with(problem), "{message}");
         assert_eq!(message.contains("replaceMember"), is_advised, "{message}");
     }
 }
@@ -447,8 +448,8 @@ fn members_whose_image_is_of_another_version_are_not_up_to_date() {
     desired.template.image.digest = Some(format!("sha256:{}", "0a".repeat(32)));
     // Their pods match the spec, but they run 0.1.0.
     let status = status_of(&desired, &fixture::running(&desired, 3), Timestamp::UNIX_EPOCH);
-    let said = status.conditions.iter().find(|one| one.type_ == "UpToDate").unwrap();
-    assert_eq!((said.status.as_str(), said.reason.as_str()), ("False", "OtherVersion"), "{}", said.message);
+    let reported = status.conditions.iter().find(|one| one.type_ == "UpToDate").unwrap();
+    assert_eq!((reported.status.as_str(), reported.reason.as_str()), ("False", "OtherVersion"), "{}", reported.message);
 }
 
 #[test]
@@ -459,8 +460,11 @@ fn member_count_during_a_scale_in_is_relative_to_the_current_voters() {
     assert_eq!(ready.status, "False");
     let mut lost = Observed { configuration: None, ..observed };
     lost.members.insert(4, ObservedMember::Silent { reason: "refused".to_owned() });
-    let said = self::status(&lost, 3).conditions.into_iter().find(|one| one.type_ == "Ready").unwrap().message;
-    assert!(said.starts_with("4 of 5 members are healthy, and the spec asks for 3, but linearizable reads"), "{said}");
+    let reported = self::status(&lost, 3).conditions.into_iter().find(|one| one.type_ == "Ready").unwrap().message;
+    assert!(
+        reported.starts_with("4 of 5 members are healthy, and the spec asks for 3, but linearizable reads"),
+        "{reported}"
+    );
 }
 
 #[test]

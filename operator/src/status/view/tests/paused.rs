@@ -10,8 +10,8 @@ fn paused_cluster_reports_that_maintenance_is_on_hold() {
     let mut desired = Desired { maintenance: Maintenance::of(&spec), ..fixture::desired(3) };
     let mut observed = fixture::running(&desired, 3);
     let state = MemberState { no_space: vec![fixture::member(1)], ..fixture::state(&desired, 1, 3) };
-    observed.members.insert(1, fixture::answered(MemberState { db_size_bytes: 9 << 20, ..state }));
-    let said = |desired: &Desired| {
+    observed.members.insert(1, fixture::responding(MemberState { db_size_bytes: 9 << 20, ..state }));
+    let reported = |desired: &Desired| {
         let conditions = status_of(desired, &observed, Timestamp::UNIX_EPOCH).conditions;
         [("StorageHealthy", "not paused any more"), ("Maintained", "cluster is unpaused")].map(|(kind, held)| {
             let found = conditions.iter().find(|one| one.type_ == kind).unwrap();
@@ -19,9 +19,9 @@ fn paused_cluster_reports_that_maintenance_is_on_hold() {
         })
     };
     let is = |reason: &str, is_held| (reason.to_owned(), is_held);
-    assert_eq!(said(&desired), [is("Disarming", false), is("Defragmenting", false)]);
+    assert_eq!(reported(&desired), [is("Disarming", false), is("Defragmenting", false)]);
     desired.paused = true;
-    assert_eq!(said(&desired), [is("Disarming", true), is("Paused", true)]);
+    assert_eq!(reported(&desired), [is("Disarming", true), is("Paused", true)]);
 }
 
 #[test]

@@ -30,7 +30,7 @@ pub fn write(context: &Context, done: Result<String, Error>) -> Result<(), Error
         return done.map(drop);
     }
     let text = match &done {
-        Ok(said) => said.clone(),
+        Ok(output) => output.clone(),
         Err(error) => failure(error),
     };
     let written = std::fs::write(context.parsed.text(&REPORT), text);
@@ -53,7 +53,7 @@ pub fn reason(error: &Error) -> FailureReason {
         Error::ServerKilled(_) => FailureReason::OutOfMemory,
         Error::NoBackups => FailureReason::NotSupported,
         Error::Client(client::Error::Authenticate(_)) | Error::NotRoot(_) => FailureReason::ClusterRefuses,
-        Error::Rpc(status) if is_refusal(status) => FailureReason::ClusterRefuses,
+        Error::Rpc(status) if is_rejection(status) => FailureReason::ClusterRefuses,
         Error::Rpc(_) | Error::Client(_) | Error::DeadlineExceeded | Error::CutOff { .. } => FailureReason::NoAnswer,
         Error::Interrupted => FailureReason::Interrupted,
         _ => FailureReason::Failed,
@@ -61,14 +61,14 @@ pub fn reason(error: &Error) -> FailureReason {
 }
 
 /// Whether the member requires authentication, or a different user.
-fn is_refusal(status: &Status) -> bool {
+fn is_rejection(status: &Status) -> bool {
     matches!(status.code(), Code::PermissionDenied | Code::Unauthenticated | Code::InvalidArgument)
 }
 
 /// The reason code of an error from `quorate-backup`.
 pub fn reason_of_backup(error: &Backup) -> FailureReason {
     match error {
-        error if error.is_damage() => FailureReason::Damaged,
+        error if error.is_corruption() => FailureReason::Damaged,
         Backup::Place(
             destination::Error::Refused { .. }
             | destination::Error::NoCredentials { .. }
@@ -78,10 +78,10 @@ pub fn reason_of_backup(error: &Backup) -> FailureReason {
         Backup::Place(destination::Error::NoFolder { .. } | destination::Error::Gone { .. }) => {
             FailureReason::PlaceMissing
         }
-        Backup::Place(destination::Error::Failed { answer, .. }) if answer.is_about_the_bucket() => {
+        Backup::Place(destination::Error::Failed { answer: cause, .. }) if cause.is_about_the_bucket() => {
             FailureReason::PlaceMissing
         }
-        Backup::Place(destination::Error::Failed { answer, .. }) if answer.is_full() => FailureReason::PlaceFull,
+        Backup::Place(destination::Error::Failed { answer: cause, .. }) if cause.is_full() => FailureReason::PlaceFull,
         Backup::Place(destination::Error::Failed { .. }) => FailureReason::PlaceFails,
         Backup::Place(_) => FailureReason::PlaceInvalid,
         Backup::NoKey { .. } | Backup::Plain { .. } | Backup::Seal(_) => FailureReason::WrongKey,

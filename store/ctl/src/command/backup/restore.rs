@@ -260,7 +260,9 @@ pub async fn run(context: &Context) -> Result<String, Error> {
             restore(context, (&destination, key.as_ref()), &request, source).await
         };
         failure = match attempt.await {
-            Err(Error::Backup(error)) if error.is_damage() && !matches!(request.target, Target::Name(_)) => Some(error),
+            Err(Error::Backup(error)) if error.is_corruption() && !matches!(request.target, Target::Name(_)) => {
+                Some(error)
+            }
             result => return result,
         };
         let (timeline, name) = (plan.stored.timeline.id, plan.base.name.clone());
@@ -364,13 +366,13 @@ async fn run_snapshot(context: &Context) -> Result<String, Error> {
 
 /// Fails unless the server binary has created the data directory.
 fn check_exit(fed: Fed) -> Result<(), Error> {
-    let Fed { status, said, read, is_interrupted } = fed;
+    let Fed { status, stderr_text, read, is_interrupted } = fed;
     read?;
     match status {
         Some(status) if status.success() => Ok(()),
         _ if is_interrupted => Err(Error::Interrupted),
         Some(status) if status.code().is_none() => Err(Error::ServerKilled(status)),
-        _ if !said.is_empty() => Err(Error::NotRestored(said)),
+        _ if !stderr_text.is_empty() => Err(Error::NotRestored(stderr_text)),
         // The server binary has already printed the error, if it could.
         _ => Err(Error::Reported),
     }
@@ -434,7 +436,7 @@ pub struct Fed {
     /// `None` if the process did not exit even after it was killed.
     pub status: Option<ExitStatus>,
     /// The process's messages, if they were captured.
-    pub said: String,
+    pub stderr_text: String,
     /// Whether the state could be read to its end.
     pub read: Result<(), quorate_backup::Error>,
     pub is_interrupted: bool,
@@ -450,13 +452,13 @@ pub async fn feed(
     let mut input = child.stdin.take().expect("its standard input is a pipe");
     let errors = child.stderr.take();
     // Drain standard error continuously, so that the process never blocks on it.
-    let said = tokio::spawn(async move {
-        let mut said = Vec::new();
+    let stderr_text = tokio::spawn(async move {
+        let mut stderr_text = Vec::new();
         if let Some(mut errors) = errors {
             // After an error, what was read so far is used.
-            let _ = errors.read_to_end(&mut said).await;
+            let _ = errors.read_to_end(&mut stderr_text).await;
         }
-        String::from_utf8_lossy(&said).trim().trim_start_matches("Error: ").to_owned()
+        String::from_utf8_lossy(&stderr_text).trim().trim_start_matches("Error: ").to_owned()
     });
     let (read, mut is_interrupted) = tokio::select! {
         read = write_blocks(&mut input, blocks) => (read, false),
@@ -475,8 +477,8 @@ pub async fn feed(
         status = end(&mut child).await?;
     }
     // A process that does not exit does not close its output either.
-    let said = if status.is_some() { said.await.unwrap_or_default() } else { String::new() };
-    Ok(Fed { status, said, read, is_interrupted })
+    let stderr_text = if status.is_some() { stderr_text.await.unwrap_or_default() } else { String::new() };
+    Ok(Fed { status, stderr_text, read, is_interrupted })
 }
 
 async fn write_blocks(

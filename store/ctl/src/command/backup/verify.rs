@@ -103,15 +103,15 @@ async fn verify(context: &Context, subject: Subject) -> Result<String, Error> {
         Some(blocks) => restored(&name, blocks, &scratch, "whole").await?,
         None => None,
     };
-    let mut damage = None;
+    let mut corruption = None;
     if !has_log || of_both.is_some() {
         // This shows whether the backup or the log is the corrupt part.
         began = Instant::now();
-        damage = restored(&name, alone, &scratch, "alone").await?;
-        faults.extend(of_both.filter(|_| damage.is_none()));
+        corruption = restored(&name, alone, &scratch, "alone").await?;
+        faults.extend(of_both.filter(|_| corruption.is_none()));
     }
     let seconds = began.elapsed().as_secs_f64();
-    let verification = Verification { time: Timestamp::now(), seconds, damage };
+    let verification = Verification { time: Timestamp::now(), seconds, damage: corruption };
     // The destination may be unreachable by now, and signals do not terminate this process while they are caught.
     tokio::select! {
         noted = archive.note(&name, &verification) => match noted {
@@ -121,8 +121,8 @@ async fn verify(context: &Context, subject: Subject) -> Result<String, Error> {
         },
         () = signals.received() => return Err(Error::Interrupted),
     }
-    if let Some(damage) = verification.damage {
-        return Err(Error::BackupDamaged { name, damage });
+    if let Some(corruption) = verification.damage {
+        return Err(Error::BackupDamaged { name, damage: corruption });
     }
     let log = if has_log { " with the log after it" } else { "" };
     let verdict = if faults.is_empty() { "is good" } else { "alone is intact" };
@@ -140,7 +140,7 @@ async fn verify(context: &Context, subject: Subject) -> Result<String, Error> {
 
 /// Names the backup in an error about corrupt or missing parts.
 fn corrupt(name: &str) -> impl Fn(Backup) -> Error {
-    move |error| match error.is_damage() {
+    move |error| match error.is_corruption() {
         true => Error::BackupDamaged { name: name.to_owned(), damage: error.to_string() },
         false => error.into(),
     }
@@ -154,15 +154,15 @@ async fn restored(name: &str, blocks: Blocks, scratch: &Scratch, directory: &str
     let mut data = OsString::from("--data-dir=");
     data.push(scratch.path(directory));
     let program = server(OsStr::new(STANDARD_INPUT), vec![data], true)?;
-    let Fed { status, said, read, is_interrupted } = feed(program, blocks).await?;
+    let Fed { status, stderr_text, read, is_interrupted } = feed(program, blocks).await?;
     if is_interrupted {
         return Err(Error::Interrupted);
     }
     read.map_err(corrupt(name))?;
     match status.and_then(|status| status.code()) {
         Some(0) => Ok(None),
-        Some(EXIT_CODE_CORRUPT) => Ok(Some(said)),
-        Some(_) => Err(Error::NotVerified(said)),
-        None => Err(status.map_or(Error::NotVerified(said), Error::ServerKilled)),
+        Some(EXIT_CODE_CORRUPT) => Ok(Some(stderr_text)),
+        Some(_) => Err(Error::NotVerified(stderr_text)),
+        None => Err(status.map_or(Error::NotVerified(stderr_text), Error::ServerKilled)),
     }
 }

@@ -73,7 +73,7 @@ fn period(context: &Context, start: &Flag, end: &Flag) -> Result<Period, Error> 
 /// Whether the output is JSON. The only other format is simple text.
 pub(super) fn is_json(context: &Context) -> Result<bool, Error> {
     let format = context.settings.format;
-    format.refuse_table().and(format.refuse_fields()).and(format.refuse_protobuf())?;
+    format.ensure_not_table().and(format.ensure_not_fields()).and(format.ensure_not_protobuf())?;
     Ok(format == Format::Json)
 }
 

@@ -264,9 +264,9 @@ fn confirm(context: &Context, plan: &Plan) -> Result<(), Error> {
     }
     advise(plan);
     eprint!("Change {}? [y/N] ", show::keys(plan.summary().writes()));
-    let mut answer = String::new();
-    std::io::stdin().read_line(&mut answer)?;
-    if ["y", "yes"].contains(&answer.trim().to_lowercase().as_str()) {
+    let mut input = String::new();
+    std::io::stdin().read_line(&mut input)?;
+    if ["y", "yes"].contains(&input.trim().to_lowercase().as_str()) {
         Ok(())
     } else {
         Err(history::Error::NotConfirmed.into())

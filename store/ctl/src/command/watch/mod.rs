@@ -34,7 +34,7 @@ const REOPEN_PAUSE: Duration = Duration::from_millis(200);
 const REQUESTS_MAX: usize = 16;
 
 pub async fn run(context: &Context) -> Result<(), Error> {
-    context.settings.format.refuse_table()?;
+    context.settings.format.ensure_not_table()?;
     let interactive = context.parsed.bool(&target::INTERACTIVE);
     let mut watch = Watch { context, targets: BTreeMap::new(), next_id: 1, lines: None, interrupted: false };
     if interactive {

@@ -177,7 +177,7 @@ fn is_retryable(error: &Error, has_user: bool) -> bool {
 }
 
 /// Whether other credentials would help.
-fn is_refusal(error: &Backup) -> bool {
+fn is_access_denied(error: &Backup) -> bool {
     matches!(error, Backup::Place(destination::Error::Refused { .. }))
 }
 
@@ -195,7 +195,7 @@ impl Follower {
                     eprintln!("Restarting with another backup: {error}");
                     resumes = false;
                 }
-                Err(Error::Backup(error)) if self.is_supervised && is_refusal(&error) => return Err(error.into()),
+                Err(Error::Backup(error)) if self.is_supervised && is_access_denied(&error) => return Err(error.into()),
                 // Without a supervisor, a failure at startup is fatal, so that the user can correct it.
                 Err(error) if has_begun && is_retryable(&error, self.options.credentials.is_some()) => {
                     eprintln!("Restarting: {error}");
@@ -303,7 +303,7 @@ impl Outage<'_> {
             eprintln!("Changes are waiting for the destination: {text}");
             self.logged = Some((text, Instant::now()));
         }
-        !(self.is_supervised && is_refusal(error))
+        !(self.is_supervised && is_access_denied(error))
     }
 
     /// Records that the segment was stored, up to this revision.

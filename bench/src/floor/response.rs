@@ -16,7 +16,7 @@ pub fn begin(respond: &mut SendResponse<Bytes>) -> Result<SendStream<Bytes>> {
 }
 
 /// Ends a call with its one message, unless the client is gone.
-pub fn answer(mut respond: SendResponse<Bytes>, framed: Bytes) {
+pub fn send_response(mut respond: SendResponse<Bytes>, framed: Bytes) {
     let success = HeaderMap::from_iter([(HeaderName::from_static(STATUS), HeaderValue::from_static("0"))]);
     if let Ok(mut body) = begin(&mut respond) {
         drop(body.send_data(framed, false).and_then(|()| body.send_trailers(success)));
