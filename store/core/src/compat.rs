@@ -1,6 +1,9 @@
 //! Former names and paths of public items, so that code written for earlier releases still compiles. Code in this
 //! repository does not use them.
 
+use crate::log::Index;
+use crate::{command, mvcc, replica, watch};
+
 /// Re-exported by `apply`.
 pub(crate) mod in_apply {
     pub use crate::apply::TurnMemoryLimits as Holds;
@@ -27,6 +30,7 @@ pub(crate) mod in_membership {
     pub use crate::membership::PeerSpacePoll as OthersRoom;
     pub use crate::membership::ResponderState as Answering;
     pub use crate::membership::SpaceResponder as RoomAnswers;
+    pub use crate::membership::bootstrap_ids as founding;
 }
 
 /// Re-exported by `mvcc`.
@@ -44,4 +48,22 @@ pub(crate) mod in_watch {
     pub use crate::watch::DispatchBatch as Look;
     pub use crate::watch::EventChunk as Stretch;
     pub use crate::watch::EventChunkCache as Stretches;
+}
+
+macro_rules! renamed {
+    ($($type:ty: $item:item)*) => {
+        $(impl $type { #[deprecated = "kept for code that was written for an earlier release"] #[doc(hidden)] $item })*
+    };
+}
+
+renamed! {
+    command::BatchBuilder: pub fn with_room(bytes: usize) -> Self { Self::with_capacity(bytes) }
+    mvcc::Error: pub fn is_damage(&self, is_corruption: impl FnOnce(&str) -> bool) -> bool { self.is_corruption(is_corruption) }
+    replica::Message: pub fn tells_commit_of(&self, index: Index) -> bool { self.announces_commit_of(index) }
+    replica::Replica: pub fn tell_commit_again(&mut self) { self.resend_commit() }
+    replica::Replica: pub fn tells(&self, index: Index) -> bool { self.announces(index) }
+    replica::Replica: pub fn tell(&mut self, index: Index) { self.announce(index) }
+    watch::Queue: pub fn has_room(&self) -> bool { self.has_capacity() }
+    watch::Session: pub fn lacks_room(&self) -> bool { self.lacks_memory() }
+    watch::Session: pub fn refuse<P: watch::Port>(&mut self, port: &P, reason: String) -> watch::Handled { self.reject(port, reason) }
 }

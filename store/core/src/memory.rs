@@ -54,7 +54,7 @@ impl Memory {
 
     /// The corrupt row of a column family.
     fn damaged_in(&self, family: Family) -> Option<&Bytes> {
-        self.damaged.as_ref().filter(|(damaged, _)| *damaged == family).map(|(_, key)| key)
+        self.damaged.as_ref().filter(|(corrupt, _)| *corrupt == family).map(|(_, key)| key)
     }
 
     /// All rows of a family, in order.
@@ -75,7 +75,7 @@ impl Memory {
 
 impl View for Memory {
     fn get(&self, family: Family, key: &[u8]) -> Result<Option<Bytes>, Error> {
-        if self.damaged_in(family).is_some_and(|damaged| damaged[..] == *key) {
+        if self.damaged_in(family).is_some_and(|corrupt| corrupt[..] == *key) {
             return Err(damage(family));
         }
         Ok(self.families[family as usize].get(key).cloned())
@@ -83,8 +83,8 @@ impl View for Memory {
 
     fn cursor(&self, family: Family, lower: &[u8], upper: Option<&[u8]>) -> Result<Box<dyn Cursor + '_>, Error> {
         let rows = &self.families[family as usize];
-        let (lower, upper, damaged) = (lower.to_vec(), upper.map(<[u8]>::to_vec), self.damaged_in(family));
-        Ok(Box::new(MapCursor { rows, lower, upper, at: At::Before, family, damaged }))
+        let (lower, upper, corrupt) = (lower.to_vec(), upper.map(<[u8]>::to_vec), self.damaged_in(family));
+        Ok(Box::new(MapCursor { rows, lower, upper, at: At::Before, family, damaged: corrupt }))
     }
 }
 

@@ -233,7 +233,7 @@ impl Cluster {
                     self.world.counts.add("integrity: rows reread to their end");
                 }
             }
-            Err(error) if error.is_damage(|reason| reason.contains(DAMAGE)) => {
+            Err(error) if error.is_corruption(|reason| reason.contains(DAMAGE)) => {
                 self.world.counts.add("integrity: damage found by the scrub");
                 self.report_corruption(host, &error.to_string());
             }

@@ -283,7 +283,7 @@ impl Hub {
             // Like the server, deliver after every request: nothing else would wake a watcher that starts in the past.
             served.next.more = true;
         }
-        if rolls[1] && served.is_awake() && served.queue.has_room() {
+        if rolls[1] && served.is_awake() && served.queue.has_capacity() {
             let mut wanted = served.take_wanted(&at);
             let is_pending = served.session.watchers().is_pending();
             if bug == Some(Bug::SearchIdle) && is_pending && served.looked < at.published {

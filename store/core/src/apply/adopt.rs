@@ -13,7 +13,7 @@ use quorate_api::etcdserverpb as pb;
 use quorate_api::mvccpb::KeyValue;
 use quorate_api::{authpb, leasepb};
 
-use super::checks::Refusal;
+use super::checks::Rejection;
 use super::{Lease, Turn, lease};
 use crate::auth::{Auth, Touched};
 use crate::backend::Family;
@@ -231,8 +231,8 @@ impl Turn<'_> {
         }
         match self.compact(&pb::CompactionRequest { revision: compacted, physical: false }) {
             Ok(_) => Ok(()),
-            Err(Refusal::Fatal(error)) => Err(error.into()),
-            Err(Refusal::Client(_) | Refusal::Level(_)) => {
+            Err(Rejection::Fatal(error)) => Err(error.into()),
+            Err(Rejection::Client(_) | Rejection::Level(_)) => {
                 unreachable!("the revision is between the last compaction and the current revision")
             }
         }

@@ -6,7 +6,7 @@ use std::sync::Arc;
 use quorate_api::Error as ApiError;
 use quorate_api::etcdserverpb::{self as pb, request_op::Request as Op};
 
-use super::checks::Refusal;
+use super::checks::Rejection;
 use super::lease::each_attached;
 use super::{Response, Turn};
 use crate::auth::{Auth, Caller, Change, Proof, Touched};
@@ -78,7 +78,7 @@ pub fn permit(
 
 impl Turn<'_> {
     /// Checks a command against the current users and roles. As in etcd, alarm errors take precedence.
-    pub(super) fn permit(&self, command: &Command) -> Result<(), Refusal> {
+    pub(super) fn permit(&self, command: &Command) -> Result<(), Rejection> {
         let auth = &self.machine.auth;
         if !auth.is_enabled() {
             return Ok(());
@@ -86,7 +86,7 @@ impl Turn<'_> {
         Ok(permit(auth, &self.rows, &command.caller(), &self.machine.checked(&command.request))??)
     }
 
-    pub(super) fn auth(&mut self, change: Change) -> Result<Response, Refusal> {
+    pub(super) fn auth(&mut self, change: Change) -> Result<Response, Rejection> {
         let revoked = match &change {
             Change::Authenticate(request) => return self.authenticate(request),
             Change::AuthUserDelete(request) => Some(TokenChange::Revoked { user: request.name.clone() }),
@@ -115,7 +115,7 @@ impl Turn<'_> {
 
     /// Issues a token. The proposing member has already checked the password. The token contains the raft index, so
     /// other members can tell whether they must apply more entries before they know the token.
-    fn authenticate(&mut self, request: &pb::InternalAuthenticateRequest) -> Result<Response, Refusal> {
+    fn authenticate(&mut self, request: &pb::InternalAuthenticateRequest) -> Result<Response, Rejection> {
         let auth = &self.machine.auth;
         if !auth.is_enabled() {
             return Err(ApiError::AuthNotEnabled.into());

@@ -11,25 +11,25 @@ use crate::mvcc::txn::{branch, check_range, next_of};
 use crate::mvcc::{Error, Interval, State, read, walk};
 
 /// Why a command is not applied. Some reasons are returned to the client; the others are fatal to the member.
-pub(super) enum Refusal {
+pub(super) enum Rejection {
     Client(ApiError),
     Fatal(Error),
     /// A feature level that this version does not know.
     Level(u32),
 }
 
-impl From<Error> for Refusal {
+impl From<Error> for Rejection {
     fn from(error: Error) -> Self {
         match error.for_client() {
-            Some(error) => Refusal::Client(error),
-            None => Refusal::Fatal(error),
+            Some(error) => Rejection::Client(error),
+            None => Rejection::Fatal(error),
         }
     }
 }
 
-impl From<ApiError> for Refusal {
+impl From<ApiError> for Rejection {
     fn from(error: ApiError) -> Self {
-        Refusal::Client(error)
+        Rejection::Client(error)
     }
 }
 
@@ -56,7 +56,7 @@ pub(super) struct Checks<'a> {
 }
 
 impl Checks<'_> {
-    pub fn txn(&mut self, request: &pb::TxnRequest, path: &mut impl Iterator<Item = bool>) -> Result<(), Refusal> {
+    pub fn txn(&mut self, request: &pb::TxnRequest, path: &mut impl Iterator<Item = bool>) -> Result<(), Rejection> {
         for op in branch(request, next_of(path)) {
             match &op.request {
                 Some(Request::RequestRange(range)) => check_range(&self.state, range)?,
@@ -70,7 +70,7 @@ impl Checks<'_> {
     }
 
     /// Limits the bytes that a delete writes, which the request's size does not bound.
-    pub fn delete(&mut self, delete: &pb::DeleteRangeRequest) -> Result<(), Refusal> {
+    pub fn delete(&mut self, delete: &pb::DeleteRangeRequest) -> Result<(), Rejection> {
         let interval = Interval::new(&delete.key, &delete.range_end);
         if interval.as_point().is_none() {
             let mut left = self.delete_bytes_left;
@@ -90,7 +90,7 @@ impl Checks<'_> {
     }
 
     /// Checks the lease first, then whether the key exists.
-    pub fn put(&self, put: &pb::PutRequest) -> Result<(), Refusal> {
+    pub fn put(&self, put: &pb::PutRequest) -> Result<(), Rejection> {
         if put.lease != 0 && !self.leases.contains_key(&put.lease) {
             return Err(ApiError::LeaseNotFound.into());
         }
@@ -137,7 +137,7 @@ mod tests {
         };
         let of_keys = |keys| keys * deleted_bytes(b"a");
         assert!(checks(of_keys(3)).delete(&delete("a", "\0")).is_ok());
-        assert!(matches!(checks(of_keys(3) - 1).delete(&delete("a", "\0")), Err(Refusal::Client(_))));
+        assert!(matches!(checks(of_keys(3) - 1).delete(&delete("a", "\0")), Err(Rejection::Client(_))));
         let mut both = checks(of_keys(3));
         assert!(both.delete(&delete("a", "c")).is_ok());
         assert!(both.delete(&delete("a", "")).is_ok(), "a single key is bounded by its request");

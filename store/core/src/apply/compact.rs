@@ -3,12 +3,12 @@
 use quorate_api::Error as ApiError;
 use quorate_api::etcdserverpb as pb;
 
-use super::checks::Refusal;
+use super::checks::Rejection;
 use super::{Compaction, Response, Turn};
 use crate::mvcc::{Error, State};
 
 impl Turn<'_> {
-    pub(super) fn compact(&mut self, request: &pb::CompactionRequest) -> Result<Response, Refusal> {
+    pub(super) fn compact(&mut self, request: &pb::CompactionRequest) -> Result<Response, Rejection> {
         let State { revision, compact_revision } = self.machine.state();
         if request.revision <= compact_revision {
             return Err(ApiError::Compacted.into());

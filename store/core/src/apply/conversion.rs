@@ -17,7 +17,7 @@ use quorate_api::changes::row_hash;
 use quorate_api::etcdserverpb::{self as pb, request_op::Request as Op};
 
 use super::auth::permit;
-use super::checks::Refusal;
+use super::checks::Rejection;
 use super::{AppliedIndex, Machine, Response, Turn};
 use crate::backend::{Family, View};
 use crate::command::{Command, Request};
@@ -90,7 +90,7 @@ impl Turn<'_> {
     pub(super) fn grant_permission_as_etcd(
         &mut self,
         request: pb::AuthRoleGrantPermissionRequest,
-    ) -> Result<Response, Refusal> {
+    ) -> Result<Response, Rejection> {
         let touched = Arc::make_mut(&mut self.machine.auth).grant_permission_as_etcd(request)?;
         self.store_auth(&touched);
         Ok(Response::Auth(self.header()))

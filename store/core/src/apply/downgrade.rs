@@ -11,7 +11,7 @@ use bytes::{Buf, BufMut, Bytes};
 use quorate_api::Error as ApiError;
 use quorate_api::admin::timeline::Cause;
 
-use super::checks::Refusal;
+use super::checks::Rejection;
 use super::{Response, Turn};
 use crate::auth::Auth;
 use crate::backend::{Family, View};
@@ -69,7 +69,7 @@ pub fn newer_in_use(auth: &Auth, membership: &Membership) -> Option<&'static str
 }
 
 impl Turn<'_> {
-    pub(super) fn downgrade(&mut self, target: String) -> Result<Response, Refusal> {
+    pub(super) fn downgrade(&mut self, target: String) -> Result<Response, Rejection> {
         let machine = &mut *self.machine;
         if let Some(reason) = newer_in_use(&machine.auth, &machine.membership) {
             return Err(ApiError::Unmapped(reason.to_owned()).into());
@@ -85,7 +85,7 @@ impl Turn<'_> {
     }
 
     /// Rejects commands that were proposed before the feature level was lowered and need a higher level.
-    pub(super) fn refuse_newer(&mut self, request: &Request) -> Result<(), ApiError> {
+    pub(super) fn ensure_feature_level(&mut self, request: &Request) -> Result<(), ApiError> {
         let Some(downgrade) = &mut self.machine.downgrade else { return Ok(()) };
         if request.feature_level() <= self.machine.core.feature_level {
             return Ok(());

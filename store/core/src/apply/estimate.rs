@@ -259,14 +259,20 @@ mod tests {
         store.turn(vec![(0..100).map(|number| put(&format!("k{number:02}"), &"v".repeat(100))).collect()]);
         let state = store.state();
         let before = state.revision - 1;
-        for (room, bytes_max, revision) in [(4_000, 1 << 20, 0), (1 << 20, 4_000, 0), (4_000, 1 << 20, before)] {
+        for (allowance, bytes_max, revision) in [(4_000, 1 << 20, 0), (1 << 20, 4_000, 0), (4_000, 1 << 20, before)] {
             let mut rest = pb::RangeRequest { revision, ..range("k", "l") };
             let all = crate::mvcc::range(&store.rows, &state, &rest).unwrap();
             let mut joined = Vec::new();
             loop {
                 let read = |total| {
-                    crate::mvcc::range_part(&Budgeted(&store.rows, Cell::new(room)), &state, &rest, bytes_max, total)
-                        .unwrap()
+                    crate::mvcc::range_part(
+                        &Budgeted(&store.rows, Cell::new(allowance)),
+                        &state,
+                        &rest,
+                        bytes_max,
+                        total,
+                    )
+                    .unwrap()
                 };
                 let part = read(false);
                 assert!((1..30).contains(&part.kvs.len()), "{} keys", part.kvs.len());
@@ -281,8 +287,8 @@ mod tests {
             assert_eq!(joined, all.kvs);
         }
         let none = Budgeted(&store.rows, Cell::new(50));
-        let refused = crate::mvcc::range_part(&none, &state, &range("k", "l"), 4_000, false);
-        assert!(matches!(refused, Err(Error::NoRoom)), "empty parts would repeat forever");
+        let rejected = crate::mvcc::range_part(&none, &state, &range("k", "l"), 4_000, false);
+        assert!(matches!(rejected, Err(Error::NoRoom)), "empty parts would repeat forever");
     }
 
     #[test]

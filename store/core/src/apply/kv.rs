@@ -2,7 +2,7 @@
 
 use quorate_api::etcdserverpb as pb;
 
-use super::checks::{Checks, DELETE_BYTES_MAX, Refusal};
+use super::checks::{Checks, DELETE_BYTES_MAX, Rejection};
 use super::writer::Writer;
 use super::{Response, Turn};
 use crate::backend::View;
@@ -12,17 +12,17 @@ use crate::mvcc::{Error, Interval, State, read};
 type Read = fn(&dyn View, &State, &pb::RangeRequest) -> Result<pb::RangeResponse, Error>;
 
 impl Turn<'_> {
-    pub(super) fn put(&mut self, request: pb::PutRequest) -> Result<Response, Refusal> {
+    pub(super) fn put(&mut self, request: pb::PutRequest) -> Result<Response, Rejection> {
         let cost = super::quota::put_cost(&request);
         let over = self.is_over_quota(cost);
         self.checks().put(&request)?;
         let mut writer = self.writer();
         let response = writer.put_request(request)?;
         writer.finish();
-        self.answer(over, Response::Put(response))
+        self.respond(over, Response::Put(response))
     }
 
-    pub(super) fn delete_range(&mut self, request: &pb::DeleteRangeRequest) -> Result<Response, Refusal> {
+    pub(super) fn delete_range(&mut self, request: &pb::DeleteRangeRequest) -> Result<Response, Rejection> {
         self.checks().delete(request)?;
         let mut writer = self.writer();
         let response = writer.delete_request(request)?;
@@ -88,22 +88,22 @@ impl Writer<'_, '_> {
 
     /// Whether to include a value of this size in the response. Reserves the memory if so.
     fn reserve_for_response(&self, bytes: usize) -> bool {
-        let answers = &self.rows.answers;
-        if answers.is_wanted() && !answers.admits(bytes) {
-            answers.lose();
+        let responses = &self.rows.responses;
+        if responses.is_wanted() && !responses.admits(bytes) {
+            responses.lose();
         }
-        answers.is_wanted()
+        responses.is_wanted()
     }
 
     /// Reads a range for a command's response. Reads nothing if no client of this member is waiting for the response,
     /// or if there is not enough memory. Changes no state.
     pub fn read(&self, range: &pb::RangeRequest, read: Read) -> Result<pb::RangeResponse, Error> {
-        if !self.rows.answers.is_wanted() {
+        if !self.rows.responses.is_wanted() {
             return Ok(pb::RangeResponse::default());
         }
         match read(self.rows, &self.state(), range) {
             Err(Error::NoRoom) => {
-                self.rows.answers.lose();
+                self.rows.responses.lose();
                 Ok(pb::RangeResponse::default())
             }
             other => other,

@@ -8,7 +8,7 @@ use bytes::{Buf, BufMut, Bytes};
 use quorate_api::Error as ApiError;
 use quorate_api::etcdserverpb as pb;
 
-use super::checks::Refusal;
+use super::checks::Rejection;
 use super::overlay::Overlay;
 use super::parts::KEYS_AT_ONCE;
 use super::{LeaseChange, Response, Turn};
@@ -145,7 +145,7 @@ pub fn each_lease<E: From<Error>>(
 impl Turn<'_> {
     /// Grants a lease. The member that proposed this has chosen the id, and raised the TTL to its minimum, which depends on the election
     /// timeout.
-    pub(super) fn lease_grant(&mut self, request: &pb::LeaseGrantRequest) -> Result<Response, Refusal> {
+    pub(super) fn lease_grant(&mut self, request: &pb::LeaseGrantRequest) -> Result<Response, Rejection> {
         let over = self.is_over_quota(super::quota::LEASE_COST_BYTES);
         let pb::LeaseGrantRequest { ttl, id } = *request;
         if id == 0 {
@@ -161,12 +161,12 @@ impl Turn<'_> {
         self.record_lease(id, None, Some(lease));
         self.leases.push(LeaseChange::Granted { id, ttl_seconds: ttl, grant_index: lease.grant_index });
         let response = pb::LeaseGrantResponse { header: self.header(), id, ttl, error: String::new() };
-        self.answer(over, Response::LeaseGrant(response))
+        self.respond(over, Response::LeaseGrant(response))
     }
 
     /// Revokes a lease. A revocation that the leader proposed on expiry takes effect only for the same grant, and only
     /// in that leader's term.
-    pub(super) fn lease_revoke(&mut self, id: i64, expiry: Option<Expiry>) -> Result<Response, Refusal> {
+    pub(super) fn lease_revoke(&mut self, id: i64, expiry: Option<Expiry>) -> Result<Response, Rejection> {
         let lease = self.machine.leases.get(&id).copied();
         if let Some(Expiry { grant_index, term }) = expiry {
             let current = lease.is_some_and(|lease| lease.grant_index == grant_index);

@@ -59,9 +59,9 @@ use crate::mvcc::size::Superseded;
 use crate::mvcc::{self, Event, LeftOut, State};
 use crate::standby::StandbyState;
 use changes::EntryChanges;
-use checks::Refusal;
+use checks::Rejection;
 use overlay::Overlay;
-use parts::{Answers, EventBuffer};
+use parts::{EventBuffer, Responses};
 
 /// Why a member cannot continue to apply entries. The turn's batch must not be written.
 #[derive(Debug, thiserror::Error)]
@@ -234,7 +234,7 @@ impl Machine {
             size_peak_bytes: self.size_in_use_bytes(),
             level_before: self.feature_level(),
             machine: self,
-            rows: Overlay::new(view, Answers::new(limits.answer_bytes.unwrap_or(usize::MAX))),
+            rows: Overlay::new(view, Responses::new(limits.answer_bytes.unwrap_or(usize::MAX))),
             limits,
             outcomes: Vec::new(),
             event_buffer: EventBuffer::default(),
@@ -414,13 +414,13 @@ impl Turn<'_> {
         self.begin_changes(&data);
         for command in command::decode(data).map_err(|source| Error::Command { index, source })? {
             let (id, kind, is_stamp) = (command.id, command.request.etcds_name(), command.is_stamp());
-            self.rows.answers.begin(self.limits.answers_to.is_none_or(|to| to == (id.member, id.boot)));
+            self.rows.responses.begin(self.limits.answers_to.is_none_or(|to| to == (id.member, id.boot)));
             let result = match self.command(command) {
-                Ok(_) if self.rows.answers.is_lost() => Err(self.response_too_large()),
+                Ok(_) if self.rows.responses.is_lost() => Err(self.response_too_large()),
                 Ok(response) => Ok(response),
-                Err(Refusal::Client(error)) => Err(error),
-                Err(Refusal::Fatal(error)) => return Err(error.into()),
-                Err(Refusal::Level(level)) => return Err(Error::FeatureLevel { level, known: feature::KNOWN }),
+                Err(Rejection::Client(error)) => Err(error),
+                Err(Rejection::Fatal(error)) => return Err(error.into()),
+                Err(Rejection::Level(level)) => return Err(Error::FeatureLevel { level, known: feature::KNOWN }),
             };
             if !is_stamp {
                 self.outcomes.push(Outcome { id, kind, result });
@@ -449,7 +449,7 @@ impl Turn<'_> {
                 self.members_changed = true;
                 Ok(membership.conf_state())
             }
-            Err(refused) => Err(refused),
+            Err(rejected) => Err(rejected),
         };
         self.change = Some(ChangeOutcome { id, result });
         Ok(())
@@ -462,10 +462,10 @@ impl Turn<'_> {
         *applied = AppliedIndex { index, term };
     }
 
-    fn command(&mut self, command: Command) -> Result<Response, Refusal> {
-        self.refuse_newer(&command.request)?;
-        self.refuse_on_standby(&command.request)?;
-        self.refuse_by_alarm(&command.request)?;
+    fn command(&mut self, command: Command) -> Result<Response, Rejection> {
+        self.ensure_feature_level(&command.request)?;
+        self.ensure_primary(&command.request)?;
+        self.ensure_no_alarm(&command.request)?;
         self.permit(&command)?;
         let (before, author) =
             (self.machine.revision(), history::author(&command.user, &command.origin, &command.request));
@@ -474,7 +474,7 @@ impl Turn<'_> {
         result
     }
 
-    fn execute(&mut self, request: Request) -> Result<Response, Refusal> {
+    fn execute(&mut self, request: Request) -> Result<Response, Rejection> {
         match request {
             Request::Put(request) => self.put(request),
             Request::DeleteRange(request) => self.delete_range(&request),
@@ -503,7 +503,7 @@ impl Turn<'_> {
                 }
                 Ok(Response::Done)
             }
-            Request::FeatureLevel(level) if level > feature::KNOWN => Err(Refusal::Level(level)),
+            Request::FeatureLevel(level) if level > feature::KNOWN => Err(Rejection::Level(level)),
             Request::FeatureLevel(level) => {
                 self.end_conversion();
                 self.raise_level(level);

@@ -8,7 +8,7 @@ use std::ops::Bound;
 
 use bytes::{Bytes, BytesMut};
 
-use super::parts::{Answers, Parts, row_bytes};
+use super::parts::{Parts, Responses, row_bytes};
 use crate::backend::{Cursor, Error, Family, Row, View, WriteBatch};
 use crate::membership::IN_PARTS;
 use crate::mvcc::rows::FORMAT;
@@ -30,11 +30,11 @@ pub(super) struct Overlay<'v> {
     bytes_max: usize,
     /// Writes the rows that exceed the limit; `None` = there is no limit.
     parts: Option<&'v mut dyn Parts>,
-    pub answers: Answers,
+    pub responses: Responses,
 }
 
 impl<'v> Overlay<'v> {
-    pub fn new(base: &'v dyn View, answers: Answers) -> Overlay<'v> {
+    pub fn new(base: &'v dyn View, responses: Responses) -> Overlay<'v> {
         Overlay {
             base,
             families: Default::default(),
@@ -43,7 +43,7 @@ impl<'v> Overlay<'v> {
             bytes: 0,
             bytes_max: usize::MAX,
             parts: None,
-            answers,
+            responses,
         }
     }
 
@@ -166,7 +166,7 @@ impl View for Overlay<'_> {
     /// Invariant: only reads for a response call this (`Writer::read`). The result differs between members, so it must
     /// not affect the state.
     fn admits(&self, bytes: usize) -> bool {
-        self.answers.admits(bytes)
+        self.responses.admits(bytes)
     }
 }
 
@@ -391,7 +391,7 @@ mod tests {
             base.iter().for_each(|number| batch.put(Family::Log, key(*number), vec![*number]));
             memory.write(&batch);
             let before = memory.clone();
-            let mut overlay = Overlay::new(&before, Answers::new(usize::MAX));
+            let mut overlay = Overlay::new(&before, Responses::new(usize::MAX));
             for (number, put) in written {
                 match put {
                     true => overlay.put(Family::Log, key(number), Bytes::from_static(b"new")),

@@ -102,15 +102,15 @@ fn event_bytes(event: &Event) -> usize {
 
 /// The memory budget for data that commands read for their responses.
 #[derive(Debug)]
-pub(super) struct Answers {
+pub(super) struct Responses {
     left: Cell<usize>,
     /// The budget that remained when the current command started.
     before: Cell<usize>,
-    state: Cell<Answer>,
+    state: Cell<ResponseState>,
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-enum Answer {
+enum ResponseState {
     Wanted,
     /// No client of this member is waiting for the response.
     Unwanted,
@@ -118,19 +118,19 @@ enum Answer {
     Lost,
 }
 
-impl Answers {
-    pub fn new(bytes_max: usize) -> Answers {
-        Answers { left: Cell::new(bytes_max), before: Cell::new(bytes_max), state: Cell::new(Answer::Wanted) }
+impl Responses {
+    pub fn new(bytes_max: usize) -> Responses {
+        Responses { left: Cell::new(bytes_max), before: Cell::new(bytes_max), state: Cell::new(ResponseState::Wanted) }
     }
 
     /// Starts the response of the next command.
     pub fn begin(&self, is_wanted: bool) {
-        self.state.set(if is_wanted { Answer::Wanted } else { Answer::Unwanted });
+        self.state.set(if is_wanted { ResponseState::Wanted } else { ResponseState::Unwanted });
         self.before.set(self.left.get());
     }
 
     pub fn is_wanted(&self) -> bool {
-        self.state.get() == Answer::Wanted
+        self.state.get() == ResponseState::Wanted
     }
 
     /// Reserves memory for the current response. Returns false if there is not enough.
@@ -142,12 +142,12 @@ impl Answers {
 
     /// Abandons the current response for lack of memory. Nothing more is read for it.
     pub fn lose(&self) {
-        self.state.set(Answer::Lost);
+        self.state.set(ResponseState::Lost);
         self.left.set(self.before.get());
     }
 
     pub fn is_lost(&self) -> bool {
-        self.state.get() == Answer::Lost
+        self.state.get() == ResponseState::Lost
     }
 }
 

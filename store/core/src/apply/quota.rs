@@ -8,7 +8,7 @@
 use quorate_api::Error as ApiError;
 use quorate_api::etcdserverpb::{self as pb, request_op::Request as Op};
 
-use super::checks::Refusal;
+use super::checks::Rejection;
 use super::{Response, Turn};
 use crate::alarms::{self, Alarms};
 use crate::command::Request;
@@ -41,7 +41,7 @@ pub fn txn_cost(request: &pb::TxnRequest) -> u64 {
 
 impl Turn<'_> {
     /// Rejects a write if an alarm forbids it. CORRUPT takes precedence over NOSPACE.
-    pub(super) fn refuse_by_alarm(&self, request: &Request) -> Result<(), ApiError> {
+    pub(super) fn ensure_no_alarm(&self, request: &Request) -> Result<(), ApiError> {
         let alarms = &self.machine.alarms;
         if alarms.is_empty() {
             return Ok(());
@@ -76,7 +76,7 @@ impl Turn<'_> {
     }
 
     /// The response to an applied write: NoSpace if it exceeded the quota.
-    pub(super) fn answer(&mut self, over_quota: bool, response: Response) -> Result<Response, Refusal> {
+    pub(super) fn respond(&mut self, over_quota: bool, response: Response) -> Result<Response, Rejection> {
         if over_quota {
             self.no_space = true;
             return Err(ApiError::NoSpace.into());

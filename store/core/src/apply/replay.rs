@@ -12,7 +12,7 @@ use quorate_api::authpb;
 use quorate_api::mvccpb::KeyValue;
 
 use super::adopt::is_consistent;
-use super::checks::Refusal;
+use super::checks::Rejection;
 use super::standby::require;
 use super::{Lease, LeaseChange, TokenChange, Turn, lease};
 use crate::auth::{Auth, Touched};
@@ -37,7 +37,7 @@ fn decode(version: &KeyVersion) -> Option<KeyValue> {
 
 impl Turn<'_> {
     /// Stages a chunk, or applies its batch if it is the last. A snapshot has gaps where it was compacted, but a followed history has none.
-    pub(super) fn replay(&mut self, state: &mut StandbyState, chunk: ReplayChunk) -> Result<(), Refusal> {
+    pub(super) fn replay(&mut self, state: &mut StandbyState, chunk: ReplayChunk) -> Result<(), Rejection> {
         let (is_seeding, revision) = (state.phase() == Phase::Seeding, self.machine.revision());
         require(chunk.after == revision && !state.diverged)?;
         let staged =
@@ -93,7 +93,7 @@ impl Turn<'_> {
     }
 
     /// Adds, corrects and removes leases. The keys of a revoked lease are deleted by the source's revision, not here.
-    pub(super) fn copy_leases(&mut self, leases: SourceLeases) -> Result<(), Refusal> {
+    pub(super) fn copy_leases(&mut self, leases: SourceLeases) -> Result<(), Rejection> {
         require(leases.granted.iter().all(|lease| lease.id != 0 && (1..=LEASE_TTL_SECONDS_MAX).contains(&lease.ttl)))?;
         for lease in leases.granted {
             self.store_lease(lease.id, lease.ttl);
@@ -126,7 +126,7 @@ impl Turn<'_> {
     }
 
     /// Replaces the users and roles, and revokes the tokens that the source's changes have invalidated.
-    pub(super) fn copy_users(&mut self, source: SourceUsers) -> Result<(), Refusal> {
+    pub(super) fn copy_users(&mut self, source: SourceUsers) -> Result<(), Rejection> {
         let mut auth = Auth::default();
         let name = |name: &Bytes| String::from_utf8(name.to_vec()).ok().filter(|name| !name.is_empty());
         let roles = source.roles.into_iter().map(|row| authpb::Role::decode(row).ok());

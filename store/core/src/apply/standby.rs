@@ -11,7 +11,7 @@ use quorate_api::admin::timeline::Cause;
 use quorate_api::admin::{Attempt, Demotion, HashComparison, Promotion, Seeded};
 use quorate_api::etcdserverpb as pb;
 
-use super::checks::Refusal;
+use super::checks::Rejection;
 use super::{LeaseChange, Machine, Turn, lease};
 use crate::auth::{Auth, Change};
 use crate::backend::{Family, View};
@@ -31,7 +31,7 @@ pub(super) fn load(view: &dyn View) -> Result<StandbyState, Error> {
 }
 
 /// Rejects a step unless `condition` holds. Call it before the step changes anything.
-pub(super) fn require(condition: bool) -> Result<(), Refusal> {
+pub(super) fn require(condition: bool) -> Result<(), Rejection> {
     match condition {
         true => Ok(()),
         false => Err(ApiError::Unmapped("etcdserver: the standby's state has changed; retry".to_owned()).into()),
@@ -60,7 +60,7 @@ impl Machine {
 
 impl Turn<'_> {
     /// Rejects commands that would make a standby differ from its source, or that an older version would not reject.
-    pub(super) fn refuse_on_standby(&self, request: &Request) -> Result<(), ApiError> {
+    pub(super) fn ensure_primary(&self, request: &Request) -> Result<(), ApiError> {
         if !standby::is_standby(&self.machine.standby) {
             return Ok(());
         }
@@ -84,7 +84,7 @@ impl Turn<'_> {
         }
     }
 
-    pub(super) fn standby_step(&mut self, step: StandbyStep) -> Result<(), Refusal> {
+    pub(super) fn standby_step(&mut self, step: StandbyStep) -> Result<(), Rejection> {
         require(step.term == 0 || step.term == self.machine.applied.term)?;
         let mut state = StandbyState::clone(&self.machine.standby);
         let phase = state.phase();
@@ -145,7 +145,7 @@ impl Turn<'_> {
         Ok(())
     }
 
-    fn seed(&mut self, state: &mut StandbyState, source: u64) -> Result<(), Refusal> {
+    fn seed(&mut self, state: &mut StandbyState, source: u64) -> Result<(), Rejection> {
         require((standby::is_standby(state) && source == state.source_cluster_id) || self.machine.is_pristine())?;
         // This aborts a promotion. Otherwise attempts that cannot catch up, one after another, would prevent the seeding that they need.
         if matches!(state.phase(), Phase::Checking | Phase::Fencing) {
@@ -159,7 +159,7 @@ impl Turn<'_> {
         Ok(())
     }
 
-    fn seeded(&mut self, state: &mut StandbyState, seeded: Seeded) -> Result<(), Refusal> {
+    fn seeded(&mut self, state: &mut StandbyState, seeded: Seeded) -> Result<(), Rejection> {
         let Seeded { revision, compact_revision, unverifiable } = seeded;
         require(state.phase() == Phase::Seeding && compact_revision <= revision)?;
         require((self.machine.revision()..NEVER_REACHED).contains(&revision))?;
@@ -175,7 +175,7 @@ impl Turn<'_> {
         Ok(())
     }
 
-    fn promote(&mut self, state: &mut StandbyState, mut promotion: Promotion) -> Result<(), Refusal> {
+    fn promote(&mut self, state: &mut StandbyState, mut promotion: Promotion) -> Result<(), Rejection> {
         let revision = self.machine.revision();
         if promotion.forced {
             require(state.phase() != Phase::Seeding && revision < NEVER_REACHED - FORCED_BUMP)?;
@@ -209,7 +209,7 @@ impl Turn<'_> {
         }
     }
 
-    fn demote(&mut self, state: &mut StandbyState, demotion: Demotion) -> Result<(), Refusal> {
+    fn demote(&mut self, state: &mut StandbyState, demotion: Demotion) -> Result<(), Rejection> {
         let Demotion { source_cluster_id, fence, revision } = demotion;
         require(
             state.phase() == Phase::Primary
@@ -228,7 +228,7 @@ impl Turn<'_> {
     }
 
     /// Compacts at this revision, unless the history is already compacted that far.
-    fn compact_to(&mut self, revision: i64) -> Result<(), Refusal> {
+    fn compact_to(&mut self, revision: i64) -> Result<(), Rejection> {
         if revision > self.machine.compact_revision().max(0) {
             self.compact(&pb::CompactionRequest { revision, physical: false })?;
         }

@@ -3,14 +3,14 @@
 
 use quorate_api::etcdserverpb::{self as pb, request_op::Request, response_op::Response as OpResponse};
 
-use super::checks::Refusal;
+use super::checks::Rejection;
 use super::writer::Writer;
 use super::{Response, Turn};
 use crate::mvcc::txn::{self, next_of};
 use crate::mvcc::{Error, read};
 
 impl Turn<'_> {
-    pub(super) fn txn(&mut self, request: pb::TxnRequest) -> Result<Response, Refusal> {
+    pub(super) fn txn(&mut self, request: pb::TxnRequest) -> Result<Response, Rejection> {
         let cost = super::quota::txn_cost(&request);
         let over = self.is_over_quota(cost);
         let mut path = txn::Path::new();
@@ -20,7 +20,7 @@ impl Turn<'_> {
         let mut response = writer.txn(request, &mut path.into_iter())?;
         response.header = writer.header();
         writer.finish();
-        self.answer(over, Response::Txn(response))
+        self.respond(over, Response::Txn(response))
     }
 }
 

@@ -227,13 +227,13 @@ pub struct BatchBuilder {
 
 impl Default for BatchBuilder {
     fn default() -> Self {
-        BatchBuilder::with_room(0)
+        BatchBuilder::with_capacity(0)
     }
 }
 
 impl BatchBuilder {
     /// Preallocates this many bytes for commands, so that the batch grows without copying.
-    pub fn with_room(bytes: usize) -> BatchBuilder {
+    pub fn with_capacity(bytes: usize) -> BatchBuilder {
         let mut data = BytesMut::with_capacity(1 + bytes);
         data.put_u8(FORMAT);
         BatchBuilder { data, count: 0 }

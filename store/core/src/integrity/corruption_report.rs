@@ -15,10 +15,10 @@ pub struct CorruptionReport {
 }
 
 impl CorruptionReport {
-    /// Whether to propose the alarm now. `damaged`: corruption was detected and is not yet repaired. `corrupt`: the
+    /// Whether to propose the alarm now. `corruption_detected`: corruption was detected and is not yet repaired. `corrupt`: the
     /// alarm is raised.
-    pub fn is_due(&mut self, now_ms: u64, damaged: bool, corrupt: bool) -> bool {
-        if !damaged || corrupt {
+    pub fn is_due(&mut self, now_ms: u64, corruption_detected: bool, corrupt: bool) -> bool {
+        if !corruption_detected || corrupt {
             self.tried = None;
             return false;
         }

@@ -216,9 +216,9 @@ mod tests {
             run(&mut chain, 2..=5_001, odd);
             chain.report().points
         };
-        let (sound, damaged) = (hashes(None), hashes(Some(2_500)));
-        assert_eq!(sound[..2], damaged[..2]);
-        assert!(sound[2..].iter().zip(&damaged[2..]).all(|(a, b)| a.hash != b.hash));
+        let (sound, corrupt) = (hashes(None), hashes(Some(2_500)));
+        assert_eq!(sound[..2], corrupt[..2]);
+        assert!(sound[2..].iter().zip(&corrupt[2..]).all(|(a, b)| a.hash != b.hash));
     }
 
     #[test]

@@ -78,17 +78,17 @@ impl Rebuild {
         asked
     }
 
-    /// Returns the next step for a member that has detected corruption (`damaged`) or whose CORRUPT alarm is raised
+    /// Returns the next step for a member that has detected corruption (`corruption_detected`) or whose CORRUPT alarm is raised
     /// (`corrupt`). A corrupt leader transfers leadership automatically, because it would otherwise send its corrupt
     /// data to others in snapshots. It cannot be rebuilt while it is the leader.
-    pub fn step(&mut self, now_ms: u64, leader: Leader, damaged: bool, corrupt: bool) -> Option<Step> {
-        if self.phase == Phase::Healed && (damaged || !corrupt) {
+    pub fn step(&mut self, now_ms: u64, leader: Leader, corruption_detected: bool, corrupt: bool) -> Option<Step> {
+        if self.phase == Phase::Healed && (corruption_detected || !corrupt) {
             *self = Rebuild::default();
         }
         let step = match (self.phase, leader) {
             (Phase::Asked, Leader::Other) => return Some(Step::AskForSnapshot),
             (Phase::Asked, Leader::This) => Step::HandOver,
-            (Phase::Idle, Leader::This) if damaged || corrupt => Step::HandOver,
+            (Phase::Idle, Leader::This) if corruption_detected || corrupt => Step::HandOver,
             (Phase::Healed, _) => Step::TakeAlarmBack,
             (Phase::Idle, _) | (Phase::Asked, Leader::Wrong) => return None,
         };

@@ -15,7 +15,7 @@ use crate::log::MemberId;
 /// unresponsive. A lost or late response, or a reconnect, must not block writes for the whole cluster. Polls are
 /// counted instead of time, because a paused member sends none. During this wait the log has two preallocated segments
 /// left.
-const UNANSWERED_MAX: u32 = 10;
+const MISSED_POLLS_MAX: u32 = 10;
 /// A member with a full disk polls every second. After this long without a poll, it is assumed to have free space
 /// again.
 const POLL_EXPIRY_MS: u64 = 5_000;
@@ -75,9 +75,9 @@ impl SpaceResponder {
 #[derive(Debug, Clone, Copy, Default)]
 struct PollState {
     /// Its last response, until that expires.
-    room: Option<DiskSpaceReport>,
+    report: Option<DiskSpaceReport>,
     /// Number of polls since that response.
-    unanswered: u32,
+    missed_polls: u32,
 }
 
 /// The responses received since this member's disk became full.
@@ -88,59 +88,60 @@ pub struct PeerSpacePoll {
 }
 
 impl PeerSpacePoll {
-    pub fn answered(&mut self, from: MemberId, room: DiskSpaceReport) {
-        self.others.insert(from, PollState { room: Some(room), unanswered: 0 });
+    pub fn answered(&mut self, from: MemberId, report: DiskSpaceReport) {
+        self.others.insert(from, PollState { report: Some(report), missed_polls: 0 });
     }
 
     /// Starts a poll of these voters. Include those that cannot be polled, so that they count as unresponsive.
     pub fn asked(&mut self, members: impl IntoIterator<Item = MemberId>) {
         let before = std::mem::take(&mut self.others);
         for id in members {
-            let PollState { room, unanswered } = before.get(&id).copied().unwrap_or_default();
-            let unanswered = unanswered.saturating_add(1);
-            self.others.insert(id, PollState { room: room.filter(|_| unanswered <= UNANSWERED_MAX), unanswered });
+            let PollState { report, missed_polls } = before.get(&id).copied().unwrap_or_default();
+            let missed_polls = missed_polls.saturating_add(1);
+            self.others
+                .insert(id, PollState { report: report.filter(|_| missed_polls <= MISSED_POLLS_MAX), missed_polls });
         }
     }
 
-    fn answers(&self) -> impl Iterator<Item = DiskSpaceReport> + '_ {
-        self.others.values().filter_map(|heard| heard.room)
+    fn reports(&self) -> impl Iterator<Item = DiskSpaceReport> + '_ {
+        self.others.values().filter_map(|heard| heard.report)
     }
 
     /// Whether a majority of the voters can store writes without the member `this`. `None` while that is undecided.
     pub fn go_on(&self, membership: &Membership, this: MemberId) -> Option<bool> {
-        let leader_goes_on = self.answers().any(|room| room.goes_on);
-        let (mut not_counted_on, mut without_room) = (BTreeSet::new(), BTreeSet::new());
+        let leader_goes_on = self.reports().any(|report| report.goes_on);
+        let (mut not_counted_on, mut without_space) = (BTreeSet::new(), BTreeSet::new());
         for id in membership.voter_ids() {
             // A voter that was not polled yet may still respond; it may have become a voter after the last poll.
-            let PollState { room, unanswered } = self.others.get(&id).copied().unwrap_or_default();
-            let has_room = room.map(|room| room.has_room).or(leader_goes_on.then_some(true));
+            let PollState { report, missed_polls } = self.others.get(&id).copied().unwrap_or_default();
+            let has_room = report.map(|report| report.has_room).or(leader_goes_on.then_some(true));
             if id == this || has_room != Some(true) {
                 not_counted_on.insert(id);
             }
-            if id == this || has_room == Some(false) || (has_room.is_none() && unanswered > UNANSWERED_MAX) {
-                without_room.insert(id);
+            if id == this || has_room == Some(false) || (has_room.is_none() && missed_polls > MISSED_POLLS_MAX) {
+                without_space.insert(id);
             }
         }
         if membership.can_do_without(&not_counted_on) {
             return Some(true);
         }
-        (!membership.can_do_without(&without_room)).then_some(false)
+        (!membership.can_do_without(&without_space)).then_some(false)
     }
 
     /// Describes the other voters' responses to the member `this`, for the log.
     pub fn describe(&self, this: MemberId) -> String {
-        let said = |(id, heard): (&MemberId, &PollState)| match heard.room {
+        let describe = |(id, heard): (&MemberId, &PollState)| match heard.report {
             Some(DiskSpaceReport { has_room: true, .. }) => format!("{id:x} has free space"),
             Some(_) => format!("{id:x} has no free space"),
             None => format!("{id:x} does not respond"),
         };
         let others = self.others.iter().filter(|(id, _)| **id != this);
-        others.map(said).collect::<Vec<_>>().join(", ")
+        others.map(describe).collect::<Vec<_>>().join(", ")
     }
 
     /// Whether another voter reports that this member's NOSPACE alarm is raised.
     pub fn know_alarm(&self) -> bool {
-        self.answers().any(|room| room.alarm_raised)
+        self.reports().any(|report| report.alarm_raised)
     }
 }
 
@@ -159,18 +160,18 @@ mod tests {
     }
 
     /// Starts a poll of all voters, and records these responses.
-    fn ask(others: &mut PeerSpacePoll, count: u64, answers: &[(MemberId, DiskSpaceReport)]) {
+    fn ask(others: &mut PeerSpacePoll, count: u64, responses: &[(MemberId, DiskSpaceReport)]) {
         others.asked(1..=count);
-        answers.iter().for_each(|(id, room)| others.answered(*id, *room));
+        responses.iter().for_each(|(id, report)| others.answered(*id, *report));
     }
 
     /// Member 1's conclusion from these responses with `count` voters: after one poll, and after many polls that the
     /// others missed.
-    fn go_on(count: u64, answers: &[(MemberId, DiskSpaceReport)]) -> [Option<bool>; 2] {
+    fn go_on(count: u64, responses: &[(MemberId, DiskSpaceReport)]) -> [Option<bool>; 2] {
         let mut others = PeerSpacePoll::default();
-        ask(&mut others, count, answers);
+        ask(&mut others, count, responses);
         let before = others.go_on(&voters(count), 1);
-        (0..UNANSWERED_MAX).for_each(|_| ask(&mut others, count, answers));
+        (0..MISSED_POLLS_MAX).for_each(|_| ask(&mut others, count, responses));
         [before, others.go_on(&voters(count), 1)]
     }
 
@@ -203,9 +204,9 @@ mod tests {
     #[test]
     fn a_voter_that_was_not_polled_yet_may_still_have_free_space() {
         let mut others = PeerSpacePoll::default();
-        (0..=UNANSWERED_MAX).for_each(|_| ask(&mut others, 2, &[(2, HAS)]));
+        (0..=MISSED_POLLS_MAX).for_each(|_| ask(&mut others, 2, &[(2, HAS)]));
         assert_eq!(others.go_on(&voters(4), 1), None);
-        (0..=UNANSWERED_MAX).for_each(|_| ask(&mut others, 4, &[(2, HAS)]));
+        (0..=MISSED_POLLS_MAX).for_each(|_| ask(&mut others, 4, &[(2, HAS)]));
         assert_eq!(others.go_on(&voters(4), 1), Some(false));
     }
 
@@ -213,7 +214,7 @@ mod tests {
     fn a_response_is_valid_until_the_next_one_or_for_a_fixed_number_of_polls() {
         let mut others = PeerSpacePoll::default();
         ask(&mut others, 3, &[(2, HAS), (3, HAS)]);
-        (0..UNANSWERED_MAX).for_each(|_| ask(&mut others, 3, &[]));
+        (0..MISSED_POLLS_MAX).for_each(|_| ask(&mut others, 3, &[]));
         assert_eq!((others.go_on(&voters(3), 1), others.know_alarm()), (Some(true), false));
         ask(&mut others, 3, &[]);
         assert_eq!(others.go_on(&voters(3), 1), Some(false));
@@ -223,30 +224,30 @@ mod tests {
         assert!(!others.know_alarm(), "it is no longer a member");
     }
 
-    fn answering(membership: &Membership) -> ResponderState<'_> {
+    fn responder(membership: &Membership) -> ResponderState<'_> {
         ResponderState { is_full: false, is_fenced: false, alarm_raised: false, membership, hears: None }
     }
 
     #[test]
     fn a_member_that_is_still_catching_up_reports_free_space() {
         // It may not serve clients yet, but that does not matter here.
-        let (membership, mut answers) = (voters(3), SpaceResponder::default());
-        let joins = answering(&membership);
-        assert_eq!(answers.answer(0, 1, joins), HAS);
-        assert!(!answers.answer(0, 1, ResponderState { is_full: true, ..joins }).has_room);
-        assert!(!answers.answer(0, 1, ResponderState { is_fenced: true, ..joins }).has_room, "it stores nothing");
+        let (membership, mut responses) = (voters(3), SpaceResponder::default());
+        let joins = responder(&membership);
+        assert_eq!(responses.answer(0, 1, joins), HAS);
+        assert!(!responses.answer(0, 1, ResponderState { is_full: true, ..joins }).has_room);
+        assert!(!responses.answer(0, 1, ResponderState { is_fenced: true, ..joins }).has_room, "it stores nothing");
     }
 
     #[test]
     fn a_leader_continues_with_a_reachable_majority_whose_disks_are_not_full() {
-        let (membership, mut answers) = (voters(3), SpaceResponder::default());
+        let (membership, mut responses) = (voters(3), SpaceResponder::default());
         let [all, two] = [BTreeSet::from([1, 2, 3]), BTreeSet::from([1, 2])];
-        let leads = |hears| ResponderState { hears: Some(hears), ..answering(&membership) };
-        assert_eq!(answers.answer(0, 1, leads(&all)), GOES_ON);
-        assert_eq!(answers.answer(0, 1, leads(&two)), HAS, "the third one is gone");
-        assert_eq!(answers.answer(1_000, 3, leads(&all)), HAS, "the disks of both are full");
-        assert_eq!(answers.answer(POLL_EXPIRY_MS, 3, leads(&all)), GOES_ON, "the first one has stopped polling");
+        let leads = |hears| ResponderState { hears: Some(hears), ..responder(&membership) };
+        assert_eq!(responses.answer(0, 1, leads(&all)), GOES_ON);
+        assert_eq!(responses.answer(0, 1, leads(&two)), HAS, "the third one is gone");
+        assert_eq!(responses.answer(1_000, 3, leads(&all)), HAS, "the disks of both are full");
+        assert_eq!(responses.answer(POLL_EXPIRY_MS, 3, leads(&all)), GOES_ON, "the first one has stopped polling");
         let full = ResponderState { is_full: true, ..leads(&all) };
-        assert!(!answers.answer(2 * POLL_EXPIRY_MS, 1, full).goes_on);
+        assert!(!responses.answer(2 * POLL_EXPIRY_MS, 1, full).goes_on);
     }
 }

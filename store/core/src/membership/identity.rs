@@ -35,7 +35,7 @@ impl BootstrapIds {
 
 /// Computes the ids for bootstrapping a cluster of `(name, peer URLs, disk id)` with a token. Member id = first 8 bytes
 /// of sha1(sorted peer URLs joined ∥ token); cluster id = the same hash of the ascending ids as 8-byte big-endian.
-pub fn founding(members: &[(String, Vec<String>, String)], token: &str) -> BootstrapIds {
+pub fn bootstrap_ids(members: &[(String, Vec<String>, String)], token: &str) -> BootstrapIds {
     let mut made: Vec<Member> = members
         .iter()
         .map(|(name, peer_urls, disk_id)| {
@@ -85,7 +85,7 @@ mod tests {
     fn ids_are_those_that_etcd_gives_for_its_default_flags() {
         // What `etcd` without flags prints: member 8e9e05c52164694d of cluster cdf818194e3a8c32.
         let bootstrapped =
-            founding(&[("default".into(), vec!["http://localhost:2380".into()], String::new())], "etcd-cluster");
+            bootstrap_ids(&[("default".into(), vec!["http://localhost:2380".into()], String::new())], "etcd-cluster");
         assert_eq!(format!("{:x}", bootstrapped.cluster_id), "cdf818194e3a8c32");
         assert_eq!(format!("{:x}", bootstrapped.members[0].id), "8e9e05c52164694d");
     }
@@ -95,7 +95,7 @@ mod tests {
         let a = ("a".to_owned(), vec!["http://a:1".to_owned(), "http://a:2".to_owned()], String::new());
         let b = ("b".to_owned(), vec!["http://b:1".to_owned()], String::new());
         let reversed = ("a".to_owned(), a.1.iter().rev().cloned().collect(), String::new());
-        assert_eq!(founding(&[a, b.clone()], "t"), founding(&[b, reversed], "t"));
+        assert_eq!(bootstrap_ids(&[a, b.clone()], "t"), bootstrap_ids(&[b, reversed], "t"));
     }
 
     #[test]

@@ -175,8 +175,8 @@ mod tests {
     #[test]
     fn a_joint_change_is_rejected_below_its_feature_level() {
         let change = proposed(Change::Joint(vec![Change::Promote(4)]));
-        let refused = Refused::FeatureLevel { required: 2, actual: 1 };
-        assert_eq!(cluster().check(&change, 1), Err(refused));
+        let rejected = Refused::FeatureLevel { required: 2, actual: 1 };
+        assert_eq!(cluster().check(&change, 1), Err(rejected));
         assert_eq!(cluster().check(&proposed(Change::Promote(4)), 1), Ok(()));
     }
 }

@@ -136,7 +136,7 @@ impl Error {
     }
 
     /// Whether the error indicates corrupt data. `is_corruption` classifies backend errors.
-    pub fn is_damage(&self, is_corruption: impl FnOnce(&str) -> bool) -> bool {
+    pub fn is_corruption(&self, is_corruption: impl FnOnce(&str) -> bool) -> bool {
         match self {
             Error::Malformed { .. } => true,
             Error::Backend(failed) => is_corruption(&failed.reason),

@@ -194,7 +194,9 @@ impl Node {
     /// raft has messages to send.
     pub(super) fn notify_of_departure(&mut self) -> bool {
         let Some(departure) = self.next_departure() else { return false };
-        if self.replica.role() != Role::Leader || self.replica.tells(departure.index) || self.persists.change_commits()
+        if self.replica.role() != Role::Leader
+            || self.replica.announces(departure.index)
+            || self.persists.change_commits()
         {
             return false;
         }
@@ -208,7 +210,7 @@ impl Node {
         if !overdue && !self.replica.is_known(&departure) {
             return false;
         }
-        self.replica.tell(departure.index);
+        self.replica.announce(departure.index);
         true
     }
 
@@ -229,7 +231,7 @@ impl Node {
         }
         let Some(departure) = self.next_departure() else { return true };
         if self.replica.role() == Role::Leader {
-            return self.replica.tells(departure.index);
+            return self.replica.announces(departure.index);
         }
         !departure.leaving.contains(&self.replica.id()) || self.replica.heard_commit() >= departure.index
     }

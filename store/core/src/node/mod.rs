@@ -366,7 +366,7 @@ impl Node {
             Event::Tick => self.tick(),
             Event::Message(message) => {
                 self.heard.insert(message.from(), self.ticks);
-                if self.has_room_for(&message)
+                if self.has_capacity_for(&message)
                     && let Err(loss) = self.replica.step(message)
                 {
                     effects.push(Effect::End(loss));
@@ -405,7 +405,7 @@ impl Node {
             Event::Flushed { applied, keep_entries } => self.flushed(applied, keep_entries, effects),
             Event::Flush => self.flush.hurry(),
             Event::LogCut { first } => {
-                self.persists.disk_answered(self.ticks);
+                self.persists.disk_responded(self.ticks);
                 self.replica.log_cut(first);
             }
         }

@@ -54,7 +54,7 @@ impl Order {
         self.waiting.iter().filter(|waiting| !waiting.durable).map(|waiting| waiting.bytes).sum()
     }
 
-    pub fn disk_answered(&mut self, tick: u64) {
+    pub fn disk_responded(&mut self, tick: u64) {
         self.progress = tick;
     }
 
@@ -131,7 +131,7 @@ impl Node {
     }
 
     pub(super) fn persisted(&mut self, number: u64, effects: &mut Vec<Effect>) {
-        self.persists.disk_answered(self.ticks);
+        self.persists.disk_responded(self.ticks);
         for waiting in self.persists.waiting.iter_mut().take_while(|waiting| waiting.number <= number) {
             waiting.durable = true;
         }
@@ -161,7 +161,7 @@ impl Node {
             effects.extend(messages.into_iter().map(Effect::Send));
             self.replica.persisted(number);
             if matches!(withheld, Some(Withheld::CommitFrom(_))) {
-                self.replica.tell_commit_again();
+                self.replica.resend_commit();
             }
         }
     }
@@ -181,7 +181,7 @@ fn hide_commit(
         }
         effects.push(Effect::Send(message.clone().without_commit_from(index)));
         // The leader may be waiting for this commit index, so the full message is also sent once it is durable.
-        message.tells_commit_of(index)
+        message.announces_commit_of(index)
     });
     for message in messages {
         if message.goes_without_commit() {

@@ -103,7 +103,7 @@ impl Queue {
         }
     }
 
-    fn has_room_for(&self, proposal: &Proposal) -> bool {
+    fn has_capacity_for(&self, proposal: &Proposal) -> bool {
         self.waiting.len() < QUEUE_ITEMS_MAX && self.bytes + proposal.bytes() <= QUEUE_BYTES_MAX
     }
 
@@ -153,7 +153,7 @@ impl Queue {
 
 impl Node {
     pub(super) fn enqueue(&mut self, proposal: Proposal, effects: &mut Vec<Effect>) {
-        if !self.proposals.has_room_for(&proposal) {
+        if !self.proposals.has_capacity_for(&proposal) {
             effects.push(Effect::Overloaded(proposal.id));
             return;
         }
@@ -213,7 +213,7 @@ impl Node {
         }
         // Accept a prefix, because a busy leader may never have space for all of them.
         let mut proposals = proposals.into_iter().peekable();
-        while let Some(proposal) = proposals.next_if(|proposal| self.proposals.has_room_for(proposal)) {
+        while let Some(proposal) = proposals.next_if(|proposal| self.proposals.has_capacity_for(proposal)) {
             self.proposals.push_back(self.until_ms(&proposal), proposal);
         }
         let proposals: Vec<Proposal> = proposals.collect();
@@ -304,7 +304,7 @@ impl Node {
             }
             passed += 1;
         }
-        let mut batch = BatchBuilder::with_room(bytes);
+        let mut batch = BatchBuilder::with_capacity(bytes);
         match self.commit_time_ms {
             Some(unix_ms) => {
                 batch.push(&Command::stamp(unix_ms));

@@ -99,7 +99,7 @@ impl Node {
 
     /// Whether to accept a message. If its entries exceed the backlog limits, it is dropped as if it were lost on the
     /// network.
-    pub(super) fn has_room_for(&self, message: &Message) -> bool {
+    pub(super) fn has_capacity_for(&self, message: &Message) -> bool {
         let is_stuck = self.space.full || self.apply.is_halted();
         let persists_max = if is_stuck { PERSISTS_FULL_MAX } else { PERSISTS_MAX };
         !message.has_entries()

@@ -19,7 +19,7 @@ impl Replica {
     }
 
     /// Broadcasts the commit index now, because earlier messages withheld it.
-    pub fn tell_commit_again(&mut self) {
+    pub fn resend_commit(&mut self) {
         self.commit_deferred = true;
         self.announce_commit();
     }

@@ -64,12 +64,12 @@ impl Replica {
     }
 
     /// Whether this leader may announce the commit of the change at `index` to the removed voters.
-    pub fn tells(&self, index: Index) -> bool {
+    pub fn announces(&self, index: Index) -> bool {
         self.announced >= index
     }
 
     /// Announces the commit of the change at `index` to all voters, including the removed ones.
-    pub fn tell(&mut self, index: Index) {
+    pub fn announce(&mut self, index: Index) {
         self.announced = self.announced.max(index);
         self.node.raft.ping();
     }
@@ -82,16 +82,16 @@ impl Replica {
     /// Accepts the commit index in a vote rejection even if the voter is in an earlier term; raft would drop that
     /// message. A removed voter rejects a candidate with a shorter log, and does not campaign itself. If no other
     /// member knows of the commit, this is the only way for the others to learn of it.
-    pub(super) fn hear_refusal(&self, message: &mut eraftpb::Message) {
+    pub(super) fn on_rejection(&self, message: &mut eraftpb::Message) {
         if message.get_msg_type() == MessageType::MsgRequestPreVoteResponse && message.reject {
             message.term = message.term.max(self.term());
         }
     }
 
     pub(super) fn hear_commit(&mut self, kind: MessageType, term: u64, commit: Index) {
-        let tells = matches!(kind, MessageType::MsgAppend | MessageType::MsgHeartbeat);
+        let announces = matches!(kind, MessageType::MsgAppend | MessageType::MsgHeartbeat);
         // Ignore a former leader: entries that it did not commit itself may have been replaced.
-        if tells && term >= self.term() {
+        if announces && term >= self.term() {
             self.heard_commit = self.heard_commit.max(commit);
         }
     }
@@ -123,8 +123,8 @@ impl Replica {
         let Some(index) = store.first_change_above(self.announced.max(self.node.raft.raft_log.applied)) else { return };
         let Some(departure) = store.change_at(index).and_then(|entry| self.departure(&entry)) else { return };
         for message in messages {
-            let tells = matches!(message.get_msg_type(), MessageType::MsgAppend | MessageType::MsgHeartbeat);
-            if tells && departure.leaving.contains(&message.to) {
+            let announces = matches!(message.get_msg_type(), MessageType::MsgAppend | MessageType::MsgHeartbeat);
+            if announces && departure.leaving.contains(&message.to) {
                 message.commit = message.commit.min(index - 1);
             }
         }

@@ -141,8 +141,8 @@ impl Replica {
     /// response must not reach raft, which would count the follower for entries that it never receives.
     pub(super) fn is_ahead(&mut self, message: &Message) -> bool {
         let kind = message.get_msg_type();
-        let answers = matches!(kind, MessageType::MsgAppendResponse | MessageType::MsgHeartbeatResponse);
-        if !answers || self.role() != Role::Leader || message.term != self.term() {
+        let responses = matches!(kind, MessageType::MsgAppendResponse | MessageType::MsgHeartbeatResponse);
+        if !responses || self.role() != Role::Leader || message.term != self.term() {
             return false;
         }
         let has = if message.reject { message.commit } else { message.commit.max(message.index) };

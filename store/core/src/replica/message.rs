@@ -86,7 +86,7 @@ impl Message {
     }
 
     /// Whether it reports the entry at `index` as committed.
-    pub fn tells_commit_of(&self, index: Index) -> bool {
+    pub fn announces_commit_of(&self, index: Index) -> bool {
         self.0.commit >= index
     }
 

@@ -305,14 +305,14 @@ impl Replica {
         self.node.raft.prs().iter().map(of).collect()
     }
 
-    /// The first entry that any follower for which `answers` is true may still need from this leader; one above the
+    /// The first entry that any follower for which `responds` is true may still need from this leader; one above the
     /// last entry if none needs any. A follower that is receiving a snapshot will need the entries after it.
-    pub fn log_wanted_from(&self, answers: impl Fn(MemberId) -> bool) -> Index {
+    pub fn log_wanted_from(&self, responds: impl Fn(MemberId) -> bool) -> Index {
         let after = self.last_index() + 1;
         if self.role() != Role::Leader {
             return after;
         }
-        let others = self.node.raft.prs().iter().filter(|(id, _)| **id != self.id() && answers(**id));
+        let others = self.node.raft.prs().iter().filter(|(id, _)| **id != self.id() && responds(**id));
         others.map(|(_, progress)| progress.matched.max(progress.pending_snapshot) + 1).min().unwrap_or(after)
     }
 
@@ -399,12 +399,12 @@ impl Replica {
         }
         self.hear_commit(message.get_msg_type(), message.term, message.commit);
         self.distrust(&mut message);
-        self.hear_refusal(&mut message);
-        if self.is_ahead(&message) || !self.hear_answer(&message) || self.is_for_worse_candidate(&message) {
+        self.on_rejection(&mut message);
+        if self.is_ahead(&message) || !self.on_response(&message) || self.is_for_worse_candidate(&message) {
             return Ok(());
         }
         self.drop_former_request(&message);
-        self.answer_heartbeat(&message);
+        self.respond_to_heartbeat(&message);
         self.advance(|replica| replica.step_asked(message));
         self.overwrite_election_timeout();
         Ok(())

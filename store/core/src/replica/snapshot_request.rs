@@ -68,7 +68,7 @@ impl Replica {
 
     /// Inspects a follower's response to this leader. Returns false for a request that was already served, which must
     /// not reach raft.
-    pub(super) fn hear_answer(&mut self, message: &Message) -> bool {
+    pub(super) fn on_response(&mut self, message: &Message) -> bool {
         if self.role() != Role::Leader || message.get_msg_type() != MessageType::MsgAppendResponse {
             return true;
         }
@@ -99,7 +99,7 @@ impl Replica {
 
     /// Responds to a heartbeat while a snapshot is requested. Raft would respond only with the request, which the
     /// leader accepts neither as a read confirmation nor as a sign of liveness.
-    pub(super) fn answer_heartbeat(&mut self, message: &Message) {
+    pub(super) fn respond_to_heartbeat(&mut self, message: &Message) {
         let raft = &mut self.node.raft;
         let waits = raft.state == StateRole::Follower && raft.pending_request_snapshot != INVALID_INDEX;
         if !waits || message.get_msg_type() != MessageType::MsgHeartbeat {

@@ -56,7 +56,7 @@ struct Log {
     /// State after each group, by number.
     history: Vec<Model>,
     /// (segment, start offset, end offset) of each group.
-    places: Vec<(usize, usize, usize)>,
+    positions: Vec<(usize, usize, usize)>,
 }
 
 const SEGMENT_BYTES: usize = 1 << 14;
@@ -99,7 +99,7 @@ impl Log {
             last: (0, 0),
             model: Model::new(),
             history: vec![Model::new()],
-            places: Vec::new(),
+            positions: Vec::new(),
         };
         log.roll(recycled);
         log
@@ -138,7 +138,7 @@ impl Log {
         assert_eq!(locations.len(), entries.len());
         let segment = self.segments.len() - 1;
         self.segments[segment].1[offset..offset + out.len()].copy_from_slice(&out);
-        self.places.push((segment, offset, offset + out.len()));
+        self.positions.push((segment, offset, offset + out.len()));
         self.model.apply(group);
         let last = self.model.entries.last().map(|entry| (entry.index, entry.term));
         let marker = self.model.marker.as_ref().map(|marker| (marker.meta.index, marker.meta.term));
@@ -255,7 +255,7 @@ proptest! {
     #[test]
     fn a_last_group_with_any_part_missing_is_dropped_whole(seeds in seeds(), recycled: bool, parts: u64, size in 1usize..600) {
         let mut log = log_of(&seeds, recycled);
-        let (segment, start, end) = *log.places.last().expect("one group at least");
+        let (segment, start, end) = *log.positions.last().expect("one group at least");
         let before = if recycled { stale() } else { vec![0; SEGMENT_BYTES] };
         let mut lost = false;
         for (part, at) in (start..end).step_by(size).enumerate() {
@@ -279,7 +279,7 @@ proptest! {
         let segment = offset / SEGMENT_BYTES;
         offset %= SEGMENT_BYTES;
         log.segments[segment].1[offset] ^= 1 << bit;
-        let in_last = log.places.last().is_some_and(|&(s, start, end)| s == segment && (start..end).contains(&offset));
+        let in_last = log.positions.last().is_some_and(|&(s, start, end)| s == segment && (start..end).contains(&offset));
         match log.scan() {
             Err(error) => prop_assert!(!in_last || matches!(error, Error::Short { .. }), "{error}"),
             Ok(scanned) => {
@@ -296,7 +296,7 @@ proptest! {
         let last = log.segments.len() - 1;
         let cut = at.index(SEGMENT_BYTES);
         log.segments[last].1.truncate(cut);
-        let whole = log.places.iter().filter(|&&(segment, _, end)| segment < last || end <= cut).count();
+        let whole = log.positions.iter().filter(|&&(segment, _, end)| segment < last || end <= cut).count();
         match log.scan() {
             Ok(scanned) => prop_assert_eq!(log.read(&scanned), log.history[whole].clone()),
             Err(error) => prop_assert!(cut < SEGMENT_START_BYTES || matches!(error, Error::Short { .. }), "{error}"),
@@ -307,7 +307,7 @@ proptest! {
 #[test]
 fn a_bad_group_before_a_later_one_is_corruption_that_names_file_and_offset() {
     let mut log = simple(5);
-    let (_, start, end) = log.places[2];
+    let (_, start, end) = log.positions[2];
     log.segments[0].1[end - 10] ^= 4;
     let Err(Error::Corrupt { file, offset, fault, later }) = log.scan() else { panic!("{:?}", log.scan()) };
     assert_eq!((file, later), (log.segments[0].0, 4));
@@ -318,8 +318,9 @@ fn a_bad_group_before_a_later_one_is_corruption_that_names_file_and_offset() {
 #[test]
 fn a_bad_group_at_the_end_of_an_older_segment_is_corruption() {
     let mut log = simple(200);
-    let rolled = log.places.iter().position(|place| place.0 == 1).expect("200 groups fill more than one segment");
-    let (segment, _, end) = log.places[rolled - 1];
+    let rolled =
+        log.positions.iter().position(|position| position.0 == 1).expect("200 groups fill more than one segment");
+    let (segment, _, end) = log.positions[rolled - 1];
     log.segments[segment].1[end - 10] ^= 1;
     let error = log.scan().expect_err("the next segment was begun after the group was durable");
     assert!(matches!(error, Error::Corrupt { .. }), "{error}");
@@ -395,7 +396,7 @@ fn a_hint_raises_the_hinted_commit_only_and_a_bad_one_is_ignored() {
 #[test]
 fn a_bad_last_group_before_a_hint_is_corruption_that_names_file_and_offset() {
     let mut log = simple(5);
-    let (file, &(_, start, end)) = (log.segments[0].0, log.places.last().expect("five groups"));
+    let (file, &(_, start, end)) = (log.segments[0].0, log.positions.last().expect("five groups"));
     let mut hint = Vec::new();
     encode_hint(&log.tail, 5, &mut hint);
     log.segments[0].1[end..end + hint.len()].copy_from_slice(&hint);
@@ -420,7 +421,7 @@ fn a_bad_last_group_before_a_bad_hint_or_an_older_one_is_a_torn_tail() {
     let mut older = Vec::new();
     encode_hint(&log.tail, 4, &mut older);
     log.append(&Owned { commit: 4, hard_state: None, entries: vec![entry(5, 1, b"five")], marker: None }, false);
-    let (_, start, end) = log.places[4];
+    let (_, start, end) = log.positions[4];
     let mut newer = Vec::new();
     encode_hint(&log.tail, 5, &mut newer);
     newer[20] ^= 1;

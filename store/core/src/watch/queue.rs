@@ -21,7 +21,7 @@ const CAPACITY_KEPT: usize = 16;
 pub struct Queue {
     messages: VecDeque<Message>,
     bytes: usize,
-    answers: usize,
+    responses: usize,
     /// The client has read a fragment of a message, but not the final one. The remaining fragments are next in the
     /// queue.
     is_within_message: bool,
@@ -34,7 +34,7 @@ fn is_response(message: &Message) -> bool {
 impl Queue {
     pub fn push(&mut self, message: Message) {
         self.bytes += message.charge();
-        self.answers += usize::from(is_response(&message));
+        self.responses += usize::from(is_response(&message));
         if self.messages.capacity() == 0 {
             // Most clients have only one message queued, and the deque would otherwise hold four slots for the life of
             // the stream.
@@ -46,7 +46,7 @@ impl Queue {
     pub fn pop(&mut self) -> Option<Message> {
         let message = self.messages.pop_front()?;
         self.bytes -= message.charge();
-        self.answers -= usize::from(is_response(&message));
+        self.responses -= usize::from(is_response(&message));
         self.is_within_message = message.head.fragment;
         if self.messages.is_empty() && self.messages.capacity() > CAPACITY_KEPT {
             self.messages.shrink_to(CAPACITY_KEPT);
@@ -104,12 +104,12 @@ impl Queue {
         self.messages.iter().map(|message| message.events.len()).sum()
     }
 
-    pub fn has_room(&self) -> bool {
+    pub fn has_capacity(&self) -> bool {
         self.bytes < WAITING_BYTES_MAX
     }
 
     pub fn takes_requests(&self) -> bool {
-        self.answers < WAITING_RESPONSES_MAX
+        self.responses < WAITING_RESPONSES_MAX
     }
 }
 
@@ -134,7 +134,7 @@ mod tests {
         all.iter().cloned().for_each(|message| queue.push(message));
         assert_eq!(queue.purge(1), 2);
         assert_eq!((queue.pop(), queue.pop(), queue.pop()), (Some(all[1].clone()), Some(all[2].clone()), None));
-        assert_eq!((queue.bytes, queue.answers), (0, 0));
+        assert_eq!((queue.bytes, queue.responses), (0, 0));
     }
 
     #[test]
@@ -168,9 +168,9 @@ mod tests {
     fn a_full_queue_accepts_events_again_once_the_client_has_read() {
         let mut queue = Queue::default();
         queue.push(message(1, false, WAITING_BYTES_MAX));
-        assert!(!queue.has_room() && queue.takes_requests());
+        assert!(!queue.has_capacity() && queue.takes_requests());
         queue.pop();
-        assert!(queue.has_room());
+        assert!(queue.has_capacity());
         (0..WAITING_RESPONSES_MAX).for_each(|_| queue.push(message(1, true, 0)));
         assert!(!queue.takes_requests());
     }

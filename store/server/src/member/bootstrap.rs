@@ -83,7 +83,7 @@ pub async fn found(
         .iter()
         .map(|member| (member.name.clone(), member.peer_urls.iter().map(ToString::to_string).collect(), String::new()))
         .collect();
-    let ids = membership::founding(&named, token);
+    let ids = membership::bootstrap_ids(&named, token);
     let own = ids.by_name(&config.name).expect("validation ensures that this member is in the list");
     let (began, mut warnings) = (Instant::now(), RateLimit::default());
     loop {

@@ -302,7 +302,7 @@ impl Lifecycle {
         let disk_id = self.check_disk(disk_id)?;
         let token = owner.uid.clone();
         let members = [(name.to_owned(), peer_urls, disk_id)];
-        let ids = membership::founding(&members, &token);
+        let ids = membership::bootstrap_ids(&members, &token);
         if ids.cluster_id != expected_cluster_id {
             return Err(Refused::ClusterId { expected: expected_cluster_id, actual: ids.cluster_id });
         }
@@ -423,7 +423,7 @@ pub fn bind_bootstrapped(
     name: &str,
     owner: Option<Owner>,
 ) -> Result<Identity, datadir::Error> {
-    let ids = membership::founding(members, token);
+    let ids = membership::bootstrap_ids(members, token);
     let own = ids.by_name(name).expect("the caller checked that this member is in the list");
     let identity = Identity { cluster_id: ids.cluster_id, member_id: own.id, name: name.to_owned() };
     let seeds = ids

@@ -44,7 +44,7 @@ pub(super) fn run(arguments: &Arguments, output: &mut Output) -> Result<(), Erro
     let mut machine = Machine::open(&database.live())?;
     for index in 1..=arguments.total {
         let id = CommandId { counter: index, ..Default::default() };
-        let mut entry = BatchBuilder::with_room(0);
+        let mut entry = BatchBuilder::with_capacity(0);
         entry.push(&Command::anonymous(id, request(arguments)));
         let entry = entry.finish();
         let (started, view) = (Instant::now(), database.live());

@@ -23,7 +23,7 @@ pub async fn found(member: &Member) -> admin::FoundResponse {
 
 fn found_request(member: &Member, disk_id: &str) -> admin::FoundRequest {
     let named = (member.name.clone(), vec![member.peer_url()], disk_id.to_owned());
-    let expected = membership::founding(&[named], OWNER);
+    let expected = membership::bootstrap_ids(&[named], OWNER);
     admin::FoundRequest {
         owner_uid: OWNER.to_owned(),
         owner_name: "default/main".to_owned(),
@@ -218,7 +218,7 @@ async fn refusals_name_what_is_wrong() {
     a.until(|state| state.role() == Role::Leader).await;
     let other = admin::FoundRequest { peer_urls: vec!["http://127.0.0.1:1".into()], ..good };
     let named = (other.member_name.clone(), other.peer_urls.clone(), disk_id);
-    let expected_cluster_id = membership::founding(&[named], OWNER).cluster_id;
+    let expected_cluster_id = membership::bootstrap_ids(&[named], OWNER).cluster_id;
     let other = admin::FoundRequest { expected_cluster_id, ..other };
     let status = a.admin().found(authorized(other)).await.unwrap_err();
     assert_eq!(status.code(), Code::FailedPrecondition, "{status}");

@@ -69,12 +69,12 @@ fn newer_commands_in_flight_during_a_downgrade_are_rejected() {
 fn a_rejected_downgrade_names_the_feature_that_the_older_version_lacks() {
     let mut store = current();
     let auth = |change| Request::Auth(change);
-    let refused = |store: &mut Store| {
+    let rejected = |store: &mut Store| {
         let reason = newer_in_use(store.machine.auth(), store.machine.membership());
         let before = store.machine.feature_level();
-        let answer = store.apply_for(&Caller::MEMBER, to("3.6.0"));
+        let response = store.apply_for(&Caller::MEMBER, to("3.6.0"));
         assert_eq!(
-            (answer.err(), store.machine.downgrade()),
+            (response.err(), store.machine.downgrade()),
             (reason.map(|text| ApiError::Unmapped(text.into())), None)
         );
         assert_eq!(store.machine.feature_level(), before);
@@ -85,13 +85,13 @@ fn a_rejected_downgrade_names_the_feature_that_the_older_version_lacks() {
     let grant = pb::AuthUserGrantRoleRequest { user: "root".into(), role: "root".into() };
     store.apply(auth(Change::AuthUserGrantRole(grant))).unwrap();
     store.apply(auth(Change::AuthEnable(pb::AuthEnableRequest {}))).unwrap();
-    assert!(refused(&mut store).contains("authentication is on"));
+    assert!(rejected(&mut store).contains("authentication is on"));
 
     let mut store = current();
     let member = |id| Member { id, peer_urls: vec![format!("http://p{id}:2380")], ..Default::default() };
     change(&mut store, Members::AddVoter(member(1)));
     change(&mut store, Members::Joint(vec![Members::AddVoter(member(2)), Members::AddVoter(member(3))]));
-    assert!(refused(&mut store).contains("joint membership change"));
+    assert!(rejected(&mut store).contains("joint membership change"));
     change(&mut store, Members::Leave);
     store.apply(to("3.6.0")).unwrap();
 }

@@ -132,19 +132,19 @@ fn revisions_are_bumped_and_marked_compacted_on_request() {
 fn malformed_etcd_rows_are_rejected_with_their_bucket_and_key() {
     let key = |main: i64| [&main.to_be_bytes()[..], b"_", &[0; 8]].concat();
     let kv = KeyValue { key: "k".into(), create_revision: 2, mod_revision: 2, version: 1, ..Default::default() };
-    let refused =
+    let rejected =
         |key: Vec<u8>, value: Vec<u8>| match adopt_rows(-1, &vec![], &vec![(key, value)], 1, Adopted::default()) {
             Err(error @ AdoptError::Malformed { .. }) => error.to_string(),
             Err(error) => panic!("{error}"),
             Ok(_) => panic!("it was taken"),
         };
-    assert!(refused(vec![1; 3], vec![]).contains("010101"));
+    assert!(rejected(vec![1; 3], vec![]).contains("010101"));
     for main in [0, -1, i64::MAX] {
-        assert!(refused(key(main), kv.encode_to_vec()).contains("not a revision"));
+        assert!(rejected(key(main), kv.encode_to_vec()).contains("not a revision"));
     }
-    assert!(refused(key(3), kv.encode_to_vec()).contains("contradict"));
-    assert!(refused(key(2), vec![0xff; 9]).contains("not a KeyValue"));
-    assert!(refused(key(2), KeyValue { key: Bytes::new(), ..kv.clone() }.encode_to_vec()).contains("no key"));
+    assert!(rejected(key(3), kv.encode_to_vec()).contains("contradict"));
+    assert!(rejected(key(2), vec![0xff; 9]).contains("not a KeyValue"));
+    assert!(rejected(key(2), KeyValue { key: Bytes::new(), ..kv.clone() }.encode_to_vec()).contains("no key"));
     let mut store = Store::new();
     store.apply(put("k", "")).unwrap();
     assert_eq!(
@@ -152,8 +152,8 @@ fn malformed_etcd_rows_are_rejected_with_their_bucket_and_key() {
         store.get("k")
     );
     let twice = vec![(key(2), kv.encode_to_vec()), ([&key(2)[..], b"t"].concat(), kv.encode_to_vec())];
-    let refused_twice = adopt_rows(-1, &vec![], &twice, 1, Adopted::default()).err().unwrap().to_string();
-    assert!(refused_twice.contains("another change"), "{refused_twice}");
+    let rejected_twice = adopt_rows(-1, &vec![], &twice, 1, Adopted::default()).err().unwrap().to_string();
+    assert!(rejected_twice.contains("another change"), "{rejected_twice}");
     let lease = leasepb::Lease { id: 3, ttl: 9, remaining_ttl: 0 }.encode_to_vec();
     assert!(adopt_rows(-1, &vec![(4i64.to_be_bytes().to_vec(), lease)], &vec![], 1, Adopted::default()).is_err());
 }

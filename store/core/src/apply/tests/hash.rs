@@ -51,11 +51,11 @@ fn the_hash_does_not_depend_on_the_limit_of_superseded_revisions() {
 
 #[test]
 fn the_last_ten_compaction_hashes_are_kept_by_revision() {
-    let mut witness = CompactionHashes::default();
+    let mut hashes = CompactionHashes::default();
     let hash = |revision: i64| HashKv { hash: 7, compact_revision: revision - 1, hash_revision: revision };
     for revision in [20, 5, 6, 7, 8, 9, 10, 11, 12, 13, 14, 3] {
-        witness.keep(hash(revision));
+        hashes.keep(hash(revision));
     }
-    assert_eq!([3, 5, 6].map(|revision| witness.at(revision)), [None, None, Some(hash(6))]);
-    assert_eq!([20, 21].map(|revision| witness.at(revision)), [Some(hash(20)), None]);
+    assert_eq!([3, 5, 6].map(|revision| hashes.at(revision)), [None, None, Some(hash(6))]);
+    assert_eq!([20, 21].map(|revision| hashes.at(revision)), [Some(hash(20)), None]);
 }

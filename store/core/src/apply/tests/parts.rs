@@ -215,7 +215,7 @@ fn revoking_a_lease_and_deleting_a_range_stay_within_the_memory_limit_for_any_nu
 }
 
 /// Commit 7852fcb knows these kinds of configuration rows, and rejects any other between `i` and `s`.
-fn is_refused_by_released_versions(rows: &Memory) -> bool {
+fn is_rejected_by_released_versions(rows: &Memory) -> bool {
     let known = |key: &[u8]| matches!(key, [b'i' | b'j'] | [b'm' | b'r', ..]);
     rows.rows(Family::Members).any(|(key, _)| (&b"i"[..]..&b"s"[..]).contains(&&key[..]) && !known(key))
 }
@@ -223,12 +223,12 @@ fn is_refused_by_released_versions(rows: &Memory) -> bool {
 #[test]
 fn versions_that_cannot_undo_a_partial_turn_reject_it_until_it_is_undone_or_finished() {
     let mut store = leased(EACH_KEY_ALONE);
-    assert!(!is_refused_by_released_versions(&store.rows()));
+    assert!(!is_rejected_by_released_versions(&store.rows()));
     let (_, parts) = store.turn(&[vec![delete("k0000", "k0001")]]);
     let (first, last) = (parts[0].clone(), parts[parts.len() - 1].clone());
-    assert!(is_refused_by_released_versions(&first) && is_refused_by_released_versions(&last));
-    assert!(!is_refused_by_released_versions(&undone(last, 100)));
-    assert!(!is_refused_by_released_versions(&store.rows()));
+    assert!(is_rejected_by_released_versions(&first) && is_rejected_by_released_versions(&last));
+    assert!(!is_rejected_by_released_versions(&undone(last, 100)));
+    assert!(!is_rejected_by_released_versions(&store.rows()));
 }
 
 /// Records how far `log` was scanned.
@@ -297,13 +297,13 @@ fn a_response_over_the_memory_limit_is_an_error_and_the_next_response_succeeds()
     });
     let read = |key, end| Request::Txn(txn(vec![], vec![op_put("x", "y"), op_range(key, end)], vec![]));
     let (applied, _) = store.turn(&[vec![read("k", "l"), read("k1", ""), with_previous]]);
-    let answers: Vec<_> = applied.outcomes.into_iter().map(|outcome| outcome.result).collect();
-    let Err(lost) = &answers[0] else { panic!("{:?}", answers[0]) };
+    let responses: Vec<_> = applied.outcomes.into_iter().map(|outcome| outcome.result).collect();
+    let Err(lost) = &responses[0] else { panic!("{:?}", responses[0]) };
     assert!(lost.message().contains("was applied") && lost.message().contains("2000 bytes"), "{lost}");
-    let Ok(Response::Txn(reported)) = &answers[1] else { panic!("{:?}", answers[1]) };
+    let Ok(Response::Txn(reported)) = &responses[1] else { panic!("{:?}", responses[1]) };
     assert!(matches!(&reported.responses[1].response,
         Some(quorate_api::etcdserverpb::response_op::Response::ResponseRange(range)) if range.kvs.len() == 1));
-    assert!(answers[2].is_err());
+    assert!(responses[2].is_err());
     assert_eq!(store.rows().rows(Family::Keys).count(), 2, "all of them were carried out");
 }
 
@@ -313,13 +313,13 @@ fn another_members_command_reads_nothing_for_its_response_and_makes_the_same_cha
         store.turn(&[vec![put("k", "v")]]);
         let applied =
             store.turn(&[vec![Request::Txn(txn(vec![], vec![op_range("k", ""), op_delete("k", "")], vec![]))]]).0;
-        let Ok(Response::Txn(answer)) = applied.outcomes[0].result.clone() else { panic!("{applied:?}") };
-        (answer, store.rows())
+        let Ok(Response::Txn(response)) = applied.outcomes[0].result.clone() else { panic!("{applied:?}") };
+        (response, store.rows())
     };
     let (mut here, mut elsewhere) = (Parted::new(EACH_KEY_ALONE), Parted::new(EACH_KEY_ALONE));
     here.limits.answers_to = Some((1, 1));
     elsewhere.limits.answers_to = Some((2, 1));
-    let ((reported, rows), (untold, same)) = (entries(&mut here), entries(&mut elsewhere));
+    let ((reported, rows), (unreported, same)) = (entries(&mut here), entries(&mut elsewhere));
     assert_eq!(rows, same);
-    assert_ne!(reported, untold, "only one of them read the key");
+    assert_ne!(reported, unreported, "only one of them read the key");
 }

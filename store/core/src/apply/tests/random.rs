@@ -41,13 +41,13 @@ fn lease() -> impl Strategy<Value = i64> {
 }
 
 /// A position between the first revision and slightly above the newest, resolved when it is used.
-type Place = (u8, i64);
+type Position = (u8, i64);
 
-fn place() -> impl Strategy<Value = Place> {
+fn position() -> impl Strategy<Value = Position> {
     (0u8..=100, prop_oneof![3 => Just(0i64), 1 => -1i64..=2])
 }
 
-fn resolve((percent, offset): Place, newest: i64) -> i64 {
+fn resolve((percent, offset): Position, newest: i64) -> i64 {
     newest * i64::from(percent) / 100 + offset
 }
 
@@ -136,7 +136,7 @@ fn txn(nested: bool) -> BoxedStrategy<pb::TxnRequest> {
 #[derive(Debug, Clone)]
 pub(super) enum Step {
     Request(Request),
-    Compact(Place),
+    Compact(Position),
 }
 
 fn step() -> impl Strategy<Value = Step> {
@@ -149,7 +149,7 @@ fn step() -> impl Strategy<Value = Step> {
             Step::Request(Request::LeaseGrant(pb::LeaseGrantRequest { ttl: 9, id }))
         }),
         1 => lease().prop_map(|id| Step::Request(Request::LeaseRevoke { id, expiry: None })),
-        1 => place().prop_map(Step::Compact),
+        1 => position().prop_map(Step::Compact),
     ]
 }
 
@@ -168,8 +168,8 @@ pub(super) fn run(store: &mut Store, model: &mut Model, turn: &[Vec<Step>]) -> V
         for step in steps {
             let request = match step {
                 Step::Request(request) => request.clone(),
-                Step::Compact(place) => Request::Compact(pb::CompactionRequest {
-                    revision: resolve(*place, model.revision),
+                Step::Compact(position) => Request::Compact(pb::CompactionRequest {
+                    revision: resolve(*position, model.revision),
                     physical: false,
                 }),
             };
@@ -185,8 +185,8 @@ pub(super) fn run(store: &mut Store, model: &mut Model, turn: &[Vec<Step>]) -> V
     let keys_before = keys(store);
     let applied = store.turn(entries.clone());
     assert_eq!(keys(store), keys_before + applied.keys_change);
-    let answers: Vec<_> = applied.outcomes.into_iter().map(|outcome| outcome.result).collect();
-    assert_eq!(answers, expected);
+    let responses: Vec<_> = applied.outcomes.into_iter().map(|outcome| outcome.result).collect();
+    assert_eq!(responses, expected);
     assert_eq!(store.state(), State { revision: model.revision, compact_revision: model.compacted });
     assert_eq!(store.machine.size_in_use_bytes(), BASE_BYTES + model.bytes());
     let again = mvcc::events(&store.rows, Revision::new(0, 0), i64::MAX - 1, EVERYTHING);

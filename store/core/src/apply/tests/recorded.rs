@@ -21,7 +21,7 @@ const OPS_MAX: usize = 128;
 #[test]
 fn every_response_matches_etcds() {
     let mut store = Store::new();
-    let mut witness = mvcc::CompactionHashes::default();
+    let mut compaction_hashes = mvcc::CompactionHashes::default();
     let (mut hashes, mut listed) = (0, 0);
     let recorded = match std::env::var_os("QUORATE_RECORDED") {
         Some(file) => std::fs::read_to_string(file).unwrap(),
@@ -32,7 +32,7 @@ fn every_response_matches_etcds() {
         let mut part = || parts.next().unwrap();
         let (kind, request) = (part(), unhex(part()));
         let expected = match (part(), part()) {
-            ("ok", answer) => Ok(unhex(answer)),
+            ("ok", reply) => Ok(unhex(reply)),
             (_, text) => Err(text.to_owned()),
         };
         let line = line + 1;
@@ -88,13 +88,13 @@ fn every_response_matches_etcds() {
                     other => panic!("{other:?}"),
                 };
                 let hash = mvcc::hash_compaction(&store.rows, previous, revision).map_err(for_client)?;
-                witness.keep(hash);
+                compaction_hashes.keep(hash);
                 store.sweep(7);
                 Ok(response)
             }),
             "hash" => check(line, request, expected, |request: pb::HashKvRequest| {
                 hashes += 1;
-                let hash = match witness.at(request.revision) {
+                let hash = match compaction_hashes.at(request.revision) {
                     Some(hash) => {
                         listed += 1;
                         hash
@@ -141,15 +141,15 @@ fn check<Q, A>(
     line: usize,
     request: Bytes,
     expected: Result<Bytes, String>,
-    answer: impl FnOnce(Q) -> Result<A, ApiError>,
+    response: impl FnOnce(Q) -> Result<A, ApiError>,
 ) where
     Q: Message + Default + Clone + Debug,
     A: Message + Default + PartialEq + Debug,
 {
     let request = Q::decode(request).unwrap();
-    let expected = expected.map(|answer| A::decode(answer).unwrap());
-    let answer = answer(request.clone()).map_err(|error| error.to_string());
-    assert_eq!(answer, expected, "line {line}: {request:?}");
+    let expected = expected.map(|response| A::decode(response).unwrap());
+    let response = response(request.clone()).map_err(|error| error.to_string());
+    assert_eq!(response, expected, "line {line}: {request:?}");
 }
 
 fn unhex(text: &str) -> Bytes {

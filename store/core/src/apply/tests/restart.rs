@@ -101,10 +101,10 @@ fn membership_attributes_and_feature_level_are_part_of_the_state() {
     assert_eq!(applied.change.unwrap().result, Ok(expected.clone()));
     assert!(applied.members_changed);
     change(&mut store, 2, Change::AddLearner(member(2)));
-    let refused = change(&mut store, 3, Change::AddLearner(member(3)));
+    let rejected = change(&mut store, 3, Change::AddLearner(member(3)));
     let too_many = Refused::Api(quorate_api::Error::TooManyLearners);
-    assert_eq!(refused.change.unwrap().result, Err(too_many));
-    assert_eq!((refused.members_changed, refused.at.index), (false, 3));
+    assert_eq!(rejected.change.unwrap().result, Err(too_many));
+    assert_eq!((rejected.members_changed, rejected.at.index), (false, 3));
     let publish =
         |member| Request::MemberAttributes { member, name: "one".into(), client_urls: vec!["http://c:2379".into()] };
     let applied = store.turn(vec![vec![publish(1), publish(77), Request::FeatureLevel(2), Request::FeatureLevel(1)]]);

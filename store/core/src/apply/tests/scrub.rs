@@ -59,20 +59,20 @@ fn every_flipped_bit_of_a_value_or_a_key_and_every_lost_row_is_detected() {
     for family in [Family::Values, Family::Keys] {
         for (key, value) in rows(&store.rows, family) {
             let flipped = (0..value.len() * 8).map(|bit| {
-                let mut damaged = value.clone();
-                damaged[bit / 8] ^= 1 << (bit % 8);
-                Some(damaged)
+                let mut corrupt = value.clone();
+                corrupt[bit / 8] ^= 1 << (bit % 8);
+                Some(corrupt)
             });
-            for damaged in flipped.chain([None]) {
+            for corrupt in flipped.chain([None]) {
                 let mut view = store.rows.clone();
                 let mut batch = WriteBatch::default();
-                match &damaged {
-                    Some(damaged) => batch.put(family, key.clone(), damaged.clone()),
+                match &corrupt {
+                    Some(corrupt) => batch.put(family, key.clone(), corrupt.clone()),
                     None => batch.delete(family, key.clone()),
                 }
                 view.write(&batch);
                 let found = scrub(&view, Revision::default(), ALL);
-                let error = found.expect_err(&format!("{family:?} {key:?} {value:?} as {damaged:?}"));
+                let error = found.expect_err(&format!("{family:?} {key:?} {value:?} as {corrupt:?}"));
                 assert!(error.for_client().is_none(), "{error}");
                 tried += 1;
             }

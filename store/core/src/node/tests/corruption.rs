@@ -83,7 +83,7 @@ fn a_corrupt_member_whose_log_the_others_need_leads_until_another_has_it() {
     // replay.
     hand.stop(1);
     hand.cluster.hosts.get_mut(&2).unwrap().disk.hard_state.commit = commit;
-    hand.damaged.insert(2);
+    hand.corrupt.insert(2);
     hand.restart(2);
     hand.cut.clear();
     hand.pass_of(&[2, 3], 6 * ELECTION_TICKS);
@@ -104,7 +104,7 @@ fn a_corrupt_member_does_not_lead_past_a_membership_change_that_it_cannot_apply(
     hand.pass(1);
     hand.stop(1);
     hand.cluster.hosts.get_mut(&2).unwrap().disk.hard_state.commit = hand.status(2).commit;
-    hand.damaged.insert(2);
+    hand.corrupt.insert(2);
     hand.restart(2);
     hand.cut.clear();
     let term = hand.status(2).term;

@@ -93,16 +93,16 @@ fn a_leader_does_not_announce_the_commit_of_a_removal_before_it_is_durable() {
     hand.elect(1);
     hand.change(1, Change::Remove(2));
     hand.deliver();
-    let answers = std::mem::take(&mut hand.cluster.network);
-    for (_, to, event) in answers {
+    let responses = std::mem::take(&mut hand.cluster.network);
+    for (_, to, event) in responses {
         hand.cluster.turn(to, Some(event));
     }
     // The leader knows of the commit, but its disk has not synced that yet.
     let (effects, change) = (&hand.host(1).effects, hand.node(1).last_index());
     assert_eq!(hand.status(1).commit, change);
     assert!(effects.iter().any(|effect| matches!(effect, Effect::Persist { hard_state: Some(_), .. })), "{effects:?}");
-    let tells = |effect: &Effect| matches!(effect, Effect::Send(message) if message.tells_commit_of(change));
-    assert!(!effects.iter().any(tells), "{effects:?}");
+    let announces = |effect: &Effect| matches!(effect, Effect::Send(message) if message.announces_commit_of(change));
+    assert!(!effects.iter().any(announces), "{effects:?}");
 }
 
 #[test]
@@ -114,8 +114,8 @@ fn of_four_voters_the_leaving_one_is_notified_after_two_remaining_ones() {
     hand.change(1, Change::Remove(4));
     hand.deliver();
     hand.cut.extend([(1, 2), (2, 1)]);
-    let answers = std::mem::take(&mut hand.cluster.network);
-    for (_, to, event) in answers {
+    let responses = std::mem::take(&mut hand.cluster.network);
+    for (_, to, event) in responses {
         hand.act(to, Some(event));
     }
     let committed = hand.node(1).last_index();

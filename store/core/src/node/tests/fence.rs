@@ -110,10 +110,10 @@ fn fencing_returns_queued_proposals_to_the_members_that_forwarded_them() {
     let proposals = vec![Proposal { id, payload: Payload::Command(Bytes::from_static(&[0; 8])), patience_ms: None }];
     let forwarded = Event::Forwarded { from: 2, boot: 1, sequence: 1, term, proposals: proposals.clone() };
     hand.act(1, Some(forwarded));
-    let [(1, 2, Event::Refused { proposals: refused })] = &hand.cluster.network[..] else {
+    let [(1, 2, Event::Refused { proposals: rejected })] = &hand.cluster.network[..] else {
         panic!("{:?}", hand.cluster.network)
     };
-    assert_eq!(*refused, proposals);
+    assert_eq!(*rejected, proposals);
 }
 
 #[test]

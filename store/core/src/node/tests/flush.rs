@@ -20,7 +20,7 @@ pub(super) struct One {
     /// The indexes below which its log should be truncated.
     cuts: Vec<Index>,
     /// Whether applying entries detects corruption.
-    damaged: bool,
+    corrupt: bool,
     counter: u64,
 }
 
@@ -49,7 +49,7 @@ impl One {
         };
         let node = Node::new(start, 1, Box::new(Reader(Arc::clone(&log))), POLICY);
         let (sent, cuts) = (Vec::new(), Vec::new());
-        One { node, log, sent, flushes: 0, dropped: 0, cuts, damaged: false, counter: 0 }
+        One { node, log, sent, flushes: 0, dropped: 0, cuts, corrupt: false, counter: 0 }
     }
 
     /// A sole voter that leads and has nothing to flush.
@@ -90,7 +90,7 @@ impl One {
                     reports.push(Event::Installed { number });
                 }
             }
-            Effect::Apply(entries) if self.damaged => reports.push(Event::CannotApply { entries }),
+            Effect::Apply(entries) if self.corrupt => reports.push(Event::CannotApply { entries }),
             Effect::Apply(entries) => reports.push(Event::Applied { index: entries.last().unwrap().index }),
             Effect::BuildSnapshot => {
                 let conf_state = ConfState { voters: vec![1, 2], ..Default::default() };
@@ -205,7 +205,7 @@ fn a_fenced_member_flushes_what_it_applied() {
 fn a_member_that_cannot_apply_flushes_nothing() {
     let mut one = One::leading();
     one.write();
-    one.damaged = true;
+    one.corrupt = true;
     one.write();
     one.pass(3 * AGE_TICKS);
     assert_eq!(one.flushes, 0);

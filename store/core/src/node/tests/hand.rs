@@ -14,7 +14,7 @@ pub(super) struct Hand {
     /// These members do not apply anything.
     pub stuck: BTreeSet<MemberId>,
     /// These members detect corruption when they apply entries.
-    pub damaged: BTreeSet<MemberId>,
+    pub corrupt: BTreeSet<MemberId>,
     counter: u64,
 }
 
@@ -23,8 +23,8 @@ const ROUNDS_MAX: usize = 2_000;
 
 impl Hand {
     pub fn found(founders: &[MemberId], last: MemberId) -> Hand {
-        let (cut, stalled, stuck, damaged) = (BTreeSet::new(), BTreeSet::new(), BTreeSet::new(), BTreeSet::new());
-        Hand { cluster: Cluster::with(1, founders, last, NEVER), cut, stalled, stuck, damaged, counter: 0 }
+        let (cut, stalled, stuck, corrupt) = (BTreeSet::new(), BTreeSet::new(), BTreeSet::new(), BTreeSet::new());
+        Hand { cluster: Cluster::with(1, founders, last, NEVER), cut, stalled, stuck, corrupt, counter: 0 }
     }
 
     pub fn host(&self, id: MemberId) -> &Host {
@@ -51,8 +51,8 @@ impl Hand {
                 let host = self.cluster.hosts.get_mut(&id).unwrap();
                 host.effects.retain(|effect| !matches!(effect, Effect::Apply(_) | Effect::ApplyChange { .. }));
             }
-            if self.damaged.contains(&id) {
-                self.meet_damage(id);
+            if self.corrupt.contains(&id) {
+                self.hit_corruption(id);
             }
             if self.host(id).node.is_none() || self.host(id).effects.is_empty() && self.host(id).events.is_empty() {
                 return;
@@ -65,7 +65,7 @@ impl Hand {
         panic!("member {id} does not come to rest");
     }
 
-    fn meet_damage(&mut self, id: MemberId) {
+    fn hit_corruption(&mut self, id: MemberId) {
         let host = self.cluster.hosts.get_mut(&id).unwrap();
         for effect in std::mem::take(&mut host.effects) {
             match effect {

@@ -65,11 +65,11 @@ fn late_responses_to_an_old_leader_confirm_only_earlier_reads() {
     let mut hand = three();
     hand.read(1);
     hand.deliver();
-    let answers = std::mem::take(&mut hand.cluster.network);
-    assert!(!answers.is_empty(), "the answers to its round");
+    let responses = std::mem::take(&mut hand.cluster.network);
+    assert!(!responses.is_empty(), "the answers to its round");
     another_leads(&mut hand);
     hand.read(1);
-    hand.cluster.network = answers;
+    hand.cluster.network = responses;
     hand.cut.clear();
     // They are from its own term, and as far as it knows it still leads.
     hand.deliver();

@@ -124,7 +124,7 @@ fn heartbeats_and_entries_do_not_wait_for_the_sync_of_a_membership_change() {
     let sent = |hand: &Hand, to: MemberId| {
         let messages = hand.cluster.network.iter().filter(|(_, receiver, _)| *receiver == to);
         let messages = messages.filter_map(|(_, _, event)| match event {
-            Event::Message(message) => Some((message.has_entries(), message.tells_commit_of(change))),
+            Event::Message(message) => Some((message.has_entries(), message.announces_commit_of(change))),
             _ => None,
         });
         messages.collect::<BTreeSet<_>>()
@@ -193,12 +193,12 @@ fn a_leader_accepts_as_many_forwarded_proposals_as_fit_in_its_queue() {
     };
     let proposals = (1..=130).map(proposal).collect();
     hand.cluster.turn(1, Some(Event::Forwarded { from: 2, boot: 9, sequence: 1, term, proposals }));
-    let refused = hand.host(1).effects.iter().find_map(|effect| match effect {
+    let rejected = hand.host(1).effects.iter().find_map(|effect| match effect {
         Effect::Refuse { to: 2, proposals } => Some(proposals),
         _ => None,
     });
-    let refused: Vec<u64> = refused.unwrap().iter().map(|proposal| proposal.id.counter).collect();
-    assert_eq!(refused, [129, 130], "128 MiB may wait");
+    let rejected: Vec<u64> = rejected.unwrap().iter().map(|proposal| proposal.id.counter).collect();
+    assert_eq!(rejected, [129, 130], "128 MiB may wait");
 }
 
 #[test]

@@ -35,7 +35,7 @@ fn a_member_does_not_acknowledge_entries_that_conflict_with_committed_ones_its_l
     let mut replica = start(2);
     // Entries 1 and 2 are committed, and have term 1. A duplicate append is harmless.
     step(&mut replica, append(2, (1, 1), &[1, 2]));
-    assert_eq!(sent(&mut replica).last().map(|answer| (answer.index, answer.reject)), Some((2, false)));
+    assert_eq!(sent(&mut replica).last().map(|response| (response.index, response.reject)), Some((2, false)));
     let result = replica.step(Message::from_raft(append(2, (1, 1), &[2, 2])));
     assert_eq!(result, Err(Loss::Others { leader: 1, index: 2, term: 1, committed: 2 }));
     assert!(result.unwrap_err().to_string().contains("start it with --force-new-cluster"));
@@ -174,12 +174,12 @@ fn a_leader_ignores_and_notifies_a_follower_that_has_committed_beyond_its_log() 
     let (number, _) = drain(&mut leader);
     leader.persisted(number);
     for kind in [MessageType::MsgAppendResponse, MessageType::MsgHeartbeatResponse] {
-        let mut answer = message(kind, 2, leader.term());
-        answer.commit = 6;
+        let mut response = message(kind, 2, leader.term());
+        response.commit = 6;
         if kind == MessageType::MsgAppendResponse {
-            answer.index = 6;
+            response.index = 6;
         }
-        step(&mut leader, answer);
+        step(&mut leader, response);
         assert_eq!((leader.last_index(), leader.commit()), (4, 3), "{kind:?}");
         let mut heartbeat = || {
             leader.tick();

@@ -78,9 +78,9 @@ fn indexes(messages: Vec<raft::eraftpb::Message>) -> Vec<Index> {
 }
 
 fn acknowledge(replica: &mut Replica, index: Index) {
-    let mut answer = message(MessageType::MsgAppendResponse, 2, replica.term());
-    answer.index = index;
-    step(replica, answer);
+    let mut response = message(MessageType::MsgAppendResponse, 2, replica.term());
+    response.index = index;
+    step(replica, response);
 }
 
 fn removal(id: MemberId) -> Proposed {
@@ -194,7 +194,7 @@ fn a_replaying_member_stops_following_a_lost_leader() {
         let mut request = message(MessageType::MsgRequestPreVote, 2, 3);
         (request.index, request.log_term) = (2, 1);
         step(replica, request);
-        sent(replica).iter().any(|answer| !answer.reject)
+        sent(replica).iter().any(|response| !response.reject)
     };
     assert!(!ask(&mut replica), "it has just heard of a leader");
     for _ in 0..10 {
@@ -282,9 +282,9 @@ fn a_previous_transfer_target_is_chosen_only_when_there_is_no_other() {
     assert_eq!(replica.successor(None), Some(2), "nothing was heard of the third");
     assert_eq!(replica.successor(Some(2)), Some(2));
     // It is alive, but lacks entries.
-    let mut answer = message(MessageType::MsgHeartbeatResponse, 3, 2);
-    answer.to = 1;
-    step(&mut replica, answer);
+    let mut response = message(MessageType::MsgHeartbeatResponse, 3, 2);
+    response.to = 1;
+    step(&mut replica, response);
     assert_eq!(replica.successor(None), Some(2));
     assert_eq!(replica.successor(Some(2)), Some(3));
     assert_eq!(replica.successor(Some(3)), Some(2));
@@ -397,12 +397,12 @@ fn a_voter_of_an_earlier_term_reports_a_commit_in_its_vote_rejection() {
     append_to_first(&mut replica, 2, 1);
     step(&mut replica, message(MessageType::MsgHeartbeat, 2, 3));
     drain(&mut replica);
-    let mut refusal = message(MessageType::MsgRequestPreVoteResponse, 2, 2);
-    (refusal.reject, refusal.commit, refusal.commit_term) = (true, 3, 2);
+    let mut rejection = message(MessageType::MsgRequestPreVoteResponse, 2, 2);
+    (rejection.reject, rejection.commit, rejection.commit_term) = (true, 3, 2);
     for _ in 0..30 {
         replica.tick();
         if sent(&mut replica).iter().any(|sent| sent.get_msg_type() == MessageType::MsgRequestPreVote) {
-            step(&mut replica, refusal);
+            step(&mut replica, rejection);
             assert_eq!((replica.term(), replica.commit()), (3, 3));
             return;
         }
@@ -413,8 +413,8 @@ fn a_voter_of_an_earlier_term_reports_a_commit_in_its_vote_rejection() {
 #[test]
 fn a_member_that_waits_for_a_snapshot_confirms_its_leader_to_readers() {
     let mut replica = asking();
-    let answers = heartbeat_to_first(&mut replica, 2, b"read");
-    let of = |kind| answers.iter().find(|answer| answer.get_msg_type() == kind).expect("an answer");
+    let responses = heartbeat_to_first(&mut replica, 2, b"read");
+    let of = |kind| responses.iter().find(|response| response.get_msg_type() == kind).expect("an answer");
     assert_eq!(of(MessageType::MsgHeartbeatResponse).context, b"read".as_slice());
     assert_eq!(of(MessageType::MsgAppendResponse).request_snapshot, 3);
 }

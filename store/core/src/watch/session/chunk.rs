@@ -53,7 +53,7 @@ impl Chunk {
         let missing = |event: &Encoded| !event.is_create() && event.previous().is_none();
         let with_previous = self.deliveries.iter().filter(|delivery| delivery.prev_kv);
         let wanted = with_previous.flat_map(|delivery| delivery.events.iter().copied());
-        let mut lookups: Vec<_> = wanted.filter(|place| missing(self.event(*place))).collect();
+        let mut lookups: Vec<_> = wanted.filter(|position| missing(self.event(*position))).collect();
         lookups.sort_unstable();
         lookups.dedup();
         lookups.len()
@@ -61,8 +61,8 @@ impl Chunk {
 
     /// An upper bound on the size of the messages.
     pub fn bytes(&self) -> usize {
-        let places = self.deliveries.iter().flat_map(|delivery| delivery.events.iter().copied());
-        places.map(|place| self.event(place).bytes()).sum()
+        let positions = self.deliveries.iter().flat_map(|delivery| delivery.events.iter().copied());
+        positions.map(|position| self.event(position).bytes()).sum()
     }
 
     fn event(&self, (block, event): (u32, u32)) -> &Encoded {
@@ -81,7 +81,7 @@ pub(super) struct CaughtUp {
     /// Canceled watchers, each with the revision at which a new one may start.
     pub removed: Vec<(Removed, i64)>,
     /// Other reads use the memory that the next revision needs.
-    pub lacks_room: bool,
+    pub lacks_memory: bool,
 }
 
 /// Delivers the next chunk of the ring to the live watchers.
@@ -308,7 +308,7 @@ fn one_by_one<P: Port>(
             let delivery = stream.deliver_alone(slot, &blocks[0]);
             caught_up.messages = messages(port, stream, &blocks, vec![delivery])?;
         }
-        None if may_wait => caught_up.lacks_room = true,
+        None if may_wait => caught_up.lacks_memory = true,
         None => caught_up.removed.push(cancel(stream, slot)),
     }
     Ok(())

@@ -199,9 +199,9 @@ impl Session {
     pub fn catch_up<P: Port>(&mut self, port: &P) -> Result<Vec<Message>, P::Error> {
         let may_wait = self.memory_retries < MEMORY_RETRIES_MAX;
         let caught_up = chunk::catch_up(port, &mut self.watchers, self.log_rows, may_wait)?;
-        let chunk::CaughtUp { messages, removed, lacks_room } = caught_up;
+        let chunk::CaughtUp { messages, removed, lacks_memory } = caught_up;
         self.log_rows = LOG_ROWS_MAX.min(2 * self.log_rows);
-        self.memory_retries = if lacks_room { self.memory_retries + 1 } else { 0 };
+        self.memory_retries = if lacks_memory { self.memory_retries + 1 } else { 0 };
         let mut all: Vec<Message> =
             removed.into_iter().map(|(removed, from)| end_compacted(port, removed, from)).collect();
         all.extend(messages);
@@ -210,7 +210,7 @@ impl Session {
     }
 
     /// Whether the last `catch_up` lacked memory for the next revision. If so, it should be retried shortly.
-    pub fn lacks_room(&self) -> bool {
+    pub fn lacks_memory(&self) -> bool {
         self.memory_retries > 0
     }
 
@@ -256,7 +256,7 @@ impl Session {
         let start = request.start_revision;
         let admitted = match self.watchers.admit(request) {
             Ok(admitted) => admitted,
-            Err(rejection) => return self.refuse(port, rejection.to_string()),
+            Err(rejection) => return self.reject(port, rejection.to_string()),
         };
         // Register the range before reading the current revision, so that no event is missed.
         let dispatched = if admitted.unwatched { port.watch(&admitted.range) } else { port.dispatched() };
@@ -267,7 +267,7 @@ impl Session {
         }
         let created = self.watchers.create(admitted, Now { published, dispatched });
         let head = pb::WatchResponse { watch_id: created.watch_id, created: true, ..Default::default() };
-        let mut messages = vec![self.answer(port, head, created.revision)];
+        let mut messages = vec![self.respond(port, head, created.revision)];
         if start != 0 && start < compacted {
             let removed = self.watchers.cancel_compacted(compacted);
             messages.extend(removed.into_iter().map(|removed| end_compacted(port, removed, compacted)));
@@ -276,7 +276,7 @@ impl Session {
     }
 
     /// Rejects a request to create a watcher. The stream continues.
-    pub fn refuse<P: Port>(&mut self, port: &P, cancel_reason: String) -> Handled {
+    pub fn reject<P: Port>(&mut self, port: &P, cancel_reason: String) -> Handled {
         let head = pb::WatchResponse {
             watch_id: NO_WATCH_ID,
             created: true,
@@ -284,7 +284,7 @@ impl Session {
             cancel_reason,
             ..Default::default()
         };
-        Handled { purge: None, messages: vec![self.answer(port, head, port.published())] }
+        Handled { purge: None, messages: vec![self.respond(port, head, port.published())] }
     }
 
     /// Cancels a watcher for its client. Its waiting events are dropped, and no further ones follow.
@@ -297,16 +297,16 @@ impl Session {
         let Some(removed) = self.watchers.cancel(watch_id) else { return Handled::default() };
         unwatch(port, &removed);
         let head = pb::WatchResponse { watch_id, canceled: true, cancel_reason, ..Default::default() };
-        Handled { purge: Some(watch_id), messages: vec![self.answer(port, head, port.published())] }
+        Handled { purge: Some(watch_id), messages: vec![self.respond(port, head, port.published())] }
     }
 
     fn send_progress<P: Port>(&mut self, port: &P, messages: &mut Vec<Message>) {
         for Progress { watch_id, revision } in self.watchers.take_progress() {
-            messages.push(self.answer(port, pb::WatchResponse { watch_id, ..Default::default() }, revision));
+            messages.push(self.respond(port, pb::WatchResponse { watch_id, ..Default::default() }, revision));
         }
     }
 
-    fn answer<P: Port>(&mut self, port: &P, head: pb::WatchResponse, revision: i64) -> Message {
+    fn respond<P: Port>(&mut self, port: &P, head: pb::WatchResponse, revision: i64) -> Message {
         let header = Some(port.header(self.watchers.stamp(revision)));
         Message { head: pb::WatchResponse { header, ..head }, events: Vec::new() }
     }

@@ -163,7 +163,7 @@ fn bootstrap_ids(config: &Config) -> BootstrapIds {
         .iter()
         .map(|member| (member.name.clone(), member.peer_urls.iter().map(ToString::to_string).collect(), String::new()))
         .collect();
-    membership::founding(&named, token)
+    membership::bootstrap_ids(&named, token)
 }
 
 /// Whether a restore with these flags can have created this identity. The member id depends only on the flags, so the

@@ -81,7 +81,7 @@ fn own_key(config: &Config, registry: &Registry) -> String {
 /// The id that this member would have if it bootstrapped a cluster alone.
 pub(super) fn own_id(config: &Config, token: &str) -> u64 {
     let urls = config.advertise_peer_urls.iter().map(Url::to_string).collect();
-    membership::founding(&[(config.name.clone(), urls, String::new())], token).members[0].id
+    membership::bootstrap_ids(&[(config.name.clone(), urls, String::new())], token).members[0].id
 }
 
 /// The value that this member registers.

@@ -93,7 +93,7 @@ impl Health<'_> {
 
     /// Reports corruption if it caused this read error, and returns whether it did.
     pub fn report_read_error(self, error: &mvcc::Error) -> bool {
-        let is_corruption = error.is_damage(rocksdb::is_corruption);
+        let is_corruption = error.is_corruption(rocksdb::is_corruption);
         if is_corruption {
             self.report_corruption(error);
         }

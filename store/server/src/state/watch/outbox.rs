@@ -83,7 +83,7 @@ impl Shared {
     /// While memory is short, a stream gets more events only after its client has read all queued ones. Until then it
     /// falls behind, and later reads what it missed from the log.
     fn has_capacity(&self, ends: &Ends) -> bool {
-        ends.queue.has_room() && (ends.queue.is_empty() || !self.budget.is_short())
+        ends.queue.has_capacity() && (ends.queue.is_empty() || !self.budget.is_short())
     }
 
     fn count(&self, counter: fn(&Events) -> &AtomicU64, events: usize) {

@@ -452,7 +452,7 @@ impl<S: Source> Task<S> {
             read
         });
         let messages = read.await?;
-        self.read_due = self.session.lacks_room().then(|| Instant::now() + MEMORY_RETRY_INTERVAL);
+        self.read_due = self.session.lacks_memory().then(|| Instant::now() + MEMORY_RETRY_INTERVAL);
         self.outbox.count_history(&messages);
         self.send_timed(messages, started);
         Ok(())
@@ -484,7 +484,7 @@ impl<S: Source> Task<S> {
                 self.guard.note(user, &handled);
                 handled
             }
-            Err(error) => self.session.refuse(&self.member, guard::reason(&error)),
+            Err(error) => self.session.reject(&self.member, guard::reason(&error)),
         };
         self.send_result(handled);
         // Do not delay a stream that is already queued for a permit, because it would block the streams behind it.
