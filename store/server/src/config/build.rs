@@ -5,19 +5,14 @@ use std::net::IpAddr;
 use std::path::PathBuf;
 use std::time::Duration;
 
-use super::auth;
-use super::compaction;
 use super::error::Error;
 use super::parse::Values;
-use super::planes;
-use super::standby;
 use super::table::{ALL_BETA, SET_MEMBER_LOCAL_ADDRESS};
 use super::url::{self, Url};
-use super::value;
 use super::{
-    Access, BootstrapMode, Config, Gate, InitialMember, Keepalive, Log, LogFormat, LogOutput, Rotation, Traces, Warning,
+    Access, BootstrapMode, Config, Gate, InitialMember, Keepalive, Log, LogFormat, LogOutput, Rotation, Traces,
+    Warning, auth, compaction, discovery, planes, proxy, standby, value,
 };
-use super::{discovery, proxy};
 use crate::config::{Hosts, Origins};
 
 /// etcd's quota when none is set, in bytes.

@@ -5,13 +5,12 @@ use std::collections::BTreeMap;
 use std::ffi::OsString;
 use std::time::Duration;
 
-use super::Warning;
 use super::error::Error;
-use super::file;
 use super::flag::{Flag, Support};
 use super::table::{self, ALL_ALPHA, ALL_BETA, GATES, LEGACY};
 use super::url::Url;
 use super::value::{Effect, Gate, Kind, Value};
+use super::{Warning, file};
 
 /// What the command line asks for.
 #[derive(Debug)]

@@ -13,8 +13,7 @@ use quorate_core::startup;
 use quorate_core::wal_format::Group;
 
 use super::{Error, recovery};
-use crate::config::Config;
-use crate::config::Timers;
+use crate::config::{Config, Timers};
 use crate::raft::driver::flush_policy;
 use crate::state::store::Identity;
 use crate::storage::datadir::{self, Directory, Origin, Seed};

@@ -8,11 +8,10 @@ use std::time::Duration;
 
 use quorate_core::auth::Auth;
 use quorate_core::command::Request;
-use quorate_core::feature;
 use quorate_core::log::MemberId;
 use quorate_core::membership::Membership;
 use quorate_core::standby::Step;
-use quorate_core::startup;
+use quorate_core::{feature, startup};
 
 use super::level;
 use crate::standby::propose_step;

@@ -9,8 +9,7 @@ use quorate_core::standby::{Phase, Step};
 use tokio::sync::Mutex;
 
 use super::error::Error;
-use super::propose_step;
-use super::{Source, SourceError};
+use super::{Source, SourceError, propose_step};
 use crate::state::call::Call;
 use crate::state::standby::Role;
 use crate::state::store::Store;

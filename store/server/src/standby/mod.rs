@@ -28,7 +28,7 @@ use std::time::{Duration, Instant};
 use quorate_api::admin::{Attempt, Demotion};
 use quorate_core::feature;
 use quorate_core::standby::promotion::{promote_when_requested, sweep_fences};
-use quorate_core::standby::{self, Phase, Step};
+use quorate_core::standby::{self, Phase, StandbyStep, Step};
 
 use crate::state::call::Call;
 use crate::state::store::Store;
@@ -37,7 +37,6 @@ use error::Error;
 use leader::Leader;
 use quorate_core::command::Request;
 use quorate_core::log::Term;
-use quorate_core::standby::StandbyStep;
 
 /// How often the source's revision and compaction are checked.
 const PROBE_INTERVAL: Duration = Duration::from_secs(1);

@@ -7,10 +7,9 @@ use quorate_api::admin::{Attempt, PromoteRequest, Promotion, StandbyStatusRespon
 use quorate_core::standby::{self, ATTEMPTS_MAX, Phase, StandbyState, Step};
 use tokio::time::timeout;
 
-use super::SourceError;
 use super::error::Error;
 use super::verify::{Comparison, compare};
-use super::{Primary, Source, propose_step};
+use super::{Primary, Source, SourceError, propose_step};
 use crate::state::call::Call;
 use crate::state::standby::Role;
 use crate::state::store::Store;

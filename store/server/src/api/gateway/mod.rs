@@ -23,11 +23,9 @@ use tonic::Status;
 
 pub use response::Json;
 
-use crate::api::grpc::part_of;
-use crate::api::grpc::{Router, message_bytes_max};
+use crate::api::grpc::{Router, message_bytes_max, part_of};
 use crate::api::http::discard;
-use crate::methods::Kind;
-use crate::methods::Memory;
+use crate::methods::{Kind, Memory};
 use crate::state::auth::Credentials;
 use crate::state::call::Call;
 use crate::state::store::Store;

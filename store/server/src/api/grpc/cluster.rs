@@ -45,8 +45,7 @@ impl cluster_server::Cluster for Cluster {
         &self,
         request: Request<pb::MemberAddRequest>,
     ) -> Result<Response<pb::MemberAddResponse>, Status> {
-        let (call, request) = accept(request);
-        let pb::MemberAddRequest { peer_ur_ls, is_learner } = request;
+        let (call, pb::MemberAddRequest { peer_ur_ls, is_learner }) = accept(request);
         let peer_urls = peer_urls(&peer_ur_ls)?;
         let id = added_member_id(&peer_urls, unix_seconds());
         let member = Member { id, peer_urls, learner: is_learner, ..Member::default() };
@@ -69,8 +68,7 @@ impl cluster_server::Cluster for Cluster {
         &self,
         request: Request<pb::MemberUpdateRequest>,
     ) -> Result<Response<pb::MemberUpdateResponse>, Status> {
-        let (call, request) = accept(request);
-        let pb::MemberUpdateRequest { id, peer_ur_ls } = request;
+        let (call, pb::MemberUpdateRequest { id, peer_ur_ls }) = accept(request);
         if self.store.membership().get(id).is_none() {
             return Err(Error::MemberNotFound.into());
         }

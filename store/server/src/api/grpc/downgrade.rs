@@ -2,9 +2,8 @@
 
 use quorate_api::Error;
 use quorate_api::etcdserverpb::{self as pb, downgrade_request::DowngradeAction};
-use quorate_core::apply;
 use quorate_core::command::Request;
-use quorate_core::feature;
+use quorate_core::{apply, feature};
 
 use crate::state::call::Call;
 use crate::state::downgrade;

@@ -36,8 +36,7 @@ impl election_server::Election for Election {
         &self,
         request: Request<election::CampaignRequest>,
     ) -> Result<Response<election::CampaignResponse>, Status> {
-        let (call, request) = accept(request);
-        let election::CampaignRequest { name, lease, value } = request;
+        let (call, election::CampaignRequest { name, lease, value }) = accept(request);
         let lease = self.queues.session(&call, lease).await.map_err(queue_error_status)?;
         let mut entry = self.queues.enter(&call, &name, lease, Some(value)).await.map_err(queue_error_status)?;
         if self.queues.turn(&call, &name, &mut entry).await?
@@ -56,8 +55,7 @@ impl election_server::Election for Election {
         &self,
         request: Request<election::ProclaimRequest>,
     ) -> Result<Response<election::ProclaimResponse>, Status> {
-        let (call, request) = accept(request);
-        let election::ProclaimRequest { leader, value } = request;
+        let (call, election::ProclaimRequest { leader, value }) = accept(request);
         let election::LeaderKey { name: _, key, rev, lease } = require_leader_key(leader)?;
         let lease = self.queues.session(&call, lease).await.map_err(queue_error_status)?;
         match self.queues.proclaim(&call, &key, rev, lease, value).await.map_err(queue_error_status)? {

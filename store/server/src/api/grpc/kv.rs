@@ -8,10 +8,9 @@ use std::time::Instant;
 use futures::{Stream, TryStreamExt};
 use quorate_api::Error;
 use quorate_api::etcdserverpb::{self as pb, kv_server};
-use quorate_core::apply;
 use quorate_core::auth::{Auth, Caller};
 use quorate_core::command::Request as Command;
-use quorate_core::{mvcc, validate};
+use quorate_core::{apply, mvcc, validate};
 use tonic::{Request, Response, Status};
 
 use super::list_tail::Tail;

@@ -135,19 +135,15 @@ impl pb::lease_server::Lease for Lease {
             failures.inc();
         });
         let requests = requests.map_ok(|request| request.id).boxed();
-        Ok(Response::new(Renewals::new(
-            Leases { primary: self.primary.clone(), call: Arc::new(call.detached()) },
-            requests,
-            Box::pin(ended),
-        )))
+        let leases = Leases { primary: self.primary.clone(), call: Arc::new(call.detached()) };
+        Ok(Response::new(Renewals::new(leases, requests, Box::pin(ended))))
     }
 
     async fn lease_time_to_live(
         &self,
         request: Request<pb::LeaseTimeToLiveRequest>,
     ) -> Result<Response<pb::LeaseTimeToLiveResponse>, Status> {
-        let (call, request) = accept(request);
-        let pb::LeaseTimeToLiveRequest { id, keys } = request;
+        let (call, pb::LeaseTimeToLiveRequest { id, keys }) = accept(request);
         self.store.permissions(&call).require_user().await?;
         let TimeToLive { ttl_seconds, granted_seconds, .. } = self.primary.time_to_live(&call, id).await?;
         let found = if keys && ttl_seconds >= 0 {
@@ -169,7 +165,6 @@ impl pb::lease_server::Lease for Lease {
         request: Request<pb::LeaseLeasesRequest>,
     ) -> Result<Response<pb::LeaseLeasesResponse>, Status> {
         let (call, _) = accept(request);
-
         let leases = self.permitted(&call, self.primary.leases(&call).await?).await?;
         let leases = leases.into_iter().map(|id| pb::LeaseStatus { id }).collect();
         Ok(Response::new(pb::LeaseLeasesResponse { header: Some(self.store.header(0)), leases }))

@@ -37,8 +37,7 @@ impl Lock {
 #[tonic::async_trait]
 impl lock_server::Lock for Lock {
     async fn lock(&self, request: Request<lock::LockRequest>) -> Result<Response<lock::LockResponse>, Status> {
-        let (call, request) = accept(request);
-        let lock::LockRequest { name, lease } = request;
+        let (call, lock::LockRequest { name, lease }) = accept(request);
         let lease = self.queues.session(&call, lease).await.map_err(queue_error_status)?;
         let mut entry = self.queues.enter(&call, &name, lease, None).await.map_err(queue_error_status)?;
         if self.queues.turn(&call, &name, &mut entry).await? {

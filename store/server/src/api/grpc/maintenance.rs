@@ -6,9 +6,8 @@ use std::sync::Arc;
 use futures::Stream;
 use quorate_api::Error;
 use quorate_api::etcdserverpb::{self as pb, AlarmType, maintenance_server};
-use quorate_core::apply;
 use quorate_core::command::Request as Command;
-use quorate_core::mvcc;
+use quorate_core::{apply, mvcc};
 use tonic::{Request, Response, Status};
 
 use super::downgrade;

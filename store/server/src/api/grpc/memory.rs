@@ -9,8 +9,7 @@ use tonic::Response;
 
 use super::slow_log::RequestHead;
 use crate::methods::{Kind, Memory, Method};
-use crate::sys::memory::Share;
-use crate::sys::memory::{Account, Budget, Charge, HELD_TIMES, Part, Reservation, Tally};
+use crate::sys::memory::{Account, Budget, Charge, HELD_TIMES, Part, Reservation, Share, Tally};
 
 /// The memory of a call apart from its messages: its task, its HTTP/2 stream and its headers.
 const CALL_BYTES: usize = 4 << 10;

@@ -6,8 +6,7 @@ use quorate_api::admin::{
 use tonic::{Request, Response, Status};
 
 use super::request::accept;
-use crate::standby::Primary;
-use crate::standby::{self, NotPromoted};
+use crate::standby::{self, NotPromoted, Primary};
 
 pub struct Standby {
     primary: Primary,

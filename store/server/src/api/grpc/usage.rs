@@ -11,8 +11,7 @@ use tonic::{Request, Response, Status};
 
 use super::memory;
 use super::read_pool::ReadPool;
-use super::request::accept;
-use super::request::prefix_range;
+use super::request::{accept, prefix_range};
 use crate::state::call::Call;
 use crate::state::store::{ReadView, Store};
 
@@ -52,8 +51,7 @@ impl Usage {
 #[tonic::async_trait]
 impl usage_server::Usage for Usage {
     async fn browse(&self, request: Request<api::BrowseRequest>) -> Result<Response<api::BrowseResponse>, Status> {
-        let (call, request) = accept(request);
-        let api::BrowseRequest { prefix, start, limit } = request;
+        let (call, api::BrowseRequest { prefix, start, limit }) = accept(request);
         let limit = if limit == 0 { ENTRIES_MAX } else { ENTRIES_MAX.min(limit as usize) };
         self.read(&call, prefix.clone(), move |view, keys| {
             mvcc::browse(view, &view.state, (&prefix, keys), &start, limit)
@@ -62,8 +60,7 @@ impl usage_server::Usage for Usage {
     }
 
     async fn sizes(&self, request: Request<api::SizesRequest>) -> Result<Response<api::SizesResponse>, Status> {
-        let (call, request) = accept(request);
-        let api::SizesRequest { grouping, start } = request;
+        let (call, api::SizesRequest { grouping, start }) = accept(request);
         let grouping = grouping.unwrap_or_default();
         self.read(&call, grouping.prefix.clone(), move |view, keys| {
             mvcc::sizes(view, (&grouping, keys), &start, SIZED_KEYS_MAX)

@@ -17,7 +17,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use futures::future::OptionFuture;
-use hyper_util::rt::{TokioIo, TokioTimer};
+use hyper_util::rt::{TokioExecutor, TokioIo, TokioTimer};
 use hyper_util::server::conn::auto::Builder;
 use tokio::runtime::Handle;
 use tokio::sync::Semaphore;
@@ -38,7 +38,6 @@ use crate::sys::fd_limit;
 use crate::sys::memory::{Budget, Share};
 use crate::telemetry::metrics::Metrics;
 use authority::AnyAuthority;
-use hyper_util::rt::TokioExecutor;
 use stream::{Counted, Moved, Stream, Transport};
 
 /// Deadline for a client's TLS handshake. One handshake is fast, but thousands of concurrent ones, as when all API

@@ -23,8 +23,7 @@ use crate::api::v2::V2;
 use crate::config::{Hosts, Origins};
 use crate::state::auth::CommonName;
 use crate::state::call::Call;
-use crate::sys::memory::Budget;
-use crate::sys::memory::Share;
+use crate::sys::memory::{Budget, Share};
 
 /// etcd's error text.
 const NAME_IGNORED: &str =

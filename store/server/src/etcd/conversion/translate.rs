@@ -8,10 +8,9 @@ use prost::Message;
 use quorate_api::etcdserverpb as pb;
 use quorate_core::auth::{Caller, Change as AuthChange};
 use quorate_core::command::{BatchBuilder, Command, CommandId, Request};
-use quorate_core::lease;
 use quorate_core::log::{Entry, EntryKind, Index};
 use quorate_core::membership::{Change, Membership, Proposed};
-use quorate_core::replica;
+use quorate_core::{lease, replica};
 
 use super::error::Error;
 use super::formats::{self, ConfChange, Envelope, MemberJson};

@@ -15,10 +15,9 @@
 use quorate_core::apply::{self, Applied, Limits, Machine, Parts, TurnMemoryLimits};
 use quorate_core::backend::WriteBatch;
 use quorate_core::log::{Entry, EntryKind, HardState, Index, MemberId, SnapshotMeta};
-use quorate_core::membership;
 use quorate_core::mvcc::Peak;
-use quorate_core::replica;
 use quorate_core::wal_format::Group;
+use quorate_core::{membership, replica};
 
 use crate::config::Config;
 use crate::storage::datadir::{self, Directory, Seed};

@@ -37,8 +37,8 @@ impl Cluster<'_> {
         };
         let proposed = Proposed { id, change, expected_index, learners_max };
         self.store.0.membership.load().check(&proposed, self.store.status().feature_level)?;
-        let (begun, until) =
-            (Begun::now(&self.store.status()), self.call.deadline_within(self.store.request_timeout()));
+        let begun = Begun::now(&self.store.status());
+        let until = self.call.deadline_within(self.store.request_timeout());
         let (waiting, response) = self.store.0.proposals.wait_change(&self.store.0.inbox, id, until);
         let patience_ms = Some(waiting.timeout_ms());
         self.store.writer(self.call).enqueue(Proposal { id, payload: Payload::Change(proposed), patience_ms }).await?;

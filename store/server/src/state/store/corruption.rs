@@ -5,10 +5,8 @@ use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use quorate_api::Error as ApiError;
-use quorate_core::apply;
 use quorate_core::command::Request;
-use quorate_core::integrity;
-use quorate_core::mvcc;
+use quorate_core::{apply, integrity, mvcc};
 use tokio::sync::oneshot;
 
 use super::Health;

@@ -3,9 +3,8 @@
 
 use quorate_api::Error as ApiError;
 use quorate_api::etcdserverpb::AlarmType;
-use quorate_core::alarms;
-use quorate_core::apply;
 use quorate_core::command::Request;
+use quorate_core::{alarms, apply};
 
 use super::Writer;
 use crate::state::serving::Operation;

@@ -6,8 +6,7 @@ use quorate_api::Error as ApiError;
 use quorate_core::log::Term;
 use quorate_core::mvcc;
 
-use super::ReadView;
-use super::{Begun, Store};
+use super::{Begun, ReadView, Store};
 use crate::state::call::Call;
 use crate::state::serving::Operation;
 use crate::state::waiters::Confirmed;

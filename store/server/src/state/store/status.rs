@@ -8,10 +8,9 @@ use bytes::Bytes;
 use quorate_core::alarms::Alarms;
 use quorate_core::apply::Downgrade;
 use quorate_core::backend::{self, Cursor, Family, View};
-use quorate_core::feature;
 use quorate_core::log::{Index, MemberId, Term};
-use quorate_core::mvcc;
 use quorate_core::replica::Role;
+use quorate_core::{feature, mvcc};
 
 use crate::storage::rocksdb::Snapshot;
 use crate::sys::memory::{Charge, ReadAllowance};

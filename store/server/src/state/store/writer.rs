@@ -7,8 +7,7 @@ use std::task::Poll;
 use quorate_api::Error as ApiError;
 use quorate_core::apply::Response;
 use quorate_core::auth::Caller;
-use quorate_core::command::Origin;
-use quorate_core::command::{self, Command, CommandId, Request};
+use quorate_core::command::{self, Command, CommandId, Origin, Request};
 use quorate_core::feature;
 use quorate_core::node::{Payload, Proposal};
 
@@ -150,8 +149,8 @@ impl Writer<'_> {
             // The member may have been fenced during the wait.
             self.store.serving_state().check(Operation::UseRaft)?;
         }
-        let (begun, until) =
-            (Begun::now(&self.store.0.status.load()), self.call.deadline_within(self.store.request_timeout()));
+        let begun = Begun::now(&self.store.0.status.load());
+        let until = self.call.deadline_within(self.store.request_timeout());
         let (waiting, response) = self.store.0.proposals.wait(&self.store.0.inbox, id, until);
         if proposer == Proposer::Client {
             // A rebuild fails only the proposals that are registered when it starts.

@@ -10,8 +10,7 @@ use std::time::Duration;
 
 use nix::errno::Errno;
 
-use super::segment::Spare;
-use super::segment::{self, SegmentFile, create_filled};
+use super::segment::{self, SegmentFile, Spare, create_filled};
 use super::{Error, Options, SPARES};
 use crate::sys::fd_limit;
 use crate::sys::volume::{Volume, is_full};
