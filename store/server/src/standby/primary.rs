@@ -103,12 +103,18 @@ impl Primary {
 
     /// Renews a lease. Returns its TTL in seconds, or 0 if the lease does not exist.
     pub async fn keep_alive(&self, call: &Call, id: i64) -> Result<i64, ApiError> {
-        if !self.store.standby().is_ordinary()
-            && let Some(ttl_seconds) = Box::pin(self.call_source(call, |source| source.keep_alive(id))).await?
-        {
-            return Ok(ttl_seconds);
+        let store = &self.store;
+        if store.standby().is_ordinary() {
+            match store.lessor().keep_alive_at_leader(store, id).await {
+                // The leader knows of a fence that this member has not applied yet.
+                Err(error) if error == Rejection::NotPrimary.into() => store.reader(call).linearizable().await?,
+                renewed => return renewed,
+            }
         }
-        self.store.lessor().keep_alive_at_leader(&self.store, id).await
+        match Box::pin(self.call_source(call, |source| source.keep_alive(id))).await? {
+            Some(ttl_seconds) => Ok(ttl_seconds),
+            None => store.lessor().keep_alive_at_leader(store, id).await,
+        }
     }
 
     /// The remaining time of a lease, without its keys.

@@ -14,6 +14,7 @@ use tokio::sync::oneshot;
 use super::lease::{Lessor, State, TimeToLive, now_ms};
 use crate::peer::{self, Reply};
 use crate::state::call::Call;
+use crate::state::serving::{Operation, Rejection};
 use crate::state::store::Store;
 
 /// Delay before a request looks for a leader again, until it times out. Retrying is safe, because nothing here is
@@ -51,7 +52,11 @@ impl Lessor {
     /// and returns how many were reported.
     pub fn keep_alive_alone(&self, store: &Store, ids: &[i64], mut notify: impl FnMut(i64, i64)) -> usize {
         let now_ms = now_ms();
-        let Some(term) = store.reader(Call::internal()).leads_alone().filter(|_| store.standby().is_ordinary()) else {
+        let Some(term) = store
+            .reader(Call::internal())
+            .leads_alone()
+            .filter(|_| store.serving_state().check(Operation::Renew).is_ok())
+        else {
             return 0;
         };
         let (mut reported, mut renewed) = (0, 0);
@@ -102,6 +107,8 @@ impl Lessor {
                 early => early,
             },
         };
+        // The member that received the keep-alive may not have applied a standby's fence yet.
+        store.serving_state().check(Operation::Renew)?;
         if renewed.is_some() {
             store.metrics().lease.renewed.inc();
         }
@@ -182,6 +189,8 @@ async fn ask<T, F: Future<Output = Result<T, Error>>>(
             };
             match response {
                 Ok(known) => return Ok(known),
+                // No leader of this cluster will serve the request.
+                Err(error) if error == Rejection::NotPrimary.into() => return Err(error),
                 // Give up only if this member is stopping. A stopping leader returns the same error, but soon has a
                 // successor.
                 Err(_) if store.read_waiters().is_closed() => return Err(Error::Stopped),

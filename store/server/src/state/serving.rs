@@ -87,6 +87,8 @@ pub(crate) enum Operation {
     Grow,
     /// Sending a write or a lease call to the primary, which may be this cluster.
     Forward,
+    /// Renewing a lease in this cluster.
+    Renew,
     /// A linearizable read of the primary's keys.
     ReadPrimary,
     /// The linearizable read of a health check.
@@ -107,7 +109,8 @@ pub(crate) enum Rejection {
     /// Other members have space.
     DiskFull,
     NoSpace,
-    FencedByStandby,
+    /// The cluster is a standby or was fenced by one, and this step cannot be forwarded.
+    NotPrimary,
     NoSource,
     /// Primary and standby are exchanging their roles.
     Switching,
@@ -165,7 +168,8 @@ impl ServingState {
         let Some(Replication { phase, has_source, read_only, superseded, diverged, mismatch }) = standby else {
             return Ok(());
         };
-        rule(!has_source && phase == Phase::Primary, Rejection::FencedByStandby, &[Forward, ReadPrimary])?;
+        rule(true, Rejection::NotPrimary, &[Renew])?;
+        rule(!has_source && phase == Phase::Primary, Rejection::NotPrimary, &[Forward, ReadPrimary])?;
         rule(!has_source, Rejection::NoSource, &[Forward, ReadPrimary])?;
         rule(matches!(phase, Phase::Primary | Phase::Fencing), Rejection::Switching, &[Forward, ReadPrimary])?;
         let needs_keys = [AdmitData, AdmitCopy, Forward, ReadPrimary, ProbeRead, ProbeLag];
@@ -181,7 +185,7 @@ impl From<Rejection> for Error {
     fn from(rejection: Rejection) -> Error {
         let text = match rejection {
             // etcd, whose fence is a CORRUPT alarm, returns the same error.
-            Rejection::Quarantined | Rejection::FencedByStandby => return Error::Corrupt,
+            Rejection::Quarantined | Rejection::NotPrimary => return Error::Corrupt,
             Rejection::Learner => return Error::NotSupportedForLearner,
             Rejection::NoSpace => return Error::NoSpace,
             // After this error, clients retry even a write at another endpoint.

@@ -463,3 +463,28 @@ async fn a_primary_that_returns_after_a_forced_promotion_reports_it() {
     one.start();
     until(&one, |state| state.problem.contains("both accept writes")).await;
 }
+
+#[tokio::test]
+async fn a_member_that_has_not_applied_the_fence_renews_no_lease() {
+    let dir = tempfile::tempdir().unwrap();
+    let mut members = Member::static_cluster(dir.path(), 3);
+    members.iter_mut().for_each(Member::start);
+    members[0].put("first", "v").await;
+    let state = members[0].until(|state| state.leader_id != 0).await;
+    let follower = members.remove(usize::from(state.leader_id == state.member_id));
+    follower.put("second", "v").await;
+    follower.lease().lease_grant(pb::LeaseGrantRequest { ttl: 300, id: 7 }).await.unwrap();
+    let (requests, stream) = tokio::sync::mpsc::channel(1);
+    requests.send(pb::LeaseKeepAliveRequest { id: 7 }).await.unwrap();
+    let mut renewals = follower.lease().lease_keep_alive(ReceiverStream::new(stream)).await.unwrap().into_inner();
+    assert_eq!(renewals.message().await.unwrap().unwrap().ttl, 300);
+
+    // The follower finds the keep-alive in its socket before it can apply the fence.
+    follower.pause();
+    requests.send(pb::LeaseKeepAliveRequest { id: 7 }).await.unwrap();
+    members[0].put("third", "v").await;
+    let fence = quorate_core::integrity::corrupt(quorate_core::standby::fence_id(1, 1), true);
+    members[0].maintenance().alarm(fence).await.unwrap();
+    follower.resume();
+    assert_eq!(renewals.message().await.unwrap_err().message(), CORRUPT);
+}

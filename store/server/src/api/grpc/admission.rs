@@ -166,6 +166,7 @@ mod tests {
             }
             let failed: Vec<_> = later_steps.into_iter().filter(|step| state.check(*step).is_err()).collect();
             assert_eq!(failed, failing, "{state:?}");
+            assert_eq!(state.check(Operation::Renew).is_ok(), state.standby.is_none(), "{state:?}");
         }
     }
 
