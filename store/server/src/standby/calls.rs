@@ -66,7 +66,7 @@ fn txn(range: pb::RangeRequest) -> pb::TxnRequest {
 impl Source {
     /// The source's revision, read linearizably.
     pub async fn revision(&self) -> Result<i64, Error> {
-        if self.store.standby().replication().is_some_and(|standby| standby.superseded) {
+        if self.store.serving_state().is_superseded() {
             return Err(Error::Api(Rejection::Superseded.into()));
         }
         Ok(revision_of(call!(self, PROBE_TIMEOUT, KvClient.txn(probe(0, false))).await?.header))
@@ -102,6 +102,9 @@ impl Source {
             store.reader(Call::internal()).linearizable().await.map_err(Error::Api)?;
         }
         let is_superseded = has_foreign_fence();
+        // The lock also orders concurrent updates of the serving state.
+        let mut since = self.fenced_since();
+        *since = is_superseded.then(|| since.unwrap_or_else(tokio::time::Instant::now));
         if store.standby().set_superseded(is_superseded) {
             store.publisher().notify_changes();
         }

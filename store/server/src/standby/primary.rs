@@ -26,6 +26,9 @@ use crate::state::store::Store;
 /// Delay before a request is sent to the source again.
 const RETRY_INTERVAL: Duration = Duration::from_millis(25);
 
+/// How long requests wait for another standby to abort its promotion. It does so after 4 s, and the source is probed every second.
+const FOREIGN_FENCE_TIMEOUT: Duration = Duration::from_secs(6);
+
 /// A standby would forward an undo without its id, so that it could not be found or undone.
 const UNDO_ON_STANDBY: &str = "etcdserver: this cluster is a standby: run the undo against its source";
 
@@ -98,7 +101,7 @@ impl Primary {
             return Ok(());
         }
         let until = call.deadline_within(self.store.request_timeout());
-        Box::pin(timeout_at(until, self.catch_up_with_source())).await.unwrap_or(Err(ApiError::Timeout))
+        Box::pin(timeout_at(until, self.catch_up_with_source(until))).await.unwrap_or(Err(ApiError::Timeout))
     }
 
     /// Renews a lease. Returns its TTL in seconds, or 0 if the lease does not exist.
@@ -149,26 +152,37 @@ impl Primary {
         }
     }
 
-    /// The target of a write or lease call. Waits while a promotion may be in progress.
+    /// The target of a write or lease call.
     async fn forwarding_target(&self, call: &Call, until: Instant) -> Result<Option<&Source>, ApiError> {
         if self.store.standby().is_ordinary() {
             return Ok(None);
         }
         // A member that has missed a promotion must not use the former source.
         self.store.reader(call).linearizable().await?;
-        let is_settled = |state: &ServingState| {
-            !matches!(state.check(Operation::Forward), Err(Rejection::Switching | Rejection::Superseded))
-        };
-        // The wait ends early enough for the client to receive the reason.
-        let settled = timeout_at(until - RETRY_INTERVAL, self.store.health().until(is_settled)).await;
-        self.target(&settled.unwrap_or_else(|_| self.store.serving_state()), Operation::Forward)
+        self.target(&self.settled_state(Operation::Forward, until).await, Operation::Forward)
     }
 
-    async fn catch_up_with_source(&self) -> Result<(), ApiError> {
+    /// Waits while a promotion that prevents the operation may still be in progress.
+    async fn settled_state(&self, operation: Operation, until: Instant) -> ServingState {
+        let wait_while = |rejection: Rejection, until: Instant| async move {
+            let changed = self.store.health().until(move |state| state.check(operation) != Err(rejection));
+            // The wait ends early enough for the client to receive the reason.
+            timeout_at(until - RETRY_INTERVAL, changed).await.unwrap_or_else(|_| self.store.serving_state())
+        };
+        let state = wait_while(Rejection::Switching, until).await;
+        match self.source().filter(|_| state.is_superseded()).map(|source| *source.fenced_since()) {
+            Some(since) => {
+                wait_while(Rejection::Superseded, since.map_or(until, |since| until.min(since + FOREIGN_FENCE_TIMEOUT)))
+                    .await
+            }
+            None => state,
+        }
+    }
+
+    async fn catch_up_with_source(&self, until: Instant) -> Result<(), ApiError> {
         let (standby, health) = (self.store.standby(), self.store.health());
-        let is_settled = |state: &ServingState| state.check(Operation::ReadPrimary) != Err(Rejection::Switching);
         loop {
-            let state = health.until(is_settled).await;
+            let state = self.settled_state(Operation::ReadPrimary, until).await;
             let Some(source) = self.target(&state, Operation::ReadPrimary)? else { return Ok(()) };
             let replicated = standby.role().revision;
             let caught_up = async {
@@ -295,6 +309,7 @@ fn final_error(error: SourceError) -> Option<ApiError> {
     match error {
         // A fence may just have been raised, or is about to be disarmed.
         SourceError::Unreachable(_) | SourceError::Api(ApiError::Corrupt) => None,
+        SourceError::Api(error) if error == Rejection::Superseded.into() => None,
         SourceError::Api(error) => Some(error),
         SourceError::Lost(_) => Some(ApiError::TimeoutDueToConnectionLost),
         // The client's own credentials are valid, so it must not get the source's error.

@@ -33,6 +33,10 @@ pub enum NotPromoted {
         "the source still responds, so both clusters would accept writes: promote without --force, or stop all its members first"
     )]
     SourceAlive,
+    #[error(
+        "another standby has fenced the source, and may accept writes: use that cluster. If there is none, stop the source, restart this standby's members, and promote again"
+    )]
+    Superseded,
     #[error("this standby has used all {ATTEMPTS_MAX} attempts: recreate it")]
     Attempts,
     #[error(
@@ -85,7 +89,13 @@ pub async fn promote(primary: &Primary, call: &Call, request: PromoteRequest) ->
         }
         Phase::Seeding => return Err(NotPromoted::Seeding),
         _ if primary.source().is_none() => return Err(NotPromoted::NoSource),
-        _ if request.force && is_source_alive(store, primary.source()).await => return Err(NotPromoted::SourceAlive),
+        _ if request.force && is_source_alive(store, primary.source()).await => {
+            return Err(if store.serving_state().is_superseded() {
+                NotPromoted::Superseded
+            } else {
+                NotPromoted::SourceAlive
+            });
+        }
         // Otherwise the leader checks too, because it may reach the source although this member does not.
         _ if request.force && (store.status().is_leader() || role.state.attempt == ATTEMPTS_MAX) => {
             return force(store, call).await;

@@ -1,6 +1,6 @@
 //! The connection to a standby's source. It uses one endpoint at a time, and moves to the next when that one fails.
 
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
 use quorate_api::Error as ApiError;
@@ -8,6 +8,7 @@ use quorate_api::error::innermost;
 use quorate_api::etcdserverpb as pb;
 use quorate_api::etcdserverpb::auth_client::AuthClient;
 use quorate_api::etcdserverpb::maintenance_client::MaintenanceClient;
+use tokio::time::Instant;
 use tonic::metadata::{Ascii, MetadataValue};
 use tonic::transport::Channel;
 use tonic::{Code, Request, Response, Status};
@@ -97,6 +98,8 @@ pub struct Source {
     session: Current<Session>,
     /// The client URLs that the source's members advertised when they were last listed.
     pub(super) advertised: Mutex<Vec<RegistryEndpoint>>,
+    /// Since when this member has seen another standby's fence on the source.
+    fenced_since: Mutex<Option<Instant>>,
 }
 
 impl Source {
@@ -107,11 +110,16 @@ impl Source {
             endpoints: Endpoints::new(settings.endpoints.clone(), Duration::ZERO),
             session: Current::default(),
             advertised: Mutex::default(),
+            fenced_since: Mutex::default(),
         }
     }
 
     pub fn settings(&self) -> &StandbySource {
         &self.settings
+    }
+
+    pub(super) fn fenced_since(&self) -> MutexGuard<'_, Option<Instant>> {
+        self.fenced_since.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
     /// Reads the TLS files again, because they may have been renewed.

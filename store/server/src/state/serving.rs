@@ -131,6 +131,10 @@ impl ServingState {
         self.standby.is_some_and(|standby| standby.phase != Phase::Primary)
     }
 
+    pub(crate) fn is_superseded(&self) -> bool {
+        self.standby.is_some_and(|standby| standby.superseded)
+    }
+
     /// Returns the first reason that prevents the operation.
     #[inline]
     pub(crate) fn check(&self, operation: Operation) -> Result<(), Rejection> {

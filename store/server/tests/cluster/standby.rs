@@ -488,3 +488,37 @@ async fn a_member_that_has_not_applied_the_fence_renews_no_lease() {
     follower.resume();
     assert_eq!(renewals.message().await.unwrap_err().message(), CORRUPT);
 }
+
+#[tokio::test]
+async fn another_standbys_fence_delays_requests_until_it_is_disarmed_and_prevents_a_forced_promotion() {
+    let dir = tempfile::tempdir().unwrap();
+    let mut source = etcd(dir.path()).await;
+    let mut member = standby(dir.path(), 1, &source, &[]).remove(0);
+    following(&member).await;
+    let fence = |raised| quorate_core::integrity::corrupt(quorate_core::standby::fence_id(1, 1), raised);
+    let sees_fence = async || member.until(|_| member.get("/readyz").0 == 503).await;
+
+    source[0].maintenance().alarm(fence(true)).await.unwrap();
+    let (mut reader, mut writer) = (member.kv(), member.kv());
+    let (read, written, _) = tokio::join!(
+        reader.range(pb::RangeRequest { key: "first".into(), ..Default::default() }),
+        writer.put(put("second")),
+        async {
+            sees_fence().await;
+            source[0].maintenance().alarm(fence(false)).await.unwrap()
+        }
+    );
+    assert_eq!(read.unwrap().into_inner().count, 1);
+    written.unwrap();
+
+    source[0].maintenance().alarm(fence(true)).await.unwrap();
+    sees_fence().await;
+    source[0].kill();
+    let force = PromoteRequest { force: true, ..Default::default() };
+    let error = promote(&member, force).await.unwrap_err();
+    assert!(error.message().contains("restart this standby's members"), "{error}");
+    member.kill();
+    member.start();
+    following(&member).await;
+    assert_eq!(promote(&member, force).await.unwrap().revision, 3);
+}
