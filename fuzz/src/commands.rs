@@ -129,6 +129,8 @@ fn standby_steps() -> impl Iterator<Item = Request> {
         Step::Replay(ReplayChunk { after: 1, batch: 1, chunk: 1, ..Default::default() }),
         Step::Leases(SourceLeases { granted: vec![SourceLease { id: 7, ttl: 5 }], revoked: vec![8] }),
         Step::Compact(2),
+        Step::SourceFenced(3),
+        Step::SourceUnfenced(3),
         Step::Request(attempt.clone()),
         Step::Fence(attempt),
         Step::Promote(Promotion { attempt: 1, revision: 2, ..Default::default() }),

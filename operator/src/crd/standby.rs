@@ -65,4 +65,6 @@ pub struct Promote {
     pub allow_clients: bool,
     /// Promotes without comparing HashKV with the source. Defaults to false.
     pub skip_hash_check: bool,
+    /// With `force`, promotes although another standby has fenced the source. That cluster must be permanently stopped. Defaults to false.
+    pub ignore_fence: bool,
 }

@@ -278,8 +278,8 @@ impl Member {
 
     /// Starts this attempt to promote a standby.
     pub(crate) async fn start_promotion(&mut self, number: u32, options: Promote) -> Result<(), Error> {
-        let Promote { force, allow_clients, skip_hash_check } = options;
-        let request = Some(proto::PromoteRequest { force, allow_clients, skip_hash_check });
+        let Promote { force, allow_clients, skip_hash_check, ignore_fence } = options;
+        let request = Some(proto::PromoteRequest { force, allow_clients, skip_hash_check, ignore_fence });
         let attempt = proto::Attempt { number, request, ..Default::default() };
         self.client.start_promotion(timed(attempt, CHANGE_TIMEOUT)).await?;
         Ok(())

@@ -24,8 +24,10 @@ pub const STANDBY: u32 = 7;
 pub const SINGLE_APPLIED_ROW: u32 = 8;
 /// Records the commit time and author of each revision, and adds purges of retained history.
 pub const AUTHORS: u32 = 9;
+/// A standby records that another standby has fenced its source.
+pub const SOURCE_FENCES: u32 = 10;
 /// The last of the levels above.
-const NEWEST: u32 = AUTHORS;
+const NEWEST: u32 = SOURCE_FENCES;
 /// The highest level that this version supports. The test build that simulates the next minor version supports one
 /// more.
 pub const KNOWN: u32 = if cfg!(feature = "next-minor") { NEWEST + 1 } else { NEWEST };

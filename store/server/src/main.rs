@@ -73,7 +73,7 @@ fn main() -> ExitCode {
         return proxy::command(arguments);
     }
     // Activates the failpoints named in the FAILPOINTS variable. Release builds never have failpoints.
-    #[cfg(feature = "failpoints")]
+    #[cfg(all(feature = "failpoints", debug_assertions))]
     let _points = fail::FailScenario::setup();
     let config = match settings(arguments) {
         Ok(config) => config,

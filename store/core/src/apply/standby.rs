@@ -132,6 +132,12 @@ impl Turn<'_> {
                 state.set_phase(Phase::Following);
             }
             Some(Step::Promote(promotion)) => self.promote(&mut state, promotion)?,
+            Some(Step::SourceFenced(fence)) => state.source_fence = fence,
+            Some(Step::SourceUnfenced(fence)) => {
+                // A delayed step must not clear a later fence.
+                require(fence == state.source_fence)?;
+                state.source_fence = 0;
+            }
         }
         self.skips_history |= [phase, state.phase()].contains(&Phase::Seeding);
         if state != *self.machine.standby {

@@ -13,6 +13,7 @@ use quorate_api::etcdserverpb as pb;
 
 use crate::auth::Change;
 use crate::feature;
+use crate::standby::Step;
 pub use origin::Origin;
 pub(crate) use origin::truncated;
 
@@ -100,7 +101,10 @@ impl Request {
             Request::Auth(_) => feature::USERS,
             Request::Downgrade { .. } => feature::DOWNGRADES,
             Request::CommitTime { .. } => feature::CHANGE_LOG,
-            Request::Standby(_) => feature::STANDBY,
+            Request::Standby(step) => match step.kind {
+                Some(Step::SourceFenced(_) | Step::SourceUnfenced(_)) => feature::SOURCE_FENCES,
+                _ => feature::STANDBY,
+            },
             Request::PurgeHistory { .. } => feature::AUTHORS,
             _ => feature::BASE_LEVEL,
         }

@@ -83,9 +83,18 @@ fn a_commit_time_keeps_its_encoding() {
 
 #[test]
 fn a_standby_step_keeps_its_encoding() {
-    let step = StandbyStep { term: 2, kind: Some(quorate_api::admin::standby_step::Kind::Compact(9)) };
+    let step = StandbyStep { term: 2, kind: Some(Step::Compact(9)) };
     let command = Command { request: Request::Standby(Box::new(step)), ..Command::stamp(0) };
     assert_eq!(encode(&command), [&[0; 32][..], &[14, 0, 0, 0, 0, 0, 4], &[0x08, 2, 0x28, 9]].concat());
+}
+
+#[test]
+fn the_steps_that_record_a_fence_of_the_source_keep_their_encoding_and_need_their_feature_level() {
+    for (kind, bytes) in [(Step::SourceFenced(9), &[0x78, 9][..]), (Step::SourceUnfenced(9), &[0x80, 1, 9])] {
+        let request = Request::Standby(Box::new(StandbyStep { term: 0, kind: Some(kind) }));
+        assert_eq!(request.feature_level(), 10);
+        assert!(encode(&Command { request, ..Command::stamp(0) }).ends_with(bytes));
+    }
 }
 
 #[test]

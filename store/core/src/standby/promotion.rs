@@ -32,6 +32,10 @@ pub enum Error {
     Slow,
     #[error("the source still responds, so a forced promotion would leave two primaries")]
     SourceAlive,
+    #[error(
+        "another standby has fenced the source, and may accept writes: use that cluster. If it is permanently stopped, promote with --force and --ignore-fence"
+    )]
+    Superseded,
     #[error("the standby's leader changed")]
     LeaderChanged,
 }
@@ -62,6 +66,10 @@ pub trait Leader {
     /// Calls the source's Alarm API. Returns the member ids of the affected alarms, and the revision at which the request was applied.
     fn alarm(&self, request: pb::AlarmRequest) -> impl Future<Output = Result<(Vec<MemberId>, i64), Self::Error>>;
     fn is_source_alive(&self) -> impl Future<Output = bool>;
+    /// Whether another standby has fenced the source.
+    fn is_superseded(&self) -> bool {
+        self.state().source_fence != 0
+    }
     /// Checks the preconditions, and catches up so that little remains for the pause.
     fn prepare(&self, request: PromoteRequest) -> impl Future<Output = Result<Self::Prepared, Self::Error>>;
     /// Copies and verifies everything besides the keys, once the fenced source's last revision is replicated.
@@ -103,12 +111,25 @@ pub async fn sweep_fences(leader: &impl Leader) {
     }
 }
 
+/// Checks the preconditions of a forced promotion.
+///
+/// # Errors
+/// The source, or a standby that has fenced it, may accept writes.
+pub fn ensure_no_other_primary(
+    request: PromoteRequest,
+    is_source_alive: bool,
+    is_superseded: bool,
+) -> Result<(), Error> {
+    if is_superseded && !request.ignore_fence {
+        return Err(Error::Superseded);
+    }
+    if is_source_alive { Err(Error::SourceAlive) } else { Ok(()) }
+}
+
 async fn attempt<L: Leader>(leader: &L, number: u32, request: PromoteRequest) -> Result<(), L::Error> {
     if request.force {
-        return match leader.is_source_alive().await {
-            true => Err(Error::SourceAlive.into()),
-            false => leader.step(Step::Promote(Promotion { forced: true, ..Default::default() })).await,
-        };
+        ensure_no_other_primary(request, leader.is_source_alive().await, leader.is_superseded())?;
+        return leader.step(Step::Promote(Promotion { forced: true, ..Default::default() })).await;
     }
     disarm_aborted(leader).await?;
     check_alarms(leader, None).await?;

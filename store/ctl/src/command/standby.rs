@@ -20,8 +20,13 @@ const FORCE: Flag = flag(
 const ALLOW_CLIENTS: Flag =
     flag("allow-clients", Kind::Bool(false), "promote even if clients still read from the source");
 const SKIP_HASH_CHECK: Flag = flag("skip-hash-check", Kind::Bool(false), "do not compare HashKV with the source");
+pub(crate) const IGNORE_FENCE: Flag = flag(
+    "ignore-fence",
+    Kind::Bool(false),
+    "with --force, promote although another standby has fenced the source; that cluster must be permanently stopped",
+);
 
-pub const PROMOTE: &[Flag] = &[FORCE, ALLOW_CLIENTS, SKIP_HASH_CHECK];
+pub const PROMOTE: &[Flag] = &[FORCE, ALLOW_CLIENTS, SKIP_HASH_CHECK, IGNORE_FENCE];
 
 pub async fn status(context: &Context) -> Result<(), Error> {
     if !context.args().is_empty() {
@@ -42,10 +47,11 @@ pub async fn promote(context: &Context) -> Result<(), Error> {
     }
     context.settings.format.ensure_not_table()?;
     context.settings.format.ensure_not_fields()?;
-    let [force, allow_clients, skip_hash_check] =
-        [FORCE, ALLOW_CLIENTS, SKIP_HASH_CHECK].map(|flag| context.parsed.bool(&flag));
+    let [force, allow_clients, skip_hash_check, ignore_fence] =
+        [FORCE, ALLOW_CLIENTS, SKIP_HASH_CHECK, IGNORE_FENCE].map(|flag| context.parsed.bool(&flag));
     let client = connect(&context.settings.client, Instant::now() + context.settings.command_timeout).await?;
-    let response = client.standby().promote(PromoteRequest { force, allow_clients, skip_hash_check }).await;
+    let response =
+        client.standby().promote(PromoteRequest { force, allow_clients, skip_hash_check, ignore_fence }).await;
     let response = response.map_err(|status| match status.code() {
         Code::Unavailable | Code::Unknown | Code::Cancelled => Error::PromotionUnknown(Box::new(status.into())),
         Code::Unimplemented => Error::NoStandbyService,

@@ -9,6 +9,7 @@ use serde_json::{Value, json};
 use super::cluster::{Cluster, condition, text};
 use super::error::Error;
 use super::status;
+use crate::command::standby::IGNORE_FENCE;
 use crate::command::write;
 use crate::flags::{Flag, Kind, Parsed, flag};
 use crate::render::table::escape_controls;
@@ -44,7 +45,7 @@ const SKIP_HASH_CHECK: Flag =
 pub(super) const BACKUP: &[Flag] = &[NAME, WAIT, TIMEOUT, DRY_RUN];
 pub(super) const RESTORE: &[Flag] =
     &[FROM, TO_TIME, TO_REVISION, TIMELINE, ALLOW_INCOMPLETE, ETCD_SNAPSHOT, YES, WAIT, TIMEOUT, DRY_RUN];
-pub(super) const PROMOTE: &[Flag] = &[FORCE, ALLOW_CLIENTS, SKIP_HASH_CHECK, YES, WAIT, TIMEOUT, DRY_RUN];
+pub(super) const PROMOTE: &[Flag] = &[FORCE, ALLOW_CLIENTS, SKIP_HASH_CHECK, IGNORE_FENCE, YES, WAIT, TIMEOUT, DRY_RUN];
 pub(super) const RESTART: &[Flag] = &[TIMEOUT, DRY_RUN];
 
 pub(super) fn backup(cluster: &Cluster, parsed: &Parsed) -> Result<(), Error> {
@@ -152,7 +153,12 @@ fn stored(cluster: &Cluster, name: &str) -> Result<Value, Error> {
 
 /// Makes a member the leader or, without one, a standby the primary.
 pub(super) fn promote(cluster: &Cluster, parsed: &Parsed, member: Option<String>) -> Result<(), Error> {
-    let options = [("force", FORCE), ("allowClients", ALLOW_CLIENTS), ("skipHashCheck", SKIP_HASH_CHECK)];
+    let options = [
+        ("force", FORCE),
+        ("allowClients", ALLOW_CLIENTS),
+        ("skipHashCheck", SKIP_HASH_CHECK),
+        ("ignoreFence", IGNORE_FENCE),
+    ];
     let object = match member {
         Some(_) if options.iter().any(|(_, flag)| parsed.given(flag)) => {
             return Err(Error::Usage(

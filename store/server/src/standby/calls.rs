@@ -22,8 +22,6 @@ use tonic::{Response, Status, Streaming};
 
 use super::source::{Error, Session, Source};
 use crate::config::RegistryEndpoint;
-use crate::state::call::Call;
-use crate::state::serving::Rejection;
 
 /// Longer than etcd's own request timeout with default flags.
 const CALL_TIMEOUT: Duration = Duration::from_secs(10);
@@ -52,12 +50,6 @@ fn probe(revision: i64, serializable: bool) -> pb::TxnRequest {
     txn(pb::RangeRequest { key: "\0".into(), count_only: true, revision, serializable, ..Default::default() })
 }
 
-/// The member id in an entry of a status's errors, if that is a CORRUPT alarm.
-fn corrupt_member(error: &str) -> Option<u64> {
-    let id = error.split_once("memberID:").filter(|_| error.contains("CORRUPT"))?.1;
-    id.split_whitespace().next()?.parse().ok()
-}
-
 fn txn(range: pb::RangeRequest) -> pb::TxnRequest {
     let success = vec![pb::RequestOp { request: Some(request_op::Request::RequestRange(range)) }];
     pb::TxnRequest { success, ..Default::default() }
@@ -67,48 +59,25 @@ impl Source {
     /// The source's revision, read linearizably.
     pub async fn revision(&self) -> Result<i64, Error> {
         if self.store.serving_state().is_superseded() {
-            return Err(Error::Api(Rejection::Superseded.into()));
+            return Err(Error::Superseded);
         }
         Ok(revision_of(call!(self, PROBE_TIMEOUT, KvClient.txn(probe(0, false))).await?.header))
     }
 
-    /// Like `revision`, but also proves that no other standby had fenced the source before this call. etcd 3.6 and later serve reads
-    /// while they are fenced.
-    pub async fn unfenced_revision(&self) -> Result<i64, Error> {
+    /// The status of one member. Unlike a read, this works with every fenced source, but it may be stale.
+    pub(super) async fn status(&self) -> Result<pb::StatusResponse, Error> {
+        call!(self, PROBE_TIMEOUT, MaintenanceClient.status(pb::StatusRequest {})).await
+    }
+
+    /// The source's revision, read linearizably, and the status of a member that has applied every earlier alarm.
+    pub(super) async fn linearizable_status(&self) -> Result<(i64, pb::StatusResponse), Error> {
         let read_first = |session: Arc<Session>| async move {
             let read = KvClient::new(session.channel.clone()).txn(session.request(probe(0, false))).await?;
-            // After a linearizable read, this member of the source has applied every earlier alarm.
             let status =
                 MaintenanceClient::new(session.channel.clone()).status(session.request(pb::StatusRequest {})).await?;
             Ok(status.map(|status| (revision_of(read.into_inner().header), status)))
         };
-        let (revision, status) = self.call(PROBE_TIMEOUT, read_first).await?;
-        self.record_fences(&status).await.map(|()| revision)
-    }
-
-    /// Fails if another standby has fenced the source. Unlike a read, this works with every fenced source, but it may be stale.
-    pub async fn check_other_fences(&self) -> Result<(), Error> {
-        self.record_fences(&call!(self, PROBE_TIMEOUT, MaintenanceClient.status(pb::StatusRequest {})).await?).await
-    }
-
-    async fn record_fences(&self, status: &pb::StatusResponse) -> Result<(), Error> {
-        let store = &self.store;
-        let is_foreign = |id| {
-            standby::is_fence_id(id) && standby::attempt_of(store.standby().role().state.fence_owner, id).is_none()
-        };
-        let has_foreign_fence = || status.errors.iter().filter_map(|error| corrupt_member(error)).any(is_foreign);
-        if has_foreign_fence() {
-            // A lagging member may not recognize the fence of its own cluster yet.
-            store.reader(Call::internal()).linearizable().await.map_err(Error::Api)?;
-        }
-        let is_superseded = has_foreign_fence();
-        // The lock also orders concurrent updates of the serving state.
-        let mut since = self.fenced_since();
-        *since = is_superseded.then(|| since.unwrap_or_else(tokio::time::Instant::now));
-        if store.standby().set_superseded(is_superseded) {
-            store.publisher().notify_changes();
-        }
-        if is_superseded { Err(Error::Api(Rejection::Superseded.into())) } else { Ok(()) }
+        self.call(PROBE_TIMEOUT, read_first).await
     }
 
     pub async fn read(&self, range: pb::RangeRequest) -> Result<Vec<KeyValue>, Error> {

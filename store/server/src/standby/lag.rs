@@ -101,11 +101,10 @@ impl Prober {
     }
 
     async fn revision(&mut self, source: &Source) -> Result<i64, SourceError> {
-        source.check_other_fences().await?;
         if self.listed.is_none_or(|at| at.elapsed() >= LIST_INTERVAL) && source.list_members().await.is_ok() {
             self.listed = Some(Instant::now());
         }
-        source.revision().await
+        source.probe_fences().await
     }
 }
 

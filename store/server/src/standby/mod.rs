@@ -10,6 +10,7 @@ mod error;
 mod follow;
 mod lag;
 mod leader;
+mod other_fences;
 mod primary;
 mod promotion;
 mod requests;

@@ -170,13 +170,11 @@ impl Primary {
             timeout_at(until - RETRY_INTERVAL, changed).await.unwrap_or_else(|_| self.store.serving_state())
         };
         let state = wait_while(Rejection::Switching, until).await;
-        match self.source().filter(|_| state.is_superseded()).map(|source| *source.fenced_since()) {
-            Some(since) => {
-                wait_while(Rejection::Superseded, since.map_or(until, |since| until.min(since + FOREIGN_FENCE_TIMEOUT)))
-                    .await
-            }
-            None => state,
+        if !state.is_superseded() {
+            return state;
         }
+        let since = self.store.standby().role().superseded_since;
+        wait_while(Rejection::Superseded, since.map_or(until, |since| until.min(since + FOREIGN_FENCE_TIMEOUT))).await
     }
 
     async fn catch_up_with_source(&self, until: Instant) -> Result<(), ApiError> {
@@ -308,8 +306,7 @@ fn may_use_lease(request: &Request) -> bool {
 fn final_error(error: SourceError) -> Option<ApiError> {
     match error {
         // A fence may just have been raised, or is about to be disarmed.
-        SourceError::Unreachable(_) | SourceError::Api(ApiError::Corrupt) => None,
-        SourceError::Api(error) if error == Rejection::Superseded.into() => None,
+        SourceError::Unreachable(_) | SourceError::Superseded | SourceError::Api(ApiError::Corrupt) => None,
         SourceError::Api(error) => Some(error),
         SourceError::Lost(_) => Some(ApiError::TimeoutDueToConnectionLost),
         // The client's own credentials are valid, so it must not get the source's error.

@@ -55,6 +55,10 @@ impl promotion::Leader for Leader<'_> {
         is_source_alive(self.store, Some(self.source)).await
     }
 
+    fn is_superseded(&self) -> bool {
+        self.store.serving_state().is_superseded()
+    }
+
     async fn prepare(&self, request: PromoteRequest) -> Result<Prepared, Error> {
         check_writable(self.store)?;
         self.check_source_is_primary().await?;
@@ -74,6 +78,9 @@ impl promotion::Leader for Leader<'_> {
     }
 
     async fn reconcile(&self, prepared: &Prepared) -> Result<(), Error> {
+        // A Quorate leader that is behind in applying entries renews leases until it applies the fence. It responds to a lease query only
+        // after that, and a later leader applies the fence before its first renewal.
+        self.source.time_to_live(0).await?;
         self.forget_ttls(LEASES_IN_PAUSE_MAX).await;
         self.copy_leases().await?;
         if prepared.hashes_again {

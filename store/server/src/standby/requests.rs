@@ -4,6 +4,7 @@ use std::time::Duration;
 
 use quorate_api::Error as ApiError;
 use quorate_api::admin::{Attempt, PromoteRequest, Promotion, StandbyStatusResponse};
+use quorate_core::standby::promotion::{self, ensure_no_other_primary};
 use quorate_core::standby::{self, ATTEMPTS_MAX, Phase, StandbyState, Step};
 use tokio::time::timeout;
 
@@ -33,9 +34,7 @@ pub enum NotPromoted {
         "the source still responds, so both clusters would accept writes: promote without --force, or stop all its members first"
     )]
     SourceAlive,
-    #[error(
-        "another standby has fenced the source, and may accept writes: use that cluster. If there is none, stop the source, restart this standby's members, and promote again"
-    )]
+    #[error("{}", promotion::Error::Superseded)]
     Superseded,
     #[error("this standby has used all {ATTEMPTS_MAX} attempts: recreate it")]
     Attempts,
@@ -89,12 +88,10 @@ pub async fn promote(primary: &Primary, call: &Call, request: PromoteRequest) ->
         }
         Phase::Seeding => return Err(NotPromoted::Seeding),
         _ if primary.source().is_none() => return Err(NotPromoted::NoSource),
-        _ if request.force && is_source_alive(store, primary.source()).await => {
-            return Err(if store.serving_state().is_superseded() {
-                NotPromoted::Superseded
-            } else {
-                NotPromoted::SourceAlive
-            });
+        _ if request.force
+            && let Err(rejection) = check_forced(primary, request).await =>
+        {
+            return Err(rejection);
         }
         // Otherwise the leader checks too, because it may reach the source although this member does not.
         _ if request.force && (store.status().is_leader() || role.state.attempt == ATTEMPTS_MAX) => {
@@ -175,9 +172,20 @@ pub(super) async fn is_source_alive(store: &Store, source: Option<&Source>) -> b
     match timeout(PROBE_TIMEOUT, source.revision()).await {
         Ok(Ok(revision)) => revision >= role.revision,
         // A member without a quorum may regain it.
-        Err(_) | Ok(Err(SourceError::Unreachable(_) | SourceError::Lost(_))) => source.any_member_responds().await,
+        Err(_) | Ok(Err(SourceError::Unreachable(_) | SourceError::Lost(_) | SourceError::Superseded)) => {
+            source.any_member_responds().await
+        }
         Ok(Err(_)) => true,
     }
+}
+
+async fn check_forced(primary: &Primary, request: PromoteRequest) -> Result<(), NotPromoted> {
+    let store = primary.store();
+    let is_alive = is_source_alive(store, primary.source()).await;
+    ensure_no_other_primary(request, is_alive, store.serving_state().is_superseded()).map_err(|error| match error {
+        promotion::Error::Superseded => NotPromoted::Superseded,
+        _ => NotPromoted::SourceAlive,
+    })
 }
 
 async fn force(store: &Store, call: &Call) -> Result<Promotion, NotPromoted> {

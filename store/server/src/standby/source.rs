@@ -1,6 +1,6 @@
 //! The connection to a standby's source. It uses one endpoint at a time, and moves to the next when that one fails.
 
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
 use quorate_api::Error as ApiError;
@@ -8,7 +8,6 @@ use quorate_api::error::innermost;
 use quorate_api::etcdserverpb as pb;
 use quorate_api::etcdserverpb::auth_client::AuthClient;
 use quorate_api::etcdserverpb::maintenance_client::MaintenanceClient;
-use tokio::time::Instant;
 use tonic::metadata::{Ascii, MetadataValue};
 use tonic::transport::Channel;
 use tonic::{Code, Request, Response, Status};
@@ -17,6 +16,7 @@ use crate::config::{RegistryEndpoint, RegistryUser, StandbySource};
 use crate::net::endpoints::{Current, Endpoints};
 use crate::net::remote::Dialer;
 use crate::net::tls;
+use crate::state::serving::Rejection;
 use crate::state::store::Store;
 
 const DIAL_TIMEOUT: Duration = Duration::from_secs(2);
@@ -40,6 +40,9 @@ pub enum Error {
     Denied(ApiError),
     #[error("the source does not support this call")]
     Unimplemented,
+    /// The request had no effect. The source may be a standby that reports this of its own source.
+    #[error("another standby has fenced the source: use the promoted cluster")]
+    Superseded,
     #[error("the source returned an error: {0}")]
     Api(ApiError),
 }
@@ -59,6 +62,7 @@ impl Error {
             | ApiError::PermissionDenied
             | ApiError::InvalidAuthToken
             | ApiError::AuthOldRevision) => Error::Denied(error),
+            error if error == Rejection::Superseded.into() => Error::Superseded,
             _ if causes.count() > 0 => Error::Lost(innermost(status)),
             error if matches!(status.code(), Code::Unavailable | Code::Cancelled | Code::DeadlineExceeded) => {
                 Error::Lost(error.to_string())
@@ -98,8 +102,6 @@ pub struct Source {
     session: Current<Session>,
     /// The client URLs that the source's members advertised when they were last listed.
     pub(super) advertised: Mutex<Vec<RegistryEndpoint>>,
-    /// Since when this member has seen another standby's fence on the source.
-    fenced_since: Mutex<Option<Instant>>,
 }
 
 impl Source {
@@ -110,16 +112,11 @@ impl Source {
             endpoints: Endpoints::new(settings.endpoints.clone(), Duration::ZERO),
             session: Current::default(),
             advertised: Mutex::default(),
-            fenced_since: Mutex::default(),
         }
     }
 
     pub fn settings(&self) -> &StandbySource {
         &self.settings
-    }
-
-    pub(super) fn fenced_since(&self) -> MutexGuard<'_, Option<Instant>> {
-        self.fenced_since.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
     /// Reads the TLS files again, because they may have been renewed.

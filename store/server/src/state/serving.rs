@@ -52,7 +52,7 @@ pub struct Replication {
     /// Whether this member has `--standby-source`.
     pub has_source: bool,
     pub read_only: bool,
-    /// Another standby had fenced the source at the last check.
+    /// Another standby has fenced the source.
     pub superseded: bool,
     /// The source has lost revisions that were replicated.
     pub diverged: bool,

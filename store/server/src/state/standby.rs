@@ -8,6 +8,7 @@ use quorate_core::apply::Machine;
 use quorate_core::log::MemberId;
 use quorate_core::standby::{self, Phase, StandbyState};
 use tokio::sync::watch;
+use tokio::time::Instant;
 
 use super::serving::Replication;
 use crate::config::StandbySource;
@@ -25,6 +26,8 @@ pub struct Role {
     pub fence: Option<MemberId>,
     /// The cluster is new and has a source, so it is about to be seeded.
     is_new: bool,
+    /// Since when this member knows that another standby has fenced the source, from the replicated state or its own calls.
+    pub(crate) superseded_since: Option<Instant>,
 }
 
 impl Role {
@@ -34,6 +37,7 @@ impl Role {
             revision: machine.revision(),
             fence: standby::fence(machine.alarms(), machine.membership()),
             is_new: has_source && machine.is_pristine(),
+            superseded_since: (machine.standby().source_fence != 0).then(Instant::now),
         }
     }
 
@@ -54,8 +58,6 @@ impl Role {
 /// The standby state of one member.
 pub struct Standby {
     settings: Option<StandbySource>,
-    /// Whether another standby had fenced the source at the last check.
-    is_superseded: AtomicBool,
     role: watch::Sender<Role>,
     /// Mirrors the role, so that an ordinary primary takes no lock for a request.
     is_ordinary: AtomicBool,
@@ -68,7 +70,6 @@ impl Standby {
         let role = Role::of(machine, settings.is_some());
         Standby {
             settings,
-            is_superseded: AtomicBool::new(false),
             is_ordinary: AtomicBool::new(role.is_ordinary()),
             role: watch::Sender::new(role),
             probe_failure: Mutex::default(),
@@ -79,18 +80,21 @@ impl Standby {
     /// has changed.
     #[must_use]
     pub fn publish(&self, machine: &Machine) -> bool {
-        let role = Role::of(machine, self.settings.is_some());
+        let mut role = Role::of(machine, self.settings.is_some());
         let is_ordinary = role.is_ordinary();
         if is_ordinary && self.is_ordinary() && Arc::ptr_eq(&role.state, &self.role.borrow().state) {
             return false;
         }
-        let before = self.replication();
-        if !role.is_standby() {
-            self.is_superseded.store(false, Ordering::Release);
-        }
-        self.role.send_replace(role);
+        let mut has_changed = false;
+        self.role.send_modify(|current| {
+            if role.is_standby() && role.state.source_fence == current.state.source_fence {
+                role.superseded_since = current.superseded_since;
+            }
+            has_changed = self.replication_of(current) != self.replication_of(&role);
+            *current = role;
+        });
         self.is_ordinary.store(is_ordinary, Ordering::Release);
-        self.replication() != before
+        has_changed
     }
 
     /// The source that this member's flags name. The cluster need not be a standby.
@@ -101,21 +105,32 @@ impl Standby {
     /// This part of the serving state.
     #[inline]
     pub fn replication(&self) -> Option<Replication> {
-        let role = (!self.is_ordinary()).then(|| self.role.borrow()).filter(|role| !role.is_ordinary())?;
-        Some(Replication {
+        if self.is_ordinary() { None } else { self.replication_of(&self.role.borrow()) }
+    }
+
+    fn replication_of(&self, role: &Role) -> Option<Replication> {
+        (!role.is_ordinary()).then(|| Replication {
             phase: role.phase(),
             has_source: self.settings.is_some(),
             read_only: self.settings().is_some_and(|settings| settings.read_only),
-            superseded: self.is_superseded.load(Ordering::Acquire),
+            superseded: role.superseded_since.is_some(),
             diverged: role.state.diverged,
             mismatch: !role.state.mismatch.is_empty(),
         })
     }
 
-    /// Returns whether the serving state has changed.
+    /// Records what this member has seen on the source. A fence in the replicated state still counts. Returns whether the serving state
+    /// has changed.
     #[must_use]
     pub fn set_superseded(&self, is_superseded: bool) -> bool {
-        self.is_superseded.swap(is_superseded, Ordering::AcqRel) != is_superseded
+        self.role.send_if_modified(|role| {
+            let is_superseded = role.is_standby() && (is_superseded || role.state.source_fence != 0);
+            let has_changed = is_superseded != role.superseded_since.is_some();
+            if has_changed {
+                role.superseded_since = is_superseded.then(Instant::now);
+            }
+            has_changed
+        })
     }
 
     pub fn is_ordinary(&self) -> bool {

@@ -6,7 +6,8 @@ use quorate_api::admin::{Attempt, Demotion, KeyVersion, Promotion, ReplayChunk, 
 use quorate_api::mvccpb::KeyValue;
 
 use super::fixture::*;
-use crate::apply::{Applied, LeaseChange, attached_keys};
+use crate::apply::{Applied, LeaseChange, Machine, attached_keys};
+use crate::backend::{Family, View};
 use crate::command::Request;
 use crate::mvcc::{self, EventKind};
 use crate::standby::{self, FORCED_BUMP, Phase, StandbyStep, Step};
@@ -170,4 +171,23 @@ fn leases_restart_when_the_fence_of_an_aborted_promotion_is_disarmed() {
     let expiry = Some(crate::command::Expiry { grant_index, term: applied.at.term });
     store.apply(Request::LeaseRevoke { id: 7, expiry }).unwrap();
     assert!(store.machine.leases().contains_key(&7), "an expiry that was in flight has no effect");
+}
+
+#[test]
+fn the_fence_of_the_source_is_stored_until_that_fence_is_lifted_or_the_standby_is_promoted() {
+    let mut store = following();
+    step(&mut store, Step::SourceFenced(5)).unwrap();
+    step(&mut store, Step::SourceFenced(6)).unwrap();
+    step(&mut store, Step::SourceUnfenced(5)).unwrap_err();
+    step(&mut store, Step::Seed(SOURCE)).unwrap();
+    assert_eq!(store.rows.get(Family::Meta, b"standby").unwrap().unwrap(), [1, 0x08, 1, 0x10, 77, 0x70, 6][..]);
+    assert_eq!(Machine::open(&store.rows).unwrap().standby().source_fence, 6);
+    step(&mut store, Step::SourceUnfenced(6)).unwrap();
+    assert_eq!(store.machine.standby().source_fence, 0);
+
+    let mut store = following();
+    step(&mut store, Step::SourceFenced(5)).unwrap();
+    step(&mut store, Step::Promote(Promotion { forced: true, ..Default::default() })).unwrap();
+    step(&mut store, Step::SourceFenced(5)).unwrap_err();
+    assert_eq!(store.machine.standby().source_fence, 0);
 }

@@ -1,5 +1,7 @@
 //! Standby clusters follow a real etcd or another Quorate cluster, serve its clients, and are promoted.
 
+mod fences;
+
 use std::path::Path;
 use std::sync::atomic::{AtomicBool, Ordering};
 
@@ -297,37 +299,6 @@ async fn a_standby_keeps_its_data_if_its_source_returns_with_another_history() {
 }
 
 #[tokio::test]
-async fn a_promotion_takes_the_current_ttls_and_immediately_ends_the_reads_and_renewals_of_other_standbys() {
-    let dir = tempfile::tempdir().unwrap();
-    let source = etcd(dir.path()).await;
-    source[0].lease().lease_grant(pb::LeaseGrantRequest { ttl: 300, id: 7 }).await.unwrap();
-    let member = standby(dir.path(), 1, &source, &[]).remove(0);
-    // One standby for each kind of request, because the first request that sees the fence ends the others too.
-    let [reader, renewer] =
-        ["reader", "renewer"].map(|name| standby(&dir.path().join(name), 1, &source, &[]).remove(0));
-    tokio::join!(following(&member), following(&reader), following(&renewer));
-    let renew = async || {
-        let request = tokio_stream::once(pb::LeaseKeepAliveRequest { id: 7 });
-        renewer.lease().lease_keep_alive(request).await?.into_inner().message().await
-    };
-    assert_eq!(renew().await.unwrap().unwrap().ttl, 300);
-    source[0].lease().lease_revoke(pb::LeaseRevokeRequest { id: 7 }).await.unwrap();
-    source[0].lease().lease_grant(pb::LeaseGrantRequest { ttl: 600, id: 7 }).await.unwrap();
-    promote(&member, PromoteRequest { allow_clients: true, ..Default::default() }).await.unwrap();
-    let life = member.lease().lease_time_to_live(pb::LeaseTimeToLiveRequest { id: 7, keys: false }).await.unwrap();
-    assert_eq!(life.into_inner().granted_ttl, 600);
-    let mut kv = reader.kv();
-    let (read, renewed) =
-        tokio::join!(kv.range(pb::RangeRequest { key: "first".into(), ..Default::default() }), renew());
-    let life = pb::LeaseTimeToLiveRequest { id: 7, keys: false };
-    for error in [read.unwrap_err(), renewed.unwrap_err(), renewer.lease().lease_time_to_live(life).await.unwrap_err()]
-    {
-        assert!(error.message().contains("another standby has fenced the source"), "{error}");
-    }
-    assert_eq!(renewer.get("/readyz").0, 503);
-}
-
-#[tokio::test]
 async fn a_standby_is_no_primary_before_it_has_reached_its_source_or_while_that_is_a_standby() {
     let dir = tempfile::tempdir().unwrap();
     let mut source = etcd(dir.path()).await;
@@ -342,25 +313,6 @@ async fn a_standby_is_no_primary_before_it_has_reached_its_source_or_while_that_
     let aborted = promote(&second, PromoteRequest { allow_clients: true, ..Default::default() }).await.unwrap_err();
     assert!(aborted.message().contains("the source is itself a standby"), "{aborted}");
     second.put("key", "v").await;
-}
-
-#[tokio::test]
-async fn a_standby_does_not_disarm_the_fence_of_another_with_the_same_cluster_id() {
-    let dir = tempfile::tempdir().unwrap();
-    let source = etcd(dir.path()).await;
-    let mut member = standby(dir.path(), 1, &source, &[]).remove(0);
-    let request = PromoteRequest { allow_clients: true, ..Default::default() };
-    following(&member).await;
-    promote(&member, request).await.unwrap();
-    member.kill();
-    std::fs::remove_dir_all(member.data_dir()).unwrap();
-    member.start();
-    following(&member).await;
-    // Each attempt first disarms the fences of the earlier ones.
-    for _ in 0..2 {
-        assert!(promote(&member, request).await.unwrap_err().message().contains("another standby"));
-    }
-    assert_eq!(source[0].kv().put(put("late")).await.unwrap_err().message(), CORRUPT);
 }
 
 #[tokio::test]
@@ -381,18 +333,6 @@ async fn a_primary_that_lost_its_data_is_seeded_from_its_standby_after_a_forced_
     promote(&other[0], PromoteRequest { force: true, ..Default::default() }).await.unwrap();
     until(&one, |state| state.phase() == Phase::Following && state.problem.is_empty()).await;
     assert_eq!(one.count().await, other[0].count().await);
-}
-
-#[tokio::test]
-async fn a_fenced_cluster_stays_ready_so_that_its_standby_can_reach_it() {
-    let dir = tempfile::tempdir().unwrap();
-    let mut source = Member::static_cluster(&dir.path().join("source"), 1);
-    source[0].start();
-    source[0].put("first", "v").await;
-    let member = standby(dir.path(), 1, &source, &[]).remove(0);
-    following(&member).await;
-    promote(&member, PromoteRequest { allow_clients: true, ..Default::default() }).await.unwrap();
-    assert_eq!((source[0].get("/readyz").0, source[0].get("/health").0), (200, 503));
 }
 
 #[tokio::test]
@@ -462,63 +402,4 @@ async fn a_primary_that_returns_after_a_forced_promotion_reports_it() {
     let mut one = one.remove(0).with_flag(&source_flag(&other));
     one.start();
     until(&one, |state| state.problem.contains("both accept writes")).await;
-}
-
-#[tokio::test]
-async fn a_member_that_has_not_applied_the_fence_renews_no_lease() {
-    let dir = tempfile::tempdir().unwrap();
-    let mut members = Member::static_cluster(dir.path(), 3);
-    members.iter_mut().for_each(Member::start);
-    members[0].put("first", "v").await;
-    let state = members[0].until(|state| state.leader_id != 0).await;
-    let follower = members.remove(usize::from(state.leader_id == state.member_id));
-    follower.put("second", "v").await;
-    follower.lease().lease_grant(pb::LeaseGrantRequest { ttl: 300, id: 7 }).await.unwrap();
-    let (requests, stream) = tokio::sync::mpsc::channel(1);
-    requests.send(pb::LeaseKeepAliveRequest { id: 7 }).await.unwrap();
-    let mut renewals = follower.lease().lease_keep_alive(ReceiverStream::new(stream)).await.unwrap().into_inner();
-    assert_eq!(renewals.message().await.unwrap().unwrap().ttl, 300);
-
-    // The follower finds the keep-alive in its socket before it can apply the fence.
-    follower.pause();
-    requests.send(pb::LeaseKeepAliveRequest { id: 7 }).await.unwrap();
-    members[0].put("third", "v").await;
-    let fence = quorate_core::integrity::corrupt(quorate_core::standby::fence_id(1, 1), true);
-    members[0].maintenance().alarm(fence).await.unwrap();
-    follower.resume();
-    assert_eq!(renewals.message().await.unwrap_err().message(), CORRUPT);
-}
-
-#[tokio::test]
-async fn another_standbys_fence_delays_requests_until_it_is_disarmed_and_prevents_a_forced_promotion() {
-    let dir = tempfile::tempdir().unwrap();
-    let mut source = etcd(dir.path()).await;
-    let mut member = standby(dir.path(), 1, &source, &[]).remove(0);
-    following(&member).await;
-    let fence = |raised| quorate_core::integrity::corrupt(quorate_core::standby::fence_id(1, 1), raised);
-    let sees_fence = async || member.until(|_| member.get("/readyz").0 == 503).await;
-
-    source[0].maintenance().alarm(fence(true)).await.unwrap();
-    let (mut reader, mut writer) = (member.kv(), member.kv());
-    let (read, written, _) = tokio::join!(
-        reader.range(pb::RangeRequest { key: "first".into(), ..Default::default() }),
-        writer.put(put("second")),
-        async {
-            sees_fence().await;
-            source[0].maintenance().alarm(fence(false)).await.unwrap()
-        }
-    );
-    assert_eq!(read.unwrap().into_inner().count, 1);
-    written.unwrap();
-
-    source[0].maintenance().alarm(fence(true)).await.unwrap();
-    sees_fence().await;
-    source[0].kill();
-    let force = PromoteRequest { force: true, ..Default::default() };
-    let error = promote(&member, force).await.unwrap_err();
-    assert!(error.message().contains("restart this standby's members"), "{error}");
-    member.kill();
-    member.start();
-    following(&member).await;
-    assert_eq!(promote(&member, force).await.unwrap().revision, 3);
 }

@@ -1,0 +1,81 @@
+//! Detects that another standby has fenced the source, and so may be the primary. The standby records that in its replicated state,
+//! because the source is usually stopped soon afterwards, and a restarted member could not find out again.
+
+use quorate_api::etcdserverpb as pb;
+use quorate_core::feature;
+use quorate_core::log::MemberId;
+use quorate_core::standby::{self, Step};
+
+use super::propose_step;
+use super::source::{Error, Source};
+use crate::state::call::Call;
+
+impl Source {
+    /// The source's revision, read linearizably. Also proves that no other standby had fenced the source before this call: etcd 3.6 and
+    /// later serve reads while they are fenced.
+    pub async fn unfenced_revision(&self) -> Result<i64, Error> {
+        match self.linearizable_status().await {
+            Ok((revision, status)) => self.ensure_no_other_fence(&status).await.map(|()| revision),
+            // The source is a standby, and does not report the id of its own source's fence.
+            Err(Error::Superseded) => Err(self.record_fence(standby::fence_id(0, 0)).await),
+            Err(error) => Err(error),
+        }
+    }
+
+    /// Like `unfenced_revision`, but also finds the fence of a source that rejects reads, and forgets a fence that was disarmed.
+    pub(super) async fn probe_fences(&self) -> Result<i64, Error> {
+        self.ensure_no_other_fence(&self.status().await?).await?;
+        let recorded = self.store.standby().role().state.source_fence;
+        let revision = self.unfenced_revision().await?;
+        if recorded != 0 {
+            self.replicate(Step::SourceUnfenced(recorded)).await;
+        }
+        self.set_superseded(false);
+        Ok(revision)
+    }
+
+    async fn ensure_no_other_fence(&self, status: &pb::StatusResponse) -> Result<(), Error> {
+        let other_fence = || {
+            let owner = self.store.standby().role().state.fence_owner;
+            let mut ids = status.errors.iter().filter_map(|error| corrupt_member(error));
+            ids.find(|id| standby::is_fence_id(*id) && standby::attempt_of(owner, *id).is_none())
+        };
+        if other_fence().is_none() {
+            return Ok(());
+        }
+        // A lagging member may not recognize the fence of its own cluster yet.
+        self.store.reader(Call::internal()).linearizable().await.map_err(Error::Api)?;
+        match other_fence() {
+            Some(fence) => Err(self.record_fence(fence).await),
+            None => Ok(()),
+        }
+    }
+
+    async fn record_fence(&self, fence: MemberId) -> Error {
+        // First, so that the fence is durable once this member reports it.
+        if self.store.standby().role().state.source_fence != fence {
+            self.replicate(Step::SourceFenced(fence)).await;
+        }
+        self.set_superseded(true);
+        Error::Superseded
+    }
+
+    /// Below the feature level, each member knows only what it has seen since its start. After a failure, the next probe repeats the step.
+    async fn replicate(&self, step: Step) {
+        if self.store.status().feature_level >= feature::SOURCE_FENCES {
+            let _ = propose_step(&self.store, Call::internal(), 0, step).await;
+        }
+    }
+
+    fn set_superseded(&self, is_superseded: bool) {
+        if self.store.standby().set_superseded(is_superseded) {
+            self.store.publisher().notify_changes();
+        }
+    }
+}
+
+/// The member id in an entry of a status's errors, if that is a CORRUPT alarm.
+fn corrupt_member(error: &str) -> Option<MemberId> {
+    let id = error.split_once("memberID:").filter(|_| error.contains("CORRUPT"))?.1;
+    id.split_whitespace().next()?.parse().ok()
+}
