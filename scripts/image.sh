@@ -55,6 +55,9 @@ fi
 "$here/image/build.sh" "$profile" "${with[@]}" "${names[@]}"
 packer=$CARGO_TARGET_DIR/${packer_profile/#dev/debug}/quorate-image
 mkdir -p "$output"
+# Concurrent tests share a directory.
+exec 9<"$output"
+await_lock 9 image
 # On the disk of the output, and owned by root as in docker where we are root.
 work=$(mktemp -d "$output/.root.XXXXXX")
 trap 'rm -rf "$work"' EXIT

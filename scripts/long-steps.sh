@@ -23,7 +23,7 @@ steps() {
   step tracing                servers,collector    long_test --test streams -- traces::
   step crash                  servers              long_test --test crash
   step chaos                  servers              long_test --test chaos -- members_restarted five_members_keep_every_promise
-  step alerts                 failpoints,tools     long_test --test alerts
+  step alerts                 tools                long_test --test alerts
   step bench-workloads        servers              long_test --test soak -- a_run_shows_both_servers
   step bench-soak             servers              long_test --test soak -- --skip a_run_shows_both_servers
   step bench-scale            tools,kwok           long_test --test scale
@@ -73,8 +73,6 @@ need_servers() {
   scripts/tools.sh etcd etcdctl versitygw fake-gcs-server
   cargo build --workspace --bins
 }
-# List it first: it replaces the server's binary, which need_servers restores.
-need_failpoints() { scripts/failpoints.sh; }
 # Including the pinned Kubernetes, built from source.
 need_tools() { need_servers; scripts/tools.sh; }
 need_images() { need_tools; scripts/image.sh --profile dev --output "$QUORATE_CACHE/images-dev"; }

@@ -241,6 +241,7 @@ case "$purpose" in
     [ "${3:-}" = --no-tools ] || "$here/tools.sh" --ready
     "$here/deny.sh" --install
     "$here/tool" mdbook --version
+    "$here/tool" cargo-nextest --version >/dev/null
     "$here/tool" actionlint -version >/dev/null
     "$here/clients.sh"
     if [ "$purpose" = long ]; then

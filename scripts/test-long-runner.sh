@@ -108,7 +108,9 @@ case_sources_without_a_commit_never_resume() {
 }
 
 case_every_long_test_target_and_chart_scenario_has_a_step() {
-  for name in $(sed -n 's/^LONG_E2E="\(.*\)"$/\1/p' "$here/stages.sh"); do
+  local targets
+  targets=$(grep -oP '^not binary\(/\^\(\K[^)]+' "$root/.config/nextest.toml")
+  for name in ${targets//|/ }; do
     grep -qE "^  step .*--test $name\b" "$here/long-steps.sh" || fail "no step runs --test $name"
   done
   for name in $(grep -oP '^scenario_\K\w+' "$here/test-etcd-chart-live.sh"); do

@@ -25,7 +25,8 @@ trap stop EXIT
 
 peers=unix://$work/peers clients=unix://$work/clients
 mkfifo "$work/log"
-"${emulator[@]}" "$dir/quorate" --data-dir="$work/data" --listen-peer-urls="$peers" --initial-advertise-peer-urls="$peers" \
+# A released server has no failpoints.
+FAILPOINTS="wal::before_write=panic;apply::before_write=panic" "${emulator[@]}" "$dir/quorate" --data-dir="$work/data" --listen-peer-urls="$peers" --initial-advertise-peer-urls="$peers" \
   --initial-cluster="default=$peers" --listen-client-urls="$clients" --advertise-client-urls="$clients" >"$work/log" 2>&1 &
 member=$!
 # It stays open, or the member could not write its log any more.

@@ -1,5 +1,4 @@
-//! The scale scenarios of `quorate-bench` on both servers, at their smallest sizes. `scripts/stages.sh` leaves them to
-//! `make test-long` by the start of their names.
+//! The scale scenarios of `quorate-bench` on both servers, at their smallest sizes. Only `make test-long` runs them.
 #![allow(clippy::unwrap_used)] // clippy's allow-unwrap-in-tests does not reach files in tests/
 
 use std::path::Path;

@@ -55,7 +55,6 @@ fn load(what: &str, dir: &Path, seconds: &str) -> Command {
     command
 }
 
-/// `scripts/stages.sh` knows this name: it runs the test concurrently with the comparison with etcd.
 #[test]
 fn two_minutes_of_soak_lose_no_write_and_the_exit_status_tells_the_verdict() {
     let _one = ONE_AT_A_TIME.lock().unwrap_or_else(PoisonError::into_inner);

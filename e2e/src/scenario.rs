@@ -1,6 +1,8 @@
 //! Runs scenarios that share something expensive to set up, and reports them like cargo's own test harness. Test
 //! targets that use it set `harness = false`. Each scenario's duration is shown with the CPU utilization during it,
 //! which shows whether it was working or waiting.
+//!
+//! cargo-nextest runs each test in a separate process, so it sees a whole target as the one test `scenarios`.
 
 use std::panic::AssertUnwindSafe;
 use std::process::ExitCode;
@@ -15,10 +17,15 @@ pub type Outcome = Result<(), Box<dyn std::error::Error + Send + Sync>>;
 /// Scenarios with their names; each starts when the one before it has ended.
 pub type Lane<'a> = Vec<(&'static str, LocalBoxFuture<'a, Outcome>)>;
 
+/// The name of a whole target in cargo-nextest, and the prefix of the names of its parts.
+const SUITE: &str = "scenarios";
+
 /// The results of one test target.
 #[derive(Debug)]
 pub struct Runner {
     filter: Option<String>,
+    /// The part that cargo-nextest has selected.
+    part: Option<&'static str>,
     start: Instant,
     passed: usize,
     failed: Vec<&'static str>,
@@ -26,11 +33,32 @@ pub struct Runner {
 }
 
 impl Runner {
-    /// Reads the command line that cargo passes. Flags are ignored. The first other argument selects scenarios by name.
+    /// Reads the command line that cargo passes. Flags are ignored. The first other argument selects scenarios by name. With `--list`,
+    /// prints the target's name and exits.
     pub fn from_arguments() -> Self {
-        let filter = std::env::args().skip(1).find(|argument| !argument.starts_with('-'));
+        Self::with_parts(&[])
+    }
+
+    /// Like `from_arguments`, for a target whose parts cargo-nextest schedules separately, as `scenarios::PART`.
+    pub fn with_parts(parts: &[&'static str]) -> Self {
+        let has_flag = |flag: &str| std::env::args().any(|argument| argument == flag);
+        let name = |part: &str| format!("{SUITE}::{part}");
+        if has_flag("--list") {
+            let names =
+                if parts.is_empty() { vec![SUITE.to_owned()] } else { parts.iter().copied().map(name).collect() };
+            names.iter().filter(|_| !has_flag("--ignored")).for_each(|name| println!("{name}: test"));
+            std::process::exit(0);
+        }
+        let argument = std::env::args().skip(1).find(|argument| !argument.starts_with('-'));
+        let part = parts.iter().copied().find(|part| argument == Some(name(part)));
+        let filter = argument.filter(|argument| part.is_none() && argument != SUITE);
         println!();
-        Self { filter, start: Instant::now(), passed: 0, failed: Vec::new(), filtered: 0 }
+        Self { filter, part, start: Instant::now(), passed: 0, failed: Vec::new(), filtered: 0 }
+    }
+
+    /// The only part that is to run, or `None` for all.
+    pub fn part(&self) -> Option<&'static str> {
+        self.part
     }
 
     /// Whether a scenario of this name is selected: it contains one of the parts that the argument lists, with commas between them.
@@ -120,7 +148,8 @@ mod tests {
     #[tokio::test]
     async fn lanes_run_concurrently_and_their_scenarios_one_at_a_time() {
         let filter = Some("wanted".to_owned());
-        let mut runner = Runner { filter, start: Instant::now(), passed: 0, failed: Vec::new(), filtered: 0 };
+        let mut runner =
+            Runner { filter, part: None, start: Instant::now(), passed: 0, failed: Vec::new(), filtered: 0 };
         let (sender, receiver) = tokio::sync::oneshot::channel();
         let waits = async move { Outcome::Ok(receiver.await?) };
         let fails = async { Outcome::Err("as it should".into()) };

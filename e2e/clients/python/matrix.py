@@ -156,7 +156,7 @@ def compare(rows: dict[str, Client], etcd: dict[str, Endpoint], quorate: dict[st
             cells.append(result)
         print_row(name, *cells)
     print(*notes, *(["failures:", *failures] if failures else []), sep="\n")
-    # scripts/stages.sh counts results in the format of cargo's test runner.
+    # The format of cargo's test runner.
     print(f"test result: {'FAILED' if failures else 'ok'}. {passed} passed; {len(failures)} failed; {len(notes)} ignored")
     return not failures
 

@@ -58,6 +58,10 @@ const ELECTION_MIN: Duration = Duration::from_millis(1_000);
 /// Twice as long: a random timeout can be up to this.
 const ELECTION: Duration = Duration::from_millis(2_000);
 
+/// The parts that `make test` runs separately, each on a dedicated Kubernetes (.config/nextest.toml).
+const TIMING: &str = "timing";
+const CHANGES: &str = "changes";
+
 fn main() -> ExitCode {
     let runtime = tokio::runtime::Builder::new_multi_thread().worker_threads(2).enable_all().build();
     let runtime = runtime.expect("a runtime needs only threads");
@@ -69,97 +73,107 @@ fn main() -> ExitCode {
 }
 
 async fn scenarios() -> ExitCode {
-    let mut runner = Runner::from_arguments();
-    let mut slot = None;
-    runner.always("the_operator_starts_with_its_own_rights", start(&mut slot).boxed_local()).await;
+    let mut runner = Runner::with_parts(&[TIMING, CHANGES]);
+    let (part, mut slot) = (runner.part(), None);
+    runner.always("the_operator_starts_with_its_own_rights", start(part, &mut slot).boxed_local()).await;
     let Some(world) = slot else { return runner.finish() };
+    if part == Some(CHANGES) {
+        runner.always("three_members_are_bootstrapped", bootstrap_three(&world).boxed_local()).await;
+    } else {
+        timing(&mut runner, &world).await;
+    }
+    if part != Some(TIMING) {
+        changes(&mut runner, &world).await;
+    }
+    runner.always("the_cluster_stops", world.stop().boxed_local()).await;
+    runner.finish()
+}
+
+/// Creates `main` with three members. Timing-sensitive scenarios belong here, because no other servers run concurrently.
+async fn timing(runner: &mut Runner, world: &World) {
     runner
-        .run("the_api_server_refuses_what_is_not_allowed_and_says_what_is", schema::rejections(&world).boxed_local())
+        .run("the_api_server_refuses_what_is_not_allowed_and_says_what_is", schema::rejections(world).boxed_local())
         .await;
-    runner.run("what_keeps_a_child_from_being_made_is_said_in_the_status", rejected(&world).boxed_local()).await;
-    runner.run("one_member_is_founded_and_serves", bootstrap(&world).boxed_local()).await;
-    runner.run("one_member_grows_to_three_under_load", growing(&world).boxed_local()).await;
-    runner.run("members_are_spread_over_the_nodes", nodes::spread(&world).boxed_local()).await;
+    runner.run("what_keeps_a_child_from_being_made_is_said_in_the_status", rejected(world).boxed_local()).await;
+    runner.run("one_member_is_founded_and_serves", bootstrap(world).boxed_local()).await;
+    runner.run("one_member_grows_to_three_under_load", growing(world).boxed_local()).await;
+    runner.run("members_are_spread_over_the_nodes", nodes::spread(world).boxed_local()).await;
     let mut ends = None;
-    runner.run("leaves_near_their_end_are_renewed", certificates::renewed(&world, &mut ends).boxed_local()).await;
-    runner.run("timers_change_while_members_run", tuning::timers(&world).boxed_local()).await;
-    runner.run("a_node_without_power_is_waited_for", nodes::killed_node(&world).boxed_local()).await;
-    runner.run("a_node_without_network_is_waited_for", nodes::partitioned_node(&world).boxed_local()).await;
-    // From here on other tests use this machine, too (scripts/stages.sh). Timing-sensitive scenarios belong before this
-    // line.
-    runner.run("limits_change_while_members_run", tuning::limits(&world).boxed_local()).await;
+    runner.run("leaves_near_their_end_are_renewed", certificates::renewed(world, &mut ends).boxed_local()).await;
+    runner.run("timers_change_while_members_run", tuning::timers(world).boxed_local()).await;
+    runner.run("a_node_without_power_is_waited_for", nodes::killed_node(world).boxed_local()).await;
+    runner.run("a_node_without_network_is_waited_for", nodes::partitioned_node(world).boxed_local()).await;
+    runner.run("new_connections_work_after_the_old_leaves", certificates::outlived(world, ends).boxed_local()).await;
+}
+
+/// Needs `main` with three members, and deletes it. Other tests run concurrently.
+async fn changes(runner: &mut Runner, world: &World) {
+    runner.run("limits_change_while_members_run", tuning::limits(world).boxed_local()).await;
     runner
-        .run("members_are_defragmented_in_a_window_the_leader_last", maintenance::defragmentation(&world).boxed_local())
+        .run("members_are_defragmented_in_a_window_the_leader_last", maintenance::defragmentation(world).boxed_local())
         .await;
     runner
-        .run("one_member_at_a_time_is_updated_and_one_that_cannot_run_stops_that", update::memory(&world).boxed_local())
+        .run("one_member_at_a_time_is_updated_and_one_that_cannot_run_stops_that", update::memory(world).boxed_local())
         .await;
-    runner.run("one_member_is_updated_first_and_the_rest_when_told", update::canary(&world).boxed_local()).await;
-    runner.run("a_paused_update_touches_nobody", update::paused(&world).boxed_local()).await;
-    runner.run("leadership_goes_where_a_person_asks", requests::leader_moved(&world).boxed_local()).await;
+    runner.run("one_member_is_updated_first_and_the_rest_when_told", update::canary(world).boxed_local()).await;
+    runner.run("a_paused_update_touches_nobody", update::paused(world).boxed_local()).await;
+    runner.run("leadership_goes_where_a_person_asks", requests::leader_moved(world).boxed_local()).await;
     runner
-        .run("a_restart_that_would_cost_the_quorum_is_refused", requests::rejected_for_the_quorum(&world).boxed_local())
+        .run("a_restart_that_would_cost_the_quorum_is_refused", requests::rejected_for_the_quorum(world).boxed_local())
         .await;
-    runner.run("a_person_has_a_member_restarted", requests::restarted(&world).boxed_local()).await;
-    runner.run("a_person_has_a_member_replaced_and_not_its_successor", requests::replaced(&world).boxed_local()).await;
-    runner.run("a_fenced_member_serves_nobody_until_that_is_over", requests::fenced(&world).boxed_local()).await;
-    runner.run("what_was_asked_for_once_is_done_and_then_goes", requests::tidied(&world).boxed_local()).await;
-    runner.run("a_deleted_leader_comes_back_on_its_disk", deleted_pod(&world).boxed_local()).await;
-    runner.run("a_killed_process_is_restarted_by_the_kubelet", killed_process(&world).boxed_local()).await;
+    runner.run("a_person_has_a_member_restarted", requests::restarted(world).boxed_local()).await;
+    runner.run("a_person_has_a_member_replaced_and_not_its_successor", requests::replaced(world).boxed_local()).await;
+    runner.run("a_fenced_member_serves_nobody_until_that_is_over", requests::fenced(world).boxed_local()).await;
+    runner.run("what_was_asked_for_once_is_done_and_then_goes", requests::tidied(world).boxed_local()).await;
+    runner.run("a_deleted_leader_comes_back_on_its_disk", deleted_pod(world).boxed_local()).await;
+    runner.run("a_killed_process_is_restarted_by_the_kubelet", killed_process(world).boxed_local()).await;
     // These take minutes: a second server is built, Kubernetes has to declare a node lost, whole clusters are deleted
     // and recreated, and each backup is restored.
     if std::env::var_os("QUORATE_TEST_LONG").is_some() {
         runner
             .run(
                 "members_go_to_the_next_version_and_back_until_its_features_are_used",
-                upgrade::there_and_back(&world).boxed_local(),
+                upgrade::there_and_back(world).boxed_local(),
             )
             .await;
-        runner.run("a_member_is_replaced_after_its_node_was_deleted", nodes::deleted_node(&world).boxed_local()).await;
+        runner.run("a_member_is_replaced_after_its_node_was_deleted", nodes::deleted_node(world).boxed_local()).await;
         runner
-            .run("a_hibernated_cluster_comes_back_with_every_write", hibernation::under_load(&world).boxed_local())
+            .run("a_hibernated_cluster_comes_back_with_every_write", hibernation::under_load(world).boxed_local())
             .await;
         runner
-            .run("a_cluster_goes_on_after_a_majority_is_lost_for_ever", recovery::lost_majority(&world).boxed_local())
+            .run("a_cluster_goes_on_after_a_majority_is_lost_for_ever", recovery::lost_majority(world).boxed_local())
             .await;
-        runner.run("rebound_volumes_bring_back_a_majority", recovery::rebound_volumes(&world).boxed_local()).await;
-        runner.run("a_standby_is_promoted_under_load", standby::promoted(&world).boxed_local()).await;
-        runner.run("a_cluster_restored_from_copies_is_adopted", recovery::restored_copies(&world).boxed_local()).await;
+        runner.run("rebound_volumes_bring_back_a_majority", recovery::rebound_volumes(world).boxed_local()).await;
+        runner.run("a_standby_is_promoted_under_load", standby::promoted(world).boxed_local()).await;
+        runner.run("a_cluster_restored_from_copies_is_adopted", recovery::restored_copies(world).boxed_local()).await;
         runner
-            .run("a_namespace_that_lost_everything_comes_back_from_a_bucket", backups::lost(&world).boxed_local())
+            .run("a_namespace_that_lost_everything_comes_back_from_a_bucket", backups::lost(world).boxed_local())
             .await;
-        runner.side_by_side(vec![backup_changes::scenarios(&world)]).await;
-        runner.side_by_side(team::scenarios(&world)).await;
-        runner.run("admission_may_adjust_pods_and_inject_sidecars", platform::managed(&world).boxed_local()).await;
-        runner.run("nine_members_run_from_a_spec_in_common_spellings", spellings::nine(&world).boxed_local()).await;
-        runner.run("each_alert_of_the_operator_fires_and_ends", alerts::of_the_operator(&world).boxed_local()).await;
+        runner.side_by_side(vec![backup_changes::scenarios(world)]).await;
+        runner.side_by_side(team::scenarios(world)).await;
+        runner.run("admission_may_adjust_pods_and_inject_sidecars", platform::managed(world).boxed_local()).await;
+        runner.run("nine_members_run_from_a_spec_in_common_spellings", spellings::nine(world).boxed_local()).await;
+        runner.run("each_alert_of_the_operator_fires_and_ends", alerts::of_the_operator(world).boxed_local()).await;
     }
-    runner.run("a_lost_volume_is_replaced_under_a_new_id", lost_volume(&world).boxed_local()).await;
-    runner.run("a_pod_with_a_members_labels_serves_no_clients", serving::stranger(&world).boxed_local()).await;
-    runner
-        .run("a_copied_disk_serves_no_clients_until_it_is_replaced", serving::copied_disk(&world).boxed_local())
-        .await;
+    runner.run("a_lost_volume_is_replaced_under_a_new_id", lost_volume(world).boxed_local()).await;
+    runner.run("a_pod_with_a_members_labels_serves_no_clients", serving::stranger(world).boxed_local()).await;
+    runner.run("a_copied_disk_serves_no_clients_until_it_is_replaced", serving::copied_disk(world).boxed_local()).await;
     runner
         .run(
             "members_serve_and_come_back_while_the_operator_is_uninstalled",
-            uninstalled::while_it_is(&world).boxed_local(),
+            uninstalled::while_it_is(world).boxed_local(),
         )
         .await;
-    runner.side_by_side(without_the_installed_operator(&world)).await;
-    runner.side_by_side(with_other_clusters(&world)).await;
-    runner.run("new_connections_work_after_the_old_leaves", certificates::outlived(&world, ends).boxed_local()).await;
-    runner.run("members_on_retained_disks_wait_for_adoption", adoption(&world).boxed_local()).await;
-    runner.run("three_shrink_to_one_under_load", shrinking(&world).boxed_local()).await;
-    runner
-        .run("the_only_member_is_not_replaced_when_that_is_asked_for", requests::rejected(&world).boxed_local())
-        .await;
-    runner.run("deletion_leaves_nothing_when_that_is_asked_for", deletion(&world).boxed_local()).await;
+    runner.side_by_side(without_the_installed_operator(world)).await;
+    runner.side_by_side(with_other_clusters(world)).await;
+    runner.run("members_on_retained_disks_wait_for_adoption", adoption(world).boxed_local()).await;
+    runner.run("three_shrink_to_one_under_load", shrinking(world).boxed_local()).await;
+    runner.run("the_only_member_is_not_replaced_when_that_is_asked_for", requests::rejected(world).boxed_local()).await;
+    runner.run("deletion_leaves_nothing_when_that_is_asked_for", deletion(world).boxed_local()).await;
     if std::env::var_os("QUORATE_TEST_LONG").is_some() {
-        runner.side_by_side(vec![disruptions::scenarios(&world)]).await;
-        runner.run("chaos_loses_no_write_and_no_quorum", chaos::run(&world).boxed_local()).await;
+        runner.side_by_side(vec![disruptions::scenarios(world)]).await;
+        runner.run("chaos_loses_no_write_and_no_quorum", chaos::run(world).boxed_local()).await;
     }
-    runner.always("the_cluster_stops", world.stop().boxed_local()).await;
-    runner.finish()
 }
 
 /// These start dedicated operators, each for one namespace. The first lane starts with three members of `main`, has one
@@ -196,8 +210,9 @@ fn with_other_clusters(world: &World) -> Vec<Lane<'_>> {
     ]
 }
 
-async fn start(slot: &mut Option<World>) -> Outcome {
-    *slot = Some(World::start().await?);
+async fn start(part: Option<&str>, slot: &mut Option<World>) -> Outcome {
+    let world = if part == Some(TIMING) { World::start_in("operator-timing").await } else { World::start().await };
+    *slot = Some(world?);
     Ok(())
 }
 
@@ -276,6 +291,13 @@ async fn bootstrap(world: &World) -> Outcome {
         let error = world.patch("main", patch).await.expect_err(expected).to_string();
         assert!(error.contains(expected), "{error}");
     }
+    Ok(())
+}
+
+async fn bootstrap_three(world: &World) -> Outcome {
+    world.create("main", 3, json!({})).await?;
+    world.await_ready("main", 3).await?;
+    world.session("main", 0).await?.put("first", "1").await?;
     Ok(())
 }
 
