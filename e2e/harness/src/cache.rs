@@ -1,4 +1,4 @@
-//! The directory that holds build output and the tools from `make setup`.
+//! The locations of build output and of the tools from `make setup`.
 
 use std::path::PathBuf;
 
@@ -7,4 +7,20 @@ pub fn cache_dir() -> PathBuf {
     let variable = |name| std::env::var_os(name).map(PathBuf::from);
     let home = || variable("HOME").unwrap_or_else(|| "/root".into()).join(".cache");
     variable("QUORATE_CACHE").unwrap_or_else(|| variable("XDG_CACHE_HOME").unwrap_or_else(home).join("quorate"))
+}
+
+/// The directory with the binaries of the same build as the running binary or test.
+pub fn build_dir() -> PathBuf {
+    // target/PROFILE/NAME, or target/PROFILE/deps/NAME-HASH for a test
+    let mut dir = std::env::current_exe().unwrap_or_default();
+    dir.pop();
+    if dir.ends_with("deps") {
+        dir.pop();
+    }
+    dir
+}
+
+/// The server under test: `$QUORATE_BIN`, or `quorate` in [`build_dir`]. It may not exist.
+pub fn server_path() -> PathBuf {
+    std::env::var_os("QUORATE_BIN").map_or_else(|| build_dir().join("quorate"), PathBuf::from)
 }

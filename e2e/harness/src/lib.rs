@@ -1,4 +1,4 @@
-//! Process cleanup for all tools that start servers, so that none leaves processes behind, however it exits.
+//! Starts servers ([`Process`]) for all tools and tests, so that none leaves processes behind, however it exits.
 //!
 //! A harness that is asked to stop ([`Interrupt`]) shuts its processes down gracefully, and reports that. A killed
 //! harness cannot do that. So the kernel kills its servers with it ([`tie`]), and the next run sees from its
@@ -10,16 +10,18 @@ mod compat;
 mod flags;
 mod identity;
 mod interrupt;
+mod process;
 pub mod processors;
 mod signal;
 pub mod status;
 mod tie;
 
-pub use cache::cache_dir;
+pub use cache::{build_dir, cache_dir, server_path};
 pub use compat::*;
 pub use flags::member_flags;
 pub use identity::Identity;
 pub use interrupt::{Interrupt, Interrupted};
+pub use process::{Process, StartError, log_tail};
 pub use processors::Processors;
 pub use signal::{signal, stands_still};
 pub use status::Status;
