@@ -188,3 +188,9 @@ impl Error {
         move |source| Self::File { path, source }
     }
 }
+
+impl From<quorate_harness::StartError> for Error {
+    fn from(error: quorate_harness::StartError) -> Self {
+        Self::File { path: error.path, source: error.source }
+    }
+}

@@ -1,18 +1,17 @@
 //! One server process with its own data directory: etcd or Quorate, started with the same flags.
 
-use std::fs::{self, File};
+use std::fs;
 use std::io;
 use std::net::{Ipv4Addr, SocketAddr, TcpListener};
 use std::path::{Path, PathBuf};
-use std::process::{Child, Command, Stdio};
+use std::process::Command;
 use std::time::{Duration, Instant};
 
 pub use crate::compat::in_server::*;
-use nix::sys::signal::{Signal, kill};
-use nix::unistd::Pid;
+use nix::sys::signal::Signal;
 use quorate_api::etcdserverpb::RangeRequest;
 pub use quorate_harness::cache_dir;
-use quorate_harness::tie;
+use quorate_harness::{Process, tie};
 use serde::{Deserialize, Serialize};
 use tokio::time::timeout;
 
@@ -24,8 +23,6 @@ use crate::workload::Workload;
 const START_LIMIT: Duration = Duration::from_secs(300);
 const STOP_LIMIT: Duration = Duration::from_secs(30);
 const POLL: Duration = Duration::from_millis(10);
-/// How much of a log is shown when a server fails.
-const LAST_WORDS: usize = 2000;
 
 /// Which server.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
@@ -106,17 +103,9 @@ fn stated_version(kind: Kind, text: &str) -> Option<&str> {
 
 /// The flags of one member of a cluster, with its URLs for clients and for peers.
 pub fn member_flags(name: &str, data: &str, (client, peer): (&str, &str), cluster: &str) -> Vec<String> {
-    let pairs = [
-        ("name", name.to_owned()),
-        ("data-dir", data.to_owned()),
-        ("listen-client-urls", client.to_owned()),
-        ("advertise-client-urls", client.to_owned()),
-        ("listen-peer-urls", peer.to_owned()),
-        ("initial-advertise-peer-urls", peer.to_owned()),
-        ("initial-cluster", cluster.to_owned()),
-        ("log-level", "warn".to_owned()),
-    ];
-    pairs.into_iter().map(|(name, value)| format!("--{name}={value}")).collect()
+    let mut flags = quorate_harness::member_flags(name, Path::new(data), client, peer, peer);
+    flags.extend([format!("--initial-cluster={cluster}"), "--log-level=warn".to_owned()]);
+    flags
 }
 
 /// The arguments that start a member of the baseline server, after this binary's name.
@@ -134,9 +123,7 @@ pub fn floor_flags(
 #[derive(Debug)]
 pub struct Server {
     kind: Kind,
-    child: Child,
-    program: PathBuf,
-    flags: Vec<String>,
+    process: Process,
     dir: PathBuf,
     /// Where clients connect.
     pub address: SocketAddr,
@@ -153,14 +140,15 @@ impl Server {
         flags: Vec<String>,
     ) -> Result<Self> {
         fs::create_dir_all(dir).map_err(Error::file(dir))?;
-        let child = launch(program, &flags, dir)?;
-        Ok(Self { kind, child, program: program.into(), flags, dir: dir.into(), address, is_secure })
+        let mut command = Command::new(program);
+        tie(&mut command).args(flags);
+        let process = Process::start(command, &dir.join("log"))?;
+        Ok(Self { kind, process, dir: dir.into(), address, is_secure })
     }
 
     /// Starts it on its data after [`Server::end`]. It may not serve yet.
     pub fn start_again(&mut self) -> Result<()> {
-        self.child = launch(&self.program, &self.flags, &self.dir)?;
-        Ok(())
+        Ok(self.process.restart()?)
     }
 
     /// Where and how clients connect.
@@ -170,25 +158,16 @@ impl Server {
 
     /// Its process.
     pub fn pid(&self) -> u32 {
-        self.child.id()
+        self.process.id()
     }
 
     /// Ends it as an init system would. Its data stay.
     pub async fn end(&mut self) -> Result<()> {
-        if self.child.try_wait()?.is_some() {
-            return Ok(());
-        }
-        let pid = i32::try_from(self.child.id()).expect("a process id is a positive 32-bit number");
         // It may be exiting right now; then there is nothing to signal.
-        let _ = kill(Pid::from_raw(pid), Signal::SIGTERM);
-        let deadline = Instant::now() + STOP_LIMIT;
-        while self.child.try_wait()?.is_none() {
-            if Instant::now() > deadline {
-                self.child.kill()?;
-                self.child.wait()?;
-            }
-            tokio::time::sleep(POLL).await;
+        if self.process.exit_status().is_none() && self.process.signal(Signal::SIGTERM).is_ok() {
+            self.process.exit_within(STOP_LIMIT).await;
         }
+        self.process.kill();
         Ok(())
     }
 
@@ -199,9 +178,9 @@ impl Server {
 
     /// Fails with the tail of its log if it has exited.
     pub fn check(&mut self) -> Result<()> {
-        match self.child.try_wait()? {
+        match self.process.exit_status() {
             None => Ok(()),
-            Some(_) => Err(Error::Ended { server: self.kind.name(), log: self.last_words() }),
+            Some(_) => Err(Error::Ended { server: self.kind.name(), log: self.process.log_tail() }),
         }
     }
 
@@ -214,7 +193,7 @@ impl Server {
     pub async fn wait_for(&mut self, limit: Duration) -> Result<()> {
         let began = Instant::now();
         while let Some(left) = limit.checked_sub(began.elapsed()) {
-            if self.child.try_wait()?.is_some() {
+            if self.process.exit_status().is_some() {
                 break;
             }
             if matches!(timeout(left, responds(self.endpoint())).await, Ok(Ok(()))) {
@@ -222,39 +201,20 @@ impl Server {
             }
             tokio::time::sleep(POLL).await;
         }
-        Err(Error::NotServing { server: self.kind.name(), seconds: began.elapsed().as_secs(), log: self.last_words() })
+        Err(Error::NotServing {
+            server: self.kind.name(),
+            seconds: began.elapsed().as_secs(),
+            log: self.process.log_tail(),
+        })
     }
-
-    fn last_words(&self) -> String {
-        log_tail(&self.dir.join("log"))
-    }
-}
-
-/// The end of a log file.
-pub(crate) fn log_tail(file: &Path) -> String {
-    let log = fs::read_to_string(file).unwrap_or_default();
-    log.get(log.len().saturating_sub(LAST_WORDS)..).unwrap_or(&log).to_owned()
 }
 
 impl Drop for Server {
     fn drop(&mut self) {
-        // It has already exited after `stop`; a failure to kill or remove cannot be handled here.
-        drop(self.child.kill());
-        drop(self.child.wait());
+        self.process.kill();
+        // A failure cannot be handled here.
         drop(fs::remove_dir_all(&self.dir));
     }
-}
-
-/// Starts the process. Its output goes to a file next to its data.
-fn launch(program: &Path, flags: &[String], dir: &Path) -> Result<Child> {
-    let log = File::options().create(true).append(true).open(dir.join("log")).map_err(Error::file(dir))?;
-    tie(&mut Command::new(program))
-        .args(flags)
-        .stdin(Stdio::null())
-        .stdout(log.try_clone().map_err(Error::file(dir))?)
-        .stderr(log)
-        .spawn()
-        .map_err(Error::file(program))
 }
 
 async fn responds(endpoint: Endpoint) -> Result<()> {
