@@ -7,12 +7,13 @@ use std::io::{BufRead, BufReader, Lines};
 use std::os::unix::fs::symlink;
 use std::os::unix::process::CommandExt;
 use std::path::Path;
-use std::process::{Child, ChildStdout, Command, Stdio};
+use std::process::{ChildStdout, Command, Stdio};
 
 use nix::sys::signal::{Signal, killpg};
 use nix::unistd::Pid;
 use quorate_e2e::kubernetes::cache_dir;
 use quorate_fixtures::Footprint;
+use quorate_testkit::Process;
 use tokio::sync::Mutex;
 
 /// Processes: the harness, three members, the Go clients and four holders of namespaces. Namespaces: a mount and a network namespace for
@@ -25,7 +26,7 @@ static ONE_AT_A_TIME: Mutex<()> = Mutex::const_new(());
 
 /// A run of ten minutes. It is killed when this value is dropped.
 struct Run {
-    harness: Child,
+    harness: Process,
     output: Lines<BufReader<ChildStdout>>,
 }
 
@@ -42,7 +43,7 @@ impl Run {
             symlink(cache_dir().join("clients"), cache.join("clients")).unwrap();
         }
         command.env("TMPDIR", dir).env("QUORATE_CACHE", cache).stdout(Stdio::piped()).process_group(0);
-        let mut harness = command.spawn().unwrap();
+        let mut harness = Process::spawn(&mut command);
         let output = BufReader::new(harness.stdout.take().unwrap()).lines();
         let mut run = Run { harness, output };
         let struck = run.output.by_ref().any(|line| line.unwrap().contains(fault));
@@ -62,13 +63,6 @@ impl Run {
         killpg(Pid::from_raw(self.harness.id().try_into().unwrap()), signal).unwrap();
         let output: Vec<String> = self.output.by_ref().map(Result::unwrap).collect();
         (self.harness.wait().unwrap().code(), output.join("\n"))
-    }
-}
-
-impl Drop for Run {
-    fn drop(&mut self) {
-        let _ = self.harness.kill();
-        let _ = self.harness.wait();
     }
 }
 

@@ -1,22 +1,19 @@
 //! A static cluster whose members can be killed, paused and restarted.
 
-use std::io::{BufRead, BufReader, Write};
-use std::path::PathBuf;
-use std::process::{Command, Stdio};
-use std::sync::mpsc;
+use std::process::Command;
 use std::time::Instant;
 
 use nix::sys::signal::Signal;
 use quorate_api::etcdserverpb as pb;
 use quorate_api::etcdserverpb::maintenance_client::MaintenanceClient;
-use quorate_harness::member_flags;
+use quorate_harness::{Process, member_flags};
 use tempfile::TempDir;
 use tonic::transport::{Channel, Endpoint};
 
 use crate::flags::STEADY;
 use crate::paths::quorate_path;
 use crate::ports::{Port, free_port};
-use crate::process::{Process, READY, TIMEOUT};
+use crate::process::{TIMEOUT, await_ready, start_member};
 
 /// A static cluster of Quorate members, which are addressed by index.
 pub struct Cluster {
@@ -26,9 +23,8 @@ pub struct Cluster {
 
 struct Member {
     client: Port,
-    arguments: Vec<String>,
-    child: Option<Process>,
-    log: PathBuf,
+    process: Process,
+    is_killed: bool,
 }
 
 impl Cluster {
@@ -41,36 +37,33 @@ impl Cluster {
             let port = Port::reserve();
             let (client, peer) = (format!("http://{}", port.address()), &peers[n]);
             let data = dir.path().join(format!("m{n}"));
-            let mut arguments = member_flags(&format!("m{n}"), &data, &client, peer, peer);
-            arguments.extend([format!("--initial-cluster={}", all.join(",")), "--socket-reuse-port".to_owned()]);
-            if count > 1 {
-                arguments.push(STEADY.to_owned());
-            }
-            arguments.extend(flags.iter().map(|flag| (*flag).to_owned()));
-            Member { client: port, arguments, child: None, log: data.with_extension("log") }
+            let mut command = Command::new(quorate_path());
+            command
+                .env_clear()
+                .args(member_flags(&format!("m{n}"), &data, &client, peer, peer))
+                .args([&format!("--initial-cluster={}", all.join(",")), "--socket-reuse-port"])
+                .args((count > 1).then_some(STEADY))
+                .args(flags);
+            Member { client: port, process: start_member(command, &data.with_extension("log")), is_killed: false }
         };
         let mut members: Vec<Member> = (0..count).map(member).collect();
-        let ready: Vec<mpsc::Receiver<()>> = members.iter_mut().map(Member::start).collect();
-        let cluster = Cluster { members, _dir: dir };
-        ready.iter().enumerate().for_each(|(n, ready)| cluster.await_ready(n, ready));
-        cluster
-    }
-
-    fn await_ready(&self, n: usize, ready: &mpsc::Receiver<()>) {
-        if ready.recv_timeout(TIMEOUT).is_err() {
-            let log = std::fs::read_to_string(&self.members[n].log).unwrap_or_default();
-            panic!("member {n} is not ready:\n{log}");
-        }
+        members.iter_mut().for_each(|member| await_ready(&mut member.process));
+        Cluster { members, _dir: dir }
     }
 
     /// Sends SIGKILL, and waits until the member has exited.
     pub fn kill(&mut self, n: usize) {
-        self.members[n].child.take().expect("the member is running").kill();
+        let member = &mut self.members[n];
+        assert!(!member.is_killed, "member {n} is not running");
+        member.process.kill();
+        member.is_killed = true;
     }
 
     pub fn restart(&mut self, n: usize) {
-        let ready = self.members[n].start();
-        self.await_ready(n, &ready);
+        let member = &mut self.members[n];
+        member.process.restart().expect("the member starts");
+        member.is_killed = false;
+        await_ready(&mut member.process);
     }
 
     /// Sends SIGSTOP.
@@ -95,7 +88,7 @@ impl Cluster {
         let until = Instant::now() + TIMEOUT;
         loop {
             let status = asked.status(pb::StatusRequest {}).await.expect("the member reports its status").into_inner();
-            for n in (0..self.members.len()).filter(|n| Some(*n) != except && self.members[*n].child.is_some()) {
+            for n in (0..self.members.len()).filter(|n| Some(*n) != except && !self.members[*n].is_killed) {
                 if status.leader != 0 && status.leader == self.id(n).await {
                     return n;
                 }
@@ -113,27 +106,8 @@ impl Cluster {
 }
 
 impl Member {
-    fn start(&mut self) -> mpsc::Receiver<()> {
-        let mut command = Command::new(quorate_path());
-        command.args(&self.arguments).env_clear().stdout(Stdio::null()).stderr(Stdio::piped());
-        let mut child = Process::spawn(&mut command);
-        let stderr = BufReader::new(child.stderr.take().expect("stderr is piped"));
-        let (sender, receiver) = mpsc::sync_channel(1);
-        let mut log =
-            std::fs::OpenOptions::new().create(true).append(true).open(&self.log).expect("the log can be created");
-        std::thread::spawn(move || {
-            for line in stderr.lines().map_while(Result::ok) {
-                if line.contains(READY) {
-                    let _ = sender.try_send(());
-                }
-                log.write_all(format!("{line}\n").as_bytes()).expect("the log is writable");
-            }
-        });
-        self.child = Some(child);
-        receiver
-    }
-
     fn signal(&self, signal: Signal) {
-        self.child.as_ref().expect("the member is running").signal(signal);
+        assert!(!self.is_killed, "the member is not running");
+        self.process.signal(signal).expect("the process takes the signal");
     }
 }

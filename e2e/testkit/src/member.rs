@@ -3,7 +3,7 @@
 use std::ffi::OsStr;
 use std::io::{Read, Write};
 use std::path::{Path, PathBuf};
-use std::process::{Command, Stdio};
+use std::process::Command;
 use std::time::{Duration, Instant};
 
 use nix::sys::signal::Signal;
@@ -14,13 +14,13 @@ use quorate_api::etcdserverpb::cluster_client::ClusterClient;
 use quorate_api::etcdserverpb::kv_client::KvClient;
 use quorate_api::etcdserverpb::lease_client::LeaseClient;
 use quorate_api::etcdserverpb::maintenance_client::MaintenanceClient;
-use quorate_harness::member_flags;
+use quorate_harness::{Process, Status, member_flags};
 use tonic::transport::{Channel, Endpoint};
 
 use crate::flags::STEADY;
 use crate::paths::{etcd_path, quorate_path};
 use crate::ports::free_port;
-use crate::process::{Process, TIMEOUT};
+use crate::process::{TIMEOUT, start_member};
 
 /// No successful call takes this long.
 const RESPONSE_TIMEOUT: Duration = Duration::from_secs(180);
@@ -112,7 +112,7 @@ impl Member {
     }
 
     pub fn is_running(&mut self) -> bool {
-        self.process.as_mut().is_some_and(|process| process.try_wait().expect("a child can be awaited").is_none())
+        self.process.as_mut().is_some_and(|process| process.exit_status().is_none())
     }
 
     pub fn with_flag(mut self, flag: &str) -> Member {
@@ -176,7 +176,6 @@ impl Member {
     }
 
     fn spawn(&mut self, binary: &Path, flags: &[impl AsRef<OsStr>]) {
-        let log = std::fs::File::options().create(true).append(true).open(self.dir.join("log"));
         let client = format!("http://127.0.0.1:{}", self.client);
         let mut command = Command::new(binary);
         command
@@ -184,25 +183,17 @@ impl Member {
             .envs(self.environment.iter().map(|(name, value)| (name, value)))
             .args(member_flags(&self.name, &self.data_dir(), &client, &self.peer_url(), &self.peer_url()))
             .args(flags)
-            .args(&self.flags)
-            .stdin(Stdio::null())
-            .stdout(Stdio::null())
-            .stderr(log.expect("the test directory is writable"));
-        self.process = Some(Process::spawn(&mut command));
+            .args(&self.flags);
+        self.process = Some(start_member(command, &self.dir.join("log")));
     }
 
     pub fn kill(&mut self) {
-        if let Some(mut process) = self.process.take() {
-            process.kill();
-        }
+        self.process = None;
     }
 
     /// The peak resident memory since the process started.
     pub fn peak_memory_bytes(&self) -> u64 {
-        let status = format!("/proc/{}/status", self.running().id());
-        let status = std::fs::read_to_string(status).expect("the member is running");
-        let kib = status.lines().find_map(|line| line.strip_prefix("VmHWM:")?.trim().strip_suffix(" kB"));
-        kib.and_then(|kib| kib.parse::<u64>().ok()).expect("the status has VmHWM") << 10
+        Status::of(self.running().id()).and_then(|status| status.peak_resident_bytes()).expect("the member is running")
     }
 
     /// The nice values of its threads of this name.
@@ -231,18 +222,22 @@ impl Member {
         self.process.as_ref().expect("the member was started")
     }
 
+    fn signal(&self, signal: Signal) {
+        self.running().signal(signal).expect("the process takes the signal");
+    }
+
     /// Sends SIGSTOP.
     pub fn pause(&self) {
-        self.running().signal(Signal::SIGSTOP);
+        self.signal(Signal::SIGSTOP);
     }
 
     pub fn resume(&self) {
-        self.running().signal(Signal::SIGCONT);
+        self.signal(Signal::SIGCONT);
     }
 
     /// Sends SIGTERM, and does not wait.
     pub fn request_stop(&self) {
-        self.running().signal(Signal::SIGTERM);
+        self.signal(Signal::SIGTERM);
     }
 
     /// SIGTERM; returns the exit code.
@@ -253,21 +248,13 @@ impl Member {
 
     /// Like [`Member::wait`], without blocking the thread of the test.
     pub async fn until_exit(&mut self) -> Option<i32> {
-        let deadline = Instant::now() + TIMEOUT;
-        let mut process = self.process.take()?;
-        while Instant::now() < deadline {
-            if let Some(status) = process.try_wait().expect("a child can be awaited") {
-                return status.code();
-            }
-            tokio::time::sleep(LOOK_AGAIN).await;
-        }
-        process.kill();
-        panic!("{} does not end:\n{}", self.name, self.log());
+        let status = self.process.take()?.exit_within(TIMEOUT).await;
+        status.unwrap_or_else(|| panic!("{} does not exit:\n{}", self.name, self.log())).code()
     }
 
     /// Waits for the process to exit, and returns the exit code.
     pub fn wait(&mut self) -> Option<i32> {
-        self.process.take()?.exit_code()
+        self.process.take()?.wait().expect("a child can be awaited").code()
     }
 
     fn channel_to(port: u16) -> Channel {

@@ -2,7 +2,9 @@
 
 use std::path::{Path, PathBuf};
 
-use quorate_harness::cache_dir;
+use quorate_harness::{build_dir, cache_dir, server_path};
+
+const BUILD_FIRST: &str = "build it first: `scripts/cargo build --workspace --bins`";
 
 /// The top of the repository.
 pub fn repository() -> PathBuf {
@@ -11,12 +13,12 @@ pub fn repository() -> PathBuf {
 
 /// A binary of this workspace, from the same build as the running test. A library cannot use `CARGO_BIN_EXE_*`.
 pub fn binary(name: &str) -> PathBuf {
-    found(profile_dir().join(name), "build it first: `scripts/cargo build --workspace --bins`")
+    found(build_dir().join(name), BUILD_FIRST)
 }
 
 /// The directory that Cargo passes to integration tests as `CARGO_TARGET_TMPDIR`.
 pub fn target_tmpdir() -> PathBuf {
-    profile_dir().with_file_name("tmp")
+    build_dir().with_file_name("tmp")
 }
 
 /// A file that `make setup` builds, by its path in the cache.
@@ -29,19 +31,14 @@ pub fn tool_path(name: &str) -> PathBuf {
     cached(&format!("tools/bin/{name}"))
 }
 
-/// The server under test.
+/// The server under test: `$QUORATE_BIN`, or that of the same build as the running test.
 pub fn quorate_path() -> PathBuf {
-    binary("quorate")
+    found(server_path(), BUILD_FIRST)
 }
 
 /// The etcd that `make setup` builds.
 pub fn etcd_path() -> PathBuf {
     tool_path("etcd")
-}
-
-fn profile_dir() -> PathBuf {
-    let test = std::env::current_exe().expect("/proc is mounted");
-    test.ancestors().nth(2).expect("a test binary is in target/PROFILE/deps").to_owned()
 }
 
 fn found(path: PathBuf, remedy: &str) -> PathBuf {

@@ -1,7 +1,8 @@
-//! A child process that does not outlive its test.
+//! Child processes that do not outlive their test.
 
 use std::net::TcpStream;
 use std::ops::{Deref, DerefMut};
+use std::path::Path;
 use std::process::{Child, Command};
 use std::time::{Duration, Instant};
 
@@ -10,8 +11,22 @@ use nix::unistd::Pid;
 
 /// Startup, an election and replay together take far less, even on a machine that is ten times slower than usual.
 pub const TIMEOUT: Duration = Duration::from_secs(180);
-/// Quorate and etcd log this when they start to serve.
-pub(crate) const READY: &str = "ready to serve client requests";
+
+/// Starts a member, and appends its output to `log`.
+#[track_caller]
+pub(crate) fn start_member(command: Command, log: &Path) -> quorate_harness::Process {
+    quorate_harness::Process::start(command, log).expect("the member starts")
+}
+
+/// Blocks until the member has logged that it serves.
+#[track_caller]
+pub(crate) fn await_ready(member: &mut quorate_harness::Process) {
+    let deadline = Instant::now() + TIMEOUT;
+    while member.readiness().is_none() && Instant::now() < deadline {
+        std::thread::sleep(quorate_harness::Process::POLL_INTERVAL);
+    }
+    assert!(member.readiness() == Some(true), "the member is not ready:\n{}", member.output());
+}
 
 /// A [`Child`] that is killed when this value is dropped. In a struct, declare it before the directory that it writes to.
 pub struct Process(Child);

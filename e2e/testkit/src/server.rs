@@ -1,28 +1,23 @@
 //! Runs Quorate and etcd servers as child processes, which stop when the test ends.
 
-use std::io::{BufRead, BufReader};
 use std::path::Path;
-use std::process::{Command, Stdio};
-use std::sync::mpsc;
+use std::process::Command;
 
 use nix::sys::signal::Signal;
-use tempfile::TempDir;
+use quorate_harness::Process;
+use tempfile::{NamedTempFile, TempDir};
 
 use crate::flags::single_member_flags;
 use crate::paths::{etcd_path, quorate_path};
 use crate::ports::{Port, free_port};
-use crate::process::{Process, READY, TIMEOUT};
-
-/// Capacity of the queue of log lines; more than any test makes a server write.
-const LINES_MAX: usize = 1_000_000;
+use crate::process::{await_ready, start_member};
 
 /// A single member with its own temporary directory.
 pub struct Server {
-    child: Process,
+    process: Process,
     dir: TempDir,
     port: Port,
-    lines: mpsc::Receiver<String>,
-    log: Vec<String>,
+    _log: NamedTempFile,
 }
 
 impl Server {
@@ -82,13 +77,13 @@ impl Server {
             let flags = [&[name, &listen, &advertise, &cluster][..], &timers].concat();
             Server::launch(Command::new(program), "http", &flags, new_dir())
         });
-        servers.iter_mut().for_each(|server| server.wait_for(READY));
+        servers.iter_mut().for_each(|server| await_ready(&mut server.process));
         servers
     }
 
     fn spawn(command: Command, scheme: &str, flags: &[&str], dir: TempDir) -> Server {
         let mut server = Server::launch(command, scheme, flags, dir);
-        server.wait_for(READY);
+        await_ready(&mut server.process);
         server
     }
 
@@ -96,23 +91,9 @@ impl Server {
         let port = Port::reserve();
         let client = format!("{scheme}://{}", port.address());
         command.args(single_member_flags(&dir.path().join("data"), &client)).arg("--socket-reuse-port").args(flags);
-        let mut child = Process::spawn(command.env_clear().stdout(Stdio::null()).stderr(Stdio::piped()));
-        let stderr = BufReader::new(child.stderr.take().expect("stderr is piped"));
-        let (sender, lines) = mpsc::sync_channel(LINES_MAX);
-        std::thread::spawn(move || stderr.lines().map_while(Result::ok).try_for_each(|line| sender.send(line)));
-        Server { child, dir, port, lines, log: Vec::new() }
-    }
-
-    fn wait_for(&mut self, text: &str) {
-        loop {
-            match self.lines.recv_timeout(TIMEOUT) {
-                Ok(line) => self.log.push(line),
-                Err(error) => panic!("no line with {text:?}: {error}\n{}", self.log.join("\n")),
-            }
-            if self.log.last().is_some_and(|line| line.contains(text)) {
-                return;
-            }
-        }
+        command.env_clear();
+        let log = NamedTempFile::new().expect("the temporary directory is writable");
+        Server { process: start_member(command, log.path()), dir, port, _log: log }
     }
 
     pub fn address(&self) -> String {
@@ -124,7 +105,7 @@ impl Server {
     }
 
     pub fn pid(&self) -> u32 {
-        self.child.id()
+        self.process.id()
     }
 
     /// Stops the process gracefully, and returns its exit code and its whole log.
@@ -135,15 +116,13 @@ impl Server {
     /// Stops the process gracefully, and returns its directory.
     pub fn stop_and_keep(mut self) -> TempDir {
         self.end();
-        std::mem::replace(&mut self.dir, new_dir())
+        self.dir
     }
 
     fn end(&mut self) -> (Option<i32>, String) {
-        self.child.signal(Signal::SIGTERM);
-        let code = self.child.exit_code();
-        let mut log = std::mem::take(&mut self.log);
-        log.extend(self.lines.iter());
-        (code, log.join("\n"))
+        self.process.signal(Signal::SIGTERM).expect("the process takes the signal");
+        let code = self.process.wait().expect("a child can be awaited").code();
+        (code, self.process.output().trim_end_matches('\n').to_owned())
     }
 }
 
