@@ -1,26 +1,43 @@
 //! Ports for servers that start listening later, some only after they have joined a cluster.
 
 use std::net::TcpListener;
-use std::sync::atomic::{AtomicU16, Ordering};
+use std::ops::Range;
+use std::os::linux::net::SocketAddrExt;
+use std::os::unix::net::{SocketAddr, UnixDatagram};
+use std::sync::{Mutex, PoisonError};
 
 use tokio::net::TcpSocket;
 
 /// Below the ephemeral range (from 32768), so that no outgoing connection takes a port before its server listens.
 const FIRST: u16 = 12_000;
-const COUNT: u16 = 20_000;
+const BLOCKS: u16 = 400;
+/// A process reserves this many ports at a time. Each block costs it a file descriptor.
+const BLOCK_PORTS: u16 = 50;
 
-/// A port that nobody listens on and that this process has not given away.
+/// A port without a listener that neither this process nor another running test has given away.
 pub fn free_port() -> u16 {
-    static NEXT: AtomicU16 = AtomicU16::new(0);
-    // Concurrent test binaries start at different offsets.
-    let offset = std::process::id().wrapping_mul(313);
-    (0..COUNT)
-        .map(|_| {
-            let next = offset.wrapping_add(u32::from(NEXT.fetch_add(1, Ordering::Relaxed)));
-            FIRST + u16::try_from(next % u32::from(COUNT)).expect("the remainder is below COUNT")
-        })
-        .find(|port| TcpListener::bind(("127.0.0.1", *port)).is_ok())
-        .expect("one of 20000 ports is free")
+    static UNUSED: Mutex<Range<u16>> = Mutex::new(0..0);
+    let mut unused = UNUSED.lock().unwrap_or_else(PoisonError::into_inner);
+    // `reserve_block` panics when no block is left.
+    loop {
+        match unused.find(|port| TcpListener::bind(("127.0.0.1", *port)).is_ok()) {
+            Some(port) => return port,
+            None => *unused = reserve_block(),
+        }
+    }
+}
+
+/// Reserves ports until this process exits. The lock is an abstract Unix socket, which has the same scope as a port.
+fn reserve_block() -> Range<u16> {
+    // Processes start at different blocks, so that the ports of a test that has just exited are not reused immediately.
+    let offset = (std::process::id() % u32::from(BLOCKS)) as u16;
+    let reserve = |block: u16| {
+        let first = FIRST + (offset + block) % BLOCKS * BLOCK_PORTS;
+        let name = SocketAddr::from_abstract_name(format!("quorate-test-ports-{first}")).ok()?;
+        std::mem::forget(UnixDatagram::bind_addr(&name).ok()?);
+        Some(first..first + BLOCK_PORTS)
+    };
+    (0..BLOCKS).find_map(reserve).expect("the running tests use fewer than 20000 ports")
 }
 
 /// `127.0.0.1:PORT` with a [`free_port`]. With port 0, the OS could give the same port to several servers that listen later.
