@@ -1,8 +1,7 @@
 //! One server process with its own data directory: etcd or Quorate, started with the same flags.
 
 use std::fs;
-use std::io;
-use std::net::{Ipv4Addr, SocketAddr, TcpListener};
+use std::net::{Ipv4Addr, SocketAddr};
 use std::path::{Path, PathBuf};
 use std::process::Command;
 use std::time::{Duration, Instant};
@@ -228,16 +227,11 @@ pub fn data_of(dir: &Path) -> PathBuf {
     dir.join("data")
 }
 
-/// Free loopback ports, all held until all are known. They are on an address unique to this process, so no other
+/// Free loopback ports. They are on an address unique to this process, so no other
 /// process takes them before the servers do.
 pub fn free_addresses(count: usize) -> Result<Vec<SocketAddr>> {
     let [.., high, low] = std::process::id().to_be_bytes();
-    let own = Ipv4Addr::new(127, 32, high, low.max(1));
-    let mut held = Vec::with_capacity(count);
-    for _ in 0..count {
-        held.push(TcpListener::bind((own, 0))?);
-    }
-    Ok(held.iter().map(TcpListener::local_addr).collect::<io::Result<_>>()?)
+    Ok(quorate_harness::free_addresses(Ipv4Addr::new(127, 32, high, low.max(1)), count)?)
 }
 
 #[cfg(test)]

@@ -3,6 +3,8 @@
 use std::path::PathBuf;
 use std::time::Duration;
 
+use quorate_harness::StartError;
+
 #[derive(Debug, thiserror::Error)]
 pub enum Error {
     /// The judge was asked to stop.
@@ -31,5 +33,11 @@ impl Error {
     pub fn io(doing: &'static str, path: impl Into<PathBuf>) -> impl FnOnce(std::io::Error) -> Error {
         let path = path.into();
         move |source| Error::Io { doing, path, source }
+    }
+}
+
+impl From<StartError> for Error {
+    fn from(StartError { doing, path, source }: StartError) -> Error {
+        Error::Io { doing, path, source }
     }
 }

@@ -6,7 +6,7 @@ use std::os::linux::net::SocketAddrExt;
 use std::os::unix::net::{SocketAddr, UnixDatagram};
 use std::sync::{Mutex, PoisonError};
 
-use tokio::net::TcpSocket;
+use quorate_harness::ReservedPort;
 
 /// Below the ephemeral range (from 32768), so that no outgoing connection takes a port before its server listens.
 const FIRST: u16 = 12_000;
@@ -46,20 +46,14 @@ pub fn free_address() -> String {
 }
 
 /// A reserved port that only servers started with `--socket-reuse-port` can bind.
-pub struct Port {
-    number: u16,
-    _reserved: TcpSocket,
-}
+pub struct Port(ReservedPort);
 
 impl Port {
     pub fn reserve() -> Port {
-        let socket = TcpSocket::new_v4().expect("a socket is available");
-        socket.set_reuseport(true).expect("Linux has SO_REUSEPORT");
-        socket.bind(([127, 0, 0, 1], 0).into()).expect("an ephemeral port is free");
-        Port { number: socket.local_addr().expect("the socket is bound").port(), _reserved: socket }
+        Port(ReservedPort::new().expect("an ephemeral port is free"))
     }
 
     pub fn address(&self) -> String {
-        format!("127.0.0.1:{}", self.number)
+        self.0.address.to_string()
     }
 }
