@@ -1,14 +1,11 @@
 //! A sample of one member's resource usage, from /proc, its files and its metrics.
 
 use std::fs;
-use std::net::SocketAddr;
 use std::os::unix::fs::MetadataExt;
 use std::path::Path;
 use std::time::Duration;
 
-use quorate_harness::Status;
-use tokio::io::{AsyncReadExt, AsyncWriteExt};
-use tokio::net::TcpStream;
+use quorate_harness::{Status, fetch_metrics, metric};
 use tokio::time::timeout;
 
 use super::cluster::Cluster;
@@ -61,7 +58,7 @@ pub async fn read_all(cluster: &mut Cluster) -> Result<Vec<Reading>> {
 
 async fn read(member: &mut Server) -> Result<Reading> {
     member.check()?;
-    let page = timeout(METRICS_LIMIT, metrics(member.address)).await;
+    let page = timeout(METRICS_LIMIT, fetch_metrics(&member.address.to_string())).await;
     let page = page.unwrap_or_else(|_| Ok(String::new())).unwrap_or_default();
     let usage = Usage::of(member.pid())?;
     Ok(Reading {
@@ -73,20 +70,6 @@ async fn read(member: &mut Server) -> Result<Reading> {
         late_heartbeats: metric(&page, "etcd_server_heartbeat_send_failures_total"),
         swept: metric(&page, "etcd_debugging_mvcc_db_compaction_keys_total"),
     })
-}
-
-/// Uses HTTP/1.0, whose response is not chunked.
-async fn metrics(address: SocketAddr) -> std::io::Result<String> {
-    let mut stream = TcpStream::connect(address).await?;
-    stream.write_all(format!("GET /metrics HTTP/1.0\r\nHost: {address}\r\n\r\n").as_bytes()).await?;
-    let mut page = String::new();
-    stream.read_to_string(&mut page).await?;
-    Ok(page)
-}
-
-/// The value of a metric without labels.
-fn metric(page: &str, name: &str) -> Option<f64> {
-    page.lines().find_map(|line| line.strip_prefix(name)?.strip_prefix(' ')?.parse().ok())
 }
 
 impl Disk {
@@ -123,7 +106,7 @@ mod tests {
         let page = "# TYPE size gauge\nsize_in_use 7\nsize 1.234e+06\nother{a=\"b\"} 3\n";
         assert_eq!(metric(page, "size"), Some(1_234_000.0));
         assert_eq!(metric(page, "size_in_use"), Some(7.0));
-        assert_eq!((metric(page, "other"), metric(page, "none")), (None, None));
+        assert_eq!((metric::<f64>(page, "other"), metric::<f64>(page, "none")), (None, None));
     }
 
     #[test]

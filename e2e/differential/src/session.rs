@@ -8,9 +8,8 @@ use std::time::Duration;
 use bytes::Bytes;
 use prost_reflect::prost::Message;
 use prost_reflect::{DynamicMessage, Value};
+use quorate_harness::fetch_metrics;
 use tempfile::TempDir;
-use tokio::io::{AsyncReadExt, AsyncWriteExt};
-use tokio::net::TcpStream;
 use tonic::client::Grpc;
 use tonic::metadata::{Ascii, MetadataValue};
 use tonic::transport::{Channel, Endpoint};
@@ -247,20 +246,8 @@ impl Session {
 /// The value of a server's counter metric without labels.
 async fn metric(server: &Server, name: &str) -> Result<u64, Error> {
     let url = server.url();
-    let page =
-        page(url.trim_start_matches("http://"), "/metrics").await.map_err(Error::io("read /metrics of", &url))?;
-    let line = page.lines().find_map(|line| line.strip_prefix(name)?.strip_prefix(' '));
-    let known = line.and_then(|value| value.parse().ok());
-    known.ok_or_else(|| Error::Metrics { url, reason: format!("they say {line:?} of {name}") })
-}
-
-/// A page of a server, with its head.
-async fn page(address: &str, path: &str) -> std::io::Result<String> {
-    let mut stream = TcpStream::connect(address).await?;
-    stream.write_all(format!("GET {path} HTTP/1.1\r\nHost: a\r\nConnection: close\r\n\r\n").as_bytes()).await?;
-    let mut text = Vec::new();
-    stream.read_to_end(&mut text).await?;
-    Ok(String::from_utf8_lossy(&text).into_owned())
+    let page = fetch_metrics(url.trim_start_matches("http://")).await.map_err(Error::io("read /metrics of", &url))?;
+    quorate_harness::metric(&page, name).ok_or_else(|| Error::Metrics { url, reason: format!("no counter {name}") })
 }
 
 fn with<T>(message: T, metadata: Option<Metadata>) -> tonic::Request<T> {

@@ -1,7 +1,6 @@
 //! Quorate members as child processes, each with free loopback ports, an admin listener and its own directory.
 
 use std::ffi::OsStr;
-use std::io::{Read, Write};
 use std::path::{Path, PathBuf};
 use std::process::Command;
 use std::time::{Duration, Instant};
@@ -18,6 +17,7 @@ use quorate_harness::{Process, Status, member_flags};
 use tonic::transport::{Channel, Endpoint};
 
 use crate::flags::STEADY;
+use crate::http::http;
 use crate::paths::{etcd_path, quorate_path};
 use crate::ports::free_port;
 use crate::process::{TIMEOUT, start_member};
@@ -284,20 +284,13 @@ impl Member {
 
     /// A page of the listener on this port: status and body.
     pub fn page(port: u16, path: &str) -> (u16, String) {
-        let mut stream = std::net::TcpStream::connect(("127.0.0.1", port)).expect("the member listens");
-        write!(stream, "GET {path} HTTP/1.1\r\nHost: test\r\nConnection: close\r\n\r\n")
-            .expect("the member reads the request");
-        let mut text = String::new();
-        stream.read_to_string(&mut text).expect("the member responds");
-        let (head, body) = text.split_once("\r\n\r\n").expect("a response has a head");
-        let status = head.split(' ').nth(1).and_then(|status| status.parse().ok());
-        (status.expect("a response has a status code"), body.to_owned())
+        let response = http(port, &format!("GET {path}"), &[], "");
+        (response.status, response.text())
     }
 
     pub fn metric(&self, name: &str) -> f64 {
         let (_, page) = self.get("/metrics");
-        let value = page.lines().find_map(|line| line.strip_prefix(name)?.strip_prefix(' '));
-        value.unwrap_or_else(|| panic!("no {name} in\n{page}")).parse().expect("a metric is a number")
+        quorate_harness::metric(&page, name).unwrap_or_else(|| panic!("no {name} in\n{page}"))
     }
 
     pub fn kv(&self) -> KvClient<Channel> {
