@@ -6,7 +6,7 @@ use std::collections::BTreeMap;
 
 use quorate_api::etcdserverpb::alarm_request::AlarmAction;
 use quorate_core::command::Request;
-use quorate_core::integrity::{CLUSTER_WIDE_ALARM_ID, CorruptionReport, Leader, Rebuild, Report, Step, corrupt, judge};
+use quorate_core::integrity::{CorruptionReport, Leader, Quarantine, Rebuild, Report, Step, corrupt, judge};
 use quorate_core::log::MemberId;
 use quorate_core::membership::successor;
 use quorate_core::memory::DAMAGE;
@@ -15,7 +15,7 @@ use quorate_core::node::Event;
 use quorate_core::replica::Role;
 
 use crate::cluster::Cluster;
-use crate::host::{Host, Process};
+use crate::host::Host;
 use crate::leases::propose;
 use crate::network::Packet;
 use crate::options::Bug;
@@ -56,17 +56,19 @@ struct Round {
 }
 
 impl Host {
+    fn quarantine(&self) -> Option<Quarantine> {
+        let process = self.process.as_deref()?;
+        Some(Quarantine::of(self.id, process.integrity.is_corrupt, process.machine.alarms()))
+    }
+
     /// Whether this member's data is known to be corrupt.
     pub fn is_known_corrupt(&self) -> bool {
-        let is_known_corrupt =
-            |process: &Process| process.integrity.is_corrupt || process.machine.alarms().is_corrupt(self.id);
-        self.process.as_deref().is_some_and(is_known_corrupt)
+        self.quarantine().is_some_and(|quarantine| quarantine.is_corrupt)
     }
 
     /// Whether it serves no data.
     pub fn is_quarantined(&self) -> bool {
-        let nobody = |process: &Process| process.machine.alarms().is_corrupt(CLUSTER_WIDE_ALARM_ID);
-        self.is_known_corrupt() || self.process.as_deref().is_some_and(nobody)
+        self.quarantine().is_some_and(|quarantine| quarantine.is_active)
     }
 }
 

@@ -7,12 +7,14 @@
 
 mod compare;
 mod corruption_report;
+mod quarantine;
 mod rebuild;
 mod remedy;
 
 pub use crate::compat::in_integrity::*;
 pub use compare::Verdict;
 pub use corruption_report::CorruptionReport;
+pub use quarantine::Quarantine;
 pub use rebuild::{Leader, Rebuild, Step};
 pub use remedy::{CLUSTER_WIDE_ALARM_ID, corrupt, judge};
 

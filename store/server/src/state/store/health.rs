@@ -5,7 +5,7 @@ use std::sync::atomic::Ordering;
 use quorate_api::Error as ApiError;
 use quorate_api::etcdserverpb::{AlarmMember, AlarmType};
 use quorate_core::alarms::Alarms;
-use quorate_core::integrity::CLUSTER_WIDE_ALARM_ID;
+use quorate_core::integrity::Quarantine;
 use tokio::sync::oneshot;
 
 use super::{Inner, ServingState, Store};
@@ -74,7 +74,7 @@ impl Inner {
     pub(super) fn serving_state(&self) -> ServingState {
         let (status, this) = (self.status.load(), self.identity.member_id);
         let corruption_detected = self.damaged.load(Ordering::Acquire);
-        let corrupt = corruption_detected || status.alarms.is_corrupt(this);
+        let quarantine = Quarantine::of(this, corruption_detected, &status.alarms);
         ServingState {
             leader: status.leader,
             term: status.term,
@@ -83,8 +83,8 @@ impl Inner {
             joining: !self.open.load(Ordering::Acquire),
             fenced: self.fenced.load(Ordering::Acquire),
             corruption_detected,
-            corrupt,
-            quarantined: corrupt || status.alarms.is_corrupt(CLUSTER_WIDE_ALARM_ID),
+            corrupt: quarantine.is_corrupt,
+            quarantined: quarantine.is_active,
             rebuilding: self.rebuilding.load(Ordering::Acquire),
             lacks_space: status.disk_full.as_ref().is_some_and(|full| full.refuses_growth),
             others_have_space: status.disk_full.as_ref().is_some_and(|full| full.sends_away),
