@@ -7,18 +7,19 @@ use std::time::{Duration, Instant};
 
 use nix::sys::signal::Signal;
 use quorate_api::admin::admin_client::AdminClient;
+use quorate_api::admin::standby_client::StandbyClient;
 use quorate_api::admin::{self, Phase};
 use quorate_api::etcdserverpb as pb;
 use quorate_api::etcdserverpb::cluster_client::ClusterClient;
 use quorate_api::etcdserverpb::kv_client::KvClient;
 use quorate_api::etcdserverpb::lease_client::LeaseClient;
 use quorate_api::etcdserverpb::maintenance_client::MaintenanceClient;
-use quorate_harness::{Process, Status, member_flags};
+use quorate_harness::{Process, Status, log_tail, member_flags};
 use tonic::transport::{Channel, Endpoint};
 
 use crate::flags::STEADY;
 use crate::http::http;
-use crate::paths::{etcd_path, quorate_path};
+use crate::paths::{etcd_path, failpoints_path, quorate_path};
 use crate::ports::free_port;
 use crate::process::{TIMEOUT, start_member};
 
@@ -141,6 +142,10 @@ impl Member {
         (self.client, self.peer) = (free_port(), free_port());
     }
 
+    pub fn client_url(&self) -> String {
+        format!("http://127.0.0.1:{}", self.client)
+    }
+
     pub fn peer_url(&self) -> String {
         format!("{}://127.0.0.1:{}", self.peer_scheme, self.peer)
     }
@@ -157,31 +162,45 @@ impl Member {
         std::fs::read_to_string(self.dir.join("log")).unwrap_or_default()
     }
 
+    /// The last lines of its log.
+    pub fn log_tail(&self) -> String {
+        log_tail(&self.dir.join("log"))
+    }
+
     pub fn start(&mut self) {
+        self.start_quorate(&quorate_path(), None);
+    }
+
+    /// Starts the build that has failpoints. `failpoints` is the value of `FAILPOINTS`, and empty for none.
+    pub fn start_with_failpoints(&mut self, failpoints: &str) {
+        self.start_quorate(&failpoints_path(), Some(failpoints));
+    }
+
+    fn start_quorate(&mut self, binary: &Path, failpoints: Option<&str>) {
         let admin = [
             format!("--listen-admin-urls=http://127.0.0.1:{}", self.admin),
             format!("--admin-token-file={}", self.dir.join("token").display()),
         ];
-        self.spawn(&quorate_path(), &admin);
+        self.spawn(binary, &admin, failpoints);
     }
 
     /// Starts etcd instead of Quorate, with this member's directory, ports and flags, and these flags too.
     pub fn start_etcd(&mut self, flags: &[&str]) {
-        self.spawn(&etcd_path(), flags);
+        self.spawn(&etcd_path(), flags, None);
     }
 
     /// Starts another etcd, such as an older one.
     pub fn start_binary(&mut self, binary: &Path, flags: &[&str]) {
-        self.spawn(binary, flags);
+        self.spawn(binary, flags, None);
     }
 
-    fn spawn(&mut self, binary: &Path, flags: &[impl AsRef<OsStr>]) {
-        let client = format!("http://127.0.0.1:{}", self.client);
+    fn spawn(&mut self, binary: &Path, flags: &[impl AsRef<OsStr>], failpoints: Option<&str>) {
         let mut command = Command::new(binary);
         command
             .env_clear()
             .envs(self.environment.iter().map(|(name, value)| (name, value)))
-            .args(member_flags(&self.name, &self.data_dir(), &client, &self.peer_url(), &self.peer_url()))
+            .envs(failpoints.map(|failpoints| ("FAILPOINTS", failpoints)))
+            .args(member_flags(&self.name, &self.data_dir(), &self.client_url(), &self.peer_url(), &self.peer_url()))
             .args(flags)
             .args(&self.flags);
         self.process = Some(start_member(command, &self.dir.join("log")));
@@ -309,6 +328,10 @@ impl Member {
         ClusterClient::new(self.channel())
     }
 
+    pub fn standby(&self) -> StandbyClient<Channel> {
+        StandbyClient::new(self.channel())
+    }
+
     pub fn admin(&self) -> AdminClient<Channel> {
         AdminClient::new(Member::channel_to(self.admin))
     }
@@ -332,6 +355,24 @@ impl Member {
 
     pub async fn until_phase(&self, phase: Phase) -> admin::MemberStateResponse {
         self.until(|state| state.phase() == phase).await
+    }
+
+    /// Waits until the member serves a linearizable read.
+    pub async fn until_serving(&mut self) {
+        assert!(self.serves_before_exit().await, "{} has exited:\n{}", self.name, self.log_tail());
+    }
+
+    /// Waits until the member serves a linearizable read or exits, and returns whether it serves.
+    pub async fn serves_before_exit(&mut self) -> bool {
+        let deadline = Instant::now() + TIMEOUT;
+        while self.is_running() {
+            if self.kv().range(pb::RangeRequest { key: "ready".into(), ..Default::default() }).await.is_ok() {
+                return true;
+            }
+            assert!(Instant::now() < deadline, "{} does not serve:\n{}", self.name, self.log_tail());
+            tokio::time::sleep(LOOK_AGAIN).await;
+        }
+        false
     }
 
     /// Puts a key, and retries until the member serves.

@@ -6,7 +6,7 @@ use std::process::Command;
 use quorate_api::etcdserverpb::HashKvRequest;
 use quorate_e2e::crash::workspace::Workspace;
 
-use super::server::{Build, Server};
+use super::server::member;
 
 /// `store/server/tests/cluster/from_etcd.rs` describes it.
 const FIXTURE: &str = "../store/server/tests/fixtures/etcd-3.4/data.tar.gz";
@@ -31,15 +31,15 @@ async fn a_conversion_that_dies_at_any_step_is_completed_by_the_next_start() {
     let dir = Workspace::create().unwrap();
     let fixture = Path::new(env!("CARGO_MANIFEST_DIR")).join(FIXTURE);
     for (number, point) in POINTS.into_iter().enumerate() {
-        let mut server = Server::new(&dir, &format!("converted-{number}"), None);
-        let data = server.data().to_owned();
+        let mut server = member(&dir, &format!("converted-{number}"), None);
+        let data = server.data_dir();
         std::fs::create_dir_all(&data).unwrap();
         assert!(Command::new("tar").arg("-xzf").arg(&fixture).arg("-C").arg(&data).status().unwrap().success());
-        server.start(Build::WithPoints, point);
-        assert!(!server.ready_or_gone().await, "{point} did not trigger: {}", server.log());
-        server.gone().await;
-        server.start(Build::WithPoints, "");
-        server.ready().await;
+        server.start_with_failpoints(point);
+        assert!(!server.serves_before_exit().await, "{point} did not trigger: {}", server.log_tail());
+        server.until_exit().await;
+        server.start_with_failpoints("");
+        server.until_serving().await;
         let found = server.maintenance().hash_kv(HashKvRequest::default()).await.unwrap().into_inner();
         assert_eq!((found.hash_revision, found.hash), HASH, "after {point}");
         server.kill();

@@ -6,8 +6,9 @@ use std::process::Command;
 use quorate_api::admin::{FenceRequest, RecoverRequest, RecoverResponse};
 use quorate_api::etcdserverpb as pb;
 use quorate_e2e::crash::workspace::Workspace;
+use quorate_testkit::{Member, authorized};
 
-use super::server::{Build, Server, authorized};
+use super::server::member;
 use super::{Known, hash};
 
 /// Every step, in order. The first write to the log of a recovering server is the marker; its first flush is before its
@@ -35,22 +36,22 @@ const POINTS: [&str; 17] = [
 
 /// A server whose recovery is requested but has not started, with the writes that it acknowledged earlier and its
 /// response to the request.
-async fn intended(dir: &Workspace) -> (Server, Known, RecoverResponse) {
-    let mut survivor = Server::new(dir, "survivor", None);
-    survivor.start(Build::WithPoints, "");
-    survivor.ready().await;
-    let mut lost = Server::new(dir, "lost", Some(&survivor));
-    let add = pb::MemberAddRequest { peer_ur_ls: vec![lost.peer_url().to_owned()], is_learner: false };
+async fn intended(dir: &Workspace) -> (Member, Known, RecoverResponse) {
+    let mut survivor = member(dir, "survivor", None);
+    survivor.start_with_failpoints("");
+    survivor.until_serving().await;
+    let mut lost = member(dir, "lost", Some(&survivor));
+    let add = pb::MemberAddRequest { peer_ur_ls: vec![lost.peer_url()], is_learner: false };
     survivor.cluster().member_add(add).await.unwrap();
-    lost.start(Build::WithPoints, "");
-    lost.ready().await;
+    lost.start_with_failpoints("");
+    lost.until_serving().await;
     let mut known = Known::default();
     for number in 0..40u32 {
         let (key, value) = (format!("key-{:03}", number % 7), format!("{number}").into_bytes());
         known.put(&survivor, key, value).await;
     }
     lost.kill();
-    let state = survivor.state(|state| state.leaderless).await;
+    let state = survivor.until(|state| state.leaderless).await;
     survivor
         .admin()
         .fence(authorized(FenceRequest { generation: 1, fenced: true, ..Default::default() }))
@@ -65,7 +66,7 @@ async fn intended(dir: &Workspace) -> (Server, Known, RecoverResponse) {
     };
     let response = survivor.admin().recover(authorized(request)).await.unwrap().into_inner();
     assert_ne!(response.cluster_id, state.cluster_id);
-    survivor.gone().await;
+    survivor.until_exit().await;
     (survivor, known, response)
 }
 
@@ -81,22 +82,22 @@ fn copy(from: &Path, to: &Path) {
 async fn a_survivor_that_dies_at_any_step_of_its_recovery_is_recovered_by_the_next_start() {
     let dir = Workspace::create().unwrap();
     let (mut server, known, response) = intended(&dir).await;
-    let data = server.data().to_owned();
+    let data = server.data_dir();
     let saved = dir.path().join("saved");
     copy(&data, &saved);
     let mut expected = None;
     for point in POINTS {
-        server.start(Build::WithPoints, point);
-        assert!(!server.ready_or_gone().await, "{point} did not strike: {}", server.log());
-        server.gone().await;
+        server.start_with_failpoints(point);
+        assert!(!server.serves_before_exit().await, "{point} did not strike: {}", server.log_tail());
+        server.until_exit().await;
         let name = point.split('=').next().unwrap();
-        assert!(server.log().contains(name), "the log names {point}: {}", server.log());
-        server.start(Build::WithPoints, "");
-        server.ready().await;
+        assert!(server.log_tail().contains(name), "the log names {point}: {}", server.log_tail());
+        server.start_with_failpoints("");
+        server.until_serving().await;
         known.check(&server).await;
         let held = hash(&server).await;
         assert_eq!(*expected.get_or_insert(held), held, "after {point} it holds what it does after every other");
-        let state = server.state(|state| state.leader_id != 0).await;
+        let state = server.until(|state| state.leader_id != 0).await;
         let configuration = state.configuration.unwrap();
         let members: Vec<u64> = configuration.members.iter().map(|member| member.id).collect();
         assert_eq!(
@@ -104,8 +105,8 @@ async fn a_survivor_that_dies_at_any_step_of_its_recovery_is_recovered_by_the_ne
             (response.cluster_id, response.member_id, vec![response.member_id])
         );
         server.kill();
-        server.start(Build::WithPoints, "");
-        server.ready().await;
+        server.start_with_failpoints("");
+        server.until_serving().await;
         assert_eq!(hash(&server).await, held, "a further restart after {point} holds the same");
         server.kill();
         copy(&saved, &data);
