@@ -5,9 +5,9 @@ use std::time::Duration;
 use quorate_api::etcdserverpb::DefragmentRequest;
 use quorate_e2e::crash::workspace::Workspace;
 use quorate_fixtures::prometheus::LOOK_EVERY;
-use quorate_testkit::SmallDisk;
+use quorate_testkit::{Member, SmallDisk};
 
-use crate::member::{Member, addresses, noise};
+use crate::member::{Writer, cluster, compact, noise, put};
 use crate::watch;
 
 /// Each sync of the log takes longer than a second, and each batch of the database 400 ms.
@@ -33,9 +33,9 @@ const VERSIONS: u64 = 3;
 #[tokio::test]
 async fn a_slow_disk_alerts_until_it_is_fast_again() {
     let workspace = Workspace::create().unwrap();
-    let mut members = Member::cluster(&workspace, addresses(&workspace, &["m1"]), &[]);
-    members[0].start_with_points(SLOW);
-    let _writer = members[0].writer(1, LOOK_EVERY);
+    let mut members = cluster(workspace.path(), 1, &[]);
+    members[0].start_with_failpoints(SLOW);
+    let _writer = Writer::start(&members[0], 1, LOOK_EVERY);
     let prometheus = watch(&workspace, &members).await;
 
     let slow = ["etcdHighFsyncDurations", "etcdHighCommitDurations", "etcdGRPCRequestsSlow"];
@@ -49,16 +49,16 @@ async fn a_slow_disk_alerts_until_it_is_fast_again() {
 #[tokio::test]
 async fn a_full_disk_alerts_before_and_while_its_member_falls_behind() {
     let workspace = Workspace::create().unwrap();
-    let mut members = Member::cluster(&workspace, addresses(&workspace, &["m1", "m2", "m3"]), &[]);
-    let disk = SmallDisk::mount(&members[0].data, DISK_MEBIBYTES);
-    members[1..].iter().for_each(|member| drop(SmallDisk::mount(&member.data, LARGE_DISK_MEBIBYTES)));
+    let mut members = cluster(workspace.path(), 3, &[]);
+    let disk = SmallDisk::mount(&members[0].data_dir(), DISK_MEBIBYTES);
+    members[1..].iter().for_each(|member| drop(SmallDisk::mount(&member.data_dir(), LARGE_DISK_MEBIBYTES)));
     members.iter_mut().for_each(Member::start);
-    members[0].put("first", Vec::new()).await;
+    put(&members[0], "first", Vec::new()).await;
     let prometheus = watch(&workspace, &members).await;
 
     disk.fill(LEFT_BYTES);
     prometheus.begin(&["QuorateDiskFullSoon"]).await;
-    let writer = members[1].writer(LARGE_VALUE_BYTES, LARGE_VALUE_EVERY);
+    let writer = Writer::start(&members[1], LARGE_VALUE_BYTES, LARGE_VALUE_EVERY);
     prometheus.begin(&["QuorateDiskFull", "QuorateMemberLags"]).await;
     drop(writer);
     disk.free();
@@ -70,10 +70,10 @@ async fn an_audit_log_on_a_full_disk_alerts_until_there_is_space() {
     let workspace = Workspace::create().unwrap();
     let dir = workspace.path().join("audit");
     let disk = SmallDisk::mount(&dir, 1);
-    let flags = [format!("--audit-log={}", dir.join("log").display())];
-    let mut members = Member::cluster(&workspace, addresses(&workspace, &["m1"]), &flags);
+    let flag = format!("--audit-log={}", dir.join("log").display());
+    let mut members = cluster(workspace.path(), 1, &[&flag]);
     members[0].start();
-    let _writer = members[0].writer(1, LOOK_EVERY);
+    let _writer = Writer::start(&members[0], 1, LOOK_EVERY);
     let prometheus = watch(&workspace, &members).await;
 
     disk.fill(0);
@@ -85,16 +85,16 @@ async fn an_audit_log_on_a_full_disk_alerts_until_there_is_space() {
 #[tokio::test]
 async fn mostly_unused_files_alert_until_the_member_is_defragmented() {
     let workspace = Workspace::create().unwrap();
-    let mut members = Member::cluster(&workspace, addresses(&workspace, &["m1"]), &[]);
+    let mut members = cluster(workspace.path(), 1, &[]);
     members[0].start();
     let mut revision = 0;
     for version in 0..VERSIONS {
         for key in 0..KEYS {
-            revision = members[0].put(&format!("k{key}"), noise(version * KEYS + key, VALUE_BYTES)).await;
+            revision = put(&members[0], &format!("k{key}"), noise(version * KEYS + key, VALUE_BYTES)).await;
         }
     }
     // The files keep compacted revisions until RocksDB rewrites them, which an idle member does after five minutes.
-    members[0].compact(revision).await;
+    compact(&members[0], revision).await;
     let prometheus = watch(&workspace, &members).await;
 
     let loose = ["etcdDatabaseHighFragmentationRatio"];

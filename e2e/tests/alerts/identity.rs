@@ -10,8 +10,9 @@ use quorate_api::admin::recovery_client::RecoveryClient;
 use quorate_api::etcdserverpb::DefragmentRequest;
 use quorate_e2e::authority::Authority;
 use quorate_e2e::crash::workspace::Workspace;
+use quorate_testkit::Member;
 
-use crate::member::{Member, addresses, noise};
+use crate::member::{cluster, noise, put};
 use crate::watch;
 
 /// Enough that most of the files are values.
@@ -21,8 +22,7 @@ const VALUE_BYTES: usize = 512;
 #[tokio::test]
 async fn a_member_of_another_cluster_alerts_until_it_is_stopped() {
     let workspace = Workspace::create().unwrap();
-    let found = |name: &str| Member::cluster(&workspace, addresses(&workspace, &[name]), &[]);
-    let mut members = [found("m1"), found("stranger")].into_iter().flatten().collect::<Vec<_>>();
+    let mut members = ["own", "other"].map(|name| cluster(&workspace.path().join(name), 1, &[]).remove(0));
     members.iter_mut().for_each(Member::start);
     let prometheus = watch(&workspace, &members).await;
 
@@ -41,7 +41,7 @@ async fn an_expiring_certificate_alerts_until_it_is_replaced() {
     let issue = |days: i64| {
         let end = Timestamp::now().to_zoned(jiff::tz::TimeZone::UTC).date().saturating_add(days.days());
         let [month, day] = [end.month(), end.day()].map(|number| u8::try_from(number).unwrap());
-        let names = vec![workspace.host().to_string()];
+        let names = vec!["127.0.0.1".to_owned()];
         let issued = authority.issue_until("m1", names, (end.year().into(), month, day)).unwrap();
         fs::write(file("m1.key"), issued.key).unwrap();
         fs::write(file("m1.crt"), issued.certificate).unwrap();
@@ -50,9 +50,7 @@ async fn an_expiring_certificate_alerts_until_it_is_replaced() {
     issue(2);
     let flag = |flag: &str, name: &str| format!("--peer-{flag}={}", file(name).display());
     let flags = [flag("cert-file", "m1.crt"), flag("key-file", "m1.key"), flag("trusted-ca-file", "ca.crt")];
-    let mut addresses = addresses(&workspace, &["m1"]);
-    addresses[0].peer_url = addresses[0].peer_url.replace("http:", "https:");
-    let mut members = Member::cluster(&workspace, addresses, &flags);
+    let mut members = Member::static_cluster_with_peer_tls(workspace.path(), 1, &flags);
     members[0].start();
     let prometheus = watch(&workspace, &members).await;
 
@@ -65,20 +63,19 @@ async fn an_expiring_certificate_alerts_until_it_is_replaced() {
 #[tokio::test]
 async fn disk_corruption_alerts_until_the_member_is_rebuilt() {
     let workspace = Workspace::create().unwrap();
-    let flags = ["--scrub-interval=200ms".to_owned()];
-    let mut members = Member::cluster(&workspace, addresses(&workspace, &["m1", "m2", "m3"]), &flags);
+    let mut members = cluster(workspace.path(), 3, &["--scrub-interval=200ms"]);
     members.iter_mut().for_each(Member::start);
     let corrupted = &members[2];
     for key in 0..KEYS {
-        corrupted.put(&format!("k{key}"), noise(key, VALUE_BYTES)).await;
+        put(corrupted, &format!("k{key}"), noise(key, VALUE_BYTES)).await;
     }
     corrupted.maintenance().defragment(DefragmentRequest {}).await.unwrap();
     let prometheus = watch(&workspace, &members).await;
 
-    corrupt_database(&corrupted.data.join("member/db/0000000000000001"));
+    corrupt_database(&corrupted.member_dir().join("db/0000000000000001"));
     let corrupt = ["QuorateCorrupt"];
     prometheus.begin(&corrupt).await;
-    let mut recovery = RecoveryClient::connect(corrupted.address.client_url.clone()).await.unwrap();
+    let mut recovery = RecoveryClient::connect(corrupted.client_url()).await.unwrap();
     recovery.rebuild(RebuildRequest {}).await.unwrap();
     prometheus.end(&corrupt).await;
 }

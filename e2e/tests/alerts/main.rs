@@ -15,16 +15,14 @@ mod standby;
 
 use quorate_e2e::crash::workspace::Workspace;
 use quorate_fixtures::prometheus::{Prometheus, files};
-
-use member::Member;
+use quorate_testkit::Member;
 
 /// The port of Prometheus on the address that each test has for itself.
 const PORT: u16 = 9090;
 
 /// A Prometheus that scrapes these members as the manual says, as one cluster.
 async fn watch(workspace: &Workspace, members: &[Member]) -> Prometheus {
-    let targets: Vec<&str> =
-        members.iter().map(|member| member.address.client_url.trim_start_matches("http://")).collect();
+    let targets: Vec<String> = members.iter().map(|member| format!("127.0.0.1:{}", member.client)).collect();
     let settings = files::scrape_settings(&targets.join(", "));
     let address = format!("{}:{PORT}", workspace.host());
     Prometheus::start(workspace.path(), &address, &settings, &files::hurried_alerts()).await

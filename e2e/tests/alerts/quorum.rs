@@ -8,11 +8,12 @@ use std::time::Duration;
 use quorate_api::etcdserverpb::{MoveLeaderRequest, StatusRequest};
 use quorate_e2e::crash::workspace::Workspace;
 use quorate_fixtures::prometheus::LOOK_EVERY;
+use quorate_testkit::{Member, free_address};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::tcp::{OwnedReadHalf, OwnedWriteHalf};
 use tokio::net::{TcpListener, TcpStream};
 
-use crate::member::{Member, Writer, addresses};
+use crate::member::{Writer, cluster, put};
 use crate::watch;
 
 /// Each of them has one write under way, which fails after seven seconds without a quorum.
@@ -23,9 +24,9 @@ const FAR_MS: u64 = 100;
 #[tokio::test]
 async fn repeated_elections_and_lost_members_alert_until_the_cluster_recovers() {
     let workspace = Workspace::create().unwrap();
-    let mut members = Member::cluster(&workspace, addresses(&workspace, &["m1", "m2", "m3"]), &[]);
+    let mut members = cluster(workspace.path(), 3, &[]);
     members.iter_mut().for_each(Member::start);
-    members[0].put("first", Vec::new()).await;
+    put(&members[0], "first", Vec::new()).await;
     let prometheus = watch(&workspace, &members).await;
 
     let restless = ["etcdHighNumberOfLeaderChanges"];
@@ -35,7 +36,7 @@ async fn repeated_elections_and_lost_members_alert_until_the_cluster_recovers() 
     }
     prometheus.end(&restless).await;
 
-    let writers: Vec<Writer> = (0..WRITERS).map(|_| members[0].writer(1, LOOK_EVERY)).collect();
+    let writers: Vec<Writer> = (0..WRITERS).map(|_| Writer::start(&members[0], 1, LOOK_EVERY)).collect();
     members[2].kill();
     prometheus.begin(&["etcdMembersDown"]).await;
     members[1].kill();
@@ -68,16 +69,15 @@ async fn lead_in_turn(members: &[Member]) {
 #[tokio::test]
 async fn members_that_are_far_apart_alert_until_they_are_near_again() {
     let workspace = Workspace::create().unwrap();
-    let mut addresses = addresses(&workspace, &["m1", "m2", "door"]);
-    let door = addresses.pop().unwrap().peer_url;
-    let mut members = Member::cluster(&workspace, addresses, &[]);
-    // The first one finds the second one behind a long way.
-    members[1].peers_at = door.clone();
+    let mut members = cluster(workspace.path(), 2, &[]);
+    // The relay listens at the second member's advertised peer URL.
+    let (far, target) = (members.remove(1), free_address());
+    let listener = TcpListener::bind(("127.0.0.1", far.peer)).await.unwrap();
+    members.push(far.with_flag(&format!("--listen-peer-urls=http://{target}")));
     let way = Arc::new(AtomicU64::new(FAR_MS));
-    let listener = TcpListener::bind(host_and_port(&members[1].address.peer_url)).await.unwrap();
-    let relay = tokio::spawn(relay(listener, host_and_port(&door).to_owned(), way.clone()));
+    let relay = tokio::spawn(relay(listener, target, way.clone()));
     members.iter_mut().for_each(Member::start);
-    members[0].put("first", Vec::new()).await;
+    put(&members[0], "first", Vec::new()).await;
     let prometheus = watch(&workspace, &members).await;
 
     let far = ["etcdMemberCommunicationSlow"];
@@ -85,10 +85,6 @@ async fn members_that_are_far_apart_alert_until_they_are_near_again() {
     way.store(0, Ordering::Relaxed);
     prometheus.end(&far).await;
     relay.abort();
-}
-
-fn host_and_port(url: &str) -> &str {
-    url.trim_start_matches("http://")
 }
 
 /// Forwards every connection to `target`, delaying all bytes by `way` milliseconds.

@@ -6,7 +6,7 @@ use quorate_api::etcdserverpb::alarm_request::AlarmAction;
 use quorate_api::etcdserverpb::{AlarmRequest, AlarmType, DeleteRangeRequest, StatusRequest};
 use quorate_e2e::crash::workspace::Workspace;
 
-use crate::member::{Member, addresses};
+use crate::member::{Writer, cluster, compact, put};
 use crate::watch;
 
 const QUOTA_BYTES: usize = 8 << 20;
@@ -18,13 +18,13 @@ const VALUE_EVERY: Duration = Duration::from_millis(320);
 #[tokio::test]
 async fn reaching_the_quota_alerts_until_space_is_freed() {
     let workspace = Workspace::create().unwrap();
-    let flags = [format!("--quota-backend-bytes={QUOTA_BYTES}")];
-    let mut members = Member::cluster(&workspace, addresses(&workspace, &["m1"]), &flags);
+    let flag = format!("--quota-backend-bytes={QUOTA_BYTES}");
+    let mut members = cluster(workspace.path(), 1, &[&flag]);
     members[0].start();
-    members[0].put("first", Vec::new()).await;
+    put(&members[0], "first", Vec::new()).await;
     let prometheus = watch(&workspace, &members).await;
 
-    let writer = members[0].writer(VALUE_BYTES, VALUE_EVERY);
+    let writer = Writer::start(&members[0], VALUE_BYTES, VALUE_EVERY);
     prometheus.begin(&["etcdExcessiveDatabaseGrowth"]).await;
     let full = [
         "QuorateQuotaNearlyReached",
@@ -38,7 +38,7 @@ async fn reaching_the_quota_alerts_until_space_is_freed() {
 
     let all = DeleteRangeRequest { key: "\0".into(), range_end: "\0".into(), ..Default::default() };
     let deleted = members[0].kv().delete_range(all).await.unwrap().into_inner();
-    members[0].compact(deleted.header.unwrap().revision).await;
+    compact(&members[0], deleted.header.unwrap().revision).await;
     let member_id = members[0].maintenance().status(StatusRequest {}).await.unwrap().into_inner().leader;
     let disarm = AlarmRequest { action: AlarmAction::Deactivate.into(), member_id, alarm: AlarmType::Nospace.into() };
     members[0].maintenance().alarm(disarm).await.unwrap();
