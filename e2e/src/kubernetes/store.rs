@@ -4,6 +4,8 @@
 use std::fs;
 use std::path::PathBuf;
 
+use quorate_harness::member_flags;
+
 use super::error::{Result, io};
 use super::layout::Layout;
 use super::process::Program;
@@ -37,13 +39,8 @@ impl Store {
         let data = layout.store_data().join("data");
         let pki = |file: &str| layout.pki(file).display().to_string();
         let history = (self == Self::Quorate).then_some("--history-retention=1h");
-        Ok(Program::new("store", self.program(tools)?).arguments(history).arguments([
-            "--name=store".to_owned(),
-            format!("--data-dir={}", data.display()),
-            format!("--listen-client-urls={CLIENT_URL}"),
-            format!("--advertise-client-urls={CLIENT_URL}"),
-            format!("--listen-peer-urls={PEER_URL}"),
-            format!("--initial-advertise-peer-urls={PEER_URL}"),
+        let member = member_flags("store", &data, CLIENT_URL, PEER_URL, PEER_URL);
+        Ok(Program::new("store", self.program(tools)?).arguments(history).arguments(member).arguments([
             format!("--initial-cluster=store={PEER_URL}"),
             format!("--cert-file={}", pki("store.crt")),
             format!("--key-file={}", pki("store.key")),

@@ -20,7 +20,7 @@ use quorate_e2e::kubernetes::{Tools, run};
 use quorate_fixtures::prometheus::files::{self, Alert};
 use quorate_fixtures::prometheus::{LOOK_EVERY, Prometheus, until_nothing};
 use quorate_fixtures::trial;
-use quorate_testkit::repository;
+use quorate_testkit::{member_flags, repository};
 use tokio::task::JoinHandle;
 
 use operator::Operator;
@@ -65,13 +65,9 @@ fn work(cluster: &Cluster, operator: Operator) -> JoinHandle<()> {
 fn secure_member(host: &str, dir: &std::path::Path) -> Process {
     let [clients, metrics, peers] = SECURE;
     let mut command = Command::new(server_binary().unwrap());
-    command.arg("--name=secure").arg("--data-dir").arg(dir.join("secure")).arg("--auto-tls");
-    for flag in ["listen-client-urls", "advertise-client-urls"] {
-        command.arg(format!("--{flag}=https://{host}:{clients}"));
-    }
-    for flag in ["listen-peer-urls", "initial-advertise-peer-urls", "initial-cluster=secure"] {
-        command.arg(format!("--{flag}=http://{host}:{peers}"));
-    }
+    let (client, peer) = (format!("https://{host}:{clients}"), format!("http://{host}:{peers}"));
+    command.args(member_flags("secure", &dir.join("secure"), &client, &peer, &peer));
+    command.arg(format!("--initial-cluster=secure={peer}")).arg("--auto-tls");
     command.arg(format!("--listen-metrics-urls=http://{host}:{metrics}")).arg("--metrics=extensive");
     Process::start("secure", command, &dir.join("secure.log")).unwrap()
 }
