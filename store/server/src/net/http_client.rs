@@ -9,8 +9,7 @@ use bytes::Bytes;
 use http::{Request, Response};
 use http_body_util::Full;
 use hyper::body::Incoming;
-use hyper::client::conn::http1::{self, SendRequest};
-use hyper_util::rt::TokioIo;
+use hyper::client::conn::http1::SendRequest;
 
 use super::remote::Dialer;
 use crate::config::RegistryEndpoint;
@@ -75,10 +74,7 @@ impl HttpClient {
     }
 
     async fn connect(&self, endpoint: &RegistryEndpoint) -> io::Result<Sender> {
-        let stream = tokio::time::timeout(self.dial_timeout, self.dialer.dial(endpoint, b"http/1.1")).await??;
-        let (sender, connection) = http1::handshake(TokioIo::new(stream)).await.map_err(io::Error::other)?;
-        tokio::spawn(connection);
-        Ok(sender)
+        tokio::time::timeout(self.dial_timeout, self.dialer.http1(endpoint)).await?
     }
 
     /// Keeps a connection once its response has been read.

@@ -6,7 +6,8 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
-use http_body_util::{BodyExt, Empty, Limited};
+use http_body_util::{BodyExt, Full, Limited};
+use hyper::client::conn::http1::{self, SendRequest};
 use hyper_util::rt::TokioIo;
 use rustls::ClientConfig;
 use rustls_pki_types::ServerName;
@@ -78,16 +79,21 @@ impl Dialer {
         channel.connect_with_connector(connector).await
     }
 
+    /// Opens an HTTP/1.1 connection. The caller sets a timeout.
+    pub(super) async fn http1(&self, endpoint: &RegistryEndpoint) -> io::Result<SendRequest<Full<Bytes>>> {
+        let stream = TokioIo::new(self.dial(endpoint, b"http/1.1").await?);
+        let (sender, connection) = http1::handshake(stream).await.map_err(io::Error::other)?;
+        tokio::spawn(connection);
+        Ok(sender)
+    }
+
     /// Fetches a page over HTTP/1.1. The caller sets a timeout.
     ///
     /// # Errors
     /// The network or TLS failed, or the status is not 2xx.
     pub async fn get(&self, endpoint: &RegistryEndpoint, path: &str) -> io::Result<String> {
-        let stream = TokioIo::new(self.dial(endpoint, b"http/1.1").await?);
-        let (mut sender, connection) = hyper::client::conn::http1::handshake(stream).await.map_err(io::Error::other)?;
-        tokio::spawn(connection);
-        let request =
-            http::Request::get(path).header(http::header::HOST, endpoint.to_string()).body(Empty::<Bytes>::new());
+        let mut sender = self.http1(endpoint).await?;
+        let request = http::Request::get(path).header(http::header::HOST, endpoint.to_string()).body(Full::default());
         let response = sender.send_request(request.map_err(io::Error::other)?).await.map_err(io::Error::other)?;
         if !response.status().is_success() {
             return Err(io::Error::other(response.status().to_string()));
