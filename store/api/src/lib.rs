@@ -10,6 +10,7 @@ pub mod changes;
 #[cfg(feature = "services")]
 pub mod codec;
 pub mod error;
+pub mod go;
 pub mod history;
 
 pub use error::{Code, Error};

@@ -85,15 +85,14 @@ impl Form {
     /// # Errors
     /// `InvalidField` if Go's `ParseBool` rejects the value.
     pub(crate) fn flag(&self, name: &str) -> Result<Option<bool>, Error> {
-        match self.get(name).map(Bytes::as_ref) {
+        match self.get(name).map(quorate_api::go::parse_bool) {
             None => Ok(None),
-            Some(b"1" | b"t" | b"T" | b"true" | b"True" | b"TRUE") => Ok(Some(true)),
-            Some(b"0" | b"f" | b"F" | b"false" | b"False" | b"FALSE") => Ok(Some(false)),
+            Some(Some(flag)) => Ok(Some(flag)),
             // etcd does not quote these two names.
-            Some(_) if ["prevExist", "refresh"].contains(&name) => {
+            Some(None) if ["prevExist", "refresh"].contains(&name) => {
                 Err(Code::InvalidField.because(format!("invalid value for {name}")))
             }
-            Some(_) => Err(Code::InvalidField.because(format!("invalid value for {name:?}"))),
+            Some(None) => Err(Code::InvalidField.because(format!("invalid value for {name:?}"))),
         }
     }
 }

@@ -2,6 +2,8 @@
 
 use std::time::Duration;
 
+use quorate_api::go::{self, DurationError};
+
 use super::quote::quote;
 
 /// An invalid duration, with Go's error texts.
@@ -17,36 +19,10 @@ pub enum Error {
 
 /// Parses a non-negative duration. A negative one is invalid here, because no timeout can be negative.
 pub fn parse(text: &str) -> Result<Duration, Error> {
-    let invalid = || Error::Invalid(text.to_owned());
-    let mut rest = text.strip_prefix('+').unwrap_or(text);
-    if rest == "0" {
-        return Ok(Duration::ZERO);
-    }
-    if rest.is_empty() {
-        return Err(invalid());
-    }
-    let mut total = 0f64;
-    while !rest.is_empty() {
-        let digits = rest.find(|c: char| !c.is_ascii_digit() && c != '.').unwrap_or(rest.len());
-        let number: f64 = rest[..digits].parse().map_err(|_| invalid())?;
-        rest = &rest[digits..];
-        let letters = rest.find(|c: char| c.is_ascii_digit() || c == '.').unwrap_or(rest.len());
-        total += number * seconds(&rest[..letters], text)?;
-        rest = &rest[letters..];
-    }
-    Duration::try_from_secs_f64(total).map_err(|_| invalid())
-}
-
-fn seconds(unit: &str, text: &str) -> Result<f64, Error> {
-    Ok(match unit {
-        "" => return Err(Error::MissingUnit(text.to_owned())),
-        "ns" => 1e-9,
-        "us" | "µs" | "μs" => 1e-6,
-        "ms" => 1e-3,
-        "s" => 1.0,
-        "m" => 60.0,
-        "h" => 3600.0,
-        _ => return Err(Error::UnknownUnit { unit: unit.to_owned(), text: text.to_owned() }),
+    go::parse_duration(text).map_err(|error| match error {
+        DurationError::Invalid => Error::Invalid(text.to_owned()),
+        DurationError::MissingUnit => Error::MissingUnit(text.to_owned()),
+        DurationError::UnknownUnit(unit) => Error::UnknownUnit { unit: unit.to_owned(), text: text.to_owned() },
     })
 }
 

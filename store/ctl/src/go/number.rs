@@ -1,5 +1,7 @@
 //! Integers and booleans as Go's `strconv` reads them, with its error texts; sizes as etcdctl shows them.
 
+use quorate_api::go::{self, IntError};
+
 /// The error of `strconv` for a number that does not parse.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 #[error("strconv.{function}: parsing {}: {reason}", super::quote::quote(.text.as_bytes()))]
@@ -9,58 +11,27 @@ pub struct NumberError {
     reason: &'static str,
 }
 
-const SYNTAX: &str = "invalid syntax";
-const RANGE: &str = "value out of range";
+fn error(function: &'static str, text: &str, cause: IntError) -> NumberError {
+    let reason = match cause {
+        IntError::Syntax => "invalid syntax",
+        IntError::Range => "value out of range",
+    };
+    NumberError { function, text: text.to_owned(), reason }
+}
 
 /// Reads a signed integer. Base 0 takes Go's prefixes (0x, 0o, 0b, 0) and underscores between digits.
 pub fn parse_int(text: &str, base: u32) -> Result<i64, NumberError> {
-    let error = |reason| NumberError { function: "ParseInt", text: text.to_owned(), reason };
-    let (negative, digits) = match text.as_bytes().first() {
-        Some(b'-') => (true, &text[1..]),
-        Some(b'+') => (false, &text[1..]),
-        _ => (false, text),
-    };
-    let magnitude = magnitude(digits, base).map_err(error)?;
-    let signed = if negative { -i128::from(magnitude) } else { i128::from(magnitude) };
-    i64::try_from(signed).map_err(|_| error(RANGE))
+    go::parse_int(text, base).map_err(|cause| error("ParseInt", text, cause))
 }
 
 /// Reads an unsigned integer; see [`parse_int`].
 pub fn parse_uint(text: &str, base: u32) -> Result<u64, NumberError> {
-    magnitude(text, base).map_err(|reason| NumberError { function: "ParseUint", text: text.to_owned(), reason })
+    go::parse_uint(text, base).map_err(|cause| error("ParseUint", text, cause))
 }
 
 /// Parses the boolean spellings that Go accepts.
 pub fn parse_bool(text: &str) -> Result<bool, NumberError> {
-    match text {
-        "1" | "t" | "T" | "true" | "TRUE" | "True" => Ok(true),
-        "0" | "f" | "F" | "false" | "FALSE" | "False" => Ok(false),
-        _ => Err(NumberError { function: "ParseBool", text: text.to_owned(), reason: SYNTAX }),
-    }
-}
-
-fn magnitude(text: &str, base: u32) -> Result<u64, &'static str> {
-    let (digits, base) = if base == 0 { with_prefix(text)? } else { (text.to_owned(), base) };
-    if digits.is_empty() || !digits.bytes().all(|b| char::from(b).is_digit(base)) {
-        return Err(SYNTAX);
-    }
-    u64::from_str_radix(&digits, base).map_err(|_| RANGE)
-}
-
-/// Splits off Go's base prefix and removes underscores, which are allowed only between digits.
-fn with_prefix(text: &str) -> Result<(String, u32), &'static str> {
-    if text.starts_with('_') || text.ends_with('_') || text.contains("__") {
-        return Err(SYNTAX);
-    }
-    let lower = text.to_ascii_lowercase();
-    let (digits, base) = match lower.as_bytes() {
-        [b'0', b'x', ..] => (&lower[2..], 16),
-        [b'0', b'o', ..] => (&lower[2..], 8),
-        [b'0', b'b', ..] => (&lower[2..], 2),
-        [b'0', _, ..] => (&lower[1..], 8),
-        _ => (lower.as_str(), 10),
-    };
-    Ok((digits.replace('_', ""), base))
+    go::parse_bool(text).ok_or_else(|| error("ParseBool", text, IntError::Syntax))
 }
 
 /// A size in decimal units as etcdctl shows it: `25 kB`, `2.1 GB`.

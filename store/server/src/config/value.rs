@@ -2,6 +2,8 @@
 
 use std::time::Duration;
 
+use quorate_api::go::{self, IntError, parse_bool};
+
 use super::LogLevel;
 use super::url::{self, Url};
 
@@ -72,6 +74,15 @@ pub enum Error {
     Url(#[from] url::Error),
 }
 
+impl From<IntError> for Error {
+    fn from(error: IntError) -> Error {
+        match error {
+            IntError::Syntax => Error::Parse,
+            IntError::Range => Error::Range,
+        }
+    }
+}
+
 impl Kind {
     /// Reads a value of this kind.
     ///
@@ -80,13 +91,8 @@ impl Kind {
     pub fn parse(self, text: &str) -> Result<Value, Error> {
         Ok(match self {
             Kind::Bool => Value::Bool(parse_bool(text).ok_or(Error::Parse)?),
-            Kind::Int => {
-                let digits = text.strip_prefix(['-', '+']).unwrap_or(text);
-                let value = i128::from(parse_number(digits)?);
-                let value = if text.starts_with('-') { -value } else { value };
-                Value::Int(i64::try_from(value).map_err(|_| Error::Range)?)
-            }
-            Kind::Uint(max) => match parse_number(text)? {
+            Kind::Int => Value::Int(go::parse_int(text, 0)?),
+            Kind::Uint(max) => match go::parse_uint(text, 0)? {
                 value if value <= max => Value::Uint(value),
                 _ => return Err(Error::Range),
             },
@@ -130,33 +136,6 @@ fn split(text: &str) -> Vec<String> {
 const LEVEL_DEFAULT: &str = "info";
 const LEVELS: &[&str] = &["debug", "info", "warn", "error", "panic", "fatal"];
 
-/// Parses a number like Go's `strconv` with base 0: the prefix `0x`, `0o`, `0b` or 0 selects the base, and `_` may
-/// separate digits.
-fn parse_number(text: &str) -> Result<u64, Error> {
-    let lower = text.to_ascii_lowercase();
-    let (digits, base) = match lower.as_bytes() {
-        [b'0', b'x', ..] => (&lower[2..], 16),
-        [b'0', b'o', ..] => (&lower[2..], 8),
-        [b'0', b'b', ..] => (&lower[2..], 2),
-        [b'0', _, ..] => (&lower[1..], 8),
-        _ => (lower.as_str(), 10),
-    };
-    let is_apart = |text: &str| !text.starts_with('_') && !text.ends_with('_') && !text.contains("__");
-    let plain = digits.replace('_', "");
-    if plain.is_empty() || !is_apart(&lower) || !plain.chars().all(|digit| digit.is_digit(base)) {
-        return Err(Error::Parse);
-    }
-    u64::from_str_radix(&plain, base).map_err(|_| Error::Range)
-}
-
-fn parse_bool(text: &str) -> Option<bool> {
-    match text {
-        "1" | "t" | "T" | "true" | "TRUE" | "True" => Some(true),
-        "0" | "f" | "F" | "false" | "FALSE" | "False" => Some(false),
-        _ => None,
-    }
-}
-
 fn parse_gates(text: &str, known: &[Gate]) -> Result<Vec<(String, bool)>, Error> {
     let mut gates = Vec::new();
     for part in split(text) {
@@ -190,39 +169,11 @@ pub fn parse_duration(text: &str) -> Option<Duration> {
 /// # Errors
 /// The duration is malformed or negative.
 pub fn go_duration(text: &str) -> Result<Duration, DurationError> {
-    if text == "0" {
-        return Ok(Duration::ZERO);
-    }
-    let invalid = || DurationError::Invalid(text.to_owned());
-    let is_number = |c: char| c == '.' || c.is_ascii_digit();
-    let mut rest = text.strip_prefix(['-', '+']).unwrap_or(text);
-    if rest.is_empty() {
-        return Err(invalid());
-    }
-    let mut nanos = 0f64;
-    while !rest.is_empty() {
-        let end = rest.find(|c| !is_number(c)).unwrap_or(rest.len());
-        let number: f64 = rest[..end].parse().map_err(|_| invalid())?;
-        rest = &rest[end..];
-        let end = rest.find(is_number).unwrap_or(rest.len());
-        nanos += number
-            * match &rest[..end] {
-                "ns" => 1.0,
-                "us" | "µs" => 1e3,
-                "ms" => 1e6,
-                "s" => 1e9,
-                "m" => 60e9,
-                "h" => 3600e9,
-                "" => return Err(DurationError::MissingUnit(text.to_owned())),
-                unit => return Err(DurationError::UnknownUnit { unit: unit.to_owned(), text: text.to_owned() }),
-            };
-        rest = &rest[end..];
-    }
-    // Go accepts a sign, so any other error is reported first.
-    if text.starts_with('-') && nanos > 0.0 {
-        return Err(invalid());
-    }
-    Duration::try_from_secs_f64(nanos / 1e9).map_err(|_| invalid())
+    go::parse_duration(text).map_err(|error| match error {
+        go::DurationError::Invalid => DurationError::Invalid(text.to_owned()),
+        go::DurationError::MissingUnit => DurationError::MissingUnit(text.to_owned()),
+        go::DurationError::UnknownUnit(unit) => DurationError::UnknownUnit { unit: unit.into(), text: text.into() },
+    })
 }
 
 #[cfg(test)]
@@ -236,6 +187,8 @@ mod tests {
             ("300ms", Some(300)),
             ("1h2m3s", Some(3_723_000)),
             ("1.5s", Some(1500)),
+            ("1000\u{b5}s1000\u{3bc}s", Some(2)),
+            ("+0", Some(0)),
             ("5", None),
             ("", None),
             ("s", None),
