@@ -85,6 +85,10 @@ impl Lines {
         }
     }
 
+    pub fn is_connected(&self, to: MemberId) -> bool {
+        self.to.contains_key(&to)
+    }
+
     /// How certain the member's removal is when this peer alone reports it.
     pub fn removal(&self, by: MemberId) -> Option<Removal> {
         Removal::from_reports(&self.known, &[(by, self.accepted_by.contains(&by))], false)

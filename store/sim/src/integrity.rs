@@ -8,7 +8,7 @@ use quorate_api::etcdserverpb::alarm_request::AlarmAction;
 use quorate_core::command::Request;
 use quorate_core::integrity::{CorruptionReport, Leader, Quarantine, Rebuild, Report, Step, corrupt, judge};
 use quorate_core::log::MemberId;
-use quorate_core::membership::successor;
+use quorate_core::membership::Succession;
 use quorate_core::memory::DAMAGE;
 use quorate_core::mvcc::{Revision, ScrubLimits, scrub};
 use quorate_core::node::Event;
@@ -143,10 +143,9 @@ impl Cluster {
         match integrity.rebuild.step(now_ms, leader, integrity.is_corrupt, raised) {
             Some(Step::AskForSnapshot) => process.events.push(Event::RequestSnapshot),
             Some(Step::HandOver) => {
-                let (machine, progress) = (&process.machine, process.node.progress());
-                let is_corrupt = |id| machine.alarms().is_corrupt(id);
-                let to = successor(&progress, machine.membership(), id, is_corrupt).filter(|id| !is_corrupt(*id));
-                if let Some(to) = to {
+                let (progress, membership) = (&process.node.progress(), process.machine.membership());
+                let is_connected = &|id| process.lines.is_connected(id);
+                if let Some(to) = (Succession { this: id, progress, membership, alarms, is_connected }).for_rebuild() {
                     self.world.counts.add("integrity: leaders with wrong data that handed over");
                     process.events.push(Event::Transfer { to });
                 }

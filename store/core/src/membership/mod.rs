@@ -24,7 +24,7 @@ pub use removal::Removal;
 pub use rows::RowError;
 pub(crate) use rows::{IN_PARTS, removed_key};
 pub(crate) use succession::best_successor;
-pub use succession::successor;
+pub use succession::{Succession, successor};
 
 use std::collections::{BTreeMap, BTreeSet};
 

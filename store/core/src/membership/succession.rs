@@ -1,10 +1,34 @@
 //! Chooses the target of a leadership transfer.
 
 use super::Membership;
+use crate::alarms::Alarms;
 use crate::log::{MemberId, Progress};
 
-/// Like `best_successor`, among the voters that are not leaving. A corrupt or disconnected member should be the last
-/// choice. Only the leader has `progress`, so other members get `None`.
+/// What a leader knows about the other members when it transfers leadership.
+#[derive(Clone, Copy)]
+pub struct Succession<'a> {
+    pub this: MemberId,
+    pub progress: &'a [Progress],
+    pub membership: &'a Membership,
+    pub alarms: &'a Alarms,
+    /// Raft counts a member that has just stopped as active for another election timeout.
+    pub is_connected: &'a dyn Fn(MemberId) -> bool,
+}
+
+impl Succession<'_> {
+    /// The most caught-up other voter. A corrupt or disconnected one is the last choice.
+    pub fn best(self) -> Option<MemberId> {
+        let is_last_choice = |id| self.alarms.is_corrupt(id) || !(self.is_connected)(id);
+        successor(self.progress, self.membership, self.this, is_last_choice)
+    }
+
+    /// The successor of a leader that is to be rebuilt. It sends the new data, so it must not be corrupt.
+    pub fn for_rebuild(self) -> Option<MemberId> {
+        self.best().filter(|id| !self.alarms.is_corrupt(*id))
+    }
+}
+
+/// Like `best_successor`, among the voters that are not leaving. Only the leader has `progress`, so other members get `None`.
 pub fn successor(
     progress: &[Progress],
     membership: &Membership,
@@ -31,6 +55,8 @@ pub(crate) fn best_successor(
 
 #[cfg(test)]
 mod tests {
+    use quorate_api::etcdserverpb::AlarmType;
+
     use super::*;
     use crate::membership::{Change, Member};
 
@@ -53,6 +79,18 @@ mod tests {
         assert_eq!(successor(&[at(1, 9, true)], &membership, 1, nobody), None);
         assert_eq!(successor(&all, &membership, 1, |id| id == 3), Some(2));
         assert_eq!(successor(&all[..2], &membership, 1, |id| id == 2), Some(2), "a corrupt member is the last resort");
+    }
+
+    #[test]
+    fn a_rebuild_prefers_a_connected_voter_and_never_chooses_a_corrupt_one() {
+        let progress = [(2, 7), (3, 8)].map(|(id, match_index)| Progress { id, match_index, recently_active: true });
+        let chosen = |corrupt: &[MemberId], is_connected: &dyn Fn(MemberId) -> bool| {
+            let alarms = Alarms { raised: corrupt.iter().map(|id| (AlarmType::Corrupt.into(), *id)).collect() };
+            Succession { this: 1, progress: &progress, membership: &three(), alarms: &alarms, is_connected }
+                .for_rebuild()
+        };
+        assert_eq!((chosen(&[], &|_| true), chosen(&[], &|id| id == 2)), (Some(3), Some(2)));
+        assert_eq!((chosen(&[3], &|_| true), chosen(&[2, 3], &|_| true)), (Some(2), None));
     }
 
     #[test]

@@ -7,6 +7,7 @@ use tokio::sync::oneshot;
 
 use super::Loop;
 use crate::peer::inbox::Rebuilt;
+use crate::state::call::Call;
 
 #[derive(Debug, Default)]
 pub(super) struct Rebuild {
@@ -33,8 +34,9 @@ impl Loop {
         match step {
             Some(Step::AskForSnapshot) => self.events.push(Event::RequestSnapshot),
             Some(Step::HandOver) => {
-                let is_healthy = |id| !status.alarms.is_corrupt(id);
-                if let Some(to) = self.successor().filter(|id| is_healthy(*id)) {
+                let (call, progress) = (Call::internal(), self.driver.node.progress());
+                if let Some(to) = store.cluster(call).choose_successor(&progress, |succession| succession.for_rebuild())
+                {
                     self.events.push(Event::Transfer { to });
                 }
             }

@@ -4,7 +4,7 @@
 use quorate_api::Error as ApiError;
 use quorate_api::etcdserverpb as pb;
 use quorate_core::log::{Index, MemberId, Progress};
-use quorate_core::membership::{self, Change, Proposed, Refused};
+use quorate_core::membership::{self, Change, Proposed, Refused, Succession};
 use quorate_core::node::{Event, Payload, Proposal};
 
 use super::{Begun, Store};
@@ -175,10 +175,18 @@ impl Cluster<'_> {
 
     /// Chooses the successor from the leader's progress of each member.
     pub fn successor_among(self, progress: &[Progress]) -> Option<MemberId> {
-        // Raft counts a member that has just stopped as active for another election timeout.
-        let connected = self.store.peers().connected();
-        let is_last_choice = |id| self.store.status().alarms.is_corrupt(id) || !connected.contains_key(&id);
-        membership::successor(progress, &self.store.membership(), self.store.0.identity.member_id, is_last_choice)
+        self.choose_successor(progress, |succession| succession.best())
+    }
+
+    /// Like `successor_among`, by the given rule.
+    pub(crate) fn choose_successor(
+        self,
+        progress: &[Progress],
+        choose: impl FnOnce(Succession<'_>) -> Option<MemberId>,
+    ) -> Option<MemberId> {
+        let (this, connected) = (self.store.0.identity.member_id, self.store.peers().connected());
+        let (membership, alarms) = (&self.store.membership(), &self.store.status().alarms);
+        choose(Succession { this, progress, membership, alarms, is_connected: &|id| connected.contains_key(&id) })
     }
 
     /// Transfers leadership to `target`, and waits until it is the leader.
