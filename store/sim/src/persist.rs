@@ -27,7 +27,7 @@ impl Cluster {
             return;
         }
         let idle = process.jobs.is_empty() && process.syncing.is_none();
-        let mut inline = process.node.status().sole_voter && idle;
+        let mut inline = process.node.status().may_write_inline() && idle;
         let rises = |state: HardState| state.term > host.log.lock().hard_state().term;
         if bug == Some(Bug::EarlyTerm) && inline && job.hard_state.is_some_and(rises) {
             process.events.push(Event::Persisted { number });

@@ -33,7 +33,7 @@ impl Cluster {
     pub(crate) fn hand_to_storage(&mut self, host: &mut Host, work: Work) {
         let Some(process) = &mut host.process else { return };
         let is_idle = !process.is_storing();
-        if process.node.status().sole_voter && is_idle {
+        if process.node.status().may_write_inline() && is_idle {
             self.work(host, work);
         } else {
             process.work.push_back(work);

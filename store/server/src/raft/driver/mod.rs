@@ -377,7 +377,7 @@ impl Loop {
                 if let Some(last) = entries.last() {
                     store.write_pressure().appended(last.index, Instant::now());
                 }
-                let inline = self.driver.node.status().sole_voter;
+                let inline = self.driver.node.status().may_write_inline();
                 if self.driver.log.persist(number, hard_state, entries, inline)? {
                     self.events.push(Event::Persisted { number });
                 }
@@ -407,10 +407,8 @@ impl Loop {
 
     /// Passes work to the storage thread. If `inline` is set, this member is the sole voter and the storage thread is
     /// idle, the driver does the work itself.
-    ///
-    /// With threads for everything, a sole voter would have a fifth less throughput: each put would spend more time in the kernel.
     fn hand_to_storage(&mut self, work: Work, inline: bool) -> Result<(), Fatal> {
-        let may_wait = inline && self.driver.node.status().sole_voter;
+        let may_wait = inline && self.driver.node.status().may_write_inline();
         let Some(mut storage) = may_wait.then(|| self.driver.storage.idle()).flatten() else {
             self.driver.storage.hand_over(work);
             return Ok(());
