@@ -21,6 +21,11 @@ pub fn is_stuck(log_waits: bool, database_is_stalled: bool, status: &Status) -> 
     log_waits || (database_is_stalled && status.commit > status.applied)
 }
 
+/// Whether the member rejects requests that need more space.
+pub fn rejects_growth(is_stuck: bool, database_lacks_space: bool, others_continue: Option<bool>) -> bool {
+    is_stuck || others_continue.map_or(database_lacks_space, |others_continue| !others_continue)
+}
+
 /// Whether the member may lead despite its disk. `needs_alarm` says that no majority has free space; `None` = unknown.
 /// Every new leader resets all leases to their full TTL, so none would expire if leadership rotated among full members.
 pub fn may_lead(before: bool, is_stuck: bool, needs_alarm: Option<bool>) -> bool {

@@ -33,7 +33,8 @@ pub struct FullDisk {
     asked_ms: Option<u64>,
     left_behind: bool,
     may_lead: bool,
-    is_stuck: bool,
+    pub is_stuck: bool,
+    pub rejects_growth: bool,
 }
 
 impl Host {
@@ -87,6 +88,7 @@ impl Cluster {
         let log_waits = !process.jobs.is_empty() && process.syncing.is_none();
         let is_stuck = full_disk::is_stuck(log_waits, database_is_full && process.held.is_some(), &status);
         process.disk.is_stuck = is_stuck;
+        process.disk.rejects_growth = full_disk::rejects_growth(is_stuck, database_is_full, others_continue);
         let needs_alarm = others_continue.filter(|_| may_poll).map(|others_continue| !others_continue);
         let may_lead = full_disk::may_lead(process.disk.may_lead, is_stuck, needs_alarm);
         if std::mem::replace(&mut process.disk.may_lead, may_lead) != may_lead {

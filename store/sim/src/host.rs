@@ -379,7 +379,7 @@ impl Host {
             next_token: 0,
             unconfirmed: VecDeque::new(),
             unapplied: Vec::new(),
-            readiness: Readiness::new(serve_from),
+            readiness: Readiness::new(self, serve_from),
             hub,
             lessor,
             responded: 0,

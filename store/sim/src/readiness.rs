@@ -1,23 +1,25 @@
-//! Readiness of a started member, like the server's `member/ready.rs`. It serves clients once it has joined the cluster
+//! Readiness of a started member, as `quorate_core::startup` decides it. It serves clients once it has joined the cluster
 //! or, if so configured, after a timeout without a quorum. A restarted member has an old state and knows no leader,
 //! while its clients may have seen a newer state.
+
+use std::time::Duration;
 
 use quorate_core::command::Request;
 use quorate_core::feature;
 use quorate_core::log::Index;
 use quorate_core::node::Event;
 use quorate_core::replica::Role;
-use quorate_core::startup;
+use quorate_core::startup::{self, Attributes, Publication, ReadyTimeout};
 
 use crate::cluster::Cluster;
-use crate::host::{Host, Process};
+use crate::host::Host;
 use crate::leases::propose;
 use crate::options::Bug;
 use crate::world::Floor;
 
 /// How long a member waits for a quorum before it serves requests that need none, if enabled
 /// (`--wait-cluster-ready-timeout`).
-const READY_TIMEOUT_MICROS: u64 = 5_000_000;
+const READY_TIMEOUT: Duration = Duration::from_secs(5);
 /// Interval after which a member publishes its attributes again, if the proposal had no effect.
 const REPUBLISH_MICROS: u64 = 1_000_000;
 
@@ -37,6 +39,7 @@ enum Stage {
 /// The readiness state of one process.
 #[derive(Debug)]
 pub struct Readiness {
+    attributes: Attributes,
     stage: Stage,
     is_open: bool,
     /// The member started serving without a quorum.
@@ -52,9 +55,11 @@ pub struct Readiness {
 }
 
 impl Readiness {
-    pub fn new(serve_from: Index) -> Readiness {
+    pub fn new(host: &Host, serve_from: Index) -> Readiness {
+        let (id, client_urls) = (host.id, vec![format!("http://client-{}:2379", host.id)]);
         let (stage, floor) = (Stage::CatchingUp, Floor::default());
         Readiness {
+            attributes: Attributes { id, disk_id: host.disk_id(), name: format!("m{id}"), client_urls },
             stage,
             is_open: false,
             alone: false,
@@ -100,32 +105,19 @@ impl Readiness {
     }
 }
 
-/// The next request with which the member must publish its attributes, if any.
-fn unpublished(host: &Host, process: &Process) -> Option<Request> {
-    let member = host.id;
-    let level = process.machine.feature_level();
-    if level == 0 {
-        let leads = process.node.status().role == Role::Leader;
-        return leads.then_some(Request::FeatureLevel(feature::BASE_LEVEL));
-    }
-    let known = process.machine.membership().get(member)?;
-    let client_urls = vec![format!("http://client-{member}:2379")];
-    startup::unpublished(known, level, host.disk_id(), format!("m{member}"), client_urls)
-}
-
 impl Cluster {
     /// Advances the member's readiness. Called on every tick.
     pub(crate) fn advance_readiness(&mut self, host: &mut Host) {
-        let Some(process) = &host.process else { return };
-        let (status, applied) = (process.node.status(), process.machine.applied().index);
-        let membership = process.machine.membership();
-        let waits_to_lead = startup::must_lead_first(membership, host.id) && status.role != Role::Leader;
-        let caught_up = applied >= process.readiness.serve_from && !waits_to_lead;
-        let known = membership.get(host.id).is_some() && process.machine.feature_level() > 0;
-        let request = unpublished(host, process);
-        let now = self.now;
         let Some(process) = &mut host.process else { return };
+        let (status, applied, now) = (process.node.status(), process.machine.applied().index, self.now);
+        let (membership, level) = (process.machine.membership(), process.machine.feature_level());
         let readiness = &mut process.readiness;
+        let caught_up =
+            startup::is_caught_up(applied, readiness.serve_from, status.role == Role::Leader, membership, host.id);
+        let next = match readiness.attributes.next(status.leader, (level > 0).then_some(level), membership) {
+            Publication::InitialLevel => Publication::Propose(Request::FeatureLevel(feature::BASE_LEVEL)),
+            next => next,
+        };
         readiness.has_known_leader |= status.leader != 0;
         match readiness.stage {
             Stage::CatchingUp if caught_up => {
@@ -139,14 +131,14 @@ impl Cluster {
             _ => {}
         }
         let readiness = &mut process.readiness;
-        match (readiness.stage, request) {
-            (Stage::Publishing, None) if known && status.leader != 0 => {
+        match (readiness.stage, next) {
+            (Stage::Publishing, Publication::Done) => {
                 (readiness.stage, readiness.is_open, readiness.alone) = (Stage::Joined, true, false);
                 self.world.counts.add("members that joined before they served");
             }
             // Also after joining: the cluster may since have reached the feature level that records disk ids.
-            (Stage::Publishing | Stage::Joined, Some(request))
-                if status.leader != 0 && now >= readiness.published + REPUBLISH_MICROS =>
+            (Stage::Publishing | Stage::Joined, Publication::Propose(request))
+                if now >= readiness.published + REPUBLISH_MICROS =>
             {
                 readiness.published = now;
                 propose(process, host.id, request);
@@ -154,12 +146,12 @@ impl Cluster {
             _ => {}
         }
         let readiness = &mut process.readiness;
-        let is_asked_for = self.seed & 8 == 0;
-        if is_asked_for
-            && !readiness.is_open
-            && caught_up
-            && now >= readiness.began + READY_TIMEOUT_MICROS
-            && status.leader == 0
+        let timeout = ReadyTimeout((self.seed & 8 == 0).then_some(READY_TIMEOUT));
+        let has_read_index = !matches!(readiness.stage, Stage::CatchingUp | Stage::Confirming(_));
+        if !readiness.is_open
+            && (caught_up || process.disk.is_stuck)
+            && now >= readiness.began + timeout.duration().as_micros() as u64
+            && timeout.serves_alone(process.disk.rejects_growth, status.leader, has_read_index)
         {
             (readiness.is_open, readiness.alone) = (true, true);
             self.world.counts.add("members that served without a quorum");

@@ -8,17 +8,14 @@
 use std::time::Duration;
 
 use quorate_core::log::Index;
-use quorate_core::startup;
+use quorate_core::startup::{self, ReadyTimeout};
 
 use super::publish::publish;
 use crate::state::call::Call;
-use crate::state::store::{DiskFull, Store};
+use crate::state::store::Store;
 
 /// Delay between attempts to reach a quorum.
 const RETRY: Duration = Duration::from_millis(200);
-/// How long a member with a full disk tries to join the cluster before it serves its stale data.
-const FULL_DISK_TIMEOUT: Duration = Duration::from_secs(5);
-
 /// Interval between log lines that explain why clients are not served yet.
 const EXPLAIN_EVERY: Duration = Duration::from_secs(10);
 
@@ -77,18 +74,19 @@ pub async fn left_alone(store: &Store, serve_from: Index, timeout: Option<Durati
             () = store.wait_status(|status| status.disk_full.as_ref().is_some_and(|full| full.is_stuck)) => {}
         }
     };
-    tokio::join!(caught_up_or_stuck, tokio::time::sleep(timeout.unwrap_or(FULL_DISK_TIMEOUT)));
-    let is_enough = timeout.is_some();
-    let is_alone = |leader| is_enough && (leader == 0 || !store.health().has_read_index());
-    let is_full = |full: &DiskFull| full.refuses_growth;
-    store.wait_status(|status| status.disk_full.as_ref().is_some_and(is_full) || is_alone(status.leader)).await;
+    let timeout = ReadyTimeout(timeout);
+    tokio::join!(caught_up_or_stuck, tokio::time::sleep(timeout.duration()));
+    let serves_alone = store.wait_status(|status| {
+        let lacks_space = status.disk_full.as_ref().is_some_and(|full| full.refuses_growth);
+        timeout.serves_alone(lacks_space, status.leader, store.health().has_read_index())
+    });
+    serves_alone.await;
 }
 
-/// Waits until every entry that this member may have acknowledged to clients is applied. A sole voter also waits until
-/// it is the leader, because only then does it know that the end of its log is committed.
+/// Waits until every entry that this member may have acknowledged to clients is applied.
 pub async fn caught_up(store: &Store, serve_from: Index) {
-    store.wait_status(|status| status.applied >= serve_from).await;
-    if startup::must_lead_first(&store.membership(), store.identity().member_id) {
-        store.wait_status(|status| status.is_leader() || store.membership().voters() > 1).await;
-    }
+    let id = store.identity().member_id;
+    store
+        .wait_status(|now| startup::is_caught_up(now.applied, serve_from, now.is_leader(), &store.membership(), id))
+        .await;
 }

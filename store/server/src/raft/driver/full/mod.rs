@@ -223,7 +223,7 @@ impl Loop {
             DiskFull {
                 reason: reason.clone(),
                 is_log: log.is_some(),
-                refuses_growth: go_on == Some(false) || is_stuck || (go_on.is_none() && database.is_some()),
+                refuses_growth: full_disk::rejects_growth(is_stuck, database.is_some(), go_on),
                 sends_away: go_on != Some(false),
                 is_stuck,
                 left_behind: full_disk::is_left_behind(was_left, is_stuck, go_on),
