@@ -11,7 +11,7 @@ pub use batch::{Batcher, Gap};
 pub use quorate_api::admin::standby_state::Phase;
 pub use quorate_api::admin::standby_step::Kind as Step;
 pub use quorate_api::admin::{StandbyState, StandbyStep};
-pub use seed::{SeedError, Seeder};
+pub use seed::{SeedError, Seeder, compaction_step, needs_linearizable_snapshot};
 
 use quorate_api::Error as ApiError;
 use quorate_api::etcdserverpb::AlarmType;

@@ -11,7 +11,7 @@ use prost::Message;
 use quorate_api::admin::{KeyVersion, Seeded};
 use quorate_api::mvccpb::KeyValue;
 
-use super::{Batcher, Step};
+use super::{Batcher, Phase, Step};
 use crate::apply::read_row_key;
 use crate::backend::{Family, View};
 use crate::mvcc::{self, KeyRow};
@@ -25,6 +25,17 @@ pub enum SeedError {
     OldSnapshot,
     #[error(transparent)]
     Standby(#[from] mvcc::Error),
+}
+
+/// Whether the snapshot must come from a member that has applied the source's last compaction. An interrupted seeding has left gaps where
+/// its snapshot was compacted. A lagging member's snapshot may predate that compaction, and the standby would then serve the gaps.
+pub fn needs_linearizable_snapshot(phase: Phase, revision: i64) -> bool {
+    phase == Phase::Seeding && revision > 1
+}
+
+/// The step that repeats the source's compaction at `compacted`, unless that is done or the revision was not replicated yet.
+pub fn compaction_step(local: mvcc::State, compacted: i64) -> Option<Step> {
+    (local.compact_revision + 1..=local.revision).contains(&compacted).then_some(Step::Compact(compacted))
 }
 
 /// Consumes the rows of a snapshot's bucket `key` in order, and passes the resulting steps to `emit`.

@@ -7,7 +7,8 @@ use futures::future::try_join_all;
 use quorate_api::Error as ApiError;
 use quorate_api::admin::{SourceLease, SourceLeases};
 use quorate_api::etcdserverpb as pb;
-use quorate_core::standby::{SeedError, Step};
+use quorate_core::mvcc;
+use quorate_core::standby::{self, SeedError, Step};
 
 use super::SourceError;
 use super::error::Error;
@@ -49,9 +50,10 @@ impl Leader<'_> {
     /// Compacts at this revision of the source, unless it was not replicated yet.
     pub(super) async fn compact(&self, revision: i64) -> Result<(), Error> {
         let status = self.store.status();
-        match (status.compact_revision + 1..=status.revision).contains(&revision) {
-            true => self.step(Step::Compact(revision)).await,
-            false => Ok(()),
+        let local = mvcc::State { revision: status.revision, compact_revision: status.compact_revision };
+        match standby::compaction_step(local, revision) {
+            Some(step) => self.step(step).await,
+            None => Ok(()),
         }
     }
 

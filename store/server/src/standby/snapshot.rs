@@ -8,7 +8,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use prost::Message;
 use quorate_api::admin::{SourceLease, SourceUsers};
-use quorate_core::standby::Phase;
+use quorate_core::standby;
 
 use super::SourceError;
 use super::error::Error;
@@ -36,12 +36,11 @@ impl Drop for Temporary {
 
 impl Snapshot {
     pub async fn download(leader: &Leader<'_>) -> Result<Snapshot, Error> {
-        // An interrupted seeding has left gaps where its snapshot was compacted. A lagging member's snapshot may
-        // predate that compaction, and the standby would then serve the history with the gaps.
-        let mut pieces = match leader.role().phase() {
-            Phase::Seeding if leader.store.status().revision > 1 => leader.source.linearizable_snapshot().await?,
-            _ => leader.source.snapshot().await?,
-        };
+        let mut pieces =
+            match standby::needs_linearizable_snapshot(leader.role().phase(), leader.store.status().revision) {
+                true => leader.source.linearizable_snapshot().await?,
+                false => leader.source.snapshot().await?,
+            };
         let path = Temporary(leader.downloads.join(format!("source-{:016x}.db", rand::random::<u64>())));
         let (mut file, mut buffer) = (File::create_new(&path.0)?, Vec::new());
         loop {

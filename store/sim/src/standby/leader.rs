@@ -1,4 +1,4 @@
-//! The tasks of a standby's leader, like the server's `maintenance/standby`. They are futures that wait for simulated time and events.
+//! The tasks of a standby's leader, like the server's `standby`. They are futures that wait for simulated time and events.
 
 use std::cell::{Cell, RefCell};
 use std::future::poll_fn;
@@ -149,10 +149,11 @@ impl<'s> Leader<'s> {
     async fn seed(&self) -> Result<(), Error> {
         let snapshot = |process: &Process| (rows(process), process.machine.compact_revision());
         let (rows, compacted) = self.sites.borrow_mut().reach_source().map(snapshot).ok_or(Error::Call)?;
-        let is_again = self.state().phase() != Phase::Seeding;
-        let is_resumed = !is_again && self.local(|process| Some(process.machine.revision() > 1)).await;
-        // The server then reads linearizably from that member first, which waits for the last compaction.
-        if is_resumed && compacted < self.sites.borrow().source.world.model.compacted {
+        let (phase, revision) = (self.state().phase(), self.local(|process| Some(process.machine.revision())).await);
+        let is_again = phase != Phase::Seeding;
+        if standby::needs_linearizable_snapshot(phase, revision)
+            && compacted < self.sites.borrow().source.world.model.compacted
+        {
             return Err(Error::Call);
         }
         self.step(Step::Seed(SOURCE_CLUSTER_ID)).await?;
@@ -215,9 +216,9 @@ impl<'s> Leader<'s> {
     async fn copy_compaction(&self) -> Result<(), Error> {
         let compacted = self.sites.borrow_mut().reach_source().ok_or(Error::Call)?.machine.compact_revision();
         let local = self.local(|process| Some(process.machine.state())).await;
-        match (local.compact_revision + 1..=local.revision).contains(&compacted) {
-            true => self.step(Step::Compact(compacted)).await,
-            false => Ok(()),
+        match standby::compaction_step(local, compacted) {
+            Some(step) => self.step(step).await,
+            None => Ok(()),
         }
     }
 
