@@ -5,7 +5,7 @@
 //! currently worth. Changing the timers touches no other raft state, so leadership, replication and reads are
 //! unaffected.
 
-use super::Replica;
+use super::{Raft, Replica};
 
 /// Raft's election timeout in units. It is large, so that rounding up the value of a tick never shortens a timeout by a whole tick.
 pub(super) const TIMEOUT_UNITS: usize = 1 << 34;
@@ -24,34 +24,44 @@ pub(super) fn draw(ticks: usize, random: u64) -> usize {
     TIMEOUT_UNITS + surplus * units_per_tick(ticks)
 }
 
+pub(super) struct ElectionClock {
+    /// Ticks in an election timeout.
+    pub ticks: usize,
+    /// State of the random generator (xorshift) for election timeouts. Raft uses the thread's generator, which cannot
+    /// be replayed.
+    pub rng: u64,
+}
+
 impl Replica {
     /// Sets the number of ticks in an election timeout. The elapsed fraction of the current timeout is preserved.
     ///
     /// # Panics
     /// With fewer than 2 ticks or more than `ELECTION_TICKS_MAX`.
     pub fn set_election_ticks(&mut self, ticks: usize) {
-        self.timing.election_ticks = ticks;
-        self.draw_election_timeout();
+        self.clock.ticks = ticks;
+        self.clock.draw_timeout(&mut self.node.raft);
     }
+}
 
+impl ElectionClock {
     /// Adds the units of a tick that raft does not count itself.
-    pub(super) fn advance_election_clock(&mut self) {
-        self.node.raft.election_elapsed += units_per_tick(self.timing.election_ticks) - 1;
+    pub(super) fn advance(&self, raft: &mut Raft) {
+        raft.election_elapsed += units_per_tick(self.ticks) - 1;
     }
 
     /// Replaces raft's randomized election timeout. Raft picks one whenever it resets its election clock, from a
     /// generator that cannot be replayed; this one is deterministic for a given seed.
-    pub(super) fn overwrite_election_timeout(&mut self) {
-        if self.node.raft.election_elapsed == 0 {
-            self.draw_election_timeout();
+    pub(super) fn overwrite_timeout(&mut self, raft: &mut Raft) {
+        if raft.election_elapsed == 0 {
+            self.draw_timeout(raft);
         }
     }
 
-    pub(super) fn draw_election_timeout(&mut self) {
+    pub(super) fn draw_timeout(&mut self, raft: &mut Raft) {
         self.rng ^= self.rng << 13;
         self.rng ^= self.rng >> 7;
         self.rng ^= self.rng << 17;
-        self.node.raft.set_randomized_election_timeout(draw(self.timing.election_ticks, self.rng));
+        raft.set_randomized_election_timeout(draw(self.ticks, self.rng));
     }
 }
 

@@ -31,7 +31,7 @@ impl Replica {
     /// Reports that a member's process is gone. `can_lead` is whether this member's disk would let it lead.
     pub fn report_down(&mut self, id: MemberId, can_lead: bool) {
         // Without pre-vote, a campaign would depose a leader that only this member has lost.
-        if !self.timing.pre_vote || self.role() != Role::Follower || self.leader() != id || id == raft::INVALID_ID {
+        if !self.pre_vote || self.role() != Role::Follower || self.leader() != id || id == raft::INVALID_ID {
             return;
         }
         // This ends the promise to ignore other candidates, and keeps proposals in the queue.
@@ -41,7 +41,7 @@ impl Replica {
             let _ = self.node.campaign();
         }
         let best = (self.role() == Role::PreCandidate).then(|| self.rank());
-        self.failover = Some(Failover { term: self.term(), ticks_left: self.timing.election_ticks / 2, best });
+        self.failover = Some(Failover { term: self.term(), ticks_left: self.clock.ticks / 2, best });
     }
 
     fn rank(&self) -> Rank {

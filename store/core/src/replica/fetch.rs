@@ -6,10 +6,10 @@
 
 use std::collections::BTreeMap;
 
-use raft::StorageError;
+use raft::{StateRole, StorageError};
 
 use super::store::LogReadError;
-use super::{Replica, Role};
+use super::{Raft, Replica, Role, Window};
 use crate::log::{Entry, Index, MemberId, Term};
 
 /// Maximum number of pending ranges. A follower needs one at a time, and possibly another after a lost connection.
@@ -101,7 +101,7 @@ impl Replica {
             let this = self.id();
             let continues = |(id, progress): &(&u64, &raft::Progress)| **id != this && progress.next_idx == low;
             let followers: Vec<MemberId> = self.node.raft.prs().iter().filter(continues).map(|(id, _)| *id).collect();
-            let messages = self.messages_behind();
+            let messages = self.window.messages_behind();
             for id in followers {
                 self.node.raft.adjust_max_inflight_msgs(id, messages);
                 self.node.raft.send_append(id);
@@ -111,19 +111,21 @@ impl Replica {
         }
         self.node.mut_store().fetches_mut().pieces.remove(&low);
     }
+}
 
+impl Window {
     fn messages_behind(&self) -> usize {
-        self.window.messages_max.min(MESSAGES_IN_FLIGHT_BEHIND)
+        self.messages_max.min(MESSAGES_IN_FLIGHT_BEHIND)
     }
 
     /// Limits the messages in flight to followers that are far behind, and lifts the limit for those that have caught up.
-    pub(super) fn set_windows(&mut self) {
-        if self.role() != Role::Leader {
+    pub(super) fn adjust(&self, raft: &mut Raft) {
+        if raft.state != StateRole::Leader {
             return;
         }
-        let (this, store) = (self.id(), &self.node.raft.raft_log.store);
-        let (behind, usual) = (self.messages_behind(), self.window.messages_max);
-        let others = self.node.raft.prs().iter().filter(|(id, _)| **id != this);
+        let (this, store) = (raft.id, &raft.raft_log.store);
+        let (behind, usual) = (self.messages_behind(), self.messages_max);
+        let others = raft.prs().iter().filter(|(id, _)| **id != this);
         let windows: Vec<(MemberId, usize)> = others
             .map(|(id, progress)| match progress.matched + 1 < store.sent_at_once_from() {
                 true => (*id, behind),
@@ -131,7 +133,7 @@ impl Replica {
             })
             .collect();
         for (id, messages) in windows {
-            self.node.raft.adjust_max_inflight_msgs(id, messages);
+            raft.adjust_max_inflight_msgs(id, messages);
         }
     }
 }

@@ -18,9 +18,10 @@
 
 use std::collections::BTreeMap;
 
+use raft::StateRole;
 use raft::eraftpb::{Message, MessageType};
 
-use super::{Replica, Role};
+use super::Raft;
 use crate::log::{Index, MemberId, Term};
 use crate::wal_format::REBUILD;
 
@@ -69,120 +70,122 @@ pub(super) struct LogReports {
     ahead: BTreeMap<MemberId, Index>,
 }
 
-impl Replica {
+impl LogReports {
     /// Checks whether a message proves a loss. A heartbeat never carries a commit index beyond what this member has
     /// acknowledged to its leader, and no leader of this or a later term can have made this member drop or replace such
     /// an entry.
-    pub(super) fn loss(&mut self, message: &Message) -> Option<Loss> {
-        if message.term < self.term() {
+    pub(super) fn loss(&mut self, raft: &Raft, message: &Message) -> Option<Loss> {
+        if message.term < raft.term {
             return None;
         }
-        let forgotten = self.forgotten(message);
+        let forgotten = forgotten(raft, message);
         if forgotten.is_some() {
             return forgotten;
         }
-        if self.log_reports.term != message.term {
-            self.log_reports = LogReports { term: message.term, ..LogReports::default() };
+        if self.term != message.term {
+            *self = LogReports { term: message.term, ..LogReports::default() };
         }
         let last = match message.get_msg_type() {
             MessageType::MsgHeartbeat => {
-                self.log_reports.acknowledged = self.log_reports.acknowledged.max(message.commit);
-                self.last_index()
+                self.acknowledged = self.acknowledged.max(message.commit);
+                raft.raft_log.last_index()
             }
-            MessageType::MsgAppend if self.differs_at(message.index, message.log_term) => message.index - 1,
+            MessageType::MsgAppend if differs_at(raft, message.index, message.log_term) => message.index - 1,
             _ => return None,
         };
-        let acknowledged = self.log_reports.acknowledged;
+        let acknowledged = self.acknowledged;
         (acknowledged > last).then_some(Loss::Own { leader: message.from, acknowledged, last })
-    }
-
-    /// Checks whether the leader lacks an entry that is committed here, which is possible only if members lost entries.
-    /// Logs that agree on one entry agree on all earlier ones, so only the last entry that may be committed here is
-    /// compared.
-    fn forgotten(&self, message: &Message) -> Option<Loss> {
-        let committed = self.commit();
-        // The term is that of the leader's entry; `None` if it has none there.
-        let (index, theirs) = match message.get_msg_type() {
-            MessageType::MsgAppend if message.index <= committed => {
-                let index = committed.min(message.index + message.entries.len() as u64);
-                match usize::try_from(index - message.index).ok()? {
-                    0 => (index, Some(message.log_term)),
-                    behind => (index, Some(message.entries[behind - 1].term)),
-                }
-            }
-            MessageType::MsgSnapshot if message.get_snapshot().get_metadata().index <= committed => {
-                let snapshot = message.get_snapshot().get_metadata();
-                (snapshot.index, Some(snapshot.term))
-            }
-            // See `report_ahead`. This member may itself have been rolled back to an old copy since its report.
-            MessageType::MsgHeartbeat if message.reject && message.reject_hint < committed => {
-                (message.reject_hint + 1, None)
-            }
-            _ => return None,
-        };
-        let (known, term) = self.known_from(index)?;
-        // Terms never decrease within a log, so an entry that was truncated here had no higher term than the next known
-        // one. 0 means that the leader no longer knows the term.
-        let differs = |theirs: Term| theirs > term || (known == index && theirs != term && theirs > 0);
-        theirs.is_none_or(differs).then_some(Loss::Others { leader: message.from, index, term, committed })
-    }
-
-    /// The first committed entry from `index` onwards whose term is known, with that term. The term of the last
-    /// truncated entry is retained. Raft learns of a truncation slightly later and cannot read the deleted terms until
-    /// then; in that case this is the last committed entry.
-    fn known_from(&self, index: Index) -> Option<(Index, Term)> {
-        let cut = self.node.raft.raft_log.first_index() - 1;
-        let known = |at: Index| self.term_at(at).filter(|term| *term > 0).map(|term| (at, term));
-        known(index.max(cut)).or_else(|| known(self.commit()))
     }
 
     /// Whether a follower's response reports a commit index beyond the end of this leader's log. That proves a loss,
     /// because an elected leader has all previously committed entries, and its log never shrinks while it leads. Such a
     /// response must not reach raft, which would count the follower for entries that it never receives.
-    pub(super) fn is_ahead(&mut self, message: &Message) -> bool {
+    pub(super) fn is_ahead(&mut self, raft: &Raft, message: &Message) -> bool {
         let kind = message.get_msg_type();
         let responses = matches!(kind, MessageType::MsgAppendResponse | MessageType::MsgHeartbeatResponse);
-        if !responses || self.role() != Role::Leader || message.term != self.term() {
+        if !responses || raft.state != StateRole::Leader || message.term != raft.term {
             return false;
         }
         let has = if message.reject { message.commit } else { message.commit.max(message.index) };
-        let last = self.last_index();
-        if has > last && self.node.raft.prs().get(message.from).is_some() {
-            self.log_reports.ahead.insert(message.from, last);
+        let last = raft.raft_log.last_index();
+        if has > last && raft.prs().get(message.from).is_some() {
+            self.ahead.insert(message.from, last);
         }
         has > last
     }
 
     /// Reports the end of this log to such followers in the next heartbeat, in a field that raft uses only in other
     /// messages. The field is never set in a cluster without a loss.
-    pub(super) fn report_ahead(&mut self, messages: &mut [Message]) {
-        if self.log_reports.ahead.is_empty() || self.log_reports.term != self.term() {
+    pub(super) fn report_ahead(&mut self, raft: &Raft, messages: &mut [Message]) {
+        if self.ahead.is_empty() || self.term != raft.term {
             return;
         }
         for message in messages.iter_mut().filter(|message| message.get_msg_type() == MessageType::MsgHeartbeat) {
-            if let Some(last) = self.log_reports.ahead.remove(&message.to) {
+            if let Some(last) = self.ahead.remove(&message.to) {
                 (message.reject, message.reject_hint) = (true, last);
             }
         }
     }
+}
 
-    /// Whether the log has an entry of another term at this index. Committed entries are not checked, because they may
-    /// already be truncated.
-    fn differs_at(&self, index: Index, term: Term) -> bool {
-        index > self.commit() && index <= self.last_index() && self.term_at(index).is_some_and(|own| own != term)
-    }
-
-    fn term_at(&self, index: Index) -> Option<Term> {
-        self.node.raft.raft_log.term(index).ok()
-    }
-
-    /// Ignores a heartbeat's commit index until the last entry of this log has the leader's term, which proves that
-    /// both logs agree. The leader relies on acknowledgements that an old copy of the log would not contain. Every
-    /// leader starts its term with a new entry, whose append carries the same commit index.
-    pub(super) fn distrust(&self, message: &mut Message) {
-        let is_heartbeat = message.get_msg_type() == MessageType::MsgHeartbeat;
-        if is_heartbeat && self.term_at(self.last_index()) != Some(message.term) {
-            message.commit = message.commit.min(self.commit());
+/// Checks whether the leader lacks an entry that is committed here, which is possible only if members lost entries.
+/// Logs that agree on one entry agree on all earlier ones, so only the last entry that may be committed here is
+/// compared.
+fn forgotten(raft: &Raft, message: &Message) -> Option<Loss> {
+    let committed = raft.raft_log.committed;
+    // The term is that of the leader's entry; `None` if it has none there.
+    let (index, theirs) = match message.get_msg_type() {
+        MessageType::MsgAppend if message.index <= committed => {
+            let index = committed.min(message.index + message.entries.len() as u64);
+            match usize::try_from(index - message.index).ok()? {
+                0 => (index, Some(message.log_term)),
+                behind => (index, Some(message.entries[behind - 1].term)),
+            }
         }
+        MessageType::MsgSnapshot if message.get_snapshot().get_metadata().index <= committed => {
+            let snapshot = message.get_snapshot().get_metadata();
+            (snapshot.index, Some(snapshot.term))
+        }
+        // See `report_ahead`. This member may itself have been rolled back to an old copy since its report.
+        MessageType::MsgHeartbeat if message.reject && message.reject_hint < committed => {
+            (message.reject_hint + 1, None)
+        }
+        _ => return None,
+    };
+    let (known, term) = known_from(raft, index)?;
+    // Terms never decrease within a log, so an entry that was truncated here had no higher term than the next known
+    // one. 0 means that the leader no longer knows the term.
+    let differs = |theirs: Term| theirs > term || (known == index && theirs != term && theirs > 0);
+    theirs.is_none_or(differs).then_some(Loss::Others { leader: message.from, index, term, committed })
+}
+
+/// The first committed entry from `index` onwards whose term is known, with that term. The term of the last
+/// truncated entry is retained. Raft learns of a truncation slightly later and cannot read the deleted terms until
+/// then; in that case this is the last committed entry.
+fn known_from(raft: &Raft, index: Index) -> Option<(Index, Term)> {
+    let cut = raft.raft_log.first_index() - 1;
+    let known = |at: Index| term_at(raft, at).filter(|term| *term > 0).map(|term| (at, term));
+    known(index.max(cut)).or_else(|| known(raft.raft_log.committed))
+}
+
+/// Whether the log has an entry of another term at this index. Committed entries are not checked, because they may
+/// already be truncated.
+fn differs_at(raft: &Raft, index: Index, term: Term) -> bool {
+    index > raft.raft_log.committed
+        && index <= raft.raft_log.last_index()
+        && term_at(raft, index).is_some_and(|own| own != term)
+}
+
+fn term_at(raft: &Raft, index: Index) -> Option<Term> {
+    raft.raft_log.term(index).ok()
+}
+
+/// Ignores a heartbeat's commit index until the last entry of this log has the leader's term, which proves that
+/// both logs agree. The leader relies on acknowledgements that an old copy of the log would not contain. Every
+/// leader starts its term with a new entry, whose append carries the same commit index.
+pub(super) fn distrust(raft: &Raft, message: &mut Message) {
+    let is_heartbeat = message.get_msg_type() == MessageType::MsgHeartbeat;
+    if is_heartbeat && term_at(raft, raft.raft_log.last_index()) != Some(message.term) {
+        message.commit = message.commit.min(raft.raft_log.committed);
     }
 }

@@ -26,12 +26,15 @@ pub use loss::Loss;
 pub use message::{DecodeError, Message};
 pub use store::{LogReadError, LogReader};
 
+use raft::StateRole;
 use raft::eraftpb::{EntryType, MessageType};
-use raft::{RawNode, StateRole};
 
 use crate::log::{ConfState, Entry, EntryKind, HardState, Index, MemberId, SnapshotMeta, Term};
 use crate::membership::{Change, best_successor};
 use store::LogStore;
+
+type Raft = raft::Raft<LogStore>;
+type RawNode = raft::RawNode<LogStore>;
 
 /// Default bytes of applied entries to keep in memory. Only the newest are sent to followers from memory (`store.rs`);
 /// older ones are read from the WAL, so more memory would not help.
@@ -143,22 +146,17 @@ pub struct ReadReady {
 }
 
 pub struct Replica {
-    node: RawNode<LogStore>,
-    /// State of the random generator (xorshift) for election timeouts. Raft uses the thread's generator, which cannot
-    /// be replayed.
-    rng: u64,
-    timing: Timing,
+    node: RawNode,
+    clock: clock::ElectionClock,
+    pre_vote: bool,
     window: Window,
     /// The commit index at startup. Raft's clock is paused until it is applied, because raft uses the configuration at
     /// the applied index.
     replay_until: Index,
     /// Committed entries are no longer applied, because the database is corrupt.
     halted: bool,
-    /// Changes up to this index may be announced to the voters that they remove (`departure`).
-    announced: Index,
-    heard_commit: Index,
-    /// The commit index has not yet been broadcast to the followers (`commits`).
-    commit_deferred: bool,
+    announcements: departure::Announcements,
+    commits: commits::CommitBroadcast,
     asked: snapshot_request::Asked,
     /// See `set_installing`.
     installing: bool,
@@ -198,20 +196,19 @@ impl Replica {
         let node = RawNode::new(&config, store, &logger).expect("the configuration above is valid");
         let mut replica = Replica {
             node,
-            rng: seed | 1,
-            timing,
+            clock: clock::ElectionClock { ticks: timing.election_ticks, rng: seed | 1 },
+            pre_vote: timing.pre_vote,
             window,
             replay_until: hard_state.commit,
             halted: false,
-            announced: 0,
-            heard_commit: 0,
-            commit_deferred: false,
+            announcements: departure::Announcements::default(),
+            commits: commits::CommitBroadcast::default(),
             asked: snapshot_request::Asked::default(),
             installing: false,
             log_reports: loss::LogReports::default(),
             failover: None,
         };
-        replica.draw_election_timeout();
+        replica.clock.draw_timeout(&mut replica.node.raft);
         // As in etcd, a starting member waits only for the random part of the timeout plus one tick before it
         // campaigns, because a live leader sends a heartbeat within that time.
         replica.node.raft.election_elapsed = clock::TIMEOUT_UNITS - clock::units_per_tick(timing.election_ticks);
@@ -285,7 +282,7 @@ impl Replica {
     }
 
     pub fn election_ticks(&self) -> usize {
-        self.timing.election_ticks
+        self.clock.ticks
     }
 
     pub fn transferring_to(&self) -> Option<MemberId> {
@@ -325,13 +322,13 @@ impl Replica {
 
     /// Advances raft's clock by one heartbeat interval.
     pub fn tick(&mut self) {
-        self.lapse_requests();
+        self.asked.lapse_requests(&mut self.node.raft, self.clock.ticks);
         self.tick_failover();
         if self.role() != Role::Leader {
             if !self.may_campaign() {
                 // This member must not campaign. Its promise to the lost leader still has to expire, because others may need its vote.
                 let elapsed = &mut self.node.raft.election_elapsed;
-                *elapsed = (*elapsed + clock::units_per_tick(self.timing.election_ticks)).min(clock::TIMEOUT_UNITS);
+                *elapsed = (*elapsed + clock::units_per_tick(self.clock.ticks)).min(clock::TIMEOUT_UNITS);
                 return;
             }
             let log = &self.node.raft.raft_log;
@@ -344,10 +341,10 @@ impl Replica {
                 let _ = self.node.campaign();
             }
         }
-        self.advance_election_clock();
+        self.clock.advance(&mut self.node.raft);
         self.node.tick();
-        self.set_windows();
-        self.overwrite_election_timeout();
+        self.window.adjust(&mut self.node.raft);
+        self.clock.overwrite_timeout(&mut self.node.raft);
     }
 
     /// Whether this member may campaign. It may not during replay, because it does not yet know the newest committed
@@ -386,7 +383,7 @@ impl Replica {
     /// entries. Raft does not get the message, and this member must exit.
     pub fn step(&mut self, message: Message) -> Result<(), Loss> {
         let mut message = message.into_raft();
-        if let Some(loss) = self.loss(&message) {
+        if let Some(loss) = self.log_reports.loss(&self.node.raft, &message) {
             return Err(loss);
         }
         let gap = self.commit() - self.node.raft.raft_log.applied;
@@ -397,16 +394,19 @@ impl Replica {
         if self.role() != Role::Leader && is_for_leader(message.get_msg_type()) {
             return Ok(());
         }
-        self.hear_commit(message.get_msg_type(), message.term, message.commit);
-        self.distrust(&mut message);
-        self.on_rejection(&mut message);
-        if self.is_ahead(&message) || !self.on_response(&message) || self.is_for_worse_candidate(&message) {
+        self.announcements.hear_commit(&self.node.raft, message.get_msg_type(), message.term, message.commit);
+        loss::distrust(&self.node.raft, &mut message);
+        departure::on_rejection(&self.node.raft, &mut message);
+        if self.log_reports.is_ahead(&self.node.raft, &message)
+            || !self.asked.on_response(&mut self.node.raft, &message)
+            || self.is_for_worse_candidate(&message)
+        {
             return Ok(());
         }
-        self.drop_former_request(&message);
-        self.respond_to_heartbeat(&message);
-        self.advance(|replica| replica.step_asked(message));
-        self.overwrite_election_timeout();
+        self.asked.drop_former_request(&mut self.node.raft, &message);
+        snapshot_request::respond_to_heartbeat(&mut self.node, &message);
+        self.commits.advance(&mut self.node, |node| snapshot_request::step_asked(node, message));
+        self.clock.overwrite_timeout(&mut self.node.raft);
         Ok(())
     }
 
@@ -447,7 +447,7 @@ impl Replica {
         message.set_entries(vec![entry].into());
         self.node.raft.step(message).map_err(|_| Dropped::OverLimit)?;
         // The appends for this entry carry the commit index.
-        self.commit_deferred = false;
+        self.commits.is_deferred = false;
         Ok(())
     }
 
@@ -460,7 +460,7 @@ impl Replica {
 
     /// Transfers leadership. Raft aborts the transfer after one election timeout.
     pub fn transfer_leader(&mut self, to: MemberId) {
-        self.announce_commit();
+        self.commits.send(&mut self.node);
         self.node.transfer_leader(to);
     }
 
@@ -471,7 +471,7 @@ impl Replica {
 
     /// Reports whether this peer installed a snapshot. No entries are sent to it before this call.
     pub fn report_snapshot(&mut self, id: MemberId, installed: bool) {
-        self.note_arrival(id, installed);
+        self.asked.note_arrival(&self.node.raft, self.clock.ticks, id, installed);
         let status = if installed { raft::SnapshotStatus::Finish } else { raft::SnapshotStatus::Failure };
         self.node.report_snapshot(id, status);
     }
@@ -509,7 +509,7 @@ impl Replica {
 
     /// Everything up to persist number `number` is durable.
     pub fn persisted(&mut self, number: u64) {
-        self.advance(|replica| replica.node.on_persist_ready(number));
+        self.commits.advance(&mut self.node, |node| node.on_persist_ready(number));
     }
 
     /// Everything up to `index` is applied.
@@ -524,7 +524,7 @@ impl Replica {
         let change = convert::decode_change(&entry.data).expect("the state machine decoded and accepted it before");
         let state =
             self.node.apply_conf_change(&change.raft).expect("membership allows only changes that raft can make");
-        self.depart();
+        departure::depart(&mut self.node.raft, &mut self.clock);
         convert::conf_state(&state)
     }
 
@@ -535,12 +535,12 @@ impl Replica {
 
     /// Returns the work that raft requests. Raft can read the entries from now on, but they are durable only after `persisted`.
     pub fn output(&mut self) -> Output {
-        self.announce_commit();
+        self.commits.send(&mut self.node);
         let mut ready = self.node.ready();
         let (mut messages, mut messages_after) = (ready.take_messages(), ready.take_persisted_messages());
-        self.withhold(&mut messages);
-        self.withhold(&mut messages_after);
-        self.report_ahead(&mut messages);
+        self.announcements.withhold(&self.node.raft, &mut messages);
+        self.announcements.withhold(&self.node.raft, &mut messages_after);
+        self.log_reports.report_ahead(&self.node.raft, &mut messages);
         let is_own = |message: &raft::eraftpb::Message| message.from == self.id();
         debug_assert!(
             messages.iter().chain(&messages_after).all(is_own),
@@ -570,7 +570,7 @@ impl Replica {
             self.node.mut_store().set_hard_state(now);
         }
         self.node.advance_append_async(ready);
-        self.overwrite_election_timeout();
+        self.clock.overwrite_timeout(&mut self.node.raft);
         let persist =
             Persist { number, hard_state, entries, snapshot, messages_after, must_sync, term_moved, change_committed };
         Output { messages, persist, committed, reads }

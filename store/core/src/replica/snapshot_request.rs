@@ -23,7 +23,7 @@ use std::collections::BTreeMap;
 use raft::eraftpb::{Message, MessageType};
 use raft::{INVALID_INDEX, ProgressState, StateRole};
 
-use super::{Replica, Role};
+use super::{Raft, RawNode, Replica};
 use crate::log::{Index, MemberId, Term};
 
 /// The state of snapshot requests.
@@ -55,30 +55,32 @@ impl Replica {
             self.asked.term = self.term();
         }
     }
+}
 
+impl Asked {
     /// Records that the snapshot for this follower has arrived or failed. Call it before reporting that to raft.
-    pub(super) fn note_arrival(&mut self, id: MemberId, installed: bool) {
+    pub(super) fn note_arrival(&mut self, raft: &Raft, election_ticks: usize, id: MemberId, installed: bool) {
         let is_requested = |progress: &raft::Progress| {
             progress.state == ProgressState::Snapshot && progress.pending_request_snapshot != INVALID_INDEX
         };
-        if installed && self.node.raft.prs().get(id).is_some_and(is_requested) {
-            self.asked.served.insert(id, self.timing.election_ticks);
+        if installed && raft.prs().get(id).is_some_and(is_requested) {
+            self.served.insert(id, election_ticks);
         }
     }
 
     /// Inspects a follower's response to this leader. Returns false for a request that was already served, which must
     /// not reach raft.
-    pub(super) fn on_response(&mut self, message: &Message) -> bool {
-        if self.role() != Role::Leader || message.get_msg_type() != MessageType::MsgAppendResponse {
+    pub(super) fn on_response(&mut self, raft: &mut Raft, message: &Message) -> bool {
+        if raft.state != StateRole::Leader || message.get_msg_type() != MessageType::MsgAppendResponse {
             return true;
         }
         if message.reject {
-            return message.request_snapshot == INVALID_INDEX || !self.asked.served.contains_key(&message.from);
+            return message.request_snapshot == INVALID_INDEX || !self.served.contains_key(&message.from);
         }
-        self.asked.served.remove(&message.from);
+        self.served.remove(&message.from);
         // The follower's acknowledgement may precede the report that the snapshot has arrived. Raft would then serve
         // the same request again.
-        if let Some(progress) = self.node.raft.mut_prs().get_mut(message.from)
+        if let Some(progress) = raft.mut_prs().get_mut(message.from)
             && progress.state == ProgressState::Snapshot
             && message.index >= progress.pending_snapshot
         {
@@ -88,67 +90,36 @@ impl Replica {
     }
 
     /// Abandons a request to the leader of an earlier term. Call it before passing a message to raft.
-    pub(super) fn drop_former_request(&mut self, message: &Message) {
+    pub(super) fn drop_former_request(&self, raft: &mut Raft, message: &Message) {
         use MessageType::{MsgAppend, MsgHeartbeat, MsgSnapshot};
         let is_leaders = matches!(message.get_msg_type(), MsgAppend | MsgHeartbeat | MsgSnapshot);
-        let term = if is_leaders { self.term().max(message.term) } else { self.term() };
-        if term > self.asked.term {
-            self.node.raft.pending_request_snapshot = INVALID_INDEX;
-        }
-    }
-
-    /// Responds to a heartbeat while a snapshot is requested. Raft would respond only with the request, which the
-    /// leader accepts neither as a read confirmation nor as a sign of liveness.
-    pub(super) fn respond_to_heartbeat(&mut self, message: &Message) {
-        let raft = &mut self.node.raft;
-        let waits = raft.state == StateRole::Follower && raft.pending_request_snapshot != INVALID_INDEX;
-        if !waits || message.get_msg_type() != MessageType::MsgHeartbeat {
-            return;
-        }
-        let request = std::mem::replace(&mut raft.pending_request_snapshot, INVALID_INDEX);
-        // An error means that raft ignores the message.
-        let _ = self.node.step(message.clone());
-        self.node.raft.pending_request_snapshot = request;
-    }
-
-    /// Passes a message to raft. A snapshot that ends before the end of this member's log is treated as unrequested, so
-    /// that it cannot replace a log that agrees with it.
-    pub(super) fn step_asked(&mut self, message: Message) {
-        let raft = &mut self.node.raft;
-        let is_early = message.get_msg_type() == MessageType::MsgSnapshot
-            && message.get_snapshot().get_metadata().index < raft.raft_log.last_index();
-        let request = if is_early { std::mem::take(&mut raft.pending_request_snapshot) } else { INVALID_INDEX };
-        // An error means that the message was local or from a peer outside the configuration, or that a proposal was dropped; proposals
-        // never arrive here.
-        let _ = self.node.step(message);
-        if request != INVALID_INDEX && self.node.snap().is_none() {
-            self.node.raft.pending_request_snapshot = request;
+        let term = if is_leaders { raft.term.max(message.term) } else { raft.term };
+        if term > self.term {
+            raft.pending_request_snapshot = INVALID_INDEX;
         }
     }
 
     /// Abandons requests that have waited an election timeout for entries that cannot be committed. Call it at every
     /// tick.
-    pub(super) fn lapse_requests(&mut self) {
-        self.asked.served.retain(|_, ticks| {
+    pub(super) fn lapse_requests(&mut self, raft: &mut Raft, election_ticks: usize) {
+        self.served.retain(|_, ticks| {
             *ticks = ticks.saturating_sub(1);
             *ticks > 0
         });
-        let (commit, leads) = (self.commit(), self.role() == Role::Leader);
-        let raft = &mut self.node.raft;
-        let of_follower = |raft: &raft::Raft<_>| {
-            leads && raft.prs().iter().any(|(_, progress)| progress.pending_request_snapshot > commit)
-        };
+        let (commit, leads) = (raft.raft_log.committed, raft.state == StateRole::Leader);
+        let of_follower =
+            |raft: &Raft| leads && raft.prs().iter().any(|(_, progress)| progress.pending_request_snapshot > commit);
         if raft.pending_request_snapshot <= commit && !of_follower(raft) {
-            self.asked.waiting_ticks = 0;
+            self.waiting_ticks = 0;
             return;
         }
-        self.asked.waiting_ticks += 1;
-        if self.asked.waiting_ticks < self.timing.election_ticks {
+        self.waiting_ticks += 1;
+        if self.waiting_ticks < election_ticks {
             return;
         }
-        self.asked.waiting_ticks = 0;
+        self.waiting_ticks = 0;
         if raft.pending_request_snapshot > commit {
-            self.asked.lapsed = std::mem::replace(&mut raft.pending_request_snapshot, INVALID_INDEX);
+            self.lapsed = std::mem::replace(&mut raft.pending_request_snapshot, INVALID_INDEX);
         }
         if leads {
             for (_, progress) in raft.mut_prs().iter_mut().filter(|(_, one)| one.pending_request_snapshot > commit) {
@@ -160,5 +131,34 @@ impl Replica {
                 }
             }
         }
+    }
+}
+
+/// Responds to a heartbeat while a snapshot is requested. Raft would respond only with the request, which the
+/// leader accepts neither as a read confirmation nor as a sign of liveness.
+pub(super) fn respond_to_heartbeat(node: &mut RawNode, message: &Message) {
+    let raft = &mut node.raft;
+    let waits = raft.state == StateRole::Follower && raft.pending_request_snapshot != INVALID_INDEX;
+    if !waits || message.get_msg_type() != MessageType::MsgHeartbeat {
+        return;
+    }
+    let request = std::mem::replace(&mut raft.pending_request_snapshot, INVALID_INDEX);
+    // An error means that raft ignores the message.
+    let _ = node.step(message.clone());
+    node.raft.pending_request_snapshot = request;
+}
+
+/// Passes a message to raft. A snapshot that ends before the end of this member's log is treated as unrequested, so
+/// that it cannot replace a log that agrees with it.
+pub(super) fn step_asked(node: &mut RawNode, message: Message) {
+    let raft = &mut node.raft;
+    let is_early = message.get_msg_type() == MessageType::MsgSnapshot
+        && message.get_snapshot().get_metadata().index < raft.raft_log.last_index();
+    let request = if is_early { std::mem::take(&mut raft.pending_request_snapshot) } else { INVALID_INDEX };
+    // An error means that the message was local or from a peer outside the configuration, or that a proposal was dropped; proposals
+    // never arrive here.
+    let _ = node.step(message);
+    if request != INVALID_INDEX && node.snap().is_none() {
+        node.raft.pending_request_snapshot = request;
     }
 }
