@@ -5,6 +5,10 @@ use quorate_core::log::MemberId;
 
 use crate::chance::Chance;
 use crate::cluster::Cluster;
+use crate::env::CALM_MICROS;
+use crate::event::What;
+use crate::hosts::Hosts;
+use crate::majority_rollback::COPIED_MICROS;
 use crate::options::Bug;
 
 /// With fewer voters, the cluster cannot tolerate the loss of one.
@@ -35,7 +39,7 @@ impl Aftermath {
 impl Cluster {
     pub(crate) fn prepare_aftermath(&mut self) {
         if self.aftermath == Aftermath::Forgotten {
-            self.copy_all_later();
+            self.env.at(self.env.settled_at() + CALM_MICROS - COPIED_MICROS, What::CopyAll);
         }
     }
 
@@ -46,14 +50,18 @@ impl Cluster {
             Aftermath::Forgotten => self.most_forget(),
         }
     }
+}
 
+impl Hosts {
     /// The leader and all voters, if every member is running with correct data and the quorum survives the loss of one
     /// voter.
     pub(crate) fn voters_at_rest(&self) -> Option<(MemberId, Vec<MemberId>)> {
         let leader = self.leader()?;
         let membership = leader.process.as_ref()?.machine.membership();
         let serves = |id: MemberId| {
-            self.hosts.get(&id).is_some_and(|host| host.process.is_some() && !host.removed && !host.is_quarantined())
+            self.get(&id).is_some_and(|host| {
+                !host.removed && host.process.as_ref().is_some_and(|process| !process.is_quarantined())
+            })
         };
         let all_serve = membership.members().all(|member| serves(member.id));
         let at_rest = all_serve && self.may_corrupt(leader.id, VOTERS_MIN);

@@ -8,9 +8,11 @@ use quorate_core::log::Entry;
 use quorate_core::membership::{Membership, Proposed};
 use quorate_core::node::Event;
 
+use crate::clients::reply;
 use crate::cluster::Cluster;
 use crate::held::Held;
 use crate::host::Host;
+use crate::membership::check_known;
 use crate::model::Response;
 use crate::options::Bug;
 use crate::parts;
@@ -21,58 +23,58 @@ use crate::world::quota_cut_bytes;
 /// Entries between two comparisons of HashKV.
 const HASH_EVERY: u64 = 16;
 
-impl Cluster {
-    pub(crate) fn apply(&mut self, host: &mut Host, entries: Vec<Entry>) {
-        let Some(process) = &mut host.process else { return };
-        let quota = self.world.quota_bytes;
-        let quota_bytes = quota.map(|quota| quota - quota_cut_bytes(host.id));
+impl Host {
+    pub(crate) fn apply(&mut self, cluster: &mut Cluster, entries: Vec<Entry>) {
+        let Some(process) = &mut self.process else { return };
+        let quota = cluster.env.world.quota_bytes;
+        let quota_bytes = quota.map(|quota| quota - quota_cut_bytes(self.id));
         let limits = Limits { quota_bytes, ..Limits::default() };
-        let bug = self.options.bug;
+        let bug = cluster.env.options.bug;
         let mut made_of: Vec<Entry> =
             entries.iter().map(|entry| tamper::entry(bug, entry.clone(), &process.machine, quota)).collect();
-        let diverges = host.diverges && made_of.iter_mut().any(taint::change_put);
-        host.diverges &= !diverges;
-        entries.iter().for_each(|entry| self.world.committed(host.id, entry));
+        let diverges = self.diverges && made_of.iter_mut().any(taint::change_put);
+        self.diverges &= !diverges;
+        entries.iter().for_each(|entry| cluster.env.world.committed(self.id, entry));
         for entry in made_of.iter_mut().filter(|entry| bug == Some(Bug::ApplyTwice) && entry.index % 16 == 7) {
             entry.data = doubled(entry.data.clone());
         }
         // A divergence is marked in the last batch of the apply, so that batch must not be deferred.
-        let in_parts = self.falls_behind && !diverges;
-        let holds = if in_parts { parts::holds(&mut host.chance, self.options.parts_percent) } else { None };
+        let in_parts = cluster.env.falls_behind && !diverges;
+        let holds = if in_parts { parts::holds(&mut self.chance, cluster.env.options.parts_percent) } else { None };
         let mut machine = process.machine.clone();
         match parts::turn(&mut machine, &process.live, (limits, holds), &made_of) {
             Ok((mut applied, parts)) => {
                 if diverges {
                     taint::mark(&mut applied.batch);
-                    self.world.counts.add("entries applied as something else");
-                    self.mark(host.id, "applies something else", [0, 0, 0]);
+                    cluster.env.count("entries applied as something else");
+                    cluster.env.mark(self.id, "applies something else", [0, 0, 0]);
                 }
-                self.hold(host, Held::new(machine, (applied, parts), entries));
+                self.hold(cluster, Held::new(machine, (applied, parts), entries));
             }
-            Err((index, error)) => self.halt(host, &format!("cannot apply {index}: {error}"), entries),
+            Err((index, error)) => self.halt(cluster, &format!("cannot apply {index}: {error}"), entries),
         }
     }
 
     /// Writes the result of applying entries to the database, then responds.
-    pub(crate) fn applied(&mut self, host: &mut Host, applied: Applied) {
-        let Some(process) = &host.process else { return };
+    pub(crate) fn applied(&mut self, cluster: &mut Cluster, applied: Applied) {
+        let Some(process) = &self.process else { return };
         let level = process.machine.feature_level();
-        if level > host.knows {
-            self.check_known(host, level);
+        if level > self.knows {
+            check_known(&mut cluster.env, self, level);
         }
         let index = applied.at.index;
-        self.note(host.id, "applied entries up to {}", [index, 0, 0]);
-        if let Some(applied) = self.write_applied(host, applied) {
-            self.respond(host, applied);
-            if let Some(process) = &mut host.process {
+        cluster.env.note(self.id, "applied entries up to {}", [index, 0, 0]);
+        if let Some(applied) = self.write_applied(cluster, applied) {
+            self.respond(cluster, applied);
+            if let Some(process) = &mut self.process {
                 process.events.push(Event::Applied { index });
             }
         }
     }
 
     /// Writes the batch. Returns `None` if the process crashes right afterwards, so that no response is sent.
-    fn write_applied(&mut self, host: &mut Host, mut applied: Applied) -> Option<Applied> {
-        let process = host.process.as_mut()?;
+    fn write_applied(&mut self, cluster: &mut Cluster, mut applied: Applied) -> Option<Applied> {
+        let process = self.process.as_mut()?;
         let batch = std::mem::take(&mut applied.batch);
         process.live.write(&batch);
         process.unflushed.push(batch);
@@ -82,22 +84,22 @@ impl Cluster {
             process.lines.update(process.machine.membership());
         }
         if !taint::is_diverged(&process.live) {
-            self.world.applied(host.id, index, applied.revision, applied.compact_revision);
+            cluster.env.world.applied(self.id, index, applied.revision, applied.compact_revision);
             for compaction in applied.compactions.iter().filter(|_| !process.live.is_damaged()) {
-                self.world.compacted(host.id, &process.live, *compaction);
+                cluster.env.world.compacted(self.id, &process.live, *compaction);
             }
         }
         if index.is_multiple_of(HASH_EVERY) && !process.live.is_damaged() && !taint::is_diverged(&process.live) {
-            self.world.hash(host.id, &process.live);
-            self.world.compare_state(host.id, &process.machine, &process.live);
+            cluster.env.world.hash(self.id, &process.live);
+            cluster.env.world.compare_state(self.id, &process.machine, &process.live);
         }
-        (!self.crash_point(host)).then_some(applied)
+        (!self.crash_point(cluster)).then_some(applied)
     }
 
     /// Updates watchers and leases before responding, so that a client with a response sees them up to date.
-    fn respond(&mut self, host: &mut Host, applied: Applied) {
-        self.follow_leases(host, &applied.leases);
-        let Some(process) = &mut host.process else { return };
+    fn respond(&mut self, cluster: &mut Cluster, applied: Applied) {
+        let Some(process) = &mut self.process else { return };
+        process.follow_leases(&cluster.env, &applied.leases);
         process.hub.publish(applied.revision, applied.compact_revision, applied.events, &applied.left_out);
         process.responded = process.responded.max(applied.revision);
         let diverged = taint::is_diverged(&process.live);
@@ -105,10 +107,10 @@ impl Cluster {
         for outcome in applied.outcomes {
             let response = Response::of(&outcome.result);
             if !diverged {
-                self.world.outcome(host.id, outcome.id, &response);
+                cluster.env.world.outcome(self.id, outcome.id, &response);
             }
-            if outcome.id.member == host.id
-                && outcome.id.boot == host.boot
+            if outcome.id.member == self.id
+                && outcome.id.boot == self.dir.boot
                 && let Some(operation) = process.waiting.remove(&outcome.id.counter)
             {
                 responses.push((operation, response));
@@ -116,35 +118,35 @@ impl Cluster {
         }
         for (operation, response) in responses {
             if diverged {
-                self.unheard(operation);
+                cluster.clients.unheard(&mut cluster.env, operation);
             } else {
-                self.reply(operation, response);
+                reply(&mut cluster.env, operation, response);
             }
         }
         if applied.no_space {
-            self.propose_no_space(host);
+            process.propose_no_space(&mut cluster.env);
         }
-        self.wake_streams(host);
-        self.serve_applied(host);
+        process.wake_streams(&mut cluster.env);
+        self.serve_applied(cluster);
     }
 
     /// Serves the confirmed reads whose index is applied now.
-    pub(crate) fn serve_applied(&mut self, host: &mut Host) {
-        let Some(process) = &mut host.process else { return };
+    pub(crate) fn serve_applied(&mut self, cluster: &mut Cluster) {
+        let Some(process) = &mut self.process else { return };
         let applied = process.machine.applied().index;
         let waiting = std::mem::take(&mut process.unapplied);
         let (ready, waiting): (Vec<_>, Vec<_>) = waiting.into_iter().partition(|(index, _)| *index <= applied);
         process.unapplied = waiting;
         for (_, operation) in ready {
-            self.serve_read(host, operation);
+            self.serve_read(cluster, operation);
         }
     }
 
-    pub(crate) fn confirm_reads(&mut self, host: &mut Host, token: u64, index: u64, leads: Option<u64>) {
-        let bug = self.options.bug;
-        self.confirmed_expiries(host, token, leads);
-        self.renew_early(host, token, leads);
-        let Some(process) = &mut host.process else { return };
+    pub(crate) fn confirm_reads(&mut self, cluster: &mut Cluster, token: u64, index: u64, leads: Option<u64>) {
+        let bug = cluster.env.options.bug;
+        let Some(process) = &mut self.process else { return };
+        process.confirmed_expiries(&mut cluster.env, token, leads);
+        process.renew_early(cluster, token, leads);
         process.readiness.confirmed(token, index);
         let mut confirmed = Vec::new();
         while process.unconfirmed.front().is_some_and(|(waiting, _)| *waiting <= token) {
@@ -152,50 +154,48 @@ impl Cluster {
             confirmed.push(operation);
         }
         for operation in confirmed {
-            if !self.lease_request_confirmed(host, operation, index, leads)
-                && let Some(process) = &mut host.process
-            {
+            if !process.lease_request_confirmed(cluster, operation, index, leads) {
                 let index = if bug == Some(Bug::ReadBeforeApply) { 0 } else { index };
                 process.unapplied.push((index, operation));
             }
         }
-        self.serve_applied(host);
+        self.serve_applied(cluster);
     }
 
-    pub(crate) fn apply_change(&mut self, host: &mut Host, entry: Entry, payload: Bytes) {
-        let Some(process) = &mut host.process else { return };
-        self.world.committed(host.id, &entry);
+    pub(crate) fn apply_change(&mut self, cluster: &mut Cluster, entry: Entry, payload: Bytes) {
+        let Some(process) = &mut self.process else { return };
+        cluster.env.world.committed(self.id, &entry);
         let mut machine = process.machine.clone();
         let mut turn = machine.turn(&process.live, Limits::default());
         if let Err(error) = turn.change(entry.index, entry.term, payload.clone()) {
-            return self.halt(host, &format!("cannot apply {}: {error}", entry.index), vec![entry]);
+            return self.halt(cluster, &format!("cannot apply {}: {error}", entry.index), vec![entry]);
         }
         let applied = turn.finish();
-        self.hold(host, Held::of_change(machine, applied, entry, payload));
+        self.hold(cluster, Held::of_change(machine, applied, entry, payload));
     }
 
     /// Writes an applied membership change to the database. `before` is the previous configuration.
     pub(crate) fn change_applied(
         &mut self,
-        host: &mut Host,
+        cluster: &mut Cluster,
         entry: &Entry,
         (before, payload): (&Membership, Bytes),
         applied: Applied,
     ) {
-        let Some(mut applied) = self.write_applied(host, applied) else { return };
+        let Some(mut applied) = self.write_applied(cluster, applied) else { return };
         let Some(outcome) = applied.change.take() else { return };
         let accepted = outcome.result.ok();
-        self.mark(
-            host.id,
+        cluster.env.mark(
+            self.id,
             "applied a membership change at {}, accepted {}",
             [entry.index, u64::from(accepted.is_some()), 0],
         );
-        self.respond(host, applied);
+        self.respond(cluster, applied);
         if let (Some(_), Ok(proposed)) = (&accepted, Proposed::decode(payload)) {
-            self.check_known(host, proposed.change.feature_level());
-            self.changed(host, entry.index, before, &proposed.change);
+            check_known(&mut cluster.env, self, proposed.change.feature_level());
+            cluster.changed(self, entry.index, before, &proposed.change);
         }
-        if let Some(process) = &mut host.process {
+        if let Some(process) = &mut self.process {
             process.events.push(Event::ChangeApplied { index: entry.index, accepted });
         }
     }

@@ -1,7 +1,7 @@
 //! The only source of randomness in a run: everything random derives from one seed (splitmix64).
 
 /// A seeded pseudo-random number generator.
-#[derive(Debug, Clone)]
+#[derive(Debug, Clone, Default)]
 pub struct Chance(u64);
 
 impl Chance {

@@ -1,6 +1,8 @@
 //! Simulated clients: they choose a member, send a request and wait until a timeout. Each has one operation in flight
 //! at a time.
 
+use std::collections::BTreeMap;
+
 use quorate_api::Error as ApiError;
 use quorate_api::etcdserverpb as pb;
 use quorate_core::command::{self, Command, CommandId, Origin, Request};
@@ -9,12 +11,17 @@ use quorate_core::mvcc::{self, State};
 use quorate_core::node::{Event, Payload, Proposal};
 
 use crate::checkers::history;
-use crate::cluster::{CALM_MICROS, Cluster, SETTLE_MICROS, What};
+use crate::cluster::Cluster;
+use crate::env::{CALM_MICROS, Env};
+use crate::event::What;
 use crate::host::{Host, Process};
+use crate::hosts::Hosts;
 use crate::leases::is_lease_request;
 use crate::model::Response;
 use crate::options::Bug;
+use crate::requests::Requests;
 use crate::taint;
+use crate::timeouts::{give_up, patience_ms};
 use crate::world::Floor;
 
 /// Client timeouts, typical of client libraries. After the faults have ended, all clients use the longest.
@@ -44,6 +51,18 @@ pub(crate) struct Operation {
     pub timeout_micros: u64,
 }
 
+/// The clients' operations, in flight and finished.
+#[derive(Default)]
+pub(crate) struct Clients {
+    pub operations: BTreeMap<u64, Operation>,
+    next_operation: u64,
+    /// By client: the lease that it has just revoked, and will query next.
+    ended: BTreeMap<u64, i64>,
+    /// The responses to the operations of `submit`.
+    responses: BTreeMap<u64, Response>,
+    history: Vec<history::Call>,
+}
+
 /// Serves a range from a member's current state.
 ///
 /// # Errors
@@ -61,191 +80,73 @@ pub(crate) fn read(process: &Process, request: &pb::RangeRequest) -> Result<Resp
 
 impl Cluster {
     pub(crate) fn begin_operation(&mut self, client: u64) {
-        let calm = self.options.fault_micros + SETTLE_MICROS;
-        if self.now >= calm + CALM_MICROS || client == EXTERNAL {
+        if self.env.now >= self.env.settled_at() + CALM_MICROS || client == EXTERNAL {
             return;
         }
-        let think = self.chance.between(5_000, 120_000);
-        let asked = match self.ended.remove(&client) {
+        let think = self.env.chance.between(5_000, 120_000);
+        let (clients, Env { chance, world, .. }) = (self.env.options.clients, &mut self.env);
+        let mut requests = Requests { chance, world, next_operation: self.clients.next_operation };
+        let asked = match self.clients.ended.remove(&client) {
             Some(lease) => Asked::TimeToLive(lease),
-            None if client < self.options.clients => self.ask(),
-            None => self.ask_of_lease(client == self.options.clients),
+            None if client < clients => requests.ask(),
+            None => requests.ask_of_lease(client == clients),
         };
-        let chosen = if is_lease_request(&asked) { self.choose_leader() } else { self.choose_member() };
+        let chosen = if is_lease_request(&asked) {
+            self.hosts.choose_leader(&self.env)
+        } else {
+            self.hosts.choose_member(&mut self.env)
+        };
         if chosen.and_then(|id| self.send_to(id, client, asked)).is_none() {
-            self.at(self.now + think, What::Client { client });
+            self.env.after(think, What::Client { client });
         }
     }
 
     /// Starts an operation for a caller outside this cluster, at a random member unless one is given. Returns its number, if it is accepted.
     pub(crate) fn submit(&mut self, member: Option<MemberId>, asked: Asked) -> Option<u64> {
-        let id = member.or_else(|| self.choose_member())?;
+        let id = member.or_else(|| self.hosts.choose_member(&mut self.env))?;
         self.send_to(id, EXTERNAL, asked)
     }
 
+    fn send_to(&mut self, id: MemberId, client: u64, asked: Asked) -> Option<u64> {
+        let operation = self.clients.next_operation;
+        self.clients.next_operation += 1;
+        let timeout_micros = if self.env.faults { self.env.chance.pick(&TIMEOUTS_MICROS) } else { TIMEOUT_MICROS_MAX };
+        let mut host = self.hosts.remove(&id)?;
+        let accepted = host.accept(self, operation, client, asked, timeout_micros);
+        self.hosts.insert(host);
+        accepted.then(|| {
+            self.env.after(timeout_micros, What::Timeout { operation });
+            operation
+        })
+    }
+}
+
+impl Clients {
     /// The response to an operation of `submit`, once it has ended. The inner `None` is a timeout.
     pub(crate) fn response(&self, operation: u64) -> Option<Option<Response>> {
         (!self.operations.contains_key(&operation)).then(|| self.responses.get(&operation).cloned())
     }
 
-    fn send_to(&mut self, id: MemberId, client: u64, asked: Asked) -> Option<u64> {
-        let operation = self.next_operation;
-        self.next_operation += 1;
-        let timeout_micros = if self.faults { self.chance.pick(&TIMEOUTS_MICROS) } else { TIMEOUT_MICROS_MAX };
-        let mut host = self.hosts.remove(&id)?;
-        let accepted = self.accept(&mut host, operation, client, asked, timeout_micros);
-        self.hosts.insert(id, host);
-        accepted.then(|| {
-            self.at(self.now + timeout_micros, What::Timeout { operation });
-            operation
-        })
-    }
-
-    /// A serving member. After the faults have ended, it must also be a voter according to the leader.
-    fn choose_member(&mut self) -> Option<MemberId> {
-        let known = if self.faults { None } else { self.leader().map(|leader| leader.id) };
-        let known = known.and_then(|leader| self.hosts.get(&leader)?.process.as_ref());
-        let belongs = |id| known.is_none_or(|leader| leader.machine.membership().get(id).is_some_and(|m| !m.learner));
-        let up = |host: &&Host| host.serves() && host.paused_until <= self.now && belongs(host.id);
-        let members: Vec<MemberId> = self.hosts.values().filter(up).map(|host| host.id).collect();
-        (!members.is_empty()).then(|| self.chance.pick(&members))
-    }
-
-    /// The member with the oldest term among those that believe they own the lease timers. It may have been deposed
-    /// long ago.
-    fn choose_leader(&mut self) -> Option<MemberId> {
-        let term = |host: &&Host| host.process.as_ref().and_then(|process| process.lessor.term());
-        let up = self.hosts.values().filter(|host| host.paused_until <= self.now && term(host).is_some());
-        up.min_by_key(term).map(|host| host.id)
-    }
-
-    /// Hands a request to a member; false when it does not serve.
-    fn accept(&mut self, host: &mut Host, operation: u64, client: u64, mut asked: Asked, timeout_micros: u64) -> bool {
-        let (bug, patience_ms) = (self.options.bug, self.patience_ms(timeout_micros));
-        let Some(process) = &mut host.process else { return false };
-        if !process.readiness.is_open() {
-            return false;
-        }
-        if self.rejects_requests(host) && !matches!(asked, Asked::Write { request: Request::Alarm(_), .. }) {
-            self.world.counts.add("integrity: requests refused by a member with wrong data");
-            return false;
-        }
-        let Some(process) = &mut host.process else { return false };
-        let event = match &mut asked {
-            Asked::Write { request, id } => {
-                process.next_counter += 1;
-                *id = CommandId { member: host.id, boot: process.boot, counter: process.next_counter };
-                process.waiting.insert(id.counter, operation);
-                // Every second command has an origin, which must change nothing but the recorded author.
-                let origin = if id.counter % 2 == 0 { Origin::new(None, "client") } else { Origin::default() };
-                let command = Command { origin, ..Command::anonymous(*id, request.clone()) };
-                let proposal = Proposal { id: *id, payload: Payload::Command(command::encode(&command)), patience_ms };
-                if bug == Some(Bug::ProposeTwice) && self.chance.percent(10) {
-                    process.events.push(Event::Propose(proposal.clone()));
-                }
-                Some(Event::Propose(proposal))
-            }
-            // The server does the same.
-            Asked::Linearizable(_) if process.node.status().alone > 0 => {
-                self.world.counts.add("linearizable reads without a round");
-                None
-            }
-            Asked::Linearizable(_) if bug != Some(Bug::LocalRead) => {
-                process.next_token += 1;
-                let token = process.next_token;
-                process.unconfirmed.push_back((token, operation));
-                Some(Event::Read { token })
-            }
-            Asked::Linearizable(_) | Asked::Serializable(_) => None,
-            Asked::KeepAlive(lease) | Asked::TimeToLive(lease) => {
-                let lease = *lease;
-                let (floor, began) = (self.world.floor, self.now);
-                self.operations.insert(operation, Operation { client, asked, floor, began, timeout_micros });
-                self.ask_lessor(host, operation, lease);
-                self.turn(host);
-                return true;
-            }
-        };
-        let early = match &asked {
-            Asked::Write { request, .. } if bug == Some(Bug::AnswerAtPropose) => {
-                Some(self.world.model.clone().apply(self.world.last() + 1, 0, request))
-            }
-            _ => None,
-        };
-        let floor = self.world.floor;
-        self.operations.insert(operation, Operation { client, asked, floor, began: self.now, timeout_micros });
-        match event {
-            Some(event) => self.notify(host, event),
-            None => self.serve_read(host, operation),
-        }
-        if let Some(response) = early {
-            self.reply(operation, response);
-        }
-        true
-    }
-
-    /// Serves a read from the member's state, and immediately checks it against the history.
-    pub(crate) fn serve_read(&mut self, host: &mut Host, operation: u64) {
-        if self.lease_request_applied(host, operation) {
-            return;
-        }
-        if self.rejects_requests(host) {
-            return self.unheard(operation);
-        }
-        let known = host.is_quarantined();
-        let Some(process) = &mut host.process else { return };
-        let Some(Operation { asked: Asked::Linearizable(range) | Asked::Serializable(range), .. }) =
-            self.operations.get(&operation)
-        else {
-            return;
-        };
-        let response = match read(process, range) {
-            Ok(response) => response,
-            Err(error) => {
-                self.unheard(operation);
-                return self.cannot_read(host, &format!("cannot read: {error}"));
-            }
-        };
-        if taint::is_diverged(&process.live) && !known {
-            return self.unheard(operation);
-        }
-        if let Err(why) = process.readiness.judge(process.machine.revision()) {
-            self.world.violate(format!("member {} {why}", host.id));
-        }
-        self.world.served(host.id, process.machine.applied().index, range, &response);
-        if process.counting.take_used() {
-            self.world.counts.add("counts by the index checked");
-        }
-        process.responded = process.responded.max(response.revision);
-        self.reply(operation, response);
-    }
-
     /// Ends an operation without a checked response: the member rejected it, or the member has undetected corruption.
-    pub(crate) fn unheard(&mut self, operation: u64) {
+    pub(crate) fn unheard(&mut self, env: &mut Env, operation: u64) {
         let Some(Operation { client, asked, began, .. }) = self.operations.remove(&operation) else { return };
         if let Asked::Write { id, .. } = &asked {
             // The command history has the outcome, so the linearizability checker need not guess it.
-            let executed = self.world.executed(*id).map(|executed| (self.now, executed.response.clone()));
+            let executed = env.world.executed(*id).map(|executed| (env.now, executed.response.clone()));
             self.record(&asked, began, executed);
         }
-        let think = self.chance.between(5_000, 120_000);
-        self.at(self.now + think, What::Client { client });
+        let think = env.chance.between(5_000, 120_000);
+        env.after(think, What::Client { client });
     }
 
-    /// Schedules the delivery of a response.
-    pub(crate) fn reply(&mut self, operation: u64, response: Response) {
-        let at = self.now + self.chance.between(50, 3_000);
-        self.at(at, What::Response { operation, response });
-    }
-
-    pub(crate) fn receive_response(&mut self, operation: u64, response: Response) {
+    pub(crate) fn receive_response(&mut self, env: &mut Env, operation: u64, response: Response) {
         let Some(Operation { client, asked, floor, began, .. }) = self.operations.remove(&operation) else { return };
-        self.note(0, "operation {} answers revision {}", [operation, response.revision.unsigned_abs(), 0]);
-        self.record(&asked, began, Some((self.now, response.clone())));
+        env.note(0, "operation {} answers revision {}", [operation, response.revision.unsigned_abs(), 0]);
+        self.record(&asked, began, Some((env.now, response.clone())));
         if client == EXTERNAL {
             self.responses.insert(operation, response.clone());
         }
-        let mut think = self.chance.between(5_000, 120_000);
+        let mut think = env.chance.between(5_000, 120_000);
         if let Asked::Write { request: Request::LeaseRevoke { id, .. }, .. } = &asked
             && response.error.is_none()
         {
@@ -255,15 +156,15 @@ impl Cluster {
             think = 0;
         }
         match asked {
-            Asked::Write { id, .. } => self.world.acknowledged(id, response, floor),
-            Asked::Linearizable(_) => self.world.read(&response, floor),
+            Asked::Write { id, .. } => env.world.acknowledged(id, response, floor),
+            Asked::Linearizable(_) => env.world.read(&response, floor),
             Asked::KeepAlive(lease) | Asked::TimeToLive(lease) => {
-                self.world.lease_response_received(began, lease, &response)
+                env.world.lease_response_received(began, lease, &response)
             }
             // A stale member still shows committed data, so no later response may have a lower revision.
-            Asked::Serializable(_) => self.world.floor.revision = self.world.floor.revision.max(response.revision),
+            Asked::Serializable(_) => env.world.floor.revision = env.world.floor.revision.max(response.revision),
         }
-        self.at(self.now + think, What::Client { client });
+        env.after(think, What::Client { client });
     }
 
     /// Records a call for the linearizability checker.
@@ -277,7 +178,7 @@ impl Cluster {
     }
 
     /// Checks that the clients' history is linearizable.
-    pub(crate) fn check_history(&mut self) {
+    pub(crate) fn check_history(&mut self, env: &mut Env) {
         let open: Vec<u64> = self.operations.keys().copied().collect();
         for operation in open {
             if let Some(Operation { asked, began, .. }) = self.operations.remove(&operation) {
@@ -285,24 +186,158 @@ impl Cluster {
             }
         }
         match history::judge(&self.history) {
-            history::Verdict::Explained => self.world.counts.add("histories of clients explained"),
-            history::Verdict::TooAmbiguous => self.note(0, "the history of the clients is too ambiguous", [0; 3]),
-            history::Verdict::Unexplained { revision } => self
-                .world
-                .violate(format!("no order of the clients' requests explains what they saw of revision {revision}")),
+            history::Verdict::Explained => env.count("histories of clients explained"),
+            history::Verdict::TooAmbiguous => env.note(0, "the history of the clients is too ambiguous", [0; 3]),
+            history::Verdict::Unexplained { revision } => {
+                env.violate(format!("no order of the clients' requests explains what they saw of revision {revision}"))
+            }
         }
     }
 
-    pub(crate) fn time_out(&mut self, operation: u64) {
+    pub(crate) fn time_out(&mut self, env: &mut Env, operation: u64) {
         let Some(Operation { client, asked, began, .. }) = self.operations.remove(&operation) else { return };
         self.record(&asked, began, None);
-        self.note(0, "operation {} times out", [operation, 0, 0]);
-        self.world.counts.add("operations timed out");
-        self.give_up(&asked);
+        env.note(0, "operation {} times out", [operation, 0, 0]);
+        env.count("operations timed out");
+        give_up(env, &asked);
         // Requests for a lease that expires under CORRUPT get no response until the alarm is disarmed.
-        if began >= self.settled_at() && self.now > self.world.corrupt_at + TIMEOUT_MICROS_MAX {
-            self.world.violate(format!("operation {operation} was not answered although the faults ended long ago"));
+        if began >= env.settled_at() && env.now > env.world.corrupt_at + TIMEOUT_MICROS_MAX {
+            env.violate(format!("operation {operation} was not answered although the faults ended long ago"));
         }
-        self.at(self.now + 1_000, What::Client { client });
+        env.after(1_000, What::Client { client });
     }
+}
+
+impl Hosts {
+    /// A serving member. After the faults have ended, it must also be a voter according to the leader.
+    fn choose_member(&self, env: &mut Env) -> Option<MemberId> {
+        let known = if env.faults { None } else { self.leading() };
+        let belongs = |id| known.is_none_or(|leader| leader.machine.membership().get(id).is_some_and(|m| !m.learner));
+        let up = |host: &&Host| host.serves() && host.paused_until <= env.now && belongs(host.id);
+        let members: Vec<MemberId> = self.values().filter(up).map(|host| host.id).collect();
+        (!members.is_empty()).then(|| env.chance.pick(&members))
+    }
+
+    /// The member with the oldest term among those that believe they own the lease timers. It may have been deposed
+    /// long ago.
+    fn choose_leader(&self, env: &Env) -> Option<MemberId> {
+        let term = |host: &&Host| host.process.as_ref().and_then(|process| process.lessor.term());
+        let up = self.values().filter(|host| host.paused_until <= env.now && term(host).is_some());
+        up.min_by_key(term).map(|host| host.id)
+    }
+}
+
+impl Host {
+    /// Hands a request to a member; false when it does not serve.
+    fn accept(
+        &mut self,
+        cluster: &mut Cluster,
+        operation: u64,
+        client: u64,
+        mut asked: Asked,
+        timeout_micros: u64,
+    ) -> bool {
+        let (bug, patience_ms) = (cluster.env.options.bug, patience_ms(&cluster.env, timeout_micros));
+        let Some(process) = &mut self.process else { return false };
+        if !process.readiness.is_open() {
+            return false;
+        }
+        if process.rejects_requests(&cluster.env) && !matches!(asked, Asked::Write { request: Request::Alarm(_), .. }) {
+            cluster.env.count("integrity: requests refused by a member with wrong data");
+            return false;
+        }
+        let (floor, began) = (cluster.env.world.floor, cluster.env.now);
+        let event = match &mut asked {
+            Asked::Write { request, id } => {
+                process.next_counter += 1;
+                *id = CommandId { member: self.id, boot: process.boot, counter: process.next_counter };
+                process.waiting.insert(id.counter, operation);
+                // Every second command has an origin, which must change nothing but the recorded author.
+                let origin = if id.counter % 2 == 0 { Origin::new(None, "client") } else { Origin::default() };
+                let command = Command { origin, ..Command::anonymous(*id, request.clone()) };
+                let proposal = Proposal { id: *id, payload: Payload::Command(command::encode(&command)), patience_ms };
+                if bug == Some(Bug::ProposeTwice) && cluster.env.chance.percent(10) {
+                    process.events.push(Event::Propose(proposal.clone()));
+                }
+                Some(Event::Propose(proposal))
+            }
+            // The server does the same.
+            Asked::Linearizable(_) if process.node.status().alone > 0 => {
+                cluster.env.count("linearizable reads without a round");
+                None
+            }
+            Asked::Linearizable(_) if bug != Some(Bug::LocalRead) => {
+                process.next_token += 1;
+                let token = process.next_token;
+                process.unconfirmed.push_back((token, operation));
+                Some(Event::Read { token })
+            }
+            Asked::Linearizable(_) | Asked::Serializable(_) => None,
+            Asked::KeepAlive(lease) | Asked::TimeToLive(lease) => {
+                let lease = *lease;
+                cluster.clients.operations.insert(operation, Operation { client, asked, floor, began, timeout_micros });
+                process.ask_lessor(cluster, operation, lease);
+                self.turn(cluster);
+                return true;
+            }
+        };
+        let early = match &asked {
+            Asked::Write { request, .. } if bug == Some(Bug::AnswerAtPropose) => {
+                Some(cluster.env.world.model.clone().apply(cluster.env.world.last() + 1, 0, request))
+            }
+            _ => None,
+        };
+
+        cluster.clients.operations.insert(operation, Operation { client, asked, floor, began, timeout_micros });
+        match event {
+            Some(event) => self.notify(cluster, event),
+            None => self.serve_read(cluster, operation),
+        }
+        if let Some(response) = early {
+            reply(&mut cluster.env, operation, response);
+        }
+        true
+    }
+
+    /// Serves a read from the member's state, and immediately checks it against the history.
+    pub(crate) fn serve_read(&mut self, cluster: &mut Cluster, operation: u64) {
+        let Some(process) = &mut self.process else { return };
+        if process.lease_request_applied(cluster, operation) {
+            return;
+        }
+        if process.rejects_requests(&cluster.env) {
+            return cluster.clients.unheard(&mut cluster.env, operation);
+        }
+        let known = process.is_quarantined();
+        let Some(Operation { asked: Asked::Linearizable(range) | Asked::Serializable(range), .. }) =
+            cluster.clients.operations.get(&operation)
+        else {
+            return;
+        };
+        let response = match read(process, range) {
+            Ok(response) => response,
+            Err(error) => {
+                cluster.clients.unheard(&mut cluster.env, operation);
+                return self.cannot_read(cluster, &format!("cannot read: {error}"));
+            }
+        };
+        if taint::is_diverged(&process.live) && !known {
+            return cluster.clients.unheard(&mut cluster.env, operation);
+        }
+        if let Err(why) = process.readiness.judge(process.machine.revision()) {
+            cluster.env.violate(format!("member {} {why}", self.id));
+        }
+        cluster.env.world.served(self.id, process.machine.applied().index, range, &response);
+        if process.counting.take_used() {
+            cluster.env.count("counts by the index checked");
+        }
+        process.responded = process.responded.max(response.revision);
+        reply(&mut cluster.env, operation, response);
+    }
+}
+
+/// Schedules the delivery of a response.
+pub(crate) fn reply(env: &mut Env, operation: u64, response: Response) {
+    let at = env.now + env.chance.between(50, 3_000);
+    env.at(at, What::Response { operation, response });
 }

@@ -9,8 +9,10 @@ use quorate_core::feature;
 use quorate_core::log::{Index, MemberId};
 use quorate_core::membership::{self, Membership, Path, PeerAnnouncement, PeerIdentity, PeerRejection, Reach, Removal};
 
-use crate::cluster::{Cluster, What};
-use crate::host::Host;
+use crate::cluster::Cluster;
+use crate::env::Env;
+use crate::event::What;
+use crate::host::{Host, Process};
 use crate::network::Packet;
 use crate::options::Bug;
 
@@ -43,6 +45,11 @@ struct Line {
 /// The connections of one process. None of this state survives a restart.
 #[derive(Debug)]
 pub struct Lines {
+    id: MemberId,
+    boot: u64,
+    /// The highest feature level that its version supports.
+    knows: u32,
+    disk_id: String,
     /// The configuration by which others are found and recognized.
     pub known: Membership,
     reach: Reach,
@@ -74,8 +81,12 @@ enum Addressee {
 }
 
 impl Lines {
-    pub fn new(known: Membership) -> Lines {
+    pub fn new(host: &Host, known: Membership) -> Lines {
         Lines {
+            id: host.id,
+            boot: host.dir.boot,
+            knows: host.knows,
+            disk_id: host.dir.disk_id(),
             known,
             reach: Reach::default(),
             to: BTreeMap::new(),
@@ -105,75 +116,69 @@ impl Lines {
         let before = std::mem::replace(&mut self.known, membership.clone());
         self.known.remember_disks(&before);
     }
-}
 
-impl Host {
     fn addressee(&self, to: MemberId) -> Addressee {
-        let Some(Lines { known, reach, .. }) = self.process.as_ref().map(|process| &process.lines) else {
-            return Addressee::Stranger;
-        };
-        match (reach.urls(self.id, known, to), known.get(to)) {
+        match (self.reach.urls(self.id, &self.known, to), self.known.get(to)) {
             ([], _) => Addressee::Stranger,
             (_, Some(_)) => Addressee::Member,
             (_, None) => Addressee::Visitor,
         }
     }
 
-    fn line(&self, to: MemberId) -> Option<&Line> {
-        self.process.as_ref()?.lines.to.get(&to)
-    }
-
     /// Whether it also sends and receives frames on connections that peers opened.
     pub fn speaks_both_ways(&self) -> bool {
         self.knows >= feature::MEMBER_DISKS
     }
-}
 
-impl Cluster {
     /// Sends a packet if the member can reach the receiver. Otherwise the packet is returned, as by the server's
     /// `Peers`.
-    pub(crate) fn post(&mut self, host: &mut Host, to: MemberId, packet: Packet) {
-        if host.addressee(to) == Addressee::Stranger {
-            self.world.counts.add("messages to strangers kept back");
-            return self.keep_back(host, to, packet);
+    pub(crate) fn post(&mut self, cluster: &mut Cluster, to: MemberId, packet: Packet) {
+        if self.addressee(to) == Addressee::Stranger {
+            cluster.env.count("messages to strangers kept back");
+            return self.keep_back(&mut cluster.env, to, packet);
         }
-        let boot = self.hosts.get(&to).and_then(|peer| peer.process.as_ref()).map(|process| process.boot);
+        let boot = cluster.hosts.process(to).map(|process| process.boot);
         // A connection ends with the process that accepted it, so a restarted peer is dialled again.
-        let stands = host.line(to).is_some_and(|line| boot.is_none_or(|boot| line.boot == boot));
-        let dialled = stands || self.call(host, to);
-        match (membership::PeerConnections { dialled, accepted: self.is_called_by(host, to) }).path() {
+        let stands = self.to.get(&to).is_some_and(|line| boot.is_none_or(|boot| line.boot == boot));
+        let dialled = stands || self.call(cluster, to);
+        match (membership::PeerConnections { dialled, accepted: self.is_called_by(cluster, to) }).path() {
             Some(path) => {
                 if path == Path::Accepted {
-                    self.world.counts.add("messages on the connection that the other opened");
+                    cluster.env.count("messages on the connection that the other opened");
                 }
-                if host.addressee(to) == Addressee::Visitor {
-                    self.world.counts.add("messages to a visitor");
+                if self.addressee(to) == Addressee::Visitor {
+                    cluster.env.count("messages to a visitor");
                 }
-                self.send(host.id, to, packet);
+                self.send(cluster, to, packet);
             }
             None => {
-                self.world.counts.add("messages without a connection kept back");
-                self.keep_back(host, to, packet);
+                cluster.env.count("messages without a connection kept back");
+                self.keep_back(&mut cluster.env, to, packet);
             }
         }
     }
 
     /// Whether the other member has a connection to this one that carries frames both ways.
-    fn is_called_by(&self, host: &Host, other: MemberId) -> bool {
-        let Some(other) = self.hosts.get(&other).filter(|_| self.options.bug != Some(Bug::OneWayLines)) else {
-            return false;
-        };
-        let is_this_one = |line: &Line| line.boot == host.boot;
-        host.speaks_both_ways() && other.speaks_both_ways() && other.line(host.id).is_some_and(is_this_one)
+    fn is_called_by(&self, cluster: &Cluster, other: MemberId) -> bool {
+        let Some(Process { lines: other, .. }) = cluster.hosts.process(other) else { return false };
+        let is_this_one = other.to.get(&self.id).is_some_and(|line| line.boot == self.boot);
+        is_this_one && self.speaks_both_ways() && other.speaks_both_ways() && !cluster.env.has(Bug::OneWayLines)
     }
 
-    fn keep_back(&mut self, host: &Host, to: MemberId, packet: Packet) {
-        self.note(host.id, "does not reach {}", [to, 0, 0]);
-        let (id, boot, at) = (host.id, host.boot, self.now + 500);
+    /// Sends a packet to the process that runs now, because a connection does not outlive it. Returns false if the packet is dropped immediately.
+    fn send(&self, cluster: &mut Cluster, to: MemberId, packet: Packet) -> bool {
+        let copy = cluster.beside.as_deref().filter(|copy| copy.id == to && cluster.env.has(Bug::AnswerCopies));
+        let boot = cluster.hosts.get(&to).map(|host| copy.unwrap_or(host).dir.boot);
+        cluster.network.send(&mut cluster.env, (self.id, to), boot, packet)
+    }
+
+    fn keep_back(&self, env: &mut Env, to: MemberId, packet: Packet) {
+        env.note(self.id, "does not reach {}", [to, 0, 0]);
+        let (id, boot, at) = (self.id, self.boot, env.now + 500);
         match packet {
-            Packet::Raft(_) => self.at(at, What::Unreachable { id, to }),
-            Packet::Snapshot { boot, .. } => self.at(at, What::SnapshotSent { id, boot, to, installed: false }),
-            Packet::Forward { proposals, .. } => self.at(at, What::GivenBack { id, boot, proposals }),
+            Packet::Raft(_) => env.at(at, What::Unreachable { id, to }),
+            Packet::Snapshot { boot, .. } => env.at(at, What::SnapshotSent { id, boot, to, installed: false }),
+            Packet::Forward { proposals, .. } => env.at(at, What::GivenBack { id, boot, proposals }),
             Packet::Reject { .. } | Packet::Reachable { .. } => {}
             Packet::AskHashes { .. }
             | Packet::Hashes { .. }
@@ -184,134 +189,120 @@ impl Cluster {
 
     /// On every tick: disconnects from peers that are no longer to be reached, dials the others, and announces changes.
     /// A new address does not affect an established connection.
-    pub(crate) fn keep_lines(&mut self, host: &mut Host) {
-        let Some(Lines { known, reach, to: lines, .. }) = host.process.as_ref().map(|process| &process.lines) else {
-            return;
-        };
-        let reached = reach.ids(host.id, known);
-        let left: Vec<MemberId> = lines.keys().copied().filter(|id| !reached.contains(id)).collect();
+    pub(crate) fn keep_lines(&mut self, cluster: &mut Cluster) {
+        let reached = self.reach.ids(self.id, &self.known);
+        let left: Vec<MemberId> = self.to.keys().copied().filter(|id| !reached.contains(id)).collect();
         for to in left {
-            self.hang_up(host, to, LINGER_MICROS);
+            self.hang_up(&mut cluster.env, to, LINGER_MICROS);
         }
         for to in reached {
-            if self.call(host, to) {
-                self.announce(host, to);
+            if self.call(cluster, to) {
+                self.announce(cluster, to);
             }
         }
     }
 
     /// Dials the peer if necessary. Returns whether there is a connection.
-    pub(crate) fn call(&mut self, host: &mut Host, to: MemberId) -> bool {
-        let is_cut = self.blocked.contains(&(host.id, to)) || self.blocked.contains(&(to, host.id));
-        let boot = self.hosts.get(&to).and_then(|peer| peer.process.as_ref()).map(|process| process.boot);
-        if boot.is_some() && host.line(to).map(|line| line.boot) == boot {
-            let ends = is_cut && self.network.percent(CUT_ENDS_PERCENT);
+    pub(crate) fn call(&mut self, cluster: &mut Cluster, to: MemberId) -> bool {
+        let is_cut = cluster.network.is_cut(self.id, to);
+        let boot = cluster.hosts.process(to).map(|process| process.boot);
+        if boot.is_some() && self.to.get(&to).map(|line| line.boot) == boot {
+            let ends = is_cut && cluster.network.chance.percent(CUT_ENDS_PERCENT);
             if ends {
-                self.world.counts.add("connections ended by a partition");
-                self.hang_up(host, to, 0);
+                cluster.env.count("connections ended by a partition");
+                self.hang_up(&mut cluster.env, to, 0);
                 // A firewall that rejects packets makes a running peer look dead.
-                if self.options.fast_failover && self.network.percent(CUT_REFUSES_PERCENT) {
-                    self.at(self.now, What::PeerDown { id: host.id, peer: to });
+                if cluster.env.options.fast_failover && cluster.network.chance.percent(CUT_REFUSES_PERCENT) {
+                    cluster.env.at(cluster.env.now, What::PeerDown { id: self.id, peer: to });
                 }
             }
             return !ends;
         }
-        let is_accepted = !is_cut && self.is_accepted(host, to);
-        let Some(process) = &mut host.process else { return false };
+        let is_accepted = !is_cut && self.is_accepted(cluster, to);
         let Some(boot) = boot.filter(|_| is_accepted) else {
-            process.lines.to.remove(&to);
+            self.to.remove(&to);
             return false;
         };
-        self.lines += 1;
-        process.lines.rejected_by.remove(&to);
-        process.lines.accepted_by.insert(to);
-        process.lines.to.insert(to, Line { number: self.lines, boot, reported: None, announces_at: self.now });
+        cluster.network.lines += 1;
+        self.rejected_by.remove(&to);
+        self.accepted_by.insert(to);
+        self.to.insert(to, Line { number: cluster.network.lines, boot, reported: None, announces_at: cluster.env.now });
         true
     }
 
     /// Whether dialling reaches the intended member, and both sides accept the handshake.
-    fn is_accepted(&mut self, host: &Host, to: MemberId) -> bool {
-        let Some(Lines { known, reach, .. }) = host.process.as_ref().map(|process| &process.lines) else {
-            return false;
-        };
-        let listens = |peer: &&Host| reach.urls(host.id, known, to).contains(&peer.url);
-        let Some(peer) = self.hosts.get(&to).filter(listens) else { return false };
-        if self.alone == Some(to) {
+    fn is_accepted(&self, cluster: &mut Cluster, to: MemberId) -> bool {
+        let listens = |peer: &&Host| self.reach.urls(self.id, &self.known, to).contains(&peer.url);
+        let Some(peer) = cluster.hosts.get(&to).filter(listens) else { return false };
+        if cluster.alone == Some(to) {
             // The split-off member's configuration contains only itself.
-            self.at(self.now + 1_000, What::RemovalReported { id: host.id, boot: host.boot, by: to });
+            cluster.env.after(1_000, What::RemovalReported { id: self.id, boot: self.boot, by: to });
             return false;
         }
         let Some(acceptor) = &peer.process else { return false };
-        let (disk_id, checks_disks) = (host.disk_id(), self.options.bug != Some(Bug::AcceptOtherDisk));
-        let caller = PeerIdentity { id: host.id, feature_level: host.knows, disk_id: checks_disks.then_some(&disk_id) };
+        let checks_disks = !cluster.env.has(Bug::AcceptOtherDisk);
+        let caller =
+            PeerIdentity { id: self.id, feature_level: self.knows, disk_id: checks_disks.then_some(&self.disk_id) };
         let report = match acceptor.lines.known.check_peer(to, acceptor.machine.feature_level(), caller) {
-            Ok(()) => return !checks_disks || known.accepts_disk(to, &peer.disk_id()),
-            Err(PeerRejection::Disk) => What::OtherDisk { id: host.id, boot: host.boot, by: to },
-            Err(PeerRejection::Removed) => What::Gone { id: host.id },
+            Ok(()) => return !checks_disks || self.known.accepts_disk(to, &acceptor.lines.disk_id),
+            Err(PeerRejection::Disk) => What::OtherDisk { id: self.id, boot: self.boot, by: to },
+            Err(PeerRejection::Removed) => What::Gone { id: self.id },
             Err(PeerRejection::FeatureLevel | PeerRejection::RemovedAccordingToLearner) => return false,
         };
-        self.at(self.now + 1_000, report);
+        cluster.env.after(1_000, report);
         false
     }
 
     /// Announces the member's address if it has changed. If the announcement is lost, the connection closes.
-    fn announce(&mut self, host: &mut Host, to: MemberId) {
-        let Some(Lines { known, to: lines, .. }) = host.process.as_mut().map(|process| &mut process.lines) else {
-            return;
-        };
-        let Some(line) = lines.get_mut(&to).filter(|line| line.announces_at <= self.now) else { return };
-        let (number, announcement) = (line.number, PeerAnnouncement::new(host.id, known, line.reported));
-        line.announces_at = self.now + ANNOUNCE_MICROS;
+    fn announce(&mut self, cluster: &mut Cluster, to: MemberId) {
+        let Some(line) = self.to.get_mut(&to).filter(|line| line.announces_at <= cluster.env.now) else { return };
+        let (number, announcement) = (line.number, PeerAnnouncement::new(self.id, &self.known, line.reported));
+        line.announces_at = cluster.env.now + ANNOUNCE_MICROS;
         line.reported = announcement.as_ref().map_or(line.reported, |announcement| Some(announcement.index));
         if let Some(announcement) = announcement
-            && !self.send(host.id, to, Packet::Reachable { boot: host.boot, line: number, announcement })
+            && !self.send(cluster, to, Packet::Reachable { boot: self.boot, line: number, announcement })
         {
-            self.hang_up(host, to, 0);
+            self.hang_up(&mut cluster.env, to, 0);
         }
     }
 
-    fn hang_up(&mut self, host: &mut Host, to: MemberId, after_micros: u64) {
-        let line = host.process.as_mut().and_then(|process| process.lines.to.remove(&to));
-        if let Some(Line { number, .. }) = line {
-            self.at(self.now + after_micros, What::HungUp { from: (host.id, host.boot), to, line: number });
+    fn hang_up(&mut self, env: &mut Env, to: MemberId, after_micros: u64) {
+        if let Some(Line { number, .. }) = self.to.remove(&to) {
+            env.after(after_micros, What::HungUp { from: (self.id, self.boot), to, line: number });
         }
     }
 
     /// Closes the connections of a crashed process.
-    pub(crate) fn drop_lines(&mut self, from: Caller, lines: Lines, power: bool) {
+    pub(crate) fn close_all(self, cluster: &mut Cluster, power: bool) {
         let after = if power { KEEPALIVE_MICROS } else { KILLED_MICROS };
-        for (to, Line { number, .. }) in lines.to {
-            self.at(self.now + after, What::HungUp { from, to, line: number });
-            if !power && self.options.fast_failover {
-                let noticed = self.now + after + self.network.between(0, NOTICED_MICROS_MAX);
-                self.at(noticed, What::PeerDown { id: to, peer: from.0 });
+        for (to, Line { number, .. }) in self.to {
+            cluster.env.after(after, What::HungUp { from: (self.id, self.boot), to, line: number });
+            if !power && cluster.env.options.fast_failover {
+                let noticed = after + cluster.network.chance.between(0, NOTICED_MICROS_MAX);
+                cluster.env.after(noticed, What::PeerDown { id: to, peer: self.id });
             }
         }
     }
 
     /// Handles a peer's announcement of its address.
-    pub(crate) fn heard(&mut self, host: &mut Host, from: Caller, line: u64, announcement: PeerAnnouncement) {
-        let Some(process) = &mut host.process else { return };
-        let Lines { reach, from: callers, .. } = &mut process.lines;
-        let caller = callers.entry(from).or_default();
+    pub(crate) fn heard(&mut self, env: &Env, from: Caller, line: u64, announcement: PeerAnnouncement) {
+        let caller = self.from.entry(from).or_default();
         let has_ended = line < caller.line || (line == caller.line && caller.visit.is_none());
-        if has_ended || self.options.bug == Some(Bug::ForgetVisitors) {
+        if has_ended || env.has(Bug::ForgetVisitors) {
             return;
         }
-        let visit = reach.arrived(from.0, announcement).or(caller.visit);
+        let visit = self.reach.arrived(from.0, announcement).or(caller.visit);
         *caller = Call { line, visit };
     }
 
     /// Handles the close of a connection on the accepting side.
-    pub(crate) fn hung_up(&mut self, host: &mut Host, from: Caller, line: u64) {
-        let Some(process) = &mut host.process else { return };
-        let Lines { reach, from: callers, .. } = &mut process.lines;
-        let caller = callers.entry(from).or_default();
+    pub(crate) fn hung_up(&mut self, from: Caller, line: u64) {
+        let caller = self.from.entry(from).or_default();
         if line < caller.line {
             return;
         }
         if let Some(visit) = caller.visit {
-            reach.left(from.0, visit);
+            self.reach.left(from.0, visit);
         }
         *caller = Call { line, visit: None };
     }
@@ -320,34 +311,27 @@ impl Cluster {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::host::member as listed;
     use crate::options::Options;
 
     fn announcement(index: Index) -> PeerAnnouncement {
         PeerAnnouncement { index, urls: vec!["http://peer-9:2380".into()] }
     }
 
-    /// A cluster bootstrapped with members 1, 2 and 3, in which member 1 is running.
-    fn running() -> (Cluster, Host) {
-        let mut cluster = Cluster::new(3, Options::default());
-        let mut host = Host::new(1, Host::initial_members(&[1, 2, 3]), true, 3, 100_000);
-        host.open(3, 0, cluster.options.flush).unwrap();
-        cluster.hosts.remove(&1);
-        (cluster, host)
-    }
-
     #[test]
     fn an_announcement_that_arrives_after_its_connection_closed_is_ignored() {
-        let (mut cluster, mut host) = running();
-        assert_eq!((host.addressee(2), host.addressee(9)), (Addressee::Member, Addressee::Stranger));
-        cluster.heard(&mut host, (9, 1), 5, announcement(50));
-        assert_eq!(host.addressee(9), Addressee::Visitor);
-        cluster.hung_up(&mut host, (9, 1), 4);
-        assert_eq!(host.addressee(9), Addressee::Visitor, "an older line ended");
-        cluster.hung_up(&mut host, (9, 1), 5);
-        assert_eq!(host.addressee(9), Addressee::Stranger);
-        cluster.heard(&mut host, (9, 1), 5, announcement(60));
-        assert_eq!(host.addressee(9), Addressee::Stranger, "it overtook nothing: its line had ended");
-        cluster.heard(&mut host, (9, 1), 6, announcement(60));
-        assert_eq!(host.addressee(9), Addressee::Visitor);
+        let (env, known) = (Env::new(3, Options::default()), Membership::seeded([1, 2, 3].map(listed)));
+        let mut lines = Lines::new(&Host::new(1, known.clone(), true, 3, 100_000), known);
+        assert_eq!((lines.addressee(2), lines.addressee(9)), (Addressee::Member, Addressee::Stranger));
+        lines.heard(&env, (9, 1), 5, announcement(50));
+        assert_eq!(lines.addressee(9), Addressee::Visitor);
+        lines.hung_up((9, 1), 4);
+        assert_eq!(lines.addressee(9), Addressee::Visitor, "an older line ended");
+        lines.hung_up((9, 1), 5);
+        assert_eq!(lines.addressee(9), Addressee::Stranger);
+        lines.heard(&env, (9, 1), 5, announcement(60));
+        assert_eq!(lines.addressee(9), Addressee::Stranger, "it overtook nothing: its line had ended");
+        lines.heard(&env, (9, 1), 6, announcement(60));
+        assert_eq!(lines.addressee(9), Addressee::Visitor);
     }
 }

@@ -19,8 +19,11 @@ use quorate_core::log::{Index, MemberId};
 use quorate_core::memory::Memory;
 
 use crate::chance::Chance;
-use crate::cluster::{Cluster, TICK_MICROS, What};
-use crate::host::{Host, Received, open_machine};
+use crate::cluster::{Cluster, TICK_MICROS};
+use crate::data_dir::{DataDir, Received};
+use crate::event::What;
+use crate::host::{Host, open_machine};
+use crate::hosts::Hosts;
 use crate::log::Backup;
 use crate::loss::LastGroupCorruption;
 use crate::taint::is_diverged;
@@ -42,7 +45,7 @@ pub struct Directory {
     database: Memory,
     received: Option<Received>,
     marked: Vec<Received>,
-    /// The value of `Host::disks`, which determines the disk id.
+    /// The value of `DataDir::disks`, which determines the disk id.
     disks: u64,
     boot: u64,
 }
@@ -63,7 +66,7 @@ pub enum Use {
     Beside,
 }
 
-impl Host {
+impl DataDir {
     pub fn copy_directory(&self) -> Directory {
         Directory {
             log: self.log.lock().backup(),
@@ -88,96 +91,72 @@ impl Host {
         !self.database.is_damaged() && !is_diverged(&self.database) && !self.log.lock().is_corrupt()
     }
 
+    fn has_entry(&self, index: Index, term: u64) -> bool {
+        self.last_group == LastGroupCorruption::None && self.log.lock().index().term(index) == Some(term)
+    }
+}
+
+impl Host {
     /// Whether the member is running on a sound disk, has applied every membership change in its log, and is not the
     /// only voter. A copy of a sole voter would elect itself.
     pub fn is_worth_a_copy(&self) -> bool {
-        let knows_others = open_machine(&self.database).is_ok_and(|machine| {
-            machine.membership().voters() > 1 && !self.holds_change_after(machine.applied().index)
+        let knows_others = open_machine(&self.dir.database).is_ok_and(|machine| {
+            machine.membership().voters() > 1 && !self.dir.holds_change_after(machine.applied().index)
         });
-        self.process.is_some() && !self.lost && self.has_right_disk() && knows_others
-    }
-
-    fn has_entry(&self, index: Index, term: u64) -> bool {
-        self.last_group == LastGroupCorruption::None && self.log.lock().index().term(index) == Some(term)
+        self.process.is_some() && !self.dir.lost && self.dir.has_right_disk() && knows_others
     }
 }
 
 impl Cluster {
     pub(crate) fn copy_directory(&mut self, id: MemberId, way: Use, chance: &mut Chance) {
         let Some(host) = self.hosts.get(&id).filter(|host| host.is_worth_a_copy()) else { return };
-        let copy = Box::new(host.copy_directory());
-        let at = self.now + chance.between(AGE_MICROS.start, AGE_MICROS.end);
-        self.at(at, What::UseCopy { id, copy, way, looks: LOOKS });
+        let copy = Box::new(host.dir.copy_directory());
+        let at = self.env.now + chance.between(AGE_MICROS.start, AGE_MICROS.end);
+        self.env.at(at, What::UseCopy { id, copy, way, looks: LOOKS });
     }
 
     /// Uses the copy now if that is safe, and otherwise retries later.
     pub(crate) fn use_copy(&mut self, id: MemberId, copy: Box<Directory>, way: Use, looks: u8) {
-        if !self.faults || looks == 0 {
+        if !self.env.faults || looks == 0 {
             return;
         }
         match way {
-            Use::PutBack if self.may_put_back(id, &copy) => self.put_back(id, *copy),
+            Use::PutBack if self.hosts.may_put_back(id, &copy) => self.put_back(id, *copy),
             Use::Beside if self.beside.is_none() && self.hosts[&id].process.is_some() => self.start_beside(id, *copy),
-            _ => self.at(self.now + LOOK_MICROS, What::UseCopy { id, copy, way, looks: looks - 1 }),
+            _ => self.env.after(LOOK_MICROS, What::UseCopy { id, copy, way, looks: looks - 1 }),
         }
-    }
-
-    fn may_put_back(&self, id: MemberId, copy: &Directory) -> bool {
-        let Some(leader) = self.leader().and_then(|host| host.process.as_ref()) else { return false };
-        let (applied, voters) = (leader.machine.applied().index, leader.machine.conf_state().voters);
-        let mut others = self.hosts.values().filter(|host| !host.removed);
-        self.hosts[&id].process.is_some()
-            && self.may_corrupt(id, 3)
-            && copy.knows(&voters)
-            && others.all(|host| !host.holds_change_after(applied))
-            && self.is_held_without(id, &voters)
-    }
-
-    /// Whether a majority of the voters, not counting this one, has everything that it acknowledged, up to an entry of
-    /// the current term. Then no member can be elected without those entries, or in that term or an earlier one,
-    /// however this member votes. The leader itself may have acknowledged less, if its disk is slower than theirs.
-    fn is_held_without(&self, id: MemberId, voters: &[MemberId]) -> bool {
-        let leader = self.leader().and_then(|host| host.process.as_ref());
-        let Some(status) = leader.map(|process| process.node.status()) else { return false };
-        let (own_last, own_term) = {
-            let log = self.hosts[&id].log.lock();
-            (log.index().last(), log.hard_state().term)
-        };
-        let index = status.commit.max(own_last);
-        let has = |voter: &&MemberId| **voter != id && self.hosts[*voter].has_entry(index, status.term);
-        own_term <= status.term && 2 * voters.iter().filter(has).count() > voters.len()
     }
 
     /// The member is stopped, and started again on the copy.
     pub(crate) fn put_back(&mut self, id: MemberId, copy: Directory) {
-        self.world.counts.add("old copies put back");
+        self.env.count("old copies put back");
         self.with(id, |cluster, host| {
-            host.last_group_fails = None;
-            cluster.crash(host, false);
-            let last = host.log.lock().index().last();
-            cluster.mark(host.id, "has its log up to {} replaced by an old copy", [last, 0, 0]);
-            if host.chance.percent(RETURNS_PERCENT) && host.has_right_disk() {
-                let (copy, way) = (Box::new(host.copy_directory()), Use::PutBack);
-                let at = cluster.now + host.chance.between(AGE_MICROS.start, AGE_MICROS.end);
-                cluster.at(at, What::UseCopy { id, copy, way, looks: LOOKS });
+            host.dir.last_group_fails = None;
+            host.crash(cluster, false);
+            let last = host.dir.log.lock().index().last();
+            cluster.env.mark(host.id, "has its log up to {} replaced by an old copy", [last, 0, 0]);
+            if host.chance.percent(RETURNS_PERCENT) && host.dir.has_right_disk() {
+                let (copy, way) = (Box::new(host.dir.copy_directory()), Use::PutBack);
+                let at = cluster.env.now + host.chance.between(AGE_MICROS.start, AGE_MICROS.end);
+                cluster.env.at(at, What::UseCopy { id, copy, way, looks: LOOKS });
             }
-            host.put_back(copy);
-            (host.dropped, host.is_old_copy) = (last.max(host.dropped), true);
+            host.dir.put_back(copy);
+            (host.dir.dropped, host.dir.is_old_copy) = (last.max(host.dir.dropped), true);
         });
     }
 
     fn start_beside(&mut self, id: MemberId, copy: Directory) {
         let original = &self.hosts[&id];
-        let seed = self.seed ^ self.now;
+        let seed = self.env.seed ^ self.env.now;
         let mut host = Host::new(id, original.seeds.clone(), original.bootstraps, seed, TICK_MICROS);
         host.knows = original.knows;
         host.url = format!("http://copy-of-peer-{id}:2380");
-        host.put_back(copy);
-        self.world.counts.add("copies started beside their original");
-        self.mark(id, "has a copy beside it", [0, 0, 0]);
-        self.start(&mut host);
-        let at = self.now + host.chance.between(BESIDE_MICROS.start, BESIDE_MICROS.end);
-        self.at(at, What::StopCopy { id, boot: host.boot });
+        host.dir.put_back(copy);
+        self.env.count("copies started beside their original");
+        self.env.mark(id, "has a copy beside it", [0, 0, 0]);
+        host.start(self);
+        let at = self.env.now + host.chance.between(BESIDE_MICROS.start, BESIDE_MICROS.end);
+        self.env.at(at, What::StopCopy { id, boot: host.dir.boot });
         self.beside = Some(Box::new(host)).filter(|host| host.process.is_some());
     }
 
@@ -185,19 +164,46 @@ impl Cluster {
     pub(crate) fn is_for_copy(&self, what: &What) -> bool {
         let target = match what {
             What::Deliver { to, boot, .. } => Some((*to, Some(*boot))),
-            what => Cluster::target(what),
+            what => what.target(),
         };
-        self.beside.as_ref().is_some_and(|copy| target == Some((copy.id, Some(copy.boot))))
+        self.beside.as_ref().is_some_and(|copy| target == Some((copy.id, Some(copy.dir.boot))))
     }
 
     /// Processes an event with the copy temporarily substituted for the original.
     pub(crate) fn happen_to_copy(&mut self, what: What) {
         let Some(copy) = self.beside.take() else { return };
         let id = copy.id;
-        let original = self.hosts.insert(id, *copy);
+        let original = self.hosts.insert(copy);
         self.happen(what);
         let copy = self.hosts.remove(&id);
-        self.hosts.extend(original.map(|original| (id, original)));
-        self.beside = copy.filter(|copy| copy.process.is_some()).map(Box::new);
+        original.and_then(|original| self.hosts.insert(original));
+        self.beside = copy.filter(|copy| copy.process.is_some());
+    }
+}
+
+impl Hosts {
+    fn may_put_back(&self, id: MemberId, copy: &Directory) -> bool {
+        let Some(leader) = self.leading() else { return false };
+        let (applied, voters) = (leader.machine.applied().index, leader.machine.conf_state().voters);
+        let mut others = self.present();
+        self[&id].process.is_some()
+            && self.may_corrupt(id, 3)
+            && copy.knows(&voters)
+            && others.all(|host| !host.dir.holds_change_after(applied))
+            && self.is_held_without(id, &voters)
+    }
+
+    /// Whether a majority of the voters, not counting this one, has everything that it acknowledged, up to an entry of
+    /// the current term. Then no member can be elected without those entries, or in that term or an earlier one,
+    /// however this member votes. The leader itself may have acknowledged less, if its disk is slower than theirs.
+    fn is_held_without(&self, id: MemberId, voters: &[MemberId]) -> bool {
+        let Some(status) = self.leading().map(|process| process.node.status()) else { return false };
+        let (own_last, own_term) = {
+            let log = self[&id].dir.log.lock();
+            (log.index().last(), log.hard_state().term)
+        };
+        let index = status.commit.max(own_last);
+        let has = |voter: &&MemberId| **voter != id && self[*voter].dir.has_entry(index, status.term);
+        own_term <= status.term && 2 * voters.iter().filter(has).count() > voters.len()
     }
 }

@@ -13,8 +13,12 @@ use quorate_core::replica::LogReader;
 use quorate_core::startup;
 
 use crate::chance::Chance;
-use crate::cluster::{Cluster, What};
+use crate::cluster::Cluster;
+use crate::data_dir::DataDir;
+use crate::env::Env;
+use crate::event::What;
 use crate::host::{Host, open_machine};
+use crate::hosts::Hosts;
 use crate::log::{Log, SharedLog};
 use crate::loss::LastGroupCorruption;
 use crate::options::Bug;
@@ -24,7 +28,7 @@ const OTHER_AWAY_PERCENT: u64 = 60;
 /// Interval between attempts to remove a member that lost its disk, once the faults have ended.
 const REMOVE_MICROS: u64 = 500_000;
 
-impl Host {
+impl DataDir {
     /// The id of the machine's current disk.
     pub fn disk_id(&self) -> String {
         format!("disk-{}-{}", self.id, self.disks)
@@ -38,19 +42,6 @@ impl Host {
         (self.name, self.database) = (self.take_name(), Memory::default());
         (self.received, self.marked, self.backup, self.alarmed) = (None, Vec::new(), None, None);
         (self.last_group_fails, self.last_group, self.dropped) = (None, LastGroupCorruption::None, 0);
-    }
-
-    /// Whether it knows another member's disk id, and would still know it after a restart.
-    fn has_heard_of_disk(&self, id: MemberId) -> bool {
-        self.has_applied(|known| known.get(id).is_some_and(|known| !known.disk_id.is_empty()))
-    }
-
-    /// Whether the membership that it has applied meets a condition.
-    fn has_applied(&self, is_known: impl Fn(&Membership) -> bool) -> bool {
-        match &self.process {
-            Some(process) => is_known(process.machine.membership()),
-            None => open_machine(&self.database).is_ok_and(|machine| is_known(machine.membership())),
-        }
     }
 
     /// Records the disk ids that are in the log but not applied.
@@ -67,102 +58,123 @@ impl Host {
     }
 }
 
+impl Host {
+    /// Whether it knows another member's disk id, and would still know it after a restart.
+    fn has_heard_of_disk(&self, id: MemberId) -> bool {
+        self.has_applied(|known| known.get(id).is_some_and(|known| !known.disk_id.is_empty()))
+    }
+
+    /// Whether the membership that it has applied meets a condition.
+    fn has_applied(&self, is_known: impl Fn(&Membership) -> bool) -> bool {
+        match &self.process {
+            Some(process) => is_known(process.machine.membership()),
+            None => open_machine(&self.dir.database).is_ok_and(|machine| is_known(machine.membership())),
+        }
+    }
+}
+
 impl Cluster {
     pub(crate) fn lose_disk(&mut self, id: MemberId, chance: &mut Chance) {
-        if !self.may_lose_disk(id) {
+        if !self.hosts.may_lose_disk(id) {
             return;
         }
         let others: Vec<MemberId> =
             self.hosts.values().filter(|host| host.id != id && host.process.is_some()).map(|host| host.id).collect();
         if chance.percent(OTHER_AWAY_PERCENT) && !others.is_empty() {
             let other = chance.pick(&others);
-            self.with(other, |cluster, host| cluster.crash(host, false));
+            self.with(other, |cluster, host| host.crash(cluster, false));
         }
         let seed = chance.next();
         self.with(id, |cluster, host| {
-            cluster.world.counts.add("disks lost");
-            cluster.crash(host, true);
-            host.lose_disk(seed);
+            cluster.env.count("disks lost");
+            host.crash(cluster, true);
+            host.dir.lose_disk(seed);
         });
-    }
-
-    /// Only one disk is lost at a time, and only if the cluster tolerates it: all others are sound and know the disk,
-    /// and no membership change is in progress.
-    fn may_lose_disk(&self, id: MemberId) -> bool {
-        let Some(leader) = self.leader().and_then(|host| host.process.as_ref()) else { return false };
-        let (applied, membership) = (leader.machine.applied().index, leader.machine.membership());
-        let mut others = membership.members().filter(|member| member.id != id);
-        // A member that has not applied the promotion of the third voter still needs the votes of the first two.
-        let knows = |host: &Host| {
-            !host.holds_change_after(applied)
-                && host.has_heard_of_disk(id)
-                && host.has_applied(|known| known.voters() >= 3)
-        };
-        let mut strays = self.hosts.values().filter(|host| !host.removed && membership.get(host.id).is_none());
-        self.hosts[&id].seeds.members().nth(1).is_some()
-            && self.may_corrupt(id, 3)
-            && !self.hosts[&id].holds_change_after(applied)
-            && others.all(|member| member.learner || self.hosts.get(&member.id).is_some_and(knows))
-            && strays.all(|host| host.has_heard_of_disk(id))
     }
 
     /// Asks the peers whether a member with an empty data directory has run before.
     /// `None` if no peer responds.
     pub(crate) fn has_run_before(&self, host: &Host) -> Option<bool> {
-        if matches!(self.options.bug, Some(Bug::AcceptOtherDisk | Bug::EmptyDisk)) {
+        if matches!(self.env.options.bug, Some(Bug::AcceptOtherDisk | Bug::EmptyDisk)) {
             return Some(false);
         }
         let responds = |peer: &&Host| {
-            let is_cut = self.blocked.contains(&(host.id, peer.id)) || self.blocked.contains(&(peer.id, host.id));
+            let is_cut = self.network.is_cut(host.id, peer.id);
             let listed = host.seeds.get(peer.id).is_some_and(|listed| listed.peer_urls.contains(&peer.url));
-            listed && !is_cut && peer.paused_until <= self.now
+            listed && !is_cut && peer.paused_until <= self.env.now
         };
         let known = self.hosts.values().filter(responds).filter_map(|peer| Some(&peer.process.as_ref()?.lines.known));
         let has_been_there = |known: &Membership| {
-            known
-                .get(host.id)
-                .is_some_and(|own| startup::has_run_before(&own.client_urls, known.disk_id(host.id), &host.disk_id()))
+            known.get(host.id).is_some_and(|own| {
+                startup::has_run_before(&own.client_urls, known.disk_id(host.id), &host.dir.disk_id())
+            })
         };
         known.map(has_been_there).reduce(|one, other| one || other)
     }
 
+    /// The operator removes members that lost their disk, even after the faults have ended.
+    pub(crate) fn remove_lost(&mut self) {
+        let Some(id) = self.hosts.values().find(|host| host.dir.lost && !host.removed).map(|host| host.id) else {
+            return;
+        };
+        if let Some(seen) = self.hosts.see() {
+            self.propose_change(&seen, Change::Remove(id));
+        }
+        self.env.after(REMOVE_MICROS, What::RemoveLost);
+    }
+}
+
+impl Hosts {
+    /// Only one disk is lost at a time, and only if the cluster tolerates it: all others are sound and know the disk,
+    /// and no membership change is in progress.
+    fn may_lose_disk(&self, id: MemberId) -> bool {
+        let Some(leader) = self.leading() else { return false };
+        let (applied, membership) = (leader.machine.applied().index, leader.machine.membership());
+        let mut others = membership.members().filter(|member| member.id != id);
+        // A member that has not applied the promotion of the third voter still needs the votes of the first two.
+        let knows = |host: &Host| {
+            !host.dir.holds_change_after(applied)
+                && host.has_heard_of_disk(id)
+                && host.has_applied(|known| known.voters() >= 3)
+        };
+        let mut strays = self.values().filter(|host| !host.removed && membership.get(host.id).is_none());
+        self[&id].seeds.members().nth(1).is_some()
+            && self.may_corrupt(id, 3)
+            && !self[&id].dir.holds_change_after(applied)
+            && others.all(|member| member.learner || self.get(&member.id).is_some_and(knows))
+            && strays.all(|host| host.has_heard_of_disk(id))
+    }
+
+    /// Abandons the run if a change that was decided before a disk loss leaves no quorum of intact disks.
+    pub(crate) fn check_disks_left(&self, env: &mut Env, membership: &Membership) {
+        let is_left = |id: &&MemberId| self.get(id).is_none_or(|host| !host.dir.lost);
+        let has_quorum =
+            |voters: &[MemberId]| voters.is_empty() || 2 * voters.iter().filter(is_left).count() > voters.len();
+        let (configuration, is_any_lost) = (membership.conf_state(), self.values().any(|host| host.dir.lost));
+        if is_any_lost && !(has_quorum(&configuration.voters) && has_quorum(&configuration.outgoing)) {
+            env.mark(0, "too few disks are left: the run is given up", [0, 0, 0]);
+            env.world.give_up();
+        }
+    }
+}
+
+impl Host {
     /// Handles a report that the member had a different disk. If the peers that it asks at startup report this, it
     /// exits. If a peer that it dials does, it exits unless a majority remains without the rejecting peers.
-    pub(crate) fn other_disk(&mut self, host: &mut Host, by: Option<MemberId>) {
-        if !host.lost {
-            return self
-                .world
-                .violate(format!("member {} is refused for its disk, which is the one that it had", host.id));
+    pub(crate) fn other_disk(&mut self, cluster: &mut Cluster, by: Option<MemberId>) {
+        if !self.dir.lost {
+            return cluster
+                .env
+                .violate(format!("member {} is refused for its disk, which is the one that it had", self.id));
         }
-        if let (Some(by), Some(process)) = (by, &mut host.process)
+        if let (Some(by), Some(process)) = (by, &mut self.process)
             && process.lines.continues_without(by)
         {
             return;
         }
-        self.world.counts.add("empty disks refused");
-        self.mark(host.id, "is told that it had another disk, and ends", [0, 0, 0]);
-        self.crash(host, false);
-        host.broken = Some("its disk was lost".to_owned());
-    }
-
-    /// The operator removes members that lost their disk, even after the faults have ended.
-    pub(crate) fn remove_lost(&mut self) {
-        let Some(id) = self.hosts.values().find(|host| host.lost && !host.removed).map(|host| host.id) else { return };
-        if let Some(seen) = self.see() {
-            self.propose_change(&seen, Change::Remove(id));
-        }
-        self.at(self.now + REMOVE_MICROS, What::RemoveLost);
-    }
-
-    /// Abandons the run if a change that was decided before a disk loss leaves no quorum of intact disks.
-    pub(crate) fn check_disks_left(&mut self, membership: &Membership) {
-        let is_left = |id: &&MemberId| self.hosts.get(id).is_none_or(|host| !host.lost);
-        let has_quorum =
-            |voters: &[MemberId]| voters.is_empty() || 2 * voters.iter().filter(is_left).count() > voters.len();
-        let (configuration, is_any_lost) = (membership.conf_state(), self.hosts.values().any(|host| host.lost));
-        if is_any_lost && !(has_quorum(&configuration.voters) && has_quorum(&configuration.outgoing)) {
-            self.mark(0, "too few disks are left: the run is given up", [0, 0, 0]);
-            self.world.give_up();
-        }
+        cluster.env.count("empty disks refused");
+        cluster.env.mark(self.id, "is told that it had another disk, and ends", [0, 0, 0]);
+        self.crash(cluster, false);
+        self.broken = Some("its disk was lost".to_owned());
     }
 }

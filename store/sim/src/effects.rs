@@ -2,168 +2,175 @@
 //! `wal_thread.rs`.
 
 use bytes::{Bytes, BytesMut};
-use quorate_core::log::{Entry, SnapshotMeta};
+use quorate_core::log::SnapshotMeta;
 use quorate_core::node::{Effect, Event};
-use quorate_core::replica::{LogRange, LogReadError, LogReader, Loss, Message, Role};
+use quorate_core::replica::{Loss, Message, Role};
 use quorate_core::wal_format::Persist;
 
-use crate::cluster::{Cluster, What};
+use crate::cluster::Cluster;
+use crate::env::Env;
+use crate::event::What;
 use crate::guard;
-use crate::host::Host;
+use crate::host::{Host, Process};
 use crate::network::Packet;
 use crate::options::Bug;
 use crate::storage::Work;
 
-impl Cluster {
+impl Host {
+    pub(crate) fn notify(&mut self, cluster: &mut Cluster, event: Event) {
+        let Some(process) = &mut self.process else { return };
+        process.events.push(event);
+        self.turn(cluster);
+    }
+
     /// Runs the node until it has no more events to process.
-    pub(crate) fn turn(&mut self, host: &mut Host) {
-        self.note_pause(host);
+    pub(crate) fn turn(&mut self, cluster: &mut Cluster) {
+        self.process.iter_mut().for_each(|process| process.note_pause(cluster.env.now, self.tick_micros));
         loop {
-            let Some(process) = &mut host.process else { return };
+            let Some(process) = &mut self.process else { return };
             let events = std::mem::take(&mut process.events);
             let node = &mut process.node;
-            node.set_clock(self.now.cast_signed(), process.machine.feature_level());
-            let effects =
-                if host.log.lock().is_corrupt() { guard::catch(|| node.turn(events)) } else { Ok(node.turn(events)) };
+            node.set_clock(cluster.env.now.cast_signed(), process.machine.feature_level());
+            let effects = if self.dir.log.lock().is_corrupt() {
+                guard::catch(|| node.turn(events))
+            } else {
+                Ok(node.turn(events))
+            };
             let effects = match effects {
                 Ok(effects) => effects,
-                Err(message) => return self.stop_on_corruption(host, &message),
+                Err(message) => return self.stop_on_corruption(cluster, &message),
             };
             for effect in effects {
-                if self.crash_point(host) {
+                if self.crash_point(cluster) {
                     return;
                 }
-                self.perform(host, effect);
-                if host.process.is_none() || self.world.violation.is_some() {
+                self.perform(cluster, effect);
+                if self.process.is_none() || cluster.env.world.violation.is_some() {
                     return;
                 }
             }
-            let Some(process) = &host.process else { return };
+            let Some(process) = &self.process else { return };
             if process.events.is_empty() {
                 break;
             }
         }
-        let Some(process) = &host.process else { return };
+        let Some(process) = &mut self.process else { return };
         let status = process.node.status();
         if status.role == Role::Leader {
-            self.world.leads(host.id, status.term);
-            let own = process.machine.membership().get(host.id);
+            cluster.env.world.leads(self.id, status.term);
+            let own = process.machine.membership().get(self.id);
             if own.is_some_and(|member| member.learner) {
-                self.world.violate(format!("member {} leads as a learner", host.id));
+                cluster.env.violate(format!("member {} leads as a learner", self.id));
             }
         }
-        self.notify_lessor(host);
+        process.notify_lessor(&mut cluster.env);
     }
 
     /// Crashes the process, because Raft cannot continue when a log entry is unreadable.
-    fn stop_on_corruption(&mut self, host: &mut Host, message: &str) {
+    fn stop_on_corruption(&mut self, cluster: &mut Cluster, message: &str) {
         if !message.contains("cannot be read") {
-            return self.world.violate(format!("member {}: an assertion failed: {message}", host.id));
+            return cluster.env.violate(format!("member {}: an assertion failed: {message}", self.id));
         }
-        self.world.counts.add("damaged entries met while running");
-        self.mark(host.id, "meets a damaged entry", [0, 0, 0]);
-        self.crash(host, false);
+        cluster.env.count("damaged entries met while running");
+        cluster.env.mark(self.id, "meets a damaged entry", [0, 0, 0]);
+        self.crash(cluster, false);
     }
 
     /// Returns whether the process died here.
-    pub(crate) fn crash_point(&mut self, host: &mut Host) -> bool {
-        let Some((left, power)) = host.crash_in else { return false };
+    pub(crate) fn crash_point(&mut self, cluster: &mut Cluster) -> bool {
+        let Some((left, power)) = self.crash_in else { return false };
         if left > 0 {
-            host.crash_in = Some((left - 1, power));
+            self.crash_in = Some((left - 1, power));
             return false;
         }
-        self.world.counts.add("crashes between two effects");
-        self.crash(host, power);
+        cluster.env.count("crashes between two effects");
+        self.crash(cluster, power);
         true
     }
 
-    fn perform(&mut self, host: &mut Host, effect: Effect) {
+    fn perform(&mut self, cluster: &mut Cluster, effect: Effect) {
+        let Some(process) = &mut self.process else { return };
         match effect {
             Effect::Send(message) => match message.snapshot() {
-                Some(meta) => self.send_snapshot(host, &message, &meta),
+                Some(meta) => process.send_snapshot(cluster, &message, &meta),
                 None => {
                     let mut bytes = encode(&message);
-                    if self.options.bug == Some(Bug::ReuseContext)
-                        && let Some(process) = &mut host.process
-                    {
+                    if cluster.env.has(Bug::ReuseContext) {
                         bytes = process.contexts.outgoing(bytes);
                     }
-                    self.post(host, message.to(), Packet::Raft(bytes));
+                    process.lines.post(cluster, message.to(), Packet::Raft(bytes));
                 }
             },
             Effect::Forward { to, sequence, term, proposals } => {
-                if self.options.bug == Some(Bug::ForwardTwice)
-                    && host.chance.percent(20)
-                    && let Some(process) = &mut host.process
-                {
+                if cluster.env.has(Bug::ForwardTwice) && self.chance.percent(20) {
                     process.events.extend(proposals.iter().cloned().map(Event::Propose));
                 }
-                let (boot, proposals) = (host.boot, self.keep_wanted(host, proposals));
-                self.post(host, to, Packet::Forward { boot, sequence, term, proposals });
+                let (boot, proposals) = (self.dir.boot, process.keep_wanted(cluster, proposals));
+                process.lines.post(cluster, to, Packet::Forward { boot, sequence, term, proposals });
             }
-            Effect::Refuse { to, proposals } => self.post(host, to, Packet::Reject { proposals }),
+            Effect::Refuse { to, proposals } => process.lines.post(cluster, to, Packet::Reject { proposals }),
             Effect::Persist { number, hard_state, entries, snapshot } => {
-                self.note(host.id, "persists {} with {} entries", [number, entries.len() as u64, 0]);
+                cluster.env.note(self.id, "persists {} with {} entries", [number, entries.len() as u64, 0]);
                 match snapshot {
-                    Some(meta) => self.install(host, number, meta, hard_state, &entries),
+                    Some(meta) => self.install(cluster, number, meta, hard_state, &entries),
                     None => {
-                        self.judge_proposed(host, &entries);
-                        self.persist(host, Persist { number, hard_state, entries });
+                        process.judge_proposed(&mut cluster.env, &entries);
+                        self.persist(cluster, Persist { number, hard_state, entries });
                     }
                 }
             }
-            Effect::Apply(entries) => self.hand_to_storage(host, Work::Apply(entries)),
+            Effect::Apply(entries) => self.hand_to_storage(cluster, Work::Apply(entries)),
             Effect::ApplyChange { entry, payload } => {
-                self.hand_to_storage(host, Work::ApplyChange { entry, payload });
+                self.hand_to_storage(cluster, Work::ApplyChange { entry, payload });
             }
             Effect::ReadReady { token, index, term, leads } => {
-                self.confirm_reads(host, token, index, leads.then_some(term));
+                self.confirm_reads(cluster, token, index, leads.then_some(term));
             }
-            Effect::Overloaded(id) => self.world.violate(format!("{id:?} refused, the queue is far from full")),
-            Effect::ReadLog(range) => self.read_log_for_follower(host, range),
-            Effect::CutLog { below, wanted_from } => self.cut_log(host, below, wanted_from),
+            Effect::Overloaded(id) => cluster.env.violate(format!("{id:?} refused, the queue is far from full")),
+            Effect::ReadLog(range) => {
+                // The entries are read at a random one of two moments: now, or when the result is delivered.
+                cluster.env.count("old entries read for followers");
+                let read = self.chance.percent(50).then(|| self.dir.read_log(range));
+                cluster.env.after(
+                    self.chance.between(100, 30_000),
+                    What::LogRead { id: self.id, boot: process.boot, range, read },
+                );
+            }
+            Effect::CutLog { below, wanted_from } => process.cut_log(&mut cluster.env, &self.dir, below, wanted_from),
             Effect::BuildSnapshot => {
-                let at = self.now + host.chance.between(5_000, 200_000);
-                self.at(at, What::SnapshotBuilt { id: host.id, boot: host.boot });
+                cluster.env.after(
+                    self.chance.between(5_000, 200_000),
+                    What::SnapshotBuilt { id: self.id, boot: self.dir.boot },
+                );
             }
-            Effect::DropSnapshot => {
-                if let Some(process) = &mut host.process {
-                    process.built = None;
-                }
-            }
-            Effect::Flush => self.flush(host),
-            Effect::End(_) if self.options.bug == Some(Bug::IgnoreLoss) => {}
-            Effect::End(Loss::Others { .. }) if self.options.bug == Some(Bug::IgnoreForgotten) => {}
-            Effect::End(loss) => self.end_on_loss(host, &loss),
-        }
-    }
-
-    /// Reads the entries at a random one of two moments: now, or when the result is delivered.
-    fn read_log_for_follower(&mut self, host: &mut Host, range: LogRange) {
-        self.world.counts.add("old entries read for followers");
-        let read = host.chance.percent(50).then(|| read_log(host, range));
-        let at = self.now + host.chance.between(100, 30_000);
-        self.at(at, What::LogRead { id: host.id, boot: host.boot, range, read });
-    }
-
-    fn send_snapshot(&mut self, host: &mut Host, message: &Message, meta: &SnapshotMeta) {
-        let to = message.to();
-        let built = host.process.as_ref().and_then(|process| process.built.clone());
-        match built.filter(|(built, _)| built.index == meta.index) {
-            Some((meta, rows)) => {
-                let packet = Packet::Snapshot { boot: host.boot, message: encode(message), meta, rows: Box::new(rows) };
-                self.post(host, to, packet);
-            }
-            None => {
-                self.at(self.now + 1_000, What::SnapshotSent { id: host.id, boot: host.boot, to, installed: false })
-            }
+            Effect::DropSnapshot => process.built = None,
+            Effect::Flush => process.flush(&mut cluster.env, &self.dir, &mut self.chance),
+            Effect::End(_) if cluster.env.has(Bug::IgnoreLoss) => {}
+            Effect::End(Loss::Others { .. }) if cluster.env.has(Bug::IgnoreForgotten) => {}
+            Effect::End(loss) => self.end_on_loss(cluster, &loss),
         }
     }
 }
 
-/// Reads log entries for a follower.
-pub(crate) fn read_log(host: &Host, range: LogRange) -> Result<Vec<Entry>, LogReadError> {
-    host.log.entries(range.low, range.high, range.bytes_max)
+impl Process {
+    pub(crate) fn snapshot_built(&mut self, env: &Env) {
+        let (applied, conf_state) = (self.machine.applied(), self.machine.conf_state());
+        let meta = SnapshotMeta { index: applied.index, term: applied.term, conf_state };
+        self.built = Some((meta.clone(), self.live.clone()));
+        env.note(self.id, "built a snapshot at {}", [meta.index, 0, 0]);
+        self.events.push(Event::SnapshotBuilt { meta });
+    }
+
+    fn send_snapshot(&mut self, cluster: &mut Cluster, message: &Message, meta: &SnapshotMeta) {
+        let to = message.to();
+        match self.built.clone().filter(|(built, _)| built.index == meta.index) {
+            Some((meta, rows)) => {
+                let packet = Packet::Snapshot { boot: self.boot, message: encode(message), meta, rows: Box::new(rows) };
+                self.lines.post(cluster, to, packet);
+            }
+            None => cluster.env.after(1_000, What::SnapshotSent { id: self.id, boot: self.boot, to, installed: false }),
+        }
+    }
 }
 
 fn encode(message: &Message) -> Bytes {

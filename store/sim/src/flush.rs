@@ -7,8 +7,11 @@ use quorate_core::memory::Memory;
 use quorate_core::node::Event;
 use quorate_core::wal_format::Cut;
 
-use crate::cluster::{Cluster, What};
-use crate::host::{Host, Process};
+use crate::chance::Chance;
+use crate::data_dir::DataDir;
+use crate::env::Env;
+use crate::event::What;
+use crate::host::Process;
 use crate::options::Bug;
 
 /// A flush in progress.
@@ -22,64 +25,60 @@ pub struct Flushing {
     applied: Index,
 }
 
-impl Cluster {
-    pub(crate) fn flush(&mut self, host: &mut Host) {
-        let Some(process) = &mut host.process else { return };
-        if std::mem::replace(&mut process.flushing, true) {
-            return self.world.violate(format!("member {} is to flush while a flush is under way", host.id));
+impl Process {
+    pub(crate) fn flush(&mut self, env: &mut Env, dir: &DataDir, chance: &mut Chance) {
+        if std::mem::replace(&mut self.flushing, true) {
+            return env.violate(format!("member {} is to flush while a flush is under way", self.id));
         }
-        if process.halted {
-            return self.world.violate(format!("member {} is to flush although its rows are damaged", host.id));
+        if self.halted {
+            return env.violate(format!("member {} is to flush although its rows are damaged", self.id));
         }
-        process.flush_waits = true;
-        self.begin_flush(host);
+        self.flush_waits = true;
+        self.begin_flush(env, dir, chance);
     }
 
     /// Starts the pending flush, if the disk has free space.
-    pub(crate) fn begin_flush(&mut self, host: &mut Host) {
-        let Some(process) = &mut host.process else { return };
-        if !process.flush_waits || host.log.lock().is_full() {
+    pub(crate) fn begin_flush(&mut self, env: &mut Env, dir: &DataDir, chance: &mut Chance) {
+        if !self.flush_waits || dir.log.lock().is_full() {
             return;
         }
-        process.flush_waits = false;
-        let applied = process.machine.applied().index;
-        let flushing = Flushing { name: host.name.clone(), batches: process.unflushed.len(), applied };
-        let at = self.now + host.chance.between(2_000, 50_000);
-        self.at(at, What::Flushed { id: host.id, boot: host.boot, flushing });
+        self.flush_waits = false;
+        let applied = self.machine.applied().index;
+        let flushing = Flushing { name: dir.name.clone(), batches: self.unflushed.len(), applied };
+        let at = env.now + chance.between(2_000, 50_000);
+        env.at(at, What::Flushed { id: self.id, boot: self.boot, flushing });
     }
 
-    pub(crate) fn flushed(&mut self, host: &mut Host, flushing: Flushing) {
-        let Some(process) = &mut host.process else { return };
-        process.flushing = false;
-        let keep_entries = self.keep_entries;
+    pub(crate) fn flushed(&mut self, env: &Env, dir: &mut DataDir, flushing: Flushing) {
+        self.flushing = false;
+        let keep_entries = env.keep_entries;
         let Flushing { name, batches, applied } = flushing;
-        if name != host.name {
+        if name != dir.name {
             // A snapshot replaced the database during the flush. In the server, the old database still completes its
             // flush.
-            process.events.push(Event::Flushed { applied, keep_entries });
+            self.events.push(Event::Flushed { applied, keep_entries });
             return;
         }
-        for batch in process.unflushed.drain(..batches) {
-            host.database.write(&batch);
+        for batch in self.unflushed.drain(..batches) {
+            dir.database.write(&batch);
         }
-        if self.options.bug == Some(Bug::FlushApart) {
-            flush_meta_alone(process, &mut host.database);
+        if env.has(Bug::FlushApart) {
+            flush_meta_alone(self, &mut dir.database);
         }
-        let applied = AppliedIndex::load(&host.database).map_or(0, |applied| applied.index);
-        process.events.push(Event::Flushed { applied, keep_entries });
+        let applied = AppliedIndex::load(&dir.database).map_or(0, |applied| applied.index);
+        self.events.push(Event::Flushed { applied, keep_entries });
     }
 
     /// Truncates the log. Half of all members have enough space to keep the entries that followers may still need.
-    pub(crate) fn cut_log(&mut self, host: &mut Host, below: Index, wanted_from: Index) {
-        let keep_wanted_bytes = if (self.seed ^ host.id) & 2 == 0 { u64::MAX } else { 0 };
-        let Some(process) = &mut host.process else { return };
-        let mut log = host.log.lock();
+    pub(crate) fn cut_log(&mut self, env: &mut Env, dir: &DataDir, below: Index, wanted_from: Index) {
+        let keep_wanted_bytes = if (env.seed ^ self.id) & 2 == 0 { u64::MAX } else { 0 };
+        let mut log = dir.log.lock();
         let before = log.index().first();
         let first = log.cut(Cut { below, wanted_from, keep_bytes: 0, keep_wanted_bytes });
         if first > before {
-            self.world.counts.add("logs cut");
+            env.count("logs cut");
         }
-        process.events.push(Event::LogCut { first });
+        self.events.push(Event::LogCut { first });
     }
 }
 

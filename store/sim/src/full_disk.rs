@@ -9,12 +9,14 @@ use quorate_core::alarms;
 use quorate_core::command::Request;
 use quorate_core::full_disk::{self, DISARM_RETRY, OwnAlarm, POLL_INTERVAL};
 use quorate_core::log::MemberId;
-use quorate_core::membership::{DiskSpaceReport, PeerSpacePoll, ResponderState};
+use quorate_core::membership::{PeerSpacePoll, ResponderState};
 use quorate_core::node::Event;
 use quorate_core::replica::Role;
 
 use crate::cluster::Cluster;
-use crate::host::{Host, Process};
+use crate::data_dir::DataDir;
+use crate::env::Env;
+use crate::host::Process;
 use crate::leases::propose;
 use crate::network::Packet;
 use crate::options::Bug;
@@ -29,7 +31,7 @@ const REPORTED_MICROS: u64 = 6_000_000;
 /// The full-disk state of a process. Reset whenever its disk has free space again.
 #[derive(Debug, Default)]
 pub struct FullDisk {
-    others: PeerSpacePoll,
+    pub others: PeerSpacePoll,
     asked_ms: Option<u64>,
     left_behind: bool,
     may_lead: bool,
@@ -37,138 +39,127 @@ pub struct FullDisk {
     pub rejects_growth: bool,
 }
 
-impl Host {
-    fn own_alarm(&self, now: u64) -> Option<OwnAlarm> {
-        let Process { disk, machine, .. } = self.process.as_deref()?;
-        Some(OwnAlarm {
-            is_stuck: disk.is_stuck,
-            is_applied: machine.alarms().lacks_space(self.id),
-            is_reported: disk.others.know_alarm(),
-            is_in_flight: self.alarmed.is_some_and(|at| now < at + MAY_COME_MICROS),
-        })
-    }
-
+impl DataDir {
     /// Whether the database rejects writes until the disk has free space.
     pub fn database_is_full(&self) -> bool {
         self.takes_nothing && self.log.lock().is_full()
     }
 }
 
-impl Cluster {
+impl Process {
+    fn own_alarm(&self, dir: &DataDir, now: u64) -> OwnAlarm {
+        OwnAlarm {
+            is_stuck: self.disk.is_stuck,
+            is_applied: self.machine.alarms().lacks_space(self.id),
+            is_reported: self.disk.others.know_alarm(),
+            is_in_flight: dir.alarmed.is_some_and(|at| now < at + MAY_COME_MICROS),
+        }
+    }
+
     /// Checks for a full disk. Called on every tick.
-    pub(crate) fn watch_disk(&mut self, host: &mut Host) {
-        if !self.falls_behind {
+    pub(crate) fn watch_disk(&mut self, cluster: &mut Cluster, dir: &mut DataDir) {
+        if !cluster.env.falls_behind {
             return;
         }
-        if !host.log.lock().is_full() {
-            return self.disarm_alarm(host);
+        if !dir.log.lock().is_full() {
+            return self.disarm_alarm(&cluster.env, dir);
         }
-        let database_is_full = host.database_is_full();
-        let Some(process) = &mut host.process else { return };
-        let now_ms = process.lessor.now_ms(self.now);
-        let is_due = process.disk.asked_ms.is_none_or(|at| now_ms >= at + POLL_INTERVAL.as_millis() as u64);
-        let status = process.node.status();
+        let database_is_full = dir.database_is_full();
+        let now_ms = self.lessor.now_ms(cluster.env.now);
+        let is_due = self.disk.asked_ms.is_none_or(|at| now_ms >= at + POLL_INTERVAL.as_millis() as u64);
+        let status = self.node.status();
         let may_poll = full_disk::may_poll(&status);
         if !may_poll {
-            (process.disk.others, process.disk.asked_ms) = (PeerSpacePoll::default(), None);
+            (self.disk.others, self.disk.asked_ms) = (PeerSpacePoll::default(), None);
         } else if is_due {
-            let voters: Vec<MemberId> = process.lines.known.voter_ids().collect();
-            process.disk.asked_ms = Some(now_ms);
-            process.disk.others.asked(voters.iter().copied());
-            let (id, boot) = (host.id, host.boot);
+            let voters: Vec<MemberId> = self.lines.known.voter_ids().collect();
+            self.disk.asked_ms = Some(now_ms);
+            self.disk.others.asked(voters.iter().copied());
+            let (id, boot) = (self.id, self.boot);
             for to in voters.into_iter().filter(|to| *to != id) {
-                self.post(host, to, Packet::AskFreeSpace { boot });
+                self.lines.post(cluster, to, Packet::AskFreeSpace { boot });
             }
         }
-        let Some(process) = &mut host.process else { return };
-        let others_continue = match self.options.bug {
+        let others_continue = match cluster.env.options.bug {
             Some(Bug::AlarmAlone) => Some(false),
-            _ => process.disk.others.go_on(&process.lines.known, host.id),
+            _ => self.disk.others.go_on(&self.lines.known, self.id),
         };
-        let log_waits = !process.jobs.is_empty() && process.syncing.is_none();
-        let is_stuck = full_disk::is_stuck(log_waits, database_is_full && process.held.is_some(), &status);
-        process.disk.is_stuck = is_stuck;
-        process.disk.rejects_growth = full_disk::rejects_growth(is_stuck, database_is_full, others_continue);
+        let log_waits = !self.jobs.is_empty() && self.syncing.is_none();
+        let is_stuck = full_disk::is_stuck(log_waits, database_is_full && self.held.is_some(), &status);
+        self.disk.is_stuck = is_stuck;
+        self.disk.rejects_growth = full_disk::rejects_growth(is_stuck, database_is_full, others_continue);
         let needs_alarm = others_continue.filter(|_| may_poll).map(|others_continue| !others_continue);
-        let may_lead = full_disk::may_lead(process.disk.may_lead, is_stuck, needs_alarm);
-        if std::mem::replace(&mut process.disk.may_lead, may_lead) != may_lead {
-            process.events.push(Event::MayLead { may_lead });
+        let may_lead = full_disk::may_lead(self.disk.may_lead, is_stuck, needs_alarm);
+        if std::mem::replace(&mut self.disk.may_lead, may_lead) != may_lead {
+            self.events.push(Event::MayLead { may_lead });
         }
-        let left_behind = full_disk::is_left_behind(process.disk.left_behind, is_stuck, others_continue);
-        if std::mem::replace(&mut process.disk.left_behind, left_behind) != left_behind {
-            process.events.push(Event::LeftBehind { left_behind });
+        let left_behind = full_disk::is_left_behind(self.disk.left_behind, is_stuck, others_continue);
+        if std::mem::replace(&mut self.disk.left_behind, left_behind) != left_behind {
+            self.events.push(Event::LeftBehind { left_behind });
             if left_behind {
-                self.world.counts.add("members left behind by a full disk");
-                self.mark(host.id, "is left behind until its disk has room", [0, 0, 0]);
+                cluster.env.count("members left behind by a full disk");
+                cluster.env.mark(self.id, "is left behind until its disk has room", [0, 0, 0]);
             }
         }
         match needs_alarm {
-            Some(true) => self.alarm_for_disk(host),
-            Some(false) => self.disarm_alarm(host),
+            Some(true) => self.alarm_for_disk(cluster, dir),
+            Some(false) => self.disarm_alarm(&cluster.env, dir),
             None => {}
         }
     }
 
-    fn alarm_for_disk(&mut self, host: &mut Host) {
-        let Some(process) = &host.process else { return };
-        if !host.own_alarm(self.now).is_some_and(OwnAlarm::should_raise) {
+    fn alarm_for_disk(&mut self, cluster: &mut Cluster, dir: &mut DataDir) {
+        if !self.own_alarm(dir, cluster.env.now).should_raise() {
             return;
         }
-        if self.others_reported_free_space(host, process) {
-            self.world.violate(format!("member {} raises NOSPACE for its disk, and the others go on", host.id));
+        if self.others_reported_free_space(cluster) {
+            cluster.env.violate(format!("member {} raises NOSPACE for its disk, and the others go on", self.id));
         }
-        host.alarmed = Some(self.now);
-        self.world.counts.add("alarms for full disks");
-        self.propose_no_space(host);
+        dir.alarmed = Some(cluster.env.now);
+        cluster.env.count("alarms for full disks");
+        self.propose_no_space(&mut cluster.env);
     }
 
     /// Whether a majority without this member has had free space for a while. Always false in runs with other kinds of
     /// faults.
-    fn others_reported_free_space(&self, host: &Host, process: &Process) -> bool {
+    fn others_reported_free_space(&self, cluster: &Cluster) -> bool {
         let has_reported = |id: &MemberId| {
-            let other = self.hosts.get(id).filter(|other| other.process.is_some() && !other.log.lock().is_full());
-            other.is_some_and(|other| self.now >= other.has_free_space_since + REPORTED_MICROS)
+            let other =
+                cluster.hosts.get(id).filter(|other| other.process.is_some() && !other.dir.log.lock().is_full());
+            other.is_some_and(|other| cluster.env.now >= other.dir.has_free_space_since + REPORTED_MICROS)
         };
-        let membership = &process.lines.known;
+        let membership = &self.lines.known;
         let silent: BTreeSet<MemberId> =
-            membership.voter_ids().filter(|id| *id == host.id || !has_reported(id)).collect();
+            membership.voter_ids().filter(|id| *id == self.id || !has_reported(id)).collect();
         let is_harmless = |kind: &Kind| matches!(kind, Kind::FullDisk | Kind::HandOver);
-        self.options.kinds.iter().all(is_harmless) && membership.can_do_without(&silent)
+        cluster.env.options.kinds.iter().all(is_harmless) && membership.can_do_without(&silent)
     }
 
     /// Disarms this member's alarm, unless the quota would raise it again immediately.
-    fn disarm_alarm(&mut self, host: &mut Host) {
-        let Some(alarm) = host.alarmed.and_then(|_| host.own_alarm(self.now)) else { return };
-        let Some(process) = &mut host.process else { return };
-        if !process.readiness.is_open() {
+    fn disarm_alarm(&mut self, env: &Env, dir: &mut DataDir) {
+        let Some(alarm) = dir.alarmed.map(|_| self.own_alarm(dir, env.now)) else { return };
+        if !self.readiness.is_open() {
             return;
         }
-        let now_ms = process.lessor.now_ms(self.now);
-        let quota = self.world.quota_bytes.map(|quota| quota - quota_cut_bytes(host.id));
-        if !alarm.should_disarm(process.machine.size_in_use_bytes(), quota) {
-            host.alarmed = None;
-        } else if process.asked_back_ms.is_none_or(|at| now_ms >= at + DISARM_RETRY.as_millis() as u64) {
-            process.asked_back_ms = Some(now_ms);
-            propose(process, host.id, Request::Alarm(alarms::request(AlarmType::Nospace, host.id, false)));
+        let now_ms = self.lessor.now_ms(env.now);
+        let quota = env.world.quota_bytes.map(|quota| quota - quota_cut_bytes(self.id));
+        if !alarm.should_disarm(self.machine.size_in_use_bytes(), quota) {
+            dir.alarmed = None;
+        } else if self.asked_back_ms.is_none_or(|at| now_ms >= at + DISARM_RETRY.as_millis() as u64) {
+            self.asked_back_ms = Some(now_ms);
+            propose(self, Request::Alarm(alarms::request(AlarmType::Nospace, self.id, false)));
         }
     }
 
     /// Responds to a query from a member whose disk is full.
-    pub(crate) fn report_free_space(&mut self, host: &mut Host, to: MemberId, boot: u64) {
-        let is_full = host.log.lock().is_full();
-        let Some(process) = &mut host.process else { return };
-        let (now_ms, leads) = (process.lessor.now_ms(self.now), process.node.status().role == Role::Leader);
-        let hears = leads.then(|| process.node.hears());
-        let alarm_raised = process.machine.alarms().lacks_space(to);
-        let membership = &process.lines.known;
+    pub(crate) fn report_free_space(&mut self, cluster: &mut Cluster, dir: &DataDir, to: MemberId, boot: u64) {
+        let is_full = dir.log.lock().is_full();
+        let (now_ms, leads) = (self.lessor.now_ms(cluster.env.now), self.node.status().role == Role::Leader);
+        let hears = leads.then(|| self.node.hears());
+        let alarm_raised = self.machine.alarms().lacks_space(to);
+        let membership = &self.lines.known;
         let this = ResponderState { is_full, is_fenced: false, alarm_raised, membership, hears: hears.as_ref() };
-        let report = process.space_responder.answer(now_ms, to, this);
-        self.post(host, to, Packet::FreeSpace { boot, report });
-    }
-
-    /// Receives a response to such a query.
-    pub(crate) fn receive_free_space(&mut self, host: &mut Host, from: MemberId, report: DiskSpaceReport) {
-        let Some(process) = &mut host.process else { return };
-        process.disk.others.answered(from, report);
+        let report = self.space_responder.answer(now_ms, to, this);
+        self.lines.post(cluster, to, Packet::FreeSpace { boot, report });
     }
 }

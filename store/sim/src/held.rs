@@ -11,7 +11,10 @@ use quorate_core::backend::WriteBatch;
 use quorate_core::log::Entry;
 use quorate_core::node::Event;
 
+use crate::chance::Chance;
 use crate::cluster::Cluster;
+use crate::data_dir::DataDir;
+use crate::env::Env;
 use crate::host::{Host, Process, open_machine};
 use crate::options::Bug;
 use crate::storage::Work;
@@ -48,41 +51,41 @@ impl Held {
     }
 }
 
-impl Cluster {
-    pub(crate) fn hold(&mut self, host: &mut Host, mut held: Held) {
-        let Some(process) = &mut host.process else { return };
+impl Host {
+    pub(crate) fn hold(&mut self, cluster: &mut Cluster, mut held: Held) {
+        let Some(process) = &mut self.process else { return };
         process.unflushed.extend(held.parts.iter().cloned());
         let is_in_parts = !held.parts.is_empty();
         if is_in_parts {
-            self.world.counts.add("requests written in parts");
+            cluster.env.count("requests written in parts");
         }
-        if self.options.bug == Some(Bug::ShowParts) {
+        if cluster.env.has(Bug::ShowParts) {
             held.parts.iter().for_each(|part| process.live.write(part));
         }
         let percent = if is_in_parts { IN_PARTS_HELD_PERCENT } else { HELD_PERCENT };
-        if self.faults && self.falls_behind && host.chance.percent(percent) {
-            held.due = self.now + host.chance.between(HELD_MICROS.start, HELD_MICROS.end);
+        if cluster.env.faults && cluster.env.falls_behind && self.chance.percent(percent) {
+            held.due = cluster.env.now + self.chance.between(HELD_MICROS.start, HELD_MICROS.end);
         }
-        self.try_held(host, held);
-        if host.process.as_ref().is_some_and(|process| process.held.is_some()) {
-            self.world.counts.add("batches held");
+        self.try_held(cluster, held);
+        if self.process.as_ref().is_some_and(|process| process.held.is_some()) {
+            cluster.env.count("batches held");
         }
     }
 
     /// Retries the held batch, unless a snapshot is waiting to replace the database.
-    pub(crate) fn retry_held(&mut self, host: &mut Host, held: Held) {
-        let Some(process) = &host.process else { return };
+    pub(crate) fn retry_held(&mut self, cluster: &mut Cluster, held: Held) {
+        let Some(process) = &self.process else { return };
         if process.work.iter().any(|work| matches!(work, Work::Reopen { .. })) {
-            return self.give_back(host, held);
+            return self.give_back(cluster, held);
         }
-        self.try_held(host, held);
+        self.try_held(cluster, held);
     }
 
     /// Writes the held batch, unless the database is still blocked.
-    fn try_held(&mut self, host: &mut Host, held: Held) {
-        let is_full = host.database_is_full();
-        let Some(process) = &mut host.process else { return };
-        if is_full || self.now < held.due {
+    fn try_held(&mut self, cluster: &mut Cluster, held: Held) {
+        let is_full = self.dir.database_is_full();
+        let Some(process) = &mut self.process else { return };
+        if is_full || cluster.env.now < held.due {
             process.held = Some(Box::new(held));
             return;
         }
@@ -90,39 +93,43 @@ impl Cluster {
         let before = std::mem::replace(&mut process.machine, machine);
         parts.iter().for_each(|part| process.live.write(part));
         match (change, entries.pop()) {
-            (Some(payload), Some(entry)) => self.change_applied(host, &entry, (before.membership(), payload), applied),
-            _ => self.applied(host, applied),
+            (Some(payload), Some(entry)) => {
+                self.change_applied(cluster, &entry, (before.membership(), payload), applied)
+            }
+            _ => self.applied(cluster, applied),
         }
     }
 
     /// Drops the held batch and returns its entries to the node.
-    fn give_back(&mut self, host: &mut Host, held: Held) {
+    fn give_back(&mut self, cluster: &mut Cluster, held: Held) {
         let Held { parts, applied, entries, .. } = held;
-        self.world.counts.add("held batches given back");
-        self.mark(host.id, "gives back {} entries that its database did not take", [entries.len() as u64, 0, 0]);
-        let Some(process) = &mut host.process else { return };
+        cluster.env.count("held batches given back");
+        cluster.env.mark(self.id, "gives back {} entries that its database did not take", [entries.len() as u64, 0, 0]);
+        let Some(process) = &mut self.process else { return };
         // Like the server, which finds the parts in its database.
         let mut rows = process.live.clone();
         parts.iter().for_each(|part| rows.write(part));
         match open_machine(&rows) {
             Ok(machine) => process.machine = machine,
-            Err(error) => return self.fail(host, &format!("cannot give entries back: {error}")),
+            Err(error) => return self.fail(cluster, &format!("cannot give entries back: {error}")),
         }
-        if self.options.bug == Some(Bug::KeepHeld) {
-            host.marked.iter_mut().for_each(|marked| marked.rows.write(&applied.batch));
+        if cluster.env.has(Bug::KeepHeld) {
+            self.dir.marked.iter_mut().for_each(|marked| marked.rows.write(&applied.batch));
         }
         process.events.push(Event::CannotApply { entries });
     }
+}
 
+impl Process {
     /// After a crash in the middle of a request, makes a random prefix of its parts durable.
-    pub(crate) fn flush_some(&mut self, host: &mut Host, process: &Process) {
-        let parts = process.held.as_ref().map_or(0, |held| held.parts.len());
-        if parts == 0 || !host.chance.percent(FLUSHED_PERCENT) {
+    pub(crate) fn flush_some(&self, env: &mut Env, dir: &mut DataDir, chance: &mut Chance) {
+        let parts = self.held.as_ref().map_or(0, |held| held.parts.len());
+        if parts == 0 || !chance.percent(FLUSHED_PERCENT) {
             return;
         }
-        let lost = host.chance.between(0, parts as u64) as usize;
-        let flushed = process.unflushed.len().saturating_sub(lost);
-        process.unflushed[..flushed].iter().for_each(|batch| host.database.write(batch));
-        self.world.counts.add("members that ended in the middle of a request");
+        let lost = chance.between(0, parts as u64) as usize;
+        let flushed = self.unflushed.len().saturating_sub(lost);
+        self.unflushed[..flushed].iter().for_each(|batch| dir.database.write(batch));
+        env.count("members that ended in the middle of a request");
     }
 }

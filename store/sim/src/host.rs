@@ -1,4 +1,4 @@
-//! One simulated machine: a disk that survives crashes, and a process that does not. Startup follows the server's
+//! One simulated machine: a data directory that survives crashes, and a process that does not. Startup follows the server's
 //! `member/open.rs` and `storage/snapshot/start.rs`.
 
 use std::collections::{BTreeMap, VecDeque};
@@ -17,14 +17,12 @@ use quorate_core::wal_format::Persist;
 use crate::chance::Chance;
 use crate::connections::Lines;
 use crate::contexts::Contexts;
-use crate::copies::Directory;
 use crate::counting::Counting;
+use crate::data_dir::DataDir;
 use crate::full_disk::FullDisk;
 use crate::held::Held;
 use crate::integrity::{HASHED_EVERY, Integrity};
 use crate::leases::Lessor;
-use crate::log::{Log, SharedLog};
-use crate::loss::LastGroupCorruption;
 use crate::parts;
 use crate::readiness::Readiness;
 use crate::storage::Work;
@@ -47,38 +45,17 @@ fn window(seed: u64) -> Window {
 const CORRUPTED_FAMILIES: [Family; 6] =
     [Family::Keys, Family::Keys, Family::Keys, Family::Values, Family::Log, Family::Meta];
 
-/// A snapshot that was received completely.
-#[derive(Clone)]
-pub struct Received {
-    pub name: String,
-    pub meta: SnapshotMeta,
-    pub rows: Memory,
-}
-
 pub struct Host {
     pub id: MemberId,
-    pub log: SharedLog,
-    pub boot: u64,
+    pub dir: DataDir,
     /// The peer URL.
     pub url: String,
     /// The configuration that it was bootstrapped with or admitted to.
     pub seeds: Membership,
-    /// Number of disks that it had before this one.
-    pub disks: u64,
-    /// The previous disk was lost, along with the entries that the member had acknowledged.
-    pub lost: bool,
+
     /// Whether it bootstraps its log from `seeds`.
     pub bootstraps: bool,
-    /// The database in use: its name, and its flushed contents.
-    pub name: String,
-    pub database: Memory,
-    pub received: Option<Received>,
-    /// Snapshots whose marker was written to the log. Each replaces the database.
-    pub marked: Vec<Received>,
-    pub next_name: u64,
-    /// For a planted bug.
-    pub backup: Option<Directory>,
-    /// Boxed, because machines are moved often.
+
     pub process: Option<Box<Process>>,
     /// Crash after this many effects. The flag selects a power cut.
     pub crash_in: Option<(u64, bool)>,
@@ -95,33 +72,23 @@ pub struct Host {
     pub sync_fails: bool,
     /// It crashes right after the next sync of the log. The seed decides what happens to its last group.
     pub dies_after_sync: Option<u64>,
-    /// The next crash corrupts the last group, if that is allowed. The seed decides how.
-    pub last_group_fails: Option<u64>,
-    /// The corruption of the last group, until the member starts.
-    pub last_group: LastGroupCorruption,
-    /// The database rejects all writes while the disk is full.
-    pub takes_nothing: bool,
-    /// When the process started, or the disk last regained free space.
-    pub has_free_space_since: u64,
-    /// When it last proposed NOSPACE for its disk, until it disarms the alarm. Stands for a marker on disk.
-    pub alarmed: Option<u64>,
+
     /// The planted bug: parts that a request had written before a crash are not rolled back.
     pub keeps_parts: bool,
     /// The next put that it applies gets a different value on this member.
     pub diverges: bool,
     /// It was sent a snapshot.
     pub was_sent_snapshot: bool,
-    /// The last entry that it dropped although it had acknowledged it; 0 = none.
-    pub dropped: Index,
-    /// The entries were dropped because its data directory was rolled back to an old copy.
-    pub is_old_copy: bool,
+
     /// Why its disk is rejected. It does not start again until it is repaired.
     pub broken: Option<String>,
     /// Randomness for this machine and its disk.
     pub chance: Chance,
 }
 
+/// A running member. None of its state survives a crash.
 pub struct Process {
+    pub id: MemberId,
     pub boot: u64,
     pub node: Node,
     pub machine: Machine,
@@ -198,27 +165,16 @@ pub fn open_machine(rows: &Memory) -> Result<Machine, apply::Error> {
     Machine::open_hashed_every(rows, HASHED_EVERY)
 }
 
-fn database_name(number: u64) -> String {
-    format!("{number:016x}")
-}
-
 impl Host {
     pub fn new(id: MemberId, seeds: Membership, bootstraps: bool, seed: u64, tick_micros: u64) -> Host {
         Host {
             id,
-            log: SharedLog::new(Log::new(id, seed)),
-            boot: 0,
+            dir: DataDir::new(id, seed),
             url: peer_url(id, 0),
             seeds,
-            disks: 0,
-            lost: false,
+
             bootstraps,
-            name: database_name(0),
-            database: Memory::default(),
-            received: None,
-            marked: Vec::new(),
-            next_name: 1,
-            backup: None,
+
             process: None,
             crash_in: None,
             paused_until: 0,
@@ -229,77 +185,42 @@ impl Host {
             cut_in_sync: false,
             sync_fails: false,
             dies_after_sync: None,
-            last_group_fails: None,
-            last_group: LastGroupCorruption::None,
-            takes_nothing: false,
-            has_free_space_since: 0,
-            alarmed: None,
+
             keeps_parts: false,
             diverges: false,
             was_sent_snapshot: false,
-            dropped: 0,
-            is_old_copy: false,
+
             broken: None,
             chance: Chance::new(seed ^ id.rotate_left(40)),
-        }
-    }
-
-    /// The initial configuration of these members.
-    pub fn initial_members(ids: &[MemberId]) -> Membership {
-        Membership::seeded(ids.iter().map(|id| member(*id)))
-    }
-
-    pub fn take_name(&mut self) -> String {
-        self.next_name += 1;
-        database_name(self.next_name - 1)
-    }
-
-    /// Saves a copy of the data directory.
-    pub fn back_up(&mut self) {
-        self.backup = Some(self.copy_directory());
-    }
-
-    pub fn restore(&mut self) {
-        if let Some(backup) = self.backup.take() {
-            self.put_back(backup);
         }
     }
 
     /// Corrupts a row that is flushed and in use. Returns false if there is none.
     pub fn corrupt_row(&mut self, chance: &mut Chance) -> bool {
         let family = chance.pick(&CORRUPTED_FAMILIES);
-        let rows: Vec<&Bytes> = self.database.rows(family).map(|(key, _)| key).collect();
-        if rows.is_empty() || self.database.is_damaged() {
+        let rows: Vec<&Bytes> = self.dir.database.rows(family).map(|(key, _)| key).collect();
+        if rows.is_empty() || self.dir.database.is_damaged() {
             return false;
         }
         let key = chance.pick(&rows).clone();
         if let Some(process) = &mut self.process {
             // A newer version of the row would hide the corrupt one.
-            if process.live.get(family, &key).ok() != self.database.get(family, &key).ok() {
+            if process.live.get(family, &key).ok() != self.dir.database.get(family, &key).ok() {
                 return false;
             }
             process.live.damage(family, key.clone());
         }
-        self.database.damage(family, key);
+        self.dir.database.damage(family, key);
         true
     }
 
     pub fn repair_rows(&mut self) {
-        self.database.repair();
+        self.dir.database.repair();
         if let Some(process) = &mut self.process {
             process.live.repair();
             process.built.iter_mut().for_each(|(_, rows)| rows.repair());
         }
-        self.received.iter_mut().chain(&mut self.marked).for_each(|received| received.rows.repair());
-    }
-
-    /// The disk is replaced by an empty one, and the machine comes back as if it had just been admitted.
-    pub fn wipe(&mut self, seed: u64, seeds: Membership) {
-        self.log = SharedLog::new(Log::new(self.id, seed ^ self.boot));
-        self.database = Memory::default();
-        self.name = self.take_name();
-        (self.received, self.marked) = (None, Vec::new());
-        (self.seeds, self.bootstraps) = (seeds, false);
+        self.dir.received.iter_mut().chain(&mut self.dir.marked).for_each(|received| received.rows.repair());
     }
 
     /// Starts the process from the contents of the disk.
@@ -307,28 +228,28 @@ impl Host {
     /// # Errors
     /// The reason why the data on disk is rejected.
     pub fn open(&mut self, seed: u64, now: u64, flush: FlushPolicy) -> Result<Found, String> {
-        let durable = AppliedIndex::load(&self.database).map_err(|error| error.to_string())?.index;
-        let mut log = self.log.lock();
+        let durable = AppliedIndex::load(&self.dir.database).map_err(|error| error.to_string())?.index;
+        let mut log = self.dir.log.lock();
         let opened = log.open(durable).map_err(|error| error.to_string())?;
         let mut completed = false;
         if let Some(marker) = &opened.marker {
-            if marker.is_pending(&self.name) {
-                let received = self.marked.drain(..).find(|received| received.name == marker.directory);
+            if marker.is_pending(&self.dir.name) {
+                let received = self.dir.marked.drain(..).find(|received| received.name == marker.directory);
                 let received = received.ok_or_else(|| format!("snapshot {} is missing", marker.directory))?;
-                (self.name, self.database) = (received.name, received.rows);
+                (self.dir.name, self.dir.database) = (received.name, received.rows);
                 completed = true;
-            } else if marker.is_ahead_of(&self.name, durable) {
+            } else if marker.is_ahead_of(&self.dir.name, durable) {
                 return Err(format!("the database ends at {durable}, before its snapshot at {}", marker.meta.index));
             }
         }
-        (self.received, self.marked) = (None, Vec::new());
+        (self.dir.received, self.dir.marked) = (None, Vec::new());
         if log.last_group() == 0 {
             let initial_members = self.bootstraps.then_some(&self.seeds).into_iter().flat_map(Membership::members);
             let (hard_state, entries) = replica::first_group(initial_members.cloned());
             let _ = log.write(Some(hard_state), &entries, None);
             log.adopt(true);
         }
-        let mut live = self.database.clone();
+        let mut live = self.dir.database.clone();
         let unflushed = match self.keeps_parts {
             false => parts::take_back(&mut live).map_err(|error| error.to_string())?,
             true => Vec::new(),
@@ -344,19 +265,20 @@ impl Host {
             truncated: (truncated, log.index().term(truncated).unwrap_or(0)),
             last_index: log.index().last(),
             memory_bytes_max: memory_bytes_max(seed ^ self.id),
-            seed: seed ^ self.id ^ (self.boot << 32),
+            seed: seed ^ self.id ^ (self.dir.boot << 32),
             timing: Timing { election_ticks: ELECTION_TICKS, pre_vote: true },
             window: window(seed ^ self.id),
         };
         let serve_from = startup::serve_from(opened.hinted_commit, log.commit(), log.index().last());
         drop(log);
         let mut known = if machine.applied().index > 0 { machine.membership().clone() } else { self.seeds.clone() };
-        self.note_disks(machine.applied().index, &mut known);
-        let node = Node::new(start, self.boot, Box::new(self.log.clone()), flush);
-        let personal = seed ^ self.id.rotate_left(24) ^ (self.boot << 32);
+        self.dir.note_disks(machine.applied().index, &mut known);
+        let node = Node::new(start, self.dir.boot, Box::new(self.dir.log.clone()), flush);
+        let personal = seed ^ self.id.rotate_left(24) ^ (self.dir.boot << 32);
         let (hub, lessor) = (Hub::new(&machine, personal), Lessor::new(&machine, personal, now));
         self.process = Some(Box::new(Process {
-            boot: self.boot,
+            id: self.id,
+            boot: self.dir.boot,
             node,
             machine,
             live,
@@ -384,9 +306,9 @@ impl Host {
             lessor,
             responded: 0,
             halted: false,
-            lines: Lines::new(known),
+            lines: Lines::new(self, known),
             integrity: Integrity::default(),
-            contexts: Contexts::new(self.id, self.boot),
+            contexts: Contexts::new(self.id, self.dir.boot),
         }));
         Ok(Found { torn: opened.torn, skipped_segments: opened.skipped > 0, completed, taken_back })
     }

@@ -1,6 +1,5 @@
 //! Corruption handling of a member: it scrubs its rows, reports corruption, compares the members' hashes when it leads,
-//! and is rebuilt. Mirrors the server's `scrub`, `integrity`, `state/store/corruption` and `raft/driver/rebuild`. The decisions are
-//! made by `quorate_core::integrity`.
+//! and is rebuilt. The decisions are made by `quorate_core::integrity`.
 
 use std::collections::BTreeMap;
 
@@ -14,8 +13,10 @@ use quorate_core::mvcc::{Revision, ScrubLimits, scrub};
 use quorate_core::node::Event;
 use quorate_core::replica::Role;
 
+use crate::chance::Chance;
 use crate::cluster::Cluster;
-use crate::host::Host;
+use crate::env::Env;
+use crate::host::{Host, Process};
 use crate::leases::propose;
 use crate::network::Packet;
 use crate::options::Bug;
@@ -55,190 +56,175 @@ struct Round {
     reports: Option<BTreeMap<MemberId, Report>>,
 }
 
-impl Host {
-    fn quarantine(&self) -> Option<Quarantine> {
-        let process = self.process.as_deref()?;
-        Some(Quarantine::of(self.id, process.integrity.is_corrupt, process.machine.alarms()))
+impl Integrity {
+    /// Receives a response to a hash request.
+    pub(crate) fn take_hashes(&mut self, from: MemberId, asked_ms: u64, report: Report) {
+        let round = self.round.as_mut().filter(|round| round.asked_ms == asked_ms);
+        if let Some(reports) = round.and_then(|round| round.reports.as_mut()) {
+            reports.insert(from, report);
+        }
     }
+}
 
-    /// Whether this member's data is known to be corrupt.
-    pub fn is_known_corrupt(&self) -> bool {
-        self.quarantine().is_some_and(|quarantine| quarantine.is_corrupt)
+impl Process {
+    pub fn quarantine(&self) -> Quarantine {
+        Quarantine::of(self.id, self.integrity.is_corrupt, self.machine.alarms())
     }
 
     /// Whether it serves no data.
     pub fn is_quarantined(&self) -> bool {
-        self.quarantine().is_some_and(|quarantine| quarantine.is_active)
+        self.quarantine().is_active
     }
-}
 
-impl Cluster {
     /// Whether this member rejects requests that depend on its data.
-    pub(crate) fn rejects_requests(&self, host: &Host) -> bool {
-        host.is_quarantined() && self.options.bug != Some(Bug::ServeWrong)
+    pub(crate) fn rejects_requests(&self, env: &Env) -> bool {
+        self.is_quarantined() && !env.has(Bug::ServeWrong)
     }
 
     /// Runs the integrity tasks. Called on every tick.
-    pub(crate) fn look_after(&mut self, host: &mut Host) {
-        self.see_truth(host);
-        self.check_scrub(host);
-        if self.rejects_requests(host) {
-            self.end_streams(host);
+    pub(crate) fn look_after(&mut self, cluster: &mut Cluster, chance: &mut Chance) {
+        self.see_truth(cluster);
+        self.check_scrub(&mut cluster.env);
+        if self.rejects_requests(&cluster.env) {
+            self.end_streams(cluster);
         }
-        self.raise_own_alarm(host);
-        self.rebuild_step(host);
-        self.compare_members(host);
-        self.scrub_step(host);
-    }
-
-    /// A read of the member's rows failed.
-    pub(crate) fn cannot_read(&mut self, host: &mut Host, why: &str) {
-        if !why.contains(DAMAGE) || host.chance.percent(GIVEN_UP_PERCENT) {
-            return self.fail(host, why);
-        }
-        self.world.counts.add("damaged rows met");
-        self.report_corruption(host, why);
+        self.raise_own_alarm(&mut cluster.env);
+        self.rebuild_step(&mut cluster.env, chance);
+        self.compare_members(cluster);
+        self.scrub_step(cluster);
     }
 
     /// Records that a read found corruption. The member stops serving its data.
-    pub(crate) fn report_corruption(&mut self, host: &mut Host, why: &str) {
-        let id = host.id;
-        let Some(process) = &mut host.process else { return };
-        if !taint::is_diverged(&process.live) && !process.live.is_damaged() {
-            return self.world.violate(format!("member {id} reports damage, and its data are right: {why}"));
+    pub(crate) fn report_corruption(&mut self, cluster: &mut Cluster, why: &str) {
+        let id = self.id;
+        if !taint::is_diverged(&self.live) && !self.live.is_damaged() {
+            return cluster.env.violate(format!("member {id} reports damage, and its data are right: {why}"));
         }
-        if !std::mem::replace(&mut process.integrity.is_corrupt, true) {
-            self.world.counts.add("integrity: damage found by its member");
-            self.mark(id, "finds that its data are damaged", [0, 0, 0]);
+        if !std::mem::replace(&mut self.integrity.is_corrupt, true) {
+            cluster.env.count("integrity: damage found by its member");
+            cluster.env.mark(id, "finds that its data are damaged", [0, 0, 0]);
         }
-        if self.rejects_requests(host) {
-            self.end_streams(host);
+        if self.rejects_requests(&cluster.env) {
+            self.end_streams(cluster);
         }
     }
 
-    fn raise_own_alarm(&mut self, host: &mut Host) {
-        let id = host.id;
-        let Some(process) = &mut host.process else { return };
-        let now_ms = process.lessor.now_ms(self.now);
-        let raised = process.machine.alarms().is_corrupt(id);
-        let integrity = &mut process.integrity;
+    fn raise_own_alarm(&mut self, env: &mut Env) {
+        let id = self.id;
+        let now_ms = self.lessor.now_ms(env.now);
+        let raised = self.machine.alarms().is_corrupt(id);
+        let integrity = &mut self.integrity;
         if integrity.own_alarm.is_due(now_ms, integrity.is_corrupt, raised) {
-            propose(process, id, Request::Alarm(corrupt(id, true)));
-            self.world.accused(id);
+            propose(self, Request::Alarm(corrupt(id, true)));
+            env.world.accused(id);
         }
     }
 
-    /// Advances a rebuild like the server's driver. Also plays the administrator who requests the rebuild of a corrupt
+    /// Advances a rebuild. Also plays the administrator who requests the rebuild of a corrupt
     /// member.
-    fn rebuild_step(&mut self, host: &mut Host) {
-        let (id, is_known_corrupt) = (host.id, host.is_known_corrupt());
-        let Some(process) = &mut host.process else { return };
-        let now_ms = process.lessor.now_ms(self.now);
-        let alarms = process.machine.alarms();
-        let (leader, raised) = (Leader::of(&process.node.status(), alarms), alarms.is_corrupt(id));
-        let integrity = &mut process.integrity;
-        if is_known_corrupt && integrity.rebuild.is_idle() && host.chance.percent(REBUILD_PERCENT) {
+    fn rebuild_step(&mut self, env: &mut Env, chance: &mut Chance) {
+        let (id, is_known_corrupt) = (self.id, self.quarantine().is_corrupt);
+        let now_ms = self.lessor.now_ms(env.now);
+        let alarms = self.machine.alarms();
+        let (leader, raised) = (Leader::of(&self.node.status(), alarms), alarms.is_corrupt(id));
+        let integrity = &mut self.integrity;
+        if is_known_corrupt && integrity.rebuild.is_idle() && chance.percent(REBUILD_PERCENT) {
             integrity.rebuild.ask();
         }
         match integrity.rebuild.step(now_ms, leader, integrity.is_corrupt, raised) {
-            Some(Step::AskForSnapshot) => process.events.push(Event::RequestSnapshot),
+            Some(Step::AskForSnapshot) => self.events.push(Event::RequestSnapshot),
             Some(Step::HandOver) => {
-                let (progress, membership) = (&process.node.progress(), process.machine.membership());
-                let is_connected = &|id| process.lines.is_connected(id);
+                let (progress, membership) = (&self.node.progress(), self.machine.membership());
+                let is_connected = &|id| self.lines.is_connected(id);
                 if let Some(to) = (Succession { this: id, progress, membership, alarms, is_connected }).for_rebuild() {
-                    self.world.counts.add("integrity: leaders with wrong data that handed over");
-                    process.events.push(Event::Transfer { to });
+                    env.count("integrity: leaders with wrong data that handed over");
+                    self.events.push(Event::Transfer { to });
                 }
             }
-            Some(Step::TakeAlarmBack) => propose(process, id, Request::Alarm(corrupt(id, false))),
+            Some(Step::TakeAlarmBack) => propose(self, Request::Alarm(corrupt(id, false))),
             None => {}
         }
     }
 
     /// The leader requests all members' hashes, and after a delay compares the reports that arrived.
-    fn compare_members(&mut self, host: &mut Host) {
-        let id = host.id;
-        let Some(process) = &mut host.process else { return };
-        if process.node.status().role != Role::Leader || self.options.bug == Some(Bug::SkipCompare) {
-            process.integrity.round = None;
+    fn compare_members(&mut self, cluster: &mut Cluster) {
+        let id = self.id;
+        if self.node.status().role != Role::Leader || cluster.env.has(Bug::SkipCompare) {
+            self.integrity.round = None;
             return;
         }
-        let now_ms = process.lessor.now_ms(self.now);
+        let now_ms = self.lessor.now_ms(cluster.env.now);
         let mut begins = true;
-        if let Some(round) = &mut process.integrity.round {
+        if let Some(round) = &mut self.integrity.round {
             begins = now_ms >= round.asked_ms + ROUND_MS;
             if now_ms >= round.asked_ms + RESPONSE_TIMEOUT_MS
                 && let Some(mut reports) = round.reports.take()
             {
-                reports.insert(id, process.machine.integrity().report());
-                self.judge_reports(host, reports);
+                reports.insert(id, self.machine.integrity().report());
+                self.judge_reports(&mut cluster.env, reports);
             }
         }
         if begins {
-            self.ask_for_hashes(host, now_ms);
+            self.ask_for_hashes(cluster, now_ms);
         }
     }
 
-    fn ask_for_hashes(&mut self, host: &mut Host, asked_ms: u64) {
-        let Some(process) = &mut host.process else { return };
-        process.integrity.round = Some(Round { asked_ms, reports: Some(BTreeMap::new()) });
-        let members: Vec<MemberId> = process.machine.membership().members().map(|member| member.id).collect();
-        let (id, boot) = (host.id, host.boot);
+    fn ask_for_hashes(&mut self, cluster: &mut Cluster, asked_ms: u64) {
+        self.integrity.round = Some(Round { asked_ms, reports: Some(BTreeMap::new()) });
+        let members: Vec<MemberId> = self.machine.membership().members().map(|member| member.id).collect();
+        let (id, boot) = (self.id, self.boot);
         for to in members.into_iter().filter(|to| *to != id) {
-            self.post(host, to, Packet::AskHashes { boot, asked_ms });
+            self.lines.post(cluster, to, Packet::AskHashes { boot, asked_ms });
         }
     }
 
-    fn judge_reports(&mut self, host: &mut Host, reports: BTreeMap<MemberId, Report>) {
-        let Some(process) = &mut host.process else { return };
-        self.world.counts.add("integrity: members compared");
-        let (_, proposed) = judge(reports, process.machine.alarms(), process.machine.membership());
+    fn judge_reports(&mut self, env: &mut Env, reports: BTreeMap<MemberId, Report>) {
+        env.count("integrity: members compared");
+        let (_, proposed) = judge(reports, self.machine.alarms(), self.machine.membership());
         for alarm in proposed {
             if alarm.action() == AlarmAction::Activate {
-                self.world.accused(alarm.member_id);
-                self.mark(host.id, "finds that the data of {} differ (0: of somebody)", [alarm.member_id, 0, 0]);
+                env.world.accused(alarm.member_id);
+                env.mark(self.id, "finds that the data of {} differ (0: of somebody)", [alarm.member_id, 0, 0]);
             }
-            let Some(process) = &mut host.process else { return };
-            propose(process, host.id, Request::Alarm(alarm));
+            propose(self, Request::Alarm(alarm));
         }
     }
 
     /// Responds to a hash request.
-    pub(crate) fn report_hashes(&mut self, host: &mut Host, to: MemberId, boot: u64, asked_ms: u64) {
-        self.see_truth(host);
-        let Some(process) = &host.process else { return };
-        let report = process.machine.integrity().report();
-        self.post(host, to, Packet::Hashes { boot, asked_ms, report });
-    }
-
-    /// Receives a response to a hash request.
-    pub(crate) fn take_hashes(&mut self, host: &mut Host, from: MemberId, asked_ms: u64, report: Report) {
-        let round = host.process.as_mut().and_then(|process| process.integrity.round.as_mut());
-        let round = round.filter(|round| round.asked_ms == asked_ms);
-        if let Some(reports) = round.and_then(|round| round.reports.as_mut()) {
-            reports.insert(from, report);
-        }
+    pub(crate) fn report_hashes(&mut self, cluster: &mut Cluster, to: MemberId, boot: u64, asked_ms: u64) {
+        self.see_truth(cluster);
+        let report = self.machine.integrity().report();
+        self.lines.post(cluster, to, Packet::Hashes { boot, asked_ms, report });
     }
 
     /// Scrubs some rows. Half of the clusters do not scrub, so that the hash comparison alone must find a divergence.
-    fn scrub_step(&mut self, host: &mut Host) {
-        let quarantined = host.is_quarantined();
-        let Some(process) = &mut host.process else { return };
-        if quarantined || process.halted || !self.scrubs || self.options.bug == Some(Bug::SkipScrub) {
+    fn scrub_step(&mut self, cluster: &mut Cluster) {
+        if self.is_quarantined() || self.halted || !cluster.env.scrubs || cluster.env.has(Bug::SkipScrub) {
             return;
         }
-        match scrub(&process.live, process.integrity.scrub_from, SCRUB) {
+        match scrub(&self.live, self.integrity.scrub_from, SCRUB) {
             Ok(step) => {
-                process.integrity.scrub_from = step.next.unwrap_or_default();
+                self.integrity.scrub_from = step.next.unwrap_or_default();
                 if step.next.is_none() && step.versions > 0 {
-                    self.world.counts.add("integrity: rows reread to their end");
+                    cluster.env.count("integrity: rows reread to their end");
                 }
             }
             Err(error) if error.is_corruption(|reason| reason.contains(DAMAGE)) => {
-                self.world.counts.add("integrity: damage found by the scrub");
-                self.report_corruption(host, &error.to_string());
+                cluster.env.count("integrity: damage found by the scrub");
+                self.report_corruption(cluster, &error.to_string());
             }
-            Err(error) => self.world.violate(format!("member {} cannot scrub: {error}", host.id)),
+            Err(error) => cluster.env.violate(format!("member {} cannot scrub: {error}", self.id)),
         }
+    }
+}
+
+impl Host {
+    /// A read of the member's rows failed.
+    pub(crate) fn cannot_read(&mut self, cluster: &mut Cluster, why: &str) {
+        if !why.contains(DAMAGE) || self.chance.percent(GIVEN_UP_PERCENT) {
+            return self.fail(cluster, why);
+        }
+        cluster.env.count("damaged rows met");
+        self.process.iter_mut().for_each(|process| process.report_corruption(cluster, why));
     }
 }

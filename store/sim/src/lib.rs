@@ -2,9 +2,12 @@
 //! `membership`, the log format) runs on a simulated network, clock and disk with injected faults, and checkers verify
 //! the API contract.
 //!
-//! Reading order: `world` and `model` (what must hold), `cluster` (the event loop), `host` and `effects` (a member,
-//! driven like the server's driver does; every other module about members is one effect or one kind of fault), `log`
-//! and `disk` (the write-ahead log and what survives a crash), `network` and `connections`, `clients`, `faults`. `standby` runs two clusters.
+//! Reading order: `world` and `model` (what must hold), `env` and `cluster` (time and the event loop), `host` and `effects`
+//! (a member, driven like the server's driver does), `data_dir`, `log` and `disk` (what survives a crash), `network` and
+//! `connections`, `clients`, `faults`. `standby` runs two clusters.
+//!
+//! Every other module is one effect or one kind of fault, and has methods of the type whose state they change. A `Process`
+//! never ends itself: whatever can crash it is a method of its `Host`. `Hosts` has the queries over all machines.
 //! `docs/correctness.md` says what is covered and what is not.
 
 mod aftermath;
@@ -19,9 +22,12 @@ mod converge;
 mod copies;
 mod counting;
 mod counts;
+mod data_dir;
 mod disk;
 mod disk_loss;
 mod effects;
+mod env;
+mod event;
 mod faults;
 mod flush;
 mod force_new_cluster;
@@ -29,6 +35,7 @@ mod full_disk;
 mod guard;
 mod held;
 mod host;
+mod hosts;
 pub mod hours;
 mod integrity;
 mod judgement;
@@ -89,7 +96,7 @@ pub fn run(seed: u64, options: &Options) -> Report {
     }
     let mut cluster = cluster::Cluster::new(seed, options.clone());
     let panicked = guard::catch(|| cluster.run()).err();
-    let (world, simulated_micros) = cluster.end();
+    let env::Env { world, now: simulated_micros, .. } = cluster.env;
     let violation = panicked.map(|message| format!("an assertion failed: {message}")).or(world.violation);
     Report { seed, violation, counts: world.counts, simulated_micros, trace_hash: trace::hash() }
 }

@@ -5,8 +5,10 @@ use quorate_core::log::Entry;
 use quorate_core::memory::DAMAGE;
 use quorate_core::node::Event;
 
-use crate::cluster::{Cluster, What};
+use crate::cluster::Cluster;
 use crate::disk::Loss;
+use crate::env::Env;
+use crate::event::What;
 use crate::host::{Host, open_machine};
 use crate::loss::LastGroupCorruption;
 use crate::options::Bug;
@@ -14,135 +16,135 @@ use crate::options::Bug;
 /// Interval between two attempts to start with an empty data directory.
 const ASK_AGAIN_MICROS: u64 = 500_000;
 
-impl Cluster {
-    pub(crate) fn start(&mut self, host: &mut Host) {
-        if host.process.is_some() || host.removed || host.broken.is_some() {
+impl Host {
+    pub(crate) fn start(&mut self, cluster: &mut Cluster) {
+        if self.process.is_some() || self.removed || self.broken.is_some() {
             return;
         }
-        host.log.lock().trust_cache = self.options.bug == Some(Bug::TrustCache);
-        host.log.lock().drop_synced = self.options.bug == Some(Bug::DropSynced);
-        host.keeps_parts = self.options.bug == Some(Bug::KeepParts);
-        if host.log.lock().is_new() {
-            match self.has_run_before(host) {
-                Some(true) => return self.other_disk(host, None),
+        self.dir.log.lock().trust_cache = cluster.env.has(Bug::TrustCache);
+        self.dir.log.lock().drop_synced = cluster.env.has(Bug::DropSynced);
+        self.keeps_parts = cluster.env.has(Bug::KeepParts);
+        if self.dir.log.lock().is_new() {
+            match cluster.has_run_before(self) {
+                Some(true) => return self.other_disk(cluster, None),
                 // A bootstrapping member proceeds without a response. A member that joins by flags retries.
-                None if host.lost && !host.bootstraps => {
-                    return self.at(self.now + ASK_AGAIN_MICROS, What::Start { id: host.id });
+                None if self.dir.lost && !self.bootstraps => {
+                    return cluster.env.after(ASK_AGAIN_MICROS, What::Start { id: self.id });
                 }
                 _ => {}
             }
         }
-        let corruption = std::mem::take(&mut host.last_group);
-        host.boot = next_boot(host.boot, if self.options.bug == Some(Bug::CountBoots) { 0 } else { self.now });
-        match host.open(self.seed, self.now, self.options.flush) {
+        let corruption = std::mem::take(&mut self.dir.last_group);
+        self.dir.boot = next_boot(self.dir.boot, if cluster.env.has(Bug::CountBoots) { 0 } else { cluster.env.now });
+        match self.open(cluster.env.seed, cluster.env.now, cluster.env.options.flush) {
             Ok(found) => {
-                let (now, floor) = (self.now, self.world.floor);
-                host.process.iter_mut().for_each(|process| process.readiness.begin(now, floor));
-                self.started_on(host, corruption);
-                host.has_free_space_since = now;
+                let (now, floor) = (cluster.env.now, cluster.env.world.floor);
+                self.process.iter_mut().for_each(|process| process.readiness.begin(now, floor));
+                self.dir.started_on(&mut cluster.env, corruption);
+                self.dir.has_free_space_since = now;
                 if found.taken_back {
-                    self.world.counts.add("unfinished requests taken back");
+                    cluster.env.count("unfinished requests taken back");
                 }
                 if found.skipped_segments {
-                    self.world.counts.add("starts without corrupt old segments");
+                    cluster.env.count("starts without corrupt old segments");
                 }
                 if found.torn {
-                    self.world.counts.add("torn log tails dropped");
+                    cluster.env.count("torn log tails dropped");
                 }
-                self.mark(
-                    host.id,
+                cluster.env.mark(
+                    self.id,
                     "starts as boot {} (torn tail {}, installation completed {})",
-                    [host.boot, u64::from(found.torn), u64::from(found.completed)],
+                    [self.dir.boot, u64::from(found.torn), u64::from(found.completed)],
                 );
             }
-            Err(error) if error.contains(DAMAGE) => return self.fail(host, &error),
-            Err(error) if host.log.lock().is_corrupt() => {
-                self.rejected_on(host, corruption, &error);
-                return self.reject_log(host, error);
+            Err(error) if error.contains(DAMAGE) => return self.fail(cluster, &error),
+            Err(error) if self.dir.log.lock().is_corrupt() => {
+                self.dir.rejected_on(&mut cluster.env, corruption, &error);
+                return self.reject_log(&mut cluster.env, error);
             }
-            Err(error) => return self.world.violate(format!("member {} does not start: {error}", host.id)),
+            Err(error) => return cluster.env.violate(format!("member {} does not start: {error}", self.id)),
         }
-        if host.log.lock().is_full()
-            && let Some(process) = &mut host.process
+        if self.dir.log.lock().is_full()
+            && let Some(process) = &mut self.process
         {
             process.events.push(Event::DiskFull);
         }
-        self.turn(host);
-        let at = self.now + host.chance.between(1, host.tick_micros);
-        self.at(at, What::Tick { id: host.id, boot: host.boot });
+        self.turn(cluster);
+        cluster.env.after(self.chance.between(1, self.tick_micros), What::Tick { id: self.id, boot: self.dir.boot });
     }
 
     /// Stops the process on a fatal error, which only a corrupt row may cause. It stays down until it is replaced or
     /// repaired.
-    pub(crate) fn fail(&mut self, host: &mut Host, why: &str) {
-        let is_corrupt = host.database.is_damaged() || host.process.as_ref().is_some_and(|p| p.live.is_damaged());
+    pub(crate) fn fail(&mut self, cluster: &mut Cluster, why: &str) {
+        let is_corrupt = self.dir.database.is_damaged() || self.process.as_ref().is_some_and(|p| p.live.is_damaged());
         if !is_corrupt || !why.contains(DAMAGE) {
-            return self.world.violate(format!("member {} {why}", host.id));
+            return cluster.env.violate(format!("member {} {why}", self.id));
         }
-        self.world.counts.add("damaged rows met");
-        self.mark(host.id, "meets a damaged row", [0, 0, 0]);
-        self.crash(host, false);
-        host.broken = Some(why.to_owned());
+        cluster.env.count("damaged rows met");
+        cluster.env.mark(self.id, "meets a damaged row", [0, 0, 0]);
+        self.crash(cluster, false);
+        self.broken = Some(why.to_owned());
     }
 
     /// Handles a corrupt row found while applying committed entries. The member either keeps running without applying
     /// until it is rebuilt, or is abandoned, as it always is when there is no peer to rebuild it from.
-    pub(crate) fn halt(&mut self, host: &mut Host, why: &str, entries: Vec<Entry>) {
-        let Some(process) = host.process.as_mut() else { return };
+    pub(crate) fn halt(&mut self, cluster: &mut Cluster, why: &str, entries: Vec<Entry>) {
+        let Some(process) = self.process.as_mut() else { return };
         let alone = process.machine.membership().voters() < 2;
-        if !process.live.is_damaged() || !why.contains(DAMAGE) || alone || host.chance.percent(20) {
-            return self.fail(host, why);
+        if !process.live.is_damaged() || !why.contains(DAMAGE) || alone || self.chance.percent(20) {
+            return self.fail(cluster, why);
         }
         match open_machine(&process.live) {
             Ok(machine) => process.machine = machine,
-            Err(error) => return self.fail(host, &error.to_string()),
+            Err(error) => return self.fail(cluster, &error.to_string()),
         }
         process.halted = true;
         process.events.push(Event::CannotApply { entries });
-        self.world.counts.add("damaged rows met");
-        self.mark(host.id, "meets a damaged row and applies nothing more", [0, 0, 0]);
-        self.report_corruption(host, why);
+        cluster.env.count("damaged rows met");
+        cluster.env.mark(self.id, "meets a damaged row and applies nothing more", [0, 0, 0]);
+        process.report_corruption(cluster, why);
     }
 
     /// Handles a corrupt log found at startup: the member stays down until it is replaced or repaired.
-    fn reject_log(&mut self, host: &mut Host, error: String) {
+    fn reject_log(&mut self, env: &mut Env, error: String) {
         if !error.contains("rebuild this member") {
-            self.world
-                .violate(format!("member {} refuses its damaged disk without naming the remedy: {error}", host.id));
+            env.violate(format!("member {} refuses its damaged disk without naming the remedy: {error}", self.id));
         }
-        self.world.counts.add("damaged logs refused");
-        self.mark(host.id, "does not start on its damaged disk", [0, 0, 0]);
-        host.broken = Some(error);
+        env.count("damaged logs refused");
+        env.mark(self.id, "does not start on its damaged disk", [0, 0, 0]);
+        self.broken = Some(error);
     }
 
     /// Crashes the process. With `power`, unsynced writes are lost, torn or kept in any order.
-    pub(crate) fn crash(&mut self, host: &mut Host, power: bool) {
-        let Some(process) = host.process.take() else { return };
-        host.crash_in = None;
-        host.paused_until = 0;
-        if !host.removed {
-            self.world.counts.add(if power { "power cuts" } else { "processes killed" });
+    pub(crate) fn crash(&mut self, cluster: &mut Cluster, power: bool) {
+        let Some(process) = self.process.take() else { return };
+        self.crash_in = None;
+        self.paused_until = 0;
+        if !self.removed {
+            cluster.env.count(if power { "power cuts" } else { "processes killed" });
         }
         if !process.unflushed.is_empty() {
-            self.world.counts.add("unflushed state lost");
+            cluster.env.count("unflushed state lost");
         }
-        self.flush_some(host, &process);
-        if host.log.lock().crash(power) == Loss::Some {
-            self.world.counts.add("unsynced log writes lost");
+        process.flush_some(&mut cluster.env, &mut self.dir, &mut self.chance);
+        if self.dir.log.lock().crash(power) == Loss::Some {
+            cluster.env.count("unsynced log writes lost");
         }
-        if self.options.bug == Some(Bug::StaleDisk) {
-            host.restore();
+        if cluster.env.has(Bug::StaleDisk) {
+            self.dir.restore();
         }
-        if self.options.bug == Some(Bug::EmptyDisk) && host.chance.percent(20) {
-            host.wipe(self.seed, process.machine.membership().clone());
+        if cluster.env.has(Bug::EmptyDisk) && self.chance.percent(20) {
+            // The machine comes back as if it had just been admitted.
+            self.dir.wipe(cluster.env.seed);
+            (self.seeds, self.bootstraps) = (process.machine.membership().clone(), false);
         }
-        self.corrupt_last_group(host);
-        self.drop_lines((host.id, process.boot), process.lines, power);
-        self.mark(host.id, "dies (power {})", [u64::from(power), 0, 0]);
+        self.dir.corrupt_last_group(cluster);
+        process.lines.close_all(cluster, power);
+        cluster.env.mark(self.id, "dies (power {})", [u64::from(power), 0, 0]);
         // Only the leader that received the acknowledgement can detect a dropped group, so restart while it may still
         // lead.
-        let longest = if matches!(host.last_group, LastGroupCorruption::Unproven(_)) { 300_000 } else { 3_000_000 };
-        let pause = if self.faults { host.chance.between(20_000, longest) } else { 100_000 };
-        self.at(self.now + pause, What::Start { id: host.id });
+        let longest = if matches!(self.dir.last_group, LastGroupCorruption::Unproven(_)) { 300_000 } else { 3_000_000 };
+        let pause = if cluster.env.faults { self.chance.between(20_000, longest) } else { 100_000 };
+        cluster.env.after(pause, What::Start { id: self.id });
     }
 }

@@ -7,12 +7,15 @@
 //! nothing else, and this member is not the only voter. Then no member without the entries can be elected, however this
 //! member votes. Its leader notifies it (`core/replica/loss.rs`), or the next leader sends it the missing entries.
 
-use quorate_core::log::{Index, MemberId, Term};
+use quorate_core::log::{Index, Term};
 use quorate_core::replica::Loss;
 
 use crate::chance::Chance;
 use crate::cluster::Cluster;
+use crate::data_dir::DataDir;
+use crate::env::Env;
 use crate::host::{Host, open_machine};
+use crate::hosts::Hosts;
 use crate::log::LastGroup;
 
 /// The expected effect of the corruption when the member starts.
@@ -26,26 +29,26 @@ pub enum LastGroupCorruption {
     Unproven(Index),
 }
 
-impl Cluster {
+impl DataDir {
     /// Corrupts the last group of a member that has just crashed, if that fault is pending.
-    pub(crate) fn corrupt_last_group(&mut self, host: &mut Host) {
-        let Some(seed) = host.last_group_fails.take() else { return };
-        let Some((group, corruption)) = self.last_group_of(host) else { return };
-        host.last_group = corruption;
-        host.log.lock().corrupt_last_group(&group, &mut Chance::new(seed));
-        self.world.counts.add("last groups of logs damaged");
+    pub(crate) fn corrupt_last_group(&mut self, cluster: &mut Cluster) {
+        let Some(seed) = self.last_group_fails.take() else { return };
+        let Some((group, corruption)) = self.last_group_of(cluster) else { return };
+        self.last_group = corruption;
+        self.log.lock().corrupt_last_group(&group, &mut Chance::new(seed));
+        cluster.env.count("last groups of logs damaged");
         let (reaches, proven) = (group.entries.last().map_or(0, |(index, _)| *index), u64::from(group.is_proven));
-        self.mark(host.id, "has a damaged last group up to {} (proven {})", [reaches, proven, 0]);
+        cluster.env.mark(self.id, "has a damaged last group up to {} (proven {})", [reaches, proven, 0]);
     }
 
     /// A member's last synced group, and the expected effect of corrupting it. `None` if it must not be corrupted.
-    fn last_group_of(&self, host: &Host) -> Option<(LastGroup, LastGroupCorruption)> {
-        let durable = open_machine(&host.database).ok()?;
-        let group = host.log.lock().last_group_on_disk(durable.applied().index)?;
+    fn last_group_of(&self, cluster: &Cluster) -> Option<(LastGroup, LastGroupCorruption)> {
+        let durable = open_machine(&self.database).ok()?;
+        let group = self.log.lock().last_group_on_disk(durable.applied().index)?;
         let needs_others = durable.membership().voters() > 1 && !durable.membership().is_joint();
         let corruption = match group.entries.last() {
             _ if group.is_proven => LastGroupCorruption::Proven,
-            Some((index, _)) if needs_others && group.only_appends && self.is_held_by_all(&group.entries) => {
+            Some((index, _)) if needs_others && group.only_appends && cluster.hosts.is_held_by_all(&group.entries) => {
                 LastGroupCorruption::Unproven(*index)
             }
             _ => return None,
@@ -53,88 +56,88 @@ impl Cluster {
         Some((group, corruption))
     }
 
-    /// Crashes a member that has just synced a group, if there is no proof of the sync and the other members hold its
-    /// entries. Otherwise tries again after the next sync.
-    pub(crate) fn die_after_sync(&mut self, host: &mut Host, seed: u64) {
-        if !self.faults {
-            return;
-        }
-        match self.last_group_of(host) {
-            Some((_, LastGroupCorruption::Unproven(_))) => {
-                host.last_group_fails = Some(seed);
-                let power = host.chance.percent(50);
-                self.crash(host, power);
-            }
-            _ => host.dies_after_sync = Some(seed),
-        }
-    }
-
-    /// Whether the disks of all other machines hold these entries.
-    fn is_held_by_all(&self, entries: &[(Index, Term)]) -> bool {
-        let mut others = self.hosts.values().filter(|host| !host.removed);
-        let holds = |host: &Host| {
-            let log = host.log.lock();
-            let index = log.index();
-            let has = |(at, term): &(Index, Term)| *at < index.first() || index.term(*at) == Some(*term);
-            host.broken.is_none() && !log.is_corrupt() && entries.iter().all(has)
-        };
-        others.all(holds)
-    }
-
     /// Checks that the member was allowed to start on a log with this corruption.
-    pub(crate) fn started_on(&mut self, host: &mut Host, corruption: LastGroupCorruption) {
+    pub(crate) fn started_on(&mut self, env: &mut Env, corruption: LastGroupCorruption) {
         match corruption {
             LastGroupCorruption::None => {}
-            LastGroupCorruption::Proven => self.world.violate(format!(
+            LastGroupCorruption::Proven => env.violate(format!(
                 "member {} starts although the last group of its log, which it had synced, is damaged",
-                host.id
+                self.id
             )),
             LastGroupCorruption::Unproven(index) => {
-                self.world.counts.add("damaged last groups taken for torn");
-                (host.dropped, host.is_old_copy) = (index, false);
+                env.count("damaged last groups taken for torn");
+                (self.dropped, self.is_old_copy) = (index, false);
             }
         }
     }
 
     /// Checks that the member was right to reject a log with this corruption.
-    pub(crate) fn rejected_on(&mut self, host: &Host, corruption: LastGroupCorruption, error: &str) {
+    pub(crate) fn rejected_on(&self, env: &mut Env, corruption: LastGroupCorruption, error: &str) {
         match corruption {
             LastGroupCorruption::None => {}
-            LastGroupCorruption::Proven => self.world.counts.add("damaged last groups refused"),
-            LastGroupCorruption::Unproven(_) => self
-                .world
-                .violate(format!("member {} refuses a last group that it may never have synced: {error}", host.id)),
+            LastGroupCorruption::Proven => env.count("damaged last groups refused"),
+            LastGroupCorruption::Unproven(_) => {
+                env.violate(format!("member {} refuses a last group that it may never have synced: {error}", self.id))
+            }
+        }
+    }
+}
+
+impl Host {
+    /// Crashes a member that has just synced a group, if there is no proof of the sync and the other members hold its
+    /// entries. Otherwise tries again after the next sync.
+    pub(crate) fn die_after_sync(&mut self, cluster: &mut Cluster, seed: u64) {
+        if !cluster.env.faults {
+            return;
+        }
+        match self.dir.last_group_of(cluster) {
+            Some((_, LastGroupCorruption::Unproven(_))) => {
+                self.dir.last_group_fails = Some(seed);
+                let power = self.chance.percent(50);
+                self.crash(cluster, power);
+            }
+            _ => self.dies_after_sync = Some(seed),
         }
     }
 
     /// Stops a member that acknowledged entries which are missing from its log. It is replaced like a member with a
     /// corrupt disk. After the faults, when members are no longer replaced, a new leader sends it the missing entries.
-    pub(crate) fn end_on_loss(&mut self, host: &mut Host, loss: &Loss) {
+    pub(crate) fn end_on_loss(&mut self, cluster: &mut Cluster, loss: &Loss) {
         let (leader, acknowledged) = match *loss {
-            Loss::Own { leader, acknowledged, last } if last < host.dropped => (leader, acknowledged),
-            Loss::Own { .. } => return self.world.violate(format!("member {} ends: {loss}", host.id)),
-            Loss::Others { .. } if self.world.is_forgotten => return self.end_with_the_rest(host, loss),
+            Loss::Own { leader, acknowledged, last } if last < self.dir.dropped => (leader, acknowledged),
+            Loss::Own { .. } => return cluster.env.violate(format!("member {} ends: {loss}", self.id)),
+            Loss::Others { .. } if cluster.env.world.is_forgotten => return self.end_with_the_rest(cluster, loss),
             // A majority never loses entries in this phase, so the leader must have applied a different entry at that
             // index.
             Loss::Others { index, term, .. } => {
-                let found = format!("member {} applies an entry of term {term} at {index}", host.id);
-                return self.world.violate(format!("{found}, and its leader has another one: {loss}"));
+                let found = format!("member {} applies an entry of term {term} at {index}", self.id);
+                return cluster.env.violate(format!("{found}, and its leader has another one: {loss}"));
             }
         };
-        self.world.counts.add(match host.is_old_copy {
+        cluster.env.count(match self.dir.is_old_copy {
             true => "old copies found by a leader",
             false => "dropped groups found by a leader",
         });
-        self.mark(host.id, "lacks what it acknowledged up to {}, and ends", [acknowledged, 0, 0]);
-        self.crash(host, false);
-        if self.faults {
-            host.broken = Some(loss.to_string());
+        cluster.env.mark(self.id, "lacks what it acknowledged up to {}, and ends", [acknowledged, 0, 0]);
+        self.crash(cluster, false);
+        if cluster.env.faults {
+            self.broken = Some(loss.to_string());
         } else {
-            self.end_leadership(leader);
+            cluster.with(leader, |cluster, leader| leader.crash(cluster, false));
         }
     }
+}
 
-    fn end_leadership(&mut self, id: MemberId) {
-        self.with(id, |cluster, leader| cluster.crash(leader, false));
+impl Hosts {
+    /// Whether the disks of all other machines hold these entries.
+    fn is_held_by_all(&self, entries: &[(Index, Term)]) -> bool {
+        let mut others = self.present();
+        let holds = |host: &Host| {
+            let log = host.dir.log.lock();
+            let index = log.index();
+            let has = |(at, term): &(Index, Term)| *at < index.first() || index.term(*at) == Some(*term);
+            host.broken.is_none() && !log.is_corrupt() && entries.iter().all(has)
+        };
+        others.all(holds)
     }
 }

@@ -5,6 +5,9 @@
 //! once, because peer connections guarantee that and the node relies on it. A packet never reaches a later process than
 //! the one that it was sent to.
 
+use std::collections::{BTreeMap, BTreeSet};
+use std::ops::Range;
+
 use bytes::Bytes;
 use quorate_core::integrity::Report;
 use quorate_core::log::{MemberId, SnapshotMeta, Term};
@@ -13,8 +16,12 @@ use quorate_core::memory::Memory;
 use quorate_core::node::{Event, Proposal};
 use quorate_core::replica::Message;
 
-use crate::cluster::{Cluster, What};
-use crate::host::{Host, Received};
+use crate::chance::Chance;
+use crate::cluster::Cluster;
+use crate::data_dir::Received;
+use crate::env::Env;
+use crate::event::What;
+use crate::host::Host;
 use crate::options::Bug;
 
 #[derive(Clone)]
@@ -68,141 +75,242 @@ pub enum Packet {
 /// Share of snapshot transfers that break during the fault phase. They take long.
 const SNAPSHOT_BREAKS_PERCENT: u64 = 15;
 
+/// How long a partition or a degradation lasts.
+const HEALS_MICROS: Range<u64> = 200_000..5_000_000;
+
 /// The current degradation of the network. All zero means healthy.
 #[derive(Debug, Clone, Copy, Default)]
-pub struct NetworkFaults {
-    pub loss_percent: u64,
-    pub duplicate_percent: u64,
-    pub delay_micros: u64,
+struct NetworkFaults {
+    loss_percent: u64,
+    duplicate_percent: u64,
+    delay_micros: u64,
 }
 
-impl Cluster {
-    /// Sends a packet. Returns false if it is dropped immediately.
-    pub(crate) fn send(&mut self, from: MemberId, to: MemberId, packet: Packet) -> bool {
+#[derive(Default)]
+pub struct Network {
+    pub chance: Chance,
+    faults: NetworkFaults,
+    fault_number: u64,
+    /// One-way cuts (from, to).
+    blocked: BTreeSet<(MemberId, MemberId)>,
+    cut_number: u64,
+    /// Last arrival by (from, to, ordered).
+    arrivals: BTreeMap<(MemberId, MemberId, bool), u64>,
+    /// Number of connections opened so far.
+    pub lines: u64,
+}
+
+impl Network {
+    pub fn new(seed: u64) -> Network {
+        Network { chance: Chance::new(seed ^ 0x6e65_7477), ..Network::default() }
+    }
+
+    /// Whether either direction is blocked.
+    pub fn is_cut(&self, one: MemberId, other: MemberId) -> bool {
+        self.blocked.contains(&(one, other)) || self.blocked.contains(&(other, one))
+    }
+
+    /// Sends a packet to the process with this boot; `None` = there is no such machine. Returns false if it is dropped immediately.
+    pub fn send(&mut self, env: &mut Env, (from, to): (MemberId, MemberId), boot: Option<u64>, packet: Packet) -> bool {
         let size = if let Packet::Raft(bytes) = &packet { bytes.len() as u64 } else { 0 };
-        self.note(from, "sends {} bytes to {}", [size, to, 0]);
-        if !self.hosts.contains_key(&to) {
-            return false;
-        }
-        let lost = self.network_faults.loss_percent > 0 && self.network.percent(self.network_faults.loss_percent);
+        env.note(from, "sends {} bytes to {}", [size, to, 0]);
+        let Some(boot) = boot else { return false };
+        let lost = self.faults.loss_percent > 0 && self.chance.percent(self.faults.loss_percent);
         if lost || self.blocked.contains(&(from, to)) {
-            self.world.counts.add("messages lost");
+            env.count("messages lost");
             if let Packet::Snapshot { boot, .. } = packet {
-                self.snapshot_lost(from, boot, to);
+                snapshot_lost(env, from, boot, to);
             }
             return false;
         }
         if let Packet::Raft(_) = packet
-            && self.network_faults.duplicate_percent > 0
-            && self.network.percent(self.network_faults.duplicate_percent)
+            && self.faults.duplicate_percent > 0
+            && self.chance.percent(self.faults.duplicate_percent)
         {
-            self.world.counts.add("messages duplicated");
-            self.dispatch(from, to, packet.clone());
+            env.count("messages duplicated");
+            self.dispatch(env, (from, to), boot, packet.clone());
         }
-        self.dispatch(from, to, packet);
+        self.dispatch(env, (from, to), boot, packet);
         true
     }
 
-    fn dispatch(&mut self, from: MemberId, to: MemberId, packet: Packet) {
-        let mut delay = self.network.between(200, 2_000);
-        if self.network_faults.delay_micros > 0 {
-            self.world.counts.add("messages delayed");
-            delay += self.network.between(0, self.network_faults.delay_micros);
+    fn dispatch(&mut self, env: &mut Env, (from, to): (MemberId, MemberId), boot: u64, packet: Packet) {
+        let mut delay = self.chance.between(200, 2_000);
+        if self.faults.delay_micros > 0 {
+            env.count("messages delayed");
+            delay += self.chance.between(0, self.faults.delay_micros);
         }
         if let Packet::Snapshot { boot, .. } = packet
-            && self.faults
-            && self.network.percent(SNAPSHOT_BREAKS_PERCENT)
+            && env.faults
+            && self.chance.percent(SNAPSHOT_BREAKS_PERCENT)
         {
-            return self.snapshot_lost(from, boot, to);
+            return snapshot_lost(env, from, boot, to);
         }
         let ordered = !matches!(packet, Packet::Raft(_) | Packet::Snapshot { .. });
         if let Packet::Snapshot { .. } = packet {
-            delay += self.network.between(10_000, 400_000);
+            delay += self.chance.between(10_000, 400_000);
         }
-        let mut at = self.now + delay;
+        let mut at = env.now + delay;
         let last = self.arrivals.entry((from, to, ordered)).or_default();
         if ordered {
             at = at.max(*last + 1);
         } else if at < *last {
-            self.world.counts.add("messages reordered");
+            env.count("messages reordered");
         }
         *last = at.max(*last);
-        // The receiver's boot: a connection does not outlive the process.
-        let copy = self.beside.as_deref().filter(|copy| copy.id == to && self.options.bug == Some(Bug::AnswerCopies));
-        let boot = copy.or(self.hosts.get(&to)).map_or(0, |host| host.boot);
-        self.at(at, What::Deliver { from, to, boot, packet });
+
+        env.at(at, What::Deliver { from, to, boot, packet });
     }
 
-    fn snapshot_lost(&mut self, from: MemberId, boot: u64, to: MemberId) {
-        self.world.counts.add("snapshots lost on the way");
-        self.at(self.now + 1_000_000, What::SnapshotSent { id: from, boot, to, installed: false });
+    /// Partitions off a random set of members, in both directions.
+    pub(crate) fn partition(&mut self, env: &mut Env, ids: &[MemberId], with: MemberId, chance: &mut Chance) {
+        let mut side = vec![with];
+        for id in ids {
+            if *id != with && chance.percent(25) {
+                side.push(*id);
+            }
+        }
+        self.blocked.clear();
+        for from in ids {
+            for to in ids {
+                if side.contains(from) != side.contains(to) {
+                    self.blocked.insert((*from, *to));
+                }
+            }
+        }
+        self.begin_cut(env, "symmetric partitions", with, chance);
     }
 
+    pub(crate) fn isolate(&mut self, env: &mut Env, ids: &[MemberId], alone: MemberId, chance: &mut Chance) {
+        self.blocked = ids.iter().filter(|id| **id != alone).flat_map(|id| [(alone, *id), (*id, alone)]).collect();
+        self.begin_cut(env, "leaders cut off alone", alone, chance);
+    }
+
+    /// Drops messages from this member, messages to it, or only its messages to one peer.
+    pub(crate) fn one_way(&mut self, env: &mut Env, ids: &[MemberId], with: MemberId, chance: &mut Chance) {
+        self.blocked.clear();
+        let kind = chance.between(0, 3);
+        let other = chance.pick(ids);
+        for id in ids.iter().filter(|id| **id != with) {
+            match kind {
+                0 => self.blocked.insert((with, *id)),
+                1 => self.blocked.insert((*id, with)),
+                _ => *id == other && self.blocked.insert((with, *id)),
+            };
+        }
+        self.begin_cut(env, "one-way partitions", with, chance);
+    }
+
+    fn begin_cut(&mut self, env: &mut Env, name: &'static str, with: MemberId, chance: &mut Chance) {
+        if self.blocked.is_empty() {
+            return;
+        }
+        env.count(name);
+        env.mark(with, "is cut off ({} directions)", [self.blocked.len() as u64, 0, 0]);
+        self.cut_number += 1;
+        env.after(chance.between(HEALS_MICROS.start, HEALS_MICROS.end), What::Heal { number: 2 * self.cut_number });
+    }
+
+    pub(crate) fn storm(&mut self, env: &mut Env, chance: &mut Chance) {
+        self.faults = NetworkFaults {
+            loss_percent: chance.pick(&[0, 5, 30]),
+            duplicate_percent: chance.pick(&[0, 10, 40]),
+            delay_micros: chance.pick(&[0, 20_000, 400_000]),
+        };
+        self.fault_number += 1;
+        env.after(
+            chance.between(HEALS_MICROS.start, HEALS_MICROS.end),
+            What::Heal { number: 2 * self.fault_number + 1 },
+        );
+    }
+
+    /// Heals a fault, unless a later one of the same kind has replaced it. Even numbers are partitions, odd ones
+    /// network degradation.
+    pub(crate) fn heal(&mut self, number: u64) {
+        if number == 2 * self.cut_number {
+            self.blocked.clear();
+        } else if number == 2 * self.fault_number + 1 {
+            self.faults = NetworkFaults::default();
+        }
+    }
+
+    pub(crate) fn heal_all(&mut self) {
+        self.blocked.clear();
+        self.faults = NetworkFaults::default();
+    }
+}
+
+fn snapshot_lost(env: &mut Env, from: MemberId, boot: u64, to: MemberId) {
+    env.count("snapshots lost on the way");
+    env.after(1_000_000, What::SnapshotSent { id: from, boot, to, installed: false });
+}
+
+impl Host {
     /// A packet reaches a machine.
-    pub(crate) fn deliver(&mut self, host: &mut Host, from: MemberId, boot: u64, packet: Packet) {
-        self.note_pause(host);
-        let Some(process) = &mut host.process else {
+    pub(crate) fn deliver(&mut self, cluster: &mut Cluster, from: MemberId, boot: u64, packet: Packet) {
+        let Some(process) = &mut self.process else {
             match packet {
-                Packet::Snapshot { boot, .. } => self.snapshot_lost(from, boot, host.id),
-                _ if self.network.percent(30) => self.at(self.now + 500, What::Unreachable { id: from, to: host.id }),
+                Packet::Snapshot { boot, .. } => snapshot_lost(&mut cluster.env, from, boot, self.id),
+                _ if cluster.network.chance.percent(30) => {
+                    cluster.env.after(500, What::Unreachable { id: from, to: self.id })
+                }
                 _ => {}
             }
             return;
         };
-        if boot != host.boot {
+        process.note_pause(cluster.env.now, self.tick_micros);
+        if boot != self.dir.boot {
             if let Packet::Snapshot { boot, .. } = packet {
-                self.snapshot_lost(from, boot, host.id);
+                snapshot_lost(&mut cluster.env, from, boot, self.id);
             }
             return;
         }
-        if let Err(rejection) = process.lines.known.ensure_not_removed(host.id, from) {
+        if let Err(rejection) = process.lines.known.ensure_not_removed(self.id, from) {
             // The connection closes, and the next handshake notifies the removed member.
             if rejection == PeerRejection::Removed {
-                self.at(self.now + 1_000, What::Gone { id: from });
+                cluster.env.after(1_000, What::Gone { id: from });
             }
             return;
         }
         match packet {
             Packet::Raft(mut bytes) => {
-                if self.options.bug == Some(Bug::ReuseContext) {
+                if cluster.env.has(Bug::ReuseContext) {
                     bytes = process.contexts.incoming(bytes);
                 }
                 match Message::decode(bytes) {
                     Ok(message) => process.events.push(Event::Message(message)),
-                    Err(error) => self.world.violate(format!("a message does not decode: {error}")),
+                    Err(error) => cluster.env.violate(format!("a message does not decode: {error}")),
                 }
             }
             Packet::Snapshot { boot, message, meta, mut rows } => {
-                if !self.faults {
+                if !cluster.env.faults {
                     rows.repair();
                 }
                 let Ok(message) = Message::decode(message) else { return };
                 process.events.push(Event::Message(message));
-                let name = host.take_name();
-                host.received = Some(Received { name, meta, rows: *rows });
-                self.at(self.now + 1_000, What::SnapshotSent { id: from, boot, to: host.id, installed: true });
+                let name = self.dir.take_name();
+                self.dir.received = Some(Received { name, meta, rows: *rows });
+                cluster.env.after(1_000, What::SnapshotSent { id: from, boot, to: self.id, installed: true });
             }
             Packet::Forward { boot: sender, sequence, term, proposals } => {
                 process.events.push(Event::Forwarded { from, boot: sender, sequence, term, proposals });
             }
             Packet::Reject { proposals } => {
-                let proposals = self.keep_wanted(host, proposals);
-                if let Some(process) = &mut host.process {
-                    process.events.push(Event::Refused { proposals });
-                }
+                let proposals = process.keep_wanted(cluster, proposals);
+                process.events.push(Event::Refused { proposals });
             }
             Packet::Reachable { boot: sender, line, announcement } => {
-                self.heard(host, (from, sender), line, announcement)
+                process.lines.heard(&cluster.env, (from, sender), line, announcement)
             }
-            Packet::AskHashes { boot: sender, asked_ms } => self.report_hashes(host, from, sender, asked_ms),
+            Packet::AskHashes { boot: sender, asked_ms } => process.report_hashes(cluster, from, sender, asked_ms),
             // Responses to an earlier process's requests are ignored.
-            Packet::Hashes { boot, asked_ms, report } if boot == host.boot => {
-                self.take_hashes(host, from, asked_ms, report);
+            Packet::Hashes { boot, asked_ms, report } if boot == self.dir.boot => {
+                process.integrity.take_hashes(from, asked_ms, report);
             }
-            Packet::AskFreeSpace { boot: sender } => self.report_free_space(host, from, sender),
-            Packet::FreeSpace { boot, report } if boot == host.boot => self.receive_free_space(host, from, report),
+            Packet::AskFreeSpace { boot: sender } => process.report_free_space(cluster, &self.dir, from, sender),
+            Packet::FreeSpace { boot, report } if boot == self.dir.boot => process.disk.others.answered(from, report),
             Packet::Hashes { .. } | Packet::FreeSpace { .. } => {}
         }
-        self.turn(host);
+        self.turn(cluster);
     }
 }

@@ -11,16 +11,18 @@ use quorate_core::log::MemberId;
 
 use crate::chance::Chance;
 use crate::checkers::watches::Judge;
-use crate::cluster::{CALM_MICROS, Cluster, SETTLE_MICROS, What};
-use crate::host::Host;
+use crate::env::{CALM_MICROS, Env};
+use crate::event::What;
+use crate::host::{Host, Process};
+use crate::hosts::Hosts;
 use crate::options::Bug;
 use crate::taint;
 
 /// Clients that watch, each with at most `WATCHERS_MAX` watchers.
-const OBSERVERS: u64 = 4;
+pub(crate) const OBSERVERS: usize = 4;
 const WATCHERS_MAX: usize = 5;
 /// The client whose keys never change, and how many times longer than the others it stays silent.
-const QUIET: u64 = 3;
+const QUIET: usize = 3;
 const QUIET_TIMES: u64 = 8;
 /// How long a client waits for its member to return before it switches to another.
 const RETURN_MICROS_MAX: u64 = 4_000_000;
@@ -31,7 +33,8 @@ const DELIVERY_MICROS_MAX: u64 = 3_000_000;
 type StreamAddress = (MemberId, u64, usize);
 
 /// A watching client.
-pub(crate) struct Observer {
+#[derive(Default)]
+struct Observer {
     is_quiet: bool,
     /// Its watchers resume after the last header.
     by_header: bool,
@@ -72,16 +75,6 @@ struct Asked {
 }
 
 impl Observer {
-    pub fn all(seed: u64) -> Vec<Observer> {
-        let one = |number: u64| Observer {
-            is_quiet: number == QUIET,
-            by_header: number % 2 == 1,
-            chance: Chance::new(seed ^ (number + 1).rotate_left(40)),
-            ..Observer::default()
-        };
-        (0..OBSERVERS).map(one).collect()
-    }
-
     /// The stream is gone.
     fn disconnect(&mut self) {
         self.stream = None;
@@ -122,269 +115,80 @@ impl Observer {
     }
 }
 
-impl Cluster {
-    fn observer_at(&self, stream: StreamAddress) -> Option<usize> {
-        self.observers.iter().position(|observer| observer.stream == Some(stream))
+pub(crate) struct Observers(Vec<Observer>);
+
+impl Observers {
+    pub fn new(seed: u64) -> Observers {
+        let one = |number: usize| Observer {
+            is_quiet: number == QUIET,
+            by_header: number % 2 == 1,
+            chance: Chance::new(seed ^ (number as u64 + 1).rotate_left(40)),
+            ..Observer::default()
+        };
+        Observers((0..OBSERVERS).map(one).collect())
     }
 
     /// A member ends the streams of its clients.
-    pub(crate) fn send_clients_away(&mut self, id: MemberId) {
+    pub(crate) fn disconnect_from(&mut self, id: MemberId) {
         let there = |observer: &&mut Observer| observer.stream.is_some_and(|(at, ..)| at == id);
-        self.observers.iter_mut().filter(there).for_each(Observer::disconnect);
+        self.0.iter_mut().filter(there).for_each(Observer::disconnect);
     }
 
     /// The next act of an observer.
-    pub(crate) fn observe(&mut self, number: usize) {
-        let end = self.options.fault_micros + SETTLE_MICROS + CALM_MICROS;
-        let Some(mut observer) = self.observers.get_mut(number).map(std::mem::take) else { return };
-        let alive = observer.stream.is_some_and(|(id, boot, _)| {
-            let process = self.hosts.get(&id).and_then(|host| host.process.as_ref());
-            process.is_some_and(|process| process.boot == boot)
-        });
+    pub(crate) fn observe(&mut self, env: &mut Env, hosts: &mut Hosts, number: usize) {
+        let (observer, end) = (&mut self.0[number], env.settled_at() + CALM_MICROS);
+        let alive =
+            observer.stream.is_some_and(|(id, boot, _)| hosts.process(id).is_some_and(|process| process.boot == boot));
         if !alive {
             if let Some((id, ..)) = observer.stream
                 && observer.chance.percent(50)
             {
-                observer.returns = Some((id, self.now + RETURN_MICROS_MAX));
+                observer.returns = Some((id, env.now + RETURN_MICROS_MAX));
             }
             observer.disconnect();
-            self.connect(&mut observer);
-        } else if self.now < end {
-            self.act(&mut observer);
+            observer.connect(env, hosts);
+        } else if env.now < end {
+            observer.act(env, hosts);
         }
         let times = if observer.is_quiet { QUIET_TIMES } else { 1 };
-        let at = self.now + times * observer.chance.between(20_000, 400_000);
-        self.observers[number] = observer;
-        if self.now < end + DELIVERY_MICROS_MAX {
-            self.at(at, What::Observe { number });
-        }
-    }
+        let at = env.now + times * observer.chance.between(20_000, 400_000);
 
-    fn connect(&mut self, observer: &mut Observer) {
-        // Clients whose responses are checked avoid members with undetected corruption.
-        let right = |host: &Host| host.process.as_ref().is_some_and(|process| !taint::is_diverged(&process.live));
-        let serve_diverged = self.options.bug == Some(Bug::ServeWrong);
-        let open = |host: &Host| if host.is_quarantined() { serve_diverged } else { right(host) };
-        observer.returns = observer.returns.filter(|(_, until)| self.now < *until);
-        let returns = observer.returns.map(|(id, _)| id);
-        let wanted = |host: &Host| returns.is_none_or(|id| id == host.id);
-        let up = |host: &&mut Host| wanted(host) && host.serves() && host.paused_until <= self.now && open(host);
-        let mut hosts: Vec<&mut Host> = self.hosts.values_mut().filter(up).collect();
-        if hosts.is_empty() {
-            return;
-        }
-        let at = observer.chance.between(0, hosts.len() as u64) as usize;
-        let host = &mut hosts[at];
-        let (id, boot) = (host.id, host.boot);
-        let Some(process) = &mut host.process else { return };
-        if !process.readiness.is_open() {
-            return;
-        }
-        if process.node.status().leader == 0 && observer.chance.percent(50) {
-            // The stream ends immediately, and etcd's client may end the watch with it.
-            if let Err(why) = process.readiness.judge_leaderless() {
-                self.world.violate(format!("member {id} {why}"));
-            }
-            observer.returns = None;
-            return;
-        }
-        observer.stream = Some((id, boot, process.hub.open()));
-        (observer.opened, observer.header, observer.joining) = (self.now, 0, None);
-        let returned = observer.returns.take().is_some();
-        for judge in std::mem::take(&mut observer.resting) {
-            let request = pb::WatchCreateRequest { start_revision: judge.next, ..judge.request.clone() };
-            self.world.counts.add(match returned {
-                true => "watch: watchers that went on where they were",
-                false => "watch: watchers that went on elsewhere",
-            });
-            if judge.by_header {
-                self.world.counts.add("watch: watchers that went on behind a header");
-            }
-            self.ask_watch(observer, request, Some(judge));
-        }
-    }
-
-    fn ask_watch(&mut self, observer: &mut Observer, request: pb::WatchCreateRequest, judge: Option<Judge>) {
-        let floor = observer.stream.and_then(|(id, ..)| self.hosts.get(&id)?.process.as_ref());
-        let floor = floor.map_or(0, |process| process.responded);
-        observer.sent += 1;
-        observer.asked.push_back(Asked { request: request.clone(), judge, floor, sequence: observer.sent });
-        self.send_request(observer, RequestUnion::CreateRequest(request));
-    }
-
-    fn send_request(&mut self, observer: &Observer, request: RequestUnion) {
-        let Some((id, _, stream)) = observer.stream else { return };
-        let Some(mut host) = self.hosts.remove(&id) else { return };
-        if let Some(served) = host.process.as_mut().and_then(|process| process.hub.streams.get_mut(&stream)) {
-            served.requests.push_back(pb::WatchRequest { request_union: Some(request) });
-        }
-        self.wake_streams(&mut host);
-        self.hosts.insert(id, host);
-    }
-
-    fn act(&mut self, observer: &mut Observer) {
-        let known: Vec<i64> = observer.watchers.keys().copied().collect();
-        match observer.chance.between(0, 20) {
-            0..8 if observer.watchers.len() + observer.asked.len() < WATCHERS_MAX => {
-                let request = observer.draw(self.world.model.revision, self.world.model.compacted);
-                self.ask_watch(observer, request, None);
-            }
-            8 | 9 if !known.is_empty() => {
-                let watch_id = observer.chance.pick(&known);
-                if let Some(judge) = observer.watchers.remove(&watch_id) {
-                    observer.canceling.insert(watch_id, judge);
-                    observer.sent += 1;
-                    observer.canceled.push((watch_id, observer.sent));
-                    self.send_request(observer, RequestUnion::CancelRequest(pb::WatchCancelRequest { watch_id }));
-                }
-            }
-            10..14 => self.send_request(observer, RequestUnion::ProgressRequest(pb::WatchProgressRequest {})),
-            14 => {
-                // A duplicate id is rejected, and the stream stays open.
-                if let Some(watch_id) = known.into_iter().find(|id| *id != 0) {
-                    let request = pb::WatchCreateRequest { watch_id, key: "k1".into(), ..Default::default() };
-                    self.ask_watch(observer, request, None);
-                }
-            }
-            15 => {
-                let Some((id, _, stream)) = observer.stream else { return };
-                if let Some(process) = self.hosts.get_mut(&id).and_then(|host| host.process.as_mut()) {
-                    process.hub.close(stream, &process.live, process.machine.state());
-                }
-                observer.disconnect();
-            }
-            _ => {}
+        if env.now < end + DELIVERY_MICROS_MAX {
+            env.at(at, What::Observe { number });
         }
     }
 
     /// Delivers a response to the client that owns the stream.
-    pub(crate) fn observe_response(
+    pub(crate) fn receive(
         &mut self,
+        env: &mut Env,
         stream: StreamAddress,
         response: &pb::WatchResponse,
         (outlived_install, lacked): (bool, i64),
     ) {
-        let Some(number) = self.observer_at(stream) else { return };
-        let Some(mut observer) = self.observers.get_mut(number).map(std::mem::take) else { return };
-        if let Err(why) = self.judge(&mut observer, response, lacked) {
-            self.world.violate(format!("watch at member {}: {why}", stream.0));
+        let Some(observer) = self.0.iter_mut().find(|observer| observer.stream == Some(stream)) else { return };
+        if let Err(why) = observer.judge(env, response, lacked) {
+            env.violate(format!("watch at member {}: {why}", stream.0));
         }
         if outlived_install && !response.events.is_empty() {
-            self.world.counts.add("watch: streams over an installation");
+            env.count("watch: streams over an installation");
         }
-        self.observers[number] = observer;
-    }
-
-    /// `lacked` was the newest revision when this stream last had to read the log.
-    fn judge(&mut self, observer: &mut Observer, response: &pb::WatchResponse, lacked: i64) -> Result<(), String> {
-        let header = response.header.as_ref().map_or(0, |header| header.revision);
-        let (model, counts) = (&self.world.model, &mut self.world.counts);
-        // etcd's Go client joins the fragments of a message, and drops anything that arrives between them.
-        if let Some(joining) = observer.joining.filter(|joining| *joining != response.watch_id) {
-            return Err(format!("a message for {} comes between the parts of one for {joining}", response.watch_id));
-        }
-        observer.joining = response.fragment.then_some(response.watch_id);
-        if response.compact_revision > 0 {
-            let judge = observer.watchers.remove(&response.watch_id);
-            if let Some(mut judge) = judge.or_else(|| observer.canceling.remove(&response.watch_id)) {
-                let watch_id = response.watch_id;
-                let judged = judge.compacted(model, (response.compact_revision, lacked), counts);
-                judged.map_err(|why| format!("watcher {watch_id}: {why}"))?;
-                observer.resting.push(judge);
-            }
-            return Ok(());
-        }
-        counts.add("watch: headers compared");
-        // The header of an event message is the revision up to which its watcher is complete. Other watchers may be
-        // further.
-        let before = if response.events.is_empty() { observer.header } else { 0 };
-        if header < before || header > model.revision {
-            return Err(format!("a header shows revision {header} after {before}, {} is the newest", model.revision));
-        }
-        observer.header = observer.header.max(header);
-        if response.created {
-            return self.judge_created(observer, response, header);
-        }
-        if response.canceled {
-            counts.add("watch: cancellations by clients checked");
-            let id = response.watch_id;
-            let asked = observer.canceled.iter().position(|(canceled, _)| *canceled == id);
-            let known = observer.canceling.remove(&id).or_else(|| observer.watchers.remove(&id));
-            return match (asked, known) {
-                (Some(at), Some(_)) => {
-                    observer.canceled.remove(at);
-                    Ok(())
-                }
-                _ => Err(format!("watcher {id} ends unasked")),
-            };
-        }
-        if response.events.is_empty() {
-            let speaks_for = |id: i64| response.watch_id == -1 || response.watch_id == id;
-            let watchers = observer.watchers.iter_mut().filter(|(id, _)| speaks_for(**id));
-            for (id, judge) in watchers {
-                judge.progress(model, header, counts).map_err(|why| format!("watcher {id}: {why}"))?;
-                if observer.is_quiet {
-                    counts.add("watch: progress of keys that nobody changes");
-                }
-            }
-            return Ok(());
-        }
-        let named = observer.watchers.get_mut(&response.watch_id);
-        let Some(judge) = named.or_else(|| observer.canceling.get_mut(&response.watch_id)) else {
-            return Err(format!("events for watcher {}, which is no more", response.watch_id));
-        };
-        judge.events(model, response, counts).map_err(|why| format!("watcher {}: {why}", response.watch_id))
-    }
-
-    fn judge_created(
-        &mut self,
-        observer: &mut Observer,
-        response: &pb::WatchResponse,
-        header: i64,
-    ) -> Result<(), String> {
-        let asked = observer.asked.pop_front().ok_or("a watcher is created unasked")?;
-        let Asked { request, judge, floor, sequence } = asked;
-        observer.canceled.retain(|(_, canceled)| *canceled > sequence);
-        let id = response.watch_id;
-        // All earlier responses on this stream are known by now, including one in which the member assigned this very
-        // id.
-        let named = &request.watch_id;
-        if *named != 0 && (observer.watchers.contains_key(named) || observer.canceling.contains_key(named)) {
-            self.world.counts.add("watch: rejections checked");
-            let rejected = response.canceled && id == -1;
-            return if rejected { Ok(()) } else { Err(format!("watcher {id} is created under an id that is taken")) };
-        }
-        let other = request.watch_id != 0 && request.watch_id != id;
-        if response.canceled || other || observer.watchers.contains_key(&id) {
-            return Err(format!("watcher {id} is created for {request:?}"));
-        }
-        self.world.counts.add("watch: starts checked");
-        if header < floor {
-            return Err(format!("watcher {id} begins at revision {header}, but this member answered {floor} before"));
-        }
-        let start = request.start_revision;
-        let first = if start == 0 { header + 1 } else { start };
-        let mut judge = judge.unwrap_or_else(|| Judge::new(request, first, header, observer.by_header));
-        judge.begin(start, header);
-        observer.watchers.insert(id, judge);
-        Ok(())
     }
 
     /// Final check: everything committed well before the end was delivered to all clients that are connected to one of
     /// the current `members`. Other members are skipped, because one that was removed while partitioned, and whose
     /// known peers were then removed too, never learns anything again.
-    pub(crate) fn check_observers(&mut self, members: &[MemberId]) {
-        let settled = self.settled_revision;
-        for observer in &self.observers {
+    pub(crate) fn check_delivered(&self, env: &mut Env, members: &[MemberId], settled: i64) {
+        for observer in &self.0 {
             let belongs = observer.stream.is_some_and(|(id, ..)| members.contains(&id));
-            if !belongs || self.now < observer.opened + DELIVERY_MICROS_MAX {
+            if !belongs || env.now < observer.opened + DELIVERY_MICROS_MAX {
                 continue;
             }
             for (id, judge) in &observer.watchers {
-                self.world.counts.add("watch: everything delivered in the end");
-                if let Some(missing) = judge.missing(&self.world.model, settled) {
+                env.count("watch: everything delivered in the end");
+                if let Some(missing) = judge.missing(&env.world.model, settled) {
                     let stream = observer.stream;
-                    self.world.violate(format!("watcher {id} at {stream:?} never gets revision {missing}"));
+                    env.violate(format!("watcher {id} at {stream:?} never gets revision {missing}"));
                     return;
                 }
             }
@@ -392,23 +196,190 @@ impl Cluster {
     }
 }
 
-impl Default for Observer {
-    fn default() -> Self {
-        Observer {
-            is_quiet: false,
-            by_header: false,
-            stream: None,
-            returns: None,
-            opened: 0,
-            header: 0,
-            joining: None,
-            asked: VecDeque::new(),
-            sent: 0,
-            canceled: Vec::new(),
-            watchers: BTreeMap::new(),
-            canceling: BTreeMap::new(),
-            resting: Vec::new(),
-            chance: Chance::new(0),
+impl Observer {
+    fn connect(&mut self, env: &mut Env, hosts: &mut Hosts) {
+        // Clients whose responses are checked avoid members with undetected corruption.
+        let is_right = |process: &Process| match process.is_quarantined() {
+            true => env.has(Bug::ServeWrong),
+            false => !taint::is_diverged(&process.live),
+        };
+        let open = |host: &Host| host.process.as_deref().is_some_and(is_right);
+        self.returns = self.returns.filter(|(_, until)| env.now < *until);
+        let returns = self.returns.map(|(id, _)| id);
+        let wanted = |host: &Host| returns.is_none_or(|id| id == host.id);
+        let up = |host: &&mut Host| wanted(host) && host.serves() && host.paused_until <= env.now && open(host);
+        let mut candidates: Vec<&mut Host> = hosts.values_mut().filter(up).collect();
+        if candidates.is_empty() {
+            return;
         }
+        let host = candidates.swap_remove(self.chance.between(0, candidates.len() as u64) as usize);
+        let (id, boot) = (host.id, host.dir.boot);
+        let Some(process) = &mut host.process else { return };
+        if !process.readiness.is_open() {
+            return;
+        }
+        if process.node.status().leader == 0 && self.chance.percent(50) {
+            // The stream ends immediately, and etcd's client may end the watch with it.
+            if let Err(why) = process.readiness.judge_leaderless() {
+                env.violate(format!("member {id} {why}"));
+            }
+            self.returns = None;
+            return;
+        }
+        self.stream = Some((id, boot, process.hub.open()));
+        (self.opened, self.header, self.joining) = (env.now, 0, None);
+        let returned = self.returns.take().is_some();
+        for judge in std::mem::take(&mut self.resting) {
+            let request = pb::WatchCreateRequest { start_revision: judge.next, ..judge.request.clone() };
+            env.count(match returned {
+                true => "watch: watchers that went on where they were",
+                false => "watch: watchers that went on elsewhere",
+            });
+            if judge.by_header {
+                env.count("watch: watchers that went on behind a header");
+            }
+            self.ask_watch(env, hosts, request, Some(judge));
+        }
+    }
+
+    fn ask_watch(&mut self, env: &mut Env, hosts: &mut Hosts, request: pb::WatchCreateRequest, judge: Option<Judge>) {
+        let floor = self.stream.and_then(|(id, ..)| hosts.process(id)).map_or(0, |process| process.responded);
+        self.sent += 1;
+        self.asked.push_back(Asked { request: request.clone(), judge, floor, sequence: self.sent });
+        self.send_request(env, hosts, RequestUnion::CreateRequest(request));
+    }
+
+    fn send_request(&self, env: &mut Env, hosts: &mut Hosts, request: RequestUnion) {
+        let Some((id, _, stream)) = self.stream else { return };
+        let Some(process) = hosts.process_mut(id) else { return };
+        if let Some(served) = process.hub.streams.get_mut(&stream) {
+            served.requests.push_back(pb::WatchRequest { request_union: Some(request) });
+        }
+        process.wake_streams(env);
+    }
+
+    fn act(&mut self, env: &mut Env, hosts: &mut Hosts) {
+        let known: Vec<i64> = self.watchers.keys().copied().collect();
+        match self.chance.between(0, 20) {
+            0..8 if self.watchers.len() + self.asked.len() < WATCHERS_MAX => {
+                let request = self.draw(env.world.model.revision, env.world.model.compacted);
+                self.ask_watch(env, hosts, request, None);
+            }
+            8 | 9 if !known.is_empty() => {
+                let watch_id = self.chance.pick(&known);
+                if let Some(judge) = self.watchers.remove(&watch_id) {
+                    self.canceling.insert(watch_id, judge);
+                    self.sent += 1;
+                    self.canceled.push((watch_id, self.sent));
+                    self.send_request(env, hosts, RequestUnion::CancelRequest(pb::WatchCancelRequest { watch_id }));
+                }
+            }
+            10..14 => self.send_request(env, hosts, RequestUnion::ProgressRequest(pb::WatchProgressRequest {})),
+            14 => {
+                // A duplicate id is rejected, and the stream stays open.
+                if let Some(watch_id) = known.into_iter().find(|id| *id != 0) {
+                    let request = pb::WatchCreateRequest { watch_id, key: "k1".into(), ..Default::default() };
+                    self.ask_watch(env, hosts, request, None);
+                }
+            }
+            15 => {
+                let Some((id, _, stream)) = self.stream else { return };
+                if let Some(process) = hosts.process_mut(id) {
+                    process.hub.close(stream, &process.live, process.machine.state());
+                }
+                self.disconnect();
+            }
+            _ => {}
+        }
+    }
+
+    /// `lacked` was the newest revision when this stream last had to read the log.
+    fn judge(&mut self, env: &mut Env, response: &pb::WatchResponse, lacked: i64) -> Result<(), String> {
+        let header = response.header.as_ref().map_or(0, |header| header.revision);
+        let (model, counts) = (&env.world.model, &mut env.world.counts);
+        // etcd's Go client joins the fragments of a message, and drops anything that arrives between them.
+        if let Some(joining) = self.joining.filter(|joining| *joining != response.watch_id) {
+            return Err(format!("a message for {} comes between the parts of one for {joining}", response.watch_id));
+        }
+        self.joining = response.fragment.then_some(response.watch_id);
+        if response.compact_revision > 0 {
+            let judge = self.watchers.remove(&response.watch_id);
+            if let Some(mut judge) = judge.or_else(|| self.canceling.remove(&response.watch_id)) {
+                let watch_id = response.watch_id;
+                let judged = judge.compacted(model, (response.compact_revision, lacked), counts);
+                judged.map_err(|why| format!("watcher {watch_id}: {why}"))?;
+                self.resting.push(judge);
+            }
+            return Ok(());
+        }
+        counts.add("watch: headers compared");
+        // The header of an event message is the revision up to which its watcher is complete. Other watchers may be
+        // further.
+        let before = if response.events.is_empty() { self.header } else { 0 };
+        if header < before || header > model.revision {
+            return Err(format!("a header shows revision {header} after {before}, {} is the newest", model.revision));
+        }
+        self.header = self.header.max(header);
+        if response.created {
+            return self.judge_created(env, response, header);
+        }
+        if response.canceled {
+            counts.add("watch: cancellations by clients checked");
+            let id = response.watch_id;
+            let asked = self.canceled.iter().position(|(canceled, _)| *canceled == id);
+            let known = self.canceling.remove(&id).or_else(|| self.watchers.remove(&id));
+            return match (asked, known) {
+                (Some(at), Some(_)) => {
+                    self.canceled.remove(at);
+                    Ok(())
+                }
+                _ => Err(format!("watcher {id} ends unasked")),
+            };
+        }
+        if response.events.is_empty() {
+            let speaks_for = |id: i64| response.watch_id == -1 || response.watch_id == id;
+            let watchers = self.watchers.iter_mut().filter(|(id, _)| speaks_for(**id));
+            for (id, judge) in watchers {
+                judge.progress(model, header, counts).map_err(|why| format!("watcher {id}: {why}"))?;
+                if self.is_quiet {
+                    counts.add("watch: progress of keys that nobody changes");
+                }
+            }
+            return Ok(());
+        }
+        let named = self.watchers.get_mut(&response.watch_id);
+        let Some(judge) = named.or_else(|| self.canceling.get_mut(&response.watch_id)) else {
+            return Err(format!("events for watcher {}, which is no more", response.watch_id));
+        };
+        judge.events(model, response, counts).map_err(|why| format!("watcher {}: {why}", response.watch_id))
+    }
+
+    fn judge_created(&mut self, env: &mut Env, response: &pb::WatchResponse, header: i64) -> Result<(), String> {
+        let asked = self.asked.pop_front().ok_or("a watcher is created unasked")?;
+        let Asked { request, judge, floor, sequence } = asked;
+        self.canceled.retain(|(_, canceled)| *canceled > sequence);
+        let id = response.watch_id;
+        // All earlier responses on this stream are known by now, including one in which the member assigned this very
+        // id.
+        let named = &request.watch_id;
+        if *named != 0 && (self.watchers.contains_key(named) || self.canceling.contains_key(named)) {
+            env.count("watch: rejections checked");
+            let rejected = response.canceled && id == -1;
+            return if rejected { Ok(()) } else { Err(format!("watcher {id} is created under an id that is taken")) };
+        }
+        let other = request.watch_id != 0 && request.watch_id != id;
+        if response.canceled || other || self.watchers.contains_key(&id) {
+            return Err(format!("watcher {id} is created for {request:?}"));
+        }
+        env.count("watch: starts checked");
+        if header < floor {
+            return Err(format!("watcher {id} begins at revision {header}, but this member answered {floor} before"));
+        }
+        let start = request.start_revision;
+        let first = if start == 0 { header + 1 } else { start };
+        let mut judge = judge.unwrap_or_else(|| Judge::new(request, first, header, self.by_header));
+        judge.begin(start, header);
+        self.watchers.insert(id, judge);
+        Ok(())
     }
 }

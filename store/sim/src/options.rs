@@ -137,7 +137,7 @@ pub struct Options {
     /// The fault kinds that the plan is drawn from. Restricted only to trigger a planted bug sooner.
     pub kinds: &'static [Kind],
     pub keep: Keep,
-    /// Databases fall behind: see `Cluster::falls_behind`.
+    /// Databases fall behind: see `Env::falls_behind`.
     pub behind: bool,
     /// Members find the address of a killed peer refusing connections, which they do not behind a proxy.
     pub fast_failover: bool,

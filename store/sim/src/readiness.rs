@@ -11,8 +11,8 @@ use quorate_core::node::Event;
 use quorate_core::replica::Role;
 use quorate_core::startup::{self, Attributes, Publication, ReadyTimeout};
 
-use crate::cluster::Cluster;
-use crate::host::Host;
+use crate::env::Env;
+use crate::host::{Host, Process};
 use crate::leases::propose;
 use crate::options::Bug;
 use crate::world::Floor;
@@ -59,7 +59,7 @@ impl Readiness {
         let (id, client_urls) = (host.id, vec![format!("http://client-{}:2379", host.id)]);
         let (stage, floor) = (Stage::CatchingUp, Floor::default());
         Readiness {
-            attributes: Attributes { id, disk_id: host.disk_id(), name: format!("m{id}"), client_urls },
+            attributes: Attributes { id, disk_id: host.dir.disk_id(), name: format!("m{id}"), client_urls },
             stage,
             is_open: false,
             alone: false,
@@ -105,15 +105,14 @@ impl Readiness {
     }
 }
 
-impl Cluster {
+impl Process {
     /// Advances the member's readiness. Called on every tick.
-    pub(crate) fn advance_readiness(&mut self, host: &mut Host) {
-        let Some(process) = &mut host.process else { return };
-        let (status, applied, now) = (process.node.status(), process.machine.applied().index, self.now);
-        let (membership, level) = (process.machine.membership(), process.machine.feature_level());
-        let readiness = &mut process.readiness;
+    pub(crate) fn advance_readiness(&mut self, env: &mut Env) {
+        let (status, applied, now) = (self.node.status(), self.machine.applied().index, env.now);
+        let (membership, level) = (self.machine.membership(), self.machine.feature_level());
+        let readiness = &mut self.readiness;
         let caught_up =
-            startup::is_caught_up(applied, readiness.serve_from, status.role == Role::Leader, membership, host.id);
+            startup::is_caught_up(applied, readiness.serve_from, status.role == Role::Leader, membership, self.id);
         let next = match readiness.attributes.next(status.leader, (level > 0).then_some(level), membership) {
             Publication::InitialLevel => Publication::Propose(Request::FeatureLevel(feature::BASE_LEVEL)),
             next => next,
@@ -121,42 +120,42 @@ impl Cluster {
         readiness.has_known_leader |= status.leader != 0;
         match readiness.stage {
             Stage::CatchingUp if caught_up => {
-                process.next_token += 1;
-                let token = process.next_token;
+                self.next_token += 1;
+                let token = self.next_token;
                 readiness.stage = Stage::Confirming(token);
-                readiness.is_open |= self.options.bug == Some(Bug::ServeEarly);
-                process.events.push(Event::Read { token });
+                readiness.is_open |= env.has(Bug::ServeEarly);
+                self.events.push(Event::Read { token });
             }
             Stage::Applying(index) if applied >= index => readiness.stage = Stage::Publishing,
             _ => {}
         }
-        let readiness = &mut process.readiness;
+        let readiness = &mut self.readiness;
         match (readiness.stage, next) {
             (Stage::Publishing, Publication::Done) => {
                 (readiness.stage, readiness.is_open, readiness.alone) = (Stage::Joined, true, false);
-                self.world.counts.add("members that joined before they served");
+                env.count("members that joined before they served");
             }
             // Also after joining: the cluster may since have reached the feature level that records disk ids.
             (Stage::Publishing | Stage::Joined, Publication::Propose(request))
                 if now >= readiness.published + REPUBLISH_MICROS =>
             {
                 readiness.published = now;
-                propose(process, host.id, request);
+                propose(self, request);
             }
             _ => {}
         }
-        let readiness = &mut process.readiness;
-        let timeout = ReadyTimeout((self.seed & 8 == 0).then_some(READY_TIMEOUT));
+        let readiness = &mut self.readiness;
+        let timeout = ReadyTimeout((env.seed & 8 == 0).then_some(READY_TIMEOUT));
         let has_read_index = !matches!(readiness.stage, Stage::CatchingUp | Stage::Confirming(_));
         if !readiness.is_open
-            && (caught_up || process.disk.is_stuck)
+            && (caught_up || self.disk.is_stuck)
             && now >= readiness.began + timeout.duration().as_micros() as u64
-            && timeout.serves_alone(process.disk.rejects_growth, status.leader, has_read_index)
+            && timeout.serves_alone(self.disk.rejects_growth, status.leader, has_read_index)
         {
             (readiness.is_open, readiness.alone) = (true, true);
-            self.world.counts.add("members that served without a quorum");
+            env.count("members that served without a quorum");
         }
-        if self.options.bug == Some(Bug::EarlyTerm) && applied >= readiness.serve_from {
+        if env.has(Bug::EarlyTerm) && applied >= readiness.serve_from {
             // This bug only shows when requests are waiting for the term.
             (readiness.is_open, readiness.alone) = (true, true);
         }

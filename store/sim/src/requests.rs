@@ -6,8 +6,9 @@ use quorate_api::etcdserverpb::{self as pb, compare::CompareTarget, compare::Tar
 use quorate_core::command::{CommandId, Request};
 use quorate_core::{mvcc, validate};
 
+use crate::chance::Chance;
 use crate::clients::Asked;
-use crate::cluster::Cluster;
+use crate::world::World;
 
 /// Few keys, so that operations conflict.
 const KEYS: u64 = 6;
@@ -30,7 +31,15 @@ fn op(request: Op) -> pb::RequestOp {
     pb::RequestOp { request: Some(request) }
 }
 
-impl Cluster {
+/// Draws a client's next request. It looks at the model, so that comparisons and revisions are often right.
+pub(crate) struct Requests<'a> {
+    pub chance: &'a mut Chance,
+    pub world: &'a mut World,
+    /// Makes each value unique.
+    pub next_operation: u64,
+}
+
+impl Requests<'_> {
     fn roll(&mut self, below: u64) -> i64 {
         self.chance.between(0, below).cast_signed()
     }

@@ -4,7 +4,10 @@
 use bytes::Bytes;
 use quorate_core::log::{Entry, SnapshotMeta};
 
-use crate::cluster::{Cluster, What};
+use crate::chance::Chance;
+use crate::cluster::Cluster;
+use crate::env::Env;
+use crate::event::What;
 use crate::host::{Host, Process};
 
 /// Work queued for the database.
@@ -29,55 +32,40 @@ const LATE_PERCENT: u64 = 2;
 /// Interval between two attempts to write a held batch.
 const AGAIN_MICROS: (u64, u64) = (5_000, 50_000);
 
-impl Cluster {
-    pub(crate) fn hand_to_storage(&mut self, host: &mut Host, work: Work) {
-        let Some(process) = &mut host.process else { return };
+impl Host {
+    pub(crate) fn hand_to_storage(&mut self, cluster: &mut Cluster, work: Work) {
+        let Some(process) = &mut self.process else { return };
         let is_idle = !process.is_storing();
         if process.node.status().may_write_inline() && is_idle {
-            self.work(host, work);
+            self.work(cluster, work);
         } else {
             process.work.push_back(work);
         }
         // A batch that was held during inline work is retried by the storage thread.
-        if is_idle && host.process.as_ref().is_some_and(|process| process.is_storing()) {
-            self.work_later(host);
+        if is_idle && let Some(process) = self.process.as_ref().filter(|process| process.is_storing()) {
+            process.work_later(&mut cluster.env, &mut self.chance);
         }
-    }
-
-    fn work_later(&mut self, host: &mut Host) {
-        let is_held = host.process.as_ref().is_some_and(|process| process.held.is_some());
-        let late = !is_held && self.faults && host.chance.percent(LATE_PERCENT);
-        if late {
-            self.world.counts.add("batches applied late");
-        }
-        let (least, most) = match (is_held, late) {
-            (true, _) => AGAIN_MICROS,
-            (false, true) => LATE_MICROS,
-            (false, false) => QUICK_MICROS,
-        };
-        let at = self.now + host.chance.between(least, most);
-        self.at(at, What::Worked { id: host.id, boot: host.boot });
     }
 
     /// Retries the held batch, or does the oldest queued work.
-    pub(crate) fn worked(&mut self, host: &mut Host) {
-        let Some(process) = &mut host.process else { return };
+    pub(crate) fn worked(&mut self, cluster: &mut Cluster) {
+        let Some(process) = &mut self.process else { return };
         if let Some(held) = process.held.take() {
-            self.retry_held(host, *held);
+            self.retry_held(cluster, *held);
         } else if let Some(work) = process.work.pop_front() {
-            self.work(host, work);
+            self.work(cluster, work);
         }
-        if host.process.as_ref().is_some_and(|process| process.is_storing()) {
-            self.work_later(host);
+        if let Some(process) = self.process.as_ref().filter(|process| process.is_storing()) {
+            process.work_later(&mut cluster.env, &mut self.chance);
         }
-        self.turn(host);
+        self.turn(cluster);
     }
 
-    fn work(&mut self, host: &mut Host, work: Work) {
+    fn work(&mut self, cluster: &mut Cluster, work: Work) {
         match work {
-            Work::Apply(entries) => self.apply(host, entries),
-            Work::ApplyChange { entry, payload } => self.apply_change(host, entry, payload),
-            Work::Reopen { number, meta, name } => self.reopen(host, number, &meta, &name),
+            Work::Apply(entries) => self.apply(cluster, entries),
+            Work::ApplyChange { entry, payload } => self.apply_change(cluster, entry, payload),
+            Work::Reopen { number, meta, name } => self.reopen(cluster, number, &meta, &name),
         }
     }
 }
@@ -86,5 +74,19 @@ impl Process {
     /// Whether the storage thread has something to do.
     fn is_storing(&self) -> bool {
         self.held.is_some() || !self.work.is_empty()
+    }
+
+    fn work_later(&self, env: &mut Env, chance: &mut Chance) {
+        let is_held = self.held.is_some();
+        let late = !is_held && env.faults && chance.percent(LATE_PERCENT);
+        if late {
+            env.count("batches applied late");
+        }
+        let (least, most) = match (is_held, late) {
+            (true, _) => AGAIN_MICROS,
+            (false, true) => LATE_MICROS,
+            (false, false) => QUICK_MICROS,
+        };
+        env.after(chance.between(least, most), What::Worked { id: self.id, boot: self.boot });
     }
 }

@@ -18,7 +18,9 @@ use quorate_core::mvcc::{APPLIED_KEY, Revision, ScrubLimits, scrub};
 
 use crate::chance::Chance;
 use crate::cluster::Cluster;
+use crate::env::Env;
 use crate::host::{Host, Process};
+use crate::hosts::Hosts;
 use crate::integrity::SCRUB;
 
 /// The marker row. Nothing else in the simulation uses its column family yet.
@@ -85,7 +87,7 @@ fn is_findable(rows: &Memory) -> bool {
 impl Host {
     /// What the state machine would start with.
     fn rows(&self) -> &Memory {
-        self.process.as_deref().map_or(&self.database, |process| &process.live)
+        self.process.as_deref().map_or(&self.dir.database, |process| &process.live)
     }
 
     /// Changes a row that is flushed and in use; false when none was found.
@@ -93,7 +95,7 @@ impl Host {
         (0..TRIES_MAX).any(|_| {
             let family = chance.pick(&FAMILIES);
             let rows: Vec<(&Bytes, &Bytes)> =
-                self.database.rows(family).filter(|(key, _)| *key != APPLIED_KEY).collect();
+                self.dir.database.rows(family).filter(|(key, _)| *key != APPLIED_KEY).collect();
             if rows.is_empty() || self.rows().is_damaged() {
                 return false;
             }
@@ -103,7 +105,7 @@ impl Host {
             let mut batch = WriteBatch::default();
             batch.put(family, key.clone(), other);
             mark(&mut batch);
-            self.database.write(&batch);
+            self.dir.database.write(&batch);
             if let Some(process) = &mut self.process {
                 process.live.write(&batch);
             }
@@ -112,99 +114,100 @@ impl Host {
     }
 }
 
-impl Cluster {
+impl Hosts {
     /// Whether corruption of this member would be identifiable, because a majority has correct data and will report it.
     pub(crate) fn may_corrupt(&self, id: MemberId, voters_min: usize) -> bool {
-        let Some(leader) = self.leader().and_then(|host| host.process.as_ref()) else { return false };
+        let Some(leader) = self.leading() else { return false };
         let membership = leader.machine.membership();
-        let all_right = self.hosts.values().filter(|host| !host.removed).all(|host| {
+        let all_right = self.present().all(|host| {
             host.broken.is_none()
-                && !host.lost
+                && !host.dir.lost
                 && !is_diverged(host.rows())
-                && !is_diverged(&host.database)
+                && !is_diverged(&host.dir.database)
                 && !host.diverges
         });
         membership.voters() >= voters_min && !membership.is_joint() && membership.get(id).is_some() && all_right
     }
 
-    /// Changes a row on the disk of a member that scrubs.
-    pub(crate) fn rot(&mut self, id: MemberId, chance: &mut Chance) {
-        if chance.percent(50) || !self.scrubs || !self.may_corrupt(id, 2) {
-            return;
-        }
-        if self.hosts.get_mut(&id).is_some_and(|host| host.change_row(chance)) {
-            self.world.counts.add("rows changed behind their member's back");
-        }
-    }
-
-    /// Makes the member apply its next put with a different value.
-    pub(crate) fn diverge(&mut self, id: MemberId, chance: &mut Chance) {
-        if chance.percent(50)
-            && self.may_corrupt(id, 3)
-            && let Some(host) = self.hosts.get_mut(&id)
-        {
-            host.diverges = true;
-        }
-    }
-
-    /// Records corrupt members for the alarm check, and abandons the run when no guarantee holds any more.
-    pub(crate) fn see_truth(&mut self, host: &Host) {
-        let Some(process) = host.process.as_deref() else { return };
-        if is_diverged(&process.live) || process.live.is_damaged() || process.integrity.is_corrupt {
-            self.world.record_corrupt(host.id);
-            if self.is_beyond_rescue(host, process) {
-                self.mark(host.id, "and too many others are wrong: the run is given up", [0, 0, 0]);
-                self.world.give_up();
-            }
-        }
-    }
-
-    /// Whether more than half of the voters are corrupt, because a snapshot spread undetected corruption, or all voters
-    /// are known to be corrupt, so that there is no good copy.
-    fn is_beyond_rescue(&self, host: &Host, process: &Process) -> bool {
-        let membership = process.machine.membership();
-        let voters: Vec<MemberId> = membership.voter_ids().collect();
-        let rows = |id| match id {
-            id if id == host.id => Some(&process.live),
-            id => self.hosts.get(&id).map(Host::rows),
-        };
-        let diverged = voters.iter().filter(|id| rows(**id).is_some_and(is_diverged)).count();
-        2 * diverged > voters.len() || voters.iter().all(|id| process.machine.alarms().is_corrupt(*id))
-    }
-
-    /// Checks that the scrub finds detectable corruption within two passes. The first may have just missed it.
-    pub(crate) fn check_scrub(&mut self, host: &mut Host) {
-        let quarantined = host.is_quarantined();
-        let Some(process) = &mut host.process else { return };
-        if !self.scrubs || quarantined || process.halted || !is_diverged(&process.live) || !is_findable(&process.live) {
-            process.integrity.missed_ticks = 0;
-            return;
-        }
-        process.integrity.missed_ticks += 1;
-        let pass_ticks = process.live.rows(Family::Log).count() / SCRUB.versions + 1;
-        if process.integrity.missed_ticks > 2 * pass_ticks + 1 {
-            self.world.violate(format!("member {} is damaged, and its scrub has not found it", host.id));
-        }
-    }
-
     /// Final check of a corrupt member: the corruption must have been detected, and repaired where possible.
-    pub(crate) fn check_diverged(&mut self, id: MemberId) {
+    pub(crate) fn check_diverged(&self, env: &mut Env, id: MemberId) {
         let report = |process: &Process| process.machine.integrity().report();
-        let Some(leader) = self.leader().and_then(|host| host.process.as_deref()).map(report) else { return };
-        let Some(host) = self.hosts.get(&id) else { return };
-        let Some(process) = host.process.as_deref() else { return };
+        let Some(leader) = self.leading().map(report) else { return };
+        let Some(process) = self.process(id) else { return };
         if process.machine.alarms().is_corrupt(CLUSTER_WIDE_ALARM_ID) {
-            return self.world.counts.add("integrity: members that stayed undecided");
+            return env.count("integrity: members that stayed undecided");
         }
-        if host.is_known_corrupt() {
-            return self.world.violate(format!("member {id} is known to be wrong, and was not rebuilt"));
+        if process.quarantine().is_corrupt {
+            return env.violate(format!("member {id} is known to be wrong, and was not rebuilt"));
         }
         let own = report(process);
         let differs = own.points.iter().any(|point| {
             leader.points.iter().any(|other| other.revision == point.revision && other.hash != point.hash)
         });
         if differs && own.since == leader.since {
-            self.world.violate(format!("member {id} came to another state, and the comparison has not found it"));
+            env.violate(format!("member {id} came to another state, and the comparison has not found it"));
+        }
+    }
+}
+
+impl Cluster {
+    /// Changes a row on the disk of a member that scrubs.
+    pub(crate) fn rot(&mut self, id: MemberId, chance: &mut Chance) {
+        if chance.percent(50) || !self.env.scrubs || !self.hosts.may_corrupt(id, 2) {
+            return;
+        }
+        if self.hosts.get_mut(&id).is_some_and(|host| host.change_row(chance)) {
+            self.env.count("rows changed behind their member's back");
+        }
+    }
+
+    /// Makes the member apply its next put with a different value.
+    pub(crate) fn diverge(&mut self, id: MemberId, chance: &mut Chance) {
+        if chance.percent(50)
+            && self.hosts.may_corrupt(id, 3)
+            && let Some(host) = self.hosts.get_mut(&id)
+        {
+            host.diverges = true;
+        }
+    }
+}
+
+impl Process {
+    /// Records corrupt members for the alarm check, and abandons the run when no guarantee holds any more.
+    pub(crate) fn see_truth(&self, cluster: &mut Cluster) {
+        if is_diverged(&self.live) || self.live.is_damaged() || self.integrity.is_corrupt {
+            cluster.env.world.record_corrupt(self.id);
+            if self.is_beyond_rescue(cluster) {
+                cluster.env.mark(self.id, "and too many others are wrong: the run is given up", [0, 0, 0]);
+                cluster.env.world.give_up();
+            }
+        }
+    }
+
+    /// Whether more than half of the voters are corrupt, because a snapshot spread undetected corruption, or all voters
+    /// are known to be corrupt, so that there is no good copy.
+    fn is_beyond_rescue(&self, cluster: &Cluster) -> bool {
+        let membership = self.machine.membership();
+        let voters: Vec<MemberId> = membership.voter_ids().collect();
+        let rows = |id| match id {
+            id if id == self.id => Some(&self.live),
+            id => cluster.hosts.get(&id).map(Host::rows),
+        };
+        let diverged = voters.iter().filter(|id| rows(**id).is_some_and(is_diverged)).count();
+        2 * diverged > voters.len() || voters.iter().all(|id| self.machine.alarms().is_corrupt(*id))
+    }
+
+    /// Checks that the scrub finds detectable corruption within two passes. The first may have just missed it.
+    pub(crate) fn check_scrub(&mut self, env: &mut Env) {
+        let quarantined = self.is_quarantined();
+        if !env.scrubs || quarantined || self.halted || !is_diverged(&self.live) || !is_findable(&self.live) {
+            self.integrity.missed_ticks = 0;
+            return;
+        }
+        self.integrity.missed_ticks += 1;
+        let pass_ticks = self.live.rows(Family::Log).count() / SCRUB.versions + 1;
+        if self.integrity.missed_ticks > 2 * pass_ticks + 1 {
+            env.violate(format!("member {} is damaged, and its scrub has not found it", self.id));
         }
     }
 }

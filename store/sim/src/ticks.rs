@@ -1,39 +1,52 @@
-//! The periodic work of the server's driver, apart from ticking the node: commit hints and the sweep.
+//! The periodic work of the server's driver: ticking the node, commit hints and the sweep.
 
 use quorate_core::mvcc;
+use quorate_core::node::Event;
 
 use crate::cluster::Cluster;
+use crate::event::What;
 use crate::host::{Host, Process};
 use crate::options::Bug;
 
 /// Rows that one step of the sweep looks at.
 const SWEEP_ROWS: usize = 50;
 
-impl Cluster {
+impl Host {
+    pub(crate) fn tick(&mut self, cluster: &mut Cluster, boot: u64) {
+        self.every_tick(cluster);
+        if let Some(process) = &mut self.process {
+            process.lines.keep_lines(cluster);
+            process.note_pause(cluster.env.now, self.tick_micros);
+            process.tick_due = cluster.env.now + self.tick_micros;
+        }
+        self.notify(cluster, Event::Tick);
+        cluster.env.after(self.tick_micros, What::Tick { id: self.id, boot });
+    }
+
     /// Runs the driver's periodic work.
-    pub(crate) fn every_tick(&mut self, host: &mut Host) {
-        self.look_after(host);
-        self.advance_readiness(host);
-        self.watch_disk(host);
-        let Some(process) = &mut host.process else { return };
+    fn every_tick(&mut self, cluster: &mut Cluster) {
+        let Some(process) = &mut self.process else { return };
+        process.look_after(cluster, &mut self.chance);
+        process.advance_readiness(&mut cluster.env);
+        process.watch_disk(cluster, &mut self.dir);
         if process.halted {
             return;
         }
         if process.jobs.is_empty() && process.syncing.is_none() {
             // Get the status before taking the lock, because the node may read the log for it.
             let commit = process.node.status().commit;
-            host.log.lock().hint(commit);
+            self.dir.log.lock().hint(commit);
         }
-        self.hurry_renewals(host);
-        self.look_for_expired(host);
-        if self.now >= self.settled_at() {
+        process.hurry_renewals(cluster);
+        process.look_for_expired(&mut cluster.env);
+        if cluster.env.now >= cluster.env.settled_at() {
             // Under CORRUPT no lease expires.
-            self.world.check_late(self.settled_at().max(self.world.corrupt_at));
+            cluster.env.world.check_late(cluster.env.settled_at().max(cluster.env.world.corrupt_at));
         }
         // A held batch keeps the storage thread busy.
-        let Some(process) = host.process.as_mut().filter(|process| process.held.is_none()) else { return };
-        if let Err(error) = sweep(process, self.options.bug) {
-            self.fail(host, &format!("cannot sweep: {error}"));
+        let Some(process) = self.process.as_mut().filter(|process| process.held.is_none()) else { return };
+        if let Err(error) = sweep(process, cluster.env.options.bug) {
+            self.fail(cluster, &format!("cannot sweep: {error}"));
         }
     }
 }

@@ -16,8 +16,10 @@ use quorate_core::watch::{
 };
 
 use crate::chance::Chance;
-use crate::cluster::{Cluster, What};
-use crate::host::Host;
+use crate::cluster::Cluster;
+use crate::env::Env;
+use crate::event::What;
+use crate::host::{Host, Process};
 use crate::options::Bug;
 use crate::taint;
 use crate::tamper;
@@ -318,94 +320,84 @@ impl Hub {
     }
 }
 
-impl Cluster {
+impl Process {
     /// Schedules a turn of the member's streams, unless one is already scheduled.
-    pub(crate) fn wake_streams(&mut self, host: &mut Host) {
-        let Some(process) = &mut host.process else { return };
-        let hub = &mut process.hub;
+    pub(crate) fn wake_streams(&mut self, env: &mut Env) {
+        let hub = &mut self.hub;
         if hub.scheduled || hub.streams.is_empty() {
             return;
         }
         hub.scheduled = true;
-        let at = self.now + hub.chance.between(500, 25_000);
-        self.at(at, What::Streams { id: host.id, boot: host.boot });
+        env.after(hub.chance.between(500, 25_000), What::Streams { id: self.id, boot: self.boot });
     }
 
-    /// One turn of all streams of a member, and of the clients that read them.
-    pub(crate) fn serve_streams(&mut self, host: &mut Host) {
-        let Some(process) = &mut host.process else { return };
-        process.hub.scheduled = false;
-        if self.rejects_requests(host) {
-            return self.end_streams(host);
-        }
-        let Some(process) = &mut host.process else { return };
-        if process.hub.chance.percent(80) {
-            process.hub.dispatch();
-        }
-        let stream_ids: Vec<usize> = process.hub.streams.keys().copied().collect();
-        for stream_id in stream_ids {
-            self.serve_stream(host, stream_id);
-            self.read_stream(host, stream_id);
-        }
-        let Some(process) = &mut host.process else { return };
-        if process.hub.has_work() || process.hub.chance.percent(20) {
-            self.wake_streams(host);
-        }
-    }
-
-    pub(crate) fn serve_stream(&mut self, host: &mut Host, stream_id: usize) {
-        let Some(process) = &mut host.process else { return };
-        let Some(mut served) = process.hub.streams.remove(&stream_id) else { return };
-        let state = process.machine.state();
-        let mut failed = None;
-        let bug = self.options.bug;
-        match process.hub.step(&mut served, stream_id, (&process.live, state), bug) {
-            Ok(made) => {
-                let made = tamper::messages(bug, made, process.hub.published);
-                for message in made {
-                    if let Some(why) = previous_below(&message, process.hub.compacted) {
-                        self.world.violate(format!("member {}: {why}", host.id));
-                    }
-                    served.queue.push(message);
-                }
+    fn serve_stream(&mut self, env: &mut Env, stream_id: usize) -> Result<(), mvcc::Error> {
+        let Some(mut served) = self.hub.streams.remove(&stream_id) else { return Ok(()) };
+        let made = self.hub.step(&mut served, stream_id, (&self.live, self.machine.state()), env.options.bug);
+        let served = self.hub.streams.entry(stream_id).or_insert(served);
+        for message in tamper::messages(env.options.bug, made?, self.hub.published) {
+            if let Some(why) = previous_below(&message, self.hub.compacted) {
+                env.violate(format!("member {}: {why}", self.id));
             }
-            Err(error) => failed = Some(format!("cannot serve a watch: {error}")),
+            served.queue.push(message);
         }
-        process.hub.streams.insert(stream_id, served);
-        if let Some(failed) = failed {
-            self.cannot_read(host, &failed);
-        }
+        Ok(())
     }
 
     /// Ends all streams of a member.
-    pub(crate) fn end_streams(&mut self, host: &mut Host) {
-        let Some(process) = &mut host.process else { return };
-        let stream_ids: Vec<usize> = process.hub.streams.keys().copied().collect();
+    pub(crate) fn end_streams(&mut self, cluster: &mut Cluster) {
+        let stream_ids: Vec<usize> = self.hub.streams.keys().copied().collect();
         for stream_id in &stream_ids {
-            process.hub.close(*stream_id, &process.live, process.machine.state());
+            self.hub.close(*stream_id, &self.live, self.machine.state());
         }
-        self.send_clients_away(host.id);
+        cluster.observers.disconnect_from(self.id);
     }
 
     /// The client reads some of its queued messages.
-    fn read_stream(&mut self, host: &mut Host, stream_id: usize) {
-        let diverged = host.process.as_ref().is_some_and(|process| taint::is_diverged(&process.live));
-        if diverged && !host.is_quarantined() {
+    fn read_stream(&mut self, cluster: &mut Cluster, stream_id: usize) {
+        if taint::is_diverged(&self.live) && !self.is_quarantined() {
             // The output of a member with undetected corruption is not checked.
-            return self.end_streams(host);
+            return self.end_streams(cluster);
         }
-        let Some(process) = &mut host.process else { return };
-        let count = process.hub.chance.pick(&[0, 1, 2, 8, 64]);
+        let count = self.hub.chance.pick(&[0, 1, 2, 8, 64]);
         for _ in 0..count {
-            let Some(served) = process.hub.streams.get_mut(&stream_id) else { return };
+            let Some(served) = self.hub.streams.get_mut(&stream_id) else { return };
             let Some(message) = served.queue.pop() else { return };
             let known = (served.outlived_install, served.lacked);
             let mut bytes = Vec::with_capacity(message.encoded_len());
             message.encode(&mut bytes);
             match pb::WatchResponse::decode(&bytes[..]) {
-                Ok(response) => self.observe_response((host.id, host.boot, stream_id), &response, known),
-                Err(error) => self.world.violate(format!("a watch response does not decode: {error}")),
+                Ok(response) => {
+                    cluster.observers.receive(&mut cluster.env, (self.id, self.boot, stream_id), &response, known)
+                }
+                Err(error) => cluster.env.violate(format!("a watch response does not decode: {error}")),
             }
+        }
+    }
+}
+
+impl Host {
+    /// One turn of all streams of a member, and of the clients that read them.
+    pub(crate) fn serve_streams(&mut self, cluster: &mut Cluster) {
+        let Some(process) = &mut self.process else { return };
+        process.hub.scheduled = false;
+        if process.rejects_requests(&cluster.env) {
+            return process.end_streams(cluster);
+        }
+        if process.hub.chance.percent(80) {
+            process.hub.dispatch();
+        }
+        let stream_ids: Vec<usize> = process.hub.streams.keys().copied().collect();
+        for stream_id in stream_ids {
+            let Some(process) = &mut self.process else { return };
+            if let Err(error) = process.serve_stream(&mut cluster.env, stream_id) {
+                self.cannot_read(cluster, &format!("cannot serve a watch: {error}"));
+            }
+            self.process.iter_mut().for_each(|process| process.read_stream(cluster, stream_id));
+        }
+        let Some(process) = &mut self.process else { return };
+        if process.hub.has_work() || process.hub.chance.percent(20) {
+            process.wake_streams(&mut cluster.env);
         }
     }
 }

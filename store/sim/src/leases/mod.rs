@@ -14,9 +14,10 @@ use quorate_core::standby::is_standby;
 
 use crate::chance::Chance;
 use crate::checkers::leases::DRIFT_PERCENT;
-use crate::clients::Asked;
+use crate::clients::{Asked, reply};
 use crate::cluster::Cluster;
-use crate::host::{Host, Process};
+use crate::env::Env;
+use crate::host::Process;
 use crate::model::Response;
 use crate::options::Bug;
 
@@ -135,20 +136,19 @@ fn confirm(process: &mut Process) -> u64 {
     process.next_token
 }
 
-impl Cluster {
+impl Process {
     /// Promotes or demotes the lessor if the node's last turn changed its leadership.
-    pub(crate) fn notify_lessor(&mut self, host: &mut Host) {
-        let Some(process) = &mut host.process else { return };
-        let status = process.node.status();
-        let lessor = &mut process.lessor;
+    pub(crate) fn notify_lessor(&mut self, env: &mut Env) {
+        let status = self.node.status();
+        let lessor = &mut self.lessor;
         let duty = Duty::after(lessor.seen.as_ref(), &status);
         lessor.seen = Some(status);
         let dropped = match duty {
             Duty::Promote { term } => {
-                let known = process.machine.leases();
+                let known = self.machine.leases();
                 assert_eq!(lessor.leases.len(), known.len(), "the lessor knows every lease that is applied");
-                lessor.leases.promote(lessor.now_ms(self.now), term, EXTENSION_MS);
-                self.world.leases.promoted(self.now, term);
+                lessor.leases.promote(lessor.now_ms(env.now), term, EXTENSION_MS);
+                env.world.leases.promoted(env.now, term);
                 lessor.drop_awaiting()
             }
             Duty::Demote => {
@@ -159,56 +159,54 @@ impl Cluster {
         };
         (lessor.round, lessor.proposed) = (None, Vec::new());
         for operation in dropped {
-            self.reply(operation, Response::of_error(ApiError::NotLeader));
+            reply(env, operation, Response::of_error(ApiError::NotLeader));
         }
     }
 
     /// Passes applied grants and revocations to the lessor. Called before the waiting clients get their responses.
-    pub(crate) fn follow_leases(&mut self, host: &mut Host, changes: &[LeaseChange]) {
-        let Some(process) = &mut host.process else { return };
-        let now_ms = process.lessor.now_ms(self.now);
+    pub(crate) fn follow_leases(&mut self, env: &Env, changes: &[LeaseChange]) {
+        let now_ms = self.lessor.now_ms(env.now);
         let mut resumed = false;
         for change in changes {
             match *change {
                 LeaseChange::Granted { id, ttl_seconds, grant_index } => {
-                    process.lessor.leases.grant(now_ms, id, ttl_seconds, grant_index);
+                    self.lessor.leases.grant(now_ms, id, ttl_seconds, grant_index);
                 }
                 LeaseChange::Revoked { id } => {
-                    process.lessor.leases.revoke(id);
-                    resumed |= process.lessor.resume(id);
+                    self.lessor.leases.revoke(id);
+                    resumed |= self.lessor.resume(id);
                 }
             }
         }
         if resumed {
-            self.confirm_lease_requests(host);
+            self.confirm_lease_requests();
         }
     }
 
     /// Starts a new ReadIndex round for every lease request that needs a confirmation.
-    fn confirm_lease_requests(&mut self, host: &mut Host) {
-        let Some(process) = &mut host.process else { return };
-        let asked = process.lessor.waiting.iter().filter(|(_, waiting)| waiting.stage == Stage::Confirming);
+    fn confirm_lease_requests(&mut self) {
+        let asked = self.lessor.waiting.iter().filter(|(_, waiting)| waiting.stage == Stage::Confirming);
         let asked: Vec<u64> = asked.map(|(operation, _)| *operation).collect();
         for operation in asked {
-            if !process.unconfirmed.iter().any(|(_, waiting)| *waiting == operation) {
-                let token = confirm(process);
-                process.unconfirmed.push_back((token, operation));
+            if !self.unconfirmed.iter().any(|(_, waiting)| *waiting == operation) {
+                let token = confirm(self);
+                self.unconfirmed.push_back((token, operation));
             }
         }
     }
 
     /// Accepts a lease request. Returns false if this member does not believe that it is the leader.
-    pub(crate) fn ask_lessor(&mut self, host: &mut Host, operation: u64, lease: i64) -> bool {
-        let bug = self.options.bug;
-        let Some(process) = &mut host.process else { return false };
-        let Some(term) = process.lessor.leases.term() else { return false };
-        let arrived_ms = process.lessor.now_ms(self.now);
-        let waiting = Waiting { lease, arrived_ms, asked: self.now, stage: Stage::Confirming, is_hurried: false };
-        process.lessor.waiting.insert(operation, waiting);
+    pub(crate) fn ask_lessor(&mut self, cluster: &mut Cluster, operation: u64, lease: i64) -> bool {
+        let bug = cluster.env.options.bug;
+        let Some(term) = self.lessor.leases.term() else { return false };
+        let arrived_ms = self.lessor.now_ms(cluster.env.now);
+        let waiting =
+            Waiting { lease, arrived_ms, asked: cluster.env.now, stage: Stage::Confirming, is_hurried: false };
+        self.lessor.waiting.insert(operation, waiting);
         if bug == Some(Bug::StaleKeepAlive) {
-            self.respond_to_lease_request(host, operation, Some(term));
+            self.respond_to_lease_request(cluster, operation, Some(term));
         } else {
-            self.confirm_lease_requests(host);
+            self.confirm_lease_requests();
         }
         true
     }
@@ -216,20 +214,19 @@ impl Cluster {
     /// A read of this operation was confirmed at `index`: in `term`, if this member leads it. Returns whether it was about a lease.
     pub(crate) fn lease_request_confirmed(
         &mut self,
-        host: &mut Host,
+        cluster: &mut Cluster,
         operation: u64,
         index: u64,
         term: Option<u64>,
     ) -> bool {
-        let early = self.options.bug == Some(Bug::LeaseBeforeApply);
-        let Some(process) = &mut host.process else { return false };
-        let Some(waiting) = process.lessor.waiting.get_mut(&operation) else { return false };
+        let early = cluster.env.has(Bug::LeaseBeforeApply);
+        let Some(waiting) = self.lessor.waiting.get_mut(&operation) else { return false };
         if waiting.stage == Stage::Confirming {
             waiting.stage = Stage::Applying(term);
-            if early || index <= process.machine.applied().index {
-                self.lease_request_applied(host, operation);
+            if early || index <= self.machine.applied().index {
+                self.lease_request_applied(cluster, operation);
             } else {
-                process.unapplied.push((index, operation));
+                self.unapplied.push((index, operation));
             }
         }
         true
@@ -237,32 +234,33 @@ impl Cluster {
 
     /// Responds to a lease request once everything committed at its confirmation is applied. Returns whether the
     /// operation is a lease request.
-    pub(crate) fn lease_request_applied(&mut self, host: &mut Host, operation: u64) -> bool {
-        let Some(process) = &mut host.process else { return false };
-        let Some(waiting) = process.lessor.waiting.get(&operation) else { return false };
+    pub(crate) fn lease_request_applied(&mut self, cluster: &mut Cluster, operation: u64) -> bool {
+        let Some(waiting) = self.lessor.waiting.get(&operation) else { return false };
         if let Stage::Applying(term) = waiting.stage {
-            self.respond_to_lease_request(host, operation, term);
+            self.respond_to_lease_request(cluster, operation, term);
         }
         true
     }
 
-    fn respond_to_lease_request(&mut self, host: &mut Host, operation: u64, term: Option<u64>) {
-        let now = self.now;
-        let rejects_requests = self.rejects_requests(host);
-        let Some(process) = &mut host.process else { return };
-        let Some(waiting) = process.lessor.waiting.remove(&operation) else { return };
+    fn respond_to_lease_request(&mut self, cluster: &mut Cluster, operation: u64, term: Option<u64>) {
+        let now = cluster.env.now;
+        let rejects_requests = self.rejects_requests(&cluster.env);
+        let Some(waiting) = self.lessor.waiting.remove(&operation) else { return };
         let Waiting { lease, arrived_ms, .. } = waiting;
         if rejects_requests {
-            return self.unheard(operation);
+            return cluster.clients.unheard(&mut cluster.env, operation);
         }
-        let Some((asked, began)) = self.operations.get(&operation).map(|asked| (&asked.asked, asked.began)) else {
+        let Some((asked, began)) = cluster.clients.operations.get(&operation).map(|asked| (&asked.asked, asked.began))
+        else {
             // The client has timed out.
             return;
         };
-        let now_ms = process.lessor.now_ms(now);
-        let known = &mut process.lessor.leases;
-        let granted = process.machine.leases().get(&lease).map_or(0, |lease| lease.grant_index);
-        let Some(term) = term else { return self.reply(operation, Response::of_error(ApiError::NotLeader)) };
+        let now_ms = self.lessor.now_ms(now);
+        let known = &mut self.lessor.leases;
+        let granted = self.machine.leases().get(&lease).map_or(0, |lease| lease.grant_index);
+        let Some(term) = term else {
+            return reply(&mut cluster.env, operation, Response::of_error(ApiError::NotLeader));
+        };
         let found = match asked {
             Asked::KeepAlive(_) => known
                 .keep_alive(now_ms, arrived_ms, term, lease)
@@ -271,30 +269,31 @@ impl Cluster {
                 map(found, |Remaining { granted_s, remaining_ms }| (remaining_ms.cast_signed(), granted_s))
             }),
         };
-        let Ok(found) = found else { return self.reply(operation, Response::of_error(ApiError::NotLeader)) };
+        let Ok(found) = found else {
+            return reply(&mut cluster.env, operation, Response::of_error(ApiError::NotLeader));
+        };
         let response = match found {
             Found::Known(response) => Some(response),
             Found::Missing => None,
             Found::Expiring => {
-                process.lessor.waiting.insert(operation, Waiting { stage: Stage::AwaitingOutcome, ..waiting });
+                self.lessor.waiting.insert(operation, Waiting { stage: Stage::AwaitingOutcome, ..waiting });
                 return;
             }
         };
         if matches!(asked, Asked::KeepAlive(_)) && response.is_some() {
-            self.world.leases.renewed((now, term), lease, granted);
+            cluster.env.world.leases.renewed((now, term), lease, granted);
         }
-        self.world.lease_responded(began, term);
+        cluster.env.world.lease_responded(began, term);
         let numbers = response.map_or(vec![-1, 0, 0], |(left_ms, ttl_s)| vec![left_ms, ttl_s, granted.cast_signed()]);
-        self.reply(operation, Response { numbers, ..Response::default() });
+        reply(&mut cluster.env, operation, Response { numbers, ..Response::default() });
     }
 
     /// The leader looks for expired leases.
-    pub(crate) fn look_for_expired(&mut self, host: &mut Host) {
-        let now = self.now;
-        let early = self.options.bug == Some(Bug::ExpireEarly);
-        let Some(process) = &mut host.process else { return };
-        let lessor = &mut process.lessor;
-        if lessor.term().is_none() || is_standby(process.machine.standby()) {
+    pub(crate) fn look_for_expired(&mut self, env: &mut Env) {
+        let now = env.now;
+        let early = env.has(Bug::ExpireEarly);
+        let lessor = &mut self.lessor;
+        if lessor.term().is_none() || is_standby(self.machine.standby()) {
             return;
         }
         let again: Vec<(u64, Due)> = lessor.take_again(now);
@@ -302,54 +301,51 @@ impl Cluster {
             let now_ms = lessor.now_ms(now);
             let due = if early { lessor.soon(now_ms) } else { lessor.leases.due(now_ms, expiry::IN_FLIGHT_MAX) };
             let chosen =
-                expiry::choose(&process.live, &due, expiry::IN_FLIGHT_MAX, true).expect("no fault corrupts lease rows");
+                expiry::choose(&self.live, &due, expiry::IN_FLIGHT_MAX, true).expect("no fault corrupts lease rows");
             let due: Vec<Due> = chosen.into_iter().map(|(due, _)| due).collect();
             if !due.is_empty() {
-                let token = confirm(process);
-                process.lessor.round = Some((token, due));
+                let token = confirm(self);
+                self.lessor.round = Some((token, due));
             }
         }
         for (term, due) in again {
-            self.world.counts.add("leases: expiries proposed again");
-            self.propose_expiry(host, term, due);
+            env.count("leases: expiries proposed again");
+            self.propose_expiry(env, term, due);
         }
     }
 
     /// Proposes the expiries that were waiting for a confirmation up to `token`.
-    pub(crate) fn confirmed_expiries(&mut self, host: &mut Host, token: u64, term: Option<u64>) {
-        let early = self.options.bug == Some(Bug::ExpireEarly);
-        let Some(process) = &mut host.process else { return };
-        let lessor = &mut process.lessor;
+    pub(crate) fn confirmed_expiries(&mut self, env: &mut Env, token: u64, term: Option<u64>) {
+        let early = env.has(Bug::ExpireEarly);
+        let lessor = &mut self.lessor;
         if lessor.round.as_ref().is_none_or(|(waiting, _)| *waiting > token) {
             return;
         }
         let (Some((_, due)), Some(term)) = (lessor.round.take(), term) else { return };
-        let now_ms = lessor.now_ms(self.now);
+        let now_ms = lessor.now_ms(env.now);
         let begun = if early { due } else { lessor.leases.begin_expiry(now_ms, term, due) };
         for due in begun {
-            self.propose_expiry(host, term, due);
+            self.propose_expiry(env, term, due);
         }
     }
 
-    fn propose_expiry(&mut self, host: &mut Host, term: u64, due: Due) {
-        let Some(process) = &mut host.process else { return };
-        let lessor = &mut process.lessor;
-        lessor.proposed.push((term, due, self.now + expiry::RETRY_AFTER.as_micros() as u64));
+    fn propose_expiry(&mut self, env: &mut Env, term: u64, due: Due) {
+        let lessor = &mut self.lessor;
+        lessor.proposed.push((term, due, env.now + expiry::RETRY_AFTER.as_micros() as u64));
         if lessor.chance.percent(30) {
             // Simulates a lost response: the proposal is repeated when the id may already belong to another grant.
-            lessor.proposed.push((term, due, self.now + lessor.chance.between(50_000, STRAY_MICROS_MAX)));
+            lessor.proposed.push((term, due, env.now + lessor.chance.between(50_000, STRAY_MICROS_MAX)));
         }
         let expiry = Some(Expiry { grant_index: due.grant_index, term });
-        propose(process, host.id, Request::LeaseRevoke { id: due.id, expiry });
+        propose(self, Request::LeaseRevoke { id: due.id, expiry });
     }
 
     /// Proposes NOSPACE after a write exceeded this member's quota.
-    pub(crate) fn propose_no_space(&mut self, host: &mut Host) {
-        let Some(process) = &mut host.process else { return };
-        let now_ms = process.lessor.now_ms(self.now);
-        if let Some(alarm) = process.lessor.no_space.alarm(now_ms, host.id, process.machine.alarms()) {
-            self.world.alarms.proposed(self.now, host.id, process.boot);
-            propose(process, host.id, Request::Alarm(alarm));
+    pub(crate) fn propose_no_space(&mut self, env: &mut Env) {
+        let now_ms = self.lessor.now_ms(env.now);
+        if let Some(alarm) = self.lessor.no_space.alarm(now_ms, self.id, self.machine.alarms()) {
+            env.world.alarms.proposed(env.now, self.id, self.boot);
+            propose(self, Request::Alarm(alarm));
         }
     }
 }
@@ -384,9 +380,9 @@ impl Lessor {
 }
 
 /// Proposes one of the member's own commands. No client waits for its outcome.
-pub(crate) fn propose(process: &mut Process, member: u64, request: Request) {
+pub(crate) fn propose(process: &mut Process, request: Request) {
     process.next_counter += 1;
-    let id = CommandId { member, boot: process.boot, counter: process.next_counter };
+    let id = CommandId { member: process.id, boot: process.boot, counter: process.next_counter };
     let command = Command::anonymous(id, request);
     process.events.push(Event::Propose(Proposal {
         id,

@@ -9,13 +9,14 @@ use quorate_core::standby::{self, Phase};
 use super::sites::{Plan, Sites, processes};
 use crate::clients;
 use crate::cluster::Cluster;
+use crate::env::Env;
 use crate::host::Process;
 
 /// Compares a member's keys with the source's at this revision. `end` limits the range.
 fn compare_keys(source: &Cluster, process: &Process, revision: i64, end: &'static str) -> Result<(), String> {
     let range = pb::RangeRequest { key: "k".into(), range_end: end.into(), ..Default::default() };
     let found = clients::read(process, &range).map_err(|error| error.to_string())?.kvs;
-    let model = &source.world.model;
+    let model = &source.env.world.model;
     let expected = model.range(&pb::RangeRequest { revision, ..range }, model.revision, -1);
     match expected.map(|response| response.kvs) {
         Ok(expected) if expected == found => Ok(()),
@@ -43,7 +44,7 @@ fn check_promoted(source: &Cluster, process: &Process, promotion: &Promotion) ->
     compare_keys(source, process, promotion.revision, "l")?;
     let found: Vec<(i64, i64)> = process.machine.leases().iter().map(|(id, lease)| (*id, lease.ttl_seconds)).collect();
     let expected: Vec<(i64, i64)> =
-        source.world.model.leases.iter().map(|(id, lease)| (*id, lease.ttl_seconds)).collect();
+        source.env.world.model.leases.iter().map(|(id, lease)| (*id, lease.ttl_seconds)).collect();
     match promotion.forced || found == expected {
         true => Ok(()),
         false => Err(format!("is promoted with the leases {found:?}, but the source has {expected:?}")),
@@ -56,23 +57,23 @@ impl Sites {
         let members: Vec<MemberId> = processes(&self.standby).map(|(id, _)| id).collect();
         for member in members {
             if let Err(why) = self.check_member(member) {
-                self.standby.world.violate(format!("member {member} of the standby {why}"));
+                self.standby.env.violate(format!("member {member} of the standby {why}"));
             }
         }
-        let model = &self.source.world.model;
+        let model = &self.source.env.world.model;
         if let Some(promotion) = self.promotion.as_ref().filter(|promotion| !promotion.forced)
             && (model.revision != promotion.revision || !model.is_corrupt())
         {
             let (promoted, revision) = (promotion.revision, model.revision);
-            self.standby.world.violate(format!(
+            self.standby.env.violate(format!(
                 "the standby was promoted at revision {promoted}, but the source is not fenced there; it is at {revision}"
             ));
         }
     }
 
     fn check_member(&mut self, member: MemberId) -> Result<(), String> {
-        let Cluster { hosts, world, .. } = &mut self.standby;
-        let Some(process) = hosts.get(&member).and_then(|host| host.process.as_deref()) else { return Ok(()) };
+        let Cluster { hosts, env: Env { world, .. }, .. } = &mut self.standby;
+        let Some(process) = hosts.process(member) else { return Ok(()) };
         let (state, mvcc::State { revision, compact_revision }) = (process.machine.standby(), process.machine.state());
         if let Some(promotion) = state.promotion.as_ref().filter(|_| self.promotion.is_none()) {
             self.promotion = Some(promotion.clone());
@@ -92,19 +93,19 @@ impl Sites {
 
     /// Checks that exactly one cluster accepts writes, long after the faults.
     pub fn check_end(&mut self) {
-        if self.standby.world.is_over() || self.source.world.is_over() {
+        if self.standby.env.world.is_over() || self.source.env.world.is_over() {
             return;
         }
         if !self.is_source_lost() {
             self.source.check_converged();
-            self.source.world.finish();
+            self.source.env.world.finish();
         }
         self.standby.check_converged();
         let is_accepted = |operation: &u64| {
-            self.standby.response(*operation).flatten().is_some_and(|response| response.error.is_none())
+            self.standby.clients.response(*operation).flatten().is_some_and(|response| response.error.is_none())
         };
         let accepts_writes = self.writes.iter().any(is_accepted);
-        let Some(leader) = self.standby.leader().and_then(|host| host.process.as_deref()) else { return };
+        let Some(leader) = self.standby.hosts.leading() else { return };
         let (phase, revision) = (leader.machine.standby().phase(), leader.machine.revision());
         let failure = match (&self.promotion, self.plan) {
             (Some(_), _) if accepts_writes => return,
@@ -113,10 +114,10 @@ impl Sites {
             // It has no complete copy.
             (None, Plan::LoseSource(_)) if matches!(phase, Phase::Primary | Phase::Seeding) => return,
             (None, Plan::Promote | Plan::LoseSource(_)) => "the standby is not promoted",
-            (None, Plan::GiveUp) if self.source.world.model.is_corrupt() => "the source is still fenced",
+            (None, Plan::GiveUp) if self.source.env.world.model.is_corrupt() => "the source is still fenced",
             (None, Plan::GiveUp) if revision < self.source.settled_revision => "the standby lags",
             (None, Plan::GiveUp) => return self.count("standby: runs that ended as a standby"),
         };
-        self.standby.world.violate(format!("{failure} although the faults ended long ago"));
+        self.standby.env.violate(format!("{failure} although the faults ended long ago"));
     }
 }

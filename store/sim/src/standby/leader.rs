@@ -99,13 +99,13 @@ impl<'s> Leader<'s> {
     }
 
     fn has(&self, bug: Bug) -> bool {
-        self.sites.borrow().standby.options.bug == Some(bug)
+        self.sites.borrow().standby.env.options.bug == Some(bug)
     }
 
     /// Whether to inject a failure, with this probability while there are faults.
     fn fails(&self, percent: u64) -> bool {
         let mut sites = self.sites.borrow_mut();
-        sites.standby.faults && sites.chance.percent(percent)
+        sites.standby.env.faults && sites.chance.percent(percent)
     }
 
     fn wait<T>(&self, mut result: impl FnMut() -> Option<T>) -> impl Future<Output = T> {
@@ -114,12 +114,12 @@ impl<'s> Leader<'s> {
 
     /// Reads this member's state. If the process has just crashed, the task waits until it is dropped.
     async fn local<T>(&self, read: impl Fn(&Process) -> Option<T>) -> T {
-        self.wait(|| read(self.sites.borrow().standby.hosts.get(&self.identity.member)?.process.as_deref()?)).await
+        self.wait(|| read(self.sites.borrow().standby.hosts.process(self.identity.member)?)).await
     }
 
     async fn call_local(&self, asked: Asked) -> Result<Response, Error> {
         let operation = self.sites.borrow_mut().standby.submit(Some(self.identity.member), asked).ok_or(Error::Call)?;
-        let response = self.wait(|| self.sites.borrow_mut().standby.response(operation)).await;
+        let response = self.wait(|| self.sites.borrow_mut().standby.clients.response(operation)).await;
         response.filter(|response| response.error.is_none()).ok_or(Error::Call)
     }
 
@@ -152,7 +152,7 @@ impl<'s> Leader<'s> {
         let (phase, revision) = (self.state().phase(), self.local(|process| Some(process.machine.revision())).await);
         let is_again = phase != Phase::Seeding;
         if standby::needs_linearizable_snapshot(phase, revision)
-            && compacted < self.sites.borrow().source.world.model.compacted
+            && compacted < self.sites.borrow().source.env.world.model.compacted
         {
             return Err(Error::Call);
         }
@@ -227,7 +227,7 @@ impl<'s> Leader<'s> {
         self.lease_copies.set(copy);
         let local = self.local(|process| Some(process.machine.leases().clone())).await;
         self.call_source(read()).await?;
-        let listed = self.sites.borrow().source.world.model.leases.clone();
+        let listed = self.sites.borrow().source.env.world.model.leases.clone();
         let granted = listed.iter().map(|(id, lease)| SourceLease { id: *id, ttl: lease.ttl_seconds }).collect();
         let revoked = local.keys().copied().filter(|id| !listed.contains_key(id)).collect();
         match self.lease_copies.get() == copy {
@@ -243,7 +243,7 @@ impl promotion::Leader for Leader<'_> {
 
     fn state(&self) -> Arc<StandbyState> {
         let sites = self.sites.borrow();
-        let process = sites.standby.hosts.get(&self.identity.member).and_then(|host| host.process.as_deref());
+        let process = sites.standby.hosts.process(self.identity.member);
         process.map(|process| process.machine.standby().clone()).unwrap_or_default()
     }
 
@@ -330,7 +330,7 @@ impl promotion::Leader for Leader<'_> {
                 "has disarmed a fence up to attempt {}"
             }
         };
-        sites.standby.mark(self.identity.member, line, [state.attempt.into(), 0, 0]);
+        sites.standby.env.mark(self.identity.member, line, [state.attempt.into(), 0, 0]);
         sites.aim_fault();
     }
 }

@@ -24,7 +24,7 @@ pub(crate) fn run(seed: u64, options: &Options) -> Report {
     let sites = RefCell::new(Sites::new(seed, options));
     let panicked = guard::catch(|| drive(&sites)).err();
     let Sites { source, standby, now, .. } = sites.into_inner();
-    let ((source, _), (standby, _)) = (source.end(), standby.end());
+    let (source, standby) = (source.env.world, standby.env.world);
     let violation = panicked.map(|message| format!("an assertion failed: {message}"));
     let violation = violation.or(standby.violation).or(source.violation.map(|why| format!("in the source: {why}")));
     let mut counts = standby.counts;

@@ -12,7 +12,9 @@ use quorate_core::standby::{self, Phase, StandbyStep, Step};
 use super::leader::Identity;
 use crate::chance::Chance;
 use crate::clients::Asked;
-use crate::cluster::{CALM_MICROS, Cluster, What};
+use crate::cluster::Cluster;
+use crate::env::CALM_MICROS;
+use crate::event::What;
 use crate::host::{Host, Process};
 use crate::model::Response;
 use crate::options::Options;
@@ -89,7 +91,7 @@ pub(super) fn processes(cluster: &Cluster) -> impl Iterator<Item = (MemberId, &P
 
 fn advance_to(cluster: &mut Cluster, now: u64) {
     cluster.run_until(now);
-    (cluster.now, cluster.world.now) = (now, now);
+    (cluster.env.now, cluster.env.world.now) = (now, now);
 }
 
 impl Sites {
@@ -98,9 +100,9 @@ impl Sites {
         let mut source = Cluster::new(seed, Options { kinds: &KINDS, ..options.clone() });
         let mut standby = Cluster::new(!seed, Options { kinds: &KINDS, behind: chance.percent(30), ..options.clone() });
         standby.hosts.values_mut().for_each(|host| host.knows = feature::KNOWN);
-        (standby.world.is_unmodeled, standby.observers) = (true, Vec::new());
+        standby.env.world.is_unmodeled = true;
         for cluster in [&mut source, &mut standby] {
-            cluster.world.quota_bytes = None;
+            cluster.env.world.quota_bytes = None;
             // With all faults on both sides, few promotions would get as far as the fence.
             let percent = chance.pick(&[10, 25, 50, 100]);
             cluster.plan.retain(|fault| fault.seed % 100 < percent);
@@ -131,7 +133,7 @@ impl Sites {
     }
 
     pub fn count(&mut self, name: &'static str) {
-        self.standby.world.counts.add(name);
+        self.standby.env.count(name);
     }
 
     pub fn is_source_lost(&self) -> bool {
@@ -164,17 +166,17 @@ impl Sites {
             advance_to(&mut self.source, self.now);
             self.deliver();
         }
-        if self.standby.faults && self.chance.between(0, 2 * LINK_MICROS_MAX) < micros {
+        if self.standby.env.faults && self.chance.between(0, 2 * LINK_MICROS_MAX) < micros {
             self.cut_link();
         }
         self.administer();
-        self.now < self.standby.ends_at() && !self.standby.world.is_over() && !self.source.world.is_over()
+        self.now < self.standby.env.ends_at() && !self.standby.env.world.is_over() && !self.source.env.world.is_over()
     }
 
     fn cut_link(&mut self) {
         self.cut_until = self.now + self.chance.between(10_000, LINK_MICROS_MAX / 2);
         self.count("standby: outages of the link");
-        self.standby.mark(0, "the link to the source is down until {}", [self.cut_until, 0, 0]);
+        self.standby.env.mark(0, "the link to the source is down until {}", [self.cut_until, 0, 0]);
     }
 
     pub fn is_connected(&self) -> bool {
@@ -186,7 +188,7 @@ impl Sites {
         self.tickets += 1;
         let is_alarm = matches!(asked, Asked::Write { .. });
         let mut delay = self.chance.between(100, 5_000);
-        if self.standby.faults && self.chance.percent(if is_alarm { 10 } else { 2 }) {
+        if self.standby.env.faults && self.chance.percent(if is_alarm { 10 } else { 2 }) {
             self.count("standby: requests to the source delayed");
             delay = self.chance.between(0, LINK_MICROS_MAX);
         }
@@ -208,7 +210,7 @@ impl Sites {
     /// The source's response, once it is known. The inner `None` is a failed call.
     pub fn response(&mut self, ticket: u64) -> Option<Option<Response>> {
         match *self.arrived.get(&ticket)? {
-            Some(operation) if self.is_connected() => self.source.response(operation),
+            Some(operation) if self.is_connected() => self.source.clients.response(operation),
             _ => Some(None),
         }
     }
@@ -218,31 +220,31 @@ impl Sites {
         let serves = |host: &&Host| host.serves() && host.paused_until <= self.now;
         let members: Vec<MemberId> = self.source.hosts.values().filter(serves).map(|host| host.id).collect();
         let member = (self.is_connected() && !members.is_empty()).then(|| self.chance.pick(&members))?;
-        self.source.hosts.get(&member)?.process.as_deref()
+        self.source.hosts.process(member)
     }
 
     /// May inject a fault into either cluster or the link now, because random faults rarely hit the short steps of a promotion.
     pub fn aim_fault(&mut self) {
-        if !self.standby.faults || !self.chance.percent(30) {
+        if !self.standby.env.faults || !self.chance.percent(30) {
             return;
         }
         self.count("standby: faults during a promotion");
         let fault = Fault { number: 0, at_micros: self.now, kind: self.chance.pick(&AIMED), seed: self.chance.next() };
         match self.chance.between(0, 5) {
             0 => self.cut_link(),
-            1 => self.source.at(self.now, What::Fault(fault)),
-            _ => self.standby.at(self.now, What::Fault(fault)),
+            1 => self.source.env.at(self.now, What::Fault(fault)),
+            _ => self.standby.env.at(self.now, What::Fault(fault)),
         }
     }
 
     /// Requests promotions, and tries to write to the standby in every phase.
     fn administer(&mut self) {
-        let Some(process) = self.standby.leader().and_then(|host| host.process.as_deref()) else { return };
+        let Some(process) = self.standby.hosts.leading() else { return };
         let (state, level) = (process.machine.standby().clone(), process.machine.feature_level());
         if level < feature::KNOWN && self.chance.percent(5) {
             self.standby.submit(None, write(Request::FeatureLevel(level + 1)));
         }
-        let is_over = self.now >= self.standby.settled_at() + CALM_MICROS;
+        let is_over = self.now >= self.standby.env.settled_at() + CALM_MICROS;
         if is_over || !(standby::is_standby(&state) || state.promotion.is_some()) {
             return;
         }
@@ -251,7 +253,7 @@ impl Sites {
             let put = pb::PutRequest { key: "z".into(), ..Default::default() };
             self.writes.extend(self.standby.submit(None, write(Request::Put(put))));
         }
-        let has_given_up = self.plan == Plan::GiveUp && !self.standby.faults;
+        let has_given_up = self.plan == Plan::GiveUp && !self.standby.env.faults;
         if self.now >= self.next_request && state.phase() == Phase::Following && !has_given_up {
             self.next_request = self.now + self.chance.between(10_000, 1_000_000);
             let request = Some(PromoteRequest { force: self.is_source_lost(), ..Default::default() });

@@ -25,28 +25,28 @@ fn three_voters() -> Cluster {
     let options = Options { fault_micros: 600_000_000, flush, ..default };
     trace::begin(options.keep);
     let mut clusters = (1..).map(|seed| Cluster::new(seed, options.clone()));
-    let mut cluster = clusters.find(|cluster| cluster.hosts.len() == 3).unwrap();
-    cluster.faults = false;
+    let mut cluster = clusters.find(|cluster| cluster.hosts.values().count() == 3).unwrap();
+    cluster.env.faults = false;
     cluster.hosts.values_mut().for_each(|host| host.knows = feature::KNOWN);
     step(&mut cluster);
-    propose(process(&mut cluster, 1), 1, Request::FeatureLevel(feature::KNOWN));
+    propose(process(&mut cluster, 1), Request::FeatureLevel(feature::KNOWN));
     step(&mut cluster);
     assert!(process(&mut cluster, 1).machine.membership().members().all(|member| !member.disk_id.is_empty()));
     cluster
 }
 
 fn step(cluster: &mut Cluster) {
-    cluster.run_until(cluster.now + STEP_MICROS);
-    assert!(!cluster.world.is_over(), "{:?}\n{}", cluster.world.violation, trace::text());
+    cluster.run_until(cluster.env.now + STEP_MICROS);
+    assert!(!cluster.env.world.is_over(), "{:?}\n{}", cluster.env.world.violation, trace::text());
 }
 
 fn process(cluster: &mut Cluster, id: MemberId) -> &mut Process {
-    cluster.hosts.get_mut(&id).unwrap().process.as_mut().unwrap()
+    cluster.hosts.process_mut(id).unwrap()
 }
 
 fn stop(cluster: &mut Cluster, id: MemberId) {
     cluster.with(id, |cluster, host| {
-        cluster.crash(host, false);
+        host.crash(cluster, false);
         host.broken = Some("stopped".to_owned());
     });
 }
@@ -54,12 +54,12 @@ fn stop(cluster: &mut Cluster, id: MemberId) {
 fn start(cluster: &mut Cluster, id: MemberId) {
     cluster.with(id, |cluster, host| {
         host.broken = None;
-        cluster.start(host);
+        host.start(cluster);
     });
 }
 
 fn change(cluster: &mut Cluster, change: Change) {
-    let observed = cluster.see().unwrap();
+    let observed = cluster.hosts.see().unwrap();
     cluster.propose_change(&observed, change);
     step(cluster);
 }
@@ -69,17 +69,19 @@ fn change(cluster: &mut Cluster, change: Change) {
 fn a_member_that_replays_configurations_without_disk_ids_rejects_an_empty_disk() {
     let mut cluster = three_voters();
     (1..=3).for_each(|id| stop(&mut cluster, id));
-    cluster.with(3, |_, host| host.lose_disk(1));
+    cluster.with(3, |_, host| host.dir.lose_disk(1));
     start(&mut cluster, 3);
     step(&mut cluster);
     start(&mut cluster, 1);
     while process(&mut cluster, 1).machine.membership().voters() < 3 {
-        cluster.with(1, Cluster::worked);
+        cluster.with(1, |cluster, host| host.worked(cluster));
     }
     assert_eq!(process(&mut cluster, 1).lines.known.get(3).unwrap().disk_id, "", "the id is not applied yet");
     for (from, to, is_accepted) in [(3, 1, false), (1, 3, false), (1, 2, true)] {
         start(&mut cluster, to);
-        cluster.with(from, |cluster, host| assert_eq!(cluster.call(host, to), is_accepted, "{from} dials {to}"));
+        cluster.with(from, |cluster, host| {
+            assert_eq!(host.process.as_mut().unwrap().lines.call(cluster, to), is_accepted, "{from} dials {to}");
+        });
     }
 }
 
@@ -117,8 +119,8 @@ fn a_voter_with_a_wrong_url_whose_peers_were_all_replaced_returns_at_that_url() 
     start(&mut cluster, 3);
     step(&mut cluster);
     assert_eq!(process(&mut cluster, 4).machine.conf_state().voters, [3, 4]);
-    assert!(cluster.leader().is_none(), "neither voter has the other's address");
+    assert!(cluster.hosts.leader().is_none(), "neither voter has the other's address");
     cluster.look_for_moved();
     step(&mut cluster);
-    assert!(cluster.leader().is_some());
+    assert!(cluster.hosts.leader().is_some());
 }
