@@ -53,8 +53,6 @@ mod options;
 mod parts;
 mod persist;
 mod plan;
-#[cfg(test)]
-mod planted;
 mod readiness;
 mod requests;
 mod shrink;

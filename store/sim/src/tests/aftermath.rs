@@ -8,12 +8,7 @@ use crate::plan::Kind;
 fn found_after(bug: Bug, sign: &str) {
     const KINDS: [Kind; 1] = [Kind::HandOver];
     let options = Options { fault_micros: 3_000_000, kinds: &KINDS, ..Options::default() };
-    let planted = Options { bug: Some(bug), ..options.clone() };
-    let found = (1..=SEEDS_MAX).find_map(|seed| Some((seed, run(seed, &planted).violation?)));
-    let Some((seed, why)) = found else { panic!("{bug:?} was not found in {SEEDS_MAX} seeds") };
-    println!("{bug:?}: seed {seed}: {why}");
-    assert!(why.contains(sign), "{bug:?} at seed {seed} was found as something else: {why}");
-    assert_eq!(run(seed, &options).violation, None, "seed {seed} without the bug");
+    found_only_with(bug, &options, SEEDS_MAX, &[sign]);
 }
 
 #[test]

@@ -6,12 +6,7 @@ use crate::plan::Kind;
 
 /// Runs seeds with these faults until the bug is found with one of these messages.
 fn found_under(kinds: &'static [Kind], bug: Bug, signs: &[&str]) {
-    let options = Options { kinds, bug: Some(bug), ..short() };
-    let found = (1..=SEEDS_MAX).find_map(|seed| Some((seed, run(seed, &options).violation?)));
-    let Some((seed, why)) = found else { panic!("{bug:?} was not found in {SEEDS_MAX} seeds") };
-    println!("{bug:?}: seed {seed}: {why}");
-    assert!(signs.iter().any(|sign| why.contains(sign)), "{bug:?} at seed {seed} was found as something else: {why}");
-    assert_eq!(run(seed, &Options { bug: None, ..options }).violation, None, "seed {seed} without the bug");
+    found_only_with(bug, &Options { kinds, ..short() }, SEEDS_MAX, signs);
 }
 
 /// Disks are lost while others lag.
@@ -40,8 +35,7 @@ fn a_process_that_reuses_an_earlier_boot_number_is_found() {
 
 #[test]
 fn a_member_that_keeps_running_without_entries_it_acknowledged_is_found() {
-    let signs = ["at the end, not at", "nobody leads", "was not answered", "was led long after", "has not ended"];
-    found_under(&COPIES, Bug::IgnoreLoss, &signs);
+    found_under(&COPIES, Bug::IgnoreLoss, &STUCK);
 }
 
 #[test]
@@ -54,15 +48,7 @@ const MOVES: [Kind; 3] = [Kind::Move, Kind::Move, Kind::Crash];
 #[test]
 fn members_that_respond_only_to_the_configured_address_are_found() {
     // A leader that gets no responses commits nothing, not even a lease expiry.
-    let signs = [
-        "at the end, not at",
-        "nobody leads",
-        "was not answered",
-        "was led long after",
-        "has not ended",
-        "does not let it expire",
-    ];
-    found_under(&MOVES, Bug::OneWayLines, &signs);
+    found_under(&MOVES, Bug::OneWayLines, &[&STUCK[..], &["does not let it expire"]].concat());
 }
 
 const RESTARTS: [Kind; 3] = [Kind::Crash, Kind::Crash, Kind::Partition];

@@ -7,11 +7,7 @@ use super::*;
 fn clusters_of_one_five_and_seven_lose_nothing_under_any_fault() {
     let mut counts = Counts::default();
     for members in [1, 5, 7] {
-        for seed in 1..=16 {
-            let report = run(seed, &Options { members, fault_micros: 10_000_000, ..Options::default() });
-            assert_eq!(report.violation, None, "{members} members, seed {seed}\n{}", trace::text());
-            counts.merge(&report.counts);
-        }
+        counts.merge(&passing(&Options { members, fault_micros: 10_000_000, ..Options::default() }, 1..=16));
     }
     let names = [
         "linearizable reads without a round",
@@ -29,8 +25,7 @@ fn clusters_of_one_five_and_seven_lose_nothing_under_any_fault() {
 /// that needs its vote.
 #[test]
 fn a_member_that_forgets_its_visitors_is_found() {
-    let signs = ["at the end, not at", "nobody leads", "was not answered", "was led long after", "has not ended"];
-    found_as(Bug::ForgetVisitors, &signs);
+    found_as(Bug::ForgetVisitors, &STUCK);
 }
 
 #[test]

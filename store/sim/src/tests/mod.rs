@@ -4,9 +4,12 @@ mod aftermath;
 mod days;
 mod disk;
 mod membership;
+mod planted;
 mod regressions;
 mod standby;
 mod storage;
+
+use std::ops::RangeInclusive;
 
 use super::*;
 use crate::world::World;
@@ -16,23 +19,44 @@ fn short() -> Options {
     Options { fault_micros: 12_000_000, ..Options::default() }
 }
 
-#[test]
-fn nothing_acknowledged_is_lost_under_any_fault() {
+/// Runs seeds that must pass, and returns the sum of their counts.
+fn passing(options: &Options, seeds: RangeInclusive<u64>) -> Counts {
     let mut counts = Counts::default();
-    // Together these seeds trigger every fault, including the rare ones.
-    for seed in 141..=250 {
-        let report = run(seed, &short());
-        assert_eq!(report.violation, None, "seed {seed}\n{}", trace::text());
+    for seed in seeds {
+        let report = run(seed, options);
+        assert_eq!(report.violation, None, "seed {seed} with {} members\n{}", options.members, trace::text());
         counts.merge(&report.counts);
     }
+    counts
+}
+
+/// Asserts that the first violation that has none of the `ignored` texts has one of the `signs`. Returns its seed.
+fn first_found(options: &Options, mut seeds: RangeInclusive<u64>, ignored: &[&str], signs: &[&str]) -> u64 {
+    let (bug, has_any) = (options.bug, |why: &str, texts: &[&str]| texts.iter().any(|text| why.contains(text)));
+    let found = seeds.find_map(|seed| Some((seed, run(seed, options).violation.filter(|why| !has_any(why, ignored))?)));
+    let Some((seed, why)) = found else { panic!("{bug:?} was not found up to seed {}", seeds.end()) };
+    println!("{bug:?}: seed {seed}: {why}");
+    assert!(has_any(&why, signs), "{bug:?} at seed {seed} was found as something else: {why}");
+    seed
+}
+
+/// Asserts that the bug is found with one of these messages, and that the same seed passes without it.
+fn found_only_with(bug: Bug, options: &Options, seeds_max: u64, signs: &[&str]) {
+    let seed = first_found(&Options { bug: Some(bug), ..options.clone() }, 1..=seeds_max, &[], signs);
+    passing(options, seed..=seed);
+}
+
+#[test]
+fn nothing_acknowledged_is_lost_under_any_fault() {
+    // Together these seeds trigger every fault, including the rare ones.
+    let counts = passing(&short(), 141..=250);
     assert_eq!(counts.missing(), Vec::<&str>::new(), "faults and checks that never happened: {counts:?}");
 }
 
 #[test]
 fn nothing_acknowledged_is_lost_with_fast_failover() {
-    for (members, seed) in (1..=20).flat_map(|seed| [(3, seed), (5, seed)]) {
-        let report = run(seed, &Options { members, fast_failover: true, ..short() });
-        assert_eq!(report.violation, None, "seed {seed} with {members} members\n{}", trace::text());
+    for members in [3, 5] {
+        passing(&Options { members, fast_failover: true, ..short() }, 1..=20);
     }
 }
 
@@ -55,19 +79,12 @@ fn a_seed_replays_bit_by_bit() {
     assert_ne!(first.trace_hash, run(8, &short()).trace_hash);
 }
 
+/// Messages that show that a cluster or a member makes no progress.
+const STUCK: [&str; 5] =
+    ["at the end, not at", "nobody leads", "was not answered", "was led long after", "has not ended"];
+
 /// Seeds within which a planted bug must be found.
 const SEEDS_MAX: u64 = 40;
-
-/// Runs seeds until one fails. Returns the seed and the violation.
-fn find(bug: Bug, seeds_max: u64) -> (u64, String) {
-    let options = Options { bug: Some(bug), ..short() };
-    for seed in 1..=seeds_max {
-        if let Some(violation) = run(seed, &options).violation {
-            return (seed, violation);
-        }
-    }
-    panic!("{bug:?} was not found in {seeds_max} seeds");
-}
 
 fn found_as(bug: Bug, signs: &[&str]) {
     found_within(SEEDS_MAX, bug, signs);
@@ -75,9 +92,7 @@ fn found_as(bug: Bug, signs: &[&str]) {
 
 /// Asserts that the bug is found, with a checker message or core assertion that contains one of these texts.
 fn found_within(seeds_max: u64, bug: Bug, signs: &[&str]) {
-    let (seed, why) = find(bug, seeds_max);
-    println!("{bug:?}: seed {seed}: {why}");
-    assert!(signs.iter().any(|sign| why.contains(sign)), "{bug:?} at seed {seed} was found as something else: {why}");
+    first_found(&Options { bug: Some(bug), ..short() }, 1..=seeds_max, &[], signs);
 }
 
 #[test]

@@ -8,12 +8,7 @@ fn options() -> Options {
 
 #[test]
 fn a_standby_equals_its_source_and_only_one_of_them_accepts_writes() {
-    let mut counts = Counts::default();
-    for seed in 1..=30 {
-        let report = run(seed, &options());
-        assert_eq!(report.violation, None, "seed {seed}\n{}", trace::text());
-        counts.merge(&report.counts);
-    }
+    let counts = passing(&options(), 1..=30);
     assert_eq!(counts.missing_with(&options()), Vec::<&str>::new(), "{counts:?}");
 }
 
@@ -39,10 +34,7 @@ fn a_seed_with_a_standby_replays_bit_by_bit() {
 
 /// Runs seeds from `first` on until one fails. A rare bug starts at a seed that is known to find it.
 fn is_found(bug: Bug, first: u64, sign: &str) {
-    let options = Options { bug: Some(bug), ..options() };
-    let (seed, why) = (first..first + 300).find_map(|seed| Some((seed, run(seed, &options).violation?))).unwrap();
-    println!("{bug:?}: seed {seed}: {why}");
-    assert!(why.contains(sign), "{bug:?} at seed {seed} was found as something else: {why}");
+    first_found(&Options { bug: Some(bug), ..options() }, first..=first + 299, &[], &[sign]);
 }
 
 #[test]

@@ -15,23 +15,8 @@ fn behind(kinds: &'static [Kind]) -> Options {
 
 /// Runs seeds that must pass, and asserts that each named counter was hit.
 fn hold(options: &Options, seeds: u64, names: &[&str]) {
-    let mut counts = Counts::default();
-    for seed in 1..=seeds {
-        let report = run(seed, options);
-        assert_eq!(report.violation, None, "seed {seed}\n{}", trace::text());
-        counts.merge(&report.counts);
-    }
+    let counts = passing(options, 1..=seeds);
     names.iter().for_each(|name| assert!(counts.get(name) > 0, "never happened: {name}; {counts:?}"));
-}
-
-/// Asserts that the bug is found with one of these messages, and that the same seed passes without it.
-fn find_planted(bug: Bug, options: &Options, signs: &[&str]) {
-    let planted = Options { bug: Some(bug), ..options.clone() };
-    let found = (1..=PLANTED_SEEDS).find_map(|seed| Some((seed, run(seed, &planted).violation?)));
-    let Some((seed, why)) = found else { panic!("{bug:?} was not found in {PLANTED_SEEDS} seeds") };
-    println!("{bug:?}: seed {seed}: {why}");
-    assert!(signs.iter().any(|sign| why.contains(sign)), "{bug:?} at seed {seed} was found as something else: {why}");
-    assert_eq!(run(seed, options).violation, None, "seed {seed} without the bug");
 }
 
 #[test]
@@ -61,7 +46,7 @@ fn a_held_batch_is_returned_when_a_snapshot_replaces_the_database() {
 #[test]
 fn a_held_batch_written_to_the_replacement_database_is_found() {
     let signs = ["stands at the snapshot's point", "cannot open an installed snapshot", "log starts at"];
-    find_planted(Bug::KeepHeld, &behind(&REBUILT), &signs);
+    found_only_with(Bug::KeepHeld, &behind(&REBUILT), PLANTED_SEEDS, &signs);
 }
 
 /// Processes crash while requests are written in parts.
@@ -92,12 +77,12 @@ fn a_request_partly_written_at_a_crash_is_applied_again() {
 
 #[test]
 fn a_request_applied_on_top_of_its_own_leftover_parts_is_found() {
-    find_planted(Bug::KeepParts, &broken_off(), &TOO_MUCH);
+    found_only_with(Bug::KeepParts, &broken_off(), PLANTED_SEEDS, &TOO_MUCH);
 }
 
 #[test]
 fn a_part_of_a_request_that_is_shown_before_the_last_is_found() {
-    find_planted(Bug::ShowParts, &broken_off(), &TOO_MUCH);
+    found_only_with(Bug::ShowParts, &broken_off(), PLANTED_SEEDS, &TOO_MUCH);
 }
 
 /// Disks are full one at a time, mostly.
@@ -117,5 +102,10 @@ fn the_cluster_continues_without_a_member_whose_disk_is_full_and_it_catches_up_l
 
 #[test]
 fn a_cluster_wide_alarm_for_one_full_disk_is_found() {
-    find_planted(Bug::AlarmAlone, &full_disks(), &["raises NOSPACE for its disk, and the others go on"]);
+    found_only_with(
+        Bug::AlarmAlone,
+        &full_disks(),
+        PLANTED_SEEDS,
+        &["raises NOSPACE for its disk, and the others go on"],
+    );
 }

@@ -22,19 +22,7 @@ fn planted(kinds: &'static [Kind], bug: Bug) -> Options {
 }
 
 fn found_with(options: &Options, signs: &[&str]) {
-    let (seed, why) = found_unless(options, &[]);
-    let bug = options.bug;
-    assert!(signs.iter().any(|sign| why.contains(sign)), "{bug:?} at seed {seed} was found as something else: {why}");
-}
-
-/// The first seed in which the bug is found as something other than these.
-fn found_unless(options: &Options, others: &[&str]) -> (u64, String) {
-    let bug = options.bug;
-    let counts = |why: &String| others.iter().all(|other| !why.contains(other));
-    let found = (1..=SEEDS_MAX).find_map(|seed| Some((seed, run(seed, options).violation.filter(counts)?)));
-    let Some((seed, why)) = found else { panic!("{bug:?} was not found in {SEEDS_MAX} seeds") };
-    println!("{bug:?}: seed {seed}: {why}");
-    (seed, why)
+    first_found(options, 1..=SEEDS_MAX, &[], signs);
 }
 
 #[test]
@@ -82,16 +70,19 @@ fn renewing_a_lease_whose_end_is_committed_but_not_applied_is_found() {
     // Only a new leader whose database is behind can be wrong about it, and many clients revoke more.
     let options = planted(&LEADERS, Bug::RenewUnapplied);
     let options = Options { fault_micros: 24_000_000, clients: 12, behind: true, ..options };
-    let (seed, why) = found_unless(&options, &["at the end, not at"]);
-    assert!(why.contains("is renewed in term"), "at seed {seed} something else was found: {why}");
+    first_found(&options, 1..=SEEDS_MAX, &["at the end, not at"], &["is renewed in term"]);
 }
 
 #[test]
 fn a_keep_alive_answered_by_a_stale_leader_is_found() {
     // Without a confirmation it also misreports leases that newer leaders granted or revoked. Another checker covers
     // that.
-    let (seed, why) = found_unless(&planted(&LEADERS, Bug::StaleKeepAlive), &["was said to be"]);
-    assert!(why.contains("answered by the stale leader"), "seed {seed}: {why}");
+    first_found(
+        &planted(&LEADERS, Bug::StaleKeepAlive),
+        1..=SEEDS_MAX,
+        &["was said to be"],
+        &["answered by the stale leader"],
+    );
 }
 
 #[test]
@@ -129,8 +120,7 @@ const LATE: [Kind; 2] = [Kind::Storm, Kind::SlowDisk];
 fn a_reused_read_index_context_is_found() {
     let options = Options { fault_micros: 24_000_000, clients: 24, ..planted(&LATE, Bug::ReuseContext) };
     // With this many writers, a member that was added late may still be catching up at the end.
-    let (seed, why) = found_unless(&options, &["at the end, not at"]);
-    assert!(why.contains("a linearizable read sees revision"), "at seed {seed} something else was found: {why}");
+    first_found(&options, 1..=SEEDS_MAX, &["at the end, not at"], &["a linearizable read sees revision"]);
 }
 
 /// Faults that cut a sole voter's power while its term is being synced. Often a learner is waiting to replace it.
