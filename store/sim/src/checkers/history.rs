@@ -5,6 +5,7 @@
 //! A search over all orders is infeasible, but responses carry revisions, so the writer of most revisions is known.
 //! Only requests without a response and lease expiries are tried, and only for revisions with no known writer.
 
+use std::borrow::Cow;
 use std::collections::{BTreeMap, BTreeSet};
 
 use prost::Message as _;
@@ -46,20 +47,18 @@ pub enum Verdict {
     },
 }
 
-/// Keys and values after some revision.
-#[derive(Debug, Clone)]
-struct State {
-    revision: i64,
-    live: Vec<KeyValue>,
-    /// Requests without a response that have taken effect.
-    used: BTreeSet<usize>,
-}
+/// A write that may have produced the next revision, with its number if it got no response.
+type Candidate<'a> = (Cow<'a, Request>, Option<usize>);
 
 /// The identity of a state: its revision, all live keys (two writes in a different order leave the same revisions but
 /// different values), and the unanswered requests that were used.
 type Tried = (i64, Vec<u8>, BTreeSet<usize>);
 
 struct Search<'a> {
+    /// The current state. Each trial is applied to it, and rolled back.
+    model: Model,
+    /// Requests without a response that have taken effect in it.
+    used: BTreeSet<usize>,
     /// Successful calls, by the revision of the response.
     known: BTreeMap<i64, Vec<&'a Call>>,
     /// Writes that took effect at most once.
@@ -75,6 +74,8 @@ struct Search<'a> {
 /// Checks whether a history is linearizable.
 pub fn judge(calls: &[Call]) -> Verdict {
     let mut search = Search {
+        model: Model::trusting_leases(),
+        used: BTreeSet::new(),
         known: BTreeMap::new(),
         unknown: Vec::new(),
         first_seen: BTreeMap::new(),
@@ -104,12 +105,11 @@ pub fn judge(calls: &[Call]) -> Verdict {
         seen = seen.min(ended.unwrap_or(u64::MAX));
         search.first_seen.insert(*revision, seen);
     }
-    let start = State { revision: 1, live: Vec::new(), used: BTreeSet::new() };
-    if !search.agrees(&start, None) {
+    if !search.agrees(None) {
         return Verdict::Unexplained { revision: 1 };
     }
     let last = search.known.keys().next_back().copied().unwrap_or(1);
-    match search.explain(start, last) {
+    match search.explain(last) {
         true => Verdict::Explained,
         false if search.trials >= TRIALS_MAX => Verdict::TooAmbiguous,
         false => Verdict::Unexplained { revision: search.furthest + 1 },
@@ -135,23 +135,23 @@ fn out_of_time(calls: &[Call], ends: &mut [(u64, i64)]) -> Option<i64> {
     })
 }
 
-impl Search<'_> {
-    /// Searches from `state` until revision `last` is explained.
-    fn explain(&mut self, mut state: State, last: i64) -> bool {
-        while state.revision < last {
-            self.furthest = self.furthest.max(state.revision);
-            let mut next = self.successors(&state);
-            if self.trials >= TRIALS_MAX {
-                return false;
-            }
-            match next.len() {
-                0 => return false,
-                1 => state = next.remove(0),
-                _ => {
-                    return next.into_iter().any(|next| {
-                        let live = next.live.iter().flat_map(KeyValue::encode_length_delimited_to_vec).collect();
-                        let new = self.tried.insert((next.revision, live, next.used.clone()));
-                        new && self.explain(next, last)
+impl<'a> Search<'a> {
+    /// Searches from the current state until revision `last` is explained.
+    fn explain(&mut self, last: i64) -> bool {
+        while self.model.revision < last {
+            let revision = self.model.revision;
+            self.furthest = self.furthest.max(revision);
+            match &self.candidates()[..] {
+                _ if self.trials >= TRIALS_MAX => return false,
+                [only] => self.advance(only),
+                candidates => {
+                    let used = self.used.clone();
+                    return candidates.iter().any(|candidate| {
+                        self.model.roll_back(revision);
+                        self.used.clone_from(&used);
+                        self.advance(candidate);
+                        let live = self.live().iter().flat_map(KeyValue::encode_length_delimited_to_vec).collect();
+                        self.tried.insert((revision + 1, live, self.used.clone())) && self.explain(last)
                     });
                 }
             }
@@ -159,100 +159,98 @@ impl Search<'_> {
         true
     }
 
-    /// The states that the next revision may have led to.
-    fn successors(&mut self, state: &State) -> Vec<State> {
-        let revision = state.revision + 1;
-        let known = self.known.get(&revision).cloned().unwrap_or_default();
-        let writers: Vec<&Call> = known.into_iter().filter(|call| matches!(call.asked, Asked::Write(_))).collect();
-        let mut next = Vec::new();
-        for writer in writers {
-            if let Some(after) = self.after(state, writer).filter(|after| self.agrees(after, Some(writer))) {
-                if reports_its_changes(writer) {
-                    return vec![after];
+    fn advance(&mut self, (request, number): &Candidate<'_>) {
+        self.model.apply(0, 0, request);
+        self.used.extend(number);
+    }
+
+    fn live(&self) -> Vec<KeyValue> {
+        self.model.live(b"\0", b"\0", self.model.revision)
+    }
+
+    /// The writes that fit as the next revision.
+    fn candidates(&mut self) -> Vec<Candidate<'a>> {
+        let (revision, mut next) = (self.model.revision + 1, Vec::new());
+        for writer in self.known.get(&revision).cloned().unwrap_or_default() {
+            if let Asked::Write(request) = &writer.asked
+                && self.fits(request, Some(writer))
+            {
+                if reports_its_changes(request) {
+                    return vec![(Cow::Borrowed(request), None)];
                 }
-                next.push(after);
+                next.push((Cow::Borrowed(request), None));
             }
         }
         let seen = self.first_seen.range(revision..).next().map_or(u64::MAX, |(_, at)| *at);
         for (number, call) in self.unknown.clone().into_iter().enumerate() {
-            if call.began > seen || state.used.contains(&number) {
-                continue;
-            }
-            if let Some(mut after) = self.after(state, call).filter(|after| self.agrees(after, None)) {
-                after.used.insert(number);
-                next.push(after);
-            }
-        }
-        let leases: BTreeSet<i64> = state.live.iter().map(|kv| kv.lease).filter(|lease| *lease != 0).collect();
-        for lease in leases {
-            self.trials += 1;
-            let live = state.live.iter().filter(|kv| kv.lease != lease).cloned().collect();
-            let after = State { revision, live, used: state.used.clone() };
-            if self.agrees(&after, None) {
-                next.push(after);
+            if let Asked::Write(request) = &call.asked
+                && call.began <= seen
+                && !self.used.contains(&number)
+                && self.fits(request, None)
+            {
+                next.push((Cow::Borrowed(request), Some(number)));
             }
         }
+        let leases: BTreeSet<i64> = self.live().iter().map(|kv| kv.lease).filter(|lease| *lease != 0).collect();
+        let expiries = leases.into_iter().map(|id| Request::LeaseRevoke { id, expiry: None });
+        next.extend(expiries.filter(|expiry| self.fits(expiry, None)).map(|expiry| (Cow::Owned(expiry), None)));
         next
     }
 
-    /// The state after this write takes effect as the next revision, if that matches the response that the client got.
-    fn after(&mut self, state: &State, call: &Call) -> Option<State> {
-        let Asked::Write(request) = &call.asked else { return None };
-        let (response, revision, live) = self.carry_out(state, request);
-        let observed =
-            call.responded.as_ref().map(|(_, response)| response).filter(|response| response.error.is_none());
-        let fits = observed.is_none_or(|observed| *observed == response || reads_the_past(request));
-        (fits && revision == state.revision + 1).then(|| State { revision, live, used: state.used.clone() })
+    /// Whether this write can be the next revision. `writer` is its call, if that has a response to compare.
+    fn fits(&mut self, request: &Request, writer: Option<&Call>) -> bool {
+        let (revision, response) = (self.model.revision, self.carry_out(request));
+        let observed = writer.and_then(|writer| writer.responded.as_ref());
+        let fits = self.model.revision > revision
+            && observed.is_none_or(|(_, observed)| *observed == response || reads_the_past(request))
+            && self.agrees(writer);
+        self.model.roll_back(revision);
+        fits
     }
 
-    /// Whether this state is consistent with every response at its revision. `writer` is the call that produced the
-    /// state.
-    fn agrees(&mut self, state: &State, writer: Option<&Call>) -> bool {
-        let known = self.known.get(&state.revision).cloned().unwrap_or_default();
+    /// Whether the current state is consistent with every response at its revision. `writer` is the call that produced it.
+    fn agrees(&mut self, writer: Option<&Call>) -> bool {
+        let revision = self.model.revision;
+        let known = self.known.get(&revision).cloned().unwrap_or_default();
         known.into_iter().filter(|call| writer.is_none_or(|writer| !std::ptr::eq(*call, writer))).all(|call| {
             let Some((_, observed)) = &call.responded else { return true };
             match &call.asked {
                 Asked::Read(range) => {
                     self.trials += 1;
-                    let model = Model::of(state.revision, &state.live);
-                    let found = model.range(range, state.revision, -1);
-                    found.is_ok_and(|found| Response { revision: state.revision, ..found } == *observed)
+                    self.model.range(range, revision, -1).is_ok_and(|found| Response { revision, ..found } == *observed)
                 }
                 Asked::Write(request) => {
-                    let (response, revision, _) = self.carry_out(state, request);
-                    revision == state.revision && (response == *observed || reads_the_past(request))
+                    let response = self.carry_out(request);
+                    let is_unchanged = self.model.revision == revision;
+                    self.model.roll_back(revision);
+                    is_unchanged && (response == *observed || reads_the_past(request))
                 }
             }
         })
     }
 
-    fn carry_out(&mut self, state: &State, request: &Request) -> (Response, i64, Vec<KeyValue>) {
+    fn carry_out(&mut self, request: &Request) -> Response {
         self.trials += 1;
-        let mut model = Model::of(state.revision, &state.live);
-        let response = match request {
+        let revision = self.model.revision;
+        match request {
             // Whether a lease existed is not looked at here.
             Request::LeaseGrant(grant) => {
-                let numbers = vec![grant.id, grant.ttl];
-                Response { revision: state.revision, numbers, ..Response::default() }
+                Response { revision, numbers: vec![grant.id, grant.ttl], ..Response::default() }
             }
-            Request::Compact(_) => Response { revision: state.revision, ..Response::default() },
-            Request::Alarm(_) => return (Response::default(), state.revision, state.live.clone()),
-            request => model.apply(0, 0, request),
-        };
-        (response, model.revision, model.live(b"\0", b"\0", model.revision))
+            Request::Compact(_) => Response { revision, ..Response::default() },
+            Request::Alarm(_) => Response::default(),
+            request => self.model.apply(0, 0, request),
+        }
     }
 }
 
 /// Whether the write's response shows that it changed something, in which case no other write produced its revision. A
 /// lease revocation does not show this, and neither does a transaction whose response is not compared.
-fn reports_its_changes(call: &Call) -> bool {
-    match &call.asked {
-        Asked::Write(Request::LeaseRevoke { .. }) | Asked::Read(_) => false,
-        Asked::Write(request) => !reads_the_past(request),
-    }
+fn reports_its_changes(request: &Request) -> bool {
+    !matches!(request, Request::LeaseRevoke { .. }) && !reads_the_past(request)
 }
 
-/// Whether the response contains data that this checker does not keep: rows of old revisions, or alarms.
+/// Whether the response contains data that this checker does not compare: rows of old revisions, or alarms.
 fn reads_the_past(request: &Request) -> bool {
     fn txn(request: &pb::TxnRequest) -> bool {
         request.success.iter().chain(&request.failure).any(|op| match &op.request {

@@ -81,15 +81,20 @@ impl Model {
         }
     }
 
-    /// A model that knows only the live keys at `revision`, and assumes that every lease exists.
-    pub fn of(revision: i64, live: &[KeyValue]) -> Model {
-        let mut model = Model { revision, ..Model::new() };
-        for kv in live {
-            let version = Version { revision: kv.mod_revision, kv: Some(kv.clone()), freed: false };
-            model.keys.insert(kv.key.clone(), vec![version]);
+    /// An empty model that assumes that every lease exists.
+    pub fn trusting_leases() -> Model {
+        Model { trusts_leases: true, ..Model::new() }
+    }
+
+    /// Undoes the changes of keys after this revision. There must be no compaction since.
+    pub fn roll_back(&mut self, revision: i64) {
+        while let Some(newest) = self.changes.last_entry().filter(|newest| *newest.key() > revision) {
+            for Change { key, after, .. } in newest.remove() {
+                self.bytes -= row_bytes(&key, after.as_ref());
+                self.keys.get_mut(&key).and_then(Vec::pop);
+            }
         }
-        model.trusts_leases = true;
-        model
+        self.revision = revision;
     }
 
     /// The changes of revisions from `from` on, ascending.
