@@ -41,8 +41,9 @@ impl Host {
         // A divergence is marked in the last batch of the apply, so that batch must not be deferred.
         let in_parts = cluster.env.falls_behind && !diverges;
         let holds = if in_parts { parts::holds(&mut self.chance, cluster.env.options.parts_percent) } else { None };
-        let mut machine = process.machine.clone();
-        match parts::turn(&mut machine, &process.live, (limits, holds), &made_of) {
+        // Only a database that falls behind holds batches, during which the previous state stays visible.
+        let mut machine = cluster.env.falls_behind.then(|| process.machine.clone());
+        match parts::turn(machine.as_mut().unwrap_or(&mut process.machine), &process.live, (limits, holds), &made_of) {
             Ok((mut applied, parts)) => {
                 if diverges {
                     taint::mark(&mut applied.batch);

@@ -132,7 +132,7 @@ impl Clients {
         let Some(Operation { client, asked, began, .. }) = self.operations.remove(&operation) else { return };
         if let Asked::Write { id, .. } = &asked {
             // The command history has the outcome, so the linearizability checker need not guess it.
-            let executed = env.world.executed(*id).map(|executed| (env.now, executed.response.clone()));
+            let executed = env.world.executed.get(id).map(|executed| (env.now, executed.response.clone()));
             self.record(&asked, began, executed);
         }
         let think = env.chance.between(5_000, 120_000);

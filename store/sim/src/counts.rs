@@ -187,26 +187,25 @@ pub const STANDBY: [&str; 14] = [
     "standby: HashKV compared with the source",
 ];
 
-/// Counts by name.
+/// Counts by name. The key starts with the length, so that a lookup compares few strings.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
-pub struct Counts(BTreeMap<&'static str, u64>);
+pub struct Counts(BTreeMap<(usize, &'static str), u64>);
 
 impl Counts {
     pub fn add(&mut self, name: &'static str) {
-        debug_assert!(
-            FAULTS.iter().chain(&CHECKS).chain(&RARE).chain(&STANDBY).any(|listed| *listed == name),
-            "{name} is not listed"
-        );
-        *self.0.entry(name).or_default() += 1;
+        let count = self.0.entry((name.len(), name)).or_default();
+        let mut listed = FAULTS.iter().chain(&CHECKS).chain(&RARE).chain(&STANDBY);
+        debug_assert!(*count > 0 || listed.any(|listed| *listed == name), "{name} is not listed");
+        *count += 1;
     }
 
     pub fn get(&self, name: &str) -> u64 {
-        self.0.get(name).copied().unwrap_or(0)
+        self.0.iter().find(|((_, counted), _)| *counted == name).map_or(0, |(_, count)| *count)
     }
 
     pub fn merge(&mut self, other: &Counts) {
         for (name, count) in &other.0 {
-            *self.0.entry(name).or_default() += count;
+            *self.0.entry(*name).or_default() += count;
         }
     }
 

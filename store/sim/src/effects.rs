@@ -16,6 +16,9 @@ use crate::network::Packet;
 use crate::options::Bug;
 use crate::storage::Work;
 
+/// Enough for most messages, so that their buffer never grows.
+const MESSAGE_BYTES: usize = 256;
+
 impl Host {
     pub(crate) fn notify(&mut self, cluster: &mut Cluster, event: Event) {
         let Some(process) = &mut self.process else { return };
@@ -174,7 +177,7 @@ impl Process {
 }
 
 fn encode(message: &Message) -> Bytes {
-    let mut data = BytesMut::new();
+    let mut data = BytesMut::with_capacity(MESSAGE_BYTES);
     message.encode(&mut data);
     data.freeze()
 }

@@ -25,8 +25,8 @@ pub struct Env {
     /// Randomness for the clients and the operator.
     pub chance: Chance,
     pub now: u64,
-    /// By time, and then in the order of scheduling.
-    queue: BTreeMap<(u64, u64), What>,
+    /// By time, and then in the order of scheduling. Boxed, because the map moves its values.
+    queue: BTreeMap<(u64, u64), Box<What>>,
     queued: u64,
     pub world: World,
     /// Whether faults are still injected.
@@ -63,7 +63,7 @@ impl Env {
 
     pub fn at(&mut self, at: u64, what: What) {
         self.queued += 1;
-        self.queue.insert((at.max(self.now), self.queued), what);
+        self.queue.insert((at.max(self.now), self.queued), Box::new(what));
     }
 
     pub fn after(&mut self, micros: u64, what: What) {
@@ -75,7 +75,7 @@ impl Env {
         let next = self.queue.first_entry().filter(|next| next.key().0 < end && !self.world.is_over())?;
         let ((at, _), what) = next.remove_entry();
         (self.now, self.world.now) = (at, at);
-        Some(what)
+        Some(*what)
     }
 
     /// The time by which the cluster must have recovered from the faults.

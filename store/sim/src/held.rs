@@ -31,7 +31,8 @@ const FLUSHED_PERCENT: u64 = 70;
 /// The result of applied entries that the database has not accepted yet.
 pub struct Held {
     /// The state after these entries. The process keeps the previous state, which is the visible one.
-    machine: Machine,
+    /// `None` if the batch cannot be delayed, and the process already has the new state.
+    machine: Option<Machine>,
     parts: Vec<WriteBatch>,
     applied: Applied,
     entries: Vec<Entry>,
@@ -42,12 +43,12 @@ pub struct Held {
 }
 
 impl Held {
-    pub fn new(machine: Machine, (applied, parts): (Applied, Vec<WriteBatch>), entries: Vec<Entry>) -> Held {
+    pub fn new(machine: Option<Machine>, (applied, parts): (Applied, Vec<WriteBatch>), entries: Vec<Entry>) -> Held {
         Held { machine, parts, applied, entries, change: None, due: 0 }
     }
 
     pub fn of_change(machine: Machine, applied: Applied, entry: Entry, payload: Bytes) -> Held {
-        Held { change: Some(payload), ..Held::new(machine, (applied, Vec::new()), vec![entry]) }
+        Held { change: Some(payload), ..Held::new(Some(machine), (applied, Vec::new()), vec![entry]) }
     }
 }
 
@@ -90,10 +91,10 @@ impl Host {
             return;
         }
         let Held { machine, parts, applied, mut entries, change, due: _ } = held;
-        let before = std::mem::replace(&mut process.machine, machine);
+        let before = machine.map(|machine| std::mem::replace(&mut process.machine, machine));
         parts.iter().for_each(|part| process.live.write(part));
-        match (change, entries.pop()) {
-            (Some(payload), Some(entry)) => {
+        match (change, entries.pop(), before) {
+            (Some(payload), Some(entry), Some(before)) => {
                 self.change_applied(cluster, &entry, (before.membership(), payload), applied)
             }
             _ => self.applied(cluster, applied),

@@ -1,6 +1,8 @@
 //! Feeds the command history to the lease and alarm checkers, and determines each member's expected response to a
 //! command.
 
+use std::borrow::Cow;
+
 use quorate_api::etcdserverpb::{self as pb, alarm_request::AlarmAction};
 use quorate_core::apply::Machine;
 use quorate_core::command::{CommandId, Request};
@@ -12,11 +14,11 @@ use crate::model::{Response, grows, writes};
 use crate::world::{Executed, World, quota_cut_bytes};
 
 impl World {
-    /// The response that this member must give to a command.
-    pub(crate) fn expected(&mut self, member: MemberId, executed: &Executed) -> Response {
-        let Executed { response, size, .. } = executed;
+    /// The response that this member must give to a command, and the command's index. `None` if it is not in the history.
+    pub(crate) fn expected(&mut self, member: MemberId, id: CommandId) -> Option<(Cow<'_, Response>, Index)> {
+        let Executed { index, response, size } = self.executed.get(&id)?;
         let quota = self.quota_bytes.map(|quota| quota - quota_cut_bytes(member));
-        AlarmJudge::expected(response, *size, quota, &mut self.counts)
+        Some((AlarmJudge::expected(response, *size, quota, &mut self.counts), *index))
     }
 
     pub(crate) fn judge_before(&mut self, entry: &Entry, request: &Request) {
@@ -78,17 +80,15 @@ impl World {
         if self.is_unmodeled {
             return;
         }
-        let Some(executed) = self.executed(id).cloned() else {
-            return self.violate(format!("member {member} answers {id:?}, which is not in the history"));
-        };
         self.counts.add("answers of all members compared");
-        let expected = self.expected(member, &executed);
-        if expected != *response {
-            let index = executed.index;
-            self.violate(format!(
-                "member {member} at {index} answers {id:?} with {response:?}, the history says {expected:?}"
-            ));
-        }
+        let why = match self.expected(member, id) {
+            Some((expected, _)) if *expected == *response => return,
+            Some((expected, index)) => {
+                format!("member {member} at {index} answers {id:?} with {response:?}, the history says {expected:?}")
+            }
+            None => format!("member {member} answers {id:?}, which is not in the history"),
+        };
+        self.violate(why);
     }
 
     /// The leader of `term` responds to a lease request that was sent at `asked`.

@@ -5,6 +5,7 @@ use std::cell::RefCell;
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
 
+use bytes::Bytes;
 use prost::Message as _;
 use quorate_api::etcdserverpb as pb;
 use quorate_core::apply::Machine;
@@ -366,7 +367,7 @@ impl Process {
             let known = (served.outlived_install, served.lacked);
             let mut bytes = Vec::with_capacity(message.encoded_len());
             message.encode(&mut bytes);
-            match pb::WatchResponse::decode(&bytes[..]) {
+            match pb::WatchResponse::decode(Bytes::from(bytes)) {
                 Ok(response) => {
                     cluster.observers.receive(&mut cluster.env, (self.id, self.boot, stream_id), &response, known)
                 }

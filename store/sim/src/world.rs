@@ -72,7 +72,7 @@ pub struct World {
     entries: BTreeMap<Index, (Term, Bytes)>,
     /// Revision and compact revision after each entry.
     states: BTreeMap<Index, (i64, i64)>,
-    executed: BTreeMap<CommandId, Executed>,
+    pub(crate) executed: BTreeMap<CommandId, Executed>,
     /// Commands that got a response before any member applied them.
     promised: BTreeMap<CommandId, (Response, Floor)>,
     leaders: BTreeMap<Term, MemberId>,
@@ -185,22 +185,17 @@ impl World {
         }
     }
 
-    pub(crate) fn executed(&self, id: CommandId) -> Option<&Executed> {
-        self.executed.get(&id)
-    }
-
     /// Checks a client's response to a command. `floor` is the newest state that any client had seen when it was sent.
     pub fn acknowledged(&mut self, id: CommandId, response: Response, floor: Floor) {
-        let Some(executed) = self.executed.get(&id) else {
+        let Some((expected, index)) = self.expected(id.member, id) else {
             self.promised.insert(id, (response, floor));
             return;
         };
-        let index = executed.index;
-        self.counts.add("acknowledged writes checked");
-        let expected = self.expected(id.member, &executed.clone());
-        if expected != response {
-            return self.violate(format!("{id:?} at {index} was answered {response:?}, the history says {expected:?}"));
+        if *expected != response {
+            let why = format!("{id:?} at {index} was answered {response:?}, the history says {expected:?}");
+            return self.violate(why);
         }
+        self.counts.add("acknowledged writes checked");
         if index <= floor.index {
             let floor = floor.index;
             return self.violate(format!("{id:?} has its place at {index}, but {floor} was answered before it began"));

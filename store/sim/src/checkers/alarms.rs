@@ -1,6 +1,7 @@
 //! Checks NOSPACE: a member raises the alarm once when a write exceeds its quota, and no client gets that error without
 //! cause.
 
+use std::borrow::Cow;
 use std::collections::BTreeMap;
 
 use crate::counts::Counts;
@@ -46,14 +47,19 @@ impl AlarmJudge {
 
     /// The response that a member with this quota must give: the one in the history, or NoSpace if the write exceeds
     /// this member's quota. The write is applied in both cases.
-    pub fn expected(expected: &Response, size: Size, quota_bytes: Option<u64>, counts: &mut Counts) -> Response {
-        let Some(quota) = quota_bytes else { return expected.clone() };
+    pub fn expected<'a>(
+        expected: &'a Response,
+        size: Size,
+        quota_bytes: Option<u64>,
+        counts: &mut Counts,
+    ) -> Cow<'a, Response> {
+        let Some(quota) = quota_bytes else { return Cow::Borrowed(expected) };
         let over = size.cost_bytes > 0 && size.before_bytes + size.cost_bytes >= quota;
         counts.add("alarms: answers under a quota checked");
         if over && expected.error.is_none() {
             counts.add("alarms: writes over the quota applied and answered with NoSpace");
-            return Response::of_error(quorate_api::Error::NoSpace);
+            return Cow::Owned(Response::of_error(quorate_api::Error::NoSpace));
         }
-        expected.clone()
+        Cow::Borrowed(expected)
     }
 }
