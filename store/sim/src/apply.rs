@@ -67,9 +67,7 @@ impl Host {
         cluster.env.note(self.id, "applied entries up to {}", [index, 0, 0]);
         if let Some(applied) = self.write_applied(cluster, applied) {
             self.respond(cluster, applied);
-            if let Some(process) = &mut self.process {
-                process.events.push(Event::Applied { index });
-            }
+            self.enqueue(Event::Applied { index });
         }
     }
 
@@ -104,7 +102,7 @@ impl Host {
         process.hub.publish(applied.revision, applied.compact_revision, applied.events, &applied.left_out);
         process.responded = process.responded.max(applied.revision);
         let diverged = taint::is_diverged(&process.live);
-        let mut responses = Vec::new();
+
         for outcome in applied.outcomes {
             let response = Response::of(&outcome.result);
             if !diverged {
@@ -114,14 +112,10 @@ impl Host {
                 && outcome.id.boot == self.dir.boot
                 && let Some(operation) = process.waiting.remove(&outcome.id.counter)
             {
-                responses.push((operation, response));
-            }
-        }
-        for (operation, response) in responses {
-            if diverged {
-                cluster.clients.unheard(&mut cluster.env, operation);
-            } else {
-                reply(&mut cluster.env, operation, response);
+                match diverged {
+                    true => cluster.clients.unheard(&mut cluster.env, operation),
+                    false => reply(&mut cluster.env, operation, response),
+                }
             }
         }
         if applied.no_space {
@@ -135,9 +129,7 @@ impl Host {
     pub(crate) fn serve_applied(&mut self, cluster: &mut Cluster) {
         let Some(process) = &mut self.process else { return };
         let applied = process.machine.applied().index;
-        let waiting = std::mem::take(&mut process.unapplied);
-        let (ready, waiting): (Vec<_>, Vec<_>) = waiting.into_iter().partition(|(index, _)| *index <= applied);
-        process.unapplied = waiting;
+        let ready: Vec<_> = process.unapplied.extract_if(.., |(index, _)| *index <= applied).collect();
         for (_, operation) in ready {
             self.serve_read(cluster, operation);
         }
@@ -149,12 +141,9 @@ impl Host {
         process.confirmed_expiries(&mut cluster.env, token, leads);
         process.renew_early(cluster, token, leads);
         process.readiness.confirmed(token, index);
-        let mut confirmed = Vec::new();
-        while process.unconfirmed.front().is_some_and(|(waiting, _)| *waiting <= token) {
-            let Some((_, operation)) = process.unconfirmed.pop_front() else { break };
-            confirmed.push(operation);
-        }
-        for operation in confirmed {
+        let count = process.unconfirmed.iter().take_while(|(waiting, _)| *waiting <= token).count();
+        let confirmed: Vec<_> = process.unconfirmed.drain(..count).collect();
+        for (_, operation) in confirmed {
             if !process.lease_request_confirmed(cluster, operation, index, leads) {
                 let index = if bug == Some(Bug::ReadBeforeApply) { 0 } else { index };
                 process.unapplied.push((index, operation));
@@ -196,9 +185,7 @@ impl Host {
             check_known(&mut cluster.env, self, proposed.change.feature_level());
             cluster.changed(self, entry.index, before, &proposed.change);
         }
-        if let Some(process) = &mut self.process {
-            process.events.push(Event::ChangeApplied { index: entry.index, accepted });
-        }
+        self.enqueue(Event::ChangeApplied { index: entry.index, accepted });
     }
 }
 

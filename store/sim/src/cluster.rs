@@ -202,7 +202,7 @@ impl Cluster {
                 host.turn(cluster);
             }),
             What::SnapshotSent { id, to, installed, .. } => {
-                self.with(id, |cluster, host| host.notify(cluster, Event::SnapshotSent { id: to, installed }));
+                self.notify_member(id, Event::SnapshotSent { id: to, installed })
             }
             What::LogRead { id, range, read, .. } => self.with(id, |cluster, host| {
                 let read = read.unwrap_or_else(|| host.dir.read_log(range));
@@ -212,18 +212,11 @@ impl Cluster {
                 }
                 host.notify(cluster, Event::LogRead { range, read });
             }),
-            What::Unreachable { id, to } => {
-                self.with(id, |cluster, host| host.notify(cluster, Event::Unreachable { id: to }));
-            }
-            What::PeerDown { id, peer } => {
-                self.with(id, |cluster, host| host.notify(cluster, Event::PeerDown { id: peer }))
-            }
+            What::Unreachable { id, to } => self.notify_member(id, Event::Unreachable { id: to }),
+            What::PeerDown { id, peer } => self.notify_member(id, Event::PeerDown { id: peer }),
             What::GivenBack { id, proposals, .. } => {
-                self.with(id, |cluster, host| {
-                    let Some(process) = &host.process else { return };
-                    let proposals = process.keep_wanted(cluster, proposals);
-                    host.notify(cluster, Event::Refused { proposals });
-                });
+                let proposals = self.hosts.process(id).map(|process| process.keep_wanted(self, proposals));
+                self.notify_member(id, Event::Refused { proposals: proposals.unwrap_or_default() });
             }
             What::HungUp { from, to, line } => {
                 self.hosts.process_mut(to).into_iter().for_each(|process| process.lines.hung_up(from, line));
@@ -251,9 +244,7 @@ impl Cluster {
             }
             What::Response { operation, response } => self.clients.receive_response(&mut self.env, operation, response),
             What::Timeout { operation } => self.clients.time_out(&mut self.env, operation),
-            What::Withdraw { command } => {
-                self.with(command.member, |cluster, host| host.notify(cluster, Event::Withdraw(command)));
-            }
+            What::Withdraw { command } => self.notify_member(command.member, Event::Withdraw(command)),
             What::Fault(fault) => self.fault(fault),
             What::Heal { number } => self.network.heal(number),
             What::Administer => self.administer(),

@@ -43,7 +43,7 @@ struct Line {
 }
 
 /// The connections of one process. None of this state survives a restart.
-#[derive(Debug)]
+#[derive(Debug, Default)]
 pub struct Lines {
     id: MemberId,
     boot: u64,
@@ -82,18 +82,8 @@ enum Addressee {
 
 impl Lines {
     pub fn new(host: &Host, known: Membership) -> Lines {
-        Lines {
-            id: host.id,
-            boot: host.dir.boot,
-            knows: host.knows,
-            disk_id: host.dir.disk_id(),
-            known,
-            reach: Reach::default(),
-            to: BTreeMap::new(),
-            from: BTreeMap::new(),
-            rejected_by: BTreeSet::new(),
-            accepted_by: BTreeSet::new(),
-        }
+        let (id, boot, knows, disk_id) = (host.id, host.dir.boot, host.knows, host.dir.disk_id());
+        Lines { id, boot, knows, disk_id, known, ..Lines::default() }
     }
 
     pub fn is_connected(&self, to: MemberId) -> bool {
@@ -179,11 +169,8 @@ impl Lines {
             Packet::Raft(_) => env.at(at, What::Unreachable { id, to }),
             Packet::Snapshot { boot, .. } => env.at(at, What::SnapshotSent { id, boot, to, installed: false }),
             Packet::Forward { proposals, .. } => env.at(at, What::GivenBack { id, boot, proposals }),
-            Packet::Reject { .. } | Packet::Reachable { .. } => {}
-            Packet::AskHashes { .. }
-            | Packet::Hashes { .. }
-            | Packet::AskFreeSpace { .. }
-            | Packet::FreeSpace { .. } => {}
+            Packet::Reject { .. } | Packet::Reachable { .. } | Packet::AskHashes { .. } | Packet::Hashes { .. } => {}
+            Packet::AskFreeSpace { .. } | Packet::FreeSpace { .. } => {}
         }
     }
 

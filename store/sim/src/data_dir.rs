@@ -16,6 +16,7 @@ pub struct Received {
     pub rows: Memory,
 }
 
+#[derive(Default)]
 pub struct DataDir {
     pub id: MemberId,
     pub log: SharedLog,
@@ -51,26 +52,8 @@ pub struct DataDir {
 
 impl DataDir {
     pub fn new(id: MemberId, seed: u64) -> DataDir {
-        DataDir {
-            id,
-            log: SharedLog::new(Log::new(id, seed)),
-            boot: 0,
-            disks: 0,
-            lost: false,
-            name: format!("{:016x}", 0),
-            database: Memory::default(),
-            received: None,
-            marked: Vec::new(),
-            next_name: 1,
-            backup: None,
-            last_group_fails: None,
-            last_group: LastGroupCorruption::None,
-            takes_nothing: false,
-            has_free_space_since: 0,
-            alarmed: None,
-            dropped: 0,
-            is_old_copy: false,
-        }
+        let log = SharedLog::new(Log::new(id, seed));
+        DataDir { id, log, name: format!("{:016x}", 0), next_name: 1, ..DataDir::default() }
     }
 
     /// Reads log entries for a follower.

@@ -20,9 +20,15 @@ use crate::storage::Work;
 const MESSAGE_BYTES: usize = 256;
 
 impl Host {
+    /// Keeps an event for the node's next turn, if the process is still running.
+    pub(crate) fn enqueue(&mut self, event: Event) {
+        if let Some(process) = &mut self.process {
+            process.events.push(event);
+        }
+    }
+
     pub(crate) fn notify(&mut self, cluster: &mut Cluster, event: Event) {
-        let Some(process) = &mut self.process else { return };
-        process.events.push(event);
+        self.enqueue(event);
         self.turn(cluster);
     }
 

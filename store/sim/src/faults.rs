@@ -65,7 +65,11 @@ impl Cluster {
             Kind::Damage => self.corrupt_disk(id, &mut chance),
             Kind::Rot => self.rot(id, &mut chance),
             Kind::Diverge => self.diverge(id, &mut chance),
-            Kind::ClockJump => self.jump(id, chance.between(2, JUMP_TICKS_MAX)),
+            Kind::ClockJump => {
+                // Several ticks arrive in a burst, as from a delayed timer.
+                (0..chance.between(2, JUMP_TICKS_MAX)).for_each(|_| self.notify_member(id, Event::Tick));
+                self.env.count("clocks that jump");
+            }
             kind => self.afflict(id, kind, &mut chance),
         }
         self.keep_backup(id);
@@ -128,14 +132,6 @@ impl Cluster {
         });
     }
 
-    /// Delivers several ticks in a burst, as a delayed timer would.
-    fn jump(&mut self, id: MemberId, ticks: u64) {
-        for _ in 0..ticks {
-            self.notify_member(id, Event::Tick);
-        }
-        self.env.count("clocks that jump");
-    }
-
     /// Flips bits in the log or in a row. The corruption is detected on the next read.
     fn corrupt_disk(&mut self, id: MemberId, chance: &mut Chance) {
         let leader = self.hosts.leader().map(|leader| leader.id);
@@ -183,11 +179,9 @@ impl Cluster {
     }
 
     pub(crate) fn notify_member(&mut self, id: MemberId, event: Event) {
-        let Some(mut host) = self.hosts.remove(&id) else { return };
-        if host.paused_until <= self.env.now {
-            host.notify(self, event);
+        if self.hosts.get(&id).is_some_and(|host| host.paused_until <= self.env.now) {
+            self.with(id, |cluster, host| host.notify(cluster, event));
         }
-        self.hosts.insert(host);
     }
 
     /// Heals all faults, and restarts the members that are down.

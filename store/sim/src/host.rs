@@ -9,7 +9,7 @@ use quorate_core::backend::{Family, View, WriteBatch};
 use quorate_core::log::{HardState, Index, MemberId, SnapshotMeta};
 use quorate_core::membership::{Member, Membership, SpaceResponder};
 use quorate_core::memory::Memory;
-use quorate_core::node::{Event, FlushPolicy, Node};
+use quorate_core::node::{Event, Node};
 use quorate_core::replica::{self, MEMORY_BYTES_MAX, Start, Timing, Window};
 use quorate_core::startup;
 use quorate_core::wal_format::Persist;
@@ -19,6 +19,7 @@ use crate::connections::Lines;
 use crate::contexts::Contexts;
 use crate::counting::Counting;
 use crate::data_dir::DataDir;
+use crate::env::Env;
 use crate::full_disk::FullDisk;
 use crate::held::Held;
 use crate::integrity::{HASHED_EVERY, Integrity};
@@ -45,6 +46,7 @@ fn window(seed: u64) -> Window {
 const CORRUPTED_FAMILIES: [Family; 6] =
     [Family::Keys, Family::Keys, Family::Keys, Family::Values, Family::Log, Family::Meta];
 
+#[derive(Default)]
 pub struct Host {
     pub id: MemberId,
     pub dir: DataDir,
@@ -175,23 +177,12 @@ impl Host {
 
             bootstraps,
 
-            process: None,
-            crash_in: None,
-            paused_until: 0,
-            removed: false,
             knows: quorate_core::feature::KNOWN,
             tick_micros,
             fsync_micros: 1_000,
-            cut_in_sync: false,
-            sync_fails: false,
-            dies_after_sync: None,
 
-            keeps_parts: false,
-            diverges: false,
-            was_sent_snapshot: false,
-
-            broken: None,
             chance: Chance::new(seed ^ id.rotate_left(40)),
+            ..Host::default()
         }
     }
 
@@ -227,7 +218,8 @@ impl Host {
     ///
     /// # Errors
     /// The reason why the data on disk is rejected.
-    pub fn open(&mut self, seed: u64, now: u64, flush: FlushPolicy) -> Result<Found, String> {
+    pub fn open(&mut self, env: &Env) -> Result<Found, String> {
+        let (seed, now, flush) = (env.seed, env.now, env.options.flush);
         let durable = AppliedIndex::load(&self.dir.database).map_err(|error| error.to_string())?.index;
         let mut log = self.dir.log.lock();
         let opened = log.open(durable).map_err(|error| error.to_string())?;
@@ -301,7 +293,7 @@ impl Host {
             next_token: 0,
             unconfirmed: VecDeque::new(),
             unapplied: Vec::new(),
-            readiness: Readiness::new(self, serve_from),
+            readiness: Readiness::new(self, serve_from, env),
             hub,
             lessor,
             responded: 0,

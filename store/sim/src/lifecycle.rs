@@ -7,7 +7,6 @@ use quorate_core::node::Event;
 
 use crate::cluster::Cluster;
 use crate::disk::Loss;
-use crate::env::Env;
 use crate::event::What;
 use crate::host::{Host, open_machine};
 use crate::loss::LastGroupCorruption;
@@ -36,12 +35,10 @@ impl Host {
         }
         let corruption = std::mem::take(&mut self.dir.last_group);
         self.dir.boot = next_boot(self.dir.boot, if cluster.env.has(Bug::CountBoots) { 0 } else { cluster.env.now });
-        match self.open(cluster.env.seed, cluster.env.now, cluster.env.options.flush) {
+        match self.open(&cluster.env) {
             Ok(found) => {
-                let (now, floor) = (cluster.env.now, cluster.env.world.floor);
-                self.process.iter_mut().for_each(|process| process.readiness.begin(now, floor));
                 self.dir.started_on(&mut cluster.env, corruption);
-                self.dir.has_free_space_since = now;
+                self.dir.has_free_space_since = cluster.env.now;
                 if found.taken_back {
                     cluster.env.count("unfinished requests taken back");
                 }
@@ -60,14 +57,22 @@ impl Host {
             Err(error) if error.contains(DAMAGE) => return self.fail(cluster, &error),
             Err(error) if self.dir.log.lock().is_corrupt() => {
                 self.dir.rejected_on(&mut cluster.env, corruption, &error);
-                return self.reject_log(&mut cluster.env, error);
+                if !error.contains("rebuild this member") {
+                    cluster.env.violate(format!(
+                        "member {} refuses its damaged disk without naming the remedy: {error}",
+                        self.id
+                    ));
+                }
+                cluster.env.count("damaged logs refused");
+                cluster.env.mark(self.id, "does not start on its damaged disk", [0, 0, 0]);
+                // It stays down until it is replaced or repaired.
+                self.broken = Some(error);
+                return;
             }
             Err(error) => return cluster.env.violate(format!("member {} does not start: {error}", self.id)),
         }
-        if self.dir.log.lock().is_full()
-            && let Some(process) = &mut self.process
-        {
-            process.events.push(Event::DiskFull);
+        if self.dir.log.lock().is_full() {
+            self.enqueue(Event::DiskFull);
         }
         self.turn(cluster);
         cluster.env.after(self.chance.between(1, self.tick_micros), What::Tick { id: self.id, boot: self.dir.boot });
@@ -103,16 +108,6 @@ impl Host {
         cluster.env.count("damaged rows met");
         cluster.env.mark(self.id, "meets a damaged row and applies nothing more", [0, 0, 0]);
         process.report_corruption(cluster, why);
-    }
-
-    /// Handles a corrupt log found at startup: the member stays down until it is replaced or repaired.
-    fn reject_log(&mut self, env: &mut Env, error: String) {
-        if !error.contains("rebuild this member") {
-            env.violate(format!("member {} refuses its damaged disk without naming the remedy: {error}", self.id));
-        }
-        env.count("damaged logs refused");
-        env.mark(self.id, "does not start on its damaged disk", [0, 0, 0]);
-        self.broken = Some(error);
     }
 
     /// Crashes the process. With `power`, unsynced writes are lost, torn or kept in any order.

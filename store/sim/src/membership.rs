@@ -101,23 +101,18 @@ impl Cluster {
         let knows = |id: MemberId| self.hosts.get(&id).is_some_and(|host| host.knows >= next);
         let behind = seen.membership.members().map(|member| member.id).find(|id| !knows(*id));
         match behind.filter(|_| !self.env.has(Bug::RaiseEarly)) {
-            Some(id) => self.upgrade(id),
+            Some(id) => self.with(id, |cluster, host| {
+                cluster.env.count("members upgraded");
+                cluster.env.mark(id, "is upgraded", [0, 0, 0]);
+                host.knows = feature::KNOWN;
+                host.crash(cluster, false);
+            }),
             None => self.propose_as(seen.leader, |id| {
                 let request = Request::FeatureLevel(next);
                 let command = Command::anonymous(id, request);
                 Payload::Command(command::encode(&command))
             }),
         }
-    }
-
-    /// The member is stopped and comes back with the newer version.
-    fn upgrade(&mut self, id: MemberId) {
-        let Some(mut host) = self.hosts.remove(&id) else { return };
-        self.env.count("members upgraded");
-        self.env.mark(id, "is upgraded", [0, 0, 0]);
-        host.knows = feature::KNOWN;
-        host.crash(self, false);
-        self.hosts.insert(host);
     }
 
     /// Validates a change, and proposes it.

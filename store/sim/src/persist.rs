@@ -42,9 +42,7 @@ impl Host {
         if !self.write(cluster, job) || self.crash_point(cluster) || !self.sync(cluster) {
             return;
         }
-        if let Some(process) = &mut self.process {
-            process.events.push(Event::Persisted { number });
-        }
+        self.enqueue(Event::Persisted { number });
     }
 
     /// Writes the pending jobs as one group, and schedules the completion of its sync.
@@ -83,9 +81,7 @@ impl Host {
         if !self.sync(cluster) {
             return;
         }
-        if let Some(process) = &mut self.process {
-            process.events.push(Event::Persisted { number });
-        }
+        self.enqueue(Event::Persisted { number });
         if let Some(seed) = self.dies_after_sync.take() {
             let at = cluster.env.now + self.chance.between(1_000, DIES_WITHIN_MICROS);
             cluster.env.at(at, What::Die { id: self.id, boot: self.dir.boot, seed });
@@ -175,9 +171,7 @@ impl Host {
         if !self.sync(cluster) {
             return;
         }
-        if let Some(process) = &mut self.process {
-            process.events.push(Event::Persisted { number });
-        }
+        self.enqueue(Event::Persisted { number });
         self.hand_to_storage(cluster, Work::Reopen { number, meta, name });
     }
 

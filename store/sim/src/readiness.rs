@@ -7,13 +7,12 @@ use std::time::Duration;
 use quorate_core::command::Request;
 use quorate_core::feature;
 use quorate_core::log::Index;
-use quorate_core::node::Event;
 use quorate_core::replica::Role;
 use quorate_core::startup::{self, Attributes, Publication, ReadyTimeout};
 
 use crate::env::Env;
 use crate::host::{Host, Process};
-use crate::leases::propose;
+use crate::leases::{confirm, propose};
 use crate::options::Bug;
 use crate::world::Floor;
 
@@ -55,24 +54,12 @@ pub struct Readiness {
 }
 
 impl Readiness {
-    pub fn new(host: &Host, serve_from: Index) -> Readiness {
+    pub fn new(host: &Host, serve_from: Index, env: &Env) -> Readiness {
         let (id, client_urls) = (host.id, vec![format!("http://client-{}:2379", host.id)]);
-        let (stage, floor) = (Stage::CatchingUp, Floor::default());
-        Readiness {
-            attributes: Attributes { id, disk_id: host.dir.disk_id(), name: format!("m{id}"), client_urls },
-            stage,
-            is_open: false,
-            alone: false,
-            serve_from,
-            began: 0,
-            floor,
-            has_known_leader: false,
-            published: 0,
-        }
-    }
-
-    pub fn begin(&mut self, now: u64, floor: Floor) {
-        (self.began, self.floor) = (now, floor);
+        let attributes = Attributes { id, disk_id: host.dir.disk_id(), name: format!("m{id}"), client_urls };
+        let (stage, began, floor, published) = (Stage::CatchingUp, env.now, env.world.floor, 0);
+        let (is_open, alone, has_known_leader) = (false, false, false);
+        Readiness { attributes, stage, is_open, alone, serve_from, began, floor, has_known_leader, published }
     }
 
     /// Whether clients are served.
@@ -120,11 +107,8 @@ impl Process {
         readiness.has_known_leader |= status.leader != 0;
         match readiness.stage {
             Stage::CatchingUp if caught_up => {
-                self.next_token += 1;
-                let token = self.next_token;
-                readiness.stage = Stage::Confirming(token);
                 readiness.is_open |= env.has(Bug::ServeEarly);
-                self.events.push(Event::Read { token });
+                self.readiness.stage = Stage::Confirming(confirm(self));
             }
             Stage::Applying(index) if applied >= index => readiness.stage = Stage::Publishing,
             _ => {}

@@ -54,6 +54,7 @@ type Candidate<'a> = (Cow<'a, Request>, Option<usize>);
 /// different values), and the unanswered requests that were used.
 type Tried = (i64, Vec<u8>, BTreeSet<usize>);
 
+#[derive(Default)]
 struct Search<'a> {
     /// The current state. Each trial is applied to it, and rolled back.
     model: Model,
@@ -73,16 +74,7 @@ struct Search<'a> {
 
 /// Checks whether a history is linearizable.
 pub fn judge(calls: &[Call]) -> Verdict {
-    let mut search = Search {
-        model: Model::trusting_leases(),
-        used: BTreeSet::new(),
-        known: BTreeMap::new(),
-        unknown: Vec::new(),
-        first_seen: BTreeMap::new(),
-        tried: BTreeSet::new(),
-        trials: 0,
-        furthest: 1,
-    };
+    let mut search = Search { model: Model::trusting_leases(), furthest: 1, ..Search::default() };
     let mut ends: Vec<(u64, i64)> = Vec::new();
     for call in calls {
         match &call.responded {

@@ -34,9 +34,7 @@ impl Process {
 
     /// Leadership was confirmed up to `token`: in `term`, if this member leads it.
     pub(crate) fn renew_early(&mut self, cluster: &mut Cluster, token: u64, term: Option<u64>) {
-        let hurried = std::mem::take(&mut self.lessor.hurried);
-        let (confirmed, waiting): (Vec<_>, Vec<_>) = hurried.into_iter().partition(|(waiting, _)| *waiting <= token);
-        self.lessor.hurried = waiting;
+        let confirmed: Vec<_> = self.lessor.hurried.extract_if(.., |(waiting, _)| *waiting <= token).collect();
         let Some(term) = term else { return };
         for (_, operation) in confirmed {
             self.respond_early(cluster, operation, term);

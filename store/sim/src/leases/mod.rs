@@ -51,6 +51,7 @@ enum Stage {
 }
 
 /// The lease timers and pending lease requests of one process.
+#[derive(Default)]
 pub struct Lessor {
     leases: Leases,
     seen: Option<Status>,
@@ -73,19 +74,9 @@ pub struct Lessor {
 impl Lessor {
     pub fn new(machine: &Machine, seed: u64, now: u64) -> Lessor {
         let mut chance = Chance::new(seed ^ 0x6c65_6173);
-        let mut lessor = Lessor {
-            leases: Leases::default(),
-            seen: None,
-            base_ms: chance.between(0, 1_000_000),
-            started: now,
-            rate_percent: chance.between(100 - DRIFT_PERCENT + 1, 100 + DRIFT_PERCENT),
-            waiting: BTreeMap::new(),
-            hurried: Vec::new(),
-            round: None,
-            proposed: Vec::new(),
-            no_space: NoSpace::default(),
-            chance,
-        };
+        let (base_ms, rate_percent) =
+            (chance.between(0, 1_000_000), chance.between(100 - DRIFT_PERCENT + 1, 100 + DRIFT_PERCENT));
+        let mut lessor = Lessor { base_ms, started: now, rate_percent, chance, ..Lessor::default() };
         lessor.reset(machine, now);
         lessor
     }
@@ -122,15 +113,8 @@ impl Lessor {
     }
 }
 
-fn lease_of(asked: &Asked) -> Option<i64> {
-    match asked {
-        Asked::KeepAlive(id) | Asked::TimeToLive(id) => Some(*id),
-        _ => None,
-    }
-}
-
 /// Requests a leadership confirmation, and returns its token.
-fn confirm(process: &mut Process) -> u64 {
+pub(crate) fn confirm(process: &mut Process) -> u64 {
     process.next_token += 1;
     process.events.push(Event::Read { token: process.next_token });
     process.next_token
@@ -195,20 +179,17 @@ impl Process {
         }
     }
 
-    /// Accepts a lease request. Returns false if this member does not believe that it is the leader.
-    pub(crate) fn ask_lessor(&mut self, cluster: &mut Cluster, operation: u64, lease: i64) -> bool {
-        let bug = cluster.env.options.bug;
-        let Some(term) = self.lessor.leases.term() else { return false };
+    /// Accepts a lease request. It gets no response if this member does not believe that it is the leader.
+    pub(crate) fn ask_lessor(&mut self, cluster: &mut Cluster, operation: u64, lease: i64) {
+        let Some(term) = self.lessor.leases.term() else { return };
         let arrived_ms = self.lessor.now_ms(cluster.env.now);
         let waiting =
             Waiting { lease, arrived_ms, asked: cluster.env.now, stage: Stage::Confirming, is_hurried: false };
         self.lessor.waiting.insert(operation, waiting);
-        if bug == Some(Bug::StaleKeepAlive) {
-            self.respond_to_lease_request(cluster, operation, Some(term));
-        } else {
-            self.confirm_lease_requests();
+        match cluster.env.has(Bug::StaleKeepAlive) {
+            true => self.respond_to_lease_request(cluster, operation, Some(term)),
+            false => self.confirm_lease_requests(),
         }
-        true
     }
 
     /// A read of this operation was confirmed at `index`: in `term`, if this member leads it. Returns whether it was about a lease.
@@ -353,12 +334,8 @@ impl Process {
 impl Lessor {
     /// Removes and returns the requests that wait for an outcome which this member will not see.
     fn drop_awaiting(&mut self) -> Vec<u64> {
-        let awaiting = self.waiting.iter().filter(|(_, waiting)| waiting.stage == Stage::AwaitingOutcome);
-        let dropped: Vec<u64> = awaiting.map(|(operation, _)| *operation).collect();
-        dropped.iter().for_each(|operation| {
-            self.waiting.remove(operation);
-        });
-        dropped
+        let awaiting = self.waiting.extract_if(.., |_, waiting| waiting.stage == Stage::AwaitingOutcome);
+        awaiting.map(|(operation, _)| operation).collect()
     }
 
     /// The planted bug: leases that have more than a second left.
@@ -401,5 +378,5 @@ fn map<T, U>(found: Found<T>, change: impl FnOnce(T) -> U) -> Found<U> {
 
 /// Whether this request is served from the leader's memory.
 pub(crate) fn is_lease_request(asked: &Asked) -> bool {
-    lease_of(asked).is_some()
+    matches!(asked, Asked::KeepAlive(_) | Asked::TimeToLive(_))
 }

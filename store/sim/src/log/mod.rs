@@ -356,6 +356,12 @@ impl Log {
 #[derive(Clone)]
 pub struct SharedLog(Arc<Mutex<Log>>);
 
+impl Default for SharedLog {
+    fn default() -> SharedLog {
+        SharedLog::new(Log::new(0, 0))
+    }
+}
+
 impl SharedLog {
     pub fn new(log: Log) -> SharedLog {
         SharedLog(Arc::new(Mutex::new(log)))
