@@ -9,8 +9,9 @@ use quorate_api::changes::row_hash;
 use super::{AppliedIndex, Lease, Turn};
 use crate::auth::{Auth, Touched};
 use crate::backend::Family;
-use crate::changes::{LEASES, TIMELINE_KEY, encode, epoch_key, lease_row, record_key, rows_hash, touched_rows};
+use crate::changes::{LEASES, TIMELINE_KEY, epoch_key, lease_row, record_key, rows_hash, touched_rows};
 use crate::feature;
+use crate::mvcc::rows::encode;
 
 /// The log keeps two records for each uncompacted revision, because entries that change only leases or users need
 /// records too, plus this many (about 6 MB). The size of the history therefore bounds the size of the log under any

@@ -11,7 +11,7 @@ use super::parts::{EventBuffer, KEYS_AT_ONCE};
 use super::{Turn, lease};
 use crate::backend::Family;
 use crate::integrity::Chain;
-use crate::mvcc::rows::{Core, Superseded as SupersededRow, etcd_row_key};
+use crate::mvcc::rows::{Core, Superseded as SupersededRow, etcd_row_checksum};
 use crate::mvcc::runs::Freed;
 use crate::mvcc::size::Superseded;
 use crate::mvcc::{Error, Event, EventKind, Interval, KeyRow, LogKind, LogRow, Revision, State, keys, walk};
@@ -170,10 +170,7 @@ impl Writer<'_, '_> {
         etcd_row: &[u8],
         before: Option<&KeyRow>,
     ) -> u32 {
-        let mut etcd_key = [0; 18];
-        let etcd_key = etcd_row_key(revision, &mut etcd_key, kind == LogKind::Delete);
-        let row_crc = crc32c::crc32c_append(crc32c::crc32c(etcd_key), etcd_row);
-        let row_bytes = etcd_key.len() + etcd_row.len();
+        let (row_bytes, row_crc) = etcd_row_checksum(revision, kind == LogKind::Delete, etcd_row);
         let row_bytes = u32::try_from(row_bytes).expect("requests are far below 4 GiB");
         let superseded = before.map(KeyRow::superseded);
         let log = LogRow { kind, key, superseded, row_bytes, row_crc };

@@ -8,7 +8,7 @@ use quorate_api::authpb;
 use super::{Auth, User};
 use crate::backend::{Family, View};
 use crate::mvcc::Error;
-use crate::mvcc::rows::{FORMAT, body};
+use crate::mvcc::rows::{FORMAT, body, encode};
 
 const STATE_KEY: &[u8] = b"s";
 const USER: u8 = b'u';
@@ -24,13 +24,6 @@ pub(crate) struct Touched {
 
 fn key(kind: u8, name: &str) -> Bytes {
     [&[kind][..], name.as_bytes()].concat().into()
-}
-
-fn value<M: Message>(message: &M) -> Bytes {
-    let mut value = Vec::with_capacity(1 + message.encoded_len());
-    value.put_u8(FORMAT);
-    message.encode(&mut value).expect("a Vec grows as needed");
-    value.into()
 }
 
 /// The rows of one kind by name.
@@ -136,8 +129,8 @@ impl Auth {
         state.put_u8(u8::from(self.enabled));
         state.put_u64(self.revision);
         let state = (Bytes::from_static(STATE_KEY), Some(state.into()));
-        let user = |name: &String| (key(USER, name), self.to_user(name).as_ref().map(value));
-        let role = |name: &String| (key(ROLE, name), self.to_role(name).as_ref().map(value));
+        let user = |name: &String| (key(USER, name), self.to_user(name).as_ref().map(encode));
+        let role = |name: &String| (key(ROLE, name), self.to_role(name).as_ref().map(encode));
         let users = touched.users.iter().map(user);
         [state].into_iter().chain(users).chain(touched.roles.iter().map(role)).collect()
     }

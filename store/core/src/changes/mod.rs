@@ -20,7 +20,6 @@ pub use read::{ReadError, Reader, mismatch, uncompacted_records};
 pub(crate) use rows::{LEASES, rows_hash, touched_rows};
 pub use rows::{auth_rows, lease_row};
 
-use bytes::{BufMut, Bytes};
 use prost::Message;
 use quorate_api::admin::{ChangeRecord, Position, Timeline};
 
@@ -71,13 +70,6 @@ pub(crate) fn record_key(sequence: u64) -> [u8; 10] {
 
 pub(crate) fn epoch_key(sequence: u64) -> [u8; 10] {
     key(EPOCH, sequence)
-}
-
-pub(crate) fn encode(message: &impl Message) -> Bytes {
-    let mut value = Vec::with_capacity(1 + message.encoded_len());
-    value.put_u8(FORMAT);
-    message.encode(&mut value).expect("a Vec grows as needed");
-    value.into()
 }
 
 fn decode<M: Message + Default>(key: &[u8], value: &[u8]) -> Result<M, Error> {

@@ -7,13 +7,12 @@ use prost::Message;
 use quorate_api::admin::change::Kind;
 use quorate_api::admin::{Change, ChangeRecord, Position, StateCheck, StateRow};
 use quorate_api::changes::key_checksum;
-use quorate_api::mvccpb::KeyValue;
 
 use super::rows::rows_hash;
 use super::{ChangeLog, EPOCH, RECORD, decode, last_until, record, record_key};
 use crate::apply::Machine;
 use crate::backend::{Cursor, Family, View};
-use crate::mvcc::rows::etcd_row_key;
+use crate::mvcc::rows::{etcd_row_key, etcd_tombstone};
 use crate::mvcc::{self, Error, LogKind, LogRow, Revision, State, keys};
 
 /// Why the changes after a position cannot be read.
@@ -132,7 +131,7 @@ fn next_key(view: &dyn View, history: &mut dyn Cursor) -> Result<Option<(Revisio
     let (at, log) = (keys::read_log_key(row.key)?, LogRow::decode(row.key, row.value)?);
     let (is_delete, values_key) = (log.kind == LogKind::Delete, keys::values_key(log.key, at));
     let value = match is_delete {
-        true => KeyValue { key: Bytes::copy_from_slice(log.key), ..KeyValue::default() }.encode_to_vec().into(),
+        true => etcd_tombstone(Bytes::copy_from_slice(log.key)).into(),
         false => view.get(Family::Values, &values_key)?.unwrap_or_default(),
     };
     let row = StateRow { key: Bytes::copy_from_slice(etcd_row_key(at, &mut [0; 18], is_delete)), value };

@@ -29,6 +29,14 @@ pub(crate) fn body<'a>(family: Family, key: &[u8], value: &'a [u8], length: usiz
     }
 }
 
+/// A row that holds a protobuf message.
+pub(crate) fn encode(message: &impl Message) -> Bytes {
+    let mut value = Vec::with_capacity(1 + message.encoded_len());
+    value.put_u8(FORMAT);
+    message.encode(&mut value).expect("a Vec grows as needed");
+    value.into()
+}
+
 /// A row of the `keys` column family: the metadata of a live key, without its value.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct KeyRow {
@@ -178,6 +186,19 @@ pub(crate) fn etcd_row_key(revision: Revision, out: &mut [u8; 18], tombstone: bo
     out[9..17].copy_from_slice(&revision.sub.to_be_bytes());
     out[17] = b't';
     if tombstone { &out[..] } else { &out[..17] }
+}
+
+/// etcd's value for a tombstone.
+pub(crate) fn etcd_tombstone(key: Bytes) -> Vec<u8> {
+    KeyValue { key, ..KeyValue::default() }.encode_to_vec()
+}
+
+/// The length and the crc32c of etcd's row with this value, as `log` stores them.
+#[inline]
+pub(crate) fn etcd_row_checksum(revision: Revision, tombstone: bool, value: &[u8]) -> (usize, u32) {
+    let mut key = [0; 18];
+    let key = etcd_row_key(revision, &mut key, tombstone);
+    (key.len() + value.len(), crc32c::crc32c_append(crc32c::crc32c(key), value))
 }
 
 /// The one row of `meta` that changes with every turn.

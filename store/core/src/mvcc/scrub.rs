@@ -5,10 +5,8 @@
 //! Reading everything also verifies RocksDB's checksums.
 
 use bytes::Bytes;
-use prost::Message;
-use quorate_api::mvccpb::KeyValue;
 
-use super::rows::{KeyRow, LogKind, LogRow, decode_value, etcd_row_key};
+use super::rows::{KeyRow, LogKind, LogRow, decode_value, etcd_row_checksum, etcd_tombstone};
 use super::value_cursor::ValueCursor;
 use super::{Error, Revision, keys};
 use crate::backend::{Family, View};
@@ -88,16 +86,8 @@ fn check_value(at: Revision, log: &LogRow<'_>, value: &Bytes) -> Result<(), Erro
     if value.is_empty() != tombstone {
         return Err(bad("it disagrees with its log row on whether it is a tombstone"));
     }
-    let etcd_row = if tombstone {
-        let key = Bytes::copy_from_slice(log.key);
-        KeyValue { key, ..Default::default() }.encode_to_vec().into()
-    } else {
-        value.clone()
-    };
-    let mut etcd_key = [0; 18];
-    let etcd_key = etcd_row_key(at, &mut etcd_key, tombstone);
-    let crc = crc32c::crc32c_append(crc32c::crc32c(etcd_key), &etcd_row);
-    if crc != log.row_crc || etcd_key.len() + etcd_row.len() != log.row_bytes as usize {
+    let value = if tombstone { &etcd_tombstone(Bytes::copy_from_slice(log.key))[..] } else { &value[..] };
+    if etcd_row_checksum(at, tombstone, value) != (log.row_bytes as usize, log.row_crc) {
         return Err(bad("its checksum does not match"));
     }
     Ok(())

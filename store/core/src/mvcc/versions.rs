@@ -9,10 +9,7 @@
 
 use std::ops::Range;
 
-use prost::Message;
-use quorate_api::mvccpb::KeyValue;
-
-use super::rows::{LogKind, LogRow, etcd_row_key};
+use super::rows::{LogKind, LogRow, etcd_row_checksum, etcd_row_key, etcd_tombstone};
 use super::value_cursor::ValueCursor;
 use super::{Error, Position, Revision, State, keys};
 use crate::backend::{Family, Row, View};
@@ -193,16 +190,12 @@ impl Entry {
         let Some(out) = out else { return Ok(()) };
         let start = out.len();
         if self.is_tombstone {
-            let value = KeyValue { key: keys::user_key(prefix).into(), ..Default::default() };
-            value.encode(out).expect("a Vec grows as needed");
+            out.extend(etcd_tombstone(keys::user_key(prefix).into()));
         } else {
             out.extend_from_slice(row.value);
         }
         self.value = start..out.len();
-        let mut key = [0; 18];
-        let (key, value) = (etcd_row_key(at, &mut key, self.is_tombstone), &out[start..]);
-        let crc = crc32c::crc32c_append(crc32c::crc32c(key), value);
-        if key.len() + value.len() != self.row_bytes as usize || crc != self.row_crc {
+        if etcd_row_checksum(at, self.is_tombstone, &out[start..]) != (self.row_bytes as usize, self.row_crc) {
             return Err(bad("its checksum does not match"));
         }
         Ok(())
