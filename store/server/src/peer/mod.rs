@@ -134,10 +134,19 @@ struct Shared {
     request_senders: RequestSenders,
     /// Snapshot senders that wait for a member to connect and fetch the snapshot.
     fetches: Mutex<HashMap<MemberId, oneshot::Sender<Stream>>>,
+    /// The last snapshot that this member had no space for. Notified at each of the leader's attempts.
+    snapshot_shortage: watch::Sender<SpaceShortage>,
     /// Notified when the set of peers changes.
     changed: watch::Sender<()>,
     /// Receives the traces that peers announce. Unset while tracing is off.
     traces: OnceLock<Arc<WriteTraces>>,
+}
+
+/// The space that a snapshot needs, and the smaller amount that is free.
+#[derive(Debug, Clone, Copy, Default)]
+pub(crate) struct SpaceShortage {
+    pub needed_bytes: u64,
+    pub free_bytes: u64,
 }
 
 /// Links by member, written by the connections' tasks.
@@ -180,6 +189,7 @@ impl Peers {
             next_call,
             request_senders: RequestSenders { calls: call_sender, snapshots: snapshot_sender },
             fetches: Mutex::default(),
+            snapshot_shortage: watch::Sender::default(),
             changed: watch::Sender::new(()),
             traces: OnceLock::new(),
         }));
@@ -188,6 +198,11 @@ impl Peers {
 
     pub fn local(&self) -> &Arc<Local> {
         &self.0.local
+    }
+
+    /// Changes whenever this member rejects a snapshot for lack of space.
+    pub(crate) fn snapshot_shortage(&self) -> watch::Receiver<SpaceShortage> {
+        self.0.snapshot_shortage.subscribe()
     }
 
     pub(crate) fn links(&self) -> &Links {

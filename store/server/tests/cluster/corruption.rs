@@ -15,7 +15,7 @@ use quorate_api::etcdserverpb::{self as pb, AlarmType};
 use quorate_api::mvccpb::KeyValue;
 use quorate_core::backend::{Family, View, WriteBatch};
 use quorate_core::integrity::{CLUSTER_WIDE_ALARM_ID, INTERVAL};
-use quorate_testkit::Member;
+use quorate_testkit::{Member, SmallDisk};
 use rand_chacha::ChaCha8Rng;
 use rand_chacha::rand_core::{Rng, SeedableRng};
 use tonic::Code;
@@ -164,6 +164,29 @@ async fn a_corrupt_learner_is_rebuilt_like_a_voter() {
     until_corrupt(&voter, &[]).await;
     assert_eq!(value(&learner, "key").await.unwrap(), b"sound");
     voter.put("after", "v").await;
+}
+
+#[tokio::test]
+async fn a_rebuild_without_space_for_the_snapshot_reports_that_and_continues_once_there_is_space() {
+    let dir = tempfile::tempdir().unwrap();
+    let mut members = Member::static_cluster(dir.path(), 3);
+    let disk = SmallDisk::mount(&members[2].data_dir(), 640);
+    members.iter_mut().for_each(Member::start);
+    members[0].put("key", "v").await;
+    let id = leadership::lead(&members, 0).await[2];
+    // Enough for the WAL, but less than the margin that a snapshot must leave.
+    disk.fill(240 << 20);
+    let action = pb::alarm_request::AlarmAction::Activate.into();
+    let alarm = pb::AlarmRequest { action, member_id: id, alarm: AlarmType::Corrupt.into() };
+    members[0].maintenance().alarm(alarm).await.unwrap();
+    until_corrupt(&members[2], &[id]).await;
+
+    let error = tokio::time::timeout(TIMEOUT, rebuild(&members[2])).await.expect("the call returns").unwrap_err();
+    assert_eq!(error.code(), Code::FailedPrecondition);
+    assert!(error.message().contains("waiting for space") && error.message().contains("expand the volume"), "{error}");
+    disk.free();
+    until_corrupt(&members[0], &[]).await;
+    members[0].put("after", "v").await;
 }
 
 /// Three members, of which the second is corrupt and the third is down. Also returns the ID of the second.

@@ -3,6 +3,7 @@
 use quorate_api::admin::{RebuildRequest, RebuildResponse, recovery_server};
 use tonic::{Request, Response, Status};
 
+use crate::peer::SpaceShortage;
 use crate::state::store::Store;
 use crate::storage::snapshot::SPACE_MARGIN_BYTES;
 
@@ -31,7 +32,8 @@ impl recovery_server::Recovery for Repair {
             let text = "cannot rebuild: every other voter is also corrupt (alarm CORRUPT); restore a backup";
             return Err(Status::failed_precondition(text));
         }
-        // A member that has started to rebuild serves no clients until the snapshot is installed.
+        // A member that has started to rebuild serves no clients until the snapshot is installed. A corrupt one serves none anyway,
+        // and the leader's data may be smaller than this estimate.
         let backend = self.store.backend();
         let (needed, free) = (backend.metrics().live_file_bytes + SPACE_MARGIN_BYTES, backend.free_bytes());
         if free < needed && !self.store.serving_state().corrupt {
@@ -40,7 +42,18 @@ impl recovery_server::Recovery for Repair {
                  free; expand the volume, or replace this member"
             )));
         }
-        let rebuilt = self.store.health().rebuild().await?;
+        let mut shortage = self.store.peers().snapshot_shortage();
+        let rebuilt = tokio::select! {
+            biased;
+            rebuilt = self.store.health().rebuild() => rebuilt?,
+            Ok(()) = shortage.changed() => {
+                let SpaceShortage { needed_bytes, free_bytes } = *shortage.borrow();
+                return Err(Status::failed_precondition(format!(
+                    "the rebuild is waiting for space: the leader's snapshot needs {needed_bytes} bytes, but the volume has \
+                     {free_bytes} bytes free; expand the volume and the rebuild continues, or replace this member"
+                )));
+            }
+        };
         Ok(Response::new(RebuildResponse { member_id: this, index: rebuilt.index, revision: rebuilt.revision }))
     }
 }

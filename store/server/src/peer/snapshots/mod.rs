@@ -22,7 +22,7 @@ use tokio::sync::{mpsc, watch};
 
 use super::handshake::Channel;
 use super::schedule::{self, Schedule, Transfer};
-use super::{IncomingSnapshot, Peers, Stream, connect};
+use super::{IncomingSnapshot, Peers, SpaceShortage, Stream, connect};
 use crate::peer::inbox::{Inbox, Input};
 use crate::storage::datadir::Directory;
 use crate::storage::rocksdb::Backend;
@@ -269,6 +269,10 @@ impl Snapshots {
                     Ok(_) => transfer.done(),
                     // The next leader has a different snapshot, or catches this member up from its log.
                     Err(Error::FormerLeader(_)) => partial.take().into_iter().for_each(Incoming::discard),
+                    &Err(Error::Snapshot(snapshot::Error::NoSpace { needed, available, .. })) => {
+                        let shortage = SpaceShortage { needed_bytes: needed, free_bytes: available };
+                        this.0.peers.0.snapshot_shortage.send_replace(shortage);
+                    }
                     Err(_) => {}
                 }
                 (result, partial)
