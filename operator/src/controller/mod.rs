@@ -27,8 +27,8 @@ use std::collections::HashMap;
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
-use futures::StreamExt;
 use futures::channel::mpsc;
+use futures::{FutureExt, StreamExt};
 use jiff::Timestamp;
 use k8s_openapi::api::apps::v1::StatefulSet;
 use k8s_openapi::api::core::v1::{PersistentVolumeClaim, Pod, Service};
@@ -226,7 +226,7 @@ pub async fn run(shared: Arc<Shared>, namespaces: &[String], stop: impl Future<O
         stop.await;
         others.read_permits.close();
     };
-    let stop = futures::FutureExt::shared(Box::pin(stop));
+    let stop = Box::pin(stop).shared();
     let scopes: Vec<Option<&str>> =
         if namespaces.is_empty() { vec![None] } else { namespaces.iter().map(|one| Some(one.as_str())).collect() };
     let scopes = scopes.into_iter().map(|scope| run_scope(shared.clone(), scope, stop.clone()));
@@ -239,7 +239,11 @@ pub async fn run(shared: Arc<Shared>, namespaces: &[String], stop: impl Future<O
     shutdown::revert_all(&shared).await;
 }
 
-async fn run_scope(shared: Arc<Shared>, scope: Option<&str>, stop: impl Future<Output = ()> + Send + Sync + 'static) {
+async fn run_scope(
+    shared: Arc<Shared>,
+    scope: Option<&str>,
+    stop: impl Future<Output = ()> + Clone + Send + Sync + 'static,
+) {
     let client = shared.client.clone();
     let children = || watcher::Config::default().labels(LABEL_CLUSTER);
     let config = ControllerConfig::default().concurrency(CONCURRENCY).debounce(Duration::from_millis(50));
@@ -249,7 +253,11 @@ async fn run_scope(shared: Arc<Shared>, scope: Option<&str>, stop: impl Future<O
     let requests = open_requests::watch(&others, &client, scope, arrivals);
     let (mut missing, arrivals) = mpsc::channel(open_requests::ARRIVALS_MAX);
     let requests_of_missing = open_requests::report_missing_clusters(&others, &client, arrivals);
-    let controller = Controller::new(api::<Trigger>(&client, scope), watcher::Config::default())
+    let controller = Controller::new(api::<Trigger>(&client, scope), watcher::Config::default());
+    // kube's graceful shutdown waits for the first list of clusters, although no reconcile starts before it.
+    let (clusters, stopped) = (controller.store(), stop.clone());
+    let is_stopped_before_listing = stopped.map(|()| clusters.wait_until_ready().now_or_never().is_none());
+    let controller = controller
         .with_config(config)
         .watches(api::<StatefulSet>(&client, scope), children(), of_set(&others))
         .watches(api::<Pod>(&client, scope), children(), probe::of_pod(&others))
@@ -286,6 +294,7 @@ async fn run_scope(shared: Arc<Shared>, scope: Option<&str>, stop: impl Future<O
         () = users => {}
         () = policies => {}
         () = controller => {}
+        true = is_stopped_before_listing => {}
         () = requests => {}
         () = requests_of_missing => {}
         () = backups => {}
