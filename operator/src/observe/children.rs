@@ -66,15 +66,19 @@ async fn optional(
 /// The optional children that were read, each with its live object.
 pub(super) type Optional = Vec<(Child, Option<Value>)>;
 
-/// Reads the NetworkPolicy and the Certificates that may exist. Also returns the problems of the Certificates.
-pub(super) async fn optionals(
+/// Reads the NetworkPolicy, even if the spec has none, because one that is left over must be deleted. Without the permission it counts
+/// as absent, and writing a wanted policy fails with the API server's explanation.
+pub(super) async fn network_policy(client: &Client, desired: &Desired) -> Result<Option<Value>, kube::Error> {
+    Ok(optional(client, desired, &Child::NetworkPolicy).await?.unwrap_or_default())
+}
+
+/// Reads the Certificates that may exist. Also returns their problems.
+pub(super) async fn certificates(
     client: &Client,
     desired: &Desired,
     secrets: &Secrets,
 ) -> Result<(Optional, Vec<SourceProblem>), kube::Error> {
-    // Without the permission, writing a wanted policy fails with the API server's explanation.
-    let policy = optional(client, desired, &Child::NetworkPolicy).await?.unwrap_or_default();
-    let (mut children, mut problems) = (vec![(Child::NetworkPolicy, policy)], Vec::new());
+    let (mut children, mut problems) = (Vec::new(), Vec::new());
     for plane in Plane::CONFIGURABLE.into_iter().filter(|plane| secrets.is_staged(desired, *plane)) {
         let (child, name) = (Child::Certificate(plane), plane.issued_name(desired));
         let is_wanted = matches!(plane.source(desired), Source::CertManager(_));

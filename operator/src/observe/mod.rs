@@ -29,7 +29,7 @@ use crate::crd::LABEL_CLUSTER;
 use crate::desired::claim::Claim;
 use crate::desired::{Desired, restore};
 use crate::member_client::Access;
-use crate::observed::{MemberPhase, Observed, ObservedMember, ObservedRecord, ObservedTrust, Tracked};
+use crate::observed::{Child, MemberPhase, Observed, ObservedMember, ObservedRecord, ObservedTrust, Tracked};
 use crate::record::{Record, Work};
 use crate::render::LABEL_TRACKING;
 
@@ -87,12 +87,13 @@ pub async fn read(
     let pods: Api<Pod> = Api::namespaced(client.clone(), namespace);
     let claims: Api<PersistentVolumeClaim> = Api::namespaced(client.clone(), namespace);
     let record_name = desired.record_name();
-    let (record, set, (documents, pods), claims, secrets, requests, backups, continuous) = futures::try_join!(
+    let (record, set, (documents, pods), policy, claims, secrets, requests, backups, continuous) = futures::try_join!(
         records.get_opt(&record_name),
         sets.get_opt(&desired.name),
         // In this order, a granted eviction shows in at least one of the two: it leaves the PodDisruptionBudget's
         // status only after its pod is deleted.
         async { Ok((children::documents(client, desired).await?, pods.list(&selector).await?)) },
+        children::network_policy(client, desired),
         claims.list(&selector),
         async { if extras.secrets { Secrets::read(client, desired).await } else { Ok(Secrets::default()) } },
         async { if extras.orders { requests::list(client, desired).await } else { Ok((Vec::new(), false)) } },
@@ -130,7 +131,8 @@ pub async fn read(
     let cordoned_nodes = nodes::cordoned(client, desired, &record, &pods).await?;
     let bound_volumes = volumes::bound(client, desired, &record, &claims.items).await?;
     let ((requests, has_hidden_requests), (backups, unread_backups)) = (requests, backups);
-    let (optional, problems) = children::optionals(client, desired, &secrets).await?;
+    let (mut optional, problems) = children::certificates(client, desired, &secrets).await?;
+    optional.insert(0, (Child::NetworkPolicy, policy));
     let observed = Observed {
         refused_pods: rejected_pods,
         finalizer: false,
