@@ -11,7 +11,7 @@ use crate::desired::claim::Claim;
 use crate::desired::{Desired, quantity_bytes};
 use crate::observed::{Observed, ObservedRecord, ObservedVolume};
 use crate::reason::{StallReason, WaitReason};
-use crate::record::Work;
+use crate::record::Record;
 
 use super::facts::{is_full, state, staying};
 use super::{Action, Context, Step, is_hibernating, restore, terminating};
@@ -84,8 +84,7 @@ fn await_expansion(context: Context<'_>, claim: Claim, ordinal: u32, volume: &Ob
 }
 
 fn is_joining(context: Context<'_>, ordinal: u32) -> bool {
-    let operation = context.observed.record.record().and_then(|record| record.operation.as_ref());
-    operation.is_some_and(|operation| operation.ordinal == ordinal && matches!(operation.work, Work::Join { .. }))
+    context.observed.record.record().and_then(Record::joining) == Some(ordinal)
         && !context.facts.voters.contains_key(&ordinal)
 }
 
@@ -159,6 +158,7 @@ mod tests {
     use crate::desired::Desired;
     use crate::observed::{JobState, Observed, ObservedJob};
     use crate::plan::{fixture, plan};
+    use crate::record::Work;
 
     /// The resize of this reconcile: the PVC, the size and the reason.
     fn asked(desired: &Desired, observed: &Observed) -> Option<(Claim, String, String)> {

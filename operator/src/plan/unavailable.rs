@@ -59,8 +59,7 @@ fn majority(context: Context<'_>) -> Option<String> {
 /// A new member whose pod or volume is on a failed or cordoned node. Other problems of its pod would recur with a new volume.
 fn joining(context: Context<'_>) -> Option<String> {
     let Context { desired, observed, .. } = context;
-    let operation = observed.record.record()?.operation.as_ref();
-    let ordinal = operation.filter(|operation| matches!(operation.work, Work::Join { .. }))?.ordinal;
+    let ordinal = observed.record.record()?.joining()?;
     let pod = observed.pods.get(&ordinal).filter(|_| state(observed, ordinal).is_none())?;
     let volume = observed.volumes.get(&ordinal).filter(|volume| !volume.deleting)?;
     // The scheduler pins a PVC to a node before the volume exists, and then rejects all other nodes.

@@ -235,6 +235,11 @@ impl Record {
     pub fn member(&self, ordinal: u32) -> Option<&RecordedMember> {
         self.members.iter().find(|member| member.ordinal == ordinal)
     }
+
+    /// The ordinal of the member that the current operation adds.
+    pub(crate) fn joining(&self) -> Option<u32> {
+        Some(self.operation.as_ref().filter(|operation| matches!(operation.work, Work::Join { .. }))?.ordinal)
+    }
 }
 
 #[cfg(test)]
