@@ -6,7 +6,7 @@ use quorate_api::admin::timeline::Cause;
 use quorate_api::admin::{Change, ChangeRecord, Position, RowChange, Timeline};
 use quorate_api::changes::row_hash;
 
-use super::{AppliedIndex, Lease, Turn};
+use super::{AppliedIndex, Lease, Machine, Turn};
 use crate::auth::{Auth, Touched};
 use crate::backend::Family;
 use crate::changes::{LEASES, TIMELINE_KEY, epoch_key, lease_row, record_key, rows_hash, touched_rows};
@@ -32,16 +32,26 @@ pub(super) struct EntryChanges {
     seed: u64,
 }
 
+impl Machine {
+    fn is_recording(&self) -> bool {
+        self.change_log.timeline.start.is_some()
+    }
+
+    fn awaits_timeline(&self) -> bool {
+        !self.is_recording() && self.feature_level() >= feature::CHANGE_LOG && !self.is_seeding()
+    }
+}
+
 impl Turn<'_> {
     pub(super) fn begin_changes(&mut self, commands: &[u8]) {
-        let seed = if self.awaits_timeline() { row_hash("", &[], commands) } else { 0 };
+        let seed = if self.machine.awaits_timeline() { row_hash("", &[], commands) } else { 0 };
         self.entry = EntryChanges { position: self.machine.change_log.head, seed, ..EntryChanges::default() };
     }
 
     /// Sets the entry's commit time; only the first call for an entry has an effect. Starts a timeline if none is open.
     pub(super) fn set_commit_time(&mut self, unix_ms: i64) {
         let time_ms = *self.entry.time_ms.get_or_insert(unix_ms);
-        if !self.awaits_timeline() {
+        if !self.machine.awaits_timeline() {
             return;
         }
         let (head, AppliedIndex { index, term }) = (self.machine.change_log.head, self.machine.applied);
@@ -93,22 +103,14 @@ impl Turn<'_> {
     pub(super) fn commit_changes(&mut self) {
         let EntryChanges { mut position, changes, time_ms, .. } = std::mem::take(&mut self.entry);
         let (revision, AppliedIndex { index, term }) = (self.machine.revision(), self.machine.applied);
-        if self.is_recording() && (revision != position.revision || !changes.is_empty()) {
+        if self.machine.is_recording() && (revision != position.revision || !changes.is_empty()) {
             position.commit(index, term, time_ms.unwrap_or(position.time_ms), revision);
             self.append(position, changes);
         }
     }
 
-    fn is_recording(&self) -> bool {
-        self.machine.change_log.timeline.start.is_some()
-    }
-
-    fn awaits_timeline(&self) -> bool {
-        !self.is_recording() && self.machine.feature_level() >= feature::CHANGE_LOG && !self.machine.is_seeding()
-    }
-
     fn record(&mut self, kind: impl FnOnce() -> Kind) {
-        if self.is_recording() {
+        if self.machine.is_recording() {
             let change = Change { revision: self.machine.revision(), kind: Some(kind()) };
             self.entry.position.add(&change);
             self.entry.changes.push(change);

@@ -206,4 +206,14 @@ impl Turn<'_> {
         self.leases.push(LeaseChange::Revoked { id });
         Ok(Response::LeaseRevoke(pb::LeaseRevokeResponse { header: self.header() }))
     }
+
+    /// Gives each lease its full TTL. It counts as a new grant, so that an expiry that was proposed earlier has no effect.
+    pub(super) fn restart_leases(&mut self) {
+        let grant_index = self.machine.applied.index;
+        for (&id, granted) in &mut self.machine.leases {
+            granted.grant_index = grant_index;
+            self.rows.put(Family::Lease, row_key(id), granted.encode());
+            self.leases.push(LeaseChange::Granted { id, ttl_seconds: granted.ttl_seconds, grant_index });
+        }
+    }
 }

@@ -13,13 +13,13 @@ use quorate_api::mvccpb::KeyValue;
 
 use super::adopt::is_consistent;
 use super::checks::Rejection;
-use super::standby::require;
-use super::{Lease, LeaseChange, TokenChange, Turn, lease};
+use super::standby::{Transition, require};
+use super::{Lease, LeaseChange, TokenChange, lease};
 use crate::auth::{Auth, Touched};
 use crate::backend::{Family, View};
 use crate::mvcc::rows::NEVER_REACHED;
 use crate::mvcc::{Error, Revision};
-use crate::standby::{Phase, StandbyState};
+use crate::standby::Phase;
 use crate::validate::LEASE_TTL_SECONDS_MAX;
 
 /// The TTL of a lease that a key refers to, until the leader has asked the source. It matters only if the source is lost before that.
@@ -35,13 +35,13 @@ fn decode(version: &KeyVersion) -> Option<KeyValue> {
     (version.revision < NEVER_REACHED && (version.deleted || is_consistent(&kv, version.revision))).then_some(kv)
 }
 
-impl Turn<'_> {
+impl Transition<'_, '_> {
     /// Stages a chunk, or applies its batch if it is the last. A snapshot has gaps where it was compacted, but a followed history has none.
-    pub(super) fn replay(&mut self, state: &mut StandbyState, chunk: ReplayChunk) -> Result<(), Rejection> {
-        let (is_seeding, revision) = (state.phase() == Phase::Seeding, self.machine.revision());
-        require(chunk.after == revision && !state.diverged)?;
-        let staged =
-            state.staged.filter(|staged| chunk.chunk > 0 && (staged.id, staged.chunks) == (chunk.batch, chunk.chunk));
+    pub(super) fn replay(&mut self, chunk: ReplayChunk) -> Result<(), Rejection> {
+        let (is_seeding, revision) = (self.state.phase() == Phase::Seeding, self.turn.machine.revision());
+        require(chunk.after == revision && !self.state.diverged)?;
+        let continues = |staged: &StagedBatch| (staged.id, staged.chunks) == (chunk.batch, chunk.chunk);
+        let staged = self.state.staged.filter(|staged| chunk.chunk > 0 && continues(staged));
         require(staged.is_some() || chunk.chunk == 0)?;
         let mut last = staged.map_or((revision, u32::MAX), |staged| (staged.revision, staged.sub));
         let mut leases = BTreeSet::new();
@@ -52,26 +52,26 @@ impl Turn<'_> {
             leases.extend(kv.map(|kv| kv.lease).filter(|lease| *lease != 0 && !is_seeding));
         }
         if chunk.chunk == 0 {
-            self.discard_staged(state);
+            self.discard_staged();
         }
         for id in leases {
-            if !self.machine.leases.contains_key(&id) {
+            if !self.turn.machine.leases.contains_key(&id) {
                 self.store_lease(id, PLACEHOLDER_TTL_SECONDS);
             }
         }
         if chunk.more {
-            self.rows.put(Family::Meta, staged_key(chunk.chunk), chunk.encode_to_vec().into());
-            state.staged =
+            self.turn.rows.put(Family::Meta, staged_key(chunk.chunk), chunk.encode_to_vec().into());
+            self.state.staged =
                 Some(StagedBatch { id: chunk.batch, chunks: chunk.chunk + 1, revision: last.0, sub: last.1 });
             return Ok(());
         }
         for key in (0..chunk.chunk).map(staged_key) {
-            let staged =
-                self.rows.get(Family::Meta, &key).map_err(Error::from)?.and_then(|row| ReplayChunk::decode(row).ok());
+            let row = self.turn.rows.get(Family::Meta, &key).map_err(Error::from)?;
+            let staged = row.and_then(|row| ReplayChunk::decode(row).ok());
             let staged = staged.ok_or_else(|| Error::malformed(Family::Meta, &key, "it is not a staged chunk"))?;
             self.write_versions(staged.versions)?;
         }
-        self.discard_staged(state);
+        self.discard_staged();
         Ok(self.write_versions(chunk.versions)?)
     }
 
@@ -79,16 +79,17 @@ impl Turn<'_> {
         for version in versions {
             let kv =
                 decode(&version).ok_or_else(|| Error::malformed(Family::Meta, b"standby/", "a version is invalid"))?;
-            self.adopt_revision(version.revision);
-            self.write_version(Revision::new(version.revision, version.sub.into()), version.deleted, kv, version.kv)?;
-            self.rows.relieve()?;
+            self.turn.adopt_revision(version.revision);
+            let at = Revision::new(version.revision, version.sub.into());
+            self.turn.write_version(at, version.deleted, kv, version.kv)?;
+            self.turn.rows.relieve()?;
         }
         Ok(())
     }
 
-    pub(super) fn discard_staged(&mut self, state: &mut StandbyState) {
-        for chunk in 0..state.staged.take().map_or(0, |staged| staged.chunks) {
-            self.rows.delete(Family::Meta, staged_key(chunk));
+    pub(super) fn discard_staged(&mut self) {
+        for chunk in 0..self.state.staged.take().map_or(0, |staged| staged.chunks) {
+            self.turn.rows.delete(Family::Meta, staged_key(chunk));
         }
     }
 
@@ -100,29 +101,29 @@ impl Turn<'_> {
         }
         for id in leases.revoked {
             let mut has_keys = false;
-            lease::each_attached(&self.rows, id, &[], |_| {
+            lease::each_attached(&self.turn.rows, id, &[], |_| {
                 has_keys = true;
                 Ok(false)
             })?;
-            if !has_keys && let Some(before) = self.machine.leases.remove(&id) {
-                self.rows.delete(Family::Lease, lease::row_key(id));
-                self.record_lease(id, Some(before), None);
-                self.leases.push(LeaseChange::Revoked { id });
+            if !has_keys && let Some(before) = self.turn.machine.leases.remove(&id) {
+                self.turn.rows.delete(Family::Lease, lease::row_key(id));
+                self.turn.record_lease(id, Some(before), None);
+                self.turn.leases.push(LeaseChange::Revoked { id });
             }
         }
         Ok(())
     }
 
     fn store_lease(&mut self, id: i64, ttl_seconds: i64) {
-        let before = self.machine.leases.get(&id).copied();
+        let before = self.turn.machine.leases.get(&id).copied();
         if before.is_some_and(|lease| lease.ttl_seconds == ttl_seconds) {
             return;
         }
-        let lease = Lease { ttl_seconds, grant_index: self.machine.applied.index };
-        self.machine.leases.insert(id, lease);
-        self.rows.put(Family::Lease, lease::row_key(id), lease.encode());
-        self.record_lease(id, before, Some(lease));
-        self.leases.push(LeaseChange::Granted { id, ttl_seconds, grant_index: lease.grant_index });
+        let lease = Lease { ttl_seconds, grant_index: self.turn.machine.applied.index };
+        self.turn.machine.leases.insert(id, lease);
+        self.turn.rows.put(Family::Lease, lease::row_key(id), lease.encode());
+        self.turn.record_lease(id, before, Some(lease));
+        self.turn.leases.push(LeaseChange::Granted { id, ttl_seconds, grant_index: lease.grant_index });
     }
 
     /// Replaces the users and roles, and revokes the tokens that the source's changes have invalidated.
@@ -136,17 +137,17 @@ impl Turn<'_> {
         let mut users = users.map(|user| user.and_then(|user| Some(auth.adopt_user(name(&user.name)?, user))));
         require(users.all(|adopted| adopted.is_some()) && i64::try_from(source.revision).is_ok())?;
         auth.adopt(source.enabled, source.revision);
-        let before = std::mem::replace(&mut self.machine.auth, Arc::new(auth));
-        let after = self.machine.auth.clone();
+        let before = std::mem::replace(&mut self.turn.machine.auth, Arc::new(auth));
+        let after = self.turn.machine.auth.clone();
         let owned = |names: BTreeSet<&str>| names.into_iter().map(str::to_owned).collect();
         let (users, roles) =
             (before.users().chain(after.users()).collect(), before.roles().chain(after.roles()).collect());
         let touched = Touched { users: owned(users), roles: owned(roles) };
-        self.record_auth(&before, &touched);
-        self.store_auth(&touched);
+        self.turn.record_auth(&before, &touched);
+        self.turn.store_auth(&touched);
         let changed = before.users().filter(|user| before.proof(user) != after.proof(user));
-        self.tokens.extend(changed.map(|user| TokenChange::Revoked { user: user.to_owned() }));
-        self.tokens.extend((!after.is_enabled()).then_some(TokenChange::RevokedAll));
+        self.turn.tokens.extend(changed.map(|user| TokenChange::Revoked { user: user.to_owned() }));
+        self.turn.tokens.extend((!after.is_enabled()).then_some(TokenChange::RevokedAll));
         Ok(())
     }
 }

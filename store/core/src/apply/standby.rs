@@ -12,12 +12,12 @@ use quorate_api::admin::{Attempt, Demotion, HashComparison, Promotion, Seeded};
 use quorate_api::etcdserverpb as pb;
 
 use super::checks::Rejection;
-use super::{LeaseChange, Machine, Turn, lease};
+use super::{Machine, Turn};
 use crate::auth::{Auth, Change};
 use crate::backend::{Family, View};
 use crate::command::Request;
 use crate::integrity;
-use crate::mvcc::rows::{FORMAT, NEVER_REACHED};
+use crate::mvcc::rows::{FORMAT, NEVER_REACHED, encode};
 use crate::mvcc::{Error, Position};
 use crate::standby::{self, ATTEMPTS_MAX, FORCED_BUMP, Phase, StandbyState, StandbyStep, Step};
 
@@ -86,19 +86,37 @@ impl Turn<'_> {
 
     pub(super) fn standby_step(&mut self, step: StandbyStep) -> Result<(), Rejection> {
         require(step.term == 0 || step.term == self.machine.applied.term)?;
-        let mut state = StandbyState::clone(&self.machine.standby);
+        let (state, before) = (StandbyState::clone(&self.machine.standby), self.machine.standby.phase());
+        let state = Transition { turn: self, state }.apply(step.kind)?;
+        self.skips_history |= [before, state.phase()].contains(&Phase::Seeding);
+        if state != *self.machine.standby {
+            self.rows.put(Family::Meta, Bytes::from_static(KEY), encode(&state));
+            self.machine.standby = Arc::new(state);
+        }
+        Ok(())
+    }
+}
+
+/// One step of a standby, with the copy of the standby's state that it changes. A rejected step discards the copy.
+pub(super) struct Transition<'t, 'a> {
+    pub turn: &'t mut Turn<'a>,
+    pub state: StandbyState,
+}
+
+impl Transition<'_, '_> {
+    /// Returns the new state.
+    fn apply(mut self, step: Option<Step>) -> Result<StandbyState, Rejection> {
+        let (state, machine) = (&mut self.state, &*self.turn.machine);
         let phase = state.phase();
-        match step.kind {
-            Some(Step::Seed(source)) => self.seed(&mut state, source)?,
-            Some(Step::Demote(demotion)) => self.demote(&mut state, demotion)?,
-            Some(Step::Users(users)) if self.machine.is_converting() => self.copy_users(users)?,
-            Some(Step::Problem(problem)) if phase != Phase::Primary || self.machine.is_pristine() => {
-                state.problem = problem
-            }
+        match step {
+            Some(Step::Seed(source)) => self.seed(source)?,
+            Some(Step::Demote(demotion)) => self.demote(demotion)?,
+            Some(Step::Users(users)) if machine.is_converting() => self.copy_users(users)?,
+            Some(Step::Problem(problem)) if phase != Phase::Primary || machine.is_pristine() => state.problem = problem,
             Some(Step::Problem(_)) | None => require(false)?,
             _ if phase == Phase::Primary => require(false)?,
-            Some(Step::Replay(chunk)) => self.replay(&mut state, chunk)?,
-            Some(Step::Seeded(seeded)) => self.seeded(&mut state, seeded)?,
+            Some(Step::Replay(chunk)) => self.replay(chunk)?,
+            Some(Step::Seeded(seeded)) => self.seeded(seeded)?,
             Some(Step::Compact(revision)) => {
                 require(phase != Phase::Seeding)?;
                 self.compact_to(revision)?;
@@ -131,7 +149,7 @@ impl Turn<'_> {
                 state.failure = failure;
                 state.set_phase(Phase::Following);
             }
-            Some(Step::Promote(promotion)) => self.promote(&mut state, promotion)?,
+            Some(Step::Promote(promotion)) => self.promote(promotion)?,
             Some(Step::SourceFenced(fence)) => state.source_fence = fence,
             Some(Step::SourceUnfenced(fence)) => {
                 // A delayed step must not clear a later fence.
@@ -139,111 +157,87 @@ impl Turn<'_> {
                 state.source_fence = 0;
             }
         }
-        self.skips_history |= [phase, state.phase()].contains(&Phase::Seeding);
-        if state != *self.machine.standby {
-            self.rows.put(
-                Family::Meta,
-                Bytes::from_static(KEY),
-                [&[FORMAT][..], &state.encode_to_vec()].concat().into(),
-            );
-            self.machine.standby = Arc::new(state);
-        }
-        Ok(())
+        Ok(self.state)
     }
 
-    fn seed(&mut self, state: &mut StandbyState, source: u64) -> Result<(), Rejection> {
-        require((standby::is_standby(state) && source == state.source_cluster_id) || self.machine.is_pristine())?;
+    fn seed(&mut self, source: u64) -> Result<(), Rejection> {
+        let follows_source = standby::is_standby(&self.state) && source == self.state.source_cluster_id;
+        require(follows_source || self.turn.machine.is_pristine())?;
         // This aborts a promotion. Otherwise attempts that cannot catch up, one after another, would prevent the seeding that they need.
-        if matches!(state.phase(), Phase::Checking | Phase::Fencing) {
+        if matches!(self.state.phase(), Phase::Checking | Phase::Fencing) {
             "the source has compacted revisions that the standby lacks, so it is seeded again"
-                .clone_into(&mut state.failure);
+                .clone_into(&mut self.state.failure);
         }
         self.leave_timeline();
-        state.source_cluster_id = source;
-        state.problem.clear();
-        state.set_phase(Phase::Seeding);
+        self.state.source_cluster_id = source;
+        self.state.problem.clear();
+        self.state.set_phase(Phase::Seeding);
         Ok(())
     }
 
-    fn seeded(&mut self, state: &mut StandbyState, seeded: Seeded) -> Result<(), Rejection> {
+    fn seeded(&mut self, seeded: Seeded) -> Result<(), Rejection> {
         let Seeded { revision, compact_revision, unverifiable } = seeded;
-        require(state.phase() == Phase::Seeding && compact_revision <= revision)?;
-        require((self.machine.revision()..NEVER_REACHED).contains(&revision))?;
-        self.adopt_revision(revision);
+        require(self.state.phase() == Phase::Seeding && compact_revision <= revision)?;
+        require((self.turn.machine.revision()..NEVER_REACHED).contains(&revision))?;
+        self.turn.adopt_revision(revision);
         self.compact_to(compact_revision)?;
         // The source has deleted versions below its compaction, so that history must not be retained or read here.
-        if let Some((key, value)) = Position::load(&self.rows)?.committed_to(compact_revision).map(|sweep| sweep.row())
-        {
-            self.rows.put(Family::Meta, key, value);
+        if let Some(sweep) = Position::load(&self.turn.rows)?.committed_to(compact_revision) {
+            let (key, value) = sweep.row();
+            self.turn.rows.put(Family::Meta, key, value);
         }
-        state.unverifiable = unverifiable;
-        state.set_phase(Phase::Following);
+        self.state.unverifiable = unverifiable;
+        self.state.set_phase(Phase::Following);
         Ok(())
     }
 
-    fn promote(&mut self, state: &mut StandbyState, mut promotion: Promotion) -> Result<(), Rejection> {
-        let revision = self.machine.revision();
+    fn promote(&mut self, mut promotion: Promotion) -> Result<(), Rejection> {
+        let revision = self.turn.machine.revision();
         if promotion.forced {
-            require(state.phase() != Phase::Seeding && revision < NEVER_REACHED - FORCED_BUMP)?;
+            require(self.state.phase() != Phase::Seeding && revision < NEVER_REACHED - FORCED_BUMP)?;
             self.leave_timeline();
-            self.adopt_revision(revision + FORCED_BUMP);
+            self.turn.adopt_revision(revision + FORCED_BUMP);
             self.compact_to(revision + FORCED_BUMP)?;
-            self.skips_history = true;
-            promotion = Promotion { attempt: state.attempt, revision, ..promotion };
+            self.turn.skips_history = true;
+            promotion = Promotion { attempt: self.state.attempt, revision, ..promotion };
         } else {
-            require(
-                state.phase() == Phase::Fencing && (promotion.attempt, promotion.revision) == (state.attempt, revision),
-            )?;
+            require(self.state.phase() == Phase::Fencing)?;
+            require((promotion.attempt, promotion.revision) == (self.state.attempt, revision))?;
         }
-        self.discard_staged(state);
+        self.discard_staged();
         // The source has renewed the leases so far.
-        self.restart_leases();
-        let StandbyState { source_cluster_id, attempt, fence_owner, .. } = *state;
-        promotion.verified_revision = promotion.verified_revision.max(state.verified_revision);
-        *state =
+        self.turn.restart_leases();
+        let StandbyState { source_cluster_id, attempt, fence_owner, .. } = self.state;
+        promotion.verified_revision = promotion.verified_revision.max(self.state.verified_revision);
+        self.state =
             StandbyState { source_cluster_id, attempt, fence_owner, promotion: Some(promotion), ..Default::default() };
         Ok(())
     }
 
-    /// Gives each lease its full TTL. It counts as a new grant, so that an expiry that was proposed earlier has no effect.
-    pub(super) fn restart_leases(&mut self) {
-        let grant_index = self.machine.applied.index;
-        for (&id, granted) in &mut self.machine.leases {
-            granted.grant_index = grant_index;
-            self.rows.put(Family::Lease, lease::row_key(id), granted.encode());
-            self.leases.push(LeaseChange::Granted { id, ttl_seconds: granted.ttl_seconds, grant_index });
-        }
-    }
-
-    fn demote(&mut self, state: &mut StandbyState, demotion: Demotion) -> Result<(), Rejection> {
+    fn demote(&mut self, demotion: Demotion) -> Result<(), Rejection> {
         let Demotion { source_cluster_id, fence, revision } = demotion;
+        let machine = &self.turn.machine;
         require(
-            state.phase() == Phase::Primary
-                && self.machine.alarms.is_corrupt(fence)
-                && revision == self.machine.revision(),
+            self.state.phase() == Phase::Primary && machine.alarms.is_corrupt(fence) && revision == machine.revision(),
         )?;
-        self.alarm(&integrity::corrupt(fence, false));
-        *state = StandbyState {
-            source_cluster_id,
-            attempt: state.attempt,
-            fence_owner: state.fence_owner,
-            ..Default::default()
-        };
-        state.set_phase(Phase::Following);
+        self.turn.alarm(&integrity::corrupt(fence, false));
+        let StandbyState { attempt, fence_owner, .. } = self.state;
+        self.state = StandbyState { source_cluster_id, attempt, fence_owner, ..Default::default() };
+        self.state.set_phase(Phase::Following);
         Ok(())
     }
 
     /// Compacts at this revision, unless the history is already compacted that far.
     fn compact_to(&mut self, revision: i64) -> Result<(), Rejection> {
-        if revision > self.machine.compact_revision().max(0) {
-            self.compact(&pb::CompactionRequest { revision, physical: false })?;
+        if revision > self.turn.machine.compact_revision().max(0) {
+            self.turn.compact(&pb::CompactionRequest { revision, physical: false })?;
         }
         Ok(())
     }
 
     /// Ends the change log's timeline, because the following changes cannot be replayed from it.
     fn leave_timeline(&mut self) {
-        self.commit_changes();
-        self.end_timeline(Cause::Restore);
+        self.turn.commit_changes();
+        self.turn.end_timeline(Cause::Restore);
     }
 }
