@@ -1,15 +1,16 @@
 //! Model checks of a cluster restored from volume copies: one copy continues, and the others never form a quorum with
 //! it.
 
+use super::world::Event::{CopyVolumes, Delete, Recreate};
 use super::world::World;
 use super::{Budget, Explored, NONE, STATES_MAX, Step, explore, rest, whole, whole_with_logs};
 
 /// The world after its object was deleted, its volumes were replaced by copies, and the object was recreated to adopt
 /// them.
 fn restored(first: World) -> World {
-    let (gone, _) = rest(first.deleted()).expect("nothing goes wrong without faults");
+    let (gone, _) = rest(first.after(Delete)).expect("nothing goes wrong without faults");
     assert!(!gone.exists && !gone.volumes.is_empty());
-    gone.restored().created_again(true)
+    gone.after(CopyVolumes).after(Recreate { adopts: true })
 }
 
 #[test]

@@ -4,6 +4,7 @@ use jiff::SignedDuration;
 
 use super::liveness::Repair::{Advised, Automatic};
 use super::liveness::{Liveness, Repair};
+use super::world::Event::{DeleteClaim, FailNode, Request, Scale, ToggleHibernation, TogglePause, Update};
 use super::world::{Node, VERSIONS, Violation, World};
 use super::{Budget, Explored, NONE, editing, explore_checking, rest, whole, whole_with_logs};
 use crate::desired::claim::Claim;
@@ -21,11 +22,11 @@ pub(super) fn cluster(replicas: u32) -> World {
 }
 
 fn failed(world: World, ordinals: &[u32], node: Node) -> World {
-    ordinals.iter().fold(world, |world, ordinal| world.with_failed_node(*ordinal, node))
+    ordinals.iter().fold(world, |world, ordinal| world.after(FailNode(*ordinal, node)))
 }
 
 fn terminating(world: World) -> World {
-    (0..world.desired.replicas).fold(world, |world, ordinal| world.with_claim_deleted(Claim::Data, ordinal))
+    (0..world.desired.replicas).fold(world, |world, ordinal| world.after(DeleteClaim(Claim::Data, ordinal)))
 }
 
 fn self_repairing(mut world: World) -> World {
@@ -34,13 +35,13 @@ fn self_repairing(mut world: World) -> World {
 }
 
 pub(super) fn restarting(world: World) -> World {
-    world.ordered(Task::Restart { member: world.desired.pod(0) })
+    world.after(Request(Task::Restart { member: world.desired.pod(0) }))
 }
 
 fn replacing(world: World, ordinals: &[usize]) -> World {
     ordinals.iter().fold(world, |world, ordinal| {
         let member = &world.raft.as_ref().unwrap().members[*ordinal];
-        world.ordered(Task::Replace { member: member.name.clone(), id: member.id })
+        world.after(Request(Task::Replace { member: member.name.clone(), id: member.id }))
     })
 }
 
@@ -54,17 +55,17 @@ fn small() -> Vec<Scenario> {
     vec![
         ("two of five on dead nodes", dead(), NONE, Advised),
         ("two of five on dead nodes, replaceMember", replacing(dead(), &[1, 2]), NONE, Automatic),
-        ("two of five on dead nodes, scale-in", dead().resized(3), NONE, Advised),
+        ("two of five on dead nodes, scale-in", dead().after(Scale(3)), NONE, Advised),
         ("two of five on deleted nodes", on_deleted_nodes(), NONE, Automatic),
-        ("scale-in of members on dead nodes", failed(cluster(5), &[3, 4], Node::Dead).resized(3), NONE, Automatic),
-        ("the only PVC terminates, update", terminating(cluster(1)).edited(VERSIONS[2]), NONE, Automatic),
+        ("scale-in of members on dead nodes", failed(cluster(5), &[3, 4], Node::Dead).after(Scale(3)), NONE, Automatic),
+        ("the only PVC terminates, update", terminating(cluster(1)).after(Update(VERSIONS[2])), NONE, Automatic),
         ("the only PVC terminates, restart", restarting(terminating(cluster(1))), NONE, Automatic),
-        ("the only PVC terminates, hibernation", cluster(1).turned(), pvc, Automatic),
-        ("the only PVC terminates, pause", terminating(cluster(1)).paused(), NONE, Advised),
+        ("the only PVC terminates, hibernation", cluster(1).after(ToggleHibernation), pvc, Automatic),
+        ("the only PVC terminates, pause", terminating(cluster(1)).after(TogglePause), NONE, Advised),
         ("all three PVCs terminate", terminating(cluster(3)), NONE, Automatic),
         ("restart, eviction", restarting(cluster(3)), eviction, Automatic),
-        ("scale-in to one, eviction", cluster(3).resized(1), eviction, Automatic),
-        ("scale-out to three, node loss", cluster(1).resized(3), Budget { nodes: 1, ..NONE }, Advised),
+        ("scale-in to one, eviction", cluster(3).after(Scale(1)), eviction, Automatic),
+        ("scale-out to three, node loss", cluster(1).after(Scale(3)), Budget { nodes: 1, ..NONE }, Advised),
     ]
 }
 
@@ -73,23 +74,23 @@ fn large() -> Vec<Scenario> {
     let faults = |evictions, claims, nodes| Budget { evictions, claims, nodes, ..NONE };
     let mut all = vec![
         ("one", cluster(1), faults(1, 2, 0), Automatic),
-        ("one is updated", cluster(1).edited(VERSIONS[2]), faults(0, 1, 0), Automatic),
+        ("one is updated", cluster(1).after(Update(VERSIONS[2])), faults(0, 1, 0), Automatic),
         ("three", cluster(3), faults(0, 3, 0), Automatic),
         ("three", cluster(3), faults(1, 1, 1), Advised),
         ("three with WAL volumes", whole_with_logs(3).with_disruptions(), faults(0, 1, 1), Advised),
         ("five", cluster(5), faults(0, 1, 2), Advised),
         ("five with lostNodeSeconds", self_repairing(cluster(5)), faults(0, 0, 2), Advised),
-        ("five scale in", cluster(5).resized(3), faults(0, 0, 2), Advised),
-        ("five are updated", cluster(5).edited(VERSIONS[2]), faults(0, 0, 2), Advised),
-        ("two of five on deleted nodes, scale-in", on_deleted_nodes().resized(3), NONE, Automatic),
+        ("five scale in", cluster(5).after(Scale(3)), faults(0, 0, 2), Advised),
+        ("five are updated", cluster(5).after(Update(VERSIONS[2])), faults(0, 0, 2), Advised),
+        ("two of five on deleted nodes, scale-in", on_deleted_nodes().after(Scale(3)), NONE, Automatic),
         ("seven", cluster(7), faults(0, 0, 3), Advised),
     ];
     for (name, world) in [
-        ("one scales out", cluster(1).resized(3)),
-        ("three scale out", cluster(3).resized(5)),
-        ("three scale in", cluster(3).resized(1)),
-        ("five scale in", cluster(5).resized(3)),
-        ("three are updated", cluster(3).edited(VERSIONS[2])),
+        ("one scales out", cluster(1).after(Scale(3))),
+        ("three scale out", cluster(3).after(Scale(5))),
+        ("three scale in", cluster(3).after(Scale(1))),
+        ("five scale in", cluster(5).after(Scale(3))),
+        ("three are updated", cluster(3).after(Update(VERSIONS[2]))),
         ("one of three restarts", restarting(cluster(3))),
         ("one of five restarts", restarting(cluster(5))),
         ("one of three is replaced", replacing(cluster(3), &[0])),
@@ -127,9 +128,9 @@ fn disruptions_cost_no_quorum_and_no_data_and_every_minority_is_repaired() {
 
 #[test]
 fn pause_at_any_moment_leaves_the_budget_open() {
-    for first in [restarting(cluster(3)), cluster(5).resized(3)] {
+    for first in [restarting(cluster(3)), cluster(5).after(Scale(3))] {
         let way = editing::way(first);
         assert!(way.iter().any(World::is_budget_closed));
-        assert!(way.iter().all(|world| !rest(world.paused()).unwrap().0.is_budget_closed()));
+        assert!(way.iter().all(|world| !rest(world.after(TogglePause)).unwrap().0.is_budget_closed()));
     }
 }

@@ -4,6 +4,7 @@ use jiff::Timestamp;
 
 use crate::plan::shutdown;
 
+use super::world::Event::{DeleteRecord, TogglePause, Update};
 use super::world::{FAILING, VERSIONS, World};
 use super::{Budget, Explored, NONE, REST_STEPS_MAX, STATES_MAX, Step, explore, next_act, rest, whole};
 
@@ -38,7 +39,7 @@ pub(super) fn check(world: World) -> World {
 #[test]
 fn every_size_is_updated_or_stops_at_one_member() {
     for (size, version) in [1, 3, 5, 7].into_iter().flat_map(|size| VERSIONS[1..].iter().map(move |one| (size, *one))) {
-        check(whole(size).edited(version));
+        check(whole(size).after(Update(version)));
     }
 }
 
@@ -46,11 +47,11 @@ fn every_size_is_updated_or_stops_at_one_member() {
 fn edit_during_another_update_is_applied_or_stops_at_one_member_until_the_next_edit() {
     let mut ends = 0;
     for (size, first) in [1, 3].into_iter().flat_map(|size| VERSIONS[1..].iter().map(move |first| (size, *first))) {
-        for world in way(whole(size).edited(first)) {
+        for world in way(whole(size).after(Update(first))) {
             for second in VERSIONS {
-                let end = check(world.edited(second));
+                let end = check(world.after(Update(second)));
                 let last = if second == VERSIONS[2] { VERSIONS[0] } else { VERSIONS[2] };
-                check(end.edited(last));
+                check(end.after(Update(last)));
                 ends += 1;
             }
         }
@@ -62,7 +63,7 @@ fn edit_during_another_update_is_applied_or_stops_at_one_member_until_the_next_e
 #[test]
 fn pod_lost_during_an_update_causes_no_permanent_quorum_loss() {
     for (size, version) in [3, 5].into_iter().flat_map(|size| VERSIONS[1..].iter().map(move |one| (size, *one))) {
-        for world in way(whole(size).edited(version)) {
+        for world in way(whole(size).after(Update(version))) {
             for ordinal in world.pods.keys() {
                 check(world.without_pod(*ordinal));
             }
@@ -73,15 +74,15 @@ fn pod_lost_during_an_update_causes_no_permanent_quorum_loss() {
 #[test]
 fn update_that_is_paused_at_any_moment_leaves_members_that_can_be_lost_one_by_one() {
     for version in &VERSIONS[1..] {
-        for world in way(whole(3).edited(version)) {
-            let (paused, step) = rest(world.paused()).unwrap();
+        for world in way(whole(3).after(Update(version))) {
+            let (paused, step) = rest(world.after(TogglePause)).unwrap();
             assert!(matches!(step, Step::Paused), "{step:?}");
             assert!(paused.pods.values().all(|pod| pod.serving && !pod.draining), "{:?}", paused.pods);
             for ordinal in paused.pods.keys() {
                 let (end, _) = rest(paused.without_pod(*ordinal)).unwrap();
                 assert!(end.decides(), "without {ordinal} nobody helps them: {:?}", end.pods);
             }
-            check(paused.paused());
+            check(paused.after(TogglePause));
         }
     }
 }
@@ -113,7 +114,7 @@ fn left(mut world: World) -> World {
 #[test]
 fn shutdown_at_any_moment_of_an_update_leaves_members_that_can_be_lost_one_by_one() {
     for version in &VERSIONS[1..] {
-        for world in way(whole(3).edited(version)) {
+        for world in way(whole(3).after(Update(version))) {
             let alone = left(world);
             for ordinal in alone.pods.keys() {
                 let end = without_operator(alone.without_pod(*ordinal));
@@ -145,7 +146,7 @@ fn rest_with_flaky_member(mut world: World, silent: u32) -> World {
 #[test]
 fn update_finishes_while_a_member_responds_only_every_other_time() {
     for (version, silent) in VERSIONS[1..].iter().flat_map(|version| (0..3).map(move |silent| (*version, silent))) {
-        let end = check(rest_with_flaky_member(whole(3).edited(version), silent));
+        let end = check(rest_with_flaky_member(whole(3).after(Update(version)), silent));
         assert!(end.pods.values().all(|pod| pod.made.version != FAILING), "{version}, {silent}: {:?}", end.pods);
     }
 }
@@ -153,15 +154,15 @@ fn update_finishes_while_a_member_responds_only_every_other_time() {
 #[test]
 fn update_whose_record_is_lost_at_any_moment_converges_to_the_spec() {
     for version in &VERSIONS[1..] {
-        for world in way(whole(3).edited(version)) {
-            check(world.without_record());
+        for world in way(whole(3).after(Update(version))) {
+            check(world.after(DeleteRecord));
         }
     }
 }
 
 /// Three members that run the newest version, just before finalization.
 pub(super) fn upgraded() -> World {
-    let mut world = check(whole(3).edited(VERSIONS[2]));
+    let mut world = check(whole(3).after(Update(VERSIONS[2])));
     world.desired.finalized_by_hand = false;
     world
 }
@@ -192,7 +193,7 @@ fn no_pod_is_created_that_cannot_read_its_disk() {
 fn members_can_roll_back_until_their_upgrade_is_finalized() {
     let mut ends = [0, 0];
     for world in way(upgraded()) {
-        let (end, step) = rest(world.edited(VERSIONS[0])).unwrap();
+        let (end, step) = rest(world.after(Update(VERSIONS[0]))).unwrap();
         let is_back = match step {
             Step::Steady => {
                 assert!(end.is_whole());

@@ -1,6 +1,7 @@
 //! Model checks of hibernation: a cluster that is hibernated at any moment loses nothing and resumes where it stopped.
 
 use super::editing::{check, upgraded, way};
+use super::world::Event::{Scale, ToggleHibernation, Update};
 use super::world::{VERSIONS, World};
 use super::{Budget, Explored, NONE, STATES_MAX, Step, along, explore, rest, whole, whole_with_logs};
 
@@ -21,17 +22,17 @@ fn no_interleaving_of_hibernation_and_faults_breaks_an_invariant() {
 
 #[test]
 fn cluster_hibernated_at_any_moment_has_no_pods_and_resumes_healthy() {
-    for first in [World::new(3), whole(3).resized(1), whole(1).resized(3)] {
+    for first in [World::new(3), whole(3).after(Scale(1)), whole(1).after(Scale(3))] {
         for world in along(first).into_iter().filter(|world| world.exists && !world.desired.deleting) {
             let volumes = world.claims().filter(|(.., claim)| !claim.deleting).count();
-            let (asleep, step) = rest(world.turned()).unwrap();
+            let (asleep, step) = rest(world.after(ToggleHibernation)).unwrap();
             // Rebuilding a lost record needs running pods.
             if matches!(&step, Step::Stall(stall) if stall.reason == "LatchMissing") {
                 continue;
             }
             assert!(matches!(step, Step::Hibernated) && asleep.pods.is_empty(), "{step:?}: {:?}", asleep.pods);
             assert!(asleep.claims().count() >= volumes, "no volume goes");
-            let (awake, step) = rest(asleep.turned()).unwrap();
+            let (awake, step) = rest(asleep.after(ToggleHibernation)).unwrap();
             match step {
                 Step::Steady => assert!(awake.is_whole(), "steady without being whole"),
                 Step::Stall(stall) => assert!(["FoundingDiskLost", "DisksLost"].contains(&stall.reason), "{stall:?}"),
@@ -43,10 +44,10 @@ fn cluster_hibernated_at_any_moment_has_no_pods_and_resumes_healthy() {
 
 #[test]
 fn update_hibernated_at_any_moment_completes_afterwards() {
-    let updates = VERSIONS[1..].iter().flat_map(|version| way(whole(3).edited(version)));
+    let updates = VERSIONS[1..].iter().flat_map(|version| way(whole(3).after(Update(version))));
     for world in updates.chain(way(upgraded())) {
-        let (asleep, step) = rest(world.turned()).unwrap();
+        let (asleep, step) = rest(world.after(ToggleHibernation)).unwrap();
         assert!(matches!(step, Step::Hibernated) && asleep.pods.is_empty(), "{step:?}: {:?}", asleep.pods);
-        check(asleep.turned());
+        check(asleep.after(ToggleHibernation));
     }
 }

@@ -7,6 +7,7 @@ use std::hash::{BuildHasher, BuildHasherDefault, DefaultHasher};
 use jiff::{SignedDuration, Timestamp};
 use serde_json::Value;
 
+use super::world::Event::{DeleteClaim, Request, TogglePause};
 use super::world::{Violation, World};
 use crate::desired::claim::Claim;
 use crate::observed::Task;
@@ -92,7 +93,7 @@ fn follow(world: &World, stall: &Stall, now: Timestamp) -> Option<World> {
             let manifest: Value = serde_json::from_str(manifest.trim_matches('\'')).ok()?;
             let field = |name: &str| manifest["spec"]["replaceMember"][name].as_str();
             let task = Task::Replace { member: field("member")?.to_owned(), id: field("memberID")?.parse().ok()? };
-            let mut world = world.ordered(task);
+            let mut world = world.after(Request(task));
             world.orders.last_mut()?.created_at = Some(now);
             Some(world)
         }
@@ -100,10 +101,10 @@ fn follow(world: &World, stall: &Stall, now: Timestamp) -> Option<World> {
             names.iter().try_fold(world.clone(), |world, name| {
                 let (kind, pod) = name.split_once('-')?;
                 let claim = Claim::ALL.into_iter().find(|claim| claim.name() == kind)?;
-                Some(world.with_claim_deleted(claim, world.desired.ordinal(pod)?))
+                Some(world.after(DeleteClaim(claim, world.desired.ordinal(pod)?)))
             })
         }
-        ["kubectl", "annotate", "-n", "team", "qc", "main", "quorate.io/paused-"] => Some(world.paused()),
+        ["kubectl", "annotate", "-n", "team", "qc", "main", "quorate.io/paused-"] => Some(world.after(TogglePause)),
         _ => None,
     })
 }

@@ -27,6 +27,10 @@ use crate::observed::Task;
 
 use super::guard::{Guard, planted};
 use super::{Step, plan};
+use world::Event::{
+    AgeCertificate, Delete, DeleteClaim, DeleteRecord, DeleteRequests, Expand, FailNode, LoseDisk, Recreate, Request,
+    Retune, Scale, ToggleHibernation, Update,
+};
 use world::{Node, Planned, VERSIONS, Violation, World};
 
 /// Maximum number of states in one exploration. While the second operator holds a plan, every resource version is a
@@ -157,54 +161,54 @@ fn successors(state: &State) -> Result<Vec<State>, Violation> {
         push(world, after_eviction, held.clone());
     }
     for (claim, ordinal, _) in world.claims().filter(|(.., claim)| budget.claims > 0 && !claim.deleting) {
-        push(world.with_claim_deleted(claim, ordinal), Budget { claims: budget.claims - 1, ..*budget }, held.clone());
+        push(world.after(DeleteClaim(claim, ordinal)), Budget { claims: budget.claims - 1, ..*budget }, held.clone());
     }
     for (ordinal, pod) in &world.pods {
         for node in [Node::Dead, Node::Absent].into_iter().filter(|_| budget.nodes > 0 && pod.node == Node::Up) {
-            push(world.with_failed_node(*ordinal, node), Budget { nodes: budget.nodes - 1, ..*budget }, held.clone());
+            push(world.after(FailNode(*ordinal, node)), Budget { nodes: budget.nodes - 1, ..*budget }, held.clone());
         }
         if budget.pods > 0 {
             push(world.without_pod(*ordinal), Budget { pods: budget.pods - 1, ..*budget }, held.clone());
         }
         for claim in Claim::ALL.into_iter().filter(|claim| budget.disks > 0 && world.has_claim(*claim, *ordinal)) {
-            push(world.without_disk(claim, *ordinal), Budget { disks: budget.disks - 1, ..*budget }, held.clone());
+            push(world.after(LoseDisk(claim, *ordinal)), Budget { disks: budget.disks - 1, ..*budget }, held.clone());
         }
     }
     if budget.records > 0 && world.record.is_some() {
-        push(world.without_record(), Budget { records: budget.records - 1, ..*budget }, held.clone());
+        push(world.after(DeleteRecord), Budget { records: budget.records - 1, ..*budget }, held.clone());
     }
     if budget.resizes > 0 {
         let other = if world.desired.replicas == 1 { 3 } else { 1 };
-        push(world.resized(other), Budget { resizes: budget.resizes - 1, ..*budget }, held.clone());
+        push(world.after(Scale(other)), Budget { resizes: budget.resizes - 1, ..*budget }, held.clone());
     }
     if budget.tunings > 0 {
-        push(world.retuned(), Budget { tunings: budget.tunings - 1, ..*budget }, held.clone());
+        push(world.after(Retune), Budget { tunings: budget.tunings - 1, ..*budget }, held.clone());
     }
     if budget.lanes > 0 {
         let budget = Budget { lanes: budget.lanes - 1, ..*budget };
-        push(world.enlarged(), budget, held.clone());
-        push(world.ending(), budget, held.clone());
+        push(world.after(Expand), budget, held.clone());
+        push(world.after(AgeCertificate), budget, held.clone());
     }
     for version in VERSIONS.into_iter().filter(|one| budget.edits > 0 && world.desired.template.version != *one) {
-        push(world.edited(version), Budget { edits: budget.edits - 1, ..*budget }, held.clone());
+        push(world.after(Update(version)), Budget { edits: budget.edits - 1, ..*budget }, held.clone());
     }
     if budget.deletions > 0 && world.exists && !world.desired.deleting {
-        push(world.deleted(), Budget { deletions: budget.deletions - 1, ..*budget }, held.clone());
+        push(world.after(Delete), Budget { deletions: budget.deletions - 1, ..*budget }, held.clone());
     }
     if budget.creations > 0 && !world.exists {
         for adopts in [true, false] {
-            push(world.created_again(adopts), Budget { creations: budget.creations - 1, ..*budget }, held.clone());
+            push(world.after(Recreate { adopts }), Budget { creations: budget.creations - 1, ..*budget }, held.clone());
         }
     }
     if budget.sleeps > 0 {
-        push(world.turned(), Budget { sleeps: budget.sleeps - 1, ..*budget }, held.clone());
+        push(world.after(ToggleHibernation), Budget { sleeps: budget.sleeps - 1, ..*budget }, held.clone());
     }
     if budget.orders > 0 {
         let fence = Task::Fence { member: world.desired.pod(1) };
         let changed = if world.orders.is_empty() {
-            vec![world.ordered(fence), world.ordered(world.confirmation())]
+            vec![world.after(Request(fence)), world.after(Request(world.confirmation()))]
         } else {
-            vec![world.without_requests()]
+            vec![world.after(DeleteRequests)]
         };
         for world in changed {
             push(world, Budget { orders: budget.orders - 1, ..*budget }, held.clone());
@@ -281,7 +285,7 @@ const NONE: Budget = Budget {
 fn shrunk_and_retained(mut world: World) -> World {
     world.desired.storage.when_scaled = VolumePolicy::Retain;
     let (before, (world, _)) =
-        (world.claims().count(), rest(world.resized(1)).expect("nothing goes wrong without faults"));
+        (world.claims().count(), rest(world.after(Scale(1))).expect("nothing goes wrong without faults"));
     assert_eq!(world.claims().count(), before, "volumes are retained");
     world
 }
@@ -402,7 +406,7 @@ fn without_guards() -> [(Guard, World, Budget); 12] {
     [
         (Guard::FoundOnce, whole(1), Budget { disks: 1, records: 1, ..NONE }),
         (Guard::FoundSameDisk, World::new(1), Budget { disks: 1, ..NONE }),
-        (Guard::DiskIdentity, whole(1).resized(3), Budget { disks: 1, ..NONE }),
+        (Guard::DiskIdentity, whole(1).after(Scale(3)), Budget { disks: 1, ..NONE }),
         (Guard::Votes, whole(3), Budget { pods: 1, resizes: 1, ..NONE }),
         // One missed response is enough.
         (Guard::Evidence, whole(3), NONE),
@@ -463,7 +467,7 @@ fn world_without_further_faults_becomes_healthy_or_reports_why_not() {
             Step::Gone => {
                 assert!(end.is_gone(), "gone and not all of it went");
                 if faults < 2 {
-                    first.push((end.created_again(true), 2));
+                    first.push((end.after(Recreate { adopts: true }), 2));
                 }
                 "gone".to_owned()
             }
@@ -487,10 +491,10 @@ fn along(mut world: World) -> Vec<World> {
         for ordinal in world.pods.keys() {
             disturbed.push(world.without_pod(*ordinal));
             let lost = Claim::ALL.into_iter().filter(|claim| world.has_claim(*claim, *ordinal));
-            disturbed.extend(lost.map(|claim| world.without_disk(claim, *ordinal)));
+            disturbed.extend(lost.map(|claim| world.after(LoseDisk(claim, *ordinal))));
         }
-        disturbed.push(world.resized(if world.desired.replicas == 1 { 3 } else { 1 }));
-        disturbed.extend([world.retuned(), world.deleted(), world.without_record(), world.enlarged(), world.ending()]);
+        disturbed.push(world.after(Scale(if world.desired.replicas == 1 { 3 } else { 1 })));
+        disturbed.extend([Retune, Delete, DeleteRecord, Expand, AgeCertificate].map(|event| world.after(event)));
         let act = next_act(&world, None);
         disturbed.extend(act.iter().filter_map(|planned| world.half(planned)));
         let next = match world.environment().into_iter().next() {
@@ -509,7 +513,7 @@ fn along(mut world: World) -> Vec<World> {
 fn cluster_scales_from_every_size_to_every_other() {
     let sizes = [1, 3, 5, 7];
     for (from, to) in sizes.into_iter().flat_map(|from| sizes.map(|to| (from, to))) {
-        let (end, step) = rest(whole(from).resized(to)).unwrap();
+        let (end, step) = rest(whole(from).after(Scale(to))).unwrap();
         assert!(matches!(step, Step::Steady) && end.is_whole(), "{from} to {to}: {step:?}");
     }
 }
@@ -517,8 +521,8 @@ fn cluster_scales_from_every_size_to_every_other() {
 #[test]
 fn size_is_reached_also_when_a_member_that_stays_loses_its_disk_on_the_way() {
     let mut reached = 0;
-    for world in editing::way(whole(3).resized(1)) {
-        let (end, step) = rest(world.without_disk(Claim::Data, 0)).unwrap();
+    for world in editing::way(whole(3).after(Scale(1))) {
+        let (end, step) = rest(world.after(LoseDisk(Claim::Data, 0))).unwrap();
         match step {
             Step::Steady => reached += usize::from(end.is_whole()),
             Step::Stall(stall) => assert_eq!(stall.reason, "DisksLost", "{stall:?}"),

@@ -5,6 +5,7 @@ use crate::desired::claim::Claim;
 use crate::observed::{ObservedMember, Task};
 use crate::plan::Action;
 
+use super::world::Event::{DeleteRequests, LoseDisk, Request};
 use super::world::{Planned, World};
 use super::{
     Budget, Explored, NONE, REST_STEPS_MAX, STATES_MAX, Step, explore, next_act, rest, whole, whole_with_logs,
@@ -15,7 +16,7 @@ use super::{
 fn without_majority(mut world: World, claim: Claim) -> World {
     let size = world.desired.replicas;
     for ordinal in size / 2..size {
-        world = world.without_disk(claim, ordinal);
+        world = world.after(LoseDisk(claim, ordinal));
     }
     world
 }
@@ -52,7 +53,7 @@ fn cluster_recovers_fully_from_permanent_quorum_loss_on_request() {
             let before = first.raft.as_ref().map(|raft| raft.cluster_id);
             let (world, step) = rest(without_majority(first, claim)).unwrap();
             assert!(matches!(&step, Step::Stall(stall) if stall.reason == "DisksLost"), "{size}: {step:?}");
-            let (end, step) = rest(world.ordered(world.confirmation())).unwrap();
+            let (end, step) = rest(world.after(Request(world.confirmation()))).unwrap();
             assert!(matches!(step, Step::Steady) && end.is_whole(), "{size}: {step:?}");
             let phase = end.orders[0].status.as_ref().map(|status| status.phase);
             assert_eq!(phase, Some(OperationPhase::Complete), "{size}");
@@ -72,10 +73,10 @@ fn deleting_the_request_cancels_a_recovery_until_the_survivor_has_left_its_clust
         assert!(cluster(&end) == cluster(&lost) && !is_fenced, "after {steps} steps");
         end
     };
-    let mut world = lost.ordered(lost.confirmation());
+    let mut world = lost.after(Request(lost.confirmation()));
     let mut steps = 0;
     while cluster(&world) == cluster(&lost) {
-        let end = called_off(world.without_requests(), steps);
+        let end = called_off(world.after(DeleteRequests), steps);
         let act = next_act(&world, None);
         // An action that another operator planned earlier arrives late.
         if let Some(late) = &act {
@@ -88,7 +89,7 @@ fn deleting_the_request_cancels_a_recovery_until_the_survivor_has_left_its_clust
         steps += 1;
     }
     assert!(steps > 2, "its status, the record and the fence come first");
-    let (end, step) = rest(world.without_requests()).unwrap();
+    let (end, step) = rest(world.after(DeleteRequests)).unwrap();
     assert!(matches!(step, Step::Steady) && end.is_whole(), "{step:?}");
 }
 
@@ -111,9 +112,9 @@ fn about_to_recover(mut world: World) -> (World, Planned) {
 #[test]
 fn recovery_that_is_cancelled_and_requested_again_completes_despite_a_delayed_first_rpc() {
     let (lost, _) = rest(without_majority(whole(3), Claim::Data)).unwrap();
-    let (first, late) = about_to_recover(lost.ordered(lost.confirmation()));
-    let (called_off, _) = rest(first.without_requests()).unwrap();
-    let mut anew = called_off.ordered(called_off.confirmation());
+    let (first, late) = about_to_recover(lost.after(Request(lost.confirmation())));
+    let (called_off, _) = rest(first.after(DeleteRequests)).unwrap();
+    let mut anew = called_off.after(Request(called_off.confirmation()));
     anew.orders[0].uid = "order-uid-anew".to_owned();
     let (second, own) = about_to_recover(anew);
     let (end, step) = rest(second.act(&late).unwrap()).unwrap();
@@ -129,8 +130,8 @@ fn recovery_that_is_cancelled_and_requested_again_completes_despite_a_delayed_fi
 #[test]
 fn fenced_member_serves_again_when_its_request_is_deleted() {
     let fence = Task::Fence { member: "main-1".to_owned() };
-    let (fenced, _) = rest(whole(3).ordered(fence)).unwrap();
+    let (fenced, _) = rest(whole(3).after(Request(fence))).unwrap();
     assert!(fenced.decides() && !fenced.is_whole());
-    let (end, step) = rest(fenced.without_requests()).unwrap();
+    let (end, step) = rest(fenced.after(DeleteRequests)).unwrap();
     assert!(matches!(step, Step::Steady) && end.is_whole(), "{step:?}");
 }

@@ -3,6 +3,7 @@
 
 use jiff::Timestamp;
 
+use super::world::Event::{DeleteClaim, Expand, Retune, Scale, ToggleHibernation, Update};
 use super::world::{FAILING, VERSIONS, World};
 use super::{REST_STEPS_MAX, editing, next_act, plan, rest, whole};
 use crate::crd::QuorateClusterStatus;
@@ -72,11 +73,11 @@ fn change_is_in_progress_until_it_is_applied() {
         assert_eq!(judge_consistent(1, &before), Verdict::Current);
         let other = if size == 1 { 3 } else { 1 };
         for (change, changed) in [
-            ("version", world.edited(VERSIONS[2])),
-            ("size", world.resized(other)),
-            ("timers and limits", world.retuned()),
-            ("volumes", world.enlarged()),
-            ("hibernation", world.turned()),
+            ("version", world.after(Update(VERSIONS[2]))),
+            ("size", world.after(Scale(other))),
+            ("timers and limits", world.after(Retune)),
+            ("volumes", world.after(Expand)),
+            ("hibernation", world.after(ToggleHibernation)),
         ] {
             let verdicts = verdicts(changed, Some(before.clone()));
             assert!(ends_with(&verdicts, Verdict::Current), "{change} of {size}: {verdicts:?}");
@@ -86,10 +87,10 @@ fn change_is_in_progress_until_it_is_applied() {
 
 #[test]
 fn cluster_that_resumes_from_hibernation_is_in_progress_until_all_members_serve() {
-    let (asleep, _) = rest(whole(3).turned()).expect("nothing goes wrong without faults");
+    let (asleep, _) = rest(whole(3).after(ToggleHibernation)).expect("nothing goes wrong without faults");
     let before = shown(&asleep, 1, None);
     assert_eq!(judge_consistent(1, &before), Verdict::Current);
-    let verdicts = verdicts(asleep.turned(), Some(before));
+    let verdicts = verdicts(asleep.after(ToggleHibernation), Some(before));
     assert!(ends_with(&verdicts, Verdict::Current), "{verdicts:?}");
 }
 
@@ -99,7 +100,7 @@ fn terminating_pvc_is_the_headline_and_the_removal_of_its_member_degrades_the_cl
     let condition = |world: &World, kind: &str| {
         shown(world, 1, Some(&before)).conditions.into_iter().find(|one| one.type_ == kind).unwrap()
     };
-    let world = whole(3).with_claim_deleted(Claim::Data, 1);
+    let world = whole(3).after(DeleteClaim(Claim::Data, 1));
     let ready = condition(&world, "Ready");
     assert_eq!((ready.status.as_str(), ready.reason.as_str()), ("False", "VolumeTerminating"));
     assert!(editing::way(world).iter().any(|world| condition(world, "Degraded").reason == "MemberRemoved"));
@@ -112,7 +113,7 @@ fn a_cluster_is_degraded_until_the_replacement_of_a_member_votes() {
         status.conditions.iter().any(|one| one.type_ == "Degraded" && one.status == "True")
     };
     let mut joining = Vec::new();
-    for world in editing::way(whole(3).with_claim_deleted(Claim::Data, 1)) {
+    for world in editing::way(whole(3).after(DeleteClaim(Claim::Data, 1))) {
         status = shown(&world, 1, Some(&status));
         if status.voters < 3 && status.operation.as_ref().is_some_and(|operation| operation.kind == "ScaleOut") {
             joining.push(is_degraded(&status));
@@ -127,7 +128,7 @@ fn update_that_cannot_run_is_never_called_current_and_fails_in_the_end() {
     for size in [1, 3] {
         let world = whole(size);
         let before = shown(&world, 1, None);
-        let verdicts = verdicts(world.edited(FAILING), Some(before));
+        let verdicts = verdicts(world.after(Update(FAILING)), Some(before));
         assert_eq!(verdicts.last(), Some(&Verdict::Failed), "{size}: {verdicts:?}");
         assert!(!verdicts.contains(&Verdict::Current), "{size}: {verdicts:?}");
     }

@@ -3,7 +3,6 @@
 use std::collections::BTreeSet;
 
 use crate::crd::id::Id;
-use crate::desired::claim::Claim;
 use crate::plan::CLOSED_BUDGET;
 use crate::plan::guard::quorum;
 
@@ -95,7 +94,7 @@ impl World {
     }
 
     /// The disruption controller catches up.
-    fn recounted(mut self) -> World {
+    pub(super) fn recounted(mut self) -> World {
         let healthy = self.staying().filter(|one| self.is_selected(*one) && self.is_ready(*one)).count();
         let spare = self.budget.and_then(|(available, _)| u32::try_from(healthy).ok()?.checked_sub(available));
         if let Some(status) = &mut self.budget_status {
@@ -137,24 +136,6 @@ impl World {
         status.allowed = status.allowed.checked_sub(1).filter(|_| status.current)?;
         status.granted.insert(ordinal);
         Some(World { budget_status: Some(status), ..self.clone() })
-    }
-
-    /// The node of a pod fails, with the local volume on it. Kubernetes notices immediately: no operator can guard the time until it does.
-    pub fn with_failed_node(&self, ordinal: u32, node: Node) -> World {
-        let mut world = if node == Node::Absent { self.without_pod(ordinal) } else { self.clone() };
-        world.pods.entry(ordinal).and_modify(|pod| pod.node = node);
-        world.volumes.entry(ordinal).and_modify(|volume| volume.claim.node = node);
-        world.elect();
-        world.recounted()
-    }
-
-    /// `kubectl delete pvc --wait=false`.
-    pub fn with_claim_deleted(&self, claim: Claim, ordinal: u32) -> World {
-        let mut world = self.clone();
-        if let Some(object) = world.claim_mut(claim, ordinal) {
-            (object.deleting, object.version) = (true, object.version + 1);
-        }
-        world
     }
 
     /// The state, for the message of a failed test.

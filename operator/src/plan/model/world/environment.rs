@@ -1,14 +1,8 @@
-//! Transitions of the model that do not involve the operator: Kubernetes' own steps, faults, and user actions.
+//! Kubernetes' own steps in the model.
 
-use crate::crd::VolumePolicy;
-use crate::crd::raft::Timers;
 use crate::desired::claim::Claim;
 
-use super::acts::ENDING;
 use super::{ClaimObject, Content, Log, Node, Owner, Pod, Set, Volume, World};
-
-/// Twice what profile LowLatency has, so that the order of pushes matters.
-const SLOW: Timers = Timers { heartbeat_milliseconds: 500, election_milliseconds: 5_000 };
 
 impl World {
     /// Steps that Kubernetes could take next, one ordinal at a time.
@@ -39,7 +33,7 @@ impl World {
         Some(world)
     }
 
-    fn is_owned(&self, owner: Owner) -> bool {
+    pub(super) fn is_owned(&self, owner: Owner) -> bool {
         self.exists && self.owner == owner
     }
 
@@ -107,12 +101,7 @@ impl World {
         world
     }
 
-    /// The pod and one of its volumes are permanently lost.
-    pub fn without_disk(&self, claim: Claim, ordinal: u32) -> World {
-        self.without_pod(ordinal).without_volume(claim, ordinal)
-    }
-
-    fn without_volume(&self, claim: Claim, ordinal: u32) -> World {
+    pub(super) fn without_volume(&self, claim: Claim, ordinal: u32) -> World {
         let mut world = self.clone();
         match claim {
             Claim::Data => {
@@ -128,97 +117,6 @@ impl World {
     pub fn claims(&self) -> impl Iterator<Item = (Claim, u32, &ClaimObject)> {
         let data = self.volumes.iter().map(|(ordinal, volume)| (Claim::Data, *ordinal, &volume.claim));
         data.chain(self.logs.iter().map(|(ordinal, log)| (Claim::Wal, *ordinal, &log.claim)))
-    }
-
-    /// A user deletes the record's ConfigMap.
-    pub fn without_record(&self) -> World {
-        World { record: None, ..self.clone() }
-    }
-
-    /// All volumes are restored from copies, including their PVC annotations.
-    pub fn restored(&self) -> World {
-        let mut world = World { copied: true, ..self.clone() };
-        let data = world.volumes.values_mut().map(|volume| &mut volume.claim);
-        for claim in data.chain(world.logs.values_mut().map(|log| &mut log.claim)) {
-            world.next_uid += 1;
-            claim.uid = world.next_uid;
-        }
-        world
-    }
-
-    /// The spec requests another size.
-    pub fn resized(&self, replicas: u32) -> World {
-        let mut world = self.clone();
-        world.desired.replicas = replicas;
-        world.replicas_min = world.replicas_min.min(replicas);
-        world
-    }
-
-    /// The spec requests other timers and limits.
-    pub fn retuned(&self) -> World {
-        let mut world = self.clone();
-        let first = crate::plan::fixture::desired(1);
-        let is_first = self.desired.timers == first.timers;
-        world.desired.timers = if is_first { SLOW } else { first.timers };
-        world.desired.limits.txn_ops_max =
-            if is_first { first.limits.txn_ops_max * 2 } else { first.limits.txn_ops_max };
-        (world.desired.template.timers, world.desired.template.limits) = (world.desired.timers, world.desired.limits);
-        world
-    }
-
-    /// The spec requests another version.
-    pub fn edited(&self, version: &str) -> World {
-        let mut world = self.clone();
-        world.desired.template.version = version.to_owned();
-        world
-    }
-
-    /// The user pauses or resumes the cluster.
-    pub fn paused(&self) -> World {
-        let mut world = self.clone();
-        world.desired.paused = !self.desired.paused;
-        world
-    }
-
-    /// The user toggles `spec.hibernated`.
-    pub fn turned(&self) -> World {
-        let mut world = self.clone();
-        world.desired.hibernated = !self.desired.hibernated;
-        world
-    }
-
-    /// The spec requests larger volumes.
-    pub fn enlarged(&self) -> World {
-        let mut world = self.clone();
-        world.desired.storage.size = "2Gi".to_owned();
-        world
-    }
-
-    /// The peer certificate, if there is one, is about to expire.
-    pub fn ending(&self) -> World {
-        World { expires: self.children.contains_key(&ENDING), ..self.clone() }
-    }
-
-    /// The user deletes the object. Without a finalizer it disappears immediately.
-    pub fn deleted(&self) -> World {
-        let mut world = self.clone();
-        world.desired.deleting = true;
-        world.exists = self.finalizer;
-        world
-    }
-
-    /// The user recreates the object, with or without adopting the retained volumes.
-    pub fn created_again(&self, adopts: bool) -> World {
-        let mut world = self.clone();
-        world.owner += 1;
-        world.exists = true;
-        (world.finalizer, world.status) = (false, None);
-        let recorded = self.record.as_ref().map(|(record, _)| record.cluster_id);
-        let cluster = recorded.or_else(|| self.raft.as_ref().map(|raft| raft.cluster_id));
-        let desired = &mut world.desired;
-        (desired.deleting, desired.uid, desired.adopt) = (false, uid(world.owner), cluster.filter(|_| adopts));
-        desired.storage.when_deleted = VolumePolicy::Retain;
-        world
     }
 }
 

@@ -4,8 +4,10 @@
 //! have rejected the action.
 
 mod acts;
+mod api_server;
 mod disruptions;
 mod environment;
+mod event;
 mod members;
 mod observation;
 mod requests;
@@ -25,6 +27,7 @@ use crate::record::{Operation, Record};
 use disruptions::BudgetStatus;
 
 pub use disruptions::Node;
+pub use event::Event;
 
 /// The server versions in this world: the initial one, one that fails, and one that works.
 pub static VERSIONS: [&str; 3] = ["0.1.0", FAILING, "0.2.1"];
@@ -333,6 +336,21 @@ impl World {
         self.claims().any(|(kind, of, _)| (kind, of) == (claim, ordinal))
     }
 
+    fn claim_mut(&mut self, claim: Claim, ordinal: u32) -> Option<&mut ClaimObject> {
+        match claim {
+            Claim::Data => self.volumes.get_mut(&ordinal).map(|volume| &mut volume.claim),
+            Claim::Wal => self.logs.get_mut(&ordinal).map(|log| &mut log.claim),
+        }
+    }
+
+    /// Checks that every pod that is created now can read its disk.
+    fn check_readable(&self) -> Result<(), Violation> {
+        match self.set.filter(|set| set.made.level() < self.level) {
+            Some(set) => violation(format!("pods are made of {} below level {}", set.made.version, self.level)),
+            None => Ok(()),
+        }
+    }
+
     fn configured(&self, disk_id: &str) -> Option<&ConfiguredMember> {
         self.raft.as_ref()?.members.iter().find(|member| member.disk_id == disk_id)
     }
@@ -361,15 +379,6 @@ impl World {
     /// Whether an empty disk is rejected because of another member's WAL.
     fn has_a_foreign_log(&self, ordinal: u32) -> bool {
         self.logs.get(&ordinal).is_some_and(|log| log.of.is_some())
-    }
-
-    /// Initializes a member and its WAL on an empty disk.
-    fn begin(&mut self, ordinal: u32, content: Content) {
-        let Some(volume) = self.volumes.get_mut(&ordinal) else { return };
-        volume.content = content;
-        if let Some(log) = self.logs.get_mut(&ordinal) {
-            log.of = Some(volume.disk_id());
-        }
     }
 
     fn alive(&self) -> Vec<Id> {

@@ -11,7 +11,7 @@ use crate::observed::{
 use crate::plan::{budget, fixture, statefulset_replicas};
 use crate::tls;
 
-use super::acts::ENDING;
+use super::api_server::ENDING;
 use super::environment::uid;
 use super::{ClaimObject, Content, FAILING, LEVEL, Node, Owner, Pod, Set, VERSIONS, World, made};
 
