@@ -1,11 +1,10 @@
 //! Converts a JSON request to framed gRPC messages, and its HTTP headers to gRPC metadata.
 
 use base64::Engine;
-use bytes::{BufMut, Bytes, BytesMut};
+use bytes::{Bytes, BytesMut};
 use http::{HeaderMap, header};
 use http_body_util::{BodyExt, Full, StreamBody};
 use hyper::body::Frame;
-use prost::Message as _;
 use prost_reflect::{DynamicMessage, MessageDescriptor};
 use quorate_api::Error;
 use tonic::Status;
@@ -170,12 +169,7 @@ fn transcoded(json: &[u8], input: &MessageDescriptor) -> Result<Bytes, decode::E
 
 /// Encodes a message with its gRPC prefix (flag and length).
 fn framed(message: &DynamicMessage) -> Bytes {
-    let bytes = message.encoded_len();
-    let mut frame = BytesMut::with_capacity(super::response::FRAME_HEAD_BYTES + bytes);
-    frame.put_u8(0);
-    frame.put_u32(u32::try_from(bytes).expect("the JSON size limit bounds the message size"));
-    message.encode(&mut frame).expect("the buffer has enough capacity");
-    frame.freeze()
+    crate::api::grpc::framed(message).expect("the JSON size limit bounds the message size")
 }
 
 #[cfg(test)]

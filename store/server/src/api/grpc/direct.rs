@@ -282,7 +282,7 @@ async fn read<Q: Message + Default + Ranges>(call: &Call, body: &mut Inbound, by
 }
 
 /// A message with its prefix.
-fn framed(message: &impl Message) -> Result<Bytes, Status> {
+pub(crate) fn framed(message: &impl Message) -> Result<Bytes, Status> {
     let bytes = message.encoded_len();
     let prefix = prefix(bytes)?;
     let mut data = BytesMut::with_capacity(PREFIX_BYTES + bytes);

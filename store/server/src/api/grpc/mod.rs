@@ -58,6 +58,7 @@ use quorate_api::v3lockpb::lock_server::LockServer;
 use tonic::codec::CompressionEncoding;
 
 pub use bounded::message_bytes_max;
+pub(crate) use direct::framed;
 pub use health::Health;
 pub use inbound::Inbound;
 pub use memory::Sent;
