@@ -33,7 +33,7 @@ fn spec(stored: &Value) -> (QuorateClusterSpec, Option<String>, bool) {
     // Add one field at a time to a valid spec. This identifies the invalid fields, and preserves the volume retention
     // policy.
     let mut valid = json!({"version": "0.0.0", "storage": {"size": "1Gi"}});
-    let mut wrong = Vec::new();
+    let mut problems = Vec::new();
     let mut is_certain = stored["storage"].is_object();
     for (path, value) in fields(stored) {
         let mut next = valid.clone();
@@ -42,16 +42,16 @@ fn spec(stored: &Value) -> (QuorateClusterSpec, Option<String>, bool) {
             Ok(_) => valid = next,
             Err(error) => {
                 is_certain &= path != ["tls"] && path != ["storage", "walStorage"];
-                wrong.push(format!("spec.{}: {error}", path.join(".")));
+                problems.push(format!("spec.{}: {error}", path.join(".")));
             }
         }
     }
-    if wrong.is_empty() {
-        wrong.push(format!("spec: {error}"));
+    if problems.is_empty() {
+        problems.push(format!("spec: {error}"));
     }
     let spec = serde_json::from_value(valid).expect("the spec parsed after each accepted field");
     let remedy = "set a value that this operator supports, or run an operator release that supports it";
-    (spec, Some(format!("{}: {remedy}", wrong.join("; "))), is_certain)
+    (spec, Some(format!("{}: {remedy}", problems.join("; "))), is_certain)
 }
 
 /// The top-level fields of a spec with their paths. `storage` is split into its fields.

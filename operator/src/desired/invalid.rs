@@ -21,12 +21,12 @@ impl Desired {
         annotations.insert(ANNOTATION_PLAINTEXT_PEERS.to_owned(), "true".to_owned());
         let spec = &mut object.spec;
         (spec.replicas, spec.version, spec.image.digest) = (1, "0.0.0".to_owned(), None);
-        let is_wrong = |size: &str| quantity::bytes(size).is_err();
+        let is_invalid = |size: &str| quantity::bytes(size).is_err();
         let wal = spec.storage.wal_storage.as_mut().map(|wal| &mut wal.size);
-        for size in wal.into_iter().chain([&mut spec.storage.size]).filter(|size| is_wrong(size)) {
+        for size in wal.into_iter().chain([&mut spec.storage.size]).filter(|size| is_invalid(size)) {
             *size = SIZE.to_owned();
         }
-        spec.storage.max_size.take_if(|size| is_wrong(size));
+        spec.storage.max_size.take_if(|size| is_invalid(size));
         if timers(&spec.raft).is_none() {
             spec.raft = RaftSpec::default();
         }

@@ -49,7 +49,7 @@ pub struct Objects {
     documents: children::Documents,
     optional: children::Optional,
     set: Option<StatefulSet>,
-    has_orders: bool,
+    has_requests: bool,
 }
 
 /// The observed state, and what actions need in addition.
@@ -162,7 +162,7 @@ pub async fn read(
         restoration,
     };
     let access = credentials.access(desired, &secrets);
-    Ok(Objects { observed, secrets, access, documents, optional, set, has_orders: extras.orders })
+    Ok(Objects { observed, secrets, access, documents, optional, set, has_requests: extras.orders })
 }
 
 impl Objects {
@@ -173,7 +173,7 @@ impl Objects {
 
     /// Queries the members, which takes as long as the slowest. An unresponsive member costs seconds.
     pub async fn ask(self, client: &Client, desired: &Desired) -> Result<Observation, kube::Error> {
-        let Self { mut observed, secrets, access, documents, optional, set, has_orders: mut has_requests } = self;
+        let Self { mut observed, secrets, access, documents, optional, set, mut has_requests } = self;
         let connections = members::Connections::default();
         ask(desired, &mut observed, access.as_ref(), &connections).await;
         if !has_requests && depends_on_a_request(&observed) {

@@ -49,7 +49,7 @@ fn without_record(context: Context<'_>) -> Option<Step> {
     }
     let trace = match trace {
         Trace::Cluster(trace) => trace,
-        Trace::Refused { ordinal, reason } => {
+        Trace::Rejected { ordinal, reason } => {
             return Some(Step::stall(
                 StallReason::DirectoryRefused,
                 format!("{}: {reason}", context.desired.pod(ordinal)),
@@ -77,7 +77,7 @@ enum Trace<'a> {
     /// A cluster or its remains exist. The text describes the evidence.
     Cluster(String),
     /// A non-empty data directory that the server rejects, so its owner is unknown.
-    Refused { ordinal: u32, reason: &'a str },
+    Rejected { ordinal: u32, reason: &'a str },
 }
 
 fn trace_of_a_cluster(observed: &Observed) -> Option<Trace<'_>> {
@@ -91,7 +91,7 @@ fn trace_of_a_cluster(observed: &Observed) -> Option<Trace<'_>> {
     marked.or(shown).map(Trace::Cluster).or_else(|| {
         responding(observed).find_map(|(ordinal, state)| match state.phase {
             MemberPhase::AwaitingAdmission | MemberPhase::Starting => None,
-            MemberPhase::Refused => Some(Trace::Refused { ordinal, reason: &state.refusal }),
+            MemberPhase::Refused => Some(Trace::Rejected { ordinal, reason: &state.refusal }),
             _ => Some(Trace::Cluster(format!("ordinal {ordinal} runs on a disk that is not empty"))),
         })
     })

@@ -90,7 +90,7 @@ fn every_text_names_commands_and_flags_that_exist() {
     SOURCES.iter().for_each(|dir| texts(&top().join(dir), &mut found));
     // The kubectl plugin has its own flags, and passes others to `kubectl`.
     found.retain(|(path, _)| !path.parent().is_some_and(|dir| dir.ends_with("ctl/src/plugin")));
-    let mut wrong = Vec::new();
+    let mut unknown = Vec::new();
     let (mut named_flags, mut named_commands) = (0, 0);
     for (path, text) in &found {
         for (start, _) in text.match_indices("--") {
@@ -99,7 +99,7 @@ fn every_text_names_commands_and_flags_that_exist() {
                 && !text[..start].ends_with(|c: char| c == '-' || c.is_alphanumeric());
             named_flags += usize::from(is_flag);
             if is_flag && !flags.contains(name) {
-                wrong.push(format!("{}: --{name}", path.display()));
+                unknown.push(format!("{}: --{name}", path.display()));
             }
         }
         for (start, program) in text.match_indices("quoratectl ") {
@@ -108,7 +108,7 @@ fn every_text_names_commands_and_flags_that_exist() {
             named_commands += 1;
             // The help of the v2 commands is generated from their own table.
             if !path.ends_with("v2/mod.rs") && !is_command(call.split_whitespace(), command_tree::ALL) {
-                wrong.push(format!("{}: quoratectl {call}", path.display()));
+                unknown.push(format!("{}: quoratectl {call}", path.display()));
             }
         }
     }
@@ -116,5 +116,5 @@ fn every_text_names_commands_and_flags_that_exist() {
         named_flags > 100 && named_commands > 3,
         "only {named_flags} flags and {named_commands} commands were found"
     );
-    assert!(wrong.is_empty(), "these do not exist:\n  {}", wrong.join("\n  "));
+    assert!(unknown.is_empty(), "these do not exist:\n  {}", unknown.join("\n  "));
 }

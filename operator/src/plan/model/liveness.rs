@@ -94,7 +94,7 @@ fn follow(world: &World, stall: &Stall, now: Timestamp) -> Option<World> {
             let field = |name: &str| manifest["spec"]["replaceMember"][name].as_str();
             let task = Task::Replace { member: field("member")?.to_owned(), id: field("memberID")?.parse().ok()? };
             let mut world = world.after(Request(task));
-            world.orders.last_mut()?.created_at = Some(now);
+            world.requests.last_mut()?.created_at = Some(now);
             Some(world)
         }
         ["kubectl", "delete", "pvc", "-n", "team", names @ .., "--wait=false"] => {

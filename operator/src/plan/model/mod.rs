@@ -59,7 +59,7 @@ struct Budget {
     /// Recreations of the object after a deletion.
     creations: u8,
     /// Creations of a `QuorateOperation`, and deletions of all of them.
-    orders: u8,
+    requests: u8,
     /// Changes of `spec.hibernated`.
     sleeps: u8,
     /// Granted evictions, deletions of PVCs that are in use, and nodes that fail permanently.
@@ -203,15 +203,15 @@ fn successors(state: &State) -> Result<Vec<State>, Violation> {
     if budget.sleeps > 0 {
         push(world.after(ToggleHibernation), Budget { sleeps: budget.sleeps - 1, ..*budget }, held.clone());
     }
-    if budget.orders > 0 {
+    if budget.requests > 0 {
         let fence = Task::Fence { member: world.desired.pod(1) };
-        let changed = if world.orders.is_empty() {
+        let changed = if world.requests.is_empty() {
             vec![world.after(Request(fence)), world.after(Request(world.confirmation()))]
         } else {
             vec![world.after(DeleteRequests)]
         };
         for world in changed {
-            push(world, Budget { orders: budget.orders - 1, ..*budget }, held.clone());
+            push(world, Budget { requests: budget.requests - 1, ..*budget }, held.clone());
         }
     }
     Ok(next)
@@ -274,7 +274,7 @@ const NONE: Budget = Budget {
     edits: 0,
     deletions: 0,
     creations: 0,
-    orders: 0,
+    requests: 0,
     sleeps: 0,
     evictions: 0,
     claims: 0,
@@ -410,7 +410,7 @@ fn without_guards() -> [(Guard, World, Budget); 12] {
         (Guard::Votes, whole(3), Budget { pods: 1, resizes: 1, ..NONE }),
         // One missed response is enough.
         (Guard::Evidence, whole(3), NONE),
-        (Guard::Loss, whole(3).without_pod(1).without_pod(2), Budget { orders: 1, ..NONE }),
+        (Guard::Loss, whole(3).without_pod(1).without_pod(2), Budget { requests: 1, ..NONE }),
         (Guard::MemberGone, whole(3), Budget { resizes: 1, ..NONE }),
         (Guard::OneAtATime, whole(3), Budget { pods: 1, edits: 1, ..NONE }),
         (Guard::ClosedBudget, restarting(3), Budget { evictions: 1, ..NONE }),

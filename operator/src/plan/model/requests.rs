@@ -25,17 +25,17 @@ fn without_majority(mut world: World, claim: Claim) -> World {
 fn no_request_gives_up_a_quorum_that_could_return() {
     let lost = without_majority(whole(3), Claim::Data);
     for (name, world, budget) in [
-        ("three are recovered, two operators", lost.clone(), Budget { orders: 1, stale: 1, ..NONE }),
-        ("three are recovered, and a person thinks better of it", lost.clone(), Budget { orders: 2, ..NONE }),
-        ("three are recovered and lose a pod", lost, Budget { orders: 1, pods: 1, ..NONE }),
+        ("three are recovered, two operators", lost.clone(), Budget { requests: 1, stale: 1, ..NONE }),
+        ("three are recovered, and a person thinks better of it", lost.clone(), Budget { requests: 2, ..NONE }),
+        ("three are recovered and lose a pod", lost, Budget { requests: 1, pods: 1, ..NONE }),
         (
             "three lose two pods, and a person takes them for lost",
             whole(3).without_pod(1),
-            Budget { orders: 1, pods: 1, ..NONE },
+            Budget { requests: 1, pods: 1, ..NONE },
         ),
-        ("three lose a disk, and a person takes another for lost", whole(3), Budget { orders: 1, disks: 1, ..NONE }),
-        ("one of three is fenced, two operators", whole(3), Budget { orders: 2, stale: 1, ..NONE }),
-        ("one of three is fenced, and a pod is lost", whole(3), Budget { orders: 2, pods: 1, ..NONE }),
+        ("three lose a disk, and a person takes another for lost", whole(3), Budget { requests: 1, disks: 1, ..NONE }),
+        ("one of three is fenced, two operators", whole(3), Budget { requests: 2, stale: 1, ..NONE }),
+        ("one of three is fenced, and a pod is lost", whole(3), Budget { requests: 2, pods: 1, ..NONE }),
     ] {
         let Explored { states, violation } = explore(world, budget, 2 * STATES_MAX);
         println!("{name}: {states} states");
@@ -55,7 +55,7 @@ fn cluster_recovers_fully_from_permanent_quorum_loss_on_request() {
             assert!(matches!(&step, Step::Stall(stall) if stall.reason == "DisksLost"), "{size}: {step:?}");
             let (end, step) = rest(world.after(Request(world.confirmation()))).unwrap();
             assert!(matches!(step, Step::Steady) && end.is_whole(), "{size}: {step:?}");
-            let phase = end.orders[0].status.as_ref().map(|status| status.phase);
+            let phase = end.requests[0].status.as_ref().map(|status| status.phase);
             assert_eq!(phase, Some(OperationPhase::Complete), "{size}");
             assert_ne!(end.raft.as_ref().map(|raft| raft.cluster_id), before, "{size}: the lost would be let in again");
         }
@@ -115,7 +115,7 @@ fn recovery_that_is_cancelled_and_requested_again_completes_despite_a_delayed_fi
     let (first, late) = about_to_recover(lost.after(Request(lost.confirmation())));
     let (called_off, _) = rest(first.after(DeleteRequests)).unwrap();
     let mut anew = called_off.after(Request(called_off.confirmation()));
-    anew.orders[0].uid = "order-uid-anew".to_owned();
+    anew.requests[0].uid = "request-uid-recreated".to_owned();
     let (second, own) = about_to_recover(anew);
     let (end, step) = rest(second.act(&late).unwrap()).unwrap();
     assert!(matches!(step, Step::Steady) && end.is_whole(), "{step:?}");

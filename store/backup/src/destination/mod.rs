@@ -366,13 +366,13 @@ mod tests {
         let emulated = r#"{"private_key": "", "private_key_id": "", "client_email": "", "disable_oauth": true}"#;
         assert!(Destination::open("gs://bucket", &access(&[("GOOGLE_SERVICE_ACCOUNT_KEY", emulated)])).is_ok());
         let elsewhere = r#"{"type": "external_account", "audience": "//iam.googleapis.com/x"}"#;
-        let wrong =
+        let error =
             Destination::open("gs://bucket", &access(&[("GOOGLE_SERVICE_ACCOUNT_KEY", elsewhere)])).unwrap_err();
-        assert!(matches!(&wrong, Error::GoogleKind { kind, .. } if kind == "external_account"), "{wrong}");
+        assert!(matches!(&error, Error::GoogleKind { kind, .. } if kind == "external_account"), "{error}");
         let quoted = serde_json::to_string(emulated).unwrap();
         let quoted = [("GOOGLE_SERVICE_ACCOUNT_KEY", quoted.as_str())];
-        let wrong = Destination::open("gs://bucket", &access(&quoted)).unwrap_err();
-        assert!(matches!(wrong, Error::GoogleKey { .. }) && !wrong.to_string().contains("private_key"), "{wrong}");
+        let error = Destination::open("gs://bucket", &access(&quoted)).unwrap_err();
+        assert!(matches!(error, Error::GoogleKey { .. }) && !error.to_string().contains("private_key"), "{error}");
     }
 
     #[test]

@@ -134,8 +134,8 @@ mod tests {
     fn escapes_are_gos_and_invalid_ones_are_rejected() {
         assert_eq!(unquote(br#""\x41\u00e9\101\n""#).unwrap(), "Aé\u{41}\n".as_bytes());
         assert_eq!(unquote(b"`raw\\n`").unwrap(), b"raw\\n");
-        for wrong in [&br#""\q""#[..], br#""open"#, br#""a"b"#, b"bare", b"'single'", b"", br#""\x4""#] {
-            assert_eq!(unquote(wrong), None, "{}", quote(wrong));
+        for invalid in [&br#""\q""#[..], br#""open"#, br#""a"b"#, b"bare", b"'single'", b"", br#""\x4""#] {
+            assert_eq!(unquote(invalid), None, "{}", quote(invalid));
         }
         assert_eq!(unquote_prefix(br#""a") > "1""#).unwrap(), (b"a".to_vec(), &br#") > "1""#[..]));
     }

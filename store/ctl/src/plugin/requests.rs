@@ -71,13 +71,13 @@ pub(super) fn restore(cluster: &Cluster, parsed: &Parsed) -> Result<(), Error> {
             (json!({"backup": stored(cluster, parsed.text(&FROM))?}), format!("the backup {}", parsed.text(&FROM)))
         }
         [target] if *target == TO_TIME => {
-            let wrong = |_| {
+            let invalid = |_| {
                 Error::Usage(format!(
                     "--to-time is {:?}, but must be a time such as 2026-12-24T03:00:00Z",
                     parsed.text(&TO_TIME)
                 ))
             };
-            let time: jiff::Timestamp = parsed.text(&TO_TIME).parse().map_err(wrong)?;
+            let time: jiff::Timestamp = parsed.text(&TO_TIME).parse().map_err(invalid)?;
             (json!({"backup": {"time": time}}), format!("the state at {time}"))
         }
         [target] if *target == TO_REVISION => {

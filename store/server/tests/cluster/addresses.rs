@@ -57,8 +57,8 @@ async fn a_wrong_url_of_a_running_member_keeps_the_quorum_and_can_be_reverted() 
     let dir = tempfile::tempdir().unwrap();
     let (mut members, ids) = three(dir.path()).await;
     lose_last(&mut members).await;
-    let wrong = format!("http://127.0.0.1:{}", free_port());
-    update(&members[0], ids[1], &wrong).await.unwrap();
+    let unreachable = format!("http://127.0.0.1:{}", free_port());
+    update(&members[0], ids[1], &unreachable).await.unwrap();
     members[0].put("after the slip", "v").await;
     members[1].put("after the slip", "w").await;
     for at in [0, 1] {

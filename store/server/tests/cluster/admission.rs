@@ -13,15 +13,15 @@ use tonic::Code;
 const OWNER: &str = "0f9b7c1e-uid";
 
 /// Bootstraps a cluster on a running member that awaits admission.
-pub async fn found(member: &Member) -> admin::FoundResponse {
+pub async fn bootstrap(member: &Member) -> admin::FoundResponse {
     let state = member.until_phase(Phase::AwaitingAdmission).await;
-    let request = found_request(member, &state.disk_id);
+    let request = bootstrap_request(member, &state.disk_id);
     let bootstrapped = member.admin().found(authorized(request)).await.unwrap().into_inner();
     member.until(|state| state.role() == Role::Leader).await;
     bootstrapped
 }
 
-fn found_request(member: &Member, disk_id: &str) -> admin::FoundRequest {
+fn bootstrap_request(member: &Member, disk_id: &str) -> admin::FoundRequest {
     let named = (member.name.clone(), vec![member.peer_url()], disk_id.to_owned());
     let expected = membership::bootstrap_ids(&[named], OWNER);
     admin::FoundRequest {
@@ -120,7 +120,7 @@ pub async fn bootstrapped_pair(dir: &Path) -> (Member, Member, u64) {
     let mut b = Member::awaiting(dir, "main-1");
     a.start();
     b.start();
-    found(&a).await;
+    bootstrap(&a).await;
     let id = join(&a, &b).await;
     (a, b, id)
 }
@@ -131,9 +131,9 @@ async fn a_cluster_is_bootstrapped_grown_to_three_and_shrunk_to_one() {
     let mut members: Vec<Member> = (0..3).map(|i| Member::awaiting(dir.path(), &format!("main-{i}"))).collect();
     members.iter_mut().for_each(Member::start);
     let [a, b, c] = &members[..] else { unreachable!("three were made") };
-    let bootstrapped = found(a).await;
+    let bootstrapped = bootstrap(a).await;
     let disk_id = a.until_phase(Phase::Running).await.disk_id;
-    let again = a.admin().found(authorized(found_request(a, &disk_id))).await.unwrap().into_inner();
+    let again = a.admin().found(authorized(bootstrap_request(a, &disk_id))).await.unwrap().into_inner();
     assert_eq!(again, bootstrapped, "a repeated bootstrap gets the same response");
     let first = a.put("k", "1").await.header.unwrap();
     assert_eq!((first.cluster_id, first.member_id), (bootstrapped.cluster_id, bootstrapped.member_id));
@@ -203,7 +203,7 @@ async fn refusals_name_what_is_wrong() {
     let mut a = Member::awaiting(dir.path(), "main-0");
     a.start();
     let disk_id = a.until_phase(Phase::AwaitingAdmission).await.disk_id;
-    let good = found_request(&a, &disk_id);
+    let good = bootstrap_request(&a, &disk_id);
     let status = a.admin().found(good.clone()).await.unwrap_err();
     assert_eq!(status.code(), Code::Unauthenticated, "without the token nothing is done");
     for (request, text) in [
@@ -244,11 +244,11 @@ async fn a_directory_of_another_owner_runs_no_raft_until_it_is_adopted() {
     let mut first = of_owner(Member::awaiting(dir.path(), "main-0"), OWNER);
     first.start();
     let state = first.until_phase(Phase::AwaitingAdmission).await;
-    let foreign = admin::FoundRequest { owner_uid: "other".into(), ..found_request(&first, &state.disk_id) };
+    let foreign = admin::FoundRequest { owner_uid: "other".into(), ..bootstrap_request(&first, &state.disk_id) };
     let status = first.admin().found(authorized(foreign)).await.unwrap_err();
     assert_eq!(status.code(), Code::FailedPrecondition);
     assert!(status.message().contains("this pod belongs to default/main, UID 0f9b7c1e-uid"), "{status:?}");
-    let cluster_id = found(&first).await.cluster_id;
+    let cluster_id = bootstrap(&first).await.cluster_id;
     let revision = first.put("k", "v").await.header.unwrap().revision;
     first.kill();
 

@@ -29,7 +29,7 @@ const LOOK_AGAIN: Duration = Duration::from_millis(50);
 const CORRUPT: &str = "etcdserver: corrupt cluster";
 /// The error from a member whose own data is corrupt. Unlike etcd's error, it makes Go clients read from another
 /// member.
-const WRONG: &str = "etcdserver: this member's data is corrupt and is not served; use another endpoint";
+const NOT_SERVED: &str = "etcdserver: this member's data is corrupt and is not served; use another endpoint";
 
 /// Three members that run with this flag.
 fn three(dir: &Path, flag: &str) -> Vec<Member> {
@@ -118,7 +118,7 @@ async fn a_diverged_member_is_identified_quarantined_and_rebuilt_by_one_call() {
     let leader = members.iter().find(|member| member.log().contains("rebuild it: quoratectl member rebuild"));
     assert!(leader.is_some_and(|leader| leader.log().contains(&format!("{id:x}"))), "nobody named it");
     let error = value(&members[2], "key").await.unwrap_err();
-    assert_eq!((error.code(), error.message()), (Code::Unavailable, WRONG));
+    assert_eq!((error.code(), error.message()), (Code::Unavailable, NOT_SERVED));
     assert_eq!(value(&members[1], "key").await.unwrap(), b"sound", "the others still serve reads");
     let error = kv.put(pb::PutRequest { key: "more".into(), ..Default::default() }).await.unwrap_err();
     assert_eq!((error.code(), error.message()), (Code::DataLoss, CORRUPT), "writes wait, as with etcd");
@@ -150,7 +150,7 @@ async fn a_corrupt_learner_is_rebuilt_like_a_voter() {
     let [mut voter, mut learner] = ["main-0", "main-1"].map(|name| Member::awaiting(dir.path(), name));
     voter.start();
     learner.start();
-    admission::found(&voter).await;
+    admission::bootstrap(&voter).await;
     let id = admission::add_learner(&voter, &learner).await;
     let revision = put_an_interval(&voter).await;
     learner.until(|state| state.revision >= revision).await;
@@ -193,7 +193,7 @@ async fn a_rebuild_without_space_for_the_snapshot_reports_that_and_continues_onc
 async fn without_a_majority(dir: &Path) -> (Vec<Member>, u64) {
     let mut members = three(dir, "--scrub-interval=0");
     let revision = put_an_interval(&members[0]).await;
-    let wrong = members[1].until(|state| state.revision >= revision).await.member_id;
+    let diverged = members[1].until(|state| state.revision >= revision).await.member_id;
     members[2].until(|state| state.revision >= revision).await;
     // With two voters left the first two are the quorum.
     for stopped in [2, 1] {
@@ -207,7 +207,7 @@ async fn without_a_majority(dir: &Path) -> (Vec<Member>, u64) {
         let error = value(member, "key").await.unwrap_err();
         assert_eq!((error.code(), error.message()), (Code::DataLoss, CORRUPT), "either may be the wrong one");
     }
-    (members, wrong)
+    (members, diverged)
 }
 
 #[tokio::test]
@@ -227,14 +227,14 @@ async fn rebuilding_one_of_two_diverged_members_keeps_the_other_copy_even_if_it_
 #[tokio::test]
 async fn two_diverged_members_serve_nothing_until_the_third_decides() {
     let dir = tempfile::tempdir().unwrap();
-    let (mut members, wrong) = without_a_majority(dir.path()).await;
+    let (mut members, diverged) = without_a_majority(dir.path()).await;
     members[2].start();
-    until_corrupt(&members[0], &[wrong]).await;
-    until_corrupt(&members[2], &[wrong]).await;
+    until_corrupt(&members[0], &[diverged]).await;
+    until_corrupt(&members[2], &[diverged]).await;
     assert_eq!(value(&members[0], "key").await.unwrap(), b"sound", "{}", members[0].log());
     assert_eq!(value(&members[2], "key").await.unwrap(), b"sound", "{}", members[2].log());
 
-    assert_eq!(rebuild(&members[1]).await.unwrap().member_id, wrong);
+    assert_eq!(rebuild(&members[1]).await.unwrap().member_id, diverged);
     until_corrupt(&members[1], &[]).await;
     assert_eq!(value(&members[1], "key").await.unwrap(), b"sound");
     members[1].put("after", "v").await;
@@ -289,7 +289,7 @@ async fn a_bit_that_flips_in_a_file_is_found_by_the_scrub_and_nothing_is_served_
     assert_eq!((error.code(), error.message()), (Code::Unavailable, CORRUPT), "also those that come anew");
     until_corrupt(&members[0], &[id]).await;
     let error = value(&members[2], "k000").await.unwrap_err();
-    assert_eq!((error.code(), error.message()), (Code::Unavailable, WRONG));
+    assert_eq!((error.code(), error.message()), (Code::Unavailable, NOT_SERVED));
     let log = members[2].log();
     assert!(
         log.contains("rebuild it from the others: quoratectl member rebuild") && log.contains("Corruption"),
@@ -346,7 +346,7 @@ async fn a_member_that_hits_corruption_while_applying_keeps_running_and_is_rebui
             members[2].start();
         }
         let deadline = Instant::now() + TIMEOUT;
-        while !value(&members[2], "after").await.is_err_and(|rejected| rejected.message() == WRONG) {
+        while !value(&members[2], "after").await.is_err_and(|rejected| rejected.message() == NOT_SERVED) {
             assert!(Instant::now() < deadline, "{}", members[2].log());
             tokio::time::sleep(LOOK_AGAIN).await;
         }

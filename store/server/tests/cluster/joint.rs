@@ -12,7 +12,7 @@ use quorate_api::etcdserverpb::kv_client::KvClient;
 use quorate_testkit::{Member, authorized};
 use tonic::transport::Channel;
 
-use crate::admission::{add_learner, change_when_in_sync, configuration, found, join, leader};
+use crate::admission::{add_learner, bootstrap, change_when_in_sync, configuration, join, leader};
 
 fn replace(with: u64, gone: u64) -> Change {
     let one = |change| admin::MemberChange { change: Some(change) };
@@ -23,7 +23,7 @@ fn replace(with: u64, gone: u64) -> Change {
 async fn three_and_a_learner(dir: &std::path::Path) -> (Vec<Member>, u64) {
     let mut members: Vec<Member> = (0..4).map(|i| Member::awaiting(dir, &format!("main-{i}"))).collect();
     members.iter_mut().for_each(Member::start);
-    found(&members[0]).await;
+    bootstrap(&members[0]).await;
     join(&members[0], &members[1]).await;
     join(&members[0], &members[2]).await;
     let learner = add_learner(&members[0], &members[3]).await;

@@ -9,13 +9,13 @@ use quorate_api::admin::{self, Phase};
 use quorate_testkit::{Member, authorized, free_port};
 use tonic::Code;
 
-use super::admission::{bootstrapped_pair, change, configuration, found, join};
+use super::admission::{bootstrap, bootstrapped_pair, change, configuration, join};
 
 /// A member that was bootstrapped, written to, and stopped gracefully.
 async fn stopped(dir: &Path) -> Member {
     let mut member = Member::awaiting(dir, "main-0");
     member.start();
-    found(&member).await;
+    bootstrap(&member).await;
     member.put("k", "v").await;
     assert_eq!(member.terminate(), Some(0), "{}", member.log());
     member
@@ -168,7 +168,7 @@ async fn an_awaiting_member_never_uses_the_log_of_another_and_starts_once_it_is_
     let flag = format!("--wal-dir={}", log.display());
     let mut first = Member::awaiting(dir.path(), "main-0").with_flag(&flag);
     first.start();
-    found(&first).await;
+    bootstrap(&first).await;
     first.put("k", "v").await;
     let disk_id = first.until_phase(Phase::Running).await.disk_id;
     assert_eq!(first.terminate(), Some(0), "{}", first.log());
@@ -212,7 +212,7 @@ async fn a_lost_or_foreign_log_is_reported() {
         .collect();
     for member in &mut members {
         member.start();
-        found(member).await;
+        bootstrap(member).await;
         member.put("k", "v").await;
         assert_eq!(member.terminate(), Some(0), "{}", member.log());
     }

@@ -14,7 +14,7 @@ use quorate_testkit::{Member, authorized};
 use tonic::transport::Channel;
 use tonic::{Code, Status};
 
-use crate::admission::{add_learner, change, configuration, found, join};
+use crate::admission::{add_learner, bootstrap, change, configuration, join};
 use crate::leadership::lead;
 use crate::live_settings::set_timers;
 
@@ -232,7 +232,7 @@ async fn an_unnecessary_or_unsafe_recovery_is_rejected_and_the_member_continues(
     let [a, b, learner] = &members[..] else { unreachable!("three were made") };
     let awaiting = a.until_phase(Phase::AwaitingAdmission).await;
     assert_rejected(a, request(&awaiting), "belongs to no cluster").await;
-    found(a).await;
+    bootstrap(a).await;
     let alone = a.until_phase(Phase::Running).await;
     fence(a, 1, true).await.unwrap();
     assert_rejected(a, request(&alone), "is the only voter of its cluster").await;

@@ -13,7 +13,7 @@ use quorate_testkit::{Member, authorized};
 use tonic::Request;
 use tonic::transport::Channel;
 
-use crate::admission::found;
+use crate::admission::bootstrap;
 use crate::leadership::{follow_another, lead};
 use crate::live_settings::set_timers;
 
@@ -137,7 +137,7 @@ async fn a_cluster_of_an_operator_has_users_too() {
     let dir = tempfile::tempdir().unwrap();
     let mut member = Member::awaiting(dir.path(), "main-0").with_flag("--bcrypt-cost=4");
     member.start();
-    found(&member).await;
+    bootstrap(&member).await;
     make_users(&member).await;
     assert_eq!(denials(&member, "", "a").await, [NOBODY; 2]);
     let root = log_in(&member, "root").await;

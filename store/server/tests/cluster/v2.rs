@@ -196,7 +196,7 @@ async fn a_directory_above_the_memory_budget_neither_blocks_the_listing_of_its_p
 async fn basic_authentication_applies_the_roles_of_v3_users_to_v2_paths() {
     // `u:u`, `u:wrong` and `root:root`.
     const USER: &[&str] = &["Authorization: Basic dTp1"];
-    const WRONG: &[&str] = &["Authorization: Basic dTp3cm9uZw=="];
+    const WRONG_PASSWORD: &[&str] = &["Authorization: Basic dTp3cm9uZw=="];
     const ROOT: &[&str] = &["Authorization: Basic cm9vdDpyb290"];
     let dir = tempfile::tempdir().unwrap();
     let member = cluster(dir.path(), 1).await.remove(0);
@@ -219,7 +219,7 @@ async fn basic_authentication_applies_the_roles_of_v3_users_to_v2_paths() {
         (USER, "PUT", "/app/key?value=v", 201),
         (USER, "POST", "/app?value=v", 201),
         (USER, "GET", "/app", 200),
-        (WRONG, "GET", "/app", 401),
+        (WRONG_PASSWORD, "GET", "/app", 401),
         (&[], "GET", "/app/key", 401),
         (USER, "GET", "/", 401),
         (USER, "GET", "/app/%2E%2E/secret/key", 401),

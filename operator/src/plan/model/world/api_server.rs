@@ -124,7 +124,7 @@ impl ApiServer<'_> {
 
     fn write_request_status(&mut self, uid: &str, version: &str, status: &OperationRequestStatus) {
         let is_it = |one: &&mut OperationRequest| one.uid == uid && one.resource_version == version;
-        if let Some(request) = self.world.orders.iter_mut().find(is_it) {
+        if let Some(request) = self.world.requests.iter_mut().find(is_it) {
             request.status = Some(status.clone());
             request.resource_version.push('1');
         }

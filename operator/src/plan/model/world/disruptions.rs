@@ -145,7 +145,7 @@ impl World {
         let members = self.raft.iter().flat_map(|raft| &raft.members).map(|one| (&one.name, one.learner));
         let record = self.record.as_ref().map(|(one, _)| (&one.operation, &one.postponed, one.editions.turn));
         let (objects, members): (String, Vec<_>) = (pods.chain(claims).collect(), members.collect());
-        let Self { budget, budget_status, orders: requests, .. } = self;
+        let Self { budget, budget_status, requests, .. } = self;
         format!("{objects}{members:?}\n{record:?}\n{budget:?} {budget_status:?}\n{requests:?}")
     }
 }

@@ -94,9 +94,9 @@ impl World {
             Event::Expand => world.desired.storage.size = "2Gi".to_owned(),
             Event::TogglePause => world.desired.paused = !self.desired.paused,
             Event::ToggleHibernation => world.desired.hibernated = !self.desired.hibernated,
-            Event::Request(task) => world.orders.push(OperationRequest {
-                name: format!("order-{}", self.orders.len()),
-                uid: format!("order-uid-{}", self.orders.len()),
+            Event::Request(task) => world.requests.push(OperationRequest {
+                name: format!("request-{}", self.requests.len()),
+                uid: format!("request-uid-{}", self.requests.len()),
                 resource_version: "1".to_owned(),
                 created_at: Some(Timestamp::UNIX_EPOCH),
                 is_owned: true,
@@ -104,7 +104,7 @@ impl World {
                 task,
                 status: None,
             }),
-            Event::DeleteRequests => world.orders.clear(),
+            Event::DeleteRequests => world.requests.clear(),
             Event::Delete => (world.desired.deleting, world.exists) = (true, self.finalizer),
             Event::Recreate { adopts } => {
                 (world.owner, world.exists, world.finalizer, world.status) = (self.owner + 1, true, false, None);

@@ -22,7 +22,7 @@ impl Members<'_> {
     /// Calls a member.
     pub(super) fn call(mut self) -> Result<(), Violation> {
         match &self.planned.action {
-            Action::Found { ordinal, disk_id, cluster_id } => self.found(*ordinal, disk_id, *cluster_id),
+            Action::Found { ordinal, disk_id, cluster_id } => self.bootstrap(*ordinal, disk_id, *cluster_id),
             Action::Admit { ordinal, member_id, disk_id, .. } => self.admit(*ordinal, *member_id, disk_id),
             Action::Adopt { ordinal, cluster_id } => {
                 self.adopt(*ordinal, *cluster_id);
@@ -119,7 +119,7 @@ impl Members<'_> {
         }
     }
 
-    fn found(&mut self, ordinal: u32, disk_id: &str, cluster_id: Id) -> Result<(), Violation> {
+    fn bootstrap(&mut self, ordinal: u32, disk_id: &str, cluster_id: Id) -> Result<(), Violation> {
         let (name, owner) = (self.world.desired.pod(ordinal), self.planned.owner);
         let Some(volume) = self.world.volumes.get(&ordinal).filter(|volume| volume.disk_id() == disk_id) else {
             return Ok(());
@@ -232,7 +232,11 @@ impl Members<'_> {
             |(of, volume): (&u32, &_)| Volume::disk_id(volume) == member.disk_id && self.world.has_its_log(*of, volume);
         let disk_is_there = self.world.volumes.iter().any(is_there);
         let is_requested = self.world.has_terminating_claim(ordinal)
-            || self.world.orders.iter().any(|request| matches!(request.task, Task::Replace { id: of, .. } if of == id))
+            || self
+                .world
+                .requests
+                .iter()
+                .any(|request| matches!(request.task, Task::Replace { id: of, .. } if of == id))
             || self.world.deleted_nodes().contains_key(&ordinal);
         if disk_is_there && !is_requested && ordinal < self.world.replicas_min {
             return violation(format!("{} is removed although it has its disk and its place", member.name));

@@ -108,7 +108,7 @@ impl Volume {
 /// A pod template.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub struct Made {
-    pub edition: u32,
+    pub revision: u32,
     /// One of `VERSIONS`.
     pub version: &'static str,
     /// Whether required scheduling rules are only preferences.
@@ -194,7 +194,7 @@ pub struct World {
     /// Whether the volumes are copies, which may be of different moments.
     pub copied: bool,
     /// The `QuorateOperation`s.
-    pub orders: Vec<OperationRequest>,
+    pub requests: Vec<OperationRequest>,
     /// How many volumes and pods were created.
     pub next_uid: u32,
     pub pods_made: u32,
@@ -222,7 +222,7 @@ impl Hash for World {
         (set, budget, children, status, pods, volumes, raft, leader, replicas_min).hash(state);
         (logs, self.records, self.expires, &desired.storage.size, &desired.template.version, self.level).hash(state);
         (&self.former, &self.fences, self.copied, desired.hibernated, desired.paused, &self.budget_status).hash(state);
-        self.orders.iter().for_each(|request| format!("{request:?}").hash(state));
+        self.requests.iter().for_each(|request| format!("{request:?}").hash(state));
     }
 }
 
@@ -243,7 +243,7 @@ pub struct Planned {
 fn made(desired: &Desired, observed: &Observed) -> Made {
     let (revision, template) = in_force(desired, observed);
     let version = VERSIONS.into_iter().find(|version| *version == template.version);
-    Made { edition: revision, version: version.expect("this world has no other"), lenient: is_lenient(observed) }
+    Made { revision, version: version.expect("this world has no other"), lenient: is_lenient(observed) }
 }
 
 impl World {
@@ -271,7 +271,7 @@ impl World {
             former: BTreeMap::new(),
             fences: BTreeMap::new(),
             copied: false,
-            orders: Vec::new(),
+            requests: Vec::new(),
             next_uid: 1,
             pods_made: 0,
             replicas_min: replicas,
@@ -310,7 +310,7 @@ impl World {
             set.version = 1;
         }
         // A restart refers to its pod by uid.
-        let restarts = self.orders.iter_mut().filter(|request| matches!(request.task, Task::Restart { .. }));
+        let restarts = self.requests.iter_mut().filter(|request| matches!(request.task, Task::Restart { .. }));
         for before in restarts.filter_map(|request| request.status.as_mut()?.before.as_mut()) {
             let position = self.pods.values().position(|pod| pod.uid.to_string() == *before);
             *before = position.map_or(0, |position| position + 1).to_string();
@@ -322,7 +322,7 @@ impl World {
         }
         self.volumes.values_mut().for_each(|volume| volume.claim.version = 1);
         self.logs.values_mut().for_each(|log| log.claim.version = 1);
-        self.orders.iter_mut().for_each(|request| request.resource_version = "1".to_owned());
+        self.requests.iter_mut().for_each(|request| request.resource_version = "1".to_owned());
         self
     }
 

@@ -70,7 +70,7 @@ impl World {
             && self.budget_status.as_ref().is_some_and(|status| !status.current || !status.granted.is_empty());
         observed.deleted_nodes = self.deleted_nodes();
         observed.deleted_nodes.retain(|ordinal, _| self.pods.contains_key(ordinal));
-        observed.orders = self.orders.clone();
+        observed.orders = self.requests.clone();
         observed.drift = self.drift(&observed);
         observed.authorities = self.authorities();
         observed
@@ -86,7 +86,7 @@ impl World {
     fn made_of(&self, set: Set) -> (u32, String) {
         let template = || Template { version: set.made.version.to_owned(), ..self.desired.template.clone() };
         let fingerprint = if self.record.is_none() { template().fingerprint() } else { String::new() };
-        (set.made.edition, fingerprint)
+        (set.made.revision, fingerprint)
     }
 
     fn authorities(&self) -> Vec<ObservedCa> {
@@ -207,7 +207,7 @@ fn pod_seen(ordinal: u32, pod: &Pod) -> ObservedPod {
         unschedulable,
         node: usual.node.filter(|_| !unschedulable),
         serving: pod.serving,
-        edition: pod.made.edition,
+        edition: pod.made.revision,
         lenient: pod.made.lenient,
         trouble: problem.to_owned(),
         ..usual

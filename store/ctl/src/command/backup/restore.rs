@@ -148,8 +148,8 @@ fn target(context: &Context) -> Result<Target, Error> {
 /// The timeline in the arguments.
 pub fn timeline(context: &Context) -> Result<Option<TimelineId>, Error> {
     let given = Some(context.parsed.text(&TIMELINE)).filter(|id| !id.is_empty());
-    let wrong = || Error::Arguments("--timeline takes 16 hexadecimal digits, as `backup list` shows them");
-    given.map(|id| TimelineId::parse(id).ok_or_else(wrong)).transpose()
+    let invalid = || Error::Arguments("--timeline takes 16 hexadecimal digits, as `backup list` shows them");
+    given.map(|id| TimelineId::parse(id).ok_or_else(invalid)).transpose()
 }
 
 /// A state that is ready to be restored.

@@ -75,7 +75,7 @@ enum Line {
     Watch(Box<Target>),
     Progress,
     /// An invalid line, which has already been reported.
-    Refused,
+    Invalid,
 }
 
 impl Watch<'_> {
@@ -125,7 +125,7 @@ impl Watch<'_> {
                         Line::Progress => WatchRequest {
                             request_union: Some(RequestUnion::ProgressRequest(WatchProgressRequest {})),
                         },
-                        Line::Refused => continue,
+                        Line::Invalid => continue,
                     };
                     requests.send(request).await.map_err(|_| ended())?;
                 }
@@ -170,13 +170,13 @@ impl Watch<'_> {
         let line = lines.recv().await.ok_or(Error::WatchInputEnded)?;
         let reject = |reason: &str| {
             eprintln!("Invalid command {line} ({reason})");
-            Ok(Line::Refused)
+            Ok(Line::Invalid)
         };
         let arguments: Vec<Bytes> = arguments(&line).map_err(Error::Txn)?;
         match arguments.split_first().map(|(name, arguments)| (name.as_ref(), arguments)) {
             None => {
                 eprintln!("Invalid command: {line} (watch and progress supported)");
-                Ok(Line::Refused)
+                Ok(Line::Invalid)
             }
             Some((b"progress", _)) => Ok(Line::Progress),
             Some((b"watch", arguments)) => {
