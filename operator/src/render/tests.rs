@@ -52,7 +52,7 @@ fn users_and_groups_are_left_to_a_platform_that_gives_each_namespace_its_own() {
 }
 
 #[test]
-fn children_of_a_founded_cluster_of_three() {
+fn children_of_a_bootstrapped_cluster_of_three() {
     let desired = fixture::desired(3);
     let observed = fixture::running(&desired, 3);
     for child in Child::DOCUMENTS {

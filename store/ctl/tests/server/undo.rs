@@ -92,7 +92,7 @@ fn a_plan_is_not_applied_to_a_cluster_that_has_replaced_its_own() {
 }
 
 #[test]
-fn a_key_keeps_its_lease_or_is_restored_as_told_if_that_is_gone() {
+fn a_key_keeps_its_lease_or_is_restored_as_requested_if_that_is_gone() {
     let server = retaining(&[]);
     let [kept, lost] = [(); 2].map(|()| run(&server, &["lease grant 600"]).split(' ').nth(1).unwrap().to_owned());
     run(

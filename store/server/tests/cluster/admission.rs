@@ -198,7 +198,7 @@ async fn an_empty_disk_is_never_admitted_under_the_id_of_another() {
 }
 
 #[tokio::test]
-async fn refusals_name_what_is_wrong() {
+async fn rejections_name_their_cause() {
     let dir = tempfile::tempdir().unwrap();
     let mut a = Member::awaiting(dir.path(), "main-0");
     a.start();

@@ -185,7 +185,7 @@ async fn the_snapshot_of_a_former_leader_does_not_stay_on_the_disk() {
 }
 
 #[tokio::test]
-async fn a_member_that_was_added_by_etcds_call_joins_and_one_that_was_not_is_refused() {
+async fn a_member_that_was_added_by_etcds_call_joins_and_one_that_was_not_is_rejected() {
     let dir = tempfile::tempdir().unwrap();
     let mut first = Member::static_cluster(dir.path(), 1).remove(0);
     first.start();

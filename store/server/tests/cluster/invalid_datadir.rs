@@ -71,7 +71,7 @@ async fn a_log_that_is_corrupt_before_its_end_is_rejected_with_file_and_offset()
 }
 
 #[tokio::test]
-async fn a_log_without_one_of_its_segments_is_refused() {
+async fn a_log_without_one_of_its_segments_is_rejected() {
     let dir = tempfile::tempdir().unwrap();
     let mut member = stopped(dir.path()).await;
     let segments = segments(&member);
@@ -85,7 +85,7 @@ async fn a_log_without_one_of_its_segments_is_refused() {
 }
 
 #[tokio::test]
-async fn the_log_of_another_member_is_refused_by_a_new_one() {
+async fn the_log_of_another_member_is_rejected_by_a_new_one() {
     let dir = tempfile::tempdir().unwrap();
     let first = stopped(dir.path()).await;
     let log = first.member_dir().join("wal");
@@ -96,7 +96,7 @@ async fn the_log_of_another_member_is_refused_by_a_new_one() {
 }
 
 #[tokio::test]
-async fn formats_of_a_later_version_are_refused() {
+async fn formats_of_a_later_version_are_rejected() {
     let dir = tempfile::tempdir().unwrap();
     let mut member = stopped(dir.path()).await;
     let format = member.member_dir().join("FORMAT");

@@ -246,7 +246,7 @@ async fn an_error_that_a_restart_may_fix_exits_the_process_under_an_operator_too
 }
 
 #[tokio::test]
-async fn the_disk_of_a_removed_member_is_not_refused_and_can_be_set_aside() {
+async fn the_disk_of_a_removed_member_is_not_rejected_and_can_be_set_aside() {
     let dir = tempfile::tempdir().unwrap();
     let (a, mut b, id) = bootstrapped_pair(dir.path()).await;
     change(&a, Change::Remove(id)).await.unwrap();

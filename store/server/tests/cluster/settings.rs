@@ -42,7 +42,7 @@ async fn a_removed_member_exits_with_the_reason_at_every_start() {
 }
 
 #[tokio::test]
-async fn two_members_with_one_url_are_refused() {
+async fn two_members_with_one_url_are_rejected() {
     let dir = tempfile::tempdir().unwrap();
     let member = Member::static_cluster(dir.path(), 1).remove(0);
     let list = format!("m1={url},other={url}", url = member.peer_url());

@@ -24,7 +24,7 @@ async fn join(dir: &std::path::Path, name: &str, members: &[&Member], is_learner
 }
 
 #[tokio::test]
-async fn a_joiner_answers_a_leader_that_is_no_member_in_the_configurations_that_it_replays() {
+async fn a_joiner_responds_to_a_leader_that_is_absent_from_the_configurations_that_it_replays() {
     let dir = tempfile::tempdir().unwrap();
     let mut first = Member::static_cluster(dir.path(), 1).remove(0).with_flag(NO_STRICT_CHECK).with_flag(STEADY);
     first.start();

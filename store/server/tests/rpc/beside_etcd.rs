@@ -150,7 +150,7 @@ fn load() -> Vec<Call> {
 }
 
 #[tokio::test]
-async fn puts_and_deletes_answer_as_etcd() {
+async fn puts_and_deletes_respond_like_etcd() {
     let mut calls = vec![
         Call::Put(put("", "v")),
         Call::Put(put("k", "")),
@@ -178,7 +178,7 @@ async fn puts_and_deletes_answer_as_etcd() {
 }
 
 #[tokio::test]
-async fn ranges_answer_as_etcd_with_every_option() {
+async fn ranges_respond_like_etcd_with_every_option() {
     let mut calls = load();
     for (key, end) in [("a", ""), ("a", "c"), ("b", "\0"), ("\0", "\0"), ("c", "a"), ("zz", ""), ("", ""), ("", "z")] {
         for revision in [0, 3, 7, -1, 1_000] {
@@ -217,7 +217,7 @@ async fn ranges_answer_as_etcd_with_every_option() {
 }
 
 #[tokio::test]
-async fn range_streams_answer_as_etcd() {
+async fn range_streams_respond_like_etcd() {
     let mut calls = load();
     for number in 0..40 {
         calls.push(Call::Put(put(&format!("k{number:03}"), &"x".repeat(number))));
@@ -244,7 +244,7 @@ async fn range_streams_answer_as_etcd() {
 }
 
 #[tokio::test]
-async fn transactions_answer_as_etcd() {
+async fn transactions_respond_like_etcd() {
     use CompareResult::{Equal, Greater, Less, NotEqual};
     use CompareTarget::{Create, Lease, Mod, Value, Version};
     let mut calls = load();
@@ -304,7 +304,7 @@ async fn transactions_answer_as_etcd() {
 }
 
 #[tokio::test]
-async fn compactions_and_hashes_answer_as_etcd() {
+async fn compactions_and_hashes_respond_like_etcd() {
     let mut calls = vec![Call::HashKv(0)];
     calls.extend(load());
     let compact = |revision| Call::Compact(pb::CompactionRequest { revision, physical: true });

@@ -86,7 +86,7 @@ async fn a_page_watches_as_with_etcd() {
 }
 
 #[tokio::test]
-async fn a_call_with_one_request_is_answered_and_the_websocket_closed() {
+async fn a_call_with_one_request_gets_its_response_and_the_websocket_is_closed() {
     let server = Server::quorate(&[]);
     let (mut page, _) = open(&server, "/v3/kv/put", &[]).await.unwrap();
     page.send_text(PUT).await;

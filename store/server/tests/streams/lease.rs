@@ -141,7 +141,7 @@ async fn a_lease_that_is_not_renewed_expires_with_its_keys_and_a_renewed_one_sta
 }
 
 #[tokio::test]
-async fn a_burst_of_renewals_on_one_stream_is_answered_in_order() {
+async fn a_burst_of_renewals_on_one_stream_gets_its_responses_in_order() {
     let server = Server::quorate(&[]);
     let mut client = Client::connect(&server.address()).await;
     for id in 1..=10 {

@@ -99,7 +99,7 @@ fn leader(key: &str, rev: i64, lease: i64) -> Option<LeaderKey> {
 }
 
 #[tokio::test]
-async fn locks_are_answered_as_by_etcd() {
+async fn locks_get_the_same_responses_as_from_etcd() {
     compare(async |session| {
         session.lock("l", 0x1a).await;
         session.lock("", 0x1a).await;
@@ -161,7 +161,7 @@ async fn a_lock_request_fails_if_its_lease_is_revoked_while_it_waits() {
 }
 
 #[tokio::test]
-async fn elections_are_answered_as_by_etcd() {
+async fn elections_get_the_same_responses_as_from_etcd() {
     compare(async |session| {
         session.leader("e").await;
         session.campaign("e", 0x1a, "a").await;

@@ -93,7 +93,7 @@ async fn live_events_come_as_from_etcd() {
 }
 
 #[tokio::test]
-async fn ids_are_assigned_and_refused_as_by_etcd() {
+async fn ids_are_assigned_and_rejected_as_by_etcd() {
     compare(&[], async |session| {
         for id in [0, 1, 0, 5, 5, 0, -9, -1, -1, 2, 0] {
             session.note(&format!("ask for {id}"));
@@ -148,7 +148,7 @@ async fn a_start_in_the_past_replays_and_one_in_the_future_waits_as_in_etcd() {
 }
 
 #[tokio::test]
-async fn a_start_in_what_is_compacted_is_answered_as_by_etcd() {
+async fn a_compacted_start_revision_gets_the_same_response_as_from_etcd() {
     compare(&[], async |session| {
         session.history().await;
         session.client.compact(4).await;
@@ -213,7 +213,7 @@ async fn previous_values_are_those_of_etcd() {
 }
 
 #[tokio::test]
-async fn cancels_are_answered_as_by_etcd() {
+async fn cancels_get_the_same_responses_as_from_etcd() {
     compare(&[], async |session| {
         session.create(key("a")).await;
         session.create(key("a")).await;
