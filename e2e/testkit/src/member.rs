@@ -19,7 +19,7 @@ use tonic::transport::{Channel, Endpoint};
 
 use crate::flags::STEADY;
 use crate::http::http;
-use crate::paths::{etcd_path, failpoints_path, quorate_path};
+use crate::paths::{etcd_path, quorate_path};
 use crate::ports::free_port;
 use crate::process::{TIMEOUT, start_member};
 
@@ -168,20 +168,16 @@ impl Member {
     }
 
     pub fn start(&mut self) {
-        self.start_quorate(&quorate_path(), None);
+        self.start_with_failpoints("");
     }
 
-    /// Starts the build that has failpoints. `failpoints` is the value of `FAILPOINTS`, and empty for none.
+    /// `failpoints` is the value of `FAILPOINTS`. Only a development build of the whole workspace has them.
     pub fn start_with_failpoints(&mut self, failpoints: &str) {
-        self.start_quorate(&failpoints_path(), Some(failpoints));
-    }
-
-    fn start_quorate(&mut self, binary: &Path, failpoints: Option<&str>) {
         let admin = [
             format!("--listen-admin-urls=http://127.0.0.1:{}", self.admin),
             format!("--admin-token-file={}", self.dir.join("token").display()),
         ];
-        self.spawn(binary, &admin, failpoints);
+        self.spawn(&quorate_path(), &admin, Some(failpoints).filter(|points| !points.is_empty()));
     }
 
     /// Starts etcd instead of Quorate, with this member's directory, ports and flags, and these flags too.

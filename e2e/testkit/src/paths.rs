@@ -36,11 +36,6 @@ pub fn quorate_path() -> PathBuf {
     found(server_path(), BUILD_FIRST)
 }
 
-/// The server that is built with the feature `failpoints`.
-pub(crate) fn failpoints_path() -> PathBuf {
-    found(server_path().with_file_name("quorate-failpoints"), "scripts/failpoints.sh builds it")
-}
-
 /// The etcd that `make setup` builds.
 pub fn etcd_path() -> PathBuf {
     tool_path("etcd")

@@ -38,7 +38,7 @@ async fn a_conversion_that_dies_at_any_step_is_completed_by_the_next_start() {
         server.start_with_failpoints(point);
         assert!(!server.serves_before_exit().await, "{point} did not trigger: {}", server.log_tail());
         server.until_exit().await;
-        server.start_with_failpoints("");
+        server.start();
         server.until_serving().await;
         let found = server.maintenance().hash_kv(HashKvRequest::default()).await.unwrap().into_inner();
         assert_eq!((found.hash_revision, found.hash), HASH, "after {point}");

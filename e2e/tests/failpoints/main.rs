@@ -2,8 +2,7 @@
 //! log, its segments, the database's batches and flushes, the sweep, every step of a snapshot and of a recovery. Each
 //! is restarted and must still have every acknowledged write.
 //!
-//! The binary `quorate-failpoints` is the server built with its feature `failpoints` (scripts/stages.sh builds it); the
-//! released binary has no failpoints.
+//! A release build has no failpoints, which `scripts/try-programs.sh` checks.
 #![allow(clippy::unwrap_used)] // clippy's allow-unwrap-in-tests does not reach files in tests/
 
 mod conversion;
@@ -12,7 +11,6 @@ mod recovery;
 mod server;
 
 use std::collections::BTreeMap;
-use std::path::Path;
 use std::time::Duration;
 
 use quorate_api::etcdserverpb::kv_client::KvClient;
@@ -147,12 +145,12 @@ async fn a_member_that_dies_at(point: &str, passes: u32, value_bytes: usize) {
         known.load_until_failure(&server, point, round, value_bytes).await;
         server.until_exit().await;
         assert!(server.log_tail().contains(point), "the log names {point}: {}", server.log_tail());
-        server.start_with_failpoints("");
+        server.start();
         server.until_serving().await;
         known.check(&server).await;
         let before = hash(&server).await;
         server.kill();
-        server.start_with_failpoints("");
+        server.start();
         server.until_serving().await;
         assert_eq!(hash(&server).await, before, "a further restart holds the same");
         server.kill();
@@ -268,7 +266,7 @@ async fn a_member_that_dies_in_the_middle_of_a_large_delete_applies_all_of_it_af
     assert!(server.kv().delete_range(all.clone()).await.is_err());
     server.until_exit().await;
     assert!(server.log_tail().contains("apply::between_parts"), "{}", server.log_tail());
-    server.start_with_failpoints("");
+    server.start();
     server.until_serving().await;
     let range = RangeRequest { key: all.key, range_end: all.range_end, count_only: true, ..Default::default() };
     let response = server.kv().range(range.clone()).await.unwrap().into_inner();
@@ -304,7 +302,7 @@ async fn an_acknowledged_but_unflushed_compaction_hides_older_revisions_after_a_
     known.compacted = 15;
     server.kv().compact(CompactionRequest { revision: 15, physical: false }).await.unwrap();
     server.kill();
-    server.start_with_failpoints("");
+    server.start();
     server.until_serving().await;
     known.check(&server).await;
 }
@@ -313,7 +311,7 @@ async fn an_acknowledged_but_unflushed_compaction_hides_older_revisions_after_a_
 async fn a_joiner_catches_up_although(point: &str, joiner_dies: bool) {
     let dir = Workspace::create().unwrap();
     let mut leader = member(&dir, "first", None);
-    leader.start_with_failpoints("");
+    leader.start();
     leader.until_serving().await;
     let mut known = Known::default();
     // More than one segment, so that the log's beginning goes with the flush.
@@ -334,7 +332,7 @@ async fn a_joiner_catches_up_although(point: &str, joiner_dies: bool) {
     let dies = if joiner_dies { &mut joiner } else { &mut leader };
     dies.until_exit().await;
     assert!(dies.log_tail().contains(point), "the log names {point}: {}", dies.log_tail());
-    dies.start_with_failpoints("");
+    dies.start();
     leader.until_serving().await;
     let expected = hash(&leader).await;
     await_revision(&joiner, expected.1).await;
@@ -361,14 +359,4 @@ async fn a_joiner_that_dies_at_any_step_of_an_installation_catches_up() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_joiner_catches_up_although_the_leader_dies_while_it_takes_the_snapshot() {
     a_joiner_catches_up_although("backend::before_checkpoint", false).await;
-}
-
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn the_server_that_is_released_has_no_points_to_fail_at() {
-    let dir = Workspace::create().unwrap();
-    let failpoints = Path::new("wal::before_write=panic;apply::before_write=panic");
-    let mut server = member(&dir, "alone", None).with_environment("FAILPOINTS", failpoints);
-    server.start();
-    server.until_serving().await;
-    server.kv().put(PutRequest { key: "a".into(), value: "b".into(), ..Default::default() }).await.unwrap();
 }

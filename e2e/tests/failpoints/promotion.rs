@@ -35,7 +35,7 @@ async fn a_promotion_that_dies_at_any_step_is_aborted_by_the_next_start() {
             standby.start_with_failpoints("standby::before_disarm=panic");
             standby.until_exit().await;
         }
-        standby.start_with_failpoints("");
+        standby.start();
         // A linearizable read waits until the fence is gone.
         standby.until_serving().await;
         let state = standby.standby().status(StandbyStatusRequest {}).await.unwrap().into_inner().state.unwrap();

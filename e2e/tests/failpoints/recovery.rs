@@ -38,12 +38,12 @@ const POINTS: [&str; 17] = [
 /// response to the request.
 async fn intended(dir: &Workspace) -> (Member, Known, RecoverResponse) {
     let mut survivor = member(dir, "survivor", None);
-    survivor.start_with_failpoints("");
+    survivor.start();
     survivor.until_serving().await;
     let mut lost = member(dir, "lost", Some(&survivor));
     let add = pb::MemberAddRequest { peer_ur_ls: vec![lost.peer_url()], is_learner: false };
     survivor.cluster().member_add(add).await.unwrap();
-    lost.start_with_failpoints("");
+    lost.start();
     lost.until_serving().await;
     let mut known = Known::default();
     for number in 0..40u32 {
@@ -92,7 +92,7 @@ async fn a_survivor_that_dies_at_any_step_of_its_recovery_is_recovered_by_the_ne
         server.until_exit().await;
         let name = point.split('=').next().unwrap();
         assert!(server.log_tail().contains(name), "the log names {point}: {}", server.log_tail());
-        server.start_with_failpoints("");
+        server.start();
         server.until_serving().await;
         known.check(&server).await;
         let held = hash(&server).await;
@@ -105,7 +105,7 @@ async fn a_survivor_that_dies_at_any_step_of_its_recovery_is_recovered_by_the_ne
             (response.cluster_id, response.member_id, vec![response.member_id])
         );
         server.kill();
-        server.start_with_failpoints("");
+        server.start();
         server.until_serving().await;
         assert_eq!(hash(&server).await, held, "a further restart after {point} holds the same");
         server.kill();

@@ -111,8 +111,8 @@ async fn a_leader_that_is_behind_in_applying_renews_no_lease_after_a_promotion()
     let member = standby(dir.path(), 1, &source[1..], &[]).remove(0);
     following(&member).await;
     source[0].terminate();
-    let mut slow = source.remove(0).with_environment("FAILPOINTS", Path::new("apply::before_write=sleep(1500)"));
-    slow.start();
+    let mut slow = source.remove(0);
+    slow.start_with_failpoints("apply::before_write=sleep(1500)");
     let target_id = slow.until(|state| state.leader_id != 0).await.member_id;
     for other in &source {
         // Only the leader accepts this.
