@@ -105,6 +105,10 @@ spec:
                     default: false
                     description: Promotes without the source, which must be permanently stopped. Writes that were not replicated are lost. Defaults to false.
                     type: boolean
+                  ignoreFence:
+                    default: false
+                    description: With `force`, promotes although another standby has fenced the source. That cluster must be permanently stopped. Defaults to false.
+                    type: boolean
                   skipHashCheck:
                     default: false
                     description: Promotes without comparing HashKV with the source. Defaults to false.
