@@ -13,6 +13,8 @@ use super::plan::Plan;
 const ELECTION_TIMEOUT: Duration = Duration::from_secs(8);
 /// The follower logs this role when it starts a pre-vote.
 const PRE_VOTE: &str = "PreCandidate";
+/// A member logs this for each peer that it has dialed.
+const DIALED: &str = "established TCP streaming connection";
 const POLL_INTERVAL: Duration = Duration::from_millis(20);
 
 /// What happened while the follower could not connect to its leader.
@@ -37,10 +39,15 @@ pub fn run(seed: u64) -> Result<Report, Error> {
         let leader = cluster.leader().await?;
         let pair = [leader, (leader + 1) % plan.members];
         let log = cluster.members[pair[1]].log().to_owned();
-        let pre_votes = || std::fs::read_to_string(&log).unwrap_or_default().matches(PRE_VOTE).count();
-        let (before, earlier, began) = (term(&cluster, leader).await?, pre_votes(), Instant::now());
+        let logged = |text: &str| std::fs::read_to_string(&log).unwrap_or_default().matches(text).count();
+        // The follower may serve over the leader's connection alone, but only a URL that has worked shows a crash.
+        let serving_since = Instant::now();
+        while logged(DIALED) < plan.members - 1 && serving_since.elapsed() < BACK_WITHIN {
+            tokio::time::sleep(POLL_INTERVAL).await;
+        }
+        let (before, earlier, began) = (term(&cluster, leader).await?, logged(PRE_VOTE), Instant::now());
         cluster.change_links(true, |from, to, link| link.rejects = pair.contains(&from) && pair.contains(&to));
-        while pre_votes() == earlier && began.elapsed() < ELECTION_TIMEOUT {
+        while logged(PRE_VOTE) == earlier && began.elapsed() < ELECTION_TIMEOUT {
             tokio::time::sleep(POLL_INTERVAL).await;
         }
         let campaigned_early = began.elapsed() < ELECTION_TIMEOUT * 3 / 4;

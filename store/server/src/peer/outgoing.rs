@@ -27,7 +27,7 @@ const RETRY: Duration = Duration::from_millis(RETRY_MS);
 const RETRY_REACHED: Duration = Duration::from_secs(1);
 /// The delays before the attempts that follow the loss of a connection. A process that is being killed closes its connections and its
 /// listener one at a time, so the first attempts may not tell.
-const PROBE_DELAYS_MS: [u64; 6] = [0, 2, 5, 10, 25, 50];
+pub(super) const PROBE_DELAYS_MS: [u64; 6] = [0, 2, 5, 10, 25, 50];
 /// How long queued frames are still sent to a peer that left the configuration. A removed leader stops once the
 /// remaining members confirm that they know of its removal; without this delay they would apply the removal and drop
 /// that confirmation. The driver keeps running equally long after the removal.
@@ -45,7 +45,8 @@ async fn keep_connected(peers: &Peers, id: MemberId, urls: &watch::Receiver<Vec<
     let mut failing = RateLimit::default();
     // The delays of the remaining attempts to find out whether the peer's process is gone. They use the URL that has worked.
     let (mut probes, mut is_probing) = ([].iter(), false);
-    let mut attempt = 0;
+    // The attempt that last succeeded, until its probes are conclusive.
+    let (mut attempt, mut last_good) = (0, None);
     loop {
         let Some(url) = at(&urls.borrow(), attempt) else { return };
         let remote = format!("{id:x}");
@@ -53,7 +54,7 @@ async fn keep_connected(peers: &Peers, id: MemberId, urls: &watch::Receiver<Vec<
         let was_reached = route.path().is_some();
         match connect(peers.local(), id, &url, Channel::Frames).await {
             Ok(connected) => {
-                failing = RateLimit::default();
+                (failing, last_good) = (RateLimit::default(), Some(attempt));
                 peers.local().note_disk_rejection(id, None);
                 peers.local().note_removal(id, false);
                 // etcd's text, which the entrypoint of Bitnami's image waits for.
@@ -78,7 +79,7 @@ async fn keep_connected(peers: &Peers, id: MemberId, urls: &watch::Receiver<Vec<
             Err(error) => {
                 if is_probing && is_refused(&error) && route.path().is_none() && !route.has_left() {
                     peers.local().inbox.push(Input::Event(Event::PeerDown { id }));
-                    probes = [].iter();
+                    (probes, last_good) = ([].iter(), None);
                 }
                 note_verdict(peers, id, &error);
                 if failing.allows(&error.to_string(), Instant::now()) {
@@ -104,11 +105,22 @@ async fn keep_connected(peers: &Peers, id: MemberId, urls: &watch::Receiver<Vec<
                 }
             }
         }
-        let probe = probes.next().copied().map(Duration::from_millis);
-        is_probing = probe.is_some();
-        attempt += usize::from(!is_probing);
-        let retry = if was_reached && route.path().is_some() { RETRY_REACHED } else { RETRY };
-        tokio::time::sleep(probe.unwrap_or(retry)).await;
+        if probes.len() == 0 {
+            // Probes prove nothing while the peer's own connection is open, so they are repeated when that closes too.
+            last_good = last_good.filter(|_| was_reached);
+            let retry = if was_reached && route.path().is_some() { RETRY_REACHED } else { RETRY };
+            tokio::select! {
+                biased;
+                () = route.disconnected(), if last_good.is_some() => {
+                    (attempt, probes) = (last_good.unwrap_or(attempt), PROBE_DELAYS_MS.iter());
+                }
+                () = tokio::time::sleep(retry) => attempt += 1,
+            }
+        }
+        is_probing = probes.len() > 0;
+        if let Some(delay_ms) = probes.next() {
+            tokio::time::sleep(Duration::from_millis(*delay_ms)).await;
+        }
     }
 }
 

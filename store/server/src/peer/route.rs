@@ -73,6 +73,12 @@ impl Route {
         self.connections.borrow().path()
     }
 
+    /// Waits until no connection is open.
+    pub async fn disconnected(&self) {
+        // The sender lives as long as `self`.
+        let _ = self.connections.subscribe().wait_for(|connections| connections.path().is_none()).await;
+    }
+
     pub fn leave(&self) {
         self.connections.send_modify(|connections| connections.left = true);
     }

@@ -9,7 +9,7 @@ use bytes::Bytes;
 use quorate_core::feature;
 use quorate_core::membership::{Change, Member, Path, Removal};
 use quorate_core::node::Payload;
-use tokio::net::{TcpListener, TcpSocket};
+use tokio::net::{TcpListener, TcpSocket, TcpStream};
 
 use super::local::REMOVED_LASTS;
 use super::*;
@@ -85,13 +85,48 @@ fn frame() -> Frame {
 
 /// Waits up to a minute for `count` frames, and returns how many arrived.
 fn arrived(inbox: &Inbox, count: usize) -> usize {
+    count_events(inbox, count, |event| matches!(event, Event::Refused { .. }))
+}
+
+fn count_events(inbox: &Inbox, count: usize, is_wanted: fn(&Event) -> bool) -> usize {
     let deadline = Instant::now() + Duration::from_secs(60);
     let mut seen = 0;
     while seen < count && Instant::now() < deadline {
         let items = inbox.drain(deadline, 0).items;
-        seen += items.iter().filter(|item| matches!(item, Input::Event(Event::Refused { .. }))).count();
+        seen += items.iter().filter(|item| matches!(item, Input::Event(event) if is_wanted(event))).count();
     }
     seen
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_peer_is_reported_down_although_its_own_connection_closes_long_after_the_dialled_one() {
+    let ((listener, url), (proxy, proxy_url), (behind_proxy, _)) = (listen(), listen(), listen());
+    let (membership, target) = (membership(&[url, proxy_url]), behind_proxy.local_addr().unwrap());
+    let (here, there) = (peers(1, &membership, Inbox::default()), peers(2, &membership, Inbox::default()));
+    accept(listener, here.clone());
+    accept(behind_proxy, there.clone());
+    here.update(&membership);
+    there.update(&membership);
+    until("the peer dials", || path(&here, 2) == Some(Path::Accepted)).await;
+    let relay = async {
+        loop {
+            let (mut from, mut to) = (proxy.accept().await.unwrap().0, TcpStream::connect(target).await.unwrap());
+            let _ = tokio::io::copy_bidirectional(&mut from, &mut to).await;
+        }
+    };
+    tokio::select! {
+        () = relay => {}
+        () = until("it is dialled", || path(&here, 2) == Some(Path::Dialled)) => {}
+    }
+    // The proxy has closed the connection, and closes those of all probes.
+    for _ in outgoing::PROBE_DELAYS_MS {
+        proxy.accept().await.unwrap();
+    }
+    drop(proxy);
+    there.local().inbox.close();
+    there.leave_all();
+    let is_down = |event: &Event| matches!(event, Event::PeerDown { id: 2 });
+    assert_eq!(tokio::task::block_in_place(|| count_events(&here.local().inbox, 1, is_down)), 1);
 }
 
 /// A removed leader waits for the remaining members to confirm its removal, so what they sent before applying it must
