@@ -1,10 +1,11 @@
 //! The rules of standby clusters that both the state machine and the server need (`docs/design/standby.md`).
 //!
 //! A standby changes only through [`StandbyStep`]s, which its leader derives from the source. `seed` and `batch` turn the source's
-//! history into steps, `promotion` takes over from the source, and `apply::standby` applies the steps.
+//! history into steps, `replication` drives them, `promotion` takes over from the source, and `apply::standby` applies the steps.
 
 mod batch;
 pub mod promotion;
+pub mod replication;
 mod seed;
 
 pub use batch::{Batcher, Gap};

@@ -133,8 +133,15 @@ impl Source {
         call!(self, CALL_TIMEOUT, LeaseClient.lease_time_to_live(pb::LeaseTimeToLiveRequest { id, keys: false })).await
     }
 
+    /// The ids of the source's leases, read linearizably.
     pub async fn leases(&self) -> Result<Vec<i64>, Error> {
-        let response = call!(self, CALL_TIMEOUT, LeaseClient.lease_leases(pb::LeaseLeasesRequest {})).await?;
+        let list = |session: Arc<Session>| async move {
+            // A member lists the leases that it has applied. Listing the alarms goes through Raft, and unlike a read works on a fenced source.
+            MaintenanceClient::new(session.channel.clone()).alarm(session.request(pb::AlarmRequest::default())).await?;
+            let mut client = LeaseClient::new(session.channel.clone()).max_decoding_message_size(usize::MAX);
+            client.lease_leases(session.request(pb::LeaseLeasesRequest {})).await
+        };
+        let response = self.call(CALL_TIMEOUT, list).await?;
         Ok(response.leases.into_iter().map(|lease| lease.id).collect())
     }
 

@@ -1,11 +1,8 @@
-//! Copies what a watch does not report: the source's compactions, leases and users.
+//! Copies the source's compactions and users, which a watch does not report.
 
-use std::collections::HashSet;
 use std::time::Duration;
 
-use futures::future::try_join_all;
 use quorate_api::Error as ApiError;
-use quorate_api::admin::{SourceLease, SourceLeases};
 use quorate_api::etcdserverpb as pb;
 use quorate_core::mvcc;
 use quorate_core::standby::{self, SeedError, Step};
@@ -15,10 +12,6 @@ use super::error::Error;
 use super::leader::{Leader, blocking};
 use super::snapshot::Snapshot;
 
-/// About 200 kB.
-pub const LEASES_PER_STEP: usize = 10_000;
-/// Concurrent TimeToLive calls, below etcd's default limit of streams in older versions.
-const LEASES_AT_ONCE: usize = 128;
 /// etcd reports a compaction to a watcher within 100 ms.
 const WATCH_TIMEOUT: Duration = Duration::from_secs(3);
 
@@ -55,36 +48,6 @@ impl Leader<'_> {
             Some(step) => self.step(step).await,
             None => Ok(()),
         }
-    }
-
-    /// Makes the next `copy_leases` read all TTLs again, unless there are more than `leases_max`. An id may have been revoked and granted
-    /// again with another TTL.
-    pub(super) async fn forget_ttls(&self, leases_max: usize) {
-        let mut copied = self.copied_leases.lock().await;
-        if copied.len() <= leases_max {
-            copied.clear();
-        }
-    }
-
-    /// Makes the leases and their TTLs equal to the source's.
-    pub(super) async fn copy_leases(&self) -> Result<(), Error> {
-        let mut copied = self.copied_leases.lock().await;
-        let local = self.store.lessor().list();
-        let listed: HashSet<i64> = self.source.leases().await?.into_iter().collect();
-        copied.retain(|id| listed.contains(id));
-        let revoked: Vec<i64> = local.into_iter().filter(|id| !listed.contains(id)).collect();
-        for revoked in revoked.chunks(LEASES_PER_STEP) {
-            self.step(Step::Leases(SourceLeases { granted: Vec::new(), revoked: revoked.to_vec() })).await?;
-        }
-        let new: Vec<i64> = listed.difference(&copied).copied().collect();
-        for ids in new.chunks(LEASES_AT_ONCE) {
-            let mut found = try_join_all(ids.iter().map(|id| self.source.time_to_live(*id))).await?;
-            found.retain(|lease| lease.granted_ttl > 0);
-            let granted = found.iter().map(|lease| SourceLease { id: lease.id, ttl: lease.granted_ttl });
-            self.step(Step::Leases(SourceLeases { granted: granted.collect(), revoked: Vec::new() })).await?;
-            copied.extend(found.iter().map(|lease| lease.id));
-        }
-        Ok(())
     }
 
     /// Whether the users and roles equal the source's; `None` if the source does not report their revision.

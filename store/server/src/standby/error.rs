@@ -4,7 +4,8 @@ use std::io;
 
 use quorate_api::Error as ApiError;
 use quorate_core::mvcc;
-use quorate_core::standby::{SeedError, promotion};
+use quorate_core::standby::replication::ReplicationError;
+use quorate_core::standby::{Gap, SeedError, promotion};
 
 use super::SourceError;
 use crate::etcd::snapshot::{import, source};
@@ -69,6 +70,22 @@ pub enum Error {
         "--standby-source names a standby of this cluster: if this cluster has lost its data, promote that standby with --force. Otherwise remove the flag until this cluster has data"
     )]
     Cycle,
+}
+
+impl ReplicationError for Error {
+    fn is_compacted(&self) -> bool {
+        matches!(self, Error::Compacted)
+    }
+
+    fn is_unreachable(&self) -> bool {
+        matches!(self, Error::Source(SourceError::Unreachable(_)))
+    }
+}
+
+impl From<Gap> for Error {
+    fn from(_: Gap) -> Error {
+        Error::Compacted
+    }
 }
 
 impl From<quorate_bolt::Error> for Error {

@@ -101,10 +101,11 @@ impl Prober {
     }
 
     async fn revision(&mut self, source: &Source) -> Result<i64, SourceError> {
+        let probed = source.probe_fences().await;
         if self.listed.is_none_or(|at| at.elapsed() >= LIST_INTERVAL) && source.list_members().await.is_ok() {
             self.listed = Some(Instant::now());
         }
-        source.probe_fences().await
+        probed
     }
 }
 

@@ -1,10 +1,10 @@
 //! What the tasks of a standby's leader share for one term.
 
-use std::collections::HashSet;
 use std::path::Path;
 use std::time::{Duration, Instant};
 
 use quorate_core::log::Term;
+use quorate_core::standby::replication::LeaseCopier;
 use quorate_core::standby::{Phase, Step};
 use tokio::sync::Mutex;
 
@@ -21,8 +21,7 @@ pub struct Leader<'a> {
     pub term: Term,
     /// The directory for downloaded snapshots, which every start empties.
     pub downloads: &'a Path,
-    /// The leases whose TTLs were copied from the source in this term. Locked while leases are copied.
-    pub copied_leases: Mutex<HashSet<i64>>,
+    pub lease_copier: Mutex<LeaseCopier>,
     /// Locked while users are copied, so that an older snapshot cannot replace a newer one.
     pub copying_users: Mutex<()>,
 }

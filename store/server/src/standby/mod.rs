@@ -29,6 +29,7 @@ use std::time::{Duration, Instant};
 use quorate_api::admin::{Attempt, Demotion};
 use quorate_core::feature;
 use quorate_core::standby::promotion::{promote_when_requested, sweep_fences};
+use quorate_core::standby::replication::{Replicator, replicate};
 use quorate_core::standby::{self, Phase, StandbyStep, Step};
 
 use crate::state::call::Call;
@@ -109,13 +110,13 @@ async fn lead_each_term(store: &Store, source: &Source, downloads: &Path) {
             source,
             term,
             downloads,
-            copied_leases: Default::default(),
+            lease_copier: Default::default(),
             copying_users: Default::default(),
         };
         tokio::select! {
             () = store.wait_status(|status| !status.is_leader() || status.term != term) => {}
             _ = store.standby().until(|role| role.is_ordinary()) => {}
-            () = leader.lead() => {}
+            () = Box::pin(leader.lead()) => {}
         }
         if let Some(promotion) =
             store.standby().role().state.promotion.as_ref().filter(|_| store.standby().is_ordinary())
@@ -148,12 +149,13 @@ impl Leader<'_> {
             }
         };
         tokio::join!(
-            self.replicate(),
+            replicate(self),
             self.repeat("check the source's revisions", PROBE_INTERVAL, probe),
-            self.repeat("copy the source's leases", COPY_INTERVAL, || self.copy_leases()),
+            self.repeat("copy the source's leases", COPY_INTERVAL, || async {
+                self.lease_copier.lock().await.copy_new(self).await
+            }),
             self.repeat("read the TTLs again", TTL_INTERVAL, || async {
-                self.forget_ttls(usize::MAX).await;
-                Ok(())
+                self.lease_copier.lock().await.copy_all(self).await
             }),
             self.repeat("copy the source's users", COPY_INTERVAL, || self.copy_users(false)),
             self.repeat("compare HashKV with the source", COPY_INTERVAL, || self.verify_and_record()),

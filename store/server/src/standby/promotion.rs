@@ -19,8 +19,6 @@ use crate::sys::clock::millis;
 const CATCH_UP_TIMEOUT: Duration = Duration::from_secs(30);
 /// If a comparison of the hashes took longer, the last one follows the promotion instead of prolonging the pause.
 const HASH_IN_PAUSE_MAX: Duration = Duration::from_millis(500);
-/// If there are more leases, only the TTLs of new ones are read during the pause.
-const LEASES_IN_PAUSE_MAX: usize = 512;
 
 /// The result of the checks before the pause.
 pub struct Prepared {
@@ -71,18 +69,13 @@ impl promotion::Leader for Leader<'_> {
         if !request.skip_hash_check {
             self.compare_source_members(verified_revision).await?;
         }
-        self.forget_ttls(usize::MAX).await;
-        self.copy_leases().await?;
+        self.lease_copier.lock().await.copy_all(self).await?;
         self.catch_up().await?;
         Ok(Prepared { warnings, verified_revision, hashes_again, paused: Instant::now() })
     }
 
     async fn reconcile(&self, prepared: &Prepared) -> Result<(), Error> {
-        // A Quorate leader that is behind in applying entries renews leases until it applies the fence. It responds to a lease query only
-        // after that, and a later leader applies the fence before its first renewal.
-        self.source.time_to_live(0).await?;
-        self.forget_ttls(LEASES_IN_PAUSE_MAX).await;
-        self.copy_leases().await?;
+        self.lease_copier.lock().await.copy_fenced(self).await?;
         if prepared.hashes_again {
             self.verify().await?;
         }

@@ -2,11 +2,11 @@
 //! revisions that the standby lacks.
 
 use quorate_api::admin::SourceLeases;
+use quorate_core::standby::replication::LEASES_PER_STEP;
 use quorate_core::standby::{Batcher, Phase, Seeder, Step};
 use tokio::sync::mpsc;
 
 use super::continuity;
-use super::copy::LEASES_PER_STEP;
 use super::error::Error;
 use super::leader::{Leader, blocking};
 use super::snapshot::Snapshot;
@@ -17,7 +17,7 @@ use crate::state::store::ReadView;
 const READ_AHEAD: usize = 2;
 
 impl Leader<'_> {
-    pub(super) async fn seed(&self) -> Result<(), Error> {
+    pub(super) async fn seed_from_snapshot(&self) -> Result<(), Error> {
         let cluster_id = self.source.session().await?.cluster_id;
         tracing::info!(source_cluster_id = format!("{cluster_id:x}"), "downloading a snapshot of the source");
         // The standby stays promotable until the download is complete.

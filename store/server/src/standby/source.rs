@@ -145,8 +145,9 @@ impl Source {
     ) -> Result<T, Error> {
         let mut retries = self.settings.endpoints.len();
         loop {
-            let session = self.session().await?;
-            let error = match tokio::time::timeout(timeout, call(session.clone())).await {
+            // Both futures are large. Unboxed, every caller up to the leader's task would hold them, and copy them on its stack.
+            let session = Box::pin(self.session()).await?;
+            let error = match tokio::time::timeout(timeout, Box::pin(call(session.clone()))).await {
                 Ok(Ok(response)) => return Ok(response.into_inner()),
                 Ok(Err(status)) => Error::of(&status),
                 Err(_) => Error::Lost(format!("timeout after {} s", timeout.as_secs())),

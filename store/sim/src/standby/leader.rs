@@ -1,6 +1,7 @@
-//! The tasks of a standby's leader, like the server's `standby`. They are futures that wait for simulated time and events.
+//! The I/O of a standby's leader, for the core's replication and promotion. Its futures wait for simulated time and events.
 
-use std::cell::{Cell, RefCell};
+use std::cell::RefCell;
+use std::collections::VecDeque;
 use std::future::poll_fn;
 use std::pin::{Pin, pin};
 use std::rc::Rc;
@@ -9,19 +10,21 @@ use std::task::Poll;
 use std::time::Duration;
 
 use bytes::Bytes;
+use futures::lock::Mutex;
 use prost::Message;
-use quorate_api::admin::{PromoteRequest, Promotion, SourceLease, SourceLeases};
+use quorate_api::admin::{PromoteRequest, Promotion, SourceLease};
 use quorate_api::etcdserverpb as pb;
 use quorate_api::mvccpb::event::EventType;
 use quorate_api::mvccpb::{Event, KeyValue};
-use quorate_core::apply::read_row_key;
+use quorate_core::apply::{Machine, read_row_key};
 use quorate_core::command::Request;
 use quorate_core::integrity::corrupt;
 use quorate_core::log::{MemberId, Term};
 use quorate_core::memory::Memory;
 use quorate_core::mvcc::{self, Wanted};
 use quorate_core::standby::promotion::{self, Leader as _, Stage};
-use quorate_core::standby::{self, Batcher, Phase, SeedError, Seeder, StandbyState, Step};
+use quorate_core::standby::replication::{self, LeaseCopier, ReplicationError, Replicator};
+use quorate_core::standby::{self, Batcher, Gap, Phase, SeedError, Seeder, StandbyState, Step};
 
 use super::sites::{self, Sites};
 use crate::clients::Asked;
@@ -56,11 +59,34 @@ pub(super) enum Error {
     Seed(#[from] SeedError),
 }
 
+impl From<Gap> for Error {
+    fn from(_: Gap) -> Error {
+        Error::Compacted
+    }
+}
+
+impl ReplicationError for Error {
+    fn is_compacted(&self) -> bool {
+        matches!(self, Error::Compacted)
+    }
+
+    /// The backoff after other errors may be longer than a whole run.
+    fn is_unreachable(&self) -> bool {
+        true
+    }
+}
+
+/// A watch of all keys of the source.
+pub(super) struct Watch {
+    /// The last revision that the source has sent.
+    revision: i64,
+    in_flight: VecDeque<pb::WatchResponse>,
+}
+
 pub(super) struct Leader<'s> {
     sites: &'s RefCell<Sites>,
     identity: Identity,
-    /// Counts the copies of the leases. Only the newest is replicated, which the server ensures with a lock.
-    lease_copies: Cell<u64>,
+    lease_copier: Mutex<LeaseCopier>,
 }
 
 /// The rows of a member as etcd's database has them.
@@ -88,7 +114,7 @@ fn read() -> Asked {
 
 impl<'s> Leader<'s> {
     pub fn tasks(sites: &'s RefCell<Sites>, identity: Identity) -> Vec<Task<'s>> {
-        let leader = Rc::new(Leader { sites, identity, lease_copies: Cell::new(0) });
+        let leader = Rc::new(Leader { sites, identity, lease_copier: Mutex::default() });
         let [first, second, third, fourth] = [(); 4].map(|()| leader.clone());
         vec![
             Box::pin(async move { first.replicate().await }),
@@ -117,6 +143,12 @@ impl<'s> Leader<'s> {
         self.wait(|| read(self.sites.borrow().standby.hosts.process(self.identity.member)?)).await
     }
 
+    /// Like `local`, but returns the default if the process has just crashed.
+    fn applied<T: Default>(&self, read: impl FnOnce(&Machine) -> T) -> T {
+        let sites = self.sites.borrow();
+        sites.standby.hosts.process(self.identity.member).map(|process| read(&process.machine)).unwrap_or_default()
+    }
+
     async fn call_local(&self, asked: Asked) -> Result<Response, Error> {
         let operation = self.sites.borrow_mut().standby.submit(Some(self.identity.member), asked).ok_or(Error::Call)?;
         let response = self.wait(|| self.sites.borrow_mut().standby.clients.response(operation)).await;
@@ -129,21 +161,76 @@ impl<'s> Leader<'s> {
         response.flatten().filter(|response| response.error.is_none()).ok_or(Error::Call)
     }
 
+    async fn replicate(&self) {
+        while !standby::is_standby(&self.state()) {
+            // A failure is retried.
+            let _ = self.step(Step::Seed(SOURCE_CLUSTER_ID)).await;
+            self.sleep(RETRY_INTERVAL).await;
+        }
+        replication::replicate(self).await;
+    }
+
+    async fn copy_periodically(&self) {
+        loop {
+            self.sleep(COPY_INTERVAL).await;
+            self.until(|state, _| state.phase() == Phase::Following).await;
+            // A failure is retried.
+            let _ = (self.copy_compaction().await, self.lease_copier.lock().await.copy_new(self).await);
+        }
+    }
+
+    async fn copy_compaction(&self) -> Result<(), Error> {
+        let compacted = self.sites.borrow_mut().reach_source().ok_or(Error::Call)?.machine.compact_revision();
+        let local = self.local(|process| Some(process.machine.state())).await;
+        match standby::compaction_step(local, compacted) {
+            Some(step) => self.step(step).await,
+            None => Ok(()),
+        }
+    }
+
+    /// Has a random member of the source send its new events, in fragments that may end within a revision.
+    fn send_events(&self, watch: &mut Watch) -> Result<(), Error> {
+        let mut sites = self.sites.borrow_mut();
+        let fragment_events = sites.chance.pick(&[1, 3, usize::MAX]);
+        let process = sites.reach_source().ok_or(Error::Call)?;
+        let mvcc::State { revision, compact_revision } = process.machine.state();
+        if compact_revision > watch.revision {
+            watch.in_flight.push_back(pb::WatchResponse { compact_revision, ..Default::default() });
+        } else if revision > watch.revision {
+            let events: Vec<Event> = rows(process).into_iter().filter_map(|row| event(row, watch.revision)).collect();
+            let mut fragments = events.chunks(fragment_events);
+            while let Some(events) = fragments.next() {
+                let (events, fragment) = (events.to_vec(), fragments.len() > 0);
+                watch.in_flight.push_back(pb::WatchResponse { events, fragment, ..Default::default() });
+            }
+            watch.revision = revision;
+        }
+        Ok(())
+    }
+}
+
+impl Replicator for Leader<'_> {
+    type Watch = Watch;
+
+    fn revision(&self) -> i64 {
+        self.applied(Machine::revision)
+    }
+
+    fn leases(&self) -> Vec<i64> {
+        self.applied(|machine| machine.leases().keys().copied().collect())
+    }
+
+    async fn linearizable(&self) -> Result<(), Error> {
+        self.call_local(read()).await.map(drop)
+    }
+
+    /// No simulated member or administrator reads the problem.
+    async fn report(&self, _: String) {}
+
     /// A batcher with chunks so small that revisions are often staged.
     fn batcher(&self, after: i64) -> Batcher {
         let chance = &mut self.sites.borrow_mut().chance;
         Batcher::new(after, chance.next()).with_chunk_bytes(chance.pick(&[1, 300, 1 << 20]))
-    }
-
-    async fn replicate(&self) {
-        loop {
-            let is_seeded = !matches!(self.state().phase(), Phase::Primary | Phase::Seeding);
-            if !is_seeded || matches!(self.follow().await, Err(Error::Compacted)) {
-                // A failure is retried.
-                let _ = self.seed().await;
-            }
-            self.sleep(RETRY_INTERVAL).await;
-        }
     }
 
     async fn seed(&self) -> Result<(), Error> {
@@ -177,63 +264,34 @@ impl<'s> Leader<'s> {
         Ok(())
     }
 
-    /// Replicates the events of one watch until it fails.
-    async fn follow(&self) -> Result<(), Error> {
-        self.call_local(read()).await?;
-        let mut batcher = self.batcher(self.local(|process| Some(process.machine.revision())).await);
-        loop {
-            let after = batcher.revision();
-            let events = |process: &Process| match process.machine.revision() > after {
-                _ if process.machine.compact_revision() > after => Err(Error::Compacted),
-                true => Ok(rows(process).into_iter().filter_map(|row| event(row, after)).collect()),
-                false => Ok(Vec::new()),
-            };
-            let events = self.sites.borrow_mut().reach_source().map_or(Err(Error::Call), events)?;
-            for event in events {
-                if let Some(chunk) = batcher.push_event(event).map_err(|_| Error::Compacted)? {
-                    if chunk.more {
-                        self.sites.borrow_mut().count("standby: chunks staged");
-                    }
-                    self.step(Step::Replay(chunk)).await?;
-                }
-            }
-            if let Some(chunk) = batcher.finish() {
-                self.step(Step::Replay(chunk)).await?;
-            }
+    async fn watch(&self, start_revision: i64) -> Result<Watch, Error> {
+        Ok(Watch { revision: start_revision - 1, in_flight: VecDeque::new() })
+    }
+
+    fn try_receive(&self, watch: &mut Watch) -> Result<Option<pb::WatchResponse>, Error> {
+        Ok(if self.fails(30) { None } else { watch.in_flight.pop_front() })
+    }
+
+    async fn receive(&self, watch: &mut Watch) -> Result<Option<pb::WatchResponse>, Error> {
+        while watch.in_flight.is_empty() {
             self.sleep(RETRY_INTERVAL).await;
+            self.send_events(watch)?;
         }
+        Ok(watch.in_flight.pop_front().filter(|_| !self.fails(1)))
     }
 
-    async fn copy_periodically(&self) {
-        loop {
-            self.sleep(COPY_INTERVAL).await;
-            self.until(|state, _| state.phase() == Phase::Following).await;
-            // A failure is retried.
-            let _ = (self.copy_compaction().await, self.copy_leases().await);
-        }
-    }
-
-    async fn copy_compaction(&self) -> Result<(), Error> {
-        let compacted = self.sites.borrow_mut().reach_source().ok_or(Error::Call)?.machine.compact_revision();
-        let local = self.local(|process| Some(process.machine.state())).await;
-        match standby::compaction_step(local, compacted) {
-            Some(step) => self.step(step).await,
-            None => Ok(()),
-        }
-    }
-
-    async fn copy_leases(&self) -> Result<(), Error> {
-        let copy = self.lease_copies.get() + 1;
-        self.lease_copies.set(copy);
-        let local = self.local(|process| Some(process.machine.leases().clone())).await;
+    async fn source_leases(&self) -> Result<Vec<i64>, Error> {
         self.call_source(read()).await?;
-        let listed = self.sites.borrow().source.env.world.model.leases.clone();
-        let granted = listed.iter().map(|(id, lease)| SourceLease { id: *id, ttl: lease.ttl_seconds }).collect();
-        let revoked = local.keys().copied().filter(|id| !listed.contains_key(id)).collect();
-        match self.lease_copies.get() == copy {
-            true => self.step(Step::Leases(SourceLeases { granted, revoked })).await,
-            false => Err(Error::Call),
-        }
+        Ok(self.sites.borrow().source.env.world.model.leases.keys().copied().collect())
+    }
+
+    async fn source_ttls(&self, ids: &[i64]) -> Result<Vec<SourceLease>, Error> {
+        self.call_source(read()).await?;
+        let leases = &self.sites.borrow().source.env.world.model.leases;
+        Ok(ids
+            .iter()
+            .map(|id| SourceLease { id: *id, ttl: leases.get(id).map_or(0, |lease| lease.ttl_seconds) })
+            .collect())
     }
 }
 
@@ -242,9 +300,7 @@ impl promotion::Leader for Leader<'_> {
     type Prepared = ();
 
     fn state(&self) -> Arc<StandbyState> {
-        let sites = self.sites.borrow();
-        let process = sites.standby.hosts.process(self.identity.member);
-        process.map(|process| process.machine.standby().clone()).unwrap_or_default()
+        self.applied(|machine| machine.standby().clone())
     }
 
     async fn until(&self, wanted: impl Fn(&StandbyState, i64) -> bool) -> Arc<StandbyState> {
@@ -255,10 +311,17 @@ impl promotion::Leader for Leader<'_> {
     }
 
     async fn step(&self, step: Step) -> Result<(), Error> {
-        // The caller may give up on a step that is committed anyway. That matters most for a promotion.
-        let percent = if matches!(step, Step::Promote(_) | Step::Fence(_)) { 25 } else { 2 };
+        if matches!(&step, Step::Replay(chunk) if chunk.more) {
+            self.sites.borrow_mut().count("standby: chunks staged");
+        }
+        // A step may time out, and be committed anyway. That matters most for a promotion, which usually succeeds only after the faults.
+        let times_out = match step {
+            Step::Promote(_) => self.sites.borrow_mut().chance.percent(25),
+            Step::Fence(_) => self.fails(25),
+            _ => self.fails(2),
+        };
         let asked = sites::step(self.identity.term, step);
-        if self.fails(percent) {
+        if times_out {
             self.sites.borrow_mut().standby.submit(Some(self.identity.member), asked);
             return Err(Error::Call);
         }
@@ -275,6 +338,7 @@ impl promotion::Leader for Leader<'_> {
     }
 
     async fn prepare(&self, _: PromoteRequest) -> Result<(), Error> {
+        self.lease_copier.lock().await.copy_all(self).await?;
         let wanted = self.call_source(read()).await?.revision;
         self.timeout(CALL_TIMEOUT, self.until(|_, revision| revision >= wanted)).await.map(drop).ok_or(Error::Call)
     }
@@ -284,7 +348,7 @@ impl promotion::Leader for Leader<'_> {
         if self.fails(60) {
             return Err(Error::Call);
         }
-        if self.has(Bug::SkipLastLeases) { Ok(()) } else { self.copy_leases().await }
+        if self.has(Bug::SkipLastLeases) { Ok(()) } else { self.lease_copier.lock().await.copy_fenced(self).await }
     }
 
     fn record(&self, (): (), _: i64) -> Promotion {

@@ -1,6 +1,6 @@
 //! Simulates a standby and its source: two whole clusters with their own faults, and an unreliable link between them.
 //!
-//! The source is an ordinary simulated cluster with clients and a model. The standby's leaders run the production seeding, batching and
+//! The source is an ordinary simulated cluster with clients and a model. The standby's leaders run the production seeding, replication and
 //! promotion protocol, and `checks` compares the standby with the source's model.
 
 mod checks;

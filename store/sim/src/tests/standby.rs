@@ -32,22 +32,21 @@ fn a_seed_with_a_standby_replays_bit_by_bit() {
     assert_eq!(run(7, &options()), run(7, &options()));
 }
 
-/// Runs seeds from `first` on until one fails. A rare bug starts at a seed that is known to find it.
-fn is_found(bug: Bug, first: u64, sign: &str) {
-    first_found(&Options { bug: Some(bug), ..options() }, first..=first + 299, &[], &[sign]);
+fn is_found(bug: Bug, sign: &str) {
+    first_found(&Options { bug: Some(bug), ..options() }, 1..=300, &[], &[sign]);
 }
 
 #[test]
 fn disarming_a_fence_before_the_abort_is_committed_is_found() {
-    is_found(Bug::DisarmBeforeAbort, 80, "the source is not fenced");
+    is_found(Bug::DisarmBeforeAbort, "the source is not fenced");
 }
 
 #[test]
 fn promoting_without_the_last_leases_is_found() {
-    is_found(Bug::SkipLastLeases, 1, "is promoted with the leases");
+    is_found(Bug::SkipLastLeases, "is promoted with the leases");
 }
 
 #[test]
 fn keeping_keys_that_were_deleted_in_compacted_revisions_is_found() {
-    is_found(Bug::KeepDeletedKeys, 1, "but the source has");
+    is_found(Bug::KeepDeletedKeys, "but the source has");
 }
