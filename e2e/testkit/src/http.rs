@@ -1,7 +1,7 @@
 //! A blocking HTTP/1.0 client, so that a test sends exactly the bytes that it names, and can read a response while it arrives.
 
-use std::io::{BufRead, BufReader, Read, Write};
-use std::net::TcpStream;
+use std::io::{self, BufRead, BufReader, Write};
+use std::net::{TcpStream, ToSocketAddrs};
 
 use crate::TIMEOUT;
 
@@ -14,18 +14,37 @@ pub struct HttpResponse {
 
 /// Sends a request to a loopback port. `request` is a method and a path. The body is a form, unless `headers` has another content type.
 pub fn http(port: u16, request: &str, headers: &[&str], body: &str) -> HttpResponse {
-    let mut stream = TcpStream::connect(("127.0.0.1", port)).expect("the server listens");
-    stream.set_read_timeout(Some(TIMEOUT)).expect("the timeout is not zero");
+    try_http(("127.0.0.1", port), request, headers, body).unwrap_or_else(|error| panic!("{request}: {error}"))
+}
+
+/// Like [`http`], for any address. `headers` may also replace the host.
+///
+/// # Errors
+/// The server does not listen, or sends no status.
+pub fn try_http(address: impl ToSocketAddrs, request: &str, headers: &[&str], body: &str) -> io::Result<HttpResponse> {
+    let mut stream = TcpStream::connect(address)?;
+    stream.set_read_timeout(Some(TIMEOUT))?;
     let mut lines: String = headers.iter().map(|header| format!("{header}\r\n")).collect();
-    if !lines.contains("Content-Type") {
-        lines.push_str("Content-Type: application/x-www-form-urlencoded\r\n");
+    for (name, default) in [("Host:", "test"), ("Content-Type:", "application/x-www-form-urlencoded")] {
+        if !headers.iter().any(|header| header.starts_with(name)) {
+            lines += &format!("{name} {default}\r\n");
+        }
     }
-    let text = format!("{request} HTTP/1.0\r\nHost: test\r\n{lines}Content-Length: {}\r\n\r\n{body}", body.len());
-    stream.write_all(text.as_bytes()).expect("the server reads the request");
+    stream
+        .write_all(format!("{request} HTTP/1.0\r\n{lines}Content-Length: {}\r\n\r\n{body}", body.len()).as_bytes())?;
     let (mut body, mut head) = (BufReader::new(stream), String::new());
-    while body.read_line(&mut head).expect("the server responds") > 2 {}
+    while body.read_line(&mut head)? > 2 {}
     let status = head.split(' ').nth(1).and_then(|status| status.parse().ok());
-    HttpResponse { status: status.unwrap_or_else(|| panic!("{request}: no status in {head:?}")), head, body }
+    Ok(HttpResponse { status: status.ok_or_else(|| io::Error::other(format!("no status in {head:?}")))?, head, body })
+}
+
+/// The status and the body of a page.
+///
+/// # Errors
+/// The server does not listen, or the connection broke.
+pub fn http_get(address: impl ToSocketAddrs, path: &str) -> io::Result<(u16, String)> {
+    let response = try_http(address, &format!("GET {path}"), &[], "")?;
+    Ok((response.status, io::read_to_string(response.body)?))
 }
 
 impl HttpResponse {
@@ -45,9 +64,7 @@ impl HttpResponse {
     }
 
     /// The rest of the body.
-    pub fn text(mut self) -> String {
-        let mut text = String::new();
-        self.body.read_to_string(&mut text).expect("the server sends text");
-        text
+    pub fn text(self) -> String {
+        io::read_to_string(self.body).expect("the server sends text")
     }
 }

@@ -1,8 +1,6 @@
 //! Tests of `backup follow` under a supervisor: it reports its lag, exits when the destination rejects the credentials,
 //! and catches up on missed changes.
 
-use std::io::{Read, Write};
-use std::net::TcpStream;
 use std::path::Path;
 use std::process::{Command, Output};
 use std::time::Instant;
@@ -15,21 +13,17 @@ use super::destination::{TIMEOUT, TestDestination, revision};
 use super::s3::S3;
 use super::side::{Running, Side, quoratectl};
 
-/// The status line and the JSON body of a response; `None` while the endpoint is not listening.
-fn fetch(address: &str, path: &str) -> Option<(String, Value)> {
-    let mut stream = TcpStream::connect(address).ok()?;
-    write!(stream, "GET {path} HTTP/1.0\r\n\r\n").ok()?;
-    let mut response = String::new();
-    stream.read_to_string(&mut response).ok()?;
-    let (head, body) = response.split_once("\r\n\r\n")?;
-    Some((head.lines().next()?.to_owned(), serde_json::from_str(body).ok()?))
+/// The status and the JSON body of a response; `None` while the endpoint is not listening.
+fn fetch(address: &str, path: &str) -> Option<(u16, Value)> {
+    let (status, body) = quorate_testkit::http_get(address, path).ok()?;
+    Some((status, serde_json::from_str(&body).ok()?))
 }
 
-fn await_response(address: &str, path: &str, holds: impl Fn(&str, &Value) -> bool) {
+fn await_response(address: &str, path: &str, holds: impl Fn(u16, &Value) -> bool) {
     let deadline = Instant::now() + TIMEOUT;
     loop {
         let response = fetch(address, path);
-        if response.as_ref().is_some_and(|(status, body)| holds(status, body)) {
+        if response.as_ref().is_some_and(|(status, body)| holds(*status, body)) {
             return;
         }
         assert!(Instant::now() < deadline, "{path}: {response:?}");
@@ -52,7 +46,7 @@ fn following_reports_its_lag_and_exits_when_its_credentials_are_rejected() {
     destination.make(&server, &[]);
     let address = free_address();
     let follow = start(&server, &destination, &address);
-    await_response(&address, "/readyz", |status, _| status.ends_with("200 OK"));
+    await_response(&address, "/readyz", |status, _| status == 200);
     server.output(&["put", "a", "shipped"]);
     let newest: i64 = revision(&server).parse().unwrap();
     await_response(&address, "/status", |_, body| body["revision"] == newest && body["behindRevisions"] == 0);

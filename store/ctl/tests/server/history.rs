@@ -1,11 +1,10 @@
 //! Tests `log`, `diff`, `get --at`, `history`, `top` and the audit log against real members.
 
-use std::io::{BufRead, BufReader, Read, Write};
-use std::net::TcpStream;
 use std::process::{Command, Stdio};
 use std::time::Instant;
 
 use nix::sys::signal::Signal;
+use quorate_testkit::try_http;
 use quorate_testkit::{Process, free_port, quorate_path};
 use serde_json::Value;
 
@@ -270,9 +269,7 @@ fn a_v2_write_names_its_user() {
     let scratch = tempfile::tempdir().unwrap();
     let server = retaining(&["--enable-v2", &format!("--audit-log={}/audit", scratch.path().display())]);
     add_users(&server);
-    let request = "PUT /v2/keys/app/a?value=1 HTTP/1.1\r\nHost: localhost\r\nAuthorization: Basic YXBwOmE=\r\n\r\n";
-    let mut stream = TcpStream::connect(&server.address).unwrap();
-    stream.write_all(request.as_bytes()).unwrap();
+    try_http(&server.address, "PUT /v2/keys/app/a?value=1", &["Authorization: Basic YXBwOmE="], "").unwrap();
     until("the write is logged", || {
         std::fs::read_to_string(scratch.path().join("audit")).unwrap().contains(r#""user":"app""#)
     });
@@ -330,20 +327,15 @@ fn the_console_serves_its_page_to_loopback_and_its_data_only_with_the_token() {
     let url = console.line();
     let (address, token) = url.strip_prefix("http://").unwrap().split_once("/#token=").unwrap();
     let get = |path: &str, host: &str, token: &str| {
-        let mut stream = TcpStream::connect(address).unwrap();
-        write!(
-            stream,
-            "GET {path} HTTP/1.1\r\nHost: {host}\r\nAuthorization: Bearer {token}\r\nConnection: close\r\n\r\n"
-        )
-        .unwrap();
-        let (mut reader, mut status, mut rest) = (BufReader::new(stream), String::new(), String::new());
-        reader.read_line(&mut status).and_then(|_| reader.read_to_string(&mut rest)).unwrap();
-        (status[9..12].to_owned(), rest)
+        let headers = [&*format!("Host: {host}"), &format!("Authorization: Bearer {token}")];
+        try_http(address, &format!("GET {path}"), &headers, "").unwrap()
     };
     let (page, tree) = (get("/", address, ""), get("/api/tree?key=/a/", address, token));
-    assert!(page.0 == "200" && page.1.contains("console.js") && page.1.contains("default-src 'none'"), "{page:?}");
-    assert!(tree.0 == "200" && tree.1.contains(r#""key":"/a/b""#), "{tree:?}");
-    assert_eq!([get("/api/tree", address, "wrong").0, get("/api/tree", "rebound.example", token).0], ["401", "403"]);
+    let rejected = [get("/api/tree", address, "wrong").status, get("/api/tree", "rebound.example", token).status];
+    assert_eq!((page.status, tree.status, rejected), (200, 200, [401, 403]));
+    assert!(page.header("content-security-policy").unwrap().contains("default-src 'none'"));
+    let (page, tree) = (page.text(), tree.text());
+    assert!(page.contains("console.js") && tree.contains(r#""key":"/a/b""#), "{page}\n{tree}");
     console.end(Signal::SIGKILL);
 }
 

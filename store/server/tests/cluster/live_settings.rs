@@ -161,18 +161,6 @@ async fn timers_that_were_pushed_outlive_a_restart_and_flags() {
     set_timers(&empty, 1, 20, 200).await.unwrap();
 }
 
-/// A status line and a body.
-async fn page(member: &Member, path: &str) -> (u16, String) {
-    use tokio::io::{AsyncReadExt, AsyncWriteExt};
-    let mut stream = tokio::net::TcpStream::connect(("127.0.0.1", member.client)).await.unwrap();
-    let request = format!("GET {path} HTTP/1.1\r\nHost: localhost\r\nConnection: close\r\n\r\n");
-    stream.write_all(request.as_bytes()).await.unwrap();
-    let mut response = String::new();
-    stream.read_to_string(&mut response).await.unwrap();
-    let status = response.split(' ').nth(1).and_then(|code| code.parse().ok());
-    (status.unwrap_or_else(|| panic!("{response:?}")), response)
-}
-
 #[tokio::test]
 async fn a_draining_member_fails_no_requests() {
     let dir = tempfile::tempdir().unwrap();
@@ -226,10 +214,10 @@ async fn a_fenced_leader_steps_down_serves_no_clients_and_rejoins_when_the_fence
     assert_eq!((status.code(), status.message()), (Code::Unavailable, FENCED), "clients repeat reads anyway");
     let status = fenced.kv().range_stream(read).await.unwrap_err();
     assert_eq!(status.code(), Code::Unimplemented, "and no streams: {status}");
-    let (code, ready) = page(&fenced, "/readyz").await;
+    let (code, ready) = fenced.get("/readyz");
     assert_eq!(code, 503, "{ready}");
     assert!(ready.contains(&format!("[-]linearizable_read failed: {FENCED}")), "{ready}");
-    assert_eq!(page(&fenced, "/livez").await.0, 200, "it lives");
+    assert_eq!(fenced.get("/livez").0, 200, "it lives");
     let ended = loop {
         match watch.message().await {
             Ok(Some(_)) => {}

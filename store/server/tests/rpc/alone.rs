@@ -11,7 +11,6 @@ use quorate_api::etcdserverpb::watch_client::WatchClient;
 use quorate_api::etcdserverpb::watch_request::RequestUnion;
 use quorate_api::etcdserverpb::{self as pb};
 use quorate_testkit::{Server, free_port};
-use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::TcpStream;
 use tonic::codec::CompressionEncoding;
 use tonic::transport::Endpoint;
@@ -19,15 +18,7 @@ use tonic::{Code, Request};
 
 use crate::client::{Client, Op, bytes};
 use crate::json;
-
-async fn page(address: &str, path: &str) -> String {
-    let mut stream = TcpStream::connect(address).await.unwrap();
-    let request = format!("GET {path} HTTP/1.1\r\nHost: a\r\nConnection: close\r\n\r\n");
-    stream.write_all(request.as_bytes()).await.unwrap();
-    let mut text = String::new();
-    stream.read_to_string(&mut text).await.unwrap();
-    text
-}
+use crate::metrics::page;
 
 #[tokio::test]
 async fn the_service_manager_is_notified_of_readiness_and_shutdown() {
@@ -146,14 +137,14 @@ async fn http_endpoints_report_a_healthy_member_and_its_activity() {
     let mut client = Client::connect(&server.address()).await;
     client.put("k", "v").await;
     client.get("k").await;
-    for (path, end) in [
+    for (path, expected) in [
         ("/health", r#"{"health":"true","reason":""}"#),
-        ("/readyz", "\r\nok\n"),
-        ("/livez", "\r\nok\n"),
+        ("/readyz", "ok\n"),
+        ("/livez", "ok\n"),
         ("/version", r#"{"etcdserver":"3.7.4","etcdcluster":"3.7.0","storage":"3.7.0"}"#),
     ] {
         let text = page(&server.address(), path).await;
-        assert!(text.starts_with("HTTP/1.1 200 OK") && text.ends_with(end), "{path}: {text}");
+        assert_eq!(text, expected, "{path}");
     }
     let text = page(&server.address(), "/metrics").await;
     for line in [

@@ -4,7 +4,7 @@ use std::ffi::OsStr;
 use std::os::unix::ffi::OsStrExt;
 use std::process::{Command, Output};
 
-use quorate_testkit::{Port, Server, etcd_path, quorate_path};
+use quorate_testkit::{Port, Server, etcd_path, http_get, quorate_path, try_http};
 use serde_json::Value;
 
 fn run(program: &std::path::Path, flags: &[&str]) -> Output {
@@ -104,23 +104,15 @@ fn listeners_serve_what_their_flags_say() {
     let http_url = format!("--listen-client-http-urls=http://{}", http.address());
     let metrics_url = format!("--listen-metrics-urls=http://{}", metrics.address());
     let server = Server::quorate(&[&http_url, &metrics_url]);
-    let status = |address: &str, path: &str| {
-        use std::io::{Read, Write};
-        let mut stream = std::net::TcpStream::connect(address).unwrap();
-        write!(stream, "GET {path} HTTP/1.1\r\nHost: a\r\nConnection: close\r\n\r\n").unwrap();
-        let mut text = String::new();
-        stream.read_to_string(&mut text).unwrap();
-        text.split(' ').nth(1).unwrap().to_owned()
-    };
     for (address, path, expected) in [
-        (server.address(), "/health", "404"),
-        (http.address(), "/health", "200"),
-        (http.address(), "/version", "200"),
-        (metrics.address(), "/metrics", "200"),
-        (metrics.address(), "/readyz", "200"),
-        (metrics.address(), "/version", "404"),
+        (server.address(), "/health", 404),
+        (http.address(), "/health", 200),
+        (http.address(), "/version", 200),
+        (metrics.address(), "/metrics", 200),
+        (metrics.address(), "/readyz", 200),
+        (metrics.address(), "/version", 404),
     ] {
-        assert_eq!(status(&address, path), expected, "{address}{path}");
+        assert_eq!(http_get(&address, path).unwrap().0, expected, "{address}{path}");
     }
 }
 
@@ -130,20 +122,14 @@ fn unlisted_hosts_are_rejected_as_by_etcd() {
     let flags = ["--host-whitelist=a.test,127.0.0.1"];
     let (etcd, quorate) = (Server::etcd(&flags), Server::quorate(&flags));
     let asked = |server: &Server, host: &str| {
-        use std::io::{Read, Write};
-        let mut stream = std::net::TcpStream::connect(server.address()).unwrap();
-        write!(stream, "GET /version HTTP/1.1\r\nHost: {host}\r\nConnection: close\r\n\r\n").unwrap();
-        let mut text = String::new();
-        stream.read_to_string(&mut text).unwrap();
-        let (head, body) = text.split_once("\r\n\r\n").unwrap();
-        (head.split(' ').nth(1).unwrap().to_owned(), body.to_owned())
+        let response = try_http(server.address(), "GET /version", &[&format!("Host: {host}")], "").unwrap();
+        (response.status, response.text())
     };
-    for (host, status) in
-        [("a.test", "200"), ("a.test:80", "200"), ("127.0.0.1", "200"), ("b.test:80", "421"), ("A.test", "421")]
+    for (host, status) in [("a.test", 200), ("a.test:80", 200), ("127.0.0.1", 200), ("b.test:80", 421), ("A.test", 421)]
     {
         let ((found, body), (expected, words)) = (asked(&quorate, host), asked(&etcd, host));
-        assert_eq!((found.as_str(), expected.as_str()), (status, status), "{host}");
+        assert_eq!((found, expected), (status, status), "{host}");
         // The bodies of successful responses may differ, because the cluster version may not be decided yet.
-        assert!(status == "200" || body == words, "{host}: {body}");
+        assert!(status == 200 || body == words, "{host}: {body}");
     }
 }

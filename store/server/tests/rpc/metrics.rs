@@ -5,9 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use quorate_api::etcdserverpb::alarm_request::AlarmAction;
 use quorate_api::etcdserverpb::{self as pb, AlarmType};
-use quorate_testkit::{Server, free_port};
-use tokio::io::{AsyncReadExt, AsyncWriteExt};
-use tokio::net::TcpStream;
+use quorate_testkit::{Server, free_port, http_get};
 
 use crate::client::Client;
 
@@ -125,13 +123,12 @@ fn three(start: fn(&[&str]) -> Server) -> Vec<Server> {
     })
 }
 
-/// Fetches a page with HTTP/1.0, because an HTTP/1.1 response may be chunked.
+/// The body of a page that has the status 200. The test's other tasks keep running.
 pub async fn page(address: &str, path: &str) -> String {
-    let mut stream = TcpStream::connect(address).await.unwrap();
-    stream.write_all(format!("GET {path} HTTP/1.0\r\nHost: a\r\n\r\n").as_bytes()).await.unwrap();
-    let mut text = String::new();
-    stream.read_to_string(&mut text).await.unwrap();
-    text
+    let (address, path) = (address.to_owned(), path.to_owned());
+    let (status, body) = tokio::task::spawn_blocking(move || http_get(address, &path)).await.unwrap().unwrap();
+    assert_eq!(status, 200, "{body}");
+    body
 }
 
 fn is_listed(name: &str, list: &[(&str, &str)]) -> bool {
