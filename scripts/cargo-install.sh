@@ -26,7 +26,7 @@ cd /
 echo "cargo-install: compiling RocksDB, quorate and quoratectl (half an hour on two cores)"
 env -u ROCKSDB_LIB_DIR -u ROCKSDB_STATIC -u CC -u CXX CARGO_TARGET_DIR="$work/target" \
   cargo install --locked --git "file://$work/quorate" --root "$work/installed" quorate quoratectl 2>&1 | tee "$work/output"
-grep -q 'RocksDB is compiled from its sources' "$work/output" || { echo "cargo-install: nothing said how long RocksDB takes" >&2; exit 1; }
+grep -q 'RocksDB is compiled from its sources' "$work/output" || { echo "cargo-install: the output does not mention how long RocksDB takes" >&2; exit 1; }
 "$work/installed/bin/quorate" --version | grep '^etcd Version: '
 "$work/installed/bin/quoratectl" version | grep '^quoratectl version: '
 "$here/try-programs.sh" "$work/installed/bin"

@@ -16,100 +16,100 @@ source="$here/../e2e/clients"
 
 key() { cat "$@" | sha256sum | cut -c1-12; }
 
-place() { # LINK TARGET
+link_as() { # LINK TARGET
   ln -sfn "$2" "$QUORATE_CACHE/clients/$1"
 }
 
 python_environment() { # NAME REQUIREMENTS
-  local folder
-  folder="$QUORATE_CACHE/clients-$1-$(key "$2")"
-  if [ ! -e "$folder/ready" ]; then
+  local dir
+  dir="$QUORATE_CACHE/clients-$1-$(key "$2")"
+  if [ ! -e "$dir/ready" ]; then
     echo "clients: making the Python environment '$1'"
-    rm -rf "$folder"
-    python3 -m venv "$folder"
-    "$folder/bin/pip" install --quiet --disable-pip-version-check -r "$2"
-    touch "$folder/ready"
+    rm -rf "$dir"
+    python3 -m venv "$dir"
+    "$dir/bin/pip" install --quiet --disable-pip-version-check -r "$2"
+    touch "$dir/ready"
   fi
-  place "$1" "$folder"
+  link_as "$1" "$dir"
 }
 
 node_client() {
-  local folder
-  folder="$QUORATE_CACHE/clients-node-$(key "$source"/node/*.*)"
-  if [ ! -e "$folder/scenario.js" ]; then
+  local dir
+  dir="$QUORATE_CACHE/clients-node-$(key "$source"/node/*.*)"
+  if [ ! -e "$dir/scenario.js" ]; then
     echo "clients: building the client for Node.js"
-    rm -rf "$folder"
-    mkdir "$folder"
-    cp "$source"/node/*.* "$folder/"
-    (cd "$folder" && npm ci --ignore-scripts --no-audit --no-fund >/dev/null && node_modules/.bin/tsc)
+    rm -rf "$dir"
+    mkdir "$dir"
+    cp "$source"/node/*.* "$dir/"
+    (cd "$dir" && npm ci --ignore-scripts --no-audit --no-fund >/dev/null && node_modules/.bin/tsc)
   fi
-  place node "$folder"
+  link_as node "$dir"
 }
 
 azurite() {
-  local folder
-  folder="$QUORATE_CACHE/clients-azurite-$(key "$source"/azurite/*)"
-  if [ ! -e "$folder/ready" ]; then
+  local dir
+  dir="$QUORATE_CACHE/clients-azurite-$(key "$source"/azurite/*)"
+  if [ ! -e "$dir/ready" ]; then
     echo "clients: fetching Azurite"
-    rm -rf "$folder"
-    mkdir "$folder"
-    cp "$source"/azurite/* "$folder/"
-    (cd "$folder" && npm ci --ignore-scripts --no-audit --no-fund >/dev/null)
-    touch "$folder/ready"
+    rm -rf "$dir"
+    mkdir "$dir"
+    cp "$source"/azurite/* "$dir/"
+    (cd "$dir" && npm ci --ignore-scripts --no-audit --no-fund >/dev/null)
+    touch "$dir/ready"
   fi
-  place azurite "$folder"
+  link_as azurite "$dir"
 }
 
 go_clients() {
-  local folder
-  folder="$QUORATE_CACHE/clients-go-$(key "$source"/go/go.mod "$source"/go/go.sum "$source"/go/*.go "$source"/go/*/*.go)"
-  if [ ! -x "$folder/longlived" ]; then
+  local dir
+  dir="$QUORATE_CACHE/clients-go-$(key "$source"/go/go.mod "$source"/go/go.sum "$source"/go/*.go "$source"/go/*/*.go)"
+  if [ ! -x "$dir/longlived" ]; then
     echo "clients: building the Go clients"
-    rm -rf "$folder.new"
-    mkdir "$folder.new"
-    (cd "$source/go" && tune_go && go build -o "$folder.new/" ./...)
-    mv "$folder.new" "$folder"
+    rm -rf "$dir.new"
+    mkdir "$dir.new"
+    (cd "$source/go" && tune_go && go build -o "$dir.new/" ./...)
+    mv "$dir.new" "$dir"
   fi
-  place go "$folder"
+  link_as go "$dir"
 }
 
 go_versions() { # One source file, built with each version of etcd's client, one at a time.
-  local module version folder
+  local module version dir
   tune_go
   for module in "$source"/go-versions/*/; do
     version=$(basename "$module")
-    folder="$QUORATE_CACHE/clients-go-$version-$(key "$module"/go.* "$source/go-versions/main.go")"
-    if [ ! -e "$folder/ready" ]; then
+    dir="$QUORATE_CACHE/clients-go-$version-$(key "$module"/go.* "$source/go-versions/main.go")"
+    if [ ! -e "$dir/ready" ]; then
       echo "clients: building the Go client $version"
-      rm -rf "$folder"
-      mkdir "$folder"
-      cp "$module"/go.* "$source/go-versions/main.go" "$folder/"
+      rm -rf "$dir"
+      mkdir "$dir"
+      cp "$module"/go.* "$source/go-versions/main.go" "$dir/"
       # The import path changed in 3.5.
-      [ "$version" != 3.4 ] || sed -i 's,etcd/client/v3,etcd/clientv3,' "$folder/main.go"
-      (cd "$folder" && nice go build -o client .)
-      touch "$folder/ready"
+      [ "$version" != 3.4 ] || sed -i 's,etcd/client/v3,etcd/clientv3,' "$dir/main.go"
+      (cd "$dir" && nice go build -o client .)
+      touch "$dir/ready"
     fi
-    place "go-$version" "$folder"
+    link_as "go-$version" "$dir"
   done
 }
 
 # Unpacks packages of the distribution, with the libraries that this machine lacks. Installing them would start and enable their services.
 unpack() { # NAME PACKAGE...
-  local folder apt package
-  folder="$QUORATE_CACHE/clients-$1-$(key /etc/os-release)"
-  if [ ! -e "$folder/ready" ]; then
+  local dir apt package
+  dir="$QUORATE_CACHE/clients-$1-$(key /etc/os-release)"
+  if [ ! -e "$dir/ready" ]; then
     echo "clients: unpacking ${*:2}"
-    rm -rf "$folder"
-    mkdir -p "$folder"/apt/{lists,archives}/partial
+    rm -rf "$dir"
+    mkdir -p "$dir"/apt/{lists,archives}/partial
     # With private package lists apt needs no root, and the system's lists may be stale or absent.
-    apt=(apt-get -qq -o "Dir::State::Lists=$folder/apt/lists" -o "Dir::Cache=$folder/apt" -o Debug::NoLocking=true)
+    apt=(apt-get -qq -o "Dir::State::Lists=$dir/apt/lists" -o "Dir::Cache=$dir/apt" -o Debug::NoLocking=true)
     "${apt[@]}" update
     "${apt[@]}" install --download-only --reinstall --no-install-recommends "${@:2}"
-    for package in "$folder"/apt/archives/*.deb; do dpkg-deb --extract "$package" "$folder"; done
-    rm -rf "$folder/apt"
-    touch "$folder/ready"
+    for package in "$dir"/apt/archives/*.deb; do dpkg-deb --extract "$package" "$dir"; done
+    rm -rf "$dir/apt"
+    touch "$dir/ready"
   fi
-  place "$1" "$folder"
+  link_as "$1" "$dir"
 }
 
 proxies() {
@@ -119,79 +119,79 @@ proxies() {
 }
 
 v2_clients() { # Debian 12 has etcd 3.4, the reference for the v2 API.
-  local folder
-  folder="$QUORATE_CACHE/clients-go-v2-$(key "$source"/go-v2/*)"
-  [ -x "$folder/client" ] || (cd "$source/go-v2" && tune_go && go build -o "$folder/client" .)
-  place go-v2 "$folder"
+  local dir
+  dir="$QUORATE_CACHE/clients-go-v2-$(key "$source"/go-v2/*)"
+  [ -x "$dir/client" ] || (cd "$source/go-v2" && tune_go && go build -o "$dir/client" .)
+  link_as go-v2 "$dir"
   unpack etcd-v2 etcd-server etcd-client
 }
 
 java_client() { # The jars; Java compiles the client itself when it runs it.
-  local folder
-  folder="$QUORATE_CACHE/clients-java-$(key "$source/java/pom.xml")"
-  if [ ! -e "$folder/ready" ]; then
+  local dir
+  dir="$QUORATE_CACHE/clients-java-$(key "$source/java/pom.xml")"
+  if [ ! -e "$dir/ready" ]; then
     echo "clients: fetching the client for Java"
-    rm -rf "$folder"
-    mkdir "$folder"
-    mvn --quiet --batch-mode --file "$source/java/pom.xml" dependency:copy-dependencies "-DoutputDirectory=$folder"
-    touch "$folder/ready"
+    rm -rf "$dir"
+    mkdir "$dir"
+    mvn --quiet --batch-mode --file "$source/java/pom.xml" dependency:copy-dependencies "-DoutputDirectory=$dir"
+    touch "$dir/ready"
   fi
-  place java "$folder"
+  link_as java "$dir"
 }
 
 rust_client() {
-  local folder
-  folder="$QUORATE_CACHE/clients-rust-$(key "$source"/rust/Cargo.* "$source"/rust/src/*.rs)"
-  if [ ! -x "$folder/scenario" ]; then
+  local dir
+  dir="$QUORATE_CACHE/clients-rust-$(key "$source"/rust/Cargo.* "$source"/rust/src/*.rs)"
+  if [ ! -x "$dir/scenario" ]; then
     echo "clients: building the client for Rust"
-    rm -rf "$folder"
-    mkdir "$folder"
-    (cd "$source/rust" && env -u CARGO_BUILD_TARGET CARGO_TARGET_DIR="$folder/target" cargo build --quiet --locked)
-    mv "$folder/target/debug/scenario" "$folder/"
-    rm -rf "$folder/target"
+    rm -rf "$dir"
+    mkdir "$dir"
+    (cd "$source/rust" && env -u CARGO_BUILD_TARGET CARGO_TARGET_DIR="$dir/target" cargo build --quiet --locked)
+    mv "$dir/target/debug/scenario" "$dir/"
+    rm -rf "$dir/target"
   fi
-  place rust "$folder"
+  link_as rust "$dir"
 }
 
 etcd_tests() { # etcd's own end-to-end tests, and the certificates that they use
-  local folder suite
-  folder="$QUORATE_CACHE/clients-etcd-tests-$(key "$source"/etcd-tests/go.*)"
-  if [ ! -x "$folder/e2e.test" ]; then
+  local dir suite
+  dir="$QUORATE_CACHE/clients-etcd-tests-$(key "$source"/etcd-tests/go.*)"
+  if [ ! -x "$dir/e2e.test" ]; then
     echo "clients: building etcd's own tests"
-    rm -rf "$folder"
-    mkdir "$folder"
+    rm -rf "$dir"
+    mkdir "$dir"
     cd "$source/etcd-tests"
     # Go's module cache is read-only, and so would the copy be.
     go mod download go.etcd.io/etcd/tests/v3
-    cp -r --no-preserve=mode "$(go list -m -f '{{.Dir}}' go.etcd.io/etcd/tests/v3)/fixtures" "$folder/"
+    cp -r --no-preserve=mode "$(go list -m -f '{{.Dir}}' go.etcd.io/etcd/tests/v3)/fixtures" "$dir/"
     for suite in common e2e; do
-      go test -c -tags e2e -o "$folder/$suite.test" "go.etcd.io/etcd/tests/v3/$suite"
+      go test -c -tags e2e -o "$dir/$suite.test" "go.etcd.io/etcd/tests/v3/$suite"
     done
   fi
-  place etcd-tests "$folder"
+  link_as etcd-tests "$dir"
 }
 
 kubeadm() { # It writes the manifests of a migration test.
-  local folder=$QUORATE_CACHE/clients-kubeadm-1.34.3
-  [ -x "$folder/kubeadm" ] || {
-    take_ready "$folder" kubernetes-{server,node}=1.34.3 || { echo "clients: kubeadm needs micromamba and conda-forge" >&2; return 1; }
-    find "$folder" -mindepth 1 ! -name kubeadm -delete
+  local dir=$QUORATE_CACHE/clients-kubeadm-1.34.3
+  [ -x "$dir/kubeadm" ] || {
+    take_ready "$dir" kubernetes-{server,node}=1.34.3 || { echo "clients: kubeadm needs micromamba and conda-forge" >&2; return 1; }
+    find "$dir" -mindepth 1 ! -name kubeadm -delete
   }
-  place kubeadm "$folder"
+  link_as kubeadm "$dir"
 }
 
 pictures() { # No client, but built alike. `make test-long` builds it, too, because that checks its types.
-  local folder
-  folder="$QUORATE_CACHE/clients-pictures-$(key "$source"/../pictures/*.*)"
-  if [ ! -e "$folder/ready" ]; then
+  local dir
+  dir="$QUORATE_CACHE/clients-pictures-$(key "$source"/../pictures/*.*)"
+  if [ ! -e "$dir/ready" ]; then
     echo "clients: building what draws the dashboard (some 2 minutes)"
-    rm -rf "$folder"
-    mkdir "$folder"
-    cp "$source"/../pictures/*.* "$folder/"
-    (cd "$folder" && npm ci --ignore-scripts --no-audit --no-fund --loglevel=error >/dev/null && npm run --silent build)
-    touch "$folder/ready"
+    rm -rf "$dir"
+    mkdir "$dir"
+    cp "$source"/../pictures/*.* "$dir/"
+    (cd "$dir" && npm ci --ignore-scripts --no-audit --no-fund --loglevel=error >/dev/null && npm run --silent build)
+    touch "$dir/ready"
   fi
-  place pictures "$folder"
+  link_as pictures "$dir"
 }
 
 mkdir -p "$QUORATE_CACHE/clients"

@@ -49,7 +49,7 @@ if [ -z "$programs" ]; then
   programs=$(profile_dir "$profile")
 fi
 for program in quorate quoratectl; do
-  [ -x "$programs/$program" ] || fail "$programs holds no $program: build it, or name the folder that holds it"
+  [ -x "$programs/$program" ] || fail "$programs holds no $program: build it, or name the directory that holds it"
 done
 machine=$(readelf --file-header "$programs/quorate" | sed -n 's/^ *Machine: *//p')
 case $machine in

@@ -1,8 +1,8 @@
 #!/usr/bin/env bash
-# Builds RocksDB once into $ROCKSDB_LIB_DIR as a static library; does nothing when it is there, and goes on where an interrupted build was.
+# Builds RocksDB once into $ROCKSDB_LIB_DIR as a static library; does nothing when it is there, and resumes an interrupted build.
 #
-# Its crate compiles each of 340 C++ files by itself, for each profile anew. Most of that time goes into the same headers, so here
-# files of one folder are compiled together, PART_FILES at a time, with one optimisation level and no debug information, and every
+# Its crate compiles each of 340 C++ files separately, and again for each profile. Most of that time goes into the same headers, so here
+# files of one directory are compiled together, PART_FILES at a time, with one optimisation level and no debug information, and every
 # profile of the workspace links to the result. Flags are those of the crate's build script; a new version of it has to be compared.
 # What matters to a build afterwards is in scripts/env.sh: ROCKSDB_LIB_DIR (absolute) and ROCKSDB_STATIC=1; the bindings
 # are generated at build time and need libclang.
@@ -12,7 +12,7 @@ here=$(cd "$(dirname "$0")" && pwd)
 root=$(dirname "$here")
 . "$here/env.sh"
 
-# More files in a part save more headers, and leave less to share out between processors.
+# More files in a part save more headers, and leave less to distribute over the cores.
 PART_FILES=15
 
 compiler=$CXX
@@ -63,7 +63,7 @@ write_flags() {
   printf '%s\n' "${arguments[@]}" >"$work/flags"
 }
 
-# Compiles some sources as one. Where two of them do not bear each other, each half goes by itself.
+# Compiles some sources as one. If two of them conflict, each half is compiled separately.
 compile() { # PART SOURCE ...
   local part=$1 half
   shift
@@ -75,7 +75,7 @@ compile() { # PART SOURCE ...
     mv "$work/$part.part" "$work/$part.o"
   elif [ $# = 1 ] || [ ! -s "$work/$part.log" ] || grep -q 'No space left' "$work/$part.log"; then
     tail -40 "$work/$part.log" >&2
-    fail "$1 does not compile; all that the compiler said is in $work/$part.log. Room on its disk: $(df -h --output=avail "$work" | tail -1)"
+    fail "$1 does not compile; the compiler's output is in $work/$part.log. Free space on its disk: $(df -h --output=avail "$work" | tail -1)"
   else
     half=$(($# / 2))
     compile "${part}a" "${@:1:half}"
@@ -119,7 +119,7 @@ build() {
   find "$work" -name '*.o' -print0 | sort -z | xargs -0 "${QUORATE_TOOLS}ar" crs "$work/librocksdb.a"
 }
 
-# Moves the archive into place in one step, so that nobody ever links to half of it.
+# Moves the archive into place in one step, so that no build links to half of it.
 install_archive() {
   local staged
   staged=$(mktemp -d "$QUORATE_CACHE/rocksdb-staged.XXXXXX")
@@ -130,12 +130,12 @@ install_archive() {
   mv -T "$staged" "$ROCKSDB_LIB_DIR"
 }
 
-# Whether a folder has the archive, built with the features that the workspace asks for.
-ready() { # FOLDER
+# Whether a directory has the archive, built with the features that the workspace asks for.
+ready() { # DIRECTORY
   [ -s "$1/librocksdb.a" ] && [ "$(cat "$1/features" 2>/dev/null)" = "$(features)" ]
 }
 
-if [ "${1:-}" = --compile ]; then # one part of a build under way: FOLDER LIST
+if [ "${1:-}" = --compile ]; then # one part of a build under way: DIRECTORY LIST
   work=$2
   # Which has xargs begin no other part.
   trap '[ $? = 0 ] || exit 255' EXIT

@@ -1,12 +1,12 @@
 #!/usr/bin/env bash
-# Builds the programs that the end-to-end tests run beside ours (Kubernetes, Helm, etcd, CoreDNS, Prometheus, servers of S3 and of Google's buckets,
+# Builds the third-party binaries of the end-to-end tests (Kubernetes, Helm, etcd, CoreDNS, Prometheus, servers of S3 and of Google's buckets,
 # pause, Flux, cert-manager, kwok, the OpenTelemetry Collector) from Go modules in e2e/tools/, once for each content of a module, into $QUORATE_CACHE/tools/NAME-HASH/, and links them all in
 # $QUORATE_CACHE/tools/bin. Building again is a no-op.
 #
 #   scripts/tools.sh [NAME ...]   build what is missing of these modules, or of all that `make test` runs
 #   scripts/tools.sh --long       build what is missing of those that only `make test-long` runs
 #   scripts/tools.sh --ready [NAME ...]   as without it, but where micromamba is installed take a Kubernetes that conda-forge has built
-#   scripts/tools.sh --list       print the folders that this tree's modules build into, and whether they are there
+#   scripts/tools.sh --list       print the directories that this tree's modules build into, and whether they are there
 set -euo pipefail
 here=$(cd "$(dirname "$0")" && pwd)
 . "$here/env.sh"
@@ -20,14 +20,14 @@ long="source-controller kustomize-controller otelcol cert-manager kwok"
 
 tune_go
 
-# The folder of a module: its content and the recipe that builds it name it.
+# The directory of a module: its content and the recipe that builds it name it.
 module_dir() { # NAME
   local hash
   hash=$( (cd "$sources/$1" && cat go.mod go.sum ./*.go 2>/dev/null || true; declare -f tune_go build_unoptimised "build_$1") | sha256sum | cut -c1-12)
   printf '%s/%s-%s' "$tools" "$1" "$hash"
 }
 
-version() { # MODULE-PATH: the version that the go.mod of the current folder requires
+version() { # MODULE-PATH: the version that the go.mod of the current directory requires
   awk -v path="$1" '$1 == path {print $2; exit} $1 == "require" && $2 == path {print $3; exit}' go.mod
 }
 
@@ -71,7 +71,7 @@ build_kubernetes() {
   release=$(version k8s.io/kubernetes)
   major=${release#v}; major=${major%%.*}
   minor=${release#v*.}; minor=${minor%%.*}
-  # Without the linker flags the parts call themselves v0.0.0-master and refuse each other.
+  # Without the linker flags the parts call themselves v0.0.0-master and reject each other.
   go build -tags selinux,notest,grpcnotrace \
     -ldflags "-s -w -X $flag.gitVersion=$release -X $flag.gitMajor=$major -X $flag.gitMinor=$minor" \
     -o "$1/" k8s.io/kubernetes/cmd/{kube-apiserver,kube-controller-manager,kube-scheduler,kubelet,kube-proxy,kubectl}
@@ -86,7 +86,7 @@ take_helm() { # DIRECTORY
   take_ready "$1" "kubernetes-helm=$(cd "$sources/helm" && version helm.sh/helm/v4 | tr -d v)"
 }
 
-programs() { # NAME: what a module's folder must hold
+programs() { # NAME: what a module's directory must hold
   case $1 in
     etcdctl) echo etcdctl etcdutl ;;
     prometheus) echo prometheus promtool ;;
@@ -104,7 +104,7 @@ duration() { # NAME: about how long it takes on two cores, with nothing of it in
   esac
 }
 
-# Says every minute that a build goes on, until the caller ends it or has ended.
+# Reports every minute that a build is running, until the caller ends it or has ended.
 progress() { # NAME
   while sleep 60 >/dev/null 2>&1 && kill -0 $$ 2>/dev/null; do echo "tools: still building $1, for $((SECONDS - start)) s now"; done
 }
@@ -148,7 +148,7 @@ for name in $modules; do
     command -v go >/dev/null || { echo "tools: $name needs Go 1.26 or newer: install it (https://go.dev/dl) and run this again" >&2; exit 1; }
     echo "tools: building $name into $target ($(duration "$name"))"
     start=$SECONDS
-    # Into a folder beside it first, so that an interrupted build is never taken for a whole one.
+    # Into a temporary directory first, so that an interrupted build is never taken for a whole one.
     # Kubernetes needs gigabytes of temporary files, and /tmp may be in memory.
     export GOTMPDIR="$tools/.$name.tmp"
     rm -rf "$target.part" "$GOTMPDIR" && mkdir -p "$target.part" "$GOTMPDIR"

@@ -46,5 +46,5 @@ kill "$member"
 status=0
 wait "$member" || status=$?
 member=""
-[ "$status" = 0 ] || { echo "try-programs: $dir/quorate ended with $status when it was told to stop" >&2; exit 1; }
+[ "$status" = 0 ] || { echo "try-programs: $dir/quorate exited with $status at its shutdown" >&2; exit 1; }
 echo "try-programs: $dir/quorate keeps a key, and $dir/quoratectl reads it"

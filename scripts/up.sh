@@ -32,7 +32,7 @@ trap 'kill -- "-$tools" 2>/dev/null || true' EXIT
 can_build_beside || wait "$tools"
 # Also builds the binary that starts Kubernetes.
 scripts/image.sh --profile "$profile" --output "$images" --with quorate-local
-wait "$tools" || { echo "up: Kubernetes was not built; 'tools' or 'go' said why above" >&2; exit 1; }
+wait "$tools" || { echo "up: Kubernetes was not built; see the output of 'tools' or 'go' above" >&2; exit 1; }
 trap - EXIT
 # Where `make down` finds it, whatever the profile was.
 mkdir -p "$QUORATE_CACHE/bin"

@@ -1,4 +1,4 @@
-/** What is read of a dashboard's JSON, and what Prometheus answered for it. */
+/** What is read of a dashboard's JSON, and what Prometheus returned for it. */
 import type { FieldConfigSource, Labels } from '@grafana/data';
 
 export interface Target {

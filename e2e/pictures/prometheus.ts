@@ -8,7 +8,7 @@ const RATE_INTERVAL = '1m';
 
 type Sample = [seconds: number, value: string];
 
-interface Answer {
+interface QueryResponse {
   error?: string;
   data?: { result: { metric: Labels; values: Sample[] }[] };
 }
@@ -44,9 +44,9 @@ export class Prometheus {
     const [start, end] = [target.instant ? to : from, to].map((time) => String(time / 1000));
     const body = new URLSearchParams({ query, start, end, step: String(step / 1000) });
     const response = await fetch(`${this.url}/api/v1/query_range`, { method: 'POST', body });
-    const answer = (await response.json()) as Answer;
-    if (answer.data === undefined) throw new Error(`${query}: ${answer.error}`);
-    return answer.data.result.map(({ metric, values }) => {
+    const parsed = (await response.json()) as QueryResponse;
+    if (parsed.data === undefined) throw new Error(`${query}: ${parsed.error}`);
+    return parsed.data.result.map(({ metric, values }) => {
       const known = new Map(values.map(([seconds, value]) => [seconds * 1000, Number(value)]));
       const found: Series = { name: legend(target, metric), labels: metric, times: [], values: [] };
       for (let time = target.instant ? to : from; time <= to; time += step) {

@@ -1,7 +1,7 @@
 /**
  * Takes the pictures of docs/monitoring.md: Chromium draws rows of the dashboard with Grafana's own components and the data of a Prometheus.
  *
- * Usage: take.js DASHBOARD.json http://HOST:PORT SECONDS FOLDER. They show SECONDS that ended a minute ago at most, and are written into FOLDER.
+ * Usage: take.js DASHBOARD.json http://HOST:PORT SECONDS DIRECTORY. They show SECONDS that ended a minute ago at most, and are written into DIRECTORY.
  */
 import { execFile } from 'node:child_process';
 import { existsSync } from 'node:fs';
@@ -23,7 +23,7 @@ const PICTURES: Record<string, string[]> = {
 /** In pixels of the page. A picture has twice as many each way, for sharp text on every screen. */
 const WIDTH = 1200;
 const SCALE = 2;
-/** Values in a line: more than this cannot be told apart. */
+/** Values in a line: more than this cannot be distinguished. */
 const POINTS = 120;
 const MINUTE = 60_000;
 /** Longer than any page takes to draw. */
@@ -33,7 +33,7 @@ const MAX_BYTES = 150_000;
 const COLOURS = 128;
 
 const PAGE = 'http://pictures.invalid/';
-/** The folders with what the page asks for. Nothing else is there for it. */
+/** The directories with what the page asks for. Nothing else is there for it. */
 const SERVED: Record<string, string> = {
   'public/build/img/icons/': 'node_modules/@grafana/ui/dist/public/img/icons/',
   'public/fonts/inter/': 'node_modules/inter-ui/web/',
@@ -61,19 +61,19 @@ async function take(page: Page, panels: Panel[], prometheus: Prometheus, span: S
 }
 
 function onPath(program: string): string {
-  const found = (process.env.PATH ?? '').split(delimiter).map((folder) => join(folder, program)).find(existsSync);
+  const found = (process.env.PATH ?? '').split(delimiter).map((dir) => join(dir, program)).find(existsSync);
   if (found === undefined) throw new Error(`${program} is missing: run \`make pictures\`, which installs it`);
   return found;
 }
 
-async function main([dashboardFile, url, seconds, folder]: string[]): Promise<void> {
+async function main([dashboardFile, url, seconds, dir]: string[]): Promise<void> {
   const dashboard = JSON.parse(await readFile(dashboardFile, 'utf8')) as Dashboard;
   const step = Math.ceil(Number(seconds) / POINTS) * 1000;
   // In the middle of a minute, so that no time on the axis is cut off at the edge.
   const to = Math.floor(Date.now() / MINUTE - 0.5) * MINUTE + MINUTE / 2;
   const span = { from: to - Number(seconds) * 1000, to, step };
   const prometheus = new Prometheus(url, span, dashboard);
-  await mkdir(folder, { recursive: true });
+  await mkdir(dir, { recursive: true });
   const browser = await chromium.launch({ executablePath: onPath('chromium') });
   try {
     const page = await browser.newPage({ viewport: { width: WIDTH, height: 1000 }, deviceScaleFactor: SCALE });
@@ -82,7 +82,7 @@ async function main([dashboardFile, url, seconds, folder]: string[]): Promise<vo
     page.on('pageerror', (error) => errors.push(error));
     await page.route('**', serve);
     for (const [name, titles] of Object.entries(PICTURES)) {
-      const file = join(folder, name);
+      const file = join(dir, name);
       await take(page, rows(dashboard, titles), prometheus, span, file);
       if (errors.length > 0) throw errors[0];
       const { size } = await stat(file);

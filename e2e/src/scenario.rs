@@ -162,7 +162,9 @@ mod tests {
                 ("wanted: tells", sends.boxed_local()),
             ],
         ];
-        tokio::time::timeout(Duration::from_secs(60), runner.side_by_side(lanes)).await.expect("nobody waits for ever");
+        tokio::time::timeout(Duration::from_secs(60), runner.side_by_side(lanes))
+            .await
+            .expect("no lane waits indefinitely");
         assert_eq!((runner.passed, runner.failed, runner.filtered), (2, vec!["wanted: fails"], 1));
     }
 }

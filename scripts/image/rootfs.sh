@@ -7,7 +7,7 @@ set -euo pipefail
 export LC_ALL=C # readelf's words are read below
 umask 022       # The image has another user, who reads what root makes here.
 [ $# -ge 2 ] || { echo "usage: $0 ROOT PROGRAM..." >&2; exit 2; }
-[ "$(id -u)" = 0 ] || { echo "$0: needs root, because the data folder belongs to another user: run it with sudo" >&2; exit 1; }
+[ "$(id -u)" = 0 ] || { echo "$0: needs root, because the data directory belongs to another user: run it with sudo" >&2; exit 1; }
 . "$(dirname "$0")/../env.sh"
 root=$1; shift
 user=65532

@@ -14,7 +14,7 @@ import (
 	"quorate.io/e2e/clients/steps"
 )
 
-// More than the mirror reads at once (1 000), so that it turns a page.
+// More than the mirror reads in one request (1,000), so that it needs a second page.
 const mirrored = 1100
 
 // layers uses what etcd's client lays over its plain calls: namespace, leasing, ordering and mirror.
@@ -61,7 +61,7 @@ func leased(ctx context.Context, writer, reader *clientv3.Client) {
 	}
 }
 
-// ordered reads from whichever member comes next, with a client that refuses to go back in time.
+// ordered reads from whichever member comes next, with a client that rejects older revisions.
 func ordered(ctx context.Context, writer *clientv3.Client, endpoints []string) {
 	all := steps.Connect(endpoints...)
 	defer all.Close()
@@ -75,7 +75,7 @@ func ordered(ctx context.Context, writer *clientv3.Client, endpoints []string) {
 		put := steps.Get(writer.Put(ctx, "/ordered", fmt.Sprint(number)))
 		got := steps.Get(reads.Get(ctx, "/ordered", clientv3.WithSerializable()))
 		if got.Header.Revision < last || got.Header.Revision > put.Header.Revision {
-			steps.Expect("revisions do not fall", false, fmt.Sprintf("%d after %d, %d older answers", got.Header.Revision, last, older))
+			steps.Expect("revisions do not fall", false, fmt.Sprintf("%d after %d, %d older responses", got.Header.Revision, last, older))
 		}
 		last = got.Header.Revision
 	}

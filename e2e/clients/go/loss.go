@@ -9,7 +9,7 @@ import (
 	"quorate.io/e2e/clients/steps"
 )
 
-// loss holds what lasts, has the first member killed, which is the leader, and goes on.
+// loss holds what lasts, has the first member killed, which is the leader, and continues.
 func loss(ctx context.Context, endpoints []string) {
 	all := steps.Connect(endpoints...)
 	defer all.Close()
@@ -25,11 +25,11 @@ func loss(ctx context.Context, endpoints []string) {
 	for err = context.Canceled; err != nil && ctx.Err() == nil; {
 		_, err = all.Put(ctx, "/loss/after", "x")
 	}
-	steps.Check("writes go on", err == nil, err)
+	steps.Check("writes continue", err == nil, err)
 	got := steps.Must[*clientv3.GetResponse]("get after the loss")(all.Get(ctx, "/loss/before"))
 	steps.Check("nothing is lost", len(got.Kvs) == 1 && got.Kvs[0].ModRevision == before.Header.Revision, got)
 	change := <-changes
-	steps.Check("a watch goes on", change.Err() == nil && string(change.Events[0].Kv.Key) == "/loss/after", change)
+	steps.Check("a watch continues", change.Err() == nil && string(change.Events[0].Kv.Key) == "/loss/after", change)
 	held := steps.Must[*clientv3.TxnResponse]("ask for the lock")(all.Txn(ctx).If(mutex.IsOwner()).Commit())
 	steps.Check("a lock is still held", held.Succeeded, held)
 	steps.Check("and given back", mutex.Unlock(ctx) == nil, nil)

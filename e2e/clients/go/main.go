@@ -27,7 +27,7 @@ func main() {
 	put := steps.Must[*clientv3.PutResponse]("put")(writer.Put(ctx, "/go/a", "1"))
 	got := steps.Must[*clientv3.GetResponse]("get")(reader.Get(ctx, "/go/a"))
 	steps.Check("a put through one member is read through another", len(got.Kvs) == 1 && string(got.Kvs[0].Value) == "1", got)
-	steps.Check("it has the revision of its answer", got.Kvs[0].ModRevision == put.Header.Revision, got)
+	steps.Check("it has the revision of its response", got.Kvs[0].ModRevision == put.Header.Revision, got)
 
 	// A watch from the past and a live one see the same.
 	watching, stop := context.WithCancel(ctx)
@@ -45,7 +45,7 @@ func main() {
 			response, open := <-events
 			// Not a step: how many messages carry the events is the server's choice.
 			if !open || response.Err() != nil {
-				steps.Check("the watch goes on", false, response.Err())
+				steps.Check("the watch continues", false, response.Err())
 			}
 			for _, event := range response.Events {
 				shape := fmt.Sprintf("%s %s=%s@%d", event.Type, event.Kv.Key, event.Kv.Value, event.Kv.ModRevision-put.Header.Revision)

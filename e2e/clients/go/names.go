@@ -22,14 +22,14 @@ func names(ctx context.Context, writer, reader *clientv3.Client, addresses []str
 
 	builder, err := resolver.NewBuilder(reader)
 	steps.Check("a resolver", err == nil, err)
-	// Without an authority of its own the call would name the service in the place of a host, which HTTP/2 in Rust refuses.
+	// Without an explicit authority, the call would name the service instead of a host, which Rust's h2 rejects.
 	connection, err := grpc.NewClient("etcd:///services/health", grpc.WithResolvers(builder), grpc.WithAuthority("health"),
 		grpc.WithTransportCredentials(insecure.NewCredentials()))
 	steps.Check("a connection by name", err == nil, err)
 	defer connection.Close()
 	health := grpc_health_v1.NewHealthClient(connection)
 	_, err = health.Check(ctx, &grpc_health_v1.HealthCheckRequest{})
-	steps.Check("nobody listens there", err != nil, err)
+	steps.Check("no server listens there", err != nil, err)
 
 	// Moves while it is called, which the resolver learns by its watch.
 	err = manager.Update(ctx, []*endpoints.UpdateWithOpts{

@@ -28,7 +28,7 @@ func recipes(ctx context.Context, writer, reader *clientv3.Client) {
 	late := later(func() error { value, err := taker.Dequeue(); return equal(value, "3", err) })
 	steps.Check("queue again", queue.Enqueue("3") == nil, nil)
 	err := <-late
-	steps.Check("whoever waits at an empty queue is served", err == nil, err)
+	steps.Check("a client that waits at an empty queue is served", err == nil, err)
 
 	urgent := recipe.NewPriorityQueue(writer, "/urgent")
 	steps.Check("queue by priority", urgent.Enqueue("last", 9) == nil && urgent.Enqueue("first", 1) == nil, nil)
@@ -40,7 +40,7 @@ func recipes(ctx context.Context, writer, reader *clientv3.Client) {
 	waiting := later(recipe.NewBarrier(reader, "/barrier").Wait)
 	steps.Check("and released", barrier.Release() == nil, nil)
 	err = <-waiting
-	steps.Check("who waited at it goes on", err == nil, err)
+	steps.Check("the waiting client continues", err == nil, err)
 
 	one, two := recipe.NewDoubleBarrier(here, "/both", 2), recipe.NewDoubleBarrier(there, "/both", 2)
 	entered := later(one.Enter)
@@ -104,7 +104,7 @@ func elected(ctx context.Context, here, there *concurrency.Session) {
 	steps.Check("which is seen too", true, nil)
 }
 
-// later runs what waits for somebody else.
+// later runs a call that waits for another client.
 func later(wait func() error) <-chan error {
 	done := make(chan error, 1)
 	go func() { done <- wait() }()

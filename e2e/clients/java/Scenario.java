@@ -128,9 +128,9 @@ final class Scenario {
         System.out.println("not yet: " + error.getMessage());
       }
     }
-    check("writes go on", written, null);
+    check("writes continue", written, null);
     var seen = take(changes, 1);
-    check("a watch goes on", seen.equals(List.of("PUT /lasting/after=x")), seen);
+    check("a watch continues", seen.equals(List.of("PUT /lasting/after=x")), seen);
     TimeUnit.SECONDS.sleep(18);
     check("a lease is kept for longer than its time", "x".equals(get(all, "/lasting/lease")), null);
     kept.close();

@@ -57,8 +57,8 @@ async function leases(writer: Etcd3, reader: Etcd3): Promise<void> {
 
 async function together(writer: Etcd3, reader: Etcd3): Promise<void> {
   await writer.lock('/node/lock').do(async () => {
-    const refused: unknown = await reader.lock('/node/lock').acquire().catch((error: unknown) => error);
-    check('a taken lock is not had twice', refused instanceof EtcdLockFailedError, refused);
+    const rejected: unknown = await reader.lock('/node/lock').acquire().catch((error: unknown) => error);
+    check('a taken lock is not had twice', rejected instanceof EtcdLockFailedError, rejected);
   });
   const lock = await reader.lock('/node/lock').acquire();
   check('a lock is given back', true, null);
@@ -98,17 +98,17 @@ async function loss(hosts: string[]): Promise<void> {
   const watcher = await all.watch().key('/node/after').create();
   const watched = changes(watcher, 1);
 
-  const answers = createInterface({ input: process.stdin });
+  const responses = createInterface({ input: process.stdin });
   console.log('lose the first member');
-  await once(answers, 'line');
-  answers.close();
+  await once(responses, 'line');
+  responses.close();
 
   await soon(() => all.put('/node/after').value('x'));
-  check('writes go on', true, null);
+  check('writes continue', true, null);
   check('nothing is lost', (await soon(() => all.get('/node/lasting').string())) === 'x', null);
   const seen = await watched;
-  check('a watch goes on', seen[0] === 'put /node/after=x', seen);
-  check('a lease goes on', (await soon(() => lease.keepaliveOnce())).TTL === '30', null);
+  check('a watch continues', seen[0] === 'put /node/after=x', seen);
+  check('a lease continues', (await soon(() => lease.keepaliveOnce())).TTL === '30', null);
   await soon(() => lease.revoke());
   all.close();
 }

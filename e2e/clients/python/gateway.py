@@ -54,7 +54,7 @@ def leases(writer: Etcd3Client, reader: Etcd3Client) -> None:
     lease = writer.lease(ttl=60)
     writer.put("/gw/leased", "x", lease)
     check("a lease is renewed", lease.refresh() == 60, lease.id)
-    check("it tells its time", 50 < lease.ttl() <= 60, lease.ttl())
+    check("it reports its TTL", 50 < lease.ttl() <= 60, lease.ttl())
     check("and its keys", lease.keys() == [b"/gw/leased"], lease.keys())
     lease.revoke()
     check("a revoked lease takes its key along", reader.get("/gw/leased") == [], reader.get("/gw/leased"))
@@ -79,7 +79,7 @@ def loss(survivor: Etcd3Client) -> None:
         except Etcd3Exception as error:
             print("not yet:", error, flush=True)
             time.sleep(0.1)
-    check("writes go on", survivor.get("/gw/after") == [b"x"], survivor.get("/gw/after"))
+    check("writes continue", survivor.get("/gw/after") == [b"x"], survivor.get("/gw/after"))
     check("nothing is lost", survivor.get("/gw/b") == [b"3"], survivor.get("/gw/b"))
     check("a lock is still held", lock.is_acquired() and lock.refresh() == 60, lock.uuid)
 

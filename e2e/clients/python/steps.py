@@ -14,7 +14,7 @@ def check(step: str, condition: bool, seen: object) -> None:
 
 
 def lose_the_first_member() -> None:
-    """Whoever started this client kills that member, and answers with a line."""
+    """The test kills that member, and responds with a line."""
     print("lose the first member", flush=True)
     if not sys.stdin.readline():
-        sys.exit("nobody killed the member")
+        sys.exit("the test did not kill the member")

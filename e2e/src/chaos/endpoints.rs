@@ -108,7 +108,7 @@ mod tests {
         let url = format!("https://{}", silent.local_addr().unwrap());
         let mut client = KvClient::new(channel(url, Some(&ClientTlsConfig::new())).unwrap());
         let call = client.range(RangeRequest::default());
-        let response = tokio::time::timeout(10 * CONNECT_TIMEOUT, call).await.expect("it waits for ever");
+        let response = tokio::time::timeout(10 * CONNECT_TIMEOUT, call).await.expect("it waits indefinitely");
         assert_eq!(response.unwrap_err().code(), tonic::Code::Unavailable);
     }
 }

@@ -38,7 +38,7 @@ mod ioctl {
         i32
     );
     nix::ioctl_readwrite!(
-        #[doc = "Lets writes go on."]
+        #[doc = "Lets writes continue."]
         thaw,
         b'X',
         120,

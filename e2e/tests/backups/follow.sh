@@ -1,5 +1,5 @@
 #!/usr/bin/env bash
-# Runs the commands of docs/backups.md, which the test has written into files of the current folder. It needs its own network and its own /srv,
+# Runs the commands of docs/backups.md, which the test has written into files of the current directory. It needs its own network and its own /srv,
 # and finds `quorate` and `quoratectl` by PATH.
 set -eu
 ip link set lo up
@@ -11,7 +11,7 @@ fail() { echo "$*"; tail -n 5 ./*.log; exit 1; }
 get() { quoratectl get key --print-value-only; }
 serves() { # ENDPOINT
   for _ in {1..3000}; do quoratectl --endpoints="$1" endpoint health >/dev/null 2>&1 && return; sleep 0.1; done
-  fail "no server answers at $1"
+  fail "no server responds at $1"
 }
 # Ends a background process.
 stop() { kill "$1"; wait "$1" || true; }

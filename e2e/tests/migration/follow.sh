@@ -1,5 +1,5 @@
 #!/usr/bin/env bash
-# Follows one block of docs/migration.md in the current folder, and in a network of its own: from a server with data to one that must hold
+# Follows one block of docs/migration.md in the current directory, and in a dedicated network: from a server with data to one that must hold
 # the same.
 #
 # The block is in the file `commands`, and the programs are taken from PATH.
@@ -10,7 +10,7 @@ mapfile -t commands <commands
 fail() { echo "$*" >&2; tail -n 5 ./*.log >&2; exit 1; }
 serves() {
   for _ in {1..3000}; do ETCDCTL_COMMAND_TIMEOUT=5s etcdctl get key >/dev/null 2>&1 && return; sleep 0.1; done
-  fail "no server answers"
+  fail "no server responds"
 }
 # Stops the server that the page moves from. Also from a subshell, which cannot wait for it.
 leave() {
@@ -18,7 +18,7 @@ leave() {
   while kill "$from" 2>/dev/null; do sleep 0.05; done
   from=
 }
-# Servers go on behind the lines that start them.
+# Servers run in the background.
 serve() {
   leave
   command "$@" >>"$1.log" 2>&1 &
@@ -58,7 +58,7 @@ serves
 etcdctl lease timetolive "$lease" --keys | grep -q leased || fail "the lease does not hold its key"
 case ${commands[*]} in
   *bump-revision*)
-    etcdctl get key -w fields | grep -q '"Revision" : 100000000' || fail "revisions did not go on"
+    etcdctl get key -w fields | grep -q '"Revision" : 100000000' || fail "revisions did not continue"
     ;;
   *) [ "$(hash)" = "$before" ] || fail "hash $(hash), before $before" ;;
 esac

@@ -1,5 +1,5 @@
 #!/usr/bin/env bash
-# Runs one scenario of docs/operations.md in the current folder, which is empty, and in a network of its own.
+# Runs one scenario of docs/operations.md in the current directory, which is empty, and in a dedicated network.
 #
 #   carry-out.sh PAGE-BLOCK COMMANDS CLIENTS     files with the page's functions and with the line's commands; the program `longlived`
 #
@@ -23,7 +23,7 @@ for command in "${commands[@]:1}"; do
   did "$command"
   # Not in a condition, where a failure inside of a loop would not count. Members must not hold the gate open.
   eval "$command" 3>&-
-  # What begins with `!` must fail, and its success ends nothing by itself.
+  # What begins with `!` must fail, and `set -e` ignores its success.
   [ $? = 0 ]
 done
 did "the cluster serves, with what it held"

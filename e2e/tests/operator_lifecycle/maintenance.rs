@@ -89,7 +89,7 @@ pub async fn reached_quota(world: &World) -> Outcome {
     }
     fill(&mut world.session("tight", 0).await?).await?;
     world
-        .await_until("writes that go on by themselves", async || {
+        .await_until("writes that resume automatically", async || {
             Ok(world.session("tight", 0).await?.put("small", "once more").await.is_ok())
         })
         .await?;

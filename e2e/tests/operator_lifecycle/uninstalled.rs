@@ -51,7 +51,7 @@ pub async fn while_it_is(world: &World) -> Outcome {
         .await?;
     world.install().await?;
     world.run_operators(1).await?;
-    world.await_until("the record made anew", async || Ok(records.get_opt("main-latch").await?.is_some())).await?;
+    world.await_until("the record recreated", async || Ok(records.get_opt("main-latch").await?.is_some())).await?;
     world
         .await_until("a claim without the label", async || {
             Ok(!claims.get("data-main-1").await?.labels().contains_key(TRACKING))

@@ -43,7 +43,7 @@ pub async fn memory(world: &World) -> Outcome {
         limit(world, "512Mi").await?;
         for updated in 1..=3 {
             world
-                .await_until(&format!("{updated} members made anew"), async || {
+                .await_until(&format!("{updated} members recreated"), async || {
                     Ok(world.ready_pods("main").await?.iter().filter(|pod| !uids.contains(&pod.uid())).count()
                         >= updated)
                 })
@@ -61,7 +61,7 @@ pub async fn memory(world: &World) -> Outcome {
     }
     assert_eq!(world.member_ids("main").await?, ids, "the members are the same");
     for pod in world.ready_pods("main").await? {
-        assert!(!uids.contains(&pod.uid()), "{} was made anew", pod.name_any());
+        assert!(!uids.contains(&pod.uid()), "{} was recreated", pod.name_any());
         let limits = pod.spec.and_then(|spec| spec.containers.into_iter().next()?.resources?.limits);
         let memory = limits.and_then(|mut limits| limits.remove("memory"));
         assert_eq!(memory.map(|memory| memory.0).as_deref(), Some("512Mi"));

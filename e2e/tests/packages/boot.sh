@@ -2,9 +2,9 @@
 # Boots systemd on a copy of this machine's system, without the machine's own services, and runs a script in it. What is installed and
 # changed there is held in memory, and gone when the script has ended.
 #
-#   boot.sh FOLDER SCRIPT GROUP ...
+#   boot.sh DIRECTORY SCRIPT GROUP ...
 #
-# The script is in FOLDER, which it sees as /mnt; what it prints is in FOLDER/said. GROUPs are files by which a cgroup is entered: all
+# The script is in DIRECTORY, which it sees as /mnt; what it prints is in DIRECTORY/output. GROUPs are files by which a cgroup is entered: all
 # processes are born in it. Fails when the script does.
 set -euo pipefail
 
@@ -16,8 +16,8 @@ if [ "$1" != --inside ]; then
   exec timeout --signal=KILL "$SECONDS_MAX" setpriv --pdeathsig KILL \
     unshare --mount --pid --net --ipc --uts --cgroup --fork --kill-child "$BASH" "$0" --inside "$1" "$2"
 fi
-folder=$2 script=$3
-memory=$folder/memory
+dir=$2 script=$3
+memory=$dir/memory
 system=$memory/system
 
 mkdir "$memory"
@@ -38,7 +38,7 @@ done
 mkdir "$system"/dev/{pts,shm}
 mount -t devpts -o newinstance,ptmxmode=0666 devpts "$system/dev/pts"
 ln -s pts/ptmx "$system/dev/ptmx"
-mount --bind "$folder" "$system/mnt"
+mount --bind "$dir" "$system/mnt"
 ip link set lo up
 
 # No unit of the machine's own is wanted by anything, and none is made of its fstab.
@@ -53,7 +53,7 @@ FailureAction=exit-force
 [Service]
 Type=oneshot
 ExecStart=/bin/bash /mnt/$script
-StandardOutput=append:/mnt/said
+StandardOutput=append:/mnt/output
 StandardError=inherit
 UNIT
 exec env -i container=test "PATH=$PATH" chroot "$system" /lib/systemd/systemd --system --unit=script.service --log-target=journal

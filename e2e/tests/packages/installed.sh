@@ -71,13 +71,13 @@ done <<'SETTINGS'
 /etc/etcd/etcd.conf.yml data-dir: '/srv/etcd'
 SETTINGS
 
-# In the place of an etcd that has data no empty member starts. It goes on with them after the commands that the installation shows.
+# No empty member replaces an etcd that has data. It starts on that data after the commands that the installation shows.
 /mnt/etcdutl snapshot restore /root/backup.db --data-dir=/var/lib/etcd/default
 shown=$(dpkg --install /mnt/new/*.deb)
 [ "$(systemctl is-active quorate)" = inactive ]
 if systemctl start etcd; then exit 1; fi
-refusal=$(quorate --config-file=/etc/quorate/quorate.yaml 2>&1) && exit 1
-grep 'etcd_data_not_moved explains how to continue' <<<"$refusal"
+rejection=$(quorate --config-file=/etc/quorate/quorate.yaml 2>&1) && exit 1
+grep 'etcd_data_not_moved explains how to continue' <<<"$rejection"
 bash -euxc "$(sed -n 's/^    //p' <<<"$shown")"
 [ "$(systemctl is-enabled quorate)" = enabled ]
 [ "$(value etcdctl)" = hello ]

@@ -67,7 +67,7 @@ fn packages_run_a_member_whose_data_stay_until_they_are_purged() {
     let mut command = Command::new("bash");
     command.arg(source("e2e/tests/packages/boot.sh")).arg(dir.path()).arg("installed.sh").args(group.0.entries());
     let status = tie(&mut command).stdin(Stdio::null()).status().unwrap();
-    let output = fs::read_to_string(dir.path().join("said")).unwrap_or_default();
+    let output = fs::read_to_string(dir.path().join("output")).unwrap_or_default();
     assert!(status.success() && output.ends_with("all of it holds\n"), "{status}; it said:\n{output}");
 }
 

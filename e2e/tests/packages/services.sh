@@ -1,10 +1,10 @@
 #!/usr/bin/env bash
-# Runs services as docker compose does: each in a network of its own, in which the others have their names, and on a volume of its own.
-# Then checks their health, and that what one is told another one knows.
+# Runs services as docker compose does: each in a dedicated network, in which the others have their names, and on a volume of its own.
+# Then checks their health, and that one serves a key that was written to another.
 #
 #   unshare --mount --net --pid --fork ... services.sh HEALTH-CHECK ...
 #
-# The current folder has a line for each service in the file services: NAME COMMAND ...
+# The current directory has a line for each service in the file services: NAME COMMAND ...
 set -euo pipefail
 
 mount -t tmpfs tmpfs /run

@@ -39,14 +39,14 @@ type claims struct {
 }
 
 // makeAccounts also writes stranger.json, the key of an account that does not exist.
-func makeAccounts(folder string) (*accounts, error) {
-	if _, err := makeAccount(folder, "stranger"); err != nil {
+func makeAccounts(dir string) (*accounts, error) {
+	if _, err := makeAccount(dir, "stranger"); err != nil {
 		return nil, err
 	}
-	return makeAccount(folder, "account")
+	return makeAccount(dir, "account")
 }
 
-func makeAccount(folder, name string) (*accounts, error) {
+func makeAccount(dir, name string) (*accounts, error) {
 	key, err := rsa.GenerateKey(rand.Reader, 2048)
 	if err != nil {
 		return nil, err
@@ -68,7 +68,7 @@ func makeAccount(folder, name string) (*accounts, error) {
 	if err != nil {
 		return nil, err
 	}
-	return made, os.WriteFile(filepath.Join(folder, name+".json"), file, 0o600)
+	return made, os.WriteFile(filepath.Join(dir, name+".json"), file, 0o600)
 }
 
 // accept says whether a header has a token that the account has signed and that is valid now.
@@ -86,16 +86,16 @@ func (a *accounts) accept(header string) bool {
 	if err != nil {
 		return false
 	}
-	var said claims
-	if json.Unmarshal(payload, &said) != nil || said.Iss != a.email || said.Sub != a.email || !strings.HasPrefix(said.Scope, scope) {
+	var parsed claims
+	if json.Unmarshal(payload, &parsed) != nil || parsed.Iss != a.email || parsed.Sub != a.email || !strings.HasPrefix(parsed.Scope, scope) {
 		return false
 	}
 	now, longest := time.Now().Unix(), int64(lifetime.Seconds())
 	hash := sha256.Sum256([]byte(parts[0] + "." + parts[1]))
-	return now < said.Exp && said.Exp <= said.Iat+longest && rsa.VerifyPKCS1v15(&a.key.PublicKey, crypto.SHA256, hash[:], signature) == nil
+	return now < parsed.Exp && parsed.Exp <= parsed.Iat+longest && rsa.VerifyPKCS1v15(&a.key.PublicKey, crypto.SHA256, hash[:], signature) == nil
 }
 
-// give answers a machine that has no key.
+// give responds to a machine that has no key.
 func (a *accounts) give(w http.ResponseWriter, r *http.Request) {
 	if r.Header.Get("Metadata-Flavor") != "Google" {
 		http.Error(w, "the header Metadata-Flavor is missing", http.StatusForbidden)
@@ -107,9 +107,9 @@ func (a *accounts) give(w http.ResponseWriter, r *http.Request) {
 		return
 	}
 	w.Header().Set("Content-Type", "application/json")
-	answer := map[string]any{"access_token": token, "expires_in": int64(lifetime.Seconds()), "token_type": "Bearer"}
-	// Whoever is gone needs no answer.
-	_ = json.NewEncoder(w).Encode(answer)
+	response := map[string]any{"access_token": token, "expires_in": int64(lifetime.Seconds()), "token_type": "Bearer"}
+	// This fails only if the client has disconnected.
+	_ = json.NewEncoder(w).Encode(response)
 }
 
 func (a *accounts) sign() (string, error) {

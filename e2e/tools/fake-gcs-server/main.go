@@ -26,7 +26,7 @@ import (
 func main() {
 	address := flag.String("address", "127.0.0.1:4443", "where it listens")
 	bucket := flag.String("bucket", "backups", "name of the only bucket")
-	keys := flag.String("keys", ".", "folder in which it writes account.json, a key that it accepts, and stranger.json, one that it does not know")
+	keys := flag.String("keys", ".", "directory in which it writes account.json, a key that it accepts, and stranger.json, one that it does not know")
 	flag.Parse()
 	accounts, err := makeAccounts(*keys)
 	if err != nil {
@@ -86,8 +86,8 @@ func (s *server) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	}
 }
 
-// write stores an object whole, and sends this answer if there is one.
-func (s *server) write(w http.ResponseWriter, content io.Reader, object string, answer any) {
+// write stores an object whole, and sends this response if there is one.
+func (s *server) write(w http.ResponseWriter, content io.Reader, object string, response any) {
 	query := url.Values{"uploadType": {"media"}, "name": {object}}
 	target := "/upload/storage/v1/b/" + url.PathEscape(s.bucket) + "/o?" + query.Encode()
 	written := httptest.NewRecorder()
@@ -99,8 +99,8 @@ func (s *server) write(w http.ResponseWriter, content io.Reader, object string, 
 	}
 	w.Header().Set("ETag", strconv.Quote(strings.Trim(stored.Etag, `"`)))
 	w.Header().Set("X-Goog-Generation", stored.Generation)
-	if answer != nil {
-		send(w, http.StatusOK, answer)
+	if response != nil {
+		send(w, http.StatusOK, response)
 	}
 }
 
@@ -188,9 +188,9 @@ func fail(w http.ResponseWriter, status int, code, message string) {
 	send(w, status, failure{Code: code, Message: message})
 }
 
-func send(w http.ResponseWriter, status int, answer any) {
+func send(w http.ResponseWriter, status int, response any) {
 	w.Header().Set("Content-Type", "application/xml; charset=UTF-8")
 	w.WriteHeader(status)
-	// Whoever is gone needs no answer.
-	_ = xml.NewEncoder(w).Encode(answer)
+	// This fails only if the client has disconnected.
+	_ = xml.NewEncoder(w).Encode(response)
 }

@@ -106,7 +106,7 @@ mod tests {
         let silent = || Some(ObservedContinuousBackup::default());
         for (shown, seconds) in [(None, 0), (Some(0), 0), (Some(64), 32)] {
             let reported = behind(&BackupLag::default(), shown, silent());
-            assert_eq!(reported, (Some(seconds), true), "its pod is started anew, too");
+            assert_eq!(reported, (Some(seconds), true), "its pod is restarted, too");
         }
         let begins = BackupLag::default();
         assert_eq!(behind(&begins, None, None), (None, true));
@@ -138,7 +138,7 @@ mod tests {
         let reached_by_its_kubelet =
             Some(ObservedContinuousBackup { is_ready: true, ..ObservedContinuousBackup::default() });
         assert_eq!(behind(1_300, reached_by_its_kubelet), Some(0));
-        assert_eq!((behind(1_400, None), behind(1_500, silent())), (None, Some(0)), "it began anew");
+        assert_eq!((behind(1_400, None), behind(1_500, silent())), (None, Some(0)), "it has restarted");
         let rejection = Failure { reason: "Refused".to_owned(), message: "it is forbidden".to_owned() };
         shipping.note("team/main", Some(rejection));
         assert_eq!((behind(1_600, None), behind(1_700, None)), (Some(100), Some(200)));

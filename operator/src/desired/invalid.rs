@@ -69,7 +69,7 @@ mod tests {
         assert_eq!((kept.timers, kept.limits), (before.timers, before.limits));
         let wal = kept.storage.wal.as_ref().map(|wal| wal.size.as_str());
         assert_eq!((kept.storage.size.as_str(), wal), ("2Gi", Some("1Gi")));
-        assert!(kept.backup.is_some(), "backups go on");
+        assert!(kept.backup.is_some(), "backups continue");
         assert_eq!(before.clone().kept(&observed), before, "one that can be acted on stays what it is");
     }
 }

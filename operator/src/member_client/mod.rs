@@ -496,7 +496,7 @@ mod tests {
         let access = Access::Tls { authority: admin.certificate, client };
         let limit = Duration::from_millis(50);
         let connecting = Member::connect_within(limit, address, "member", &access);
-        let response = tokio::time::timeout(100 * limit, connecting).await.expect("it waits for ever");
+        let response = tokio::time::timeout(100 * limit, connecting).await.expect("it waits indefinitely");
         assert!(matches!(response, Err(Error::Connect(_))));
     }
 

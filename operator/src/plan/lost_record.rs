@@ -252,7 +252,7 @@ mod tests {
     fn restored(observed: &Observed) -> Record {
         match step(observed) {
             Step::Act { action: Action::RestoreRecord(record), .. } => *record,
-            other => panic!("the record was to be made anew, not {other:?}"),
+            other => panic!("the record was to be recreated, not {other:?}"),
         }
     }
 

@@ -198,9 +198,9 @@ mod tests {
         assert!(seen.samples.len() <= SAMPLES_MAX);
         assert_eq!(seen.p95(at(1_500)), None, "nothing was seen of late");
         seen.note(at(1_500), 3);
-        assert_eq!((seen.p95(at(1_501)), seen.samples.len()), (None, 1), "looking begins anew");
+        assert_eq!((seen.p95(at(1_501)), seen.samples.len()), (None, 1), "the sampling restarts");
         seen.note(at(1_000), 3);
-        assert_eq!(seen.since, Some(at(1_000)), "a clock that was set back begins anew, too");
+        assert_eq!(seen.since, Some(at(1_000)), "it also restarts if the clock jumps back");
     }
 
     #[test]

@@ -320,7 +320,7 @@ mod tests {
         assert_eq!(run_to_idle(&desired, &mut observed), expected);
         let record = record(&observed);
         let work = record.operation.as_ref().map(|operation| &operation.work);
-        assert!(record.postponed.is_empty() && matches!(work, Some(Work::Join { .. })), "it goes on: {work:?}");
+        assert!(record.postponed.is_empty() && matches!(work, Some(Work::Join { .. })), "it continues: {work:?}");
     }
 
     #[test]
@@ -414,7 +414,7 @@ mod tests {
         let before = desired.clone();
         desired.template.version = "0.2.0".to_owned();
         assert_eq!(run_to_idle(&desired, &mut observed), ["2 drains", "2 gets 0.2.0"]);
-        assert_eq!(record(&observed).template.version, "0.1.0", "what pods get that are made anew");
+        assert_eq!(record(&observed).template.version, "0.1.0", "the version of recreated pods");
         assert_eq!(run_to_idle(&before, &mut observed.clone()), ["2 drains", "2 gets 0.1.0"], "it goes back at once");
         desired.strategy = UpdateStrategy::Automatic;
         let rest = ["1 drains", "1 gets 0.2.0", "0 drains", "1 leads", "0 gets 0.2.0"];

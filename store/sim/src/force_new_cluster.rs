@@ -24,7 +24,7 @@ impl Cluster {
         self.env.mark(alone, "is started with --force-new-cluster by mistake", [0, 0, 0]);
         self.with(alone, |cluster, host| {
             host.crash(cluster, false);
-            host.broken = Some("it goes on alone".to_owned());
+            host.broken = Some("it continues alone".to_owned());
         });
         self.alone = Some(alone);
         self.run_until(self.env.now + CLAIM_MICROS);
@@ -32,7 +32,7 @@ impl Cluster {
         self.transfer_leadership(next);
         self.run_until(self.env.now + CLAIM_MICROS);
         if self.hosts.boots(&others) != before {
-            self.env.violate(format!("not all of {others:?} go on when member {alone} says that they were removed"));
+            self.env.violate(format!("not all of {others:?} continue when member {alone} says that they were removed"));
         } else if self.hosts.leader().is_none() {
             self.env.violate(format!("nobody leads {others:?} when member {alone} says that they were removed"));
         }

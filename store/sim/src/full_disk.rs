@@ -113,7 +113,7 @@ impl Process {
             return;
         }
         if self.others_reported_free_space(cluster) {
-            cluster.env.violate(format!("member {} raises NOSPACE for its disk, and the others go on", self.id));
+            cluster.env.violate(format!("member {} raises NOSPACE for its disk, and the others continue", self.id));
         }
         dir.alarmed = Some(cluster.env.now);
         cluster.env.count("alarms for full disks");

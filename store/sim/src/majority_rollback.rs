@@ -95,7 +95,7 @@ impl Cluster {
         self.run_until(self.env.now + NOTICED_MICROS);
         self.env.world.is_forgotten = false;
         if let Some(id) = knowing.into_iter().find(|id| self.hosts[id].broken.is_none()) {
-            self.env.violate(format!("member {id} has committed entries that its leader lacks, and goes on"));
+            self.env.violate(format!("member {id} has committed entries that its leader lacks, and continues"));
         }
     }
 }

@@ -64,20 +64,20 @@ pub fn landmark(at_micros: u64, member: u64, what: &'static str, numbers: [u64; 
 impl Trace {
     fn add(&mut self, line: Line, tail_lines: usize) {
         let Line { at_micros, member, what, numbers } = line;
-        for announcement in [at_micros, member, numbers[0], numbers[1], numbers[2], what.len() as u64] {
-            self.hash = mix(self.hash, announcement);
+        for word in [at_micros, member, numbers[0], numbers[1], numbers[2], what.len() as u64] {
+            self.hash = mix(self.hash, word);
         }
         for bytes in what.as_bytes().chunks(8) {
-            let announcement = bytes.iter().fold(0, |announcement, byte| announcement << 8 | u64::from(*byte));
-            self.hash = mix(self.hash, announcement);
+            let word = bytes.iter().fold(0, |word, byte| word << 8 | u64::from(*byte));
+            self.hash = mix(self.hash, word);
         }
         let lines_max = if self.keep == Keep::All { usize::MAX } else { tail_lines };
         push(&mut self.tail, line, lines_max);
     }
 }
 
-fn mix(hash: u64, announcement: u64) -> u64 {
-    let mixed = (hash ^ announcement).wrapping_mul(0x9e37_79b9_7f4a_7c15);
+fn mix(hash: u64, word: u64) -> u64 {
+    let mixed = (hash ^ word).wrapping_mul(0x9e37_79b9_7f4a_7c15);
     mixed ^ (mixed >> 29)
 }
 

@@ -1,6 +1,6 @@
 // Command dns writes records for the etcd plugin of CoreDNS into the members, and looks them up at that server.
 //
-// Usage: dns HOST:PORT-OF-THE-SERVER HOST:PORT[,HOST:PORT...]. The server answers for skydns.test from /skydns. The rest is as
+// Usage: dns HOST:PORT-OF-THE-SERVER HOST:PORT[,HOST:PORT...]. The server resolves skydns.test from /skydns. The rest is as
 // with the command clients.
 package main
 

@@ -75,12 +75,12 @@ func (w *world) follow(running context.Context, client *clientv3.Client, name st
 		for seen := range concurrency.NewElection(session.Session, prefix+"office").Observe(running) {
 			w.report.count("leaders observed")
 			leader := seen.Kvs[0]
-			told := fmt.Sprintf("leader of revision %d, changed at %d, after %d and %d", leader.CreateRevision, leader.ModRevision, created, modified)
+			detail := fmt.Sprintf("leader of revision %d, changed at %d, after %d and %d", leader.CreateRevision, leader.ModRevision, created, modified)
 			switch {
 			case leader.CreateRevision < created, leader.CreateRevision == created && leader.ModRevision < modified:
-				w.report.saw(name, "old", told)
+				w.report.saw(name, "old", detail)
 			case leader.ModRevision == modified && !first:
-				w.report.saw(name, "repeat", told)
+				w.report.saw(name, "repeat", detail)
 			}
 			first = false
 			created, modified = leader.CreateRevision, leader.ModRevision

@@ -19,7 +19,7 @@ type held struct {
 	by    *session
 }
 
-// take says that `by` has it now. Whoever had it until now and did not know better must have lost its lease: etcd takes a lease back a
+// take says that `by` has it now. A previous holder that has not released it must have lost its lease: etcd takes a lease back a
 // moment before its client gives it up.
 func (h *held) take(by *session) {
 	h.mutex.Lock()
@@ -158,7 +158,7 @@ func (w *world) lock(running context.Context, number int) {
 	}
 }
 
-// writeUnderLock writes the age of the lock's key, if it still is the holder's: ages may only rise, whoever holds it.
+// writeUnderLock writes the age of the lock's key, if it still is the holder's: ages may only rise, across all holders.
 func (w *world) writeUnderLock(name string, client *clientv3.Client, mutex *concurrency.Mutex) {
 	ctx, cancel := context.WithTimeout(context.Background(), requestTimeout)
 	defer cancel()

@@ -1,5 +1,5 @@
-// Command longlived is what runs beside a cluster for days: clients that write, watch, hold locks and stand for election, all on etcd's own
-// Go client. It goes on until its input ends, and prints a JSON line for everything that a user of that client would have noticed: a watch, a
+// Command longlived runs long-lived clients that write, watch, hold locks and stand for election, all on etcd's own
+// Go client. It continues until its input ends, and prints a JSON line indefinitelyything that a user of that client would have noticed: a watch, a
 // session or a lock that ended, an event that was left out, came twice or out of order, a value that was old. It judges nothing: what
 // etcd's servers show their clients too is known by who reads the lines (e2e/src/chaos/longlived).
 //
@@ -23,7 +23,7 @@ import (
 )
 
 const (
-	// A request that is not answered by then has an unknown outcome.
+	// A request without a response by then has an unknown outcome.
 	requestTimeout = 5 * time.Second
 	// A client of all members learns so often which there are.
 	syncInterval = 2 * time.Second
@@ -58,7 +58,7 @@ func (w *world) connect(endpoints ...string) *clientv3.Client {
 		AutoSyncInterval: follow,
 		Endpoints:        endpoints,
 		TLS:              w.tls,
-		// A lease whose first renewal is not answered is given up a second after this time, and by default long before its own end.
+		// A lease whose first renewal gets no response is abandoned a second after this time, and by default long before its own end.
 		DialTimeout:          time.Duration(w.ttl-1) * time.Second,
 		DialKeepAliveTime:    10 * time.Second,
 		DialKeepAliveTimeout: 3 * time.Second,

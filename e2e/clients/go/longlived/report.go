@@ -54,7 +54,7 @@ func (r *report) say(l line) {
 	r.mutex.Lock()
 	defer r.mutex.Unlock()
 	if err := r.output.Encode(l); err != nil {
-		// Nobody listens any more.
+		// The reader has exited.
 		os.Exit(1)
 	}
 }
@@ -69,7 +69,7 @@ func (r *report) count(what string) {
 	r.counts[what]++
 }
 
-// failed counts a request that was not answered, by its error; where a connection went to when it broke is nobody's matter.
+// failed counts a request without a response by its error, ignoring the address of a broken connection.
 func (r *report) failed(err error) {
 	why := err.Error()
 	if status.Code(err) == codes.Unavailable && !strings.Contains(why, "etcdserver") {

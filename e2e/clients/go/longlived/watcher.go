@@ -12,7 +12,7 @@ import (
 	clientv3 "go.etcd.io/etcd/client/v3"
 )
 
-// A member without a leader refuses the next watch at once.
+// A member without a leader rejects the next watch immediately.
 const pauseAfterEnd = 300 * time.Millisecond
 
 // A value that is written a second time is recognized among so many of its key.
@@ -38,7 +38,7 @@ type watcher struct {
 	revision int64 // of the last event, or of the list
 }
 
-// watchAll starts two watchers through all members and two at each: one of them wants to be told when its member has no leader.
+// watchAll starts two watchers through all members and two at each: one of them requires a leader.
 func (w *world) watchAll() []*watcher {
 	var watchers []*watcher
 	w.reaching(func(client *clientv3.Client, at string) {
@@ -55,7 +55,7 @@ func (w *world) watchAll() []*watcher {
 	return watchers
 }
 
-// run lasts as long as the process. A watch that ended goes on behind the last event; after a compaction the keys are listed anew.
+// run lasts as long as the process. A watch that ended resumes after the last event; after a compaction the keys are listed again.
 func (w *watcher) run() {
 	ctx := context.Background()
 	if w.required {
@@ -87,26 +87,26 @@ func (w *watcher) run() {
 func (w *watcher) list() error {
 	ctx, cancel := context.WithTimeout(context.Background(), requestTimeout)
 	defer cancel()
-	answer, err := w.client.Get(ctx, prefix+"keys/", clientv3.WithPrefix())
+	response, err := w.client.Get(ctx, prefix+"keys/", clientv3.WithPrefix())
 	if err != nil {
 		w.report.failed(err)
 		return err
 	}
-	if answer.Header.Revision < w.seen() {
-		w.report.saw(w.name, "old", fmt.Sprintf("a list of revision %d after %d", answer.Header.Revision, w.seen()))
+	if response.Header.Revision < w.seen() {
+		w.report.saw(w.name, "old", fmt.Sprintf("a list of revision %d after %d", response.Header.Revision, w.seen()))
 	}
 	w.cells = map[string]*cell{}
-	for _, pair := range answer.Kvs {
+	for _, pair := range response.Kvs {
 		w.cells[string(pair.Key)] = &cell{version: pair.Version, revision: pair.ModRevision, values: []string{string(pair.Value)}}
 	}
 	w.listed = true
-	w.reach(answer.Header.Revision)
+	w.reach(response.Header.Revision)
 	return nil
 }
 
 func (w *watcher) take(response clientv3.WatchResponse) {
 	if response.IsProgressNotify() {
-		// From now on nothing up to this revision may come, and a watch that breaks goes on behind it.
+		// From now on nothing up to this revision may come, and a watch that breaks resumes after it.
 		w.reach(response.Header.Revision)
 	}
 	for _, event := range response.Events {
@@ -123,7 +123,7 @@ func (w *watcher) event(event *clientv3.Event) {
 		known = &cell{}
 		w.cells[key] = known
 	}
-	told := fmt.Sprintf("%v %s, version %d, revision %d; known were version %d, revision %d, and revision %d of all",
+	detail := fmt.Sprintf("%v %s, version %d, revision %d; known were version %d, revision %d, and revision %d of all",
 		event.Type, key, event.Kv.Version, revision, known.version, known.revision, w.seen())
 	version := known.version + 1
 	if event.Type == mvccpb.Event_DELETE {
@@ -131,18 +131,18 @@ func (w *watcher) event(event *clientv3.Event) {
 	}
 	switch {
 	case revision <= known.revision:
-		w.report.saw(w.name, "repeat", told)
+		w.report.saw(w.name, "repeat", detail)
 		return
 	case revision <= w.seen():
 		// Every writer changes one key a revision.
-		w.report.saw(w.name, "reorder", told)
+		w.report.saw(w.name, "reorder", detail)
 	case event.Kv.Version != version || (version == 0 && known.version == 0):
-		w.report.saw(w.name, "gap", told)
+		w.report.saw(w.name, "gap", detail)
 	}
 	if event.Type == mvccpb.Event_PUT {
 		value := string(event.Kv.Value)
 		if slices.Contains(known.values, value) {
-			w.report.saw(w.name, "repeat", "the write of "+value+" happened twice: "+told)
+			w.report.saw(w.name, "repeat", "the write of "+value+" happened twice: "+detail)
 		}
 		if written, _, _ := strings.Cut(value, " "); written != "" {
 			w.report.late(w.name, written)
@@ -166,7 +166,7 @@ func (w *watcher) reach(revision int64) {
 	w.revision = max(w.revision, revision)
 }
 
-// settle waits until every watcher has delivered the last write. The members serve and nobody writes any more.
+// settle waits until every watcher has delivered the last write. The members serve and all writers have stopped.
 func (w *world) settle(watchers []*watcher) {
 	// The one of all members, which has learned where those are that joined.
 	client := watchers[0].client

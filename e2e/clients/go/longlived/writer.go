@@ -23,8 +23,8 @@ type owned struct {
 	lostDeletes, lostPuts int
 }
 
-// write puts, deletes and reads keys of its own through all members, one request after the other: whatever it is told must be as new as
-// what it was told before.
+// write puts, deletes and reads dedicated keys through all members, one request at a time. Each response must be as new as
+// the previous one.
 func (w *world) write(running context.Context, number int) {
 	name := fmt.Sprintf("writer %d", number+1)
 	client := w.connect(w.endpoints...)
@@ -59,49 +59,49 @@ func (w *world) write(running context.Context, number int) {
 }
 
 func (k *owned) put(ctx context.Context, client *clientv3.Client, report *report, name string, value int) (int64, error) {
-	// The time says to whoever watches how late it comes.
-	answer, err := client.Put(ctx, k.key, fmt.Sprintf("%d %d", time.Now().UnixMilli(), value), clientv3.WithPrevKV())
+	// Watchers compute the event's delay from the time.
+	response, err := client.Put(ctx, k.key, fmt.Sprintf("%d %d", time.Now().UnixMilli(), value), clientv3.WithPrevKV())
 	if err != nil {
 		k.lostPuts++
 		return 0, err
 	}
 	report.done()
-	k.follows(report, name, answer.PrevKv)
-	k.revision, k.deleted = answer.Header.Revision, false
+	k.follows(report, name, response.PrevKv)
+	k.revision, k.deleted = response.Header.Revision, false
 	return k.revision, nil
 }
 
 func (k *owned) delete(ctx context.Context, client *clientv3.Client, report *report, name string) (int64, error) {
-	answer, err := client.Delete(ctx, k.key, clientv3.WithPrevKV())
+	response, err := client.Delete(ctx, k.key, clientv3.WithPrevKV())
 	if err != nil {
 		k.lostDeletes++
 		return 0, err
 	}
 	report.done()
 	var before *mvccpb.KeyValue
-	if len(answer.PrevKvs) > 0 {
-		before = answer.PrevKvs[0]
+	if len(response.PrevKvs) > 0 {
+		before = response.PrevKvs[0]
 	}
 	k.follows(report, name, before)
-	k.revision, k.deleted = answer.Header.Revision, true
+	k.revision, k.deleted = response.Header.Revision, true
 	return k.revision, nil
 }
 
 func (k *owned) get(ctx context.Context, client *clientv3.Client, report *report, name string) (int64, error) {
-	answer, err := client.Get(ctx, k.key)
+	response, err := client.Get(ctx, k.key)
 	if err != nil {
 		return 0, err
 	}
 	report.count("reads")
 	var now *mvccpb.KeyValue
-	if len(answer.Kvs) > 0 {
-		now = answer.Kvs[0]
+	if len(response.Kvs) > 0 {
+		now = response.Kvs[0]
 	}
 	k.follows(report, name, now)
-	return answer.Header.Revision, nil
+	return response.Header.Revision, nil
 }
 
-// follows reports a value that is older than what this writer was told, which no unknown outcome explains.
+// follows reports a value that is older than this writer's last response, which no unknown outcome explains.
 func (k *owned) follows(report *report, name string, found *mvccpb.KeyValue) {
 	switch {
 	case found == nil && !k.deleted:

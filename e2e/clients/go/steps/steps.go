@@ -57,7 +57,7 @@ func Connect(endpoints ...string) *clientv3.Client {
 		clientv3.New(clientv3.Config{Endpoints: endpoints, DialTimeout: Wait}))
 }
 
-// LoseTheFirstMember returns when whoever started this program has killed that member.
+// LoseTheFirstMember returns when the test has killed that member.
 func LoseTheFirstMember() {
 	fmt.Println("lose the first member")
 	_, err := bufio.NewReader(os.Stdin).ReadString('\n')

@@ -128,7 +128,7 @@ fn quota_reaches_running_members_while_a_pod_is_pending() {
     let Action::WriteRecord { record, resource_version, .. } = action(&desired, &observed) else {
         panic!("intent first")
     };
-    assert!(record.operation.is_some(), "the joining goes on");
+    assert!(record.operation.is_some(), "the joining continues");
     observed.record = ObservedRecord::Present { record, resource_version };
     let Action::SetLimits { ordinal: 0, limits, .. } = action(&desired, &observed) else { panic!("it is pushed") };
     assert_eq!(limits, desired.limits);

@@ -84,7 +84,7 @@ fn deleting_the_request_cancels_a_recovery_until_the_survivor_has_left_its_clust
         }
         world = match world.environment().into_iter().next() {
             Some(next) => next,
-            None => world.act(&act.expect("it goes on")).unwrap(),
+            None => world.act(&act.expect("it continues")).unwrap(),
         };
         steps += 1;
     }
@@ -100,7 +100,7 @@ fn about_to_recover(mut world: World) -> (World, Planned) {
             world = next;
             continue;
         }
-        let planned = next_act(&world, None).expect("it goes on");
+        let planned = next_act(&world, None).expect("it continues");
         if matches!(planned.action, Action::Recover { .. }) {
             return (world, planned);
         }
@@ -114,9 +114,9 @@ fn recovery_that_is_cancelled_and_requested_again_completes_despite_a_delayed_fi
     let (lost, _) = rest(without_majority(whole(3), Claim::Data)).unwrap();
     let (first, late) = about_to_recover(lost.after(Request(lost.confirmation())));
     let (called_off, _) = rest(first.after(DeleteRequests)).unwrap();
-    let mut anew = called_off.after(Request(called_off.confirmation()));
-    anew.requests[0].uid = "request-uid-recreated".to_owned();
-    let (second, own) = about_to_recover(anew);
+    let mut recreated = called_off.after(Request(called_off.confirmation()));
+    recreated.requests[0].uid = "request-uid-recreated".to_owned();
+    let (second, own) = about_to_recover(recreated);
     let (end, step) = rest(second.act(&late).unwrap()).unwrap();
     assert!(matches!(step, Step::Steady) && end.is_whole(), "{step:?}");
     let asked_for = |planned: &Planned| match planned.action {

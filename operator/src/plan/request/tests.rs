@@ -552,7 +552,7 @@ fn deleting_the_request_unfences_the_survivor_and_cancels_the_recovery() {
     (state.phase, state.fence_generation) = (MemberPhase::Running, 2);
     let ended = act(&desired, &mut observed, 2);
     assert_eq!(written(&mut observed, ended).operation, None);
-    assert_eq!(act(&desired, &mut observed, 3), None, "a person has to decide anew");
+    assert_eq!(act(&desired, &mut observed, 3), None, "an administrator must decide again");
 }
 
 #[test]

@@ -107,7 +107,7 @@ fn joining_pod_that_cannot_run_is_recreated_from_the_next_edit() {
     assert_eq!(in_force(&desired, &observed).0, 0, "nothing is proven yet");
     write(&desired, &mut observed);
     assert_eq!(recreated(&desired, &observed), (2, "0.2.0".to_owned()));
-    assert!(matches!(record(&mut observed).operation.as_ref().unwrap().work, Work::Join { .. }), "it goes on");
+    assert!(matches!(record(&mut observed).operation.as_ref().unwrap().work, Work::Join { .. }), "it continues");
 }
 
 #[test]

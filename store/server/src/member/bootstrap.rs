@@ -214,6 +214,6 @@ mod tests {
         assert_eq!(expecting(&[alone.clone(), others, runs.clone()], (8, 3), &own), Some(7));
         assert_eq!(expecting(&[alone], (8, 3), &own), None);
         assert_eq!(expecting(std::slice::from_ref(&runs), (7, 3), &own), None, "it is the same cluster");
-        assert_eq!(expecting(&[runs], (7, 2), &own), Some(7), "the member was removed, and added anew");
+        assert_eq!(expecting(&[runs], (7, 2), &own), Some(7), "the member was removed, and added again");
     }
 }

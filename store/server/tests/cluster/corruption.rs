@@ -284,9 +284,9 @@ async fn a_bit_that_flips_in_a_file_is_found_by_the_scrub_and_nothing_is_served_
     members[1].until(|state| state.revision >= revision).await;
     rot(&members[2]);
     let ended = responses.message().await.unwrap_err();
-    assert_eq!((ended.code(), ended.message()), (Code::Unavailable, CORRUPT), "clients go on at another member");
+    assert_eq!((ended.code(), ended.message()), (Code::Unavailable, CORRUPT), "clients continue at another member");
     let error = watch.watch(requests()).await.unwrap_err();
-    assert_eq!((error.code(), error.message()), (Code::Unavailable, CORRUPT), "also those that come anew");
+    assert_eq!((error.code(), error.message()), (Code::Unavailable, CORRUPT), "also for new streams");
     until_corrupt(&members[0], &[id]).await;
     let error = value(&members[2], "k000").await.unwrap_err();
     assert_eq!((error.code(), error.message()), (Code::Unavailable, NOT_SERVED));

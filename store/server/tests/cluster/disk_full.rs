@@ -127,7 +127,7 @@ async fn a_member_out_of_file_descriptors_rejects_writes_as_on_a_full_disk_and_r
     // The database is flushed to make room for the log, and needs files for that.
     until_log(&member, 0, "Waiting after background flush error").await;
     assert!(member.log().contains("raise the limit of open files"), "{}", member.log());
-    assert_eq!(kv.range(first).await.unwrap().into_inner().count, 1, "reads go on");
+    assert_eq!(kv.range(first).await.unwrap().into_inner().count, 1, "reads continue");
 
     member.limit_open_files(1024);
     until_alarms(&member, &[]).await;
@@ -395,7 +395,7 @@ async fn the_others_continue_without_a_member(leads: bool) {
     let error = full.maintenance().snapshot(pb::SnapshotRequest {}).await.unwrap_err();
     assert_eq!(error.code(), Code::FailedPrecondition, "a backup of it would be old: {error}");
     let ended = watched.message().await.unwrap_err();
-    assert!(!ends_clients(&ended), "a watch goes on at another member: {ended}");
+    assert!(!ends_clients(&ended), "a watch continues at another member: {ended}");
     assert!(watch(full, "unchanged", 0).await.is_err_and(|error| !ends_clients(&error)), "and does not come back");
 
     disk.free();
@@ -431,7 +431,7 @@ async fn with_two_of_three_disks_full_writes_are_rejected_until_one_has_space() 
     disks.iter().for_each(|disk| disk.fill(1 << 20));
     let acknowledged = put_until_rejected(&members[2], "full-").await;
     until_alarms(&members[2], &full).await;
-    assert_eq!(count(&members[2], "full-", false).await.unwrap(), acknowledged, "reads go on");
+    assert_eq!(count(&members[2], "full-", false).await.unwrap(), acknowledged, "reads continue");
 
     disks[1].free();
     until_alarms(&members[2], &[]).await;

@@ -60,7 +60,7 @@ async fn a_directory_of_format_1_opens_replays_its_log_and_holds_what_it_held() 
     let listed = leases.clone().lease_leases(pb::LeaseLeasesRequest {}).await.unwrap().into_inner().leases;
     assert_eq!(listed.iter().map(|lease| lease.id).collect::<Vec<_>>(), [LEASE]);
     let written = member.put("k8", "v8").await.header.unwrap().revision;
-    assert_eq!(written, REVISION + 1, "and goes on from there");
+    assert_eq!(written, REVISION + 1, "and continues from there");
     let has_disk = |state: &admin::MemberStateResponse| {
         state.configuration.as_ref().is_some_and(|known| known.members[0].disk_id == state.disk_id)
     };

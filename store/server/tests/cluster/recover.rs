@@ -152,7 +152,7 @@ async fn a_survivor_keeps_every_acknowledged_write_and_accepts_new_ones_as_a_new
         let found = survivor.kv().range(range).await.unwrap().into_inner();
         assert_eq!(found.count, 1, "{key} was acknowledged and is lost");
     }
-    assert_eq!(survivor.hash_kv(at_first.revision).await.hash, hash.hash, "the history goes on");
+    assert_eq!(survivor.hash_kv(at_first.revision).await.hash, hash.hash, "the history continues");
     assert_leased(&survivor).await;
     let header = survivor.put("after", "v").await.header.unwrap();
     assert_eq!((header.cluster_id, header.member_id, header.revision), (id, before.member_id, revision + 1));

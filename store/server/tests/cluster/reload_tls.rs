@@ -120,7 +120,7 @@ async fn a_new_leaf_is_shown_from_the_next_handshake_on_and_a_broken_one_changes
     let reloaded = reload(&member).await.unwrap();
     assert_eq!((reloaded.client_ca_sha256, reloaded.peer_ca_sha256), (String::new(), String::new()), "there is no CA");
     assert_eq!(shown(), handshake::der(&second));
-    assert!(version(&mut old).contains("etcdserver"), "what was connected before goes on");
+    assert!(version(&mut old).contains("etcdserver"), "an existing connection stays open");
 
     let (third, third_key) = leaf(&issuer);
     for (certificate, key, at_fault, text) in [

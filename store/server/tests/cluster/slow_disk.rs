@@ -150,7 +150,7 @@ async fn a_single_member_with_a_stalled_disk_serves_reads_and_fails_its_health_c
     let late = tokio::spawn(async move { kv.put(put).await.unwrap_err() });
     let deadline = Instant::now() + Duration::from_secs(60);
     while member.get("/health").0 == 200 {
-        assert!(Instant::now() < deadline, "it goes on being healthy");
+        assert!(Instant::now() < deadline, "it stays healthy");
     }
     let get = pb::RangeRequest { key: "k".into(), ..Default::default() };
     let found = member.kv().range(get.clone()).await.unwrap().into_inner();

@@ -115,7 +115,7 @@ async fn every_member_requires_authentication_after_snapshots_and_restarts() {
     members[2].listens().await;
     assert!(members[2].log().contains("applied snapshot"), "it caught up by the log:\n{}", members[2].log());
     assert_eq!(denials(&members[2], "", "a1").await, [NOBODY; 2]);
-    assert_eq!(denials(&members[2], &u, "a1").await, [UNKNOWN; 2], "it forgot the tokens, and clients ask anew");
+    assert_eq!(denials(&members[2], &u, "a1").await, [UNKNOWN; 2], "it forgot the tokens, and clients ask again");
     let again = log_in(&members[2], "u").await;
     for member in &members {
         assert_eq!(denials(member, &again, "a1").await, [DENIED; 2]);

@@ -147,7 +147,7 @@ impl Watching {
             self.responses.as_mut().expect("it was opened").message().await
         };
         let next = tokio::time::timeout(TIMEOUT, next).await;
-        next.expect("a response comes").unwrap().expect("the stream goes on")
+        next.expect("a response comes").unwrap().expect("the stream continues")
     }
 
     /// Events until there are `count`, in order of arrival.

@@ -106,6 +106,6 @@ fn a_cluster_wide_alarm_for_one_full_disk_is_found() {
         Bug::AlarmAlone,
         &full_disks(),
         PLANTED_SEEDS,
-        &["raises NOSPACE for its disk, and the others go on"],
+        &["raises NOSPACE for its disk, and the others continue"],
     );
 }

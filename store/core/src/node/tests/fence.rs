@@ -62,7 +62,7 @@ fn a_leader_that_was_not_replaced_keeps_leading_when_the_fence_is_lifted() {
     hand.fence(1, false);
     hand.pass(2);
     assert_eq!((hand.status(1).role, hand.status(1).term), (Role::Leader, term));
-    assert!(hand.cluster.world.acknowledged.contains_key(&counter), "what is in its log goes on");
+    assert!(hand.cluster.world.acknowledged.contains_key(&counter), "the entries in its log are committed");
     hand.read(1);
     hand.settle();
     assert!(hand.host(1).reads.is_empty());

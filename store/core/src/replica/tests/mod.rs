@@ -331,7 +331,7 @@ fn a_snapshot_request_for_uncommitted_entries_expires_and_entries_are_accepted_a
         replica.tick();
     }
     replica.request_snapshot();
-    assert!(append_to_first(&mut replica, 3, 2), "it does not ask anew before entry 3 is committed");
+    assert!(append_to_first(&mut replica, 3, 2), "it does not ask again before entry 3 is committed");
     heartbeat_to_first(&mut replica, 3, b"");
     replica.request_snapshot();
     assert!(!append_to_first(&mut replica, 4, 2), "it waits for another snapshot");

@@ -1,4 +1,4 @@
-// Records what a real etcd answers to a random history, one line a request: kind, request, "ok" or "error", answer (messages in
+// Records a real etcd's responses to a random history, one line a request: kind, request, "ok" or "error", response (messages in
 // hex). The differential test of quorate-core replays it.
 //
 //	etcd --unsafe-no-fsync & go run . -seed 1 -requests 1500 > ../etcd-3.7.3.txt
@@ -170,33 +170,33 @@ func main() {
 		var kind string
 		var request proto.Message
 		var header *pb.ResponseHeader
-		var answer proto.Message
+		var response proto.Message
 		var err error
 		switch n := g.Intn(100); {
 		case n < 30:
 			r := g.put()
 			resp, e := kv.Put(ctx, r)
-			kind, request, answer, err, header = "put", r, resp, e, resp.GetHeader()
+			kind, request, response, err, header = "put", r, resp, e, resp.GetHeader()
 		case n < 42:
 			r := g.delete(true)
 			resp, e := kv.DeleteRange(ctx, r)
-			kind, request, answer, err, header = "delete", r, resp, e, resp.GetHeader()
+			kind, request, response, err, header = "delete", r, resp, e, resp.GetHeader()
 		case n < 64:
 			r := g.txn(2, !g.one(4))
 			resp, e := kv.Txn(ctx, r)
-			kind, request, answer, err, header = "txn", r, resp, e, resp.GetHeader()
+			kind, request, response, err, header = "txn", r, resp, e, resp.GetHeader()
 		case n < 80:
 			r := g.rangeRequest()
 			resp, e := kv.Range(ctx, r)
-			kind, request, answer, err, header = "range", r, resp, e, resp.GetHeader()
+			kind, request, response, err, header = "range", r, resp, e, resp.GetHeader()
 		case n < 85:
 			r := &pb.LeaseGrantRequest{ID: []int64{1, 2, -1}[g.Intn(3)], TTL: 5000}
 			resp, e := lease.LeaseGrant(ctx, r)
-			kind, request, answer, err, header = "grant", r, resp, e, resp.GetHeader()
+			kind, request, response, err, header = "grant", r, resp, e, resp.GetHeader()
 		case n < 87:
 			r := &pb.LeaseRevokeRequest{ID: []int64{1, 2, -1}[g.Intn(3)]}
 			resp, e := lease.LeaseRevoke(ctx, r)
-			kind, request, answer, err, header = "revoke", r, resp, e, resp.GetHeader()
+			kind, request, response, err, header = "revoke", r, resp, e, resp.GetHeader()
 		case n < 90:
 			r := &pb.CompactionRequest{Revision: max(g.revision-g.Int63n(40)+1, 0), Physical: true}
 			if g.one(4) {
@@ -206,7 +206,7 @@ func main() {
 			if e == nil {
 				g.compacted = r.Revision
 			}
-			kind, request, answer, err, header = "compact", r, resp, e, resp.GetHeader()
+			kind, request, response, err, header = "compact", r, resp, e, resp.GetHeader()
 		default:
 			r := &pb.HashKVRequest{}
 			if g.one(2) {
@@ -214,7 +214,7 @@ func main() {
 				r.Revision = low + g.Int63n(g.revision-low+1)
 			}
 			resp, e := maintenance.HashKV(ctx, r)
-			kind, request, answer, err, header = "hash", r, resp, e, resp.GetHeader()
+			kind, request, response, err, header = "hash", r, resp, e, resp.GetHeader()
 		}
 		body, e := proto.Marshal(request)
 		if e != nil {
@@ -226,7 +226,7 @@ func main() {
 		}
 		g.revision = header.Revision
 		header.ClusterId, header.MemberId, header.RaftTerm = 0, 0, 0
-		reply, e := proto.Marshal(answer)
+		reply, e := proto.Marshal(response)
 		if e != nil {
 			log.Fatal(e)
 		}

@@ -102,7 +102,7 @@ mod tests {
         tokens.apply(vec![assigned("a", "old.7", 7), assigned("a", "a.8", 8), assigned("b", "b.9", 9)], at(0));
         assert_eq!(tokens.user("old.7", at(0)), None, "it was assigned before the restart");
         assert_eq!(tokens.user("a.8", at(299)).as_deref(), Some("a"));
-        assert_eq!(tokens.user("a.8", at(598)).as_deref(), Some("a"), "each use begins its time anew");
+        assert_eq!(tokens.user("a.8", at(598)).as_deref(), Some("a"), "each use restarts its TTL");
         assert_eq!(tokens.user("b.9", at(300)), None);
         assert_eq!(tokens.user("a.8", at(898)), None);
         tokens.apply(vec![assigned("a", "a.10", 10), assigned("b", "b.11", 11)], at(900));

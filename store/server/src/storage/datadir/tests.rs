@@ -247,7 +247,7 @@ fn an_interrupted_creation_is_resumed() {
     // A later interruption: the member file was partially written, and nothing else existed.
     std::fs::remove_dir(path.join(DATABASES)).unwrap();
     std::fs::rename(path.join(MEMBER_FILE), path.join("member.json.tmp")).unwrap();
-    assert_ne!(open(&volume).unwrap().member().disk_id, first.disk_id, "it is made anew");
+    assert_ne!(open(&volume).unwrap().member().disk_id, first.disk_id, "it is recreated");
 }
 
 #[test]

@@ -227,7 +227,7 @@ impl Client {
 
     pub async fn next_result(&mut self) -> Result<pb::WatchResponse, Status> {
         let next = tokio::time::timeout(TIMEOUT, self.responses.next());
-        let message = next.await.expect("a response comes").expect("the stream goes on")?;
+        let message = next.await.expect("a response comes").expect("the stream continues")?;
         let mut bytes = Vec::new();
         message.encode(&mut bytes);
         Ok(pb::WatchResponse::decode(&bytes[..]).unwrap())

@@ -42,7 +42,7 @@ async fn after_a_rollback_streams_end_and_new_ones_get_every_event() {
     store.replace(&right);
     assert_eq!(meanwhile.next_result().await.unwrap_err().code(), Code::Unavailable);
     let recalled = before.next().await;
-    assert_eq!((recalled.canceled, recalled.compact_revision), (true, 1), "its client reads everything anew");
+    assert_eq!((recalled.canceled, recalled.compact_revision), (true, 1), "its client reads everything again");
     assert_eq!(before.next_result().await.unwrap_err().code(), Code::Unavailable);
     let mut after = Client::open(&store);
     after.create(from_key("a"));

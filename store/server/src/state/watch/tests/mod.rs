@@ -116,7 +116,7 @@ async fn the_previous_value_is_that_of_the_revision_before_and_never_of_the_same
     let response = client.next().await;
     let previous = |event: &quorate_api::mvccpb::Event| event.prev_kv.as_ref().map(|kv| kv.value.clone());
     assert_eq!(previous(&response.events[0]).as_deref(), Some(&b"old"[..]));
-    assert_eq!(previous(&response.events[1]), None, "the put created the key anew");
+    assert_eq!(previous(&response.events[1]), None, "the put created the key again");
     store.apply(&[put("a", "newer")]);
     assert_eq!(previous(&client.next().await.events[0]).as_deref(), Some(&b"new"[..]));
     store.apply(&[put("fresh", "x")]);
@@ -348,7 +348,7 @@ async fn with_a_full_memory_budget_a_stream_gets_more_only_after_draining_its_qu
     }
     assert_eq!((seen, budget.charged(Part::Watches)), (200, 0));
     store.apply(&[put("a", "after")]);
-    assert_eq!(client.next().await.events.len(), 1, "a stream that was starved goes on");
+    assert_eq!(client.next().await.events.len(), 1, "a stream that was starved continues");
 }
 
 #[tokio::test]
