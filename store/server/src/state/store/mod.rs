@@ -132,6 +132,13 @@ pub struct Inner {
 #[derive(Clone)]
 pub struct Store(Arc<Inner>);
 
+// rustc would infer both traits, but it does not cache the proof within an `async_trait` method. Each RPC handler would then traverse all
+// of the member's state several times, which slows down every build of this crate.
+// SAFETY: the constant below compiles only if every field has both traits.
+unsafe impl Send for Store {}
+unsafe impl Sync for Store {}
+const _: fn(&Store) -> &(dyn Send + Sync) = |Store(inner)| inner;
+
 impl From<Arc<Inner>> for Store {
     fn from(inner: Arc<Inner>) -> Store {
         Store(inner)
