@@ -6,9 +6,10 @@ use std::time::{Duration, Instant};
 use super::error::{Error, Result};
 use super::layout::Layout;
 
-/// Time between two checks. It is short compared with the waits (tenths of seconds to seconds) and long compared with a check (a
-/// millisecond).
-const POLL: Duration = Duration::from_millis(50);
+/// Bounds of the time between two checks, which is a tenth of the wait so far. Most checks are requests, and the API server's CPU time
+/// delays what they wait for.
+const POLL_MIN: Duration = Duration::from_millis(50);
+const POLL_MAX: Duration = Duration::from_millis(250);
 
 /// The time at which waiting for `what` becomes an error.
 #[derive(Debug)]
@@ -27,21 +28,20 @@ impl Deadline {
 
     /// Waits until the next check, or returns an error after the deadline. Blocks the thread.
     pub fn pause(&self) -> Result<()> {
-        self.check()?;
-        std::thread::sleep(POLL);
+        std::thread::sleep(self.next_pause()?);
         Ok(())
     }
 
     /// Waits until the next check, or returns an error after the deadline.
     pub async fn pause_async(&self) -> Result<()> {
-        self.check()?;
-        tokio::time::sleep(POLL).await;
+        tokio::time::sleep(self.next_pause()?).await;
         Ok(())
     }
 
-    fn check(&self) -> Result<()> {
-        if self.start.elapsed() < self.limit {
-            return Ok(());
+    fn next_pause(&self) -> Result<Duration> {
+        let waited = self.start.elapsed();
+        if waited < self.limit {
+            return Ok((waited / 10).clamp(POLL_MIN, POLL_MAX));
         }
         Err(Error::Timeout { what: self.what.clone(), limit: self.limit, logs: self.logs.clone() })
     }

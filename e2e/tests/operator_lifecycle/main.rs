@@ -103,6 +103,8 @@ async fn timing(runner: &mut Runner, world: &World) {
     runner.run("timers_change_while_members_run", tuning::timers(world).boxed_local()).await;
     runner.run("a_node_without_power_is_waited_for", nodes::killed_node(world).boxed_local()).await;
     runner.run("a_node_without_network_is_waited_for", nodes::partitioned_node(world).boxed_local()).await;
+    // The old certificates take minutes to expire.
+    runner.side_by_side(with_other_clusters(world)).await;
     runner.run("new_connections_work_after_the_old_leaves", certificates::outlived(world, ends).boxed_local()).await;
 }
 
@@ -165,7 +167,7 @@ async fn changes(runner: &mut Runner, world: &World) {
         )
         .await;
     runner.side_by_side(without_the_installed_operator(world)).await;
-    runner.side_by_side(with_other_clusters(world)).await;
+    runner.run("a_retained_disk_of_a_removed_member_is_set_aside", set_aside(world).boxed_local()).await;
     runner.run("members_on_retained_disks_wait_for_adoption", adoption(world).boxed_local()).await;
     runner.run("three_shrink_to_one_under_load", shrinking(world).boxed_local()).await;
     runner.run("the_only_member_is_not_replaced_when_that_is_asked_for", requests::rejected(world).boxed_local()).await;
@@ -189,7 +191,7 @@ fn without_the_installed_operator(world: &World) -> Vec<Lane<'_>> {
     ]
 }
 
-/// These leave the operator as it is, and only one uses `main`. In the first lane two nodes take no new pods until five
+/// These leave the operator and `main` as they are. In the first lane two nodes take no new pods until five
 /// members are bootstrapped.
 fn with_other_clusters(world: &World) -> Vec<Lane<'_>> {
     vec![
@@ -200,7 +202,6 @@ fn with_other_clusters(world: &World) -> Vec<Lane<'_>> {
         vec![
             ("a_reached_quota_is_answered_and_the_alarm_goes", maintenance::reached_quota(world).boxed_local()),
             ("a_cluster_without_tls_needs_consent_and_then_serves", without_tls(world).boxed_local()),
-            ("a_retained_disk_of_a_removed_member_is_set_aside", set_aside(world).boxed_local()),
         ],
         vec![
             ("volumes_grow_while_nobody_uses_them_and_never_shrink", tuning::volumes(world).boxed_local()),
