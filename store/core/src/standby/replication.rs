@@ -2,6 +2,7 @@
 //! simulator supply the I/O through [`Replicator`].
 
 use std::collections::BTreeSet;
+use std::ops::DerefMut;
 use std::time::Duration;
 
 use quorate_api::admin::{SourceLease, SourceLeases};
@@ -19,7 +20,7 @@ const SEED_BACKOFF_MAX: Duration = Duration::from_secs(30);
 pub const LEASES_PER_STEP: usize = 10_000;
 /// Concurrent TimeToLive calls, below etcd's default limit of streams in older versions.
 const TTL_CALLS_MAX: usize = 128;
-/// If there are more leases, only the TTLs of new ones are read while writes are paused.
+/// If there are more leases, only the TTLs of new and recently used ones are read while writes are paused.
 const LEASES_IN_PAUSE_MAX: usize = 512;
 
 /// The errors that replication distinguishes.
@@ -39,6 +40,8 @@ pub trait Replicator: Leader<Error: ReplicationError> {
     fn revision(&self) -> i64;
     /// The ids of the leases that this member has applied.
     fn leases(&self) -> Vec<i64>;
+    /// The leases that the source has attached keys to since the last copy. The guard is never held across an await.
+    fn used_leases(&self) -> impl DerefMut<Target = BTreeSet<i64>>;
     /// Waits until this member has applied every committed step.
     fn linearizable(&self) -> impl Future<Output = Result<(), Self::Error>>;
     /// Records why the source is not followed, so that every member can report it. An empty text clears the problem.
@@ -108,6 +111,7 @@ async fn follow<L: Replicator>(leader: &L) -> Result<(), L::Error> {
             leader.report(String::new()).await;
         }
         is_whole = !response.fragment;
+        leader.used_leases().extend(response.events.iter().filter_map(|event| event.kv.as_ref()).map(|kv| kv.lease));
         for event in response.events {
             if let Some(chunk) = batcher.push_event(event)? {
                 leader.step(Step::Replay(chunk)).await?;
@@ -124,11 +128,15 @@ pub struct LeaseCopier {
 }
 
 impl LeaseCopier {
-    /// Makes the set of leases equal to the source's, and copies the TTLs of new ones.
+    /// Makes the set of leases equal to the source's, and copies the TTLs of new and recently used ones.
     ///
     /// # Errors
     /// A call to the source or a step failed.
     pub async fn copy_new<L: Replicator>(&mut self, leader: &L) -> Result<(), L::Error> {
+        // No API reports that an id was revoked and granted again with another TTL. But the revocation deletes the lease's keys, so
+        // every key that depends on the new TTL has an event.
+        let used = std::mem::take(&mut *leader.used_leases());
+        self.copied.retain(|id| !used.contains(id));
         let local = leader.leases();
         let listed: BTreeSet<i64> = leader.source_leases().await?.into_iter().collect();
         self.copied.retain(|id| listed.contains(id));
@@ -146,7 +154,7 @@ impl LeaseCopier {
         Ok(())
     }
 
-    /// Like `copy_new`, but reads all TTLs, because an id may have been revoked and granted again.
+    /// Like `copy_new`, but reads all TTLs, which also corrects reused ids without keys.
     ///
     /// # Errors
     /// As for `copy_new`.

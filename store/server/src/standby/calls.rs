@@ -126,11 +126,15 @@ impl Source {
             let _ = responses.message().await;
             Ok(Response::new(response.ttl))
         };
-        self.call(CALL_TIMEOUT, renew).await
+        self.call_idempotent(CALL_TIMEOUT, renew).await
     }
 
     pub async fn time_to_live(&self, id: i64) -> Result<pb::LeaseTimeToLiveResponse, Error> {
-        call!(self, CALL_TIMEOUT, LeaseClient.lease_time_to_live(pb::LeaseTimeToLiveRequest { id, keys: false })).await
+        let query = |session: Arc<Session>| async move {
+            let request = session.request(pb::LeaseTimeToLiveRequest { id, keys: false });
+            LeaseClient::new(session.channel.clone()).lease_time_to_live(request).await
+        };
+        self.call_idempotent(CALL_TIMEOUT, query).await
     }
 
     /// The ids of the source's leases, read linearizably.
@@ -141,7 +145,7 @@ impl Source {
             let mut client = LeaseClient::new(session.channel.clone()).max_decoding_message_size(usize::MAX);
             client.lease_leases(session.request(pb::LeaseLeasesRequest {})).await
         };
-        let response = self.call(CALL_TIMEOUT, list).await?;
+        let response = self.call_idempotent(CALL_TIMEOUT, list).await?;
         Ok(response.leases.into_iter().map(|lease| lease.id).collect())
     }
 

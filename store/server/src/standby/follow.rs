@@ -1,7 +1,8 @@
 //! The I/O that replication (`quorate_core::standby::replication`) needs from a standby's leader.
 
-use std::sync::Arc;
-use std::time::Duration;
+use std::collections::BTreeSet;
+use std::ops::DerefMut;
+use std::sync::{Arc, PoisonError};
 
 use futures::FutureExt;
 use futures::future::try_join_all;
@@ -17,9 +18,6 @@ use super::leader::Leader;
 use super::source::Session;
 use crate::state::call::Call;
 
-/// How often an idle watch checks whether other calls have found its member unresponsive.
-const IDLE_CHECK: Duration = Duration::from_millis(500);
-
 impl Replicator for Leader<'_> {
     type Watch = (Streaming<pb::WatchResponse>, Arc<Session>);
 
@@ -29,6 +27,10 @@ impl Replicator for Leader<'_> {
 
     fn leases(&self) -> Vec<i64> {
         self.store.lessor().list()
+    }
+
+    fn used_leases(&self) -> impl DerefMut<Target = BTreeSet<i64>> {
+        self.used_leases.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
     async fn linearizable(&self) -> Result<(), Error> {
@@ -78,13 +80,8 @@ impl Replicator for Leader<'_> {
     }
 
     async fn receive(&self, (responses, session): &mut Self::Watch) -> Result<Option<pb::WatchResponse>, Error> {
-        loop {
-            match tokio::time::timeout(IDLE_CHECK, responses.message()).await {
-                Ok(next) => return self.ensure_open(session, next).map(Some),
-                Err(_) if self.source.is_current(session) => {}
-                Err(_) => return Ok(None),
-            }
-        }
+        let next = self.source.while_current(session, responses.message()).await;
+        next.map(|next| self.ensure_open(session, next)).transpose()
     }
 
     async fn source_leases(&self) -> Result<Vec<i64>, Error> {

@@ -1,5 +1,6 @@
 //! What the tasks of a standby's leader share for one term.
 
+use std::collections::BTreeSet;
 use std::path::Path;
 use std::time::{Duration, Instant};
 
@@ -22,6 +23,7 @@ pub struct Leader<'a> {
     /// The directory for downloaded snapshots, which every start empties.
     pub downloads: &'a Path,
     pub lease_copier: Mutex<LeaseCopier>,
+    pub used_leases: std::sync::Mutex<BTreeSet<i64>>,
     /// Locked while users are copied, so that an older snapshot cannot replace a newer one.
     pub copying_users: Mutex<()>,
 }

@@ -111,6 +111,7 @@ async fn lead_each_term(store: &Store, source: &Source, downloads: &Path) {
             term,
             downloads,
             lease_copier: Default::default(),
+            used_leases: Default::default(),
             copying_users: Default::default(),
         };
         tokio::select! {

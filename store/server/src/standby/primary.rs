@@ -139,6 +139,7 @@ impl Primary {
         {
             return Ok(leases);
         }
+        self.store.serving_state().check(Operation::ListLeases)?;
         Ok(self.store.lessor().list())
     }
 

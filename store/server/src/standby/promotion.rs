@@ -70,6 +70,8 @@ impl promotion::Leader for Leader<'_> {
             self.compare_source_members(verified_revision).await?;
         }
         self.lease_copier.lock().await.copy_all(self).await?;
+        // Otherwise the pause would include the leases that were granted or used during that long copy.
+        self.lease_copier.lock().await.copy_new(self).await?;
         self.catch_up().await?;
         Ok(Prepared { warnings, verified_revision, hashes_again, paused: Instant::now() })
     }

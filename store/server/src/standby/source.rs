@@ -24,6 +24,8 @@ const DIAL_TIMEOUT: Duration = Duration::from_secs(2);
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(5);
 /// The ping interval and timeout. etcd closes a connection that pings more often than every 5 s.
 const KEEPALIVE: (Duration, Duration) = (Duration::from_secs(10), Duration::from_secs(5));
+/// How often a waiting call or watch checks whether other calls have found its member unresponsive.
+const SESSION_CHECK_INTERVAL: Duration = Duration::from_millis(500);
 
 /// Why a call to the source failed.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
@@ -162,6 +164,26 @@ impl Source {
         }
     }
 
+    /// Like `call`, for a request that may take effect twice. It moves to the next endpoint as soon as a probe has failed, instead of
+    /// waiting for its own timeout.
+    ///
+    /// # Errors
+    /// As for `call`.
+    pub async fn call_idempotent<T, F: Future<Output = Result<Response<T>, Status>>>(
+        &self,
+        timeout: Duration,
+        call: impl Fn(Arc<Session>) -> F,
+    ) -> Result<T, Error> {
+        let abandonable = |session: Arc<Session>| {
+            let response = Box::pin(call(session.clone()));
+            async move {
+                let response = self.while_current(&session, response).await;
+                response.unwrap_or_else(|| Err(Status::unavailable(ApiError::NoConnection.message())))
+            }
+        };
+        self.call(timeout, abandonable).await
+    }
+
     /// The current session, which is opened if there is none.
     ///
     /// # Errors
@@ -223,9 +245,15 @@ impl Source {
         Ok(self.session().await?.token.is_some())
     }
 
-    /// Whether no call on this session has failed.
-    pub fn is_current(&self, session: &Arc<Session>) -> bool {
-        self.session.get().is_some_and(|current| Arc::ptr_eq(&current, session))
+    /// Returns `None` if `work` is still waiting after another call has abandoned its session.
+    pub async fn while_current<T>(&self, session: &Arc<Session>, work: impl Future<Output = T>) -> Option<T> {
+        let mut work = std::pin::pin!(work);
+        loop {
+            match tokio::time::timeout(SESSION_CHECK_INTERVAL, &mut work).await {
+                Err(_) if self.session.get().is_some_and(|current| Arc::ptr_eq(&current, session)) => {}
+                result => return result.ok(),
+            }
+        }
     }
 
     /// Makes the next call use another endpoint, unless this session was already replaced.

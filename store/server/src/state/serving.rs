@@ -89,6 +89,8 @@ pub(crate) enum Operation {
     Forward,
     /// Renewing a lease in this cluster.
     Renew,
+    /// Listing this member's own copy of the leases.
+    ListLeases,
     /// A linearizable read of the primary's keys.
     ReadPrimary,
     /// The linearizable read of a health check.
@@ -176,10 +178,10 @@ impl ServingState {
         rule(!has_source && phase == Phase::Primary, Rejection::NotPrimary, &[Forward, ReadPrimary])?;
         rule(!has_source, Rejection::NoSource, &[Forward, ReadPrimary])?;
         rule(matches!(phase, Phase::Primary | Phase::Fencing), Rejection::Switching, &[Forward, ReadPrimary])?;
-        let needs_keys = [AdmitData, AdmitCopy, Forward, ReadPrimary, ProbeRead, ProbeLag];
+        let needs_keys = [AdmitData, AdmitCopy, Forward, ListLeases, ReadPrimary, ProbeRead, ProbeLag];
         rule(phase == Phase::Seeding, Rejection::Seeding, &needs_keys)?;
         rule(read_only, Rejection::ReadOnly, &[Forward])?;
-        rule(superseded, Rejection::Superseded, &[Forward, ReadPrimary, ProbeRead])?;
+        rule(superseded, Rejection::Superseded, &[Forward, ListLeases, ReadPrimary, ProbeRead])?;
         rule(diverged, Rejection::Diverged, &[Forward, ReadPrimary])?;
         rule(mismatch, Rejection::Mismatch, &[ReadPrimary, ProbeRead])
     }

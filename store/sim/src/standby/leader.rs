@@ -1,8 +1,9 @@
 //! The I/O of a standby's leader, for the core's replication and promotion. Its futures wait for simulated time and events.
 
 use std::cell::RefCell;
-use std::collections::VecDeque;
+use std::collections::{BTreeSet, VecDeque};
 use std::future::poll_fn;
+use std::ops::DerefMut;
 use std::pin::{Pin, pin};
 use std::rc::Rc;
 use std::sync::Arc;
@@ -87,6 +88,7 @@ pub(super) struct Leader<'s> {
     sites: &'s RefCell<Sites>,
     identity: Identity,
     lease_copier: Mutex<LeaseCopier>,
+    used_leases: RefCell<BTreeSet<i64>>,
 }
 
 /// The rows of a member as etcd's database has them.
@@ -114,7 +116,8 @@ fn read() -> Asked {
 
 impl<'s> Leader<'s> {
     pub fn tasks(sites: &'s RefCell<Sites>, identity: Identity) -> Vec<Task<'s>> {
-        let leader = Rc::new(Leader { sites, identity, lease_copier: Mutex::default() });
+        let leader =
+            Rc::new(Leader { sites, identity, lease_copier: Mutex::default(), used_leases: RefCell::default() });
         let [first, second, third, fourth] = [(); 4].map(|()| leader.clone());
         vec![
             Box::pin(async move { first.replicate().await }),
@@ -218,6 +221,10 @@ impl Replicator for Leader<'_> {
 
     fn leases(&self) -> Vec<i64> {
         self.applied(|machine| machine.leases().keys().copied().collect())
+    }
+
+    fn used_leases(&self) -> impl DerefMut<Target = BTreeSet<i64>> {
+        self.used_leases.borrow_mut()
     }
 
     async fn linearizable(&self) -> Result<(), Error> {

@@ -127,10 +127,10 @@ mod tests {
         let following = Replication { phase: Phase::Following, has_source: true, ..Default::default() };
         let standby = |standby| ServingState { standby: Some(standby), ..healthy() };
         use Operation::{
-            AwaitApply, Forward, Grow, ProbeLag, ProbeRead, ReadPrimary, ReadRows, Stream, UseRaft, Write,
+            AwaitApply, Forward, Grow, ListLeases, ProbeLag, ProbeRead, ReadPrimary, ReadRows, Stream, UseRaft, Write,
         };
         let later_steps =
-            [Stream, ReadRows, UseRaft, AwaitApply, Write, Grow, Forward, ReadPrimary, ProbeRead, ProbeLag];
+            [Stream, ReadRows, UseRaft, AwaitApply, Write, Grow, Forward, ListLeases, ReadPrimary, ProbeRead, ProbeLag];
         // Each state, the admission of each group, and the later steps that fail.
         for (state, expected, failing) in [
             (healthy(), "........", &[][..]),
@@ -153,7 +153,11 @@ mod tests {
             (standby(Replication { phase: Phase::Primary, ..following }), "........", &[Forward, ReadPrimary]),
             (standby(Replication { has_source: false, ..following }), "........", &[Forward, ReadPrimary]),
             (standby(Replication { read_only: true, ..following }), "........", &[Forward]),
-            (standby(Replication { superseded: true, ..following }), "........", &[Forward, ReadPrimary, ProbeRead]),
+            (
+                standby(Replication { superseded: true, ..following }),
+                "........",
+                &[Forward, ListLeases, ReadPrimary, ProbeRead],
+            ),
             (standby(Replication { diverged: true, ..following }), "........", &[Forward, ReadPrimary]),
             (standby(Replication { mismatch: true, ..following }), "........", &[ReadPrimary, ProbeRead]),
         ] {

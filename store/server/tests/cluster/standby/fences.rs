@@ -3,12 +3,12 @@
 use super::*;
 
 /// Raises or disarms the fence of a standby that does not exist.
-async fn set_other_fence(source: &Member, raised: bool) {
+pub(super) async fn set_other_fence(source: &Member, raised: bool) {
     let fence = quorate_core::integrity::corrupt(quorate_core::standby::fence_id(1, 1), raised);
     source.maintenance().alarm(fence).await.unwrap();
 }
 
-async fn until_unready(member: &Member) {
+pub(super) async fn until_unready(member: &Member) {
     member.until(|_| member.get("/readyz").0 == 503).await;
 }
 
@@ -123,25 +123,6 @@ async fn a_leader_that_is_behind_in_applying_renews_no_lease_after_a_promotion()
 
     promote(&member, PromoteRequest { allow_clients: true, ..Default::default() }).await.unwrap();
     assert_eq!(renew(&slow, 7).await.unwrap_err().message(), CORRUPT);
-}
-
-/// The standby deletes the leases that are missing from this list, also during a promotion.
-#[tokio::test]
-async fn a_standby_lists_a_lease_that_its_member_of_the_source_has_not_applied_yet() {
-    let dir = tempfile::tempdir().unwrap();
-    let mut source = Member::static_cluster(&dir.path().join("source"), 3);
-    source.iter_mut().for_each(Member::start);
-    source[0].put("first", "v").await;
-    let member = standby(dir.path(), 1, &source[..1], &[]).remove(0);
-    following(&member).await;
-    source[0].terminate();
-    source[1].put("second", "v").await;
-    source[0].start_with_failpoints("apply::before_write=sleep(500)");
-    member.put("third", "v").await;
-
-    source[1].lease().lease_grant(pb::LeaseGrantRequest { ttl: 600, id: 7 }).await.unwrap();
-    let listed = member.lease().lease_leases(pb::LeaseLeasesRequest {}).await.unwrap().into_inner();
-    assert_eq!(listed.leases, [pb::LeaseStatus { id: 7 }]);
 }
 
 #[tokio::test]

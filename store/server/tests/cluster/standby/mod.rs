@@ -1,6 +1,7 @@
 //! Standby clusters follow a real etcd or another Quorate cluster, serve its clients, and are promoted.
 
 mod fences;
+mod leases;
 
 use std::path::Path;
 use std::sync::atomic::{AtomicBool, Ordering};
