@@ -1,5 +1,5 @@
 // Command longlived runs long-lived clients that write, watch, hold locks and stand for election, all on etcd's own
-// Go client. It continues until its input ends, and prints a JSON line indefinitelyything that a user of that client would have noticed: a watch, a
+// Go client. It continues until its input ends, and prints a JSON line for everything that a user of that client would have noticed: a watch, a
 // session or a lock that ended, an event that was left out, came twice or out of order, a value that was old. It judges nothing: what
 // etcd's servers show their clients too is known by who reads the lines (e2e/src/chaos/longlived).
 //
