@@ -20,8 +20,9 @@ const SEED_BACKOFF_MAX: Duration = Duration::from_secs(30);
 pub const LEASES_PER_STEP: usize = 10_000;
 /// Concurrent TimeToLive calls, below etcd's default limit of streams in older versions.
 const TTL_CALLS_MAX: usize = 128;
-/// If there are more leases, only the TTLs of new and recently used ones are read while writes are paused.
+/// All TTLs are read while writes are paused if there are at most this many leases, or if reading them took at most this long.
 const LEASES_IN_PAUSE_MAX: usize = 512;
+const TTLS_IN_PAUSE_MAX: Duration = Duration::from_millis(500);
 
 /// The errors that replication distinguishes.
 pub trait ReplicationError: From<Gap> {
@@ -163,14 +164,32 @@ impl LeaseCopier {
         self.copy_new(leader).await
     }
 
+    /// Whether a `copy_all` that took this long can be repeated while writes are paused.
+    pub fn fits_in_pause(&self, took: Duration) -> bool {
+        self.copied.len() <= LEASES_IN_PAUSE_MAX || took <= TTLS_IN_PAUSE_MAX
+    }
+
     /// The last copy before a promotion, from the fenced source.
     ///
     /// # Errors
     /// As for `copy_new`.
-    pub async fn copy_fenced<L: Replicator>(&mut self, leader: &L) -> Result<(), L::Error> {
+    pub async fn copy_fenced<L: Replicator>(&mut self, leader: &L, all_ttls: bool) -> Result<(), L::Error> {
         // A Quorate leader that is behind in applying entries renews leases until it applies the fence. It responds to a lease query only
         // after that, and a later leader applies the fence before its first renewal.
         leader.source_ttls(&[0]).await?;
-        if self.copied.len() <= LEASES_IN_PAUSE_MAX { self.copy_all(leader).await } else { self.copy_new(leader).await }
+        if all_ttls { self.copy_all(leader).await } else { self.copy_new(leader).await }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_promotion_skips_ttls_only_if_they_are_many_and_slow_to_read() {
+        for (leases, took_ms, expected) in [(512, 3_000, true), (10_000, 500, true), (513, 501, false)] {
+            let copier = LeaseCopier { copied: (1..=leases).collect() };
+            assert_eq!(copier.fits_in_pause(Duration::from_millis(took_ms)), expected, "{leases} in {took_ms} ms");
+        }
     }
 }

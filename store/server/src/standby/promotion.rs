@@ -20,11 +20,14 @@ const CATCH_UP_TIMEOUT: Duration = Duration::from_secs(30);
 /// If a comparison of the hashes took longer, the last one follows the promotion instead of prolonging the pause.
 const HASH_IN_PAUSE_MAX: Duration = Duration::from_millis(500);
 
+const TTLS_NOT_READ: &str = "there were too many leases to read all TTLs while writes were paused: if a client of the source reused a lease ID during the promotion, and attached no key, grant that lease again";
+
 /// The result of the checks before the pause.
 pub struct Prepared {
     warnings: Vec<String>,
     verified_revision: i64,
     hashes_again: bool,
+    ttls_again: bool,
     paused: Instant,
 }
 
@@ -60,7 +63,7 @@ impl promotion::Leader for Leader<'_> {
     async fn prepare(&self, request: PromoteRequest) -> Result<Prepared, Error> {
         check_writable(self.store)?;
         self.check_source_is_primary().await?;
-        let warnings = if request.allow_clients { Vec::new() } else { clients::reject(self.source).await? };
+        let mut warnings = if request.allow_clients { Vec::new() } else { clients::reject(self.source).await? };
         self.copy_users(true).await?;
         self.catch_up().await?;
         let began = Instant::now();
@@ -69,15 +72,16 @@ impl promotion::Leader for Leader<'_> {
         if !request.skip_hash_check {
             self.compare_source_members(verified_revision).await?;
         }
-        self.lease_copier.lock().await.copy_all(self).await?;
-        // Otherwise the pause would include the leases that were granted or used during that long copy.
-        self.lease_copier.lock().await.copy_new(self).await?;
+        let ttls_again = self.prepare_leases().await?;
+        if request.allow_clients && !ttls_again {
+            warnings.push(TTLS_NOT_READ.to_owned());
+        }
         self.catch_up().await?;
-        Ok(Prepared { warnings, verified_revision, hashes_again, paused: Instant::now() })
+        Ok(Prepared { warnings, verified_revision, hashes_again, ttls_again, paused: Instant::now() })
     }
 
     async fn reconcile(&self, prepared: &Prepared) -> Result<(), Error> {
-        self.lease_copier.lock().await.copy_fenced(self).await?;
+        self.lease_copier.lock().await.copy_fenced(self, prepared.ttls_again).await?;
         if prepared.hashes_again {
             self.verify().await?;
         }
@@ -89,7 +93,7 @@ impl promotion::Leader for Leader<'_> {
     }
 
     fn record(&self, prepared: Prepared, revision: i64) -> Promotion {
-        let Prepared { warnings, verified_revision, hashes_again, paused } = prepared;
+        let Prepared { warnings, verified_revision, hashes_again, paused, .. } = prepared;
         let verified_revision = if hashes_again { revision } else { verified_revision };
         Promotion { verified_revision, pause_ms: millis(paused.elapsed()), warnings, ..Default::default() }
     }
@@ -139,6 +143,19 @@ impl Leader<'_> {
             state if standby::is_standby(&state) => Err(Error::SourceIsStandby),
             _ => Ok(()),
         }
+    }
+
+    /// Copies all leases. Returns whether there is time to do that again in the pause.
+    async fn prepare_leases(&self) -> Result<bool, Error> {
+        let mut copier = self.lease_copier.lock().await;
+        let began = Instant::now();
+        copier.copy_all(self).await?;
+        let fits = copier.fits_in_pause(began.elapsed());
+        if !fits {
+            // Otherwise the pause would include the leases that were granted or used during that long copy.
+            copier.copy_new(self).await?;
+        }
+        Ok(fits)
     }
 
     async fn catch_up(&self) -> Result<(), Error> {

@@ -355,7 +355,11 @@ impl promotion::Leader for Leader<'_> {
         if self.fails(60) {
             return Err(Error::Call);
         }
-        if self.has(Bug::SkipLastLeases) { Ok(()) } else { self.lease_copier.lock().await.copy_fenced(self).await }
+        if self.has(Bug::SkipLastLeases) {
+            Ok(())
+        } else {
+            self.lease_copier.lock().await.copy_fenced(self, true).await
+        }
     }
 
     fn record(&self, (): (), _: i64) -> Promotion {

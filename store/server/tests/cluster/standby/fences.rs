@@ -112,7 +112,7 @@ async fn a_leader_that_is_behind_in_applying_renews_no_lease_after_a_promotion()
     following(&member).await;
     source[0].terminate();
     let mut slow = source.remove(0);
-    slow.start_with_failpoints("apply::before_write=sleep(1500)");
+    slow.start_with_failpoints("apply::before_write=sleep(1000)");
     let target_id = slow.until(|state| state.leader_id != 0).await.member_id;
     for other in &source {
         // Only the leader accepts this.
@@ -121,8 +121,9 @@ async fn a_leader_that_is_behind_in_applying_renews_no_lease_after_a_promotion()
     slow.until(|state| state.leader_id == target_id && slow.get("/readyz").0 == 200).await;
     assert_eq!(renew(&slow, 7).await.unwrap(), 600);
 
-    promote(&member, PromoteRequest { allow_clients: true, ..Default::default() }).await.unwrap();
+    let promotion = promote(&member, PromoteRequest { allow_clients: true, ..Default::default() }).await.unwrap();
     assert_eq!(renew(&slow, 7).await.unwrap_err().message(), CORRUPT);
+    assert!(promotion.warnings.iter().any(|warning| warning.contains("too many leases")), "{promotion:?}");
 }
 
 #[tokio::test]
