@@ -436,6 +436,7 @@ sections:
     MemberFenced: A member was fenced, or its fence was lifted.
     MemberPromoted: A learner was promoted to a voter.
     MemberRemoved: A member was removed from the cluster.
+    MemberRepaired: A member found corrupt data on its volume, and replaced it from the other members. Check the disk.
     NotReady: "`Warning`. On a `QuorateBackupSchedule` whose `Ready` condition reports a new problem."
     OperationEnded: The operation in `status.operation` finished or was canceled.
     OperationStarted: An operation on a member started. See `status.operation`.

@@ -22,6 +22,10 @@ steps() {
   step large-requests         servers              long_test --test cluster -- any_number_of_keys
   step tracing                servers,collector    long_test --test streams -- traces::
   step crash                  servers              long_test --test crash
+  step storage-faults-1       servers              long_test --test cluster -- self_repair::matrix
+  step storage-faults-2       servers              long_test --test cluster -- self_repair::matrix
+  step storage-faults-3       servers              long_test --test cluster -- self_repair::matrix
+  step storage-faults-4       servers              long_test --test cluster -- self_repair::matrix
   step chaos                  servers              long_test --test chaos -- members_restarted five_members_keep_every_promise
   step alerts                 tools                long_test --test alerts
   step bench-workloads        servers              long_test --test soak -- a_run_shows_both_servers

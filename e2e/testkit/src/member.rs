@@ -18,7 +18,7 @@ use quorate_harness::{Process, Status, log_tail, member_flags};
 use tonic::transport::{Channel, Endpoint};
 
 use crate::flags::STEADY;
-use crate::http::http;
+use crate::http::http_get;
 use crate::paths::{etcd_path, quorate_path};
 use crate::ports::free_port;
 use crate::process::{TIMEOUT, start_member};
@@ -299,8 +299,7 @@ impl Member {
 
     /// A page of the listener on this port: status and body.
     pub fn page(port: u16, path: &str) -> (u16, String) {
-        let response = http(port, &format!("GET {path}"), &[], "");
-        (response.status, response.text())
+        http_get(("127.0.0.1", port), path).expect("the member serves the page")
     }
 
     pub fn metric(&self, name: &str) -> f64 {

@@ -63,7 +63,7 @@ async fn an_expiring_certificate_alerts_until_it_is_replaced() {
 #[tokio::test]
 async fn disk_corruption_alerts_until_the_member_is_rebuilt() {
     let workspace = Workspace::create().unwrap();
-    let mut members = cluster(workspace.path(), 3, &["--scrub-interval=200ms"]);
+    let mut members = cluster(workspace.path(), 3, &["--scrub-interval=200ms", "--self-repair=false"]);
     members.iter_mut().for_each(Member::start);
     let corrupted = &members[2];
     for key in 0..KEYS {

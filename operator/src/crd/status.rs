@@ -224,6 +224,9 @@ pub struct MemberStatus {
     /// SHA-256 of two lines: the hex SHA-256 of the peer bundle, and that of the client bundle. A missing bundle gives an empty line.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub ca_bundle_hash: Option<String>,
+    /// Time at which a member in this pod last repaired corrupt data.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub last_repair_time: Option<Time>,
     /// Reason why the member is unhealthy.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub message: Option<String>,

@@ -374,6 +374,10 @@ fn member_state(mut state: proto::MemberStateResponse) -> MemberState {
         log_level: state.log_level.clone().map(|pushed| (pushed.generation, pushed.level)),
         auth_enabled: state.auth_enabled,
         corrupt,
+        repair: Some(state.repair.clone()).filter(|repair| !repair.is_empty()),
+        last_repair: jiff::Timestamp::from_second(state.last_repair_unix_seconds.cast_signed())
+            .ok()
+            .filter(|time| !time.is_zero()),
         no_space,
         disk_full: !state.disk_full.is_empty(),
         log_disk_full: state.log_disk_full,

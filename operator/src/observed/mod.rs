@@ -428,6 +428,9 @@ pub struct MemberState {
     pub auth_enabled: bool,
     /// Members with the alarm CORRUPT, as this member knows them.
     pub corrupt: Vec<Id>,
+    /// What its unfinished self-repair is doing or waiting for.
+    pub repair: Option<String>,
+    pub last_repair: Option<Timestamp>,
     /// Members with the alarm NOSPACE.
     pub no_space: Vec<Id>,
     /// It cannot store more data, or cannot even start.

@@ -84,7 +84,7 @@ fn fenced<'a>(context: Context<'a>, record: &Record) -> Result<Vec<Fenced<'a>>, 
 fn choose(context: Context<'_>, record: &Record, resource_version: &str, copies: &[Fenced<'_>]) -> Step {
     let votes = |copy: &&Fenced<'_>| {
         let mut voters = copy.state.configuration.iter().flat_map(|configuration| configuration.voters());
-        voters.any(|voter| Some(voter.id) == copy.state.member_id)
+        copy.state.repair.is_none() && voters.any(|voter| Some(voter.id) == copy.state.member_id)
     };
     let newest = copies.iter().filter(votes).max_by_key(|copy| (copy.state.log_end, Reverse(copy.ordinal)));
     let Some(Fenced { ordinal, disk, state }) = newest else {

@@ -239,6 +239,8 @@ pub fn state(desired: &Desired, ordinal: u32, count: u32) -> MemberState {
         auth_enabled: false,
         bundles: Bundles { peers: "aa".repeat(32), clients: "bb".repeat(32) },
         corrupt: Vec::new(),
+        repair: None,
+        last_repair: None,
         no_space: Vec::new(),
         disk_full: false,
         log_disk_full: false,

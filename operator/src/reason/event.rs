@@ -40,6 +40,7 @@ reasons! {
         MemberFenced,
         MemberPromoted,
         MemberRemoved,
+        MemberRepaired,
         NotReady,
         OperationEnded,
         OperationStarted,

@@ -3,8 +3,8 @@
 // Public because earlier releases had this path.
 pub use crate::reason::NewEvent;
 
-use crate::crd::QuorateClusterStatus;
 use crate::crd::operation::OperationPhase;
+use crate::crd::{MemberStatus, QuorateClusterStatus};
 use crate::desired::Desired;
 use crate::observed::ObservedRecord;
 use crate::plan::{Action, MembershipChange};
@@ -333,7 +333,22 @@ pub fn of_transitions(before: Option<&QuorateClusterStatus>, now: &QuorateCluste
             subject,
             note,
         }))
+        .chain(now.members.iter().filter_map(|member| of_repair(before?, member)))
         .collect()
+}
+
+/// A repair is often over before the operator sees it, so the event follows from its time.
+fn of_repair(before: &QuorateClusterStatus, member: &MemberStatus) -> Option<NewEvent> {
+    let (pod, time) = (&member.name, member.last_repair_time.as_ref()?.0);
+    let is_known = before.members.iter().any(|one| one.name == *pod && one.last_repair_time == member.last_repair_time);
+    (!is_known).then(|| NewEvent {
+        warning: true,
+        reason: EventReason::MemberRepaired.as_str(),
+        subject: format!("{pod}:{}", time.as_second()),
+        note: format!(
+            "{pod} found corrupt data on its volume, and replaced it from the other members at {time}: check its disk"
+        ),
+    })
 }
 
 #[cfg(test)]

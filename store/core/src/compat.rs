@@ -19,6 +19,17 @@ pub(crate) mod in_feature {
 pub(crate) mod in_integrity {
     pub use crate::integrity::CLUSTER_WIDE_ALARM_ID as NOBODY;
     pub use crate::integrity::CorruptionReport as Confession;
+
+    /// A single `Comparison` in a cluster without self-repair.
+    pub fn judge(
+        reports: std::collections::BTreeMap<crate::log::MemberId, crate::integrity::Report>,
+        alarms: &crate::alarms::Alarms,
+        membership: &crate::membership::Membership,
+    ) -> (crate::integrity::Verdict, Vec<quorate_api::etcdserverpb::AlarmRequest>) {
+        let judgement =
+            crate::integrity::Comparison::default().judge(reports, alarms, membership, crate::feature::BASE_LEVEL);
+        (judgement.verdict, judgement.alarms)
+    }
 }
 
 /// Re-exported by `membership`.

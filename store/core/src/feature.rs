@@ -26,8 +26,10 @@ pub const SINGLE_APPLIED_ROW: u32 = 8;
 pub const AUTHORS: u32 = 9;
 /// A standby records that another standby has fenced its source.
 pub const SOURCE_FENCES: u32 = 10;
+/// A corrupt member repairs itself instead of raising its CORRUPT alarm.
+pub const SELF_REPAIR: u32 = 11;
 /// The last of the levels above.
-const NEWEST: u32 = SOURCE_FENCES;
+const NEWEST: u32 = SELF_REPAIR;
 /// The highest level that this version supports. The test build that simulates the next minor version supports one
 /// more.
 pub const KNOWN: u32 = if cfg!(feature = "next-minor") { NEWEST + 1 } else { NEWEST };

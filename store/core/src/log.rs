@@ -67,5 +67,6 @@ pub struct SnapshotMeta {
 pub struct Progress {
     pub id: MemberId,
     pub match_index: Index,
+    /// It has responded recently, and has not reported that it needs a repair.
     pub recently_active: bool,
 }

@@ -2,7 +2,8 @@
 //! line.
 
 use std::io::Write;
-use std::process::ExitCode;
+use std::os::unix::process::CommandExt;
+use std::process::{Command, ExitCode};
 
 use quorate::config::{self, Config, Request};
 use quorate::etcd::snapshot;
@@ -33,11 +34,24 @@ fn settings(arguments: impl Iterator<Item = String>) -> Result<Config, ExitCode>
     }
 }
 
+/// Executes this binary again in the same process, so that a repair needs no supervisor. Returns only if that fails.
+fn restart() -> std::io::Error {
+    // The link still works after an upgrade has replaced the file, but it renames the process.
+    let binary = std::env::current_exe().ok().filter(|path| path.exists()).unwrap_or_else(|| "/proc/self/exe".into());
+    let mut arguments = std::env::args_os();
+    Command::new(binary).arg0(arguments.next().unwrap_or_default()).args(arguments).exec()
+}
+
 /// Runs a member, or the HTTP proxy. Returns the exit code.
 async fn run(config: Config, log: logging::Handle) -> i32 {
     if !proxy::is_http_proxy(&config) {
         match member::run(config.clone(), log.clone()).await {
             Ok(()) => return 0,
+            Err(member::Error::Restart) => {
+                tracing::warn!("restarting to repair this member's data");
+                log.fatal("cannot restart; start this member again", &restart());
+                return 1;
+            }
             Err(error) if error.falls_back_to_proxy(&config) => {
                 tracing::info!(reason = %error, "falling back to a proxy")
             }

@@ -198,7 +198,7 @@ impl Cluster {
                 host.turn(cluster);
             }),
             What::SnapshotBuilt { id, .. } => self.with(id, |cluster, host| {
-                host.process.iter_mut().for_each(|process| process.snapshot_built(&cluster.env));
+                host.process.iter_mut().for_each(|process| process.snapshot_built(cluster));
                 host.turn(cluster);
             }),
             What::SnapshotSent { id, to, installed, .. } => {
@@ -252,7 +252,10 @@ impl Cluster {
             What::Repair => self.repair_halted(),
             What::YoungestLeads => self.youngest_leads(),
             What::Join => self.join(),
-            What::Settled => self.settled_term = self.hosts.leader_term(),
+            What::Settled => {
+                self.settled_term = self.hosts.leader_term();
+                self.give_up_without_intact_majority();
+            }
         }
     }
 }

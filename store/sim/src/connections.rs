@@ -169,7 +169,11 @@ impl Lines {
             Packet::Raft(_) => env.at(at, What::Unreachable { id, to }),
             Packet::Snapshot { boot, .. } => env.at(at, What::SnapshotSent { id, boot, to, installed: false }),
             Packet::Forward { proposals, .. } => env.at(at, What::GivenBack { id, boot, proposals }),
-            Packet::Reject { .. } | Packet::Reachable { .. } | Packet::AskHashes { .. } | Packet::Hashes { .. } => {}
+            Packet::Reject { .. }
+            | Packet::Reachable { .. }
+            | Packet::AskHashes { .. }
+            | Packet::Hashes { .. }
+            | Packet::Outvoted(_) => {}
             Packet::AskFreeSpace { .. } | Packet::FreeSpace { .. } => {}
         }
     }

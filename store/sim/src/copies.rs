@@ -2,7 +2,7 @@
 //! to its original.
 //!
 //! An old copy lacks entries that the member has acknowledged, and the member cannot know that. A leader that received
-//! the acknowledgements notifies it (`core/replica/loss.rs`), and it exits; any other leader sends it the missing
+//! the acknowledgements notifies it (`core/replica/loss.rs`), and it recovers or exits; any other leader sends it the missing
 //! entries. Until then its votes are unsafe, and no other member can detect this. So a member is only rolled back if a
 //! majority of the voters, not counting it, has everything that it acknowledged, and if the voters are still those that
 //! the copy knows.
@@ -26,6 +26,7 @@ use crate::host::{Host, open_machine};
 use crate::hosts::Hosts;
 use crate::log::Backup;
 use crate::loss::LastGroupCorruption;
+use crate::self_repair::RepairRecord;
 use crate::taint::is_diverged;
 
 /// How old a copy is when it is used.
@@ -43,6 +44,7 @@ pub struct Directory {
     log: Backup,
     name: String,
     database: Memory,
+    repair: RepairRecord,
     received: Option<Received>,
     marked: Vec<Received>,
     /// The value of `DataDir::disks`, which determines the disk id.
@@ -74,13 +76,15 @@ impl DataDir {
             database: self.database.clone(),
             received: self.received.clone(),
             marked: self.marked.clone(),
+            repair: self.repair.clone(),
             disks: self.disks,
             boot: self.boot,
         }
     }
 
     pub fn put_back(&mut self, copy: Directory) {
-        let Directory { log, name, database, received, marked, disks, boot } = copy;
+        let Directory { log, name, database, received, marked, repair, disks, boot } = copy;
+        (self.repair, self.source) = (repair, None);
         self.log.lock().restore(log);
         (self.name, self.database, self.received, self.marked) = (name, database, received, marked);
         (self.disks, self.boot) = (disks, boot);
@@ -88,7 +92,10 @@ impl DataDir {
 
     /// Whether the disk is free of corruption. A copy of a corrupt disk would wrongly appear to be sound.
     fn has_right_disk(&self) -> bool {
-        !self.database.is_damaged() && !is_diverged(&self.database) && !self.log.lock().is_corrupt()
+        self.repair.is_intact()
+            && !self.database.is_damaged()
+            && !is_diverged(&self.database)
+            && !self.log.lock().is_corrupt()
     }
 
     fn has_entry(&self, index: Index, term: u64) -> bool {

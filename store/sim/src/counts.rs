@@ -6,7 +6,7 @@ use std::collections::BTreeMap;
 use crate::options::Options;
 
 /// Every fault that a suite must have injected.
-pub const FAULTS: [&str; 70] = [
+pub const FAULTS: [&str; 74] = [
     "messages lost",
     "messages delayed",
     "messages duplicated",
@@ -43,6 +43,10 @@ pub const FAULTS: [&str; 70] = [
     "damaged members replaced",
     "damaged members rebuilt in place",
     "damaged disks repaired",
+    "self-repair: logs destroyed",
+    "self-repair: logs recovered",
+    "self-repair: databases destroyed",
+    "self-repair: databases replaced without their log",
     "processes killed",
     "power cuts",
     "power cuts during a sync",
@@ -146,7 +150,7 @@ pub const CHECKS: [&str; 62] = [
 ];
 
 /// Events that are counted, but need not occur in every suite.
-pub const RARE: [&str; 20] = [
+pub const RARE: [&str; 21] = [
     "starts without corrupt old segments",
     "snapshots that went back",
     "linearizable reads without a round",
@@ -166,6 +170,7 @@ pub const RARE: [&str; 20] = [
     "integrity: accusations of nobody",
     "integrity: members that stayed undecided",
     "integrity: leaders with wrong data that handed over",
+    "self-repair: runs without an intact majority",
     "integrity: runs given up with too many wrong",
 ];
 

@@ -1,5 +1,6 @@
 //! A member's data directory: its log, its flushed database and received snapshots, and what the faults did to them.
 
+use quorate_core::integrity::SnapshotSource;
 use quorate_core::log::{Entry, Index, MemberId, SnapshotMeta};
 use quorate_core::memory::Memory;
 use quorate_core::replica::{LogRange, LogReadError, LogReader};
@@ -7,6 +8,7 @@ use quorate_core::replica::{LogRange, LogReadError, LogReader};
 use crate::copies::Directory;
 use crate::log::{Log, SharedLog};
 use crate::loss::LastGroupCorruption;
+use crate::self_repair::RepairRecord;
 
 /// A snapshot that was received completely.
 #[derive(Clone)]
@@ -14,6 +16,7 @@ pub struct Received {
     pub name: String,
     pub meta: SnapshotMeta,
     pub rows: Memory,
+    pub source: Option<SnapshotSource>,
 }
 
 #[derive(Default)]
@@ -28,6 +31,8 @@ pub struct DataDir {
     /// The database in use: its name, and its flushed contents.
     pub name: String,
     pub database: Memory,
+    pub source: Option<SnapshotSource>,
+    pub repair: RepairRecord,
     pub received: Option<Received>,
     /// Snapshots whose marker was written to the log. Each replaces the database.
     pub marked: Vec<Received>,
@@ -80,7 +85,7 @@ impl DataDir {
     /// The disk is replaced by an empty one.
     pub fn wipe(&mut self, seed: u64) {
         self.log = SharedLog::new(Log::new(self.id, seed ^ self.boot));
-        self.database = Memory::default();
+        (self.database, self.source, self.repair) = Default::default();
         self.name = self.take_name();
         (self.received, self.marked) = (None, Vec::new());
     }

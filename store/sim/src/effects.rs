@@ -8,7 +8,6 @@ use quorate_core::replica::{Loss, Message, Role};
 use quorate_core::wal_format::Persist;
 
 use crate::cluster::Cluster;
-use crate::env::Env;
 use crate::event::What;
 use crate::guard;
 use crate::host::{Host, Process};
@@ -121,12 +120,16 @@ impl Host {
             Effect::Persist { number, hard_state, entries, snapshot } => {
                 cluster.env.note(self.id, "persists {} with {} entries", [number, entries.len() as u64, 0]);
                 match snapshot {
-                    Some(meta) => self.install(cluster, number, meta, hard_state, &entries),
+                    Some(meta) => self.install(cluster, Persist { number, hard_state, entries }, meta, true),
                     None => {
                         process.judge_proposed(&mut cluster.env, &entries);
                         self.persist(cluster, Persist { number, hard_state, entries });
                     }
                 }
+            }
+            Effect::ReplaceDatabase { number, hard_state, entries, snapshot } => {
+                cluster.env.count("self-repair: databases replaced without their log");
+                self.install(cluster, Persist { number, hard_state, entries }, snapshot, false);
             }
             Effect::Apply(entries) => self.hand_to_storage(cluster, Work::Apply(entries)),
             Effect::ApplyChange { entry, payload } => {
@@ -162,11 +165,15 @@ impl Host {
 }
 
 impl Process {
-    pub(crate) fn snapshot_built(&mut self, env: &Env) {
+    pub(crate) fn snapshot_built(&mut self, cluster: &mut Cluster) {
+        if self.live.is_damaged() {
+            self.report_corruption(cluster, "its snapshot fails the verification");
+            return self.events.push(Event::SnapshotFailed);
+        }
         let (applied, conf_state) = (self.machine.applied(), self.machine.conf_state());
         let meta = SnapshotMeta { index: applied.index, term: applied.term, conf_state };
         self.built = Some((meta.clone(), self.live.clone()));
-        env.note(self.id, "built a snapshot at {}", [meta.index, 0, 0]);
+        cluster.env.note(self.id, "built a snapshot at {}", [meta.index, 0, 0]);
         self.events.push(Event::SnapshotBuilt { meta });
     }
 

@@ -62,6 +62,7 @@ impl Cluster {
             Kind::RunCopy => self.copy_directory(id, Use::Beside, &mut chance),
             Kind::Move => self.move_member(id, &mut chance),
             Kind::FullDisk => self.fill_disk(id, &mut chance),
+            Kind::DestroyFiles => self.destroy_files(id, &mut chance),
             Kind::Damage => self.corrupt_disk(id, &mut chance),
             Kind::Rot => self.rot(id, &mut chance),
             Kind::Diverge => self.diverge(id, &mut chance),
@@ -217,7 +218,10 @@ impl Cluster {
     pub(crate) fn repair_halted(&mut self) {
         for id in self.hosts.ids() {
             self.with(id, |cluster, host| {
-                if host.process.as_ref().is_some_and(|process| process.halted) && !host.removed {
+                if host.process.as_ref().is_some_and(|process| process.halted)
+                    && !host.removed
+                    && !host.dir.repair.quarantined
+                {
                     cluster.env.count("damaged disks repaired");
                     host.crash(cluster, false);
                 }

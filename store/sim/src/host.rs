@@ -12,7 +12,7 @@ use quorate_core::memory::Memory;
 use quorate_core::node::{Event, Node};
 use quorate_core::replica::{self, MEMORY_BYTES_MAX, Start, Timing, Window};
 use quorate_core::startup;
-use quorate_core::wal_format::Persist;
+use quorate_core::wal_format::{self, Persist};
 
 use crate::chance::Chance;
 use crate::connections::Lines;
@@ -220,15 +220,23 @@ impl Host {
     /// The reason why the data on disk is rejected.
     pub fn open(&mut self, env: &Env) -> Result<Found, String> {
         let (seed, now, flush) = (env.seed, env.now, env.options.flush);
+        let without_database = self.dir.repair.quarantined;
+        if without_database {
+            self.dir.database = Memory::default();
+        }
         let durable = AppliedIndex::load(&self.dir.database).map_err(|error| error.to_string())?.index;
         let mut log = self.dir.log.lock();
-        let opened = log.open(durable).map_err(|error| error.to_string())?;
+        let opened = match log.open(durable) {
+            Err(wal_format::Error::Late { first, .. }) if without_database => log.open(first - 1),
+            opened => opened,
+        };
+        let opened = opened.map_err(|error| error.to_string())?;
         let mut completed = false;
-        if let Some(marker) = &opened.marker {
+        if let Some(marker) = opened.marker.as_ref().filter(|_| !without_database) {
             if marker.is_pending(&self.dir.name) {
                 let received = self.dir.marked.drain(..).find(|received| received.name == marker.directory);
                 let received = received.ok_or_else(|| format!("snapshot {} is missing", marker.directory))?;
-                (self.dir.name, self.dir.database) = (received.name, received.rows);
+                (self.dir.name, self.dir.database, self.dir.source) = (received.name, received.rows, received.source);
                 completed = true;
             } else if marker.is_ahead_of(&self.dir.name, durable) {
                 return Err(format!("the database ends at {durable}, before its snapshot at {}", marker.meta.index));
@@ -264,8 +272,15 @@ impl Host {
         let serve_from = startup::serve_from(opened.hinted_commit, log.commit(), log.index().last());
         drop(log);
         let mut known = if machine.applied().index > 0 { machine.membership().clone() } else { self.seeds.clone() };
-        self.dir.note_disks(machine.applied().index, &mut known);
-        let node = Node::new(start, self.dir.boot, Box::new(self.dir.log.clone()), flush);
+        self.dir.note_disks(machine.applied().index.max(truncated), &mut known);
+        let start = if without_database { start.without_database() } else { start };
+        let mut node = Node::new(start, self.dir.boot, Box::new(self.dir.log.clone()), flush);
+        if without_database {
+            node.await_database();
+        }
+        if self.dir.repair.recovering_log {
+            node.recover_log(self.dir.boot);
+        }
         let personal = seed ^ self.id.rotate_left(24) ^ (self.dir.boot << 32);
         let (hub, lessor) = (Hub::new(&machine, personal), Lessor::new(&machine, personal, now));
         self.process = Some(Box::new(Process {
@@ -297,9 +312,9 @@ impl Host {
             hub,
             lessor,
             responded: 0,
-            halted: false,
+            halted: without_database,
             lines: Lines::new(self, known),
-            integrity: Integrity::default(),
+            integrity: Integrity::new(without_database, self.dir.source),
             contexts: Contexts::new(self.id, self.dir.boot),
         }));
         Ok(Found { torn: opened.torn, skipped_segments: opened.skipped > 0, completed, taken_back })

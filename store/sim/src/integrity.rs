@@ -5,13 +5,16 @@ use std::collections::BTreeMap;
 
 use quorate_api::etcdserverpb::alarm_request::AlarmAction;
 use quorate_core::command::Request;
-use quorate_core::integrity::{CorruptionReport, Leader, Quarantine, Rebuild, Report, Step, corrupt, judge};
+use quorate_core::integrity::{
+    Comparison, CorruptionReport, Leader, Point, Quarantine, Rebuild, RepairInputs, Report, SnapshotSource, Step,
+    corrupt,
+};
 use quorate_core::log::MemberId;
 use quorate_core::membership::Succession;
 use quorate_core::memory::DAMAGE;
 use quorate_core::mvcc::{Revision, ScrubLimits, scrub};
 use quorate_core::node::Event;
-use quorate_core::replica::Role;
+use quorate_core::replica::{DatabaseState, Role};
 
 use crate::chance::Chance;
 use crate::cluster::Cluster;
@@ -39,6 +42,10 @@ const GIVEN_UP_PERCENT: u64 = 20;
 pub struct Integrity {
     /// It found corruption that is not repaired yet.
     pub is_corrupt: bool,
+    /// It runs on an empty placeholder.
+    pub without_database: bool,
+    pub source: Option<SnapshotSource>,
+    comparison: Comparison,
     pub rebuild: Rebuild,
     /// Where the scrub resumes.
     pub scrub_from: Revision,
@@ -57,6 +64,10 @@ struct Round {
 }
 
 impl Integrity {
+    pub(crate) fn new(without_database: bool, source: Option<SnapshotSource>) -> Integrity {
+        Integrity { is_corrupt: without_database, without_database, source, ..Integrity::default() }
+    }
+
     /// Receives a response to a hash request.
     pub(crate) fn take_hashes(&mut self, from: MemberId, asked_ms: u64, report: Report) {
         let round = self.round.as_mut().filter(|round| round.asked_ms == asked_ms);
@@ -68,7 +79,7 @@ impl Integrity {
 
 impl Process {
     pub fn quarantine(&self) -> Quarantine {
-        Quarantine::of(self.id, self.integrity.is_corrupt, self.machine.alarms())
+        Quarantine::of(self.id, self.integrity.is_corrupt || self.is_incomplete(), self.machine.alarms())
     }
 
     /// Whether it serves no data.
@@ -113,8 +124,8 @@ impl Process {
         let id = self.id;
         let now_ms = self.lessor.now_ms(env.now);
         let raised = self.machine.alarms().is_corrupt(id);
-        let integrity = &mut self.integrity;
-        if integrity.own_alarm.is_due(now_ms, integrity.is_corrupt, raised) {
+        let needs_alarm = self.integrity.is_corrupt && !self.repairs_itself(env);
+        if self.integrity.own_alarm.is_due(now_ms, needs_alarm, raised) {
             propose(self, Request::Alarm(corrupt(id, true)));
             env.world.accused(id);
         }
@@ -123,15 +134,26 @@ impl Process {
     /// Advances a rebuild. Also plays the administrator who requests the rebuild of a corrupt
     /// member.
     fn rebuild_step(&mut self, env: &mut Env, chance: &mut Chance) {
-        let (id, is_known_corrupt) = (self.id, self.quarantine().is_corrupt);
+        let (id, is_allowed) = (self.id, self.repairs_itself(env));
         let now_ms = self.lessor.now_ms(env.now);
         let alarms = self.machine.alarms();
         let (leader, raised) = (Leader::of(&self.node.status(), alarms), alarms.is_corrupt(id));
         let integrity = &mut self.integrity;
-        if is_known_corrupt && integrity.rebuild.is_idle() && chance.percent(REBUILD_PERCENT) {
+        let is_blocked =
+            !is_allowed || leader == Leader::Wrong || alarms.is_corrupt(quorate_core::integrity::CLUSTER_WIDE_ALARM_ID);
+        if (raised || (integrity.is_corrupt && is_blocked))
+            && integrity.rebuild.is_idle()
+            && chance.percent(REBUILD_PERCENT)
+        {
             integrity.rebuild.ask();
         }
-        match integrity.rebuild.step(now_ms, leader, integrity.is_corrupt, raised) {
+        let rebuild = integrity.rebuild.step(now_ms, leader, integrity.is_corrupt, raised);
+        let (corruption_detected, feature_level) = (integrity.is_corrupt, self.machine.feature_level());
+        let database =
+            RepairInputs { corruption_detected, is_allowed, rebuild, feature_level, leader, alarms }.database_state();
+        self.events.push(Event::Database(database));
+        match rebuild {
+            Some(Step::AskForSnapshot) if database == DatabaseState::AwaitingSnapshot => {}
             Some(Step::AskForSnapshot) => self.events.push(Event::RequestSnapshot),
             Some(Step::HandOver) => {
                 let (progress, membership) = (&self.node.progress(), self.machine.membership());
@@ -160,8 +182,8 @@ impl Process {
             if now_ms >= round.asked_ms + RESPONSE_TIMEOUT_MS
                 && let Some(mut reports) = round.reports.take()
             {
-                reports.insert(id, self.machine.integrity().report());
-                self.judge_reports(&mut cluster.env, reports);
+                reports.insert(id, self.hashes());
+                self.judge_reports(cluster, reports);
             }
         }
         if begins {
@@ -178,10 +200,34 @@ impl Process {
         }
     }
 
-    fn judge_reports(&mut self, env: &mut Env, reports: BTreeMap<MemberId, Report>) {
+    fn hashes(&self) -> Report {
+        match self.integrity.is_corrupt {
+            true => Report::default(),
+            false => Report { source: self.integrity.source, ..self.machine.integrity().report() },
+        }
+    }
+
+    pub(crate) fn outvoted(&mut self, cluster: &mut Cluster, point: Point) {
+        if self.hashes().points.contains(&point) {
+            self.report_corruption(cluster, "a majority has outvoted it");
+        }
+    }
+
+    fn judge_reports(&mut self, cluster: &mut Cluster, reports: BTreeMap<MemberId, Report>) {
+        let machine = &self.machine;
+        let judgement =
+            self.integrity.comparison.judge(reports, machine.alarms(), machine.membership(), machine.feature_level());
+        for (id, point) in judgement.outvoted {
+            cluster.env.world.accused(id);
+            if id == self.id {
+                self.outvoted(cluster, point)
+            } else {
+                self.lines.post(cluster, id, Packet::Outvoted(point))
+            }
+        }
+        let env = &mut cluster.env;
         env.count("integrity: members compared");
-        let (_, proposed) = judge(reports, self.machine.alarms(), self.machine.membership());
-        for alarm in proposed {
+        for alarm in judgement.alarms {
             if alarm.action() == AlarmAction::Activate {
                 env.world.accused(alarm.member_id);
                 env.mark(self.id, "finds that the data of {} differ (0: of somebody)", [alarm.member_id, 0, 0]);
@@ -193,7 +239,7 @@ impl Process {
     /// Responds to a hash request.
     pub(crate) fn report_hashes(&mut self, cluster: &mut Cluster, to: MemberId, boot: u64, asked_ms: u64) {
         self.see_truth(cluster);
-        let report = self.machine.integrity().report();
+        let report = self.hashes();
         self.lines.post(cluster, to, Packet::Hashes { boot, asked_ms, report });
     }
 

@@ -55,6 +55,7 @@ mod persist;
 mod plan;
 mod readiness;
 mod requests;
+mod self_repair;
 mod shrink;
 mod standby;
 mod storage;

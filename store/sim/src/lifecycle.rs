@@ -54,9 +54,16 @@ impl Host {
                     [self.dir.boot, u64::from(found.torn), u64::from(found.completed)],
                 );
             }
-            Err(error) if error.contains(DAMAGE) => return self.fail(cluster, &error),
+            Err(error) if error.contains(DAMAGE) => {
+                self.fail(cluster, &error);
+                return cluster.env.after(1_000, What::Start { id: self.id });
+            }
             Err(error) if self.dir.log.lock().is_corrupt() => {
                 self.dir.rejected_on(&mut cluster.env, corruption, &error);
+                if self.begin_log_recovery(cluster) {
+                    self.restart_log();
+                    return self.start(cluster);
+                }
                 if !error.contains("rebuild this member") {
                     cluster.env.violate(format!(
                         "member {} refuses its damaged disk without naming the remedy: {error}",
@@ -88,7 +95,10 @@ impl Host {
         cluster.env.count("damaged rows met");
         cluster.env.mark(self.id, "meets a damaged row", [0, 0, 0]);
         self.crash(cluster, false);
-        self.broken = Some(why.to_owned());
+        match self.dir.repair.policy.database && cluster.hosts.are_intact() {
+            true => self.dir.repair.quarantined = true,
+            false => self.broken = Some(why.to_owned()),
+        }
     }
 
     /// Handles a corrupt row found while applying committed entries. The member either keeps running without applying

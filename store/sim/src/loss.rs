@@ -100,8 +100,8 @@ impl Host {
         }
     }
 
-    /// Stops a member that acknowledged entries which are missing from its log. It is replaced like a member with a
-    /// corrupt disk. After the faults, when members are no longer replaced, a new leader sends it the missing entries.
+    /// Stops a member that acknowledged entries which are missing from its log. It recovers, or is
+    /// replaced. After the faults, when members are no longer replaced, a new leader sends it the missing entries.
     pub(crate) fn end_on_loss(&mut self, cluster: &mut Cluster, loss: &Loss) {
         let (leader, acknowledged) = match *loss {
             Loss::Own { leader, acknowledged, last } if last < self.dir.dropped => (leader, acknowledged),
@@ -120,6 +120,9 @@ impl Host {
         });
         cluster.env.mark(self.id, "lacks what it acknowledged up to {}, and ends", [acknowledged, 0, 0]);
         self.crash(cluster, false);
+        if self.begin_log_recovery(cluster) {
+            return;
+        }
         if cluster.env.faults {
             self.broken = Some(loss.to_string());
         } else {

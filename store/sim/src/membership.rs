@@ -95,9 +95,10 @@ impl Cluster {
         self.propose_change(&seen, Change::AddLearner(fresh));
     }
 
-    /// Raises the feature level by one if every member supports the next level. Otherwise upgrades an older member.
+    /// Raises the feature level if every member supports the new one. Otherwise upgrades an older member.
     fn raise_level(&mut self, seen: &Observed) {
-        let next = seen.level + 1;
+        // The server raises it to the newest level in one step. Single steps stand for the versions in between.
+        let next = if self.env.chance.percent(70) { feature::KNOWN } else { seen.level + 1 };
         let knows = |id: MemberId| self.hosts.get(&id).is_some_and(|host| host.knows >= next);
         let behind = seen.membership.members().map(|member| member.id).find(|id| !knows(*id));
         match behind.filter(|_| !self.env.has(Bug::RaiseEarly)) {

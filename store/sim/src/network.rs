@@ -9,10 +9,11 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Range;
 
 use bytes::Bytes;
-use quorate_core::integrity::Report;
+use quorate_core::integrity::{Point, Report, SnapshotSource};
 use quorate_core::log::{MemberId, SnapshotMeta, Term};
 use quorate_core::membership::{DiskSpaceReport, PeerAnnouncement, PeerRejection};
 use quorate_core::memory::Memory;
+use quorate_core::mvcc;
 use quorate_core::node::{Event, Proposal};
 use quorate_core::replica::Message;
 
@@ -48,6 +49,8 @@ pub enum Packet {
         boot: u64,
         asked_ms: u64,
     },
+    /// A majority disagrees with this hash of the receiver.
+    Outvoted(Point),
     /// The response to `AskHashes`, with the requester's boot and request time.
     Hashes {
         boot: u64,
@@ -282,14 +285,14 @@ impl Host {
                     Err(error) => cluster.env.violate(format!("a message does not decode: {error}")),
                 }
             }
-            Packet::Snapshot { boot, message, meta, mut rows } => {
-                if !cluster.env.faults {
-                    rows.repair();
-                }
+            Packet::Snapshot { boot, message, meta, rows } => {
+                let source = mvcc::State::load(&*rows)
+                    .ok()
+                    .map(|state| SnapshotSource { sender: from, revision: state.revision });
                 let Ok(message) = Message::decode(message) else { return };
                 process.events.push(Event::Message(message));
                 let name = self.dir.take_name();
-                self.dir.received = Some(Received { name, meta, rows: *rows });
+                self.dir.received = Some(Received { name, meta, rows: *rows, source });
                 cluster.env.after(1_000, What::SnapshotSent { id: from, boot, to: self.id, installed: true });
             }
             Packet::Forward { boot: sender, sequence, term, proposals } => {
@@ -307,6 +310,7 @@ impl Host {
             Packet::Hashes { boot, asked_ms, report } if boot == self.dir.boot => {
                 process.integrity.take_hashes(from, asked_ms, report);
             }
+            Packet::Outvoted(point) => process.outvoted(cluster, point),
             Packet::AskFreeSpace { boot: sender } => process.report_free_space(cluster, &self.dir, from, sender),
             Packet::FreeSpace { boot, report } if boot == self.dir.boot => process.disk.others.answered(from, report),
             Packet::Hashes { .. } | Packet::FreeSpace { .. } => {}

@@ -117,6 +117,8 @@ pub enum Bug {
     SkipLastLeases,
     /// A standby that is seeded again keeps the keys that were deleted in compacted revisions.
     KeepDeletedKeys,
+    /// Votes and acknowledges entries immediately after it has replaced a corrupt log.
+    VoteAfterLoss,
 }
 
 #[derive(Debug, Clone)]

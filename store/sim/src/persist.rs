@@ -1,7 +1,7 @@
 //! Persists the node's output: log groups like the server's `raft/driver/wal_thread.rs`, and snapshots like
 //! `raft/driver/install.rs`.
 
-use quorate_core::log::{Entry, HardState, SnapshotMeta};
+use quorate_core::log::{HardState, SnapshotMeta};
 use quorate_core::mvcc::Revision;
 use quorate_core::node::Event;
 use quorate_core::wal_format::{Persist, SnapshotMarker};
@@ -142,14 +142,8 @@ impl Host {
         }
     }
 
-    pub(crate) fn install(
-        &mut self,
-        cluster: &mut Cluster,
-        number: u64,
-        meta: SnapshotMeta,
-        hard_state: Option<HardState>,
-        entries: &[Entry],
-    ) {
+    pub(crate) fn install(&mut self, cluster: &mut Cluster, job: Persist, meta: SnapshotMeta, replaces_log: bool) {
+        let Persist { number, hard_state, entries } = job;
         let is_it = |received: &Received| received.meta.index == meta.index && received.meta.term == meta.term;
         let Some(received) = self.dir.received.take_if(|received| is_it(received)) else {
             return cluster.env.violate(format!("member {} took a snapshot that did not arrive", self.id));
@@ -160,7 +154,11 @@ impl Host {
         let marker = SnapshotMarker { meta: meta.clone(), directory: received.name.clone() };
         let name = received.name.clone();
         self.dir.marked.push(received);
-        if self.dir.log.lock().write(hard_state, entries, Some(&marker)) == Wrote::Died {
+        if !replaces_log {
+            // The group would wait for free space.
+            self.free_space(&mut cluster.env);
+        }
+        if self.dir.log.lock().write(hard_state, &entries, replaces_log.then_some(&marker)) == Wrote::Died {
             return self.torn_creation(cluster);
         }
         if cluster.env.faults && self.chance.percent(20) {
@@ -182,8 +180,9 @@ impl Host {
         let moved = !strikes || self.chance.percent(50);
         if moved {
             let at = self.dir.marked.iter().position(|marked| marked.name == name).expect("it was marked");
-            let Received { name, rows, .. } = self.dir.marked.swap_remove(at);
-            (self.dir.name, self.dir.database) = (name, rows);
+            let Received { name, rows, source, .. } = self.dir.marked.swap_remove(at);
+            (self.dir.name, self.dir.database, self.dir.source) = (name, rows, source);
+            self.dir.repair.quarantined = false;
         }
         if strikes {
             cluster.env.count("crashes during an installation");
@@ -211,8 +210,9 @@ impl Host {
         }
         process.halted = false;
         process.integrity.scrub_from = Revision::default();
-        if process.integrity.rebuild.installed() {
-            process.integrity.is_corrupt = false;
+        (process.integrity.without_database, process.integrity.source) = (false, self.dir.source);
+        let was_corrupt = std::mem::take(&mut process.integrity.is_corrupt);
+        if process.integrity.rebuild.installed() || was_corrupt {
             cluster.env.count("damaged members rebuilt in place");
         }
         (process.machine, process.live, process.counting) = (machine, live, Counting::default());

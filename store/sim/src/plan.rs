@@ -50,6 +50,8 @@ pub enum Kind {
     StrandLeader,
     /// The leader's disk is slow: the others apply before it does.
     SlowLeader,
+    /// The database does not open, or the whole log is lost.
+    DestroyFiles,
 }
 
 impl Kind {
@@ -83,6 +85,7 @@ impl Kind {
             Kind::FailSync => "fault {}: its next sync fails",
             Kind::TearSegment => "fault {}: it dies when its log begins a segment",
             Kind::FullDisk => "fault {}: its disk is full",
+            Kind::DestroyFiles => "fault {}: its database or log is destroyed",
             Kind::Damage => "fault {}: damage on its disk",
             Kind::Rot => "fault {}: one of its rows changes",
             Kind::Diverge => "fault {}: it will apply a put as another",
@@ -95,7 +98,7 @@ impl Kind {
 }
 
 /// The kinds to draw from, weighted by repetition.
-pub const KINDS: [Kind; 35] = [
+pub const KINDS: [Kind; 37] = [
     Kind::FullDisk,
     Kind::CutInSync,
     Kind::CutInSync,
@@ -125,6 +128,8 @@ pub const KINDS: [Kind; 35] = [
     Kind::FailSync,
     Kind::TearSegment,
     Kind::Damage,
+    Kind::DestroyFiles,
+    Kind::DestroyFiles,
     Kind::Rot,
     Kind::Diverge,
     Kind::ClockRate,

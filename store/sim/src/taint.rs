@@ -122,6 +122,7 @@ impl Hosts {
         let all_right = self.present().all(|host| {
             host.broken.is_none()
                 && !host.dir.lost
+                && host.dir.repair.is_intact()
                 && !is_diverged(host.rows())
                 && !is_diverged(&host.dir.database)
                 && !host.diverges
@@ -177,7 +178,7 @@ impl Process {
     pub(crate) fn see_truth(&self, cluster: &mut Cluster) {
         if is_diverged(&self.live) || self.live.is_damaged() || self.integrity.is_corrupt {
             cluster.env.world.record_corrupt(self.id);
-            if self.is_beyond_rescue(cluster) {
+            if !self.is_incomplete() && self.is_beyond_rescue(cluster) {
                 cluster.env.mark(self.id, "and too many others are wrong: the run is given up", [0, 0, 0]);
                 cluster.env.world.give_up();
             }

@@ -27,6 +27,7 @@ impl Host {
     fn every_tick(&mut self, cluster: &mut Cluster) {
         let Some(process) = &mut self.process else { return };
         process.look_after(cluster, &mut self.chance);
+        process.update_repair_record(&mut cluster.env, &mut self.dir.repair);
         process.advance_readiness(&mut cluster.env);
         process.watch_disk(cluster, &mut self.dir);
         if process.halted {

@@ -176,7 +176,9 @@ impl Request<'_> {
             let message = format!("{} have their disks and are a majority: bring them back", pods.join(", "));
             return Err(Rejection(RequestReason::QuorumMayReturn, message));
         }
-        let intact: Vec<u32> = left.into_iter().filter(|ordinal| !facts.corrupt.contains(ordinal)).collect();
+        let is_repairing = |ordinal: u32| state(observed, ordinal).is_some_and(|state| state.repair.is_some());
+        let intact: Vec<u32> =
+            left.into_iter().filter(|ordinal| !facts.corrupt.contains(ordinal) && !is_repairing(*ordinal)).collect();
         if let Some(progress) = self.awaited(&intact)? {
             return Ok(progress);
         }

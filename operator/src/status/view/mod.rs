@@ -1,6 +1,7 @@
 //! Builds the status that `kubectl get qc -o yaml` shows, from one observation and the step that was decided on it.
 
 use jiff::Timestamp;
+use k8s_openapi::apimachinery::pkg::apis::meta::v1::Time;
 use sha2::{Digest as _, Sha256};
 
 use crate::backup;
@@ -161,7 +162,7 @@ impl View<'_> {
                 MemberPhase::Running if state.left_behind => {
                     "its disk is full, and the other members continue without it".to_owned()
                 }
-                MemberPhase::Running => state.behind(),
+                MemberPhase::Running => state.repair.clone().unwrap_or_else(|| state.behind()),
                 MemberPhase::Fenced if self.is_in_recovery(state) => {
                     "it is fenced, because the cluster is being recovered from the data of one member".to_owned()
                 }
@@ -348,6 +349,9 @@ fn members(view: &View<'_>) -> Vec<MemberStatus> {
                 .map(|pod| pod.revision.clone())
                 .filter(|revision| !revision.is_empty()),
             ca_bundle_hash: state.and_then(|state| ca_bundle_hash(&state.bundles)),
+            last_repair_time: state
+                .and_then(|state| state.last_repair.map(Time))
+                .or_else(|| shown?.last_repair_time.clone()),
             message: (!is_healthy).then(|| view.problem(ordinal)),
         }
     };

@@ -22,7 +22,9 @@ type Hashes = BTreeMap<u64, Vec<MemberId>>;
 /// Compares the hashes at every shared revision, preferring the revision with the most members and then the newest. A
 /// hash is correct if a majority of all voters have it. Voters that did not respond count too: of five members, the two
 /// that agree may be the two corrupt ones.
-pub fn compare(reports: &BTreeMap<MemberId, Report>, voters: &BTreeSet<MemberId>) -> Verdict {
+///
+/// `agreed` is the last revision at which all voters are known to have agreed, and is updated.
+pub fn compare(reports: &BTreeMap<MemberId, Report>, voters: &BTreeSet<MemberId>, agreed: &mut i64) -> Verdict {
     let mut points_seen: BTreeMap<(i64, i64), Hashes> = BTreeMap::new();
     for (id, report) in reports {
         for point in &report.points {
@@ -33,6 +35,9 @@ pub fn compare(reports: &BTreeMap<MemberId, Report>, voters: &BTreeSet<MemberId>
     let is_right = |ids: &[MemberId]| 2 * ids.iter().filter(|id| voters.contains(id)).count() > voters.len();
     let right = |hashes: &Hashes| hashes.iter().find(|(_, ids)| is_right(ids)).map(|(hash, _)| *hash);
     let count = |hashes: &Hashes| hashes.values().map(Vec::len).sum::<usize>();
+    let is_unanimous = |ids: &Vec<MemberId>| voters.iter().all(|id| ids.contains(id));
+    let unanimous = points_seen.iter().filter(|(_, hashes)| hashes.values().any(is_unanimous));
+    *agreed = unanimous.map(|((_, revision), _)| *revision).fold(*agreed, i64::max);
     let differing = points_seen.iter().filter(|(_, hashes)| hashes.len() > 1);
     let disputed = differing.max_by_key(|((_, revision), hashes)| (count(hashes), *revision));
     let Some(((_, revision), hashes)) = disputed else {
@@ -43,13 +48,43 @@ pub fn compare(reports: &BTreeMap<MemberId, Report>, voters: &BTreeSet<MemberId>
     let others = hashes.iter().filter(|(hash, _)| **hash != right);
     let mut members: Vec<MemberId> = others.flat_map(|(_, ids)| ids.iter().copied()).collect();
     members.sort_unstable();
-    Verdict::Diverged { revision, members }
+    // The copies were still equal at any common hash, and at any snapshot between the two sides.
+    let majority = &hashes[&right];
+    let equal_until = |id: &MemberId| {
+        let has_both = |ids: &Vec<MemberId>| ids.contains(id) && ids.iter().any(|other| majority.contains(other));
+        let common = points_seen.iter().filter(|(_, hashes)| hashes.values().any(has_both)).map(|((_, at), _)| *at);
+        let sent = majority.iter().flat_map(|other| [sent_at(reports, *id, *other), sent_at(reports, *other, *id)]);
+        common.chain(sent.flatten()).fold(*agreed, i64::max)
+    };
+    let equal_until = members.iter().map(equal_until).min().unwrap_or(*agreed);
+    let origins: BTreeSet<MemberId> =
+        majority.iter().filter(|id| voters.contains(id)).map(|id| origin(reports, *id, equal_until)).collect();
+    if 2 * origins.len() > voters.len() {
+        Verdict::Diverged { revision, members }
+    } else {
+        Verdict::Undecided { revision }
+    }
+}
+
+/// The revision at which `receiver` got a snapshot of the database that `sender` still uses.
+fn sent_at(reports: &BTreeMap<MemberId, Report>, sender: MemberId, receiver: MemberId) -> Option<i64> {
+    let source = reports.get(&receiver)?.source.filter(|source| source.sender == sender)?;
+    reports.get(&sender)?.source.is_none_or(|own| own.revision < source.revision).then_some(source.revision)
+}
+
+/// The member that applied the revision after `equal_until` for this one. A snapshot repeats the mistakes of its sender, so members with the
+/// same origin have one vote.
+fn origin(reports: &BTreeMap<MemberId, Report>, id: MemberId, equal_until: i64) -> MemberId {
+    let sender = |id| Some(reports.get(&id)?.source.filter(|source| source.revision > equal_until)?.sender);
+    // Members may have replaced each other's data. After this many steps the path has ended, or is in such a cycle.
+    let path = std::iter::successors(Some(id), |id| Some(sender(*id).unwrap_or(*id)));
+    path.skip(reports.len()).take(reports.len()).min().unwrap_or(id)
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::integrity::Point;
+    use crate::integrity::{Point, SnapshotSource};
 
     /// A member, the first revision of its hash, and its points.
     type Reported<'a> = (MemberId, i64, &'a [(i64, u64)]);
@@ -58,10 +93,29 @@ mod tests {
     fn verdict(voters: u64, of: &[Reported<'_>]) -> Verdict {
         let report = |since, points: &[(i64, u64)]| Report {
             since,
+            source: None,
             points: points.iter().map(|(revision, hash)| Point { revision: *revision, hash: *hash }).collect(),
         };
         let reports = of.iter().map(|(id, since, points)| (*id, report(*since, points))).collect();
-        compare(&reports, &(1..=voters).collect())
+        compare(&reports, &(1..=voters).collect(), &mut 0)
+    }
+
+    #[test]
+    fn a_snapshot_counts_once_for_the_revisions_that_it_contains() {
+        // Member 3 differs at revision 3000. `sources` has the sender (0: none) and revision of each member's snapshot.
+        let is_outvoted = |sources: [(MemberId, i64); 3], mut agreed| {
+            let report = |(id, (sender, revision))| {
+                let points = vec![Point { revision: 3000, hash: u64::from(id == 3) }];
+                (id, Report { since: 2, points, source: (sender != 0).then_some(SnapshotSource { sender, revision }) })
+            };
+            let verdict = compare(&(1..).zip(sources).map(report).collect(), &(1..=3).collect(), &mut agreed);
+            verdict == Verdict::Diverged { revision: 3000, members: vec![3] }
+        };
+        assert!(!is_outvoted([(0, 0), (1, 2500), (0, 0)], 2000), "1 may have diverged before it sent its data");
+        assert!(!is_outvoted([(9, 2100), (9, 2500), (0, 0)], 2000), "both have the data of a removed member");
+        assert!(!is_outvoted([(2, 2600), (1, 2500), (0, 0)], 2000), "each has the other's data");
+        assert!(is_outvoted([(0, 0), (1, 1500), (0, 0)], 2000), "all agreed after the snapshot");
+        assert!(is_outvoted([(0, 0), (1, 2500), (1, 2500)], 0), "all descend from one snapshot");
     }
 
     #[test]

@@ -7,6 +7,7 @@
 
 mod compare;
 mod corruption_report;
+mod policy;
 mod quarantine;
 mod rebuild;
 mod remedy;
@@ -14,15 +15,17 @@ mod remedy;
 pub use crate::compat::in_integrity::*;
 pub use compare::Verdict;
 pub use corruption_report::CorruptionReport;
+pub use policy::{RepairInputs, RepairPolicy};
 pub use quarantine::Quarantine;
 pub use rebuild::{Leader, Rebuild, Step};
-pub use remedy::{CLUSTER_WIDE_ALARM_ID, corrupt, judge};
+pub use remedy::{CLUSTER_WIDE_ALARM_ID, Comparison, Judgement, corrupt};
 
 use std::collections::VecDeque;
 
 use bytes::{Buf, BufMut, Bytes};
 
 use crate::backend::{Family, View};
+use crate::log::MemberId;
 use crate::mvcc::{Error, Revision};
 
 /// The hash is kept at every multiple of this many revisions; the same on all members.
@@ -51,6 +54,15 @@ pub struct Report {
     pub since: i64,
     /// Ascending by revision.
     pub points: Vec<Point>,
+    /// `None` if the member has applied every revision itself, or does not know.
+    pub source: Option<SnapshotSource>,
+}
+
+/// The snapshot that a member's database was created from.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct SnapshotSource {
+    pub sender: MemberId,
+    pub revision: i64,
 }
 
 /// The running hash and its recent checkpoints.
@@ -169,7 +181,7 @@ impl Chain {
     }
 
     pub fn report(&self) -> Report {
-        Report { since: self.since, points: self.points.iter().copied().collect() }
+        Report { since: self.since, points: self.points.iter().copied().collect(), source: None }
     }
 }
 

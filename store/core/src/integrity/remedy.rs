@@ -6,8 +6,9 @@ use std::collections::BTreeMap;
 use quorate_api::etcdserverpb::{self as pb, AlarmType, alarm_request::AlarmAction};
 
 use super::compare::compare;
-use super::{Report, Verdict};
+use super::{Point, Report, Verdict};
 use crate::alarms::{self, Alarms};
+use crate::feature;
 use crate::log::MemberId;
 use crate::membership::Membership;
 
@@ -20,15 +21,44 @@ pub fn corrupt(member_id: MemberId, raised: bool) -> pb::AlarmRequest {
     alarms::request(AlarmType::Corrupt, member_id, raised)
 }
 
-/// Compares the reports. Returns the verdict, and the requests that the leader must propose, at most one for each member.
-pub fn judge(
-    reports: BTreeMap<MemberId, Report>,
-    alarms: &Alarms,
-    membership: &Membership,
-) -> (Verdict, Vec<pb::AlarmRequest>) {
-    let verdict = compare(&trusted(reports, alarms), &membership.voter_ids().collect());
-    let proposed = alarms_of(&verdict, alarms, |id| membership.is_removed(id));
-    (verdict, proposed)
+/// What a leader remembers between two comparisons.
+#[derive(Debug, Default)]
+pub struct Comparison {
+    /// The last revision at which all voters agreed. Reports may be too short to show it.
+    agreed: i64,
+}
+
+/// The result of a comparison, and what the leader must do about it.
+#[derive(Debug)]
+pub struct Judgement {
+    pub verdict: Verdict,
+    /// The requests to propose, at most one for each member.
+    pub alarms: Vec<pb::AlarmRequest>,
+    /// The members to notify, each with one of its hashes. A member that still has this hash quarantines itself.
+    pub outvoted: Vec<(MemberId, Point)>,
+}
+
+impl Comparison {
+    /// Compares the reports. A member that knows of its corruption sends an empty one.
+    pub fn judge(
+        &mut self,
+        reports: BTreeMap<MemberId, Report>,
+        alarms: &Alarms,
+        membership: &Membership,
+        feature_level: u32,
+    ) -> Judgement {
+        let reports = trusted(reports, alarms);
+        let verdict = compare(&reports, &membership.voter_ids().collect(), &mut self.agreed);
+        let (alarmed, outvoted) = match &verdict {
+            // The cluster-wide alarm stays until the next comparison, when these members have stopped serving.
+            Verdict::Diverged { members, .. } if feature_level >= feature::SELF_REPAIR => (
+                &Verdict::Equal { by_majority: false },
+                members.iter().filter_map(|id| Some((*id, *reports.get(id)?.points.last()?))).collect(),
+            ),
+            verdict => (verdict, Vec::new()),
+        };
+        Judgement { alarms: alarms_of(alarmed, alarms, |id| membership.is_removed(id)), verdict, outvoted }
+    }
 }
 
 /// The reports to compare. Members with a raised CORRUPT alarm are excluded, because their data is known to be wrong.

@@ -34,7 +34,9 @@ pub(super) struct Pipeline {
     /// The membership change that is delayed (`Node::notify_of_departure`), and since which tick.
     held: Option<(Index, u64)>,
     /// The database is corrupt: no entries are dispatched until a snapshot replaces it.
-    halted: bool,
+    pub(super) halted: bool,
+    /// The index of the last snapshot that replaced only the database. Raft may still return entries up to it.
+    replaced: Index,
 }
 
 impl Pipeline {
@@ -51,11 +53,16 @@ impl Pipeline {
             barrier: None,
             held: None,
             halted: false,
+            replaced: 0,
         }
     }
 
     pub fn applied(&self) -> Index {
         self.applied
+    }
+
+    pub fn dispatched(&self) -> Index {
+        self.handed
     }
 
     pub fn is_halted(&self) -> bool {
@@ -92,6 +99,13 @@ impl Pipeline {
         (self.committed_bytes, self.before) = (0, index);
     }
 
+    /// A snapshot at `index` replaces the entries up to it, but not the later ones.
+    pub fn skip_to(&mut self, index: Index) {
+        self.committed.retain(|entry| entry.index > index);
+        self.committed_bytes = self.committed.iter().map(|entry| entry.data.len()).sum();
+        (self.before, self.replaced) = (index, index);
+    }
+
     /// Records that part of a large request was written. All members have the same work, so the delay does not indicate
     /// a slow disk.
     pub fn goes_on(&mut self, tick: u64) {
@@ -111,7 +125,7 @@ impl Pipeline {
     }
 
     pub fn push(&mut self, entries: Vec<Entry>) {
-        for entry in entries {
+        for entry in entries.into_iter().filter(|entry| entry.index > self.replaced) {
             let last = self.committed.back().map_or(self.before, |last| last.index);
             assert_eq!(entry.index, last + 1, "committed entries come in order, each once");
             self.committed_bytes += entry.data.len();
@@ -171,10 +185,14 @@ impl Node {
         self.replica.commit() > self.apply.handed || !self.proposals.is_empty() || self.replica.is_joint()
     }
 
-    /// Dispatches the next batch. Does nothing while a snapshot is being installed, because the entries would be
+    /// Dispatches the next batch. Does nothing while a snapshot is awaited or installed, because the entries would be
     /// applied to the database that it replaces.
     pub(super) fn hand_to_apply(&mut self, effects: &mut Vec<Effect>) {
-        if self.replica.is_installing() || !self.apply.is_idle() || self.apply.committed.is_empty() {
+        if self.replica.is_installing()
+            || self.replica.awaits_database()
+            || !self.apply.is_idle()
+            || self.apply.committed.is_empty()
+        {
             return;
         }
         let count = self.apply.next_batch();

@@ -21,6 +21,7 @@ mod flush;
 mod persist;
 mod propose;
 mod read;
+mod repair;
 mod snapshot;
 mod space;
 #[cfg(test)]
@@ -36,7 +37,7 @@ use bytes::Bytes;
 
 use crate::command::CommandId;
 use crate::log::{ConfState, Entry, HardState, Index, MemberId, SnapshotMeta, Term};
-use crate::replica::{LogRange, LogReadError, LogReader, Loss, Message, Progress, Replica, Role, Start};
+use crate::replica::{DatabaseState, LogRange, LogReadError, LogReader, Loss, Message, Progress, Replica, Role, Start};
 
 /// A follower responds to every heartbeat, so a member that is silent for this many election timeouts is considered
 /// down.
@@ -123,6 +124,8 @@ pub enum Event {
     /// This member's data is corrupt: request a snapshot from the leader to replace it. Does nothing on a leader,
     /// without a leader, while a request is pending, or while a snapshot is being installed.
     RequestSnapshot,
+    /// What this member knows about its database. An installed snapshot resets it.
+    Database(DatabaseState),
     /// Transfer leadership.
     Transfer {
         to: MemberId,
@@ -143,6 +146,8 @@ pub enum Event {
     SnapshotBuilt {
         meta: SnapshotMeta,
     },
+    /// No snapshot was built, or the built one is corrupt.
+    SnapshotFailed,
     /// The result of `Effect::ReadLog`.
     LogRead {
         range: LogRange,
@@ -185,6 +190,14 @@ pub enum Effect {
         entries: Vec<Entry>,
         snapshot: Option<SnapshotMeta>,
     },
+    /// Like `Persist` with a snapshot, but the log stays, because it contains the snapshot's entries. The database may be replaced only
+    /// after the log is durable.
+    ReplaceDatabase {
+        number: u64,
+        hard_state: Option<HardState>,
+        entries: Vec<Entry>,
+        snapshot: SnapshotMeta,
+    },
     /// Apply these in order, then report `Applied` with the last index, or `CannotApply` with all of them.
     Apply(Vec<Entry>),
     /// Apply this membership change, then report `ChangeApplied`, or `CannotApply` with its entry.
@@ -204,7 +217,7 @@ pub enum Effect {
     Overloaded(CommandId),
     /// Read these entries for a follower, then report `LogRead`, also after an error. At most `replica::LOG_READS_MAX` reads are pending.
     ReadLog(LogRange),
-    /// A follower needs a snapshot: build one and report `SnapshotBuilt`.
+    /// A follower needs a snapshot: build one and report `SnapshotBuilt` or `SnapshotFailed`.
     BuildSnapshot,
     /// No follower needs the built snapshot any more: delete its files.
     DropSnapshot,
@@ -375,6 +388,7 @@ impl Node {
             Event::Tick => self.tick(),
             Event::Message(message) => {
                 self.heard.insert(message.from(), self.ticks);
+                self.replica.set_dispatched(self.apply.dispatched());
                 if self.has_capacity_for(&message)
                     && let Err(loss) = self.replica.step(message)
                 {
@@ -405,11 +419,13 @@ impl Node {
             Event::MayLead { may_lead } => self.space.may_lead = may_lead,
             Event::LeftBehind { left_behind } => self.space.left_behind = left_behind,
             Event::RequestSnapshot => self.replica.request_snapshot(),
+            Event::Database(state) => self.replica.set_database_state(state),
+            Event::SnapshotFailed => self.snapshot_failed(effects),
             Event::Transfer { to } => self.replica.transfer_leader(to),
             Event::Unreachable { id } => self.replica.report_unreachable(id),
             Event::PeerDown { id } => self.replica.report_down(id, self.has_usable_disk()),
             Event::SnapshotSent { id, installed } => self.replica.report_snapshot(id, installed),
-            Event::SnapshotBuilt { meta } => self.snapshot_built(meta),
+            Event::SnapshotBuilt { meta } => self.snapshot_built(meta, effects),
             Event::LogRead { range, read } => self.replica.log_read(range, read),
             Event::Flushed { applied, keep_entries } => self.flushed(applied, keep_entries, effects),
             Event::Flush => self.flush.hurry(),

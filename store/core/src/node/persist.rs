@@ -7,7 +7,7 @@ use std::collections::VecDeque;
 
 use super::{Effect, Node};
 use crate::log::Index;
-use crate::replica::{Message, Persist};
+use crate::replica::{DatabaseState, Message, Persist};
 
 /// What must be withheld from peers until a `Persist` is durable, in addition to the messages that acknowledge it.
 /// Stricter variants sort first.
@@ -92,8 +92,17 @@ impl Node {
     /// A follower's messages wait for all earlier persists, unless they promise nothing (`promises_nothing`). Without
     /// that exception, slow disks would cost a leader its majority and delay reads.
     pub(super) fn take_persist(&mut self, messages: Vec<Message>, persist: Persist, effects: &mut Vec<Effect>) {
-        let Persist { number, hard_state, entries, snapshot, messages_after, must_sync, term_moved, change_committed } =
-            persist;
+        let Persist {
+            number,
+            hard_state,
+            entries,
+            snapshot,
+            database,
+            messages_after,
+            must_sync,
+            term_moved,
+            change_committed,
+        } = persist;
         let change_from = if snapshot.is_some() { Some(self.apply.applied() + 1) } else { change_committed };
         let withheld = if term_moved { Some(Withheld::Everything) } else { change_from.map(Withheld::CommitFrom) };
         let messages_after = match withheld.into_iter().chain(self.persists.withheld()).min() {
@@ -119,12 +128,17 @@ impl Node {
             change_committed: change_committed.is_some(),
             messages: messages_after,
         });
-        if let Some(meta) = &snapshot {
+        if let Some(meta) = snapshot.as_ref().or(database.as_ref()) {
             self.persists.installing.push_back((number, meta.index));
             self.replica.set_installing(true);
+        }
+        if let Some(meta) = &snapshot {
             self.apply.go_on_behind(meta.index);
         }
-        if must_sync {
+        if let Some(snapshot) = database {
+            self.apply.skip_to(snapshot.index);
+            effects.push(Effect::ReplaceDatabase { number, hard_state, entries, snapshot });
+        } else if must_sync {
             effects.push(Effect::Persist { number, hard_state, entries, snapshot });
         }
         self.release_durable(effects);
@@ -150,6 +164,7 @@ impl Node {
         self.apply.restart_at(index);
         self.flush.replaced();
         self.replica.set_halted(false);
+        self.replica.set_database_state(DatabaseState::Intact);
         self.replica.set_installing(!self.persists.installing.is_empty());
         self.replica.applied(index);
     }

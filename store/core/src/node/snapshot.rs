@@ -15,12 +15,21 @@ pub(super) struct Retained {
     asked: bool,
     /// The tick at which the snapshot was built or last being sent.
     used: u64,
+    /// The database was corrupt at some time since the build started.
+    is_suspect: bool,
 }
 
 impl Node {
     pub(super) fn manage_snapshot(&mut self, effects: &mut Vec<Effect>) {
+        if !self.replica.is_intact() {
+            self.snapshot.is_suspect = true;
+            if self.replica.has_snapshot() {
+                self.drop_snapshot(effects);
+            }
+            return;
+        }
         if self.replica.snapshot_wanted() && !self.snapshot.asked {
-            self.snapshot.asked = true;
+            (self.snapshot.asked, self.snapshot.is_suspect) = (true, false);
             effects.push(Effect::BuildSnapshot);
         }
         // A snapshot that is being built replaces the previous one.
@@ -30,13 +39,25 @@ impl Node {
         if self.replica.sends_snapshot() {
             self.snapshot.used = self.ticks;
         } else if self.ticks >= self.snapshot.used + IDLE_ELECTION_TIMEOUTS * self.replica.election_ticks() as u64 {
-            self.replica.drop_snapshot();
-            effects.push(Effect::DropSnapshot);
+            self.drop_snapshot(effects);
         }
     }
 
-    pub(super) fn snapshot_built(&mut self, meta: SnapshotMeta) {
-        self.snapshot = Retained { asked: false, used: self.ticks };
+    pub(super) fn snapshot_built(&mut self, meta: SnapshotMeta, effects: &mut Vec<Effect>) {
+        if self.snapshot.is_suspect {
+            return self.snapshot_failed(effects);
+        }
+        (self.snapshot.asked, self.snapshot.used) = (false, self.ticks);
         self.replica.snapshot_built(meta);
+    }
+
+    pub(super) fn snapshot_failed(&mut self, effects: &mut Vec<Effect>) {
+        self.snapshot.asked = false;
+        self.drop_snapshot(effects);
+    }
+
+    fn drop_snapshot(&mut self, effects: &mut Vec<Effect>) {
+        self.replica.drop_snapshot();
+        effects.push(Effect::DropSnapshot);
     }
 }

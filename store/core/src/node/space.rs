@@ -54,7 +54,11 @@ impl Node {
 
     /// Whether this member can store and apply entries, as a leader must.
     pub(super) fn has_usable_disk(&self) -> bool {
-        (!self.space.full || self.space.may_lead) && !self.is_stalled() && !self.apply.is_halted()
+        (!self.space.full || self.space.may_lead) && !self.is_stalled() && !self.is_corrupt()
+    }
+
+    fn is_corrupt(&self) -> bool {
+        self.apply.is_halted() || !self.replica.is_intact()
     }
 
     /// Transfers leadership if this member cannot store entries. Called at every tick, because such a member can still
@@ -63,7 +67,7 @@ impl Node {
         if self.has_usable_disk() || self.replica.role() != Role::Leader || self.replica.transferring_to().is_some() {
             return;
         }
-        let timeouts = if self.apply.is_halted() { RETRY_HALTED_ELECTION_TIMEOUTS } else { RETRY_ELECTION_TIMEOUTS };
+        let timeouts = if self.is_corrupt() { RETRY_HALTED_ELECTION_TIMEOUTS } else { RETRY_ELECTION_TIMEOUTS };
         let pause = timeouts * self.replica.election_ticks() as u64;
         if self.space.last_transfer.is_some_and(|(tick, _)| self.ticks < tick + pause) {
             return;

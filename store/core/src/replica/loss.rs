@@ -4,7 +4,8 @@
 //! that received the acknowledgement reports a commit index beyond the end of this log.
 //!
 //! Raft 0.7 would then panic. With an old copy that has different entries at these indexes, it would even treat those
-//! as committed. This module makes the process exit with an error instead. Before that, the member may have voted for a
+//! as committed. This module stops the member instead, which then recovers (`log_recovery.rs`) or exits.
+//! Before that, the member may have voted for a
 //! candidate that also lacks these entries; only the other members' disks protect them (`docs/correctness.md`).
 //!
 //! If a majority lacks the entries because it was rolled back to old copies, it elects a leader that has different

@@ -6,12 +6,15 @@ mod bootstrap;
 mod clock;
 mod commits;
 mod convert;
+mod database_repair;
 mod departure;
 mod failover;
 mod fetch;
+mod log_recovery;
 mod loss;
 mod message;
 mod snapshot_request;
+mod start;
 mod store;
 #[cfg(test)]
 mod tests;
@@ -20,10 +23,12 @@ pub use crate::compat::in_replica::*;
 pub use crate::log::Progress;
 pub use bootstrap::{bootstrap_entry_data, change_entry_data, first_group};
 pub use clock::ELECTION_TICKS_MAX;
+pub use database_repair::DatabaseState;
 pub use departure::Departure;
 pub use fetch::{LOG_READS_MAX, LogRange};
 pub use loss::Loss;
 pub use message::{DecodeError, Message};
+pub use start::{Start, Timing, Window};
 pub use store::{LogReadError, LogReader};
 
 use raft::StateRole;
@@ -39,10 +44,6 @@ type RawNode = raft::RawNode<LogStore>;
 /// Default bytes of applied entries to keep in memory. Only the newest are sent to followers from memory (`store.rs`);
 /// older ones are read from the WAL, so more memory would not help.
 pub const MEMORY_BYTES_MAX: usize = 4 << 20;
-/// Largest append message; raft's default of 0 would mean one entry per message.
-const MESSAGE_BYTES_MAX: u64 = 1 << 20;
-/// Append messages in flight to one follower that is not far behind.
-const MESSAGES_IN_FLIGHT_MAX: usize = 512;
 /// Maximum bytes of committed entries returned in one turn. It also limits how much this thread reads from the log at a
 /// time.
 const COMMITTED_BYTES_MAX: u64 = 16 << 20;
@@ -51,48 +52,6 @@ const UNCOMMITTED_BYTES_MAX: u64 = 128 << 20;
 /// A campaign reads all entries between the applied and the commit index in one step, so none starts with more than
 /// this many.
 const CAMPAIGN_GAP_ENTRIES_MAX: u64 = 5_000;
-
-/// Raft's clock is the tick: one heartbeat interval.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub struct Timing {
-    /// Ticks without a leader before a campaign; the real timeout is drawn from [n, 2n). At least 2, at most `ELECTION_TICKS_MAX`.
-    pub election_ticks: usize,
-    pub pre_vote: bool,
-}
-
-/// How much a leader sends to a follower before it waits for a response.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub struct Window {
-    /// Largest append message; one entry may be larger.
-    pub message_bytes_max: u64,
-    /// Append messages in flight; at least 1.
-    pub messages_max: usize,
-}
-
-impl Default for Window {
-    fn default() -> Self {
-        Window { message_bytes_max: MESSAGE_BYTES_MAX, messages_max: MESSAGES_IN_FLIGHT_MAX }
-    }
-}
-
-/// The state in which a replica starts, as log and state machine report it.
-#[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Start {
-    pub id: MemberId,
-    pub hard_state: HardState,
-    /// The configuration at `applied`.
-    pub conf_state: ConfState,
-    pub applied: Index,
-    /// Index and term of the entry before the first readable one; (0, 0) for a whole log.
-    pub truncated: (Index, Term),
-    pub last_index: Index,
-    /// Bytes of applied entries to keep in memory; older ones are read from the log.
-    pub memory_bytes_max: usize,
-    /// Seeds the election timeouts.
-    pub seed: u64,
-    pub timing: Timing,
-    pub window: Window,
-}
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Role {
@@ -130,6 +89,8 @@ pub struct Persist {
     pub hard_state: Option<HardState>,
     pub entries: Vec<Entry>,
     pub snapshot: Option<SnapshotMeta>,
+    /// A snapshot that replaces the database, but not the log. Never set together with `snapshot`.
+    pub database: Option<SnapshotMeta>,
     pub messages_after: Vec<Message>,
     /// False if only the commit index changed. That needs no sync, unless a membership change was committed by it.
     pub must_sync: bool,
@@ -162,6 +123,8 @@ pub struct Replica {
     installing: bool,
     log_reports: loss::LogReports,
     failover: Option<failover::Failover>,
+    repair: database_repair::DatabaseRepair,
+    log_recovery: log_recovery::LogRecovery,
 }
 
 impl Replica {
@@ -207,6 +170,8 @@ impl Replica {
             installing: false,
             log_reports: loss::LogReports::default(),
             failover: None,
+            repair: database_repair::DatabaseRepair::default(),
+            log_recovery: log_recovery::LogRecovery::default(),
         };
         replica.clock.draw_timeout(&mut replica.node.raft);
         // As in etcd, a starting member waits only for the random part of the timeout plus one tick before it
@@ -297,7 +262,7 @@ impl Replica {
         let of = |(id, progress): (&u64, &raft::Progress)| Progress {
             id: *id,
             match_index: progress.matched,
-            recently_active: progress.recent_active || *id == self.id(),
+            recently_active: (progress.recent_active && !self.needs_repair(*id)) || *id == self.id(),
         };
         self.node.raft.prs().iter().map(of).collect()
     }
@@ -324,6 +289,7 @@ impl Replica {
     pub fn tick(&mut self) {
         self.asked.lapse_requests(&mut self.node.raft, self.clock.ticks);
         self.tick_failover();
+        self.tick_repair();
         if self.role() != Role::Leader {
             if !self.may_campaign() {
                 // This member must not campaign. Its promise to the lost leader still has to expire, because others may need its vote.
@@ -352,7 +318,7 @@ impl Replica {
     /// may hold the only copy of an acknowledged entry among the live members. Raft allows that only if the committed
     /// but unapplied entries contain no membership change; their number is limited (`node/space.rs`).
     fn may_campaign(&self) -> bool {
-        if self.is_installing() {
+        if self.is_installing() || self.is_recovering_log() {
             return false;
         }
         let applied = self.node.raft.raft_log.applied;
@@ -367,7 +333,7 @@ impl Replica {
     /// Whether a snapshot was accepted but has not yet replaced the database. Raft's log and configuration are already
     /// those of the snapshot. This member must not lead during that time.
     pub fn is_installing(&self) -> bool {
-        self.installing || self.node.raft.raft_log.unstable_snapshot().is_some()
+        self.installing || self.repair.accepted.is_some() || self.node.raft.raft_log.unstable_snapshot().is_some()
     }
 
     /// Sets whether a snapshot waits to replace the database.
@@ -383,11 +349,15 @@ impl Replica {
     /// entries. Raft does not get the message, and this member must exit.
     pub fn step(&mut self, message: Message) -> Result<(), Loss> {
         let mut message = message.into_raft();
+        self.serve_repair(&message);
+        if !self.filter_for_log_recovery(&mut message) {
+            return Ok(());
+        }
         if let Some(loss) = self.log_reports.loss(&self.node.raft, &message) {
             return Err(loss);
         }
         let gap = self.commit() - self.node.raft.raft_log.applied;
-        let cannot_lead = gap > CAMPAIGN_GAP_ENTRIES_MAX || self.is_installing();
+        let cannot_lead = gap > CAMPAIGN_GAP_ENTRIES_MAX || self.is_installing() || !self.is_intact();
         if message.get_msg_type() == MessageType::MsgTimeoutNow && cannot_lead {
             return Ok(());
         }
@@ -404,6 +374,7 @@ impl Replica {
             return Ok(());
         }
         self.asked.drop_former_request(&mut self.node.raft, &message);
+        self.accept_database(&message);
         snapshot_request::respond_to_heartbeat(&mut self.node, &message);
         self.commits.advance(&mut self.node, |node| snapshot_request::step_asked(node, message));
         self.clock.overwrite_timeout(&mut self.node.raft);
@@ -458,8 +429,11 @@ impl Replica {
         self.node.read_index(context);
     }
 
-    /// Transfers leadership. Raft aborts the transfer after one election timeout.
+    /// Transfers leadership. Raft aborts the transfer after one election timeout. A follower that needs a repair would ignore it.
     pub fn transfer_leader(&mut self, to: MemberId) {
+        if self.needs_repair(to) {
+            return;
+        }
         self.commits.send(&mut self.node);
         self.node.transfer_leader(to);
     }
@@ -472,6 +446,7 @@ impl Replica {
     /// Reports whether this peer installed a snapshot. No entries are sent to it before this call.
     pub fn report_snapshot(&mut self, id: MemberId, installed: bool) {
         self.asked.note_arrival(&self.node.raft, self.clock.ticks, id, installed);
+        self.repair.snapshot_sent(id, self.clock.ticks);
         let status = if installed { raft::SnapshotStatus::Finish } else { raft::SnapshotStatus::Failure };
         self.node.report_snapshot(id, status);
     }
@@ -493,7 +468,8 @@ impl Replica {
     /// Whether a snapshot was sent to a follower that has not yet responded.
     pub fn sends_snapshot(&self) -> bool {
         let is_sent = |progress: &raft::Progress| progress.state == raft::ProgressState::Snapshot;
-        self.role() == Role::Leader && self.node.raft.prs().iter().any(|(_, progress)| is_sent(progress))
+        self.role() == Role::Leader
+            && (self.repair.is_sending() || self.node.raft.prs().iter().any(|(_, progress)| is_sent(progress)))
     }
 
     /// Forgets the built snapshot. A follower that needs one makes raft request a new one.
@@ -510,6 +486,7 @@ impl Replica {
     /// Everything up to persist number `number` is durable.
     pub fn persisted(&mut self, number: u64) {
         self.commits.advance(&mut self.node, |node| node.on_persist_ready(number));
+        self.log_recovery.finish_if_durable(&self.node.raft);
     }
 
     /// Everything up to `index` is applied.
@@ -541,6 +518,7 @@ impl Replica {
         self.announcements.withhold(&self.node.raft, &mut messages);
         self.announcements.withhold(&self.node.raft, &mut messages_after);
         self.log_reports.report_ahead(&self.node.raft, &mut messages);
+        messages.iter_mut().chain(&mut messages_after).for_each(|message| self.annotate(message));
         let is_own = |message: &raft::eraftpb::Message| message.from == self.id();
         debug_assert!(
             messages.iter().chain(&messages_after).all(is_own),
@@ -552,6 +530,7 @@ impl Replica {
         let term_moved = hard_state.is_some_and(|now| now.term != stored.term || now.vote != stored.vote);
         let entries: Vec<Entry> = ready.take_entries().into_iter().map(convert::entry).collect();
         let snapshot = (!ready.snapshot().is_empty()).then(|| convert::snapshot_meta(ready.snapshot()));
+        let database = self.repair.accepted.take().filter(|_| snapshot.is_none());
         let committed = ready.take_committed_entries().into_iter().map(convert::entry).collect();
         let reads = ready
             .take_read_states()
@@ -565,14 +544,23 @@ impl Replica {
         self.node.mut_store().append(&entries);
         let change = |now: HardState| self.node.raft.raft_log.store.first_change_in(stored.commit, now.commit);
         let change_committed = hard_state.and_then(change);
-        let must_sync = ready.must_sync() || change_committed.is_some();
+        let must_sync = ready.must_sync() || change_committed.is_some() || database.is_some();
         if let Some(now) = hard_state {
             self.node.mut_store().set_hard_state(now);
         }
         self.node.advance_append_async(ready);
         self.clock.overwrite_timeout(&mut self.node.raft);
-        let persist =
-            Persist { number, hard_state, entries, snapshot, messages_after, must_sync, term_moved, change_committed };
+        let persist = Persist {
+            number,
+            hard_state,
+            entries,
+            snapshot,
+            database,
+            messages_after,
+            must_sync,
+            term_moved,
+            change_committed,
+        };
         Output { messages, persist, committed, reads }
     }
 }

@@ -1,5 +1,5 @@
-//! Snapshots that a member requests because its database is corrupt, although its log has no gap. Raft 0.7 supports
-//! such requests, but leaves three problems.
+//! Snapshots that a member requests because its database is corrupt, although its log has no gap. They are used below
+//! `feature::SELF_REPAIR`, where the leader may lack `database_repair.rs`. Raft 0.7 supports such requests, but leaves three problems.
 //!
 //! First: after the request the member accepts no entries, and the snapshot must reach the end of its log at that time,
 //! or acknowledged entries would be lost. Suppose the leader needs this member to commit those entries, and its

@@ -134,6 +134,7 @@ impl LogStore {
 
     pub fn drop_snapshot(&mut self) {
         self.snapshot = None;
+        self.snapshot_wanted.set(false);
     }
 
     /// Appends entries. If the first one already exists, it and all later ones are replaced, because the new leader's

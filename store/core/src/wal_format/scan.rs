@@ -137,6 +137,11 @@ impl Scan {
         if is_last { state.inspect_end(file, bytes) } else { Ok(()) }
     }
 
+    /// The offset after the last valid group of the segment that was read last.
+    pub fn end_offset(&self) -> usize {
+        self.state.as_ref().map_or(0, |state| usize_of(state.scanned.tail.offset))
+    }
+
     fn check_start(&self, file: SegmentName, decoded: &DecodedStart) -> Result<(), Error> {
         let DecodedStart { start, previous, .. } = decoded;
         if start.identity != self.identity {

@@ -18,6 +18,9 @@ const USED_MAX: f64 = 0.8;
 const SLOW_MAX: f64 = 0.01;
 const LEADER_CHANGES_MAX: f64 = 10.0;
 const MEBIBYTE: f64 = (1 << 20) as f64;
+/// Part of every message about an unfinished repair.
+const SELF_REPAIR: &str = "self-repair";
+const REPAIR_REMEDY: &str = "check the member's disk; its log names the corrupt file";
 const QUORUM_REMEDY: &str = "bring back a majority of the voters, and check the network between their peer ports";
 
 /// `now` is the Unix time.
@@ -46,6 +49,9 @@ pub(super) fn run(probes: &[Probe], now: f64, report: &mut Report) {
             Err(error @ Silence::LoginWithoutLeader) => {
                 report.add(Error, "leader", format!("{name} {error}"), QUORUM_REMEDY)
             }
+            Err(error) if error.to_string().contains(SELF_REPAIR) => {
+                report.add(Error, "repair", format!("{name} {error}"), REPAIR_REMEDY)
+            }
             Err(error) => {
                 let remedy = "check that the member runs, read its log, and check the endpoint and the TLS flags";
                 report.add(Error, "unreachable", format!("{name} {error}"), remedy);
@@ -72,7 +78,9 @@ fn status(name: &str, Responses { status, read, .. }: &Responses, committed: u64
         if error.contains("NOSPACE") {
             let remedy = "free disk space, or delete keys and run `quoratectl compaction`, or raise the quota; then run `quoratectl alarm disarm`";
             report.add(Error, "nospace", "the alarm NOSPACE is active, so the cluster rejects writes", remedy);
-        } else if error.contains("CORRUPT") {
+        } else if error.contains(SELF_REPAIR) {
+            report.add(Error, "repair", format!("{name}: {error}"), REPAIR_REMEDY);
+        } else if error.contains("CORRUPT") && !status.errors.iter().any(|error| error.contains(SELF_REPAIR)) {
             let remedy = "`quoratectl alarm list` names the member: rebuild or replace it. The promotion of a standby raises this alarm on purpose, to fence its source";
             report.add(Error, "corrupt", "the alarm CORRUPT is active", remedy);
         }
@@ -116,6 +124,9 @@ fn resources(name: &str, metrics: &Metrics, now: f64, report: &mut Report) {
     }
     if metrics.sum("quorate_disk_full") > 0.0 {
         report.add(Error, "disk", format!("the disk of {name} is full"), "expand the volume or free space on it");
+    }
+    if metrics.sum("quorate_self_repairs_recent") + metrics.sum("quorate_corrupt_files_total") > 0.0 {
+        report.add(Warning, "repair", format!("{name} has repaired corrupt data"), REPAIR_REMEDY);
     }
     if metrics.sum("quorate_rocksdb_background_errors") > 0.0 {
         report.add(

@@ -113,6 +113,7 @@ impl Config {
             catch_up_bytes_per_second: Some(values.uint("catch-up-bytes-per-second")).filter(|bytes| *bytes > 0),
             catch_up_adapts: !values.is_set("catch-up-bytes-per-second"),
             scrub_interval: Some(values.duration("scrub-interval")).filter(|interval| !interval.is_zero()),
+            self_repair: values.bool("self-repair"),
             history_retention: super::history::retention(&values),
             audit_log: super::history::audit_log(&values),
             raise_feature_level: values.bool("raise-feature-level"),

@@ -134,6 +134,7 @@ pub struct Config {
     pub catch_up_adapts: bool,
     /// Pause between two scrub passes; `None` disables the scrub.
     pub scrub_interval: Option<Duration>,
+    pub self_repair: bool,
     /// `None`: compacted history is swept immediately.
     pub history_retention: Option<HistoryRetention>,
     pub audit_log: Option<AuditLog>,

@@ -503,7 +503,13 @@ pub const GROUPS: &[Group] = &[
                 "scrub-interval",
                 Duration,
                 "1h",
-                "Pause between two checksum verifications of all keys and values; 0 disables them. Corruption raises the CORRUPT alarm.",
+                "Pause between two checksum verifications of all files, keys and values; 0 disables them.",
+            ),
+            ours(
+                "self-repair",
+                Bool,
+                "true",
+                "Replace a corrupt database or WAL from the other members. If false, a corrupt member raises the CORRUPT alarm, which stops all writes, or fails to start.",
             ),
             ours(
                 "history-retention",

@@ -1,6 +1,6 @@
-//! Corruption detection across members. The leader compares the members' rolling hashes (`core/integrity`) and raises
-//! CORRUPT for a member whose state has diverged. That member serves no clients until `quoratectl member rebuild` gives
-//! it the leader's data. While no majority agrees on the correct data, the alarm names no member (`integrity::NOBODY`),
+//! Corruption detection across members. The leader compares the members' rolling hashes (`core/integrity`) and notifies
+//! a member whose state has diverged, or raises its CORRUPT alarm in a cluster without self-repair.
+//! While no majority agrees on the correct data, the alarm names no member,
 //! and no member serves clients.
 //!
 //! The leader also disarms the alarms of removed members, including NOSPACE.
@@ -11,7 +11,7 @@ use std::time::{Duration, Instant};
 use futures::future::join_all;
 use quorate_api::etcdserverpb::alarm_request::AlarmAction;
 use quorate_core::command::Request;
-use quorate_core::integrity::{CorruptionReport, Report, Verdict, judge};
+use quorate_core::integrity::{Comparison, CorruptionReport, Judgement, Report, Verdict};
 use quorate_core::log::MemberId;
 
 use crate::peer::{self, Reply};
@@ -28,17 +28,18 @@ const CALL_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// Compares the hashes while this member is leader. Runs until the server stops.
 pub async fn watch(store: Store) {
+    let mut comparison = Comparison::default();
     let mut interval = tokio::time::interval(COMPARE_INTERVAL);
     interval.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);
     while !store.is_stopping() {
         interval.tick().await;
         if store.status().is_leader() {
-            compare_once(&store).await;
+            compare_once(&store, &mut comparison).await;
         }
     }
 }
 
-/// Raises this member's own CORRUPT alarm after it found corruption (`state/store/corruption`), retrying until the alarm is
+/// Raises this member's own CORRUPT alarm after it found corruption that it does not repair, retrying until the alarm is
 /// applied. Runs until the server stops.
 pub async fn report_own_corruption(store: Store) {
     let (began, mut confession, mut changes) = (Instant::now(), CorruptionReport::default(), store.changes());
@@ -46,7 +47,7 @@ pub async fn report_own_corruption(store: Store) {
         let now_ms = millis(began.elapsed());
         if confession.is_due(
             now_ms,
-            store.serving_state().corruption_detected,
+            !store.health().repairs_itself() && store.serving_state().corruption_detected,
             store.status().alarms.is_corrupt(store.identity().member_id),
         ) && let Err(error) = store.health().set_corrupt_alarm(true).await
         {
@@ -62,10 +63,21 @@ pub async fn report_own_corruption(store: Store) {
     }
 }
 
-async fn compare_once(store: &Store) {
+async fn compare_once(store: &Store, comparison: &mut Comparison) {
     let reports = reports(store).await;
-    let (verdict, proposed) = judge(reports, &store.status().alarms, &store.membership());
-    for alarm in proposed {
+    let status = store.status();
+    let Judgement { verdict, alarms, outvoted } =
+        comparison.judge(reports, &status.alarms, &store.membership(), status.feature_level);
+    for (id, point) in outvoted {
+        let member = format!("{id:x}");
+        tracing::error!(member, revision = point.revision, "a member's data differs from the majority's");
+        if id == store.identity().member_id {
+            store.health().report_outvoted(point);
+        } else if let Err(error) = store.peers().call(id, peer::Call::Outvoted(point), CALL_TIMEOUT).await {
+            tracing::warn!(member, %error, "cannot notify the member; will retry");
+        }
+    }
+    for alarm in alarms {
         let member = format!("{:x}", alarm.member_id);
         match (&verdict, alarm.action()) {
             (Verdict::Diverged { revision, .. }, AlarmAction::Activate) => tracing::error!(

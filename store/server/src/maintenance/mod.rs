@@ -4,6 +4,7 @@ pub(crate) mod audit;
 pub mod compactor;
 pub mod corruption_check;
 mod lease_expiry;
+pub(crate) mod repair_record;
 pub(crate) mod retention;
 pub mod scrub;
 

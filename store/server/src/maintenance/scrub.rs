@@ -1,5 +1,5 @@
-//! The scrub: slowly and repeatedly rereads all data of this member to verify it (`quorate_core::mvcc::scrub`).
-//! Corruption raises the CORRUPT alarm.
+//! The scrub: slowly and repeatedly rereads all data of this member to verify it. One task verifies files, which finds what the disk
+//! has changed. A slower one verifies rows (`quorate_core::mvcc::scrub`), which finds what was wrong before it was written.
 //!
 //! A snapshot is held only for one step, never for a whole pass, so rows that are compacted during a pass can be freed.
 
@@ -7,8 +7,14 @@ use std::time::Duration;
 
 use quorate_core::mvcc::{Revision, Scrub, ScrubLimits, scrub};
 
+use crate::peer::due;
 use crate::state::store::Store;
+use crate::storage::datadir::Directory;
+use crate::storage::verify::{Verifier, VerifyError};
+use crate::storage::wal::WalReader;
 
+/// An eighth of a small cloud volume's throughput.
+const FILE_BYTES_PER_SECOND: u64 = 16 << 20;
 /// The limits of one step. It occupies a core for a millisecond or two, because every lookup may decompress a block.
 const STEP: ScrubLimits = ScrubLimits { versions: 32, bytes: 128 << 10 };
 /// Pause between two steps, which limits the rate to 4 MiB and a thousand versions a second.
@@ -58,6 +64,41 @@ async fn step(store: &Store, from: Revision) -> Option<Scrub> {
     let view = store.backend().snapshot().past_the_cache();
     let stepped = tokio::task::spawn_blocking(move || scrub(&view, from, STEP)).await.ok()?;
     stepped.inspect_err(|error| _ = store.health().report_read_error(error)).ok()
+}
+
+/// Like `run`, for the files.
+pub(crate) async fn run_on_files(store: Store, directory: Directory, log: WalReader, rest: Duration) {
+    while !store.is_stopping() {
+        let (store, directory, log) = (store.clone(), directory.clone(), log.clone());
+        if let Ok(Err(VerifyError::Failed(error))) =
+            tokio::task::spawn_blocking(move || verify_files(&store, &directory, &log)).await
+        {
+            tracing::warn!(error, "the scrub cannot verify all files");
+        }
+        tokio::time::sleep(rest).await;
+    }
+}
+
+fn verify_files(store: &Store, directory: &Directory, log: &WalReader) -> Result<(), VerifyError> {
+    let (backend, metrics) = (store.backend(), &store.metrics().disk);
+    let throttle = |bytes| {
+        std::thread::sleep(due(bytes, FILE_BYTES_PER_SECOND));
+        !store.is_stopping() && !backend.is_replaced()
+    };
+    let verifier = Verifier { direct: true, throttle: &throttle };
+    let metadata = directory.scrub_metadata().map(|restored| metrics.corrupt_files.inc_by(restored));
+    let log = log.verify(verifier);
+    if !store.serving_state().corruption_detected {
+        match backend.verify(verifier) {
+            // If the whole directory was moved, the process is about to exit.
+            Err(VerifyError::Corrupt(reason)) if directory.check_in_place().is_ok() => {
+                store.health().report_corruption_of(backend.path(), &reason)
+            }
+            verified => verified?,
+        }
+    }
+    log.and(metadata.map_err(|error| VerifyError::Failed(error.to_string())))
+        .inspect(|()| metrics.file_scrub_passes.inc())
 }
 
 #[cfg(test)]

@@ -3,6 +3,7 @@
 
 pub mod admin;
 mod advertise;
+mod assemble;
 mod bootstrap;
 mod convert;
 pub(crate) mod discovery;
@@ -16,6 +17,7 @@ mod query_peers;
 mod ready;
 mod recovery;
 mod rejection;
+mod self_repair;
 mod serve;
 mod upkeep;
 mod wait;
@@ -30,6 +32,7 @@ pub use serve::metric_descriptors;
 use std::path::PathBuf;
 use std::sync::Arc;
 
+use futures::FutureExt;
 use quorate_dns::Resolver;
 use tokio::signal::unix::{SignalKind, signal};
 
@@ -123,6 +126,18 @@ pub enum Error {
     Convert(#[from] conversion::Error),
     #[error("--proxy is set, and the data directory belongs to no cluster")]
     Proxy,
+    #[error(
+        "the WAL ends at group {last}, but group {synced} was synced, so acknowledged writes may be missing; rebuild this member from the \
+         others, or restore a backup. To start a single member without these writes, delete {}",
+        .path.display()
+    )]
+    LogTruncated { path: PathBuf, synced: u64, last: u64 },
+    #[error(
+        "cannot recover the cluster from a corrupt database: {reason}; recover another voter or restore a backup, or delete that file to use it anyway"
+    )]
+    Quarantined { reason: String },
+    #[error("this member must restart to repair its data")]
+    Restart,
 }
 
 impl Error {
@@ -163,7 +178,9 @@ impl Error {
             Error::Replay(error) => matches!(error, wal::ReadError::Corrupt { .. }),
             Error::Recover(error) => error.is_permanent(),
             Error::State(error) => error.store_failure().is_none_or(|error| rocksdb::is_corruption(&error.reason)),
-            Error::Fatal(Fatal::OtherDisk { .. } | Fatal::UnknownPeer { .. }) => true,
+            Error::LogTruncated { .. }
+            | Error::Quarantined { .. }
+            | Error::Fatal(Fatal::OtherDisk { .. } | Fatal::UnknownPeer { .. }) => true,
             _ => false,
         }
     }
@@ -261,6 +278,14 @@ pub async fn run(mut config: Config, log: logging::Handle) -> Result<(), Error> 
             return if let Ended::Removed = ended { lifecycle.bury().map_err(Error::from) } else { Ok(()) };
         }
     };
+    if let Some(store) = lifecycle.store().filter(|_| config.self_repair)
+        && self_repair::prepare_restart(&error, &directory, &store)?
+        && !stop_requested
+    {
+        early.stop().await;
+        // A signal that has arrived during the shutdown would be lost.
+        return stop.now_or_never().ok_or(Error::Restart);
+    }
     if error.is_permanent() && !stop_requested {
         return rejection::hold(error, &config, &lifecycle, early, stop).await;
     }

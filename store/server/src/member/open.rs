@@ -12,12 +12,13 @@ use quorate_core::replica::{self, MEMORY_BYTES_MAX, Start, Timing, Window};
 use quorate_core::startup;
 use quorate_core::wal_format::Group;
 
-use super::{Error, recovery};
+use super::{Error, recovery, self_repair};
 use crate::config::{Config, Timers};
 use crate::raft::driver::flush_policy;
+use crate::state::repair::Findings;
 use crate::state::store::Identity;
 use crate::storage::datadir::{self, Directory, Origin, Seed};
-use crate::storage::rocksdb::{self, Backend};
+use crate::storage::rocksdb::Backend;
 use crate::storage::snapshot::OnDisk;
 use crate::storage::wal::{self, RaftReader, Wal, WalReader};
 
@@ -36,6 +37,7 @@ pub struct Opened {
     /// to it.
     pub serve_from: Index,
     pub timers: Timers,
+    pub(crate) findings: Findings,
 }
 
 /// The WAL retains this many times more bytes for connected followers than for disconnected ones.
@@ -55,21 +57,22 @@ pub fn open(config: &Config, directory: &Directory) -> Result<Opened, Error> {
     let options = wal::Options { fsync: !config.unsafe_no_fsync, ..wal::Options::new(directory.disk_id()?) };
     let options = wal::Options { keep_bytes, keep_wanted_bytes, ..options };
     let options = options.on_volume(directory.log(), directory.member_dir());
-    let OnDisk { backend, mut wal, log_state } =
-        OnDisk::open(directory, rocksdb::Options::for_budget(config.memory_budget_bytes), options)?;
+    let (OnDisk { backend, mut wal, log_state }, machine, findings) = self_repair::open(config, directory, options)?;
     if log_state.last_group == 0 {
         let admission = directory.member().admission.expect("a member is opened only after bootstrap or admission");
         begin_log(&mut wal, admission.origin, &admission.members)?;
     }
     // Also needed if an earlier start created the WAL but crashed before recording that.
     directory.note_log_begun()?;
+    let opened_path = backend.path().to_owned();
     let backend = recovery::alone::carry_out(config, directory, backend, &mut wal, log_state.last_group > 0)?;
+    wal.record_syncs()?;
     // Marked after the recovery, so that the next start repeats a recovery that a crash interrupted.
     directory.mark_forced(config.force_new_cluster)?;
     let member = directory.member();
     let bound = member.identity.expect("a member is opened only after bootstrap or admission");
     let admission = member.admission.expect("the admission is stored together with the identity");
-    let machine = Machine::open(&backend.live())?;
+    let machine = if backend.path() == opened_path { machine } else { Machine::open(&backend.live())? };
     let reader = wal.reader();
     let truncated = reader.first_index() - 1;
     let timers = timers(config, member.timers.as_ref());
@@ -85,8 +88,15 @@ pub fn open(config: &Config, directory: &Directory) -> Result<Opened, Error> {
         timing: Timing { election_ticks: timers.election_ticks(), pre_vote: config.pre_vote },
         window: Window::default(),
     };
+    let start = if findings.without_database { start.without_database() } else { start };
     let serve_from = startup::serve_from(log_state.hinted_commit, wal.commit(), reader.last_index());
     let mut node = Node::new(start, member.boot, Box::new(RaftReader(reader)), flush_policy(&timers, directory.log()));
+    if findings.without_database {
+        node.await_database();
+    }
+    if findings.recovering_log {
+        node.recover_log(member.boot);
+    }
     if !config.early_election {
         node.await_leader();
     }
@@ -94,13 +104,13 @@ pub fn open(config: &Config, directory: &Directory) -> Result<Opened, Error> {
         0 => Membership::seeded(admission.members.iter().map(member_of)),
         _ => machine.membership().clone(),
     };
-    note_disks(&wal.reader(), machine.applied().index + 1, &mut membership)?;
+    note_disks(&wal.reader(), machine.applied().index.max(truncated) + 1, &mut membership)?;
     // As in etcd, a member may be renamed. An operator-managed member keeps the name from its bootstrap or admission.
     let name = if config.is_for_operator() { bound.name } else { config.name.clone() };
     let identity = Identity { cluster_id: bound.cluster_id, member_id: bound.member_id, name, boot: member.boot };
     let backend = Arc::new(backend);
     let directory = directory.clone();
-    Ok(Opened { directory, identity, backend, wal, machine, node, membership, serve_from, timers })
+    Ok(Opened { directory, identity, backend, wal, machine, node, membership, serve_from, timers, findings })
 }
 
 /// Timers set through the Admin service override the flags.

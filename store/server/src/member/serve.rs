@@ -1,25 +1,20 @@
 //! Listeners and services of a member. `Early` serves metrics, health and the operator in every phase; `Serving` serves clients and peers
 //! while raft runs.
 
-use std::sync::atomic::{AtomicBool, AtomicU64};
-use std::sync::{Arc, Mutex};
+use std::sync::Arc;
 use std::time::Duration;
 
-use arc_swap::ArcSwap;
 use futures::FutureExt;
 use futures::future::BoxFuture;
 use quorate_api::Error as ApiError;
 use quorate_api::admin::admin_server::AdminServer;
-use quorate_core::apply;
 use quorate_core::log::Index;
-use quorate_core::mvcc::Peak;
-use quorate_core::replica::Role;
-use tokio::runtime::Handle;
+use quorate_core::replica::{Loss, Role};
 use tokio::sync::watch;
 use tokio_util::sync::CancellationToken;
 
 use super::open::Opened;
-use super::{Error, Lifecycle, bootstrap, publish, ready};
+use super::{Error, Lifecycle, assemble, bootstrap, publish, ready, self_repair};
 use crate::api::gateway::Gateway;
 use crate::api::grpc::{self, Router};
 use crate::api::http::{Facts, Pages, Probe, Surface};
@@ -28,31 +23,20 @@ use crate::api::v2::V2;
 use crate::config::{Config, Url};
 use crate::maintenance::audit::Audit;
 use crate::maintenance::retention;
-use crate::member::admin::{AdminService, parse_limits};
+use crate::member::admin::AdminService;
 use crate::net::socket;
 use crate::net::socket::SocketFile;
 use crate::net::tls::CertificateExpiry;
-use crate::peer::inbox::{Inbox, Input};
-use crate::peer::{self, Local, PeerListener, Peers, Requests, Schedule, Snapshots, Stall, StallDetector, handshake};
-use crate::raft::apply::{Storage, StorageThread};
-use crate::raft::driver::{Driver, DriverRuntime, Ended, Flusher, LogReads, LogThread};
+use crate::peer::inbox::Input;
+use crate::peer::{self, PeerListener, Requests, Snapshots};
+use crate::raft::driver::Ended;
 use crate::raft::fatal::Fatal;
-use crate::standby::{self, Primary, Source};
-use crate::state::auth::Access;
+use crate::standby::{self, Primary};
 use crate::state::call::Call;
-use crate::state::compaction_hashes::CompactionHashes;
-use crate::state::lease::Lessor;
-use crate::state::retention::Retention;
-use crate::state::standby::Standby;
-use crate::state::store::{Inner, Limits, NoSpaceAlarm, Status, Store};
-use crate::state::watch::{Settings as WatchSettings, WatchHub};
+use crate::state::store::Store;
 use crate::storage::datadir;
-use crate::sys::memory::Budget;
 use crate::sys::systemd;
-use crate::sys::write_pressure::WritePressure;
 use crate::telemetry::metrics::{Disks, Metrics};
-use crate::telemetry::traces::Tracer;
-use crate::telemetry::write_traces::WriteTraces;
 
 /// How long in-flight requests may run during shutdown. Streams are closed immediately.
 const STOP_GRACE: Duration = Duration::from_secs(2);
@@ -197,11 +181,11 @@ impl Serving {
         let bind = |urls| Listener::bind_all(urls, client, config.socket_reuse_port);
         let (listeners, http) = (bind(&config.listen_client_urls).await?, bind(&config.listen_client_http_urls).await?);
         let (serve_from, threads) = (opened.serve_from, ClientThreads::start().map_err(Error::Thread)?);
-        let downloads = opened.directory.snapshots();
+        let (directory, log) = (opened.directory.clone(), opened.wal.reader());
         // Listen before dialing. A peer that is dialed but cannot dial back retries only after a second, and it needs
         // that connection for a fast failover.
         let peer_listeners = listen_for_peers(config).await?;
-        let (store, driver, runtime, requests) = build(config, opened, lifecycle, metrics.clone())?;
+        let (store, driver, runtime, requests) = assemble::build(config, opened, lifecycle, metrics.clone())?;
         let audit = config
             .audit_log
             .clone()
@@ -220,12 +204,13 @@ impl Serving {
         tokio::spawn(crate::maintenance::corruption_check::watch(store.clone()));
         tokio::spawn(crate::maintenance::corruption_check::report_own_corruption(store.clone()));
         let primary = Primary::new(store.clone());
-        tokio::spawn(standby::run(primary.clone(), downloads));
+        tokio::spawn(standby::run(primary.clone(), directory.snapshots()));
         if let Some(keep) = config.auto_compaction {
             tokio::spawn(crate::maintenance::compactor::run(store.clone(), keep));
         }
         if let Some(rest) = config.scrub_interval {
             tokio::spawn(crate::maintenance::scrub::run(store.clone(), rest));
+            tokio::spawn(crate::maintenance::scrub::run_on_files(store.clone(), directory, log, rest));
         }
         tokio::spawn(retention::record_first_time(store.clone()));
         if let Some(settings) = config.history_retention {
@@ -376,6 +361,9 @@ impl Serving {
             // A log that is stalled continues after the next start.
             let _ = tokio::time::timeout(STOP_GRACE, audit).await;
         }
+        if let Ended::Failed(Fatal::Loss(Loss::Own { .. })) = ended {
+            self_repair::wait_until_dialed(&self.store).await;
+        }
         self.peers.iter().for_each(tokio::task::JoinHandle::abort);
         self.store.peers().leave_all();
         if let Some(traces) = self.store.traces() {
@@ -383,137 +371,6 @@ impl Serving {
         }
         Ok(ended)
     }
-}
-
-/// Creates everything that the driver and the store's handle share.
-fn build(
-    config: &Config,
-    opened: Opened,
-    lifecycle: &Arc<Lifecycle>,
-    metrics: Arc<Metrics>,
-) -> Result<(Store, Driver, DriverRuntime, Requests), Error> {
-    let Opened { directory, identity, backend, wal, machine, node, membership, serve_from, timers } = opened;
-    let member = directory.member();
-
-    // A member with data must start even if the source's TLS files were deleted together with the source.
-    config.standby.as_ref().filter(|_| machine.is_pristine()).map(Source::dialer).transpose()?;
-    let inbox = Arc::new(Inbox::default());
-    let budget = Budget::new(config.memory_budget_bytes);
-    let local = Arc::new(Local {
-        cluster_id: identity.cluster_id,
-        member_id: identity.member_id,
-        boot: identity.boot,
-        disk_id: member.disk_id.clone(),
-        protocol_max: handshake::PROTOCOL_MAX,
-        tls: lifecycle.planes().peer.clone(),
-        address: config.peer_local_address,
-        inbox: inbox.clone(),
-        metrics: metrics.clone(),
-        budget: budget.clone(),
-        membership: ArcSwap::from_pointee(membership.clone()),
-        feature_level: AtomicU64::new(u64::from(machine.feature_level())),
-        removers: Mutex::default(),
-        believes_one: config.is_for_operator(),
-        disk_refusals: Mutex::default(),
-    });
-    let runtime = DriverRuntime::new().map_err(Error::Thread)?;
-    let (peers, requests) = Peers::with_lines_in(runtime.handle(), local, Handle::current());
-    let traces = config.traces.as_ref().map(|settings| Arc::new(WriteTraces::new(Tracer::start(settings))));
-    if let Some(traces) = &traces {
-        peers.trace_into(traces.clone());
-    }
-    peers.update(&membership);
-    metrics.server.identify(identity.member_id, identity.cluster_id);
-    let limits = match &member.limits {
-        Some(pushed) => parse_limits(&pushed.value),
-        None => Limits {
-            quota_bytes: config.quota_bytes,
-            request_bytes_max: config.max_request_bytes as usize,
-            txn_ops_max: config.max_txn_ops as usize,
-        },
-    };
-    let leases = machine.leases().iter().map(|(id, lease)| (*id, lease.ttl_seconds, lease.grant_index));
-    let watch_settings =
-        WatchSettings::new(config.watch_progress_interval, limits.request_bytes_max, budget.bytes_max());
-    let report = machine.integrity().report();
-    let peak = Peak::load(&backend.live(), machine.size_in_use_bytes()).map_err(apply::Error::from)?;
-    let stall = Stall::default();
-    let write_pressure = WritePressure::default();
-    let (rate, pressure) = (config.catch_up_bytes_per_second, config.catch_up_adapts.then(|| write_pressure.clone()));
-    let log_reads = LogReads::spawn_with(wal.reader(), inbox.clone(), rate, stall.clone(), pressure.clone())
-        .map_err(Error::Thread)?;
-    let schedule = Schedule {
-        bytes_per_second: rate,
-        pressure,
-        log: wal.reader(),
-        keep_wanted_bytes: wal.keep_wanted_bytes(),
-        stall: stall.clone(),
-    };
-    let log = LogThread::spawn(wal, inbox.clone(), metrics.clone()).map_err(Error::Thread)?;
-    let flusher = Flusher::spawn(inbox.clone(), metrics.clone()).map_err(Error::Thread)?;
-    let inner = Arc::new(Inner {
-        inbox: inbox.clone(),
-        proposals: Default::default(),
-        read_waiters: Default::default(),
-        status: ArcSwap::from_pointee(Status::initial(&machine)),
-        changed: watch::Sender::new(0),
-        standing: watch::Sender::default(),
-        membership: ArcSwap::from_pointee(machine.membership().clone()),
-        has_other_voters: AtomicBool::new(machine.membership().voter_ids().any(|id| id != identity.member_id)),
-        integrity: ArcSwap::from_pointee(report),
-        no_space: NoSpaceAlarm::default(),
-        defragments: Arc::default(),
-        backend: ArcSwap::new(backend.clone()),
-        limits: ArcSwap::from_pointee(limits),
-        timers: ArcSwap::from_pointee(timers),
-        fenced: AtomicBool::new(member.is_fenced()),
-        damaged: AtomicBool::new(false),
-        rebuilding: AtomicBool::new(false),
-        open: AtomicBool::new(false),
-        strict_reconfig: config.strict_reconfig_check,
-        learners_max: config.max_learners,
-        watch_hub: WatchHub::start(
-            machine.revision(),
-            machine.compact_revision(),
-            watch_settings,
-            budget.clone(),
-            metrics.watch.send_loop.clone(),
-        ),
-        witness: CompactionHashes::new(serve_from),
-        compacted_views: tokio::sync::broadcast::Sender::new(crate::state::store::COMPACTED_VIEWS_MAX),
-        lessor: Lessor::new(leases, timers.election),
-        access: Access::new(&config.access, machine.auth().clone(), serve_from)?.reserving_v2_keys(config.enable_v2),
-        standby: Standby::new(config.standby.clone(), &machine),
-        retention: Retention::new(config.history_retention, config.audit_log.is_some()),
-        activity: Default::default(),
-        peers: peers.clone(),
-        counter: AtomicU64::new(0),
-        budget,
-        write_pressure,
-        metrics,
-        runtime: Handle::current(),
-        traces,
-        identity,
-    });
-    let snapshots = Snapshots::new(directory.clone(), peers, inbox.clone(), Handle::current(), schedule);
-    let troubles = backend.background_errors();
-    let storage = Storage::new(inner.clone(), machine, peak, backend, config.warning_apply);
-    let storage = StorageThread::spawn(storage, inbox).map_err(Error::Thread)?;
-    let driver = Driver {
-        inner: inner.clone(),
-        node,
-        storage,
-        troubles,
-        log,
-        log_reads,
-        stall: StallDetector::new(stall),
-        flusher,
-        snapshots,
-        directory,
-        heartbeat: timers.heartbeat,
-        catch_up_entries: config.snapshot_catchup_entries,
-    };
-    Ok((Store::from(inner), driver, runtime, requests))
 }
 
 /// Binds the peer listeners. Each is returned with whether it uses TLS.
@@ -545,32 +402,6 @@ fn serve_peers(
         tasks.push(tokio::spawn(peer::serve(listener, is_tls, store.peers().clone())));
     }
     tasks
-}
-
-impl Status {
-    /// The status before raft has reported anything.
-    fn initial(machine: &quorate_core::apply::Machine) -> Status {
-        Status {
-            role: Role::Follower,
-            leader: 0,
-            term: machine.applied().term,
-            committed: machine.applied().index,
-            applied: machine.applied().index,
-            is_learner: false,
-            revision: machine.revision(),
-            compact_revision: machine.compact_revision(),
-            feature_level: machine.feature_level(),
-            downgrade: machine.downgrade().cloned(),
-            is_downgradable: false,
-            alarms: machine.alarms().clone(),
-            db_size_in_use: machine.size_in_use_bytes(),
-            db_size: machine.size_in_use_bytes(),
-            leader_lost: None,
-            removed: false,
-            disk_full: None,
-            catches_up: false,
-        }
-    }
 }
 
 /// Describes every metric of a member, including those that it registers while it starts.

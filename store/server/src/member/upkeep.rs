@@ -36,7 +36,13 @@ pub(super) async fn check(directory: &Directory, lifecycle: &Arc<Lifecycle>) -> 
             return Ok(());
         }
         directory.check_in_place()?;
-        if let Some(store) = lifecycle.store() {
+        if let Some(store) = lifecycle.store().filter(|store| !store.serving_state().incomplete) {
+            // A joining member may still be replaying old configurations.
+            if !store.serving_state().joining
+                && let Err(error) = directory.set_repair_policy(store.health().repair_policy())
+            {
+                tracing::debug!(%error, "cannot store the repair policy; will retry");
+            }
             directory.set_links(store.status().feature_level < feature::KNOWN);
         }
         Ok(())

@@ -4,7 +4,7 @@
 use bytes::{Buf, BufMut, Bytes, BytesMut};
 use quorate_api::Error as ApiError;
 use quorate_core::command::CommandId;
-use quorate_core::integrity::{Point, Report};
+use quorate_core::integrity::{Point, Report, SnapshotSource};
 use quorate_core::log::Term;
 pub use quorate_core::membership::DiskSpaceReport;
 use quorate_core::membership::{PeerAnnouncement, Proposed};
@@ -36,6 +36,8 @@ pub enum Call {
     Integrity,
     /// Sent by a member whose disk is full. Since protocol 5.
     DiskRoom,
+    /// A majority disagrees with this hash of the receiver. The reply is `Integrity`. Since protocol 7.
+    Outvoted(Point),
 }
 
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -293,6 +295,11 @@ fn put_call(out: &mut BytesMut, call: &Call) {
         }
         Call::Integrity => out.put_u8(4),
         Call::DiskRoom => out.put_u8(5),
+        Call::Outvoted(Point { revision, hash }) => {
+            out.put_u8(6);
+            out.put_i64(*revision);
+            out.put_u64(*hash);
+        }
     }
 }
 
@@ -315,13 +322,18 @@ fn put_reply(out: &mut BytesMut, reply: &Reply) {
             out.put_u8(3);
             out.put_u8(u8::from(*caught_up));
         }
-        Reply::Integrity(Report { since, points }) => {
+        Reply::Integrity(Report { since, points, source }) => {
             out.put_u8(5);
             out.put_i64(*since);
             out.put_u32(length(points.len()));
             for point in points {
                 out.put_i64(point.revision);
                 out.put_u64(point.hash);
+            }
+            // Protocols before 7 ignore the rest of the frame.
+            if let Some(SnapshotSource { sender, revision }) = source {
+                out.put_u64(*sender);
+                out.put_i64(*revision);
             }
         }
         Reply::DiskRoom(DiskSpaceReport { has_room, alarm_raised, goes_on }) => {
@@ -393,6 +405,7 @@ fn take_call(data: &mut Bytes) -> Result<Call, DecodeError> {
         3 => Call::IsCaughtUp { member: u64(data)? },
         4 => Call::Integrity,
         5 => Call::DiskRoom,
+        6 => Call::Outvoted(Point { revision: i64(data)?, hash: u64(data)? }),
         kind => return Err(DecodeError::Kind(kind)),
     })
 }
@@ -414,7 +427,9 @@ fn take_reply(data: &mut Bytes) -> Result<Reply, DecodeError> {
             let since = i64(data)?;
             let point = |data: &mut Bytes| Ok(Point { revision: i64(data)?, hash: u64(data)? });
             let points = (0..count(data)?).map(|_| point(data)).collect::<Result<_, DecodeError>>()?;
-            Reply::Integrity(Report { since, points })
+            let source =
+                if data.is_empty() { None } else { Some(SnapshotSource { sender: u64(data)?, revision: i64(data)? }) };
+            Reply::Integrity(Report { since, points, source })
         }
         6 => {
             let space = u8(data)?;
@@ -434,6 +449,22 @@ mod tests {
     use quorate_core::membership::Change;
 
     const ROOM: DiskSpaceReport = DiskSpaceReport { has_room: true, alarm_raised: false, goes_on: false };
+
+    #[test]
+    fn the_frames_of_protocol_7_keep_their_encoding() {
+        let report = Report { since: 2, points: Vec::new(), source: Some(SnapshotSource { sender: 3, revision: 4 }) };
+        let call = Frame::Call { number: 1, call: Call::Outvoted(Point { revision: 2, hash: 3 }) };
+        let reply = Frame::Reply { number: 1, reply: Reply::Integrity(report) };
+        for (frame, expected) in [
+            (call, "04 0000000000000001 06 0000000000000002 0000000000000003"),
+            (reply, "05 0000000000000001 05 0000000000000002 00000000 0000000000000003 0000000000000004"),
+        ] {
+            let mut bytes = BytesMut::new();
+            frame.encode(&mut bytes);
+            assert_eq!(hex::encode(&bytes), expected.replace(' ', ""));
+            assert_eq!(Frame::decode(bytes.freeze()).unwrap(), frame);
+        }
+    }
 
     fn frames() -> Vec<Frame> {
         let id = CommandId { member: 1, boot: 2, counter: 3 };
@@ -456,7 +487,11 @@ mod tests {
             Frame::Call { number: 5, call: Call::Integrity },
             Frame::Reply {
                 number: 5,
-                reply: Reply::Integrity(Report { since: 2, points: vec![Point { revision: 1000, hash: u64::MAX }] }),
+                reply: Reply::Integrity(Report {
+                    source: None,
+                    since: 2,
+                    points: vec![Point { revision: 1000, hash: u64::MAX }],
+                }),
             },
             Frame::Call { number: 6, call: Call::DiskRoom },
             Frame::Reply { number: 6, reply: Reply::DiskRoom(ROOM) },

@@ -9,8 +9,8 @@ use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt};
 /// The lowest peer protocol version that this binary supports.
 pub const PROTOCOL_MIN: u16 = 1;
 /// The highest version. 2 added the `Integrity` call, 3 the `Reachable` frame, 4 bidirectional connections, 5 the
-/// `DiskRoom` call, and 6 the `Trace` frame.
-pub const PROTOCOL_MAX: u16 = 6;
+/// `DiskRoom` call, 6 the `Trace` frame, and 7 self-repair, which `feature::SELF_REPAIR` implies.
+pub const PROTOCOL_MAX: u16 = 7;
 /// The first version in which a peer can be asked for its hashes.
 pub const PROTOCOL_INTEGRITY: u16 = 2;
 /// The first version in which a caller announces its peer URLs.

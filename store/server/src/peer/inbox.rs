@@ -74,6 +74,11 @@ pub enum Input {
     },
     /// The WAL cannot preallocate its next segments; `None` means that it can again.
     LogFull(Option<LogShortage>),
+    /// This database is corrupt. Ignored if it has been replaced.
+    Corrupt {
+        database: std::path::PathBuf,
+        reason: String,
+    },
     /// The WAL or the database failed, so the process exits.
     Failed(String),
     /// A peer with this cluster's id has connected, but is not in the configuration.

@@ -95,6 +95,7 @@ async fn connection(caller: Caller, tls: bool, peers: &Peers) -> Result<(), hand
         Channel::Discover => send_configuration(stream, peers.local()).await,
         Channel::Frames => {
             let from = hello.from;
+            peers.0.is_dialed.send_replace(true);
             let ended = peers.carry(exchange_frames(stream, hello, peers.clone())).await;
             if ended.is_err() {
                 peers.local().metrics.peers.not_received(from);

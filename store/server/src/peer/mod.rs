@@ -136,6 +136,7 @@ struct Shared {
     fetches: Mutex<HashMap<MemberId, oneshot::Sender<Stream>>>,
     /// The last snapshot that this member had no space for. Notified at each of the leader's attempts.
     snapshot_shortage: watch::Sender<SpaceShortage>,
+    is_dialed: watch::Sender<bool>,
     /// Notified when the set of peers changes.
     changed: watch::Sender<()>,
     /// Receives the traces that peers announce. Unset while tracing is off.
@@ -190,6 +191,7 @@ impl Peers {
             request_senders: RequestSenders { calls: call_sender, snapshots: snapshot_sender },
             fetches: Mutex::default(),
             snapshot_shortage: watch::Sender::default(),
+            is_dialed: watch::Sender::new(false),
             changed: watch::Sender::new(()),
             traces: OnceLock::new(),
         }));
@@ -422,6 +424,11 @@ impl Peers {
     /// The connection state of every peer.
     pub fn all_links(&self) -> BTreeMap<MemberId, Link> {
         self.0.links.0.lock().unwrap_or_else(PoisonError::into_inner).clone()
+    }
+
+    /// Whether a peer has found this process at the member's URL. If not, it may run on a copy of the data directory, next to the original.
+    pub(crate) fn is_dialed(&self) -> watch::Receiver<bool> {
+        self.0.is_dialed.subscribe()
     }
 
     /// Whether a member can be asked for its hashes.

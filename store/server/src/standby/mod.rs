@@ -155,9 +155,12 @@ impl Leader<'_> {
             self.repeat("copy the source's leases", COPY_INTERVAL, || async {
                 self.lease_copier.lock().await.copy_new(self).await
             }),
-            self.repeat("read the TTLs again", TTL_INTERVAL, || async {
-                self.lease_copier.lock().await.copy_all(self).await
-            }),
+            async {
+                // The first copy reads all of them.
+                tokio::time::sleep(TTL_INTERVAL).await;
+                let copy_all = || async { self.lease_copier.lock().await.copy_all(self).await };
+                self.repeat("read the TTLs again", TTL_INTERVAL, copy_all).await
+            },
             self.repeat("copy the source's users", COPY_INTERVAL, || self.copy_users(false)),
             self.repeat("compare HashKV with the source", COPY_INTERVAL, || self.verify_and_record()),
             promote_when_requested(self),

@@ -10,6 +10,7 @@ pub mod downgrade;
 pub mod lease;
 mod lease_renewal;
 pub mod reconfig;
+pub(crate) mod repair;
 pub(crate) mod retention;
 pub(crate) mod serving;
 pub(crate) mod standby;

@@ -28,7 +28,9 @@ pub struct ServingState {
     pub fenced: bool,
     /// The member has found corruption, of which other members may not know yet.
     pub corruption_detected: bool,
-    /// `corruption_detected`, or the member's CORRUPT alarm is raised.
+    /// The member has started without its database or a part of its WAL, so it does not even know the current users.
+    pub incomplete: bool,
+    /// `corruption_detected`, `incomplete`, or the member's CORRUPT alarm is raised.
     pub corrupt: bool,
     /// `corrupt`, or members diverge and it is unknown which is correct.
     pub quarantined: bool,
@@ -104,6 +106,7 @@ pub(crate) enum Operation {
 pub(crate) enum Rejection {
     Fenced,
     Joining,
+    Incomplete,
     Quarantined,
     Learner,
     LeftBehind,
@@ -148,6 +151,7 @@ impl ServingState {
             has_other_voters: _,
             corruption_detected: _,
             corrupt: _,
+            incomplete,
             learner,
             joining,
             fenced,
@@ -162,6 +166,7 @@ impl ServingState {
             if holds && prevented.contains(&operation) { Err(rejection) } else { Ok(()) }
         };
         rule(fenced, Rejection::Fenced, &[Admit, Stream, UseRaft, ProbeLag])?;
+        rule(incomplete, Rejection::Incomplete, &[Admit, ProbeRead, ProbeLag])?;
         // A quarantined member may never join, and must be reachable for its repair.
         rule(joining && !quarantined, Rejection::Joining, &[Admit, ProbeLag])?;
         rule(quarantined, Rejection::Quarantined, &[AdmitData, Stream, ReadRows])?;
@@ -200,6 +205,7 @@ impl From<Rejection> for Error {
             }
             Rejection::Fenced => FENCED,
             Rejection::Joining => JOINING,
+            Rejection::Incomplete => "etcdserver: this member is waiting for its self-repair; use another endpoint",
             Rejection::NoSource => "etcdserver: this cluster is a standby, but this member has no --standby-source",
             Rejection::Seeding => {
                 "etcdserver: this standby is being seeded from its source; see `quoratectl standby status`"

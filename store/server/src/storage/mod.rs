@@ -5,4 +5,5 @@ pub use crate::compat::in_storage::*;
 pub mod datadir;
 pub mod rocksdb;
 pub mod snapshot;
+pub(crate) mod verify;
 pub mod wal;

@@ -1,5 +1,5 @@
 //! Tests of a member whose data diverges from the cluster's: it is detected by comparing hashes, identified,
-//! quarantined, and rebuilt from the other members with one call.
+//! quarantined, and rebuilt from the other members with one call. Self-repair is off here.
 
 use std::os::unix::fs::FileExt;
 use std::path::Path;
@@ -30,26 +30,27 @@ const CORRUPT: &str = "etcdserver: corrupt cluster";
 /// The error from a member whose own data is corrupt. Unlike etcd's error, it makes Go clients read from another
 /// member.
 const NOT_SERVED: &str = "etcdserver: this member's data is corrupt and is not served; use another endpoint";
+const NO_REPAIR: &str = "--self-repair=false";
 
 /// Three members that run with this flag.
 fn three(dir: &Path, flag: &str) -> Vec<Member> {
     let members = Member::static_cluster(dir, 3).into_iter();
-    let mut members: Vec<Member> = members.map(|member| member.with_flag(flag)).collect();
+    let mut members: Vec<Member> = members.map(|member| member.with_flag(NO_REPAIR).with_flag(flag)).collect();
     members.iter_mut().for_each(Member::start);
     members
 }
 
-async fn until_corrupt(member: &Member, wanted: &[u64]) {
+pub async fn until_corrupt(member: &Member, wanted: &[u64]) {
     until_raised(member, AlarmType::Corrupt, wanted).await;
 }
 
-async fn value(member: &Member, key: &str) -> Result<Vec<u8>, tonic::Status> {
+pub async fn value(member: &Member, key: &str) -> Result<Vec<u8>, tonic::Status> {
     let request = pb::RangeRequest { key: key.to_owned().into(), serializable: true, ..Default::default() };
     let kvs = member.kv().range(request).await?.into_inner().kvs;
     Ok(kvs.first().map(|kv| kv.value.to_vec()).unwrap_or_default())
 }
 
-async fn rebuild(member: &Member) -> Result<RebuildResponse, tonic::Status> {
+pub async fn rebuild(member: &Member) -> Result<RebuildResponse, tonic::Status> {
     rebuild_with("", member).await
 }
 
@@ -62,7 +63,7 @@ async fn rebuild_with(token: &str, member: &Member) -> Result<RebuildResponse, t
 
 /// Changes one key's value while keeping RocksDB's checksums valid, and changes the rolling hash as applying that value
 /// would have.
-fn corrupt_value(member: &Member, key: &str) {
+pub fn corrupt_value(member: &Member, key: &str) {
     let backend = Backend::open(&member.member_dir().join("db/0000000000000001"), Options::default()).unwrap();
     let view = backend.live();
     let mut batch = WriteBatch::default();
@@ -86,7 +87,7 @@ fn corrupt_value(member: &Member, key: &str) {
 }
 
 /// Writes the key "key" and enough other keys for a hash to be kept. Returns the last revision.
-async fn put_an_interval(member: &Member) -> i64 {
+pub async fn put_an_interval(member: &Member) -> i64 {
     let mut revision = member.put("key", "sound").await.header.unwrap().revision;
     let kv = member.kv();
     while revision <= INTERVAL {
@@ -115,7 +116,7 @@ async fn a_diverged_member_is_identified_quarantined_and_rebuilt_by_one_call() {
 
     until_corrupt(&members[0], &[id]).await;
     until_corrupt(&members[2], &[id]).await;
-    let leader = members.iter().find(|member| member.log().contains("rebuild it: quoratectl member rebuild"));
+    let leader = members.iter().find(|member| member.log().contains("a member's data differs"));
     assert!(leader.is_some_and(|leader| leader.log().contains(&format!("{id:x}"))), "nobody named it");
     let error = value(&members[2], "key").await.unwrap_err();
     assert_eq!((error.code(), error.message()), (Code::Unavailable, NOT_SERVED));
@@ -147,7 +148,8 @@ async fn a_diverged_member_is_identified_quarantined_and_rebuilt_by_one_call() {
 #[tokio::test]
 async fn a_corrupt_learner_is_rebuilt_like_a_voter() {
     let dir = tempfile::tempdir().unwrap();
-    let [mut voter, mut learner] = ["main-0", "main-1"].map(|name| Member::awaiting(dir.path(), name));
+    let [mut voter, mut learner] =
+        ["main-0", "main-1"].map(|name| Member::awaiting(dir.path(), name).with_flag(NO_REPAIR));
     voter.start();
     learner.start();
     admission::bootstrap(&voter).await;
@@ -291,10 +293,7 @@ async fn a_bit_that_flips_in_a_file_is_found_by_the_scrub_and_nothing_is_served_
     let error = value(&members[2], "k000").await.unwrap_err();
     assert_eq!((error.code(), error.message()), (Code::Unavailable, NOT_SERVED));
     let log = members[2].log();
-    assert!(
-        log.contains("rebuild it from the others: quoratectl member rebuild") && log.contains("Corruption"),
-        "{log}"
-    );
+    assert!(log.contains("rebuild it from the others: quoratectl member rebuild") && log.contains("checksum"), "{log}");
     assert_eq!(value(&members[1], "k000").await.unwrap().len(), 512, "the others still serve reads");
 
     let rebuilt = rebuild(&members[2]).await.unwrap();
@@ -368,7 +367,8 @@ async fn a_member_that_hits_corruption_while_applying_keeps_running_and_is_rebui
 #[tokio::test]
 async fn a_halted_member_lets_root_log_in_to_rebuild_it() {
     let dir = tempfile::tempdir().unwrap();
-    let with_flags = |member: Member| member.with_flag("--scrub-interval=0").with_flag("--bcrypt-cost=4");
+    let with_flags =
+        |member: Member| member.with_flag(NO_REPAIR).with_flag("--scrub-interval=0").with_flag("--bcrypt-cost=4");
     let mut members: Vec<Member> = Member::static_cluster(dir.path(), 3).into_iter().map(with_flags).collect();
     members.iter_mut().for_each(Member::start);
     let revision = put_noise(&members[0]).await;

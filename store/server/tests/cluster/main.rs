@@ -32,6 +32,7 @@ mod proxies;
 mod readiness;
 mod recover;
 mod reload_tls;
+mod self_repair;
 mod settings;
 mod slow_disk;
 mod space;

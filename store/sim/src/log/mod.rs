@@ -162,6 +162,17 @@ impl Log {
         Ok(Opened { hinted_commit: hint, marker, torn: torn.is_some(), skipped })
     }
 
+    /// Discards all segments, and starts a log after the entry with this index and term.
+    pub fn restart(&mut self, (index, term): (Index, Term)) {
+        self.segments.clear();
+        self.flips.clear();
+        (self.hard_state, self.commit, self.hint, self.hinted) = Default::default();
+        self.index = LogIndex::new(index + 1, term);
+        self.begin_segment(SEGMENT_BYTES, None, index + 1, term);
+        let _ = self.write(Some(HardState { term, vote: 0, commit: index }), &[], None);
+        self.adopt(true);
+    }
+
     /// Reads all segments. `newest` replaces the content of the last one.
     fn scan(&self, newest: Option<&[u8]>, durable_applied: Index) -> Result<Option<Scanned>, format::Error> {
         self.scan_from(0, newest, durable_applied)

@@ -17,6 +17,13 @@ fn a_voter_accepted_with_an_empty_disk_is_found() {
     found_under(&LOSSES, Bug::AcceptOtherDisk, &BROKEN_PROMISE);
 }
 
+#[test]
+fn a_member_that_votes_with_a_replaced_log_is_found() {
+    const KINDS: [Kind; 4] = [Kind::DestroyFiles, Kind::DestroyFiles, Kind::Partition, Kind::Pause];
+    let options = Options { kinds: &KINDS, bug: Some(Bug::VoteAfterLoss), ..short() };
+    first_found(&options, 1..=500, &[&STUCK[..], &["does not run at the end", " ends: "]].concat(), &BROKEN_PROMISE);
+}
+
 /// Rollbacks to old copies, with and without leader changes.
 const COPIES: [Kind; 4] = [Kind::PutBack, Kind::PutBack, Kind::RunCopy, Kind::HandOver];
 

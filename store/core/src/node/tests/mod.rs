@@ -11,6 +11,7 @@ mod hand;
 mod install;
 mod joint;
 mod liveness;
+mod log_recovery;
 mod proposal_timeout;
 mod reads;
 mod retention;
@@ -65,6 +66,7 @@ struct Disk {
     boot: u64,
     /// Whether the member is fenced.
     fenced: bool,
+    recovering: bool,
 }
 
 impl Disk {
@@ -153,6 +155,9 @@ impl Host {
         };
         self.membership = membership;
         let mut node = Node::new(start, self.disk.boot, Box::new(Reader(self.disk.log.clone())), self.flush);
+        if self.disk.recovering {
+            node.recover_log(self.disk.boot);
+        }
         let fence = self.disk.fenced.then_some(Event::Fence { fenced: true });
         self.effects = node.turn(fence).into();
         self.node = Some(node);
@@ -268,7 +273,7 @@ impl Cluster {
             }
             Effect::CutLog { .. } => panic!("seed {}: nothing says that it is durable", self.seed),
             Effect::End(loss) => panic!("seed {}: {loss}", self.seed),
-            Effect::BuildSnapshot | Effect::DropSnapshot => {
+            Effect::BuildSnapshot | Effect::DropSnapshot | Effect::ReplaceDatabase { .. } => {
                 panic!("seed {}: the log is whole, nobody needs a snapshot", self.seed)
             }
             Effect::Flush => {

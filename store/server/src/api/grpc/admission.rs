@@ -57,8 +57,10 @@ fn status(data: Data, state: &ServingState, rejection: Rejection) -> Status {
         Rejection::Quarantined if data == Data::Watches => end_stream(rejection),
         Rejection::Quarantined if state.corrupt && state.has_other_voters => fail_over(data, CORRUPT),
         // After Unavailable, `etcdctl snapshot save` would retry indefinitely.
-        Rejection::Seeding if data == Data::Copies => Status::failed_precondition(error.message()),
-        Rejection::Seeding => fail_over(data, error.message()),
+        Rejection::Seeding | Rejection::Incomplete if data == Data::Copies => {
+            Status::failed_precondition(error.message())
+        }
+        Rejection::Seeding | Rejection::Incomplete => fail_over(data, error.message()),
         _ => error.into(),
     }
 }
@@ -141,6 +143,7 @@ mod tests {
             (ServingState { fenced: true, ..healthy() }, "UIRUUUUU", &[Stream, UseRaft, ProbeLag]),
             (corrupt, "UIRUU...", &[Stream, ReadRows]),
             (ServingState { joining: true, ..corrupt }, "UIRUU...", &[Stream, ReadRows]),
+            (ServingState { incomplete: true, ..corrupt }, "UIRUUPUU", &[Stream, ReadRows, ProbeRead, ProbeLag]),
             (ServingState { has_other_voters: false, ..corrupt }, "CCCUC...", &[Stream, ReadRows]),
             (ServingState { quarantined: true, ..healthy() }, "CCCUC...", &[Stream, ReadRows]),
             (ServingState { rebuilding: true, ..healthy() }, "........", &[AwaitApply, Write]),

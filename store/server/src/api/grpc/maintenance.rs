@@ -48,6 +48,7 @@ fn errors(store: &Store, state: &ServingState) -> Vec<String> {
         }
     }));
     errors.extend(store.status().disk_full.as_ref().map(|full| format!("the disk is full: {}", full.reason)));
+    errors.extend(store.health().repair_status().map(|repair| repair.to_string()));
     errors
 }
 

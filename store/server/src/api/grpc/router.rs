@@ -204,7 +204,15 @@ impl Router {
     fn admit(&self, method: &Method, parts: &Parts, keys: MetadataKeys) -> Result<(), Status> {
         self.gate.as_ref().map_or(Ok(()), |gate| gate(parts, keys))?;
         let Some(store) = &self.store else { return Ok(()) };
-        admission::admit(method, &store.serving_state(), (&parts.headers, keys), |version| {
+        let state = store.serving_state();
+        // Such a member cannot authorize even Status, so the error has to explain its state.
+        if state.incomplete
+            && method.data == crate::methods::Data::Unused
+            && let Some(repair) = store.health().repair_status()
+        {
+            return Err(Status::unavailable(format!("etcdserver: {repair}")));
+        }
+        admission::admit(method, &state, (&parts.headers, keys), |version| {
             if method.has_metrics {
                 self.metrics.server.asked(method.kind != Kind::Unary, version);
             }

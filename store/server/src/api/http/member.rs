@@ -21,7 +21,8 @@ fn to_i64(value: u64) -> i64 {
 
 impl Probe for Store {
     fn facts(&self) -> Facts {
-        let (status, state, alarms) = (self.status(), self.serving_state(), self.health().alarms());
+        let (status, state) = (self.status(), self.serving_state());
+        let alarms = self.health().alarms_with_own(state.corrupt);
         Facts {
             has_leader: state.leader != 0,
             is_learner: state.learner,
@@ -30,18 +31,22 @@ impl Probe for Store {
             disk_full: status.disk_full.as_ref().map(|full| full.reason.clone()),
             left_behind: state.left_behind,
             is_only_fenced: self.standby().role().fence.is_some()
-                && !state.corruption_detected
+                && !state.corrupt
                 && alarms.iter().all(|alarm| alarm.alarm() != AlarmType::Corrupt || is_fence_id(alarm.member_id)),
         }
     }
 
     /// Reads one key, as etcd's checks do.
     fn serializable_read(&self) -> Result<(), Error> {
+        // A failed liveness probe would restart the repair.
+        if self.health().repair_status().is_some() {
+            return Ok(());
+        }
         let view = self.reader(Call::internal()).view()?;
         let request = RangeRequest { key: "_".into(), limit: 1, ..Default::default() };
         match mvcc::range(&*view, &view.state, &request) {
             Ok(_) => Ok(()),
-            Err(error) => Err(Error::Unmapped(error.to_string())),
+            Err(error) => Err(self.health().client_error(error)),
         }
     }
 
@@ -89,6 +94,8 @@ impl Probe for Store {
         server.proposals_pending.set(to_i64(self.pending_proposals() as u64));
         let alarms: Vec<AlarmMember> = self.health().alarms().iter().collect();
         metrics.alarms.set(&alarms);
+        metrics.disk.repairing.set(i64::from(self.health().repair_status().is_some()));
+        metrics.disk.recent_repairs.set(to_i64(self.health().repair_history().recent as u64));
         metrics.memory.set(self.budget());
         server.quota_bytes.set(self.limits().quota_bytes.map_or(-1.0, |bytes| bytes as f64));
         let mvcc = &metrics.mvcc;

@@ -494,7 +494,11 @@ async fn running_state(store: &Store, state: &mut admin::MemberStateResponse) {
     state.known_feature_level = status.known_feature_level();
     state.oldest_release = status.oldest_release().to_owned();
     state.configuration = Some(configuration(store.identity().cluster_id, &store.membership()));
-    state.alarms = alarms(&status.alarms);
+    let repair = store.health().repair_status();
+    // The operator replaces a member with this alarm.
+    state.alarms = alarms(&store.health().alarms_with_own(repair.is_some_and(|repair| repair.needs_replacement())));
+    state.repair = repair.map(|repair| repair.to_string()).unwrap_or_default();
+    state.last_repair_unix_seconds = store.health().repair_history().last_unix_ms.unwrap_or(0) / 1_000;
     state.disk_full = status.disk_full.as_ref().map_or_else(String::new, |full| full.reason.clone());
     state.log_disk_full = status.disk_full.as_ref().is_some_and(|full| full.is_log);
     state.left_behind = status.is_left_behind();

@@ -25,10 +25,11 @@ use super::schedule::{self, Schedule, Transfer};
 use super::{IncomingSnapshot, Peers, SpaceShortage, Stream, connect};
 use crate::peer::inbox::{Inbox, Input};
 use crate::storage::datadir::Directory;
-use crate::storage::rocksdb::Backend;
+use crate::storage::rocksdb::{Backend, is_no_space};
 use crate::storage::snapshot::{
     self, CHUNK_BYTES_MAX, Chunk, Incoming, MANIFEST_BYTES_MAX, Manifest, Outgoing, Progress, Received,
 };
+use crate::storage::verify::{Verifier, VerifyError};
 use crate::sys::rate_limit::RateLimit;
 
 /// Delay before retrying a failed snapshot build, for example on a full disk.
@@ -47,7 +48,11 @@ const SILENCE_MAX: Duration = Duration::from_secs(30);
 /// How long the sender waits for the transfer to start. The receiver handles one snapshot at a time, and may still
 /// be syncing the previous one.
 const START_TIMEOUT: Duration = Duration::from_secs(600);
+/// How fast the sender verifies its files under the highest write pressure: four times as fast as it sends them then.
+const VERIFIED_BYTES_PER_SECOND_MIN: u64 = 128 << 20;
 const VERIFIED: u8 = 1;
+/// Earlier versions take this response for a timeout.
+const CORRUPT: u8 = 2;
 /// The receiver verifies and syncs everything before it responds.
 const VERIFY_TIMEOUT: Duration = Duration::from_secs(600);
 
@@ -67,6 +72,8 @@ enum Error {
     NotNeeded,
     #[error("the receiver did not verify the snapshot in time")]
     NotVerified,
+    #[error("the receiver found the snapshot corrupt")]
+    Corrupt,
     #[error("the sender has been silent for {0:?}; aborting so that another member can send its snapshot")]
     Silent(Duration),
     #[error("the sender's term {0} is over; aborting so that the new leader can send its snapshot")]
@@ -131,30 +138,51 @@ impl Snapshots {
         self.state().failing.allows(&error.to_string(), Instant::now())
     }
 
-    /// Builds a snapshot on a blocking thread, and reports it to the driver. Retries while the disk is full.
+    /// Builds and verifies a snapshot on a blocking thread, and reports it to the driver. Retries while the disk is full.
     pub fn build(&self, backend: Arc<Backend>) {
         let this = self.clone();
         self.0.runtime.spawn_blocking(move || {
-            loop {
-                match Outgoing::build(&backend, &this.0.directory) {
-                    Ok(built) => {
-                        let meta = built.manifest().meta.clone();
-                        tracing::info!(index = meta.index, bytes = built.manifest().bytes(), "built a snapshot");
-                        let before = this.state().built.replace(Arc::new(built));
-                        // Delete its files outside the lock, which the driver also takes.
-                        drop(before);
-                        this.0.inbox.push(Input::Event(Event::SnapshotBuilt { meta }));
-                        return;
-                    }
-                    Err(error) => tracing::error!(%error, "cannot build a snapshot for a follower; retrying"),
-                }
-                std::thread::sleep(BUILD_RETRY);
-                // The snapshot is not needed once the driver has stopped.
-                if this.0.inbox.is_closed() {
-                    return;
-                }
-            }
+            let event = this.build_verified(&backend).map_or(Event::SnapshotFailed, |built| {
+                let meta = built.manifest().meta.clone();
+                tracing::info!(index = meta.index, bytes = built.manifest().bytes(), "built a snapshot");
+                let before = this.state().built.replace(Arc::new(built));
+                // Delete its files outside the lock, which the driver also takes.
+                drop(before);
+                Event::SnapshotBuilt { meta }
+            });
+            this.0.inbox.push(Input::Event(event));
         });
+    }
+
+    /// `None` if the database is corrupt or no longer in use.
+    fn build_verified(&self, backend: &Backend) -> Option<Outgoing> {
+        let Shared { directory, inbox, schedule, .. } = &*self.0;
+        let is_needed = || !inbox.is_closed() && !backend.is_replaced();
+        let throttle = |bytes| {
+            if let Some(pressure) = schedule.pressure.as_ref().filter(|_| !schedule.stall.lasts()) {
+                std::thread::sleep(pressure.scale(schedule::due(bytes, VERIFIED_BYTES_PER_SECOND_MIN), Instant::now()));
+            }
+            is_needed()
+        };
+        let verifier = Verifier { direct: false, throttle: &throttle };
+        while is_needed() {
+            let error =
+                match Outgoing::build(backend, directory).and_then(|built| built.verify(verifier).map(|()| built)) {
+                    Ok(built) => return Some(built),
+                    Err(error) => error,
+                };
+            tracing::error!(%error, "cannot build a snapshot for a follower");
+            // The corrupt file may have become obsolete, so the database itself decides.
+            if !is_no_space(&error.to_string())
+                && let Err(VerifyError::Corrupt(reason)) =
+                    backend.verify(verifier).and_then(|()| backend.verify_older_tables())
+            {
+                inbox.push(Input::Corrupt { database: backend.path().to_owned(), reason });
+                break;
+            }
+            std::thread::sleep(BUILD_RETRY);
+        }
+        None
     }
 
     /// Deletes the built snapshot, which no follower needs any more. A transfer that is still running, because this
@@ -183,6 +211,10 @@ impl Snapshots {
                 }
                 Err(error) => {
                     drop(transfer);
+                    // The next build verifies this member's files.
+                    if matches!(error, Error::Corrupt | Error::Snapshot(_)) {
+                        this.0.inbox.push(Input::Event(Event::SnapshotFailed));
+                    }
                     if this.should_log(error) {
                         tracing::warn!(to = format!("{id:x}"), %error, "cannot send a snapshot");
                     }
@@ -208,6 +240,7 @@ impl Snapshots {
         stream.flush().await?;
         match tokio::time::timeout(VERIFY_TIMEOUT, stream.read_u8()).await {
             Ok(Ok(VERIFIED)) => Ok(bytes),
+            Ok(Ok(CORRUPT)) => Err(Error::Corrupt),
             Ok(Ok(_)) | Err(_) => Err(Error::NotVerified),
             Ok(Err(error)) => Err(error.into()),
         }
@@ -310,6 +343,11 @@ impl Snapshots {
                 partial.insert(Incoming::begin(&self.0.directory, manifest)?)
             }
         };
+        // Subscribers wait only for a shortage.
+        self.0.peers.0.snapshot_shortage.send_if_modified(|shortage| {
+            *shortage = SpaceShortage::default();
+            false
+        });
         let progress = incoming.progress();
         stream.write_u32(progress.file).await?;
         stream.write_u64(progress.offset).await?;
@@ -322,10 +360,19 @@ impl Snapshots {
             }
             incoming.write(&Chunk::decode(part)?)?;
         }
-        let received = incoming.finish()?;
+        let received = incoming.finish();
+        if received.as_ref().is_err_and(snapshot::Error::is_permanent) {
+            // The sender may be gone.
+            let _ = (stream.write_u8(CORRUPT).await, stream.flush().await);
+        }
+        let received = received?;
         saving.observe_duration();
         self.0.peers.local().metrics.transfers.sync.observe(incoming.synced().as_secs_f64());
         *partial = None;
+        if let Err(error) = received.set_sender(message.from()) {
+            received.discard();
+            return Err(error.into());
+        }
         let meta = received.meta().clone();
         self.keep(received);
         self.0.inbox.push(Input::Event(Event::Message(message)));

@@ -11,7 +11,7 @@ use quorate_core::node::{Event, FlushPolicy};
 use super::{Fatal, Loop};
 use crate::config::Timers;
 use crate::peer::inbox::{Inbox, Input};
-use crate::storage::rocksdb::Backend;
+use crate::storage::rocksdb::{Backend, is_corruption};
 use crate::storage::wal;
 use crate::telemetry::metrics::Metrics;
 
@@ -54,6 +54,11 @@ impl Flusher {
                 metrics.disk.flushed(began.elapsed());
                 inbox.push(match flushed {
                     Ok((applied, _)) => Input::Flushed { applied },
+                    Err(error) if backend.is_replaced() || is_corruption(&error.reason) => {
+                        inbox.push(Input::Corrupt { database: backend.path().to_owned(), reason: error.to_string() });
+                        // This truncates nothing.
+                        Input::Flushed { applied: 0 }
+                    }
                     Err(error) => Input::Failed(Fatal::from(error).to_string()),
                 });
             }
@@ -75,7 +80,11 @@ impl Loop {
         // The older version cannot read some entries, and their segment also has later ones. So none are kept until it is deleted.
         let is_blocking = status.enabled_downgrade().is_some_and(|one| self.driver.log.begins_at() <= one.unreadable);
         let within_bytes = (applied + 1).saturating_sub(self.driver.log.first_within(CATCH_UP_BYTES_MAX));
-        let keep_entries = if is_blocking { 0 } else { self.driver.catch_up_entries.min(within_bytes) };
+        let keep_entries = if is_blocking || self.driver.log.has_corrupt_segment() {
+            0
+        } else {
+            self.driver.catch_up_entries.min(within_bytes)
+        };
         self.events.push(Event::Flushed { applied, keep_entries });
     }
 }

@@ -1,8 +1,9 @@
 //! Installs a snapshot that Raft accepted: the WAL writes its marker, then the storage thread switches to its files and
 //! reports back. The files of a snapshot that Raft rejected are deleted.
 
-use quorate_core::log::{Entry, HardState, SnapshotMeta};
+use quorate_core::log::SnapshotMeta;
 use quorate_core::node::Event;
+use quorate_core::wal_format::Persist;
 
 use super::{Fatal, Loop};
 use crate::raft::apply::{Install, Work};
@@ -26,13 +27,8 @@ impl Loop {
         }
     }
 
-    pub(super) fn install(
-        &mut self,
-        number: u64,
-        meta: SnapshotMeta,
-        hard_state: Option<HardState>,
-        entries: Vec<Entry>,
-    ) -> Result<(), Fatal> {
+    /// `replaces_log` is false if the log already contains the snapshot's entries.
+    pub(super) fn install(&mut self, persist: Persist, meta: SnapshotMeta, replaces_log: bool) -> Result<(), Fatal> {
         let received = self.driver.snapshots.take_received(&meta);
         let received = received.ok_or_else(|| {
             Fatal::Told(format!("raft accepted a snapshot at {} that this member has not received", meta.index))
@@ -43,7 +39,8 @@ impl Loop {
         }
         tracing::info!(index = meta.index, term = meta.term, "applying snapshot");
         self.store.metrics().server.snapshot_applying.set(1);
-        let marked = self.driver.log.persist_marker(number, hard_state, entries, received.marker())?;
+        let number = persist.number;
+        let marked = self.driver.log.persist_before_install(persist, replaces_log.then(|| received.marker()))?;
         self.driver.storage.hand_over(Work::Install(Box::new(Install { number, meta, received, marked })));
         Ok(())
     }

@@ -36,6 +36,7 @@ use quorate_core::apply::ChangeOutcome;
 use quorate_core::log::{Index, MemberId, SnapshotMeta};
 use quorate_core::node::{Effect, Event, Node, Status as NodeStatus};
 use quorate_core::replica::Role;
+use quorate_core::wal_format::Persist;
 
 use crate::peer::inbox::{Awaited, Input, Inspection};
 use crate::peer::{Snapshots, StallDetector};
@@ -156,7 +157,7 @@ impl Driver {
 }
 
 impl Loop {
-    /// Stops the storage and WAL threads and flushes the database. On a full disk it skips the flush, which could block
+    /// Stops the storage and WAL threads and flushes the database. A full disk or a corrupt database skips the flush, which could block
     /// indefinitely.
     fn close(self) -> Result<(), Fatal> {
         let is_full = self.disk_full().is_some();
@@ -168,7 +169,7 @@ impl Loop {
         storage.close();
         log.close();
         let backend = store.backend();
-        if is_full {
+        if is_full || store.serving_state().corruption_detected {
             backend.abandon();
             return Ok(());
         }
@@ -285,6 +286,7 @@ impl Loop {
             Input::Installed { number, troubles } => self.installed(number, troubles),
             Input::Flushed { applied } => self.flushed(applied),
             Input::LogFull(shortage) => self.log_full(shortage),
+            Input::Corrupt { database, reason } => self.store.health().report_corruption_of(&database, &reason),
             Input::Failed(reason) => return Err(Fatal::Told(reason)),
             Input::UnknownPeer(peer) if self.has_always_been_alone() => return Err(Fatal::UnknownPeer { peer }),
             Input::UnknownPeer(_) => {}
@@ -297,7 +299,7 @@ impl Loop {
                     last_index: self.driver.node.last_index(),
                     last_term: self.driver.node.last_term(),
                     leaderless: self.driver.node.is_leaderless(),
-                    integrity: store.integrity_report(),
+                    integrity: store.health().hashes(),
                 };
                 // The caller may have stopped waiting.
                 let _ = reply.send(inspection);
@@ -372,7 +374,7 @@ impl Loop {
             Effect::Refuse { to, proposals } => store.peers().reject(to, proposals),
             Effect::Persist { number, hard_state, entries, snapshot } => {
                 if let Some(meta) = snapshot {
-                    return self.install(number, meta, hard_state, entries);
+                    return self.install(Persist { number, hard_state, entries }, meta, true);
                 }
                 if let Some(last) = entries.last() {
                     store.write_pressure().appended(last.index, Instant::now());
@@ -381,6 +383,9 @@ impl Loop {
                 if self.driver.log.persist(number, hard_state, entries, inline)? {
                     self.events.push(Event::Persisted { number });
                 }
+            }
+            Effect::ReplaceDatabase { number, hard_state, entries, snapshot } => {
+                self.install(Persist { number, hard_state, entries }, snapshot, false)?;
             }
             Effect::Apply(entries) => {
                 self.stranded.dispatched(&entries);

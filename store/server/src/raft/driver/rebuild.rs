@@ -1,8 +1,9 @@
-//! Replaces this member's corrupt data with a snapshot from its leader (`quorate_core::integrity::Rebuild`), and then
-//! disarms its CORRUPT alarm.
+//! Replaces this member's corrupt data with a snapshot from its leader, automatically or on request. A requested rebuild
+//! (`quorate_core::integrity::Rebuild`) then disarms its CORRUPT alarm.
 
-use quorate_core::integrity::{self, Leader, Step};
+use quorate_core::integrity::{self, Leader, RepairInputs, Step};
 use quorate_core::node::Event;
+use quorate_core::replica::DatabaseState;
 use tokio::sync::oneshot;
 
 use super::Loop;
@@ -29,9 +30,25 @@ impl Loop {
         let status = store.status();
         let leader = Leader::of(&self.driver.node.status(), &status.alarms);
         let corrupt = status.alarms.is_corrupt(store.identity().member_id);
-        let step = self.rebuild.steps.step(self.now_ms(), leader, store.serving_state().corruption_detected, corrupt);
-        store.health().set_rebuilding(step == Some(Step::AskForSnapshot));
+        if !self.driver.node.is_recovering_log() {
+            store.health().log_recovered();
+        }
+        let state = store.serving_state();
+        let step = self.rebuild.steps.step(self.now_ms(), leader, state.corruption_detected, corrupt);
+        let inputs = RepairInputs {
+            corruption_detected: state.corruption_detected,
+            is_allowed: store.health().repairs_itself() && !store.health().repair_history().is_at_limit(),
+            rebuild: step,
+            feature_level: status.feature_level,
+            leader,
+            alarms: &status.alarms,
+        };
+        let database = inputs.database_state();
+        self.events.push(Event::Database(database));
+        let awaits_snapshot = database == DatabaseState::AwaitingSnapshot && leader != Leader::This;
+        store.health().set_rebuilding(awaits_snapshot || state.incomplete || step == Some(Step::AskForSnapshot));
         match step {
+            Some(Step::AskForSnapshot) if awaits_snapshot => {}
             Some(Step::AskForSnapshot) => self.events.push(Event::RequestSnapshot),
             Some(Step::HandOver) => {
                 let (call, progress) = (Call::internal(), self.driver.node.progress());
@@ -53,7 +70,7 @@ impl Loop {
 
     /// A snapshot was installed.
     pub(super) fn rebuilt(&mut self) {
-        if !self.rebuild.steps.installed() {
+        if !self.rebuild.steps.installed() && !self.store.serving_state().corruption_detected {
             return;
         }
         let status = self.store.status_ref();

@@ -31,10 +31,10 @@ const FULL_RETRY: Duration = Duration::from_secs(1);
 
 enum Job {
     Persist(Persist),
-    /// A group with the marker of a snapshot. The storage thread waits for `marked` before it installs the snapshot.
+    /// The group before a snapshot is installed, with its marker if it replaces the log. The storage thread waits for `marked`.
     Mark {
         persist: Persist,
-        marker: SnapshotMarker,
+        marker: Option<SnapshotMarker>,
         marked: SyncSender<()>,
     },
     /// Write the commit index as a hint.
@@ -141,7 +141,7 @@ impl LogThread {
             cut: Mutex::default(),
             yields: AtomicBool::new(false),
         });
-        let mut writer = Writer { shared: shared.clone(), remover, checked: Instant::now() };
+        let mut writer = Writer { shared: shared.clone(), remover, checked: Instant::now(), corrupt_segment: 0 };
         let thread = std::thread::Builder::new().name("wal".into()).spawn(move || {
             if let Err(error) = writer.run(&receiver) {
                 writer.shared.inbox.push(Input::Failed(error.to_string()));
@@ -219,9 +219,18 @@ impl LogThread {
         entries: Vec<Entry>,
         marker: SnapshotMarker,
     ) -> Result<Receiver<()>, Fatal> {
-        self.handed = number;
+        self.persist_before_install(Persist { number, hard_state, entries }, Some(marker))
+    }
+
+    /// Like `persist_marker`. A snapshot that replaces only the database has no marker.
+    pub(super) fn persist_before_install(
+        &mut self,
+        persist: Persist,
+        marker: Option<SnapshotMarker>,
+    ) -> Result<Receiver<()>, Fatal> {
+        self.handed = persist.number;
         let (marked, receiver) = sync_channel(1);
-        self.hand_over(Job::Mark { persist: Persist { number, hard_state, entries }, marker, marked })?;
+        self.hand_over(Job::Mark { persist, marker, marked })?;
         Ok(receiver)
     }
 
@@ -281,6 +290,10 @@ impl LogThread {
         self.shared.begins.load(Ordering::Acquire)
     }
 
+    pub(super) fn has_corrupt_segment(&self) -> bool {
+        self.reader.corrupt_segment().is_some()
+    }
+
     /// See [`WalReader::first_within`].
     pub fn first_within(&self, bytes: u64) -> Index {
         self.reader.first_within(bytes)
@@ -293,6 +306,8 @@ struct Writer {
     remover: Remover,
     /// When it was last checked that segments can be preallocated.
     checked: Instant,
+    /// The last corrupt segment that was counted.
+    corrupt_segment: u64,
 }
 
 impl Writer {
@@ -310,7 +325,7 @@ impl Writer {
                     // The marker may need the space that a pending truncation frees.
                     self.cut()?;
                     self.remover.settle();
-                    self.persist(&persist, Some(&marker))?;
+                    self.persist(&persist, marker.as_ref())?;
                     // Only now: the driver must learn that the marker is durable before the snapshot is installed.
                     // During shutdown the receiver may be gone.
                     let _ = marked.send(());
@@ -375,12 +390,24 @@ impl Writer {
         self.shared.lock().yield_space(self.shared.yields.load(Ordering::Acquire))
     }
 
+    /// Makes a corrupt segment obsolete. Its entries are still in memory or in the database, so a flush saves them.
+    fn retire_corrupt_segment(&mut self) -> Result<(), wal::Error> {
+        let mut wal = self.shared.lock();
+        let Some(seq) = wal.reader().corrupt_segment() else { return Ok(()) };
+        if std::mem::replace(&mut self.corrupt_segment, seq) != seq {
+            self.shared.metrics.disk.corrupt_files.inc();
+        }
+        self.shared.inbox.push(Input::Event(Event::Flush));
+        wal.leave_corrupt_segment().or_else(|error| if error.is_no_space() { Ok(()) } else { Err(error) })
+    }
+
     /// Tries to preallocate missing segments, at most once in `FULL_RETRY`.
     fn check_periodically(&mut self) -> Result<(), wal::Error> {
         if self.checked.elapsed() < FULL_RETRY {
             return Ok(());
         }
         self.checked = Instant::now();
+        self.retire_corrupt_segment()?;
         // This truncation may have been left to a write that was waiting for space and succeeded at the same moment.
         self.cut()?;
         let lacks_space = self.shared.lock().shortage().is_some();

@@ -1,22 +1,28 @@
 //! Corruption handling: reporting corrupt data, quarantining the member, and rebuilding its state from the leader.
 
 use std::fmt::Display;
+use std::path::Path;
 use std::sync::atomic::Ordering;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use quorate_api::Error as ApiError;
 use quorate_core::command::Request;
+use quorate_core::integrity::{CLUSTER_WIDE_ALARM_ID, Point, RepairPolicy, Report};
 use quorate_core::{apply, integrity, mvcc};
 use tokio::sync::oneshot;
 
 use super::Health;
 use crate::peer::inbox::{Input, Rebuilt};
 use crate::state::call::Call;
+use crate::state::repair::{Change, Progress, RepairStatus};
 use crate::state::serving::Operation;
+use crate::storage::datadir::RepairHistory;
 use crate::storage::rocksdb::{self};
 
 /// Interval between checks of whether a rebuilt member is serving, when no change is signalled.
 const SERVING_CHECK_INTERVAL: Duration = Duration::from_secs(1);
+/// A repair counts as blocked if it has no source after this time, which is enough for a transfer and an election.
+const SOURCE_ELECTION_TIMEOUTS: u32 = 5;
 
 impl Health<'_> {
     /// Replaces this member's state with the leader's, and returns once this member serves clients from it. A started
@@ -75,17 +81,108 @@ impl Health<'_> {
         }
     }
 
-    /// Reports corrupt data. This member stops serving data, and CORRUPT is raised (`integrity::confess`).
+    /// Reports corrupt data. This member stops serving data, and either repairs itself or raises its CORRUPT alarm.
     pub fn report_corruption(self, what: &dyn Display) {
+        let database = self.store.backend().path().to_owned();
         if self.store.0.damaged.swap(true, Ordering::AcqRel) {
             return;
         }
-        tracing::error!(
-            member = format!("{:x}", self.store.identity().member_id),
-            error = %what,
-            "this member's data is corrupt and is no longer served; rebuild it from the others: quoratectl \
-             member rebuild"
-        );
+        let remedy = if self.repairs_itself() {
+            self.store.0.repair.progress().began = Instant::now();
+            self.store.0.repair.store(Change::Quarantined { database, reason: what.to_string() });
+            "it will be replaced from another member"
+        } else {
+            "rebuild it from the others: quoratectl member rebuild"
+        };
+        let member = format!("{:x}", self.store.identity().member_id);
+        tracing::error!(member, error = %what, "this member's data is corrupt and is no longer served; {remedy}");
+        self.store.publisher().notify_changes();
+    }
+
+    /// Like `report_corruption`, unless that database has been replaced.
+    pub fn report_corruption_of(self, database: &Path, what: &dyn Display) {
+        if self.store.backend().path() == database {
+            self.report_corruption(what);
+        }
+    }
+
+    /// The hashes for the leader's comparison. A corrupt member has none.
+    pub fn hashes(self) -> Report {
+        match self.store.serving_state().corruption_detected {
+            true => Report::default(),
+            false => Report { source: self.store.backend().source(), ..self.store.integrity_report() },
+        }
+    }
+
+    /// Handles the leader's notice that a majority disagrees with this hash, which may be from before a repair.
+    pub fn report_outvoted(self, point: Point) {
+        if self.hashes().points.contains(&point) {
+            self.report_corruption(&format_args!(
+                "its hash at revision {} differs from the majority's",
+                point.revision
+            ));
+        }
+    }
+
+    /// What the applied state allows, regardless of `--self-repair`.
+    pub fn repair_policy(self) -> RepairPolicy {
+        RepairPolicy::of(
+            self.store.identity().member_id,
+            self.store.status_ref().feature_level,
+            &self.store.membership(),
+        )
+    }
+
+    /// Whether a corrupt database stops only this member.
+    pub fn repairs_itself(self) -> bool {
+        let repair = &self.store.0.repair;
+        repair.is_enabled && (repair.is_incomplete() || self.repair_policy().database)
+    }
+
+    pub fn repair_history(self) -> RepairHistory {
+        self.store.0.repair.progress().history
+    }
+
+    pub fn set_repair_history(self, history: RepairHistory) {
+        self.store.0.repair.progress().history = history;
+    }
+
+    /// `None` unless a self-repair is unfinished.
+    pub fn repair_status(self) -> Option<RepairStatus> {
+        let (state, status) = (self.store.serving_state(), self.store.status());
+        let of_database = state.corruption_detected && self.repairs_itself();
+        if !of_database && !state.incomplete {
+            return None;
+        }
+        let Progress { began, history } = *self.store.0.repair.progress();
+        let shortage = *self.store.peers().snapshot_shortage().borrow();
+        let is_alarmed = [state.leader, CLUSTER_WIDE_ALARM_ID].into_iter().any(|id| status.alarms.is_corrupt(id));
+        let has_source = state.leader != 0 && !status.is_leader() && !is_alarmed;
+        Some(match of_database {
+            _ if !has_source && began.elapsed() > SOURCE_ELECTION_TIMEOUTS * self.store.election_timeout() => {
+                RepairStatus::NoSource
+            }
+            true if history.is_at_limit() => RepairStatus::Limit,
+            true if shortage.needed_bytes > 0 => RepairStatus::NoSpace(shortage),
+            true => RepairStatus::Database,
+            false => RepairStatus::Log,
+        })
+    }
+
+    /// Ends the recovery of the WAL, if there was one.
+    pub fn log_recovered(self) {
+        if self.store.0.repair.recovering_log.swap(false, Ordering::AcqRel) {
+            tracing::info!("this member has everything that it may have acknowledged, and votes again");
+            self.store.0.repair.store(Change::LogRecovered);
+            self.part_repaired();
+        }
+    }
+
+    fn part_repaired(self) {
+        let state = self.store.serving_state();
+        if !state.corruption_detected && !state.incomplete {
+            self.store.0.repair.store(Change::Completed);
+        }
         self.store.publisher().notify_changes();
     }
 
@@ -126,8 +223,14 @@ impl Health<'_> {
 
     /// Clears the corruption flag after the state was replaced with another member's.
     pub fn clear_corruption(self) {
-        self.store.0.damaged.store(false, Ordering::Release);
-        self.store.publisher().notify_changes();
+        // First, so that no other thread sees corruption without the placeholder's permission to repair it.
+        if !self.store.0.damaged.swap(false, Ordering::AcqRel) {
+            return;
+        }
+        if self.store.0.repair.without_database.swap(false, Ordering::AcqRel) {
+            self.store.0.repair.store(Change::PlaceholderReplaced);
+        }
+        self.part_repaired();
     }
 
     /// Raises or disarms this member's CORRUPT alarm. Does nothing if the alarm is already in that state.

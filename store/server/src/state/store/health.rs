@@ -10,6 +10,7 @@ use tokio::sync::oneshot;
 
 use super::{Inner, ServingState, Store};
 use crate::peer::inbox::Input;
+use crate::state::repair::RepairStatus;
 
 /// Observes and changes whether this member serves.
 #[derive(Clone, Copy)]
@@ -30,11 +31,18 @@ impl Health<'_> {
         }
     }
 
-    /// The cluster's alarms, and corruption that only this member knows of: if no other member can apply its alarm, the cluster never
-    /// records it.
+    /// The cluster's alarms, and corruption that only this member knows of, unless its repair is proceeding.
     pub fn alarms(self) -> Alarms {
+        let is_detected = self.store.serving_state().corruption_detected;
+        self.alarms_with_own(
+            self.repair_status().map_or(is_detected && !self.repairs_itself(), RepairStatus::is_blocked),
+        )
+    }
+
+    /// The cluster's alarms, and this member's CORRUPT alarm if `is_corrupt`.
+    pub fn alarms_with_own(self, is_corrupt: bool) -> Alarms {
         let own = AlarmMember { member_id: self.store.identity().member_id, alarm: AlarmType::Corrupt.into() };
-        self.store.status().alarms.iter().chain(self.store.serving_state().corruption_detected.then_some(own)).collect()
+        self.store.status().alarms.iter().chain(is_corrupt.then_some(own)).collect()
     }
 
     /// Whether a quorum has confirmed a commit index to this member since it started.
@@ -74,7 +82,8 @@ impl Inner {
     pub(super) fn serving_state(&self) -> ServingState {
         let (status, this) = (self.status.load(), self.identity.member_id);
         let corruption_detected = self.damaged.load(Ordering::Acquire);
-        let quarantine = Quarantine::of(this, corruption_detected, &status.alarms);
+        let incomplete = self.repair.is_incomplete();
+        let quarantine = Quarantine::of(this, corruption_detected || incomplete, &status.alarms);
         ServingState {
             leader: status.leader,
             term: status.term,
@@ -83,6 +92,7 @@ impl Inner {
             joining: !self.open.load(Ordering::Acquire),
             fenced: self.fenced.load(Ordering::Acquire),
             corruption_detected,
+            incomplete,
             corrupt: quarantine.is_corrupt,
             quarantined: quarantine.is_active,
             rebuilding: self.rebuilding.load(Ordering::Acquire),

@@ -26,6 +26,7 @@ use crate::state::auth::Access;
 use crate::state::call::Call;
 use crate::state::compaction_hashes::CompactionHashes;
 use crate::state::lease::Lessor;
+use crate::state::repair::SelfRepair;
 use crate::state::retention::Retention;
 use crate::state::standby::Standby;
 use crate::state::waiters::{Proposals, ReadWaiters};
@@ -106,6 +107,7 @@ pub struct Inner {
     /// Whether clients are served: this member has joined the cluster, or has stopped waiting for the others
     /// (`member/ready`).
     pub open: AtomicBool,
+    pub(crate) repair: SelfRepair,
     pub strict_reconfig: bool,
     pub learners_max: u32,
     pub watch_hub: WatchHub,

@@ -59,6 +59,10 @@ async fn serve_peer_call(store: &Store, from: MemberId, call: peer::Call) -> Res
             Reply::CaughtUp(store.cluster(Call::internal()).is_caught_up(member).await?)
         }
         peer::Call::Integrity => Reply::Integrity(store.inspect().await?.integrity),
+        peer::Call::Outvoted(point) => {
+            store.health().report_outvoted(point);
+            Reply::Integrity(store.health().hashes())
+        }
         peer::Call::DiskRoom => Reply::DiskRoom(store.health().disk_space_report(from).await),
     })
 }

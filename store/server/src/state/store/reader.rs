@@ -149,7 +149,7 @@ impl Reader<'_> {
     /// The database failed. This is reported like an internal error in etcd.
     pub fn view(self) -> Result<ReadView, ApiError> {
         let snapshot = self.store.0.backend.load().snapshot();
-        let state = snapshot.state().map_err(|error| ApiError::Unmapped(error.to_string()))?;
+        let state = snapshot.state().map_err(|error| self.store.health().client_error(error))?;
         Ok(ReadView { snapshot, state, allowance: ReadAllowance::of(&self.store.0.budget, self.call.share()) })
     }
 
@@ -169,7 +169,7 @@ impl Reader<'_> {
     pub fn read_newest<T>(self, read: impl FnOnce(&Newest<'_>, &mvcc::State) -> T) -> Result<T, ApiError> {
         self.store.serving_state().check(Operation::ReadRows)?;
         self.store.0.backend.load().look(|rows| {
-            let state = rows.state().map_err(|error| ApiError::Unmapped(error.to_string()))?;
+            let state = rows.state().map_err(|error| self.store.health().client_error(error))?;
             Ok(read(rows, &state))
         })
     }

@@ -4,7 +4,7 @@ use std::path::{Path, PathBuf};
 
 use super::conversion::KEPT;
 use super::etcd::{DATABASE, SNAP};
-use super::{DATABASES, LOG, MEMBER_DIR, MEMBER_FILE, POINTER_FILE, Pointer, volume_of};
+use super::{DATABASES, LOG, MEMBER_DIR, MEMBER_FILE, read_pointer, volume_of};
 
 /// Whether a data directory has the files of a member, of any version or of etcd.
 pub(crate) fn has_member(data: &Path) -> bool {
@@ -19,12 +19,10 @@ pub(crate) fn default_log_of(data: &Path) -> PathBuf {
 /// The database in use, or the newest one if the pointer to it is unreadable. `data` may also be a database itself.
 pub(crate) fn database_of(data: &Path) -> Option<PathBuf> {
     let (member_dir, is_database) = (volume_of(data), |dir: &PathBuf| dir.join("CURRENT").exists());
-    let pointer = std::fs::read(member_dir.join(POINTER_FILE))
-        .ok()
-        .and_then(|bytes| serde_json::from_slice::<Pointer>(&bytes).ok());
+    let pointer = read_pointer(&member_dir).ok();
     let newest =
         std::fs::read_dir(member_dir.join(DATABASES)).into_iter().flatten().flatten().map(|entry| entry.path()).max();
-    let pointed = pointer.map(|pointer| member_dir.join(DATABASES).join(pointer.directory));
+    let pointed = pointer.map(|pointer| member_dir.join(DATABASES).join(pointer));
     [Some(data.to_owned()), pointed, newest].into_iter().flatten().find(is_database)
 }
 

@@ -6,9 +6,10 @@ use serde::{Deserialize, Serialize};
 
 use super::Error;
 
-/// The newest file format. Format 2 is written only if the file has a field that format 1 lacks, so that an earlier
+/// The newest file format. Each format is written only if the file has a field that the previous one lacks, so that an earlier
 /// version rejects only files that it cannot preserve.
-pub(super) const FORMAT: u32 = 2;
+pub(super) const FORMAT: u32 = 3;
+const FORMAT_WITH_RECOVERY: u32 = 2;
 const FORMAT_WITHOUT_RECOVERY: u32 = 1;
 
 /// Contents of `member.json`. Ids are written in hexadecimal, as etcd's tools show them.
@@ -43,6 +44,9 @@ pub struct Member {
     /// The last recovery from quorum loss, pending or done. Since format 2.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub recovery: Option<Recovery>,
+    /// The WAL may lack what the member has acknowledged, so it must not vote. Since format 3; absent when false.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub recovering_log: bool,
 }
 
 /// A recovery (`member/recovery/mod.rs`). It is persisted so that a crash does not change its outcome and a repeated
@@ -180,13 +184,15 @@ impl Member {
             log_level: None,
             fenced_leaderless: false,
             recovery: None,
+            recovering_log: false,
         }
     }
 
     /// The oldest format that can represent this content.
     pub(super) fn needed_format(&self) -> u32 {
         match self.fenced_leaderless || self.recovery.is_some() {
-            true => FORMAT,
+            _ if self.recovering_log => FORMAT,
+            true => FORMAT_WITH_RECOVERY,
             false => FORMAT_WITHOUT_RECOVERY,
         }
     }
@@ -212,6 +218,7 @@ impl Member {
     /// Makes `survivor`, which is this member, the only entry of the admission. If a recovery is pending, also switches
     /// to the new cluster id and lifts the fence.
     pub fn finish_recovery(&mut self, survivor: Seed) {
+        self.recovering_log = false;
         self.admission = Some(Admission { origin: Origin::Admitted, members: vec![survivor] });
         let Some(recovery) = self.recovery.as_mut().filter(|recovery| !recovery.done) else { return };
         recovery.done = true;

@@ -6,6 +6,8 @@
 //! FORMAT          version of these files; checked before anything else is read
 //! LOCK            held by the one process that uses the directory
 //! member.json     member-local state (see `member`)
+//! member.json.copy, repair.json   what a start needs to repair the other files (see `metadata`)
+//! corrupt/        reasons and samples of repairs (see `incidents`)
 //! database.json   pointer: the name of the database directory in use
 //! db/<name>/      databases; more than one only while a snapshot is installed
 //! wal/            the write-ahead log, unless it is on another disk
@@ -26,6 +28,8 @@ mod conversion;
 mod error;
 mod etcd;
 mod flat;
+mod incidents;
+pub(crate) mod labels;
 mod layout;
 #[cfg(test)]
 mod layout_tests;
@@ -34,6 +38,7 @@ mod locate;
 mod lock;
 mod log;
 mod member;
+mod metadata;
 mod restore;
 #[cfg(test)]
 mod tests;
@@ -46,7 +51,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use quorate_core::command::next_boot;
-use serde::{Deserialize, Serialize};
+use quorate_core::integrity::RepairPolicy;
 
 use crate::storage::wal;
 use crate::sys::clock::{since_1970, unix_seconds};
@@ -54,10 +59,12 @@ use crate::sys::clock::{since_1970, unix_seconds};
 pub use atomic::{replace, sync_directory};
 pub(crate) use conversion::{EtcdDirectory, kept_files};
 pub use error::Error;
+pub(crate) use incidents::{REPAIRS_MAX, RepairHistory};
 pub(crate) use locate::{database_of, default_log_of, etcd_files_of, has_member};
 pub use member::{Admission, Identity, Limits, Member, Origin, Owner, Recovery, Seed, Setting, Timers, Tombstone};
 
 use lock::Lock;
+use metadata::{read_format, read_member, read_pointer, write_member, write_pointer};
 
 /// Version of the layout.
 pub const FORMAT: u32 = 1;
@@ -94,22 +101,14 @@ struct Shared {
     member_dir: PathBuf,
     log: PathBuf,
     member: Mutex<Member>,
+    /// The pointer, once it was read.
+    database: Mutex<Option<String>>,
+    policy: Mutex<RepairPolicy>,
     /// Held while the links change. True if the last change failed, so that a lasting failure is logged once.
     links_failed: Mutex<bool>,
     has_links: AtomicBool,
     /// Released with the last clone.
     locks: Vec<Lock>,
-}
-
-/// The fields common to all formats of the member-local file.
-#[derive(Deserialize)]
-struct Head {
-    format: u32,
-}
-
-#[derive(Serialize, Deserialize)]
-struct Pointer {
-    directory: String,
 }
 
 impl Directory {
@@ -125,6 +124,7 @@ impl Directory {
         let lock = Lock::take_directory(path)?;
         // A restore may have been interrupted while this process waited for the lock.
         restore::reject_unfinished(path)?;
+        metadata::restore(&path.join(MEMBER_DIR))?;
         let was_readable_as_flat = flat::is_flat(path) || links::is_link(path, FORMAT_FILE);
         let directory = Directory::open_locked(path, log, lock)?;
         // The feature level is not known yet. Until it is, the previous version must be able to take over if it could before.
@@ -161,7 +161,7 @@ impl Directory {
             tracing::warn!(%error, log = %log.display(), "cannot free the WAL's spare segments");
         }
         if format.is_none() {
-            atomic::replace(&member_dir, FORMAT_FILE, format!("{FORMAT_WORD} {FORMAT}\n").as_bytes())?;
+            metadata::write_format(&member_dir)?;
         }
         if member_dir != path {
             etcd::keep_out(&member_dir)?;
@@ -178,6 +178,8 @@ impl Directory {
         create(&member_dir.join(DATABASES))?;
         let shared = Shared {
             path: path.to_owned(),
+            database: Mutex::default(),
+            policy: Mutex::new(metadata::read_policy(&member_dir)),
             member_dir,
             log,
             member: Mutex::new(member),
@@ -194,7 +196,7 @@ impl Directory {
         if member_dir == path {
             return;
         }
-        let mut failed = links_failed.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut failed = lock_ignoring_poison(links_failed);
         let changed = if wanted {
             links::create(path, *log == member_dir.join(LOG))
         } else {
@@ -229,8 +231,7 @@ impl Directory {
     }
 
     fn lock_member(&self) -> MutexGuard<'_, Member> {
-        // Changes are made on a copy, so a panic never leaves a partial change.
-        self.shared.member.lock().unwrap_or_else(PoisonError::into_inner)
+        lock_ignoring_poison(&self.shared.member)
     }
 
     /// Changes the member-local file; durable on return. An error of `change` leaves it as it was.
@@ -422,14 +423,10 @@ impl Directory {
     /// # Errors
     /// A pointer that is missing or cannot be read.
     pub fn database(&self) -> Result<String, Error> {
-        let path = self.shared.member_dir.join(POINTER_FILE);
-        let malformed = |reason| Error::Malformed { path: path.clone(), reason };
-        let bytes = read_if_exists(&path)?.ok_or_else(|| malformed("it is missing".to_owned()))?;
-        let pointer: Pointer = serde_json::from_slice(&bytes).map_err(|error| malformed(error.to_string()))?;
-        if !is_database_name(&pointer.directory) {
-            return Err(malformed(format!("directory {:?}", pointer.directory)));
+        match &mut *lock_ignoring_poison(&self.shared.database) {
+            Some(name) => Ok(name.clone()),
+            unknown => Ok(unknown.insert(read_pointer(&self.shared.member_dir)?).clone()),
         }
-        Ok(pointer.directory)
     }
 
     /// Switches the pointer file to another database; durable on return.
@@ -437,15 +434,18 @@ impl Directory {
     /// # Errors
     /// The file cannot be written.
     pub fn set_database(&self, name: &str) -> Result<(), Error> {
-        write_pointer(&self.shared.member_dir, name)
+        let mut current = lock_ignoring_poison(&self.shared.database);
+        // After a failure, the file may have either name.
+        *current = None;
+        write_pointer(&self.shared.member_dir, name)?;
+        *current = Some(name.to_owned());
+        Ok(())
     }
 }
 
-fn write_pointer(path: &Path, name: &str) -> Result<(), Error> {
-    assert!(is_database_name(name), "database directories are named by 16 hexadecimal digits");
-    let pointer = Pointer { directory: name.to_owned() };
-    let bytes = serde_json::to_vec_pretty(&pointer).expect("a struct of one string serialises");
-    atomic::replace(path, POINTER_FILE, &bytes)
+/// No lock of a directory is held during a partial change.
+fn lock_ignoring_poison<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
+    mutex.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
 /// The directory whose volume holds the member's files: `member` may be a mount point.
@@ -460,7 +460,7 @@ pub fn is_database_name(name: &str) -> bool {
 }
 
 /// Creates a directory with mode 0700, or restricts an existing one to that mode.
-fn create(path: &Path) -> Result<(), Error> {
+pub(super) fn create(path: &Path) -> Result<(), Error> {
     if let Ok(metadata) = path.metadata() {
         if !metadata.is_dir() {
             return Err(Error::NotADirectory { path: path.to_owned() });
@@ -499,19 +499,6 @@ fn read_if_exists(path: &Path) -> Result<Option<Vec<u8>>, Error> {
     }
 }
 
-/// The validated version of the layout; `None` if none is written yet.
-fn read_format(path: &Path) -> Result<Option<u32>, Error> {
-    let file = path.join(FORMAT_FILE);
-    let Some(bytes) = read_if_exists(&file)? else { return Ok(None) };
-    let text = String::from_utf8_lossy(&bytes);
-    let version = text.trim_end().strip_prefix(FORMAT_WORD).and_then(|rest| rest.trim_start().parse().ok());
-    match version {
-        Some(FORMAT) => Ok(version),
-        Some(found) => Err(Error::Future { path: path.to_owned(), found, known: FORMAT }),
-        None => Err(Error::Malformed { path: file, reason: format!("it contains {text:?}") }),
-    }
-}
-
 /// The names in a directory; none if it does not exist.
 fn names(path: &Path) -> Result<Vec<String>, Error> {
     let name = |entry: io::Result<std::fs::DirEntry>| Ok(entry?.file_name().to_string_lossy().into_owned());
@@ -529,23 +516,4 @@ fn remove(path: &Path) -> Result<(), Error> {
         Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(()),
         removed => removed.map_err(Error::writing("removal", path)),
     }
-}
-
-fn read_member(path: &Path) -> Result<Option<Member>, Error> {
-    let file = path.join(MEMBER_FILE);
-    let Some(bytes) = read_if_exists(&file)? else { return Ok(None) };
-    let malformed = |reason| Error::Malformed { path: file.clone(), reason };
-    // A later format may have any fields.
-    let Head { format } = serde_json::from_slice(&bytes).map_err(|error| malformed(error.to_string()))?;
-    if !(1..=member::FORMAT).contains(&format) {
-        return Err(Error::Future { path: file, found: format, known: member::FORMAT });
-    }
-    let member: Member = serde_json::from_slice(&bytes).map_err(|error| malformed(error.to_string()))?;
-    Ok(Some(member))
-}
-
-fn write_member(path: &Path, member: &Member) -> Result<(), Error> {
-    let mut bytes = serde_json::to_vec_pretty(member).expect("a member file has string keys only");
-    bytes.push(b'\n');
-    atomic::replace(path, MEMBER_FILE, &bytes)
 }

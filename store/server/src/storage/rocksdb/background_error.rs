@@ -135,9 +135,13 @@ pub(super) fn is_missing(text: &str) -> bool {
     text.contains("No such file or directory")
 }
 
-/// Whether RocksDB reports corruption.
+/// Whether RocksDB reports corruption, or a file that is missing or that the disk cannot read.
 pub fn is_corruption(text: &str) -> bool {
-    text.contains("Corruption")
+    let reads =
+        ["While pread", "While reading file", "for random read"].iter().any(|operation| text.contains(operation));
+    let is_lost =
+        ["Input/output error", "Structure needs cleaning", "Bad message"].iter().any(|cause| text.contains(cause));
+    text.contains("Corruption") || (reads && (is_lost || is_missing(text)))
 }
 
 /// Describes a live file of the database that is missing or has the wrong size, if there is one.

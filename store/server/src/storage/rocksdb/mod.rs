@@ -9,6 +9,7 @@ mod cursor;
 mod key_cache;
 mod key_gaps;
 mod l0_trigger;
+mod live_files;
 mod metrics;
 mod open_error;
 mod options;
@@ -22,6 +23,7 @@ mod space_tests;
 #[cfg(test)]
 mod tests;
 mod value_cache;
+mod verify;
 mod view;
 #[cfg(test)]
 mod write_stop_tests;
@@ -33,6 +35,7 @@ use std::time::{Duration, Instant};
 
 use quorate_core::apply::AppliedIndex;
 use quorate_core::backend::{Error, Family, Write, WriteBatch};
+use quorate_core::integrity::SnapshotSource;
 use quorate_core::log::{Index, Term};
 use quorate_core::mvcc::APPLIED_KEY;
 use rocksdb::checkpoint::Checkpoint;
@@ -42,7 +45,7 @@ use rocksdb::{
     WriteOptions,
 };
 
-use crate::storage::datadir::Directory;
+use crate::storage::datadir::{Directory, labels};
 use crate::sys::volume::Volume;
 
 pub use background_error::{BackgroundError, BackgroundErrors, is_corruption, is_no_space, remedy};
@@ -97,6 +100,7 @@ pub(crate) struct Database {
     behind: l0_trigger::Behind,
     rocks: DB,
     path: PathBuf,
+    source: Option<SnapshotSource>,
     /// The number of databases that this process opened before this one.
     serial: u64,
     /// Invariant: declared after `rocks`, so that the files are removed only after the database is closed.
@@ -153,6 +157,9 @@ impl Database {
         let descriptors = Family::ALL.map(|family| ColumnFamilyDescriptor::new(family.name(), tuning.family(family)));
         if directory.join("CURRENT").exists() {
             reject_unknown_families(directory, &DB::list_cf(&tuning.database(), directory).map_err(failed)?)?;
+        } else if open_error::has_tables(directory) {
+            // RocksDB would create a database, and delete them.
+            return Err(OpenError::Damaged { path: directory.to_owned(), reason: "CURRENT is missing".to_owned() });
         }
         let opened = if read_only {
             DB::open_cf_descriptors_read_only(&tuning.database(), directory, descriptors, false)
@@ -178,6 +185,7 @@ impl Database {
             behind: l0_trigger::Behind::default(),
             rocks,
             path,
+            source: labels::source(directory),
             serial: OPENED.fetch_add(1, Ordering::Relaxed),
             removal,
             directory: OnceLock::new(),
@@ -210,7 +218,7 @@ impl Backend {
     /// # Errors
     /// As `open`, or the database does not exist.
     pub fn inspect(directory: &Path, options: Options) -> Result<Live, OpenError> {
-        let backend = Backend { database: Arc::new(Database::open(directory, options, true)?) };
+        let backend = Backend::open_read_only(directory, options)?;
         backend.assert_one_point()?;
         Ok(backend.live())
     }
@@ -220,7 +228,11 @@ impl Backend {
     /// # Errors
     /// RocksDB cannot open the database.
     pub(crate) fn inspect_unchecked(directory: &Path, options: Options) -> Result<Live, OpenError> {
-        Ok(Backend { database: Arc::new(Database::open(directory, options, true)?) }.live())
+        Ok(Backend::open_read_only(directory, options)?.live())
+    }
+
+    fn open_read_only(directory: &Path, options: Options) -> Result<Backend, OpenError> {
+        Ok(Backend { database: Arc::new(Database::open(directory, options, true)?) })
     }
 
     /// Keeps the data directory locked until the last clone, view and snapshot is dropped, so that the next process never finds it in use.
@@ -231,6 +243,15 @@ impl Backend {
     /// Marks the database as replaced: its files are removed when the last clone, view and snapshot is dropped.
     pub fn remove_when_closed(&self) {
         self.database.removal.wanted.store(true, Ordering::Relaxed);
+    }
+
+    pub(crate) fn is_replaced(&self) -> bool {
+        self.database.removal.wanted.load(Ordering::Relaxed)
+    }
+
+    /// The snapshot that this database was created from.
+    pub(crate) fn source(&self) -> Option<SnapshotSource> {
+        self.database.source
     }
 
     fn assert_one_point(&self) -> Result<(), OpenError> {
@@ -304,7 +325,7 @@ impl Backend {
     }
 
     fn fail_if_abandoned(&self, operation: &'static str) -> Result<(), Error> {
-        if self.database.abandoned.load(Ordering::Relaxed) {
+        if self.database.abandoned.load(Ordering::Relaxed) || self.is_replaced() {
             return Err(Error { operation, family: "all", reason: "the database is closing".to_owned() });
         }
         Ok(())

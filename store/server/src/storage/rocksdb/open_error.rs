@@ -51,6 +51,11 @@ impl OpenError {
         }
     }
 
+    /// Whether files are corrupt, missing or unreadable.
+    pub(crate) fn is_corruption(&self) -> bool {
+        matches!(self, OpenError::Damaged { .. } | OpenError::FamiliesDiffer { .. }) || is_corruption(&self.to_string())
+    }
+
     /// Whether the database's content is permanently unusable.
     pub fn is_permanent(&self) -> bool {
         match self {
@@ -68,4 +73,10 @@ impl OpenError {
     pub fn is_no_space(&self) -> bool {
         matches!(self, OpenError::NoSpace { .. })
     }
+}
+
+/// Whether a directory has SST files.
+pub(super) fn has_tables(directory: &Path) -> bool {
+    let mut entries = std::fs::read_dir(directory).into_iter().flatten().flatten();
+    entries.any(|entry| entry.path().extension().is_some_and(|extension| extension == "sst"))
 }

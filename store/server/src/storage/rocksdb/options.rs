@@ -65,6 +65,10 @@ impl Default for Options {
 }
 
 impl Options {
+    /// For a database that is opened only to read a few rows, or to verify it.
+    pub(crate) const INSPECTION: Options =
+        Options { memory_bytes: MEMORY_BYTES_MIN, compaction_threads: 1, write_bytes_per_second: 1 << 20 };
+
     /// The default options, scaled down on a small machine or container to leave memory for everything else.
     pub fn of_this_machine() -> Options {
         Options::within(memory::default_part_bytes())
@@ -133,8 +137,11 @@ impl Tuning {
 
     /// Options of the database as a whole.
     pub fn database(&self) -> rocksdb::Options {
-        // Closing does not flush, because that would block on a full disk. Callers flush explicitly.
-        let text = rocksdb::Options::default().get_options_from_string("avoid_flush_during_shutdown=true");
+        // Closing does not flush, because that would block on a full disk. Callers flush explicitly. The file checksums
+        // are for `verify`.
+        let text = rocksdb::Options::default().get_options_from_string(
+            "avoid_flush_during_shutdown=true;file_checksum_gen_factory=FileChecksumGenCrc32cFactory",
+        );
         let mut options = text.expect("this version of RocksDB supports the option");
         options.create_if_missing(true);
         options.create_missing_column_families(true);

@@ -7,13 +7,16 @@ use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant};
 
 use quorate_core::apply::AppliedIndex;
-use quorate_core::log::SnapshotMeta;
+use quorate_core::integrity::SnapshotSource;
+use quorate_core::log::{MemberId, SnapshotMeta};
 use quorate_core::wal_format::SnapshotMarker;
+use quorate_core::{apply, mvcc};
 
-use super::outgoing::{INSPECTION, remove};
+use super::outgoing::remove;
 use super::{Chunk, Error, FileEntry, Manifest, Progress};
 use crate::storage::datadir::{self, Directory, is_database_name, sync_directory};
 use crate::storage::rocksdb::{self, Backend};
+use crate::storage::verify::Verifier;
 use crate::sys::volume::Volume;
 
 /// Suffix of the file next to the database directory `<name>` that holds its manifest, with the checksums of all files.
@@ -163,7 +166,7 @@ impl Incoming {
         Ok(())
     }
 
-    /// Makes the snapshot durable and checks that the database matches the manifest. After an error other than
+    /// Verifies the files, makes them durable and checks that the database matches the manifest. After an error other than
     /// `Incomplete`, the caller must discard the snapshot.
     ///
     /// # Errors
@@ -173,7 +176,9 @@ impl Incoming {
             let Progress { file, offset } = self.next;
             return Err(Error::Incomplete { file, offset });
         }
-        let result = settle_files(&self.directory, self.name.clone(), &self.path, &self.manifest);
+        let verified = Backend::verify_checkpoint(&self.path, Verifier::UNTHROTTLED).map_err(Error::from);
+        let result =
+            verified.and_then(|()| settle_files(&self.directory, self.name.clone(), &self.path, &self.manifest));
         self.corrupt |= result.is_err();
         result
     }
@@ -208,6 +213,14 @@ pub struct Received {
 impl Received {
     pub fn meta(&self) -> &SnapshotMeta {
         &self.meta
+    }
+
+    /// Records which member the data came from.
+    pub(crate) fn set_sender(&self, sender: MemberId) -> Result<(), Error> {
+        let path = self.directory.databases().join(&self.name);
+        let state =
+            mvcc::State::load(&Backend::inspect(&path, rocksdb::Options::INSPECTION)?).map_err(apply::Error::from)?;
+        Ok(datadir::labels::set_source(&path, SnapshotSource { sender, revision: state.revision })?)
     }
 
     /// The marker that must be durable in the log before `install`.
@@ -274,7 +287,7 @@ pub(super) fn verify(directory: &Directory, name: &str, meta: &SnapshotMeta) -> 
 }
 
 fn check_content(path: &Path, manifest: &Manifest) -> Result<(), Error> {
-    let found = Manifest::of_checkpoint(path, INSPECTION)?;
+    let found = Manifest::of_checkpoint(path, rocksdb::Options::INSPECTION)?;
     let applied = AppliedIndex { index: found.meta.index, term: found.meta.term };
     check_point(path, applied, &manifest.meta)?;
     if found.meta.conf_state != manifest.meta.conf_state || found.members != manifest.members {

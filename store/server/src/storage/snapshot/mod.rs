@@ -23,6 +23,7 @@ use std::path::{Path, PathBuf};
 use quorate_core::log::Index;
 use quorate_core::membership::RowError;
 
+use crate::storage::verify::{VerifyError, is_unreadable};
 use crate::storage::{datadir, rocksdb};
 use crate::sys::volume::is_full;
 
@@ -50,6 +51,8 @@ pub enum Error {
     Order { file: u32, offset: u64, expected_file: u32, expected_offset: u64 },
     #[error("snapshot file {name} has the checksum {found:08x} instead of {expected:08x}: send the snapshot again")]
     Checksum { name: String, expected: u32, found: u32 },
+    #[error("the snapshot failed its verification: {0}")]
+    Verify(#[from] VerifyError),
     #[error("snapshot is not complete: file {file} at {offset} is next")]
     Incomplete { file: u32, offset: u64 },
     #[error("snapshot needs {needed} bytes, {} has {available} free: free space or grow the volume", .path.display())]
@@ -100,8 +103,14 @@ impl Error {
             Error::Backend(error) | Error::Members(RowError::Backend(error)) => rocksdb::is_corruption(&error.reason),
             Error::Open(error) => error.is_permanent(),
             Error::Directory(error) => error.is_permanent(),
+            Error::Verify(error) => matches!(error, VerifyError::Corrupt(_)),
             Error::NoSpace { .. } | Error::Io { .. } => false,
         }
+    }
+
+    /// Whether one of its files is missing or unreadable.
+    pub(crate) fn is_lost_file(&self) -> bool {
+        matches!(self, Error::Io { source, .. } if source.kind() == io::ErrorKind::NotFound || is_unreadable(source))
     }
 
     fn io(operation: &'static str, path: &Path) -> impl FnOnce(io::Error) -> Error {

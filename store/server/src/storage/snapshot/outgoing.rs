@@ -11,13 +11,10 @@ use super::chunk::SENT_BYTES_MAX;
 use super::{Chunk, Error, Manifest, Progress};
 use crate::storage::datadir::Directory;
 use crate::storage::rocksdb::{self, Backend};
+use crate::storage::verify::{Verifier, VerifyError};
 
 /// The subdirectory of `snapshots` that holds checkpoints while they are sent.
 pub(super) const OUTGOING: &str = "out";
-
-/// Reading a manifest needs no large cache.
-pub(super) const INSPECTION: rocksdb::Options =
-    rocksdb::Options { memory_bytes: 16 << 20, compaction_threads: 1, write_bytes_per_second: 1 << 20 };
 
 /// A checkpoint that can be sent to any number of followers. Dropping it deletes its files.
 #[derive(Debug)]
@@ -37,11 +34,21 @@ impl Outgoing {
         std::fs::create_dir_all(&parent).map_err(Error::io("creation", &parent))?;
         let name = format!("{}-{}", std::process::id(), NUMBER.fetch_add(1, Ordering::Relaxed));
         let path = parent.join(name);
+        backend.flush()?;
+        let (flushed, _) = backend.durable_applied()?;
         backend.checkpoint(&path)?;
         // From here on an early return drops the checkpoint, too.
         let mut outgoing = Outgoing { manifest: empty(), path };
-        outgoing.manifest = Manifest::of_checkpoint(&outgoing.path, INSPECTION)?;
+        outgoing.manifest = Manifest::of_checkpoint(&outgoing.path, rocksdb::Options::INSPECTION)?;
+        if outgoing.manifest.meta.index < flushed {
+            return Err(VerifyError::Corrupt(format!("its MANIFEST lacks the flushed entry {flushed}")).into());
+        }
         Ok(outgoing)
+    }
+
+    /// Verifies all files against the checksums that were written with them.
+    pub(crate) fn verify(&self, verifier: Verifier<'_>) -> Result<(), Error> {
+        Ok(Backend::verify_checkpoint(&self.path, verifier)?)
     }
 
     pub fn manifest(&self) -> &Manifest {

@@ -4,10 +4,10 @@
 use std::path::{Path, PathBuf};
 
 use super::incoming::{checksum_of, next_name, settle_files};
-use super::outgoing::{INSPECTION, remove};
+use super::outgoing::remove;
 use super::{Error, Manifest, Received};
 use crate::storage::datadir::Directory;
-use crate::storage::rocksdb::Backend;
+use crate::storage::rocksdb::{Backend, Options};
 
 /// The subdirectory of `snapshots` in which the copy is modified. Startup removes leftovers.
 const OWN: &str = "own";
@@ -45,7 +45,7 @@ impl OwnCopy {
         let path = self.directory.databases().join(&name);
         // Reopening a database modifies some of its files. A checkpoint has no such files.
         changed.checkpoint(&path)?;
-        let mut manifest = Manifest::of_checkpoint(&path, INSPECTION)?;
+        let mut manifest = Manifest::of_checkpoint(&path, Options::INSPECTION)?;
         for entry in &mut manifest.files {
             let file = path.join(&entry.name);
             entry.checksum = Some(checksum_of(&file)?);

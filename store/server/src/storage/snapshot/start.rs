@@ -4,9 +4,9 @@
 use std::path::Path;
 
 use quorate_core::log::Index;
-use quorate_core::wal_format::SnapshotMarker;
+use quorate_core::wal_format::{self, SnapshotMarker};
 
-use super::incoming::{install, manifest_path, verify};
+use super::incoming::{MANIFEST_SUFFIX, install, manifest_path, verify};
 use crate::storage::datadir::{self, Directory};
 use crate::storage::rocksdb::{self, Backend};
 use crate::storage::wal::{self, LogState, Wal};
@@ -103,6 +103,31 @@ impl OnDisk {
         remove_leftovers(directory);
         Ok(OnDisk { backend, wal, log_state })
     }
+
+    /// Opens the log, and an empty placeholder for a database that is unusable. That database stays until a snapshot has replaced it.
+    pub(crate) fn open_without_database(
+        directory: &Directory,
+        database: rocksdb::Options,
+        log: wal::Options,
+    ) -> Result<OnDisk, StartError> {
+        directory.check_log_is_there()?;
+        let (wal, log_state) = match Wal::open(directory.log(), log, 0) {
+            Err(wal::Error::Scan(wal_format::Error::Late { first, .. })) => Wal::open(directory.log(), log, first - 1),
+            opened => opened,
+        }?;
+        directory.check_log(log_state.last_group)?;
+        let mut kept = vec![directory.database()?];
+        if let Some(marker) = log_state.marker.as_ref().filter(|marker| marker.is_pending(&kept[0])) {
+            // The next database must get a higher name than the marker's.
+            datadir::create(&directory.databases().join(&marker.directory))?;
+            kept.extend([marker.directory.clone(), format!("{}{MANIFEST_SUFFIX}", marker.directory)]);
+        }
+        remove_all_but(&directory.databases(), &kept);
+        remove_all_but(&directory.snapshots(), &[]);
+        let backend = Backend::open(&directory.snapshots().join("placeholder"), database)?;
+        backend.keep_locked(directory);
+        Ok(OnDisk { backend, wal, log_state })
+    }
 }
 
 /// Installs the snapshot of a durable marker; `old` is the database that it replaces.
@@ -129,14 +154,14 @@ fn complete(
 /// Removes all databases but the one in use, and all snapshots: no transfer survives a restart.
 fn remove_leftovers(directory: &Directory) {
     let Ok(current) = directory.database() else { return };
-    remove_all_but(&directory.databases(), &current);
-    remove_all_but(&directory.snapshots(), "");
+    remove_all_but(&directory.databases(), &[current]);
+    remove_all_but(&directory.snapshots(), &[]);
 }
 
-fn remove_all_but(parent: &Path, kept: &str) {
+fn remove_all_but(parent: &Path, kept: &[String]) {
     let Ok(entries) = std::fs::read_dir(parent) else { return };
     for entry in entries.flatten() {
-        if entry.file_name() == kept {
+        if kept.iter().any(|name| entry.file_name() == name.as_str()) {
             continue;
         }
         let path = entry.path();

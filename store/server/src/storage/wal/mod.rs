@@ -11,6 +11,7 @@ mod open;
 mod reader;
 mod segment;
 mod spares;
+mod synced;
 #[cfg(test)]
 mod tests;
 mod volume;
@@ -28,14 +29,17 @@ use quorate_core::wal_format::{
 
 pub use obsolete::ObsoleteSegments;
 pub use open::LogState;
+pub(crate) use open::{SET_ASIDE, is_corruption, restart};
 pub use reader::{RaftReader, ReadError, WalReader};
 pub use spares::free_spare_segments;
+pub(crate) use synced::{SYNCED_FILE, Synced};
 pub use volume::{share_volume, volume_bytes};
 
 use obsolete::Pending;
 use reader::Shared;
 use segment::SegmentFile;
 use spares::Spares;
+use synced::SyncedFile;
 
 /// Size of a segment. The first few segments of a log are smaller.
 pub const SEGMENT_BYTES: u64 = 64 << 20;
@@ -160,6 +164,7 @@ pub struct Wal {
     released: Index,
     /// The text of the first error that was not a lack of space.
     failed: Option<Arc<str>>,
+    synced: Option<SyncedFile>,
     buffer: Vec<u8>,
     locations: Vec<Location>,
 }
@@ -180,6 +185,23 @@ impl Wal {
     /// The log cannot be used, there is no space for the first segment, or the disk fails.
     pub fn open(directory: &Path, options: Options, durable_applied: Index) -> Result<(Wal, LogState), Error> {
         open::open(directory, options, durable_applied)
+    }
+
+    /// Keeps [`Synced`] up to date from now on.
+    pub(crate) fn record_syncs(&mut self) -> Result<(), Error> {
+        let created = SyncedFile::create(&self.directory, self.options.identity, self.last_synced());
+        let file = created.map_err(Error::io("creation", &self.directory.join(SYNCED_FILE)))?;
+        self.synced = self.options.fsync.then_some(file);
+        Ok(())
+    }
+
+    fn last_synced(&self) -> Synced {
+        // Without fsync, no group is known to be durable.
+        Synced {
+            group: if self.options.fsync { self.tail.group } else { 0 },
+            term: self.hard_state.term,
+            vote: self.hard_state.vote,
+        }
     }
 
     /// Writes one group and syncs it. When this returns, the whole group is durable.
@@ -237,10 +259,15 @@ impl Wal {
         }
         let appended = Appended { bytes: self.buffer.len() as u64, write: written - began, sync: written.elapsed() };
         fail::fail_point!("wal::after_sync");
+        self.current.extend_checksum(&self.buffer[..(tail.offset - self.tail.offset) as usize]);
         self.tail = tail;
         self.commit = group.commit;
         self.hint = self.hint.max(group.commit);
         self.hard_state = group.hard_state.unwrap_or(self.hard_state);
+        let latest = self.last_synced();
+        if let Some(synced) = &mut self.synced {
+            synced.update(latest, written);
+        }
         self.publish(group);
         self.spares.top_up();
         Ok(appended)
@@ -272,6 +299,7 @@ impl Wal {
     /// A failing disk; final.
     pub fn hint_commit(&mut self, commit: Index) -> Result<(), Error> {
         self.failure()?;
+        self.synced.iter_mut().for_each(SyncedFile::write);
         if commit <= self.hint {
             return Ok(());
         }
@@ -285,7 +313,7 @@ impl Wal {
     /// Truncates the entries below `below`, as far as whole segments allow. Files that are not recycled are returned,
     /// and the caller deletes them without holding the log. The caller guarantees that the database durably has all
     /// these entries. `Options::keep_bytes` of them are kept, and more if followers may still need entries from
-    /// `wanted_from` on. When the disk lacks space, nothing is kept. Afterwards the first index is at most `below`, or
+    /// `wanted_from` on. Nothing is kept on a full disk, or if a segment is corrupt. Afterwards the first index is at most `below`, or
     /// one above the index of the newest marker.
     ///
     /// # Errors
@@ -294,10 +322,10 @@ impl Wal {
         self.failure()?;
         let Options { keep_bytes, keep_wanted_bytes, .. } = self.options;
         let is_released = self.shared.read().index.first() <= self.released;
-        let cut = match self.spares.shortage() {
-            Some(_) => Cut { below, wanted_from, keep_bytes: 0, keep_wanted_bytes: 0 },
-            None if is_released => Cut { below, wanted_from, keep_bytes: 0, keep_wanted_bytes },
-            None => Cut { below, wanted_from, keep_bytes, keep_wanted_bytes },
+        let cut = match self.spares.shortage().is_some() || self.reader().corrupt_segment().is_some() {
+            true => Cut { below, wanted_from, keep_bytes: 0, keep_wanted_bytes: 0 },
+            false if is_released => Cut { below, wanted_from, keep_bytes: 0, keep_wanted_bytes },
+            false => Cut { below, wanted_from, keep_bytes, keep_wanted_bytes },
         };
         let dropped = self.shared.drop_segments(&cut, self.tail.seq, self.tail.offset);
         if dropped.is_empty() {
@@ -324,6 +352,13 @@ impl Wal {
         self.noted(begun)
     }
 
+    /// Starts a new segment if the current one is corrupt, so that a truncation can delete it.
+    pub(crate) fn leave_corrupt_segment(&mut self) -> Result<(), Error> {
+        self.failure()?;
+        let begun = if self.reader().corrupt_segment() == Some(self.tail.seq) { self.begin_segment() } else { Ok(()) };
+        self.noted(begun)
+    }
+
     fn begin_segment(&mut self) -> Result<(), Error> {
         let from = self.roll(0)?;
         self.current.sync()?;
@@ -339,7 +374,7 @@ impl Wal {
             let path = segment.path.clone();
             // A reader may still use this file. The unlink does not disturb it, but its content must not change.
             match Arc::try_unwrap(segment) {
-                Ok(segment) if self.may_recycle(&files) && self.spares.wants(segment.bytes) => {
+                Ok(segment) if self.may_recycle(&segment, &files) && self.spares.wants(segment.bytes) => {
                     recycled.push(self.spares.recycle(segment)?);
                 }
                 _ => files.push(path),
@@ -352,9 +387,12 @@ impl Wal {
         Ok(self.pending.add(files, &self.directory_handle).and_recycled(recycled))
     }
 
-    /// Whether no older file is awaiting deletion, either from an earlier truncation or in `files`.
-    fn may_recycle(&self, files: &[PathBuf]) -> bool {
-        files.is_empty() && self.pending.is_empty()
+    /// Whether the file is intact, and no older one is awaiting deletion, either from an earlier truncation or in `files`.
+    fn may_recycle(&self, segment: &SegmentFile, files: &[PathBuf]) -> bool {
+        files.is_empty()
+            && self.pending.is_empty()
+            && segment.name.seq > self.shared.read().corrupt
+            && segment::is_at(&segment.file, &segment.path)
     }
 
     /// How many bytes are kept for connected followers that still need them.

@@ -49,7 +49,9 @@ impl ObsoleteSegments {
         // A file that cannot be opened has already become a segment again.
         self.recycled.iter().flat_map(File::open).for_each(|file| segment::forget_all(&file));
         for path in &self.files {
-            if let Err(source) = std::fs::remove_file(path) {
+            if let Err(source) = std::fs::remove_file(path)
+                && source.kind() != std::io::ErrorKind::NotFound
+            {
                 // This truncation stays pending permanently, so that no newer file is removed.
                 std::mem::forget(self.pending);
                 return Err(Error::io("removal", path)(source));

@@ -7,17 +7,23 @@ use std::os::unix::fs::{DirBuilderExt, FileExt};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
-use nix::errno::Errno;
-use quorate_core::log::{HardState, Index};
+use quorate_core::log::{HardState, Index, Term};
 use quorate_core::wal_format::{
-    self as format, LogIndex, Scan, Scanned, SegmentName, SegmentStart, SnapshotMarker, TornTail,
+    self as format, Group, LogIndex, Scan, Scanned, SegmentName, SegmentStart, SnapshotMarker, TornTail,
 };
 
 use super::obsolete::Pending;
 use super::reader::{Contents, Shared};
 use super::segment::{self, SegmentFile};
 use super::spares::{Spares, classify};
-use super::{Error, Options, Wal};
+use super::{Error, Options, SYNCED_FILE, Synced, Wal};
+use crate::storage::verify::{Checksum, is_unreadable};
+
+/// The subdirectory with the segments of a corrupt log, until the member has recovered.
+pub(crate) const SET_ASIDE: &str = "corrupt";
+
+/// What a scan found, with the checksum of each segment. `None` if there is no segment.
+type Found = Option<(Scanned, Vec<Checksum>)>;
 
 /// The state of a log when it was opened.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -58,11 +64,11 @@ pub(super) fn open(directory: &Path, options: Options, durable_applied: Index) -
     let directory_handle = File::open(directory).map_err(Error::io("opening", directory))?;
     let begun = listing.segments.last().map_or(0, |newest| newest.seq);
     let spares = Spares::open(directory, options, begun, listing.spares)?;
-    let Some(scanned) = scanned else {
-        let wal = begin_log(directory, directory_handle, options, spares)?;
+    let Some((scanned, checksums)) = scanned else {
+        let wal = begin_log(directory, directory_handle, options, spares, (0, 0))?;
         return Ok((wal, LogState::nothing()));
     };
-    let segments = open_segments(directory, &scanned)?;
+    let segments = open_segments(directory, &scanned, checksums)?;
     let current = Arc::clone(segments.back().expect("a scan has read at least one segment"));
     if let Some(torn) = &scanned.torn {
         tracing::warn!(
@@ -79,6 +85,25 @@ pub(super) fn open(directory: &Path, options: Options, durable_applied: Index) -
     // Not before `settle`: the last group may exist only in the page cache.
     segment::forget_all(&current.file);
     Ok(assemble(directory, directory_handle, options, spares, current, segments, scanned))
+}
+
+/// Sets the segments of a corrupt log aside, and starts a log after the entry with this index and term. The member must already be marked
+/// as recovering. Can be repeated after a crash.
+pub(crate) fn restart(directory: &Path, options: Options, (index, term): (Index, Term)) -> Result<(), Error> {
+    let aside = directory.join(SET_ASIDE);
+    create(&aside)?;
+    let listing = list(directory)?;
+    for name in listing.segments.iter().map(SegmentName::to_string) {
+        std::fs::rename(directory.join(&name), aside.join(&name))
+            .map_err(Error::io("rename", &directory.join(&name)))?;
+    }
+    let handle = File::open(directory).map_err(Error::io("opening", directory))?;
+    handle.sync_all().map_err(Error::io("sync", directory))?;
+    let mut wal =
+        begin_log(directory, handle, options, Spares::open(directory, options, 0, listing.spares)?, (index, term))?;
+    let synced = Synced::read(directory, options.identity).filter(|synced| synced.term >= term);
+    let (term, vote) = synced.map_or((term, 0), |synced| (synced.term, synced.vote));
+    wal.append(Group::after((0, index), Some(HardState { term, vote, commit: index }), &[], None)).map(drop)
 }
 
 /// Makes the last group durable before anything relies on it. If the process was killed between the write and the sync,
@@ -124,11 +149,12 @@ fn assemble(
         // The old hint is not carried over, so the first new hint is always written. The old one may have been erased
         // together with a torn group.
         hint: commit,
-        shared: Arc::new(Shared::new(Contents { index, segments, discarded_below: 0 })),
+        shared: Arc::new(Shared::new(Contents { index, segments, discarded_below: 0, corrupt: 0 })),
         spares,
         pending: Pending::default(),
         released: 0,
         failed: None,
+        synced: None,
         buffer: Vec::new(),
         locations: Vec::new(),
     };
@@ -150,13 +176,19 @@ impl LogState {
     }
 }
 
-/// Creates the first segment of a new log.
-fn begin_log(directory: &Path, directory_handle: File, options: Options, mut spares: Spares) -> Result<Wal, Error> {
+/// Creates the first segment of a new log, which continues after the entry with this index and term.
+fn begin_log(
+    directory: &Path,
+    directory_handle: File,
+    options: Options,
+    mut spares: Spares,
+    (index, term): (Index, Term),
+) -> Result<Wal, Error> {
     let start = SegmentStart {
-        name: SegmentName { seq: 1, base: 1 },
+        name: SegmentName { seq: 1, base: index + 1 },
         id: segment::random_id(),
         identity: options.identity,
-        previous_term: 0,
+        previous_term: term,
         hard_state: HardState::default(),
         commit: 0,
         hint: 0,
@@ -170,8 +202,12 @@ fn begin_log(directory: &Path, directory_handle: File, options: Options, mut spa
     directory_handle.sync_all().map_err(Error::io("sync", directory))?;
     spares.top_up();
     let current = Arc::new(file);
-    let contents =
-        Contents { index: LogIndex::new(1, 0), segments: VecDeque::from([Arc::clone(&current)]), discarded_below: 0 };
+    let contents = Contents {
+        index: LogIndex::new(index + 1, term),
+        segments: VecDeque::from([Arc::clone(&current)]),
+        discarded_below: 0,
+        corrupt: 0,
+    };
     Ok(Wal {
         directory: directory.to_owned(),
         directory_handle: Arc::new(directory_handle),
@@ -186,6 +222,7 @@ fn begin_log(directory: &Path, directory_handle: File, options: Options, mut spa
         pending: Pending::default(),
         released: 0,
         failed: None,
+        synced: None,
         buffer,
         locations: Vec::new(),
     })
@@ -213,6 +250,7 @@ fn list(directory: &Path) -> Result<Listing, Error> {
             (None, Some(false)) => listing.unfinished.push(entry.path()),
             // If the log is in another directory: the lock file of the data directory, and the segments of a converted etcd.
             (None, None) if name == "LOCK" || name == "etcd" => {}
+            (None, None) if name == SYNCED_FILE || name == SET_ASIDE => {}
             (None, None) => {
                 tracing::warn!(file = %entry.path().display(), "ignored an unknown file in the WAL directory")
             }
@@ -230,7 +268,7 @@ fn scan_needed<'a>(
     segments: &'a [SegmentName],
     options: Options,
     durable_applied: Index,
-) -> Result<(Option<Scanned>, &'a [SegmentName]), Error> {
+) -> Result<(Found, &'a [SegmentName]), Error> {
     let error = match scan(directory, segments, options, durable_applied) {
         Ok(scanned) => return Ok((scanned, &segments[..0])),
         Err(error) => error,
@@ -252,42 +290,40 @@ fn scan_needed<'a>(
     Ok((scanned, dropped))
 }
 
-/// The errors that disks and file systems return for unreadable data. Other errors may be transient.
-const UNREADABLE: [Errno; 3] = [Errno::EIO, Errno::EUCLEAN, Errno::EBADMSG];
-
 /// Whether the content of a file is lost.
-pub(super) fn is_corruption(error: &Error) -> bool {
+pub(crate) fn is_corruption(error: &Error) -> bool {
     match error {
-        Error::Io { source, .. } => UNREADABLE.iter().any(|errno| source.raw_os_error() == Some(*errno as i32)),
+        Error::Io { source, .. } => is_unreadable(source),
         Error::Scan(error) => error.may_be_in_older_segment(),
         _ => false,
     }
 }
 
-fn scan(
-    directory: &Path,
-    segments: &[SegmentName],
-    options: Options,
-    durable_applied: Index,
-) -> Result<Option<Scanned>, Error> {
+fn scan(directory: &Path, segments: &[SegmentName], options: Options, durable_applied: Index) -> Result<Found, Error> {
     let mut scan = Scan::new(options.identity);
-    let mut bytes = Vec::new();
+    let (mut bytes, mut checksums) = (Vec::new(), Vec::new());
     for (position, name) in segments.iter().enumerate() {
         let path = directory.join(name.to_string());
         bytes.clear();
         let read = File::open(&path).and_then(|mut file| file.read_to_end(&mut bytes));
         read.map_err(Error::io("reading", &path))?;
-        scan.segment(*name, &bytes, position + 1 == segments.len())?;
+        let is_last = position + 1 == segments.len();
+        scan.segment(*name, &bytes, is_last)?;
+        checksums.push(Checksum::default().append(&bytes[..scan.end_offset()]));
     }
-    Ok(scan.finish(durable_applied)?)
+    Ok(scan.finish(durable_applied)?.map(|scanned| (scanned, checksums)))
 }
 
-fn open_segments(directory: &Path, scanned: &Scanned) -> Result<VecDeque<Arc<SegmentFile>>, Error> {
-    let open = |scanned: &quorate_core::wal_format::ScannedSegment| {
+fn open_segments(
+    directory: &Path,
+    scanned: &Scanned,
+    checksums: Vec<Checksum>,
+) -> Result<VecDeque<Arc<SegmentFile>>, Error> {
+    let open = |(scanned, checksum): (&format::ScannedSegment, Checksum)| {
         let path = directory.join(scanned.name.to_string());
         let file = segment::open(&path).map_err(Error::io("opening", &path))?;
         let bytes = file.metadata().map_err(Error::io("inspection", &path))?.len();
-        Ok(Arc::new(SegmentFile { name: scanned.name, id: scanned.id, path, file, bytes }))
+        Ok(Arc::new(SegmentFile { name: scanned.name, id: scanned.id, path, file, bytes, checksum: checksum.into() }))
     };
-    scanned.segments.iter().map(open).collect()
+    scanned.segments.iter().zip(checksums).map(open).collect()
 }

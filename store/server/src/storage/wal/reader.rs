@@ -12,6 +12,7 @@ use quorate_core::replica::{LogReadError, LogReader};
 use quorate_core::wal_format::{self as format, Cut, Fault, Location, LogIndex};
 
 use super::segment::SegmentFile;
+use crate::storage::verify::{Verifier, VerifyError};
 
 /// If two requested entries are this close together, they are read in one call with the bytes between them. A group
 /// record has about a hundred bytes.
@@ -30,7 +31,7 @@ pub enum ReadError {
     Corrupt { path: PathBuf, offset: u64, index: Index, fault: Fault },
 }
 
-/// State that the writer shares with the readers. Only the writer changes it, and only when the entries are durable.
+/// State that the writer shares with the readers. The writer adds entries only when they are durable.
 pub(super) struct Shared(RwLock<Contents>);
 
 pub(super) struct Contents {
@@ -39,6 +40,8 @@ pub(super) struct Contents {
     pub segments: VecDeque<Arc<SegmentFile>>,
     /// All segments with a lower number have only entries that a marker discarded.
     pub discarded_below: u64,
+    /// The number of the newest segment that a reader found corrupt; 0 if none.
+    pub corrupt: u64,
 }
 
 impl Shared {
@@ -59,7 +62,7 @@ impl Shared {
     /// `current_bytes` are written, stays.
     pub fn drop_segments(&self, cut: &Cut, current: u64, current_bytes: u64) -> Vec<Arc<SegmentFile>> {
         let mut contents = self.write();
-        let Contents { index, segments, discarded_below } = &mut *contents;
+        let Contents { index, segments, discarded_below, .. } = &mut *contents;
         let sizes = segments.iter().map(|segment| (segment.name, segment.bytes));
         let count = cut.apply(index, sizes, (current, current_bytes), *discarded_below);
         segments.drain(..count).collect()
@@ -128,9 +131,38 @@ impl WalReader {
     pub fn entries(&self, low: Index, high: Index, max_bytes: u64) -> Result<Vec<Entry>, ReadError> {
         let mut entries = Vec::new();
         for run in self.plan(low, high, max_bytes)? {
-            run.read(&mut entries)?;
+            run.read(&mut entries).inspect_err(|error| self.mark_corrupt(run.segment.name.seq, error))?;
         }
         Ok(entries)
+    }
+
+    /// Verifies all segments. A corrupt one is not an error, but becomes the `corrupt_segment`.
+    pub(crate) fn verify(&self, verifier: Verifier<'_>) -> Result<(), VerifyError> {
+        let describe = |segment: &Arc<SegmentFile>| (segment.name.seq, segment.path.clone(), *segment.checksum());
+        let segments: Vec<_> = self.shared.read().segments.iter().map(describe).collect();
+        for (seq, path, checksum) in segments {
+            match verifier.verify(&path, checksum) {
+                Err(error @ VerifyError::Corrupt(_)) => self.mark_corrupt(seq, &error),
+                verified => verified?,
+            }
+        }
+        Ok(())
+    }
+
+    /// Ignores a segment that was truncated during the read.
+    fn mark_corrupt(&self, seq: u64, error: &dyn std::fmt::Display) {
+        let mut contents = self.shared.write();
+        if seq > contents.corrupt && contents.has_segment(seq) {
+            contents.corrupt = seq;
+            drop(contents);
+            tracing::error!(%error, "a WAL segment is corrupt, and will be deleted once the database has its entries; check the disk");
+        }
+    }
+
+    /// The number of the newest segment that is known to be corrupt, until it is truncated.
+    pub(crate) fn corrupt_segment(&self) -> Option<u64> {
+        let contents = self.shared.read();
+        Some(contents.corrupt).filter(|seq| contents.has_segment(*seq))
     }
 
     fn plan(&self, low: Index, high: Index, max_bytes: u64) -> Result<Vec<Run>, ReadError> {
@@ -162,6 +194,10 @@ impl WalReader {
 }
 
 impl Contents {
+    fn has_segment(&self, seq: u64) -> bool {
+        self.segments.front().is_some_and(|oldest| oldest.name.seq <= seq)
+    }
+
     fn segment(&self, seq: u64) -> Arc<SegmentFile> {
         let oldest = self.segments.front().expect("a log has a segment").name.seq;
         let position = usize::try_from(seq - oldest).expect("segments in memory are few");

@@ -2,14 +2,16 @@
 
 use std::fs::{File, OpenOptions};
 use std::io;
-use std::os::unix::fs::{FileExt, OpenOptionsExt};
+use std::os::unix::fs::{FileExt, MetadataExt, OpenOptionsExt};
 use std::path::{Path, PathBuf};
+use std::sync::{Mutex, MutexGuard, PoisonError};
 
 use nix::errno::Errno;
 use nix::fcntl::{FallocateFlags, PosixFadviseAdvice, fallocate, posix_fadvise};
 use quorate_core::wal_format::{self as format, SegmentName, SegmentStart, Tail};
 
 use super::Error;
+use crate::storage::verify::Checksum;
 
 /// How much of a new file is filled with zeros at a time.
 const FILL_BYTES: usize = 1 << 20;
@@ -22,9 +24,20 @@ pub(super) struct SegmentFile {
     pub path: PathBuf,
     pub file: File,
     pub bytes: u64,
+    /// Covers the header and all groups. With it the scrub need not hold a segment in memory.
+    pub checksum: Mutex<Checksum>,
 }
 
 impl SegmentFile {
+    pub fn checksum(&self) -> MutexGuard<'_, Checksum> {
+        self.checksum.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    pub fn extend_checksum(&self, written: &[u8]) {
+        let mut checksum = self.checksum();
+        *checksum = checksum.append(written);
+    }
+
     pub fn write(&self, bytes: &[u8], offset: u64) -> Result<(), Error> {
         self.file.write_all_at(bytes, offset).map_err(Error::io("write", &self.path))
     }
@@ -57,9 +70,10 @@ pub(super) fn begin(
 ) -> Result<(SegmentFile, Tail), Error> {
     buffer.clear();
     let tail = format::encode_segment(start, previous, buffer);
+    let checksum = Mutex::new(Checksum::default().append(buffer));
     format::pad_to_page(buffer, 0, spare.bytes);
     let path = directory.join(start.name.to_string());
-    let segment = SegmentFile { name: start.name, id: start.id, path, file: spare.file, bytes: spare.bytes };
+    let segment = SegmentFile { name: start.name, id: start.id, path, file: spare.file, bytes: spare.bytes, checksum };
     segment.write(buffer, 0)?;
     Ok((segment, tail))
 }
@@ -67,6 +81,11 @@ pub(super) fn begin(
 /// Renames the spare file at `from` to its segment name. The caller syncs the directory.
 pub(super) fn name(segment: &SegmentFile, from: &Path) -> Result<(), Error> {
     std::fs::rename(from, &segment.path).map_err(Error::io("rename", from))
+}
+
+/// Whether an open file has not been deleted or replaced.
+pub(super) fn is_at(file: &File, path: &Path) -> bool {
+    matches!((file.metadata(), path.metadata()), (Ok(open), Ok(named)) if open.ino() == named.ino())
 }
 
 pub(super) fn open(path: &Path) -> io::Result<File> {

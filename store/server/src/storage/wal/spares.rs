@@ -178,6 +178,7 @@ impl Spares {
 
     /// Returns a file of at least `needed` bytes. Waits for the helper if none is ready.
     pub fn take(&mut self, needed: u64) -> Result<Spare, Error> {
+        self.ready.retain(|spare| segment::is_at(&spare.file, &spare.path));
         if self.ready.is_empty() && self.asked == 0 {
             self.retry = true;
             self.top_up();

@@ -34,6 +34,10 @@ pub struct Disk {
     pub scrubbed_versions: IntCounter,
     pub scrubbed_bytes: IntCounter,
     pub scrub_passes: IntCounter,
+    pub(crate) file_scrub_passes: IntCounter,
+    pub(crate) corrupt_files: IntCounter,
+    pub(crate) repairing: IntGauge,
+    pub(crate) recent_repairs: IntGauge,
 }
 
 impl Disk {
@@ -82,6 +86,18 @@ impl Disk {
             scrubbed_versions: counter(r, "quorate_scrub_versions_total", "Key versions verified by the scrub."),
             scrubbed_bytes: counter(r, "quorate_scrub_bytes_total", "Bytes verified by the background scrub."),
             scrub_passes: counter(r, "quorate_scrub_passes_total", "Completed passes of the background scrub."),
+            file_scrub_passes: counter(r, "quorate_scrub_file_passes_total", "Completed verifications of all files."),
+            corrupt_files: counter(
+                r,
+                "quorate_corrupt_files_total",
+                "Corrupt WAL segments and metadata files that the running member replaced without a quarantine.",
+            ),
+            repairing: gauge(r, "quorate_self_repair_active", "1 while the member is quarantined for a self-repair."),
+            recent_repairs: gauge(
+                r,
+                "quorate_self_repairs_recent",
+                "Repairs of this data directory in the last 24 hours.",
+            ),
             defrag_inflight: gauge(r, "etcd_disk_defrag_inflight", "1 while a defragmentation is running."),
         }
     }

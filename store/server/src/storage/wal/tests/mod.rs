@@ -84,7 +84,7 @@ fn a_failed_log_returns_its_first_error_for_every_later_call() {
     // A read-only file handle makes writes fail.
     let SegmentFile { name, id, ref path, bytes, .. } = *wal.current;
     let file = File::open(path).unwrap();
-    wal.current = Arc::new(SegmentFile { name, id, path: path.clone(), file, bytes });
+    wal.current = Arc::new(SegmentFile { name, id, path: path.clone(), file, bytes, checksum: Default::default() });
     let first = wal.hint_commit(3).unwrap_err();
     assert!(matches!(&first, Error::Io { operation: "write", .. }), "{first}");
     let group = Group { number: wal.last_group() + 1, commit: 3, hard_state: None, entries: &[], marker: None };

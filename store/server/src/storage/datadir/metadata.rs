@@ -1,0 +1,236 @@
+//! Reads and writes the small files of a data directory, and restores them if they are corrupt or missing.
+//!
+//! `member.json` has a checksum and a copy. The checksum is a field of `identity`, because earlier versions accept unknown fields only
+//! there. They drop it when they rewrite the file, and do not update the copy, so the copy is used only if `repair.json` allows it.
+
+use std::path::Path;
+
+use quorate_core::integrity::RepairPolicy;
+use serde::{Deserialize, Serialize};
+
+use super::{
+    DATABASES, Directory, Error, FIRST_DATABASE, FORMAT, FORMAT_FILE, FORMAT_WORD, MEMBER_FILE, Member, POINTER_FILE,
+    atomic, create, is_database_name, lock_ignoring_poison, member, names, read_if_exists,
+};
+
+const MEMBER_COPY_FILE: &str = "member.json.copy";
+/// The last known `RepairPolicy`, for a start at which the database cannot tell it.
+const POLICY_FILE: &str = "repair.json";
+const IDENTITY_LINE: &str = "\n  \"identity\": {\n";
+const CHECKSUM_KEY: &str = "    \"checksum\": ";
+
+/// The fields common to all formats of the member-local file.
+#[derive(Deserialize)]
+struct Head {
+    format: u32,
+}
+
+#[derive(Serialize, Deserialize)]
+struct Pointer {
+    directory: String,
+}
+
+#[derive(Serialize, Deserialize)]
+struct StoredPolicy {
+    metadata: bool,
+    database: bool,
+    log: bool,
+}
+
+/// The validated version of the layout; `None` if none is written yet.
+pub(super) fn read_format(path: &Path) -> Result<Option<u32>, Error> {
+    let file = path.join(FORMAT_FILE);
+    let Some(bytes) = read_if_exists(&file)? else { return Ok(None) };
+    let text = String::from_utf8_lossy(&bytes);
+    let version = text.trim_end().strip_prefix(FORMAT_WORD).and_then(|rest| rest.trim_start().parse().ok());
+    match version {
+        Some(FORMAT) => Ok(version),
+        Some(found) => Err(Error::Future { path: path.to_owned(), found, known: FORMAT }),
+        None => Err(Error::Malformed { path: file, reason: format!("it contains {text:?}") }),
+    }
+}
+
+pub(super) fn write_format(path: &Path) -> Result<(), Error> {
+    atomic::replace(path, FORMAT_FILE, format!("{FORMAT_WORD} {FORMAT}\n").as_bytes())
+}
+
+pub(super) fn read_pointer(member_dir: &Path) -> Result<String, Error> {
+    let path = member_dir.join(POINTER_FILE);
+    let malformed = |reason| Error::Malformed { path: path.clone(), reason };
+    let bytes = read_if_exists(&path)?.ok_or_else(|| malformed("it is missing".to_owned()))?;
+    let pointer: Pointer = serde_json::from_slice(&bytes).map_err(|error| malformed(error.to_string()))?;
+    if !is_database_name(&pointer.directory) {
+        return Err(malformed(format!("directory {:?}", pointer.directory)));
+    }
+    Ok(pointer.directory)
+}
+
+pub(super) fn write_pointer(path: &Path, name: &str) -> Result<(), Error> {
+    assert!(is_database_name(name), "database directories are named by 16 hexadecimal digits");
+    let pointer = Pointer { directory: name.to_owned() };
+    let bytes = serde_json::to_vec_pretty(&pointer).expect("a struct of one string serialises");
+    atomic::replace(path, POINTER_FILE, &bytes)
+}
+
+pub(super) fn read_member(path: &Path) -> Result<Option<Member>, Error> {
+    read_member_file(&path.join(MEMBER_FILE))
+}
+
+fn read_member_file(file: &Path) -> Result<Option<Member>, Error> {
+    let Some(bytes) = read_if_exists(file)? else { return Ok(None) };
+    let malformed = |reason| Error::Malformed { path: file.to_owned(), reason };
+    // A later format may have any fields.
+    let Head { format } = serde_json::from_slice(&bytes).map_err(|error| malformed(error.to_string()))?;
+    if !(1..=member::FORMAT).contains(&format) {
+        return Err(Error::Future { path: file.to_owned(), found: format, known: member::FORMAT });
+    }
+    let member: Member = serde_json::from_slice(&bytes).map_err(|error| malformed(error.to_string()))?;
+    let text = String::from_utf8_lossy(&bytes);
+    let content: String = text.split_inclusive('\n').filter(|line| !line.starts_with(CHECKSUM_KEY)).collect();
+    if content != text && with_checksum(&content) != text {
+        return Err(malformed("its checksum does not match".to_owned()));
+    }
+    Ok(Some(member))
+}
+
+/// Changes nothing in a file without an identity.
+fn with_checksum(content: &str) -> String {
+    let crc = crc32c::crc32c(content.as_bytes());
+    content.replacen(IDENTITY_LINE, &format!("{IDENTITY_LINE}{CHECKSUM_KEY}\"{crc:08x}\",\n"), 1)
+}
+
+pub(super) fn write_member(path: &Path, member: &Member) -> Result<(), Error> {
+    let text =
+        with_checksum(&(serde_json::to_string_pretty(member).expect("a member file has string keys only") + "\n"));
+    // First, so that the copy is never older than what has taken effect.
+    if path.join(POLICY_FILE).exists() {
+        atomic::replace(path, MEMBER_COPY_FILE, text.as_bytes())?;
+    }
+    atomic::replace(path, MEMBER_FILE, text.as_bytes())
+}
+
+/// A policy that cannot be read allows nothing.
+pub(super) fn read_policy(path: &Path) -> RepairPolicy {
+    let stored = std::fs::read(path.join(POLICY_FILE)).ok().and_then(|bytes| serde_json::from_slice(&bytes).ok());
+    stored.map_or_else(RepairPolicy::default, |StoredPolicy { metadata, database, log }| RepairPolicy {
+        metadata,
+        database,
+        log,
+    })
+}
+
+fn write_policy(path: &Path, RepairPolicy { metadata, database, log }: RepairPolicy) -> Result<(), Error> {
+    let bytes = serde_json::to_vec_pretty(&StoredPolicy { metadata, database, log }).expect("three booleans serialise");
+    atomic::replace(path, POLICY_FILE, &bytes)
+}
+
+/// Whether a file is missing, corrupt or unreadable. A file of a later version is not.
+fn is_lost<T>(read: &Result<Option<T>, Error>) -> bool {
+    matches!(read, Ok(None) | Err(Error::Malformed { .. } | Error::Disk { .. }))
+}
+
+fn log_restored(path: &Path, name: &str) {
+    tracing::error!(file = %path.join(name).display(), "restored a corrupt or missing file; check the disk");
+}
+
+/// Restores lost files before the directory is opened.
+pub(super) fn restore(path: &Path) -> Result<(), Error> {
+    if !read_policy(path).metadata {
+        return Ok(());
+    }
+    let Ok(Some(copy)) = read_member_file(&path.join(MEMBER_COPY_FILE)) else { return Ok(()) };
+    if is_lost(&read_format(path)) {
+        write_format(path)?;
+        log_restored(path, FORMAT_FILE);
+    }
+    read_format(path)?;
+    if is_lost(&read_member(path)) {
+        write_member(path, &copy)?;
+        log_restored(path, MEMBER_FILE);
+    }
+    // The oldest database is the one in use or, after a crash, its predecessor. The WAL shows whether that one is still sufficient.
+    let databases: Vec<String> =
+        names(&path.join(DATABASES))?.into_iter().filter(|name| is_database_name(name)).collect();
+    if is_lost(&read_pointer(path).map(|name| (databases.is_empty() || databases.contains(&name)).then_some(name))) {
+        write_pointer(path, databases.iter().min().map_or(FIRST_DATABASE, String::as_str))?;
+        log_restored(path, POINTER_FILE);
+    }
+    create(&path.join(DATABASES))
+}
+
+impl Directory {
+    pub(crate) fn repair_policy(&self) -> RepairPolicy {
+        *lock_ignoring_poison(&self.shared.policy)
+    }
+
+    /// Does no I/O if the policy is unchanged.
+    pub(crate) fn set_repair_policy(&self, policy: RepairPolicy) -> Result<(), Error> {
+        let mut current = lock_ignoring_poison(&self.shared.policy);
+        if *current != policy {
+            if !current.metadata {
+                // The copy must be current before it may be used.
+                write_policy(self.member_dir(), *current)?;
+                write_member(self.member_dir(), &self.lock_member())?;
+            }
+            write_policy(self.member_dir(), policy)?;
+            *current = policy;
+        }
+        Ok(())
+    }
+
+    /// Rewrites the files that differ from what this process knows, and returns their number.
+    pub(crate) fn scrub_metadata(&self) -> Result<u64, Error> {
+        let (path, policy) = (self.member_dir(), lock_ignoring_poison(&self.shared.policy));
+        let mut restored = 0;
+        let mut ensure = |name: &str, is_intact: bool, write: &dyn Fn() -> Result<(), Error>| {
+            if policy.metadata && !is_intact {
+                self.check_in_place()?;
+                write()?;
+                log_restored(path, name);
+                restored += 1;
+            }
+            Ok::<(), Error>(())
+        };
+        ensure(POLICY_FILE, read_policy(path) == *policy, &|| write_policy(path, *policy))?;
+        ensure(FORMAT_FILE, matches!(read_format(path), Ok(Some(_))), &|| write_format(path))?;
+        if let Some(name) = &*lock_ignoring_poison(&self.shared.database) {
+            ensure(POINTER_FILE, read_pointer(path).is_ok_and(|found| found == *name), &|| write_pointer(path, name))?;
+        }
+        let member = self.lock_member();
+        for name in [MEMBER_FILE, MEMBER_COPY_FILE] {
+            let is_intact = read_member_file(&path.join(name)).is_ok_and(|found| found.as_ref() == Some(&*member));
+            ensure(name, is_intact, &|| write_member(path, &member))?;
+        }
+        Ok(restored)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    const FORMAT_3: &str = r#"{
+  "format": 3, "disk_id": "07", "born_unix_seconds": 1, "boot": 2, "log_begun": true, "recovering_log": true,
+  "identity": {
+    "checksum": "86e47c08",
+    "cluster_id": "0a", "member_id": "0b", "name": "m1"
+  }
+}
+"#;
+
+    #[test]
+    fn no_flipped_bit_changes_what_is_read_from_a_member_file() {
+        let dir = tempfile::tempdir().unwrap();
+        let read = |bytes: &[u8]| {
+            std::fs::write(dir.path().join(MEMBER_FILE), bytes).unwrap();
+            read_member(dir.path()).ok().flatten()
+        };
+        let intact = read(FORMAT_3.as_bytes()).unwrap();
+        assert!(intact.recovering_log);
+        for bit in 0..8 * FORMAT_3.len() {
+            let mut bytes = FORMAT_3.as_bytes().to_vec();
+            bytes[bit / 8] ^= 1 << (bit % 8);
+            assert!(read(&bytes).is_none_or(|member| member == intact), "bit {bit}");
+        }
+    }
+}

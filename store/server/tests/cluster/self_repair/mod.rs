@@ -1,0 +1,295 @@
+//! Tests of members that repair their corrupt files, and of those that must not.
+
+mod files;
+mod matrix;
+
+use std::path::{Path, PathBuf};
+use std::time::{Duration, Instant};
+
+use quorate_api::admin::Phase;
+use quorate_api::etcdserverpb as pb;
+use quorate_testkit::{Member, SmallDisk, TIMEOUT};
+
+use crate::corruption::{corrupt_value, put_an_interval, rebuild, until_corrupt, value};
+use crate::{leadership, users};
+use files::{Fault, Kind};
+
+const SCRUB: &str = "--scrub-interval=300ms";
+const NO_SCRUB: &str = "--scrub-interval=0";
+/// Otherwise a membership change waits until all members have been connected for five seconds.
+const UNCHECKED: &str = "--strict-reconfig-check=false";
+const POLL_INTERVAL: Duration = Duration::from_millis(50);
+
+async fn eventually(member: &Member, holds: impl Fn() -> bool) {
+    let deadline = Instant::now() + TIMEOUT;
+    while !holds() {
+        assert!(Instant::now() < deadline, "{}", member.log_tail());
+        tokio::time::sleep(POLL_INTERVAL).await;
+    }
+}
+
+async fn until_logged(member: &Member, text: &str) {
+    eventually(member, || member.log().contains(text)).await;
+}
+
+async fn flush(member: &Member) {
+    member.count().await;
+    member.maintenance().defragment(pb::DefragmentRequest {}).await.unwrap();
+}
+
+/// Waits until each member has stored what its next start may repair.
+async fn until_policy_is_stored(members: &[Member]) {
+    let expected = if members.len() > 2 { "\"log\": true" } else { "\"metadata\": true" };
+    for member in members {
+        let path = member.member_dir().join("repair.json");
+        eventually(member, || std::fs::read_to_string(&path).is_ok_and(|text| text.contains(expected))).await;
+    }
+}
+
+/// A cluster with flushed values that do not compress, led by its first member.
+async fn filled(dir: &Path, count: usize, flags: &[&str]) -> Vec<Member> {
+    let with_flags = |member| flags.iter().copied().fold(member, Member::with_flag);
+    fill(Member::static_cluster(dir, count).into_iter().map(with_flags).collect()).await
+}
+
+async fn fill(mut members: Vec<Member>) -> Vec<Member> {
+    members.iter_mut().for_each(Member::start);
+    for key in 0..8 {
+        let noise: String = (0..1024).map(|_| format!("{:016x}", rand::random::<u64>())).collect();
+        members[0].put(&format!("k{key}"), &noise).await;
+    }
+    futures::future::join_all(members.iter().map(flush)).await;
+    until_policy_is_stored(&members).await;
+    leadership::lead(&members, 0).await;
+    members
+}
+
+async fn assert_equal_and_ready(members: &mut [Member]) {
+    for member in members.iter_mut() {
+        member.until_serving().await;
+    }
+    let revision = members[0].put("last", "v").await.header.unwrap().revision;
+    for member in members.iter() {
+        assert_eq!(member.until(|state| state.revision >= revision).await.alarms, []);
+        assert_eq!(member.hash_kv(revision).await.hash, members[0].hash_kv(revision).await.hash);
+        eventually(member, || member.get("/readyz").0 == 200).await;
+    }
+}
+
+/// Replaces the third member through the second. The new one is added first, because a WAL cannot recover among two voters.
+async fn replace_last(dir: &Path, members: &mut [Member]) {
+    let id = members[2].until_phase(Phase::Running).await.member_id;
+    let mut new = Member::existing(dir, &format!("after-{id:x}"), &Vec::from_iter(&*members))
+        .with_flag(SCRUB)
+        .with_flag(UNCHECKED);
+    let (mut cluster, deadline) = (members[1].cluster(), Instant::now() + TIMEOUT);
+    // A change may fail, with or without an effect, while leadership moves.
+    for size in [4, 3] {
+        while cluster.member_list(pb::MemberListRequest::default()).await.unwrap().get_ref().members.len() != size {
+            assert!(Instant::now() < deadline, "{}\n{}", members[0].log_tail(), members[1].log_tail());
+            match size {
+                4 => drop(
+                    cluster
+                        .member_add(pb::MemberAddRequest { peer_ur_ls: vec![new.peer_url()], is_learner: false })
+                        .await,
+                ),
+                _ => drop(cluster.member_remove(pb::MemberRemoveRequest { id }).await),
+            }
+        }
+        if size == 4 {
+            new.start();
+            new.until_serving().await;
+        }
+    }
+    members[2] = new;
+    until_policy_is_stored(members).await;
+}
+
+#[tokio::test]
+async fn a_leader_does_not_send_a_flipped_bit_but_steps_down_and_keeps_a_sample() {
+    let dir = tempfile::tempdir().unwrap();
+    let mut members = filled(dir.path(), 3, &[NO_SCRUB]).await;
+    let path = Fault::FlipBit.strike(&members[0], Kind::Table);
+    let corrupt = std::fs::read(&path).unwrap();
+    rebuild(&members[1]).await.unwrap();
+    members[0].until(|state| state.last_repair_unix_seconds > 0).await;
+    assert_equal_and_ready(&mut members).await;
+    assert!(!members[0].log().contains("sent database snapshot"), "{}", members[0].log());
+    let incident = std::fs::read_dir(members[0].member_dir().join("corrupt")).unwrap().next().unwrap().unwrap().path();
+    assert_eq!(std::fs::read(incident.join(path.file_name().unwrap())).unwrap(), corrupt);
+}
+
+#[tokio::test]
+async fn a_member_without_its_database_keeps_the_quorum_but_authorizes_nothing_and_waits_for_space() {
+    let dir = tempfile::tempdir().unwrap();
+    let members: Vec<_> =
+        Member::static_cluster(dir.path(), 3).into_iter().map(|member| member.with_flag("--bcrypt-cost=4")).collect();
+    let disk = SmallDisk::mount(&members[1].data_dir(), 400);
+    let mut members = fill(members).await;
+    users::make_users(&members[0]).await;
+    members[1].kill();
+    let path = Fault::Truncate.strike(&members[1], Kind::Table);
+    // Enough for the WAL, but less than the margin that a snapshot must leave.
+    disk.fill(240 << 20);
+    members[1].start();
+    let state = members[1].until(|state| state.repair.contains("expand the volume")).await;
+    assert_eq!(state.alarms.len(), 1, "the operator replaces it");
+    assert!(path.exists(), "the old copy stays");
+    assert_eq!([members[1].get("/livez").0, members[1].get("/readyz").0], [200, 503]);
+    let error = members[1].cluster().member_remove(pb::MemberRemoveRequest { id: state.leader_id }).await.unwrap_err();
+    assert!(error.message().contains("self-repair is blocked"), "{error}");
+
+    members[2].kill();
+    let root = users::log_in(&members[0], "root").await;
+    members[0]
+        .kv()
+        .put(users::with(&root, pb::PutRequest { key: "with two".into(), ..Default::default() }))
+        .await
+        .unwrap();
+    disk.free();
+    members[1].until(|state| state.last_repair_unix_seconds > 0 && state.auth_enabled).await;
+    assert!(!path.exists());
+}
+
+#[tokio::test]
+async fn a_member_with_a_truncated_wal_does_not_elect_one_that_lacks_an_acknowledged_write() {
+    let dir = tempfile::tempdir().unwrap();
+    let mut members = filled(dir.path(), 3, &[NO_SCRUB]).await;
+    members[2].kill();
+    let (segment, record) = (Kind::Segment.files(&members[1]).remove(0), members[1].member_dir().join("wal/0.synced"));
+    let before = std::fs::read(&segment).unwrap();
+    // The first change of the record may be for an earlier group.
+    for _ in 0..2 {
+        let recorded = std::fs::read(&record).unwrap();
+        members[0].put("only on two", "v").await;
+        eventually(&members[1], || std::fs::read(&record).unwrap() != recorded).await;
+    }
+    members[1].kill();
+    members[0].kill();
+    std::fs::write(segment, before).unwrap();
+    members[1].start();
+    members[2].start();
+    members[1].until(|state| state.repair.contains("no intact member is leader")).await;
+    // Earlier versions reject this format, because they would vote.
+    assert!(std::fs::read_to_string(members[1].member_dir().join("member.json")).unwrap().contains("\"format\": 3"));
+    members[0].start();
+    assert_equal_and_ready(&mut members).await;
+    assert_eq!(value(&members[2], "only on two").await.unwrap(), b"v");
+}
+
+#[tokio::test]
+async fn a_rolled_back_member_catches_up_without_a_supervisor() {
+    let dir = tempfile::tempdir().unwrap();
+    let mut members = filled(dir.path(), 3, &[]).await;
+    let (data, copy) = (members[1].data_dir(), dir.path().join("copy"));
+    members[1].kill();
+    assert!(std::process::Command::new("cp").arg("-a").args([&data, &copy]).status().unwrap().success());
+    members[1].start();
+    members[1].put("later", "v").await;
+    members[0].until(|state| state.progress.iter().all(|one| one.match_index == state.log_index)).await;
+    members[1].kill();
+    std::fs::remove_dir_all(&data).unwrap();
+    std::fs::rename(copy, data).unwrap();
+    members[1].start();
+    until_logged(&members[1], "votes again").await;
+    assert_equal_and_ready(&mut members).await;
+}
+
+#[tokio::test]
+async fn a_member_that_has_lost_its_database_and_its_wal_recovers_both() {
+    let dir = tempfile::tempdir().unwrap();
+    let mut members = filled(dir.path(), 3, &[]).await;
+    members[1].kill();
+    Fault::Delete.strike(&members[1], Kind::Manifest);
+    Fault::FlipBit.strike(&members[1], Kind::Segment);
+    members[1].start();
+    members[1].until(|state| state.last_repair_unix_seconds > 0).await;
+    members[1].kill();
+    members[1].start();
+    assert_equal_and_ready(&mut members).await;
+    assert_eq!(members[1].metric("quorate_self_repairs_recent"), 1.0);
+}
+
+#[tokio::test]
+async fn an_outvoted_member_repairs_itself_without_an_alarm() {
+    let dir = tempfile::tempdir().unwrap();
+    let mut members = filled(dir.path(), 3, &[NO_SCRUB]).await;
+    put_an_interval(&members[2]).await;
+    members[2].terminate();
+    corrupt_value(&members[2], "key");
+    members[2].start();
+    members[2].until(|state| state.last_repair_unix_seconds > 0).await;
+    assert_equal_and_ready(&mut members).await;
+    assert_eq!(value(&members[2], "key").await.unwrap(), b"sound");
+    assert!(!members[0].log().contains("alarm raised"));
+}
+
+#[tokio::test]
+async fn a_diverged_member_and_its_copy_do_not_outvote_the_intact_one() {
+    let dir = tempfile::tempdir().unwrap();
+    let mut members = filled(dir.path(), 3, &[NO_SCRUB]).await;
+    put_an_interval(&members[0]).await;
+    for stopped in [2, 0] {
+        members[stopped].count().await;
+        members[stopped].terminate();
+    }
+    corrupt_value(&members[0], "key");
+    members[0].start();
+    rebuild(&members[1]).await.unwrap();
+    until_corrupt(&members[0], &[]).await;
+    members[2].start();
+    until_corrupt(&members[0], &[0]).await;
+    assert!(!members[2].log().contains("this member's data is corrupt"));
+}
+
+#[tokio::test]
+async fn the_fourth_repair_in_a_day_waits_for_an_administrator_even_after_a_restart() {
+    let dir = tempfile::tempdir().unwrap();
+    let mut members = filled(dir.path(), 3, &[SCRUB]).await;
+    for repairs in [1.0, 2.0, 3.0] {
+        Fault::FlipBit.strike(&members[1], Kind::Table);
+        eventually(&members[1], || members[1].metric("quorate_self_repairs_recent") == repairs).await;
+    }
+    let path = Fault::FlipBit.strike(&members[1], Kind::Table);
+    eventually(&members[1], || path.with_file_name("QUARANTINED").exists()).await;
+    let errors = members[1].maintenance().status(pb::StatusRequest {}).await.unwrap().into_inner().errors;
+    assert!(errors.concat().contains("after 3 repairs"), "{errors:?}");
+    members[1].kill();
+    members[1].start();
+    let state = members[1].until(|state| state.repair.contains("after 3 repairs")).await;
+    assert_eq!(state.alarms.len(), 1, "the operator replaces it");
+    members[0].put("the others continue", "v").await;
+    std::fs::remove_dir_all(members[1].member_dir().join("corrupt")).unwrap();
+    assert_equal_and_ready(&mut members).await;
+}
+
+#[tokio::test]
+async fn a_single_member_replaces_a_corrupt_segment_and_metadata_but_does_not_start_without_synced_writes() {
+    let dir = tempfile::tempdir().unwrap();
+    let mut member = filled(dir.path(), 1, &[SCRUB]).await.remove(0);
+    member.put("not flushed", "v").await;
+    let segment = Fault::FlipBit.strike(&member, Kind::Segment);
+    eventually(&member, || !segment.exists()).await;
+    assert_eq!(member.metric("quorate_corrupt_files_total"), 1.0);
+    let id = member.until(|_| true).await.member_id;
+    member.kill();
+    let path = member.member_dir().join("member.json");
+    let other_id =
+        std::fs::read_to_string(&path).unwrap().replacen(&format!("{id:016x}"), &format!("{:016x}", id ^ 1), 1);
+    std::fs::write(path, other_id).unwrap();
+    member.start();
+    member.until_serving().await;
+    assert_eq!(value(&member, "not flushed").await.unwrap(), b"v");
+
+    let record = member.member_dir().join("wal/0.synced");
+    for _ in 0..2 {
+        let recorded = std::fs::read(&record).unwrap();
+        member.put("lost", &"v".repeat(10_000)).await;
+        eventually(&member, || std::fs::read(&record).unwrap() != recorded).await;
+    }
+    member.kill();
+    Fault::Truncate.inject(&Kind::Segment.files(&member)[0], 0.25, &[]).unwrap();
+    member.start();
+    assert_eq!(member.until_exit().await, Some(1));
+    assert!(member.log().contains("acknowledged writes may be missing"), "{}", member.log());
+}

@@ -1,0 +1,130 @@
+//! Self-repair at a member's start, and the faults that only it can survive: a database that does not open, and a lost log.
+//!
+//! A log may be lost at any moment, even if its member and the leader hold the only copies of an entry.
+
+use quorate_core::apply::AppliedIndex;
+use quorate_core::integrity::RepairPolicy;
+use quorate_core::log::MemberId;
+
+use crate::chance::Chance;
+use crate::cluster::Cluster;
+use crate::env::Env;
+use crate::host::{Host, Process};
+use crate::hosts::Hosts;
+use crate::loss::LastGroupCorruption;
+use crate::options::Bug;
+
+/// What a data directory stores for self-repair.
+#[derive(Debug, Clone, Default)]
+pub struct RepairRecord {
+    pub policy: RepairPolicy,
+    pub recovering_log: bool,
+    /// The database is not opened.
+    pub quarantined: bool,
+}
+
+impl RepairRecord {
+    pub fn is_intact(&self) -> bool {
+        !self.recovering_log && !self.quarantined
+    }
+}
+
+impl Process {
+    /// A third of the clusters run with `--self-repair=false`.
+    fn repair_policy(&self, env: &Env) -> RepairPolicy {
+        let level = if env.seed.is_multiple_of(3) { 0 } else { self.machine.feature_level() };
+        RepairPolicy::of(self.id, level, self.machine.membership())
+    }
+
+    pub(crate) fn is_incomplete(&self) -> bool {
+        self.integrity.without_database || self.node.is_recovering_log()
+    }
+
+    pub(crate) fn repairs_itself(&self, env: &Env) -> bool {
+        self.is_incomplete() || self.repair_policy(env).database
+    }
+
+    /// Called at every tick.
+    pub(crate) fn update_repair_record(&self, env: &mut Env, record: &mut RepairRecord) {
+        if !self.is_incomplete() {
+            record.policy = self.repair_policy(env);
+        }
+        if !self.node.is_recovering_log() && std::mem::take(&mut record.recovering_log) {
+            env.count("self-repair: logs recovered");
+            env.mark(self.id, "has recovered its log", [0, 0, 0]);
+        }
+        record.quarantined |= self.integrity.is_corrupt && self.repairs_itself(env);
+    }
+}
+
+impl Host {
+    /// Marks the log as recovering, if the policy allows it. Only one member does so at a time, because two would usually end the run
+    /// without a quorum.
+    pub(crate) fn begin_log_recovery(&mut self, cluster: &mut Cluster) -> bool {
+        let begins = self.dir.repair.policy.log && cluster.hosts.are_intact();
+        if begins {
+            cluster.env.mark(self.id, "recovers its log", [0, 0, 0]);
+            self.dir.repair.recovering_log = !cluster.env.has(Bug::VoteAfterLoss);
+        }
+        begins
+    }
+
+    /// Replaces the log of a stopped member with an empty one that even lacks the term and the vote.
+    pub(crate) fn restart_log(&mut self) {
+        let applied = AppliedIndex::load(&self.dir.database).ok().filter(|_| !self.dir.repair.quarantined);
+        self.dir.repair.quarantined = applied.is_none();
+        self.dir.last_group = LastGroupCorruption::None;
+        let mut log = self.dir.log.lock();
+        self.dir.dropped = self.dir.dropped.max(log.index().last());
+        log.restart(applied.map_or((0, 0), |applied| (applied.index, applied.term)));
+    }
+}
+
+impl Hosts {
+    pub(crate) fn are_intact(&self) -> bool {
+        self.present().all(|host| host.dir.repair.is_intact() && !host.dir.lost && host.broken.is_none())
+    }
+}
+
+impl Cluster {
+    /// Crashes a member and destroys its database or its log, if it may repair them.
+    pub(crate) fn destroy_files(&mut self, id: MemberId, chance: &mut Chance) {
+        self.with(id, |cluster, host| {
+            if host.process.is_none() || !host.dir.repair.policy.database || !cluster.hosts.are_intact() {
+                return;
+            }
+            // Without a database it cannot campaign, and the only other voter would usually have a shorter log.
+            if !host.dir.repair.policy.log && cluster.hosts.leader().is_none() {
+                return;
+            }
+            host.crash(cluster, true);
+            if !host.dir.repair.policy.log || chance.percent(30) {
+                cluster.env.count("self-repair: databases destroyed");
+                cluster.env.mark(id, "loses its database", [0, 0, 0]);
+                host.dir.repair.quarantined = true;
+            } else if host.begin_log_recovery(cluster) {
+                cluster.env.count("self-repair: logs destroyed");
+                host.restart_log();
+            }
+        });
+    }
+
+    /// Ends a run in which a repair is still waiting, because some configuration has no intact majority.
+    pub(crate) fn give_up_without_intact_majority(&mut self) {
+        let is_intact = |id: &&MemberId| {
+            self.hosts.get(id).is_some_and(|host| host.process.is_some() && host.dir.repair.is_intact())
+        };
+        let lacks_majority =
+            |ids: &[MemberId]| !ids.is_empty() && 2 * ids.iter().filter(is_intact).count() <= ids.len();
+        let known =
+            self.hosts.present().filter_map(|host| host.process.as_ref()).filter(|process| !process.is_incomplete());
+        let configurations: Vec<_> =
+            known.map(|process| process.machine.conf_state()).filter(|one| !one.voters.is_empty()).collect();
+        let is_stuck = configurations.is_empty()
+            || configurations.iter().any(|one| lacks_majority(&one.voters) || lacks_majority(&one.outgoing));
+        if is_stuck && self.hosts.present().any(|host| !host.dir.repair.is_intact()) {
+            self.env.count("self-repair: runs without an intact majority");
+            self.env.world.give_up();
+        }
+    }
+}
