@@ -235,7 +235,7 @@ groups:
     labels: {severity: critical}
     annotations:
       summary: A member has corrupt data.
-      description: 'Cluster {{ with $labels.namespace }}{{ . }}/{{ end }}{{ $labels.cluster }}: member {{ $labels.server_id }} raised CORRUPT and serves no data, and no member accepts writes.'
+      description: 'Cluster {{ with $labels.namespace }}{{ . }}/{{ end }}{{ $labels.cluster }}: member {{ $labels.server_id }} has corrupt data that it cannot repair. If the alarm CORRUPT is raised, no member accepts writes.'
       runbook_url: https://github.com/quorate/quorate/blob/main/docs/monitoring.md#quoratecorrupt
   - alert: QuorateDiskFullSoon
     # A new or replacement member receives all data in a burst, which is not a trend. At a rate that fills the disk in three days, a twelfth of

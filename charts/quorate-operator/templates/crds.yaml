@@ -3140,6 +3140,10 @@ spec:
                       description: Database size (dbSize), including space that defragmentation can reclaim.
                       format: int64
                       type: integer
+                    lastRepairTime:
+                      description: Time at which a member in this pod last repaired corrupt data.
+                      format: date-time
+                      type: string
                     memberID:
                       description: Member ID, as 16 hex digits. Absent until the member is added.
                       type: string

@@ -27,6 +27,7 @@ mod pods;
 mod recovery;
 mod requests;
 mod schema;
+mod self_repair;
 mod serving;
 mod spellings;
 mod standby;
@@ -129,6 +130,7 @@ async fn changes(runner: &mut Runner, world: &World) {
     runner.run("what_was_asked_for_once_is_done_and_then_goes", requests::tidied(world).boxed_local()).await;
     runner.run("a_deleted_leader_comes_back_on_its_disk", deleted_pod(world).boxed_local()).await;
     runner.run("a_killed_process_is_restarted_by_the_kubelet", killed_process(world).boxed_local()).await;
+    runner.run("a_member_repairs_a_flipped_bit_on_its_pvc", self_repair::flipped_bit(world).boxed_local()).await;
     // These take minutes: a second server is built, Kubernetes has to declare a node lost, whole clusters are deleted
     // and recreated, and each backup is restored.
     if std::env::var_os("QUORATE_TEST_LONG").is_some() {

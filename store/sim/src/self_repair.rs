@@ -58,6 +58,12 @@ impl Process {
 }
 
 impl Host {
+    /// A voter that knows of its own committed removal never campaigns again.
+    fn can_lead(&self) -> bool {
+        let Some(status) = self.process.as_ref().map(|process| process.node.status()) else { return false };
+        self.dir.repair.is_intact() && !(status.applied < status.commit && self.dir.holds_change_after(status.applied))
+    }
+
     /// Marks the log as recovering, if the policy allows it. Only one member does so at a time, because two would usually end the run
     /// without a quorum.
     pub(crate) fn begin_log_recovery(&mut self, cluster: &mut Cluster) -> bool {
@@ -111,9 +117,7 @@ impl Cluster {
 
     /// Ends a run in which a repair is still waiting, because some configuration has no intact majority.
     pub(crate) fn give_up_without_intact_majority(&mut self) {
-        let is_intact = |id: &&MemberId| {
-            self.hosts.get(id).is_some_and(|host| host.process.is_some() && host.dir.repair.is_intact())
-        };
+        let is_intact = |id: &&MemberId| self.hosts.get(id).is_some_and(|host| host.can_lead());
         let lacks_majority =
             |ids: &[MemberId]| !ids.is_empty() && 2 * ids.iter().filter(is_intact).count() <= ids.len();
         let known =

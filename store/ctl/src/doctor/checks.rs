@@ -5,7 +5,7 @@ use std::collections::BTreeSet;
 use quorate_api::etcdserverpb::{Member, StatusResponse};
 
 use super::metrics::{Metrics, label};
-use super::probe::{Probe, Responses, Silence, members};
+use super::probe::{Probe, Responses, SELF_REPAIR, Silence, members};
 use super::report::Report;
 use super::report::Severity::{Error, Note, Warning};
 
@@ -18,9 +18,8 @@ const USED_MAX: f64 = 0.8;
 const SLOW_MAX: f64 = 0.01;
 const LEADER_CHANGES_MAX: f64 = 10.0;
 const MEBIBYTE: f64 = (1 << 20) as f64;
-/// Part of every message about an unfinished repair.
-const SELF_REPAIR: &str = "self-repair";
-const REPAIR_REMEDY: &str = "check the member's disk; its log names the corrupt file";
+const REPAIR_REMEDY: &str =
+    "read the member's log, which names the corrupt file and anything that blocks a repair; then check its disk";
 const QUORUM_REMEDY: &str = "bring back a majority of the voters, and check the network between their peer ports";
 
 /// `now` is the Unix time.
@@ -49,9 +48,7 @@ pub(super) fn run(probes: &[Probe], now: f64, report: &mut Report) {
             Err(error @ Silence::LoginWithoutLeader) => {
                 report.add(Error, "leader", format!("{name} {error}"), QUORUM_REMEDY)
             }
-            Err(error) if error.to_string().contains(SELF_REPAIR) => {
-                report.add(Error, "repair", format!("{name} {error}"), REPAIR_REMEDY)
-            }
+            Err(error @ Silence::Repairing(_)) => report.add(Error, "repair", format!("{name} {error}"), REPAIR_REMEDY),
             Err(error) => {
                 let remedy = "check that the member runs, read its log, and check the endpoint and the TLS flags";
                 report.add(Error, "unreachable", format!("{name} {error}"), remedy);

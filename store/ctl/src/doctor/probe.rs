@@ -17,6 +17,9 @@ pub(super) struct Probe {
     pub responses: Result<Responses, Silence>,
 }
 
+/// Part of every message about an unfinished repair.
+pub(super) const SELF_REPAIR: &str = "self-repair";
+
 /// Why an endpoint did not report its status.
 #[derive(Debug, Clone, thiserror::Error)]
 pub(super) enum Silence {
@@ -24,6 +27,8 @@ pub(super) enum Silence {
     Unreachable(String),
     #[error("has no leader, which a password login needs")]
     LoginWithoutLeader,
+    #[error("serves no clients during its self-repair: {0}")]
+    Repairing(String),
 }
 
 #[derive(Debug, Clone)]
@@ -100,14 +105,19 @@ pub(super) async fn run(options: &Options, endpoint: String, timeout: Duration) 
     Ok(Probe { endpoint, responses: Ok(responses) })
 }
 
-/// The probe of an endpoint that reported no status. Its metrics need no login, and show whether it only lacks a leader.
+/// The probe of an endpoint that reported no status. Its metrics need no login, and show whether it is repairing itself or lacks a leader.
 async fn silent(options: &Options, endpoint: String, timeout: Duration, error: String) -> Probe {
-    let lacks_leader = async || {
-        let metrics = Metrics(tokio::time::timeout(timeout, http::get(options, "/metrics")).await.ok()?.ok()?);
-        metrics.samples("etcd_server_has_leader").next().map(|(_, value)| value < 1.0)
+    let page = async { tokio::time::timeout(timeout, http::get(options, "/metrics")).await.ok()?.ok().map(Metrics) };
+    let metrics = if options.credentials.is_some() { page.await } else { None };
+    let gauge = |name| metrics.as_ref().and_then(|metrics| metrics.samples(name).next()).map(|(_, value)| value > 0.0);
+    let silence = if error.contains(SELF_REPAIR) || gauge("quorate_self_repair_active") == Some(true) {
+        Silence::Repairing(error)
+    } else if gauge("etcd_server_has_leader") == Some(false) {
+        Silence::LoginWithoutLeader
+    } else {
+        Silence::Unreachable(error)
     };
-    let is_login = options.credentials.is_some() && lacks_leader().await == Some(true);
-    Probe { endpoint, responses: Err(if is_login { Silence::LoginWithoutLeader } else { Silence::Unreachable(error) }) }
+    Probe { endpoint, responses: Err(silence) }
 }
 
 async fn call<T>(

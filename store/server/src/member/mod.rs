@@ -136,6 +136,12 @@ pub enum Error {
         "cannot recover the cluster from a corrupt database: {reason}; recover another voter or restore a backup, or delete that file to use it anyway"
     )]
     Quarantined { reason: String },
+    #[error(
+        "cannot recover the cluster from a member whose corrupt WAL is not repaired yet; recover another voter, or restore a backup. To continue \
+         without all writes since this member's last flush, which may be minutes old, move {} away",
+        .path.display()
+    )]
+    LogSetAside { path: PathBuf },
     #[error("this member must restart to repair its data")]
     Restart,
 }
@@ -180,6 +186,7 @@ impl Error {
             Error::State(error) => error.store_failure().is_none_or(|error| rocksdb::is_corruption(&error.reason)),
             Error::LogTruncated { .. }
             | Error::Quarantined { .. }
+            | Error::LogSetAside { .. }
             | Error::Fatal(Fatal::OtherDisk { .. } | Fatal::UnknownPeer { .. }) => true,
             _ => false,
         }

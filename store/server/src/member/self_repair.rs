@@ -80,6 +80,10 @@ pub(super) fn open(
     if let Some(reason) = corruption.clone().filter(|_| is_forced) {
         return Err(Error::Quarantined { reason });
     }
+    let set_aside = directory.log().join(wal::SET_ASIDE);
+    if is_forced && directory.member().recovering_log && set_aside.exists() {
+        return Err(Error::LogSetAside { path: set_aside });
+    }
     let synced = Synced::read(directory.log(), log.identity);
     // Each part is replaced at most once.
     let (on_disk, machine) = loop {
@@ -105,6 +109,11 @@ pub(super) fn open(
         }
     };
     let (synced, last) = (synced.unwrap_or_default().group, on_disk.log_state.last_group);
+    if is_forced && (synced > last || directory.member().recovering_log) {
+        tracing::error!(
+            "the new cluster may lack writes that this member had acknowledged, because its WAL has lost data"
+        );
+    }
     if synced > last && directory.repair_policy().metadata && !is_forced && !directory.member().recovering_log {
         let error = Error::LogTruncated { path: directory.log().join(wal::SYNCED_FILE), synced, last };
         if !policy.log {

@@ -350,7 +350,7 @@ mod tests {
             (hello(), Ok(())),
             (Hello { cluster_id: 8, ..hello() }, Err(Refusal::Cluster { ours: 7, theirs: 8 })),
             (Hello { to: 9, ..hello() }, Err(Refusal::Member { ours: 1, wanted: 9 })),
-            (Hello { protocol_min: 7, protocol_max: 8, ..hello() }, Err(Refusal::Protocol { min: 7, max: 8 })),
+            (Hello { protocol_min: 8, protocol_max: 9, ..hello() }, Err(Refusal::Protocol { min: 8, max: 9 })),
             (Hello { feature_level: 0, ..hello() }, Err(Refusal::FeatureLevel { required: 1, theirs: 0 })),
             (Hello { from: 3, ..hello() }, Err(Refusal::Removed(3))),
             (

@@ -79,12 +79,15 @@ impl SelfRepair {
 /// What an unfinished repair is waiting for.
 #[derive(Debug, Clone, Copy, thiserror::Error)]
 pub(crate) enum RepairStatus {
-    #[error("self-repair is replacing this member's corrupt database with a snapshot from the leader")]
+    #[error(
+        "self-repair is waiting for the leader's snapshot to replace this member's corrupt database; if this lasts, check the leader's status"
+    )]
     Database,
     #[error("self-repair is fetching the entries that this member's WAL has lost")]
     Log,
     #[error(
-        "self-repair is blocked, because no intact member is leader: start the other members. If a majority is lost or corrupt, recover \
+        "self-repair is blocked, because no intact member is leader: start the other members, and check the alarms and this \
+         member's peer URL. If a majority is lost or corrupt, recover \
          the quorum from an intact member, or restore a backup"
     )]
     NoSource,

@@ -106,7 +106,7 @@ pub(crate) enum Operation {
 pub(crate) enum Rejection {
     Fenced,
     Joining,
-    Incomplete,
+    Repairing,
     Quarantined,
     Learner,
     LeftBehind,
@@ -149,7 +149,7 @@ impl ServingState {
             leader: _,
             term: _,
             has_other_voters: _,
-            corruption_detected: _,
+            corruption_detected,
             corrupt: _,
             incomplete,
             learner,
@@ -166,7 +166,8 @@ impl ServingState {
             if holds && prevented.contains(&operation) { Err(rejection) } else { Ok(()) }
         };
         rule(fenced, Rejection::Fenced, &[Admit, Stream, UseRaft, ProbeLag])?;
-        rule(incomplete, Rejection::Incomplete, &[Admit, ProbeRead, ProbeLag])?;
+        // Its users and permissions may be stale, so it can authorize no call.
+        rule(incomplete || (corruption_detected && rebuilding), Rejection::Repairing, &[Admit, ProbeRead, ProbeLag])?;
         // A quarantined member may never join, and must be reachable for its repair.
         rule(joining && !quarantined, Rejection::Joining, &[Admit, ProbeLag])?;
         rule(quarantined, Rejection::Quarantined, &[AdmitData, Stream, ReadRows])?;
@@ -205,7 +206,7 @@ impl From<Rejection> for Error {
             }
             Rejection::Fenced => FENCED,
             Rejection::Joining => JOINING,
-            Rejection::Incomplete => "etcdserver: this member is waiting for its self-repair; use another endpoint",
+            Rejection::Repairing => "etcdserver: this member is repairing its corrupt data; use another endpoint",
             Rejection::NoSource => "etcdserver: this cluster is a standby, but this member has no --standby-source",
             Rejection::Seeding => {
                 "etcdserver: this standby is being seeded from its source; see `quoratectl standby status`"

@@ -124,6 +124,8 @@ async fn corruption_is_reported_until_it_is_repaired() {
 
     let file = data.join("member.json");
     let text = fs::read_to_string(&file).unwrap();
+    // Otherwise the member would restore the file.
+    let _ = fs::remove_file(data.join("member.json.copy"));
     fs::write(&file, &text[..text.len() / 2]).unwrap();
     expect_rejection(&mut member, &["member.json is malformed", "restore the file"]).await;
     fs::remove_file(&file).unwrap();

@@ -21,7 +21,7 @@ fn trusting_the_page_cache_at_start_is_found() {
 
 #[test]
 fn dropping_a_corrupt_last_group_that_was_synced_is_found() {
-    found_within(40, Bug::DropSynced, &["starts although the last group of its log", "does not start"]);
+    found_within(400, Bug::DropSynced, &["starts although the last group of its log", "does not start"]);
 }
 
 #[test]

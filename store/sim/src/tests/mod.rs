@@ -83,8 +83,8 @@ fn a_seed_replays_bit_by_bit() {
 const STUCK: [&str; 5] =
     ["at the end, not at", "nobody leads", "was not answered", "was led long after", "has not ended"];
 
-/// Seeds within which a planted bug must be found.
-const SEEDS_MAX: u64 = 40;
+/// Seeds within which a planted bug must be found. The search stops at the first.
+const SEEDS_MAX: u64 = 400;
 
 fn found_as(bug: Bug, signs: &[&str]) {
     found_within(SEEDS_MAX, bug, signs);

@@ -205,6 +205,9 @@ fn member_with_a_full_disk_is_reported_with_the_remedy() {
     let left_behind = is("True", "not healthy: main-1 (its disk is full, and the other members continue without it)");
     assert_eq!(reported(&observed), [full, left_behind]);
     (state.disk_full, state.left_behind, state.no_space) = (false, false, vec![fixture::member(1)]);
+    let repairing = MemberState { repair: Some("self-repair is blocked".to_owned()), ..state.clone() };
+    observed.members.insert(1, fixture::responding(repairing));
+    assert_eq!(reported(&observed)[1], is("True", "not healthy: main-1 (self-repair is blocked)"));
     state.db_in_use_bytes = state.limits.quota_bytes;
     observed.members.insert(1, fixture::responding(state));
     let [(_, storage), _] = reported(&observed);

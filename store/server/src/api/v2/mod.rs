@@ -25,6 +25,7 @@ use crate::api::gateway::Json;
 use crate::api::grpc::{Router, Sent};
 use crate::api::http::discard;
 use crate::state::call::Call;
+use crate::state::serving::{Operation, Rejection};
 use crate::state::store::Store;
 use crate::sys::memory::{Budget, Charge, Part, Reservation, Upload};
 
@@ -85,7 +86,10 @@ impl V2 {
     pub(crate) async fn serve(self: Arc<Self>, call: &Call, request: Request<Incoming>) -> Response<Json> {
         let (parts, mut body) = request.into_parts();
         let path = parts.uri.path();
-        let response = if let Some(rest) = below(path, "/v2/keys") {
+        let response = if let Err(rejection @ Rejection::Repairing) = self.store.serving_state().check(Operation::Admit)
+        {
+            self.message(StatusCode::SERVICE_UNAVAILABLE, ApiError::from(rejection))
+        } else if let Some(rest) = below(path, "/v2/keys") {
             keys::serve(&self, call, &parts, rest, &mut body).await
         } else if let Some(rest) = below(path, "/v2/members") {
             members::serve(&self, call, &parts, rest.trim_start_matches('/'), &mut body).await

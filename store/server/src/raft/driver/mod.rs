@@ -278,6 +278,9 @@ impl Loop {
                 self.stranded.peer_down(id);
                 self.events.push(event);
             }
+            // A copy of the data directory must not be readmitted next to its original.
+            Input::Event(Event::Message(_))
+                if self.driver.node.is_recovering_log() && !*self.store.peers().is_dialed().borrow() => {}
             Input::Event(event) => {
                 self.note_offer(&event);
                 self.events.push(event);

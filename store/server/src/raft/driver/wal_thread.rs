@@ -532,7 +532,9 @@ mod tests {
         let thread = long_log(&path);
         let begins = thread.shared.begins.clone();
         // Make the deletion of this segment fail.
-        std::fs::remove_file(&segments(&path)[8]).unwrap();
+        let segment = &segments(&path)[8];
+        std::fs::remove_file(segment).unwrap();
+        std::fs::create_dir(segment).unwrap();
         thread.cut(ENTRIES, ENTRIES).unwrap();
         thread.close();
         assert!(segments(&path).len() > 1, "newer ones do not go before it");

@@ -203,6 +203,8 @@ impl Health<'_> {
         }
         tracing::error!(%error, "a read failed");
         match self.report_read_error(&error) {
+            // The cluster is intact, and the client retries at another member.
+            true if self.repairs_itself() => ApiError::NoConnection,
             true => ApiError::Corrupt,
             false => ApiError::Unmapped(error.to_string()),
         }

@@ -431,9 +431,9 @@ fn the_database_pointer_is_replaced_durably_and_never_leads_elsewhere() {
     let directory = open(&volume).unwrap();
     assert_eq!(directory.database().unwrap(), "00000000000000af");
     std::fs::write(directory.member_dir().join(POINTER_FILE), "{\"directory\":\"../../../../etc\"}").unwrap();
-    assert!(matches!(directory.database(), Err(Error::Malformed { .. })));
+    assert!(matches!(read_pointer(directory.member_dir()), Err(Error::Malformed { .. })));
     std::fs::remove_file(directory.member_dir().join(POINTER_FILE)).unwrap();
-    assert!(matches!(directory.database(), Err(Error::Malformed { .. })));
+    assert!(matches!(read_pointer(directory.member_dir()), Err(Error::Malformed { .. })));
 }
 
 #[test]
@@ -477,10 +477,10 @@ fn format_2_of_the_member_file_is_read_and_written_as_it_was_released_and_only_w
     assert_eq!(format(), 2);
     drop(directory);
     let later = std::fs::read_to_string(path.join(MEMBER_DIR).join(MEMBER_FILE)).unwrap();
-    let later = later.replace("\"format\": 2", "\"format\": 3").replace("\"incident\"", "\"reason\"");
+    let later = later.replace("\"format\": 2", "\"format\": 4").replace("\"incident\"", "\"reason\"");
     std::fs::write(path.join(MEMBER_DIR).join(MEMBER_FILE), later).unwrap();
     let error = Directory::open(&path, None).unwrap_err().to_string();
-    assert!(error.contains("by a later version (format 3, this one reads up to 2)"), "{error}");
+    assert!(error.contains("by a later version (format 4, this one reads up to 3)"), "{error}");
 }
 
 /// A member file of format 1 with every field set. A change of its shape needs a new format version.

@@ -177,6 +177,39 @@ fn a_manifest_is_read_from_the_checkpoint_whose_files_are_deleted_on_drop() {
 }
 
 #[test]
+fn sender_and_receiver_each_reject_a_bit_that_flipped_before_the_transfer() {
+    for has_file_checksums in [true, false] {
+        let disk = Disk::new();
+        disk.apply(100);
+        let path = disk.volume.path().join("copy");
+        disk.storage.backend.checkpoint(&path).unwrap();
+        if !has_file_checksums {
+            // As an earlier version writes its files.
+            let rocks = ::rocksdb::DB::open_cf(&Default::default(), &path, Family::ALL.map(Family::name)).unwrap();
+            let values = rocks.cf_handle(Family::Values.name()).unwrap();
+            (0..1000).for_each(|key| rocks.put_cf(values, format!("k{key}"), rand::random::<[u8; 32]>()).unwrap());
+            rocks.flush_cf(values).unwrap();
+        }
+        let outgoing = Outgoing::build(&rocksdb::Backend::open(&path, DATABASE).unwrap(), &disk.directory).unwrap();
+        let verify = || outgoing.verify(crate::storage::verify::Verifier::UNTHROTTLED);
+        verify().unwrap();
+        let tables = outgoing.manifest().files.iter().filter(|file| file.name.ends_with(".sst"));
+        // The checkpoint has a hard link to this file.
+        let table = path.join(&tables.max_by_key(|file| file.bytes).unwrap().name);
+        let mut bytes = std::fs::read(&table).unwrap();
+        let middle = bytes.len() / 2;
+        bytes[middle] ^= 1;
+        std::fs::write(table, bytes).unwrap();
+        assert!(matches!(verify(), Err(Error::Verify(VerifyError::Corrupt(_)))));
+
+        let follower = follower();
+        let mut incoming = Incoming::begin(&follower.directory, outgoing.manifest().clone()).unwrap();
+        outgoing.chunks(incoming.progress()).for_each(|chunk| incoming.write(&chunk.unwrap()).unwrap());
+        assert!(matches!(incoming.finish(), Err(Error::Verify(VerifyError::Corrupt(_)))));
+    }
+}
+
+#[test]
 fn an_installed_snapshot_replaces_state_and_log_and_the_old_database_is_removed() {
     let (_sender, outgoing) = sender();
     let mut follower = follower();

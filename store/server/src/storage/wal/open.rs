@@ -73,7 +73,7 @@ pub(super) fn open(directory: &Path, options: Options, durable_applied: Index) -
     if let Some(torn) = &scanned.torn {
         tracing::warn!(
             file = %torn.file, offset = torn.offset, bad_offset = torn.bad_offset, group = torn.group, reason = %torn.fault,
-            "dropped the torn tail of the WAL: a group that was never acknowledged"
+            "dropped the torn tail of the WAL: an incomplete last group"
         );
         // If it stayed, its records could later be mistaken for those of another group.
         current.erase(torn.offset)?;

@@ -122,8 +122,10 @@ async fn a_leader_does_not_send_a_flipped_bit_but_steps_down_and_keeps_a_sample(
 #[tokio::test]
 async fn a_member_without_its_database_keeps_the_quorum_but_authorizes_nothing_and_waits_for_space() {
     let dir = tempfile::tempdir().unwrap();
-    let members: Vec<_> =
-        Member::static_cluster(dir.path(), 3).into_iter().map(|member| member.with_flag("--bcrypt-cost=4")).collect();
+    let members: Vec<_> = Member::static_cluster(dir.path(), 3)
+        .into_iter()
+        .map(|member| member.with_flag("--bcrypt-cost=4").with_flag("--enable-v2"))
+        .collect();
     let disk = SmallDisk::mount(&members[1].data_dir(), 400);
     let mut members = fill(members).await;
     users::make_users(&members[0]).await;
@@ -137,6 +139,9 @@ async fn a_member_without_its_database_keeps_the_quorum_but_authorizes_nothing_a
     assert!(path.exists(), "the old copy stays");
     assert_eq!([members[1].get("/livez").0, members[1].get("/readyz").0], [200, 503]);
     let error = members[1].cluster().member_remove(pb::MemberRemoveRequest { id: state.leader_id }).await.unwrap_err();
+    assert_eq!(error.message(), quorate_api::Error::NoConnection.message());
+    assert_eq!(members[1].get("/v2/members").0, 503);
+    let error = members[1].maintenance().status(pb::StatusRequest {}).await.unwrap_err();
     assert!(error.message().contains("self-repair is blocked"), "{error}");
 
     members[2].kill();
@@ -175,6 +180,36 @@ async fn a_member_with_a_truncated_wal_does_not_elect_one_that_lacks_an_acknowle
     members[0].start();
     assert_equal_and_ready(&mut members).await;
     assert_eq!(value(&members[2], "only on two").await.unwrap(), b"v");
+}
+
+#[tokio::test]
+async fn a_member_with_a_corrupt_wal_is_neither_readmitted_at_another_address_nor_forced_to_a_new_cluster() {
+    let dir = tempfile::tempdir().unwrap();
+    let mut members = filled(dir.path(), 3, &[]).await;
+    let mut member = members.remove(2);
+    member.kill();
+    Fault::FlipBit.strike(&member, Kind::Segment);
+    member.move_elsewhere();
+    member.start();
+    member.until(|state| state.repair.contains("peer URL")).await;
+    member.kill();
+    let mut member = member.with_flag("--force-new-cluster");
+    member.start();
+    assert_eq!(member.until_exit().await, Some(1));
+    assert!(member.log().contains("whose corrupt WAL is not repaired yet"), "{}", member.log());
+}
+
+#[tokio::test]
+async fn the_read_that_finds_corruption_is_sent_to_another_member() {
+    let dir = tempfile::tempdir().unwrap();
+    let mut members = filled(dir.path(), 3, &[NO_SCRUB]).await;
+    members[1].terminate();
+    Fault::FlipBit.strike(&members[1], Kind::Table);
+    members[1].start();
+    members[1].until_serving().await;
+    let all = pb::RangeRequest { key: "k".into(), range_end: "l".into(), ..Default::default() };
+    assert_eq!(members[1].kv().range(all).await.unwrap_err().code(), tonic::Code::Unavailable);
+    assert_equal_and_ready(&mut members).await;
 }
 
 #[tokio::test]
