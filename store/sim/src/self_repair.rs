@@ -58,10 +58,15 @@ impl Process {
 }
 
 impl Host {
+    /// Also without self-repair, because a corrupt leader sends no snapshot, even if its quorum needs one.
+    fn needs_repair(&self) -> bool {
+        !self.dir.repair.is_intact() || self.process.as_ref().is_some_and(|process| process.integrity.is_corrupt)
+    }
+
     /// A voter that knows of its own committed removal never campaigns again.
     fn can_lead(&self) -> bool {
         let Some(status) = self.process.as_ref().map(|process| process.node.status()) else { return false };
-        self.dir.repair.is_intact() && !(status.applied < status.commit && self.dir.holds_change_after(status.applied))
+        !self.needs_repair() && !(status.applied < status.commit && self.dir.holds_change_after(status.applied))
     }
 
     /// Marks the log as recovering, if the policy allows it. Only one member does so at a time, because two would usually end the run
@@ -126,7 +131,7 @@ impl Cluster {
             known.map(|process| process.machine.conf_state()).filter(|one| !one.voters.is_empty()).collect();
         let is_stuck = configurations.is_empty()
             || configurations.iter().any(|one| lacks_majority(&one.voters) || lacks_majority(&one.outgoing));
-        if is_stuck && self.hosts.present().any(|host| !host.dir.repair.is_intact()) {
+        if is_stuck && self.hosts.present().any(Host::needs_repair) {
             self.env.count("self-repair: runs without an intact majority");
             self.env.world.give_up();
         }

@@ -58,7 +58,6 @@ fn status(data: Data, state: &ServingState, rejection: Rejection) -> Status {
         Rejection::Quarantined if state.corrupt && state.has_other_voters => fail_over(data, CORRUPT),
         // After Unavailable, `etcdctl snapshot save` would retry indefinitely.
         Rejection::Seeding if data == Data::Copies => Status::failed_precondition(error.message()),
-        Rejection::Repairing if data == Data::Copies => Error::Corrupt.into(),
         // Go clients retry a login, like a write, only after this error.
         Rejection::Repairing if data == Data::Unused => Error::NoConnection.into(),
         Rejection::Seeding | Rejection::Repairing => fail_over(data, error.message()),
@@ -144,10 +143,10 @@ mod tests {
             (ServingState { fenced: true, ..healthy() }, "UIRUUUUU", &[Stream, UseRaft, ProbeLag]),
             (corrupt, "UIRUU...", &[Stream, ReadRows]),
             (ServingState { joining: true, ..corrupt }, "UIRUU...", &[Stream, ReadRows]),
-            (ServingState { incomplete: true, ..corrupt }, "UIRUUCRR", &[Stream, ReadRows, ProbeRead, ProbeLag]),
+            (ServingState { incomplete: true, ..corrupt }, "UIRUUURR", &[Stream, ReadRows, ProbeRead, ProbeLag]),
             (
                 ServingState { corruption_detected: true, rebuilding: true, ..corrupt },
-                "UIRUUCRR",
+                "UIRUUURR",
                 &[Stream, ReadRows, AwaitApply, Write, ProbeRead, ProbeLag],
             ),
             (ServingState { has_other_voters: false, ..corrupt }, "CCCUC...", &[Stream, ReadRows]),
