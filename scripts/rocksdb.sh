@@ -30,9 +30,9 @@ check_version() {
   set QUORATE_ROCKSDB_VERSION=\"$locked\" in scripts/env.sh, compare the flags in scripts/rocksdb.sh with that crate's build.rs, and run 'make setup' again"
 }
 
-# The features of RocksDB's C++ part, as the workspace asks for them.
+# The features of RocksDB's C++ part, as the workspace asks for them. raw-ptr changes only the Rust wrapper.
 features() {
-  sed -n 's/^rocksdb = .*features = \[\(.*\)\].*/\1/p' "$root/Cargo.toml"
+  sed -n 's/^rocksdb = .*features = \[\(.*\)\].*/\1/p' "$root/Cargo.toml" | sed 's/, "raw-ptr"//'
 }
 
 # Where cargo keeps the sources of a crate of the workspace.
