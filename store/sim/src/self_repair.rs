@@ -66,7 +66,7 @@ impl Host {
     /// A voter that knows of its own committed removal never campaigns again.
     fn can_lead(&self) -> bool {
         let Some(status) = self.process.as_ref().map(|process| process.node.status()) else { return false };
-        !self.needs_repair() && !(status.applied < status.commit && self.dir.holds_change_after(status.applied))
+        !self.needs_repair() && (status.applied >= status.commit || !self.dir.holds_change_after(status.applied))
     }
 
     /// Marks the log as recovering, if the policy allows it. Only one member does so at a time, because two would usually end the run
