@@ -188,7 +188,7 @@ fn sender_and_receiver_each_reject_a_bit_that_flipped_before_the_transfer() {
             let rocks = ::rocksdb::DB::open_cf(&Default::default(), &path, Family::ALL.map(Family::name)).unwrap();
             let values = rocks.cf_handle(Family::Values.name()).unwrap();
             (0..1000).for_each(|key| rocks.put_cf(values, format!("k{key}"), rand::random::<[u8; 32]>()).unwrap());
-            rocks.flush_cf(values).unwrap();
+            rocks.flush_cfs_opt(&[values], &Default::default()).unwrap();
         }
         let outgoing = Outgoing::build(&rocksdb::Backend::open(&path, DATABASE).unwrap(), &disk.directory).unwrap();
         let verify = || outgoing.verify(crate::storage::verify::Verifier::UNTHROTTLED);
