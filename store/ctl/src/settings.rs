@@ -283,6 +283,12 @@ mod tests {
     }
 
     #[test]
+    fn repeated_endpoints_are_all_used() {
+        let (settings, _) = read(&["--endpoints=a:1,b:2", "--endpoints", "c:3"], &[]).unwrap();
+        assert_eq!(settings.endpoints, ["a:1", "b:2", "c:3"]);
+    }
+
+    #[test]
     fn the_environment_fills_in_flags_and_quoratectl_variables_take_precedence() {
         let (settings, warnings) = read(
             &["--endpoints", "a:1,b:2"],

@@ -121,7 +121,9 @@ fn long(known: &[&[Flag]], arg: &str, rest: &mut Rest<'_>, parsed: &mut Parsed) 
             None => return Err(Error::NoValue(format!("--{name}"))),
         },
     };
-    parsed.set(flag, value)
+    // As in pflag, a repeated list flag appends.
+    let is_repeated = matches!(flag.kind, Kind::List(_)) && parsed.given(flag);
+    parsed.set(flag, if is_repeated { format!("{},{value}", parsed.text(flag)) } else { value })
 }
 
 fn short(known: &[&[Flag]], cluster: &str, rest: &mut Rest<'_>, parsed: &mut Parsed) -> Result<(), Error> {
