@@ -38,6 +38,7 @@ steps() {
   step operator-upgrade       images               scenarios members_go_to_the_next_version,a_standby_is_promoted
   step operator-outages       images               scenarios $MAIN,after_its_node_was_deleted,a_hibernated_cluster,each_alert_of_the_operator
   step operator-recovery      images               scenarios a_majority_is_lost,rebound_volumes,restored_from_copies
+  step operator-corruption    images               scenarios $MAIN,on_its_pvc
   step operator-backups       images               scenarios a_namespace_that_lost_everything,backups_
   step operator-team          images,cert_manager  scenarios team_
   step operator-platform      images               scenarios admission_may_adjust,nine_members_run

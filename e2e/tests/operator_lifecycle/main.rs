@@ -136,6 +136,12 @@ async fn changes(runner: &mut Runner, world: &World) {
     if std::env::var_os("QUORATE_TEST_LONG").is_some() {
         runner
             .run(
+                "a_member_is_replaced_after_too_many_repairs_on_its_pvc",
+                self_repair::failing_volume(world).boxed_local(),
+            )
+            .await;
+        runner
+            .run(
                 "members_go_to_the_next_version_and_back_until_its_features_are_used",
                 upgrade::there_and_back(world).boxed_local(),
             )

@@ -473,3 +473,17 @@ renamed! {
     Budget: pub fn left_for_answers(&self) -> usize { self.left_for_responses() }
     Budget: pub fn refused(&self) -> u64 { self.rejected() }
 }
+
+impl driver::LogThread {
+    #[deprecated(note = "only the driver installs snapshots")]
+    #[doc(hidden)]
+    pub fn persist_marker(
+        &mut self,
+        number: u64,
+        hard_state: Option<quorate_core::log::HardState>,
+        entries: Vec<quorate_core::log::Entry>,
+        marker: quorate_core::wal_format::SnapshotMarker,
+    ) -> Result<std::sync::mpsc::Receiver<()>, crate::raft::fatal::Fatal> {
+        self.persist_before_install(quorate_core::wal_format::Persist { number, hard_state, entries }, Some(marker))
+    }
+}

@@ -150,7 +150,7 @@ pub const CHECKS: [&str; 62] = [
 ];
 
 /// Events that are counted, but need not occur in every suite.
-pub const RARE: [&str; 21] = [
+pub const RARE: [&str; 22] = [
     "starts without corrupt old segments",
     "snapshots that went back",
     "linearizable reads without a round",
@@ -170,6 +170,7 @@ pub const RARE: [&str; 21] = [
     "integrity: accusations of nobody",
     "integrity: members that stayed undecided",
     "integrity: leaders with wrong data that handed over",
+    "self-repair: entries sent to a candidate",
     "self-repair: runs without an intact majority",
     "integrity: runs given up with too many wrong",
 ];

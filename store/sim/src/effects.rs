@@ -3,6 +3,7 @@
 
 use bytes::{Bytes, BytesMut};
 use quorate_core::log::SnapshotMeta;
+use quorate_core::mvcc::verify_rows;
 use quorate_core::node::{Effect, Event};
 use quorate_core::replica::{Loss, Message, Role};
 use quorate_core::wal_format::Persist;
@@ -102,6 +103,9 @@ impl Host {
             Effect::Send(message) => match message.snapshot() {
                 Some(meta) => process.send_snapshot(cluster, &message, &meta),
                 None => {
+                    if message.has_entries() && !message.goes_without_commit() {
+                        cluster.env.count("self-repair: entries sent to a candidate");
+                    }
                     let mut bytes = encode(&message);
                     if cluster.env.has(Bug::ReuseContext) {
                         bytes = process.contexts.outgoing(bytes);
@@ -166,7 +170,7 @@ impl Host {
 
 impl Process {
     pub(crate) fn snapshot_built(&mut self, cluster: &mut Cluster) {
-        if self.live.is_damaged() {
+        if self.live.is_damaged() || (!cluster.env.has(Bug::SkipScrub) && verify_rows(&self.live, &|_| true).is_err()) {
             self.report_corruption(cluster, "its snapshot fails the verification");
             return self.events.push(Event::SnapshotFailed);
         }

@@ -12,7 +12,7 @@ use quorate_core::memory::Memory;
 use quorate_core::node::{Event, Node};
 use quorate_core::replica::{self, MEMORY_BYTES_MAX, Start, Timing, Window};
 use quorate_core::startup;
-use quorate_core::wal_format::{self, Persist};
+use quorate_core::wal_format::Persist;
 
 use crate::chance::Chance;
 use crate::connections::Lines;
@@ -221,16 +221,19 @@ impl Host {
     pub fn open(&mut self, env: &Env) -> Result<Found, String> {
         let (seed, now, flush) = (env.seed, env.now, env.options.flush);
         let without_database = self.dir.repair.quarantined;
+        let durable = match AppliedIndex::load(&self.dir.database) {
+            // The log may have been restarted.
+            _ if without_database && self.dir.repair.recovering_log => 0,
+            Ok(applied) => applied.index,
+            Err(_) if without_database => 0,
+            Err(error) => return Err(error.to_string()),
+        };
+        let mut log = self.dir.log.lock();
+        log.without_database = without_database;
+        let opened = log.open(durable).map_err(|error| error.to_string())?;
         if without_database {
             self.dir.database = Memory::default();
         }
-        let durable = AppliedIndex::load(&self.dir.database).map_err(|error| error.to_string())?.index;
-        let mut log = self.dir.log.lock();
-        let opened = match log.open(durable) {
-            Err(wal_format::Error::Late { first, .. }) if without_database => log.open(first - 1),
-            opened => opened,
-        };
-        let opened = opened.map_err(|error| error.to_string())?;
         let mut completed = false;
         if let Some(marker) = opened.marker.as_ref().filter(|_| !without_database) {
             if marker.is_pending(&self.dir.name) {
@@ -272,6 +275,9 @@ impl Host {
         let serve_from = startup::serve_from(opened.hinted_commit, log.commit(), log.index().last());
         drop(log);
         let mut known = if machine.applied().index > 0 { machine.membership().clone() } else { self.seeds.clone() };
+        if without_database {
+            known.recall_peer_urls(self.dir.repair.peer_urls.clone());
+        }
         self.dir.note_disks(machine.applied().index.max(truncated), &mut known);
         let start = if without_database { start.without_database() } else { start };
         let mut node = Node::new(start, self.dir.boot, Box::new(self.dir.log.clone()), flush);

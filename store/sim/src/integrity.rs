@@ -139,8 +139,7 @@ impl Process {
         let alarms = self.machine.alarms();
         let (leader, raised) = (Leader::of(&self.node.status(), alarms), alarms.is_corrupt(id));
         let integrity = &mut self.integrity;
-        let is_blocked =
-            !is_allowed || leader == Leader::Wrong || alarms.is_corrupt(quorate_core::integrity::CLUSTER_WIDE_ALARM_ID);
+        let is_blocked = !is_allowed || !leader.is_trusted(alarms);
         if (raised || (integrity.is_corrupt && is_blocked))
             && integrity.rebuild.is_idle()
             && chance.percent(REBUILD_PERCENT)

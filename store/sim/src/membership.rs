@@ -120,9 +120,11 @@ impl Cluster {
     pub(crate) fn propose_change(&mut self, seen: &Observed, change: Change) {
         let proposed =
             |id| Proposed { id, change: change.clone(), expected_index: None, learners_max: JOINT_LEARNERS_MAX };
+        let is_intact = |id| self.hosts.process(id).map(|process| !process.integrity.is_corrupt);
         match seen.membership.check(&proposed(CommandId::default()), seen.level) {
             Err(Refused::FeatureLevel { .. }) => self.env.count("joint changes refused below their level"),
             Err(_) => {}
+            Ok(()) if seen.membership.removes_last_intact_voter(&change, is_intact) => {}
             Ok(()) => {
                 for id in change.members() {
                     self.operator.next_id = self.operator.next_id.max(id + 1);

@@ -286,9 +286,7 @@ impl Host {
                 }
             }
             Packet::Snapshot { boot, message, meta, rows } => {
-                let source = mvcc::State::load(&*rows)
-                    .ok()
-                    .map(|state| SnapshotSource { sender: from, revision: state.revision });
+                let source = mvcc::State::load(&*rows).ok().map(|state| SnapshotSource::new(from, state.revision));
                 let Ok(message) = Message::decode(message) else { return };
                 process.events.push(Event::Message(message));
                 let name = self.dir.take_name();

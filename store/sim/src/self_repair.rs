@@ -2,9 +2,11 @@
 //!
 //! A log may be lost at any moment, even if its member and the leader hold the only copies of an entry.
 
+use std::collections::BTreeMap;
+
 use quorate_core::apply::AppliedIndex;
 use quorate_core::integrity::RepairPolicy;
-use quorate_core::log::MemberId;
+use quorate_core::log::{Index, MemberId};
 
 use crate::chance::Chance;
 use crate::cluster::Cluster;
@@ -18,6 +20,7 @@ use crate::options::Bug;
 #[derive(Debug, Clone, Default)]
 pub struct RepairRecord {
     pub policy: RepairPolicy,
+    pub peer_urls: BTreeMap<MemberId, Vec<String>>,
     pub recovering_log: bool,
     /// The database is not opened.
     pub quarantined: bool,
@@ -46,8 +49,9 @@ impl Process {
 
     /// Called at every tick.
     pub(crate) fn update_repair_record(&self, env: &mut Env, record: &mut RepairRecord) {
-        if !self.is_incomplete() {
-            record.policy = self.repair_policy(env);
+        // It may still be replaying old configurations.
+        if !self.is_incomplete() && self.node.status().applied >= self.node.status().commit {
+            (record.policy, record.peer_urls) = (self.repair_policy(env), self.machine.membership().peer_urls());
         }
         if !self.node.is_recovering_log() && std::mem::take(&mut record.recovering_log) {
             env.count("self-repair: logs recovered");
@@ -67,6 +71,17 @@ impl Host {
     fn can_lead(&self) -> bool {
         let Some(status) = self.process.as_ref().map(|process| process.node.status()) else { return false };
         !self.needs_repair() && (status.applied >= status.commit || !self.dir.holds_change_after(status.applied))
+    }
+
+    fn is_changing(&self) -> bool {
+        let Some(machine) = self.process.as_ref().map(|process| &process.machine) else { return false };
+        machine.membership().is_joint() || self.dir.holds_change_after(machine.applied().index)
+    }
+
+    /// Whether this corrupt member votes, and still has the entries that a candidate with this last index lacks.
+    fn can_elect(&self, last: Index) -> bool {
+        let votes = self.process.as_ref().is_some_and(|process| !process.node.is_recovering_log());
+        votes && self.needs_repair() && self.dir.log.lock().index().first() <= last + 1
     }
 
     /// Marks the log as recovering, if the policy allows it. Only one member does so at a time, because two would usually end the run
@@ -104,8 +119,8 @@ impl Cluster {
             if host.process.is_none() || !host.dir.repair.policy.database || !cluster.hosts.are_intact() {
                 return;
             }
-            // Without a database it cannot campaign, and the only other voter would usually have a shorter log.
-            if !host.dir.repair.policy.log && cluster.hosts.leader().is_none() {
+            // During a membership change, the loss often leaves no majority, and then liveness is not checked.
+            if cluster.hosts.present().any(Host::is_changing) && chance.percent(80) {
                 return;
             }
             host.crash(cluster, true);
@@ -122,9 +137,13 @@ impl Cluster {
 
     /// Ends a run in which a repair is still waiting, because some configuration has no intact majority.
     pub(crate) fn give_up_without_intact_majority(&mut self) {
-        let is_intact = |id: &&MemberId| self.hosts.get(id).is_some_and(|host| host.can_lead());
-        let lacks_majority =
-            |ids: &[MemberId]| !ids.is_empty() && 2 * ids.iter().filter(is_intact).count() <= ids.len();
+        let lacks_majority = |ids: &[MemberId]| {
+            let hosts = || ids.iter().filter_map(|id| self.hosts.get(id));
+            let longest = hosts().filter(|host| host.can_lead()).map(|host| host.dir.log.lock().index().last()).max();
+            let votes =
+                longest.map_or(0, |last| hosts().filter(|host| host.can_lead() || host.can_elect(last)).count());
+            !ids.is_empty() && 2 * votes <= ids.len()
+        };
         let known =
             self.hosts.present().filter_map(|host| host.process.as_ref()).filter(|process| !process.is_incomplete());
         let configurations: Vec<_> =

@@ -2,13 +2,14 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use super::Report;
+use super::{Report, SnapshotSource};
 use crate::log::MemberId;
 
 /// The result of a comparison.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Verdict {
-    /// All members agree at the revisions that they share. `by_majority`: a majority of the voters share a revision.
+    /// All members agree at the revisions that they share. `by_majority`: a majority of the voters share the newest one, and no other
+    /// voter could dispute it.
     Equal { by_majority: bool },
     /// These members, in ascending order, differ from the hash that a majority of all voters agree on.
     Diverged { revision: i64, members: Vec<MemberId> },
@@ -41,7 +42,18 @@ pub fn compare(reports: &BTreeMap<MemberId, Report>, voters: &BTreeSet<MemberId>
     let differing = points_seen.iter().filter(|(_, hashes)| hashes.len() > 1);
     let disputed = differing.max_by_key(|((_, revision), hashes)| (count(hashes), *revision));
     let Some(((_, revision), hashes)) = disputed else {
-        return Verdict::Equal { by_majority: points_seen.values().any(|hashes| right(hashes).is_some()) };
+        let newest = points_seen.keys().map(|(_, revision)| *revision).max();
+        let is_settled = |since: i64, ids: &Vec<MemberId>| {
+            let may_dispute =
+                |id: &MemberId| !ids.contains(id) && reports.get(id).is_none_or(|other| other.since == since);
+            !voters.iter().any(may_dispute)
+                || ids.iter().any(|id| reports[id].source.is_some_and(|source| source.is_chosen))
+                || is_independent_majority(reports, voters, ids, *agreed)
+        };
+        let by_majority = points_seen.iter().any(|((since, revision), hashes)| {
+            Some(*revision) == newest && hashes.values().any(|ids| is_right(ids) && is_settled(*since, ids))
+        });
+        return Verdict::Equal { by_majority };
     };
     let revision = *revision;
     let Some(right) = right(hashes) else { return Verdict::Undecided { revision } };
@@ -57,13 +69,24 @@ pub fn compare(reports: &BTreeMap<MemberId, Report>, voters: &BTreeSet<MemberId>
         common.chain(sent.flatten()).fold(*agreed, i64::max)
     };
     let equal_until = members.iter().map(equal_until).min().unwrap_or(*agreed);
-    let origins: BTreeSet<MemberId> =
-        majority.iter().filter(|id| voters.contains(id)).map(|id| origin(reports, *id, equal_until)).collect();
-    if 2 * origins.len() > voters.len() {
+    if is_independent_majority(reports, voters, majority, equal_until) {
         Verdict::Diverged { revision, members }
     } else {
         Verdict::Undecided { revision }
     }
+}
+
+/// Whether a majority of the voters remains of `ids` if the copies of one database count once.
+fn is_independent_majority(
+    reports: &BTreeMap<MemberId, Report>,
+    voters: &BTreeSet<MemberId>,
+    ids: &[MemberId],
+    equal_until: i64,
+) -> bool {
+    let mut origins: BTreeSet<MemberId> =
+        ids.iter().filter(|id| voters.contains(id)).map(|id| origin(reports, *id, equal_until)).collect();
+    origins.remove(&SnapshotSource::UNKNOWN_SENDER);
+    2 * origins.len().max(1) > voters.len()
 }
 
 /// The revision at which `receiver` got a snapshot of the database that `sender` still uses.
@@ -102,11 +125,18 @@ mod tests {
 
     #[test]
     fn a_snapshot_counts_once_for_the_revisions_that_it_contains() {
-        // Member 3 differs at revision 3000. `sources` has the sender (0: none) and revision of each member's snapshot.
+        // Member 3 differs at revision 3000. `sources` has the sender and revision (0: none) of each member's snapshot.
         let is_outvoted = |sources: [(MemberId, i64); 3], mut agreed| {
             let report = |(id, (sender, revision))| {
                 let points = vec![Point { revision: 3000, hash: u64::from(id == 3) }];
-                (id, Report { since: 2, points, source: (sender != 0).then_some(SnapshotSource { sender, revision }) })
+                (
+                    id,
+                    Report {
+                        since: 2,
+                        points,
+                        source: (revision != 0).then_some(SnapshotSource::new(sender, revision)),
+                    },
+                )
             };
             let verdict = compare(&(1..).zip(sources).map(report).collect(), &(1..=3).collect(), &mut agreed);
             verdict == Verdict::Diverged { revision: 3000, members: vec![3] }
@@ -116,12 +146,28 @@ mod tests {
         assert!(!is_outvoted([(2, 2600), (1, 2500), (0, 0)], 2000), "each has the other's data");
         assert!(is_outvoted([(0, 0), (1, 1500), (0, 0)], 2000), "all agreed after the snapshot");
         assert!(is_outvoted([(0, 0), (1, 2500), (1, 2500)], 0), "all descend from one snapshot");
+        assert!(!is_outvoted([(0, 0), (SnapshotSource::UNKNOWN_SENDER, 2500), (0, 0)], 2000), "1 may be the sender");
+    }
+
+    #[test]
+    fn a_member_and_its_copy_settle_a_dispute_only_if_the_third_is_corrupt_or_an_administrator_has_chosen() {
+        let is_settled = |source, third: Option<Report>| {
+            let report = |source| Report { since: 2, points: vec![Point { revision: 3000, hash: 1 }], source };
+            let reports = (1..).zip([report(None), report(source)].into_iter().chain(third)).collect();
+            compare(&reports, &(1..=3).collect(), &mut 2000) == Verdict::Equal { by_majority: true }
+        };
+        let copy = SnapshotSource::new(1, 2500);
+        assert!(is_settled(None, None));
+        assert!(!is_settled(Some(copy), None));
+        assert!(!is_settled(Some(copy), Some(Report { since: 2, ..Report::default() })), "the third lags");
+        assert!(is_settled(Some(copy), Some(Report::default())));
+        assert!(is_settled(Some(SnapshotSource { is_chosen: true, ..copy }), None));
     }
 
     #[test]
     fn the_minority_is_reported() {
         let equal = [(1, 2, &[(1000, 7), (2000, 8)][..]), (2, 2, &[(1000, 7)]), (3, 2, &[])];
-        assert_eq!(verdict(3, &equal), Verdict::Equal { by_majority: true });
+        assert_eq!(verdict(3, &equal), Verdict::Equal { by_majority: false }, "only one has the newest revision");
         let one = [(1, 2, &[(1000, 7)][..]), (2, 2, &[(1000, 9)]), (3, 2, &[(1000, 7)])];
         assert_eq!(verdict(3, &one), Verdict::Diverged { revision: 1000, members: vec![2] });
         // Only two members have the newest revision. All three have the one before, so that one decides.

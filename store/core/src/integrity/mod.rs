@@ -54,8 +54,15 @@ pub struct Report {
     pub since: i64,
     /// Ascending by revision.
     pub points: Vec<Point>,
-    /// `None` if the member has applied every revision itself, or does not know.
+    /// `None` if the member has applied every revision itself, or runs an earlier version.
     pub source: Option<SnapshotSource>,
+}
+
+impl Report {
+    /// A member that knows of its corruption sends an empty report.
+    pub fn is_of_corrupt_member(&self) -> bool {
+        *self == Report::default()
+    }
 }
 
 /// The snapshot that a member's database was created from.
@@ -63,6 +70,17 @@ pub struct Report {
 pub struct SnapshotSource {
     pub sender: MemberId,
     pub revision: i64,
+    /// An administrator has requested it during the current cluster-wide alarm, and so has chosen the sender's data.
+    pub is_chosen: bool,
+}
+
+impl SnapshotSource {
+    /// The sender of a snapshot whose record is lost. It may be any member.
+    pub const UNKNOWN_SENDER: MemberId = 0;
+
+    pub fn new(sender: MemberId, revision: i64) -> SnapshotSource {
+        SnapshotSource { sender, revision, is_chosen: false }
+    }
 }
 
 /// The running hash and its recent checkpoints.

@@ -1,6 +1,6 @@
 //! Decides whether a member repairs itself. One that does not raises its CORRUPT alarm, or fails to start.
 
-use super::{CLUSTER_WIDE_ALARM_ID, Leader, Step};
+use super::{Leader, Step};
 use crate::alarms::Alarms;
 use crate::feature;
 use crate::log::MemberId;
@@ -43,8 +43,7 @@ pub struct RepairInputs<'a> {
 
 impl RepairInputs<'_> {
     pub fn database_state(&self) -> DatabaseState {
-        // While it is unknown whose data is correct, only an administrator may discard a copy.
-        let has_source = self.leader != Leader::Wrong && !self.alarms.is_corrupt(CLUSTER_WIDE_ALARM_ID);
+        let has_source = self.leader.is_trusted(self.alarms);
         match self.corruption_detected {
             _ if self.rebuild == Some(Step::AskForSnapshot) && self.feature_level >= feature::SELF_REPAIR => {
                 DatabaseState::AwaitingSnapshot
@@ -61,6 +60,7 @@ mod tests {
     use quorate_api::etcdserverpb::AlarmType;
 
     use super::*;
+    use crate::integrity::CLUSTER_WIDE_ALARM_ID;
     use crate::membership::Member;
 
     #[test]

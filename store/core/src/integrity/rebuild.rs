@@ -2,6 +2,7 @@
 //! installs it normally. It keeps its id, term, vote and log position, so it forgets no vote. Restarting a voter with
 //! an empty data directory instead could allow a second leader to be elected.
 
+use super::CLUSTER_WIDE_ALARM_ID;
 use crate::alarms::Alarms;
 use crate::node::Status;
 use crate::replica::Role;
@@ -39,6 +40,11 @@ impl Leader {
             _ if alarms.is_corrupt(status.leader) => Leader::Wrong,
             _ => Leader::Other,
         }
+    }
+
+    /// Whether its data may replace another copy automatically. While it is unknown whose data is correct, an administrator must decide.
+    pub fn is_trusted(self, alarms: &Alarms) -> bool {
+        self != Leader::Wrong && !alarms.is_corrupt(CLUSTER_WIDE_ALARM_ID)
     }
 }
 

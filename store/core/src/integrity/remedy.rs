@@ -49,33 +49,39 @@ impl Comparison {
     ) -> Judgement {
         let reports = trusted(reports, alarms);
         let verdict = compare(&reports, &membership.voter_ids().collect(), &mut self.agreed);
-        let (alarmed, outvoted) = match &verdict {
+        let is_removed = |id| membership.is_removed(id);
+        let (alarms, outvoted) = match &verdict {
             // The cluster-wide alarm stays until the next comparison, when these members have stopped serving.
             Verdict::Diverged { members, .. } if feature_level >= feature::SELF_REPAIR => (
-                &Verdict::Equal { by_majority: false },
+                disarm_removed(alarms, is_removed).collect(),
                 members.iter().filter_map(|id| Some((*id, *reports.get(id)?.points.last()?))).collect(),
             ),
-            verdict => (verdict, Vec::new()),
+            verdict => (alarms_of(verdict, alarms, is_removed), Vec::new()),
         };
-        Judgement { alarms: alarms_of(alarmed, alarms, |id| membership.is_removed(id)), verdict, outvoted }
+        Judgement { verdict, alarms, outvoted }
     }
 }
 
-/// The reports to compare. Members with a raised CORRUPT alarm are excluded, because their data is known to be wrong.
-fn trusted(reports: BTreeMap<MemberId, Report>, alarms: &Alarms) -> BTreeMap<MemberId, Report> {
-    reports.into_iter().filter(|(id, _)| !alarms.is_corrupt(*id)).collect()
+/// The reports to compare. That of a member with a raised CORRUPT alarm is empty, because its data is known to be wrong.
+fn trusted(mut reports: BTreeMap<MemberId, Report>, alarms: &Alarms) -> BTreeMap<MemberId, Report> {
+    let corrupt = alarms.iter().map(|raised| raised.member_id).filter(|id| alarms.is_corrupt(*id));
+    reports.extend(corrupt.map(|id| (id, Report::default())));
+    reports
 }
 
-/// The alarm changes to propose, omitting alarms that are already in the right state. All alarms of a removed member
-/// (`is_removed`) are disarmed, including NOSPACE: that member can never be rebuilt or get a larger disk, so its alarm
-/// would block writes permanently. If the quota is still exceeded, the next write raises another member's alarm.
-fn alarms_of(verdict: &Verdict, alarms: &Alarms, is_removed: impl Fn(MemberId) -> bool) -> Vec<pb::AlarmRequest> {
-    let undecided = alarms.is_corrupt(CLUSTER_WIDE_ALARM_ID);
-    let gone = alarms.iter().filter(|raised| is_removed(raised.member_id)).map(|raised| pb::AlarmRequest {
+/// Disarms all alarms of removed members, including NOSPACE: such a member can never be rebuilt or get a larger disk, so its alarm would
+/// block writes permanently. If the quota is still exceeded, the next write raises another member's alarm.
+fn disarm_removed(alarms: &Alarms, is_removed: impl Fn(MemberId) -> bool) -> impl Iterator<Item = pb::AlarmRequest> {
+    alarms.iter().filter(move |raised| is_removed(raised.member_id)).map(|raised| pb::AlarmRequest {
         action: AlarmAction::Deactivate.into(),
         member_id: raised.member_id,
         alarm: raised.alarm,
-    });
+    })
+}
+
+/// The alarm changes to propose, omitting alarms that are already in the right state.
+fn alarms_of(verdict: &Verdict, alarms: &Alarms, is_removed: impl Fn(MemberId) -> bool) -> Vec<pb::AlarmRequest> {
+    let undecided = alarms.is_corrupt(CLUSTER_WIDE_ALARM_ID);
     let (diverged_ids, disarms_cluster_wide): (&[MemberId], bool) = match verdict {
         Verdict::Equal { by_majority } => (&[], *by_majority),
         Verdict::Diverged { members, .. } => (members, true),
@@ -86,7 +92,7 @@ fn alarms_of(verdict: &Verdict, alarms: &Alarms, is_removed: impl Fn(MemberId) -
     let raised = fresh.map(|id| corrupt(*id, true));
     raised
         .chain((undecided && disarms_cluster_wide).then(|| corrupt(CLUSTER_WIDE_ALARM_ID, false)))
-        .chain(gone)
+        .chain(disarm_removed(alarms, &is_removed))
         .collect()
 }
 
@@ -154,7 +160,10 @@ mod tests {
 
     #[test]
     fn the_report_of_a_corrupt_member_is_ignored() {
-        let reports = [1, 2].map(|id| (id, Report::default())).into();
-        assert_eq!(trusted(reports, &alarms(&[2])).into_keys().collect::<Vec<_>>(), [1]);
+        let reports = [1, 2].map(|id| (id, Report { since: 2, ..Report::default() })).into();
+        assert_eq!(
+            trusted(reports, &alarms(&[2])).values().map(Report::is_of_corrupt_member).collect::<Vec<_>>(),
+            [false, true]
+        );
     }
 }

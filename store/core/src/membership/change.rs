@@ -1,5 +1,7 @@
 //! A membership change: its kinds, the checks that run when it is applied, and its effect.
 
+use std::collections::BTreeSet;
+
 use quorate_api::error::Error as ApiError;
 
 use super::{Member, Membership};
@@ -83,6 +85,31 @@ impl Change {
 }
 
 impl Membership {
+    /// The voters when these changes are complete.
+    pub fn voters_after(&self, changes: &[Change]) -> BTreeSet<MemberId> {
+        let mut voters: BTreeSet<MemberId> = self.voter_ids().collect();
+        let simple = changes.iter().flat_map(|change| match change {
+            Change::Joint(parts) => parts,
+            _ => std::slice::from_ref(change),
+        });
+        for change in simple {
+            match change {
+                Change::AddVoter(member) => voters.insert(member.id),
+                Change::Promote(id) => voters.insert(*id),
+                Change::Remove(id) => voters.remove(id),
+                _ => continue,
+            };
+        }
+        voters
+    }
+
+    /// Whether a change would leave a corrupt voter without a source for its repair. That voter still acknowledges entries, so the change
+    /// would commit. `is_intact` is `None` for a member that does not respond.
+    pub fn removes_last_intact_voter(&self, change: &Change, is_intact: impl Fn(MemberId) -> Option<bool>) -> bool {
+        let best_after = self.voters_after(std::slice::from_ref(change)).into_iter().filter_map(&is_intact).max();
+        best_after == Some(false) && self.voter_ids().any(|id| is_intact(id) == Some(true))
+    }
+
     /// Checks whether the change may take effect. The result is the same on every member at the same index.
     ///
     /// `feature_level` is the cluster's level; 0 during bootstrap.

@@ -109,6 +109,10 @@ impl PeerSpacePoll {
 
     /// Whether a majority of the voters can store writes without the member `this`. `None` while that is undecided.
     pub fn go_on(&self, membership: &Membership, this: MemberId) -> Option<bool> {
+        // A member without a database knows no voters, and must not stop the writes of a healthy cluster.
+        if membership.voters() == 0 {
+            return Some(true);
+        }
         let leader_goes_on = self.reports().any(|report| report.goes_on);
         let (mut not_counted_on, mut without_space) = (BTreeSet::new(), BTreeSet::new());
         for id in membership.voter_ids() {
@@ -173,6 +177,11 @@ mod tests {
         let before = others.go_on(&voters(count), 1);
         (0..MISSED_POLLS_MAX).for_each(|_| ask(&mut others, count, responses));
         [before, others.go_on(&voters(count), 1)]
+    }
+
+    #[test]
+    fn a_member_without_a_configuration_raises_no_alarm() {
+        assert_eq!(go_on(0, &[]), [Some(true); 2]);
     }
 
     #[test]

@@ -74,6 +74,18 @@ impl Membership {
         membership
     }
 
+    /// The peer URLs of all members, which a member stores in case it loses its database.
+    pub fn peer_urls(&self) -> BTreeMap<MemberId, Vec<String>> {
+        self.members().map(|member| (member.id, member.peer_urls.clone())).collect()
+    }
+
+    /// Adds later [`Membership::peer_urls`] to a seeded configuration, which is only used to find peers.
+    pub fn recall_peer_urls(&mut self, stored: BTreeMap<MemberId, Vec<String>>) {
+        for (id, peer_urls) in stored {
+            self.members.entry(id).or_insert_with(|| Member { id, ..Member::default() }).peer_urls = peer_urls;
+        }
+    }
+
     /// The configuration that etcd has stored. A removed id is not a member, even if etcd still lists it.
     pub fn imported(members: impl IntoIterator<Item = Member>, removed: BTreeSet<MemberId>) -> Membership {
         let members = members.into_iter().filter(|member| !removed.contains(&member.id));

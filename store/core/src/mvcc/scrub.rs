@@ -4,12 +4,18 @@
 //!
 //! Reading everything also verifies RocksDB's checksums.
 
+use std::hash::{BuildHasher, BuildHasherDefault, DefaultHasher, Hash};
+use std::num::Wrapping;
+
 use bytes::Bytes;
 
 use super::rows::{KeyRow, LogKind, LogRow, decode_value, etcd_row_checksum, etcd_tombstone};
 use super::value_cursor::ValueCursor;
-use super::{Error, Revision, keys};
+use super::{APPLIED_KEY, Error, Revision, keys};
 use crate::backend::{Family, View};
+
+/// [`verify_rows`] calls its throttle after this much.
+const THROTTLED: ScrubLimits = ScrubLimits { versions: 4_096, bytes: 256 << 10 };
 
 /// Limits for one step. It always reads at least one version.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -49,6 +55,78 @@ pub fn scrub(view: &dyn View, from: Revision, limits: ScrubLimits) -> Result<Scr
     Ok(scrub)
 }
 
+/// Finds what a whole pass of [`scrub`] would find, but reads intact data sequentially. `throttle` gets the bytes that were read, may sleep,
+/// and returns whether to continue. The result is false if it has canceled the verification.
+///
+/// # Errors
+/// As `scrub`.
+pub fn verify_rows(view: &dyn View, throttle: &dyn Fn(u64) -> bool) -> Result<bool, Error> {
+    let Some(agree) = families_agree(view, throttle)? else { return Ok(false) };
+    // Only the scrub can name the row.
+    let mut next = (!agree).then(Revision::default);
+    while let Some(from) = next {
+        let step = scrub(view, from, THROTTLED)?;
+        if !throttle(step.bytes as u64) {
+            return Ok(false);
+        }
+        next = step.next;
+    }
+    Ok(true)
+}
+
+/// Adds a hash of each row of `log` and `keys`, and subtracts those of the rows that follow from `values`. `None` if the throttle cancels.
+fn families_agree(view: &dyn View, throttle: &dyn Fn(u64) -> bool) -> Result<Option<bool>, Error> {
+    let (mut balance, mut bytes) = (Wrapping(0), 0);
+    let (mut prefix, mut key) = (Vec::new(), Vec::new());
+    for family in [Family::Log, Family::Keys, Family::Values] {
+        let mut cursor = view.cursor(family, &[], None)?;
+        while let Some(row) = cursor.next()? {
+            bytes += row.key.len() + row.value.len();
+            if bytes >= THROTTLED.bytes && !throttle(std::mem::take(&mut bytes) as u64) {
+                return Ok(None);
+            }
+            match family {
+                _ if row.key == APPLIED_KEY => {}
+                Family::Log => {
+                    let (at, log) = (keys::read_log_key(row.key)?, LogRow::decode(row.key, row.value)?);
+                    balance += hash(log.key, at, (log.kind == LogKind::Delete, log.row_bytes as usize, log.row_crc));
+                }
+                Family::Keys => {
+                    let found = KeyRow::decode(row.key, row.value)?;
+                    let fields = (found.create_revision, found.version, found.lease, found.row_bytes as usize);
+                    balance += hash(row.key, found.modified, fields);
+                }
+                _ => {
+                    let (own_prefix, at) = keys::split_values_key(row.key)?;
+                    let is_newest = own_prefix != prefix;
+                    if is_newest {
+                        own_prefix.clone_into(&mut prefix);
+                        key = keys::user_key(own_prefix);
+                    }
+                    let (row_bytes, row_crc) = checksum(&key, at, row.value);
+                    balance -= hash(&key, at, (row.value.is_empty(), row_bytes, row_crc));
+                    if is_newest && let Some(kv) = decode_value(&key, Bytes::copy_from_slice(row.value))? {
+                        balance -= hash(&key, at, (kv.create_revision, kv.version, kv.lease, row_bytes));
+                    }
+                }
+            }
+        }
+    }
+    Ok(Some(balance.0 == 0))
+}
+
+fn hash(key: &[u8], at: Revision, fields: impl Hash) -> u64 {
+    BuildHasherDefault::<DefaultHasher>::new().hash_one((key, at.main, at.sub, fields))
+}
+
+/// The length and checksum of etcd's row for a row of `values`.
+fn checksum(key: &[u8], at: Revision, value: &[u8]) -> (usize, u32) {
+    match value {
+        [] => etcd_row_checksum(at, true, &etcd_tombstone(Bytes::copy_from_slice(key))),
+        _ => etcd_row_checksum(at, false, value),
+    }
+}
+
 /// Checks a version's value, and that the row of `keys` describes this version exactly if it is the newest.
 fn check_version(view: &dyn View, values: &mut ValueCursor<'_>, at: Revision, log: &LogRow<'_>) -> Result<(), Error> {
     let row_key = keys::values_key(log.key, at);
@@ -86,8 +164,7 @@ fn check_value(at: Revision, log: &LogRow<'_>, value: &Bytes) -> Result<(), Erro
     if value.is_empty() != tombstone {
         return Err(bad("it disagrees with its log row on whether it is a tombstone"));
     }
-    let value = if tombstone { &etcd_tombstone(Bytes::copy_from_slice(log.key))[..] } else { &value[..] };
-    if etcd_row_checksum(at, tombstone, value) != (log.row_bytes as usize, log.row_crc) {
+    if checksum(log.key, at, value) != (log.row_bytes as usize, log.row_crc) {
         return Err(bad("its checksum does not match"));
     }
     Ok(())

@@ -148,6 +148,8 @@ pub enum Event {
     },
     /// No snapshot was built, or the built one is corrupt.
     SnapshotFailed,
+    /// A defragmentation has rewritten the files of the database.
+    Defragmented,
     /// The result of `Effect::ReadLog`.
     LogRead {
         range: LogRange,
@@ -420,6 +422,7 @@ impl Node {
             Event::LeftBehind { left_behind } => self.space.left_behind = left_behind,
             Event::RequestSnapshot => self.replica.request_snapshot(),
             Event::Database(state) => self.replica.set_database_state(state),
+            Event::Defragmented => self.snapshot.is_outdated = true,
             Event::SnapshotFailed => self.snapshot_failed(effects),
             Event::Transfer { to } => self.replica.transfer_leader(to),
             Event::Unreachable { id } => self.replica.report_unreachable(id),

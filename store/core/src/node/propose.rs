@@ -280,7 +280,7 @@ impl Node {
     /// Leaves a joint configuration: every leader that knows the commit index proposes this until it succeeds. Raft's
     /// auto-leave can be lost together with the leader that entered the configuration.
     pub(super) fn leave_joint(&mut self) {
-        if !self.replica.leads_with_commit() || !self.replica.is_joint() {
+        if !self.replica.leads_with_commit() || !self.replica.is_joint() || self.replica.needs_outgoing_voters() {
             return;
         }
         let leave = Proposed { id: CommandId::default(), change: Change::Leave, expected_index: None, learners_max: 0 };

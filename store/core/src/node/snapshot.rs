@@ -17,6 +17,8 @@ pub(super) struct Retained {
     used: u64,
     /// The database was corrupt at some time since the build started.
     is_suspect: bool,
+    /// The database was defragmented since the build started, so the snapshot may hold purged values.
+    pub is_outdated: bool,
 }
 
 impl Node {
@@ -29,16 +31,19 @@ impl Node {
             return;
         }
         if self.replica.snapshot_wanted() && !self.snapshot.asked {
-            (self.snapshot.asked, self.snapshot.is_suspect) = (true, false);
+            self.snapshot = Retained { asked: true, ..Retained::default() };
             effects.push(Effect::BuildSnapshot);
         }
         // A snapshot that is being built replaces the previous one.
         if self.snapshot.asked || !self.replica.has_snapshot() {
             return;
         }
+        // A follower needs one heartbeat to start receiving a snapshot that was built for it.
+        let idle_ticks =
+            if self.snapshot.is_outdated { 2 } else { IDLE_ELECTION_TIMEOUTS * self.replica.election_ticks() as u64 };
         if self.replica.sends_snapshot() {
             self.snapshot.used = self.ticks;
-        } else if self.ticks >= self.snapshot.used + IDLE_ELECTION_TIMEOUTS * self.replica.election_ticks() as u64 {
+        } else if self.ticks >= self.snapshot.used + idle_ticks {
             self.drop_snapshot(effects);
         }
     }

@@ -68,6 +68,12 @@ impl Replica {
         self.repair.term == self.term() && self.repair.followers.contains_key(&id)
     }
 
+    /// Whether no incoming voter of this leader's joint configuration is intact.
+    pub(crate) fn needs_outgoing_voters(&self) -> bool {
+        let is_corrupt = |id: &MemberId| if *id == self.id() { !self.is_intact() } else { self.needs_repair(*id) };
+        self.node.raft.prs().conf().to_conf_state().voters.iter().all(is_corrupt)
+    }
+
     pub(super) fn tick_repair(&mut self) {
         for follower in self.repair.followers.values_mut() {
             follower.backoff_ticks = follower.backoff_ticks.saturating_sub(1);

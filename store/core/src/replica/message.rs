@@ -68,9 +68,10 @@ impl Message {
         self.0.term
     }
 
-    /// Whether it is an append that carries entries.
+    /// Whether it carries log entries. A ReadIndex message uses the same field for its context.
     pub fn has_entries(&self) -> bool {
-        self.0.get_msg_type() == MessageType::MsgAppend && !self.0.entries.is_empty()
+        !matches!(self.0.get_msg_type(), MessageType::MsgReadIndex | MessageType::MsgReadIndexResp)
+            && !self.0.entries.is_empty()
     }
 
     /// Whether this follower message makes no promise, so that it need not wait for the disk: a heartbeat response or a

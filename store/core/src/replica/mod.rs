@@ -11,6 +11,7 @@ mod departure;
 mod failover;
 mod fetch;
 mod log_recovery;
+mod log_transfer;
 mod loss;
 mod message;
 mod snapshot_request;
@@ -376,7 +377,11 @@ impl Replica {
         self.asked.drop_former_request(&mut self.node.raft, &message);
         self.accept_database(&message);
         snapshot_request::respond_to_heartbeat(&mut self.node, &message);
+        let transfer = self.is_for_log_transfer(&message).then(|| message.clone());
         self.commits.advance(&mut self.node, |node| snapshot_request::step_asked(node, message));
+        if let Some(message) = transfer {
+            self.transfer_log(&message);
+        }
         self.clock.overwrite_timeout(&mut self.node.raft);
         Ok(())
     }

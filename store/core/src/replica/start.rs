@@ -3,7 +3,7 @@
 use crate::log::{ConfState, HardState, Index, MemberId, Term};
 
 /// Largest append message; raft's default of 0 would mean one entry per message.
-const MESSAGE_BYTES_MAX: u64 = 1 << 20;
+pub(super) const MESSAGE_BYTES_MAX: u64 = 1 << 20;
 /// Append messages in flight to one follower that is not far behind.
 const MESSAGES_IN_FLIGHT_MAX: usize = 512;
 

@@ -193,6 +193,16 @@ impl Scan {
         state
     }
 
+    /// Like [`Scan::finish`], for a database that a snapshot will replace. The log must still reach its applied index (0 if unknown), but
+    /// may start after it.
+    ///
+    /// # Errors
+    /// When the log lacks entries that were committed or applied.
+    pub fn finish_without_database(self, durable_applied: Index) -> Result<Option<Scanned>, Error> {
+        let truncated = self.state.as_ref().map_or(0, |state| state.first.max(state.scanned.index.first()) - 1);
+        self.finish(durable_applied.max(truncated))
+    }
+
     /// What the log holds; `None` when it has no segment. `durable_applied` is the applied index that the database has on disk.
     ///
     /// # Errors

@@ -6,6 +6,7 @@ use tonic::Code;
 
 use super::{Context, connect};
 use crate::Error;
+use crate::client::call_any;
 use crate::flags::{Flag, Kind, flag};
 
 pub const PROMOTE_DETAILS: &str = "\
@@ -50,8 +51,9 @@ pub async fn promote(context: &Context) -> Result<(), Error> {
     let [force, allow_clients, skip_hash_check, ignore_fence] =
         [FORCE, ALLOW_CLIENTS, SKIP_HASH_CHECK, IGNORE_FENCE].map(|flag| context.parsed.bool(&flag));
     let client = connect(&context.settings.client, Instant::now() + context.settings.command_timeout).await?;
+    let request = PromoteRequest { force, allow_clients, skip_hash_check, ignore_fence };
     let response =
-        client.standby().promote(PromoteRequest { force, allow_clients, skip_hash_check, ignore_fence }).await;
+        call_any(client, &context.settings.client, async |client| client.standby().promote(request).await).await;
     let response = response.map_err(|status| match status.code() {
         Code::Unavailable | Code::Unknown | Code::Cancelled => Error::PromotionUnknown(Box::new(status.into())),
         Code::Unimplemented => Error::NoStandbyService,

@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use http::header::{AUTHORIZATION, CONTENT_TYPE};
-use http::{Method, Response};
+use http::{Method, Response, StatusCode};
 use quorate_v2::{Path, escape, json};
 use serde::de::DeserializeOwned;
 
@@ -146,7 +146,9 @@ impl Client {
                 Ok(response) if !response.status().is_server_error() || path == "/health" => return Ok(response),
                 Ok(response) => (
                     format!("{endpoint} returns {}: {}", response.status(), json::text(response.body()).trim_end()),
-                    true,
+                    // A corrupt member rejects a request with this status before it reads the body.
+                    response.status() != StatusCode::SERVICE_UNAVAILABLE
+                        || !json::text(response.body()).contains("use another endpoint"),
                 ),
                 Err(error) => (error.to_string(), matches!(error, transport::Error::Lost(_))),
             };

@@ -5,16 +5,13 @@
 //!
 //! The leader also disarms the alarms of removed members, including NOSPACE.
 
-use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
 
-use futures::future::join_all;
 use quorate_api::etcdserverpb::alarm_request::AlarmAction;
 use quorate_core::command::Request;
-use quorate_core::integrity::{Comparison, CorruptionReport, Judgement, Report, Verdict};
-use quorate_core::log::MemberId;
+use quorate_core::integrity::{Comparison, CorruptionReport, Judgement, Verdict};
 
-use crate::peer::{self, Reply};
+use crate::peer;
 use crate::state::call::Call;
 use crate::state::store::Store;
 use crate::sys::clock::millis;
@@ -23,7 +20,7 @@ use crate::sys::clock::millis;
 const COMPARE_INTERVAL: Duration = Duration::from_secs(5);
 /// How often a member that found corruption checks whether to raise its alarm again.
 const ALARM_CHECK_INTERVAL: Duration = Duration::from_secs(1);
-/// A member that does not respond in time is compared in the next round.
+/// A member that does not respond in time is notified again after the next comparison.
 const CALL_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// Compares the hashes while this member is leader. Runs until the server stops.
@@ -64,7 +61,7 @@ pub async fn report_own_corruption(store: Store) {
 }
 
 async fn compare_once(store: &Store, comparison: &mut Comparison) {
-    let reports = reports(store).await;
+    let reports = store.health().collect_hashes().await;
     let status = store.status();
     let Judgement { verdict, alarms, outvoted } =
         comparison.judge(reports, &status.alarms, &store.membership(), status.feature_level);
@@ -101,22 +98,4 @@ async fn compare_once(store: &Store, comparison: &mut Comparison) {
             tracing::warn!(member, %error, "cannot raise or disarm an alarm; will retry");
         }
     }
-}
-
-/// Collects the reports of all reachable members, including this one.
-async fn reports(store: &Store) -> BTreeMap<MemberId, Report> {
-    let this = store.identity().member_id;
-    let others: Vec<MemberId> = store.membership().members().map(|member| member.id).filter(|id| *id != this).collect();
-    let ask = |id: MemberId| async move {
-        match store.peers().call(id, peer::Call::Integrity, CALL_TIMEOUT).await {
-            Ok(Reply::Integrity(report)) => Some((id, report)),
-            _ => None,
-        }
-    };
-    let speaking = others.into_iter().filter(|id| store.peers().speaks_integrity(*id));
-    let mut reports: BTreeMap<MemberId, Report> = join_all(speaking.map(ask)).await.into_iter().flatten().collect();
-    if let Ok(inspection) = store.inspect().await {
-        reports.insert(this, inspection.integrity);
-    }
-    reports
 }

@@ -42,7 +42,7 @@ pub(super) fn build(
     metrics: Arc<Metrics>,
 ) -> Result<(Store, Driver, DriverRuntime, Requests), Error> {
     let Opened { directory, identity, backend, wal, machine, node, membership, serve_from, timers, findings } = opened;
-    let (repair, repair_changes) = SelfRepair::new(config.self_repair, &findings);
+    let (repair, repair_changes) = SelfRepair::new(config.self_repair, directory.clone(), &findings);
     let member = directory.member();
 
     // A member with data must start even if the source's TLS files were deleted together with the source.

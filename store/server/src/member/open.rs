@@ -104,6 +104,9 @@ pub fn open(config: &Config, directory: &Directory) -> Result<Opened, Error> {
         0 => Membership::seeded(admission.members.iter().map(member_of)),
         _ => machine.membership().clone(),
     };
+    if findings.without_database {
+        membership.recall_peer_urls(directory.last_peer_urls());
+    }
     note_disks(&wal.reader(), machine.applied().index.max(truncated) + 1, &mut membership)?;
     // As in etcd, a member may be renamed. An operator-managed member keeps the name from its bootstrap or admission.
     let name = if config.is_for_operator() { bound.name } else { config.name.clone() };

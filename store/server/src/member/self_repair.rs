@@ -121,8 +121,15 @@ pub(super) fn open(
         }
         begin_log_recovery(directory, &error)?;
     }
-    let (without_database, history) = (policy.database && corruption.is_some(), directory.repair_history()?);
     let recovering_log = directory.member().recovering_log && !is_forced;
+    if corruption.is_none() && !recovering_log && directory.has_pending_incident() {
+        // The previous process stopped right after its repair.
+        directory.end_incident()?;
+    }
+    if corruption.is_none() && !on_disk.backend.path().ends_with(datadir::FIRST_DATABASE) {
+        on_disk.backend.assume_unknown_source(machine.revision());
+    }
+    let (without_database, history) = (policy.database && corruption.is_some(), directory.repair_history()?);
     if recovering_log && history.is_at_limit() {
         // The WAL still recovers, because the quorum may need this member until it is replaced.
         corruption.get_or_insert_with(|| "its disk keeps losing data".to_owned());

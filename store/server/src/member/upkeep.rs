@@ -39,7 +39,8 @@ pub(super) async fn check(directory: &Directory, lifecycle: &Arc<Lifecycle>) -> 
         if let Some(store) = lifecycle.store().filter(|store| !store.serving_state().incomplete) {
             // A joining member may still be replaying old configurations.
             if !store.serving_state().joining
-                && let Err(error) = directory.set_repair_policy(store.health().repair_policy())
+                && let Err(error) =
+                    directory.set_repair_policy(store.health().repair_policy(), store.membership().peer_urls())
             {
                 tracing::debug!(%error, "cannot store the repair policy; will retry");
             }

@@ -331,9 +331,10 @@ fn put_reply(out: &mut BytesMut, reply: &Reply) {
                 out.put_u64(point.hash);
             }
             // Protocols before 7 ignore the rest of the frame.
-            if let Some(SnapshotSource { sender, revision }) = source {
+            if let Some(SnapshotSource { sender, revision, is_chosen }) = source {
                 out.put_u64(*sender);
                 out.put_i64(*revision);
+                out.extend(is_chosen.then_some(1_u8));
             }
         }
         Reply::DiskRoom(DiskSpaceReport { has_room, alarm_raised, goes_on }) => {
@@ -427,8 +428,11 @@ fn take_reply(data: &mut Bytes) -> Result<Reply, DecodeError> {
             let since = i64(data)?;
             let point = |data: &mut Bytes| Ok(Point { revision: i64(data)?, hash: u64(data)? });
             let points = (0..count(data)?).map(|_| point(data)).collect::<Result<_, DecodeError>>()?;
-            let source =
-                if data.is_empty() { None } else { Some(SnapshotSource { sender: u64(data)?, revision: i64(data)? }) };
+            let source = if data.is_empty() {
+                None
+            } else {
+                Some(SnapshotSource { sender: u64(data)?, revision: i64(data)?, is_chosen: data.first() == Some(&1) })
+            };
             Reply::Integrity(Report { since, points, source })
         }
         6 => {
@@ -452,12 +456,17 @@ mod tests {
 
     #[test]
     fn the_frames_of_protocol_7_keep_their_encoding() {
-        let report = Report { since: 2, points: Vec::new(), source: Some(SnapshotSource { sender: 3, revision: 4 }) };
+        let report = |is_chosen| Report {
+            since: 2,
+            points: Vec::new(),
+            source: Some(SnapshotSource { sender: 3, revision: 4, is_chosen }),
+        };
         let call = Frame::Call { number: 1, call: Call::Outvoted(Point { revision: 2, hash: 3 }) };
-        let reply = Frame::Reply { number: 1, reply: Reply::Integrity(report) };
+        let reply = |is_chosen| Frame::Reply { number: 1, reply: Reply::Integrity(report(is_chosen)) };
         for (frame, expected) in [
             (call, "04 0000000000000001 06 0000000000000002 0000000000000003"),
-            (reply, "05 0000000000000001 05 0000000000000002 00000000 0000000000000003 0000000000000004"),
+            (reply(false), "05 0000000000000001 05 0000000000000002 00000000 0000000000000003 0000000000000004"),
+            (reply(true), "05 0000000000000001 05 0000000000000002 00000000 0000000000000003 0000000000000004 01"),
         ] {
             let mut bytes = BytesMut::new();
             frame.encode(&mut bytes);

@@ -148,6 +148,8 @@ struct Shared {
 pub(crate) struct SpaceShortage {
     pub needed_bytes: u64,
     pub free_bytes: u64,
+    /// `None` if there is no shortage.
+    pub found: Option<std::time::Instant>,
 }
 
 /// Links by member, written by the connections' tasks.

@@ -59,15 +59,7 @@ pub fn check(
 /// An unhealthy cluster.
 pub fn check_joint(membership: &Membership, changes: &[Change], active: &BTreeSet<MemberId>) -> Result<(), ApiError> {
     let before: BTreeSet<MemberId> = membership.voter_ids().collect();
-    let mut after = before.clone();
-    for change in changes {
-        match change {
-            Change::AddVoter(member) => after.insert(member.id),
-            Change::Promote(id) => after.insert(*id),
-            Change::Remove(id) => after.remove(id),
-            _ => continue,
-        };
-    }
+    let after = membership.voters_after(changes);
     let decides = |voters: &BTreeSet<MemberId>| voters.intersection(active).count() >= quorum(voters.len());
     if decides(&before) && decides(&after) { Ok(()) } else { Err(ApiError::Unhealthy) }
 }

@@ -8,7 +8,7 @@ use std::time::Instant;
 use tokio::sync::mpsc;
 
 use crate::peer::SpaceShortage;
-use crate::storage::datadir::{REPAIRS_MAX, RepairHistory};
+use crate::storage::datadir::{Directory, REPAIRS_MAX, RepairHistory};
 
 /// A repair makes at most four changes, and the next one needs a working disk.
 const CHANGES_MAX: usize = 16;
@@ -25,7 +25,7 @@ pub(crate) struct Findings {
 }
 
 /// What must be stored in the data directory.
-#[derive(Debug)]
+#[derive(Debug, Clone)]
 pub(crate) enum Change {
     Quarantined { database: PathBuf, reason: String },
     PlaceholderReplaced,
@@ -38,22 +38,40 @@ pub(crate) struct SelfRepair {
     pub(super) is_enabled: bool,
     pub(super) without_database: AtomicBool,
     pub(super) recovering_log: AtomicBool,
+    pub(super) is_source_chosen: AtomicBool,
+    pub(super) directory: Directory,
     progress: Mutex<Progress>,
     changes: mpsc::Sender<Change>,
 }
 
+#[derive(Clone, Copy)]
 pub(super) struct Progress {
     pub began: Instant,
     pub history: RepairHistory,
 }
 
+impl Progress {
+    /// The status of a database repair that has a source.
+    pub fn database_status(self, shortage: SpaceShortage) -> RepairStatus {
+        if self.history.is_at_limit() {
+            RepairStatus::Limit
+        } else if shortage.found >= Some(self.began) {
+            RepairStatus::NoSpace(shortage)
+        } else {
+            RepairStatus::Database
+        }
+    }
+}
+
 impl SelfRepair {
-    pub fn new(is_enabled: bool, findings: &Findings) -> (SelfRepair, mpsc::Receiver<Change>) {
+    pub fn new(is_enabled: bool, directory: Directory, findings: &Findings) -> (SelfRepair, mpsc::Receiver<Change>) {
         let (changes, receiver) = mpsc::channel(CHANGES_MAX);
         let repair = SelfRepair {
             is_enabled,
             without_database: findings.without_database.into(),
             recovering_log: findings.recovering_log.into(),
+            is_source_chosen: false.into(),
+            directory,
             progress: Mutex::new(Progress { began: Instant::now(), history: findings.history }),
             changes,
         };
@@ -111,5 +129,19 @@ impl RepairStatus {
     /// Whether a new volume would help.
     pub fn needs_replacement(self) -> bool {
         matches!(self, RepairStatus::NoSpace(_) | RepairStatus::Limit)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_shortage_from_before_the_repair_causes_no_replacement() {
+        let found = Instant::now();
+        let shortage = SpaceShortage { needed_bytes: 2, free_bytes: 1, found: Some(found) };
+        let status = |began| Progress { began, history: RepairHistory::default() }.database_status(shortage);
+        assert!(status(found).needs_replacement());
+        assert!(!status(found + std::time::Duration::from_secs(1)).needs_replacement());
     }
 }

@@ -148,7 +148,7 @@ impl ServingState {
         let ServingState {
             leader: _,
             term: _,
-            has_other_voters: _,
+            has_other_voters,
             corruption_detected,
             corrupt: _,
             incomplete,
@@ -170,6 +170,8 @@ impl ServingState {
         rule(incomplete || (corruption_detected && rebuilding), Rejection::Repairing, &[Admit, ProbeRead, ProbeLag])?;
         // A quarantined member may never join, and must be reachable for its repair.
         rule(joining && !quarantined, Rejection::Joining, &[Admit, ProbeLag])?;
+        // A read that was admitted just before the detection is retried at another member.
+        rule(corruption_detected && has_other_voters, Rejection::Rebuilding, &[ReadRows])?;
         rule(quarantined, Rejection::Quarantined, &[AdmitData, Stream, ReadRows])?;
         rule(learner, Rejection::Learner, &[ServeAsVoter])?;
         rule(left_behind, Rejection::LeftBehind, &[FollowLeader, Write])?;

@@ -55,17 +55,25 @@ pub(crate) struct Verifier<'a> {
 impl Verifier<'_> {
     pub const UNTHROTTLED: Verifier<'static> = Verifier { direct: false, throttle: &|_| true };
 
-    pub fn verify(self, path: &Path, expected: Checksum) -> Result<(), VerifyError> {
+    pub fn verify(self, path: &Path, Checksum { bytes, crc }: Checksum) -> Result<(), VerifyError> {
+        match self.read(path, bytes)? {
+            found if found == crc => Ok(()),
+            found => Err(VerifyError::Corrupt(format!(
+                "{} has the checksum {found:08x} instead of {crc:08x}",
+                path.display()
+            ))),
+        }
+    }
+
+    /// The crc32c of a file's first bytes, which must exist.
+    pub fn read(self, path: &Path, bytes: u64) -> Result<u32, VerifyError> {
         let name = path.display();
-        let problem = match self.checksum(path, expected.bytes) {
-            Ok(Some(found)) if found == expected => return Ok(()),
-            Ok(Some(found)) if found.bytes < expected.bytes => {
-                format!("has {} bytes instead of {}", found.bytes, expected.bytes)
-            }
-            Ok(Some(found)) => format!("has the checksum {:08x} instead of {:08x}", found.crc, expected.crc),
+        let problem = match self.checksum(path, bytes) {
+            Ok(Some(found)) if found.bytes == bytes => return Ok(found.crc),
+            Ok(Some(found)) => format!("has {} bytes instead of {bytes}", found.bytes),
             Ok(None) => return Err(VerifyError::Canceled),
             Err(error) if self.direct && error.kind() == io::ErrorKind::InvalidInput => {
-                return Verifier { direct: false, ..self }.verify(path, expected);
+                return Verifier { direct: false, ..self }.read(path, bytes);
             }
             Err(error) if error.kind() == io::ErrorKind::NotFound || is_unreadable(&error) => {
                 format!("cannot be read: {error}")
@@ -75,8 +83,8 @@ impl Verifier<'_> {
         Err(VerifyError::Corrupt(format!("{name} {problem}")))
     }
 
-    /// `None` if the throttle cancels.
-    fn checksum(self, path: &Path, bytes: u64) -> io::Result<Option<Checksum>> {
+    /// Reads up to `bytes`. `None` if the throttle cancels.
+    pub fn checksum(self, path: &Path, bytes: u64) -> io::Result<Option<Checksum>> {
         let file = File::options().read(true).custom_flags(if self.direct { libc::O_DIRECT } else { 0 }).open(path)?;
         let mut buffer = vec![0_u8; READ_BYTES + ALIGNMENT];
         let start = buffer.as_ptr().align_offset(ALIGNMENT);

@@ -64,7 +64,17 @@ async fn rebuild_with(token: &str, member: &Member) -> Result<RebuildResponse, t
 /// Changes one key's value while keeping RocksDB's checksums valid, and changes the rolling hash as applying that value
 /// would have.
 pub fn corrupt_value(member: &Member, key: &str) {
-    let backend = Backend::open(&member.member_dir().join("db/0000000000000001"), Options::default()).unwrap();
+    corrupt_row(member, key);
+    corrupt_hash(member);
+}
+
+fn open_first_database(member: &Member) -> Backend {
+    Backend::open(&member.member_dir().join("db/0000000000000001"), Options::default()).unwrap()
+}
+
+/// Only the checksum in `log` reveals this change.
+pub fn corrupt_row(member: &Member, key: &str) {
+    let backend = open_first_database(member);
     let view = backend.live();
     let mut batch = WriteBatch::default();
     let mut cursor = view.cursor(Family::Values, &[1], None).unwrap();
@@ -75,8 +85,14 @@ pub fn corrupt_value(member: &Member, key: &str) {
             batch.put(Family::Values, row.key.to_vec(), corrupt.encode_to_vec());
         }
     }
-    drop(cursor);
-    let mut chain = view.get(Family::Meta, b"integrity").unwrap().unwrap().to_vec();
+    backend.write(&batch).unwrap();
+    backend.flush().unwrap();
+}
+
+/// Only a comparison with other members reveals this change.
+pub fn corrupt_hash(member: &Member) {
+    let (backend, mut batch) = (open_first_database(member), WriteBatch::default());
+    let mut chain = backend.live().get(Family::Meta, b"integrity").unwrap().unwrap().to_vec();
     assert!(chain.len() > 25, "a hash was kept at revision {INTERVAL}");
     // The last byte of the newest kept hash, and one of the rolling hash.
     *chain.last_mut().unwrap() ^= 1;

@@ -45,6 +45,7 @@ impl Log {
 
     pub fn restore(&mut self, Backup { segments, hinted }: Backup) {
         self.segments = segments.into_iter().map(|(name, id, file)| Segment { name, id, file, named: true }).collect();
+        self.recorded_group = 0;
         // Opening reads the index again.
         (self.index, self.hinted) = (LogIndex::new(1, 0), hinted);
         self.flips.clear();

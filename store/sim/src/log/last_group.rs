@@ -15,7 +15,7 @@ const PADDING_BYTES_MAX: u32 = 7;
 /// Describes the last synced group.
 pub struct LastGroup {
     pub entries: Vec<(Index, Term)>,
-    /// There is proof that its sync completed: the hint after it, or a database that is ahead of the log without it.
+    /// There is proof that its sync completed: the hint after it, the second record of a vote, or a database that is ahead of the log without it.
     pub is_proven: bool,
     /// It only appends entries: it changes no term, vote or snapshot, and overwrites no entry. Also, the database has
     /// applied every membership change in the log, so neither a change nor the knowledge of its commit can be lost.
@@ -48,7 +48,7 @@ impl Log {
         let only_appends = before.as_ref().is_some_and(|before| {
             follows(before, &whole, entries.len() as u64) && self.are_normal(durable_applied + 1, whole.index.last())
         });
-        let is_proven = before.is_none() || self.has_hint(newest, &tail);
+        let is_proven = before.is_none() || self.recorded_group == tail.group || self.has_hint(newest, &tail);
         Some(LastGroup { entries, is_proven, only_appends, records })
     }
 

@@ -77,6 +77,10 @@ pub struct Log {
     /// The hints written at the same tail position: segment, offset, and the bytes of each. Any of them may survive a
     /// power cut.
     hinted: (u64, u64, Vec<Vec<u8>>),
+    /// The last group that changed the term or the vote, which the server's `0.synced` records durably.
+    recorded_group: u64,
+    /// The log may start after the database's applied index.
+    pub without_database: bool,
     /// The planted bug: a corrupt last group is dropped although a hint shows that it was synced.
     pub drop_synced: bool,
     /// The planted bug: data that a killed process left in the page cache is assumed to be durable.
@@ -114,6 +118,8 @@ impl Log {
             segments_left: None,
             flips: Vec::new(),
             hinted: (0, 0, Vec::new()),
+            recorded_group: 0,
+            without_database: false,
             drop_synced: false,
             trust_cache: false,
         }
@@ -141,6 +147,12 @@ impl Log {
             scanned = self.scan_from(skipped, None, durable_applied).or(scanned);
         }
         let scanned = scanned?;
+        if let Some(Scanned { tail, segments, .. }) =
+            scanned.as_ref().filter(|found| found.tail.group < self.recorded_group)
+        {
+            let (file, group) = (segments[segments.len() - 1].name, self.recorded_group);
+            return Err(format::Error::Synced { file, offset: tail.offset, fault: format::Fault::Short, group });
+        }
         self.segments.drain(..skipped);
         self.discarded_below = 0;
         let Some(scanned) = scanned else {
@@ -166,7 +178,7 @@ impl Log {
     pub fn restart(&mut self, (index, term): (Index, Term)) {
         self.segments.clear();
         self.flips.clear();
-        (self.hard_state, self.commit, self.hint, self.hinted) = Default::default();
+        (self.hard_state, self.commit, self.hint, self.hinted, self.recorded_group) = Default::default();
         self.index = LogIndex::new(index + 1, term);
         self.begin_segment(SEGMENT_BYTES, None, index + 1, term);
         let _ = self.write(Some(HardState { term, vote: 0, commit: index }), &[], None);
@@ -190,7 +202,7 @@ impl Log {
             let bytes = newest.filter(|_| is_last).unwrap_or(segment.file.bytes());
             scan.segment(segment.name, bytes, is_last)?;
         }
-        scan.finish(durable_applied)
+        if self.without_database { scan.finish_without_database(durable_applied) } else { scan.finish(durable_applied) }
     }
 
     /// Writes zeros over the rest of the newest segment, and syncs them.
@@ -297,6 +309,9 @@ impl Log {
         self.last_group = (tail.seq, self.tail.offset);
         if sync {
             self.segments.back_mut().expect("an open log has a segment").file.sync();
+            if hard_state.is_some_and(|now| (now.term, now.vote) != (self.hard_state.term, self.hard_state.vote)) {
+                self.recorded_group = tail.group;
+            }
         }
         self.tail = tail;
         self.commit = commit;

@@ -3,7 +3,7 @@
 use super::fixture::Store;
 use crate::backend::{Family, View, WriteBatch};
 use crate::memory::Memory;
-use crate::mvcc::{APPLIED_KEY, Position, Revision, ScrubLimits, scrub, sweep};
+use crate::mvcc::{APPLIED_KEY, Position, Revision, ScrubLimits, scrub, sweep, verify_rows};
 
 const ALL: ScrubLimits = ScrubLimits { versions: usize::MAX, bytes: usize::MAX };
 
@@ -53,6 +53,12 @@ fn everything_is_reread_once_in_steps_of_any_size() {
 }
 
 #[test]
+fn intact_rows_are_verified_without_a_scrub() {
+    // A step of the scrub would call the throttle.
+    assert!(verify_rows(&store().rows, &|_| false).unwrap());
+}
+
+#[test]
 fn every_flipped_bit_of_a_value_or_a_key_and_every_lost_row_is_detected() {
     let store = store();
     let mut tried = 0;
@@ -74,6 +80,7 @@ fn every_flipped_bit_of_a_value_or_a_key_and_every_lost_row_is_detected() {
                 let found = scrub(&view, Revision::default(), ALL);
                 let error = found.expect_err(&format!("{family:?} {key:?} {value:?} as {corrupt:?}"));
                 assert!(error.for_client().is_none(), "{error}");
+                assert!(verify_rows(&view, &|_| true).is_err(), "{error}");
                 tried += 1;
             }
         }

@@ -246,3 +246,17 @@ fn joint_changes_complete_and_lose_nothing_under_crashes_between_any_two_effects
     let done: usize = (1..=20).map(run_joint).sum();
     assert!(done > 60, "only {done} of 120 joint changes were done");
 }
+
+#[test]
+fn a_joint_configuration_lasts_until_an_incoming_voter_is_intact() {
+    let mut hand = Hand::found(&[1, 2, 3], 3);
+    hand.elect(1);
+    hand.act(3, Some(Event::Database(DatabaseState::Corrupt)));
+    hand.pass(2);
+    hand.change(1, Change::Joint(vec![Change::Remove(1), Change::Remove(2)]));
+    hand.pass(ELECTION_TICKS);
+    assert!(hand.host(3).membership.is_joint());
+    hand.act(3, Some(Event::Database(DatabaseState::Intact)));
+    hand.pass(ELECTION_TICKS);
+    assert!(!hand.host(3).membership.is_joint());
+}

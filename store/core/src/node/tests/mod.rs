@@ -12,6 +12,7 @@ mod install;
 mod joint;
 mod liveness;
 mod log_recovery;
+mod log_transfer;
 mod proposal_timeout;
 mod reads;
 mod retention;
@@ -67,6 +68,7 @@ struct Disk {
     /// Whether the member is fenced.
     fenced: bool,
     recovering: bool,
+    without_database: bool,
 }
 
 impl Disk {
@@ -154,7 +156,11 @@ impl Host {
             window: Window::default(),
         };
         self.membership = membership;
+        let start = if self.disk.without_database { start.without_database() } else { start };
         let mut node = Node::new(start, self.disk.boot, Box::new(Reader(self.disk.log.clone())), self.flush);
+        if self.disk.without_database {
+            node.await_database();
+        }
         if self.disk.recovering {
             node.recover_log(self.disk.boot);
         }

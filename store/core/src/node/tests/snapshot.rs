@@ -16,8 +16,7 @@ fn pass(leader: &mut One, follower: &mut One, ticks: usize) {
     }
 }
 
-#[test]
-fn a_snapshot_is_dropped_once_after_ten_election_timeouts_without_being_sent() {
+fn after_a_transfer() -> (One, One) {
     let (mut leader, mut follower) = (One::start(1, &[1, 2], 5, 5), One::start(2, &[1, 2], 0, 3));
     for _ in 0..4 * ELECTION_TICKS {
         if follower.node.status().applied >= 5 {
@@ -26,6 +25,20 @@ fn a_snapshot_is_dropped_once_after_ten_election_timeouts_without_being_sent() {
         pass(&mut leader, &mut follower, 1);
     }
     assert!(follower.node.status().applied >= 5, "it was sent a snapshot: {:?}", follower.node.status());
+    (leader, follower)
+}
+
+#[test]
+fn a_defragmentation_drops_an_idle_snapshot() {
+    let (mut leader, mut follower) = after_a_transfer();
+    pass(&mut leader, &mut follower, 2);
+    leader.act([Event::Defragmented]);
+    assert_eq!(leader.dropped, 1);
+}
+
+#[test]
+fn a_snapshot_is_dropped_once_after_ten_election_timeouts_without_being_sent() {
+    let (mut leader, mut follower) = after_a_transfer();
     pass(&mut leader, &mut follower, 10 * ELECTION_TICKS - 2);
     assert_eq!(leader.dropped, 0, "another follower may want it");
     pass(&mut leader, &mut follower, 4);

@@ -11,6 +11,7 @@ use tonic::Status;
 
 use super::metadata::MetadataKeys;
 use crate::methods::{Data, Method, ServedBy};
+use crate::state::repair::RepairStatus;
 use crate::state::serving::{Operation, Rejection, ServingState};
 
 /// The error of a member that cannot learn the cluster's latest writes.
@@ -22,11 +23,21 @@ const CORRUPT: &str = "etcdserver: this member's data is corrupt and is not serv
 /// Calls `count` with the client's API version, in the same cases in which etcd counts the request.
 pub(super) fn admit(
     method: &Method,
-    state: &ServingState,
+    (state, repair): (&ServingState, impl Fn() -> Option<RepairStatus>),
     (headers, keys): (&HeaderMap, MetadataKeys),
     count: impl FnOnce(Option<&str>),
 ) -> Result<(), Status> {
-    let check = |operation| state.check(operation).map_err(|rejection| status(method.data, state, rejection));
+    let check = |operation| {
+        state.check(operation).map_err(|rejection| {
+            // The calls that ask about this member get its state as their error.
+            let asks =
+                (rejection, method.served_by, method.data) == (Rejection::Repairing, ServedBy::All, Data::Unused);
+            match asks.then(&repair).flatten() {
+                Some(repair) => Status::unavailable(format!("etcdserver: {repair}")),
+                None => status(method.data, state, rejection),
+            }
+        })
+    };
     check(Operation::Admit)?;
     match method.data {
         Data::Unused => {}
@@ -94,7 +105,7 @@ mod tests {
     }
 
     fn admitted(method: &Method, state: &ServingState, headers: &HeaderMap) -> Result<(), Status> {
-        admit(method, state, (headers, MetadataKeys::of(headers)), |_| {})
+        admit(method, (state, || None), (headers, MetadataKeys::of(headers)), |_| {})
     }
 
     /// `.` is admitted, `U` Unavailable, `R` the error after which writes are retried, `I` Unimplemented, `C` corrupt cluster,
@@ -180,6 +191,12 @@ mod tests {
             assert_eq!(failed, failing, "{state:?}");
             assert_eq!(state.check(Operation::Renew).is_ok(), state.standby.is_none(), "{state:?}");
         }
+    }
+
+    #[test]
+    fn a_read_in_flight_fails_over_when_the_member_finds_corruption() {
+        let state = ServingState { corruption_detected: true, corrupt: true, quarantined: true, ..healthy() };
+        assert_eq!(state.check(Operation::ReadRows).map_err(Error::from), Err(Error::NoConnection));
     }
 
     #[test]

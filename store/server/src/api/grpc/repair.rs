@@ -47,7 +47,7 @@ impl recovery_server::Recovery for Repair {
             biased;
             rebuilt = self.store.health().rebuild() => rebuilt?,
             Ok(()) = shortage.changed() => {
-                let SpaceShortage { needed_bytes, free_bytes } = *shortage.borrow();
+                let SpaceShortage { needed_bytes, free_bytes, .. } = *shortage.borrow();
                 return Err(Status::failed_precondition(format!(
                     "the rebuild is waiting for space: the leader's snapshot needs {needed_bytes} bytes, but the volume has \
                      {free_bytes} bytes free; expand the volume and the rebuild continues, or replace this member"

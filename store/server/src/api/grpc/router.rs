@@ -23,10 +23,9 @@ use super::meter::Meter;
 use super::observe::{Observation, PendingResponse, Requests};
 use super::wire::{RpcFuture, late};
 use super::{admission, guard};
-use crate::methods::{Data, Kind, METHODS, Method, Permission, ServedBy};
+use crate::methods::{Kind, METHODS, Method, Permission};
 use crate::state::auth::Credentials;
 use crate::state::call::Call;
-use crate::state::serving::{Operation, Rejection};
 use crate::state::store::Store;
 use crate::sys::memory::{Budget, Share, Tally};
 use crate::telemetry::metrics::{self, Metrics};
@@ -205,16 +204,8 @@ impl Router {
     fn admit(&self, method: &Method, parts: &Parts, keys: MetadataKeys) -> Result<(), Status> {
         self.gate.as_ref().map_or(Ok(()), |gate| gate(parts, keys))?;
         let Some(store) = &self.store else { return Ok(()) };
-        let state = store.serving_state();
-        // The calls that ask about this member get its state as their error.
-        if state.corrupt
-            && state.check(Operation::Admit) == Err(Rejection::Repairing)
-            && (method.served_by, method.data) == (ServedBy::All, Data::Unused)
-            && let Some(repair) = store.health().repair_status()
-        {
-            return Err(Status::unavailable(format!("etcdserver: {repair}")));
-        }
-        admission::admit(method, &state, (&parts.headers, keys), |version| {
+        let repair = || store.health().repair_status();
+        admission::admit(method, (&store.serving_state(), repair), (&parts.headers, keys), |version| {
             if method.has_metrics {
                 self.metrics.server.asked(method.kind != Kind::Unary, version);
             }

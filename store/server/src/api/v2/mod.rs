@@ -86,9 +86,11 @@ impl V2 {
     pub(crate) async fn serve(self: Arc<Self>, call: &Call, request: Request<Incoming>) -> Response<Json> {
         let (parts, mut body) = request.into_parts();
         let path = parts.uri.path();
-        let response = if let Err(rejection @ Rejection::Repairing) = self.store.serving_state().check(Operation::Admit)
+        let state = self.store.serving_state();
+        let response = if state.check(Operation::Admit) == Err(Rejection::Repairing)
+            || (state.corrupt && self.store.health().repair_status().is_some())
         {
-            self.message(StatusCode::SERVICE_UNAVAILABLE, ApiError::from(rejection))
+            self.message(StatusCode::SERVICE_UNAVAILABLE, ApiError::from(Rejection::Repairing))
         } else if let Some(rest) = below(path, "/v2/keys") {
             keys::serve(&self, call, &parts, rest, &mut body).await
         } else if let Some(rest) = below(path, "/v2/members") {

@@ -22,6 +22,7 @@ use super::slots::Slots;
 use super::throttle::{self, ThrottledView};
 use super::validity::{invalidity, replaced};
 use crate::state::call::Call;
+use crate::state::serving::Operation;
 use crate::state::store::{ReadView, Store};
 
 /// Bytes of the file per message, as in etcd.
@@ -52,7 +53,9 @@ impl Snapshots {
     /// This member serves no data, or too many files are being sent.
     pub(crate) fn start(&self, store: &Store, call: &Call) -> Result<impl Stream<Item = Piece> + use<>, ApiError> {
         let slot = self.0.acquire()?;
-        let view = store.reader(call).served_view()?.past_the_cache();
+        // Not `served_view`, after whose error `etcdctl snapshot save` would retry indefinitely.
+        store.serving_state().check(Operation::Stream)?;
+        let view = store.reader(call).view()?.past_the_cache();
         let (pieces, waiting) = mpsc::channel(PIECES_WAITING_MAX);
         let (store, timeout) = (store.clone(), call.timeout_left());
         let client = Client::new(pieces.clone(), &store, slot);

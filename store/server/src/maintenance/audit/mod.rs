@@ -170,9 +170,7 @@ impl Audit {
     /// After a restore or a quorum recovery, the cluster reuses revisions that the file already has. The log then continues with the first
     /// revision that was committed after the file's last change.
     async fn rewind_to_fork(&mut self) {
-        if self.store.serving_state().incomplete {
-            self.store.health().until(|state| !state.incomplete).await;
-        }
+        self.store.health().until(|state| !state.incomplete).await;
         let (store, opened_at) = (&self.store, self.store.status().revision);
         let last = self.next.revision - i64::from(self.next.index == 0);
         if last > opened_at {

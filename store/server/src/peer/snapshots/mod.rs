@@ -174,8 +174,10 @@ impl Snapshots {
             tracing::error!(%error, "cannot build a snapshot for a follower");
             // The corrupt file may have become obsolete, so the database itself decides.
             if !is_no_space(&error.to_string())
-                && let Err(VerifyError::Corrupt(reason)) =
-                    backend.verify(verifier).and_then(|()| backend.verify_older_tables())
+                && let Err(VerifyError::Corrupt(reason)) = backend
+                    .verify(verifier)
+                    .and_then(|()| backend.verify_older_tables())
+                    .and_then(|()| backend.verify_rows(verifier))
             {
                 inbox.push(Input::Corrupt { database: backend.path().to_owned(), reason });
                 break;
@@ -303,7 +305,8 @@ impl Snapshots {
                     // The next leader has a different snapshot, or catches this member up from its log.
                     Err(Error::FormerLeader(_)) => partial.take().into_iter().for_each(Incoming::discard),
                     &Err(Error::Snapshot(snapshot::Error::NoSpace { needed, available, .. })) => {
-                        let shortage = SpaceShortage { needed_bytes: needed, free_bytes: available };
+                        let shortage =
+                            SpaceShortage { needed_bytes: needed, free_bytes: available, found: Some(Instant::now()) };
                         this.0.peers.0.snapshot_shortage.send_replace(shortage);
                     }
                     Err(_) => {}

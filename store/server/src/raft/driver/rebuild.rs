@@ -33,6 +33,7 @@ impl Loop {
         if !self.driver.node.is_recovering_log() {
             store.health().log_recovered();
         }
+        store.health().update_chosen_source(false);
         let state = store.serving_state();
         let step = self.rebuild.steps.step(self.now_ms(), leader, state.corruption_detected, corrupt);
         let inputs = RepairInputs {
@@ -70,7 +71,9 @@ impl Loop {
 
     /// A snapshot was installed.
     pub(super) fn rebuilt(&mut self) {
-        if !self.rebuild.steps.installed() && !self.store.serving_state().corruption_detected {
+        let was_requested = self.rebuild.steps.installed();
+        self.store.health().update_chosen_source(was_requested);
+        if !was_requested && !self.store.serving_state().corruption_detected {
             return;
         }
         let status = self.store.status_ref();

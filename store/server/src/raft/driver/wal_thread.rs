@@ -209,21 +209,11 @@ impl LogThread {
     }
 
     /// Makes the marker of a snapshot durable, after all earlier jobs, and reports `Persisted`. Then the returned receiver gets a message.
+    /// A snapshot that replaces only the database has no marker.
     ///
     /// # Errors
     /// The log failed.
-    pub fn persist_marker(
-        &mut self,
-        number: u64,
-        hard_state: Option<HardState>,
-        entries: Vec<Entry>,
-        marker: SnapshotMarker,
-    ) -> Result<Receiver<()>, Fatal> {
-        self.persist_before_install(Persist { number, hard_state, entries }, Some(marker))
-    }
-
-    /// Like `persist_marker`. A snapshot that replaces only the database has no marker.
-    pub(super) fn persist_before_install(
+    pub(crate) fn persist_before_install(
         &mut self,
         persist: Persist,
         marker: Option<SnapshotMarker>,

@@ -37,6 +37,7 @@ impl Cluster<'_> {
         };
         let proposed = Proposed { id, change, expected_index, learners_max };
         self.store.0.membership.load().check(&proposed, self.store.status().feature_level)?;
+        self.ensure_intact_voter_remains(&proposed.change).await?;
         let begun = Begun::now(&self.store.status());
         let until = self.call.deadline_within(self.store.request_timeout());
         let (waiting, response) = self.store.0.proposals.wait_change(&self.store.0.inbox, id, until);
@@ -47,6 +48,22 @@ impl Cluster<'_> {
             Ok(Err(_)) => Err(ApiError::Stopped.into()),
             Err(_) => Err(begun.overdue(&self.store.status()).into()),
         }
+    }
+
+    async fn ensure_intact_voter_remains(self, change: &Change) -> Result<(), ApiError> {
+        let (membership, this) = (self.store.membership(), self.store.identity().member_id);
+        if membership.voters_after(std::slice::from_ref(change)).contains(&this) && !self.store.serving_state().corrupt
+        {
+            return Ok(());
+        }
+        let reports = self.store.health().collect_hashes().await;
+        if membership.removes_last_intact_voter(change, |id| Some(!reports.get(&id)?.is_of_corrupt_member())) {
+            tracing::warn!(
+                "rejected the removal of the last intact voter; repair or replace the corrupt members first"
+            );
+            return Err(ApiError::Unhealthy);
+        }
+        Ok(())
     }
 
     /// Changes the membership as etcd's Cluster service does: with the strict checks, and without a guard. Returns all
@@ -206,7 +223,13 @@ impl Cluster<'_> {
         }
         self.push(Event::Transfer { to: target })?;
         let moved = self.store.wait_status(|status| status.leader == target);
-        let transferred = tokio::time::timeout(self.store.request_timeout(), moved).await;
+        // The node ignores a transfer to such a member.
+        let is_corrupt =
+            async { self.store.health().hashes_of(target).await.is_some_and(|report| report.is_of_corrupt_member()) };
+        let transferred = tokio::select! {
+            transferred = tokio::time::timeout(self.store.request_timeout(), moved) => transferred,
+            true = is_corrupt => return Err(ApiError::BadLeaderTransferee),
+        };
         transferred
             .map_err(|_| ApiError::Unmapped("etcdserver: request timed out, leader transfer took too long".into()))
     }

@@ -1,28 +1,34 @@
 //! Corruption handling: reporting corrupt data, quarantining the member, and rebuilding its state from the leader.
 
+use std::collections::BTreeMap;
 use std::fmt::Display;
 use std::path::Path;
 use std::sync::atomic::Ordering;
 use std::time::{Duration, Instant};
 
+use futures::future::join_all;
 use quorate_api::Error as ApiError;
 use quorate_core::command::Request;
-use quorate_core::integrity::{CLUSTER_WIDE_ALARM_ID, Point, RepairPolicy, Report};
+use quorate_core::integrity::{CLUSTER_WIDE_ALARM_ID, Point, RepairPolicy, Report, SnapshotSource};
+use quorate_core::log::MemberId;
 use quorate_core::{apply, integrity, mvcc};
 use tokio::sync::oneshot;
 
 use super::Health;
 use crate::peer::inbox::{Input, Rebuilt};
+use crate::peer::{self, Reply};
 use crate::state::call::Call;
-use crate::state::repair::{Change, Progress, RepairStatus};
+use crate::state::repair::{Change, RepairStatus};
 use crate::state::serving::Operation;
 use crate::storage::datadir::RepairHistory;
-use crate::storage::rocksdb::{self};
+use crate::storage::rocksdb;
 
 /// Interval between checks of whether a rebuilt member is serving, when no change is signalled.
 const SERVING_CHECK_INTERVAL: Duration = Duration::from_secs(1);
 /// A repair counts as blocked if it has no source after this time, which is enough for a transfer and an election.
 const SOURCE_ELECTION_TIMEOUTS: u32 = 5;
+/// How long a member may take to report its hashes.
+const REPORT_TIMEOUT: Duration = Duration::from_secs(2);
 
 impl Health<'_> {
     /// Replaces this member's state with the leader's, and returns once this member serves clients from it. A started
@@ -91,8 +97,10 @@ impl Health<'_> {
             self.store.0.repair.progress().began = Instant::now();
             self.store.0.repair.store(Change::Quarantined { database, reason: what.to_string() });
             "it will be replaced from another member"
-        } else {
+        } else if self.store.serving_state().has_other_voters {
             "rebuild it from the others: quoratectl member rebuild"
+        } else {
+            "there is no other voter, so restore a backup, or start a learner with --force-new-cluster"
         };
         let member = format!("{:x}", self.store.identity().member_id);
         tracing::error!(member, error = %what, "this member's data is corrupt and is no longer served; {remedy}");
@@ -108,10 +116,39 @@ impl Health<'_> {
 
     /// The hashes for the leader's comparison. A corrupt member has none.
     pub fn hashes(self) -> Report {
-        match self.store.serving_state().corruption_detected {
-            true => Report::default(),
-            false => Report { source: self.store.backend().source(), ..self.store.integrity_report() },
+        if self.store.serving_state().corruption_detected {
+            return Report::default();
         }
+        let is_chosen = self.store.0.repair.is_source_chosen.load(Ordering::Acquire);
+        let source = self.store.backend().source().map(|source| SnapshotSource { is_chosen, ..source });
+        Report { source, ..self.store.integrity_report() }
+    }
+
+    /// Keeps [`SnapshotSource::is_chosen`] set from a requested rebuild until the cluster-wide alarm is disarmed.
+    pub fn update_chosen_source(self, was_rebuilt: bool) {
+        let is_disputed = self.store.status_ref().alarms.is_corrupt(CLUSTER_WIDE_ALARM_ID);
+        if was_rebuilt || !is_disputed {
+            self.store.0.repair.is_source_chosen.store(is_disputed, Ordering::Release);
+        }
+    }
+
+    /// The hashes of this or another member. `None` if it does not respond.
+    pub async fn hashes_of(self, id: MemberId) -> Option<Report> {
+        if id == self.store.identity().member_id {
+            return Some(self.store.inspect().await.ok()?.integrity);
+        }
+        let call = self.store.peers().speaks_integrity(id).then_some(peer::Call::Integrity)?;
+        match self.store.peers().call(id, call, REPORT_TIMEOUT).await {
+            Ok(Reply::Integrity(report)) => Some(report),
+            _ => None,
+        }
+    }
+
+    /// The hashes of all members that respond.
+    pub async fn collect_hashes(self) -> BTreeMap<MemberId, Report> {
+        let ids: Vec<MemberId> = self.store.membership().members().map(|member| member.id).collect();
+        let ask = |id| async move { Some((id, self.hashes_of(id).await?)) };
+        join_all(ids.into_iter().map(ask)).await.into_iter().flatten().collect()
     }
 
     /// Handles the leader's notice that a majority disagrees with this hash, which may be from before a repair.
@@ -154,17 +191,15 @@ impl Health<'_> {
         if !of_database && !state.incomplete {
             return None;
         }
-        let Progress { began, history } = *self.store.0.repair.progress();
+        let progress = *self.store.0.repair.progress();
         let shortage = *self.store.peers().snapshot_shortage().borrow();
         let is_alarmed = [state.leader, CLUSTER_WIDE_ALARM_ID].into_iter().any(|id| status.alarms.is_corrupt(id));
         let has_source = state.leader != 0 && !status.is_leader() && !is_alarmed;
         Some(match of_database {
-            _ if !has_source && began.elapsed() > SOURCE_ELECTION_TIMEOUTS * self.store.election_timeout() => {
+            _ if !has_source && progress.began.elapsed() > SOURCE_ELECTION_TIMEOUTS * self.store.election_timeout() => {
                 RepairStatus::NoSource
             }
-            true if history.is_at_limit() => RepairStatus::Limit,
-            true if shortage.needed_bytes > 0 => RepairStatus::NoSpace(shortage),
-            true => RepairStatus::Database,
+            true => progress.database_status(shortage),
             false => RepairStatus::Log,
         })
     }

@@ -4,6 +4,7 @@ use std::time::{Duration, Instant};
 
 use quorate_api::Error as ApiError;
 use quorate_core::backend::Family;
+use quorate_core::node::Event;
 use tokio::sync::oneshot;
 
 use super::Store;
@@ -101,13 +102,17 @@ fn check_free_space(store: &Store) -> Result<(), ApiError> {
 }
 
 async fn reclaim(store: &Store) -> Result<(), ApiError> {
+    let (directory, failed) = (store.0.repair.directory.clone(), ApiError::Unmapped);
+    // They may hold deleted values.
+    let removed = tokio::task::spawn_blocking(move || directory.remove_samples()).await;
+    removed.map_err(|error| failed(error.to_string()))?.map_err(|error| failed(error.to_string()))?;
     check_free_space(store)?;
     store.swept(store.status().compact_revision).await?;
     let backend = store.backend();
     let compacted =
         tokio::task::spawn_blocking(move || Family::ALL.into_iter().try_for_each(|family| backend.compact(family)));
-    let failed = |error: String| ApiError::Unmapped(error);
     compacted.await.map_err(|error| failed(error.to_string()))?.map_err(|error| failed(error.to_string()))?;
+    store.0.inbox.push(Input::Event(Event::Defragmented));
     let (sender, done) = oneshot::channel();
     if !store.0.inbox.push(Input::Defragmented(sender)) {
         return Err(ApiError::Stopped);

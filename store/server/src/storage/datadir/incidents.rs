@@ -49,12 +49,22 @@ impl Directory {
     /// Counts a repair, and deletes the older samples.
     pub(crate) fn end_incident(&self) -> Result<(), Error> {
         let (parent, pending) = (self.incidents(), self.incidents().join(PENDING));
-        for older in self.incident_times()?.iter().map(|time| parent.join(time.to_string())) {
-            names(&older)?.iter().filter(|name| *name != REASON).try_for_each(|name| remove(&older.join(name)))?;
-        }
+        self.remove_samples()?;
         create(&pending)?;
         std::fs::rename(&pending, parent.join(millis(since_1970()).to_string()))
             .map_err(Error::writing("renaming", &pending))
+    }
+
+    pub(crate) fn has_pending_incident(&self) -> bool {
+        self.incidents().join(PENDING).exists()
+    }
+
+    /// Deletes the samples of all completed repairs.
+    pub(crate) fn remove_samples(&self) -> Result<(), Error> {
+        for path in self.incident_times()?.iter().map(|time| self.incidents().join(time.to_string())) {
+            names(&path)?.iter().filter(|name| *name != REASON).try_for_each(|name| remove(&path.join(name)))?;
+        }
+        Ok(())
     }
 
     fn incident_times(&self) -> Result<Vec<u64>, Error> {

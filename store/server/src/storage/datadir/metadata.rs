@@ -3,9 +3,11 @@
 //! `member.json` has a checksum and a copy. The checksum is a field of `identity`, because earlier versions accept unknown fields only
 //! there. They drop it when they rewrite the file, and do not update the copy, so the copy is used only if `repair.json` allows it.
 
+use std::collections::BTreeMap;
 use std::path::Path;
 
 use quorate_core::integrity::RepairPolicy;
+use quorate_core::log::MemberId;
 use serde::{Deserialize, Serialize};
 
 use super::{
@@ -14,7 +16,7 @@ use super::{
 };
 
 const MEMBER_COPY_FILE: &str = "member.json.copy";
-/// The last known `RepairPolicy`, for a start at which the database cannot tell it.
+/// The last known `RepairPolicy` and peer URLs, for a start without the database.
 const POLICY_FILE: &str = "repair.json";
 const IDENTITY_LINE: &str = "\n  \"identity\": {\n";
 const CHECKSUM_KEY: &str = "    \"checksum\": ";
@@ -30,11 +32,13 @@ struct Pointer {
     directory: String,
 }
 
-#[derive(Serialize, Deserialize)]
-struct StoredPolicy {
+#[derive(Debug, Default, PartialEq, Serialize, Deserialize)]
+pub(super) struct StoredPolicy {
     metadata: bool,
     database: bool,
     log: bool,
+    #[serde(default)]
+    peer_urls: BTreeMap<MemberId, Vec<String>>,
 }
 
 /// The validated version of the layout; `None` if none is written yet.
@@ -110,17 +114,12 @@ pub(super) fn write_member(path: &Path, member: &Member) -> Result<(), Error> {
 }
 
 /// A policy that cannot be read allows nothing.
-pub(super) fn read_policy(path: &Path) -> RepairPolicy {
-    let stored = std::fs::read(path.join(POLICY_FILE)).ok().and_then(|bytes| serde_json::from_slice(&bytes).ok());
-    stored.map_or_else(RepairPolicy::default, |StoredPolicy { metadata, database, log }| RepairPolicy {
-        metadata,
-        database,
-        log,
-    })
+pub(super) fn read_policy(path: &Path) -> StoredPolicy {
+    std::fs::read(path.join(POLICY_FILE)).ok().and_then(|bytes| serde_json::from_slice(&bytes).ok()).unwrap_or_default()
 }
 
-fn write_policy(path: &Path, RepairPolicy { metadata, database, log }: RepairPolicy) -> Result<(), Error> {
-    let bytes = serde_json::to_vec_pretty(&StoredPolicy { metadata, database, log }).expect("three booleans serialise");
+fn write_policy(path: &Path, policy: &StoredPolicy) -> Result<(), Error> {
+    let bytes = serde_json::to_vec_pretty(policy).expect("integer keys serialise as strings");
     atomic::replace(path, POLICY_FILE, &bytes)
 }
 
@@ -160,19 +159,30 @@ pub(super) fn restore(path: &Path) -> Result<(), Error> {
 
 impl Directory {
     pub(crate) fn repair_policy(&self) -> RepairPolicy {
-        *lock_ignoring_poison(&self.shared.policy)
+        let StoredPolicy { metadata, database, log, .. } = *lock_ignoring_poison(&self.shared.policy);
+        RepairPolicy { metadata, database, log }
+    }
+
+    pub(crate) fn last_peer_urls(&self) -> BTreeMap<MemberId, Vec<String>> {
+        lock_ignoring_poison(&self.shared.policy).peer_urls.clone()
     }
 
     /// Does no I/O if the policy is unchanged.
-    pub(crate) fn set_repair_policy(&self, policy: RepairPolicy) -> Result<(), Error> {
+    pub(crate) fn set_repair_policy(
+        &self,
+        RepairPolicy { metadata, database, log }: RepairPolicy,
+        peer_urls: BTreeMap<MemberId, Vec<String>>,
+    ) -> Result<(), Error> {
+        let policy =
+            StoredPolicy { metadata, database, log, peer_urls: if database { peer_urls } else { BTreeMap::new() } };
         let mut current = lock_ignoring_poison(&self.shared.policy);
         if *current != policy {
             if !current.metadata {
                 // The copy must be current before it may be used.
-                write_policy(self.member_dir(), *current)?;
+                write_policy(self.member_dir(), &current)?;
                 write_member(self.member_dir(), &self.lock_member())?;
             }
-            write_policy(self.member_dir(), policy)?;
+            write_policy(self.member_dir(), &policy)?;
             *current = policy;
         }
         Ok(())
@@ -191,7 +201,7 @@ impl Directory {
             }
             Ok::<(), Error>(())
         };
-        ensure(POLICY_FILE, read_policy(path) == *policy, &|| write_policy(path, *policy))?;
+        ensure(POLICY_FILE, read_policy(path) == *policy, &|| write_policy(path, &policy))?;
         ensure(FORMAT_FILE, matches!(read_format(path), Ok(Some(_))), &|| write_format(path))?;
         if let Some(name) = &*lock_ignoring_poison(&self.shared.database) {
             ensure(POINTER_FILE, read_pointer(path).is_ok_and(|found| found == *name), &|| write_pointer(path, name))?;

@@ -51,7 +51,6 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use quorate_core::command::next_boot;
-use quorate_core::integrity::RepairPolicy;
 
 use crate::storage::wal;
 use crate::sys::clock::{since_1970, unix_seconds};
@@ -81,7 +80,7 @@ const SNAPSHOTS: &str = "snapshots";
 const FULL_FILE: &str = "disk_full";
 const FORCED_FILE: &str = "forced_new_cluster";
 /// Name of a new directory's database; each installed snapshot gets the next number.
-const FIRST_DATABASE: &str = "0000000000000001";
+pub(crate) const FIRST_DATABASE: &str = "0000000000000001";
 /// A start writes small files to this directory and to the database. With less free space than this, it uses the space of the log's spare
 /// segments.
 const START_BYTES: u64 = 8 << 20;
@@ -103,7 +102,7 @@ struct Shared {
     member: Mutex<Member>,
     /// The pointer, once it was read.
     database: Mutex<Option<String>>,
-    policy: Mutex<RepairPolicy>,
+    policy: Mutex<metadata::StoredPolicy>,
     /// Held while the links change. True if the last change failed, so that a lasting failure is logged once.
     links_failed: Mutex<bool>,
     has_links: AtomicBool,

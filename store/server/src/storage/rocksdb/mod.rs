@@ -28,6 +28,7 @@ mod view;
 #[cfg(test)]
 mod write_stop_tests;
 
+use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Arc, OnceLock};
@@ -100,7 +101,9 @@ pub(crate) struct Database {
     behind: l0_trigger::Behind,
     rocks: DB,
     path: PathBuf,
-    source: Option<SnapshotSource>,
+    source: OnceLock<SnapshotSource>,
+    /// The crc32c of the verified SST files that have none in the MANIFEST, by name.
+    older_tables: OnceLock<BTreeMap<String, u32>>,
     /// The number of databases that this process opened before this one.
     serial: u64,
     /// Invariant: declared after `rocks`, so that the files are removed only after the database is closed.
@@ -185,7 +188,8 @@ impl Database {
             behind: l0_trigger::Behind::default(),
             rocks,
             path,
-            source: labels::source(directory),
+            source: labels::source(directory).map_or_else(OnceLock::new, OnceLock::from),
+            older_tables: OnceLock::new(),
             serial: OPENED.fetch_add(1, Ordering::Relaxed),
             removal,
             directory: OnceLock::new(),
@@ -195,6 +199,10 @@ impl Database {
             unflushed: AtomicU64::new(0),
             unseen: AtomicU64::new(0),
         })
+    }
+
+    fn is_replaced(&self) -> bool {
+        self.removal.wanted.load(Ordering::Relaxed)
     }
 
     pub(crate) fn family(&self, family: Family) -> &ColumnFamily {
@@ -246,12 +254,21 @@ impl Backend {
     }
 
     pub(crate) fn is_replaced(&self) -> bool {
-        self.database.removal.wanted.load(Ordering::Relaxed)
+        self.database.is_replaced()
     }
 
     /// The snapshot that this database was created from.
     pub(crate) fn source(&self) -> Option<SnapshotSource> {
-        self.database.source
+        self.database.source.get().copied()
+    }
+
+    /// Records that this database came from a snapshot at or before this revision, unless its source is known.
+    pub(crate) fn assume_unknown_source(&self, revision: i64) {
+        let source = SnapshotSource::new(SnapshotSource::UNKNOWN_SENDER, revision);
+        if self.database.source.set(source).is_ok() {
+            // After a failure, the next start assumes a later revision.
+            let _ = labels::set_source(self.path(), source);
+        }
     }
 
     fn assert_one_point(&self) -> Result<(), OpenError> {

@@ -1,10 +1,17 @@
 //! Verifies the files of a database, without RocksDB's caches.
 
+use std::collections::BTreeMap;
 use std::path::Path;
+
+use quorate_core::backend::{Family, View};
+use quorate_core::mvcc;
 
 use super::live_files::{self, LiveFile};
 use super::{Backend, OpenError, Options, is_corruption};
 use crate::storage::verify::{Checksum, Verifier, VerifyError};
+
+/// A scan takes a new RocksDB snapshot after this many bytes, so that it retains no garbage.
+const STEP_BYTES: usize = 256 << 10;
 
 fn classify(reason: impl ToString) -> VerifyError {
     let reason = reason.to_string();
@@ -22,19 +29,53 @@ impl From<OpenError> for VerifyError {
 }
 
 impl Backend {
-    /// Verifies all data of a database that is not in use.
-    pub(crate) fn verify_checkpoint(path: &Path, verifier: Verifier<'_>) -> Result<(), VerifyError> {
+    /// Verifies all files of a database that is not in use, and returns it.
+    pub(crate) fn verify_checkpoint(path: &Path, verifier: Verifier<'_>) -> Result<Backend, VerifyError> {
         let checkpoint = Backend::open_read_only(path, Options::INSPECTION)?;
         checkpoint.verify_tables(verifier)?;
-        checkpoint.verify_older_tables()
+        checkpoint.verify_older_tables()?;
+        Ok(checkpoint)
     }
 
-    /// Verifies this database while it is in use, except for what [`Backend::verify_older_tables`] covers.
+    /// Finds rows that were wrong before RocksDB computed its checksums.
+    pub(crate) fn verify_rows(&self, verifier: Verifier<'_>) -> Result<(), VerifyError> {
+        match mvcc::verify_rows(&self.snapshot().past_the_cache(), verifier.throttle) {
+            Ok(is_complete) => is_complete.then_some(()).ok_or(VerifyError::Canceled),
+            Err(error) if error.is_corruption(is_corruption) => Err(VerifyError::Corrupt(error.to_string())),
+            Err(error) => Err(VerifyError::Failed(error.to_string())),
+        }
+    }
+
+    /// Verifies the files of this database while it is in use.
     pub(crate) fn verify(&self, verifier: Verifier<'_>) -> Result<(), VerifyError> {
         // Twice, because RocksDB may be writing the MANIFEST.
         self.verify_manifest().or_else(|_| self.verify_manifest())?;
         self.restore_options_file()?;
-        self.verify_tables(verifier)
+        let older = self.verify_tables(verifier)?;
+        if !older.is_empty() {
+            // The block checksums prove that the files were intact just now. Later passes notice any change.
+            Family::ALL.into_iter().try_for_each(|family| self.read_rows(family, verifier))?;
+            self.database.older_tables.get_or_init(|| older);
+        }
+        Ok(())
+    }
+
+    fn read_rows(&self, family: Family, verifier: Verifier<'_>) -> Result<(), VerifyError> {
+        let mut next = Some(Vec::new());
+        while let Some(from) = next.take() {
+            let (view, mut bytes) = (self.snapshot().past_the_cache(), 0);
+            let mut cursor = view.cursor(family, &from, None).map_err(classify)?;
+            while next.is_none()
+                && let Some(row) = cursor.next().map_err(classify)?
+            {
+                next = (bytes >= STEP_BYTES).then(|| row.key.to_vec());
+                bytes += row.key.len() + row.value.len();
+            }
+            if !(verifier.throttle)(bytes as u64) {
+                return Err(VerifyError::Canceled);
+            }
+        }
+        Ok(())
     }
 
     /// Verifies the SST files without a file checksum, which an earlier version wrote. If there is one, all files are read at full speed.
@@ -49,16 +90,22 @@ impl Backend {
         live_files::list(&self.database.rocks).map_err(classify)
     }
 
-    fn verify_tables(&self, verifier: Verifier<'_>) -> Result<(), VerifyError> {
-        for file in self.live_files()? {
-            let Some(crc) = file.crc else { continue };
-            match verifier.verify(&self.path().join(&file.name), Checksum { bytes: file.bytes, crc }) {
+    /// Returns the crc32c of each SST file whose correct one is unknown.
+    fn verify_tables(&self, verifier: Verifier<'_>) -> Result<BTreeMap<String, u32>, VerifyError> {
+        let mut older = BTreeMap::new();
+        for file in self.live_files()?.into_iter().filter(|file| file.name.ends_with(".sst")) {
+            let path = self.path().join(&file.name);
+            let verified = match file.crc.or_else(|| self.database.older_tables.get()?.get(&file.name).copied()) {
+                Some(crc) => verifier.verify(&path, Checksum { bytes: file.bytes, crc }),
+                None => verifier.read(&path, file.bytes).map(|crc| _ = older.insert(file.name.clone(), crc)),
+            };
+            match verified {
                 // A compaction has replaced it.
                 Err(VerifyError::Corrupt(_)) if !self.live_files()?.contains(&file) => {}
                 verified => verified?,
             }
         }
-        Ok(())
+        Ok(older)
     }
 
     /// Checks that a restart would find everything that was flushed. RocksDB takes a truncated MANIFEST for a shorter one.

@@ -1,7 +1,6 @@
 //! Views of the database.
 
 use std::sync::Arc;
-use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -132,7 +131,7 @@ impl Snapshot {
 
     /// Whether this database has been replaced. Its files are removed when its last view is dropped.
     pub fn is_replaced(&self) -> bool {
-        self.database.removal.wanted.load(Ordering::Relaxed)
+        self.database.is_replaced()
     }
 
     /// The same snapshot for long scans. Its reads do not fill the block cache, so they evict nothing, and its cursors

@@ -1,7 +1,6 @@
 //! Receives a snapshot: writes its files to a new directory, and verifies and syncs them before they are used.
 
 use std::fs::{DirBuilder, File, OpenOptions};
-use std::io::Read;
 use std::os::unix::fs::{DirBuilderExt, FileExt, OpenOptionsExt};
 use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant};
@@ -16,7 +15,7 @@ use super::outgoing::remove;
 use super::{Chunk, Error, FileEntry, Manifest, Progress};
 use crate::storage::datadir::{self, Directory, is_database_name, sync_directory};
 use crate::storage::rocksdb::{self, Backend};
-use crate::storage::verify::Verifier;
+use crate::storage::verify::{Verifier, VerifyError};
 use crate::sys::volume::Volume;
 
 /// Suffix of the file next to the database directory `<name>` that holds its manifest, with the checksums of all files.
@@ -178,7 +177,7 @@ impl Incoming {
         }
         let verified = Backend::verify_checkpoint(&self.path, Verifier::UNTHROTTLED).map_err(Error::from);
         let result =
-            verified.and_then(|()| settle_files(&self.directory, self.name.clone(), &self.path, &self.manifest));
+            verified.and_then(|_| settle_files(&self.directory, self.name.clone(), &self.path, &self.manifest));
         self.corrupt |= result.is_err();
         result
     }
@@ -220,7 +219,7 @@ impl Received {
         let path = self.directory.databases().join(&self.name);
         let state =
             mvcc::State::load(&Backend::inspect(&path, rocksdb::Options::INSPECTION)?).map_err(apply::Error::from)?;
-        Ok(datadir::labels::set_source(&path, SnapshotSource { sender, revision: state.revision })?)
+        Ok(datadir::labels::set_source(&path, SnapshotSource::new(sender, state.revision))?)
     }
 
     /// The marker that must be durable in the log before `install`.
@@ -330,15 +329,8 @@ fn complete(open: &OpenFile, path: &Path, name: &str, sent: Option<u32>) -> Resu
 }
 
 pub(super) fn checksum_of(path: &Path) -> Result<u32, Error> {
-    let mut file = File::open(path).map_err(Error::io("opening", path))?;
-    let mut buffer = vec![0; 1 << 20];
-    let mut checksum = 0;
-    loop {
-        match file.read(&mut buffer).map_err(Error::io("reading", path))? {
-            0 => return Ok(checksum),
-            length => checksum = crc32c::crc32c_append(checksum, &buffer[..length]),
-        }
-    }
+    let found = Verifier::UNTHROTTLED.checksum(path, u64::MAX).map_err(Error::io("reading", path))?;
+    Ok(found.ok_or(VerifyError::Canceled)?.crc)
 }
 
 /// A name one above every existing database directory and the pointer. Names only increase, so a marker's name shows

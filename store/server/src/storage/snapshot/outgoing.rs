@@ -46,9 +46,9 @@ impl Outgoing {
         Ok(outgoing)
     }
 
-    /// Verifies all files against the checksums that were written with them.
+    /// Verifies all files and rows against the checksums that were written with them.
     pub(crate) fn verify(&self, verifier: Verifier<'_>) -> Result<(), Error> {
-        Ok(Backend::verify_checkpoint(&self.path, verifier)?)
+        Ok(Backend::verify_checkpoint(&self.path, verifier)?.verify_rows(verifier)?)
     }
 
     pub fn manifest(&self) -> &Manifest {

@@ -3,8 +3,9 @@
 
 use std::path::Path;
 
+use quorate_core::apply::AppliedIndex;
 use quorate_core::log::Index;
-use quorate_core::wal_format::{self, SnapshotMarker};
+use quorate_core::wal_format::SnapshotMarker;
 
 use super::incoming::{MANIFEST_SUFFIX, install, manifest_path, verify};
 use crate::storage::datadir::{self, Directory};
@@ -111,12 +112,14 @@ impl OnDisk {
         log: wal::Options,
     ) -> Result<OnDisk, StartError> {
         directory.check_log_is_there()?;
-        let (wal, log_state) = match Wal::open(directory.log(), log, 0) {
-            Err(wal::Error::Scan(wal_format::Error::Late { first, .. })) => Wal::open(directory.log(), log, first - 1),
-            opened => opened,
-        }?;
-        directory.check_log(log_state.last_group)?;
         let mut kept = vec![directory.database()?];
+        // If it can still be read, it may prove that the log has lost its end. A recovering log may have been restarted.
+        let old = Backend::inspect_unchecked(&directory.databases().join(&kept[0]), rocksdb::Options::INSPECTION);
+        let applied =
+            old.ok().and_then(|old| AppliedIndex::load(&old).ok()).filter(|_| !directory.member().recovering_log);
+        let (wal, log_state) =
+            Wal::open_without_database(directory.log(), log, applied.map_or(0, |applied| applied.index))?;
+        directory.check_log(log_state.last_group)?;
         if let Some(marker) = log_state.marker.as_ref().filter(|marker| marker.is_pending(&kept[0])) {
             // The next database must get a higher name than the marker's.
             datadir::create(&directory.databases().join(&marker.directory))?;

@@ -12,6 +12,7 @@ use tempfile::TempDir;
 
 use super::*;
 use crate::storage::datadir::Directory;
+use crate::storage::verify::Verifier;
 use crate::storage::wal::Wal;
 
 const DATABASE: crate::storage::rocksdb::Options =
@@ -70,6 +71,10 @@ impl Disk {
 
     /// State as of entry `index`: a row that names it, a thousand others, and a configuration.
     fn apply(&self, index: Index) {
+        self.apply_to(index, Family::Keys, Family::Values);
+    }
+
+    fn apply_to(&self, index: Index, keys: Family, values: Family) {
         let mut batch = WriteBatch::default();
         let mut membership = Membership::default();
         for id in 1..=3 {
@@ -78,9 +83,9 @@ impl Disk {
             membership.store(&[id], &mut batch);
         }
         for number in 0..1000u32 {
-            batch.put(Family::Values, number.to_be_bytes().to_vec(), vec![number as u8; 100]);
+            batch.put(values, number.to_be_bytes().to_vec(), vec![number as u8; 100]);
         }
-        batch.put(Family::Keys, &b"index"[..], index.to_be_bytes().to_vec());
+        batch.put(keys, &b"index"[..], index.to_be_bytes().to_vec());
         for family in Family::ALL {
             batch.put(family, APPLIED_KEY, AppliedIndex { index, term: TERM }.encode());
         }
@@ -177,21 +182,24 @@ fn a_manifest_is_read_from_the_checkpoint_whose_files_are_deleted_on_drop() {
 }
 
 #[test]
-fn sender_and_receiver_each_reject_a_bit_that_flipped_before_the_transfer() {
+fn scrub_sender_and_receiver_each_reject_a_bit_that_flipped_before_the_transfer() {
     for has_file_checksums in [true, false] {
         let disk = Disk::new();
-        disk.apply(100);
+        // The sender would reject these rows as versions of keys.
+        disk.apply_to(100, Family::Auth, Family::Auth);
         let path = disk.volume.path().join("copy");
         disk.storage.backend.checkpoint(&path).unwrap();
         if !has_file_checksums {
             // As an earlier version writes its files.
             let rocks = ::rocksdb::DB::open_cf(&Default::default(), &path, Family::ALL.map(Family::name)).unwrap();
-            let values = rocks.cf_handle(Family::Values.name()).unwrap();
-            (0..1000).for_each(|key| rocks.put_cf(values, format!("k{key}"), rand::random::<[u8; 32]>()).unwrap());
-            rocks.flush_cfs_opt(&[values], &Default::default()).unwrap();
+            let family = rocks.cf_handle(Family::Auth.name()).unwrap();
+            (0..1000).for_each(|key| rocks.put_cf(family, format!("k{key}"), rand::random::<[u8; 32]>()).unwrap());
+            rocks.flush_cfs_opt(&[family], &Default::default()).unwrap();
         }
-        let outgoing = Outgoing::build(&rocksdb::Backend::open(&path, DATABASE).unwrap(), &disk.directory).unwrap();
-        let verify = || outgoing.verify(crate::storage::verify::Verifier::UNTHROTTLED);
+        let backend = rocksdb::Backend::open(&path, DATABASE).unwrap();
+        backend.verify(Verifier::UNTHROTTLED).unwrap();
+        let outgoing = Outgoing::build(&backend, &disk.directory).unwrap();
+        let verify = || outgoing.verify(Verifier::UNTHROTTLED);
         verify().unwrap();
         let tables = outgoing.manifest().files.iter().filter(|file| file.name.ends_with(".sst"));
         // The checkpoint has a hard link to this file.
@@ -201,6 +209,10 @@ fn sender_and_receiver_each_reject_a_bit_that_flipped_before_the_transfer() {
         bytes[middle] ^= 1;
         std::fs::write(table, bytes).unwrap();
         assert!(matches!(verify(), Err(Error::Verify(VerifyError::Corrupt(_)))));
+        let scrub = |backend: rocksdb::Backend| backend.verify(Verifier::UNTHROTTLED);
+        assert!(matches!(scrub(backend), Err(VerifyError::Corrupt(_))));
+        let reopened = rocksdb::Backend::open(&path, DATABASE).map_err(VerifyError::from);
+        assert!(matches!(reopened.and_then(scrub), Err(VerifyError::Corrupt(_))));
 
         let follower = follower();
         let mut incoming = Incoming::begin(&follower.directory, outgoing.manifest().clone()).unwrap();

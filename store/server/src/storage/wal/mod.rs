@@ -184,7 +184,16 @@ impl Wal {
     /// # Errors
     /// The log cannot be used, there is no space for the first segment, or the disk fails.
     pub fn open(directory: &Path, options: Options, durable_applied: Index) -> Result<(Wal, LogState), Error> {
-        open::open(directory, options, durable_applied)
+        open::open(directory, options, open::Database { durable_applied, is_usable: true })
+    }
+
+    /// Like `open`, for a database that a snapshot will replace.
+    pub(crate) fn open_without_database(
+        directory: &Path,
+        options: Options,
+        durable_applied: Index,
+    ) -> Result<(Wal, LogState), Error> {
+        open::open(directory, options, open::Database { durable_applied, is_usable: false })
     }
 
     /// Keeps [`Synced`] up to date from now on.

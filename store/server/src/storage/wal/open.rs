@@ -46,6 +46,14 @@ pub struct LogState {
     pub torn: Option<TornTail>,
 }
 
+/// The database that a log must reach.
+#[derive(Clone, Copy)]
+pub(super) struct Database {
+    pub durable_applied: Index,
+    /// Otherwise the log may start after it.
+    pub is_usable: bool,
+}
+
 /// The files of a log's directory.
 #[derive(Default)]
 struct Listing {
@@ -54,10 +62,10 @@ struct Listing {
     unfinished: Vec<PathBuf>,
 }
 
-pub(super) fn open(directory: &Path, options: Options, durable_applied: Index) -> Result<(Wal, LogState), Error> {
+pub(super) fn open(directory: &Path, options: Options, database: Database) -> Result<(Wal, LogState), Error> {
     create(directory)?;
     let listing = list(directory)?;
-    let (scanned, dropped) = scan_needed(directory, &listing.segments, options, durable_applied)?;
+    let (scanned, dropped) = scan_needed(directory, &listing.segments, options, database)?;
     for path in dropped.iter().map(|name| directory.join(name.to_string())).chain(listing.unfinished) {
         std::fs::remove_file(&path).map_err(Error::io("removal", &path))?;
     }
@@ -267,18 +275,18 @@ fn scan_needed<'a>(
     directory: &Path,
     segments: &'a [SegmentName],
     options: Options,
-    durable_applied: Index,
+    database: Database,
 ) -> Result<(Found, &'a [SegmentName]), Error> {
-    let error = match scan(directory, segments, options, durable_applied) {
+    let error = match scan(directory, segments, options, database) {
         Ok(scanned) => return Ok((scanned, &segments[..0])),
         Err(error) => error,
     };
-    let (dropped, rest) = segments.split_at(format::dispensable_segments(segments, durable_applied));
+    let (dropped, rest) = segments.split_at(format::dispensable_segments(segments, database.durable_applied));
     if dropped.is_empty() || !is_corruption(&error) {
         return Err(error);
     }
     // If this fails too, the corruption is in a part of the log that is needed.
-    let Ok(scanned) = scan(directory, rest, options, durable_applied) else { return Err(error) };
+    let Ok(scanned) = scan(directory, rest, options, database) else { return Err(error) };
     let text = error.to_string();
     // Strip the remedy, which applies only to an unusable log.
     let reason = text.rsplit_once("; ").map_or(text.as_str(), |(reason, _)| reason);
@@ -299,7 +307,7 @@ pub(crate) fn is_corruption(error: &Error) -> bool {
     }
 }
 
-fn scan(directory: &Path, segments: &[SegmentName], options: Options, durable_applied: Index) -> Result<Found, Error> {
+fn scan(directory: &Path, segments: &[SegmentName], options: Options, database: Database) -> Result<Found, Error> {
     let mut scan = Scan::new(options.identity);
     let (mut bytes, mut checksums) = (Vec::new(), Vec::new());
     for (position, name) in segments.iter().enumerate() {
@@ -311,7 +319,8 @@ fn scan(directory: &Path, segments: &[SegmentName], options: Options, durable_ap
         scan.segment(*name, &bytes, is_last)?;
         checksums.push(Checksum::default().append(&bytes[..scan.end_offset()]));
     }
-    Ok(scan.finish(durable_applied)?.map(|scanned| (scanned, checksums)))
+    let finish = if database.is_usable { Scan::finish } else { Scan::finish_without_database };
+    Ok(finish(scan, database.durable_applied)?.map(|scanned| (scanned, checksums)))
 }
 
 fn open_segments(

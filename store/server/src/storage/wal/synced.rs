@@ -1,13 +1,14 @@
 //! A second record of the term, the vote and the last synced group, outside the segments. Without it, a truncated segment or a corrupt last
 //! group looks like a torn write.
 //!
-//! Invariant: it is written after the group's sync, so it is never ahead of an intact log. It is not synced itself, so it may be behind.
+//! Invariant: it is written after the group's sync, so it is never ahead of an intact log. It is synced only for a new term or vote, so
+//! its group may be behind.
 //!
 //! Format: group, term and vote as u64, then a crc32c of the disk id and these three, all little-endian.
 
 use std::fs::File;
 use std::os::unix::fs::{FileExt, OpenOptionsExt};
-use std::path::Path;
+use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant};
 
 use bytes::Buf;
@@ -43,6 +44,7 @@ impl Synced {
 
 /// Writes the record. A failed write only leaves it behind.
 pub(super) struct SyncedFile {
+    path: PathBuf,
     file: File,
     disk_id: [u8; 16],
     latest: Synced,
@@ -53,22 +55,28 @@ impl SyncedFile {
     /// Durably replaces the previous record, which may be ahead of a log that has lost data.
     pub fn create(directory: &Path, disk_id: [u8; 16], latest: Synced) -> std::io::Result<SyncedFile> {
         let path = directory.join(SYNCED_FILE);
-        let previous = Synced::read(directory, disk_id);
-        if previous.is_none() {
+        if Synced::read(directory, disk_id).is_none() {
             let _ = std::fs::remove_file(&path);
         }
-        let file = File::options().write(true).create(true).truncate(false).mode(0o600).open(path)?;
+        let file = open(&path)?;
         file.write_all_at(&latest.encode(disk_id), 0)?;
-        if previous.is_some_and(|previous| previous.group > latest.group) {
-            file.sync_data()?;
-        }
-        Ok(SyncedFile { file, disk_id, latest, written: (latest, Instant::now()) })
+        file.sync_data()?;
+        Ok(SyncedFile { path, file, disk_id, latest, written: (latest, Instant::now()) })
     }
 
     pub fn update(&mut self, latest: Synced, now: Instant) {
         self.latest = latest;
         let (written, at) = self.written;
-        if (written.term, written.vote) != (latest.term, latest.vote) || now >= at + INTERVAL {
+        if (written.term, written.vote) != (latest.term, latest.vote) {
+            // This restores a deleted file.
+            if let Ok(file) = open(&self.path) {
+                self.file = file;
+            }
+            self.write();
+            if let Err(error) = self.file.sync_data() {
+                tracing::warn!(file = %self.path.display(), %error, "cannot sync the second record of the term and vote");
+            }
+        } else if now >= at + INTERVAL {
             self.write();
         }
     }
@@ -81,6 +89,10 @@ impl SyncedFile {
     }
 }
 
+fn open(path: &Path) -> std::io::Result<File> {
+    File::options().write(true).create(true).truncate(false).mode(0o600).open(path)
+}
+
 impl Drop for SyncedFile {
     fn drop(&mut self) {
         self.write();
@@ -90,6 +102,15 @@ impl Drop for SyncedFile {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_vote_is_recorded_immediately_even_if_the_file_was_deleted() {
+        let (dir, voted) = (tempfile::tempdir().unwrap(), Synced { group: 1, term: 2, vote: 3 });
+        let mut file = SyncedFile::create(dir.path(), [7; 16], Synced::default()).unwrap();
+        std::fs::remove_file(&file.path).unwrap();
+        file.update(voted, file.written.1);
+        assert_eq!(Synced::read(dir.path(), [7; 16]), Some(voted));
+    }
 
     #[test]
     fn a_stored_record_is_read_only_for_its_own_disk() {

@@ -1,7 +1,9 @@
 //! Tests of members that repair their corrupt files, and of those that must not.
 
+mod divergence;
 mod files;
 mod matrix;
+mod quorum;
 
 use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant};
@@ -10,7 +12,7 @@ use quorate_api::admin::Phase;
 use quorate_api::etcdserverpb as pb;
 use quorate_testkit::{Member, SmallDisk, TIMEOUT};
 
-use crate::corruption::{corrupt_value, put_an_interval, rebuild, until_corrupt, value};
+use crate::corruption::{rebuild, value};
 use crate::{leadership, users};
 use files::{Fault, Kind};
 
@@ -106,7 +108,7 @@ async fn replace_last(dir: &Path, members: &mut [Member]) {
 }
 
 #[tokio::test]
-async fn a_leader_does_not_send_a_flipped_bit_but_steps_down_and_keeps_a_sample() {
+async fn a_leader_does_not_send_a_flipped_bit_but_steps_down_and_keeps_a_sample_until_a_defragmentation() {
     let dir = tempfile::tempdir().unwrap();
     let mut members = filled(dir.path(), 3, &[NO_SCRUB]).await;
     let path = Fault::FlipBit.strike(&members[0], Kind::Table);
@@ -117,6 +119,15 @@ async fn a_leader_does_not_send_a_flipped_bit_but_steps_down_and_keeps_a_sample(
     assert!(!members[0].log().contains("sent database snapshot"), "{}", members[0].log());
     let incident = std::fs::read_dir(members[0].member_dir().join("corrupt")).unwrap().next().unwrap().unwrap().path();
     assert_eq!(std::fs::read(incident.join(path.file_name().unwrap())).unwrap(), corrupt);
+
+    // As if the member had crashed before it recorded the end of the repair.
+    members[0].kill();
+    std::fs::rename(&incident, incident.with_file_name("pending")).unwrap();
+    members[0].start();
+    members[0].until_serving().await;
+    flush(&members[0]).await;
+    let incident = std::fs::read_dir(incident.parent().unwrap()).unwrap().next().unwrap().unwrap().path();
+    assert!(incident.join("REASON").exists() && !incident.join(path.file_name().unwrap()).exists());
 }
 
 #[tokio::test]
@@ -246,49 +257,28 @@ async fn a_member_that_has_lost_its_database_and_its_wal_recovers_both() {
 }
 
 #[tokio::test]
-async fn an_outvoted_member_repairs_itself_without_an_alarm() {
-    let dir = tempfile::tempdir().unwrap();
-    let mut members = filled(dir.path(), 3, &[NO_SCRUB]).await;
-    put_an_interval(&members[2]).await;
-    members[2].terminate();
-    corrupt_value(&members[2], "key");
-    members[2].start();
-    members[2].until(|state| state.last_repair_unix_seconds > 0).await;
-    assert_equal_and_ready(&mut members).await;
-    assert_eq!(value(&members[2], "key").await.unwrap(), b"sound");
-    assert!(!members[0].log().contains("alarm raised"));
-}
-
-#[tokio::test]
-async fn a_diverged_member_and_its_copy_do_not_outvote_the_intact_one() {
-    let dir = tempfile::tempdir().unwrap();
-    let mut members = filled(dir.path(), 3, &[NO_SCRUB]).await;
-    put_an_interval(&members[0]).await;
-    for stopped in [2, 0] {
-        members[stopped].count().await;
-        members[stopped].terminate();
-    }
-    corrupt_value(&members[0], "key");
-    members[0].start();
-    rebuild(&members[1]).await.unwrap();
-    until_corrupt(&members[0], &[]).await;
-    members[2].start();
-    until_corrupt(&members[0], &[0]).await;
-    assert!(!members[2].log().contains("this member's data is corrupt"));
-}
-
-#[tokio::test]
 async fn the_fourth_repair_in_a_day_waits_for_an_administrator_even_after_a_restart() {
     let dir = tempfile::tempdir().unwrap();
-    let mut members = filled(dir.path(), 3, &[SCRUB]).await;
+    let mut members = filled(dir.path(), 3, &[SCRUB, "--enable-v2"]).await;
     for repairs in [1.0, 2.0, 3.0] {
         Fault::FlipBit.strike(&members[1], Kind::Table);
         eventually(&members[1], || members[1].metric("quorate_self_repairs_recent") == repairs).await;
     }
-    let path = Fault::FlipBit.strike(&members[1], Kind::Table);
-    eventually(&members[1], || path.with_file_name("QUARANTINED").exists()).await;
+    let label = Kind::Table.files(&members[1])[0].with_file_name("QUARANTINED");
+    std::fs::create_dir(&label).unwrap();
+    Fault::FlipBit.strike(&members[1], Kind::Table);
+    until_logged(&members[1], "cannot record a step of a repair").await;
+    std::fs::remove_dir(&label).unwrap();
+    eventually(&members[1], || label.exists()).await;
     let errors = members[1].maintenance().status(pb::StatusRequest {}).await.unwrap().into_inner().errors;
     assert!(errors.concat().contains("after 3 repairs"), "{errors:?}");
+    let target_id = members[1].until(|_| true).await.member_id;
+    let error = members[0].maintenance().move_leader(pb::MoveLeaderRequest { target_id }).await.unwrap_err();
+    assert_eq!(error.message(), quorate_api::Error::BadLeaderTransferee.message());
+    let endpoints = format!("--endpoints={},{}", members[1].client_url(), members[0].client_url());
+    let mut set = std::process::Command::new(quorate_testkit::binary("quoratectl"));
+    let output = set.env("ETCDCTL_API", "2").args([&endpoints, "--no-sync", "set", "/k", "v"]).output().unwrap();
+    assert!(output.status.success(), "{output:?}");
     members[1].kill();
     members[1].start();
     let state = members[1].until(|state| state.repair.contains("after 3 repairs")).await;

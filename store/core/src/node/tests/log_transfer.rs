@@ -1,0 +1,42 @@
+//! Tests an election in which a member without its database has the newest log.
+
+use super::hand::Hand;
+use super::*;
+
+/// Commits an entry on members 1 and 2. Then 1 is lost, 2 loses its database, and 3 must lead with that entry.
+fn assert_third_takes_over(hand: &mut Hand) {
+    hand.assert_works(1);
+    let committed = hand.host(1).disk.log.lock().unwrap().clone();
+    hand.stop(1);
+    hand.cluster.hosts.get_mut(&2).unwrap().disk.without_database = true;
+    hand.restart(2);
+    hand.cut.clear();
+    hand.pass(5 * ELECTION_TICKS);
+    hand.assert_works(3);
+    assert!(hand.host(3).disk.log.lock().unwrap().starts_with(&committed));
+}
+
+fn led_by(leader: MemberId) -> Hand {
+    let mut hand = Hand::found(&[1, 2, 3], 3);
+    (1..=3).for_each(|id| hand.act(id, None));
+    hand.elect(leader);
+    hand.isolate(3);
+    hand
+}
+
+#[test]
+fn the_candidate_appends_the_entries_that_it_lacks() {
+    assert_third_takes_over(&mut led_by(1));
+}
+
+#[test]
+fn the_candidate_replaces_its_uncommitted_entries_of_an_earlier_term() {
+    let mut hand = led_by(3);
+    (0..5).for_each(|_| _ = hand.propose(3));
+    hand.restart(3);
+    hand.restart(2);
+    hand.elect(1);
+    let term = hand.status(1).term;
+    assert_third_takes_over(&mut hand);
+    assert_eq!(hand.status(3).term, term + 2, "it leaves the term before it campaigns");
+}

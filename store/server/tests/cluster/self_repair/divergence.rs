@@ -1,0 +1,58 @@
+//! Tests of wrong data whose files have valid checksums.
+
+use super::*;
+use crate::corruption::{corrupt_hash, corrupt_row, corrupt_value, put_an_interval, until_corrupt};
+
+#[tokio::test]
+async fn an_outvoted_member_repairs_itself_without_an_alarm() {
+    let dir = tempfile::tempdir().unwrap();
+    let mut members = filled(dir.path(), 3, &[NO_SCRUB]).await;
+    put_an_interval(&members[2]).await;
+    members[2].terminate();
+    corrupt_value(&members[2], "key");
+    members[2].start();
+    members[2].until(|state| state.last_repair_unix_seconds > 0).await;
+    assert_equal_and_ready(&mut members).await;
+    assert_eq!(value(&members[2], "key").await.unwrap(), b"sound");
+    assert!(!members[0].log().contains("alarm raised"));
+}
+
+#[tokio::test]
+async fn a_diverged_member_and_its_copy_do_not_outvote_the_intact_one_even_if_the_source_of_the_copy_is_lost() {
+    let dir = tempfile::tempdir().unwrap();
+    let mut members = filled(dir.path(), 3, &[NO_SCRUB]).await;
+    put_an_interval(&members[0]).await;
+    for stopped in [2, 0] {
+        members[stopped].count().await;
+        members[stopped].terminate();
+    }
+    corrupt_hash(&members[0]);
+    members[0].start();
+    until_corrupt(&members[1], &[0]).await;
+    rebuild(&members[1]).await.unwrap();
+    until_corrupt(&members[0], &[]).await;
+    members[1].terminate();
+    let label = Kind::Table.files(&members[1])[0].with_file_name("SOURCE");
+    std::fs::write(&label, std::fs::read_to_string(&label).unwrap().replacen(' ', " -", 1)).unwrap();
+    members[1].start();
+    members[1].until_serving().await;
+    members[2].start();
+    until_corrupt(&members[0], &[0]).await;
+    assert!(!members[2].log().contains("this member's data is corrupt"));
+}
+
+#[tokio::test]
+async fn a_leader_does_not_send_a_row_that_differs_from_its_checksum() {
+    let dir = tempfile::tempdir().unwrap();
+    let mut members = filled(dir.path(), 3, &[NO_SCRUB]).await;
+    members[0].put("key", "sound").await;
+    members[0].terminate();
+    corrupt_row(&members[0], "key");
+    members[0].start();
+    members[0].until_serving().await;
+    leadership::lead(&members, 0).await;
+    rebuild(&members[1]).await.unwrap();
+    assert_eq!(value(&members[1], "key").await.unwrap(), b"sound");
+    assert_equal_and_ready(&mut members).await;
+    assert_eq!(value(&members[0], "key").await.unwrap(), b"sound");
+}
