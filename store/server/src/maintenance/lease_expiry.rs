@@ -110,6 +110,11 @@ impl Lessor {
             }
             let allowance = in_flight.allowance();
             let due = self.lock().leases.due(now_ms(), allowance);
+            // A corrupt member leads only while no voter can serve renewals. Its successor resets all deadlines.
+            if store.serving_state().corruption_detected {
+                store.health().until(|state| !state.corruption_detected).await;
+                continue;
+            }
             if due.is_empty() {
                 continue;
             }

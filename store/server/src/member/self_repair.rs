@@ -76,6 +76,7 @@ pub(super) fn open(
     let mut policy = if config.self_repair && !is_forced { directory.repair_policy() } else { RepairPolicy::default() };
     let (database, options) =
         (directory.databases().join(directory.database()?), rocksdb::Options::for_budget(config.memory_budget_bytes));
+    labels::ensure_owner(&database, &directory.member().disk_id)?;
     let mut corruption = labels::quarantine_reason(&database);
     if let Some(reason) = corruption.clone().filter(|_| is_forced) {
         return Err(Error::Quarantined { reason });

@@ -26,9 +26,21 @@ pub fn check(
     this: MemberId,
     connected: &BTreeMap<MemberId, Duration>,
 ) -> Result<(), ApiError> {
+    check_with_repairs(membership, change, this, connected, &BTreeSet::new())
+}
+
+/// Like [`check`]. `repairing` holds the remaining voters that need a repair: they are connected, but a quorum cannot rely on them.
+pub(crate) fn check_with_repairs(
+    membership: &Membership,
+    change: &Change,
+    this: MemberId,
+    connected: &BTreeMap<MemberId, Duration>,
+    repairing: &BTreeSet<MemberId>,
+) -> Result<(), ApiError> {
     let voters: Vec<_> = membership.members().filter(|member| !member.learner).collect();
     let started = voters.iter().filter(|member| !member.name.is_empty()).count();
-    let is_healthy = |id: MemberId| id == this || connected.get(&id).is_some_and(|time| *time >= HEALTHY_AFTER);
+    let is_connected = |id: MemberId| id == this || connected.get(&id).is_some_and(|time| *time >= HEALTHY_AFTER);
+    let is_healthy = |id: MemberId| is_connected(id) && !repairing.contains(&id);
     let healthy = voters.iter().filter(|member| is_healthy(member.id)).count();
     match change {
         Change::AddVoter(_) | Change::AddLearner(_) => {

@@ -38,6 +38,19 @@ pub(super) fn lost(store: Store, metadata: &MetadataMap, watches: bool) -> impl 
     }
 }
 
+/// Completes when a client that requires a leader can resume its watches on another member. A corrupt leader is about to transfer leadership.
+/// During that election, the others would reject the client with "no leader", after which it cancels its watches.
+pub(super) async fn until_resumable(store: Store) {
+    let (state, this) = (store.serving_state(), store.identity().member_id);
+    let has_successor = |now: &ServingState| ![0, this].contains(&now.leader);
+    if state.corruption_detected && state.has_other_voters && !has_successor(&state) {
+        let _ =
+            tokio::time::timeout(store.election_timeout() * TIMEOUTS_MAX, store.health().until(has_successor)).await;
+        // The other followers may hear from the new leader later than this one.
+        tokio::time::sleep(store.timers().heartbeat).await;
+    }
+}
+
 fn ends_all(now: &ServingState) -> bool {
     now.check(Operation::Stream).is_err()
 }

@@ -1,6 +1,7 @@
 //! Membership and leadership operations: membership changes with etcd's strict checks, learner promotion, and
 //! leadership transfer.
 
+use futures::future::join_all;
 use quorate_api::Error as ApiError;
 use quorate_api::etcdserverpb as pb;
 use quorate_core::log::{Index, MemberId, Progress};
@@ -91,14 +92,26 @@ impl Cluster<'_> {
         }
     }
 
+    async fn check_strictly(self, change: &Change) -> Result<(), ApiError> {
+        let (membership, this) = (self.store.membership(), self.store.identity().member_id);
+        let ask = |id| async move { self.store.health().needs_repair(id).await.then_some(id) };
+        let asked: Vec<_> = match change {
+            Change::Promote(_) | Change::UpdatePeerUrls { .. } => Vec::new(),
+            _ => membership.voter_ids().filter(|id| *change != Change::Remove(*id)).map(ask).collect(),
+        };
+        let repairing = join_all(asked).await.into_iter().flatten().collect();
+        reconfig::check_with_repairs(
+            &self.store.membership(),
+            change,
+            this,
+            &self.store.peers().connected(),
+            &repairing,
+        )
+    }
+
     async fn change_checked(self, change: Change) -> Result<Vec<pb::Member>, ApiError> {
         if self.store.0.strict_reconfig {
-            reconfig::check(
-                &self.store.membership(),
-                &change,
-                self.store.0.identity.member_id,
-                &self.store.0.peers.connected(),
-            )?;
+            self.check_strictly(&change).await?;
         }
         match change {
             Change::Promote(id) => self.check_caught_up(id).await?,
@@ -171,14 +184,15 @@ impl Cluster<'_> {
         if self.is_caught_up(id).await? { Ok(()) } else { Err(ApiError::LearnerNotReady) }
     }
 
-    /// Whether a member's log has reached 90 % of this leader's.
+    /// Whether a member's log has reached 90 % of this leader's, and it needs no repair.
     ///
     /// # Errors
     /// The server is stopping.
     pub async fn is_caught_up(self, id: MemberId) -> Result<bool, ApiError> {
         let inspection = self.store.inspect().await?;
         let progress = inspection.progress.iter().find(|progress| progress.id == id);
-        Ok(progress.is_some_and(|progress| progress.match_index * 10 >= inspection.last_index * 9))
+        Ok(progress.is_some_and(|progress| progress.match_index * 10 >= inspection.last_index * 9)
+            && !self.store.health().needs_repair(id).await)
     }
 
     /// The most caught-up other voter.
@@ -223,12 +237,10 @@ impl Cluster<'_> {
         }
         self.push(Event::Transfer { to: target })?;
         let moved = self.store.wait_status(|status| status.leader == target);
-        // The node ignores a transfer to such a member.
-        let is_corrupt =
-            async { self.store.health().hashes_of(target).await.is_some_and(|report| report.is_of_corrupt_member()) };
         let transferred = tokio::select! {
             transferred = tokio::time::timeout(self.store.request_timeout(), moved) => transferred,
-            true = is_corrupt => return Err(ApiError::BadLeaderTransferee),
+            // The node ignores a transfer to such a member.
+            true = self.store.health().needs_repair(target) => return Err(ApiError::BadLeaderTransferee),
         };
         transferred
             .map_err(|_| ApiError::Unmapped("etcdserver: request timed out, leader transfer took too long".into()))

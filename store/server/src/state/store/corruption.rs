@@ -132,22 +132,39 @@ impl Health<'_> {
         }
     }
 
-    /// The hashes of this or another member. `None` if it does not respond.
-    pub async fn hashes_of(self, id: MemberId) -> Option<Report> {
+    /// This member's reply to a request for its hashes. While it recovers its WAL, it counts as down: an empty report would tell the
+    /// leader that its database can no longer dispute another.
+    pub(super) async fn report_hashes(self) -> Result<Report, ApiError> {
+        let report = self.store.inspect().await?.integrity;
+        let is_down = self.store.serving_state().incomplete && !report.is_of_corrupt_member();
+        if is_down { Err(ApiError::Unhealthy) } else { Ok(report) }
+    }
+
+    async fn hashes_of(self, id: MemberId) -> Result<Report, ApiError> {
         if id == self.store.identity().member_id {
-            return Some(self.store.inspect().await.ok()?.integrity);
+            return self.report_hashes().await;
         }
-        let call = self.store.peers().speaks_integrity(id).then_some(peer::Call::Integrity)?;
-        match self.store.peers().call(id, call, REPORT_TIMEOUT).await {
-            Ok(Reply::Integrity(report)) => Some(report),
-            _ => None,
+        if !self.store.peers().speaks_integrity(id) {
+            return Err(ApiError::NotCapable);
+        }
+        match self.store.peers().call(id, peer::Call::Integrity, REPORT_TIMEOUT).await? {
+            Reply::Integrity(report) => Ok(report),
+            _ => Err(ApiError::NotCapable),
+        }
+    }
+
+    /// Whether this or another member reports a corrupt database or WAL. False if it does not respond.
+    pub async fn needs_repair(self, id: MemberId) -> bool {
+        match self.hashes_of(id).await {
+            Ok(report) => report.is_of_corrupt_member(),
+            Err(error) => error == ApiError::Unhealthy,
         }
     }
 
     /// The hashes of all members that respond.
     pub async fn collect_hashes(self) -> BTreeMap<MemberId, Report> {
         let ids: Vec<MemberId> = self.store.membership().members().map(|member| member.id).collect();
-        let ask = |id| async move { Some((id, self.hashes_of(id).await?)) };
+        let ask = |id| async move { Some((id, self.hashes_of(id).await.ok()?)) };
         join_all(ids.into_iter().map(ask)).await.into_iter().flatten().collect()
     }
 

@@ -58,7 +58,7 @@ async fn serve_peer_call(store: &Store, from: MemberId, call: peer::Call) -> Res
         peer::Call::IsCaughtUp { member } => {
             Reply::CaughtUp(store.cluster(Call::internal()).is_caught_up(member).await?)
         }
-        peer::Call::Integrity => Reply::Integrity(store.inspect().await?.integrity),
+        peer::Call::Integrity => Reply::Integrity(store.health().report_hashes().await?),
         peer::Call::Outvoted(point) => {
             store.health().report_outvoted(point);
             Reply::Integrity(store.health().hashes())

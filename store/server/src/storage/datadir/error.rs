@@ -27,6 +27,11 @@ pub enum Error {
     )]
     MemberMissing { path: PathBuf },
     #[error(
+        "the database {path} belongs to another data directory (disk id {found}, not {expected}): put this member's database back, or \
+         move that one away so that self-repair replaces it"
+    )]
+    ForeignDatabase { path: PathBuf, found: String, expected: String },
+    #[error(
         "{path} holds an etcd data directory that cannot be converted in place: it is incomplete or mixed with Quorate's files, \
          or the operator manages this member. To keep the data in its database file, run `quoratectl \
          snapshot restore {path}/member/snap/db --skip-hash-check --data-dir NEW` with this member's --name, --initial-cluster and \
@@ -174,6 +179,7 @@ impl Error {
             Error::Future { .. }
             | Error::Malformed { .. }
             | Error::MemberMissing { .. }
+            | Error::ForeignDatabase { .. }
             | Error::Etcd { .. }
             | Error::EtcdLogMissing { .. }
             | Error::KeptFiles { .. }

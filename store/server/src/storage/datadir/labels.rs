@@ -1,4 +1,4 @@
-//! Two small files in a database's directory, which describe that copy of the data and are deleted with it. RocksDB ignores them, so no
+//! Small files in a database's directory, which describe that copy of the data and are deleted with it. RocksDB ignores them, so no
 //! checkpoint contains them.
 
 use std::fs::File;
@@ -13,6 +13,24 @@ use super::{Error, atomic, create};
 const QUARANTINED: &str = "QUARANTINED";
 /// The sender of its snapshot in hexadecimal, the snapshot's revision, and a crc32c of both, separated by spaces.
 const SOURCE: &str = "SOURCE";
+/// The name of an empty file, followed by the disk ID of the data directory.
+const OWNER: &str = "OWNER-";
+
+/// A failure is ignored, because a database without this file is accepted, and the next start tries again.
+pub(crate) fn set_owner(database: &Path, disk_id: &str) {
+    let _ = File::create_new(database.join(format!("{OWNER}{disk_id}")));
+}
+
+/// Rejects a database that was copied from another data directory, whose log it continues.
+pub(crate) fn ensure_owner(database: &Path, disk_id: &str) -> Result<(), Error> {
+    // Opening the database reports an unreadable directory.
+    let names = std::fs::read_dir(database).into_iter().flatten().flatten().map(|entry| entry.file_name());
+    let mut owners = names.filter_map(|name| Some(name.to_str()?.strip_prefix(OWNER)?.to_owned()));
+    match owners.find(|owner| owner != disk_id) {
+        Some(found) => Err(Error::ForeignDatabase { path: database.to_owned(), found, expected: disk_id.to_owned() }),
+        None => Ok(()),
+    }
+}
 
 /// Keeps a database quarantined after a restart, when the corruption might not be detected again in time.
 pub(crate) fn quarantine(database: &Path, reason: &str) -> Result<(), Error> {
@@ -44,4 +62,23 @@ pub(crate) fn source(database: &Path) -> Option<SnapshotSource> {
 fn encode(SnapshotSource { sender, revision, .. }: SnapshotSource) -> String {
     let fields = format!("{sender:x} {revision}");
     format!("{fields} {:08x}\n", crc32c::crc32c(fields.as_bytes()))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_stored_labels_keep_their_meaning() {
+        let database = tempfile::tempdir().unwrap();
+        let path = database.path();
+        assert!(ensure_owner(path, "08").is_ok());
+        std::fs::write(path.join("OWNER-07"), "").unwrap();
+        assert!(ensure_owner(path, "07").is_ok());
+        assert!(matches!(ensure_owner(path, "08"), Err(Error::ForeignDatabase { .. })));
+        for (text, expected) in [("a 12 8ad1e2b5\n", Some(SnapshotSource::new(10, 12))), ("a 13 8ad1e2b5\n", None)] {
+            std::fs::write(path.join("SOURCE"), text).unwrap();
+            assert_eq!(source(path), expected);
+        }
+    }
 }

@@ -101,6 +101,7 @@ impl OnDisk {
             _ => {}
         }
         backend.take_back_unfinished()?;
+        datadir::labels::set_owner(backend.path(), &directory.member().disk_id);
         remove_leftovers(directory);
         Ok(OnDisk { backend, wal, log_state })
     }

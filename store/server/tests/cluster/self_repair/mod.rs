@@ -13,7 +13,7 @@ use quorate_api::etcdserverpb as pb;
 use quorate_testkit::{Member, SmallDisk, TIMEOUT};
 
 use crate::corruption::{rebuild, value};
-use crate::{leadership, users};
+use crate::{leadership, readiness, users};
 use files::{Fault, Kind};
 
 const SCRUB: &str = "--scrub-interval=300ms";
@@ -220,6 +220,36 @@ async fn the_read_that_finds_corruption_is_sent_to_another_member() {
     members[1].until_serving().await;
     let all = pb::RangeRequest { key: "k".into(), range_end: "l".into(), ..Default::default() };
     assert_eq!(members[1].kv().range(all).await.unwrap_err().code(), tonic::Code::Unavailable);
+    assert_equal_and_ready(&mut members).await;
+}
+
+#[tokio::test]
+async fn a_corrupt_leader_closes_a_watch_that_requires_a_leader_only_after_the_transfer() {
+    let dir = tempfile::tempdir().unwrap();
+    let members = filled(dir.path(), 3, &[SCRUB]).await;
+    let old = members[0].until(|_| true).await.member_id;
+    let mut watch = readiness::watch(&members[0], "key", 0).await.unwrap();
+    assert!(watch.message().await.unwrap().unwrap().created);
+    Fault::FlipBit.strike(&members[0], Kind::Table);
+    assert!(!readiness::ends_clients(&watch.message().await.unwrap_err()));
+    assert!(![0, old].contains(&members[0].until(|_| true).await.leader_id));
+}
+
+#[tokio::test]
+async fn the_database_of_another_cluster_is_rejected() {
+    let (dir, other_dir) = (tempfile::tempdir().unwrap(), tempfile::tempdir().unwrap());
+    let mut members = filled(dir.path(), 3, &[]).await;
+    let mut other = filled(other_dir.path(), 1, &[]).await.remove(0);
+    other.kill();
+    members[1].kill();
+    let databases = members[1].member_dir().join("db");
+    std::fs::remove_dir_all(&databases).unwrap();
+    std::fs::rename(other.member_dir().join("db"), &databases).unwrap();
+    members[1].start();
+    assert_eq!(members[1].until_exit().await, Some(1));
+    assert!(members[1].log().contains("belongs to another data directory"), "{}", members[1].log());
+    std::fs::remove_dir_all(&databases).unwrap();
+    members[1].start();
     assert_equal_and_ready(&mut members).await;
 }
 

@@ -2,6 +2,18 @@
 
 use super::*;
 
+/// Restarts a member without its database, after so many repairs that it requests no snapshot.
+async fn lose_database_at_the_limit(member: &mut Member) {
+    member.kill();
+    let now_ms = std::time::UNIX_EPOCH.elapsed().unwrap().as_millis();
+    for repaired_ms in now_ms - 3..now_ms {
+        std::fs::create_dir_all(member.member_dir().join(format!("corrupt/{repaired_ms}"))).unwrap();
+    }
+    Fault::Delete.strike(member, Kind::Manifest);
+    member.start();
+    member.until(|state| state.repair.contains("after 3 repairs") && state.leader_id != 0).await;
+}
+
 #[tokio::test]
 async fn writes_that_only_its_wal_holds_survive_the_loss_of_the_leader() {
     let dir = tempfile::tempdir().unwrap();
@@ -45,14 +57,7 @@ async fn a_quarantined_database_still_proves_that_the_wal_has_lost_entries() {
 async fn a_promotion_fails_over_and_the_last_intact_voter_cannot_be_removed() {
     let dir = tempfile::tempdir().unwrap();
     let mut members = filled(dir.path(), 3, &[NO_SCRUB, UNCHECKED]).await;
-    members[1].kill();
-    let now_ms = std::time::UNIX_EPOCH.elapsed().unwrap().as_millis();
-    for repaired_ms in now_ms - 3..now_ms {
-        std::fs::create_dir_all(members[1].member_dir().join(format!("corrupt/{repaired_ms}"))).unwrap();
-    }
-    Fault::Delete.strike(&members[1], Kind::Manifest);
-    members[1].start();
-    members[1].until(|state| state.repair.contains("after 3 repairs") && state.leader_id != 0).await;
+    lose_database_at_the_limit(&mut members[1]).await;
     let endpoints = format!("--endpoints={},{}", members[1].client_url(), members[0].client_url());
     let output = std::process::Command::new(quorate_testkit::binary("quoratectl"))
         .args([&endpoints, "promote"])
@@ -84,4 +89,78 @@ async fn it_dials_the_peers_that_were_added_after_its_bootstrap() {
     members[0].move_elsewhere();
     members[0].start();
     assert_equal_and_ready(&mut members).await;
+}
+
+#[tokio::test]
+async fn a_learner_without_its_database_is_not_promoted() {
+    let dir = tempfile::tempdir().unwrap();
+    let leader = filled(dir.path(), 1, &[]).await.remove(0);
+    let mut learner = Member::existing(dir.path(), "learner", &[&leader]);
+    let add = pb::MemberAddRequest { peer_ur_ls: vec![learner.peer_url()], is_learner: true };
+    let id = leader.cluster().member_add(add).await.unwrap().into_inner().member.unwrap().id;
+    learner.start();
+    until_policy_is_stored(std::slice::from_ref(&learner)).await;
+    lose_database_at_the_limit(&mut learner).await;
+    leader.put("key", "v").await;
+    leader.until(|state| state.progress.iter().all(|one| one.match_index == state.log_index)).await;
+    let error = leader.cluster().member_promote(pb::MemberPromoteRequest { id }).await.unwrap_err();
+    assert_eq!(error.message(), quorate_api::Error::LearnerNotReady.message());
+}
+
+#[tokio::test]
+async fn no_lease_expires_while_only_corrupt_members_run() {
+    let dir = tempfile::tempdir().unwrap();
+    let mut members = filled(dir.path(), 3, &[SCRUB]).await;
+    lose_database_at_the_limit(&mut members[1]).await;
+    members[2].kill();
+    members[0].count().await;
+    let mut leases = pb::lease_client::LeaseClient::connect(members[0].client_url()).await.unwrap();
+    let lease = leases.lease_grant(pb::LeaseGrantRequest { ttl: 4, id: 0 }).await.unwrap().into_inner().id;
+    members[0].kv().put(pb::PutRequest { key: "leased".into(), lease, ..Default::default() }).await.unwrap();
+    Fault::FlipBit.strike(&members[0], Kind::Table);
+    let revision = members[0].until(|state| !state.repair.is_empty()).await.revision;
+    // This takes five election timeouts, which is longer than the TTL.
+    assert_eq!(members[0].until(|state| state.repair.contains("is blocked")).await.revision, revision);
+}
+
+/// Asserts that the strict check counts the second member as down, and allows its removal.
+async fn assert_only_the_second_can_be_removed(members: &[Member]) {
+    let ids = futures::future::join_all(members.iter().map(|member| member.until(|_| true))).await;
+    let (mut cluster, deadline) = (members[0].cluster(), Instant::now() + TIMEOUT);
+    // For five seconds after a connection, the check rejects all three changes.
+    let rejected_until = Instant::now() + Duration::from_secs(7);
+    loop {
+        let add = pb::MemberAddRequest { peer_ur_ls: vec!["http://127.0.0.1:1".into()], is_learner: false };
+        let remove = |at: usize| pb::MemberRemoveRequest { id: ids[at].member_id };
+        for error in [cluster.member_add(add).await.unwrap_err(), cluster.member_remove(remove(2)).await.unwrap_err()] {
+            assert_eq!(error.message(), quorate_api::Error::Unhealthy.message());
+        }
+        if Instant::now() > rejected_until && cluster.member_remove(remove(1)).await.is_ok() {
+            break;
+        }
+        assert!(Instant::now() < deadline, "{}", members[0].log_tail());
+        tokio::time::sleep(POLL_INTERVAL).await;
+    }
+    members[0].put("with two", "v").await;
+}
+
+#[tokio::test]
+async fn a_membership_change_does_not_rely_on_a_member_without_its_database() {
+    let dir = tempfile::tempdir().unwrap();
+    let mut members = filled(dir.path(), 3, &[NO_SCRUB]).await;
+    lose_database_at_the_limit(&mut members[1]).await;
+    assert_only_the_second_can_be_removed(&members).await;
+}
+
+#[tokio::test]
+async fn a_membership_change_does_not_rely_on_a_member_that_recovers_its_wal() {
+    let dir = tempfile::tempdir().unwrap();
+    let mut members = filled(dir.path(), 3, &[NO_SCRUB]).await;
+    members[1].kill();
+    Fault::FlipBit.strike(&members[1], Kind::Segment);
+    // This blocks the repair.
+    members[1].move_elsewhere();
+    members[1].start();
+    until_logged(&members[1], "WAL has lost data").await;
+    assert_only_the_second_can_be_removed(&members).await;
 }

@@ -5,7 +5,7 @@ mod responses;
 
 use std::sync::Arc;
 
-use futures::TryStreamExt as _;
+use futures::{FutureExt as _, TryStreamExt as _};
 use http::header::CONTENT_TYPE;
 use http::{HeaderMap, HeaderValue};
 use prost::Message as _;
@@ -52,8 +52,10 @@ impl Watch {
         let compresses = encoding.is_some() && accepts_gzip(request.headers());
         let request = request.map(|body| Streaming::new_request(RequestDecoder, body, encoding, Some(max)));
         let failures = self.store.metrics().streams.watch_send.clone();
+        let needs_leader = request.headers().contains_key("hasleader");
+        let resumable = needs_leader.then(|| leader_loss::until_resumable(self.store.clone()).boxed());
         let responses = ResponseBody::new(self.open(call, Request::from_http(request)), compresses, failures);
-        let mut response = http::Response::new(Body::new(responses));
+        let mut response = http::Response::new(Body::new(responses.ending_after(resumable)));
         response.headers_mut().insert(CONTENT_TYPE, HeaderValue::from_static("application/grpc"));
         if compresses {
             response.headers_mut().insert(ENCODING, HeaderValue::from_static("gzip"));

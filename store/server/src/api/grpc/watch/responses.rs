@@ -4,12 +4,13 @@
 use std::collections::VecDeque;
 use std::io::Write as _;
 use std::pin::Pin;
-use std::task::{Context, Poll};
+use std::task::{Context, Poll, ready};
 
 use bytes::{BufMut, Bytes};
 use flate2::Compression;
 use flate2::write::GzEncoder;
 use futures::StreamExt as _;
+use futures::future::BoxFuture;
 use http::HeaderMap;
 use hyper::body::{Body, Frame};
 use prometheus::IntCounter;
@@ -34,6 +35,8 @@ pub(super) struct ResponseBody {
     /// Counts responses that cannot be sent.
     failures: IntCounter,
     state: State,
+    /// Delays the final status. It is first polled after the last message.
+    before_end: Option<BoxFuture<'static, ()>>,
 }
 
 enum State {
@@ -100,7 +103,11 @@ fn compress(message: &Message, bytes: usize, data: &mut Vec<u8>) -> Result<(), S
 
 impl ResponseBody {
     pub fn new(responses: Responses, compresses: bool, failures: IntCounter) -> ResponseBody {
-        ResponseBody { responses, compresses, failures, state: State::BetweenMessages }
+        ResponseBody { responses, compresses, failures, state: State::BetweenMessages, before_end: None }
+    }
+
+    pub fn ending_after(self, before_end: Option<BoxFuture<'static, ()>>) -> ResponseBody {
+        ResponseBody { before_end, ..self }
     }
 
     /// Appends a message with its prefix, or the start of a long one.
@@ -156,6 +163,10 @@ impl Body for ResponseBody {
         }
         if matches!(self.state, State::BetweenMessages) {
             return Poll::Pending;
+        }
+        if let Some(before_end) = &mut self.before_end {
+            ready!(before_end.as_mut().poll(context));
+            self.before_end = None;
         }
         let State::Ending(status) = std::mem::replace(&mut self.state, State::Ended) else { return Poll::Ready(None) };
         let mut trailers = HeaderMap::new();
