@@ -19,9 +19,9 @@ impl SnapshotMarker {
         self.directory.as_str() > database
     }
 
-    /// Whether the database in use was created from this snapshot, but ends before it.
+    /// Whether the database in use was created from this snapshot or a later one, but ends before it.
     pub fn is_ahead_of(&self, database: &str, applied: Index) -> bool {
-        self.directory == database && applied < self.meta.index
+        !self.is_pending(database) && applied < self.meta.index
     }
 
     pub(super) fn bytes(&self) -> usize {
@@ -85,5 +85,18 @@ impl<'a> Input<'a> {
         let count = self.u32()? as usize;
         let bytes = self.take(count.checked_mul(8)?)?;
         Some(bytes.chunks_exact(8).map(|id| u64_at(id, 0)).collect())
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_database_from_a_later_repair_must_also_reach_the_marker() {
+        let meta = SnapshotMeta { index: 3, term: 1, conf_state: ConfState::default() };
+        let marker = SnapshotMarker { meta, directory: "2".into() };
+        assert_eq!(["1", "2", "3"].map(|database| marker.is_ahead_of(database, 0)), [false, true, true]);
+        assert!(!marker.is_ahead_of("3", 3));
     }
 }

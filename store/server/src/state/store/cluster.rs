@@ -96,7 +96,8 @@ impl Cluster<'_> {
         let (membership, this) = (self.store.membership(), self.store.identity().member_id);
         let ask = |id| async move { self.store.health().needs_repair(id).await.then_some(id) };
         let asked: Vec<_> = match change {
-            Change::Promote(_) | Change::UpdatePeerUrls { .. } => Vec::new(),
+            // These changes never make the quorum depend on more of the current voters.
+            Change::AddLearner(_) | Change::Promote(_) | Change::UpdatePeerUrls { .. } => Vec::new(),
             _ => membership.voter_ids().filter(|id| *change != Change::Remove(*id)).map(ask).collect(),
         };
         let repairing = join_all(asked).await.into_iter().flatten().collect();

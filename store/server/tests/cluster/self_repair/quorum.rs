@@ -123,24 +123,27 @@ async fn no_lease_expires_while_only_corrupt_members_run() {
     assert_eq!(members[0].until(|state| state.repair.contains("is blocked")).await.revision, revision);
 }
 
-/// Asserts that the strict check counts the second member as down, and allows its removal.
-async fn assert_only_the_second_can_be_removed(members: &[Member]) {
+/// Asserts that the strict check counts the second member as down, but allows its replacement.
+async fn assert_only_the_second_can_be_removed(dir: &Path, members: &[Member]) {
     let ids = futures::future::join_all(members.iter().map(|member| member.until(|_| true))).await;
     let (mut cluster, deadline) = (members[0].cluster(), Instant::now() + TIMEOUT);
-    // For five seconds after a connection, the check rejects all three changes.
-    let rejected_until = Instant::now() + Duration::from_secs(7);
-    loop {
-        let add = pb::MemberAddRequest { peer_ur_ls: vec!["http://127.0.0.1:1".into()], is_learner: false };
-        let remove = |at: usize| pb::MemberRemoveRequest { id: ids[at].member_id };
-        for error in [cluster.member_add(add).await.unwrap_err(), cluster.member_remove(remove(2)).await.unwrap_err()] {
-            assert_eq!(error.message(), quorate_api::Error::Unhealthy.message());
-        }
-        if Instant::now() > rejected_until && cluster.member_remove(remove(1)).await.is_ok() {
-            break;
-        }
+    let unstarted = ["voter", "learner"].map(|name| Member::existing(dir, name, &[&members[0]]));
+    let add = |is_learner: bool| pb::MemberAddRequest {
+        peer_ur_ls: vec![unstarted[usize::from(is_learner)].peer_url()],
+        is_learner,
+    };
+    let remove = |at: usize| pb::MemberRemoveRequest { id: ids[at].member_id };
+    // This succeeds once all members have been connected for five seconds.
+    while cluster.member_add(add(true)).await.is_err() {
         assert!(Instant::now() < deadline, "{}", members[0].log_tail());
         tokio::time::sleep(POLL_INTERVAL).await;
     }
+    for error in
+        [cluster.member_add(add(false)).await.unwrap_err(), cluster.member_remove(remove(2)).await.unwrap_err()]
+    {
+        assert_eq!(error.message(), quorate_api::Error::Unhealthy.message());
+    }
+    cluster.member_remove(remove(1)).await.unwrap();
     members[0].put("with two", "v").await;
 }
 
@@ -149,7 +152,7 @@ async fn a_membership_change_does_not_rely_on_a_member_without_its_database() {
     let dir = tempfile::tempdir().unwrap();
     let mut members = filled(dir.path(), 3, &[NO_SCRUB]).await;
     lose_database_at_the_limit(&mut members[1]).await;
-    assert_only_the_second_can_be_removed(&members).await;
+    assert_only_the_second_can_be_removed(dir.path(), &members).await;
 }
 
 #[tokio::test]
@@ -162,5 +165,5 @@ async fn a_membership_change_does_not_rely_on_a_member_that_recovers_its_wal() {
     members[1].move_elsewhere();
     members[1].start();
     until_logged(&members[1], "WAL has lost data").await;
-    assert_only_the_second_can_be_removed(&members).await;
+    assert_only_the_second_can_be_removed(dir.path(), &members).await;
 }
