@@ -137,7 +137,8 @@ pub enum Error {
     )]
     Quarantined { reason: String },
     #[error(
-        "cannot recover the cluster from a member whose corrupt WAL is not repaired yet; recover another voter, or restore a backup. To continue \
+        "cannot recover the cluster from a member whose corrupt WAL is not repaired yet; recover another voter, or restore a backup. After \
+         a temporary I/O error, start this member once without the recovery, so that it reads its WAL again. To continue \
          without all writes since this member's last flush, which may be minutes old, move {} away",
         .path.display()
     )]

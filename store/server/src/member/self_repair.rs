@@ -17,7 +17,7 @@ use crate::state::store::Store;
 use crate::storage::datadir::{self, Directory, labels};
 use crate::storage::rocksdb::{self, Backend};
 use crate::storage::snapshot::{OnDisk, StartError};
-use crate::storage::wal::{self, Synced};
+use crate::storage::wal::{self, Synced, set_aside};
 
 /// Peers redial at least once a second.
 const DIAL_TIMEOUT: Duration = Duration::from_secs(3);
@@ -81,6 +81,10 @@ pub(super) fn open(
     if let Some(reason) = corruption.clone().filter(|_| is_forced) {
         return Err(Error::Quarantined { reason });
     }
+    if !is_forced && directory.member().recovering_log {
+        set_aside::reverse(directory.log())?;
+    }
+    set_aside::move_back(directory.log(), || directory.set_recovering_log(false).map_err(Error::from))?;
     let set_aside = directory.log().join(wal::SET_ASIDE);
     if is_forced && directory.member().recovering_log && set_aside.exists() {
         return Err(Error::LogSetAside { path: set_aside });
@@ -99,6 +103,11 @@ pub(super) fn open(
                 directory.begin_incident(corruption.insert(cause(&error)), &database)?;
             }
             Some(Part::Log) if std::mem::take(&mut policy.log) => {
+                if matches!(error, Error::Start(StartError::Wal(wal::Error::Io { .. })))
+                    && !directory.member().recovering_log
+                {
+                    set_aside::begin_reversible(directory.log())?;
+                }
                 begin_log_recovery(directory, &error)?;
                 let applied = match without_database {
                     true => (0, 0),

@@ -105,7 +105,7 @@ pub(crate) enum RepairStatus {
     Log,
     #[error(
         "self-repair is blocked, because no intact member is leader: start the other members, and check the alarms and this \
-         member's peer URL. If a majority is lost or corrupt, recover \
+         member's peer URL. After a temporary storage outage, restart this member. If a majority is lost or corrupt, recover \
          the quorum from an intact member, or restore a backup"
     )]
     NoSource,

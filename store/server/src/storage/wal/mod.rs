@@ -10,6 +10,7 @@ mod obsolete;
 mod open;
 mod reader;
 mod segment;
+pub(crate) mod set_aside;
 mod spares;
 mod synced;
 #[cfg(test)]
@@ -29,8 +30,9 @@ use quorate_core::wal_format::{
 
 pub use obsolete::ObsoleteSegments;
 pub use open::LogState;
-pub(crate) use open::{SET_ASIDE, is_corruption, restart};
+pub(crate) use open::{is_corruption, restart};
 pub use reader::{RaftReader, ReadError, WalReader};
+pub(crate) use set_aside::SET_ASIDE;
 pub use spares::free_spare_segments;
 pub(crate) use synced::{SYNCED_FILE, Synced};
 pub use volume::{share_volume, volume_bytes};
@@ -165,6 +167,8 @@ pub struct Wal {
     /// The text of the first error that was not a lack of space.
     failed: Option<Arc<str>>,
     synced: Option<SyncedFile>,
+    /// See `set_aside::reversible_file`.
+    reversible: Option<PathBuf>,
     buffer: Vec<u8>,
     locations: Vec<Location>,
 }
@@ -246,6 +250,12 @@ impl Wal {
     }
 
     fn write_group(&mut self, group: &Group<'_>) -> Result<Appended, Error> {
+        if let Some(reversible) =
+            self.reversible.as_ref().filter(|_| !group.entries.is_empty() || group.marker.is_some())
+        {
+            set_aside::make_final(reversible)?;
+            self.reversible = None;
+        }
         let bytes = format::group_bytes(group) as u64;
         let begun = match format::segment_bytes_needed(self.tail.offset, bytes) > self.current.bytes {
             true => Some(self.roll(bytes)?),

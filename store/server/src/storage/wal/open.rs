@@ -15,12 +15,10 @@ use quorate_core::wal_format::{
 use super::obsolete::Pending;
 use super::reader::{Contents, Shared};
 use super::segment::{self, SegmentFile};
+use super::set_aside::{self, MOVING, REVERSIBLE, SET_ASIDE};
 use super::spares::{Spares, classify};
 use super::{Error, Options, SYNCED_FILE, Synced, Wal};
 use crate::storage::verify::{Checksum, is_unreadable};
-
-/// The subdirectory with the segments of a corrupt log, until the member has recovered.
-pub(crate) const SET_ASIDE: &str = "corrupt";
 
 /// What a scan found, with the checksum of each segment. `None` if there is no segment.
 type Found = Option<(Scanned, Vec<Checksum>)>;
@@ -92,24 +90,20 @@ pub(super) fn open(directory: &Path, options: Options, database: Database) -> Re
     }
     // Not before `settle`: the last group may exist only in the page cache.
     segment::forget_all(&current.file);
-    Ok(assemble(directory, directory_handle, options, spares, current, segments, scanned))
+    let (mut wal, log_state) = assemble(directory, directory_handle, options, spares, current, segments, scanned);
+    wal.reversible = set_aside::reversible_file(directory)?;
+    Ok((wal, log_state))
 }
 
 /// Sets the segments of a corrupt log aside, and starts a log after the entry with this index and term. The member must already be marked
 /// as recovering. Can be repeated after a crash.
 pub(crate) fn restart(directory: &Path, options: Options, (index, term): (Index, Term)) -> Result<(), Error> {
-    let aside = directory.join(SET_ASIDE);
-    create(&aside)?;
+    let synced = Synced::read(directory, options.identity).filter(|synced| synced.term >= term);
+    set_aside::move_segments(directory)?;
     let listing = list(directory)?;
-    for name in listing.segments.iter().map(SegmentName::to_string) {
-        std::fs::rename(directory.join(&name), aside.join(&name))
-            .map_err(Error::io("rename", &directory.join(&name)))?;
-    }
     let handle = File::open(directory).map_err(Error::io("opening", directory))?;
-    handle.sync_all().map_err(Error::io("sync", directory))?;
     let mut wal =
         begin_log(directory, handle, options, Spares::open(directory, options, 0, listing.spares)?, (index, term))?;
-    let synced = Synced::read(directory, options.identity).filter(|synced| synced.term >= term);
     let (term, vote) = synced.map_or((term, 0), |synced| (synced.term, synced.vote));
     wal.append(Group::after((0, index), Some(HardState { term, vote, commit: index }), &[], None)).map(drop)
 }
@@ -163,6 +157,7 @@ fn assemble(
         released: 0,
         failed: None,
         synced: None,
+        reversible: None,
         buffer: Vec::new(),
         locations: Vec::new(),
     };
@@ -231,12 +226,13 @@ fn begin_log(
         released: 0,
         failed: None,
         synced: None,
+        reversible: None,
         buffer,
         locations: Vec::new(),
     })
 }
 
-fn create(directory: &Path) -> Result<(), Error> {
+pub(super) fn create(directory: &Path) -> Result<(), Error> {
     if directory.is_dir() {
         return Ok(());
     }
@@ -244,6 +240,10 @@ fn create(directory: &Path) -> Result<(), Error> {
     made.map_err(Error::io("creation", directory))?;
     let parent = directory.parent().unwrap_or(directory);
     File::open(parent).and_then(|parent| parent.sync_all()).map_err(Error::io("sync", parent))
+}
+
+pub(super) fn segment_names(directory: &Path) -> Result<Vec<String>, Error> {
+    Ok(list(directory)?.segments.iter().map(SegmentName::to_string).collect())
 }
 
 fn list(directory: &Path) -> Result<Listing, Error> {
@@ -258,7 +258,7 @@ fn list(directory: &Path) -> Result<Listing, Error> {
             (None, Some(false)) => listing.unfinished.push(entry.path()),
             // If the log is in another directory: the lock file of the data directory, and the segments of a converted etcd.
             (None, None) if name == "LOCK" || name == "etcd" => {}
-            (None, None) if name == SYNCED_FILE || name == SET_ASIDE => {}
+            (None, None) if [SYNCED_FILE, SET_ASIDE, MOVING, REVERSIBLE].contains(&&*name) => {}
             (None, None) => {
                 tracing::warn!(file = %entry.path().display(), "ignored an unknown file in the WAL directory")
             }

@@ -254,6 +254,29 @@ async fn the_database_of_another_cluster_is_rejected() {
 }
 
 #[tokio::test]
+async fn all_members_use_their_wal_again_after_a_temporary_io_error() {
+    let dir = tempfile::tempdir().unwrap();
+    let mut members = filled(dir.path(), 3, &[NO_SCRUB]).await;
+    members[0].put("not flushed", "v").await;
+    members.iter_mut().for_each(Member::kill);
+    for member in &mut members {
+        let intact = std::fs::read(&Kind::Segment.files(member)[0]).unwrap();
+        let segment = Fault::Unreadable.strike(member, Kind::Segment);
+        for _ in 0..2 {
+            member.start();
+            member.until(|state| !state.repair.is_empty()).await;
+            member.kill();
+        }
+        let moved = segment.with_file_name("corrupt").join(segment.file_name().unwrap());
+        std::fs::remove_file(&moved).unwrap();
+        std::fs::write(moved, intact).unwrap();
+    }
+    members.iter_mut().for_each(Member::start);
+    assert_equal_and_ready(&mut members).await;
+    assert_eq!(value(&members[0], "not flushed").await.unwrap(), b"v");
+}
+
+#[tokio::test]
 async fn a_rolled_back_member_catches_up_without_a_supervisor() {
     let dir = tempfile::tempdir().unwrap();
     let mut members = filled(dir.path(), 3, &[]).await;
