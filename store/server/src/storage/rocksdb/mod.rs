@@ -159,6 +159,7 @@ impl Database {
         }
         let descriptors = Family::ALL.map(|family| ColumnFamilyDescriptor::new(family.name(), tuning.family(family)));
         if directory.join("CURRENT").exists() {
+            open_error::ensure_manifest_record_types(directory)?;
             reject_unknown_families(directory, &DB::list_cf(&tuning.database(), directory).map_err(failed)?)?;
         } else if open_error::has_tables(directory) {
             // RocksDB would create a database, and delete them.

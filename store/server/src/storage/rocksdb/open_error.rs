@@ -80,3 +80,23 @@ pub(super) fn has_tables(directory: &Path) -> bool {
     let mut entries = std::fs::read_dir(directory).into_iter().flatten().flatten();
     entries.any(|entry| entry.path().extension().is_some_and(|extension| extension == "sst"))
 }
+
+/// Rejects a MANIFEST on which RocksDB 11.8 would loop indefinitely: it never skips a record whose type belongs to a recycled WAL, and a
+/// single flipped bit can produce such a type. RocksDB itself reports all other faults, including a file that cannot be read.
+pub(super) fn ensure_manifest_record_types(directory: &Path) -> Result<(), OpenError> {
+    // From RocksDB's `db/log_format.h`. A header has a checksum, a length and a type, and no record crosses a block.
+    const BLOCK_BYTES: usize = 32 << 10;
+    const RECYCLED_TYPES: [u8; 6] = [5, 6, 7, 8, 11, 131];
+    let current = std::fs::read_to_string(directory.join("CURRENT")).unwrap_or_default();
+    let name = current.trim_end();
+    for mut block in std::fs::read(directory.join(name)).unwrap_or_default().chunks(BLOCK_BYTES) {
+        while let [_, _, _, _, low, high, kind @ 1..=u8::MAX, rest @ ..] = block {
+            if RECYCLED_TYPES.contains(kind) {
+                let reason = format!("{name} has a record of the invalid type {kind}");
+                return Err(OpenError::Damaged { path: directory.to_owned(), reason });
+            }
+            block = rest.get(usize::from(u16::from_le_bytes([*low, *high]))..).unwrap_or_default();
+        }
+    }
+    Ok(())
+}

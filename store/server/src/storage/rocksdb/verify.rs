@@ -20,7 +20,10 @@ fn classify(reason: impl ToString) -> VerifyError {
 
 impl From<OpenError> for VerifyError {
     fn from(error: OpenError) -> VerifyError {
-        if error.is_corruption() {
+        // A database that is verified was complete, so its MANIFEST has lost the record that created this column family.
+        let lacks_family =
+            matches!(&error, OpenError::RocksDb { reason, .. } if reason.contains("Column family not found"));
+        if error.is_corruption() || lacks_family {
             VerifyError::Corrupt(error.to_string())
         } else {
             VerifyError::Failed(error.to_string())
@@ -133,5 +136,35 @@ impl Backend {
             self.database.rocks.set_options(&[("disable_auto_compactions", "false")]).map_err(classify)?;
         }
         Ok(())
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::super::tests::{batch, open};
+    use super::*;
+
+    #[test]
+    fn a_manifest_is_corrupt_wherever_it_is_truncated_zeroed_or_flipped() {
+        let directory = tempfile::tempdir().unwrap();
+        let backend = open(&directory);
+        backend.write(&batch(1, &[(Family::Values, "k", "v")])).unwrap();
+        backend.flush().unwrap();
+        backend.database.rocks.wait_for_compact(&rocksdb::WaitForCompactOptions::default()).unwrap();
+        let path = backend.path().join(std::fs::read_to_string(backend.path().join("CURRENT")).unwrap().trim());
+        let intact = std::fs::read(&path).unwrap();
+        // The last records may only move files to another level.
+        for at in (0..intact.len() / 2).step_by(7) {
+            let (mut zeroed, mut flipped) = (intact.clone(), intact.clone());
+            zeroed[at..].fill(0);
+            flipped[at] ^= 1 << (at % 8);
+            for content in [&intact[..at], &zeroed, &flipped] {
+                std::fs::write(&path, content).unwrap();
+                let result = backend.verify_manifest();
+                assert!(matches!(result, Err(VerifyError::Corrupt(_))), "at {at} of {}: {result:?}", intact.len());
+            }
+        }
+        std::fs::write(&path, intact).unwrap();
+        backend.verify_manifest().unwrap();
     }
 }
