@@ -293,7 +293,7 @@ const CORE_DEPENDENCIES: [&str; 8] = ["bytes", "crc32c", "prost", "quorate-api",
 
 /// What core may use of the standard library. Files, sockets, threads, processes, the environment, clocks and maps in hash
 /// order are left out; who adds a line says with it that what it names gives the same values on every member.
-const CORE_STD: [&str; 16] = [
+const CORE_STD: [&str; 22] = [
     "borrow::Cow",
     "cell",
     "cmp",
@@ -301,11 +301,18 @@ const CORE_STD: [&str; 16] = [
     "collections::BTreeSet",
     "collections::VecDeque",
     "fmt",
+    // Without `RandomState`, the keys are fixed. The algorithm may change with Rust, so such a hash must never be stored or sent.
+    "hash::BuildHasher",
+    "hash::BuildHasherDefault",
+    "hash::DefaultHasher",
+    "hash::Hash",
     // The form in which raft wants a storage's errors; its kinds and texts, not what makes them.
     "io::Error",
     "iter",
     "mem",
+    "num::Wrapping",
     "ops",
+    "slice",
     "str",
     "sync::Arc",
     "sync::OnceLock",

@@ -158,13 +158,7 @@ impl Database {
             tuning.claim_threads().map_err(|source| OpenError::Thread { path: directory.to_owned(), source })?;
         }
         let descriptors = Family::ALL.map(|family| ColumnFamilyDescriptor::new(family.name(), tuning.family(family)));
-        if directory.join("CURRENT").exists() {
-            open_error::ensure_manifest_record_types(directory)?;
-            reject_unknown_families(directory, &DB::list_cf(&tuning.database(), directory).map_err(failed)?)?;
-        } else if open_error::has_tables(directory) {
-            // RocksDB would create a database, and delete them.
-            return Err(OpenError::Damaged { path: directory.to_owned(), reason: "CURRENT is missing".to_owned() });
-        }
+        open_error::ensure_openable(directory, &tuning.database())?;
         let opened = if read_only {
             DB::open_cf_descriptors_read_only(&tuning.database(), directory, descriptors, false)
         } else {
@@ -598,14 +592,5 @@ impl Backend {
     /// The database's directory.
     pub fn path(&self) -> &Path {
         &self.database.path
-    }
-}
-
-fn reject_unknown_families(path: &Path, found: &[String]) -> Result<(), OpenError> {
-    let known =
-        |name: &String| name == rocksdb::DEFAULT_COLUMN_FAMILY_NAME || Family::ALL.iter().any(|f| f.name() == name);
-    match found.iter().find(|name| !known(name)) {
-        Some(family) => Err(OpenError::UnknownFamily { path: path.to_owned(), family: family.clone() }),
-        None => Ok(()),
     }
 }

@@ -1,8 +1,8 @@
-//! The errors of opening a database, classified by their remedy.
+//! The errors of opening a database, classified by their remedy, and the checks that precede it.
 
 use std::path::{Path, PathBuf};
 
-use quorate_core::backend::Error;
+use quorate_core::backend::{Error, Family};
 
 use super::background_error::{self, is_corruption, remedy};
 
@@ -76,14 +76,14 @@ impl OpenError {
 }
 
 /// Whether a directory has SST files.
-pub(super) fn has_tables(directory: &Path) -> bool {
+fn has_tables(directory: &Path) -> bool {
     let mut entries = std::fs::read_dir(directory).into_iter().flatten().flatten();
     entries.any(|entry| entry.path().extension().is_some_and(|extension| extension == "sst"))
 }
 
 /// Rejects a MANIFEST on which RocksDB 11.8 would loop indefinitely: it never skips a record whose type belongs to a recycled WAL, and a
 /// single flipped bit can produce such a type. RocksDB itself reports all other faults, including a file that cannot be read.
-pub(super) fn ensure_manifest_record_types(directory: &Path) -> Result<(), OpenError> {
+fn ensure_manifest_record_types(directory: &Path) -> Result<(), OpenError> {
     // From RocksDB's `db/log_format.h`. A header has a checksum, a length and a type, and no record crosses a block.
     const BLOCK_BYTES: usize = 32 << 10;
     const RECYCLED_TYPES: [u8; 6] = [5, 6, 7, 8, 11, 131];
@@ -99,4 +99,27 @@ pub(super) fn ensure_manifest_record_types(directory: &Path) -> Result<(), OpenE
         }
     }
     Ok(())
+}
+
+fn reject_unknown_families(path: &Path, found: &[String]) -> Result<(), OpenError> {
+    let known =
+        |name: &String| name == rocksdb::DEFAULT_COLUMN_FAMILY_NAME || Family::ALL.iter().any(|f| f.name() == name);
+    match found.iter().find(|name| !known(name)) {
+        Some(family) => Err(OpenError::UnknownFamily { path: path.to_owned(), family: family.clone() }),
+        None => Ok(()),
+    }
+}
+
+/// Checks the files of an existing database before RocksDB may change them.
+pub(super) fn ensure_openable(directory: &Path, options: &rocksdb::Options) -> Result<(), OpenError> {
+    if directory.join("CURRENT").exists() {
+        ensure_manifest_record_types(directory)?;
+        let families = rocksdb::DB::list_cf(options, directory);
+        reject_unknown_families(directory, &families.map_err(|error| OpenError::of(directory, error.to_string()))?)
+    } else if has_tables(directory) {
+        // RocksDB would create a database, and delete them.
+        Err(OpenError::Damaged { path: directory.to_owned(), reason: "CURRENT is missing".to_owned() })
+    } else {
+        Ok(())
+    }
 }

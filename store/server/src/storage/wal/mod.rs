@@ -6,6 +6,7 @@
 //! Invariant: a group is written only after the sync of the previous one has returned. After an error of a write or a sync the log accepts
 //! nothing more (`Failed`).
 
+mod directory;
 mod obsolete;
 mod open;
 mod reader;
@@ -28,11 +29,11 @@ use quorate_core::wal_format::{
     self as format, Cut, Group, Location, SEGMENT_START_BYTES, SegmentName, SegmentStart, Tail, pad_to_page,
 };
 
+pub(crate) use directory::SET_ASIDE;
 pub use obsolete::ObsoleteSegments;
 pub use open::LogState;
 pub(crate) use open::{is_corruption, restart};
 pub use reader::{RaftReader, ReadError, WalReader};
-pub(crate) use set_aside::SET_ASIDE;
 pub use spares::free_spare_segments;
 pub(crate) use synced::{SYNCED_FILE, Synced};
 pub use volume::{share_volume, volume_bytes};

@@ -1,10 +1,10 @@
 //! Opens the log: finds and scans the segments, drops a torn tail, and prepares the log for further writes.
 
 use std::collections::VecDeque;
-use std::fs::{DirBuilder, File};
+use std::fs::File;
 use std::io::Read;
-use std::os::unix::fs::{DirBuilderExt, FileExt};
-use std::path::{Path, PathBuf};
+use std::os::unix::fs::FileExt;
+use std::path::Path;
 use std::sync::Arc;
 
 use quorate_core::log::{HardState, Index, Term};
@@ -12,12 +12,13 @@ use quorate_core::wal_format::{
     self as format, Group, LogIndex, Scan, Scanned, SegmentName, SegmentStart, SnapshotMarker, TornTail,
 };
 
+use super::directory::{create, list};
 use super::obsolete::Pending;
 use super::reader::{Contents, Shared};
 use super::segment::{self, SegmentFile};
-use super::set_aside::{self, MOVING, REVERSIBLE, SET_ASIDE};
-use super::spares::{Spares, classify};
-use super::{Error, Options, SYNCED_FILE, Synced, Wal};
+use super::set_aside;
+use super::spares::Spares;
+use super::{Error, Options, Synced, Wal};
 use crate::storage::verify::{Checksum, is_unreadable};
 
 /// What a scan found, with the checksum of each segment. `None` if there is no segment.
@@ -50,14 +51,6 @@ pub(super) struct Database {
     pub durable_applied: Index,
     /// Otherwise the log may start after it.
     pub is_usable: bool,
-}
-
-/// The files of a log's directory.
-#[derive(Default)]
-struct Listing {
-    segments: Vec<SegmentName>,
-    spares: Vec<PathBuf>,
-    unfinished: Vec<PathBuf>,
 }
 
 pub(super) fn open(directory: &Path, options: Options, database: Database) -> Result<(Wal, LogState), Error> {
@@ -230,43 +223,6 @@ fn begin_log(
         buffer,
         locations: Vec::new(),
     })
-}
-
-pub(super) fn create(directory: &Path) -> Result<(), Error> {
-    if directory.is_dir() {
-        return Ok(());
-    }
-    let made = DirBuilder::new().recursive(true).mode(0o700).create(directory);
-    made.map_err(Error::io("creation", directory))?;
-    let parent = directory.parent().unwrap_or(directory);
-    File::open(parent).and_then(|parent| parent.sync_all()).map_err(Error::io("sync", parent))
-}
-
-pub(super) fn segment_names(directory: &Path) -> Result<Vec<String>, Error> {
-    Ok(list(directory)?.segments.iter().map(SegmentName::to_string).collect())
-}
-
-fn list(directory: &Path) -> Result<Listing, Error> {
-    let mut listing = Listing::default();
-    for entry in std::fs::read_dir(directory).map_err(Error::io("listing", directory))? {
-        let entry = entry.map_err(Error::io("listing", directory))?;
-        let name = entry.file_name();
-        let name = name.to_string_lossy();
-        match (SegmentName::parse(&name), classify(&name)) {
-            (Some(segment), _) => listing.segments.push(segment),
-            (None, Some(true)) => listing.spares.push(entry.path()),
-            (None, Some(false)) => listing.unfinished.push(entry.path()),
-            // If the log is in another directory: the lock file of the data directory, and the segments of a converted etcd.
-            (None, None) if name == "LOCK" || name == "etcd" => {}
-            (None, None) if [SYNCED_FILE, SET_ASIDE, MOVING, REVERSIBLE].contains(&&*name) => {}
-            (None, None) => {
-                tracing::warn!(file = %entry.path().display(), "ignored an unknown file in the WAL directory")
-            }
-        }
-    }
-    listing.segments.sort_unstable();
-    listing.spares.sort_unstable();
-    Ok(listing)
 }
 
 /// Scans the log. If the scan fails only because of corruption in segments that the database no longer needs, those are

@@ -6,14 +6,9 @@
 use std::fs::File;
 use std::path::{Path, PathBuf};
 
-use super::open::{create, segment_names};
+use super::directory::{MOVING, REVERSIBLE, SET_ASIDE, create, segment_names};
 use super::{Error, SYNCED_FILE};
 
-/// The subdirectory with the segments of a corrupt log, until the member has recovered.
-pub(crate) const SET_ASIDE: &str = "corrupt";
-/// Its name while a reversible move in either direction is unfinished. All segments, inside and outside, are then of the old log.
-pub(super) const MOVING: &str = "corrupt.moving";
-pub(super) const REVERSIBLE: &str = "REVERSIBLE";
 /// The subdirectory of [`SET_ASIDE`] for a new log that is corrupt too, whose segments may have the same names.
 const LATER: &str = "later";
 
