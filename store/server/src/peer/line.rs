@@ -191,7 +191,9 @@ impl Line {
     /// # Errors
     /// The connection broke.
     pub async fn hang_up(&self) -> io::Result<()> {
-        self.writer.lock().await.shutdown().await?;
+        // The lock is kept, because the response to a late ping would fail and close the connection.
+        let mut writer = self.writer.lock().await;
+        writer.shutdown().await?;
         pending().await
     }
 }

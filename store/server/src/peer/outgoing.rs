@@ -171,11 +171,16 @@ async fn exchange_frames(
     let lane = route.open(Path::Dialled);
     let from = Sender { id, boot: acceptance.boot, disk_id: acceptance.disk_id };
     let receive = async {
-        if line.is_both_ways() {
+        let ended = if line.is_both_ways() {
             receive::frames(&mut reader, from, &line, peers).await
         } else {
             receive::times(&mut reader, id, &line, peers).await
+        };
+        if route.has_left() {
+            // A removed peer's ping is rejected. Closing now would discard the frames that it has not read yet. `LINGER` bounds this.
+            tokio::io::copy(&mut reader, &mut tokio::io::sink()).await?;
         }
+        ended
     };
     let send = async {
         line.send(&lane, peers).await?;
