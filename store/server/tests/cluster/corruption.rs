@@ -263,7 +263,10 @@ fn rot(member: &Member) {
     let files =
         std::fs::read_dir(member.member_dir().join("db/0000000000000001")).unwrap().map(|entry| entry.unwrap().path());
     let tables = files.filter(|path| path.extension().is_some_and(|extension| extension == "sst"));
-    let largest = tables.max_by_key(|path| path.metadata().unwrap().len()).expect("the database was flushed");
+    let tables: Vec<_> = tables.filter_map(|path| Some((path.metadata().ok()?.len(), path))).collect();
+    let bytes = tables.iter().max().expect("the database was flushed").0;
+    // The scrub may delay the deletion of a file that was just rewritten. Its successor has about the same size, and a higher number.
+    let largest = tables.into_iter().filter(|(own, _)| own * 10 >= bytes * 9).map(|(_, path)| path).max().unwrap();
     let file = std::fs::File::options().read(true).write(true).open(&largest).unwrap();
     let middle = file.metadata().unwrap().len() / 2;
     let mut byte = [0];
