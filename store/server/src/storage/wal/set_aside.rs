@@ -14,13 +14,13 @@ const LATER: &str = "later";
 
 /// Makes the next move reversible. Call it before the member is marked as recovering.
 pub(crate) fn begin_reversible(directory: &Path) -> Result<(), Error> {
-    if directory.join(SET_ASIDE).exists() { Ok(()) } else { create(&directory.join(MOVING)) }
+    if exists(&directory.join(SET_ASIDE))? { Ok(()) } else { create(&directory.join(MOVING)) }
 }
 
 pub(super) fn move_segments(directory: &Path) -> Result<(), Error> {
     let (aside, moving) = (directory.join(SET_ASIDE), directory.join(MOVING));
-    if !moving.exists() {
-        let target = if aside.exists() { aside.join(LATER) } else { aside };
+    if !exists(&moving)? {
+        let target = if exists(&aside)? { aside.join(LATER) } else { aside };
         create(&target)?;
         return move_files(directory, &target, segment_names(directory)?);
     }
@@ -34,12 +34,15 @@ pub(super) fn move_segments(directory: &Path) -> Result<(), Error> {
 /// The file that must be passed to [`make_final`] before the new log stores an entry or a snapshot marker.
 pub(super) fn reversible_file(directory: &Path) -> Result<Option<PathBuf>, Error> {
     let path = directory.join(SET_ASIDE).join(REVERSIBLE);
-    Ok(path.try_exists().map_err(Error::io("inspection", &path))?.then_some(path))
+    Ok(exists(&path)?.then_some(path))
 }
 
 pub(super) fn make_final(reversible: &Path) -> Result<(), Error> {
     remove(reversible)?;
-    reversible.parent().filter(|aside| aside.exists()).map_or(Ok(()), sync)
+    match reversible.parent() {
+        Some(aside) if exists(aside)? => sync(aside),
+        _ => Ok(()),
+    }
 }
 
 /// Deletes the new log if the move is reversible, so that [`move_back`] restores the old one.
@@ -56,7 +59,7 @@ pub(crate) fn reverse(directory: &Path) -> Result<(), Error> {
 /// Restores the old log of an unfinished reversible move, and then calls `unmark`. Can be repeated after a crash.
 pub(crate) fn move_back<E: From<Error>>(directory: &Path, unmark: impl FnOnce() -> Result<(), E>) -> Result<(), E> {
     let moving = directory.join(MOVING);
-    if !moving.try_exists().map_err(Error::io("inspection", &moving))? {
+    if !exists(&moving)? {
         return Ok(());
     }
     tracing::info!("reading the WAL again that was set aside after an I/O error");
@@ -68,7 +71,7 @@ pub(crate) fn move_back<E: From<Error>>(directory: &Path, unmark: impl FnOnce() 
 
 fn log_files(directory: &Path) -> Result<Vec<String>, Error> {
     let mut names = segment_names(directory)?;
-    names.extend(directory.join(SYNCED_FILE).exists().then(|| SYNCED_FILE.to_owned()));
+    names.extend(exists(&directory.join(SYNCED_FILE))?.then(|| SYNCED_FILE.to_owned()));
     Ok(names)
 }
 
@@ -81,6 +84,11 @@ fn move_files(from: &Path, to: &Path, names: Vec<String>) -> Result<(), Error> {
         std::fs::rename(from.join(&name), to.join(&name)).map_err(Error::io("rename", &from.join(&name)))?;
     }
     sync(to).and_then(|()| sync(from))
+}
+
+/// This code runs during storage outages, so an I/O error must not count as a missing file.
+fn exists(path: &Path) -> Result<bool, Error> {
+    path.try_exists().map_err(Error::io("inspection", path))
 }
 
 fn remove(path: &Path) -> Result<(), Error> {
