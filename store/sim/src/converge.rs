@@ -17,6 +17,9 @@ impl Hosts {
             };
             let (status, last) = (process.node.status(), host.dir.log.lock().index().last());
             env.mark(host.id, "is in term {} with leader {}, its log ends at {}", [status.term, status.leader, last]);
+            let log = host.dir.log.lock();
+            let state = [log.index().first(), log.is_corrupt().into(), host.dir.lost.into()];
+            env.mark(host.id, "has a log from {} (corrupt {}, disk lost {})", state);
             let voters = process.machine.membership().voters() as u64;
             env.mark(host.id, "has committed {} and applied {}, {} vote", [status.commit, status.applied, voters]);
         }

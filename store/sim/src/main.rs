@@ -10,6 +10,9 @@ use quorate_sim::suite::{Failure, Suite, Summary};
 use quorate_sim::trace::{self, Keep};
 use quorate_sim::{Bug, CHECKS, FAULTS, Options, RARE, STANDBY, run};
 
+#[global_allocator]
+static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
+
 /// Bound on a random first seed: short enough to type, and large enough that runs practically never overlap.
 const RANDOM_SEED_MAX: u64 = 1_000_000_000_000;
 

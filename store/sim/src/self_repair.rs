@@ -81,7 +81,11 @@ impl Host {
     /// Whether this corrupt member votes, and still has the entries that a candidate with this last index lacks.
     fn can_elect(&self, last: Index) -> bool {
         let votes = self.process.as_ref().is_some_and(|process| !process.node.is_recovering_log());
-        votes && self.needs_repair() && self.dir.log.lock().index().first() <= last + 1
+        votes && self.needs_repair() && self.has_entries_after(last)
+    }
+
+    fn has_entries_after(&self, index: Index) -> bool {
+        self.dir.log.lock().index().first() <= index + 1
     }
 
     /// Marks the log as recovering, if the policy allows it. Only one member does so at a time, because two would usually end the run
@@ -137,11 +141,15 @@ impl Cluster {
 
     /// Ends a run in which a repair is still waiting, because some configuration has no intact majority.
     pub(crate) fn give_up_without_intact_majority(&mut self) {
+        let leader = self.hosts.leading().and_then(|process| self.hosts.get(&process.id));
+        // The corrupt voters follow such a leader, so they elect no candidate, and it sends no snapshot.
+        let is_blocked = |last| leader.is_some_and(|host| host.needs_repair() && !host.has_entries_after(last));
         let lacks_majority = |ids: &[MemberId]| {
             let hosts = || ids.iter().filter_map(|id| self.hosts.get(id));
             let longest = hosts().filter(|host| host.can_lead()).map(|host| host.dir.log.lock().index().last()).max();
-            let votes =
-                longest.map_or(0, |last| hosts().filter(|host| host.can_lead() || host.can_elect(last)).count());
+            let votes = longest.map_or(0, |last| {
+                hosts().filter(|host| host.can_lead() || (host.can_elect(last) && !is_blocked(last))).count()
+            });
             !ids.is_empty() && 2 * votes <= ids.len()
         };
         let known =

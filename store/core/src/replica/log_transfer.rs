@@ -1,4 +1,4 @@
-//! Lets an intact candidate win although a corrupt voter has a newer log. Design: `docs/design/repair.md`, "A corrupt member with the newest log".
+//! Lets a candidate win although a corrupt voter has a newer log. Design: `docs/design/repair.md`, "A corrupt member with the newest log".
 //!
 //! That voter must reject the candidate, but may be unable to lead. So its rejection carries the entries that the candidate lacks, with
 //! `index` and `log_term` as in an append. The candidate stores them, acknowledges them to no member, and campaigns again.
@@ -21,7 +21,8 @@ impl Replica {
     pub(super) fn is_for_log_transfer(&self, message: &Message) -> bool {
         match message.get_msg_type() {
             MessageType::MsgRequestPreVote | MessageType::MsgRequestVote => !self.is_intact(),
-            _ => is_rejected_vote(message) && !message.entries.is_empty() && self.is_intact(),
+            // Also for a candidate that is not intact: its rebuild, like every repair, needs a leader.
+            _ => is_rejected_vote(message) && !message.entries.is_empty(),
         }
     }
 

@@ -40,3 +40,11 @@ fn the_candidate_replaces_its_uncommitted_entries_of_an_earlier_term() {
     assert_third_takes_over(&mut hand);
     assert_eq!(hand.status(3).term, term + 2, "it leaves the term before it campaigns");
 }
+
+/// Simulator seeds 563115579755 and 386458179169 of commit 3b065b4b.
+#[test]
+fn a_requested_rebuild_does_not_prevent_the_election() {
+    let mut hand = led_by(1);
+    hand.act(3, Some(Event::Database(DatabaseState::AwaitingSnapshot)));
+    assert_third_takes_over(&mut hand);
+}
