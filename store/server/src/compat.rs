@@ -204,6 +204,20 @@ pub(crate) mod in_grpc {
 }
 
 /// Re-exported by `api::gateway::websocket`.
+pub(crate) mod in_reconfig {
+    use std::collections::{BTreeMap, BTreeSet};
+
+    use quorate_core::membership::Membership;
+
+    use super::*;
+
+    deprecated! {
+        pub fn check(membership: &Membership, change: &Change, this: MemberId, connected: &BTreeMap<MemberId, Duration>) -> Result<(), Error> {
+            reconfig::check_with_repairs(membership, change, this, connected, &BTreeSet::new())
+        }
+    }
+}
+
 pub(crate) mod in_websocket {
     use super::*;
     use crate::api::gateway::websocket::{Conversation, upgrade};

@@ -108,13 +108,13 @@ impl Lessor {
             if !std::mem::take(&mut more_are_due) {
                 tokio::time::sleep(sleep).await;
             }
-            let allowance = in_flight.allowance();
-            let due = self.lock().leases.due(now_ms(), allowance);
             // A corrupt member leads only while no voter can serve renewals. Its successor resets all deadlines.
             if store.serving_state().corruption_detected {
                 store.health().until(|state| !state.corruption_detected).await;
                 continue;
             }
+            let allowance = in_flight.allowance();
+            let due = self.lock().leases.due(now_ms(), allowance);
             if due.is_empty() {
                 continue;
             }

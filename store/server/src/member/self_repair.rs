@@ -1,6 +1,7 @@
 //! Opens a member's data although a part of it is corrupt, and restarts a member that cannot repair itself while it runs.
 //! Design: `docs/design/repair.md`.
 
+use std::path::Path;
 use std::time::Duration;
 
 use quorate_core::apply::{self, Machine};
@@ -76,7 +77,7 @@ pub(super) fn open(
     let mut policy = if config.self_repair && !is_forced { directory.repair_policy() } else { RepairPolicy::default() };
     let (database, options) =
         (directory.databases().join(directory.database()?), rocksdb::Options::for_budget(config.memory_budget_bytes));
-    labels::ensure_owner(&database, &directory.member().disk_id)?;
+    ensure_own_database(directory, &database)?;
     let mut corruption = labels::quarantine_reason(&database);
     if let Some(reason) = corruption.clone().filter(|_| is_forced) {
         return Err(Error::Quarantined { reason });
@@ -148,6 +149,21 @@ pub(super) fn open(
         tracing::error!(error, "this member's database is quarantined, and is not served until it is replaced");
     }
     Ok((on_disk, machine, Findings { corruption, without_database, recovering_log, history }))
+}
+
+/// Earlier versions wrote no owner label. Once this version has stored its policy, an unlabeled database must record this member's disk ID.
+fn ensure_own_database(directory: &Directory, database: &Path) -> Result<(), datadir::Error> {
+    let disk_id = directory.member().disk_id.clone();
+    if labels::check_owner(database, &disk_id)? || !directory.repair_policy().metadata || !database.exists() {
+        return Ok(());
+    }
+    // Opening the database reports what is unreadable.
+    let view = Backend::inspect(database, rocksdb::Options::INSPECTION).ok();
+    let machine = view.and_then(|view| Machine::open(&view).ok()).filter(|machine| machine.applied().index > 0);
+    if machine.is_some_and(|machine| machine.membership().members().all(|member| member.disk_id != disk_id)) {
+        return Err(datadir::Error::UnknownDatabase { path: database.to_owned(), disk_id });
+    }
+    Ok(())
 }
 
 /// Reads every row that a start needs.

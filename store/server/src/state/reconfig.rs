@@ -9,6 +9,8 @@ use quorate_api::Error as ApiError;
 use quorate_core::log::MemberId;
 use quorate_core::membership::{Change, Member, Membership};
 
+pub use crate::compat::in_reconfig::*;
+
 fn quorum(voters: usize) -> usize {
     voters / 2 + 1
 }
@@ -17,19 +19,7 @@ fn quorum(voters: usize) -> usize {
 const HEALTHY_AFTER: Duration = Duration::from_secs(5);
 
 /// Checks a change. `connected` maps each connected peer to how long it has been connected.
-///
-/// # Errors
-/// Not enough started members, or an unhealthy cluster.
-pub fn check(
-    membership: &Membership,
-    change: &Change,
-    this: MemberId,
-    connected: &BTreeMap<MemberId, Duration>,
-) -> Result<(), ApiError> {
-    check_with_repairs(membership, change, this, connected, &BTreeSet::new())
-}
-
-/// Like [`check`]. `repairing` holds the remaining voters that need a repair: they are connected, but a quorum cannot rely on them.
+/// `repairing` holds the remaining voters that need a repair: they are connected, but a quorum cannot rely on them.
 pub(crate) fn check_with_repairs(
     membership: &Membership,
     change: &Change,
@@ -152,7 +142,7 @@ mod tests {
             (vec![true, true, true], vec![(2, LONG)], Change::Remove(3), Ok(())),
         ] {
             let connected = connected.into_iter().map(|(id, millis)| (id, Duration::from_millis(millis))).collect();
-            let result = check(&cluster(&started), &change, 1, &connected);
+            let result = check_with_repairs(&cluster(&started), &change, 1, &connected, &BTreeSet::new());
             assert_eq!(result, expected, "{started:?} started, {connected:?} connected, {change:?}");
         }
     }

@@ -1,7 +1,6 @@
 //! Tests of a member whose data diverges from the cluster's: it is detected by comparing hashes, identified,
 //! quarantined, and rebuilt from the other members with one call. Self-repair is off here.
 
-use std::os::unix::fs::FileExt;
 use std::path::Path;
 use std::time::{Duration, Instant};
 
@@ -21,6 +20,7 @@ use rand_chacha::rand_core::{Rng, SeedableRng};
 use tonic::Code;
 
 use crate::alarms::until_raised;
+use crate::self_repair::files::{Fault, Kind};
 use crate::{admission, leadership, users};
 
 const TIMEOUT: Duration = Duration::from_secs(180);
@@ -258,22 +258,6 @@ async fn two_diverged_members_serve_nothing_until_the_third_decides() {
     members[1].put("after", "v").await;
 }
 
-/// Flips one bit in the middle of the database's largest file, to simulate bit rot.
-fn rot(member: &Member) {
-    let files =
-        std::fs::read_dir(member.member_dir().join("db/0000000000000001")).unwrap().map(|entry| entry.unwrap().path());
-    let tables = files.filter(|path| path.extension().is_some_and(|extension| extension == "sst"));
-    let tables: Vec<_> = tables.filter_map(|path| Some((path.metadata().ok()?.len(), path))).collect();
-    let bytes = tables.iter().max().expect("the database was flushed").0;
-    // The scrub may delay the deletion of a file that was just rewritten. Its successor has about the same size, and a higher number.
-    let largest = tables.into_iter().filter(|(own, _)| own * 10 >= bytes * 9).map(|(_, path)| path).max().unwrap();
-    let file = std::fs::File::options().read(true).write(true).open(&largest).unwrap();
-    let middle = file.metadata().unwrap().len() / 2;
-    let mut byte = [0];
-    file.read_exact_at(&mut byte, middle).unwrap();
-    file.write_all_at(&[byte[0] ^ 1], middle).unwrap();
-}
-
 /// 200 keys whose values do not compress, so that most of the files are values; returns the last revision.
 async fn put_noise(member: &Member) -> i64 {
     let mut revision = 0;
@@ -303,7 +287,7 @@ async fn a_bit_that_flips_in_a_file_is_found_by_the_scrub_and_nothing_is_served_
 
     // It is queried below and may lag, because the other two form a quorum.
     members[1].until(|state| state.revision >= revision).await;
-    rot(&members[2]);
+    Fault::FlipBit.strike(&members[2], Kind::Table);
     let ended = responses.message().await.unwrap_err();
     assert_eq!((ended.code(), ended.message()), (Code::Unavailable, CORRUPT), "clients continue at another member");
     let error = watch.watch(requests()).await.unwrap_err();
@@ -349,7 +333,7 @@ async fn a_member_that_hits_corruption_while_applying_keeps_running_and_is_rebui
     let id = members[2].until(|state| state.revision >= revision).await.member_id;
     members[2].maintenance().defragment(pb::DefragmentRequest {}).await.unwrap();
     assert_eq!(members[2].terminate(), Some(0), "{}", members[2].log());
-    rot(&members[2]);
+    Fault::FlipBit.strike(&members[2], Kind::Table);
     members[2].start();
     members[2].until(|state| state.revision >= revision).await;
 
@@ -395,7 +379,7 @@ async fn a_halted_member_lets_root_log_in_to_rebuild_it() {
     members[2].maintenance().defragment(pb::DefragmentRequest {}).await.unwrap();
     users::make_users(&members[2]).await;
     assert_eq!(members[2].terminate(), Some(0), "{}", members[2].log());
-    rot(&members[2]);
+    Fault::FlipBit.strike(&members[2], Kind::Table);
     members[2].start();
     members[2].until(|state| state.revision >= revision && state.leader_id != 0).await;
     let root = users::log_in(&members[0], "root").await;
@@ -518,7 +502,7 @@ async fn a_single_member_reports_its_corruption_although_it_cannot_apply_the_ala
     put_noise(&member).await;
     member.maintenance().defragment(pb::DefragmentRequest {}).await.unwrap();
     assert_eq!(member.terminate(), Some(0), "{}", member.log());
-    rot(&member);
+    Fault::FlipBit.strike(&member, Kind::Table);
     member.start();
     let id = member.until(|state| state.leader_id != 0).await.member_id;
 

@@ -9,7 +9,7 @@ use http::HeaderMap;
 use quorate_api::Error;
 use tonic::Status;
 
-use super::metadata::MetadataKeys;
+use super::metadata::{MetadataKeys, requires_leader};
 use crate::methods::{Data, Method, ServedBy};
 use crate::state::repair::RepairStatus;
 use crate::state::serving::{Operation, Rejection, ServingState};
@@ -50,7 +50,7 @@ pub(super) fn admit(
     let version = if keys.version { headers.get("client-api-version") } else { None };
     let version = version.map(|version| std::str::from_utf8(version.as_bytes()));
     count(version.transpose().map_err(|_| Error::InvalidClientAPIVersion)?);
-    let needs_leader = keys.has_leader && headers.get("hasleader").is_some_and(|value| value == "true");
+    let needs_leader = keys.has_leader && requires_leader(headers);
     if needs_leader && state.leader == 0 {
         return Err(Error::NoLeader.into());
     }

@@ -7,6 +7,7 @@ use tonic::Status;
 use tonic::metadata::MetadataMap;
 
 use super::admission::end_stream;
+use super::metadata::requires_leader;
 use crate::state::serving::Operation;
 use crate::state::store::{ServingState, Store};
 
@@ -18,7 +19,7 @@ const TIMEOUTS_MAX: u32 = 3;
 /// that is left behind: the stream would stay silent until that member has free disk space, while other members have
 /// the events.
 pub(super) fn lost(store: Store, metadata: &MetadataMap, watches: bool) -> impl Future<Output = Status> + Send + use<> {
-    let needs_leader = metadata.get("hasleader").is_some_and(|value| value == "true");
+    let needs_leader = requires_leader(metadata.as_ref());
     let is_lost = move |now: &ServingState| {
         needs_leader && !now.follows() || watches && now.check(Operation::FollowLeader).is_err()
     };

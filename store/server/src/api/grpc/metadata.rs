@@ -42,6 +42,11 @@ impl MetadataKeys {
     }
 }
 
+/// Whether a call must fail on a member without a leader.
+pub(super) fn requires_leader(headers: &HeaderMap) -> bool {
+    headers.get("hasleader").is_some_and(|value| value == "true")
+}
+
 #[cfg(test)]
 mod tests {
     use http::HeaderValue;

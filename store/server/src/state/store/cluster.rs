@@ -1,13 +1,13 @@
 //! Membership and leadership operations: membership changes with etcd's strict checks, learner promotion, and
 //! leadership transfer.
 
-use futures::future::join_all;
 use quorate_api::Error as ApiError;
 use quorate_api::etcdserverpb as pb;
 use quorate_core::log::{Index, MemberId, Progress};
 use quorate_core::membership::{self, Change, Proposed, Refused, Succession};
 use quorate_core::node::{Event, Payload, Proposal};
 
+use super::corruption::Condition;
 use super::{Begun, Store};
 use crate::peer::inbox::Input;
 use crate::peer::{self, Reply};
@@ -57,8 +57,9 @@ impl Cluster<'_> {
         {
             return Ok(());
         }
-        let reports = self.store.health().collect_hashes().await;
-        if membership.removes_last_intact_voter(change, |id| Some(!reports.get(&id)?.is_of_corrupt_member())) {
+        let conditions = self.store.health().conditions(membership.members().map(|member| member.id).collect()).await;
+        if membership.removes_last_intact_voter(change, |id| Some(*conditions.get(&id)? != Condition::CorruptDatabase))
+        {
             tracing::warn!(
                 "rejected the removal of the last intact voter; repair or replace the corrupt members first"
             );
@@ -94,13 +95,14 @@ impl Cluster<'_> {
 
     async fn check_strictly(self, change: &Change) -> Result<(), ApiError> {
         let (membership, this) = (self.store.membership(), self.store.identity().member_id);
-        let ask = |id| async move { self.store.health().needs_repair(id).await.then_some(id) };
         let asked: Vec<_> = match change {
             // These changes never make the quorum depend on more of the current voters.
             Change::AddLearner(_) | Change::Promote(_) | Change::UpdatePeerUrls { .. } => Vec::new(),
-            _ => membership.voter_ids().filter(|id| *change != Change::Remove(*id)).map(ask).collect(),
+            _ => membership.voter_ids().filter(|id| *change != Change::Remove(*id)).collect(),
         };
-        let repairing = join_all(asked).await.into_iter().flatten().collect();
+        let mut conditions = self.store.health().conditions(asked).await;
+        conditions.retain(|_, condition| *condition != Condition::Intact);
+        let repairing = conditions.into_keys().collect();
         reconfig::check_with_repairs(
             &self.store.membership(),
             change,

@@ -30,6 +30,15 @@ const SOURCE_ELECTION_TIMEOUTS: u32 = 5;
 /// How long a member may take to report its hashes.
 const REPORT_TIMEOUT: Duration = Duration::from_secs(2);
 
+/// What a member reports about its own data.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) enum Condition {
+    Intact,
+    /// Its database is intact.
+    RecoveringLog,
+    CorruptDatabase,
+}
+
 impl Health<'_> {
     /// Replaces this member's state with the leader's, and returns once this member serves clients from it. A started
     /// rebuild continues even if the caller goes away, because the member's alarm blocks writes in the whole cluster.
@@ -153,12 +162,24 @@ impl Health<'_> {
         }
     }
 
+    /// `None` if the member does not respond.
+    async fn condition_of(self, id: MemberId) -> Option<Condition> {
+        match self.hashes_of(id).await {
+            Ok(report) if report.is_of_corrupt_member() => Some(Condition::CorruptDatabase),
+            Ok(_) => Some(Condition::Intact),
+            Err(error) => (error == ApiError::Unhealthy).then_some(Condition::RecoveringLog),
+        }
+    }
+
+    /// The conditions of those of these members that respond.
+    pub(super) async fn conditions(self, ids: Vec<MemberId>) -> BTreeMap<MemberId, Condition> {
+        let ask = |id| async move { Some((id, self.condition_of(id).await?)) };
+        join_all(ids.into_iter().map(ask)).await.into_iter().flatten().collect()
+    }
+
     /// Whether this or another member reports a corrupt database or WAL. False if it does not respond.
     pub async fn needs_repair(self, id: MemberId) -> bool {
-        match self.hashes_of(id).await {
-            Ok(report) => report.is_of_corrupt_member(),
-            Err(error) => error == ApiError::Unhealthy,
-        }
+        self.condition_of(id).await.is_some_and(|condition| condition != Condition::Intact)
     }
 
     /// The hashes of all members that respond.

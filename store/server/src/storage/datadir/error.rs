@@ -32,6 +32,11 @@ pub enum Error {
     )]
     ForeignDatabase { path: PathBuf, found: String, expected: String },
     #[error(
+        "the database {path} does not record this member's disk id: put this member's database back, or move that one away so that \
+         self-repair replaces it. If it is this member's, create the empty file OWNER-{disk_id} in it"
+    )]
+    UnknownDatabase { path: PathBuf, disk_id: String },
+    #[error(
         "{path} holds an etcd data directory that cannot be converted in place: it is incomplete or mixed with Quorate's files, \
          or the operator manages this member. To keep the data in its database file, run `quoratectl \
          snapshot restore {path}/member/snap/db --skip-hash-check --data-dir NEW` with this member's --name, --initial-cluster and \
@@ -180,6 +185,7 @@ impl Error {
             | Error::Malformed { .. }
             | Error::MemberMissing { .. }
             | Error::ForeignDatabase { .. }
+            | Error::UnknownDatabase { .. }
             | Error::Etcd { .. }
             | Error::EtcdLogMissing { .. }
             | Error::KeptFiles { .. }

@@ -16,19 +16,21 @@ const SOURCE: &str = "SOURCE";
 /// The name of an empty file, followed by the disk ID of the data directory.
 const OWNER: &str = "OWNER-";
 
-/// A failure is ignored, because a database without this file is accepted, and the next start tries again.
+/// A failure is ignored, because the next start recognizes the database by its contents, and tries again.
 pub(crate) fn set_owner(database: &Path, disk_id: &str) {
     let _ = File::create_new(database.join(format!("{OWNER}{disk_id}")));
 }
 
-/// Rejects a database that was copied from another data directory, whose log it continues.
-pub(crate) fn ensure_owner(database: &Path, disk_id: &str) -> Result<(), Error> {
+/// Rejects a database that was copied from another data directory, whose log it continues. Returns false if it has no such label.
+pub(crate) fn check_owner(database: &Path, disk_id: &str) -> Result<bool, Error> {
     // Opening the database reports an unreadable directory.
     let names = std::fs::read_dir(database).into_iter().flatten().flatten().map(|entry| entry.file_name());
-    let mut owners = names.filter_map(|name| Some(name.to_str()?.strip_prefix(OWNER)?.to_owned()));
-    match owners.find(|owner| owner != disk_id) {
-        Some(found) => Err(Error::ForeignDatabase { path: database.to_owned(), found, expected: disk_id.to_owned() }),
-        None => Ok(()),
+    let owners = names.filter_map(|name| Some(name.to_str()?.strip_prefix(OWNER)?.to_owned()));
+    match owners.max_by_key(|owner| owner != disk_id) {
+        Some(found) if found != disk_id => {
+            Err(Error::ForeignDatabase { path: database.to_owned(), found, expected: disk_id.to_owned() })
+        }
+        found => Ok(found.is_some()),
     }
 }
 
@@ -72,10 +74,10 @@ mod tests {
     fn the_stored_labels_keep_their_meaning() {
         let database = tempfile::tempdir().unwrap();
         let path = database.path();
-        assert!(ensure_owner(path, "08").is_ok());
+        assert!(!check_owner(path, "08").unwrap());
         std::fs::write(path.join("OWNER-07"), "").unwrap();
-        assert!(ensure_owner(path, "07").is_ok());
-        assert!(matches!(ensure_owner(path, "08"), Err(Error::ForeignDatabase { .. })));
+        assert!(check_owner(path, "07").unwrap());
+        assert!(matches!(check_owner(path, "08"), Err(Error::ForeignDatabase { .. })));
         for (text, expected) in [("a 12 8ad1e2b5\n", Some(SnapshotSource::new(10, 12))), ("a 13 8ad1e2b5\n", None)] {
             std::fs::write(path.join("SOURCE"), text).unwrap();
             assert_eq!(source(path), expected);

@@ -251,13 +251,13 @@ pub(super) fn install(
     meta: &SnapshotMeta,
     options: rocksdb::Options,
 ) -> Result<Backend, Error> {
+    let path = directory.databases().join(name);
+    datadir::labels::set_owner(&path, &directory.member().disk_id);
     fail::fail_point!("snapshot::before_pointer");
     directory.set_database(name)?;
     fail::fail_point!("snapshot::after_pointer");
-    let path = directory.databases().join(name);
     let backend = Backend::open(&path, options)?;
     backend.keep_locked(directory);
-    datadir::labels::set_owner(&path, &directory.member().disk_id);
     fail::fail_point!("snapshot::after_opening");
     let (found, found_term) = backend.durable_applied()?;
     check_point(&path, AppliedIndex { index: found, term: found_term }, meta)?;

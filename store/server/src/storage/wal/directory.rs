@@ -29,8 +29,11 @@ pub(super) fn create(directory: &Path) -> Result<(), Error> {
     }
     let made = DirBuilder::new().recursive(true).mode(0o700).create(directory);
     made.map_err(Error::io("creation", directory))?;
-    let parent = directory.parent().unwrap_or(directory);
-    File::open(parent).and_then(|parent| parent.sync_all()).map_err(Error::io("sync", parent))
+    sync(directory.parent().unwrap_or(directory))
+}
+
+pub(super) fn sync(directory: &Path) -> Result<(), Error> {
+    File::open(directory).and_then(|handle| handle.sync_all()).map_err(Error::io("sync", directory))
 }
 
 pub(super) fn segment_names(directory: &Path) -> Result<Vec<String>, Error> {

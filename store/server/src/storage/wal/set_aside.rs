@@ -6,7 +6,7 @@
 use std::fs::File;
 use std::path::{Path, PathBuf};
 
-use super::directory::{MOVING, REVERSIBLE, SET_ASIDE, create, segment_names};
+use super::directory::{MOVING, REVERSIBLE, SET_ASIDE, create, segment_names, sync};
 use super::{Error, SYNCED_FILE};
 
 /// The subdirectory of [`SET_ASIDE`] for a new log that is corrupt too, whose segments may have the same names.
@@ -98,10 +98,6 @@ fn remove(path: &Path) -> Result<(), Error> {
     }
 }
 
-fn sync(directory: &Path) -> Result<(), Error> {
-    File::open(directory).and_then(|handle| handle.sync_all()).map_err(Error::io("sync", directory))
-}
-
 #[cfg(test)]
 mod tests {
     use quorate_core::log::{ConfState, HardState, SnapshotMeta};
@@ -149,6 +145,17 @@ mod tests {
                     .unwrap();
             }
             assert_eq!(is_restored(dir.path()), steps < 3, "after {steps} steps");
+        }
+    }
+
+    #[test]
+    fn a_directory_that_cannot_be_inspected_does_not_count_as_missing() {
+        for name in [SET_ASIDE, MOVING] {
+            let dir = log_with_a_vote();
+            // A link to itself makes `stat` fail.
+            std::os::unix::fs::symlink(name, dir.path().join(name)).unwrap();
+            let result = reverse(dir.path()).and_then(|()| move_back(dir.path(), || Ok(())));
+            assert!(matches!(result, Err(Error::Io { operation: "inspection", .. })), "{name}: {result:?}");
         }
     }
 

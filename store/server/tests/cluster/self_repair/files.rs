@@ -29,6 +29,10 @@ pub enum Fault {
     Unreadable,
 }
 
+fn size(path: &Path) -> u64 {
+    path.metadata().ok().filter(|found| found.is_file()).map_or(0, |file| file.len())
+}
+
 impl Kind {
     pub const ALL: [Kind; 6] = [Kind::Table, Kind::Manifest, Kind::Database, Kind::Segment, Kind::Wal, Kind::Metadata];
 
@@ -48,7 +52,6 @@ impl Kind {
             Kind::Wal => !name.ends_with(".wal"),
             Kind::Metadata => name != "LOCK",
         };
-        let size = |path: &PathBuf| path.metadata().ok().filter(|found| found.is_file()).map_or(0, |file| file.len());
         let mut files: Vec<_> = list(dir)
             .filter(|path| size(path) > 0 && is_of_kind(path.file_name().unwrap().to_str().unwrap()))
             .collect();
@@ -88,7 +91,11 @@ impl Fault {
 
     /// Injects the fault in the middle of the largest file of a kind.
     pub fn strike(self, member: &Member, kind: Kind) -> PathBuf {
-        let path = kind.files(member).remove(0);
+        let files: Vec<_> = kind.files(member).into_iter().map(|path| (size(&path), path)).collect();
+        let largest = files.iter().map(|(bytes, _)| *bytes).max().unwrap();
+        // The scrub may delay the deletion of an SST file that was just rewritten. Its successor has about the same size, and a higher number.
+        let mut large = files.into_iter().filter(|(bytes, _)| bytes * 10 >= largest * 9).map(|(_, path)| path);
+        let path = if kind == Kind::Table { large.max() } else { large.next() }.unwrap();
         self.inject(&path, 0.5, &[]).unwrap();
         path
     }

@@ -1,7 +1,7 @@
 //! Tests of members that repair their corrupt files, and of those that must not.
 
 mod divergence;
-mod files;
+pub mod files;
 mod matrix;
 mod quorum;
 
@@ -235,6 +235,14 @@ async fn a_corrupt_leader_closes_a_watch_that_requires_a_leader_only_after_the_t
     assert!(![0, old].contains(&members[0].until(|_| true).await.leader_id));
 }
 
+/// Makes the database look like one that an earlier version wrote.
+fn remove_owner_label(member: &Member) {
+    let entries = std::fs::read_dir(Kind::Manifest.files(member)[0].parent().unwrap()).unwrap().flatten();
+    for label in entries.filter(|entry| entry.file_name().to_string_lossy().starts_with("OWNER-")) {
+        std::fs::remove_file(label.path()).unwrap();
+    }
+}
+
 #[tokio::test]
 async fn the_database_of_another_cluster_is_rejected() {
     let (dir, other_dir) = (tempfile::tempdir().unwrap(), tempfile::tempdir().unwrap());
@@ -245,9 +253,20 @@ async fn the_database_of_another_cluster_is_rejected() {
     let databases = members[1].member_dir().join("db");
     std::fs::remove_dir_all(&databases).unwrap();
     std::fs::rename(other.member_dir().join("db"), &databases).unwrap();
-    members[1].start();
-    assert_eq!(members[1].until_exit().await, Some(1));
-    assert!(members[1].log().contains("belongs to another data directory"), "{}", members[1].log());
+    for message in ["belongs to another data directory", "does not record this member's disk id"] {
+        members[1].start();
+        assert_eq!(members[1].until_exit().await, Some(1));
+        assert!(members[1].log().contains(message), "{}", members[1].log());
+        remove_owner_label(&members[1]);
+    }
+    // A member's own database needs no label.
+    members[2]
+        .until(|state| state.configuration.iter().flat_map(|all| &all.members).any(|one| one.disk_id == state.disk_id))
+        .await;
+    flush(&members[2]).await;
+    members[2].kill();
+    remove_owner_label(&members[2]);
+    members[2].start();
     std::fs::remove_dir_all(&databases).unwrap();
     members[1].start();
     assert_equal_and_ready(&mut members).await;

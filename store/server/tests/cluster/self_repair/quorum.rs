@@ -14,6 +14,15 @@ async fn lose_database_at_the_limit(member: &mut Member) {
     member.until(|state| state.repair.contains("after 3 repairs") && state.leader_id != 0).await;
 }
 
+/// Restarts a member with a corrupt WAL, at a URL that no peer dials.
+async fn block_wal_recovery(member: &mut Member) {
+    member.kill();
+    Fault::FlipBit.strike(member, Kind::Segment);
+    member.move_elsewhere();
+    member.start();
+    until_logged(member, "WAL has lost data").await;
+}
+
 #[tokio::test]
 async fn writes_that_only_its_wal_holds_survive_the_loss_of_the_leader() {
     let dir = tempfile::tempdir().unwrap();
@@ -159,11 +168,20 @@ async fn a_membership_change_does_not_rely_on_a_member_without_its_database() {
 async fn a_membership_change_does_not_rely_on_a_member_that_recovers_its_wal() {
     let dir = tempfile::tempdir().unwrap();
     let mut members = filled(dir.path(), 3, &[NO_SCRUB]).await;
-    members[1].kill();
-    Fault::FlipBit.strike(&members[1], Kind::Segment);
-    // This blocks the repair.
-    members[1].move_elsewhere();
-    members[1].start();
-    until_logged(&members[1], "WAL has lost data").await;
+    block_wal_recovery(&mut members[1]).await;
     assert_only_the_second_can_be_removed(dir.path(), &members).await;
+}
+
+#[tokio::test]
+async fn the_last_intact_database_is_not_removed_while_its_member_recovers_its_wal() {
+    let dir = tempfile::tempdir().unwrap();
+    let mut members = filled(dir.path(), 3, &[SCRUB, UNCHECKED]).await;
+    let id = members[2].until(|_| true).await.member_id;
+    lose_database_at_the_limit(&mut members[1]).await;
+    block_wal_recovery(&mut members[2]).await;
+    members[2].until(|state| state.leader_id != 0).await;
+    Fault::FlipBit.strike(&members[0], Kind::Table);
+    members[0].until(|state| !state.repair.is_empty()).await;
+    let error = members[0].cluster().member_remove(pb::MemberRemoveRequest { id }).await.unwrap_err();
+    assert_eq!(error.message(), quorate_api::Error::Unhealthy.message());
 }

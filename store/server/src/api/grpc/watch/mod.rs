@@ -52,7 +52,7 @@ impl Watch {
         let compresses = encoding.is_some() && accepts_gzip(request.headers());
         let request = request.map(|body| Streaming::new_request(RequestDecoder, body, encoding, Some(max)));
         let failures = self.store.metrics().streams.watch_send.clone();
-        let needs_leader = request.headers().contains_key("hasleader");
+        let needs_leader = super::metadata::requires_leader(request.headers());
         let resumable = needs_leader.then(|| leader_loss::until_resumable(self.store.clone()).boxed());
         let responses = ResponseBody::new(self.open(call, Request::from_http(request)), compresses, failures);
         let mut response = http::Response::new(Body::new(responses.ending_after(resumable)));
