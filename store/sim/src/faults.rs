@@ -86,7 +86,8 @@ impl Cluster {
             Kind::Pause => {
                 let longest = if chance.percent(30) { 5_000_000 } else { 2_000_000 };
                 let micros = chance.between(100_000, longest);
-                host.paused_until = now + micros;
+                // Events are deferred to this time, so a pause that was cut short would leave a running process without ticks.
+                host.paused_until = (now + micros).min(self.env.options.fault_micros).max(host.paused_until);
                 self.env.count("pauses");
                 if micros > LONG_PAUSE_MICROS {
                     self.env.count("pauses longer than an election");

@@ -276,11 +276,12 @@ impl Host {
         drop(log);
         let mut known = if machine.applied().index > 0 { machine.membership().clone() } else { self.seeds.clone() };
         if without_database {
-            known.recall_peer_urls(self.dir.repair.peer_urls.clone());
+            known.recall(&self.dir.repair.peer_urls, &self.dir.repair.disk_ids);
         }
         self.dir.note_disks(machine.applied().index.max(truncated), &mut known);
         let start = if without_database { start.without_database() } else { start };
         let mut node = Node::new(start, self.dir.boot, Box::new(self.dir.log.clone()), flush);
+        node.set_hinted_commit(serve_from);
         if without_database {
             node.await_database();
         }

@@ -6,7 +6,7 @@ use std::collections::BTreeMap;
 
 use quorate_core::apply::AppliedIndex;
 use quorate_core::integrity::RepairPolicy;
-use quorate_core::log::{Index, MemberId};
+use quorate_core::log::MemberId;
 
 use crate::chance::Chance;
 use crate::cluster::Cluster;
@@ -21,6 +21,7 @@ use crate::options::Bug;
 pub struct RepairRecord {
     pub policy: RepairPolicy,
     pub peer_urls: BTreeMap<MemberId, Vec<String>>,
+    pub disk_ids: BTreeMap<MemberId, String>,
     pub recovering_log: bool,
     /// The database is not opened.
     pub quarantined: bool,
@@ -49,9 +50,10 @@ impl Process {
 
     /// Called at every tick.
     pub(crate) fn update_repair_record(&self, env: &mut Env, record: &mut RepairRecord) {
-        // It may still be replaying old configurations.
-        if !self.is_incomplete() && self.node.status().applied >= self.node.status().commit {
+        // A joining member may still be replaying old configurations.
+        if !self.is_incomplete() && self.readiness.is_open() {
             (record.policy, record.peer_urls) = (self.repair_policy(env), self.machine.membership().peer_urls());
+            record.disk_ids = self.machine.membership().disk_ids();
         }
         if !self.node.is_recovering_log() && std::mem::take(&mut record.recovering_log) {
             env.count("self-repair: logs recovered");
@@ -64,13 +66,15 @@ impl Process {
 impl Host {
     /// Also without self-repair, because a corrupt leader sends no snapshot, even if its quorum needs one.
     fn needs_repair(&self) -> bool {
-        !self.dir.repair.is_intact() || self.process.as_ref().is_some_and(|process| process.integrity.is_corrupt)
+        !self.dir.repair.is_intact() || self.process.as_ref().is_some_and(|process| process.quarantine().is_corrupt)
     }
 
     /// A voter that knows of its own committed removal never campaigns again.
     fn can_lead(&self) -> bool {
         let Some(status) = self.process.as_ref().map(|process| process.node.status()) else { return false };
-        !self.needs_repair() && (status.applied >= status.commit || !self.dir.holds_change_after(status.applied))
+        !self.needs_repair()
+            && !self.dir.lost
+            && (status.applied >= status.commit || !self.dir.holds_change_after(status.applied))
     }
 
     fn is_changing(&self) -> bool {
@@ -78,14 +82,17 @@ impl Host {
         machine.membership().is_joint() || self.dir.holds_change_after(machine.applied().index)
     }
 
-    /// Whether this corrupt member votes, and still has the entries that a candidate with this last index lacks.
-    fn can_elect(&self, last: Index) -> bool {
+    /// Whether this corrupt member votes, and still has the entries that the candidate lacks.
+    fn can_elect(&self, candidate: &Host) -> bool {
         let votes = self.process.as_ref().is_some_and(|process| !process.node.is_recovering_log());
-        votes && self.needs_repair() && self.has_entries_after(last)
+        votes && self.needs_repair() && self.has_entries_for(candidate)
     }
 
-    fn has_entries_after(&self, index: Index) -> bool {
-        self.dir.log.lock().index().first() <= index + 1
+    /// Whether another member can catch up from this log, without a snapshot.
+    fn has_entries_for(&self, other: &Host) -> bool {
+        let (own, theirs) = (self.dir.log.lock(), other.dir.log.lock());
+        let truncated = own.index().first() - 1;
+        truncated < theirs.index().first() || own.index().term(truncated) == theirs.index().term(truncated)
     }
 
     /// Marks the log as recovering, if the policy allows it. Only one member does so at a time, because two would usually end the run
@@ -143,13 +150,14 @@ impl Cluster {
     pub(crate) fn give_up_without_intact_majority(&mut self) {
         let leader = self.hosts.leading().and_then(|process| self.hosts.get(&process.id));
         // The corrupt voters follow such a leader, so they elect no candidate, and it sends no snapshot.
-        let is_blocked = |last| leader.is_some_and(|host| host.needs_repair() && !host.has_entries_after(last));
+        let is_blocked =
+            |candidate: &Host| leader.is_some_and(|host| host.needs_repair() && !host.has_entries_for(candidate));
         let lacks_majority = |ids: &[MemberId]| {
             let hosts = || ids.iter().filter_map(|id| self.hosts.get(id));
-            let longest = hosts().filter(|host| host.can_lead()).map(|host| host.dir.log.lock().index().last()).max();
-            let votes = longest.map_or(0, |last| {
-                hosts().filter(|host| host.can_lead() || (host.can_elect(last) && !is_blocked(last))).count()
-            });
+            let votes_for = |candidate: &Host| {
+                hosts().filter(|host| host.can_lead() || (host.can_elect(candidate) && !is_blocked(candidate))).count()
+            };
+            let votes = hosts().filter(|host| host.can_lead()).map(votes_for).max().unwrap_or(0);
             !ids.is_empty() && 2 * votes <= ids.len()
         };
         let known =

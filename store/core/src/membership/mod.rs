@@ -79,10 +79,20 @@ impl Membership {
         self.members().map(|member| (member.id, member.peer_urls.clone())).collect()
     }
 
-    /// Adds later [`Membership::peer_urls`] to a seeded configuration, which is only used to find peers.
-    pub fn recall_peer_urls(&mut self, stored: BTreeMap<MemberId, Vec<String>>) {
-        for (id, peer_urls) in stored {
-            self.members.entry(id).or_insert_with(|| Member { id, ..Member::default() }).peer_urls = peer_urls;
+    pub fn disk_ids(&self) -> BTreeMap<MemberId, String> {
+        self.members().map(|member| (member.id, self.disk_id(member.id).to_owned())).collect()
+    }
+
+    /// Updates a seeded configuration, which is only used to find and admit peers, with the [`Membership::peer_urls`] and
+    /// [`Membership::disk_ids`] of a later one. Either may be empty if it is unknown.
+    pub fn recall(&mut self, peer_urls: &BTreeMap<MemberId, Vec<String>>, disk_ids: &BTreeMap<MemberId, String>) {
+        self.members.retain(|id, _| peer_urls.is_empty() || peer_urls.contains_key(id));
+        for (&id, urls) in peer_urls {
+            let member = self.members.entry(id).or_insert_with(|| Member { id, ..Member::default() });
+            member.peer_urls.clone_from(urls);
+            if let Some(disk_id) = disk_ids.get(&id).filter(|disk_id| !disk_id.is_empty()) {
+                member.disk_id.clone_from(disk_id);
+            }
         }
     }
 
@@ -186,6 +196,15 @@ impl Membership {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_recalled_configuration_has_the_later_members_and_disks() {
+        let of = |ids: [MemberId; 2]| Membership::seeded(ids.map(|id| Member { id, ..Member::default() }));
+        let (mut seeded, mut later) = (of([1, 2]), of([1, 3]));
+        later.register_disk(1, "disk".to_owned());
+        seeded.recall(&later.peer_urls(), &later.disk_ids());
+        assert!(seeded.members().eq(later.members()));
+    }
 
     #[test]
     fn the_first_registered_disk_of_a_member_is_permanent() {

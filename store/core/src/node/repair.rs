@@ -1,6 +1,7 @@
-//! Starts a member that has lost its database or a part of its log.
+//! Starts a member that has lost its database or a part of its log, or whose peers may have.
 
 use super::Node;
+use crate::log::Index;
 use crate::replica::DatabaseState;
 
 impl Node {
@@ -8,6 +9,11 @@ impl Node {
     /// before the first turn, in every process until [`Node::is_recovering_log`] was false.
     pub fn recover_log(&mut self, boot: u64) {
         self.replica.recover_log(boot);
+    }
+
+    /// Protects the entries up to the log's commit hint from a leader that has lost them (`replica/loss.rs`). Call it before the first turn.
+    pub fn set_hinted_commit(&mut self, index: Index) {
+        self.replica.set_hinted_commit(index);
     }
 
     pub fn is_recovering_log(&self) -> bool {

@@ -22,7 +22,7 @@ use std::collections::BTreeMap;
 use raft::StateRole;
 use raft::eraftpb::{Message, MessageType};
 
-use super::Raft;
+use super::{Raft, Replica};
 use crate::log::{Index, MemberId, Term};
 use crate::wal_format::REBUILD;
 
@@ -69,6 +69,14 @@ pub(super) struct LogReports {
     /// Followers whose commit index is beyond this leader's log, each with this log's last index at the time of the
     /// report.
     ahead: BTreeMap<MemberId, Index>,
+    /// The previous process's commit hint, in every term.
+    hinted_commit: Index,
+}
+
+impl Replica {
+    pub(crate) fn set_hinted_commit(&mut self, index: Index) {
+        self.log_reports.hinted_commit = index;
+    }
 }
 
 impl LogReports {
@@ -79,12 +87,12 @@ impl LogReports {
         if message.term < raft.term {
             return None;
         }
-        let forgotten = forgotten(raft, message);
+        let forgotten = forgotten(raft, message, raft.raft_log.committed.max(self.hinted_commit));
         if forgotten.is_some() {
             return forgotten;
         }
         if self.term != message.term {
-            *self = LogReports { term: message.term, ..LogReports::default() };
+            *self = LogReports { term: message.term, hinted_commit: self.hinted_commit, ..LogReports::default() };
         }
         let last = match message.get_msg_type() {
             MessageType::MsgHeartbeat => {
@@ -132,8 +140,7 @@ impl LogReports {
 /// Checks whether the leader lacks an entry that is committed here, which is possible only if members lost entries.
 /// Logs that agree on one entry agree on all earlier ones, so only the last entry that may be committed here is
 /// compared.
-fn forgotten(raft: &Raft, message: &Message) -> Option<Loss> {
-    let committed = raft.raft_log.committed;
+fn forgotten(raft: &Raft, message: &Message, committed: Index) -> Option<Loss> {
     // The term is that of the leader's entry; `None` if it has none there.
     let (index, theirs) = match message.get_msg_type() {
         MessageType::MsgAppend if message.index <= committed => {
@@ -166,7 +173,7 @@ fn forgotten(raft: &Raft, message: &Message) -> Option<Loss> {
 fn known_from(raft: &Raft, index: Index) -> Option<(Index, Term)> {
     let cut = raft.raft_log.first_index() - 1;
     let known = |at: Index| term_at(raft, at).filter(|term| *term > 0).map(|term| (at, term));
-    known(index.max(cut)).or_else(|| known(raft.raft_log.committed))
+    known(index.max(cut)).or_else(|| known(raft.raft_log.committed.max(index)))
 }
 
 /// Whether the log has an entry of another term at this index. Committed entries are not checked, because they may

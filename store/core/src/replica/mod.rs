@@ -553,6 +553,8 @@ impl Replica {
         if let Some(now) = hard_state {
             self.node.mut_store().set_hard_state(now);
         }
+        // A new commit index alone is not written, so the next group carries it. After a crash, it reveals a majority's loss (`loss.rs`).
+        let hard_state = hard_state.or(must_sync.then_some(stored));
         self.node.advance_append_async(ready);
         self.clock.overwrite_timeout(&mut self.node.raft);
         let persist = Persist {

@@ -91,6 +91,7 @@ pub fn open(config: &Config, directory: &Directory) -> Result<Opened, Error> {
     let start = if findings.without_database { start.without_database() } else { start };
     let serve_from = startup::serve_from(log_state.hinted_commit, wal.commit(), reader.last_index());
     let mut node = Node::new(start, member.boot, Box::new(RaftReader(reader)), flush_policy(&timers, directory.log()));
+    node.set_hinted_commit(serve_from);
     if findings.without_database {
         node.await_database();
     }
@@ -105,7 +106,7 @@ pub fn open(config: &Config, directory: &Directory) -> Result<Opened, Error> {
         _ => machine.membership().clone(),
     };
     if findings.without_database {
-        membership.recall_peer_urls(directory.last_peer_urls());
+        directory.recall_peers(&mut membership);
     }
     note_disks(&wal.reader(), machine.applied().index.max(truncated) + 1, &mut membership)?;
     // As in etcd, a member may be renamed. An operator-managed member keeps the name from its bootstrap or admission.

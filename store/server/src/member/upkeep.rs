@@ -39,8 +39,7 @@ pub(super) async fn check(directory: &Directory, lifecycle: &Arc<Lifecycle>) -> 
         if let Some(store) = lifecycle.store().filter(|store| !store.serving_state().incomplete) {
             // A joining member may still be replaying old configurations.
             if !store.serving_state().joining
-                && let Err(error) =
-                    directory.set_repair_policy(store.health().repair_policy(), store.membership().peer_urls())
+                && let Err(error) = directory.set_repair_policy(store.health().repair_policy(), &store.membership())
             {
                 tracing::debug!(%error, "cannot store the repair policy; will retry");
             }

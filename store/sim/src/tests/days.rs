@@ -37,7 +37,10 @@ fn a_process_that_reuses_an_earlier_boot_number_is_found() {
         "has this member's acknowledgement",
         "applies an entry of term",
     ];
-    found_under(&COPIES, Bug::CountBoots, &signs);
+    // It can also stall the cluster, which says less about the cause.
+    let options = Options { kinds: &COPIES, bug: Some(Bug::CountBoots), ..short() };
+    let seed = first_found(&options, 1..=SEEDS_MAX, &["ms late"], &signs);
+    passing(&Options { bug: None, ..options }, 1..=seed);
 }
 
 #[test]

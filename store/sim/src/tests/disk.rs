@@ -1,6 +1,6 @@
 //! Planted bugs of disk, startup and forwarding: the right checker must find each within a given number of seeds.
 
-use super::found_within;
+use super::{found_only_with, found_within, short};
 use crate::Bug;
 
 /// Messages that show that a member lost or changed something it had acknowledged.
@@ -44,5 +44,10 @@ fn sweeping_above_the_watermark_is_found() {
 
 #[test]
 fn flushing_the_applied_index_before_its_rows_is_found() {
-    found_within(20, Bug::FlushApart, &["column families have different applied indexes"]);
+    found_only_with(
+        Bug::FlushApart,
+        &short(),
+        20,
+        &["column families have different applied indexes", "the history says"],
+    );
 }

@@ -132,7 +132,8 @@ fn appends_of_a_sole_voter_before_its_term_is_synced_are_found() {
     let options = Options { members: 1, clients: 24, fault_micros: 24_000_000, ..planted(&CUT_SHORT, Bug::EarlyTerm) };
     // The term's first entry is reported as durable too, so Raft may fail to find it, or only the database may have it.
     // Or the member leads the same term again after its restart, with an entry that differs from the learner's.
-    found_with(&options, &["not in the log", "does not start", "applies an entry of term"]);
+    let signs = ["not in the log", "does not start", "applies an entry of term", "was answered before"];
+    found_only_with(Bug::EarlyTerm, &Options { bug: None, ..options }, SEEDS_MAX, &signs);
 }
 
 /// Faults that corrupt a member and let the corruption be detected.

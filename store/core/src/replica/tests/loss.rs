@@ -42,6 +42,18 @@ fn a_member_does_not_acknowledge_entries_that_conflict_with_committed_ones_its_l
 }
 
 #[test]
+fn entries_up_to_the_commit_hint_are_not_replaced() {
+    for (hint, expected) in [(2, Ok(())), (3, Err(Loss::Others { leader: 1, index: 3, term: 1, committed: 3 }))] {
+        let mut replica = start(2);
+        step(&mut replica, append(1, (2, 1), &[1]));
+        drain(&mut replica);
+        replica.set_hinted_commit(hint);
+        step(&mut replica, heartbeat(2, 0));
+        assert_eq!(replica.step(Message::from_raft(append(2, (2, 1), &[2]))), expected);
+    }
+}
+
+#[test]
 fn a_heartbeat_commits_entries_that_precede_an_entry_of_the_leaders_term() {
     let mut replica = start(2);
     step(&mut replica, append(1, (2, 1), &[1]));

@@ -65,6 +65,14 @@ async fn validate(store: &Store, call: &Call, version: &str) -> Result<Step, Err
         // A member of an older version could not read the command.
         return Err(Error::NotCapable);
     }
+    // Without self-repair, that member's alarm would stop all writes.
+    if store.health().repair_policy().metadata
+        && let Some(id) = store.health().member_in_repair().await
+    {
+        return Err(Error::Unmapped(format!(
+            "cannot downgrade while member {id:x} is corrupt: wait for its repair, or replace it"
+        )));
+    }
     match apply::newer_in_use(&store.auth(), &store.membership()) {
         Some(reason) => Err(Error::Unmapped(reason.to_owned())),
         None => Ok(Step { before, target: format!("{major}.{minor}.0") }),

@@ -118,6 +118,7 @@ fn build(staged: &Directory, state: &State, config: &Config, options: wal::Optio
     let database =
         Backend::open(&staged.databases().join(&name), rocksdb::Options::for_budget(config.memory_budget_bytes))?;
     datadir::sync_directory(&staged.databases())?;
+    datadir::labels::set_owner(database.path(), &staged.member().disk_id);
     let revision = fill(&database, state).inspect_err(|_| database.abandon())?;
     let meta = SnapshotMeta {
         index: state.applied.index,

@@ -179,6 +179,7 @@ fn fill(arguments: &Arguments, source: &mut impl import::Source, directory: &Dir
     let name = directory.database()?;
     let database = Backend::open(&directory.databases().join(&name), rocksdb::Options::of_this_machine())?;
     datadir::sync_directory(&directory.databases())?;
+    datadir::labels::set_owner(database.path(), &directory.member().disk_id);
     let adopted = adopt(source, &database, &ids, *bump_revision, *mark_compacted);
     if adopted.is_err() {
         // The database is closed without writing data that is not needed any more.

@@ -23,6 +23,7 @@ use crate::config::Config;
 use crate::storage::datadir::{self, Directory, Seed};
 use crate::storage::rocksdb::{self, Backend};
 use crate::storage::snapshot::{self, OwnCopy};
+use crate::storage::verify::{Verifier, VerifyError};
 use crate::storage::wal::{self, Wal, WalReader};
 
 /// Bytes of entries that are read and applied per batch.
@@ -52,6 +53,10 @@ pub enum Error {
     Log(#[from] wal::Error),
     #[error(transparent)]
     Directory(#[from] datadir::Error),
+    #[error(
+        "its database is corrupt: {reason}; recover another voter or restore a backup, or set --scrub-interval=0 to use it anyway"
+    )]
+    Corrupt { reason: String },
 }
 
 impl From<quorate_core::backend::Error> for Error {
@@ -68,7 +73,7 @@ impl Error {
             Error::Open(error) => error.is_no_space(),
             Error::Log(error) => error.opening_lacks_space(),
             Error::Directory(error) => error.is_no_space(),
-            Error::State(_) | Error::Change { .. } | Error::Read(_) => false,
+            Error::State(_) | Error::Change { .. } | Error::Read(_) | Error::Corrupt { .. } => false,
         }
     }
 
@@ -81,7 +86,7 @@ impl Error {
             Error::Read(error) => matches!(error, wal::ReadError::Corrupt { .. }),
             Error::Log(error) => error.is_permanent(),
             Error::Directory(error) => error.is_permanent(),
-            Error::Change { .. } => true,
+            Error::Change { .. } | Error::Corrupt { .. } => true,
         }
     }
 }
@@ -145,6 +150,13 @@ fn alone(
     wal: &mut Wal,
 ) -> Result<(Backend, Seed), Error> {
     let copy = OwnCopy::make(directory, &backend)?;
+    if config.scrub_interval.is_some() {
+        // Afterwards no other member could repair it.
+        Backend::verify_checkpoint(copy.path(), Verifier::UNTHROTTLED).map_err(|error| match error {
+            VerifyError::Corrupt(reason) => Error::Corrupt { reason },
+            other => Error::Snapshot(other.into()),
+        })?;
+    }
     let database = Backend::open(copy.path(), rocksdb::Options::of_this_machine())?;
     let term = wal.hard_state().term + 1;
     let peer_urls: Vec<String> = config.advertise_peer_urls.iter().map(ToString::to_string).collect();

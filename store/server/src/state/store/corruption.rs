@@ -182,6 +182,12 @@ impl Health<'_> {
         self.condition_of(id).await.is_some_and(|condition| condition != Condition::Intact)
     }
 
+    /// Any member that needs a repair.
+    pub async fn member_in_repair(self) -> Option<MemberId> {
+        let ids = self.store.membership().members().map(|member| member.id).collect();
+        self.conditions(ids).await.into_iter().find(|(_, condition)| *condition != Condition::Intact).map(|(id, _)| id)
+    }
+
     /// The hashes of all members that respond.
     pub async fn collect_hashes(self) -> BTreeMap<MemberId, Report> {
         let ids: Vec<MemberId> = self.store.membership().members().map(|member| member.id).collect();

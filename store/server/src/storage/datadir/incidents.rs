@@ -99,6 +99,9 @@ impl Directory {
     /// Deletes the databases before the one in use. A database that could not be opened has no handle that would delete it.
     pub(crate) fn remove_older_databases(&self) -> Result<(), Error> {
         let (parent, current) = (self.databases(), self.database()?);
-        names(&parent)?.iter().filter(|name| **name < current).try_for_each(|name| remove(&parent.join(name)))
+        names(&parent)?
+            .iter()
+            .filter(|name| super::is_database_entry(name) && **name < current)
+            .try_for_each(|name| remove(&parent.join(name)))
     }
 }

@@ -8,6 +8,7 @@ use std::path::Path;
 
 use quorate_core::integrity::RepairPolicy;
 use quorate_core::log::MemberId;
+use quorate_core::membership::Membership;
 use serde::{Deserialize, Serialize};
 
 use super::{
@@ -16,7 +17,7 @@ use super::{
 };
 
 const MEMBER_COPY_FILE: &str = "member.json.copy";
-/// The last known `RepairPolicy` and peer URLs, for a start without the database.
+/// The last known `RepairPolicy`, peer URLs and disk IDs, for a start without the database.
 const POLICY_FILE: &str = "repair.json";
 const IDENTITY_LINE: &str = "\n  \"identity\": {\n";
 const CHECKSUM_KEY: &str = "    \"checksum\": ";
@@ -39,6 +40,8 @@ pub(super) struct StoredPolicy {
     log: bool,
     #[serde(default)]
     peer_urls: BTreeMap<MemberId, Vec<String>>,
+    #[serde(default)]
+    disk_ids: BTreeMap<MemberId, String>,
 }
 
 /// The validated version of the layout; `None` if none is written yet.
@@ -163,18 +166,21 @@ impl Directory {
         RepairPolicy { metadata, database, log }
     }
 
-    pub(crate) fn last_peer_urls(&self) -> BTreeMap<MemberId, Vec<String>> {
-        lock_ignoring_poison(&self.shared.policy).peer_urls.clone()
+    /// Adds what this member knew about its peers before it lost its database.
+    pub(crate) fn recall_peers(&self, seeded: &mut Membership) {
+        let stored = lock_ignoring_poison(&self.shared.policy);
+        seeded.recall(&stored.peer_urls, &stored.disk_ids);
     }
 
     /// Does no I/O if the policy is unchanged.
     pub(crate) fn set_repair_policy(
         &self,
         RepairPolicy { metadata, database, log }: RepairPolicy,
-        peer_urls: BTreeMap<MemberId, Vec<String>>,
+        membership: &Membership,
     ) -> Result<(), Error> {
-        let policy =
-            StoredPolicy { metadata, database, log, peer_urls: if database { peer_urls } else { BTreeMap::new() } };
+        let (peer_urls, disk_ids) =
+            if database { (membership.peer_urls(), membership.disk_ids()) } else { Default::default() };
+        let policy = StoredPolicy { metadata, database, log, peer_urls, disk_ids };
         let mut current = lock_ignoring_poison(&self.shared.policy);
         if *current != policy {
             if !current.metadata {

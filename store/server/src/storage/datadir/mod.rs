@@ -458,6 +458,12 @@ pub fn is_database_name(name: &str) -> bool {
     name.len() == 16 && name.bytes().all(|byte| matches!(byte, b'0'..=b'9' | b'a'..=b'f'))
 }
 
+/// Whether a member creates this name in `db`: a database, its snapshot's manifest, or the temporary name of either. Any other may be an
+/// administrator's copy.
+pub(crate) fn is_database_entry(name: &str) -> bool {
+    is_database_name(name.trim_end_matches(".tmp").trim_end_matches(".manifest"))
+}
+
 /// Creates a directory with mode 0700, or restricts an existing one to that mode.
 pub(super) fn create(path: &Path) -> Result<(), Error> {
     if let Ok(metadata) = path.metadata() {

@@ -166,6 +166,7 @@ impl Database {
         };
         let rocks = opened.map_err(failed)?;
         if let Some(reason) = background_error::missing_file(&rocks, directory).map_err(failed)? {
+            let reason = format!("the MANIFEST does not match the files: {reason}");
             return Err(OpenError::Damaged { path: directory.to_owned(), reason });
         }
         let mut write_options = WriteOptions::default();

@@ -46,6 +46,9 @@ impl OpenError {
             OpenError::Disk { path, reason }
         } else if is_corruption(&reason) || background_error::is_missing(&reason) {
             OpenError::Damaged { path, reason }
+        } else if reason.contains("Column family not found") {
+            // Only a complete database is opened read-only, so the record that created this column family is lost.
+            OpenError::Damaged { path, reason: format!("its MANIFEST is incomplete: {reason}") }
         } else {
             OpenError::RocksDb { path, reason }
         }
@@ -75,30 +78,38 @@ impl OpenError {
     }
 }
 
-/// Whether a directory has SST files.
-fn has_tables(directory: &Path) -> bool {
-    let mut entries = std::fs::read_dir(directory).into_iter().flatten().flatten();
-    entries.any(|entry| entry.path().extension().is_some_and(|extension| extension == "sst"))
+/// The number of SST files in a directory.
+pub(super) fn count_tables(directory: &Path) -> usize {
+    let entries = std::fs::read_dir(directory).into_iter().flatten().flatten();
+    entries.filter(|entry| entry.path().extension().is_some_and(|extension| extension == "sst")).count()
 }
 
-/// Rejects a MANIFEST on which RocksDB 11.8 would loop indefinitely: it never skips a record whose type belongs to a recycled WAL, and a
-/// single flipped bit can produce such a type. RocksDB itself reports all other faults, including a file that cannot be read.
-fn ensure_manifest_record_types(directory: &Path) -> Result<(), OpenError> {
+/// Rejects two faults of a MANIFEST that RocksDB 11.8 does not report. It loops indefinitely on a record whose type belongs to a recycled
+/// WAL, and a single flipped bit can produce such a type. After a zeroed header it continues at the next block, without the flushes between.
+/// Returns the end of the last complete record.
+pub(super) fn check_manifest_headers(directory: &Path, name: &str, content: &[u8]) -> Result<u64, OpenError> {
     // From RocksDB's `db/log_format.h`. A header has a checksum, a length and a type, and no record crosses a block.
     const BLOCK_BYTES: usize = 32 << 10;
     const RECYCLED_TYPES: [u8; 6] = [5, 6, 7, 8, 11, 131];
-    let current = std::fs::read_to_string(directory.join("CURRENT")).unwrap_or_default();
-    let name = current.trim_end();
-    for mut block in std::fs::read(directory.join(name)).unwrap_or_default().chunks(BLOCK_BYTES) {
-        while let [_, _, _, _, low, high, kind @ 1..=u8::MAX, rest @ ..] = block {
-            if RECYCLED_TYPES.contains(kind) {
-                let reason = format!("{name} has a record of the invalid type {kind}");
-                return Err(OpenError::Damaged { path: directory.to_owned(), reason });
+    let corrupt =
+        |what: &str| Err(OpenError::Damaged { path: directory.to_owned(), reason: format!("{name} has {what}") });
+    let (mut has_ended, mut block_end, mut end) = (false, 0, 0);
+    for mut block in content.chunks(BLOCK_BYTES) {
+        block_end += block.len();
+        while let [_, _, _, _, low, high, kind, rest @ ..] = block {
+            if *kind == 0 {
+                has_ended = true;
+                break;
+            } else if has_ended {
+                return corrupt("records after a zeroed one");
+            } else if RECYCLED_TYPES.contains(kind) {
+                return corrupt(&format!("a record of the invalid type {kind}"));
             }
-            block = rest.get(usize::from(u16::from_le_bytes([*low, *high]))..).unwrap_or_default();
+            let Some(next) = rest.get(usize::from(u16::from_le_bytes([*low, *high]))..) else { break };
+            (block, end) = (next, block_end - next.len());
         }
     }
-    Ok(())
+    Ok(end as u64)
 }
 
 fn reject_unknown_families(path: &Path, found: &[String]) -> Result<(), OpenError> {
@@ -113,10 +124,13 @@ fn reject_unknown_families(path: &Path, found: &[String]) -> Result<(), OpenErro
 /// Checks the files of an existing database before RocksDB may change them.
 pub(super) fn ensure_openable(directory: &Path, options: &rocksdb::Options) -> Result<(), OpenError> {
     if directory.join("CURRENT").exists() {
-        ensure_manifest_record_types(directory)?;
+        let current = std::fs::read_to_string(directory.join("CURRENT")).unwrap_or_default();
+        let name = current.trim_end();
+        // RocksDB reports a file that cannot be read.
+        check_manifest_headers(directory, name, &std::fs::read(directory.join(name)).unwrap_or_default())?;
         let families = rocksdb::DB::list_cf(options, directory);
         reject_unknown_families(directory, &families.map_err(|error| OpenError::of(directory, error.to_string()))?)
-    } else if has_tables(directory) {
+    } else if count_tables(directory) > 0 {
         // RocksDB would create a database, and delete them.
         Err(OpenError::Damaged { path: directory.to_owned(), reason: "CURRENT is missing".to_owned() })
     } else {

@@ -4,9 +4,11 @@ use std::collections::BTreeMap;
 use std::path::Path;
 
 use quorate_core::backend::{Family, View};
+use quorate_core::log::Index;
 use quorate_core::mvcc;
 
 use super::live_files::{self, LiveFile};
+use super::open_error::{check_manifest_headers, count_tables};
 use super::{Backend, OpenError, Options, is_corruption};
 use crate::storage::verify::{Checksum, Verifier, VerifyError};
 
@@ -20,10 +22,7 @@ fn classify(reason: impl ToString) -> VerifyError {
 
 impl From<OpenError> for VerifyError {
     fn from(error: OpenError) -> VerifyError {
-        // A database that is verified was complete, so its MANIFEST has lost the record that created this column family.
-        let lacks_family =
-            matches!(&error, OpenError::RocksDb { reason, .. } if reason.contains("Column family not found"));
-        if error.is_corruption() || lacks_family {
+        if error.is_corruption() {
             VerifyError::Corrupt(error.to_string())
         } else {
             VerifyError::Failed(error.to_string())
@@ -32,6 +31,19 @@ impl From<OpenError> for VerifyError {
 }
 
 impl Backend {
+    /// Checks a database without changing it. Returns its applied index if opening it would delete SST files that its MANIFEST does not
+    /// list. Those are left from a crash, or else the MANIFEST has lost its end and they hold the newest data.
+    pub(crate) fn check_before_opening(path: &Path) -> Result<Option<Index>, OpenError> {
+        let tables = count_tables(path);
+        if tables == 0 {
+            return Ok(None);
+        }
+        let backend = Backend::open_read_only(path, Options::INSPECTION)?;
+        backend.assert_one_point()?;
+        let listed = backend.database.rocks.live_files().map_err(|error| OpenError::of(path, error.to_string()))?;
+        Ok((tables > listed.len()).then_some(backend.durable_applied()?.0))
+    }
+
     /// Verifies all files of a database that is not in use, and returns it.
     pub(crate) fn verify_checkpoint(path: &Path, verifier: Verifier<'_>) -> Result<Backend, VerifyError> {
         let checkpoint = Backend::open_read_only(path, Options::INSPECTION)?;
@@ -124,6 +136,18 @@ impl Backend {
                 "the MANIFEST in {path} ends at entry {found}, but entry {flushed} was flushed"
             )));
         }
+        // The last records may contain no flush.
+        for LiveFile { name, bytes, .. } in self.live_files()?.iter().filter(|file| file.name.starts_with("MANIFEST")) {
+            // It was readable just now, so RocksDB has replaced it, or this process lacks a file descriptor.
+            let content = std::fs::read(self.path().join(name))
+                .map_err(|error| VerifyError::Failed(format!("{name}: {error}")))?;
+            let end = check_manifest_headers(self.path(), name, &content)?;
+            if end < *bytes {
+                return Err(VerifyError::Corrupt(format!(
+                    "the records of {name} in {path} end at byte {end} of {bytes}"
+                )));
+            }
+        }
         Ok(())
     }
 
@@ -145,6 +169,15 @@ mod tests {
     use super::*;
 
     #[test]
+    fn a_manifest_record_that_a_crash_has_torn_is_not_corruption() {
+        let directory = tempfile::tempdir().unwrap();
+        let database = open(&directory).path().to_owned();
+        let path = database.join(std::fs::read_to_string(database.join("CURRENT")).unwrap().trim());
+        std::fs::write(&path, [std::fs::read(&path).unwrap(), vec![9, 9, 9, 9, 100, 0, 1, 9]].concat()).unwrap();
+        open(&directory).verify_manifest().unwrap();
+    }
+
+    #[test]
     fn a_manifest_is_corrupt_wherever_it_is_truncated_zeroed_or_flipped() {
         let directory = tempfile::tempdir().unwrap();
         let backend = open(&directory);
@@ -153,17 +186,18 @@ mod tests {
         backend.database.rocks.wait_for_compact(&rocksdb::WaitForCompactOptions::default()).unwrap();
         let path = backend.path().join(std::fs::read_to_string(backend.path().join("CURRENT")).unwrap().trim());
         let intact = std::fs::read(&path).unwrap();
-        // The last records may only move files to another level.
-        for at in (0..intact.len() / 2).step_by(7) {
+        for at in (0..intact.len()).step_by(13) {
             let (mut zeroed, mut flipped) = (intact.clone(), intact.clone());
             zeroed[at..].fill(0);
             flipped[at] ^= 1 << (at % 8);
-            for content in [&intact[..at], &zeroed, &flipped] {
+            for content in [&intact[..at], &zeroed, &flipped].into_iter().filter(|content| **content != intact) {
                 std::fs::write(&path, content).unwrap();
                 let result = backend.verify_manifest();
                 assert!(matches!(result, Err(VerifyError::Corrupt(_))), "at {at} of {}: {result:?}", intact.len());
             }
         }
+        std::fs::write(&path, [&[0; 32 << 10][..], &intact].concat()).unwrap();
+        assert!(backend.verify_manifest().unwrap_err().to_string().contains("records after a zeroed one"));
         std::fs::write(&path, intact).unwrap();
         backend.verify_manifest().unwrap();
     }

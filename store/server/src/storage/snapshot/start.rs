@@ -85,6 +85,17 @@ impl OnDisk {
     pub fn open(directory: &Directory, database: rocksdb::Options, log: wal::Options) -> Result<OnDisk, StartError> {
         let name = directory.database()?;
         let path = directory.databases().join(&name);
+        let ensure_not_behind = |marker: Option<&SnapshotMarker>, applied| match marker {
+            Some(marker) if !marker.is_pending(&name) && marker.is_ahead_of(&name, applied) => {
+                Err(StartError::DatabaseOld { path: path.clone(), applied, index: marker.meta.index })
+            }
+            _ => Ok(()),
+        };
+        if let Some(applied) = Backend::check_before_opening(&path)? {
+            // RocksDB may delete the unlisted files only if the log can replace them.
+            directory.check_log_is_there()?;
+            ensure_not_behind(wal::inspect(directory.log(), log, applied)?.as_ref(), applied)?;
+        }
         let mut backend = Backend::open(&path, database)?;
         backend.keep_locked(directory);
         // RocksDB syncs the content of a new database, but not its entry in the parent directory.
@@ -93,16 +104,13 @@ impl OnDisk {
         directory.check_log_is_there()?;
         let (wal, log_state) = Wal::open(directory.log(), log, applied)?;
         directory.check_log(log_state.last_group)?;
-        match &log_state.marker {
-            Some(marker) if marker.is_pending(&name) => backend = complete(directory, marker, backend, database)?,
-            Some(marker) if marker.is_ahead_of(&name, applied) => {
-                return Err(StartError::DatabaseOld { path, applied, index: marker.meta.index });
-            }
-            _ => {}
+        ensure_not_behind(log_state.marker.as_ref(), applied)?;
+        if let Some(marker) = log_state.marker.as_ref().filter(|marker| marker.is_pending(&name)) {
+            backend = complete(directory, marker, backend, database)?;
         }
         backend.take_back_unfinished()?;
         datadir::labels::set_owner(backend.path(), &directory.member().disk_id);
-        remove_leftovers(directory);
+        remove_leftovers(directory, &[directory.database()?]);
         Ok(OnDisk { backend, wal, log_state })
     }
 
@@ -126,8 +134,7 @@ impl OnDisk {
             datadir::create(&directory.databases().join(&marker.directory))?;
             kept.extend([marker.directory.clone(), format!("{}{MANIFEST_SUFFIX}", marker.directory)]);
         }
-        remove_all_but(&directory.databases(), &kept);
-        remove_all_but(&directory.snapshots(), &[]);
+        remove_leftovers(directory, &kept);
         let backend = Backend::open(&directory.snapshots().join("placeholder"), database)?;
         backend.keep_locked(directory);
         Ok(OnDisk { backend, wal, log_state })
@@ -155,17 +162,16 @@ fn complete(
     install(directory, name, meta, options).map_err(bad)
 }
 
-/// Removes all databases but the one in use, and all snapshots: no transfer survives a restart.
-fn remove_leftovers(directory: &Directory) {
-    let Ok(current) = directory.database() else { return };
-    remove_all_but(&directory.databases(), &[current]);
-    remove_all_but(&directory.snapshots(), &[]);
+/// Removes all databases but these, and all snapshots: no transfer survives a restart.
+fn remove_leftovers(directory: &Directory, kept: &[String]) {
+    remove_if(&directory.databases(), |name| datadir::is_database_entry(name) && kept.iter().all(|kept| kept != name));
+    remove_if(&directory.snapshots(), |_| true);
 }
 
-fn remove_all_but(parent: &Path, kept: &[String]) {
+fn remove_if(parent: &Path, is_leftover: impl Fn(&str) -> bool) {
     let Ok(entries) = std::fs::read_dir(parent) else { return };
     for entry in entries.flatten() {
-        if kept.iter().any(|name| entry.file_name() == name.as_str()) {
+        if !is_leftover(&entry.file_name().to_string_lossy()) {
             continue;
         }
         let path = entry.path();

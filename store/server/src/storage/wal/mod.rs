@@ -32,7 +32,7 @@ use quorate_core::wal_format::{
 pub(crate) use directory::SET_ASIDE;
 pub use obsolete::ObsoleteSegments;
 pub use open::LogState;
-pub(crate) use open::{is_corruption, restart};
+pub(crate) use open::{inspect, is_corruption, restart};
 pub use reader::{RaftReader, ReadError, WalReader};
 pub use spares::free_spare_segments;
 pub(crate) use synced::{SYNCED_FILE, Synced};

@@ -254,6 +254,17 @@ fn scan_needed<'a>(
     Ok((scanned, dropped))
 }
 
+/// Checks that the log continues a database with this applied index, and returns its newest marker. Changes nothing.
+pub(crate) fn inspect(
+    directory: &Path,
+    options: Options,
+    durable_applied: Index,
+) -> Result<Option<format::SnapshotMarker>, Error> {
+    let database = Database { durable_applied, is_usable: true };
+    let (scanned, _) = scan_needed(directory, &list(directory)?.segments, options, database)?;
+    Ok(scanned.and_then(|(scanned, _)| scanned.marker))
+}
+
 /// Whether the content of a file is lost.
 pub(crate) fn is_corruption(error: &Error) -> bool {
     match error {

@@ -2,6 +2,7 @@
 
 mod divergence;
 pub mod files;
+mod last_copy;
 mod matrix;
 mod quorum;
 

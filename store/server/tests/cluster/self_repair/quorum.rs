@@ -179,9 +179,20 @@ async fn the_last_intact_database_is_not_removed_while_its_member_recovers_its_w
     let id = members[2].until(|_| true).await.member_id;
     lose_database_at_the_limit(&mut members[1]).await;
     block_wal_recovery(&mut members[2]).await;
-    members[2].until(|state| state.leader_id != 0).await;
+    members[2].until(|state| state.repair.contains("is blocked")).await;
     Fault::FlipBit.strike(&members[0], Kind::Table);
     members[0].until(|state| !state.repair.is_empty()).await;
     let error = members[0].cluster().member_remove(pb::MemberRemoveRequest { id }).await.unwrap_err();
     assert_eq!(error.message(), quorate_api::Error::Unhealthy.message());
+}
+
+#[tokio::test]
+async fn a_downgrade_is_rejected_during_a_repair() {
+    let dir = tempfile::tempdir().unwrap();
+    let mut members = filled(dir.path(), 3, &[NO_SCRUB]).await;
+    lose_database_at_the_limit(&mut members[1]).await;
+    let action = pb::downgrade_request::DowngradeAction::Enable.into();
+    let error =
+        members[0].maintenance().downgrade(pb::DowngradeRequest { action, version: "3.6".into() }).await.unwrap_err();
+    assert!(error.message().contains("wait for its repair"), "{error}");
 }
