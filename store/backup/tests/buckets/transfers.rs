@@ -83,6 +83,7 @@ async fn a_download_takes_as_long_as_the_link_needs() {
 #[tokio::test]
 async fn every_kind_of_request_is_retried_after_a_stall() {
     let kinds = ["put", "get", "length", "delete", "list", "folders", "upload"];
+    let created = &tokio::sync::Barrier::new(2 * CLOUDS.len() * kinds.len());
     let cases = CLOUDS.into_iter().flat_map(|cloud| kinds.map(|kind| (cloud, kind)));
     join_all(cases.flat_map(|case| [(case, false), (case, true)]).map(async |((cloud, kind), is_in_body)| {
         let server = Server::start(move |number, request, body| async move {
@@ -94,7 +95,9 @@ async fn every_kind_of_request_is_retried_after_a_stall() {
                 _ => reply,
             }
         });
-        let destination = server.await.destination(cloud, SECOND);
+        let destination = server.await.destination(cloud, 3 * SECOND);
+        // Creating a client blocks this thread. A request that timed out before it was sent would use up its only retry.
+        created.wait().await;
         let done = match kind {
             "put" => destination.put("a", vec![7]).await,
             "get" => destination.get("a").await.map(|content| assert_eq!(content, CONTENT)),
