@@ -2,14 +2,17 @@
 //!
 //! That voter must reject the candidate, but may be unable to lead. So its rejection carries the entries that the candidate lacks, with
 //! `index` and `log_term` as in an append. The candidate stores them, acknowledges them to no member, and campaigns again.
+//! A learner without a leader asks in the same way, because a quorum recovery may have to use it.
 //!
 //! Invariant: the candidate's log only becomes more up to date (Raft thesis 3.6.1), and stays a prefix of the log of its last term's leader.
+
+use std::collections::BTreeSet;
 
 use raft::eraftpb::{Message, MessageType};
 use raft::{GetEntriesContext, Storage};
 
 use super::start::MESSAGE_BYTES_MAX;
-use super::{Raft, Replica};
+use super::{Raft, Replica, clock};
 
 fn is_rejected_vote(message: &Message) -> bool {
     use MessageType::{MsgRequestPreVoteResponse, MsgRequestVoteResponse};
@@ -26,9 +29,28 @@ impl Replica {
         }
     }
 
+    /// Raft never makes a learner forget a silent leader.
+    fn is_leaderless_learner(&self) -> bool {
+        let raft = &self.node.raft;
+        raft.election_elapsed >= clock::TIMEOUT_UNITS && raft.prs().conf().learners().contains(&raft.id)
+    }
+
+    /// Sends such a learner's pre-vote requests. They are for the current term, so no member takes them for a campaign.
+    pub(super) fn tick_log_transfer(&mut self) {
+        let (from, term, commit) = (self.id(), self.term(), self.commit());
+        let is_synced = self.node.raft.raft_log.persisted >= self.last_index() && !self.is_installing();
+        if !self.is_leaderless_learner() || !self.is_intact() || !is_synced || term == 0 {
+            return;
+        }
+        let (msg_type, index, log_term) = (MessageType::MsgRequestPreVote, self.last_index(), self.last_term());
+        let request = |to| Message { msg_type, from, to, term, index, log_term, commit, ..Message::default() };
+        let voters: BTreeSet<_> = self.node.raft.prs().conf().voters().ids().iter().collect();
+        self.node.raft.msgs.extend(voters.into_iter().map(request));
+    }
+
     /// Call it after raft has handled the message.
     pub(super) fn transfer_log(&mut self, message: &Message) {
-        if self.leader() != raft::INVALID_ID || self.is_installing() {
+        if (self.leader() != raft::INVALID_ID && !self.is_leaderless_learner()) || self.is_installing() {
             return;
         }
         let raft = &mut self.node.raft;

@@ -291,6 +291,7 @@ impl Replica {
         self.asked.lapse_requests(&mut self.node.raft, self.clock.ticks);
         self.tick_failover();
         self.tick_repair();
+        self.tick_log_transfer();
         if self.role() != Role::Leader {
             if !self.may_campaign() {
                 // This member must not campaign. Its promise to the lost leader still has to expire, because others may need its vote.

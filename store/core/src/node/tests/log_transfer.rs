@@ -48,3 +48,23 @@ fn a_requested_rebuild_does_not_prevent_the_election() {
     hand.act(3, Some(Event::Database(DatabaseState::AwaitingSnapshot)));
     assert_third_takes_over(&mut hand);
 }
+
+#[test]
+fn a_learner_gets_the_entries_of_the_last_voter_without_changing_the_term() {
+    let mut hand = Hand::found(&[1, 2, 3], 4);
+    hand.elect(1);
+    hand.change(1, Change::AddLearner(Member { learner: true, ..member(4) }));
+    hand.pass(3);
+    hand.isolate(4);
+    hand.assert_works(1);
+    let (committed, term) = (hand.host(1).disk.log.lock().unwrap().clone(), hand.status(1).term);
+    assert_ne!(*hand.host(4).disk.log.lock().unwrap(), committed);
+    hand.stop(1);
+    hand.stop(3);
+    hand.cluster.hosts.get_mut(&2).unwrap().disk.without_database = true;
+    hand.restart(2);
+    hand.cut.clear();
+    hand.pass(3 * ELECTION_TICKS);
+    assert_eq!(*hand.host(4).disk.log.lock().unwrap(), committed);
+    assert_eq!([hand.status(2).term, hand.status(4).term], [term; 2]);
+}

@@ -451,7 +451,10 @@ fn run_with(seed: u64, more: impl Fn(&mut Cluster)) -> (World, Index) {
     let last = *cluster.world.applied.keys().last().unwrap();
     for id in members {
         let applied = cluster.hosts[&id].node.as_ref().unwrap().status().applied;
-        assert_eq!(applied, last, "seed {seed}: member {id} did not catch up");
+        assert_eq!(
+            applied, last,
+            "seed {seed}: member {id} did not catch up; {queued} messages on the way; {standing:?}"
+        );
     }
     (cluster.world, last)
 }
