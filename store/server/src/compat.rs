@@ -203,7 +203,7 @@ pub(crate) mod in_grpc {
     }
 }
 
-/// Re-exported by `api::gateway::websocket`.
+/// Re-exported by `state::reconfig`.
 pub(crate) mod in_reconfig {
     use std::collections::{BTreeMap, BTreeSet};
 
@@ -218,6 +218,7 @@ pub(crate) mod in_reconfig {
     }
 }
 
+/// Re-exported by `api::gateway::websocket`.
 pub(crate) mod in_websocket {
     use super::*;
     use crate::api::gateway::websocket::{Conversation, upgrade};

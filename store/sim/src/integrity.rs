@@ -202,12 +202,12 @@ impl Process {
     fn hashes(&self) -> Report {
         match self.integrity.is_corrupt {
             true => Report::default(),
-            false => Report { source: self.integrity.source, ..self.machine.integrity().report() },
+            false => Report { source: self.integrity.source, ..self.machine.hashes() },
         }
     }
 
     pub(crate) fn outvoted(&mut self, cluster: &mut Cluster, point: Point) {
-        if self.hashes().points.contains(&point) {
+        if self.hashes().has_hash_of(point) {
             self.report_corruption(cluster, "a majority has outvoted it");
         }
     }

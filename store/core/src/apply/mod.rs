@@ -215,9 +215,14 @@ impl Machine {
         &self.auth
     }
 
-    /// The hashes that members compare.
     pub fn integrity(&self) -> &Chain {
         &self.integrity
+    }
+
+    /// The hashes that members compare. A standby's seed may split a revision across entries.
+    pub fn hashes(&self) -> integrity::Report {
+        let has_newest = self.feature_level() >= feature::SELF_REPAIR && !self.is_seeding();
+        if has_newest { self.integrity.report_with_newest(self.applied.index) } else { self.integrity.report() }
     }
 
     pub fn membership(&self) -> &Membership {

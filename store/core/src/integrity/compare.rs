@@ -117,6 +117,7 @@ mod tests {
         let report = |since, points: &[(i64, u64)]| Report {
             since,
             source: None,
+            applied: None,
             points: points.iter().map(|(revision, hash)| Point { revision: *revision, hash: *hash }).collect(),
         };
         let reports = of.iter().map(|(id, since, points)| (*id, report(*since, points))).collect();
@@ -134,6 +135,7 @@ mod tests {
                     Report {
                         since: 2,
                         points,
+                        applied: None,
                         source: (revision != 0).then_some(SnapshotSource::new(sender, revision)),
                     },
                 )
@@ -152,7 +154,8 @@ mod tests {
     #[test]
     fn a_member_and_its_copy_settle_a_dispute_only_if_the_third_is_corrupt_or_an_administrator_has_chosen() {
         let is_settled = |source, third: Option<Report>| {
-            let report = |source| Report { since: 2, points: vec![Point { revision: 3000, hash: 1 }], source };
+            let report =
+                |source| Report { since: 2, points: vec![Point { revision: 3000, hash: 1 }], source, applied: None };
             let reports = (1..).zip([report(None), report(source)].into_iter().chain(third)).collect();
             compare(&reports, &(1..=3).collect(), &mut 2000) == Verdict::Equal { by_majority: true }
         };

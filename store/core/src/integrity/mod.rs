@@ -1,5 +1,5 @@
 //! A running hash over every key change, which must be the same on all members. Comparing it detects a diverged member
-//! within a thousand revisions.
+//! when all are at the same log index, and otherwise within a thousand revisions.
 //!
 //! The hash is computed from the rows of `log`, whose checksums cover keys and values. It is stored in a row of `meta`,
 //! so it survives restarts and is included in snapshots. A put costs one CRC-32C over its log row (about 60 bytes), and
@@ -25,7 +25,7 @@ use std::collections::VecDeque;
 use bytes::{Buf, BufMut, Bytes};
 
 use crate::backend::{Family, View};
-use crate::log::MemberId;
+use crate::log::{Index, MemberId};
 use crate::mvcc::{Error, Revision};
 
 /// The hash is kept at every multiple of this many revisions; the same on all members.
@@ -56,12 +56,19 @@ pub struct Report {
     pub points: Vec<Point>,
     /// `None` if the member has applied every revision itself, or runs an earlier version.
     pub source: Option<SnapshotSource>,
+    /// The member's applied index, if the last point is that of its newest change.
+    pub applied: Option<Index>,
 }
 
 impl Report {
     /// A member that knows of its corruption sends an empty report.
     pub fn is_of_corrupt_member(&self) -> bool {
         *self == Report::default()
+    }
+
+    /// Whether the leader's notice is about this data. Its revision may be another member's.
+    pub fn has_hash_of(&self, point: Point) -> bool {
+        self.points.iter().any(|own| own.hash == point.hash)
     }
 }
 
@@ -199,7 +206,14 @@ impl Chain {
     }
 
     pub fn report(&self) -> Report {
-        Report { since: self.since, points: self.points.iter().copied().collect(), source: None }
+        Report { since: self.since, points: self.points.iter().copied().collect(), ..Report::default() }
+    }
+
+    /// Also reports the hash at the newest revision, which must be complete.
+    pub(crate) fn report_with_newest(&self, applied: Index) -> Report {
+        let newest = (self.at >= self.since).then_some(Point { revision: self.at, hash: self.hash });
+        let points = self.points.iter().copied().chain(newest).collect();
+        Report { since: self.since, points, source: None, applied: newest.map(|_| applied) }
     }
 }
 

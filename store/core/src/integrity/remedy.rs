@@ -1,7 +1,7 @@
 //! The leader's evaluation of the members' hash reports: which members have diverged, and which alarms to raise or
 //! disarm.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use quorate_api::etcdserverpb::{self as pb, AlarmType, alarm_request::AlarmAction};
 
@@ -34,7 +34,7 @@ pub struct Judgement {
     pub verdict: Verdict,
     /// The requests to propose, at most one for each member.
     pub alarms: Vec<pb::AlarmRequest>,
-    /// The members to notify, each with one of its hashes. A member that still has this hash quarantines itself.
+    /// The members to notify, each with its disputed hash. A member that still has this hash quarantines itself.
     pub outvoted: Vec<(MemberId, Point)>,
 }
 
@@ -47,19 +47,48 @@ impl Comparison {
         membership: &Membership,
         feature_level: u32,
     ) -> Judgement {
-        let reports = trusted(reports, alarms);
-        let verdict = compare(&reports, &membership.voter_ids().collect(), &mut self.agreed);
+        let (mut reports, voters) = (trusted(reports, alarms), membership.voter_ids().collect());
+        let is_aligned = align_newest(&mut reports, &voters);
+        let mut verdict = compare(&reports, &voters, &mut self.agreed);
+        if matches!(verdict, Verdict::Undecided { .. }) && !is_aligned && !alarms.is_corrupt(CLUSTER_WIDE_ALARM_ID) {
+            // A voter that is one write ahead or behind could decide the next comparison, so that must not stop the cluster.
+            reports.values_mut().filter(|report| report.applied.is_some()).for_each(|report| _ = report.points.pop());
+            verdict = compare(&reports, &voters, &mut self.agreed);
+        }
+        let point_at = |id, revision| reports.get(&id)?.points.iter().find(|point| point.revision == revision).copied();
         let is_removed = |id| membership.is_removed(id);
         let (alarms, outvoted) = match &verdict {
             // The cluster-wide alarm stays until the next comparison, when these members have stopped serving.
-            Verdict::Diverged { members, .. } if feature_level >= feature::SELF_REPAIR => (
+            Verdict::Diverged { members, revision } if feature_level >= feature::SELF_REPAIR => (
                 disarm_removed(alarms, is_removed).collect(),
-                members.iter().filter_map(|id| Some((*id, *reports.get(id)?.points.last()?))).collect(),
+                members.iter().filter_map(|id| Some((*id, point_at(*id, *revision)?))).collect(),
             ),
             verdict => (alarms_of(verdict, alarms, is_removed), Vec::new()),
         };
         Judgement { verdict, alarms, outvoted }
     }
+}
+
+/// Returns whether all intact voters that responded are at one log index. Their newest hashes must then be equal, so these all get the highest
+/// revision, which reveals a member whose revision has diverged too.
+fn align_newest(reports: &mut BTreeMap<MemberId, Report>, voters: &BTreeSet<MemberId>) -> bool {
+    let intact = voters.iter().filter_map(|id| reports.get(id)).filter(|report| !report.is_of_corrupt_member());
+    let mut indexes = intact.map(|report| report.applied);
+    let Some(index) = indexes.next().flatten().filter(|first| indexes.all(|other| other == Some(*first))) else {
+        return false;
+    };
+    let aligned = reports.values().filter(|report| report.applied == Some(index));
+    let revisions: BTreeSet<i64> = aligned.filter_map(|report| Some(report.points.last()?.revision)).collect();
+    if let Some(&highest) = revisions.last().filter(|_| revisions.len() > 1) {
+        for report in reports.values_mut() {
+            match report.points.last_mut() {
+                Some(newest) if report.applied == Some(index) => newest.revision = highest,
+                // A learner at another index may really have that revision.
+                _ => report.points.retain(|point| point.revision != highest),
+            }
+        }
+    }
+    true
 }
 
 /// The reports to compare. That of a member with a raised CORRUPT alarm is empty, because its data is known to be wrong.
@@ -99,6 +128,7 @@ fn alarms_of(verdict: &Verdict, alarms: &Alarms, is_removed: impl Fn(MemberId) -
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::membership::Member;
 
     fn alarms(corrupt: &[MemberId]) -> Alarms {
         let raised = |id: &MemberId| pb::AlarmMember { member_id: *id, alarm: AlarmType::Corrupt.into() };
@@ -136,6 +166,46 @@ mod tests {
             (vec![], vec![]),
             "a rebuilt member disarms its own alarm"
         );
+    }
+
+    /// Judges three voters, of which the first ones respond with these revisions and hashes. Every entry has created a revision.
+    fn judge(points: &[&[(i64, u64)]], raised: &[MemberId]) -> Judgement {
+        judge_reports(points.iter().map(|own| report(own.last().unwrap().0.unsigned_abs(), own)), raised)
+    }
+
+    fn report(applied: u64, points: &[(i64, u64)]) -> Report {
+        let points = points.iter().map(|&(revision, hash)| Point { revision, hash }).collect();
+        Report { since: 2, points, source: None, applied: Some(applied) }
+    }
+
+    fn judge_reports(reports: impl IntoIterator<Item = Report>, raised: &[MemberId]) -> Judgement {
+        let membership = Membership::seeded((1..=3).map(|id| Member { id, ..Member::default() }));
+        Comparison::default().judge((1..).zip(reports).collect(), &alarms(raised), &membership, feature::SELF_REPAIR)
+    }
+
+    #[test]
+    fn a_dispute_at_the_newest_revision_waits_for_a_voter_at_another_revision_but_not_for_one_that_is_down() {
+        let points: [&[_]; 3] = [&[(1000, 1), (1007, 2)], &[(1000, 1), (1007, 3)], &[(1000, 1), (1006, 4)]];
+        assert_eq!(judge(&points, &[]).alarms, []);
+        assert_eq!(judge(&points[..2], &[]).alarms, [corrupt(CLUSTER_WIDE_ALARM_ID, true)]);
+        assert_eq!(judge(&points, &[CLUSTER_WIDE_ALARM_ID]).alarms, [], "the alarm stays while the third catches up");
+        assert_eq!(judge(&[points[0], points[1], points[0]], &[]).outvoted, [(2, Point { revision: 1007, hash: 3 })]);
+    }
+
+    #[test]
+    fn a_member_with_another_revision_at_the_same_index_is_outvoted_but_not_a_learner_that_is_ahead() {
+        for revision in [6, 8] {
+            let reports =
+                [report(20, &[(7, 1)]), report(20, &[(revision, 2)]), report(20, &[(7, 1)]), report(21, &[(8, 3)])];
+            let outvoted = judge_reports(reports.clone(), &[]).outvoted;
+            assert!(matches!(outvoted[..], [(2, point)] if reports[1].has_hash_of(point)), "{outvoted:?}");
+        }
+    }
+
+    #[test]
+    fn a_busy_member_is_notified_with_a_hash_that_it_retains() {
+        let judgement = judge(&[&[(1000, 1), (1007, 2)], &[(1000, 9), (1008, 3)], &[(1000, 1), (1006, 4)]], &[]);
+        assert_eq!(judgement.outvoted, [(2, Point { revision: 1000, hash: 9 })]);
     }
 
     #[test]

@@ -119,6 +119,7 @@ impl Config {
             raise_feature_level: values.bool("raise-feature-level"),
             downgrade_check: Some(values.duration("downgrade-check-time")).filter(|interval| !interval.is_zero()),
             unsafe_no_fsync,
+            skip_recovery_verification: values.bool("unsafe-skip-recovery-verification"),
             force_new_cluster: values.bool("force-new-cluster"),
             drop_v2_data: V2_DROPPED.contains(&values.text("v2-deprecation").as_str()),
             enable_v2: values.bool("enable-v2"),

@@ -552,6 +552,12 @@ pub const GROUPS: &[Group] = &[
                 "false",
                 "Force a single-member cluster from the local data after permanent quorum loss. Remove the flag for the next start.",
             ),
+            ours(
+                "unsafe-skip-recovery-verification",
+                Bool,
+                "false",
+                "Do not verify the database files before a quorum recovery. The new cluster may have corrupt data.",
+            ),
             etcd("unsafe-no-fsync", Bool, "false", "Do not sync the log. A power failure loses acknowledged writes."),
             etcd(
                 "config-file",

@@ -10,11 +10,14 @@ use quorate_core::mvcc::{Revision, Scrub, ScrubLimits, scrub};
 use crate::peer::due;
 use crate::state::store::Store;
 use crate::storage::datadir::Directory;
+use crate::storage::rocksdb::is_no_space;
 use crate::storage::verify::{Verifier, VerifyError};
 use crate::storage::wal::WalReader;
 
 /// An eighth of a small cloud volume's throughput.
 const FILE_BYTES_PER_SECOND: u64 = 16 << 20;
+/// Pause after a pass that lacked the space to replace a corrupt file.
+const NO_SPACE_RETRY: Duration = Duration::from_secs(10);
 /// The limits of one step. It occupies a core for a millisecond or two, because every lookup may decompress a block.
 const STEP: ScrubLimits = ScrubLimits { versions: 32, bytes: 128 << 10 };
 /// Pause between two steps, which limits the rate to 4 MiB and a thousand versions a second.
@@ -74,6 +77,10 @@ pub(crate) async fn run_on_files(store: Store, directory: Directory, log: WalRea
             tokio::task::spawn_blocking(move || verify_files(&store, &directory, &log)).await
         {
             tracing::warn!(error, "the scrub cannot verify all files");
+            if is_no_space(&error) {
+                tokio::time::sleep(rest.min(NO_SPACE_RETRY)).await;
+                continue;
+            }
         }
         tokio::time::sleep(rest).await;
     }
@@ -94,7 +101,7 @@ fn verify_files(store: &Store, directory: &Directory, log: &WalReader) -> Result
             Err(VerifyError::Corrupt(reason)) if directory.check_in_place().is_ok() => {
                 store.health().report_corruption_of(backend.path(), &reason)
             }
-            verified => verified?,
+            verified => metrics.corrupt_files.inc_by(u64::from(verified?)),
         }
     }
     log.and(metadata.map_err(|error| VerifyError::Failed(error.to_string())))

@@ -90,7 +90,7 @@ pub(super) fn build(
     let leases = machine.leases().iter().map(|(id, lease)| (*id, lease.ttl_seconds, lease.grant_index));
     let watch_settings =
         WatchSettings::new(config.watch_progress_interval, limits.request_bytes_max, budget.bytes_max());
-    let report = machine.integrity().report();
+    let report = machine.hashes();
     let peak = Peak::load(&backend.live(), machine.size_in_use_bytes()).map_err(apply::Error::from)?;
     let stall = Stall::default();
     let write_pressure = WritePressure::default();

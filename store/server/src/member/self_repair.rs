@@ -91,11 +91,18 @@ pub(super) fn open(
         return Err(Error::LogSetAside { path: set_aside });
     }
     let synced = Synced::read(directory.log(), log.identity);
+    let required_group = synced.filter(|_| directory.repair_policy().metadata && !is_forced).unwrap_or_default().group;
     // Each part is replaced at most once.
     let (on_disk, machine) = loop {
         let without_database = policy.database && corruption.is_some();
-        let open = if without_database { OnDisk::open_without_database } else { OnDisk::open };
-        let error = match open(directory, options, log).map_err(Error::from).and_then(with_machine) {
+        let opened = match without_database {
+            true => OnDisk::open_without_database(directory, options, log),
+            false if directory.member().recovering_log && !is_forced => {
+                OnDisk::open_expecting(directory, options, log, u64::MAX)
+            }
+            false => OnDisk::open_expecting(directory, options, log, required_group),
+        };
+        let error = match opened.map_err(Error::from).and_then(with_machine) {
             Ok(opened) => break opened,
             Err(error) => error,
         };
@@ -112,7 +119,7 @@ pub(super) fn open(
                 begin_log_recovery(directory, &error)?;
                 let applied = match without_database {
                     true => (0, 0),
-                    false => Backend::open(&database, options).map_err(StartError::from)?.durable_applied()?,
+                    false => Backend::stored_applied(&database).map_err(StartError::from)?,
                 };
                 wal::restart(directory.log(), log, applied)?;
             }
@@ -125,7 +132,7 @@ pub(super) fn open(
             "the new cluster may lack writes that this member had acknowledged, because its WAL has lost data"
         );
     }
-    if synced > last && directory.repair_policy().metadata && !is_forced && !directory.member().recovering_log {
+    if required_group > last && !directory.member().recovering_log {
         let error = Error::LogTruncated { path: directory.log().join(wal::SYNCED_FILE), synced, last };
         if !policy.log {
             return Err(error);

@@ -322,7 +322,7 @@ fn put_reply(out: &mut BytesMut, reply: &Reply) {
             out.put_u8(3);
             out.put_u8(u8::from(*caught_up));
         }
-        Reply::Integrity(Report { since, points, source }) => {
+        Reply::Integrity(Report { since, points, source, applied }) => {
             out.put_u8(5);
             out.put_i64(*since);
             out.put_u32(length(points.len()));
@@ -330,11 +330,12 @@ fn put_reply(out: &mut BytesMut, reply: &Reply) {
                 out.put_i64(point.revision);
                 out.put_u64(point.hash);
             }
-            // Protocols before 7 ignore the rest of the frame.
-            if let Some(SnapshotSource { sender, revision, is_chosen }) = source {
-                out.put_u64(*sender);
-                out.put_i64(*revision);
-                out.extend(is_chosen.then_some(1_u8));
+            // Protocols before 7 ignore the rest of the frame. Revision 0 stands for no source.
+            if let Some(source) = source.or(applied.map(|_| SnapshotSource::new(0, 0))) {
+                out.put_u64(source.sender);
+                out.put_i64(source.revision);
+                out.extend((source.is_chosen || applied.is_some()).then_some(u8::from(source.is_chosen)));
+                out.extend(applied.iter().flat_map(|index| index.to_be_bytes()));
             }
         }
         Reply::DiskRoom(DiskSpaceReport { has_room, alarm_raised, goes_on }) => {
@@ -431,9 +432,14 @@ fn take_reply(data: &mut Bytes) -> Result<Reply, DecodeError> {
             let source = if data.is_empty() {
                 None
             } else {
-                Some(SnapshotSource { sender: u64(data)?, revision: i64(data)?, is_chosen: data.first() == Some(&1) })
+                Some(SnapshotSource { sender: u64(data)?, revision: i64(data)?, is_chosen: matches!(u8(data), Ok(1)) })
             };
-            Reply::Integrity(Report { since, points, source })
+            Reply::Integrity(Report {
+                since,
+                points,
+                source: source.filter(|source| source.revision != 0),
+                applied: u64(data).ok(),
+            })
         }
         6 => {
             let space = u8(data)?;
@@ -459,6 +465,7 @@ mod tests {
         let report = |is_chosen| Report {
             since: 2,
             points: Vec::new(),
+            applied: None,
             source: Some(SnapshotSource { sender: 3, revision: 4, is_chosen }),
         };
         let call = Frame::Call { number: 1, call: Call::Outvoted(Point { revision: 2, hash: 3 }) };
@@ -467,6 +474,13 @@ mod tests {
             (call, "04 0000000000000001 06 0000000000000002 0000000000000003"),
             (reply(false), "05 0000000000000001 05 0000000000000002 00000000 0000000000000003 0000000000000004"),
             (reply(true), "05 0000000000000001 05 0000000000000002 00000000 0000000000000003 0000000000000004 01"),
+            (
+                Frame::Reply {
+                    number: 1,
+                    reply: Reply::Integrity(Report { applied: Some(5), source: None, ..report(false) }),
+                },
+                "05 0000000000000001 05 0000000000000002 00000000 0000000000000000 0000000000000000 00 0000000000000005",
+            ),
         ] {
             let mut bytes = BytesMut::new();
             frame.encode(&mut bytes);
@@ -498,6 +512,7 @@ mod tests {
                 number: 5,
                 reply: Reply::Integrity(Report {
                     source: None,
+                    applied: None,
                     since: 2,
                     points: vec![Point { revision: 1000, hash: u64::MAX }],
                 }),

@@ -93,9 +93,8 @@ pub fn corrupt_row(member: &Member, key: &str) {
 pub fn corrupt_hash(member: &Member) {
     let (backend, mut batch) = (open_first_database(member), WriteBatch::default());
     let mut chain = backend.live().get(Family::Meta, b"integrity").unwrap().unwrap().to_vec();
-    assert!(chain.len() > 25, "a hash was kept at revision {INTERVAL}");
-    // The last byte of the newest kept hash, and one of the rolling hash.
-    *chain.last_mut().unwrap() ^= 1;
+    // The last byte of the newest kept hash, if there is one, and one of the rolling hash.
+    *chain.last_mut().unwrap() ^= 2;
     chain[24] ^= 1;
     batch.put(Family::Meta, &b"integrity"[..], chain);
     backend.write(&batch).unwrap();

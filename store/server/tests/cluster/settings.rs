@@ -10,11 +10,12 @@ use quorate_testkit::Member;
 use crate::leadership::follow_another;
 
 /// Starts the member and expects it to fail, with all these texts in its log.
-async fn expect_failure(member: &mut Member, wanted: &[&str]) {
+pub async fn expect_failure(member: &mut Member, wanted: &[&str]) {
+    let before = member.log().len();
     member.start();
     assert_eq!(member.until_exit().await, Some(1), "{}", member.log());
     for text in wanted {
-        assert!(member.log().contains(text), "{text:?} is missing in\n{}", member.log());
+        assert!(member.log()[before..].contains(text), "{text:?} is missing in\n{}", member.log());
     }
 }
 

@@ -54,7 +54,7 @@ pub enum Error {
     #[error(transparent)]
     Directory(#[from] datadir::Error),
     #[error(
-        "its database is corrupt: {reason}; recover another voter or restore a backup, or set --scrub-interval=0 to use it anyway"
+        "its database is corrupt: {reason}; recover another voter or restore a backup, or set --unsafe-skip-recovery-verification to use it anyway"
     )]
     Corrupt { reason: String },
 }
@@ -150,10 +150,16 @@ fn alone(
     wal: &mut Wal,
 ) -> Result<(Backend, Seed), Error> {
     let copy = OwnCopy::make(directory, &backend)?;
-    if config.scrub_interval.is_some() {
+    if config.skip_recovery_verification {
+        tracing::warn!(
+            "the database is not verified; any read of corrupt data, also by the scrub, raises the CORRUPT alarm"
+        );
+    } else {
         // Afterwards no other member could repair it.
         Backend::verify_checkpoint(copy.path(), Verifier::UNTHROTTLED).map_err(|error| match error {
-            VerifyError::Corrupt(reason) => Error::Corrupt { reason },
+            VerifyError::Corrupt(reason) => Error::Corrupt {
+                reason: reason.replace(&*copy.path().to_string_lossy(), &backend.path().to_string_lossy()),
+            },
             other => Error::Snapshot(other.into()),
         })?;
     }

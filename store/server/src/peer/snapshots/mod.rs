@@ -156,7 +156,7 @@ impl Snapshots {
 
     /// `None` if the database is corrupt or no longer in use.
     fn build_verified(&self, backend: &Backend) -> Option<Outgoing> {
-        let Shared { directory, inbox, schedule, .. } = &*self.0;
+        let Shared { directory, peers, inbox, schedule, .. } = &*self.0;
         let is_needed = || !inbox.is_closed() && !backend.is_replaced();
         let throttle = |bytes| {
             if let Some(pressure) = schedule.pressure.as_ref().filter(|_| !schedule.stall.lasts()) {
@@ -176,6 +176,7 @@ impl Snapshots {
             if !is_no_space(&error.to_string())
                 && let Err(VerifyError::Corrupt(reason)) = backend
                     .verify(verifier)
+                    .map(|is_replaced| peers.local().metrics.disk.corrupt_files.inc_by(u64::from(is_replaced)))
                     .and_then(|()| backend.verify_older_tables())
                     .and_then(|()| backend.verify_rows(verifier))
             {

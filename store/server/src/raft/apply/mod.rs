@@ -207,6 +207,6 @@ impl Storage {
         if self.store.standby().publish(machine) {
             self.store.publisher().notify_changes();
         }
-        self.store.publisher().publish_integrity(machine.integrity().report());
+        self.store.publisher().publish_integrity(machine.hashes());
     }
 }

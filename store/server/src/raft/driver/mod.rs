@@ -183,6 +183,8 @@ impl Loop {
         backend.flush_into_free_space()?;
         if backend.background_error().is_some() {
             backend.abandon();
+        } else if let Err(error) = backend.restore_manifest() {
+            tracing::warn!(%error, "cannot verify the database's MANIFEST at shutdown");
         }
         Ok(())
     }

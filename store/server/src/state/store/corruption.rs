@@ -197,7 +197,7 @@ impl Health<'_> {
 
     /// Handles the leader's notice that a majority disagrees with this hash, which may be from before a repair.
     pub fn report_outvoted(self, point: Point) {
-        if self.hashes().points.contains(&point) {
+        if self.hashes().has_hash_of(point) {
             self.report_corruption(&format_args!(
                 "its hash at revision {} differs from the majority's",
                 point.revision

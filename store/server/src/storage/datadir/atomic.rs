@@ -8,7 +8,7 @@ use std::path::Path;
 
 use super::Error;
 
-const TEMPORARY: &str = ".tmp";
+pub(super) const TEMPORARY: &str = ".tmp";
 
 /// Whether a file is the temporary file of a `replace` that a crash interrupted.
 pub(super) fn is_temporary(name: &str) -> bool {

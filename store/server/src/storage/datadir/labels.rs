@@ -15,6 +15,29 @@ const QUARANTINED: &str = "QUARANTINED";
 const SOURCE: &str = "SOURCE";
 /// The name of an empty file, followed by the disk ID of the data directory.
 const OWNER: &str = "OWNER-";
+/// The checksums of the MANIFEST's records after a flush, and a crc32c of its name and these. Each has four bytes, in little-endian order.
+pub(crate) const RECORDS: &str = "RECORDS";
+
+/// The file is not synced, and a failure is ignored: an older or invalid one only detects less.
+pub(crate) fn set_manifest_records(database: &Path, manifest: &str, checksums: &[u8]) {
+    let _ = std::fs::write(database.join(RECORDS), [checksums, &seal(manifest, checksums)].concat());
+}
+
+/// Call it before RocksDB starts a MANIFEST at startup. After a rollback, that one may get a name that was used before.
+pub(crate) fn remove_manifest_records(database: &Path) {
+    let _ = std::fs::remove_file(database.join(RECORDS));
+}
+
+/// `None` if the file is missing, corrupt, or about another MANIFEST.
+pub(crate) fn manifest_records(database: &Path, manifest: &str) -> Option<Vec<u8>> {
+    let content = std::fs::read(database.join(RECORDS)).ok()?;
+    let (checksums, stored) = content.split_last_chunk()?;
+    (*stored == seal(manifest, checksums)).then(|| checksums.to_vec())
+}
+
+fn seal(manifest: &str, checksums: &[u8]) -> [u8; 4] {
+    crc32c::crc32c_append(crc32c::crc32c(manifest.as_bytes()), checksums).to_le_bytes()
+}
 
 /// A failure is ignored, because the next start recognizes the database by its contents, and tries again.
 pub(crate) fn set_owner(database: &Path, disk_id: &str) {
@@ -78,6 +101,8 @@ mod tests {
         std::fs::write(path.join("OWNER-07"), "").unwrap();
         assert!(check_owner(path, "07").unwrap());
         assert!(matches!(check_owner(path, "08"), Err(Error::ForeignDatabase { .. })));
+        std::fs::write(path.join("RECORDS"), b"6789\x83\x92\x06\xe3").unwrap();
+        assert_eq!([manifest_records(path, "12345"), manifest_records(path, "1")], [Some(b"6789".to_vec()), None]);
         for (text, expected) in [("a 12 8ad1e2b5\n", Some(SnapshotSource::new(10, 12))), ("a 13 8ad1e2b5\n", None)] {
             std::fs::write(path.join("SOURCE"), text).unwrap();
             assert_eq!(source(path), expected);

@@ -249,4 +249,11 @@ mod tests {
             assert!(read(&bytes).is_none_or(|member| member == intact), "bit {bit}");
         }
     }
+
+    #[test]
+    fn the_stored_policy_keeps_its_format() {
+        let text = r#"{"metadata":true,"database":true,"log":false,"peer_urls":{"7":["http://a:2380"]},"disk_ids":{"7":"0f"}}"#;
+        let policy: StoredPolicy = serde_json::from_str(text).unwrap();
+        assert_eq!(serde_json::to_string(&policy).unwrap(), text);
+    }
 }

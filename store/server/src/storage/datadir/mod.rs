@@ -65,6 +65,8 @@ pub use member::{Admission, Identity, Limits, Member, Origin, Owner, Recovery, S
 use lock::Lock;
 use metadata::{read_format, read_member, read_pointer, write_member, write_pointer};
 
+/// Suffix of the file next to the database directory `<name>` that holds its manifest, with the checksums of all files.
+pub(super) const MANIFEST_SUFFIX: &str = ".manifest";
 /// Version of the layout.
 pub const FORMAT: u32 = 1;
 
@@ -461,7 +463,7 @@ pub fn is_database_name(name: &str) -> bool {
 /// Whether a member creates this name in `db`: a database, its snapshot's manifest, or the temporary name of either. Any other may be an
 /// administrator's copy.
 pub(crate) fn is_database_entry(name: &str) -> bool {
-    is_database_name(name.trim_end_matches(".tmp").trim_end_matches(".manifest"))
+    is_database_name(name.trim_end_matches(atomic::TEMPORARY).trim_end_matches(MANIFEST_SUFFIX))
 }
 
 /// Creates a directory with mode 0700, or restricts an existing one to that mode.

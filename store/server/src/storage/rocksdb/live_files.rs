@@ -1,4 +1,4 @@
-//! The calls of RocksDB's C API for checksums, which the `rocksdb` crate does not wrap.
+//! The calls of RocksDB's C API for checksums and the MANIFEST, which the `rocksdb` crate does not wrap.
 
 use std::ffi::{CStr, c_char};
 
@@ -60,4 +60,15 @@ pub(super) fn list(rocks: &DB) -> Result<Vec<LiveFile>, String> {
 pub(super) fn verify_blocks(rocks: &DB) -> Result<(), String> {
     // SAFETY: `rocks` is open.
     checked(|error| unsafe { ffi::rocksdb_verify_checksum(rocks.as_raw_ptr(), error) })
+}
+
+/// Sets the size, and the growth since its creation, above which RocksDB starts a new MANIFEST.
+pub(super) fn set_manifest_limits(rocks: &DB, bytes: usize, percent: usize) -> Result<(), String> {
+    let names = [c"max_manifest_file_size".as_ptr(), c"max_manifest_space_amp_pct".as_ptr()];
+    let texts = [bytes, percent].map(|value| format!("{value}\0"));
+    let values = texts.each_ref().map(|text| text.as_ptr().cast::<c_char>());
+    // SAFETY: `rocks` is open, and both arrays have two terminated strings that outlive the call.
+    checked(|error| unsafe {
+        ffi::rocksdb_set_db_options(rocks.as_raw_ptr(), 2, names.as_ptr(), values.as_ptr(), error)
+    })
 }

@@ -162,6 +162,7 @@ impl Database {
         let opened = if read_only {
             DB::open_cf_descriptors_read_only(&tuning.database(), directory, descriptors, false)
         } else {
+            labels::remove_manifest_records(directory);
             DB::open_cf_descriptors(&tuning.database(), directory, descriptors)
         };
         let rocks = opened.map_err(failed)?;
@@ -494,6 +495,7 @@ impl Backend {
         fail::fail_point!("backend::after_flush");
         self.database.unflushed.fetch_sub(before, Ordering::Relaxed);
         self.database.tuning.background_errors().flushed();
+        self.label_manifest();
         Ok(())
     }
 

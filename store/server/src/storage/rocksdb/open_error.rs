@@ -5,6 +5,7 @@ use std::path::{Path, PathBuf};
 use quorate_core::backend::{Error, Family};
 
 use super::background_error::{self, is_corruption, remedy};
+use crate::storage::datadir::labels;
 
 /// Why a database cannot be opened.
 #[derive(Debug, thiserror::Error)]
@@ -84,16 +85,23 @@ pub(super) fn count_tables(directory: &Path) -> usize {
     entries.filter(|entry| entry.path().extension().is_some_and(|extension| extension == "sst")).count()
 }
 
-/// Rejects two faults of a MANIFEST that RocksDB 11.8 does not report. It loops indefinitely on a record whose type belongs to a recycled
+/// The complete records of a MANIFEST.
+pub(super) struct Records {
+    pub end: u64,
+    /// Four bytes for each record.
+    pub checksums: Vec<u8>,
+}
+
+/// Rejects three faults of a MANIFEST that RocksDB 11.8 does not report. It loops indefinitely on a record whose type belongs to a recycled
 /// WAL, and a single flipped bit can produce such a type. After a zeroed header it continues at the next block, without the flushes between.
-/// Returns the end of the last complete record.
-pub(super) fn check_manifest_headers(directory: &Path, name: &str, content: &[u8]) -> Result<u64, OpenError> {
+/// It also accepts a MANIFEST that lacks whole records.
+pub(super) fn check_manifest_headers(directory: &Path, name: &str, content: &[u8]) -> Result<Records, OpenError> {
     // From RocksDB's `db/log_format.h`. A header has a checksum, a length and a type, and no record crosses a block.
     const BLOCK_BYTES: usize = 32 << 10;
     const RECYCLED_TYPES: [u8; 6] = [5, 6, 7, 8, 11, 131];
     let corrupt =
         |what: &str| Err(OpenError::Damaged { path: directory.to_owned(), reason: format!("{name} has {what}") });
-    let (mut has_ended, mut block_end, mut end) = (false, 0, 0);
+    let (mut has_ended, mut block_end, mut end, mut checksums) = (false, 0, 0, Vec::new());
     for mut block in content.chunks(BLOCK_BYTES) {
         block_end += block.len();
         while let [_, _, _, _, low, high, kind, rest @ ..] = block {
@@ -106,10 +114,20 @@ pub(super) fn check_manifest_headers(directory: &Path, name: &str, content: &[u8
                 return corrupt(&format!("a record of the invalid type {kind}"));
             }
             let Some(next) = rest.get(usize::from(u16::from_le_bytes([*low, *high]))..) else { break };
+            checksums.extend_from_slice(&block[..4]);
             (block, end) = (next, block_end - next.len());
         }
     }
-    Ok(end as u64)
+    // The WAL decides whether a truncation has lost anything.
+    if labels::manifest_records(directory, name)
+        .iter()
+        .flatten()
+        .zip(&checksums)
+        .any(|(written, found)| written != found)
+    {
+        return corrupt(&format!("other records than those in the file {}", labels::RECORDS));
+    }
+    Ok(Records { end: end as u64, checksums })
 }
 
 fn reject_unknown_families(path: &Path, found: &[String]) -> Result<(), OpenError> {

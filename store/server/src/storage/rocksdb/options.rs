@@ -50,7 +50,7 @@ pub(crate) fn compaction_space(data_bytes: u64) -> u64 {
 
 /// RocksDB starts a new MANIFEST when the current one reaches this size and six times its minimal size. The default is
 /// 1 GiB, which takes months to reach. Startup reads the whole MANIFEST, and a snapshot copies it.
-const MANIFEST_BYTES: usize = 1 << 20;
+pub(super) const MANIFEST_BYTES: usize = 1 << 20;
 
 /// The last level is compressed with ZSTD at its cheapest level. RocksDB ignores the other two for it.
 const ZSTD_LEVEL: i32 = 1;

@@ -4,16 +4,21 @@ use std::collections::BTreeMap;
 use std::path::Path;
 
 use quorate_core::backend::{Family, View};
-use quorate_core::log::Index;
+use quorate_core::log::{Index, Term};
 use quorate_core::mvcc;
 
+use super::background_error::missing_file;
 use super::live_files::{self, LiveFile};
 use super::open_error::{check_manifest_headers, count_tables};
-use super::{Backend, OpenError, Options, is_corruption};
+use super::options::MANIFEST_BYTES;
+use super::{Backend, OpenError, Options, is_corruption, is_no_space};
+use crate::storage::datadir::labels;
 use crate::storage::verify::{Checksum, Verifier, VerifyError};
 
 /// A scan takes a new RocksDB snapshot after this many bytes, so that it retains no garbage.
 const STEP_BYTES: usize = 256 << 10;
+/// RocksDB's default of `max_manifest_space_amp_pct`.
+const MANIFEST_SPACE_AMP_PERCENT: usize = 500;
 
 fn classify(reason: impl ToString) -> VerifyError {
     let reason = reason.to_string();
@@ -44,6 +49,25 @@ impl Backend {
         Ok((tables > listed.len()).then_some(backend.durable_applied()?.0))
     }
 
+    /// The index and term of the last entry in a database, which need not exist. Changes nothing.
+    pub(crate) fn stored_applied(path: &Path) -> Result<(Index, Term), OpenError> {
+        if count_tables(path) == 0 {
+            return Ok((0, 0));
+        }
+        Ok(Backend::open_read_only(path, Options::INSPECTION)?.durable_applied()?)
+    }
+
+    /// Notes the synced records of a member's MANIFEST for the next start. `None` after a failure, which the scrub reports.
+    pub(super) fn label_manifest(&self) -> Option<()> {
+        self.database.directory.get()?;
+        let file = self.live_files().ok()?.into_iter().find(|file| file.name.starts_with("MANIFEST"))?;
+        let content = std::fs::read(self.path().join(&file.name)).ok()?;
+        let synced = content.get(..usize::try_from(file.bytes).ok()?)?;
+        let records = check_manifest_headers(self.path(), &file.name, synced).ok()?;
+        labels::set_manifest_records(self.path(), &file.name, &records.checksums);
+        Some(())
+    }
+
     /// Verifies all files of a database that is not in use, and returns it.
     pub(crate) fn verify_checkpoint(path: &Path, verifier: Verifier<'_>) -> Result<Backend, VerifyError> {
         let checkpoint = Backend::open_read_only(path, Options::INSPECTION)?;
@@ -61,10 +85,9 @@ impl Backend {
         }
     }
 
-    /// Verifies the files of this database while it is in use.
-    pub(crate) fn verify(&self, verifier: Verifier<'_>) -> Result<(), VerifyError> {
-        // Twice, because RocksDB may be writing the MANIFEST.
-        self.verify_manifest().or_else(|_| self.verify_manifest())?;
+    /// Verifies the files of this database while it is in use. Returns whether it has replaced a corrupt MANIFEST.
+    pub(crate) fn verify(&self, verifier: Verifier<'_>) -> Result<bool, VerifyError> {
+        let is_replaced = self.restore_manifest()?;
         self.restore_options_file()?;
         let older = self.verify_tables(verifier)?;
         if !older.is_empty() {
@@ -72,7 +95,38 @@ impl Backend {
             Family::ALL.into_iter().try_for_each(|family| self.read_rows(family, verifier))?;
             self.database.older_tables.get_or_init(|| older);
         }
-        Ok(())
+        Ok(is_replaced)
+    }
+
+    /// RocksDB has the content of the MANIFEST in memory, so a running member needs no other copy. Returns whether it was corrupt.
+    pub(crate) fn restore_manifest(&self) -> Result<bool, VerifyError> {
+        // Twice, because RocksDB may be writing the MANIFEST.
+        let verify = || self.verify_manifest().or_else(|_| self.verify_manifest());
+        let error = match verify() {
+            Err(VerifyError::Corrupt(error)) => error,
+            verified => return verified.map(|()| false),
+        };
+        // A missing SST file also fails that check. A corrupt one fails it again below.
+        if let Some(missing) = missing_file(&self.database.rocks, self.path()).map_err(classify)? {
+            return Err(VerifyError::Corrupt(missing));
+        }
+        self.rewrite_manifest().map_err(|cause| match is_no_space(&cause) {
+            true => VerifyError::Failed(format!(
+                "the MANIFEST is corrupt, and is replaced when there is free space: {cause}"
+            )),
+            false => VerifyError::Corrupt(format!("{error}; cannot rewrite it: {cause}")),
+        })?;
+        verify()?;
+        tracing::error!(path = %self.path().display(), "replaced the database's corrupt MANIFEST; check the disk");
+        Ok(true)
+    }
+
+    /// A compaction starts a new MANIFEST if the current one exceeds its limits.
+    fn rewrite_manifest(&self) -> Result<(), String> {
+        let set_limits = |bytes, percent| live_files::set_manifest_limits(&self.database.rocks, bytes, percent);
+        let compact = || self.flush_or_fail().and_then(|()| self.compact(Family::Meta));
+        let rewritten = set_limits(0, 0).and_then(|()| compact().map_err(|error| error.to_string()));
+        rewritten.and(set_limits(MANIFEST_BYTES, MANIFEST_SPACE_AMP_PERCENT))
     }
 
     fn read_rows(&self, family: Family, verifier: Verifier<'_>) -> Result<(), VerifyError> {
@@ -141,7 +195,7 @@ impl Backend {
             // It was readable just now, so RocksDB has replaced it, or this process lacks a file descriptor.
             let content = std::fs::read(self.path().join(name))
                 .map_err(|error| VerifyError::Failed(format!("{name}: {error}")))?;
-            let end = check_manifest_headers(self.path(), name, &content)?;
+            let end = check_manifest_headers(self.path(), name, &content)?.end;
             if end < *bytes {
                 return Err(VerifyError::Corrupt(format!(
                     "the records of {name} in {path} end at byte {end} of {bytes}"

@@ -13,13 +13,10 @@ use quorate_core::{apply, mvcc};
 
 use super::outgoing::remove;
 use super::{Chunk, Error, FileEntry, Manifest, Progress};
-use crate::storage::datadir::{self, Directory, is_database_name, sync_directory};
+use crate::storage::datadir::{self, Directory, MANIFEST_SUFFIX, is_database_name, sync_directory};
 use crate::storage::rocksdb::{self, Backend};
 use crate::storage::verify::{Verifier, VerifyError};
 use crate::sys::volume::Volume;
-
-/// Suffix of the file next to the database directory `<name>` that holds its manifest, with the checksums of all files.
-pub(super) const MANIFEST_SUFFIX: &str = ".manifest";
 
 /// Left free on the volume, so that a snapshot does not take the log's space.
 pub(crate) const SPACE_MARGIN_BYTES: u64 = 256 << 20;

@@ -7,8 +7,8 @@ use quorate_core::apply::AppliedIndex;
 use quorate_core::log::Index;
 use quorate_core::wal_format::SnapshotMarker;
 
-use super::incoming::{MANIFEST_SUFFIX, install, manifest_path, verify};
-use crate::storage::datadir::{self, Directory};
+use super::incoming::{install, manifest_path, verify};
+use crate::storage::datadir::{self, Directory, MANIFEST_SUFFIX};
 use crate::storage::rocksdb::{self, Backend};
 use crate::storage::wal::{self, LogState, Wal};
 
@@ -83,6 +83,16 @@ impl OnDisk {
     /// # Errors
     /// The directory, database or log is unusable; each error names the remedy. Nothing was removed.
     pub fn open(directory: &Directory, database: rocksdb::Options, log: wal::Options) -> Result<OnDisk, StartError> {
+        OnDisk::open_expecting(directory, database, log, 0)
+    }
+
+    /// Like `open`, for a log that has lost data if it ends before the group `synced`.
+    pub(crate) fn open_expecting(
+        directory: &Directory,
+        database: rocksdb::Options,
+        log: wal::Options,
+        synced: u64,
+    ) -> Result<OnDisk, StartError> {
         let name = directory.database()?;
         let path = directory.databases().join(&name);
         let ensure_not_behind = |marker: Option<&SnapshotMarker>, applied| match marker {
@@ -94,7 +104,15 @@ impl OnDisk {
         if let Some(applied) = Backend::check_before_opening(&path)? {
             // RocksDB may delete the unlisted files only if the log can replace them.
             directory.check_log_is_there()?;
-            ensure_not_behind(wal::inspect(directory.log(), log, applied)?.as_ref(), applied)?;
+            let (last_group, marker) = wal::inspect(directory.log(), log, applied)?;
+            ensure_not_behind(marker.as_ref(), applied)?;
+            if last_group < synced {
+                let reason = format!(
+                    "its MANIFEST does not list all SST files, and the WAL lacks data that was synced (see {}), so acknowledged writes may be missing",
+                    directory.log().join(wal::SYNCED_FILE).display()
+                );
+                return Err(rocksdb::OpenError::Damaged { path, reason }.into());
+            }
         }
         let mut backend = Backend::open(&path, database)?;
         backend.keep_locked(directory);

@@ -254,15 +254,15 @@ fn scan_needed<'a>(
     Ok((scanned, dropped))
 }
 
-/// Checks that the log continues a database with this applied index, and returns its newest marker. Changes nothing.
+/// Checks that the log continues a database with this applied index, and returns its last group and newest marker. Changes nothing.
 pub(crate) fn inspect(
     directory: &Path,
     options: Options,
     durable_applied: Index,
-) -> Result<Option<format::SnapshotMarker>, Error> {
+) -> Result<(u64, Option<format::SnapshotMarker>), Error> {
     let database = Database { durable_applied, is_usable: true };
     let (scanned, _) = scan_needed(directory, &list(directory)?.segments, options, database)?;
-    Ok(scanned.and_then(|(scanned, _)| scanned.marker))
+    Ok(scanned.map_or((0, None), |(scanned, _)| (scanned.tail.group, scanned.marker)))
 }
 
 /// Whether the content of a file is lost.

@@ -90,7 +90,7 @@ impl Disk {
             corrupt_files: counter(
                 r,
                 "quorate_corrupt_files_total",
-                "Corrupt WAL segments and metadata files that the running member replaced without a quarantine.",
+                "Corrupt WAL segments, MANIFESTs and metadata files that the running member replaced without a quarantine.",
             ),
             repairing: gauge(r, "quorate_self_repair_active", "1 while the member is quarantined for a self-repair."),
             recent_repairs: gauge(

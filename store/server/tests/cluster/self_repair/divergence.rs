@@ -56,3 +56,16 @@ async fn a_leader_does_not_send_a_row_that_differs_from_its_checksum() {
     assert_equal_and_ready(&mut members).await;
     assert_eq!(value(&members[0], "key").await.unwrap(), b"sound");
 }
+
+#[tokio::test]
+async fn a_diverged_member_is_repaired_without_further_writes() {
+    let dir = tempfile::tempdir().unwrap();
+    let mut members = filled(dir.path(), 3, &[NO_SCRUB]).await;
+    members[0].put("key", "sound").await;
+    members[0].terminate();
+    corrupt_value(&members[0], "key");
+    members[0].start();
+    members[0].until(|state| state.last_repair_unix_seconds > 0).await;
+    assert_equal_and_ready(&mut members).await;
+    assert_eq!(value(&members[0], "key").await.unwrap(), b"sound");
+}

@@ -47,7 +47,9 @@ impl Kind {
         let is_of_kind = |name: &str| match self {
             Kind::Table => name.ends_with(".sst"),
             Kind::Manifest => name.starts_with("MANIFEST"),
-            Kind::Database => ["CURRENT", "IDENTITY", "OPTIONS", "SOURCE"].iter().any(|start| name.starts_with(start)),
+            Kind::Database => {
+                ["CURRENT", "IDENTITY", "OPTIONS", "SOURCE", "RECORDS"].iter().any(|start| name.starts_with(start))
+            }
             Kind::Segment => name.ends_with(".wal"),
             Kind::Wal => !name.ends_with(".wal"),
             Kind::Metadata => name != "LOCK",

@@ -3,17 +3,7 @@
 use std::process::Command;
 
 use super::*;
-
-fn copy(from: &Path, to: &Path) {
-    assert!(Command::new("cp").arg("-aT").args([from, to]).status().unwrap().success());
-}
-
-async fn assert_start_fails(member: &mut Member, message: &str) {
-    let before = member.log().len();
-    member.start();
-    assert_eq!(member.until_exit().await, Some(1));
-    assert!(member.log()[before..].contains(message), "{}", member.log_tail());
-}
+use crate::settings::expect_failure;
 
 /// Restores a snapshot of a sole member into a directory, and stops the member. The new WAL lacks the restored writes.
 fn restore(member: &mut Member, dir: &Path) -> PathBuf {
@@ -38,10 +28,114 @@ async fn a_start_with_a_truncated_manifest_deletes_no_sst_file() {
     let intact = std::fs::read(&manifest).unwrap();
     for part in 0..8 {
         std::fs::write(&manifest, &intact[..intact.len() * part / 16]).unwrap();
-        assert_start_fails(&mut member, "database").await;
+        expect_failure(&mut member, &["database"]).await;
         assert_eq!(Kind::Table.files(&member), tables, "{part}/16");
     }
     std::fs::write(&manifest, intact).unwrap();
+    member.start();
+    member.until_serving().await;
+    assert_eq!(member.count().await.0, 8);
+}
+
+#[tokio::test]
+async fn a_blocked_repair_of_the_wal_and_the_manifest_deletes_no_sst_file() {
+    for fault in [Fault::FlipBit, Fault::Truncate] {
+        let dir = tempfile::tempdir().unwrap();
+        let mut members = Member::static_cluster(dir.path(), 3);
+        members.iter_mut().for_each(Member::start);
+        until_policy_is_stored(&members).await;
+        let manifest = Kind::Manifest.files(&members[0]).remove(0);
+        let before = std::fs::read(&manifest).unwrap();
+        let record = members[0].member_dir().join("wal/0.synced");
+        for _ in 0..4 {
+            let recorded = std::fs::read(&record).unwrap();
+            members[0].put("key", &"v".repeat(50_000)).await;
+            eventually(&members[0], || std::fs::read(&record).unwrap() != recorded).await;
+        }
+        members[0].terminate();
+        members.iter_mut().skip(1).for_each(Member::kill);
+        let tables = Kind::Table.files(&members[0]);
+        assert!(!tables.is_empty());
+        std::fs::write(manifest, before).unwrap();
+        fault.strike(&members[0], Kind::Segment);
+        for _ in 0..2 {
+            members[0].start();
+            members[0].until(|state| !state.repair.is_empty()).await;
+            members[0].kill();
+            assert_eq!(Kind::Table.files(&members[0]), tables, "{fault:?}");
+        }
+        members.iter_mut().for_each(Member::start);
+        assert_equal_and_ready(&mut members).await;
+    }
+}
+
+#[tokio::test]
+async fn a_manifest_without_the_records_of_an_earlier_flush_is_rejected() {
+    let dir = tempfile::tempdir().unwrap();
+    let mut member = filled(dir.path(), 1, &[SCRUB]).await.remove(0);
+    let manifest = Kind::Manifest.files(&member).remove(0);
+    let mut ends = Vec::new();
+    for key in ["lost", "kept"] {
+        ends.push(std::fs::read(&manifest).unwrap().len());
+        member.put(key, "v").await;
+        // The member flushes, without the RocksDB compaction of a defragmentation.
+        let segment = Fault::FlipBit.strike(&member, Kind::Segment);
+        eventually(&member, || !segment.exists()).await;
+    }
+    member.kill();
+    let intact = std::fs::read(&manifest).unwrap();
+    std::fs::write(&manifest, [&intact[..ends[0]], &intact[ends[1]..]].concat()).unwrap();
+    expect_failure(&mut member, &["has other records than"]).await;
+    std::fs::write(&manifest, intact).unwrap();
+    member.start();
+    member.until_serving().await;
+    assert_eq!(member.count().await.0, 10);
+}
+
+#[tokio::test]
+async fn a_running_single_member_rewrites_its_corrupt_manifest() {
+    let dir = tempfile::tempdir().unwrap();
+    let mut member = filled(dir.path(), 1, &[SCRUB]).await.remove(0);
+    for fault in Fault::ALL {
+        let current = Kind::Table.files(&member)[0].with_file_name("CURRENT");
+        let manifest = current.with_file_name(std::fs::read_to_string(&current).unwrap().trim());
+        fault.inject(&manifest, 0.5, &[]).unwrap();
+        eventually(&member, || member.metric("quorate_corrupt_files_total") == 1.0).await;
+        member.put(&format!("{fault:?}"), "v").await;
+        member.kill();
+        member.start();
+        member.until_serving().await;
+    }
+    assert_eq!(member.count().await.0, 14);
+}
+
+#[tokio::test]
+async fn a_single_member_rewrites_its_manifest_at_shutdown() {
+    let dir = tempfile::tempdir().unwrap();
+    let mut member = filled(dir.path(), 1, &[NO_SCRUB]).await.remove(0);
+    Fault::Delete.strike(&member, Kind::Manifest);
+    member.terminate();
+    member.start();
+    member.until_serving().await;
+    assert_eq!(member.count().await.0, 8);
+}
+
+#[tokio::test]
+async fn a_single_member_waits_for_space_to_rewrite_its_manifest() {
+    let dir = tempfile::tempdir().unwrap();
+    let member = Member::static_cluster(dir.path(), 1).remove(0).with_flag(SCRUB);
+    let disk = SmallDisk::mount(&member.data_dir(), 400);
+    let mut member = fill(vec![member]).await.remove(0);
+    disk.fill(0);
+    Fault::FlipBit.strike(&member, Kind::Manifest);
+    // The member may free some space itself.
+    eventually(&member, || {
+        ["when there is free space", "corrupt MANIFEST"].iter().any(|text| member.log().contains(text))
+    })
+    .await;
+    disk.free();
+    until_logged(&member, "replaced the database's corrupt MANIFEST").await;
+    member.kill();
     member.start();
     member.until_serving().await;
     assert_eq!(member.count().await.0, 8);
@@ -52,7 +146,7 @@ async fn a_restored_database_that_is_copied_over_another_is_rejected() {
     let dir = tempfile::tempdir().unwrap();
     let mut member = filled(dir.path(), 1, &[]).await.remove(0);
     copy(&restore(&mut member, dir.path()).join("db"), &member.member_dir().join("db"));
-    assert_start_fails(&mut member, "belongs to another data directory").await;
+    expect_failure(&mut member, &["belongs to another data directory"]).await;
 }
 
 #[tokio::test]
@@ -70,10 +164,14 @@ async fn a_database_that_an_administrator_has_renamed_is_kept() {
 #[tokio::test]
 async fn a_recovery_fails_on_corruption_that_was_not_detected_before() {
     let dir = tempfile::tempdir().unwrap();
-    let mut members = filled(dir.path(), 3, &[]).await;
+    let mut members = filled(dir.path(), 3, &[NO_SCRUB]).await;
     members.iter_mut().for_each(Member::kill);
     Fault::FlipBit.strike(&members[0], Kind::Table);
-    assert_start_fails(&mut members.remove(0).with_flag("--force-new-cluster"), "its database is corrupt").await;
+    let mut survivor = members.remove(0).with_flag("--force-new-cluster");
+    expect_failure(&mut survivor, &["its database is corrupt"]).await;
+    let mut survivor = survivor.with_flag("--unsafe-skip-recovery-verification");
+    survivor.start();
+    survivor.until(|state| state.configuration.as_ref().is_some_and(|all| all.members.len() == 1)).await;
 }
 
 #[tokio::test]
@@ -98,7 +196,7 @@ async fn a_killed_leader_keeps_the_writes_that_a_rolled_back_majority_has_lost()
     }
     members[1].until_serving().await;
     assert_eq!(members[1].count().await.0, 8);
-    assert_start_fails(&mut members[0], "which this member knows to be committed").await;
+    expect_failure(&mut members[0], &["which this member knows to be committed"]).await;
     members.iter_mut().skip(1).for_each(Member::kill);
     let mut survivor = members.remove(0).with_flag("--force-new-cluster");
     survivor.start();
@@ -119,5 +217,5 @@ async fn empty_directories_do_not_bootstrap_next_to_a_member_without_its_databas
     members[1].start();
     members[1].until(|state| !state.repair.is_empty()).await;
     std::fs::remove_dir_all(members[2].member_dir().parent().unwrap()).unwrap();
-    assert_start_fails(&mut members[2], "has already been bootstrapped").await;
+    expect_failure(&mut members[2], &["has already been bootstrapped"]).await;
 }

@@ -35,6 +35,10 @@ async fn until_logged(member: &Member, text: &str) {
     eventually(member, || member.log().contains(text)).await;
 }
 
+fn copy(from: &Path, to: &Path) {
+    assert!(std::process::Command::new("cp").arg("-aT").args([from, to]).status().unwrap().success());
+}
+
 async fn flush(member: &Member) {
     member.count().await;
     member.maintenance().defragment(pb::DefragmentRequest {}).await.unwrap();
@@ -300,15 +304,15 @@ async fn all_members_use_their_wal_again_after_a_temporary_io_error() {
 async fn a_rolled_back_member_catches_up_without_a_supervisor() {
     let dir = tempfile::tempdir().unwrap();
     let mut members = filled(dir.path(), 3, &[]).await;
-    let (data, copy) = (members[1].data_dir(), dir.path().join("copy"));
+    let (data, old) = (members[1].data_dir(), dir.path().join("copy"));
     members[1].kill();
-    assert!(std::process::Command::new("cp").arg("-a").args([&data, &copy]).status().unwrap().success());
+    copy(&data, &old);
     members[1].start();
     members[1].put("later", "v").await;
     members[0].until(|state| state.progress.iter().all(|one| one.match_index == state.log_index)).await;
     members[1].kill();
     std::fs::remove_dir_all(&data).unwrap();
-    std::fs::rename(copy, data).unwrap();
+    std::fs::rename(old, data).unwrap();
     members[1].start();
     until_logged(&members[1], "votes again").await;
     assert_equal_and_ready(&mut members).await;
