@@ -449,12 +449,11 @@ fn run_with(seed: u64, more: impl Fn(&mut Cluster)) -> (World, Index) {
     assert!(cluster.hosts[&leader].reads.is_empty(), "seed {seed}: a read of a healthy leader was never confirmed");
     let members: BTreeSet<MemberId> = cluster.hosts[&leader].membership.members().map(|m| m.id).collect();
     let last = *cluster.world.applied.keys().last().unwrap();
+    // Random ticks also cause elections without faults, so the last entry may still be in flight.
+    (0..2_000).for_each(|_| cluster.happen(false));
     for id in members {
         let applied = cluster.hosts[&id].node.as_ref().unwrap().status().applied;
-        assert_eq!(
-            applied, last,
-            "seed {seed}: member {id} did not catch up; {queued} messages on the way; {standing:?}"
-        );
+        assert!(applied >= last, "seed {seed}: member {id} has applied {applied} of {last} entries");
     }
     (cluster.world, last)
 }
