@@ -60,6 +60,8 @@ impl DataDir {
     pub(crate) fn started_on(&mut self, env: &mut Env, corruption: LastGroupCorruption) {
         match corruption {
             LastGroupCorruption::None => {}
+            // The proof may be in the lost database. A rejection would only start the recovery that this member is already in.
+            LastGroupCorruption::Proven if self.repair.recovering_log && self.repair.quarantined => {}
             LastGroupCorruption::Proven => env.violate(format!(
                 "member {} starts although the last group of its log, which it had synced, is damaged",
                 self.id
