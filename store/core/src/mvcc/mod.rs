@@ -49,7 +49,7 @@ pub use point::{is_point, point};
 pub use read::{count, lookup, range, range_part, range_uncounted, value_at};
 pub use recent_values::RecentValues;
 pub use rows::{KeyRow, LogKind, LogRow, Superseded};
-pub use scrub::{Scrub, ScrubLimits, scrub, verify_rows};
+pub use scrub::{Scrub, ScrubLimits, first_lost_revision, scrub, verify_rows};
 pub use size::{BASE_BYTES, logical_bytes};
 pub use sweep::{Position, Sweep, sweep};
 pub use tree::{browse, group_of, sizes};

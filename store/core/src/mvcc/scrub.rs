@@ -4,12 +4,13 @@
 //!
 //! Reading everything also verifies RocksDB's checksums.
 
+use std::collections::BTreeSet;
 use std::hash::{BuildHasher, BuildHasherDefault, DefaultHasher, Hash};
 use std::num::Wrapping;
 
 use bytes::Bytes;
 
-use super::rows::{KeyRow, LogKind, LogRow, decode_value, etcd_row_checksum, etcd_tombstone};
+use super::rows::{Core, KeyRow, LogKind, LogRow, decode_value, etcd_row_checksum, etcd_tombstone};
 use super::value_cursor::ValueCursor;
 use super::{APPLIED_KEY, Error, Revision, keys};
 use crate::backend::{Family, View};
@@ -72,6 +73,34 @@ pub fn verify_rows(view: &dyn View, throttle: &dyn Fn(u64) -> bool) -> Result<bo
         next = step.next;
     }
     Ok(true)
+}
+
+/// Finds the start of a lost file of `log`, given the last row key of each remaining file. That costs one seek per file.
+///
+/// # Errors
+/// As `scrub`.
+pub fn first_lost_revision(view: &dyn View, file_ends: &[Vec<u8>]) -> Result<Option<i64>, Error> {
+    let Core { state, logical_bytes, .. } = Core::load(view)?;
+    let compacted = state.compact_revision.max(1);
+    let ends = file_ends.iter().filter_map(|key| keys::read_log_key(key).ok()).map(|end| end.main);
+    let ends: BTreeSet<i64> = ends.chain([compacted]).filter(|end| (compacted..state.revision).contains(end)).collect();
+    for next in ends.into_iter().map(|end| end + 1) {
+        let [from, to] = [next, next + 1].map(|main| keys::log_key(Revision::new(main, 0)));
+        if view.cursor(Family::Log, &from, Some(&to))?.next()?.is_none() {
+            // Imported data may skip revisions, but then no bytes were counted for them.
+            return Ok((logged_bytes(view)? < logical_bytes).then_some(next));
+        }
+    }
+    Ok(None)
+}
+
+/// The size of all versions in `log`, measured as etcd's rows.
+fn logged_bytes(view: &dyn View) -> Result<u64, Error> {
+    let (mut cursor, mut bytes) = (view.cursor(Family::Log, &keys::log_key(Revision::default()), None)?, 0);
+    while let Some(row) = cursor.next()? {
+        bytes += u64::from(LogRow::decode(row.key, row.value)?.row_bytes);
+    }
+    Ok(bytes)
 }
 
 /// Adds a hash of each row of `log` and `keys`, and subtracts those of the rows that follow from `values`. `None` if the throttle cancels.

@@ -37,7 +37,7 @@ impl From<OpenError> for VerifyError {
 
 impl Backend {
     /// Checks a database without changing it. Returns its applied index if opening it would delete SST files that its MANIFEST does not
-    /// list. Those are left from a crash, or else the MANIFEST has lost its end and they hold the newest data.
+    /// list. Those are left from a crash, or else the MANIFEST has lost the records that added them.
     pub(crate) fn check_before_opening(path: &Path) -> Result<Option<Index>, OpenError> {
         let tables = count_tables(path);
         if tables == 0 {
@@ -46,7 +46,18 @@ impl Backend {
         let backend = Backend::open_read_only(path, Options::INSPECTION)?;
         backend.assert_one_point()?;
         let listed = backend.database.rocks.live_files().map_err(|error| OpenError::of(path, error.to_string()))?;
-        Ok((tables > listed.len()).then_some(backend.durable_applied()?.0))
+        if tables <= listed.len() {
+            return Ok(None);
+        }
+        // `RECORDS` may be missing, or older than the lost flush.
+        let of_log = listed.into_iter().filter(|file| file.column_family_name == Family::Log.name());
+        let file_ends: Vec<_> = of_log.filter_map(|file| file.end_key).collect();
+        let lost = mvcc::first_lost_revision(&backend.live(), &file_ends);
+        if let Some(revision) = lost.map_err(|error| OpenError::of(path, error.to_string()))? {
+            let reason = format!("its MANIFEST lacks the flush of revision {revision}");
+            return Err(OpenError::Damaged { path: path.to_owned(), reason });
+        }
+        Ok(Some(backend.durable_applied()?.0))
     }
 
     /// The index and term of the last entry in a database, which need not exist. Changes nothing.

@@ -86,6 +86,8 @@ async fn a_manifest_without_the_records_of_an_earlier_flush_is_rejected() {
     let intact = std::fs::read(&manifest).unwrap();
     std::fs::write(&manifest, [&intact[..ends[0]], &intact[ends[1]..]].concat()).unwrap();
     expect_failure(&mut member, &["has other records than"]).await;
+    std::fs::remove_file(manifest.with_file_name("RECORDS")).unwrap();
+    expect_failure(&mut member, &["lacks the flush of revision 10"]).await;
     std::fs::write(&manifest, intact).unwrap();
     member.start();
     member.until_serving().await;
