@@ -133,12 +133,12 @@ impl Hosts {
         self.present().all(|host| self.finds_all(host))
     }
 
-    /// The configured URL of a member that does not listen there, and whose own configuration lists only peers that no
-    /// longer exist. Neither side has an address to dial, so no implementation could connect them. If the quorum needs
+    /// The configured URL of a member that does not listen there, and whose own configuration lists only peers that were
+    /// removed or have lost their disks. Neither side has an address to dial, so no implementation could connect them. If the quorum needs
     /// this member, `member update` cannot commit either, and the administrator has to start it at that URL.
     fn url_if_stranded(&self, env: &Env, host: &Host) -> Option<String> {
         let known = &host.process.as_ref()?.lines.known;
-        let peers = || self.values().filter(|peer| peer.id != host.id && !peer.removed);
+        let peers = || self.values().filter(|peer| peer.id != host.id && !peer.removed && !peer.dir.lost);
         if env.faults || self.leader().is_some() || peers().any(|peer| known.get(peer.id).is_some()) {
             return None;
         }

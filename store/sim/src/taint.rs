@@ -132,7 +132,7 @@ impl Hosts {
 
     /// Final check of a corrupt member: the corruption must have been detected, and repaired where possible.
     pub(crate) fn check_diverged(&self, env: &mut Env, id: MemberId) {
-        let report = |process: &Process| process.machine.integrity().report();
+        let report = |process: &Process| process.machine.hashes();
         let Some(leader) = self.leading().map(report) else { return };
         let Some(process) = self.process(id) else { return };
         if process.machine.alarms().is_corrupt(CLUSTER_WIDE_ALARM_ID) {

@@ -57,7 +57,7 @@ impl Node {
     }
 
     /// Notifies the originating members that these proposals were not proposed.
-    fn reject_proposals(&self, proposals: Vec<Proposal>, effects: &mut Vec<Effect>) {
+    pub(super) fn reject_proposals(&self, proposals: Vec<Proposal>, effects: &mut Vec<Effect>) {
         let this = self.replica.id();
         let mut of_others: BTreeMap<MemberId, Vec<Proposal>> = BTreeMap::new();
         for proposal in proposals {

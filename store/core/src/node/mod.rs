@@ -403,7 +403,7 @@ impl Node {
             Event::Forwarded { from, boot, sequence, term, proposals } => {
                 self.take_forwarded(from, boot, sequence, term, proposals, effects);
             }
-            Event::Refused { proposals } => self.take_back(proposals),
+            Event::Refused { proposals } => self.take_back(proposals, effects),
             Event::Read { token } => self.reads.request(token),
             Event::Persisted { number } => self.persisted(number, effects),
             Event::Installed { number } => self.installed(number),

@@ -180,9 +180,14 @@ impl Node {
 
     /// Puts rejected or unsent proposals back at the head of the queue, in order. They are not resent to the same
     /// leader before the next tick, because it would reject them again.
-    pub(super) fn take_back(&mut self, proposals: Vec<Proposal>) {
+    ///
+    /// A former leader returns other members' proposals to them, because only they know how much of the timeout is left.
+    pub(super) fn take_back(&mut self, proposals: Vec<Proposal>, effects: &mut Vec<Effect>) {
+        let (own, of_others): (Vec<_>, _) =
+            proposals.into_iter().partition(|proposal| proposal.id.member == self.replica.id());
+        self.reject_proposals(of_others, effects);
         self.proposals.rejected_by = Some((self.proposals.forwarded_to, self.ticks));
-        for proposal in proposals.into_iter().rev() {
+        for proposal in own.into_iter().rev() {
             self.proposals.push_front(self.until_ms(&proposal), proposal);
         }
     }

@@ -107,18 +107,33 @@ fn a_commit_hint_in_an_old_copy_proves_that_its_last_group_was_synced() {
 /// Seed 881206397 of commit de479461.
 #[test]
 fn a_voter_with_a_wrong_url_whose_peers_were_all_replaced_returns_at_that_url() {
+    assert_returns_at_wrong_url(&[3, 4], |cluster| change(cluster, Change::Remove(2)));
+}
+
+/// Seed 81231042165 of commit db82ea1d.
+#[test]
+fn a_voter_with_a_wrong_url_whose_last_known_peer_lost_its_disk_returns_at_that_url() {
+    assert_returns_at_wrong_url(&[2, 3, 4], |cluster| {
+        stop(cluster, 2);
+        cluster.with(2, |_, host| host.dir.lose_disk(1));
+    });
+}
+
+/// While member 3 is down with a wrong URL, member 4 replaces member 1, and member 2 is lost.
+fn assert_returns_at_wrong_url(voters: &[MemberId], lose_second: fn(&mut Cluster)) {
     let mut cluster = three_voters();
     cluster.mistype_url(3, peer_url(3, 1));
     step(&mut cluster);
     stop(&mut cluster, 3);
     step(&mut cluster);
     let add = Change::AddLearner(Member { learner: true, ..member(4) });
-    for next in [add, Change::Promote(4), Change::Remove(1), Change::Remove(2)] {
+    for next in [add, Change::Promote(4), Change::Remove(1)] {
         change(&mut cluster, next);
     }
+    lose_second(&mut cluster);
     start(&mut cluster, 3);
     step(&mut cluster);
-    assert_eq!(process(&mut cluster, 4).machine.conf_state().voters, [3, 4]);
+    assert_eq!(process(&mut cluster, 4).machine.conf_state().voters, voters);
     assert!(cluster.hosts.leader().is_none(), "neither voter has the other's address");
     cluster.look_for_moved();
     step(&mut cluster);

@@ -95,3 +95,16 @@ fn a_leader_that_was_paused_rejects_proposals_that_may_be_stale() {
     hand.pass(3);
     assert!(!is_given_back(&mut hand, 903));
 }
+
+/// Seed 490149128286 of commit db82ea1d.
+#[test]
+fn a_former_leader_does_not_restart_the_timeout_of_a_rejected_proposal_of_another_member() {
+    let mut hand = Hand::found(&[1, 2, 3], 3);
+    hand.elect(1);
+    let id = CommandId { member: 3, boot: 9, counter: 901 };
+    let proposals =
+        vec![Proposal { id, payload: Payload::Command(Bytes::from_static(b"put")), patience_ms: Some(300) }];
+    hand.act(2, Some(Event::Refused { proposals: proposals.clone() }));
+    let sent = &hand.cluster.network[..];
+    assert!(matches!(sent, [(2, 3, Event::Refused { proposals: returned })] if *returned == proposals), "{sent:?}");
+}
