@@ -11,6 +11,7 @@ mod policy;
 mod quarantine;
 mod rebuild;
 mod remedy;
+mod source_check;
 
 pub use crate::compat::in_integrity::*;
 pub use compare::Verdict;
@@ -19,6 +20,7 @@ pub use policy::{RepairInputs, RepairPolicy};
 pub use quarantine::Quarantine;
 pub use rebuild::{Leader, Rebuild, Step};
 pub use remedy::{CLUSTER_WIDE_ALARM_ID, Comparison, Judgement, corrupt};
+pub use source_check::SourceCheck;
 
 use std::collections::VecDeque;
 

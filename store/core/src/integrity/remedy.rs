@@ -92,7 +92,7 @@ fn align_newest(reports: &mut BTreeMap<MemberId, Report>, voters: &BTreeSet<Memb
 }
 
 /// The reports to compare. That of a member with a raised CORRUPT alarm is empty, because its data is known to be wrong.
-fn trusted(mut reports: BTreeMap<MemberId, Report>, alarms: &Alarms) -> BTreeMap<MemberId, Report> {
+pub(super) fn trusted(mut reports: BTreeMap<MemberId, Report>, alarms: &Alarms) -> BTreeMap<MemberId, Report> {
     let corrupt = alarms.iter().map(|raised| raised.member_id).filter(|id| alarms.is_corrupt(*id));
     reports.extend(corrupt.map(|id| (id, Report::default())));
     reports

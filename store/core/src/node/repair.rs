@@ -1,7 +1,7 @@
 //! Starts a member that has lost its database or a part of its log, or whose peers may have.
 
 use super::Node;
-use crate::log::Index;
+use crate::log::{Index, MemberId};
 use crate::replica::DatabaseState;
 
 impl Node {
@@ -18,6 +18,11 @@ impl Node {
 
     pub fn is_recovering_log(&self) -> bool {
         self.replica.is_recovering_log()
+    }
+
+    /// Whether a follower has reported a corrupt database or log to this leader.
+    pub fn needs_repair(&self, id: MemberId) -> bool {
+        self.replica.needs_repair(id)
     }
 
     /// Applies nothing until a snapshot is installed. Call it before the first turn of a node that was created with

@@ -64,7 +64,7 @@ impl Replica {
     }
 
     /// Whether a follower has reported to this leader that it is not intact.
-    pub(super) fn needs_repair(&self, id: MemberId) -> bool {
+    pub(crate) fn needs_repair(&self, id: MemberId) -> bool {
         self.repair.term == self.term() && self.repair.followers.contains_key(&id)
     }
 

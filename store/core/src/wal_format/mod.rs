@@ -37,7 +37,7 @@ pub use segment::{SEGMENT_START_BYTES, SegmentName, SegmentStart, encode_segment
 
 /// The remedy for an unusable log.
 pub(crate) const REBUILD: &str = "rebuild this member from the others: remove it from the cluster, move its data directory away and add it again \
-     (if the others have no quorum, start one with --force-new-cluster instead of the removal)";
+     (if the others have no quorum, start one with --force-new-cluster instead of the removal; if there are none, restore a backup)";
 
 /// Version of all formats in this module, stored in each segment's preamble.
 pub const FORMAT: u32 = 1;

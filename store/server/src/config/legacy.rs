@@ -4,7 +4,7 @@ use super::flag::{Flag, Support, etcd, inert};
 use super::value::Kind::{self, Bool, Choice, Duration, Int, List, Text, Uint};
 
 // Why a flag and the feature gate that succeeded it have no effect.
-pub const COMPARED: &str = "the members compare a hash of their changes at every 1,000th revision, and --scrub-interval sets how often each checks its disk";
+pub const COMPARED: &str = "the members compare a hash of their changes every five seconds, and --scrub-interval sets how often each checks its disk";
 pub const FULL_TTL: &str =
     "only the leader knows a lease's remaining TTL, and a new leader resets every lease to its full TTL";
 pub const DEFRAGMENTED: &str = "defragmentation runs in the background while clients are served";

@@ -6,6 +6,7 @@ use std::time::Duration;
 
 use quorate_core::apply::{self, Machine};
 use quorate_core::integrity::RepairPolicy;
+use quorate_core::membership::Membership;
 use quorate_core::mvcc::Peak;
 use quorate_core::replica::Loss;
 use quorate_core::wal_format;
@@ -97,6 +98,7 @@ pub(super) fn open(
         let without_database = policy.database && corruption.is_some();
         let opened = match without_database {
             true => OnDisk::open_without_database(directory, options, log),
+            // A recovering WAL has lost data wherever it ends.
             false if directory.member().recovering_log && !is_forced => {
                 OnDisk::open_expecting(directory, options, log, u64::MAX)
             }
@@ -158,19 +160,30 @@ pub(super) fn open(
     Ok((on_disk, machine, Findings { corruption, without_database, recovering_log, history }))
 }
 
-/// Earlier versions wrote no owner label. Once this version has stored its policy, an unlabeled database must record this member's disk ID.
+/// Earlier versions wrote no owner label, so an unlabeled database is recognized by its member list.
 fn ensure_own_database(directory: &Directory, database: &Path) -> Result<(), datadir::Error> {
-    let disk_id = directory.member().disk_id.clone();
-    if labels::check_owner(database, &disk_id)? || !directory.repair_policy().metadata || !database.exists() {
+    let member = directory.member().clone();
+    if labels::check_owner(database, &member.disk_id)? || !database.exists() {
         return Ok(());
     }
     // Opening the database reports what is unreadable.
     let view = Backend::inspect(database, rocksdb::Options::INSPECTION).ok();
     let machine = view.and_then(|view| Machine::open(&view).ok()).filter(|machine| machine.applied().index > 0);
-    if machine.is_some_and(|machine| machine.membership().members().all(|member| member.disk_id != disk_id)) {
-        return Err(datadir::Error::UnknownDatabase { path: database.to_owned(), disk_id });
+    let Some(listed) = machine.as_ref().map(Machine::membership) else { return Ok(()) };
+    let has_disk_id = listed.members().any(|listed| listed.disk_id == member.disk_id);
+    if has_disk_id || (!directory.repair_policy().metadata && may_precede_disk_id(listed, &member)) {
+        return Ok(());
     }
-    Ok(())
+    Err(datadir::Error::UnknownDatabase { path: database.to_owned(), disk_id: member.disk_id })
+}
+
+/// Whether this may be the member list of this member's cluster, from before it recorded the member's disk ID.
+fn may_precede_disk_id(listed: &Membership, member: &datadir::Member) -> bool {
+    let (Some(identity), Some(admission)) = (&member.identity, &member.admission) else { return true };
+    match listed.get(identity.member_id) {
+        Some(own) => own.disk_id.is_empty(),
+        None => admission.members.iter().any(|seed| listed.get(seed.id).is_some() || listed.is_removed(seed.id)),
+    }
 }
 
 /// Reads every row that a start needs.

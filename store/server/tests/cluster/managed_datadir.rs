@@ -154,8 +154,11 @@ async fn corruption_is_reported_until_it_is_repaired() {
     let table = first(database, |name| name.ends_with(".sst"));
     let aside = dir.path().join("table");
     fs::rename(&table, &aside).unwrap();
-    expect_rejection(&mut member, &["is corrupt", table.file_name().unwrap().to_str().unwrap(), "rebuild this member"])
-        .await;
+    expect_rejection(
+        &mut member,
+        &["is corrupt", table.file_name().unwrap().to_str().unwrap(), "rebuild this member", "restore a backup"],
+    )
+    .await;
     fs::rename(&aside, &table).unwrap();
 
     member.start();

@@ -74,6 +74,8 @@ enum Error {
     NotVerified,
     #[error("the receiver found the snapshot corrupt")]
     Corrupt,
+    #[error("member {0:x} disputes this member's data, so it repairs no other member until the wrong one is rebuilt")]
+    Disputed(MemberId),
     #[error("the sender has been silent for {0:?}; aborting so that another member can send its snapshot")]
     Silent(Duration),
     #[error("the sender's term {0} is over; aborting so that the new leader can send its snapshot")]
@@ -218,13 +220,23 @@ impl Snapshots {
                     if matches!(error, Error::Corrupt | Error::Snapshot(_)) {
                         this.0.inbox.push(Input::Event(Event::SnapshotFailed));
                     }
-                    if this.should_log(error) {
-                        tracing::warn!(to = format!("{id:x}"), %error, "cannot send a snapshot");
-                    }
+                    this.log_failure(id, error);
                 }
             }
             this.0.inbox.push(Input::Event(Event::SnapshotSent { id, installed: sent.is_ok() }));
         });
+    }
+
+    /// Reports to the driver that a snapshot is not sent, because this member's hash differs from that of `voter`.
+    pub(crate) fn cancel_disputed(&self, to: MemberId, voter: MemberId) {
+        self.log_failure(to, &Error::Disputed(voter));
+        self.0.inbox.push(Input::Event(Event::SnapshotSent { id: to, installed: false }));
+    }
+
+    fn log_failure(&self, to: MemberId, error: &Error) {
+        if self.should_log(error) {
+            tracing::warn!(to = format!("{to:x}"), %error, "cannot send a snapshot");
+        }
     }
 
     async fn transfer(&self, to: MemberId, message: &Message) -> Result<u64, Error> {

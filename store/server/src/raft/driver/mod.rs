@@ -361,7 +361,7 @@ impl Loop {
         let store = self.store.clone();
         match effect {
             Effect::Send(message) => match message.snapshot() {
-                Some(_) => self.driver.snapshots.send(message),
+                Some(_) => self.send_snapshot(message),
                 None => store.peers().send(message),
             },
             Effect::Forward { to, sequence, term, mut proposals } => {

@@ -1,9 +1,9 @@
 //! Replaces this member's corrupt data with a snapshot from its leader, automatically or on request. A requested rebuild
-//! (`quorate_core::integrity::Rebuild`) then disarms its CORRUPT alarm.
+//! (`quorate_core::integrity::Rebuild`) then disarms its CORRUPT alarm. The leader first compares its own data.
 
 use quorate_core::integrity::{self, Leader, RepairInputs, Step};
 use quorate_core::node::Event;
-use quorate_core::replica::DatabaseState;
+use quorate_core::replica::{DatabaseState, Message};
 use tokio::sync::oneshot;
 
 use super::Loop;
@@ -67,6 +67,19 @@ impl Loop {
             }
             None => {}
         }
+    }
+
+    pub(super) fn send_snapshot(&self, message: Message) {
+        let (store, snapshots) = (self.store.clone(), self.driver.snapshots.clone());
+        if !self.driver.node.needs_repair(message.to()) {
+            return snapshots.send(message);
+        }
+        self.store.runtime().spawn(async move {
+            match store.health().voter_disputing_repair_of(message.to()).await {
+                None => snapshots.send(message),
+                Some(voter) => snapshots.cancel_disputed(message.to(), voter),
+            }
+        });
     }
 
     /// A snapshot was installed.

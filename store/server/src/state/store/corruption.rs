@@ -9,9 +9,9 @@ use std::time::{Duration, Instant};
 use futures::future::join_all;
 use quorate_api::Error as ApiError;
 use quorate_core::command::Request;
-use quorate_core::integrity::{CLUSTER_WIDE_ALARM_ID, Point, RepairPolicy, Report, SnapshotSource};
+use quorate_core::integrity::{CLUSTER_WIDE_ALARM_ID, Point, RepairPolicy, Report, SnapshotSource, SourceCheck};
 use quorate_core::log::MemberId;
-use quorate_core::{apply, integrity, mvcc};
+use quorate_core::{apply, feature, integrity, mvcc};
 use tokio::sync::oneshot;
 
 use super::Health;
@@ -29,6 +29,10 @@ const SERVING_CHECK_INTERVAL: Duration = Duration::from_secs(1);
 const SOURCE_ELECTION_TIMEOUTS: u32 = 5;
 /// How long a member may take to report its hashes.
 const REPORT_TIMEOUT: Duration = Duration::from_secs(2);
+/// Under load, members share a hash only between two writes and at every 1,000th revision, so a leader asks repeatedly before a repair.
+const SOURCE_CHECK_INTERVAL: Duration = Duration::from_millis(20);
+/// A voter that lags for longer than this counts as down, and the repair starts without its hash.
+const SOURCE_CHECK_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// What a member reports about its own data.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -193,6 +197,26 @@ impl Health<'_> {
         let ids: Vec<MemberId> = self.store.membership().members().map(|member| member.id).collect();
         let ask = |id| async move { Some((id, self.hashes_of(id).await.ok()?)) };
         join_all(ids.into_iter().map(ask)).await.into_iter().flatten().collect()
+    }
+
+    /// Compares this leader's data with the other voters', before it replaces a corrupt member's. A member that is not known to be corrupt
+    /// gets it anyway, because its rebuild is how an administrator settles a dispute.
+    pub(crate) async fn voter_disputing_repair_of(self, receiver: MemberId) -> Option<MemberId> {
+        let (sender, revision) = (self.store.identity().member_id, self.store.status().revision);
+        let deadline = Instant::now() + SOURCE_CHECK_TIMEOUT;
+        while self.store.status().feature_level >= feature::SELF_REPAIR && Instant::now() < deadline {
+            let reports = self.collect_hashes().await;
+            if reports.get(&receiver).is_some_and(|report| !report.is_of_corrupt_member()) {
+                break;
+            }
+            let voters = self.store.membership().voter_ids().collect();
+            match SourceCheck::of(reports, &voters, &self.store.status().alarms, sender, revision) {
+                SourceCheck::Passed => break,
+                SourceCheck::Disputed(voter) => return Some(voter),
+                SourceCheck::Pending => tokio::time::sleep(SOURCE_CHECK_INTERVAL).await,
+            }
+        }
+        None
     }
 
     /// Handles the leader's notice that a majority disagrees with this hash, which may be from before a repair.

@@ -5,14 +5,15 @@ use std::path::{Path, PathBuf};
 use quorate_core::backend::{Error, Family};
 
 use super::background_error::{self, is_corruption, remedy};
+use crate::storage::REBUILD;
 use crate::storage::datadir::labels;
 
 /// Why a database cannot be opened.
 #[derive(Debug, thiserror::Error)]
 pub enum OpenError {
-    #[error("database {}: {reason}; if the disk is healthy, rebuild this member from the others", .path.display())]
+    #[error("database {}: {reason}; if the disk is healthy, {REBUILD}", .path.display())]
     RocksDb { path: PathBuf, reason: String },
-    #[error("database {} is corrupt: {reason}; rebuild this member from the others", .path.display())]
+    #[error("database {} is corrupt: {reason}; {REBUILD}", .path.display())]
     Damaged { path: PathBuf, reason: String },
     #[error("database {} is used by another process ({reason}): two members must not share a directory", .path.display())]
     Locked { path: PathBuf, reason: String },
@@ -23,7 +24,7 @@ pub enum OpenError {
     #[error("database {} has column family {family:?}, which this version does not know: start the version that wrote it", .path.display())]
     UnknownFamily { path: PathBuf, family: String },
     #[error(
-        "database {}: the column families are at different log indexes ({points}); rebuild this member from the others",
+        "database {}: the column families are at different log indexes ({points}); {REBUILD}",
         .path.display()
     )]
     FamiliesDiffer { path: PathBuf, points: String },

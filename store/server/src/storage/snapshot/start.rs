@@ -8,6 +8,7 @@ use quorate_core::log::Index;
 use quorate_core::wal_format::SnapshotMarker;
 
 use super::incoming::{install, manifest_path, verify};
+use crate::storage::REBUILD;
 use crate::storage::datadir::{self, Directory, MANIFEST_SUFFIX};
 use crate::storage::rocksdb::{self, Backend};
 use crate::storage::wal::{self, LogState, Wal};
@@ -24,19 +25,17 @@ pub enum StartError {
     #[error(transparent)]
     Wal(#[from] wal::Error),
     #[error(
-        "the log continues a snapshot at entry {index}, whose database {} is missing; rebuild this member from the others",
+        "the log continues a snapshot at entry {index}, whose database {} is missing; {REBUILD}",
         .path.display()
     )]
     SnapshotMissing { index: Index, path: std::path::PathBuf },
-    #[error(
-        "the log continues a snapshot at entry {index}, whose database cannot be used: {source}; rebuild this member from the others"
-    )]
+    #[error("the log continues a snapshot at entry {index}, whose database cannot be used: {source}; {REBUILD}")]
     SnapshotBad { index: Index, source: super::Error },
     #[error("the snapshot at entry {index} cannot be installed yet: {source}")]
     SnapshotWaits { index: Index, source: super::Error },
     #[error(
         "the database {} ends at entry {applied}, before the snapshot at {index} that it was created from; \
-         rebuild this member from the others",
+         {REBUILD}",
         .path.display()
     )]
     DatabaseOld { path: std::path::PathBuf, applied: Index, index: Index },

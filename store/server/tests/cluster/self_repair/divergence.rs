@@ -69,3 +69,23 @@ async fn a_diverged_member_is_repaired_without_further_writes() {
     assert_equal_and_ready(&mut members).await;
     assert_eq!(value(&members[0], "key").await.unwrap(), b"sound");
 }
+
+#[tokio::test]
+async fn a_leader_repairs_no_member_while_another_voter_disputes_its_data() {
+    let dir = tempfile::tempdir().unwrap();
+    let mut members = filled(dir.path(), 3, &[NO_SCRUB]).await;
+    members[0].put("key", "sound").await;
+    members.iter_mut().for_each(|member| _ = member.terminate());
+    corrupt_value(&members[0], "key");
+    Fault::Delete.strike(&members[1], Kind::Manifest);
+    [0, 2].into_iter().for_each(|at| members[at].start());
+    members[0].until(|state| state.leader_id != 0).await;
+    members[1].start();
+    eventually(&members[1], || members.iter().any(|member| member.log().contains("disputes this member's data"))).await;
+    until_corrupt(&members[0], &[0]).await;
+    assert!(!members[1].log().contains("this member's data was replaced"));
+    rebuild(&members[0]).await.unwrap();
+    until_corrupt(&members[0], &[]).await;
+    assert_equal_and_ready(&mut members).await;
+    assert_eq!(value(&members[1], "key").await.unwrap(), b"sound");
+}

@@ -240,6 +240,13 @@ async fn a_corrupt_leader_closes_a_watch_that_requires_a_leader_only_after_the_t
     assert!(![0, old].contains(&members[0].until(|_| true).await.leader_id));
 }
 
+async fn flush_with_disk_id(member: &Member) {
+    member
+        .until(|state| state.configuration.iter().flat_map(|all| &all.members).any(|one| one.disk_id == state.disk_id))
+        .await;
+    flush(member).await;
+}
+
 /// Makes the database look like one that an earlier version wrote.
 fn remove_owner_label(member: &Member) {
     let entries = std::fs::read_dir(Kind::Manifest.files(member)[0].parent().unwrap()).unwrap().flatten();
@@ -265,16 +272,41 @@ async fn the_database_of_another_cluster_is_rejected() {
         remove_owner_label(&members[1]);
     }
     // A member's own database needs no label.
-    members[2]
-        .until(|state| state.configuration.iter().flat_map(|all| &all.members).any(|one| one.disk_id == state.disk_id))
-        .await;
-    flush(&members[2]).await;
+    flush_with_disk_id(&members[2]).await;
     members[2].kill();
     remove_owner_label(&members[2]);
     members[2].start();
     std::fs::remove_dir_all(&databases).unwrap();
     members[1].start();
     assert_equal_and_ready(&mut members).await;
+}
+
+#[tokio::test]
+async fn the_first_start_after_an_upgrade_rejects_the_database_of_another_cluster() {
+    let (dir, other_dir) = (tempfile::tempdir().unwrap(), tempfile::tempdir().unwrap());
+    let mut members =
+        vec![filled(dir.path(), 1, &[]).await.remove(0), filled(other_dir.path(), 1, &[]).await.remove(0)];
+    for member in &mut members {
+        flush_with_disk_id(member).await;
+        member.kill();
+    }
+    let [with_equal_ids, with_other_ids] = [dir.path().join("earlier"), members[1].member_dir().join("db")];
+    let databases = members[0].member_dir().join("db");
+    std::fs::rename(&databases, &with_equal_ids).unwrap();
+    std::fs::remove_dir_all(members[0].data_dir()).unwrap();
+    members.truncate(1);
+    let mut member = fill(members).await.remove(0);
+    member.kill();
+    std::fs::remove_file(member.member_dir().join("repair.json")).unwrap();
+    for foreign in [with_equal_ids, with_other_ids] {
+        std::fs::remove_dir_all(&databases).unwrap();
+        copy(&foreign, &databases);
+        remove_owner_label(&member);
+        member.start();
+        assert_eq!(member.until_exit().await, Some(1));
+        let log = member.log();
+        assert!(log.lines().last().unwrap().contains("does not record this member's disk id"), "{log}");
+    }
 }
 
 #[tokio::test]

@@ -1,0 +1,88 @@
+//! Decides whether a leader's data may replace a corrupt member's. The periodic comparison is too late for that, because the leader may have
+//! diverged since the last one.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use super::remedy::trusted;
+use super::{Point, Report};
+use crate::alarms::Alarms;
+use crate::log::MemberId;
+
+/// What the other voters' hashes show about a sender's data.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum SourceCheck {
+    /// Another voter has the same hash, or none that responds could have.
+    Passed,
+    /// This voter has another hash, or it is the sender and knows of its own corruption.
+    Disputed(MemberId),
+    /// No voter has reported a common revision that is new enough. Later reports may have one.
+    Pending,
+}
+
+impl SourceCheck {
+    /// Compares the data of `sender` up to `revision` with that of the other intact voters.
+    pub fn of(
+        reports: BTreeMap<MemberId, Report>,
+        voters: &BTreeSet<MemberId>,
+        alarms: &Alarms,
+        sender: MemberId,
+        revision: i64,
+    ) -> SourceCheck {
+        let mut reports = trusted(reports, alarms);
+        let Some(own) = reports.remove(&sender).filter(|own| !own.is_of_corrupt_member()) else {
+            return SourceCheck::Disputed(sender);
+        };
+        reports.retain(|id, other| voters.contains(id) && other.since == own.since && other.applied.is_some());
+        let conflicts = |point: &Point| own.points.iter().any(|own| own.revision == point.revision && own != point);
+        let disputes = |other: &Report| {
+            other.points.iter().any(conflicts)
+                || (other.applied == own.applied && other.points.last() != own.points.last())
+        };
+        let confirms = |other: &Report| {
+            other.applied == own.applied
+                || other.points.iter().any(|point| point.revision >= revision && own.points.contains(point))
+        };
+        match reports.iter().find(|(_, other)| disputes(other)) {
+            Some((id, _)) => SourceCheck::Disputed(*id),
+            None if reports.is_empty() || reports.values().any(confirms) => SourceCheck::Passed,
+            None => SourceCheck::Pending,
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::SourceCheck::{Disputed, Passed, Pending};
+    use super::*;
+
+    fn report(applied: u64, points: &[(i64, u64)]) -> Report {
+        let points = points.iter().map(|&(revision, hash)| Point { revision, hash }).collect();
+        Report { since: 2, points, source: None, applied: Some(applied) }
+    }
+
+    /// Voter 1 repairs voter 2 with a snapshot at `revision`. Member 3 is the third voter.
+    fn check(revision: i64, other: (MemberId, Report)) -> SourceCheck {
+        let reports = [(1, report(50, &[(1000, 7), (1005, 8)])), (2, Report::default()), other];
+        SourceCheck::of(reports.into(), &[1, 2, 3].into(), &Alarms::default(), 1, revision)
+    }
+
+    #[test]
+    fn only_a_common_hash_that_covers_the_snapshot_confirms_it() {
+        assert_eq!(check(1005, (3, report(50, &[(1000, 7), (1005, 8)]))), Passed);
+        assert_eq!(check(1005, (3, report(49, &[(1000, 7), (1004, 9)]))), Pending);
+        assert_eq!(check(990, (3, report(49, &[(1000, 7), (1004, 9)]))), Passed);
+    }
+
+    #[test]
+    fn another_hash_or_another_revision_at_the_same_index_is_a_dispute() {
+        assert_eq!(check(1005, (3, report(49, &[(1000, 6), (1004, 9)]))), Disputed(3));
+        assert_eq!(check(1005, (3, report(50, &[(1000, 7), (1004, 9)]))), Disputed(3));
+        assert_eq!(check(1005, (1, Report::default())), Disputed(1));
+    }
+
+    #[test]
+    fn a_repair_waits_for_no_learner_and_no_corrupt_or_absent_voter() {
+        assert_eq!(check(1005, (9, report(50, &[(1005, 9)]))), Passed);
+        assert_eq!(check(1005, (3, Report::default())), Passed);
+    }
+}
