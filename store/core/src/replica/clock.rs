@@ -5,6 +5,8 @@
 //! currently worth. Changing the timers touches no other raft state, so leadership, replication and reads are
 //! unaffected.
 
+use raft::StateRole;
+
 use super::{Raft, Replica};
 
 /// Raft's election timeout in units. It is large, so that rounding up the value of a tick never shortens a timeout by a whole tick.
@@ -22,6 +24,14 @@ pub(super) fn units_per_tick(ticks: usize) -> usize {
 pub(super) fn draw(ticks: usize, random: u64) -> usize {
     let surplus = (random % ticks as u64) as usize;
     TIMEOUT_UNITS + surplus * units_per_tick(ticks)
+}
+
+/// Call it after raft's tick. With an unapplied membership change, raft restarts an expired timeout instead of campaigning. The follower would
+/// then ignore all candidates for another timeout, as if its leader had just sent a heartbeat.
+pub(super) fn forget_silent_leader(raft: &mut Raft) {
+    if raft.state == StateRole::Follower && raft.election_elapsed == 0 {
+        raft.leader_id = raft::INVALID_ID;
+    }
 }
 
 pub(super) struct ElectionClock {

@@ -311,6 +311,7 @@ impl Replica {
         }
         self.clock.advance(&mut self.node.raft);
         self.node.tick();
+        clock::forget_silent_leader(&mut self.node.raft);
         self.window.adjust(&mut self.node.raft);
         self.clock.overwrite_timeout(&mut self.node.raft);
     }

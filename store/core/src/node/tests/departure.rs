@@ -149,3 +149,18 @@ fn a_dead_member_does_not_delay_the_removal_of_another_indefinitely() {
     }
     assert_eq!((hand.voters(1), hand.voters(3)), (vec![1, 2], vec![1, 2]));
 }
+
+/// A candidate may need the votes of several such members at the same time.
+#[test]
+fn a_voter_that_cannot_campaign_because_of_an_unapplied_change_forgets_its_dead_leader() {
+    let mut hand = Hand::found(&[1, 2, 3], 3);
+    hand.elect(1);
+    hand.stuck.insert(2);
+    hand.change(1, Change::Remove(2));
+    hand.pass(2);
+    let status = hand.status(2);
+    assert!(status.leader == 1 && status.applied < status.commit, "{status:?}");
+    hand.stop(1);
+    hand.pass_of(&[2], 2 * ELECTION_TICKS);
+    assert_eq!((hand.status(2).role, hand.status(2).leader), (Role::Follower, 0));
+}
