@@ -268,7 +268,8 @@ impl Host {
             truncated: (truncated, log.index().term(truncated).unwrap_or(0)),
             last_index: log.index().last(),
             memory_bytes_max: memory_bytes_max(seed ^ self.id),
-            seed: seed ^ self.id ^ (self.dir.boot << 32),
+            // The election clock ignores the lowest bit.
+            seed: seed ^ (self.id << 1) ^ (self.dir.boot << 32),
             timing: Timing { election_ticks: ELECTION_TICKS, pre_vote: true },
             window: window(seed ^ self.id),
         };

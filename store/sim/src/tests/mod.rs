@@ -49,7 +49,7 @@ fn found_only_with(bug: Bug, options: &Options, seeds_max: u64, signs: &[&str]) 
 #[test]
 fn nothing_acknowledged_is_lost_under_any_fault() {
     // Together these seeds trigger every fault, including the rare ones.
-    let counts = passing(&short(), 121..=250);
+    let counts = passing(&short(), 161..=290);
     assert_eq!(counts.missing(), Vec::<&str>::new(), "faults and checks that never happened: {counts:?}");
 }
 

@@ -5,7 +5,7 @@ use quorate_core::command::Request;
 use quorate_core::feature;
 use quorate_core::log::{Entry, EntryKind, MemberId};
 use quorate_core::membership::{Change, Member};
-use quorate_core::node::FlushPolicy;
+use quorate_core::node::{Effect, Event, FlushPolicy};
 use quorate_core::wal_format;
 
 use crate::chance::Chance;
@@ -138,4 +138,20 @@ fn assert_returns_at_wrong_url(voters: &[MemberId], lose_second: fn(&mut Cluster
     cluster.look_for_moved();
     step(&mut cluster);
     assert!(cluster.hosts.leader().is_some());
+}
+
+#[test]
+fn members_with_adjacent_ids_that_start_together_draw_different_election_timeouts() {
+    let mut cluster = three_voters();
+    (1..=3).for_each(|id| stop(&mut cluster, id));
+    (2..=3).for_each(|id| start(&mut cluster, id));
+    // Enough to replay the logs, and less than an election timeout.
+    cluster.run_until(cluster.env.now + 300_000);
+    let [second, third] = [2, 3].map(|id| {
+        let node = &mut process(&mut cluster, id).node;
+        let campaigns = |_: &u32| node.turn([Event::Tick]).iter().any(|effect| matches!(effect, Effect::Send(_)));
+        let ticks: Vec<u32> = (0..200).filter(campaigns).take(8).collect();
+        ticks.windows(2).map(|pair| pair[1] - pair[0]).collect::<Vec<_>>()
+    });
+    assert_ne!(second, third);
 }
