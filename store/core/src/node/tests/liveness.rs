@@ -102,3 +102,11 @@ fn a_leader_accepts_proposals_from_a_member_that_runs_on_an_old_copy_of_its_data
     hand.pass(1);
     hand.assert_works(3);
 }
+
+#[test]
+fn a_transfer_request_that_reaches_a_follower_is_not_forwarded() {
+    let mut hand = Hand::found(&[1, 2, 3], 3);
+    hand.elect(1);
+    hand.act(2, Some(Event::Transfer { to: 3 }));
+    assert!(hand.cluster.network.is_empty(), "{:?}", hand.cluster.network);
+}
