@@ -207,7 +207,7 @@ impl Process {
     }
 
     pub(crate) fn outvoted(&mut self, cluster: &mut Cluster, point: Point) {
-        if self.hashes().has_hash_of(point) {
+        if self.hashes().is_subject_of(point) {
             self.report_corruption(cluster, "a majority has outvoted it");
         }
     }

@@ -63,14 +63,23 @@ pub struct Report {
 }
 
 impl Report {
-    /// A member that knows of its corruption sends an empty report.
-    pub fn is_of_corrupt_member(&self) -> bool {
-        *self == Report::default()
+    /// A member that knows of its corruption reports no hashes, but whether an administrator has chosen to rebuild it from its leader.
+    pub fn of_corrupt_member(is_rebuild_requested: bool) -> Report {
+        let chosen = SnapshotSource { sender: SnapshotSource::UNKNOWN_SENDER, revision: 0, is_chosen: true };
+        Report { source: is_rebuild_requested.then_some(chosen), ..Report::default() }
     }
 
-    /// Whether the leader's notice is about this data. Its revision may be another member's.
-    pub fn has_hash_of(&self, point: Point) -> bool {
-        self.points.iter().any(|own| own.hash == point.hash)
+    pub fn is_of_corrupt_member(&self) -> bool {
+        *self == Report::of_corrupt_member(self.source.is_some())
+    }
+
+    /// Whether the leader's notice is about this data, and not about data that a repair has replaced. Its revision may be another member's.
+    pub fn is_subject_of(&self, notice: Point) -> bool {
+        // The newest hash changes with the next write.
+        let has_applied_since = self.points.last().is_some_and(|newest| newest.revision > notice.revision)
+            && self.source.is_none_or(|source| source.revision < notice.revision)
+            && self.points.iter().all(|own| own.revision != notice.revision);
+        has_applied_since || self.points.iter().any(|own| own.hash == notice.hash)
     }
 }
 
@@ -224,6 +233,16 @@ mod tests {
     use super::*;
     use crate::backend::WriteBatch;
     use crate::memory::Memory;
+
+    #[test]
+    fn a_notice_applies_after_later_writes_but_not_after_a_repair() {
+        let is_subject = |revision, hash, snapshot| {
+            let (points, source) = (vec![Point { revision, hash }], Some(SnapshotSource::new(1, snapshot)));
+            Report { since: 2, points, source, applied: Some(70) }.is_subject_of(Point { revision: 50, hash: 7 })
+        };
+        assert!(is_subject(50, 7, 10) && is_subject(51, 8, 10));
+        assert!(!is_subject(51, 8, 50) && !is_subject(50, 8, 10) && !is_subject(49, 8, 10));
+    }
 
     fn run(chain: &mut Chain, revisions: std::ops::RangeInclusive<i64>, odd: Option<i64>) {
         for main in revisions {

@@ -198,7 +198,7 @@ mod tests {
             let reports =
                 [report(20, &[(7, 1)]), report(20, &[(revision, 2)]), report(20, &[(7, 1)]), report(21, &[(8, 3)])];
             let outvoted = judge_reports(reports.clone(), &[]).outvoted;
-            assert!(matches!(outvoted[..], [(2, point)] if reports[1].has_hash_of(point)), "{outvoted:?}");
+            assert!(matches!(outvoted[..], [(2, point)] if reports[1].is_subject_of(point)), "{outvoted:?}");
         }
     }
 

@@ -4,7 +4,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use super::remedy::trusted;
-use super::{Point, Report};
+use super::{CLUSTER_WIDE_ALARM_ID, Point, Report};
 use crate::alarms::Alarms;
 use crate::log::MemberId;
 
@@ -13,8 +13,8 @@ use crate::log::MemberId;
 pub enum SourceCheck {
     /// Another voter has the same hash, or none that responds could have.
     Passed,
-    /// This voter has another hash, or it is the sender and knows of its own corruption.
-    Disputed(MemberId),
+    /// A voter has another hash, an earlier dispute is not settled, or the sender knows of its own corruption.
+    Disputed,
     /// No voter has reported a common revision that is new enough. Later reports may have one.
     Pending,
 }
@@ -29,9 +29,8 @@ impl SourceCheck {
         revision: i64,
     ) -> SourceCheck {
         let mut reports = trusted(reports, alarms);
-        let Some(own) = reports.remove(&sender).filter(|own| !own.is_of_corrupt_member()) else {
-            return SourceCheck::Disputed(sender);
-        };
+        let is_trusted = |own: &Report| !own.is_of_corrupt_member() && !alarms.is_corrupt(CLUSTER_WIDE_ALARM_ID);
+        let Some(own) = reports.remove(&sender).filter(is_trusted) else { return SourceCheck::Disputed };
         reports.retain(|id, other| voters.contains(id) && other.since == own.since && other.applied.is_some());
         let conflicts = |point: &Point| own.points.iter().any(|own| own.revision == point.revision && own != point);
         let disputes = |other: &Report| {
@@ -42,16 +41,20 @@ impl SourceCheck {
             other.applied == own.applied
                 || other.points.iter().any(|point| point.revision >= revision && own.points.contains(point))
         };
-        match reports.iter().find(|(_, other)| disputes(other)) {
-            Some((id, _)) => SourceCheck::Disputed(*id),
-            None if reports.is_empty() || reports.values().any(confirms) => SourceCheck::Passed,
-            None => SourceCheck::Pending,
+        if reports.values().any(disputes) {
+            SourceCheck::Disputed
+        } else if reports.is_empty() || reports.values().any(confirms) {
+            SourceCheck::Passed
+        } else {
+            SourceCheck::Pending
         }
     }
 }
 
 #[cfg(test)]
 mod tests {
+    use quorate_api::etcdserverpb::AlarmType;
+
     use super::SourceCheck::{Disputed, Passed, Pending};
     use super::*;
 
@@ -75,9 +78,15 @@ mod tests {
 
     #[test]
     fn another_hash_or_another_revision_at_the_same_index_is_a_dispute() {
-        assert_eq!(check(1005, (3, report(49, &[(1000, 6), (1004, 9)]))), Disputed(3));
-        assert_eq!(check(1005, (3, report(50, &[(1000, 7), (1004, 9)]))), Disputed(3));
-        assert_eq!(check(1005, (1, Report::default())), Disputed(1));
+        assert_eq!(check(1005, (3, report(49, &[(1000, 6), (1004, 9)]))), Disputed);
+        assert_eq!(check(1005, (3, report(50, &[(1000, 7), (1004, 9)]))), Disputed);
+        assert_eq!(check(1005, (1, Report::default())), Disputed);
+    }
+
+    #[test]
+    fn the_cluster_wide_alarm_blocks_a_repair_after_the_other_voter_has_stopped() {
+        let alarms = Alarms { raised: [(AlarmType::Corrupt.into(), CLUSTER_WIDE_ALARM_ID)].into() };
+        assert_eq!(SourceCheck::of([(1, report(50, &[(5, 8)]))].into(), &[1, 2, 3].into(), &alarms, 1, 5), Disputed);
     }
 
     #[test]

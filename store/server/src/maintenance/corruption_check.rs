@@ -5,11 +5,13 @@
 //!
 //! The leader also disarms the alarms of removed members, including NOSPACE.
 
+use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
 
 use quorate_api::etcdserverpb::alarm_request::AlarmAction;
 use quorate_core::command::Request;
-use quorate_core::integrity::{Comparison, CorruptionReport, Judgement, Verdict};
+use quorate_core::integrity::{Comparison, CorruptionReport, Judgement, Report, Verdict};
+use quorate_core::log::MemberId;
 
 use crate::peer;
 use crate::state::call::Call;
@@ -25,14 +27,18 @@ const CALL_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// Compares the hashes while this member is leader. Runs until the server stops.
 pub async fn watch(store: Store) {
-    let mut comparison = Comparison::default();
+    let (mut comparison, mut disputes) = (Comparison::default(), store.health().disputes());
     let mut interval = tokio::time::interval(COMPARE_INTERVAL);
     interval.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);
     while !store.is_stopping() {
-        interval.tick().await;
-        if store.status().is_leader() {
-            compare_once(&store, &mut comparison).await;
-        }
+        let reports = tokio::select! {
+            Ok(()) = disputes.changed() => disputes.borrow_and_update().clone(),
+            _ = interval.tick() => match store.status().is_leader() {
+                true => store.health().collect_hashes().await,
+                false => continue,
+            },
+        };
+        compare_once(&store, &mut comparison, reports).await;
     }
 }
 
@@ -60,8 +66,7 @@ pub async fn report_own_corruption(store: Store) {
     }
 }
 
-async fn compare_once(store: &Store, comparison: &mut Comparison) {
-    let reports = store.health().collect_hashes().await;
+async fn compare_once(store: &Store, comparison: &mut Comparison, reports: BTreeMap<MemberId, Report>) {
     let status = store.status();
     let Judgement { verdict, alarms, outvoted } =
         comparison.judge(reports, &status.alarms, &store.membership(), status.feature_level);

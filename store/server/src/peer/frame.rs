@@ -330,7 +330,7 @@ fn put_reply(out: &mut BytesMut, reply: &Reply) {
                 out.put_i64(point.revision);
                 out.put_u64(point.hash);
             }
-            // Protocols before 7 ignore the rest of the frame. Revision 0 stands for no source.
+            // Protocols before 7 ignore the rest of the frame. Revision 0 stands for no source, unless it is chosen.
             if let Some(source) = source.or(applied.map(|_| SnapshotSource::new(0, 0))) {
                 out.put_u64(source.sender);
                 out.put_i64(source.revision);
@@ -437,7 +437,7 @@ fn take_reply(data: &mut Bytes) -> Result<Reply, DecodeError> {
             Reply::Integrity(Report {
                 since,
                 points,
-                source: source.filter(|source| source.revision != 0),
+                source: source.filter(|source| source.revision != 0 || source.is_chosen),
                 applied: u64(data).ok(),
             })
         }
@@ -474,6 +474,10 @@ mod tests {
             (call, "04 0000000000000001 06 0000000000000002 0000000000000003"),
             (reply(false), "05 0000000000000001 05 0000000000000002 00000000 0000000000000003 0000000000000004"),
             (reply(true), "05 0000000000000001 05 0000000000000002 00000000 0000000000000003 0000000000000004 01"),
+            (
+                Frame::Reply { number: 1, reply: Reply::Integrity(Report::of_corrupt_member(true)) },
+                "05 0000000000000001 05 0000000000000000 00000000 0000000000000000 0000000000000000 01",
+            ),
             (
                 Frame::Reply {
                     number: 1,

@@ -1,11 +1,14 @@
 //! The state of this member's self-repair. `store/corruption.rs` changes it, and `maintenance/repair_record.rs` stores the changes.
 
+use std::collections::BTreeMap;
 use std::path::PathBuf;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::Instant;
 
-use tokio::sync::mpsc;
+use quorate_core::integrity::Report;
+use quorate_core::log::MemberId;
+use tokio::sync::{mpsc, watch};
 
 use crate::peer::SpaceShortage;
 use crate::storage::datadir::{Directory, REPAIRS_MAX, RepairHistory};
@@ -39,6 +42,8 @@ pub(crate) struct SelfRepair {
     pub(super) without_database: AtomicBool,
     pub(super) recovering_log: AtomicBool,
     pub(super) is_source_chosen: AtomicBool,
+    pub(super) is_rebuild_requested: AtomicBool,
+    pub(super) disputes: watch::Sender<BTreeMap<MemberId, Report>>,
     pub(super) directory: Directory,
     progress: Mutex<Progress>,
     changes: mpsc::Sender<Change>,
@@ -71,6 +76,8 @@ impl SelfRepair {
             without_database: findings.without_database.into(),
             recovering_log: findings.recovering_log.into(),
             is_source_chosen: false.into(),
+            is_rebuild_requested: false.into(),
+            disputes: watch::Sender::default(),
             directory,
             progress: Mutex::new(Progress { began: Instant::now(), history: findings.history }),
             changes,
@@ -98,7 +105,7 @@ impl SelfRepair {
 #[derive(Debug, Clone, Copy, thiserror::Error)]
 pub(crate) enum RepairStatus {
     #[error(
-        "self-repair is waiting for the leader's snapshot to replace this member's corrupt database; if this lasts, check the leader's status"
+        "self-repair is waiting for the leader's snapshot to replace this member's corrupt database; if this lasts, check the leader's status and log. A CORRUPT alarm there means that the other members disagree"
     )]
     Database,
     #[error("self-repair is fetching the entries that this member's WAL has lost")]

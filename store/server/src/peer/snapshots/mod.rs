@@ -74,8 +74,10 @@ enum Error {
     NotVerified,
     #[error("the receiver found the snapshot corrupt")]
     Corrupt,
-    #[error("member {0:x} disputes this member's data, so it repairs no other member until the wrong one is rebuilt")]
-    Disputed(MemberId),
+    #[error(
+        "this member's data is disputed, so it repairs no other member until the wrong copy is outvoted or rebuilt"
+    )]
+    Disputed,
     #[error("the sender has been silent for {0:?}; aborting so that another member can send its snapshot")]
     Silent(Duration),
     #[error("the sender's term {0} is over; aborting so that the new leader can send its snapshot")]
@@ -227,9 +229,9 @@ impl Snapshots {
         });
     }
 
-    /// Reports to the driver that a snapshot is not sent, because this member's hash differs from that of `voter`.
-    pub(crate) fn cancel_disputed(&self, to: MemberId, voter: MemberId) {
-        self.log_failure(to, &Error::Disputed(voter));
+    /// Reports to the driver that a snapshot is not sent, because this member's hash differs from another voter's.
+    pub(crate) fn cancel_disputed(&self, to: MemberId) {
+        self.log_failure(to, &Error::Disputed);
         self.0.inbox.push(Input::Event(Event::SnapshotSent { id: to, installed: false }));
     }
 

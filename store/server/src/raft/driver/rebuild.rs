@@ -36,6 +36,7 @@ impl Loop {
         store.health().update_chosen_source(false);
         let state = store.serving_state();
         let step = self.rebuild.steps.step(self.now_ms(), leader, state.corruption_detected, corrupt);
+        store.health().set_rebuild_requested(step == Some(Step::AskForSnapshot));
         let inputs = RepairInputs {
             corruption_detected: state.corruption_detected,
             is_allowed: store.health().repairs_itself() && !store.health().repair_history().is_at_limit(),
@@ -75,9 +76,9 @@ impl Loop {
             return snapshots.send(message);
         }
         self.store.runtime().spawn(async move {
-            match store.health().voter_disputing_repair_of(message.to()).await {
-                None => snapshots.send(message),
-                Some(voter) => snapshots.cancel_disputed(message.to(), voter),
+            match store.health().may_repair(message.to()).await {
+                true => snapshots.send(message),
+                false => snapshots.cancel_disputed(message.to()),
             }
         });
     }

@@ -12,7 +12,7 @@ use quorate_core::command::Request;
 use quorate_core::integrity::{CLUSTER_WIDE_ALARM_ID, Point, RepairPolicy, Report, SnapshotSource, SourceCheck};
 use quorate_core::log::MemberId;
 use quorate_core::{apply, feature, integrity, mvcc};
-use tokio::sync::oneshot;
+use tokio::sync::{oneshot, watch};
 
 use super::Health;
 use crate::peer::inbox::{Input, Rebuilt};
@@ -130,7 +130,7 @@ impl Health<'_> {
     /// The hashes for the leader's comparison. A corrupt member has none.
     pub fn hashes(self) -> Report {
         if self.store.serving_state().corruption_detected {
-            return Report::default();
+            return Report::of_corrupt_member(self.store.0.repair.is_rebuild_requested.load(Ordering::Acquire));
         }
         let is_chosen = self.store.0.repair.is_source_chosen.load(Ordering::Acquire);
         let source = self.store.backend().source().map(|source| SnapshotSource { is_chosen, ..source });
@@ -199,29 +199,41 @@ impl Health<'_> {
         join_all(ids.into_iter().map(ask)).await.into_iter().flatten().collect()
     }
 
-    /// Compares this leader's data with the other voters', before it replaces a corrupt member's. A member that is not known to be corrupt
-    /// gets it anyway, because its rebuild is how an administrator settles a dispute.
-    pub(crate) async fn voter_disputing_repair_of(self, receiver: MemberId) -> Option<MemberId> {
+    /// Compares this leader's data with the other voters', before it replaces a corrupt member's. A requested rebuild
+    /// is always allowed, because that is how an administrator settles a dispute.
+    pub(crate) async fn may_repair(self, receiver: MemberId) -> bool {
         let (sender, revision) = (self.store.identity().member_id, self.store.status().revision);
         let deadline = Instant::now() + SOURCE_CHECK_TIMEOUT;
         while self.store.status().feature_level >= feature::SELF_REPAIR && Instant::now() < deadline {
             let reports = self.collect_hashes().await;
-            if reports.get(&receiver).is_some_and(|report| !report.is_of_corrupt_member()) {
+            if reports.get(&receiver).is_some_and(|report| *report != Report::of_corrupt_member(false)) {
                 break;
             }
             let voters = self.store.membership().voter_ids().collect();
-            match SourceCheck::of(reports, &voters, &self.store.status().alarms, sender, revision) {
+            match SourceCheck::of(reports.clone(), &voters, &self.store.status().alarms, sender, revision) {
                 SourceCheck::Passed => break,
-                SourceCheck::Disputed(voter) => return Some(voter),
+                SourceCheck::Disputed => {
+                    self.store.0.repair.disputes.send_replace(reports);
+                    return false;
+                }
                 SourceCheck::Pending => tokio::time::sleep(SOURCE_CHECK_INTERVAL).await,
             }
         }
-        None
+        true
+    }
+
+    /// The reports that have blocked a repair. They must be judged, because the other voter may be down at the next comparison.
+    pub(crate) fn disputes(self) -> watch::Receiver<BTreeMap<MemberId, Report>> {
+        self.store.0.repair.disputes.subscribe()
+    }
+
+    pub(crate) fn set_rebuild_requested(self, is_requested: bool) {
+        self.store.0.repair.is_rebuild_requested.store(is_requested, Ordering::Release);
     }
 
     /// Handles the leader's notice that a majority disagrees with this hash, which may be from before a repair.
     pub fn report_outvoted(self, point: Point) {
-        if self.hashes().has_hash_of(point) {
+        if self.hashes().is_subject_of(point) {
             self.report_corruption(&format_args!(
                 "its hash at revision {} differs from the majority's",
                 point.revision

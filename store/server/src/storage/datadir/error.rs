@@ -28,12 +28,12 @@ pub enum Error {
     MemberMissing { path: PathBuf },
     #[error(
         "the database {path} belongs to another data directory (disk id {found}, not {expected}): put this member's database back, or \
-         move that one away so that self-repair replaces it"
+         move that one away so that self-repair replaces it (without self-repair, replace the member)"
     )]
     ForeignDatabase { path: PathBuf, found: String, expected: String },
     #[error(
         "the database {path} does not record this member's disk id: put this member's database back, or move that one away so that \
-         self-repair replaces it. If it is this member's, create the empty file OWNER-{disk_id} in it"
+         self-repair replaces it (without self-repair, replace the member). If it is this member's, create the empty file OWNER-{disk_id} in it"
     )]
     UnknownDatabase { path: PathBuf, disk_id: String },
     #[error(

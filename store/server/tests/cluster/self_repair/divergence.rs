@@ -70,22 +70,59 @@ async fn a_diverged_member_is_repaired_without_further_writes() {
     assert_eq!(value(&members[0], "key").await.unwrap(), b"sound");
 }
 
-#[tokio::test]
-async fn a_leader_repairs_no_member_while_another_voter_disputes_its_data() {
-    let dir = tempfile::tempdir().unwrap();
-    let mut members = filled(dir.path(), 3, &[NO_SCRUB]).await;
+const DISPUTED: &str = "this member's data is disputed";
+
+/// The first member has diverged, and the second waits for a database.
+async fn disputed_repair(dir: &Path) -> Vec<Member> {
+    let mut members = filled(dir, 3, &[NO_SCRUB]).await;
     members[0].put("key", "sound").await;
     members.iter_mut().for_each(|member| _ = member.terminate());
     corrupt_value(&members[0], "key");
     Fault::Delete.strike(&members[1], Kind::Manifest);
-    [0, 2].into_iter().for_each(|at| members[at].start());
+    members[0].start();
+    members[2].start();
     members[0].until(|state| state.leader_id != 0).await;
     members[1].start();
-    eventually(&members[1], || members.iter().any(|member| member.log().contains("disputes this member's data"))).await;
+    eventually(&members[1], || members.iter().any(|member| member.log().contains(DISPUTED))).await;
+    members
+}
+
+#[tokio::test]
+async fn a_leader_repairs_no_member_while_another_voter_disputes_its_data() {
+    let dir = tempfile::tempdir().unwrap();
+    let mut members = disputed_repair(dir.path()).await;
     until_corrupt(&members[0], &[0]).await;
     assert!(!members[1].log().contains("this member's data was replaced"));
     rebuild(&members[0]).await.unwrap();
     until_corrupt(&members[0], &[]).await;
     assert_equal_and_ready(&mut members).await;
+    assert_eq!(value(&members[1], "key").await.unwrap(), b"sound");
+}
+
+#[tokio::test]
+async fn a_dispute_outlasts_the_other_voter_until_an_administrator_disarms_the_alarm() {
+    let dir = tempfile::tempdir().unwrap();
+    let mut members = disputed_repair(dir.path()).await;
+    let leader = if members[0].log().contains(DISPUTED) { 0 } else { 2 };
+    members[2 - leader].kill();
+    until_corrupt(&members[leader], &[0]).await;
+    assert!(!members[1].log().contains("this member's data was replaced"));
+    members[leader].maintenance().alarm(quorate_core::integrity::corrupt(0, false)).await.unwrap();
+    members[1].until_serving().await;
+}
+
+#[tokio::test]
+async fn a_member_that_finds_corruption_during_a_dispute_is_rebuilt_on_request() {
+    let dir = tempfile::tempdir().unwrap();
+    let mut members = filled(dir.path(), 2, &[SCRUB]).await;
+    members[1].put("key", "sound").await;
+    members[1].terminate();
+    corrupt_value(&members[1], "key");
+    members[1].start();
+    until_corrupt(&members[1], &[0]).await;
+    Fault::FlipBit.strike(&members[1], Kind::Table);
+    until_logged(&members[1], "this member's data is corrupt").await;
+    rebuild(&members[1]).await.unwrap();
+    until_corrupt(&members[1], &[]).await;
     assert_eq!(value(&members[1], "key").await.unwrap(), b"sound");
 }
