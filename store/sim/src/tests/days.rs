@@ -39,7 +39,7 @@ fn a_process_that_reuses_an_earlier_boot_number_is_found() {
     ];
     // It can also stall the cluster, which says less about the cause.
     let options = Options { kinds: &COPIES, bug: Some(Bug::CountBoots), ..short() };
-    let seed = first_found(&options, 1..=SEEDS_MAX, &["ms late", "was not answered"], &signs);
+    let seed = first_found(&options, 1..=SEEDS_MAX, &["ms late", "was not answered", "stands at entry"], &signs);
     passing(&Options { bug: None, ..options }, 1..=seed);
 }
 

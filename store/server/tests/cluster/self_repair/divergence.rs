@@ -115,9 +115,9 @@ async fn a_dispute_outlasts_the_other_voter_until_an_administrator_disarms_the_a
 async fn a_member_that_finds_corruption_during_a_dispute_is_rebuilt_on_request() {
     let dir = tempfile::tempdir().unwrap();
     let mut members = filled(dir.path(), 2, &[SCRUB]).await;
-    members[1].put("key", "sound").await;
+    put_an_interval(&members[1]).await;
     members[1].terminate();
-    corrupt_value(&members[1], "key");
+    corrupt_hash(&members[1]);
     members[1].start();
     until_corrupt(&members[1], &[0]).await;
     Fault::FlipBit.strike(&members[1], Kind::Table);
