@@ -438,8 +438,8 @@ impl Replica {
 
     /// Transfers leadership. Raft aborts the transfer after one election timeout. A follower that needs a repair would ignore it.
     pub fn transfer_leader(&mut self, to: MemberId) {
-        // This member may have just lost leadership: see `is_for_leader`.
-        if self.role() != Role::Leader || self.needs_repair(to) {
+        // A follower may request leadership only for itself: see `is_for_leader`.
+        if (self.role() != Role::Leader && to != self.id()) || self.needs_repair(to) {
             return;
         }
         self.commits.send(&mut self.node);
