@@ -90,7 +90,7 @@ fn verify_files(store: &Store, directory: &Directory, log: &WalReader) -> Result
     let (backend, metrics) = (store.backend(), &store.metrics().disk);
     let throttle = |bytes| {
         std::thread::sleep(due(bytes, FILE_BYTES_PER_SECOND));
-        !store.is_stopping() && !backend.is_replaced()
+        !store.is_stopping() && !backend.is_replaced() && directory.check_in_place().is_ok()
     };
     let verifier = Verifier { direct: true, throttle: &throttle };
     let metadata = directory.scrub_metadata().map(|restored| metrics.corrupt_files.inc_by(restored));

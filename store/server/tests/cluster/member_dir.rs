@@ -22,6 +22,7 @@ async fn restore(member: &Member, file: &Path, into: &Path) {
 /// Starts the member, writes the key `probe`, and counts the other keys.
 async fn keys_after_start(member: &mut Member) -> i64 {
     member.start();
+    member.until_serving().await;
     member.put("probe", "v").await;
     member.count().await.0 - 1
 }
@@ -54,7 +55,7 @@ async fn member_is_wiped_by_removing_it_and_restored_by_moving_or_copying_one() 
 #[tokio::test]
 async fn a_member_that_is_replaced_while_it_runs_exits_and_leaves_the_replacement_intact() {
     let dir = tempfile::tempdir().unwrap();
-    let mut member = Member::static_cluster(dir.path(), 1).remove(0);
+    let mut member = Member::static_cluster(dir.path(), 1).remove(0).with_flag("--scrub-interval=100ms");
     let restored = dir.path().join("restored");
     member.start();
     member.put("saved", "v").await;
@@ -63,6 +64,7 @@ async fn a_member_that_is_replaced_while_it_runs_exits_and_leaves_the_replacemen
     fs::rename(member.member_dir(), member.data_dir().join("member.old")).unwrap();
     fs::rename(restored.join("member"), member.member_dir()).unwrap();
     assert_eq!(member.until_exit().await, Some(1), "{}", member.log());
+    assert!(!member.log().contains("check the disk"), "{}", member.log());
     assert!(member.log().contains("was removed or replaced while this member was running"), "{}", member.log());
     assert_eq!(keys_after_start(&mut member).await, 1);
 }

@@ -124,6 +124,10 @@ fn a_process_whose_member_is_removed_keeps_the_lock_and_writes_nothing() {
     fs::create_dir(&member_dir).unwrap();
     fs::write(member_dir.join(LOCK_FILE), "").unwrap();
     assert!(matches!(directory.note_log_begun(), Err(Error::Replaced { .. })));
+    let policy = quorate_core::integrity::RepairPolicy { metadata: true, ..Default::default() };
+    let stored = directory.set_repair_policy(policy, &quorate_core::membership::Membership::default());
+    assert!(matches!(stored, Err(Error::Replaced { .. })));
+    assert_eq!(names(&member_dir).unwrap(), [LOCK_FILE]);
     drop(directory);
     fs::remove_dir_all(&member_dir).unwrap();
     Directory::begin_restore(&data, None).expect("dangling links count as nothing");

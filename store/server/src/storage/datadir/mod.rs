@@ -244,9 +244,8 @@ impl Directory {
         let mut next = current.clone();
         change(&mut next)?;
         if next != *current {
-            self.check_in_place()?;
             next.format = next.needed_format();
-            write_member(&self.shared.member_dir, &next)?;
+            write_member(self, &next)?;
             *current = next;
         }
         Ok(())
@@ -438,7 +437,7 @@ impl Directory {
         let mut current = lock_ignoring_poison(&self.shared.database);
         // After a failure, the file may have either name.
         *current = None;
-        write_pointer(&self.shared.member_dir, name)?;
+        write_pointer(self, name)?;
         *current = Some(name.to_owned());
         Ok(())
     }

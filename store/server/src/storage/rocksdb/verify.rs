@@ -167,7 +167,19 @@ impl Backend {
     }
 
     fn live_files(&self) -> Result<Vec<LiveFile>, VerifyError> {
-        live_files::list(&self.database.rocks).map_err(classify)
+        // RocksDB disables and enables deletions in this call.
+        self.without_deletions(|| live_files::list(&self.database.rocks))?.map_err(classify)
+    }
+
+    /// Keeps the files of a member's database during `read`. When deletions are enabled again, RocksDB deletes all unknown SST files at
+    /// its path, so they stay disabled if another data directory has replaced this one.
+    fn without_deletions<T>(&self, read: impl FnOnce() -> T) -> Result<T, VerifyError> {
+        let Some(directory) = self.database.directory.get() else { return Ok(read()) };
+        self.database.rocks.disable_file_deletions().map_err(classify)?;
+        let result = read();
+        directory.check_in_place().map_err(|_| VerifyError::Canceled)?;
+        self.database.rocks.enable_file_deletions().map_err(classify)?;
+        Ok(result)
     }
 
     /// Returns the crc32c of each SST file whose correct one is unknown.
@@ -190,11 +202,10 @@ impl Backend {
 
     /// Checks that a restart would find everything that was flushed. RocksDB takes a truncated MANIFEST for a shorter one.
     fn verify_manifest(&self) -> Result<(), VerifyError> {
-        let (rocks, (flushed, _)) = (&self.database.rocks, self.durable_applied().map_err(classify)?);
-        rocks.disable_file_deletions().map_err(classify)?;
-        let found = Backend::open_read_only(self.path(), Options::INSPECTION)
-            .and_then(|on_disk| Ok(on_disk.durable_applied()?));
-        rocks.enable_file_deletions().map_err(classify)?;
+        let (flushed, _) = self.durable_applied().map_err(classify)?;
+        let found = self.without_deletions(|| {
+            Backend::open_read_only(self.path(), Options::INSPECTION).and_then(|on_disk| Ok(on_disk.durable_applied()?))
+        })?;
         let (path, (found, _)) = (self.path().display(), found?);
         if found < flushed {
             return Err(VerifyError::Corrupt(format!(
@@ -221,7 +232,8 @@ impl Backend {
         let is_whole = |file: &LiveFile| {
             std::fs::read(self.path().join(&file.name)).is_ok_and(|text| text.len() as u64 == file.bytes)
         };
-        if self.live_files()?.iter().any(|file| file.name.starts_with("OPTIONS") && !is_whole(file)) {
+        let files = self.live_files()?;
+        if self.without_deletions(|| files.iter().any(|file| file.name.starts_with("OPTIONS") && !is_whole(file)))? {
             self.database.rocks.set_options(&[("disable_auto_compactions", "false")]).map_err(classify)?;
         }
         Ok(())

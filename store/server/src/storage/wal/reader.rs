@@ -142,7 +142,10 @@ impl WalReader {
         let segments: Vec<_> = self.shared.read().segments.iter().map(describe).collect();
         for (seq, path, checksum) in segments {
             match verifier.verify(&path, checksum) {
-                Err(error @ VerifyError::Corrupt(_)) => self.mark_corrupt(seq, &error),
+                Err(error @ VerifyError::Corrupt(_)) => {
+                    verifier.ensure_not_canceled()?;
+                    self.mark_corrupt(seq, &error);
+                }
                 verified => verified?,
             }
         }
