@@ -171,17 +171,19 @@ fn ensure_own_database(directory: &Directory, database: &Path) -> Result<(), dat
     let machine = view.and_then(|view| Machine::open(&view).ok()).filter(|machine| machine.applied().index > 0);
     let Some(listed) = machine.as_ref().map(Machine::membership) else { return Ok(()) };
     let has_disk_id = listed.members().any(|listed| listed.disk_id == member.disk_id);
-    if has_disk_id || (!directory.repair_policy().metadata && may_precede_disk_id(listed, &member)) {
+    if has_disk_id || (!directory.repair_policy().metadata && may_precede_disk_id(listed, &member, database)) {
         return Ok(());
     }
     Err(datadir::Error::UnknownDatabase { path: database.to_owned(), disk_id: member.disk_id })
 }
 
 /// Whether this may be the member list of this member's cluster, from before it recorded the member's disk ID.
-fn may_precede_disk_id(listed: &Membership, member: &datadir::Member) -> bool {
+fn may_precede_disk_id(listed: &Membership, member: &datadir::Member, database: &Path) -> bool {
     let (Some(identity), Some(admission)) = (&member.identity, &member.admission) else { return true };
     match listed.get(identity.member_id) {
         Some(own) => own.disk_id.is_empty(),
+        // A joining member replays the log from its start, when the cluster may have had only other members.
+        None if admission.origin == datadir::Origin::Admitted && database.ends_with(datadir::FIRST_DATABASE) => true,
         None => admission.members.iter().any(|seed| listed.get(seed.id).is_some() || listed.is_removed(seed.id)),
     }
 }
@@ -227,4 +229,30 @@ pub(super) fn prepare_restart(error: &Error, directory: &Directory, store: &Stor
         _ => return Ok(false),
     }
     Ok(true)
+}
+
+#[cfg(test)]
+mod tests {
+    use quorate_core::membership::Member;
+
+    use super::*;
+    use crate::storage::datadir::{Admission, FIRST_DATABASE, Identity, Origin};
+
+    #[test]
+    fn only_a_member_that_replays_the_log_after_joining_may_list_none_of_its_peers() {
+        let dir = tempfile::tempdir().unwrap();
+        let is_accepted = |origin, database: &str| {
+            let mut member = Directory::open(dir.path(), None).unwrap().member();
+            member.identity = Some(Identity { cluster_id: 1, member_id: 2, name: "m2".to_owned() });
+            member.admission = Some(Admission { origin, members: Vec::new() });
+            may_precede_disk_id(
+                &Membership::seeded([Member { id: 9, ..Member::default() }]),
+                &member,
+                Path::new(database),
+            )
+        };
+        assert!(is_accepted(Origin::Admitted, FIRST_DATABASE));
+        assert!(!is_accepted(Origin::Admitted, "0000000000000002"), "a snapshot lists its receiver");
+        assert!(!is_accepted(Origin::Founded, FIRST_DATABASE));
+    }
 }
