@@ -384,7 +384,7 @@ async fn writes_are_acknowledged_only_once_replicated_and_a_member_that_reaches_
         let _ = member.maintenance().move_leader(pb::MoveLeaderRequest { target_id: id }).await;
     }
     until(&members[0], |state| state.problem.contains("127.0.0.1:1")).await;
-    while members[0].kv().put(put("acknowledged")).await.is_err() {}
+    members[0].put("acknowledged", "v").await;
     source[0].kill();
     promote(&members[1], PromoteRequest { force: true, ..Default::default() }).await.unwrap();
     assert_eq!(members[1].count().await.0, 2);
