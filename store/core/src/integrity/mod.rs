@@ -73,6 +73,14 @@ impl Report {
         *self == Report::of_corrupt_member(self.source.is_some())
     }
 
+    /// Whether the two members have different hashes at one revision, or different revisions at one log index.
+    pub fn disputes(&self, other: &Report) -> bool {
+        let conflicts = |point: &Point| self.points.iter().any(|own| own.revision == point.revision && own != point);
+        let is_aligned = self.applied.is_some() && self.applied == other.applied;
+        self.since == other.since
+            && (other.points.iter().any(conflicts) || (is_aligned && self.points.last() != other.points.last()))
+    }
+
     /// Whether the leader's notice is about this data, and not about data that a repair has replaced. Its revision may be another member's.
     pub fn is_subject_of(&self, notice: Point) -> bool {
         // The newest hash changes with the next write.

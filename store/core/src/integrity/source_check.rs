@@ -4,7 +4,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use super::remedy::trusted;
-use super::{CLUSTER_WIDE_ALARM_ID, Point, Report};
+use super::{CLUSTER_WIDE_ALARM_ID, Report};
 use crate::alarms::Alarms;
 use crate::log::MemberId;
 
@@ -32,22 +32,30 @@ impl SourceCheck {
         let is_trusted = |own: &Report| !own.is_of_corrupt_member() && !alarms.is_corrupt(CLUSTER_WIDE_ALARM_ID);
         let Some(own) = reports.remove(&sender).filter(is_trusted) else { return SourceCheck::Disputed };
         reports.retain(|id, other| voters.contains(id) && other.since == own.since && other.applied.is_some());
-        let conflicts = |point: &Point| own.points.iter().any(|own| own.revision == point.revision && own != point);
-        let disputes = |other: &Report| {
-            other.points.iter().any(conflicts)
-                || (other.applied == own.applied && other.points.last() != own.points.last())
-        };
         let confirms = |other: &Report| {
             other.applied == own.applied
                 || other.points.iter().any(|point| point.revision >= revision && own.points.contains(point))
         };
-        if reports.values().any(disputes) {
+        if reports.values().any(|other| other.disputes(&own)) {
             SourceCheck::Disputed
         } else if reports.is_empty() || reports.values().any(confirms) {
             SourceCheck::Passed
         } else {
             SourceCheck::Pending
         }
+    }
+
+    /// The result of a check that has stayed pending between two sets of reports. A voter that applies nothing, for example because its
+    /// disk is full, counts as down: the quorum may need the repair. One that only lags can still confirm the data.
+    pub fn after_timeout(
+        first: &BTreeMap<MemberId, Report>,
+        last: &BTreeMap<MemberId, Report>,
+        voters: &BTreeSet<MemberId>,
+        sender: MemberId,
+    ) -> SourceCheck {
+        let applied = |reports: &BTreeMap<MemberId, Report>, id: &MemberId| reports.get(id)?.applied;
+        let is_catching_up = voters.iter().any(|id| *id != sender && applied(last, id) > applied(first, id));
+        if is_catching_up { SourceCheck::Pending } else { SourceCheck::Passed }
     }
 }
 
@@ -57,6 +65,7 @@ mod tests {
 
     use super::SourceCheck::{Disputed, Passed, Pending};
     use super::*;
+    use crate::integrity::Point;
 
     fn report(applied: u64, points: &[(i64, u64)]) -> Report {
         let points = points.iter().map(|&(revision, hash)| Point { revision, hash }).collect();
@@ -87,6 +96,15 @@ mod tests {
     fn the_cluster_wide_alarm_blocks_a_repair_after_the_other_voter_has_stopped() {
         let alarms = Alarms { raised: [(AlarmType::Corrupt.into(), CLUSTER_WIDE_ALARM_ID)].into() };
         assert_eq!(SourceCheck::of([(1, report(50, &[(5, 8)]))].into(), &[1, 2, 3].into(), &alarms, 1, 5), Disputed);
+    }
+
+    #[test]
+    fn a_repair_waits_for_a_lagging_voter_but_not_for_a_stalled_one() {
+        let at =
+            |sender, other| BTreeMap::from([(1, report(sender, &[])), (2, Report::default()), (3, report(other, &[]))]);
+        let after = |last| SourceCheck::after_timeout(&at(50, 10), &last, &[1, 2, 3].into(), 1);
+        assert_eq!(after(at(60, 11)), Pending);
+        assert_eq!(after(at(60, 10)), Passed);
     }
 
     #[test]

@@ -13,6 +13,7 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, Instant};
 
 use bytes::{Bytes, BytesMut};
+use quorate_core::integrity::SourceCheck;
 use quorate_core::log::{MemberId, SnapshotMeta, Term};
 use quorate_core::node::Event;
 use quorate_core::replica::Message;
@@ -75,9 +76,11 @@ enum Error {
     #[error("the receiver found the snapshot corrupt")]
     Corrupt,
     #[error(
-        "this member's data is disputed, so it repairs no other member until the wrong copy is outvoted or rebuilt"
+        "this member's data is disputed, so it replaces no other member's until the wrong copy is outvoted or rebuilt"
     )]
     Disputed,
+    #[error("cannot compare hashes yet, because another voter lags or the receiver does not respond; will retry")]
+    NotCompared,
     #[error("the sender has been silent for {0:?}; aborting so that another member can send its snapshot")]
     Silent(Duration),
     #[error("the sender's term {0} is over; aborting so that the new leader can send its snapshot")]
@@ -229,9 +232,14 @@ impl Snapshots {
         });
     }
 
-    /// Reports to the driver that a snapshot is not sent, because this member's hash differs from another voter's.
-    pub(crate) fn cancel_disputed(&self, to: MemberId) {
-        self.log_failure(to, &Error::Disputed);
+    /// Like `send`, but the transfer fails immediately unless the comparison of hashes has passed.
+    pub(crate) fn send_if_passed(&self, message: Message, check: SourceCheck) {
+        let to = message.to();
+        match check {
+            SourceCheck::Passed => return self.send(message),
+            SourceCheck::Disputed => self.log_failure(to, &Error::Disputed),
+            SourceCheck::Pending => self.log_failure(to, &Error::NotCompared),
+        }
         self.0.inbox.push(Input::Event(Event::SnapshotSent { id: to, installed: false }));
     }
 

@@ -72,14 +72,10 @@ impl Loop {
 
     pub(super) fn send_snapshot(&self, message: Message) {
         let (store, snapshots) = (self.store.clone(), self.driver.snapshots.clone());
-        if !self.driver.node.needs_repair(message.to()) {
-            return snapshots.send(message);
-        }
+        let is_repair = self.driver.node.needs_repair(message.to());
         self.store.runtime().spawn(async move {
-            match store.health().may_repair(message.to()).await {
-                true => snapshots.send(message),
-                false => snapshots.cancel_disputed(message.to()),
-            }
+            let check = store.health().check_source(message.to(), is_repair).await;
+            snapshots.send_if_passed(message, check);
         });
     }
 

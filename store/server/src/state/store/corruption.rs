@@ -9,10 +9,10 @@ use std::time::{Duration, Instant};
 use futures::future::join_all;
 use quorate_api::Error as ApiError;
 use quorate_core::command::Request;
-use quorate_core::integrity::{CLUSTER_WIDE_ALARM_ID, Point, RepairPolicy, Report, SnapshotSource, SourceCheck};
+use quorate_core::integrity::{CLUSTER_WIDE_ALARM_ID, Point, RepairPolicy, Report, SnapshotSource};
 use quorate_core::log::MemberId;
-use quorate_core::{apply, feature, integrity, mvcc};
-use tokio::sync::{oneshot, watch};
+use quorate_core::{apply, integrity, mvcc};
+use tokio::sync::oneshot;
 
 use super::Health;
 use crate::peer::inbox::{Input, Rebuilt};
@@ -29,10 +29,6 @@ const SERVING_CHECK_INTERVAL: Duration = Duration::from_secs(1);
 const SOURCE_ELECTION_TIMEOUTS: u32 = 5;
 /// How long a member may take to report its hashes.
 const REPORT_TIMEOUT: Duration = Duration::from_secs(2);
-/// Under load, members share a hash only between two writes and at every 1,000th revision, so a leader asks repeatedly before a repair.
-const SOURCE_CHECK_INTERVAL: Duration = Duration::from_millis(20);
-/// A voter that lags for longer than this counts as down, and the repair starts without its hash.
-const SOURCE_CHECK_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// What a member reports about its own data.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -153,7 +149,7 @@ impl Health<'_> {
         if is_down { Err(ApiError::Unhealthy) } else { Ok(report) }
     }
 
-    async fn hashes_of(self, id: MemberId) -> Result<Report, ApiError> {
+    pub(super) async fn hashes_of(self, id: MemberId) -> Result<Report, ApiError> {
         if id == self.store.identity().member_id {
             return self.report_hashes().await;
         }
@@ -197,34 +193,6 @@ impl Health<'_> {
         let ids: Vec<MemberId> = self.store.membership().members().map(|member| member.id).collect();
         let ask = |id| async move { Some((id, self.hashes_of(id).await.ok()?)) };
         join_all(ids.into_iter().map(ask)).await.into_iter().flatten().collect()
-    }
-
-    /// Compares this leader's data with the other voters', before it replaces a corrupt member's. A requested rebuild
-    /// is always allowed, because that is how an administrator settles a dispute.
-    pub(crate) async fn may_repair(self, receiver: MemberId) -> bool {
-        let (sender, revision) = (self.store.identity().member_id, self.store.status().revision);
-        let deadline = Instant::now() + SOURCE_CHECK_TIMEOUT;
-        while self.store.status().feature_level >= feature::SELF_REPAIR && Instant::now() < deadline {
-            let reports = self.collect_hashes().await;
-            if reports.get(&receiver).is_some_and(|report| *report != Report::of_corrupt_member(false)) {
-                break;
-            }
-            let voters = self.store.membership().voter_ids().collect();
-            match SourceCheck::of(reports.clone(), &voters, &self.store.status().alarms, sender, revision) {
-                SourceCheck::Passed => break,
-                SourceCheck::Disputed => {
-                    self.store.0.repair.disputes.send_replace(reports);
-                    return false;
-                }
-                SourceCheck::Pending => tokio::time::sleep(SOURCE_CHECK_INTERVAL).await,
-            }
-        }
-        true
-    }
-
-    /// The reports that have blocked a repair. They must be judged, because the other voter may be down at the next comparison.
-    pub(crate) fn disputes(self) -> watch::Receiver<BTreeMap<MemberId, Report>> {
-        self.store.0.repair.disputes.subscribe()
     }
 
     pub(crate) fn set_rebuild_requested(self, is_requested: bool) {

@@ -48,6 +48,7 @@ mod publish;
 mod quota;
 mod reader;
 mod reclaim;
+mod source_check;
 mod status;
 mod write_timeout;
 mod writer;

@@ -17,10 +17,8 @@ async fn an_outvoted_member_repairs_itself_without_an_alarm() {
     assert!(!members[0].log().contains("alarm raised"));
 }
 
-#[tokio::test]
-async fn a_diverged_member_and_its_copy_do_not_outvote_the_intact_one_even_if_the_source_of_the_copy_is_lost() {
-    let dir = tempfile::tempdir().unwrap();
-    let mut members = filled(dir.path(), 3, &[NO_SCRUB]).await;
+/// Stops the third member. The first then diverges, and the second gets its data.
+async fn diverge_and_copy(members: &mut [Member]) {
     put_an_interval(&members[0]).await;
     for stopped in [2, 0] {
         members[stopped].count().await;
@@ -31,6 +29,13 @@ async fn a_diverged_member_and_its_copy_do_not_outvote_the_intact_one_even_if_th
     until_corrupt(&members[1], &[0]).await;
     rebuild(&members[1]).await.unwrap();
     until_corrupt(&members[0], &[]).await;
+}
+
+#[tokio::test]
+async fn a_diverged_member_and_its_copy_do_not_outvote_the_intact_one_even_if_the_source_of_the_copy_is_lost() {
+    let dir = tempfile::tempdir().unwrap();
+    let mut members = filled(dir.path(), 3, &[NO_SCRUB]).await;
+    diverge_and_copy(&mut members).await;
     members[1].terminate();
     let label = Kind::Table.files(&members[1])[0].with_file_name("SOURCE");
     std::fs::write(&label, std::fs::read_to_string(&label).unwrap().replacen(' ', " -", 1)).unwrap();
@@ -109,6 +114,28 @@ async fn a_dispute_outlasts_the_other_voter_until_an_administrator_disarms_the_a
     assert!(!members[1].log().contains("this member's data was replaced"));
     members[leader].maintenance().alarm(quorate_core::integrity::corrupt(0, false)).await.unwrap();
     members[1].until_serving().await;
+}
+
+#[tokio::test]
+async fn a_snapshot_does_not_overwrite_a_lagging_member_that_disputes_it() {
+    let dir = tempfile::tempdir().unwrap();
+    let mut members =
+        filled(dir.path(), 3, &[NO_SCRUB, UNCHECKED, "--snapshot-catchup-entries=1", "--wal-keep-bytes=1"]).await;
+    diverge_and_copy(&mut members).await;
+    // This truncates the logs.
+    let large = "v".repeat(1 << 20);
+    for _ in 0..150 {
+        members[0].put("large", &large).await;
+    }
+    members[2].start();
+    until_corrupt(&members[0], &[0]).await;
+    eventually(&members[2], || members.iter().any(|member| member.log().contains(DISPUTED))).await;
+    assert!(!members[2].log().contains("applied snapshot"));
+
+    // The administrator chooses the majority's data.
+    let id = members[2].until(|state| state.member_id != 0).await.member_id;
+    members[0].cluster().member_remove(pb::MemberRemoveRequest { id }).await.unwrap();
+    until_corrupt(&members[0], &[]).await;
 }
 
 #[tokio::test]
