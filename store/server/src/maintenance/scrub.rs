@@ -90,11 +90,11 @@ fn verify_files(store: &Store, directory: &Directory, log: &WalReader) -> Result
     let (backend, metrics) = (store.backend(), &store.metrics().disk);
     let throttle = |bytes| {
         std::thread::sleep(due(bytes, FILE_BYTES_PER_SECOND));
-        !store.is_stopping() && !backend.is_replaced() && directory.check_in_place().is_ok()
+        !store.is_stopping() && !backend.is_replaced()
     };
     let verifier = Verifier { direct: true, throttle: &throttle };
     let metadata = directory.scrub_metadata().map(|restored| metrics.corrupt_files.inc_by(restored));
-    let log = log.verify(verifier);
+    let log = log.verify(verifier, || directory.stays_in_place());
     if !store.serving_state().corruption_detected {
         match backend.verify(verifier) {
             // If the whole directory was moved, the process is about to exit.

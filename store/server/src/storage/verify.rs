@@ -55,11 +55,6 @@ pub(crate) struct Verifier<'a> {
 impl Verifier<'_> {
     pub const UNTHROTTLED: Verifier<'static> = Verifier { direct: false, throttle: &|_| true };
 
-    /// Call it between finding corruption and repairing it, because the files at that path may now be another database's.
-    pub fn ensure_not_canceled(self) -> Result<(), VerifyError> {
-        (self.throttle)(0).then_some(()).ok_or(VerifyError::Canceled)
-    }
-
     pub fn verify(self, path: &Path, Checksum { bytes, crc }: Checksum) -> Result<(), VerifyError> {
         match self.read(path, bytes)? {
             found if found == crc => Ok(()),

@@ -68,3 +68,17 @@ async fn a_member_that_is_replaced_while_it_runs_exits_and_leaves_the_replacemen
     assert!(member.log().contains("was removed or replaced while this member was running"), "{}", member.log());
     assert_eq!(keys_after_start(&mut member).await, 1);
 }
+
+#[tokio::test]
+async fn the_scrub_does_not_recreate_a_member_directory_that_was_moved_away() {
+    let dir = tempfile::tempdir().unwrap();
+    let mut member = Member::static_cluster(dir.path(), 1).remove(0).with_flag("--scrub-interval=200ms");
+    member.start();
+    member.put("k", "v").await;
+    let passes = || member.metric("quorate_scrub_file_passes_total");
+    let before = passes();
+    member.until(|_| passes() > before).await;
+    fs::rename(member.member_dir(), dir.path().join("moved")).unwrap();
+    assert_eq!(member.until_exit().await, Some(1), "{}", member.log());
+    assert!(!member.member_dir().exists());
+}

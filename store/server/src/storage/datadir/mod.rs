@@ -49,6 +49,7 @@ use std::os::unix::fs::{DirBuilderExt, MetadataExt, OpenOptionsExt, PermissionsE
 use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::time::Duration;
 
 use quorate_core::command::next_boot;
 
@@ -86,6 +87,8 @@ pub(crate) const FIRST_DATABASE: &str = "0000000000000001";
 /// A start writes small files to this directory and to the database. With less free space than this, it uses the space of the log's spare
 /// segments.
 const START_BYTES: u64 = 8 << 20;
+/// How long a recursive removal of `member` may take to reach the lock file.
+const REMOVAL_GRACE: Duration = Duration::from_millis(500);
 /// A newly formatted volume already contains this directory.
 const LOST_AND_FOUND: &str = "lost+found";
 
@@ -224,6 +227,13 @@ impl Directory {
             true => Err(Error::Replaced { path: self.shared.member_dir.clone() }),
             false => Ok(()),
         }
+    }
+
+    /// Blocks briefly, and returns whether the directory is then in place. Call it before repairing a file: a recursive removal looks like
+    /// corruption until it reaches the lock file, and the repair would write into the replacement.
+    pub(crate) fn stays_in_place(&self) -> bool {
+        std::thread::sleep(REMOVAL_GRACE);
+        self.check_in_place().is_ok()
     }
 
     /// The member-local state, as it is on disk.

@@ -121,6 +121,9 @@ impl Backend {
         if let Some(missing) = missing_file(&self.database.rocks, self.path()).map_err(classify)? {
             return Err(VerifyError::Corrupt(missing));
         }
+        if self.database.directory.get().is_some_and(|directory| !directory.stays_in_place()) {
+            return Err(VerifyError::Canceled);
+        }
         self.rewrite_manifest().map_err(|cause| match is_no_space(&cause) {
             true => VerifyError::Failed(format!(
                 "the MANIFEST is corrupt, and is replaced when there is free space: {cause}"
@@ -175,9 +178,12 @@ impl Backend {
     /// its path, so they stay disabled if another data directory has replaced this one.
     fn without_deletions<T>(&self, read: impl FnOnce() -> T) -> Result<T, VerifyError> {
         let Some(directory) = self.database.directory.get() else { return Ok(read()) };
+        let ensure_in_place = || directory.check_in_place().map_err(|_| VerifyError::Canceled);
+        // Even a read-only open would recreate a removed directory.
+        ensure_in_place()?;
         self.database.rocks.disable_file_deletions().map_err(classify)?;
         let result = read();
-        directory.check_in_place().map_err(|_| VerifyError::Canceled)?;
+        ensure_in_place()?;
         self.database.rocks.enable_file_deletions().map_err(classify)?;
         Ok(result)
     }

@@ -136,16 +136,14 @@ impl WalReader {
         Ok(entries)
     }
 
-    /// Verifies all segments. A corrupt one is not an error, but becomes the `corrupt_segment`.
-    pub(crate) fn verify(&self, verifier: Verifier<'_>) -> Result<(), VerifyError> {
+    /// Verifies all segments. A corrupt one is not an error, but becomes the `corrupt_segment` if `may_repair` allows it.
+    pub(crate) fn verify(&self, verifier: Verifier<'_>, may_repair: impl Fn() -> bool) -> Result<(), VerifyError> {
         let describe = |segment: &Arc<SegmentFile>| (segment.name.seq, segment.path.clone(), *segment.checksum());
         let segments: Vec<_> = self.shared.read().segments.iter().map(describe).collect();
         for (seq, path, checksum) in segments {
             match verifier.verify(&path, checksum) {
-                Err(error @ VerifyError::Corrupt(_)) => {
-                    verifier.ensure_not_canceled()?;
-                    self.mark_corrupt(seq, &error);
-                }
+                Err(VerifyError::Corrupt(_)) if !may_repair() => return Err(VerifyError::Canceled),
+                Err(error @ VerifyError::Corrupt(_)) => self.mark_corrupt(seq, &error),
                 verified => verified?,
             }
         }
