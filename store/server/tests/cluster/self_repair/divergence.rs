@@ -77,43 +77,43 @@ async fn a_diverged_member_is_repaired_without_further_writes() {
 
 const DISPUTED: &str = "this member's data is disputed";
 
-/// The first member has diverged, and the second waits for a database.
-async fn disputed_repair(dir: &Path) -> Vec<Member> {
+/// The first member has diverged, and the third waits for a database.
+async fn disputed_repair(dir: &Path, diverge: fn(&Member), leader: usize) -> Vec<Member> {
     let mut members = filled(dir, 3, &[NO_SCRUB]).await;
     members[0].put("key", "sound").await;
     members.iter_mut().for_each(|member| _ = member.terminate());
-    corrupt_value(&members[0], "key");
-    Fault::Delete.strike(&members[1], Kind::Manifest);
+    diverge(&members[0]);
+    Fault::Delete.strike(&members[2], Kind::Manifest);
     members[0].start();
-    members[2].start();
-    members[0].until(|state| state.leader_id != 0).await;
     members[1].start();
-    eventually(&members[1], || members.iter().any(|member| member.log().contains(DISPUTED))).await;
+    leadership::lead(&members[..2], leader).await;
+    members[2].start();
+    until_logged(&members[leader], DISPUTED).await;
     members
 }
 
 #[tokio::test]
 async fn a_leader_repairs_no_member_while_another_voter_disputes_its_data() {
     let dir = tempfile::tempdir().unwrap();
-    let mut members = disputed_repair(dir.path()).await;
+    // As the leader, the first member would find the wrong value when it builds the snapshot.
+    let mut members = disputed_repair(dir.path(), |member| corrupt_value(member, "key"), 1).await;
     until_corrupt(&members[0], &[0]).await;
-    assert!(!members[1].log().contains("this member's data was replaced"));
+    assert!(!members[2].log().contains("this member's data was replaced"));
     rebuild(&members[0]).await.unwrap();
     until_corrupt(&members[0], &[]).await;
     assert_equal_and_ready(&mut members).await;
-    assert_eq!(value(&members[1], "key").await.unwrap(), b"sound");
+    assert_eq!(value(&members[2], "key").await.unwrap(), b"sound");
 }
 
 #[tokio::test]
 async fn a_dispute_outlasts_the_other_voter_until_an_administrator_disarms_the_alarm() {
     let dir = tempfile::tempdir().unwrap();
-    let mut members = disputed_repair(dir.path()).await;
-    let leader = if members[0].log().contains(DISPUTED) { 0 } else { 2 };
-    members[2 - leader].kill();
-    until_corrupt(&members[leader], &[0]).await;
-    assert!(!members[1].log().contains("this member's data was replaced"));
-    members[leader].maintenance().alarm(quorate_core::integrity::corrupt(0, false)).await.unwrap();
-    members[1].until_serving().await;
+    let mut members = disputed_repair(dir.path(), corrupt_hash, 0).await;
+    members[1].kill();
+    until_corrupt(&members[0], &[0]).await;
+    assert!(!members[2].log().contains("this member's data was replaced"));
+    members[0].maintenance().alarm(quorate_core::integrity::corrupt(0, false)).await.unwrap();
+    members[2].until_serving().await;
 }
 
 #[tokio::test]
