@@ -15,18 +15,22 @@ pub enum SourceCheck {
     Passed,
     /// A voter has another hash, an earlier dispute is not settled, or the sender knows of its own corruption.
     Disputed,
-    /// No voter has reported a common revision that is new enough. Later reports may have one.
-    Pending,
+    /// This member has not reported a common revision that is new enough. Later reports may have one.
+    Pending(MemberId),
 }
 
 impl SourceCheck {
     /// Compares the data of `sender` up to `revision` with that of the other intact voters.
+    ///
+    /// A voter that has applied nothing since the `earlier` reports counts as down, because the quorum may need the repair. Its disk may be
+    /// full, or it is receiving a snapshot, after which it would only repeat the sender's hash.
     pub fn of(
         reports: BTreeMap<MemberId, Report>,
         voters: &BTreeSet<MemberId>,
         alarms: &Alarms,
         sender: MemberId,
         revision: i64,
+        earlier: Option<&BTreeMap<MemberId, Report>>,
     ) -> SourceCheck {
         let mut reports = trusted(reports, alarms);
         let is_trusted = |own: &Report| !own.is_of_corrupt_member() && !alarms.is_corrupt(CLUSTER_WIDE_ALARM_ID);
@@ -38,24 +42,13 @@ impl SourceCheck {
         };
         if reports.values().any(|other| other.disputes(&own)) {
             SourceCheck::Disputed
-        } else if reports.is_empty() || reports.values().any(confirms) {
+        } else if reports.values().any(confirms) {
             SourceCheck::Passed
         } else {
-            SourceCheck::Pending
+            let applied_earlier = |id: &MemberId| earlier?.get(id)?.applied;
+            let catching_up = reports.iter().find(|(id, other)| other.applied > applied_earlier(id));
+            catching_up.map_or(SourceCheck::Passed, |(id, _)| SourceCheck::Pending(*id))
         }
-    }
-
-    /// The result of a check that has stayed pending between two sets of reports. A voter that applies nothing, for example because its
-    /// disk is full, counts as down: the quorum may need the repair. One that only lags can still confirm the data.
-    pub fn after_timeout(
-        first: &BTreeMap<MemberId, Report>,
-        last: &BTreeMap<MemberId, Report>,
-        voters: &BTreeSet<MemberId>,
-        sender: MemberId,
-    ) -> SourceCheck {
-        let applied = |reports: &BTreeMap<MemberId, Report>, id: &MemberId| reports.get(id)?.applied;
-        let is_catching_up = voters.iter().any(|id| *id != sender && applied(last, id) > applied(first, id));
-        if is_catching_up { SourceCheck::Pending } else { SourceCheck::Passed }
     }
 }
 
@@ -75,13 +68,13 @@ mod tests {
     /// Voter 1 repairs voter 2 with a snapshot at `revision`. Member 3 is the third voter.
     fn check(revision: i64, other: (MemberId, Report)) -> SourceCheck {
         let reports = [(1, report(50, &[(1000, 7), (1005, 8)])), (2, Report::default()), other];
-        SourceCheck::of(reports.into(), &[1, 2, 3].into(), &Alarms::default(), 1, revision)
+        SourceCheck::of(reports.into(), &[1, 2, 3].into(), &Alarms::default(), 1, revision, None)
     }
 
     #[test]
     fn only_a_common_hash_that_covers_the_snapshot_confirms_it() {
         assert_eq!(check(1005, (3, report(50, &[(1000, 7), (1005, 8)]))), Passed);
-        assert_eq!(check(1005, (3, report(49, &[(1000, 7), (1004, 9)]))), Pending);
+        assert_eq!(check(1005, (3, report(49, &[(1000, 7), (1004, 9)]))), Pending(3));
         assert_eq!(check(990, (3, report(49, &[(1000, 7), (1004, 9)]))), Passed);
     }
 
@@ -95,16 +88,23 @@ mod tests {
     #[test]
     fn the_cluster_wide_alarm_blocks_a_repair_after_the_other_voter_has_stopped() {
         let alarms = Alarms { raised: [(AlarmType::Corrupt.into(), CLUSTER_WIDE_ALARM_ID)].into() };
-        assert_eq!(SourceCheck::of([(1, report(50, &[(5, 8)]))].into(), &[1, 2, 3].into(), &alarms, 1, 5), Disputed);
+        assert_eq!(
+            SourceCheck::of([(1, report(50, &[(5, 8)]))].into(), &[1, 2, 3].into(), &alarms, 1, 5, None),
+            Disputed
+        );
     }
 
     #[test]
     fn a_repair_waits_for_a_lagging_voter_but_not_for_a_stalled_one() {
-        let at =
-            |sender, other| BTreeMap::from([(1, report(sender, &[])), (2, Report::default()), (3, report(other, &[]))]);
-        let after = |last| SourceCheck::after_timeout(&at(50, 10), &last, &[1, 2, 3].into(), 1);
-        assert_eq!(after(at(60, 11)), Pending);
-        assert_eq!(after(at(60, 10)), Passed);
+        let earlier = [(1, report(50, &[])), (3, report(10, &[]))].into();
+        let after = |other| {
+            let reports = [(1, report(60, &[(5, 8)])), (3, other)];
+            SourceCheck::of(reports.into(), &[1, 2, 3].into(), &Alarms::default(), 1, 5, Some(&earlier))
+        };
+        assert_eq!(after(report(11, &[])), Pending(3));
+        assert_eq!(after(report(10, &[])), Passed);
+        assert_eq!(after(report(10, &[(5, 9)])), Disputed);
+        assert_eq!(after(Report { since: 1001, ..report(11, &[]) }), Passed, "its hashes are never comparable");
     }
 
     #[test]

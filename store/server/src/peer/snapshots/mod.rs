@@ -79,8 +79,8 @@ enum Error {
         "this member's data is disputed, so it replaces no other member's until the wrong copy is outvoted or rebuilt"
     )]
     Disputed,
-    #[error("cannot compare hashes yet, because another voter lags or the receiver does not respond; will retry")]
-    NotCompared,
+    #[error("member {0:x} has not reported a hash to compare yet, because it lags or does not respond; will retry")]
+    NotCompared(MemberId),
     #[error("the sender has been silent for {0:?}; aborting so that another member can send its snapshot")]
     Silent(Duration),
     #[error("the sender's term {0} is over; aborting so that the new leader can send its snapshot")]
@@ -238,7 +238,7 @@ impl Snapshots {
         match check {
             SourceCheck::Passed => return self.send(message),
             SourceCheck::Disputed => self.log_failure(to, &Error::Disputed),
-            SourceCheck::Pending => self.log_failure(to, &Error::NotCompared),
+            SourceCheck::Pending(id) => self.log_failure(to, &Error::NotCompared(id)),
         }
         self.0.inbox.push(Input::Event(Event::SnapshotSent { id: to, installed: false }));
     }

@@ -37,7 +37,7 @@ impl Health<'_> {
                 self.report_dispute(reports)
             }
             Ok(_) | Err(ApiError::NotCapable) => SourceCheck::Passed,
-            Err(_) => SourceCheck::Pending,
+            Err(_) => SourceCheck::Pending(receiver),
         }
     }
 
@@ -48,13 +48,12 @@ impl Health<'_> {
         let (deadline, mut reports) = (Instant::now() + TIMEOUT, first.clone());
         while reports.get(&receiver).is_none_or(|report| *report == Report::of_corrupt_member(false)) {
             let voters = self.store.membership().voter_ids().collect();
-            match SourceCheck::of(reports.clone(), &voters, &self.store.status().alarms, sender, revision) {
+            let earlier = (Instant::now() >= deadline).then_some(&first);
+            match SourceCheck::of(reports.clone(), &voters, &self.store.status().alarms, sender, revision, earlier) {
                 SourceCheck::Passed => break,
                 SourceCheck::Disputed => return self.report_dispute(reports),
-                SourceCheck::Pending if Instant::now() >= deadline => {
-                    return SourceCheck::after_timeout(&first, &reports, &voters, sender);
-                }
-                SourceCheck::Pending => tokio::time::sleep(POLL_INTERVAL).await,
+                pending if earlier.is_some() => return pending,
+                SourceCheck::Pending(_) => tokio::time::sleep(POLL_INTERVAL).await,
             }
             reports = self.collect_hashes().await;
         }
