@@ -94,7 +94,7 @@ fn verify_files(store: &Store, directory: &Directory, log: &WalReader) -> Result
     };
     let verifier = Verifier { direct: true, throttle: &throttle };
     let metadata = directory.scrub_metadata().map(|restored| metrics.corrupt_files.inc_by(restored));
-    let log = log.verify(verifier, || directory.stays_in_place());
+    let log = log.verify(verifier);
     if !store.serving_state().corruption_detected {
         match backend.verify(verifier) {
             // If the whole directory was moved, the process is about to exit.

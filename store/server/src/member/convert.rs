@@ -11,6 +11,7 @@ use crate::etcd::conversion::{self, Conversion};
 use crate::net::tls::{self, Plane};
 use crate::peer;
 use crate::storage::datadir::{self, Directory, EtcdDirectory};
+use crate::sys::pinned_dir::UserPath;
 
 /// How long the other members may take to stop. etcd first transfers leadership, for up to 7 s.
 const STOP_TIMEOUT: Duration = Duration::from_secs(10);
@@ -47,7 +48,7 @@ pub async fn if_etcd(config: &Config) -> Result<(), Error> {
 /// Reminds the administrator of etcd's files, which use disk space and contain old data.
 pub fn log_kept_files(directory: &Directory) {
     for path in datadir::kept_files(directory) {
-        tracing::info!(path = %path.display(), "etcd's files are kept only to undo the conversion; remove them when you no longer need that");
+        tracing::info!(path = %path.user_path(), "etcd's files are kept only to undo the conversion; remove them when you no longer need that");
     }
 }
 

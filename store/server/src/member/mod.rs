@@ -12,6 +12,7 @@ mod join;
 mod level;
 mod lifecycle;
 mod open;
+mod own_database;
 mod publish;
 mod query_peers;
 mod ready;
@@ -45,6 +46,7 @@ use crate::raft::fatal::Fatal;
 use crate::storage::datadir::{self, Directory};
 use crate::storage::snapshot::StartError;
 use crate::storage::{rocksdb, wal};
+use crate::sys::pinned_dir::UserPath;
 use crate::sys::systemd;
 use crate::telemetry::logging;
 
@@ -111,10 +113,10 @@ pub enum Error {
          `quoratectl member remove {member:x}`, `quoratectl member add {name} --peer-urls={urls}`, then start it \
          with --initial-cluster-state=existing. If the other members have no quorum, first start one that still \
          has its data with --force-new-cluster",
-        .path.display()
+        .path.user_path()
     )]
     Bootstrapped { member: u64, cluster: u64, path: PathBuf, name: String, urls: String },
-    #[error("cannot read the admin token file {}: {source}", .path.display())]
+    #[error("cannot read the admin token file {}: {source}", .path.user_path())]
     Token { path: PathBuf, source: std::io::Error },
     #[error("cannot recover this member as a single-member cluster: {0}")]
     Recover(#[from] recovery::alone::Error),
@@ -129,7 +131,7 @@ pub enum Error {
     #[error(
         "the WAL ends at group {last}, but group {synced} was synced, so acknowledged writes may be missing; rebuild this member from the \
          others, or restore a backup. To start a single member without these writes, delete {}",
-        .path.display()
+        .path.user_path()
     )]
     LogTruncated { path: PathBuf, synced: u64, last: u64 },
     #[error(
@@ -140,7 +142,7 @@ pub enum Error {
         "cannot recover the cluster from a member whose corrupt WAL is not repaired yet; recover another voter, or restore a backup. After \
          a temporary I/O error, start this member once without the recovery, so that it reads its WAL again. To continue \
          without all writes since this member's last flush, which may be minutes old, move {} away",
-        .path.display()
+        .path.user_path()
     )]
     LogSetAside { path: PathBuf },
     #[error("this member must restart to repair its data")]
@@ -216,7 +218,7 @@ pub async fn run(mut config: Config, log: logging::Handle) -> Result<(), Error> 
     tokio::pin!(stop);
     let open_directory = async || -> Result<Directory, Error> {
         let (path, log) = (config.data_dir.clone(), config.wal_dir.clone());
-        Ok(wait::on_thread(move || Directory::open(&path, log.as_deref())).await?)
+        Ok(wait::on_thread(move || Directory::open_pinned(&path, log.as_deref())).await?)
     };
     let open_unlocked = async || wait::for_lock(&open_directory).await;
     let convert_and_open = async {
@@ -263,6 +265,7 @@ pub async fn run(mut config: Config, log: logging::Handle) -> Result<(), Error> 
         Ok(serving) => serving,
         Err(error) => return rejection::hold(error, &config, &lifecycle, early, stop).await,
     };
+    let mut replaced = None;
     let stop_requested = tokio::select! {
         () = serving.ended() => false,
         () = lifecycle.recovers() => {
@@ -271,14 +274,26 @@ pub async fn run(mut config: Config, log: logging::Handle) -> Result<(), Error> 
             true
         }
         () = &mut stop => true,
-        _ = upkeep::run(&directory, &lifecycle) => false,
+        error = upkeep::run(&directory, &lifecycle) => {
+            replaced = Some(error);
+            false
+        }
     };
     if let Err(replaced) = upkeep::check(&directory, &lifecycle).await {
-        // A graceful stop would flush the database into the directory that has replaced this member's.
+        // A graceful stop would acknowledge more writes, which the replacement lacks.
         std::mem::forget(serving);
         return Err(replaced.into());
     }
-    let ended = serving.stop().await?;
+    let ended = serving.stop().await;
+    if let Some(replaced) = replaced.or(upkeep::check_subdirectories(&directory).await.err()) {
+        early.stop().await;
+        if config.self_repair && !stop_requested && upkeep::is_repaired_by_restart(&directory).await {
+            tracing::error!(path = directory.databases().user_path(), "this member's database directory is missing");
+            return stop.now_or_never().ok_or(Error::Restart);
+        }
+        return Err(replaced.into());
+    }
+    let ended = ended?;
     let error = match ended {
         Ended::Failed(fatal) => Error::from(fatal),
         Ended::Stopped | Ended::Removed | Ended::SentAway => {

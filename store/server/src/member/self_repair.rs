@@ -1,17 +1,16 @@
 //! Opens a member's data although a part of it is corrupt, and restarts a member that cannot repair itself while it runs.
 //! Design: `docs/design/repair.md`.
 
-use std::path::Path;
 use std::time::Duration;
 
 use quorate_core::apply::{self, Machine};
 use quorate_core::integrity::RepairPolicy;
-use quorate_core::membership::Membership;
 use quorate_core::mvcc::Peak;
 use quorate_core::replica::Loss;
 use quorate_core::wal_format;
 
 use super::Error;
+use super::own_database::ensure_own_database;
 use crate::config::Config;
 use crate::raft::fatal::Fatal;
 use crate::state::repair::Findings;
@@ -160,34 +159,6 @@ pub(super) fn open(
     Ok((on_disk, machine, Findings { corruption, without_database, recovering_log, history }))
 }
 
-/// Earlier versions wrote no owner label, so an unlabeled database is recognized by its member list.
-fn ensure_own_database(directory: &Directory, database: &Path) -> Result<(), datadir::Error> {
-    let member = directory.member().clone();
-    if labels::check_owner(database, &member.disk_id)? || !database.exists() {
-        return Ok(());
-    }
-    // Opening the database reports what is unreadable.
-    let view = Backend::inspect(database, rocksdb::Options::INSPECTION).ok();
-    let machine = view.and_then(|view| Machine::open(&view).ok()).filter(|machine| machine.applied().index > 0);
-    let Some(listed) = machine.as_ref().map(Machine::membership) else { return Ok(()) };
-    let has_disk_id = listed.members().any(|listed| listed.disk_id == member.disk_id);
-    if has_disk_id || (!directory.repair_policy().metadata && may_precede_disk_id(listed, &member, database)) {
-        return Ok(());
-    }
-    Err(datadir::Error::UnknownDatabase { path: database.to_owned(), disk_id: member.disk_id })
-}
-
-/// Whether this may be the member list of this member's cluster, from before it recorded the member's disk ID.
-fn may_precede_disk_id(listed: &Membership, member: &datadir::Member, database: &Path) -> bool {
-    let (Some(identity), Some(admission)) = (&member.identity, &member.admission) else { return true };
-    match listed.get(identity.member_id) {
-        Some(own) => own.disk_id.is_empty(),
-        // A joining member replays the log from its start, when the cluster may have had only other members.
-        None if admission.origin == datadir::Origin::Admitted && database.ends_with(datadir::FIRST_DATABASE) => true,
-        None => admission.members.iter().any(|seed| listed.get(seed.id).is_some() || listed.is_removed(seed.id)),
-    }
-}
-
 /// Reads every row that a start needs.
 fn with_machine(on_disk: OnDisk) -> Result<(OnDisk, Machine), Error> {
     let machine = Machine::open(&on_disk.backend.live())?;
@@ -229,30 +200,4 @@ pub(super) fn prepare_restart(error: &Error, directory: &Directory, store: &Stor
         _ => return Ok(false),
     }
     Ok(true)
-}
-
-#[cfg(test)]
-mod tests {
-    use quorate_core::membership::Member;
-
-    use super::*;
-    use crate::storage::datadir::{Admission, FIRST_DATABASE, Identity, Origin};
-
-    #[test]
-    fn only_a_member_that_replays_the_log_after_joining_may_list_none_of_its_peers() {
-        let dir = tempfile::tempdir().unwrap();
-        let is_accepted = |origin, database: &str| {
-            let mut member = Directory::open(dir.path(), None).unwrap().member();
-            member.identity = Some(Identity { cluster_id: 1, member_id: 2, name: "m2".to_owned() });
-            member.admission = Some(Admission { origin, members: Vec::new() });
-            may_precede_disk_id(
-                &Membership::seeded([Member { id: 9, ..Member::default() }]),
-                &member,
-                Path::new(database),
-            )
-        };
-        assert!(is_accepted(Origin::Admitted, FIRST_DATABASE));
-        assert!(!is_accepted(Origin::Admitted, "0000000000000002"), "a snapshot lists its receiver");
-        assert!(!is_accepted(Origin::Founded, FIRST_DATABASE));
-    }
 }

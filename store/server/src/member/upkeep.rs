@@ -1,11 +1,12 @@
 //! Periodic checks of the data directory while the member runs. They use a blocking thread, so that a stalled disk cannot delay the driver.
 //!
-//! The process must exit if `member` is removed or replaced: RocksDB and the WAL open files by path, and would write into the replacement.
+//! The process must exit if `member`, `db` or the WAL directory is removed or replaced, because the next start would not find its writes.
 //! The links for the previous version must exist while the feature level allows that version to take over.
 
 use std::sync::Arc;
 use std::time::Duration;
 
+use futures::TryFutureExt;
 use quorate_core::feature;
 
 use super::Lifecycle;
@@ -13,28 +14,35 @@ use crate::storage::datadir::{self, Directory};
 
 /// A downgrade waits up to this long for the links. A check costs a few `stat` calls.
 const INTERVAL: Duration = Duration::from_millis(500);
+const REMOVAL_GRACE: Duration = Duration::from_secs(2);
 
-/// Returns when the member directory has been removed or replaced.
+/// Returns when one of these directories has been removed or replaced.
 pub(super) async fn run(directory: &Directory, lifecycle: &Arc<Lifecycle>) -> datadir::Error {
     loop {
         tokio::time::sleep(INTERVAL).await;
-        if let Err(error) = check(directory, lifecycle).await {
+        if let Err(error) = check(directory, lifecycle).and_then(|()| check_subdirectories(directory)).await {
             return error;
         }
     }
 }
 
-/// One iteration of [`run`].
+pub(super) async fn check_subdirectories(directory: &Directory) -> Result<(), datadir::Error> {
+    unless_removed(directory, Directory::check_subdirectories).await
+}
+
+/// Whether only the database is lost. Waits briefly, because a removal of all of `member` may not have reached the lock file yet.
+pub(super) async fn is_repaired_by_restart(directory: &Directory) -> bool {
+    tokio::time::sleep(REMOVAL_GRACE).await;
+    directory.repair_policy().database && directory.lacks_databases()
+}
+
+/// Checks `member`, and updates the repair policy and the links.
 ///
 /// # Errors
 /// `Replaced`.
 pub(super) async fn check(directory: &Directory, lifecycle: &Arc<Lifecycle>) -> Result<(), datadir::Error> {
-    let (directory, lifecycle) = (directory.clone(), lifecycle.clone());
-    let checked = tokio::task::spawn_blocking(move || {
-        // A removed member writes nothing more, and `Admin.SetAside` renames its directory.
-        if directory.member().tombstone.is_some() {
-            return Ok(());
-        }
+    let lifecycle = lifecycle.clone();
+    unless_removed(directory, move |directory| {
         directory.check_in_place()?;
         if let Some(store) = lifecycle.store().filter(|store| !store.serving_state().incomplete) {
             // A joining member may still be replaying old configurations.
@@ -46,6 +54,17 @@ pub(super) async fn check(directory: &Directory, lifecycle: &Arc<Lifecycle>) -> 
             directory.set_links(store.status().feature_level < feature::KNOWN);
         }
         Ok(())
-    });
+    })
+    .await
+}
+
+/// A removed member writes nothing more, and `Admin.SetAside` renames its directory.
+async fn unless_removed(
+    directory: &Directory,
+    check: impl FnOnce(&Directory) -> Result<(), datadir::Error> + Send + 'static,
+) -> Result<(), datadir::Error> {
+    let directory = directory.clone();
+    let checked =
+        tokio::task::spawn_blocking(move || directory.member().tombstone.map_or_else(|| check(&directory), |_| Ok(())));
     checked.await.unwrap_or_else(|panicked| std::panic::resume_unwind(panicked.into_panic()))
 }

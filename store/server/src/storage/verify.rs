@@ -7,6 +7,8 @@ use std::path::Path;
 
 use nix::libc;
 
+use crate::sys::pinned_dir::UserPath;
+
 /// Small enough that one read does not delay a sync of the WAL.
 const READ_BYTES: usize = 256 << 10;
 /// Direct I/O needs buffers and lengths that are multiples of the device's block size.
@@ -60,14 +62,14 @@ impl Verifier<'_> {
             found if found == crc => Ok(()),
             found => Err(VerifyError::Corrupt(format!(
                 "{} has the checksum {found:08x} instead of {crc:08x}",
-                path.display()
+                path.user_path()
             ))),
         }
     }
 
     /// The crc32c of a file's first bytes, which must exist.
     pub fn read(self, path: &Path, bytes: u64) -> Result<u32, VerifyError> {
-        let name = path.display();
+        let name = path.user_path();
         let problem = match self.checksum(path, bytes) {
             Ok(Some(found)) if found.bytes == bytes => return Ok(found.crc),
             Ok(Some(found)) => format!("has {} bytes instead of {bytes}", found.bytes),

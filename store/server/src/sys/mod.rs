@@ -5,6 +5,7 @@ pub mod fd_limit;
 pub mod malloc;
 pub mod memory;
 pub(crate) mod per_thread;
+pub(crate) mod pinned_dir;
 pub(crate) mod rate_limit;
 pub mod sched;
 pub mod systemd;

@@ -28,21 +28,13 @@ async fn a_full_database_fails_a_defragmentation_and_never_sends_an_old_snapshot
 
     members[0].until(|state| !state.disk_full.is_empty()).await;
     let put = pb::PutRequest { key: "k".into(), value: noise(0, 1 << 20).into(), ..Default::default() };
-    let is_full = async || !members[0].until(|_| true).await.disk_full.is_empty();
     for mebibytes in 1.. {
         assert!(mebibytes < 300, "the member is never left behind");
         other.put(put.clone()).await.unwrap();
-        let was_full = is_full().await;
         match full.snapshot(pb::SnapshotRequest {}).await {
             Ok(stream) => {
                 let first = stream.into_inner().message().await.unwrap().unwrap();
-                // Without a recent failed flush, the member is an ordinary follower, and may lag as in etcd.
-                if was_full && is_full().await {
-                    assert!(
-                        first.remaining_bytes + first.blob.len() as u64 > mebibytes << 20,
-                        "it lacks put {mebibytes}"
-                    );
-                }
+                assert!(first.remaining_bytes + first.blob.len() as u64 > mebibytes << 20, "it lacks put {mebibytes}");
             }
             Err(error) if error.code() == Code::FailedPrecondition => break,
             // Earlier snapshots have yet to notice that their client has gone.

@@ -82,3 +82,19 @@ async fn the_scrub_does_not_recreate_a_member_directory_that_was_moved_away() {
     assert_eq!(member.until_exit().await, Some(1), "{}", member.log());
     assert!(!member.member_dir().exists());
 }
+
+#[tokio::test]
+async fn a_member_exits_without_losing_a_write_if_its_database_or_wal_is_moved_away() {
+    let dir = tempfile::tempdir().unwrap();
+    let mut member = Member::static_cluster(dir.path(), 1).remove(0);
+    member.start();
+    for (keys, name) in [(1, "db"), (2, "wal")] {
+        member.put(name, "v").await;
+        let (path, moved) = (member.member_dir().join(name), dir.path().join(name));
+        fs::rename(&path, &moved).unwrap();
+        assert_eq!(member.until_exit().await, Some(1), "{}", member.log());
+        assert!(member.log().contains(&format!("{} was removed or replaced", path.display())), "{}", member.log());
+        fs::rename(moved, path).unwrap();
+        assert_eq!(keys_after_start(&mut member).await, keys);
+    }
+}

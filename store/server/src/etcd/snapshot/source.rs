@@ -8,33 +8,35 @@ use std::path::{Path, PathBuf};
 use quorate_bolt::{Database, HASH_BYTES, Progress, has_hash};
 use sha2::{Digest, Sha256};
 
+use crate::sys::pinned_dir::UserPath;
+
 const READ_BYTES: usize = 1 << 20;
 /// The magic numbers of gzip, zstd, xz and bzip2. A database starts with zeros.
 const COMPRESSED: [&[u8]; 4] = [b"\x1f\x8b", b"\x28\xb5\x2f\xfd", b"\xfd7zXZ", b"BZh"];
 
 #[derive(Debug, thiserror::Error)]
 pub enum Error {
-    #[error("open {}: {source}", .path.display())]
+    #[error("open {}: {source}", .path.user_path())]
     Open { path: PathBuf, source: io::Error },
-    #[error("read {}: {source}", .path.display())]
+    #[error("read {}: {source}", .path.user_path())]
     Read { path: PathBuf, source: io::Error },
-    #[error("{} is in use: stop the etcd that runs on it with SIGTERM, or save a snapshot of it (`etcdctl snapshot save`)", .path.display())]
+    #[error("{} is in use: stop the etcd that runs on it with SIGTERM, or save a snapshot of it (`etcdctl snapshot save`)", .path.user_path())]
     InUse { path: PathBuf },
-    #[error("{} is compressed: decompress it first, with `gunzip` or the matching tool", .path.display())]
+    #[error("{} is compressed: decompress it first, with `gunzip` or the matching tool", .path.user_path())]
     Compressed { path: PathBuf },
     #[error(
         "snapshot missing hash but --skip-hash-check=false: {} was copied from a data directory, or is \
          truncated; use --skip-hash-check if you know that it is complete",
-        .path.display()
+        .path.user_path()
     )]
     NoHash { path: PathBuf },
     #[error(
         "expected sha256 {expected}, got {found}: {} was changed after it was saved, for example by `etcdutl \
          hashkv`: copy it again, or use --skip-hash-check if there is no other copy",
-        .path.display()
+        .path.user_path()
     )]
     Hash { path: PathBuf, expected: String, found: String },
-    #[error("{} is not an etcd or Quorate snapshot: {source}", .path.display())]
+    #[error("{} is not an etcd or Quorate snapshot: {source}", .path.user_path())]
     File { path: PathBuf, source: quorate_bolt::Error },
 }
 

@@ -6,7 +6,7 @@ use std::io::Write;
 use std::os::unix::fs::OpenOptionsExt;
 use std::path::Path;
 
-use super::{Directory, Error};
+use super::Error;
 
 pub(super) const TEMPORARY: &str = ".tmp";
 
@@ -20,46 +20,13 @@ pub(super) fn is_temporary(name: &str) -> bool {
 /// # Errors
 /// The write fails. The old file is then still there.
 pub fn replace(directory: &Path, name: &str, bytes: &[u8]) -> Result<(), Error> {
-    replace_if(directory, name, bytes, || Ok(()))
-}
-
-fn replace_if(directory: &Path, name: &str, bytes: &[u8], check: impl Fn() -> Result<(), Error>) -> Result<(), Error> {
-    check()?;
     let temporary = directory.join(format!("{name}{TEMPORARY}"));
     let opened = OpenOptions::new().write(true).create(true).truncate(true).mode(0o600).open(&temporary);
     let mut file = opened.map_err(Error::writing("creation", &temporary))?;
     let written = file.write_all(bytes).and_then(|()| file.sync_all());
     written.map_err(Error::writing("writing", &temporary))?;
-    // If the directory is replaced after this check, the rename does not find the temporary file.
-    check()?;
     std::fs::rename(&temporary, directory.join(name)).map_err(Error::writing("renaming", &temporary))?;
     sync_directory(directory)
-}
-
-/// The parent of a member's metadata files: a path before the data directory is open, and then the `Directory`.
-pub(super) trait Parent {
-    fn location(&self) -> &Path;
-
-    fn replace(&self, name: &str, bytes: &[u8]) -> Result<(), Error> {
-        replace(self.location(), name, bytes)
-    }
-}
-
-impl<P: AsRef<Path> + ?Sized> Parent for &P {
-    fn location(&self) -> &Path {
-        self.as_ref()
-    }
-}
-
-impl Parent for &Directory {
-    fn location(&self) -> &Path {
-        self.member_dir()
-    }
-
-    /// Never overwrites a file of a directory that has replaced this one.
-    fn replace(&self, name: &str, bytes: &[u8]) -> Result<(), Error> {
-        replace_if(self.location(), name, bytes, || self.check_in_place())
-    }
 }
 
 /// Makes the entries of a directory durable.

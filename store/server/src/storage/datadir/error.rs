@@ -3,37 +3,40 @@
 use std::io;
 use std::path::{Path, PathBuf};
 
+use crate::sys::pinned_dir::UserPath;
 use crate::sys::volume::is_full;
 
 #[derive(Debug, thiserror::Error)]
 pub enum Error {
-    #[error("{} is not a directory: set --data-dir to one", .path.display())]
+    #[error("{} is not a directory: set --data-dir to one", .path.user_path())]
     NotADirectory { path: PathBuf },
-    #[error("--wal-dir {} is in the database's directory, where unknown files are removed: choose another one", .path.display())]
+    #[error("--wal-dir {} is in the database's directory, where unknown files are removed: choose another one", .path.user_path())]
     LogInDatabase { path: PathBuf },
-    #[error("{} is used by another process{holder}: two members must not share a directory", .path.display())]
+    #[error("{} is used by another process{holder}: two members must not share a directory", .path.user_path())]
     Locked {
         path: PathBuf,
         /// " (pid N)", or empty when unknown.
         holder: String,
     },
-    #[error("{} was written by a later version (format {found}, this one reads up to {known}): start that version", .path.display())]
+    #[error("{} was written by a later version (format {found}, this one reads up to {known}): start that version", .path.user_path())]
     Future { path: PathBuf, found: u32, known: u32 },
-    #[error("{} is malformed: {reason}; restore the file, or rebuild this member on an empty directory", .path.display())]
+    #[error("{} is malformed: {reason}; restore the file, or rebuild this member on an empty directory", .path.user_path())]
     Malformed { path: PathBuf, reason: String },
     #[error(
         "{} has a database but no member.json: restore the file, or move the directory away and rebuild this member",
-        .path.display()
+        .path.user_path()
     )]
     MemberMissing { path: PathBuf },
     #[error(
         "the database {path} belongs to another data directory (disk id {found}, not {expected}): put this member's database back, or \
-         move that one away so that self-repair replaces it (without self-repair, replace the member)"
+         move that one away so that self-repair replaces it (without self-repair, replace the member)",
+        path = .path.user_path()
     )]
     ForeignDatabase { path: PathBuf, found: String, expected: String },
     #[error(
         "the database {path} does not record this member's disk id: put this member's database back, or move that one away so that \
-         self-repair replaces it (without self-repair, replace the member). If it is this member's, create the empty file OWNER-{disk_id} in it"
+         self-repair replaces it (without self-repair, replace the member). If it is this member's, create the empty file OWNER-{disk_id} in it",
+        path = .path.user_path()
     )]
     UnknownDatabase { path: PathBuf, disk_id: String },
     #[error(
@@ -41,14 +44,14 @@ pub enum Error {
          or the operator manages this member. To keep the data in its database file, run `quoratectl \
          snapshot restore {path}/member/snap/db --skip-hash-check --data-dir NEW` with this member's --name, --initial-cluster and \
          --initial-advertise-peer-urls, and start this server with --data-dir NEW. If that file is missing or empty, move {path}/member away",
-        path = .path.display()
+        path = .path.user_path()
     )]
     Etcd { path: PathBuf },
     #[error(
         "{path} holds an etcd data directory, but etcd's WAL is not in {}: set --wal-dir as for etcd. Only if the WAL is lost, replace this \
          member, or run `quoratectl snapshot restore {path}/member/snap/db --skip-hash-check`, which creates a new cluster. If etcd never started here, move {path}/member away",
-        .log.display(),
-        path = .path.display()
+        .log.user_path(),
+        path = .path.user_path()
     )]
     EtcdLogMissing { path: PathBuf, log: PathBuf },
     #[error(
@@ -59,71 +62,71 @@ pub enum Error {
         "{path} is a partial copy of a member: `snap` holds no data in Quorate. Copy the whole directory, restore a snapshot, or remove {path} to start empty"
     )]
     PartialCopy { path: PathBuf },
-    #[error("this machine has etcd data that has not been migrated: {} explains how to continue with or without it", .note.display())]
+    #[error("this machine has etcd data that has not been migrated: {} explains how to continue with or without it", .note.user_path())]
     EtcdNotMoved { note: PathBuf },
     #[error(
         "{path}/member is missing, but the data of an earlier version are still in {path}: that version kept only a marker file there. To wipe \
          this member, empty {path}. To keep its data, run `touch {path}/member`",
-        path = .path.display()
+        path = .path.user_path()
     )]
     MarkerMissing { path: PathBuf },
     #[error(
         "{path} holds the data of an earlier version, and also a `member` that does not belong to them. To use {path}/member, move everything \
          else out of {path}. To keep the earlier data, move {path}/member away and run `touch {path}/member`",
-        path = .path.display()
+        path = .path.user_path()
     )]
     MarkerReplaced { path: PathBuf },
     #[error(
         "{} is not a directory, so it holds no data. If it is a link, mount its target. If it is the marker file of an earlier version, copy \
          the whole data directory that it came from. To start empty, remove it",
-        .path.display()
+        .path.user_path()
     )]
     MemberNotADirectory { path: PathBuf },
     #[error(
         "{path}/member exists, so a member directory was moved into another one instead of replacing it: keep one of the two, as {path}",
-        path = .path.display()
+        path = .path.user_path()
     )]
     MemberNested { path: PathBuf },
-    #[error("{} is a member directory: name it `member`, and set --data-dir to its parent", .path.display())]
+    #[error("{} is a member directory: name it `member`, and set --data-dir to its parent", .path.user_path())]
     MemberAsDataDirectory { path: PathBuf },
     #[error(
         "{} was removed or replaced while this member was running; exiting without writing to it. Start the member again to use what is there now",
-        .path.display()
+        .path.user_path()
     )]
     Replaced { path: PathBuf },
-    #[error("{} is a symbolic link, which might break if it is moved: replace it with its target", .path.display())]
+    #[error("{} is a symbolic link, which might break if it is moved: replace it with its target", .path.user_path())]
     Symlink { path: PathBuf },
     #[error("data-dir {path:?} not empty or could not be read")]
     NotEmpty { path: PathBuf },
     #[error("wal-dir {path:?} exists")]
     LogExists { path: PathBuf },
-    #[error("a restore into {path} did not finish: remove {path} and restore again, unless that restore is still running", path = .path.display())]
+    #[error("a restore into {path} did not finish: remove {path} and restore again, unless that restore is still running", path = .path.user_path())]
     RestoreUnfinished { path: PathBuf },
-    #[error("{} is not empty and not a quorate directory (it holds {found:?}): choose an empty --data-dir", .path.display())]
+    #[error("{} is not empty and not a quorate directory (it holds {found:?}): choose an empty --data-dir", .path.user_path())]
     Foreign { path: PathBuf, found: String },
     #[error(
         "{} belongs to cluster {found:x}, not to {expected:x}: check --data-dir and --initial-cluster-token, or move the \
          directory away to start empty",
-        .path.display()
+        .path.user_path()
     )]
     OtherCluster { path: PathBuf, expected: u64, found: u64 },
-    #[error("{} belongs to member {found:x}, not to {expected:x}: check --data-dir and --name", .path.display())]
+    #[error("{} belongs to member {found:x}, not to {expected:x}: check --data-dir and --name", .path.user_path())]
     OtherMember { path: PathBuf, expected: u64, found: u64 },
     #[error(
         "the member has been permanently removed from the cluster: member {member_id:x} was removed from cluster \
          {cluster_id:x}; its directory {} cannot be used in any cluster again: move it away, add the member again (`quoratectl member add`), and start it with \
          --initial-cluster-state=existing",
-        .path.display()
+        .path.user_path()
     )]
     Removed { path: PathBuf, cluster_id: u64, member_id: u64 },
     #[error("{} holds no write-ahead log although this member has written one: check --wal-dir, move the WAL files here \
-        if they are elsewhere, or rebuild this member", .path.display())]
+        if they are elsewhere, or rebuild this member", .path.user_path())]
     LogLost { path: PathBuf },
     #[error(
         "{} holds the write-ahead log of another data directory ({segment}), and {} ({own}) has not written one: \
          check --wal-dir and --data-dir. If the member was wiped, its log must be removed too: give this member \
          an empty --wal-dir",
-        .log.display(), .path.display()
+        .log.user_path(), .path.user_path()
     )]
     ForeignLog {
         log: PathBuf,
@@ -133,7 +136,7 @@ pub enum Error {
         /// A description of the data directory: its disk id, or that it is new.
         own: String,
     },
-    #[error("{} belongs to a member that was not removed from its cluster: remove the member first", .path.display())]
+    #[error("{} belongs to a member that was not removed from its cluster: remove the member first", .path.user_path())]
     NotRemoved { path: PathBuf },
     #[error("the directory is owned by {owner:?}, not by {given:?}")]
     OtherOwner { owner: String, given: String },
@@ -146,27 +149,27 @@ pub enum Error {
     Stale { given: u64, current: u64 },
     #[error(
         "{} cannot be renamed: {source}; a data directory that is itself a mount point cannot be set aside, use a directory below it",
-        .path.display()
+        .path.user_path()
     )]
     SetAside { path: PathBuf, source: io::Error },
     #[error(
         "{operation} of {} is not permitted for uid {uid}, gid {gid}: {source}; give the directory to that uid (chown), or, in \
          Kubernetes, set a fsGroup that the volume honours",
-        .path.display()
+        .path.user_path()
     )]
     Permission { operation: &'static str, path: PathBuf, uid: u32, gid: u32, source: io::Error },
     #[error("{} is on a read-only file system ({operation}): remount it, or move the member to another disk; a systemd \
-        service needs it in ReadWritePaths", .path.display())]
+        service needs it in ReadWritePaths", .path.user_path())]
     ReadOnly { operation: &'static str, path: PathBuf },
-    #[error("no space for the {operation} of {}: {source}; free space or grow the volume", .path.display())]
+    #[error("no space for the {operation} of {}: {source}; free space or grow the volume", .path.user_path())]
     NoSpace { operation: &'static str, path: PathBuf, source: io::Error },
-    #[error("{operation} of {} failed: {source}; check the disk, then start again", .path.display())]
+    #[error("{operation} of {} failed: {source}; check the disk, then start again", .path.user_path())]
     Disk { operation: &'static str, path: PathBuf, source: io::Error },
-    #[error("{operation} of {} failed: {source}", .path.display())]
+    #[error("{operation} of {} failed: {source}", .path.user_path())]
     Io { operation: &'static str, path: PathBuf, source: io::Error },
     #[error(
         "cannot convert etcd's data directory, because {} is left from an earlier conversion: move it out of the data directory",
-        .path.display()
+        .path.user_path()
     )]
     KeptFiles { path: PathBuf },
 }

@@ -8,6 +8,7 @@ use std::path::Path;
 use quorate_core::integrity::SnapshotSource;
 
 use super::{Error, atomic, create};
+use crate::sys::pinned_dir::UserPath;
 
 /// Why the database must not be served, as text.
 const QUARANTINED: &str = "QUARANTINED";
@@ -69,7 +70,8 @@ pub(crate) fn quarantine(database: &Path, reason: &str) -> Result<(), Error> {
 
 pub(crate) fn quarantine_reason(database: &Path) -> Option<String> {
     let path = database.join(QUARANTINED);
-    path.exists().then(|| format!("{} exists: {}", path.display(), std::fs::read_to_string(&path).unwrap_or_default()))
+    path.exists()
+        .then(|| format!("{} exists: {}", path.user_path(), std::fs::read_to_string(&path).unwrap_or_default()))
 }
 
 pub(crate) fn set_source(database: &Path, source: SnapshotSource) -> Result<(), Error> {

@@ -11,11 +11,11 @@ use quorate_core::log::MemberId;
 use quorate_core::membership::Membership;
 use serde::{Deserialize, Serialize};
 
-use super::atomic::Parent;
 use super::{
     DATABASES, Directory, Error, FIRST_DATABASE, FORMAT, FORMAT_FILE, FORMAT_WORD, MEMBER_FILE, Member, POINTER_FILE,
-    create, is_database_name, lock_ignoring_poison, member, names, read_if_exists,
+    atomic, create, is_database_name, lock_ignoring_poison, member, names, read_if_exists,
 };
+use crate::sys::pinned_dir::UserPath;
 
 const MEMBER_COPY_FILE: &str = "member.json.copy";
 /// The last known `RepairPolicy`, peer URLs and disk IDs, for a start without the database.
@@ -58,8 +58,8 @@ pub(super) fn read_format(path: &Path) -> Result<Option<u32>, Error> {
     }
 }
 
-pub(super) fn write_format(parent: impl Parent) -> Result<(), Error> {
-    parent.replace(FORMAT_FILE, format!("{FORMAT_WORD} {FORMAT}\n").as_bytes())
+pub(super) fn write_format(path: &Path) -> Result<(), Error> {
+    atomic::replace(path, FORMAT_FILE, format!("{FORMAT_WORD} {FORMAT}\n").as_bytes())
 }
 
 pub(super) fn read_pointer(member_dir: &Path) -> Result<String, Error> {
@@ -73,11 +73,11 @@ pub(super) fn read_pointer(member_dir: &Path) -> Result<String, Error> {
     Ok(pointer.directory)
 }
 
-pub(super) fn write_pointer(parent: impl Parent, name: &str) -> Result<(), Error> {
+pub(super) fn write_pointer(path: &Path, name: &str) -> Result<(), Error> {
     assert!(is_database_name(name), "database directories are named by 16 hexadecimal digits");
     let pointer = Pointer { directory: name.to_owned() };
     let bytes = serde_json::to_vec_pretty(&pointer).expect("a struct of one string serialises");
-    parent.replace(POINTER_FILE, &bytes)
+    atomic::replace(path, POINTER_FILE, &bytes)
 }
 
 pub(super) fn read_member(path: &Path) -> Result<Option<Member>, Error> {
@@ -107,14 +107,14 @@ fn with_checksum(content: &str) -> String {
     content.replacen(IDENTITY_LINE, &format!("{IDENTITY_LINE}{CHECKSUM_KEY}\"{crc:08x}\",\n"), 1)
 }
 
-pub(super) fn write_member(parent: impl Parent, member: &Member) -> Result<(), Error> {
+pub(super) fn write_member(path: &Path, member: &Member) -> Result<(), Error> {
     let text =
         with_checksum(&(serde_json::to_string_pretty(member).expect("a member file has string keys only") + "\n"));
     // First, so that the copy is never older than what has taken effect.
-    if parent.location().join(POLICY_FILE).exists() {
-        parent.replace(MEMBER_COPY_FILE, text.as_bytes())?;
+    if path.join(POLICY_FILE).exists() {
+        atomic::replace(path, MEMBER_COPY_FILE, text.as_bytes())?;
     }
-    parent.replace(MEMBER_FILE, text.as_bytes())
+    atomic::replace(path, MEMBER_FILE, text.as_bytes())
 }
 
 /// A policy that cannot be read allows nothing.
@@ -122,9 +122,9 @@ pub(super) fn read_policy(path: &Path) -> StoredPolicy {
     std::fs::read(path.join(POLICY_FILE)).ok().and_then(|bytes| serde_json::from_slice(&bytes).ok()).unwrap_or_default()
 }
 
-fn write_policy(parent: impl Parent, policy: &StoredPolicy) -> Result<(), Error> {
+fn write_policy(path: &Path, policy: &StoredPolicy) -> Result<(), Error> {
     let bytes = serde_json::to_vec_pretty(policy).expect("integer keys serialise as strings");
-    parent.replace(POLICY_FILE, &bytes)
+    atomic::replace(path, POLICY_FILE, &bytes)
 }
 
 /// Whether a file is missing, corrupt or unreadable. A file of a later version is not.
@@ -133,7 +133,7 @@ fn is_lost<T>(read: &Result<Option<T>, Error>) -> bool {
 }
 
 fn log_restored(path: &Path, name: &str) {
-    tracing::error!(file = %path.join(name).display(), "restored a corrupt or missing file; check the disk");
+    tracing::error!(file = %path.join(name).user_path(), "restored a corrupt or missing file; check the disk");
 }
 
 /// Restores lost files before the directory is opened.
@@ -184,12 +184,13 @@ impl Directory {
         let policy = StoredPolicy { metadata, database, log, peer_urls, disk_ids };
         let mut current = lock_ignoring_poison(&self.shared.policy);
         if *current != policy {
+            self.check_in_place()?;
             if !current.metadata {
                 // The copy must be current before it may be used.
-                write_policy(self, &current)?;
-                write_member(self, &self.lock_member())?;
+                write_policy(self.member_dir(), &current)?;
+                write_member(self.member_dir(), &self.lock_member())?;
             }
-            write_policy(self, &policy)?;
+            write_policy(self.member_dir(), &policy)?;
             *current = policy;
         }
         Ok(())
@@ -201,21 +202,22 @@ impl Directory {
         let mut restored = 0;
         let mut ensure = |name: &str, is_intact: bool, write: &dyn Fn() -> Result<(), Error>| {
             if policy.metadata && !is_intact {
+                self.check_in_place()?;
                 write()?;
                 log_restored(path, name);
                 restored += 1;
             }
             Ok::<(), Error>(())
         };
-        ensure(POLICY_FILE, read_policy(path) == *policy, &|| write_policy(self, &policy))?;
-        ensure(FORMAT_FILE, matches!(read_format(path), Ok(Some(_))), &|| write_format(self))?;
+        ensure(POLICY_FILE, read_policy(path) == *policy, &|| write_policy(path, &policy))?;
+        ensure(FORMAT_FILE, matches!(read_format(path), Ok(Some(_))), &|| write_format(path))?;
         if let Some(name) = &*lock_ignoring_poison(&self.shared.database) {
-            ensure(POINTER_FILE, read_pointer(path).is_ok_and(|found| found == *name), &|| write_pointer(self, name))?;
+            ensure(POINTER_FILE, read_pointer(path).is_ok_and(|found| found == *name), &|| write_pointer(path, name))?;
         }
         let member = self.lock_member();
         for name in [MEMBER_FILE, MEMBER_COPY_FILE] {
             let is_intact = read_member_file(&path.join(name)).is_ok_and(|found| found.as_ref() == Some(&*member));
-            ensure(name, is_intact, &|| write_member(self, &member))?;
+            ensure(name, is_intact, &|| write_member(path, &member))?;
         }
         Ok(restored)
     }

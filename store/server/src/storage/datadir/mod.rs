@@ -49,12 +49,12 @@ use std::os::unix::fs::{DirBuilderExt, MetadataExt, OpenOptionsExt, PermissionsE
 use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
-use std::time::Duration;
 
 use quorate_core::command::next_boot;
 
 use crate::storage::wal;
 use crate::sys::clock::{since_1970, unix_seconds};
+use crate::sys::pinned_dir::{self, UserPath};
 
 pub use atomic::{replace, sync_directory};
 pub(crate) use conversion::{EtcdDirectory, kept_files};
@@ -87,8 +87,6 @@ pub(crate) const FIRST_DATABASE: &str = "0000000000000001";
 /// A start writes small files to this directory and to the database. With less free space than this, it uses the space of the log's spare
 /// segments.
 const START_BYTES: u64 = 8 << 20;
-/// How long a recursive removal of `member` may take to reach the lock file.
-const REMOVAL_GRACE: Duration = Duration::from_millis(500);
 /// A newly formatted volume already contains this directory.
 const LOST_AND_FOUND: &str = "lost+found";
 
@@ -104,6 +102,7 @@ struct Shared {
     /// `member` below `path`, or `path` itself if a flat directory could not be converted.
     member_dir: PathBuf,
     log: PathBuf,
+    pinned: Pinned,
     member: Mutex<Member>,
     /// The pointer, once it was read.
     database: Mutex<Option<String>>,
@@ -115,6 +114,26 @@ struct Shared {
     locks: Vec<Lock>,
 }
 
+/// The paths through which all files are opened. `db` and the WAL are pinned separately, because a restore into a mount point replaces only
+/// the content of `member`.
+#[derive(Debug)]
+struct Pinned {
+    member_dir: PathBuf,
+    databases: PathBuf,
+    log: PathBuf,
+}
+
+/// [`pinned`] for a member's process, and [`unpinned`] for tools, which may open any number of data directories.
+type Pin = fn(&Path) -> Result<PathBuf, Error>;
+
+fn pinned(path: &Path) -> Result<PathBuf, Error> {
+    pinned_dir::pin(path).map_err(Error::writing("opening", path))
+}
+
+fn unpinned(path: &Path) -> Result<PathBuf, Error> {
+    Ok(path.to_owned())
+}
+
 impl Directory {
     /// Opens the data directory, or creates one with a new disk id if it is missing or empty. Takes the lock and
     /// durably increases the boot counter. `log` is `--wal-dir`; `None` means inside the data directory.
@@ -123,29 +142,36 @@ impl Directory {
     /// The directory is unusable; each error names its remedy. Nothing was changed, except that the layout may be
     /// partially created.
     pub fn open(path: &Path, log: Option<&Path>) -> Result<Directory, Error> {
+        Directory::open_with(path, log, unpinned)
+    }
+
+    /// Like `open`, but this process never writes to a directory that replaces `member`, `db` or the WAL.
+    pub(crate) fn open_pinned(path: &Path, log: Option<&Path>) -> Result<Directory, Error> {
+        Directory::open_with(path, log, pinned)
+    }
+
+    fn open_with(path: &Path, log: Option<&Path>, pin: Pin) -> Result<Directory, Error> {
         restore::reject_unfinished(path)?;
         create(path)?;
         let lock = Lock::take_directory(path)?;
         // A restore may have been interrupted while this process waited for the lock.
         restore::reject_unfinished(path)?;
-        metadata::restore(&path.join(MEMBER_DIR))?;
+        metadata::restore(&pin(&path.join(MEMBER_DIR))?)?;
         let was_readable_as_flat = flat::is_flat(path) || links::is_link(path, FORMAT_FILE);
-        let directory = Directory::open_locked(path, log, lock)?;
+        let directory = Directory::open_locked(path, log, lock, pin)?;
         // The feature level is not known yet. Until it is, the previous version must be able to take over if it could before.
-        if directory.member().identity.is_none() {
-            // Otherwise the previous version would create its WAL outside `member`.
-            create(directory.log())?;
-            directory.set_links(true);
-        } else if was_readable_as_flat {
+        if directory.member().identity.is_none() || was_readable_as_flat {
             directory.set_links(true);
         }
         Ok(directory)
     }
 
-    fn open_locked(path: &Path, log: Option<&Path>, lock: Lock) -> Result<Directory, Error> {
+    fn open_locked(path: &Path, log: Option<&Path>, lock: Lock, pin: Pin) -> Result<Directory, Error> {
         let mut locks = vec![lock];
         let member_dir = layout::prepare(path, log, &mut locks)?;
-        let format = read_format(&member_dir)?;
+        let files = pin(&member_dir)?;
+        check_lock(&member_dir, &locks)?;
+        let format = read_format(&files)?;
         let log = log.map_or_else(|| layout::default_log(path, &member_dir), Path::to_owned);
         if log.starts_with(member_dir.join(DATABASES)) {
             return Err(Error::LogInDatabase { path: log });
@@ -154,36 +180,42 @@ impl Directory {
             create(&log)?;
             locks.push(Lock::take(&log.join(LOCK_FILE))?);
         }
-        let member = read_member(&member_dir)?;
-        if member.is_none() && member_dir.join(DATABASES).exists() {
+        let wal_dir = pin(&log.strip_prefix(&member_dir).map_or_else(|_| log.clone(), |inside| files.join(inside)))?;
+        let member = read_member(&files)?;
+        if member.is_none() && files.join(DATABASES).exists() {
             return Err(Error::MemberMissing { path: member_dir });
         }
-        log::reject_other(path, &log, member.as_ref())?;
-        if wal::share_volume(&log, &member_dir)
-            && let Err(error) = wal::free_spare_segments(&log, START_BYTES)
+        log::reject_other(path, &wal_dir, member.as_ref())?;
+        if wal::share_volume(&wal_dir, &files)
+            && let Err(error) = wal::free_spare_segments(&wal_dir, START_BYTES)
         {
-            tracing::warn!(%error, log = %log.display(), "cannot free the WAL's spare segments");
+            tracing::warn!(%error, log = %log.user_path(), "cannot free the WAL's spare segments");
         }
         if format.is_none() {
-            metadata::write_format(&member_dir)?;
+            metadata::write_format(&files)?;
         }
         if member_dir != path {
-            etcd::keep_out(&member_dir)?;
+            etcd::keep_out(&files)?;
         }
         let mut member = member.unwrap_or_else(|| Member::born(rand::random(), unix_seconds()));
         let now_micros = u64::try_from(since_1970().as_micros()).unwrap_or(0);
         member.boot = next_boot(member.boot, now_micros);
-        write_member(&member_dir, &member)?;
+        write_member(&files, &member)?;
         // The database directory is created last: until it exists, a missing member file means an interrupted creation.
-        create(&member_dir.join(SNAPSHOTS))?;
-        if !member_dir.join(DATABASES).exists() {
-            write_pointer(&member_dir, FIRST_DATABASE)?;
+        create(&files.join(SNAPSHOTS))?;
+        if !files.join(DATABASES).exists() {
+            write_pointer(&files, FIRST_DATABASE)?;
         }
-        create(&member_dir.join(DATABASES))?;
+        create(&files.join(DATABASES))?;
+        if member.identity.is_none() {
+            // Otherwise the previous version would create its WAL outside `member`.
+            create(&wal_dir)?;
+        }
         let shared = Shared {
             path: path.to_owned(),
             database: Mutex::default(),
-            policy: Mutex::new(metadata::read_policy(&member_dir)),
+            policy: Mutex::new(metadata::read_policy(&files)),
+            pinned: Pinned { databases: pin(&files.join(DATABASES))?, log: pin(&wal_dir)?, member_dir: files },
             member_dir,
             log,
             member: Mutex::new(member),
@@ -191,6 +223,7 @@ impl Directory {
             has_links: AtomicBool::new(false),
             locks,
         };
+        check_lock(&shared.member_dir, &shared.locks)?;
         Ok(Directory { shared: Arc::new(shared) })
     }
 
@@ -222,18 +255,22 @@ impl Directory {
     /// # Errors
     /// `Replaced` if the member directory was removed, moved or replaced since it was opened.
     pub(crate) fn check_in_place(&self) -> Result<(), Error> {
-        let lock_file = self.shared.member_dir.join(LOCK_FILE);
-        match self.shared.locks.iter().any(|lock| lock.path() == lock_file && lock.is_replaced()) {
-            true => Err(Error::Replaced { path: self.shared.member_dir.clone() }),
-            false => Ok(()),
-        }
+        check_lock(&self.shared.member_dir, &self.shared.locks)
     }
 
-    /// Blocks briefly, and returns whether the directory is then in place. Call it before repairing a file: a recursive removal looks like
-    /// corruption until it reaches the lock file, and the repair would write into the replacement.
-    pub(crate) fn stays_in_place(&self) -> bool {
-        std::thread::sleep(REMOVAL_GRACE);
-        self.check_in_place().is_ok()
+    /// # Errors
+    /// `Replaced` if `db` or the WAL directory was removed, moved or replaced, so that the next start would not find what is written now.
+    pub(crate) fn check_subdirectories(&self) -> Result<(), Error> {
+        let Shared { member_dir, log, pinned, .. } = &*self.shared;
+        [(&pinned.databases, member_dir.join(DATABASES)), (&pinned.log, log.clone())]
+            .into_iter()
+            .find(|(pinned, path)| pinned_dir::is_replaced(pinned, path))
+            .map_or(Ok(()), |(_, path)| Err(Error::Replaced { path }))
+    }
+
+    /// Whether `db` is missing from a member directory that is still in place.
+    pub(crate) fn lacks_databases(&self) -> bool {
+        !self.member_dir().join(DATABASES).exists() && self.check_in_place().is_ok()
     }
 
     /// The member-local state, as it is on disk.
@@ -254,8 +291,9 @@ impl Directory {
         let mut next = current.clone();
         change(&mut next)?;
         if next != *current {
+            self.check_in_place()?;
             next.format = next.needed_format();
-            write_member(self, &next)?;
+            write_member(self.member_dir(), &next)?;
             *current = next;
         }
         Ok(())
@@ -303,7 +341,7 @@ impl Directory {
     /// # Errors
     /// `LogLost`, or the directory cannot be read.
     pub fn check_log_is_there(&self) -> Result<(), Error> {
-        match log::first_segment(&self.shared.log)? {
+        match log::first_segment(self.log())? {
             Some(_) => Ok(()),
             None => self.check_log(0),
         }
@@ -322,7 +360,7 @@ impl Directory {
 
     /// Whether this member raised its NOSPACE alarm for a full disk and has not disarmed it.
     pub fn is_marked_full(&self) -> bool {
-        self.shared.member_dir.join(FULL_FILE).exists()
+        self.member_dir().join(FULL_FILE).exists()
     }
 
     /// Durably creates or removes the marker for `is_marked_full`. It is an empty file, because a full disk has no
@@ -336,7 +374,7 @@ impl Directory {
 
     /// Whether the last start had `--force-new-cluster`.
     pub fn is_marked_forced(&self) -> bool {
-        self.shared.member_dir.join(FORCED_FILE).exists()
+        self.member_dir().join(FORCED_FILE).exists()
     }
 
     /// Durably records whether this start has `--force-new-cluster`.
@@ -348,7 +386,7 @@ impl Directory {
     }
 
     fn mark(&self, name: &str, exists: bool) -> Result<(), Error> {
-        let path = self.shared.member_dir.join(name);
+        let path = self.member_dir().join(name);
         let done = match exists {
             true => OpenOptions::new().write(true).create(true).truncate(true).mode(0o600).open(&path).map(drop),
             false => std::fs::remove_file(&path).or_else(|error| match error.kind() {
@@ -357,7 +395,7 @@ impl Directory {
             }),
         };
         done.map_err(Error::writing(if exists { "creation" } else { "removal" }, &path))?;
-        sync_directory(&self.shared.member_dir)
+        sync_directory(self.member_dir())
     }
 
     /// Writes the tombstone of a member that was removed: raft never runs on this directory again.
@@ -396,22 +434,22 @@ impl Directory {
 
     /// The directory that holds the member's files.
     pub(crate) fn member_dir(&self) -> &Path {
-        &self.shared.member_dir
+        &self.shared.pinned.member_dir
     }
 
     /// The directory of the write-ahead log.
     pub fn log(&self) -> &Path {
-        &self.shared.log
+        &self.shared.pinned.log
     }
 
     /// The parent directory of the databases.
     pub fn databases(&self) -> PathBuf {
-        self.shared.member_dir.join(DATABASES)
+        self.shared.pinned.databases.clone()
     }
 
     /// The directory in which snapshots are built and received.
     pub fn snapshots(&self) -> PathBuf {
-        self.shared.member_dir.join(SNAPSHOTS)
+        self.member_dir().join(SNAPSHOTS)
     }
 
     /// The disk id in the binary form that the write-ahead log stores.
@@ -435,7 +473,7 @@ impl Directory {
     pub fn database(&self) -> Result<String, Error> {
         match &mut *lock_ignoring_poison(&self.shared.database) {
             Some(name) => Ok(name.clone()),
-            unknown => Ok(unknown.insert(read_pointer(&self.shared.member_dir)?).clone()),
+            unknown => Ok(unknown.insert(read_pointer(self.member_dir())?).clone()),
         }
     }
 
@@ -447,9 +485,18 @@ impl Directory {
         let mut current = lock_ignoring_poison(&self.shared.database);
         // After a failure, the file may have either name.
         *current = None;
-        write_pointer(self, name)?;
+        self.check_in_place()?;
+        write_pointer(self.member_dir(), name)?;
         *current = Some(name.to_owned());
         Ok(())
+    }
+}
+
+fn check_lock(member_dir: &Path, locks: &[Lock]) -> Result<(), Error> {
+    let lock_file = member_dir.join(LOCK_FILE);
+    match locks.iter().any(|lock| lock.path() == lock_file && lock.is_replaced()) {
+        true => Err(Error::Replaced { path: member_dir.to_owned() }),
+        false => Ok(()),
     }
 }
 
@@ -499,10 +546,10 @@ fn harden(path: &Path, mode: u32) {
     }
     match std::fs::set_permissions(path, std::fs::Permissions::from_mode(0o700)) {
         Ok(()) => {
-            tracing::info!(path = %path.display(), before = format!("{mode:o}"), "restricted the directory to its owner")
+            tracing::info!(path = %path.user_path(), before = format!("{mode:o}"), "restricted the directory to its owner")
         }
         Err(error) => {
-            tracing::warn!(path = %path.display(), mode = format!("{mode:o}"), %error, "cannot restrict the directory's permissions, so other users can access it");
+            tracing::warn!(path = %path.user_path(), mode = format!("{mode:o}"), %error, "cannot restrict the directory's permissions, so other users can access it");
         }
     }
 }

@@ -41,7 +41,7 @@ impl Directory {
         reject_occupied(path, log)?;
         links::remove(path)?;
         mark(path)?;
-        Directory::open_locked(path, log, lock)
+        Directory::open_locked(path, log, lock, super::unpinned)
     }
 
     /// Like [`Directory::begin_restore`], but first removes the files of an interrupted restore. A marker exists at all
@@ -73,7 +73,7 @@ impl Directory {
         links::remove(path)?;
         sync_directory(path)?;
         drop(lock_file);
-        Directory::open_locked(path, log, lock)
+        Directory::open_locked(path, log, lock, super::unpinned)
     }
 
     /// The identity of the member in this directory; `None` if there is none or its restore is unfinished.

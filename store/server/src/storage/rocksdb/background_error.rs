@@ -8,17 +8,19 @@ use std::collections::BTreeSet;
 use std::io;
 use std::path::Path;
 use std::sync::atomic::{AtomicU64, Ordering};
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, Instant};
 
 use rocksdb::{DB, InfoLogger, LogLevel};
 
 use crate::sys::fd_limit;
+use crate::sys::pinned_dir::with_user_paths;
 use crate::sys::volume::MADE_READ_ONLY;
 
 /// How RocksDB 11 starts its report of a failed job. `storage/rocksdb/tests.rs` fails if another version words it differently.
-const REPORTS: [&str; 2] = ["Waiting after background flush error", "Waiting after background compaction error"];
-/// A failing job is reported every second, so no report for this long means that it has succeeded.
+const REPORTS: [&str; 2] = [FLUSH_REPORT, "Waiting after background compaction error"];
+const FLUSH_REPORT: &str = "Waiting after background flush error";
+/// A failing compaction is reported every second, so no report for this long means that it has succeeded.
 const SILENCE: Duration = Duration::from_secs(3);
 
 /// The cause of a background error. The texts are RocksDB's.
@@ -35,24 +37,46 @@ pub enum BackgroundError {
 /// The most recent background error; shared with RocksDB's logger.
 #[derive(Debug, Clone, Default)]
 pub struct BackgroundErrors {
-    last: Arc<Mutex<Option<(Instant, BackgroundError)>>>,
+    reported: Arc<Mutex<Reported>>,
     /// The number of RocksDB's messages about a full disk since the last flush. It writes two a second, which would hide the member's own
     /// messages, so only the first is logged.
     full_lines: Arc<AtomicU64>,
 }
 
+#[derive(Debug, Default)]
+struct Reported {
+    last: Option<(Instant, BackgroundError)>,
+    /// RocksDB does not retry a flush, so its lack of space lasts until another one succeeds.
+    failed_flush: Option<BackgroundError>,
+}
+
 impl BackgroundErrors {
+    fn reported(&self) -> MutexGuard<'_, Reported> {
+        self.reported.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
     /// The current background error, if any.
     pub fn current(&self) -> Option<BackgroundError> {
-        let last = self.last.lock().unwrap_or_else(PoisonError::into_inner);
-        last.as_ref().filter(|(at, _)| at.elapsed() < SILENCE).map(|(_, error)| error.clone())
+        self.at(Instant::now())
+    }
+
+    fn at(&self, now: Instant) -> Option<BackgroundError> {
+        let Reported { last, failed_flush } = &*self.reported();
+        let recent = last.as_ref().filter(|(at, _)| now < *at + SILENCE).map(|(_, error)| error);
+        recent.or(failed_flush.as_ref()).cloned()
+    }
+
+    /// Whether only `Backend::flush` can clear the current error.
+    pub(crate) fn needs_flush(&self) -> bool {
+        self.reported().failed_flush.is_some()
     }
 
     /// Clears a disk-full error after a successful flush, without waiting for `SILENCE`.
     pub(super) fn flushed(&self) {
-        let mut last = self.last.lock().unwrap_or_else(PoisonError::into_inner);
-        last.take_if(|(_, error)| matches!(error, BackgroundError::Full(_)));
-        drop(last);
+        let mut reported = self.reported();
+        reported.last.take_if(|(_, error)| matches!(error, BackgroundError::Full(_)));
+        reported.failed_flush = None;
+        drop(reported);
         let left_out = self.full_lines.swap(0, Ordering::Relaxed).saturating_sub(1);
         if left_out > 0 {
             tracing::info!(target: "rocksdb", left_out, "flushes succeed again; repeated disk-full messages were suppressed");
@@ -68,23 +92,20 @@ impl BackgroundErrors {
         !is_no_space(message) || self.full_lines.fetch_add(1, Ordering::Relaxed) == 0
     }
 
-    /// Records that the last reported error persists.
-    pub(super) fn lasts(&self) {
-        if let Some((at, _)) = self.last.lock().unwrap_or_else(PoisonError::into_inner).as_mut() {
-            *at = Instant::now();
-        }
-    }
-
     fn note(&self, message: &str) {
-        if let Some(error) = read(message) {
-            *self.last.lock().unwrap_or_else(PoisonError::into_inner) = Some((Instant::now(), error));
+        let Some(error) = read(message) else { return };
+        let mut reported = self.reported();
+        if message.contains(FLUSH_REPORT) && matches!(error, BackgroundError::Full(_)) {
+            reported.failed_flush = Some(error.clone());
         }
+        reported.last = Some((Instant::now(), error));
     }
 
     /// A logger that forwards RocksDB's messages to the member's log and records background errors.
     pub(super) fn logger(&self) -> InfoLogger {
         let errors = self.clone();
         InfoLogger::new_callback_logger(LogLevel::Warn, move |level, message| {
+            let message = &with_user_paths(message);
             errors.note(message);
             if errors.is_logged(message) {
                 log(level, message);
@@ -228,6 +249,18 @@ mod tests {
                 [true, false, true, false, true]
             );
             errors.flushed();
+        }
+    }
+
+    #[test]
+    fn a_flush_lacks_space_until_another_succeeds_and_a_compaction_until_its_reports_stop() {
+        for report in REPORTS {
+            let errors = BackgroundErrors::default();
+            errors.note(&format!("{report}: IO error: No space left on device"));
+            assert_eq!(errors.at(Instant::now() + SILENCE).is_some(), report == FLUSH_REPORT);
+            assert_eq!(errors.needs_flush(), report == FLUSH_REPORT);
+            errors.flushed();
+            assert_eq!(errors.current(), None);
         }
     }
 

@@ -6,6 +6,7 @@ use quorate_core::backend::{Cursor, Error, Family, Row};
 use rocksdb::{DBRawIterator, ReadOptions};
 
 use super::key_gaps::{KeyGaps, SLOW};
+use crate::sys::pinned_dir::with_user_paths;
 
 /// A cursor in the view that has this sequence number. `open` creates that view's iterator.
 pub(super) fn cursor<'a>(
@@ -23,7 +24,7 @@ pub(super) fn cursor<'a>(
 }
 
 pub(super) fn failed(operation: &'static str, family: Family) -> impl FnOnce(rocksdb::Error) -> Error {
-    move |error| Error { operation, family: family.name(), reason: error.to_string() }
+    move |error| Error { operation, family: family.name(), reason: with_user_paths(error) }
 }
 
 /// Read options with the given bounds; `None` if the range is empty. Bounds are always set, so that a cursor never

@@ -11,6 +11,7 @@ use quorate_core::backend::Family;
 use rocksdb::LiveFile;
 
 use super::Database;
+use crate::sys::pinned_dir::with_user_paths;
 
 /// The target size of the base level. This many bytes in L0 trigger a compaction regardless of the file count.
 pub(super) const BASE_BYTES: u64 = 256 << 20;
@@ -38,7 +39,11 @@ impl Database {
             if let Err(error) =
                 self.rocks.set_options_cf(self.family(family), &[("level0_file_num_compaction_trigger", &files)])
             {
-                tracing::debug!(%error, family = family.name(), "cannot persist the L0 compaction trigger in RocksDB's options file");
+                tracing::debug!(
+                    error = with_user_paths(error),
+                    family = family.name(),
+                    "cannot persist the L0 compaction trigger in RocksDB's options file"
+                );
             }
         }
     }

@@ -5,6 +5,8 @@ use std::ffi::{CStr, c_char};
 use librocksdb_sys as ffi;
 use rocksdb::{AsRawPtr, DB};
 
+use crate::sys::pinned_dir::with_user_paths;
+
 /// A file that the database needs.
 #[derive(Debug, PartialEq, Eq)]
 pub(super) struct LiveFile {
@@ -23,7 +25,7 @@ fn checked<T>(call: impl FnOnce(&mut *mut c_char) -> T) -> Result<T, String> {
     }
     // SAFETY: RocksDB has allocated a terminated string, which the caller owns.
     unsafe {
-        let text = CStr::from_ptr(error).to_string_lossy().into_owned();
+        let text = with_user_paths(CStr::from_ptr(error).to_string_lossy());
         ffi::rocksdb_free(error.cast());
         Err(text)
     }

@@ -47,6 +47,7 @@ use rocksdb::{
 };
 
 use crate::storage::datadir::{Directory, labels};
+use crate::sys::pinned_dir::{UserPath, with_user_paths};
 use crate::sys::volume::Volume;
 
 pub use background_error::{BackgroundError, BackgroundErrors, is_corruption, is_no_space, remedy};
@@ -144,7 +145,7 @@ impl Drop for Removal {
         }
         if let Err(error) = std::fs::remove_dir_all(&self.path) {
             // The next start removes every database that the pointer file does not name.
-            tracing::warn!(path = %self.path.display(), %error, "cannot remove the replaced database");
+            tracing::warn!(path = %self.path.user_path(), %error, "cannot remove the replaced database");
         }
     }
 }
@@ -292,7 +293,7 @@ impl Backend {
         options.set_read_tier(tier);
         let handle = self.database.family(family);
         let row = self.database.rocks.get_pinned_cf_opt(handle, APPLIED_KEY, &options);
-        let Some(row) = row.map_err(|error| failed(error.to_string()))? else { return Ok(None) };
+        let Some(row) = row.map_err(|error| failed(with_user_paths(error)))? else { return Ok(None) };
         let applied = AppliedIndex::decode(family, &row).map_err(|error| failed(error.to_string()))?;
         Ok(Some((applied.index, applied.term)))
     }
@@ -366,7 +367,7 @@ impl Backend {
             if error.kind() == ErrorKind::Incomplete {
                 return Ok(false);
             }
-            return Err(Error { operation: "write", family: "all", reason: error.to_string() });
+            return Err(Error { operation: "write", family: "all", reason: with_user_paths(error) });
         }
         written.wrote(batch);
         drop(written);
@@ -483,9 +484,7 @@ impl Backend {
                 looked = Instant::now();
                 let free = self.free_bytes();
                 // Each attempt seals the active memtable, and the number of memtables is limited.
-                if matches!(error, BackgroundError::Full(_)) && free <= space && began.elapsed() < FLUSH_RETRY_FULL {
-                    self.database.tuning.background_errors().lasts();
-                } else {
+                if !matches!(error, BackgroundError::Full(_)) || free > space || began.elapsed() >= FLUSH_RETRY_FULL {
                     self.begin_flush()?;
                     (began, space) = (looked, free);
                 }
@@ -513,7 +512,7 @@ impl Backend {
         match self.database.rocks.flush_cfs_opt(&families, &options) {
             Ok(()) => Ok(true),
             Err(error) if error.kind() == ErrorKind::TryAgain => Ok(false),
-            Err(error) => Err(Error { operation: "flush", family: "all", reason: error.to_string() }),
+            Err(error) => Err(Error { operation: "flush", family: "all", reason: with_user_paths(error) }),
         }
     }
 
@@ -566,7 +565,7 @@ impl Backend {
         fail::fail_point!("backend::before_checkpoint");
         Checkpoint::new(&self.database.rocks)
             .and_then(|checkpoint| checkpoint.create_checkpoint(directory))
-            .map_err(|error| Error { operation: "checkpoint", family: "all", reason: error.to_string() })
+            .map_err(|error| Error { operation: "checkpoint", family: "all", reason: with_user_paths(error) })
     }
 
     /// Compacts one column family to reclaim the space of deleted rows. Blocks the caller, but not readers or writers. The rate limiter applies.

@@ -7,30 +7,31 @@ use quorate_core::backend::{Error, Family};
 use super::background_error::{self, is_corruption, remedy};
 use crate::storage::REBUILD;
 use crate::storage::datadir::labels;
+use crate::sys::pinned_dir::{UserPath, with_user_paths};
 
 /// Why a database cannot be opened.
 #[derive(Debug, thiserror::Error)]
 pub enum OpenError {
-    #[error("database {}: {reason}; if the disk is healthy, {REBUILD}", .path.display())]
+    #[error("database {}: {reason}; if the disk is healthy, {REBUILD}", .path.user_path())]
     RocksDb { path: PathBuf, reason: String },
-    #[error("database {} is corrupt: {reason}; {REBUILD}", .path.display())]
+    #[error("database {} is corrupt: {reason}; {REBUILD}", .path.user_path())]
     Damaged { path: PathBuf, reason: String },
-    #[error("database {} is used by another process ({reason}): two members must not share a directory", .path.display())]
+    #[error("database {} is used by another process ({reason}): two members must not share a directory", .path.user_path())]
     Locked { path: PathBuf, reason: String },
-    #[error("database {}: {reason}; free space or grow the volume", .path.display())]
+    #[error("database {}: {reason}; free space or grow the volume", .path.user_path())]
     NoSpace { path: PathBuf, reason: String },
-    #[error("database {}: {reason}; {}", .path.display(), remedy(reason))]
+    #[error("database {}: {reason}; {}", .path.user_path(), remedy(reason))]
     Disk { path: PathBuf, reason: String },
-    #[error("database {} has column family {family:?}, which this version does not know: start the version that wrote it", .path.display())]
+    #[error("database {} has column family {family:?}, which this version does not know: start the version that wrote it", .path.user_path())]
     UnknownFamily { path: PathBuf, family: String },
     #[error(
         "database {}: the column families are at different log indexes ({points}); {REBUILD}",
-        .path.display()
+        .path.user_path()
     )]
     FamiliesDiffer { path: PathBuf, points: String },
     #[error(
         "database {}: cannot start a background thread: {source}; raise the limit of tasks (TasksMax= of a systemd unit, pids.max of a container, ulimit -u)",
-        .path.display()
+        .path.user_path()
     )]
     Thread { path: PathBuf, source: std::io::Error },
     #[error(transparent)]
@@ -39,7 +40,7 @@ pub enum OpenError {
 
 impl OpenError {
     pub(super) fn of(path: &Path, reason: String) -> OpenError {
-        let path = path.to_owned();
+        let (path, reason) = (path.to_owned(), with_user_paths(reason));
         if background_error::is_locked(&reason) {
             OpenError::Locked { path, reason }
         } else if background_error::is_no_space(&reason) {

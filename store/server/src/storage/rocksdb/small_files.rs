@@ -9,6 +9,7 @@ use quorate_core::mvcc::APPLIED_KEY;
 use rocksdb::{LiveFile, ReadTier};
 
 use super::Backend;
+use crate::sys::pinned_dir::with_user_paths;
 
 /// A file below this size is small. A full flush of values is larger, even if they compress well.
 const SMALL_BYTES: usize = 2 << 20;
@@ -27,7 +28,11 @@ impl Backend {
                 && let Err(error) =
                     database.rocks.delete_cf_opt(database.family(family), APPLIED_KEY, &database.write_options)
             {
-                tracing::debug!(%error, family = family.name(), "cannot request a merge of small files before this flush");
+                tracing::debug!(
+                    error = with_user_paths(error),
+                    family = family.name(),
+                    "cannot request a merge of small files before this flush"
+                );
             }
         }
     }

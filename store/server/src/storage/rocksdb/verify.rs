@@ -14,6 +14,7 @@ use super::options::MANIFEST_BYTES;
 use super::{Backend, OpenError, Options, is_corruption, is_no_space};
 use crate::storage::datadir::labels;
 use crate::storage::verify::{Checksum, Verifier, VerifyError};
+use crate::sys::pinned_dir::{UserPath, with_user_paths};
 
 /// A scan takes a new RocksDB snapshot after this many bytes, so that it retains no garbage.
 const STEP_BYTES: usize = 256 << 10;
@@ -21,7 +22,7 @@ const STEP_BYTES: usize = 256 << 10;
 const MANIFEST_SPACE_AMP_PERCENT: usize = 500;
 
 fn classify(reason: impl ToString) -> VerifyError {
-    let reason = reason.to_string();
+    let reason = with_user_paths(reason);
     if is_corruption(&reason) { VerifyError::Corrupt(reason) } else { VerifyError::Failed(reason) }
 }
 
@@ -121,9 +122,6 @@ impl Backend {
         if let Some(missing) = missing_file(&self.database.rocks, self.path()).map_err(classify)? {
             return Err(VerifyError::Corrupt(missing));
         }
-        if self.database.directory.get().is_some_and(|directory| !directory.stays_in_place()) {
-            return Err(VerifyError::Canceled);
-        }
         self.rewrite_manifest().map_err(|cause| match is_no_space(&cause) {
             true => VerifyError::Failed(format!(
                 "the MANIFEST is corrupt, and is replaced when there is free space: {cause}"
@@ -131,7 +129,7 @@ impl Backend {
             false => VerifyError::Corrupt(format!("{error}; cannot rewrite it: {cause}")),
         })?;
         verify()?;
-        tracing::error!(path = %self.path().display(), "replaced the database's corrupt MANIFEST; check the disk");
+        tracing::error!(path = %self.path().user_path(), "replaced the database's corrupt MANIFEST; check the disk");
         Ok(true)
     }
 
@@ -170,22 +168,7 @@ impl Backend {
     }
 
     fn live_files(&self) -> Result<Vec<LiveFile>, VerifyError> {
-        // RocksDB disables and enables deletions in this call.
-        self.without_deletions(|| live_files::list(&self.database.rocks))?.map_err(classify)
-    }
-
-    /// Keeps the files of a member's database during `read`. When deletions are enabled again, RocksDB deletes all unknown SST files at
-    /// its path, so they stay disabled if another data directory has replaced this one.
-    fn without_deletions<T>(&self, read: impl FnOnce() -> T) -> Result<T, VerifyError> {
-        let Some(directory) = self.database.directory.get() else { return Ok(read()) };
-        let ensure_in_place = || directory.check_in_place().map_err(|_| VerifyError::Canceled);
-        // Even a read-only open would recreate a removed directory.
-        ensure_in_place()?;
-        self.database.rocks.disable_file_deletions().map_err(classify)?;
-        let result = read();
-        ensure_in_place()?;
-        self.database.rocks.enable_file_deletions().map_err(classify)?;
-        Ok(result)
+        live_files::list(&self.database.rocks).map_err(classify)
     }
 
     /// Returns the crc32c of each SST file whose correct one is unknown.
@@ -208,11 +191,12 @@ impl Backend {
 
     /// Checks that a restart would find everything that was flushed. RocksDB takes a truncated MANIFEST for a shorter one.
     fn verify_manifest(&self) -> Result<(), VerifyError> {
-        let (flushed, _) = self.durable_applied().map_err(classify)?;
-        let found = self.without_deletions(|| {
-            Backend::open_read_only(self.path(), Options::INSPECTION).and_then(|on_disk| Ok(on_disk.durable_applied()?))
-        })?;
-        let (path, (found, _)) = (self.path().display(), found?);
+        let (rocks, (flushed, _)) = (&self.database.rocks, self.durable_applied().map_err(classify)?);
+        rocks.disable_file_deletions().map_err(classify)?;
+        let found = Backend::open_read_only(self.path(), Options::INSPECTION)
+            .and_then(|on_disk| Ok(on_disk.durable_applied()?));
+        rocks.enable_file_deletions().map_err(classify)?;
+        let (path, (found, _)) = (self.path().user_path(), found?);
         if found < flushed {
             return Err(VerifyError::Corrupt(format!(
                 "the MANIFEST in {path} ends at entry {found}, but entry {flushed} was flushed"
@@ -238,8 +222,7 @@ impl Backend {
         let is_whole = |file: &LiveFile| {
             std::fs::read(self.path().join(&file.name)).is_ok_and(|text| text.len() as u64 == file.bytes)
         };
-        let files = self.live_files()?;
-        if self.without_deletions(|| files.iter().any(|file| file.name.starts_with("OPTIONS") && !is_whole(file)))? {
+        if self.live_files()?.iter().any(|file| file.name.starts_with("OPTIONS") && !is_whole(file)) {
             self.database.rocks.set_options(&[("disable_auto_compactions", "false")]).map_err(classify)?;
         }
         Ok(())

@@ -25,6 +25,7 @@ use quorate_core::membership::RowError;
 
 use crate::storage::verify::{VerifyError, is_unreadable};
 use crate::storage::{datadir, rocksdb};
+use crate::sys::pinned_dir::UserPath;
 use crate::sys::volume::is_full;
 
 pub use chunk::{CHUNK_BYTES_MAX, Chunk, Progress};
@@ -55,13 +56,13 @@ pub enum Error {
     Verify(#[from] VerifyError),
     #[error("snapshot is not complete: file {file} at {offset} is next")]
     Incomplete { file: u32, offset: u64 },
-    #[error("snapshot needs {needed} bytes, {} has {available} free: free space or grow the volume", .path.display())]
+    #[error("snapshot needs {needed} bytes, {} has {available} free: free space or grow the volume", .path.user_path())]
     NoSpace { path: PathBuf, needed: u64, available: u64 },
-    #[error("snapshot in {} is at entry {found} of term {found_term}, not at {expected} of term {expected_term}", .path.display())]
+    #[error("snapshot in {} is at entry {found} of term {found_term}, not at {expected} of term {expected_term}", .path.user_path())]
     Point { path: PathBuf, found: Index, found_term: u64, expected: Index, expected_term: u64 },
-    #[error("the membership of the snapshot in {} differs from its manifest", .path.display())]
+    #[error("the membership of the snapshot in {} differs from its manifest", .path.user_path())]
     Configuration { path: PathBuf },
-    #[error("{operation} of {} failed: {source}", .path.display())]
+    #[error("{operation} of {} failed: {source}", .path.user_path())]
     Io { operation: &'static str, path: PathBuf, source: io::Error },
     #[error("snapshot of the database failed: {0}")]
     Backend(#[from] quorate_core::backend::Error),

@@ -12,6 +12,7 @@ use super::{Chunk, Error, Manifest, Progress};
 use crate::storage::datadir::Directory;
 use crate::storage::rocksdb::{self, Backend};
 use crate::storage::verify::{Verifier, VerifyError};
+use crate::sys::pinned_dir::UserPath;
 
 /// The subdirectory of `snapshots` that holds checkpoints while they are sent.
 pub(super) const OUTGOING: &str = "out";
@@ -74,7 +75,7 @@ impl Drop for Outgoing {
 /// Removes a directory that is no longer needed. A failure wastes space until the next start.
 pub(super) fn remove(path: &Path) {
     if let Err(error) = std::fs::remove_dir_all(path) {
-        tracing::warn!(path = %path.display(), %error, "cannot remove a snapshot's files");
+        tracing::warn!(path = %path.user_path(), %error, "cannot remove a snapshot's files");
     }
 }
 

@@ -12,6 +12,7 @@ use crate::storage::REBUILD;
 use crate::storage::datadir::{self, Directory, MANIFEST_SUFFIX};
 use crate::storage::rocksdb::{self, Backend};
 use crate::storage::wal::{self, LogState, Wal};
+use crate::sys::pinned_dir::UserPath;
 
 /// Why a member cannot start on its data directory.
 #[derive(Debug, thiserror::Error)]
@@ -26,7 +27,7 @@ pub enum StartError {
     Wal(#[from] wal::Error),
     #[error(
         "the log continues a snapshot at entry {index}, whose database {} is missing; {REBUILD}",
-        .path.display()
+        .path.user_path()
     )]
     SnapshotMissing { index: Index, path: std::path::PathBuf },
     #[error("the log continues a snapshot at entry {index}, whose database cannot be used: {source}; {REBUILD}")]
@@ -36,7 +37,7 @@ pub enum StartError {
     #[error(
         "the database {} ends at entry {applied}, before the snapshot at {index} that it was created from; \
          {REBUILD}",
-        .path.display()
+        .path.user_path()
     )]
     DatabaseOld { path: std::path::PathBuf, applied: Index, index: Index },
 }
@@ -108,7 +109,7 @@ impl OnDisk {
             if last_group < synced {
                 let reason = format!(
                     "its MANIFEST does not list all SST files, and the WAL lacks data that was synced (see {}), so acknowledged writes may be missing",
-                    directory.log().join(wal::SYNCED_FILE).display()
+                    directory.log().join(wal::SYNCED_FILE).user_path()
                 );
                 return Err(rocksdb::OpenError::Damaged { path, reason }.into());
             }
@@ -194,8 +195,47 @@ fn remove_if(parent: &Path, is_leftover: impl Fn(&str) -> bool) {
         let path = entry.path();
         let removed = if path.is_dir() { std::fs::remove_dir_all(&path) } else { std::fs::remove_file(&path) };
         match removed {
-            Ok(()) => tracing::info!(path = %path.display(), "removed a leftover of an earlier run"),
-            Err(error) => tracing::warn!(path = %path.display(), %error, "cannot remove a leftover of an earlier run"),
+            Ok(()) => tracing::info!(path = %path.user_path(), "removed a leftover of an earlier run"),
+            Err(error) => {
+                tracing::warn!(path = %path.user_path(), %error, "cannot remove a leftover of an earlier run")
+            }
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::process::Command;
+
+    use super::*;
+
+    fn shell(dir: &Path, script: &str) -> String {
+        let output = Command::new("sh").args(["-ec", script]).current_dir(dir).output().unwrap();
+        assert!(output.status.success(), "{output:?}");
+        String::from_utf8(output.stdout).unwrap()
+    }
+
+    #[test]
+    fn a_start_changes_nothing_in_a_directory_that_has_replaced_its_own() {
+        let start =
+            |directory: &Directory| OnDisk::open(directory, rocksdb::Options::default(), wal::Options::new([1; 16]));
+        for swap in [
+            "mv data/member old; mv new/member data",
+            "rm -r data/member; mv new/member data",
+            "rm -r data/member/*; mv new/member/* data/member",
+            "mv data old; mv new data",
+        ] {
+            let dir = tempfile::tempdir().unwrap();
+            start(&Directory::open(&dir.path().join("new"), None).unwrap()).unwrap();
+            let directory = Directory::open_pinned(&dir.path().join("data"), None).unwrap();
+            shell(dir.path(), swap);
+            let files = || shell(dir.path(), "find data/member -printf '%p %s %T@\\n' | sort");
+            let before = files();
+            if let Err(error) = start(&directory) {
+                assert!(error.to_string().contains("data/member/db/0"), "{error}");
+            }
+            assert_eq!(files(), before, "{swap}");
+            assert!(directory.check_in_place().is_err() && directory.check_subdirectories().is_err());
         }
     }
 }

@@ -8,6 +8,7 @@ use quorate_core::wal_format::SegmentName;
 
 use super::spares::classify;
 use super::{Error, SYNCED_FILE};
+use crate::sys::pinned_dir::UserPath;
 
 /// The subdirectory with the segments of a corrupt log, until the member has recovered.
 pub(crate) const SET_ASIDE: &str = "corrupt";
@@ -54,7 +55,7 @@ pub(super) fn list(directory: &Path) -> Result<Listing, Error> {
             (None, None) if name == "LOCK" || name == "etcd" => {}
             (None, None) if [SYNCED_FILE, SET_ASIDE, MOVING, REVERSIBLE].contains(&&*name) => {}
             (None, None) => {
-                tracing::warn!(file = %entry.path().display(), "ignored an unknown file in the WAL directory")
+                tracing::warn!(file = %entry.path().user_path(), "ignored an unknown file in the WAL directory")
             }
         }
     }

@@ -32,7 +32,7 @@ use quorate_core::wal_format::{
 pub(crate) use directory::SET_ASIDE;
 pub use obsolete::ObsoleteSegments;
 pub use open::LogState;
-pub(crate) use open::{inspect, is_corruption, restart};
+pub(crate) use open::{inspect, is_corruption, oldest_entries, restart};
 pub use reader::{RaftReader, ReadError, WalReader};
 pub use spares::free_spare_segments;
 pub(crate) use synced::{SYNCED_FILE, Synced};
@@ -43,6 +43,8 @@ use reader::Shared;
 use segment::SegmentFile;
 use spares::Spares;
 use synced::SyncedFile;
+
+use crate::sys::pinned_dir::UserPath;
 
 /// Size of a segment. The first few segments of a log are smaller.
 pub const SEGMENT_BYTES: u64 = 64 << 20;
@@ -100,13 +102,13 @@ pub enum Error {
     #[error(transparent)]
     Scan(#[from] format::Error),
     /// Nothing was written. The call can be repeated when there is free space, or a free file descriptor.
-    #[error("no space for another WAL segment of {bytes} bytes in {}: {source}; {}", .path.display(), space_remedy(.source))]
+    #[error("no space for another WAL segment of {bytes} bytes in {}: {source}; {}", .path.user_path(), space_remedy(.source))]
     NoSpace { path: PathBuf, bytes: u64, source: io::Error },
     /// The process must exit, because the state of the log on disk is unknown.
-    #[error("WAL: {operation} of {} failed: {source}; the member stops and recovers from what is on disk", .path.display())]
+    #[error("WAL: {operation} of {} failed: {source}; the member stops and recovers from what is on disk", .path.user_path())]
     Io { operation: &'static str, path: PathBuf, source: io::Error },
     /// Like `Io`, but a restart does not help until an administrator has repaired the disk.
-    #[error("WAL: {operation} of {} failed: {source}; {}", .path.display(), crate::sys::volume::MADE_READ_ONLY)]
+    #[error("WAL: {operation} of {} failed: {source}; {}", .path.user_path(), crate::sys::volume::MADE_READ_ONLY)]
     ReadOnly { operation: &'static str, path: PathBuf, source: io::Error },
     /// The log has failed before, for this reason.
     #[error("{0}")]

@@ -1,13 +1,14 @@
 //! Opens the log: finds and scans the segments, drops a torn tail, and prepares the log for further writes.
 
 use std::collections::VecDeque;
+use std::convert::Infallible;
 use std::fs::File;
 use std::io::Read;
 use std::os::unix::fs::FileExt;
 use std::path::Path;
 use std::sync::Arc;
 
-use quorate_core::log::{HardState, Index, Term};
+use quorate_core::log::{Entry, HardState, Index, Term};
 use quorate_core::wal_format::{
     self as format, Group, LogIndex, Scan, Scanned, SegmentName, SegmentStart, SnapshotMarker, TornTail,
 };
@@ -263,6 +264,19 @@ pub(crate) fn inspect(
     let database = Database { durable_applied, is_usable: true };
     let (scanned, _) = scan_needed(directory, &list(directory)?.segments, options, database)?;
     Ok(scanned.map_or((0, None), |(scanned, _)| (scanned.tail.group, scanned.marker)))
+}
+
+/// The readable entries of the oldest segment, committed or not. Changes nothing.
+pub(crate) fn oldest_entries(directory: &Path) -> Vec<Entry> {
+    let read = || std::fs::read(directory.join(list(directory).ok()?.segments.first()?.to_string())).ok();
+    let mut entries = Vec::new();
+    let Ok(()) = format::salvage::<Infallible>(&read().unwrap_or_default().into(), |part| {
+        if let format::Salvaged::Entry(entry) = part {
+            entries.push(entry);
+        }
+        Ok(())
+    });
+    entries
 }
 
 /// Whether the content of a file is lost.

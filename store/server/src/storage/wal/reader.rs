@@ -13,6 +13,7 @@ use quorate_core::wal_format::{self as format, Cut, Fault, Location, LogIndex};
 
 use super::segment::SegmentFile;
 use crate::storage::verify::{Verifier, VerifyError};
+use crate::sys::pinned_dir::UserPath;
 
 /// If two requested entries are this close together, they are read in one call with the bytes between them. A group
 /// record has about a hundred bytes.
@@ -25,9 +26,9 @@ pub enum ReadError {
     Compacted { index: Index, first: Index },
     #[error("entry {index} is not in the log, which ends at {last}")]
     Unavailable { index: Index, last: Index },
-    #[error("WAL: reading {} failed: {source}", .path.display())]
+    #[error("WAL: reading {} failed: {source}", .path.user_path())]
     Io { path: PathBuf, source: io::Error },
-    #[error("WAL: {} holds no valid record of entry {index} at offset {offset}: {fault}; rebuild this member", .path.display())]
+    #[error("WAL: {} holds no valid record of entry {index} at offset {offset}: {fault}; rebuild this member", .path.user_path())]
     Corrupt { path: PathBuf, offset: u64, index: Index, fault: Fault },
 }
 
@@ -136,13 +137,12 @@ impl WalReader {
         Ok(entries)
     }
 
-    /// Verifies all segments. A corrupt one is not an error, but becomes the `corrupt_segment` if `may_repair` allows it.
-    pub(crate) fn verify(&self, verifier: Verifier<'_>, may_repair: impl Fn() -> bool) -> Result<(), VerifyError> {
+    /// Verifies all segments. A corrupt one is not an error, but becomes the `corrupt_segment`.
+    pub(crate) fn verify(&self, verifier: Verifier<'_>) -> Result<(), VerifyError> {
         let describe = |segment: &Arc<SegmentFile>| (segment.name.seq, segment.path.clone(), *segment.checksum());
         let segments: Vec<_> = self.shared.read().segments.iter().map(describe).collect();
         for (seq, path, checksum) in segments {
             match verifier.verify(&path, checksum) {
-                Err(VerifyError::Corrupt(_)) if !may_repair() => return Err(VerifyError::Canceled),
                 Err(error @ VerifyError::Corrupt(_)) => self.mark_corrupt(seq, &error),
                 verified => verified?,
             }

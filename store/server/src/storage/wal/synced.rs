@@ -14,6 +14,8 @@ use std::time::{Duration, Instant};
 use bytes::Buf;
 use quorate_core::log::{MemberId, Term};
 
+use crate::sys::pinned_dir::UserPath;
+
 /// Sorts before the segments, so that rsync copies it first from a running member.
 pub(crate) const SYNCED_FILE: &str = "0.synced";
 /// Under load, a new group alone is recorded at most this often.
@@ -74,7 +76,7 @@ impl SyncedFile {
             }
             self.write();
             if let Err(error) = self.file.sync_data() {
-                tracing::warn!(file = %self.path.display(), %error, "cannot sync the second record of the term and vote");
+                tracing::warn!(file = %self.path.user_path(), %error, "cannot sync the second record of the term and vote");
             }
         } else if now >= at + INTERVAL {
             self.write();

@@ -80,6 +80,7 @@ async fn assert_equal_and_ready(members: &mut [Member]) {
         assert_eq!(member.until(|state| state.revision >= revision).await.alarms, []);
         assert_eq!(member.hash_kv(revision).await.hash, members[0].hash_kv(revision).await.hash);
         eventually(member, || member.get("/readyz").0 == 200).await;
+        assert_eq!(member.log().lines().find(|line| line.contains("/proc/self/fd")), None);
     }
 }
 
@@ -238,6 +239,17 @@ async fn a_corrupt_leader_closes_a_watch_that_requires_a_leader_only_after_the_t
     Fault::FlipBit.strike(&members[0], Kind::Table);
     assert!(!readiness::ends_clients(&watch.message().await.unwrap_err()));
     assert!(![0, old].contains(&members[0].until(|_| true).await.leader_id));
+}
+
+#[tokio::test]
+async fn a_running_member_whose_database_directory_is_removed_restarts_and_repairs_itself() {
+    let dir = tempfile::tempdir().unwrap();
+    let mut members = filled(dir.path(), 3, &[NO_SCRUB]).await;
+    let removed = dir.path().join("removed");
+    std::fs::rename(members[1].member_dir().join("db"), &removed).unwrap();
+    eventually(&members[1], || std::fs::remove_dir_all(&removed).is_ok()).await;
+    until_logged(&members[1], "restarting to repair this member's data").await;
+    assert_equal_and_ready(&mut members).await;
 }
 
 async fn flush_with_disk_id(member: &Member) {

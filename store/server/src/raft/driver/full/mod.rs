@@ -23,6 +23,7 @@ use crate::state::call::Call;
 use crate::state::store::DiskFull;
 use crate::storage::datadir::Directory;
 use crate::storage::rocksdb::{self, BackgroundError};
+use crate::sys::pinned_dir::UserPath;
 use others::Others;
 
 /// Time between two flushes while a WAL write is waiting for free space.
@@ -122,6 +123,9 @@ impl Loop {
         self.disk_changed(was_full);
         self.driver.log.yield_space(self.full.database.is_some());
         self.flush_for_log();
+        if self.driver.troubles.needs_flush() {
+            self.events.push(Event::Flush);
+        }
         let needs_alarm = self.needs_alarm();
         self.evaluate_disk();
         let may_lead = full_disk::may_lead(self.full.may_lead, self.full.is_stuck, needs_alarm);
@@ -159,7 +163,7 @@ impl Loop {
                 let remedy = rocksdb::remedy(&reason);
                 // RocksDB does not name the file when the sync of a directory fails.
                 let database = self.store.backend();
-                let path = database.path().display();
+                let path = database.path().user_path();
                 Err(Fatal::Told(format!("the database in {path} cannot write: {reason}; {remedy}")))
             }
         }
