@@ -263,7 +263,11 @@ pub async fn run(mut config: Config, log: logging::Handle) -> Result<(), Error> 
     };
     let serving = match started {
         Ok(serving) => serving,
-        Err(error) => return rejection::hold(error, &config, &lifecycle, early, stop).await,
+        Err(error) => {
+            // A directory that was removed during the start looks corrupt.
+            upkeep::check_subdirectories(&directory).await?;
+            return rejection::hold(error, &config, &lifecycle, early, stop).await;
+        }
     };
     let mut replaced = None;
     let stop_requested = tokio::select! {

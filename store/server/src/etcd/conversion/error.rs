@@ -7,13 +7,14 @@ use quorate_core::log::Index;
 
 use crate::etcd::snapshot::{import, source};
 use crate::storage::{datadir, rocksdb, wal};
+use crate::sys::pinned_dir::UserPath;
 
 /// The remedy for a member whose files are unusable.
 const REPLACE: &str = "If etcd does not start on this directory either, convert the other members, and then remove this member and add it again";
 
 #[derive(Debug, thiserror::Error)]
 pub enum Error {
-    #[error("etcd is running on {}", .path.display())]
+    #[error("etcd is running on {}", .path.user_path())]
     Running { path: PathBuf },
     #[error(
         "these members still run etcd: {members}. etcd and Quorate cannot form one cluster: stop etcd on all members, and then start \
@@ -38,7 +39,7 @@ pub enum Error {
     #[error(
         "the conversion needs {needed} bytes of free space in {}, and {free} are free. etcd's files are unchanged: free some space or \
          grow the volume, or restore a snapshot into another directory",
-        .path.display()
+        .path.user_path()
     )]
     NoSpace { path: PathBuf, needed: u64, free: u64 },
     #[error(
@@ -53,11 +54,11 @@ pub enum Error {
          member and add it again"
     )]
     Ambiguous { index: Index, user: String },
-    #[error("{} is corrupt: {reason}. {REPLACE}", .path.display())]
+    #[error("{} is corrupt: {reason}. {REPLACE}", .path.user_path())]
     Corrupt { path: PathBuf, reason: String },
     #[error("entry {index} of the WAL is unusable: {reason}. {REPLACE}")]
     Entry { index: Index, reason: String },
-    #[error("cannot read {}: {source}", .path.display())]
+    #[error("cannot read {}: {source}", .path.user_path())]
     Read { path: PathBuf, source: io::Error },
     #[error(transparent)]
     Source(source::Error),

@@ -77,10 +77,12 @@ impl Conversion {
             database_bytes = state.database.bytes(),
             "converting etcd's data directory"
         );
+        directory.check_in_place()?;
         directory.discard_staged()?;
         let options = wal::Options::new([0; 16]).on_volume(directory.log(), &directory.snap());
         check_space(&directory, &state, options)?;
         let built = directory.stage().map_err(Error::from).and_then(|staged| build(&staged, &state, config, options));
+        let built = directory.check_in_place().map_err(Error::from).and(built);
         if built.is_err() {
             // If this fails, the next start removes the files.
             let _ = directory.discard_staged();

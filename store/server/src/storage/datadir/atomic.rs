@@ -20,11 +20,22 @@ pub(super) fn is_temporary(name: &str) -> bool {
 /// # Errors
 /// The write fails. The old file is then still there.
 pub fn replace(directory: &Path, name: &str, bytes: &[u8]) -> Result<(), Error> {
+    replace_if(directory, name, bytes, || Ok(()))
+}
+
+/// Like `replace`, if `check` passes between the write and the rename.
+pub(super) fn replace_if(
+    directory: &Path,
+    name: &str,
+    bytes: &[u8],
+    check: impl FnOnce() -> Result<(), Error>,
+) -> Result<(), Error> {
     let temporary = directory.join(format!("{name}{TEMPORARY}"));
     let opened = OpenOptions::new().write(true).create(true).truncate(true).mode(0o600).open(&temporary);
     let mut file = opened.map_err(Error::writing("creation", &temporary))?;
     let written = file.write_all(bytes).and_then(|()| file.sync_all());
     written.map_err(Error::writing("writing", &temporary))?;
+    check().inspect_err(|_| _ = std::fs::remove_file(&temporary))?;
     std::fs::rename(&temporary, directory.join(name)).map_err(Error::writing("renaming", &temporary))?;
     sync_directory(directory)
 }
@@ -35,4 +46,24 @@ pub fn replace(directory: &Path, name: &str, bytes: &[u8]) -> Result<(), Error> 
 /// A failing disk.
 pub fn sync_directory(path: &Path) -> Result<(), Error> {
     File::open(path).and_then(|directory| directory.sync_all()).map_err(Error::writing("sync", path))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn content_that_is_moved_in_just_before_the_rename_is_not_overwritten() {
+        for is_noticed in [true, false] {
+            let dir = tempfile::tempdir().unwrap();
+            let path = dir.path();
+            let swap = || {
+                std::fs::remove_file(path.join("file.tmp")).unwrap();
+                std::fs::write(path.join("file"), "restored").unwrap();
+                if is_noticed { Err(Error::Replaced { path: path.to_owned() }) } else { Ok(()) }
+            };
+            replace_if(path, "file", b"old", swap).unwrap_err();
+            assert_eq!(std::fs::read(path.join("file")).unwrap(), b"restored");
+        }
+    }
 }

@@ -18,9 +18,10 @@ use std::path::{Path, PathBuf};
 
 use super::lock::Lock;
 use super::{
-    Directory, Error, FORMAT_FILE, LOCK_FILE, LOG, MEMBER_DIR, atomic, create, etcd, flat, log, names, remove,
+    Directory, Error, FORMAT_FILE, LOCK_FILE, LOG, MEMBER_DIR, atomic, create, etcd, flat, log, names, pinned, remove,
     sync_directory,
 };
+use crate::sys::pinned_dir;
 
 const STAGING: &str = "converting";
 const STAGED_LOG: &str = "converted";
@@ -30,7 +31,12 @@ pub(super) const KEPT: &str = "etcd";
 #[derive(Debug)]
 pub(crate) struct EtcdDirectory {
     member_dir: PathBuf,
+    snap: PathBuf,
     log: PathBuf,
+    /// Where `snap` and `log` were when they were pinned.
+    found_at: [PathBuf; 2],
+    /// Whether segments can be renamed from `log` to `member_dir`.
+    is_log_inside: bool,
     _lock: Lock,
 }
 
@@ -49,7 +55,15 @@ impl EtcdDirectory {
             return Ok(None);
         }
         let log = log.map_or_else(|| member_dir.join(LOG), Path::to_owned);
-        let found = EtcdDirectory { member_dir: member_dir.clone(), log, _lock: Lock::take_directory(data)? };
+        let (lock, files) = (Lock::take_directory(data)?, pinned(&member_dir)?);
+        let found = EtcdDirectory {
+            snap: pinned(&files.join(etcd::SNAP))?,
+            member_dir: files,
+            log: pinned(&log)?,
+            is_log_inside: log == member_dir.join(LOG) && !log.is_symlink() && !is_mount_point(&log),
+            found_at: [member_dir.join(etcd::SNAP), log],
+            _lock: lock,
+        };
         // Another process may have converted the directory before it released the lock.
         if !is_etcd() {
             if is_committed() {
@@ -70,7 +84,15 @@ impl EtcdDirectory {
 
     /// The directory with etcd's database and Raft snapshots.
     pub(crate) fn snap(&self) -> PathBuf {
-        self.member_dir.join(etcd::SNAP)
+        self.snap.clone()
+    }
+
+    /// # Errors
+    /// `Replaced` if etcd's files are no longer those that were read, so that the conversion would undo a restore.
+    pub(crate) fn check_in_place(&self) -> Result<(), Error> {
+        let mut directories = [&self.snap, &self.log].into_iter().zip(&self.found_at);
+        let replaced = directories.find(|(pinned, path)| pinned_dir::is_replaced(pinned, path));
+        replaced.map_or(Ok(()), |(_, path)| Err(Error::Replaced { path: path.clone() }))
     }
 
     /// The directory with etcd's WAL.
@@ -103,6 +125,7 @@ impl EtcdDirectory {
         let kept = self.member_dir.join(KEPT);
         create(&kept)?;
         fail::fail_point!("convert::before_commit");
+        self.check_in_place()?;
         flat::rename(&self.member_dir, &kept, etcd::SNAP)?;
         fail::fail_point!("convert::after_commit");
         self.finish()
@@ -140,8 +163,7 @@ impl EtcdDirectory {
     /// Moves etcd's segments, including preallocated and repaired ones, out of the way.
     fn set_log_aside(&self) -> Result<(), Error> {
         let log = &self.log;
-        let is_inside = *log == self.member_dir.join(LOG) && !log.is_symlink() && !is_mount_point(log);
-        let kept = if is_inside { self.member_dir.join(KEPT).join(LOG) } else { log.join(KEPT) };
+        let kept = if self.is_log_inside { self.member_dir.join(KEPT).join(LOG) } else { log.join(KEPT) };
         create(&kept)?;
         let is_segment = |name: &&String| name.contains(".wal") || atomic::is_temporary(name);
         names(log)?.iter().filter(is_segment).try_for_each(|name| flat::rename(log, &kept, name))
@@ -160,4 +182,31 @@ fn is_mount_point(dir: &Path) -> bool {
 /// The directories that still hold the files of the etcd that this member was converted from.
 pub(crate) fn kept_files(directory: &Directory) -> Vec<PathBuf> {
     [directory.member_dir(), directory.log()].iter().map(|dir| dir.join(KEPT)).filter(|kept| kept.is_dir()).collect()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_conversion_is_not_committed_over_files_that_have_replaced_its_input() {
+        for replaced in ["member", "member/snap", "member/wal"] {
+            let dir = tempfile::tempdir().unwrap();
+            let files = ["member/snap/db", "member/wal/0000000000000000-0000000000000000.wal"]
+                .map(|name| dir.path().join(name));
+            let restore = || {
+                for file in &files {
+                    create(file.parent().unwrap()).unwrap();
+                    std::fs::write(file, "").unwrap();
+                }
+            };
+            restore();
+            let found = EtcdDirectory::find(dir.path(), None).unwrap().unwrap();
+            std::fs::rename(dir.path().join(replaced), dir.path().join("old")).unwrap();
+            restore();
+            found.stage().unwrap().end_restore().unwrap();
+            assert!(matches!(found.commit(), Err(Error::Replaced { .. })), "{replaced}");
+            assert!(files.iter().all(|file| file.is_file()), "{replaced}");
+        }
+    }
 }

@@ -8,9 +8,9 @@ use super::{
     flat, links, names, read_format, restore,
 };
 
-/// Returns the directory that holds the member's files, and adds its locks to `locks`. It is `member`, which is created if necessary, or the
+/// Returns the directory that holds the member's files, and its lock. Adds any other lock to `locks`. It is `member`, which is created if necessary, or the
 /// data directory itself if that has the flat layout and cannot be converted. `log` is `--wal-dir`.
-pub(super) fn prepare(data: &Path, log: Option<&Path>, locks: &mut Vec<Lock>) -> Result<PathBuf, Error> {
+pub(super) fn prepare(data: &Path, log: Option<&Path>, locks: &mut Vec<Lock>) -> Result<(PathBuf, Lock), Error> {
     let is_flat = flat::is_flat(data);
     if is_flat {
         flat::check(data)?;
@@ -19,20 +19,21 @@ pub(super) fn prepare(data: &Path, log: Option<&Path>, locks: &mut Vec<Lock>) ->
     }
     // A version that uses the flat layout knows only this lock.
     if is_flat || links::is_real(data, LOCK_FILE) {
-        locks.push(Lock::take(&data.join(LOCK_FILE))?);
-    }
-    if is_flat && !flat::convert(data, log)? {
-        return Ok(data.to_owned());
+        let lock = Lock::take(&data.join(LOCK_FILE))?;
+        if is_flat && !flat::convert(data, log)? {
+            return Ok((data.to_owned(), lock));
+        }
+        locks.push(lock);
     }
     let member_dir = data.join(MEMBER_DIR);
     create(&member_dir)?;
-    locks.push(Lock::take(&member_dir.join(LOCK_FILE))?);
+    let lock = Lock::take(&member_dir.join(LOCK_FILE))?;
     links::merge_changes(data)?;
     if log.is_some() {
         // `--wal-dir` must not resolve through a link that is removed while the member runs.
         links::remove_link(data, LOG)?;
     }
-    Ok(member_dir)
+    Ok((member_dir, lock))
 }
 
 /// The WAL directory without `--wal-dir`. A `wal` next to `member` is a mount point or a link of the user's, and stays in use.

@@ -206,8 +206,9 @@ fn a_log_that_the_user_has_placed_is_not_moved() {
 fn run_earlier_version(data: &Path) {
     let mut member = read_member(data).unwrap().unwrap();
     member.log_level = Some(Setting { generation: 1, value: "debug".to_owned() });
-    write_member(data, &member).unwrap();
-    write_pointer(data, "0000000000000002").unwrap();
+    let locked = LockedDir { path: data.to_owned(), lock: Lock::take_directory(data).unwrap() };
+    write_member(&locked, &member).unwrap();
+    write_pointer(&locked, "0000000000000002").unwrap();
     fs::remove_file(data.join(FORCED_FILE)).unwrap();
     fs::write(data.join(FULL_FILE), "").unwrap();
 }

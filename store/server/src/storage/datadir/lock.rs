@@ -6,7 +6,7 @@ use std::os::unix::fs::{MetadataExt, OpenOptionsExt};
 use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant};
 
-use super::{Error, LOCK_FILE, MEMBER_DIR};
+use super::{Error, LOCK_FILE, MEMBER_DIR, atomic};
 
 /// How long to wait for the lock. A killed process holds it until the system has freed its memory, and the next process may be started
 /// before that.
@@ -51,16 +51,31 @@ impl Lock {
     }
 
     /// Whether the path no longer refers to the locked file. False if a failing disk prevents the check.
-    pub fn is_replaced(&self) -> bool {
+    fn is_replaced(&self) -> bool {
         match (self.file.metadata(), self.path.metadata()) {
             (Ok(held), Ok(found)) => (held.dev(), held.ino()) != (found.dev(), found.ino()),
             (_, Err(error)) => matches!(error.kind(), io::ErrorKind::NotFound | io::ErrorKind::NotADirectory),
             (Err(_), Ok(_)) => false,
         }
     }
+}
 
-    pub fn path(&self) -> &Path {
-        &self.path
+/// A member directory with its lock file. Unlike a pinned path, the lock also shows that the directory's content was replaced.
+#[derive(Debug)]
+pub(super) struct LockedDir {
+    pub path: PathBuf,
+    pub lock: Lock,
+}
+
+impl LockedDir {
+    pub fn check_in_place(&self) -> Result<(), Error> {
+        if self.lock.is_replaced() { Err(Error::Replaced { path: self.path.clone() }) } else { Ok(()) }
+    }
+
+    /// Replaces a file atomically. If the content is replaced after the last check, the rename does not find its temporary file.
+    pub fn replace(&self, name: &str, bytes: &[u8]) -> Result<(), Error> {
+        self.check_in_place()?;
+        atomic::replace_if(&self.path, name, bytes, || self.check_in_place())
     }
 }
 

@@ -11,9 +11,10 @@ use quorate_core::log::MemberId;
 use quorate_core::membership::Membership;
 use serde::{Deserialize, Serialize};
 
+use super::lock::{Lock, LockedDir};
 use super::{
-    DATABASES, Directory, Error, FIRST_DATABASE, FORMAT, FORMAT_FILE, FORMAT_WORD, MEMBER_FILE, Member, POINTER_FILE,
-    atomic, create, is_database_name, lock_ignoring_poison, member, names, read_if_exists,
+    DATABASES, Directory, Error, FIRST_DATABASE, FORMAT, FORMAT_FILE, FORMAT_WORD, LOCK_FILE, MEMBER_FILE, Member,
+    POINTER_FILE, create, is_database_name, lock_ignoring_poison, member, names, read_if_exists,
 };
 use crate::sys::pinned_dir::UserPath;
 
@@ -58,8 +59,8 @@ pub(super) fn read_format(path: &Path) -> Result<Option<u32>, Error> {
     }
 }
 
-pub(super) fn write_format(path: &Path) -> Result<(), Error> {
-    atomic::replace(path, FORMAT_FILE, format!("{FORMAT_WORD} {FORMAT}\n").as_bytes())
+pub(super) fn write_format(dir: &LockedDir) -> Result<(), Error> {
+    dir.replace(FORMAT_FILE, format!("{FORMAT_WORD} {FORMAT}\n").as_bytes())
 }
 
 pub(super) fn read_pointer(member_dir: &Path) -> Result<String, Error> {
@@ -73,11 +74,11 @@ pub(super) fn read_pointer(member_dir: &Path) -> Result<String, Error> {
     Ok(pointer.directory)
 }
 
-pub(super) fn write_pointer(path: &Path, name: &str) -> Result<(), Error> {
+pub(super) fn write_pointer(dir: &LockedDir, name: &str) -> Result<(), Error> {
     assert!(is_database_name(name), "database directories are named by 16 hexadecimal digits");
     let pointer = Pointer { directory: name.to_owned() };
     let bytes = serde_json::to_vec_pretty(&pointer).expect("a struct of one string serialises");
-    atomic::replace(path, POINTER_FILE, &bytes)
+    dir.replace(POINTER_FILE, &bytes)
 }
 
 pub(super) fn read_member(path: &Path) -> Result<Option<Member>, Error> {
@@ -107,14 +108,14 @@ fn with_checksum(content: &str) -> String {
     content.replacen(IDENTITY_LINE, &format!("{IDENTITY_LINE}{CHECKSUM_KEY}\"{crc:08x}\",\n"), 1)
 }
 
-pub(super) fn write_member(path: &Path, member: &Member) -> Result<(), Error> {
+pub(super) fn write_member(dir: &LockedDir, member: &Member) -> Result<(), Error> {
     let text =
         with_checksum(&(serde_json::to_string_pretty(member).expect("a member file has string keys only") + "\n"));
     // First, so that the copy is never older than what has taken effect.
-    if path.join(POLICY_FILE).exists() {
-        atomic::replace(path, MEMBER_COPY_FILE, text.as_bytes())?;
+    if dir.path.join(POLICY_FILE).exists() {
+        dir.replace(MEMBER_COPY_FILE, text.as_bytes())?;
     }
-    atomic::replace(path, MEMBER_FILE, text.as_bytes())
+    dir.replace(MEMBER_FILE, text.as_bytes())
 }
 
 /// A policy that cannot be read allows nothing.
@@ -122,9 +123,9 @@ pub(super) fn read_policy(path: &Path) -> StoredPolicy {
     std::fs::read(path.join(POLICY_FILE)).ok().and_then(|bytes| serde_json::from_slice(&bytes).ok()).unwrap_or_default()
 }
 
-fn write_policy(path: &Path, policy: &StoredPolicy) -> Result<(), Error> {
+fn write_policy(dir: &LockedDir, policy: &StoredPolicy) -> Result<(), Error> {
     let bytes = serde_json::to_vec_pretty(policy).expect("integer keys serialise as strings");
-    atomic::replace(path, POLICY_FILE, &bytes)
+    dir.replace(POLICY_FILE, &bytes)
 }
 
 /// Whether a file is missing, corrupt or unreadable. A file of a later version is not.
@@ -141,21 +142,22 @@ pub(super) fn restore(path: &Path) -> Result<(), Error> {
     if !read_policy(path).metadata {
         return Ok(());
     }
+    let dir = &LockedDir { path: path.to_owned(), lock: Lock::take(&path.join(LOCK_FILE))? };
     let Ok(Some(copy)) = read_member_file(&path.join(MEMBER_COPY_FILE)) else { return Ok(()) };
     if is_lost(&read_format(path)) {
-        write_format(path)?;
+        write_format(dir)?;
         log_restored(path, FORMAT_FILE);
     }
     read_format(path)?;
     if is_lost(&read_member(path)) {
-        write_member(path, &copy)?;
+        write_member(dir, &copy)?;
         log_restored(path, MEMBER_FILE);
     }
     // The oldest database is the one in use or, after a crash, its predecessor. The WAL shows whether that one is still sufficient.
     let databases: Vec<String> =
         names(&path.join(DATABASES))?.into_iter().filter(|name| is_database_name(name)).collect();
     if is_lost(&read_pointer(path).map(|name| (databases.is_empty() || databases.contains(&name)).then_some(name))) {
-        write_pointer(path, databases.iter().min().map_or(FIRST_DATABASE, String::as_str))?;
+        write_pointer(dir, databases.iter().min().map_or(FIRST_DATABASE, String::as_str))?;
         log_restored(path, POINTER_FILE);
     }
     create(&path.join(DATABASES))
@@ -184,13 +186,12 @@ impl Directory {
         let policy = StoredPolicy { metadata, database, log, peer_urls, disk_ids };
         let mut current = lock_ignoring_poison(&self.shared.policy);
         if *current != policy {
-            self.check_in_place()?;
             if !current.metadata {
                 // The copy must be current before it may be used.
-                write_policy(self.member_dir(), &current)?;
-                write_member(self.member_dir(), &self.lock_member())?;
+                write_policy(&self.shared.pinned.member_dir, &current)?;
+                write_member(&self.shared.pinned.member_dir, &self.lock_member())?;
             }
-            write_policy(self.member_dir(), &policy)?;
+            write_policy(&self.shared.pinned.member_dir, &policy)?;
             *current = policy;
         }
         Ok(())
@@ -199,25 +200,24 @@ impl Directory {
     /// Rewrites the files that differ from what this process knows, and returns their number.
     pub(crate) fn scrub_metadata(&self) -> Result<u64, Error> {
         let (path, policy) = (self.member_dir(), lock_ignoring_poison(&self.shared.policy));
-        let mut restored = 0;
+        let (dir, mut restored) = (&self.shared.pinned.member_dir, 0);
         let mut ensure = |name: &str, is_intact: bool, write: &dyn Fn() -> Result<(), Error>| {
             if policy.metadata && !is_intact {
-                self.check_in_place()?;
                 write()?;
                 log_restored(path, name);
                 restored += 1;
             }
             Ok::<(), Error>(())
         };
-        ensure(POLICY_FILE, read_policy(path) == *policy, &|| write_policy(path, &policy))?;
-        ensure(FORMAT_FILE, matches!(read_format(path), Ok(Some(_))), &|| write_format(path))?;
+        ensure(POLICY_FILE, read_policy(path) == *policy, &|| write_policy(dir, &policy))?;
+        ensure(FORMAT_FILE, matches!(read_format(path), Ok(Some(_))), &|| write_format(dir))?;
         if let Some(name) = &*lock_ignoring_poison(&self.shared.database) {
-            ensure(POINTER_FILE, read_pointer(path).is_ok_and(|found| found == *name), &|| write_pointer(path, name))?;
+            ensure(POINTER_FILE, read_pointer(path).is_ok_and(|found| found == *name), &|| write_pointer(dir, name))?;
         }
         let member = self.lock_member();
         for name in [MEMBER_FILE, MEMBER_COPY_FILE] {
             let is_intact = read_member_file(&path.join(name)).is_ok_and(|found| found.as_ref() == Some(&*member));
-            ensure(name, is_intact, &|| write_member(path, &member))?;
+            ensure(name, is_intact, &|| write_member(dir, &member))?;
         }
         Ok(restored)
     }

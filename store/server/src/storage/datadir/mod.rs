@@ -63,7 +63,7 @@ pub(crate) use incidents::{REPAIRS_MAX, RepairHistory};
 pub(crate) use locate::{database_of, default_log_of, etcd_files_of, has_member};
 pub use member::{Admission, Identity, Limits, Member, Origin, Owner, Recovery, Seed, Setting, Timers, Tombstone};
 
-use lock::Lock;
+use lock::{Lock, LockedDir};
 use metadata::{read_format, read_member, read_pointer, write_member, write_pointer};
 
 /// Suffix of the file next to the database directory `<name>` that holds its manifest, with the checksums of all files.
@@ -111,14 +111,14 @@ struct Shared {
     links_failed: Mutex<bool>,
     has_links: AtomicBool,
     /// Released with the last clone.
-    locks: Vec<Lock>,
+    _locks: Vec<Lock>,
 }
 
 /// The paths through which all files are opened. `db` and the WAL are pinned separately, because a restore into a mount point replaces only
 /// the content of `member`.
 #[derive(Debug)]
 struct Pinned {
-    member_dir: PathBuf,
+    member_dir: LockedDir,
     databases: PathBuf,
     log: PathBuf,
 }
@@ -168,9 +168,10 @@ impl Directory {
 
     fn open_locked(path: &Path, log: Option<&Path>, lock: Lock, pin: Pin) -> Result<Directory, Error> {
         let mut locks = vec![lock];
-        let member_dir = layout::prepare(path, log, &mut locks)?;
+        let (member_dir, lock) = layout::prepare(path, log, &mut locks)?;
         let files = pin(&member_dir)?;
-        check_lock(&member_dir, &locks)?;
+        let locked = LockedDir { path: files.clone(), lock };
+        locked.check_in_place()?;
         let format = read_format(&files)?;
         let log = log.map_or_else(|| layout::default_log(path, &member_dir), Path::to_owned);
         if log.starts_with(member_dir.join(DATABASES)) {
@@ -192,7 +193,7 @@ impl Directory {
             tracing::warn!(%error, log = %log.user_path(), "cannot free the WAL's spare segments");
         }
         if format.is_none() {
-            metadata::write_format(&files)?;
+            metadata::write_format(&locked)?;
         }
         if member_dir != path {
             etcd::keep_out(&files)?;
@@ -200,11 +201,11 @@ impl Directory {
         let mut member = member.unwrap_or_else(|| Member::born(rand::random(), unix_seconds()));
         let now_micros = u64::try_from(since_1970().as_micros()).unwrap_or(0);
         member.boot = next_boot(member.boot, now_micros);
-        write_member(&files, &member)?;
+        write_member(&locked, &member)?;
         // The database directory is created last: until it exists, a missing member file means an interrupted creation.
         create(&files.join(SNAPSHOTS))?;
         if !files.join(DATABASES).exists() {
-            write_pointer(&files, FIRST_DATABASE)?;
+            write_pointer(&locked, FIRST_DATABASE)?;
         }
         create(&files.join(DATABASES))?;
         if member.identity.is_none() {
@@ -215,15 +216,15 @@ impl Directory {
             path: path.to_owned(),
             database: Mutex::default(),
             policy: Mutex::new(metadata::read_policy(&files)),
-            pinned: Pinned { databases: pin(&files.join(DATABASES))?, log: pin(&wal_dir)?, member_dir: files },
+            pinned: Pinned { databases: pin(&files.join(DATABASES))?, log: pin(&wal_dir)?, member_dir: locked },
             member_dir,
             log,
             member: Mutex::new(member),
             links_failed: Mutex::new(false),
             has_links: AtomicBool::new(false),
-            locks,
+            _locks: locks,
         };
-        check_lock(&shared.member_dir, &shared.locks)?;
+        shared.pinned.member_dir.check_in_place()?;
         Ok(Directory { shared: Arc::new(shared) })
     }
 
@@ -255,7 +256,7 @@ impl Directory {
     /// # Errors
     /// `Replaced` if the member directory was removed, moved or replaced since it was opened.
     pub(crate) fn check_in_place(&self) -> Result<(), Error> {
-        check_lock(&self.shared.member_dir, &self.shared.locks)
+        self.shared.pinned.member_dir.check_in_place()
     }
 
     /// # Errors
@@ -291,9 +292,8 @@ impl Directory {
         let mut next = current.clone();
         change(&mut next)?;
         if next != *current {
-            self.check_in_place()?;
             next.format = next.needed_format();
-            write_member(self.member_dir(), &next)?;
+            write_member(&self.shared.pinned.member_dir, &next)?;
             *current = next;
         }
         Ok(())
@@ -434,7 +434,7 @@ impl Directory {
 
     /// The directory that holds the member's files.
     pub(crate) fn member_dir(&self) -> &Path {
-        &self.shared.pinned.member_dir
+        &self.shared.pinned.member_dir.path
     }
 
     /// The directory of the write-ahead log.
@@ -485,18 +485,9 @@ impl Directory {
         let mut current = lock_ignoring_poison(&self.shared.database);
         // After a failure, the file may have either name.
         *current = None;
-        self.check_in_place()?;
-        write_pointer(self.member_dir(), name)?;
+        write_pointer(&self.shared.pinned.member_dir, name)?;
         *current = Some(name.to_owned());
         Ok(())
-    }
-}
-
-fn check_lock(member_dir: &Path, locks: &[Lock]) -> Result<(), Error> {
-    let lock_file = member_dir.join(LOCK_FILE);
-    match locks.iter().any(|lock| lock.path() == lock_file && lock.is_replaced()) {
-        true => Err(Error::Replaced { path: member_dir.to_owned() }),
-        false => Ok(()),
     }
 }
 

@@ -228,6 +228,7 @@ mod tests {
             let dir = tempfile::tempdir().unwrap();
             start(&Directory::open(&dir.path().join("new"), None).unwrap()).unwrap();
             let directory = Directory::open_pinned(&dir.path().join("data"), None).unwrap();
+            directory.database().unwrap();
             shell(dir.path(), swap);
             let files = || shell(dir.path(), "find data/member -printf '%p %s %T@\\n' | sort");
             let before = files();
