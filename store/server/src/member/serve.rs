@@ -35,6 +35,7 @@ use crate::standby::{self, Primary};
 use crate::state::call::Call;
 use crate::state::store::Store;
 use crate::storage::datadir;
+use crate::storage::wal::WalReader;
 use crate::sys::systemd;
 use crate::telemetry::metrics::{Disks, Metrics};
 
@@ -156,6 +157,7 @@ impl Early {
 /// The servers and tasks for a member's clients and peers, from the time raft starts.
 pub struct Serving {
     store: Store,
+    log: WalReader,
     server: Arc<Server>,
     /// Notifies the gRPC health service and the streams that the member is stopping.
     stopping: CancellationToken,
@@ -210,7 +212,7 @@ impl Serving {
         }
         if let Some(rest) = config.scrub_interval {
             tokio::spawn(crate::maintenance::scrub::run(store.clone(), rest));
-            tokio::spawn(crate::maintenance::scrub::run_on_files(store.clone(), directory, log, rest));
+            tokio::spawn(crate::maintenance::scrub::run_on_files(store.clone(), directory, log.clone(), rest));
         }
         tokio::spawn(retention::record_first_time(store.clone()));
         if let Some(settings) = config.history_retention {
@@ -224,7 +226,7 @@ impl Serving {
         let stopping = CancellationToken::new();
         let server = Server::new(settings(config), metrics.clone()).drained_by(lifecycle.drain().clone()).on(threads);
         let server = Arc::new(server);
-        let serving = Serving { store: store.clone(), server, stopping, ended, driver, peers, audit };
+        let serving = Serving { store: store.clone(), log, server, stopping, ended, driver, peers, audit };
         serving.serve_clients(config, &primary, listeners, http, serve_from, metrics);
         Ok(serving)
     }
@@ -346,6 +348,11 @@ impl Serving {
             {
                 tracing::warn!("the leadership transfer timed out");
             }
+        }
+        tokio::select! {
+            biased;
+            () = self.ended() => {}
+            () = crate::maintenance::scrub::finish_repairs(&self.store, &self.log) => {}
         }
         self.stopping.cancel();
         self.store.watch_hub().stop();

@@ -48,6 +48,7 @@ struct Reported {
     last: Option<(Instant, BackgroundError)>,
     /// RocksDB does not retry a flush, so its lack of space lasts until another one succeeds.
     failed_flush: Option<BackgroundError>,
+    manifest_needs_space: bool,
 }
 
 impl BackgroundErrors {
@@ -61,7 +62,7 @@ impl BackgroundErrors {
     }
 
     fn at(&self, now: Instant) -> Option<BackgroundError> {
-        let Reported { last, failed_flush } = &*self.reported();
+        let Reported { last, failed_flush, .. } = &*self.reported();
         let recent = last.as_ref().filter(|(at, _)| now < *at + SILENCE).map(|(_, error)| error);
         recent.or(failed_flush.as_ref()).cloned()
     }
@@ -69,6 +70,20 @@ impl BackgroundErrors {
     /// Whether only `Backend::flush` can clear the current error.
     pub(crate) fn needs_flush(&self) -> bool {
         self.reported().failed_flush.is_some()
+    }
+
+    /// Whether the last attempt to replace a corrupt MANIFEST found the disk full.
+    pub(crate) fn manifest_needs_space(&self) -> bool {
+        self.reported().manifest_needs_space
+    }
+
+    /// Records whether such an attempt lacked space. Like a failed compaction, that makes the WAL free its spare segments.
+    pub(super) fn note_manifest(&self, no_space: Option<String>) {
+        let mut reported = self.reported();
+        reported.manifest_needs_space = no_space.is_some();
+        if let Some(reason) = no_space {
+            reported.last = Some((Instant::now(), BackgroundError::Full(reason)));
+        }
     }
 
     /// Clears a disk-full error after a successful flush, without waiting for `SILENCE`.

@@ -112,6 +112,13 @@ impl Backend {
 
     /// RocksDB has the content of the MANIFEST in memory, so a running member needs no other copy. Returns whether it was corrupt.
     pub(crate) fn restore_manifest(&self) -> Result<bool, VerifyError> {
+        let restored = self.replace_corrupt_manifest();
+        let error = restored.as_ref().err().map(VerifyError::to_string);
+        self.background_errors().note_manifest(error.filter(|reason| is_no_space(reason)));
+        restored
+    }
+
+    fn replace_corrupt_manifest(&self) -> Result<bool, VerifyError> {
         // Twice, because RocksDB may be writing the MANIFEST.
         let verify = || self.verify_manifest().or_else(|_| self.verify_manifest());
         let error = match verify() {
@@ -129,7 +136,8 @@ impl Backend {
             false => VerifyError::Corrupt(format!("{error}; cannot rewrite it: {cause}")),
         })?;
         verify()?;
-        tracing::error!(path = %self.path().user_path(), "replaced the database's corrupt MANIFEST; check the disk");
+        // The check also reads the applied row, and the compaction may have rewritten its file from the block cache.
+        tracing::error!(path = %self.path().user_path(), "replaced the database's corrupt MANIFEST or metadata SST file; check the disk");
         Ok(true)
     }
 
@@ -168,7 +176,10 @@ impl Backend {
     }
 
     fn live_files(&self) -> Result<Vec<LiveFile>, VerifyError> {
-        live_files::list(&self.database.rocks).map_err(classify)
+        live_files::list(&self.database.rocks).map_err(|reason| match self.path().try_exists() {
+            Ok(false) => VerifyError::Corrupt(format!("the database {} is missing", self.path().user_path())),
+            _ => classify(reason),
+        })
     }
 
     /// Returns the crc32c of each SST file whose correct one is unknown.
@@ -241,6 +252,15 @@ mod tests {
         let path = database.join(std::fs::read_to_string(database.join("CURRENT")).unwrap().trim());
         std::fs::write(&path, [std::fs::read(&path).unwrap(), vec![9, 9, 9, 9, 100, 0, 1, 9]].concat()).unwrap();
         open(&directory).verify_manifest().unwrap();
+    }
+
+    #[test]
+    fn a_database_that_is_removed_during_a_scrub_is_corrupt() {
+        let directory = tempfile::tempdir().unwrap();
+        let backend = open(&directory);
+        std::fs::remove_dir_all(backend.path()).unwrap();
+        let result = backend.verify_tables(Verifier { direct: false, throttle: &|_| true });
+        assert!(matches!(result, Err(VerifyError::Corrupt(_))), "{result:?}");
     }
 
     #[test]

@@ -123,27 +123,6 @@ async fn a_single_member_rewrites_its_manifest_at_shutdown() {
 }
 
 #[tokio::test]
-async fn a_single_member_waits_for_space_to_rewrite_its_manifest() {
-    let dir = tempfile::tempdir().unwrap();
-    let member = Member::static_cluster(dir.path(), 1).remove(0).with_flag(SCRUB);
-    let disk = SmallDisk::mount(&member.data_dir(), 400);
-    let mut member = fill(vec![member]).await.remove(0);
-    disk.fill(0);
-    Fault::FlipBit.strike(&member, Kind::Manifest);
-    // The member may free some space itself.
-    eventually(&member, || {
-        ["when there is free space", "corrupt MANIFEST"].iter().any(|text| member.log().contains(text))
-    })
-    .await;
-    disk.free();
-    until_logged(&member, "replaced the database's corrupt MANIFEST").await;
-    member.kill();
-    member.start();
-    member.until_serving().await;
-    assert_eq!(member.count().await.0, 8);
-}
-
-#[tokio::test]
 async fn a_restored_database_that_is_copied_over_another_is_rejected() {
     let dir = tempfile::tempdir().unwrap();
     let mut member = filled(dir.path(), 1, &[]).await.remove(0);

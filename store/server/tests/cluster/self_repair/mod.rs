@@ -2,6 +2,7 @@
 
 mod divergence;
 pub mod files;
+mod full_disk;
 mod last_copy;
 mod matrix;
 mod quorum;

@@ -24,6 +24,7 @@ use crate::state::store::DiskFull;
 use crate::storage::datadir::Directory;
 use crate::storage::rocksdb::{self, BackgroundError};
 use crate::sys::pinned_dir::UserPath;
+use crate::sys::volume::Volume;
 use others::Others;
 
 /// Time between two flushes while a WAL write is waiting for free space.
@@ -31,6 +32,8 @@ const FLUSH_AGAIN: Duration = Duration::from_secs(5);
 /// Time between two flushes while the WAL still has some space. This state may last, and many small flushes cause much
 /// compaction work.
 const FLUSH_AHEAD: Duration = Duration::from_secs(30);
+/// A full database volume stays full until it has this much free space.
+const RESUME_BYTES: u64 = 1 << 20;
 
 /// The state of a full disk. `log` and `database` say why either of them cannot grow.
 #[derive(Debug, Default)]
@@ -152,7 +155,13 @@ impl Loop {
     /// Why the database cannot grow; `None` while it can.
     fn database_shortage(&self) -> Result<Option<String>, Fatal> {
         match self.driver.troubles.current() {
-            None => Ok(None),
+            // RocksDB does not retry the compaction of a defragmentation, so its silence proves no free space.
+            None => Ok(self.full.database.clone().filter(|_| {
+                matches!(
+                    Volume::of(self.store.backend().path()),
+                    Ok(Volume { size_bytes: 1.., free_bytes: ..RESUME_BYTES })
+                )
+            })),
             Some(BackgroundError::Full(reason)) => Ok(Some(format!("the database cannot write: {reason}"))),
             // The repair replaces this database. Until then the member serves no data and compacts nothing.
             Some(BackgroundError::Corrupt(reason)) => {
@@ -219,7 +228,9 @@ impl Loop {
         let Full { log, database, .. } = &self.full;
         let is_held = log.as_ref().is_some_and(|log| log.is_held);
         let status = self.driver.node.status();
-        let is_stalled = database.is_some() && self.store.backend().is_stuck();
+        // A member that awaits a repair flushes nothing, so only its snapshot can clear a failed flush.
+        let is_stalled =
+            database.is_some() && !self.store.serving_state().rebuilding && self.store.backend().is_stuck();
         let is_stuck = full_disk::is_stuck(is_held, is_stalled, &status);
         let was_left = self.full.meaning.as_ref().is_some_and(|full| full.left_behind);
         let meaning = self.full.reason().map(|reason| {
