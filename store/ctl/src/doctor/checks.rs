@@ -123,7 +123,7 @@ fn resources(name: &str, metrics: &Metrics, now: f64, report: &mut Report) {
         report.add(Error, "disk", format!("the disk of {name} is full"), "expand the volume or free space on it");
     }
     if metrics.sum("quorate_self_repairs_recent") + metrics.sum("quorate_corrupt_files_total") > 0.0 {
-        report.add(Warning, "repair", format!("{name} has repaired corrupt data"), REPAIR_REMEDY);
+        report.add(Warning, "repair", format!("{name} has found corrupt data"), REPAIR_REMEDY);
     }
     if metrics.sum("quorate_rocksdb_background_errors") > 0.0 {
         report.add(

@@ -16,7 +16,15 @@ async fn on_small_disk(dir: &Path, has_separate_wal: bool) -> (SmallDisk, Member
     }
     let member = fill(vec![member]).await.remove(0);
     member.put("not flushed", "v").await;
+    // The scrub may have delayed the deletion of obsolete SST files, which would free space later.
+    until_scrubbed(&member, 3.0).await;
     (disk, member)
+}
+
+async fn until_scrubbed(member: &Member, times: f64) {
+    let passes = || member.metric("quorate_scrub_file_passes_total");
+    let before = passes();
+    eventually(member, || passes() >= before + times).await;
 }
 
 async fn assert_restarts_with_all_keys(member: &mut Member) {
@@ -44,7 +52,7 @@ async fn a_shutdown_waits_for_a_repair_that_lacks_space() {
         let (disk, mut member) = on_small_disk(dir.path(), true).await;
         disk.fill(0);
         Fault::FlipBit.strike(&member, kind);
-        member.until(|state| !state.disk_full.is_empty()).await;
+        member.until(|state| state.disk_full.contains("the self-repair of a corrupt file needs free space")).await;
         member.request_stop();
         until_logged(&member, "waiting for the repair of a corrupt file").await;
         disk.free();
@@ -63,9 +71,7 @@ async fn a_disk_stays_full_although_nothing_retries_the_failed_write() {
     member.until(|state| state.disk_full.contains("the MANIFEST is corrupt")).await;
     std::io::Write::write_all(&mut std::fs::File::options().write(true).open(manifest).unwrap(), &intact).unwrap();
     // These passes take longer than a background error lasts.
-    let passes = || member.metric("quorate_scrub_file_passes_total");
-    let before = passes();
-    eventually(&member, || passes() > before + 12.0).await;
+    until_scrubbed(&member, 13.0).await;
     assert!(!member.log().contains("the disk has free space again"), "{}", member.log_tail());
     disk.free();
     member.until(|state| state.disk_full.is_empty() && state.alarms.is_empty()).await;

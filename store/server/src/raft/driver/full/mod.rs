@@ -34,6 +34,8 @@ const FLUSH_AGAIN: Duration = Duration::from_secs(5);
 const FLUSH_AHEAD: Duration = Duration::from_secs(30);
 /// A full database volume stays full until it has this much free space.
 const RESUME_BYTES: u64 = 1 << 20;
+const BLOCKS_REPAIR: &str =
+    "the self-repair of a corrupt file needs free space, so free some before you stop this member";
 
 /// The state of a full disk. `log` and `database` say why either of them cannot grow.
 #[derive(Debug, Default)]
@@ -234,9 +236,10 @@ impl Loop {
         let is_stuck = full_disk::is_stuck(is_held, is_stalled, &status);
         let was_left = self.full.meaning.as_ref().is_some_and(|full| full.left_behind);
         let meaning = self.full.reason().map(|reason| {
+            let blocks_repair = self.driver.log.has_corrupt_segment() || self.driver.troubles.manifest_needs_space();
             let go_on = self.others_continue();
             DiskFull {
-                reason: reason.clone(),
+                reason: if blocks_repair { format!("{reason}; {BLOCKS_REPAIR}") } else { reason.clone() },
                 is_log: log.is_some(),
                 refuses_growth: full_disk::rejects_growth(is_stuck, database.is_some(), go_on),
                 sends_away: go_on != Some(false),
