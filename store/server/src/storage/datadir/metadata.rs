@@ -142,13 +142,18 @@ pub(super) fn restore(path: &Path) -> Result<(), Error> {
     if !read_policy(path).metadata {
         return Ok(());
     }
+    let format = read_format(path);
+    let lacks_format = is_lost(&format);
+    if !lacks_format {
+        // Not even the lock file changes in a directory of a later version.
+        format?;
+    }
     let dir = &LockedDir { path: path.to_owned(), lock: Lock::take(&path.join(LOCK_FILE))? };
     let Ok(Some(copy)) = read_member_file(&path.join(MEMBER_COPY_FILE)) else { return Ok(()) };
-    if is_lost(&read_format(path)) {
+    if lacks_format {
         write_format(dir)?;
         log_restored(path, FORMAT_FILE);
     }
-    read_format(path)?;
     if is_lost(&read_member(path)) {
         write_member(dir, &copy)?;
         log_restored(path, MEMBER_FILE);
