@@ -3,7 +3,7 @@
 //! RocksDB opens files by path, so a pinned path is `/proc/self/fd/N` instead of a descriptor for `openat`. Messages must show the original
 //! path, through [`UserPath`] or [`with_user_paths`].
 
-use std::fs::File;
+use std::fs::{File, Metadata};
 use std::io;
 use std::os::fd::AsRawFd;
 use std::os::unix::fs::MetadataExt;
@@ -27,9 +27,12 @@ fn inode(path: &Path) -> io::Result<(u64, u64)> {
     path.metadata().map(|found| (found.dev(), found.ino()))
 }
 
-/// Pins a directory until the process exits. Returns `path` itself if it is not a directory, or `/proc` is not mounted.
+/// Pins a directory until the process exits. Returns `path` itself if it is not a directory.
 pub(crate) fn pin(path: &Path) -> io::Result<PathBuf> {
-    if !path.is_dir() || !Path::new(PREFIX).is_dir() {
+    if !Path::new(PREFIX).is_dir() {
+        return Err(io::Error::other("a member opens its files through /proc, so mount /proc for this process"));
+    }
+    if !path.is_dir() {
         return Ok(path.to_owned());
     }
     let (directory, original) = (File::open(path)?, PathBuf::from(path.user_path()));
@@ -43,12 +46,12 @@ pub(crate) fn pin(path: &Path) -> io::Result<PathBuf> {
     Ok(pinned)
 }
 
-/// Whether `path` no longer leads to the directory that was pinned there. False if a failing disk prevents the check.
-pub(crate) fn is_replaced(pinned: &Path, path: &Path) -> bool {
-    match (inode(pinned), inode(path)) {
-        (Ok(held), Ok(found)) => held != found,
-        (Ok(_), Err(error)) => matches!(error.kind(), io::ErrorKind::NotFound | io::ErrorKind::NotADirectory),
-        (Err(_), _) => false,
+/// Whether `path` no longer leads to the open file or pinned directory `held`. False if a failing disk prevents the check.
+pub(crate) fn is_replaced(held: io::Result<Metadata>, path: &Path) -> bool {
+    match (held, inode(path)) {
+        (Ok(held), Ok(found)) => (held.dev(), held.ino()) != found,
+        (_, Err(error)) => matches!(error.kind(), io::ErrorKind::NotFound | io::ErrorKind::NotADirectory),
+        (Err(_), Ok(_)) => false,
     }
 }
 
@@ -88,13 +91,13 @@ mod tests {
         std::fs::create_dir(&path).unwrap();
         let pinned = pin(&path).unwrap();
         assert_eq!(pin(&path).unwrap(), pinned);
-        assert!(!is_replaced(&pinned, &path));
+        assert!(!is_replaced(pinned.metadata(), &path));
 
         std::fs::rename(&path, &moved).unwrap();
-        assert!(is_replaced(&pinned, &path));
+        assert!(is_replaced(pinned.metadata(), &path));
         std::fs::create_dir(&path).unwrap();
         std::fs::write(pinned.join("file"), "").unwrap();
-        assert!(moved.join("file").exists() && is_replaced(&pinned, &path));
+        assert!(moved.join("file").exists() && is_replaced(pinned.metadata(), &path));
 
         std::fs::remove_dir_all(&moved).unwrap();
         std::fs::create_dir_all(pinned.join("db")).unwrap_err();

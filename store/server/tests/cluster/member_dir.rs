@@ -7,7 +7,7 @@ use std::process::Command;
 use quorate_api::etcdserverpb as pb;
 use quorate_testkit::Member;
 
-async fn restore(member: &Member, file: &Path, into: &Path) {
+pub async fn restore(member: &Member, file: &Path, into: &Path) {
     let mut stream = member.maintenance().snapshot(pb::SnapshotRequest {}).await.unwrap().into_inner();
     let mut bytes = Vec::new();
     while let Some(part) = stream.message().await.unwrap() {
@@ -97,4 +97,15 @@ async fn a_member_exits_without_losing_a_write_if_its_database_or_wal_is_moved_a
         fs::rename(moved, path).unwrap();
         assert_eq!(keys_after_start(&mut member).await, keys);
     }
+}
+
+#[test]
+fn a_member_does_not_start_without_proc() {
+    let dir = tempfile::tempdir().unwrap();
+    let hide_proc = ["--mount", "--net", "sh", "-c", r#"mount -t tmpfs none /proc && exec timeout 60 "$@""#, "sh"];
+    let quorate = [env!("CARGO_BIN_EXE_quorate"), "--data-dir"];
+    let output = Command::new("unshare").args(hide_proc).args(quorate).arg(dir.path()).output().unwrap();
+    assert_eq!(output.status.code(), Some(1), "{output:?}");
+    assert!(String::from_utf8_lossy(&output.stderr).contains("mount /proc for this process"), "{output:?}");
+    assert_eq!(fs::read_dir(dir.path()).unwrap().count(), 0);
 }

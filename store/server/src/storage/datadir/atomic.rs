@@ -58,9 +58,13 @@ mod tests {
             let dir = tempfile::tempdir().unwrap();
             let path = dir.path();
             let swap = || {
-                std::fs::remove_file(path.join("file.tmp")).unwrap();
                 std::fs::write(path.join("file"), "restored").unwrap();
-                if is_noticed { Err(Error::Replaced { path: path.to_owned() }) } else { Ok(()) }
+                if is_noticed {
+                    return Err(Error::Replaced { path: path.to_owned() });
+                }
+                // A swap after the check takes the temporary file with it.
+                std::fs::remove_file(path.join("file.tmp")).unwrap();
+                Ok(())
             };
             replace_if(path, "file", b"old", swap).unwrap_err();
             assert_eq!(std::fs::read(path.join("file")).unwrap(), b"restored");

@@ -18,10 +18,9 @@ use std::path::{Path, PathBuf};
 
 use super::lock::Lock;
 use super::{
-    Directory, Error, FORMAT_FILE, LOCK_FILE, LOG, MEMBER_DIR, atomic, create, etcd, flat, log, names, pinned, remove,
-    sync_directory,
+    Directory, Error, FORMAT_FILE, LOCK_FILE, LOG, MEMBER_DIR, atomic, check_pinned, create, etcd, flat, log, names,
+    pinned, remove, sync_directory,
 };
-use crate::sys::pinned_dir;
 
 const STAGING: &str = "converting";
 const STAGED_LOG: &str = "converted";
@@ -90,9 +89,8 @@ impl EtcdDirectory {
     /// # Errors
     /// `Replaced` if etcd's files are no longer those that were read, so that the conversion would undo a restore.
     pub(crate) fn check_in_place(&self) -> Result<(), Error> {
-        let mut directories = [&self.snap, &self.log].into_iter().zip(&self.found_at);
-        let replaced = directories.find(|(pinned, path)| pinned_dir::is_replaced(pinned, path));
-        replaced.map_or(Ok(()), |(_, path)| Err(Error::Replaced { path: path.clone() }))
+        let [snap, log] = &self.found_at;
+        check_pinned(&self.snap, snap).and_then(|()| check_pinned(&self.log, log))
     }
 
     /// The directory with etcd's WAL.

@@ -1,12 +1,13 @@
 //! File locks that ensure that only one process uses a data directory.
 
 use std::fs::{File, OpenOptions, TryLockError};
-use std::io::{self, Write};
-use std::os::unix::fs::{MetadataExt, OpenOptionsExt};
+use std::io::Write;
+use std::os::unix::fs::OpenOptionsExt;
 use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant};
 
 use super::{Error, LOCK_FILE, MEMBER_DIR, atomic};
+use crate::sys::pinned_dir;
 
 /// How long to wait for the lock. A killed process holds it until the system has freed its memory, and the next process may be started
 /// before that.
@@ -50,13 +51,8 @@ impl Lock {
         Ok(Lock { file, path: data.to_owned() })
     }
 
-    /// Whether the path no longer refers to the locked file. False if a failing disk prevents the check.
     fn is_replaced(&self) -> bool {
-        match (self.file.metadata(), self.path.metadata()) {
-            (Ok(held), Ok(found)) => (held.dev(), held.ino()) != (found.dev(), found.ino()),
-            (_, Err(error)) => matches!(error.kind(), io::ErrorKind::NotFound | io::ErrorKind::NotADirectory),
-            (Err(_), Ok(_)) => false,
-        }
+        pinned_dir::is_replaced(self.file.metadata(), &self.path)
     }
 }
 

@@ -130,6 +130,10 @@ fn pinned(path: &Path) -> Result<PathBuf, Error> {
     pinned_dir::pin(path).map_err(Error::writing("opening", path))
 }
 
+fn check_pinned(pinned: &Path, path: &Path) -> Result<(), Error> {
+    if pinned_dir::is_replaced(pinned.metadata(), path) { Err(Error::Replaced { path: path.into() }) } else { Ok(()) }
+}
+
 fn unpinned(path: &Path) -> Result<PathBuf, Error> {
     Ok(path.to_owned())
 }
@@ -263,10 +267,7 @@ impl Directory {
     /// `Replaced` if `db` or the WAL directory was removed, moved or replaced, so that the next start would not find what is written now.
     pub(crate) fn check_subdirectories(&self) -> Result<(), Error> {
         let Shared { member_dir, log, pinned, .. } = &*self.shared;
-        [(&pinned.databases, member_dir.join(DATABASES)), (&pinned.log, log.clone())]
-            .into_iter()
-            .find(|(pinned, path)| pinned_dir::is_replaced(pinned, path))
-            .map_or(Ok(()), |(_, path)| Err(Error::Replaced { path }))
+        check_pinned(&pinned.databases, &member_dir.join(DATABASES)).and_then(|()| check_pinned(&pinned.log, log))
     }
 
     /// Whether `db` is missing from a member directory that is still in place.
