@@ -23,8 +23,12 @@ impl RepairPolicy {
         if feature_level < feature::SELF_REPAIR {
             return RepairPolicy::default();
         }
-        let others = membership.voter_ids().filter(|id| *id != member).count();
-        RepairPolicy { metadata: true, database: others > 0, log: 2 * others > membership.voters() }
+        let database = membership.voter_ids().any(|id| id != member);
+        RepairPolicy { metadata: true, database, log: RepairPolicy::has_quorum_without(member, membership) }
+    }
+
+    pub fn has_quorum_without(member: MemberId, membership: &Membership) -> bool {
+        2 * membership.voter_ids().filter(|id| *id != member).count() > membership.voters()
     }
 }
 

@@ -3,7 +3,7 @@
 //!
 //! A snapshot is held only for one step, never for a whole pass, so rows that are compacted during a pass can be freed.
 
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use quorate_core::mvcc::{Revision, Scrub, ScrubLimits, scrub};
 
@@ -16,13 +16,10 @@ use crate::storage::wal::WalReader;
 
 /// An eighth of a small cloud volume's throughput.
 const FILE_BYTES_PER_SECOND: u64 = 16 << 20;
-/// Pause after a pass that lacked the space to replace a corrupt file.
+/// Pause after a pass that lacked the space to replace a metadata file.
 const NO_SPACE_RETRY: Duration = Duration::from_secs(10);
-/// Pause between attempts to replace a corrupt MANIFEST on a full disk. The disk counts as full only while these keep failing.
+/// Pause between attempts to replace a corrupt MANIFEST on a full disk. Each one renews the background error.
 const MANIFEST_RETRY: Duration = Duration::from_secs(1);
-/// How long a shutdown waits for a repair: half of the time until the exit is forced.
-const SHUTDOWN_TIMEOUT: Duration = Duration::from_secs(10);
-const SHUTDOWN_POLL_INTERVAL: Duration = Duration::from_millis(100);
 /// The limits of one step. It occupies a core for a millisecond or two, because every lookup may decompress a block.
 const STEP: ScrubLimits = ScrubLimits { versions: 32, bytes: 128 << 10 };
 /// Pause between two steps, which limits the rate to 4 MiB and a thousand versions a second.
@@ -101,7 +98,7 @@ fn verify_files(store: &Store, directory: &Directory, log: &WalReader) -> Result
     let metadata = directory.scrub_metadata().map(|restored| metrics.corrupt_files.inc_by(restored));
     let log = log.verify(verifier);
     if !store.serving_state().corruption_detected {
-        match verify_database(&backend, verifier) {
+        match verify_database(store, &backend, verifier) {
             // If the whole directory was moved, the process is about to exit.
             Err(VerifyError::Corrupt(reason)) if directory.check_in_place().is_ok() => {
                 store.health().report_corruption_of(backend.path(), &reason)
@@ -113,38 +110,25 @@ fn verify_files(store: &Store, directory: &Directory, log: &WalReader) -> Result
         .inspect(|()| metrics.file_scrub_passes.inc())
 }
 
-/// Retries until a corrupt MANIFEST is replaced, or the verifier cancels.
-fn verify_database(backend: &Backend, verifier: Verifier<'_>) -> Result<bool, VerifyError> {
-    let mut is_logged = false;
-    loop {
-        match backend.verify(verifier) {
-            Err(error) if backend.background_errors().manifest_needs_space() && (verifier.throttle)(0) => {
-                if !std::mem::replace(&mut is_logged, true) {
-                    tracing::error!(%error, "free some space before you stop this member");
-                }
-                std::thread::sleep(MANIFEST_RETRY);
-            }
-            verified => return verified,
+fn verify_database(store: &Store, backend: &Backend, verifier: Verifier<'_>) -> Result<bool, VerifyError> {
+    match backend.verify(verifier) {
+        Err(error) if backend.background_errors().has_corrupt_manifest() => {
+            tracing::error!(%error, "free some space before you stop this member");
+            Ok(restore_manifest(store, backend)? | backend.verify(verifier)?)
         }
+        verified => verified,
     }
 }
 
-/// Delays a shutdown until a corrupt MANIFEST or WAL segment is replaced, because only this process still has their content.
-pub(crate) async fn finish_repairs(store: &Store, log: &WalReader) {
-    let is_pending = || {
-        !store.serving_state().corruption_detected
-            && (log.corrupt_segment().is_some() || store.backend().background_errors().manifest_needs_space())
-    };
-    if is_pending() {
-        tracing::warn!("waiting for the repair of a corrupt file before shutdown; it needs free space");
-    }
-    let deadline = Instant::now() + SHUTDOWN_TIMEOUT;
-    while is_pending() {
-        if Instant::now() >= deadline {
-            return tracing::error!("stopping with a corrupt file; the next start needs other members or a backup");
+/// Like `Backend::restore_manifest`, but waits for free space as long as the member uses this database.
+pub(crate) fn restore_manifest(store: &Store, backend: &Backend) -> Result<bool, VerifyError> {
+    while !store.is_stopping() && !backend.is_replaced() && !store.serving_state().corruption_detected {
+        match backend.restore_manifest() {
+            Err(_) if backend.background_errors().has_corrupt_manifest() => std::thread::sleep(MANIFEST_RETRY),
+            restored => return restored,
         }
-        tokio::time::sleep(SHUTDOWN_POLL_INTERVAL).await;
     }
+    Err(VerifyError::Canceled)
 }
 
 #[cfg(test)]

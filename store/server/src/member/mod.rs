@@ -20,6 +20,7 @@ mod recovery;
 mod rejection;
 mod self_repair;
 mod serve;
+mod shutdown_repair;
 mod upkeep;
 mod wait;
 
@@ -206,12 +207,13 @@ pub async fn run(mut config: Config, log: logging::Handle) -> Result<(), Error> 
     let mut interrupt = signal(SignalKind::interrupt()).map_err(Error::Signal)?;
     // Without a handler these signals would terminate the process. etcd ignores them.
     let _ignored = [SignalKind::user_defined1(), SignalKind::user_defined2()].map(signal);
+    let forced_exit = forced_exit::ForcedExit::default();
     let stop = async {
         let signal = tokio::select! {
             _ = terminate.recv() => "terminated",
             _ = interrupt.recv() => "interrupt",
         };
-        forced_exit::arm_forced_exit();
+        forced_exit.arm();
         tracing::info!(signal, "received signal; shutting down");
         systemd::stops();
     };
@@ -269,19 +271,23 @@ pub async fn run(mut config: Config, log: logging::Handle) -> Result<(), Error> 
             return rejection::hold(error, &config, &lifecycle, early, stop).await;
         }
     };
-    let mut replaced = None;
-    let stop_requested = tokio::select! {
-        () = serving.ended() => false,
-        () = lifecycle.recovers() => {
-            tracing::warn!("exiting for the requested recovery; after the restart this member becomes the only member of a new \
-                cluster");
-            true
-        }
-        () = &mut stop => true,
-        error = upkeep::run(&directory, &lifecycle) => {
-            replaced = Some(error);
-            false
-        }
+    let mut stop_requested = false;
+    let may_stop = async {
+        let is_recovery = tokio::select! {
+            () = lifecycle.recovers() => {
+                tracing::warn!("exiting for the requested recovery; after the restart this member becomes the only member of a new \
+                    cluster");
+                true
+            }
+            () = &mut stop => false,
+        };
+        stop_requested = true;
+        serving.finish_repairs(is_recovery, &forced_exit).await;
+    };
+    let replaced = tokio::select! {
+        () = serving.ended() => None,
+        () = may_stop => None,
+        error = upkeep::run(&directory, &lifecycle) => Some(error),
     };
     if let Err(replaced) = upkeep::check(&directory, &lifecycle).await {
         // A graceful stop would acknowledge more writes, which the replacement lacks.

@@ -13,8 +13,9 @@ use quorate_core::replica::{Loss, Role};
 use tokio::sync::watch;
 use tokio_util::sync::CancellationToken;
 
+use super::forced_exit::ForcedExit;
 use super::open::Opened;
-use super::{Error, Lifecycle, assemble, bootstrap, publish, ready, self_repair};
+use super::{Error, Lifecycle, assemble, bootstrap, publish, ready, self_repair, shutdown_repair};
 use crate::api::gateway::Gateway;
 use crate::api::grpc::{self, Router};
 use crate::api::http::{Facts, Pages, Probe, Surface};
@@ -333,6 +334,10 @@ impl Serving {
         let _ = ended.wait_for(|ended| *ended).await;
     }
 
+    pub(super) async fn finish_repairs(&self, is_recovery: bool, forced_exit: &ForcedExit) {
+        shutdown_repair::finish(&self.store, &self.log, is_recovery, forced_exit).await;
+    }
+
     /// Shuts down in this order: transfers leadership, closes streams, drains requests, and makes the state durable.
     ///
     /// # Errors
@@ -348,11 +353,6 @@ impl Serving {
             {
                 tracing::warn!("the leadership transfer timed out");
             }
-        }
-        tokio::select! {
-            biased;
-            () = self.ended() => {}
-            () = crate::maintenance::scrub::finish_repairs(&self.store, &self.log) => {}
         }
         self.stopping.cancel();
         self.store.watch_hub().stop();

@@ -52,7 +52,7 @@ pub fn noise(seed: usize, bytes: usize) -> Vec<u8> {
     (0..bytes).map(next).collect()
 }
 
-const LEFT_BEHIND: &str = "the other members have free space and continue without this member";
+pub const LEFT_BEHIND: &str = "the other members have free space and continue without this member";
 const NO_SPACE: &str = "etcdserver: mvcc: database space exceeded";
 /// This makes etcd's client for Go send a write to the next endpoint, too.
 const ASK_ANOTHER: (Code, &str) = (Code::Unavailable, "there is no connection available");
@@ -330,7 +330,7 @@ const PUTS_MAX: usize = 400;
 
 /// Puts numbered values until `is_enough`, and returns the total count. No put may be rejected, although the disk of
 /// member `full` is full.
-async fn put_until(member: &Member, full: &Member, mut count: usize, is_enough: impl Fn() -> bool) -> usize {
+pub async fn put_until(member: &Member, full: &Member, mut count: usize, is_enough: impl Fn() -> bool) -> usize {
     while !is_enough() {
         assert!(count < PUTS_MAX, "{count} puts change nothing\n{}", member.log());
         let key = format!("full-{count:06}");

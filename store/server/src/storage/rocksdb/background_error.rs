@@ -48,7 +48,7 @@ struct Reported {
     last: Option<(Instant, BackgroundError)>,
     /// RocksDB does not retry a flush, so its lack of space lasts until another one succeeds.
     failed_flush: Option<BackgroundError>,
-    manifest_needs_space: bool,
+    has_corrupt_manifest: bool,
 }
 
 impl BackgroundErrors {
@@ -72,17 +72,21 @@ impl BackgroundErrors {
         self.reported().failed_flush.is_some()
     }
 
-    /// Whether the last attempt to replace a corrupt MANIFEST found the disk full.
-    pub(crate) fn manifest_needs_space(&self) -> bool {
-        self.reported().manifest_needs_space
+    /// Whether the MANIFEST is corrupt, and may still be replaced.
+    pub(crate) fn has_corrupt_manifest(&self) -> bool {
+        self.reported().has_corrupt_manifest
     }
 
-    /// Records whether such an attempt lacked space. Like a failed compaction, that makes the WAL free its spare segments.
-    pub(super) fn note_manifest(&self, no_space: Option<String>) {
+    pub(super) fn note_corrupt_manifest(&self) {
+        self.reported().has_corrupt_manifest = true;
+    }
+
+    /// Records the end of an attempt to replace it, with a `failure` that can be retried. A lack of space makes the WAL free its spare segments.
+    pub(super) fn note_manifest(&self, failure: Option<&str>) {
         let mut reported = self.reported();
-        reported.manifest_needs_space = no_space.is_some();
-        if let Some(reason) = no_space {
-            reported.last = Some((Instant::now(), BackgroundError::Full(reason)));
+        reported.has_corrupt_manifest &= failure.is_some();
+        if let Some(reason) = failure.filter(|reason| reported.has_corrupt_manifest && is_no_space(reason)) {
+            reported.last = Some((Instant::now(), BackgroundError::Full(reason.to_owned())));
         }
     }
 

@@ -31,7 +31,7 @@ mod write_stop_tests;
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
-use std::sync::{Arc, OnceLock};
+use std::sync::{Arc, Mutex, OnceLock};
 use std::time::{Duration, Instant};
 
 use quorate_core::apply::AppliedIndex;
@@ -105,6 +105,7 @@ pub(crate) struct Database {
     source: OnceLock<SnapshotSource>,
     /// The crc32c of the verified SST files that have none in the MANIFEST, by name.
     older_tables: OnceLock<BTreeMap<String, u32>>,
+    manifest_repair: Mutex<()>,
     /// The number of databases that this process opened before this one.
     serial: u64,
     /// Invariant: declared after `rocks`, so that the files are removed only after the database is closed.
@@ -188,6 +189,7 @@ impl Database {
             path,
             source: labels::source(directory).map_or_else(OnceLock::new, OnceLock::from),
             older_tables: OnceLock::new(),
+            manifest_repair: Mutex::default(),
             serial: OPENED.fetch_add(1, Ordering::Relaxed),
             removal,
             directory: OnceLock::new(),

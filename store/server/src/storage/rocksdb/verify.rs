@@ -2,6 +2,7 @@
 
 use std::collections::BTreeMap;
 use std::path::Path;
+use std::sync::PoisonError;
 
 use quorate_core::backend::{Family, View};
 use quorate_core::log::{Index, Term};
@@ -112,9 +113,13 @@ impl Backend {
 
     /// RocksDB has the content of the MANIFEST in memory, so a running member needs no other copy. Returns whether it was corrupt.
     pub(crate) fn restore_manifest(&self) -> Result<bool, VerifyError> {
+        // Concurrent attempts would reset each other's MANIFEST limits.
+        let _exclusive = self.database.manifest_repair.lock().unwrap_or_else(PoisonError::into_inner);
         let restored = self.replace_corrupt_manifest();
-        let error = restored.as_ref().err().map(VerifyError::to_string);
-        self.background_errors().note_manifest(error.filter(|reason| is_no_space(reason)));
+        self.background_errors().note_manifest(match &restored {
+            Err(VerifyError::Failed(reason)) => Some(reason),
+            _ => None,
+        });
         restored
     }
 
@@ -129,6 +134,7 @@ impl Backend {
         if let Some(missing) = missing_file(&self.database.rocks, self.path()).map_err(classify)? {
             return Err(VerifyError::Corrupt(missing));
         }
+        self.background_errors().note_corrupt_manifest();
         self.rewrite_manifest().map_err(|cause| match is_no_space(&cause) {
             true => VerifyError::Failed(format!(
                 "the MANIFEST is corrupt, and is replaced when there is free space: {cause}"

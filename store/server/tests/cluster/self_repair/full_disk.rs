@@ -1,24 +1,46 @@
-//! Tests of a single member that must replace a corrupt file on a full disk.
+//! Tests of a member that must replace a corrupt file on a full disk.
+
+use std::os::unix::net::UnixDatagram;
 
 use super::*;
+use crate::disk_full::{LEFT_BEHIND, put_until};
 
 const REPLACED: &str = "replaced the database's corrupt MANIFEST";
+const POSTPONED: &str = "postponing the shutdown";
 
 /// A member with nine keys, one of them not flushed.
 async fn on_small_disk(dir: &Path, has_separate_wal: bool) -> (SmallDisk, Member) {
     let member = Member::static_cluster(dir, 1).remove(0).with_flag(SCRUB);
     let disk = SmallDisk::mount(&member.data_dir(), 400);
     if has_separate_wal {
-        for path in [dir.join("wal"), member.member_dir()] {
-            std::fs::create_dir(path).unwrap();
-        }
-        std::os::unix::fs::symlink(dir.join("wal"), member.member_dir().join("wal")).unwrap();
+        separate_wal(dir, &member);
     }
     let member = fill(vec![member]).await.remove(0);
     member.put("not flushed", "v").await;
     // The scrub may have delayed the deletion of obsolete SST files, which would free space later.
     until_scrubbed(&member, 3.0).await;
     (disk, member)
+}
+
+/// Three members. The database of the second has no free space.
+async fn with_full_follower(dir: &Path) -> (SmallDisk, Vec<Member>) {
+    let mut members = Member::static_cluster(dir, 3);
+    // The budget also limits the memtables.
+    let follower = members.remove(1).with_flag(SCRUB).with_flag("--memory-budget-bytes=67108864");
+    members.insert(1, follower);
+    let disk = SmallDisk::mount(&members[1].data_dir(), 1024);
+    separate_wal(dir, &members[1]);
+    let members = fill(members).await;
+    until_scrubbed(&members[1], 3.0).await;
+    disk.fill(0);
+    (disk, members)
+}
+
+fn separate_wal(dir: &Path, member: &Member) {
+    for path in [dir.join("wal"), member.member_dir()] {
+        std::fs::create_dir(path).unwrap();
+    }
+    std::os::unix::fs::symlink(dir.join("wal"), member.member_dir().join("wal")).unwrap();
 }
 
 async fn until_scrubbed(member: &Member, times: f64) {
@@ -46,7 +68,7 @@ async fn the_wal_frees_its_spare_segments_for_a_new_manifest() {
 }
 
 #[tokio::test]
-async fn a_shutdown_waits_for_a_repair_that_lacks_space() {
+async fn a_single_member_serves_snapshots_instead_of_stopping_until_its_repair_has_space() {
     for kind in [Kind::Manifest, Kind::Segment] {
         let dir = tempfile::tempdir().unwrap();
         let (disk, mut member) = on_small_disk(dir.path(), true).await;
@@ -54,11 +76,53 @@ async fn a_shutdown_waits_for_a_repair_that_lacks_space() {
         Fault::FlipBit.strike(&member, kind);
         member.until(|state| state.disk_full.contains("the self-repair of a corrupt file needs free space")).await;
         member.request_stop();
-        until_logged(&member, "waiting for the repair of a corrupt file").await;
+        until_logged(&member, POSTPONED).await;
+        member.request_stop();
+        until_logged(&member, "ignoring a signal").await;
+        let mut copy = Member::static_cluster(&dir.path().join("copy"), 1).remove(0);
+        crate::member_dir::restore(&member, &dir.path().join("snapshot"), &copy.data_dir()).await;
+        assert_restarts_with_all_keys(&mut copy).await;
         disk.free();
         assert_eq!(member.until_exit().await, Some(0));
         assert_restarts_with_all_keys(&mut member).await;
     }
+}
+
+#[tokio::test]
+async fn a_shutdown_that_finds_a_corrupt_manifest_itself_keeps_systemd_waiting() {
+    let dir = tempfile::tempdir().unwrap();
+    let (disk, mut member) = on_small_disk(dir.path(), true).await;
+    member.kill();
+    let socket = dir.path().join("systemd");
+    let systemd = UnixDatagram::bind(&socket).unwrap();
+    systemd.set_read_timeout(Some(TIMEOUT)).unwrap();
+    let mut member = member.without_flag(SCRUB).with_flag(NO_SCRUB).with_environment("NOTIFY_SOCKET", &socket);
+    assert_restarts_with_all_keys(&mut member).await;
+    disk.fill(0);
+    Fault::FlipBit.strike(&member, Kind::Manifest);
+    member.request_stop();
+    let mut message = [0; 64];
+    while !message.starts_with(b"EXTEND_TIMEOUT_USEC=30000000") {
+        systemd.recv(&mut message).unwrap();
+    }
+    member.until(|state| state.disk_full.contains("the self-repair of a corrupt file needs free space")).await;
+    disk.free();
+    assert_eq!(member.until_exit().await, Some(0));
+    assert_restarts_with_all_keys(&mut member).await;
+}
+
+#[tokio::test]
+async fn one_of_three_members_stops_without_its_repair_and_gets_a_snapshot_later() {
+    let dir = tempfile::tempdir().unwrap();
+    let (disk, mut members) = with_full_follower(dir.path()).await;
+    Fault::FlipBit.strike(&members[1], Kind::Manifest);
+    until_logged(&members[1], "free some space before you stop").await;
+    members[1].request_stop();
+    assert_eq!(members[1].until_exit().await, Some(0));
+    assert!(members[1].log().contains("stopping with a corrupt file"), "{}", members[1].log_tail());
+    disk.free();
+    members[1].start();
+    assert_equal_and_ready(&mut members).await;
 }
 
 #[tokio::test]
@@ -75,4 +139,16 @@ async fn a_disk_stays_full_although_nothing_retries_the_failed_write() {
     assert!(!member.log().contains("the disk has free space again"), "{}", member.log_tail());
     disk.free();
     member.until(|state| state.disk_full.is_empty() && state.alarms.is_empty()).await;
+}
+
+#[tokio::test]
+async fn a_member_that_was_left_behind_with_a_failed_flush_is_repaired() {
+    let dir = tempfile::tempdir().unwrap();
+    let (disk, mut members) = with_full_follower(dir.path()).await;
+    put_until(&members[0], &members[1], 0, || members[1].log().contains(LEFT_BEHIND)).await;
+    Fault::FlipBit.strike(&members[1], Kind::Table);
+    members[1].until(|state| state.repair.contains("expand the volume")).await;
+    disk.free();
+    members[1].until(|state| state.last_repair_unix_seconds > 0).await;
+    assert_equal_and_ready(&mut members).await;
 }

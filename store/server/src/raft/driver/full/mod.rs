@@ -236,7 +236,7 @@ impl Loop {
         let is_stuck = full_disk::is_stuck(is_held, is_stalled, &status);
         let was_left = self.full.meaning.as_ref().is_some_and(|full| full.left_behind);
         let meaning = self.full.reason().map(|reason| {
-            let blocks_repair = self.driver.log.has_corrupt_segment() || self.driver.troubles.manifest_needs_space();
+            let blocks_repair = self.driver.log.has_corrupt_segment() || self.driver.troubles.has_corrupt_manifest();
             let go_on = self.others_continue();
             DiskFull {
                 reason: if blocks_repair { format!("{reason}; {BLOCKS_REPAIR}") } else { reason.clone() },
