@@ -237,7 +237,7 @@ impl Member {
         self.process.as_ref().expect("the member was started")
     }
 
-    fn signal(&self, signal: Signal) {
+    pub fn signal(&self, signal: Signal) {
         self.running().signal(signal).expect("the process takes the signal");
     }
 

@@ -1,5 +1,7 @@
 //! Postpones a shutdown until a corrupt MANIFEST or WAL segment is replaced, because only this process still has their content. The member
 //! keeps serving, so that an administrator can free some space or save a snapshot.
+//!
+//! There is no timeout, even with other voters: they may be corrupt too, or be removed before this member starts again.
 
 use std::time::{Duration, Instant};
 
@@ -8,49 +10,48 @@ use quorate_core::integrity::RepairPolicy;
 use super::forced_exit::ForcedExit;
 use crate::maintenance::scrub;
 use crate::state::store::Store;
+use crate::storage::verify::{Verifier, VerifyError};
 use crate::storage::wal::WalReader;
 use crate::sys::systemd;
 
-/// How long a member waits if the others can repair or replace it: half of the time until the exit is forced.
-const TIMEOUT: Duration = Duration::from_secs(10);
 const POLL_INTERVAL: Duration = Duration::from_millis(10);
 const REPORT_INTERVAL: Duration = Duration::from_secs(10);
 
-/// Has no timeout if the quorum needs this member, or if it exits to become the only member (`is_recovery`).
+/// `is_recovery` means that this member exits to become the only member.
 pub(super) async fn finish(store: &Store, log: &WalReader, is_recovery: bool, forced_exit: &ForcedExit) {
-    if is_recovery || !RepairPolicy::has_quorum_without(store.identity().member_id, &store.membership()) {
-        wait_indefinitely(store, log, forced_exit).await;
-    } else if is_pending(store, log) {
-        tracing::warn!("waiting for the repair of a corrupt file before shutdown");
-        let deadline = Instant::now() + TIMEOUT;
-        while is_pending(store, log) {
-            if Instant::now() >= deadline {
-                return tracing::error!("stopping with a corrupt file; the next start needs the other members");
+    // Any other member reads no file yet, so that a stalled disk cannot delay its leadership transfer.
+    let is_essential =
+        is_recovery || !RepairPolicy::has_quorum_without(store.identity().member_id, &store.membership());
+    let verification = (is_essential || is_pending(store, log)).then(|| {
+        let (store, log) = (store.clone(), log.clone());
+        tokio::task::spawn_blocking(move || {
+            if let Err(error @ (VerifyError::Corrupt(_) | VerifyError::Failed(_))) = verify(&store, &log) {
+                tracing::warn!(%error, "cannot verify this member's files before shutdown");
             }
-            tokio::time::sleep(POLL_INTERVAL).await;
-        }
-    }
-}
-
-async fn wait_indefinitely(store: &Store, log: &WalReader, forced_exit: &ForcedExit) {
-    // The check after the final flush comes too late to wait for free space.
-    let verification = tokio::task::spawn_blocking({
-        let store = store.clone();
-        move || scrub::restore_manifest(&store, &store.backend())
+        })
     });
     let (mut suspension, mut next_report) = (None, Instant::now());
-    while !verification.is_finished() || is_pending(store, log) {
+    while verification.as_ref().is_some_and(|task| !task.is_finished()) || is_pending(store, log) {
         if is_pending(store, log) && Instant::now() >= next_report {
             suspension.get_or_insert_with(|| forced_exit.suspend());
             next_report = Instant::now() + REPORT_INTERVAL;
             systemd::extend_timeout(3 * REPORT_INTERVAL);
             tracing::error!(
-                "postponing the shutdown until a corrupt file is repaired, because this member could not start again. The repair needs \
-                 free space, and for a WAL segment a quorum. To stop anyway, run `quoratectl snapshot save` and then send SIGKILL"
+                "postponing the shutdown until a corrupt file is repaired, which needs free space and may need a quorum. If you send \
+                 SIGKILL or move this member's files, it needs a quorum of intact members or a restore, so run `quoratectl snapshot \
+                 save` first"
             );
         }
         tokio::time::sleep(POLL_INTERVAL).await;
     }
+}
+
+/// Finds corruption since the last scrub in the MANIFEST, and in the segments that the next start may need.
+fn verify(store: &Store, log: &WalReader) -> Result<(), VerifyError> {
+    let backend = store.backend();
+    let flushed = backend.durable_applied().map_or(0, |(index, _)| index);
+    let segments = log.verify_from(flushed, Verifier { direct: true, throttle: &|_| true });
+    scrub::restore_manifest(store, &backend).and(segments)
 }
 
 /// A quarantined member flushes nothing, so it cannot finish these repairs.

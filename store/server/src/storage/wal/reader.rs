@@ -139,9 +139,15 @@ impl WalReader {
 
     /// Verifies all segments. A corrupt one is not an error, but becomes the `corrupt_segment`.
     pub(crate) fn verify(&self, verifier: Verifier<'_>) -> Result<(), VerifyError> {
+        self.verify_from(0, verifier)
+    }
+
+    /// Like `verify`, but skips the segments before the one with this entry.
+    pub(crate) fn verify_from(&self, index: Index, verifier: Verifier<'_>) -> Result<(), VerifyError> {
+        let first = self.shared.read().index.location(index).map_or(0, |location| location.seq);
         let describe = |segment: &Arc<SegmentFile>| (segment.name.seq, segment.path.clone(), *segment.checksum());
         let segments: Vec<_> = self.shared.read().segments.iter().map(describe).collect();
-        for (seq, path, checksum) in segments {
+        for (seq, path, checksum) in segments.into_iter().filter(|(seq, ..)| *seq >= first) {
             match verifier.verify(&path, checksum) {
                 Err(error @ VerifyError::Corrupt(_)) => self.mark_corrupt(seq, &error),
                 verified => verified?,

@@ -77,6 +77,7 @@ async fn a_single_member_serves_snapshots_instead_of_stopping_until_its_repair_h
         member.until(|state| state.disk_full.contains("the self-repair of a corrupt file needs free space")).await;
         member.request_stop();
         until_logged(&member, POSTPONED).await;
+        member.signal(nix::sys::signal::Signal::SIGHUP);
         member.request_stop();
         until_logged(&member, "ignoring a signal").await;
         let mut copy = Member::static_cluster(&dir.path().join("copy"), 1).remove(0);
@@ -112,17 +113,18 @@ async fn a_shutdown_that_finds_a_corrupt_manifest_itself_keeps_systemd_waiting()
 }
 
 #[tokio::test]
-async fn one_of_three_members_stops_without_its_repair_and_gets_a_snapshot_later() {
+async fn one_of_three_members_also_finishes_its_repair_before_it_stops() {
     let dir = tempfile::tempdir().unwrap();
     let (disk, mut members) = with_full_follower(dir.path()).await;
     Fault::FlipBit.strike(&members[1], Kind::Manifest);
     until_logged(&members[1], "free some space before you stop").await;
     members[1].request_stop();
-    assert_eq!(members[1].until_exit().await, Some(0));
-    assert!(members[1].log().contains("stopping with a corrupt file"), "{}", members[1].log_tail());
+    until_logged(&members[1], POSTPONED).await;
     disk.free();
+    assert_eq!(members[1].until_exit().await, Some(0));
     members[1].start();
     assert_equal_and_ready(&mut members).await;
+    assert_eq!(members[1].metric("quorate_self_repairs_recent"), 0.0);
 }
 
 #[tokio::test]

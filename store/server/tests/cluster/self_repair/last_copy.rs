@@ -200,3 +200,17 @@ async fn empty_directories_do_not_bootstrap_next_to_a_member_without_its_databas
     std::fs::remove_dir_all(members[2].member_dir().parent().unwrap()).unwrap();
     expect_failure(&mut members[2], &["has already been bootstrapped"]).await;
 }
+
+#[tokio::test]
+async fn a_single_member_finds_and_deletes_a_corrupt_segment_at_shutdown() {
+    let dir = tempfile::tempdir().unwrap();
+    let mut member = filled(dir.path(), 1, &[NO_SCRUB]).await.remove(0);
+    member.put("not flushed", "v").await;
+    let segment = Fault::FlipBit.strike(&member, Kind::Segment);
+    member.request_stop();
+    assert_eq!(member.until_exit().await, Some(0));
+    assert!(!segment.exists(), "{}", member.log_tail());
+    member.start();
+    member.until_serving().await;
+    assert_eq!(member.count().await.0, 9);
+}
