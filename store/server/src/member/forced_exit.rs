@@ -45,8 +45,6 @@ impl ForcedExit {
     }
 
     pub fn suspend(&self) -> Suspension<'_> {
-        // An administrator may close the terminal in which Ctrl-C has no effect. The handler stays installed.
-        let _ignored = signal(SignalKind::hangup());
         self.is_suspended.send_replace(true);
         Suspension(self)
     }

@@ -203,6 +203,7 @@ impl Serving {
             let _ = ended_sender.send(true);
             ended
         });
+        tokio::spawn(shutdown_repair::handle_hangups(store.clone(), log.clone()));
         tokio::spawn(store.lessor().clone().run(store.clone()));
         tokio::spawn(crate::maintenance::corruption_check::watch(store.clone()));
         tokio::spawn(crate::maintenance::corruption_check::report_own_corruption(store.clone()));

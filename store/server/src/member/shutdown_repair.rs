@@ -5,7 +5,9 @@
 
 use std::time::{Duration, Instant};
 
+use nix::sys::signal::{self, SIGHUP, SigHandler};
 use quorate_core::integrity::RepairPolicy;
+use tokio::signal::unix::{self, SignalKind};
 
 use super::forced_exit::ForcedExit;
 use crate::maintenance::scrub;
@@ -43,6 +45,23 @@ pub(super) async fn finish(store: &Store, log: &WalReader, is_recovery: bool, fo
             );
         }
         tokio::time::sleep(POLL_INTERVAL).await;
+    }
+}
+
+/// Ignores SIGHUP during a repair. At other times it terminates the process, as in etcd, unless `nohup` has started it.
+pub(super) async fn handle_hangups(store: Store, log: WalReader) {
+    // SAFETY: these dispositions run no code, and the previous handler is never called.
+    let set_disposition = |disposition| unsafe { signal::signal(SIGHUP, disposition) };
+    if matches!(set_disposition(SigHandler::SigIgn), Ok(SigHandler::SigIgn)) {
+        return;
+    }
+    let Ok(mut hangups) = unix::signal(SignalKind::hangup()) else { return };
+    while hangups.recv().await.is_some() {
+        if is_pending(&store, &log) {
+            tracing::warn!("ignoring SIGHUP until a corrupt file is repaired");
+        } else if let Err(error) = set_disposition(SigHandler::SigDfl).and_then(|_| signal::raise(SIGHUP)) {
+            tracing::warn!(%error, "cannot exit on SIGHUP");
+        }
     }
 }
 

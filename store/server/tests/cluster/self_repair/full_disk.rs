@@ -2,6 +2,8 @@
 
 use std::os::unix::net::UnixDatagram;
 
+use nix::sys::signal::{SIGHUP, SigHandler, signal};
+
 use super::*;
 use crate::disk_full::{LEFT_BEHIND, put_until};
 
@@ -77,7 +79,6 @@ async fn a_single_member_serves_snapshots_instead_of_stopping_until_its_repair_h
         member.until(|state| state.disk_full.contains("the self-repair of a corrupt file needs free space")).await;
         member.request_stop();
         until_logged(&member, POSTPONED).await;
-        member.signal(nix::sys::signal::Signal::SIGHUP);
         member.request_stop();
         until_logged(&member, "ignoring a signal").await;
         let mut copy = Member::static_cluster(&dir.path().join("copy"), 1).remove(0);
@@ -153,4 +154,22 @@ async fn a_member_that_was_left_behind_with_a_failed_flush_is_repaired() {
     disk.free();
     members[1].until(|state| state.last_repair_unix_seconds > 0).await;
     assert_equal_and_ready(&mut members).await;
+}
+
+#[tokio::test]
+async fn sighup_terminates_a_member_only_after_its_repair() {
+    // SAFETY: installs no handler. The member would inherit the disposition of `nohup`.
+    unsafe { signal(SIGHUP, SigHandler::SigDfl) }.unwrap();
+    let dir = tempfile::tempdir().unwrap();
+    let (disk, mut member) = on_small_disk(dir.path(), true).await;
+    disk.fill(0);
+    Fault::FlipBit.strike(&member, Kind::Manifest);
+    until_logged(&member, "free some space before you stop").await;
+    member.signal(SIGHUP);
+    until_logged(&member, "ignoring SIGHUP").await;
+    disk.free();
+    until_scrubbed(&member, 1.0).await;
+    member.signal(SIGHUP);
+    assert_eq!(member.until_exit().await, None);
+    assert_restarts_with_all_keys(&mut member).await;
 }
