@@ -50,6 +50,8 @@ pub(crate) fn pin(path: &Path) -> io::Result<PathBuf> {
 pub(crate) fn is_replaced(held: io::Result<Metadata>, path: &Path) -> bool {
     match (held, inode(path)) {
         (Ok(held), Ok(found)) => (held.dev(), held.ino()) != found,
+        // A directory that was missing from the start is not pinned.
+        (Err(error), _) if error.kind() == io::ErrorKind::NotFound => false,
         (_, Err(error)) => matches!(error.kind(), io::ErrorKind::NotFound | io::ErrorKind::NotADirectory),
         (Err(_), Ok(_)) => false,
     }
