@@ -122,6 +122,7 @@ pub(super) fn build(
         limits: ArcSwap::from_pointee(limits),
         timers: ArcSwap::from_pointee(timers),
         fenced: AtomicBool::new(member.is_fenced()),
+        moved: AtomicBool::new(false),
         damaged: AtomicBool::new(findings.corruption.is_some()),
         repair,
         rebuilding: AtomicBool::new(false),

@@ -287,11 +287,10 @@ pub async fn run(mut config: Config, log: logging::Handle) -> Result<(), Error> 
     let replaced = tokio::select! {
         () = serving.ended() => None,
         () = may_stop => None,
-        error = upkeep::run(&directory, &lifecycle) => Some(error),
+        error = serving.until_replaced(&directory, &lifecycle) => Some(error),
     };
     if let Err(replaced) = upkeep::check(&directory, &lifecycle).await {
-        // A graceful stop would acknowledge more writes, which the replacement lacks.
-        std::mem::forget(serving);
+        serving.stop_replaced(&directory).await?;
         return Err(replaced.into());
     }
     let ended = serving.stop().await;

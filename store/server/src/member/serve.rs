@@ -15,7 +15,8 @@ use tokio_util::sync::CancellationToken;
 
 use super::forced_exit::ForcedExit;
 use super::open::Opened;
-use super::{Error, Lifecycle, assemble, bootstrap, publish, ready, self_repair, shutdown_repair};
+use super::upkeep::Location;
+use super::{Error, Lifecycle, assemble, bootstrap, publish, ready, self_repair, shutdown_repair, upkeep};
 use crate::api::gateway::Gateway;
 use crate::api::grpc::{self, Router};
 use crate::api::http::{Facts, Pages, Probe, Surface};
@@ -35,7 +36,7 @@ use crate::raft::fatal::Fatal;
 use crate::standby::{self, Primary};
 use crate::state::call::Call;
 use crate::state::store::Store;
-use crate::storage::datadir;
+use crate::storage::datadir::{self, Directory};
 use crate::storage::wal::WalReader;
 use crate::sys::systemd;
 use crate::telemetry::metrics::{Disks, Metrics};
@@ -337,6 +338,27 @@ impl Serving {
 
     pub(super) async fn finish_repairs(&self, is_recovery: bool, forced_exit: &ForcedExit) {
         shutdown_repair::finish(&self.store, &self.log, is_recovery, forced_exit).await;
+    }
+
+    /// Returns when a directory has been removed or replaced, and no repair can still save its data.
+    pub(super) async fn until_replaced(&self, directory: &Directory, lifecycle: &Arc<Lifecycle>) -> datadir::Error {
+        loop {
+            let replaced = upkeep::run(directory, lifecycle).await;
+            if !shutdown_repair::finish_or_resume(&self.store, &self.log, directory).await {
+                return replaced;
+            }
+        }
+    }
+
+    /// Stops without acknowledging more writes, which a replacement of `member` would lack.
+    pub(super) async fn stop_replaced(self, directory: &Directory) -> Result<(), Error> {
+        self.store.health().set_moved(true);
+        match upkeep::locate(directory).await {
+            Location::Deleted => std::mem::forget(self),
+            // The WAL may still be deleting a corrupt segment.
+            Location::InPlace | Location::Moved => _ = self.stop().await?,
+        }
+        Ok(())
     }
 
     /// Shuts down in this order: transfers leadership, closes streams, drains requests, and makes the state durable.

@@ -1,5 +1,5 @@
 //! Postpones a shutdown until a corrupt MANIFEST or WAL segment is replaced, because only this process still has their content. The member
-//! keeps serving, so that an administrator can free some space or save a snapshot.
+//! keeps serving while its directories are in place, so that an administrator can free some space or save a snapshot.
 //!
 //! There is no timeout, even with other voters: they may be corrupt too, or be removed before this member starts again.
 
@@ -8,10 +8,13 @@ use std::time::{Duration, Instant};
 use nix::sys::signal::{self, SIGHUP, SigHandler};
 use quorate_core::integrity::RepairPolicy;
 use tokio::signal::unix::{self, SignalKind};
+use tokio::task::JoinHandle;
 
 use super::forced_exit::ForcedExit;
+use super::upkeep::{self, Location};
 use crate::maintenance::scrub;
 use crate::state::store::Store;
+use crate::storage::datadir::Directory;
 use crate::storage::verify::{Verifier, VerifyError};
 use crate::storage::wal::WalReader;
 use crate::sys::systemd;
@@ -19,33 +22,92 @@ use crate::sys::systemd;
 const POLL_INTERVAL: Duration = Duration::from_millis(10);
 const REPORT_INTERVAL: Duration = Duration::from_secs(10);
 
-/// `is_recovery` means that this member exits to become the only member.
+/// The verification and the repairs that must precede an exit.
+struct Repairs<'a> {
+    store: &'a Store,
+    log: &'a WalReader,
+    verification: Option<JoinHandle<()>>,
+    next_report: Instant,
+}
+
+impl<'a> Repairs<'a> {
+    /// `is_recovery` means that this member exits to become the only member.
+    fn start(store: &'a Store, log: &'a WalReader, is_recovery: bool) -> Self {
+        // Any other member reads no file yet, so that a stalled disk cannot delay its leadership transfer.
+        let is_essential =
+            is_recovery || !RepairPolicy::has_quorum_without(store.identity().member_id, &store.membership());
+        let verification = (is_essential || is_pending(store, log)).then(|| {
+            let (store, log) = (store.clone(), log.clone());
+            tokio::task::spawn_blocking(move || {
+                if let Err(error @ (VerifyError::Corrupt(_) | VerifyError::Failed(_))) = verify(&store, &log) {
+                    tracing::warn!(%error, "cannot verify this member's files before shutdown");
+                }
+            })
+        });
+        Repairs { store, log, verification, next_report: Instant::now() }
+    }
+
+    fn are_finished(&self) -> bool {
+        self.verification.as_ref().is_none_or(JoinHandle::is_finished) && !is_pending(self.store, self.log)
+    }
+
+    /// True once per `REPORT_INTERVAL` while a repair is pending.
+    fn should_report(&mut self) -> bool {
+        let is_due = is_pending(self.store, self.log) && Instant::now() >= self.next_report;
+        if is_due {
+            self.next_report = Instant::now() + REPORT_INTERVAL;
+        }
+        is_due
+    }
+}
+
+/// Returns when a requested shutdown may proceed.
 pub(super) async fn finish(store: &Store, log: &WalReader, is_recovery: bool, forced_exit: &ForcedExit) {
-    // Any other member reads no file yet, so that a stalled disk cannot delay its leadership transfer.
-    let is_essential =
-        is_recovery || !RepairPolicy::has_quorum_without(store.identity().member_id, &store.membership());
-    let verification = (is_essential || is_pending(store, log)).then(|| {
-        let (store, log) = (store.clone(), log.clone());
-        tokio::task::spawn_blocking(move || {
-            if let Err(error @ (VerifyError::Corrupt(_) | VerifyError::Failed(_))) = verify(&store, &log) {
-                tracing::warn!(%error, "cannot verify this member's files before shutdown");
-            }
-        })
-    });
-    let (mut suspension, mut next_report) = (None, Instant::now());
-    while verification.as_ref().is_some_and(|task| !task.is_finished()) || is_pending(store, log) {
-        if is_pending(store, log) && Instant::now() >= next_report {
+    let (mut repairs, mut suspension) = (Repairs::start(store, log, is_recovery), None);
+    while !repairs.are_finished() {
+        if repairs.should_report() {
             suspension.get_or_insert_with(|| forced_exit.suspend());
-            next_report = Instant::now() + REPORT_INTERVAL;
             systemd::extend_timeout(3 * REPORT_INTERVAL);
             tracing::error!(
                 "postponing the shutdown until a corrupt file is repaired, which needs free space and may need a quorum. If you send \
-                 SIGKILL or move this member's files, it needs a quorum of intact members or a restore, so run `quoratectl snapshot \
-                 save` first"
+                 SIGKILL, or move this member's files to another volume, it needs a quorum of intact members or a restore, so run \
+                 `quoratectl snapshot save` first"
             );
         }
         tokio::time::sleep(POLL_INTERVAL).await;
     }
+}
+
+/// Stops serving, and repairs the files of a moved directory through their pinned paths. Returns whether the member serves again because
+/// the directory is back. Only then can it finish a repair that needs a quorum.
+pub(super) async fn finish_or_resume(store: &Store, log: &WalReader, directory: &Directory) -> bool {
+    let mut repairs = None;
+    if upkeep::locate(directory).await == Location::Deleted {
+        return false;
+    }
+    store.health().set_moved(true);
+    loop {
+        // A removal that is in progress looks like a move, and its files must not be repaired.
+        tokio::time::sleep(upkeep::INTERVAL).await;
+        match upkeep::locate(directory).await {
+            Location::InPlace => break,
+            Location::Deleted => return false,
+            Location::Moved => {}
+        }
+        let repairs = repairs.get_or_insert_with(|| Repairs::start(store, log, false));
+        if repairs.are_finished() {
+            return false;
+        }
+        if repairs.should_report() {
+            tracing::error!(
+                "a directory of this member was moved, so it serves nothing, and exits when its corrupt file is repaired. Move the \
+                 directory back and free some space, or send SIGKILL if you no longer need that data"
+            );
+        }
+    }
+    tracing::info!("this member's directories are back in place; serving again");
+    store.health().set_moved(false);
+    true
 }
 
 /// Ignores SIGHUP during a repair. At other times it terminates the process, as in etcd, unless `nohup` has started it.

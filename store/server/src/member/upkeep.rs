@@ -9,11 +9,11 @@ use std::time::Duration;
 use futures::TryFutureExt;
 use quorate_core::feature;
 
-use super::Lifecycle;
+use super::{Lifecycle, wait};
 use crate::storage::datadir::{self, Directory};
 
 /// A downgrade waits up to this long for the links. A check costs a few `stat` calls.
-const INTERVAL: Duration = Duration::from_millis(500);
+pub(super) const INTERVAL: Duration = Duration::from_millis(500);
 const REMOVAL_GRACE: Duration = Duration::from_secs(2);
 
 /// Returns when one of these directories has been removed or replaced.
@@ -24,6 +24,24 @@ pub(super) async fn run(directory: &Directory, lifecycle: &Arc<Lifecycle>) -> da
             return error;
         }
     }
+}
+
+/// Where the files of this process are.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) enum Location {
+    InPlace,
+    Moved,
+    Deleted,
+}
+
+pub(super) async fn locate(directory: &Directory) -> Location {
+    let directory = directory.clone();
+    wait::on_thread(move || match directory.check_in_place().and_then(|()| directory.check_subdirectories()) {
+        Ok(()) => Location::InPlace,
+        Err(_) if directory.is_deleted() => Location::Deleted,
+        Err(_) => Location::Moved,
+    })
+    .await
 }
 
 pub(super) async fn check_subdirectories(directory: &Directory) -> Result<(), datadir::Error> {

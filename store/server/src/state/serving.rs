@@ -26,6 +26,8 @@ pub struct ServingState {
     pub joining: bool,
     /// The operator has fenced the member off from raft.
     pub fenced: bool,
+    /// A directory of the member was moved, so the next start would not find its writes. It is fenced off from raft too.
+    pub moved: bool,
     /// The member has found corruption, of which other members may not know yet.
     pub corruption_detected: bool,
     /// The member has started without its database or a part of its WAL, so it does not even know the current users.
@@ -105,6 +107,7 @@ pub(crate) enum Operation {
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Rejection {
     Fenced,
+    Moved,
     Joining,
     Repairing,
     Quarantined,
@@ -132,6 +135,10 @@ impl ServingState {
         self.leader != 0 && !self.left_behind
     }
 
+    pub(crate) fn is_raft_fenced(&self) -> bool {
+        self.fenced || self.moved
+    }
+
     pub(crate) fn is_standby(&self) -> bool {
         self.standby.is_some_and(|standby| standby.phase != Phase::Primary)
     }
@@ -155,6 +162,7 @@ impl ServingState {
             learner,
             joining,
             fenced,
+            moved,
             quarantined,
             rebuilding,
             lacks_space,
@@ -166,6 +174,7 @@ impl ServingState {
             if holds && prevented.contains(&operation) { Err(rejection) } else { Ok(()) }
         };
         rule(fenced, Rejection::Fenced, &[Admit, Stream, UseRaft, ProbeLag])?;
+        rule(moved, Rejection::Moved, &[Admit, Stream, UseRaft, ProbeLag])?;
         // Its users and permissions may be stale, so it can authorize no call.
         rule(incomplete || (corruption_detected && rebuilding), Rejection::Repairing, &[Admit, ProbeRead, ProbeLag])?;
         // A quarantined member may never join, and must be reachable for its repair.
@@ -207,6 +216,9 @@ impl From<Rejection> for Error {
                 return Error::NoConnection;
             }
             Rejection::Fenced => FENCED,
+            Rejection::Moved => {
+                "etcdserver: a directory of this member was moved; move it back, or use another endpoint"
+            }
             Rejection::Joining => JOINING,
             Rejection::Repairing => "etcdserver: this member is repairing its corrupt data; use another endpoint",
             Rejection::NoSource => "etcdserver: this cluster is a standby, but this member has no --standby-source",

@@ -63,8 +63,10 @@ pub(super) fn admit(
 fn status(data: Data, state: &ServingState, rejection: Rejection) -> Status {
     let error = Error::from(rejection);
     match rejection {
-        Rejection::Fenced | Rejection::Joining if state.has_other_voters => fail_over(data, error.message()),
-        Rejection::Fenced | Rejection::Joining => Status::unavailable(error.message()),
+        Rejection::Fenced | Rejection::Moved | Rejection::Joining => match state.has_other_voters {
+            true => fail_over(data, error.message()),
+            false => Status::unavailable(error.message()),
+        },
         Rejection::Quarantined if data == Data::Watches => end_stream(rejection),
         Rejection::Quarantined if state.corrupt && state.has_other_voters => fail_over(data, CORRUPT),
         // After Unavailable, `etcdctl snapshot save` would retry indefinitely.
@@ -152,6 +154,7 @@ mod tests {
             (ServingState { joining: true, ..healthy() }, "UIRUUUUU", &[ProbeLag]),
             (ServingState { joining: true, has_other_voters: false, ..healthy() }, "UUUUUUUU", &[ProbeLag]),
             (ServingState { fenced: true, ..healthy() }, "UIRUUUUU", &[Stream, UseRaft, ProbeLag]),
+            (ServingState { moved: true, ..healthy() }, "UIRUUUUU", &[Stream, UseRaft, ProbeLag]),
             (corrupt, "UIRUU...", &[Stream, ReadRows]),
             (ServingState { joining: true, ..corrupt }, "UIRUU...", &[Stream, ReadRows]),
             (ServingState { incomplete: true, ..corrupt }, "UIRUUURR", &[Stream, ReadRows, ProbeRead, ProbeLag]),

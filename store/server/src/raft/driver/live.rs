@@ -29,7 +29,7 @@ impl Loop {
             );
             store.publisher().publish_fenced(true);
         }
-        self.events.push(Event::Fence { fenced });
+        self.events.push(Event::Fence { fenced: fenced || store.serving_state().moved });
         self.turn()?;
         if !fenced {
             tracing::info!("the fence is lifted");
@@ -39,5 +39,9 @@ impl Loop {
         store.publisher().notify_changes();
         let _ = done.send(self.driver.node.is_leaderless());
         Ok(())
+    }
+
+    pub(super) fn update_fence(&mut self) {
+        self.events.push(Event::Fence { fenced: self.store.serving_state().is_raft_fenced() });
     }
 }

@@ -190,9 +190,7 @@ impl Loop {
     }
 
     async fn run(&mut self) -> Result<Ended, Fatal> {
-        if self.store.serving_state().fenced {
-            self.events.push(Event::Fence { fenced: true });
-        }
+        self.update_fence();
         // Committed entries that are not applied are replayed before the first tick.
         self.turn()?;
         let mut next_tick = Instant::now() + self.driver.heartbeat;
@@ -234,6 +232,7 @@ impl Loop {
             next_tick = next_tick.min(now + self.driver.heartbeat);
             if now >= next_tick {
                 self.note_late_heartbeat(now.saturating_duration_since(next_tick));
+                self.update_fence();
                 self.events.push(Event::Tick);
                 // Missed ticks are not repeated: after a pause the leader must not seem to have been silent.
                 next_tick = (next_tick + self.driver.heartbeat).max(now);

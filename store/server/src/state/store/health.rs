@@ -62,6 +62,12 @@ impl Health<'_> {
         self.store.publisher().notify_changes();
     }
 
+    /// Takes effect immediately for clients, and at the next tick for raft.
+    pub(crate) fn set_moved(self, moved: bool) {
+        self.store.0.moved.store(moved, Ordering::Release);
+        self.store.publisher().notify_changes();
+    }
+
     /// Fences this member off from raft, or lifts the fence. The change is in effect on return: a fenced member sends
     /// nothing from then on. The caller must persist the setting first. Returns whether the member had heard from no
     /// leader for an election timeout.
@@ -91,6 +97,7 @@ impl Inner {
             learner: status.is_learner,
             joining: !self.open.load(Ordering::Acquire),
             fenced: self.fenced.load(Ordering::Acquire),
+            moved: self.moved.load(Ordering::Acquire),
             corruption_detected,
             incomplete,
             corrupt: quarantine.is_corrupt,

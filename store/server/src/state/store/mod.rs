@@ -101,6 +101,7 @@ pub struct Inner {
     pub timers: ArcSwap<Timers>,
     /// Whether the operator has fenced this member off from raft (`health`).
     pub fenced: AtomicBool,
+    pub moved: AtomicBool,
     /// Whether this member's data is known to be corrupt (`corruption`).
     pub damaged: AtomicBool,
     /// Whether this member is waiting for the leader's data, and applies nothing until it has it (`corruption`).

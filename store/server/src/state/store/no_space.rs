@@ -125,7 +125,7 @@ impl Health<'_> {
         let (status, membership, state) = (self.store.status(), self.store.membership(), &self.store.0.no_space);
         let this = ResponderState {
             is_full: status.disk_full.is_some(),
-            is_fenced: self.store.serving_state().fenced,
+            is_fenced: self.store.serving_state().is_raft_fenced(),
             alarm_raised: status.alarms.lacks_space(asker),
             membership: &membership,
             hears: hears.as_ref(),

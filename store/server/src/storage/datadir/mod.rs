@@ -270,6 +270,17 @@ impl Directory {
         check_pinned(&pinned.databases, &member_dir.join(DATABASES)).and_then(|()| check_pinned(&pinned.log, log))
     }
 
+    /// Whether the files of `db` or of the WAL are deleted, wherever their directory is now.
+    pub(crate) fn is_deleted(&self) -> bool {
+        let Pinned { databases, log, .. } = &self.shared.pinned;
+        [databases, log].iter().any(|path| match path.read_dir() {
+            Ok(mut entries) => entries.next().is_none(),
+            Err(error) => {
+                matches!(error.kind(), std::io::ErrorKind::NotFound | std::io::ErrorKind::StaleNetworkFileHandle)
+            }
+        })
+    }
+
     /// Whether `db` is missing from a member directory that is still in place.
     pub(crate) fn lacks_databases(&self) -> bool {
         !self.member_dir().join(DATABASES).exists() && self.check_in_place().is_ok()

@@ -2,12 +2,13 @@
 
 use std::os::unix::net::UnixDatagram;
 
-use nix::sys::signal::{SIGHUP, SigHandler, signal};
+use nix::sys::signal::{SIGCONT, SIGHUP, SIGSTOP, SigHandler, signal};
 
 use super::*;
 use crate::disk_full::{LEFT_BEHIND, put_until};
 
 const REPLACED: &str = "replaced the database's corrupt MANIFEST";
+const MOVED: &str = "a directory of this member was moved";
 const POSTPONED: &str = "postponing the shutdown";
 
 /// A member with nine keys, one of them not flushed.
@@ -172,4 +173,66 @@ async fn sighup_terminates_a_member_only_after_its_repair() {
     member.signal(SIGHUP);
     assert_eq!(member.until_exit().await, None);
     assert_restarts_with_all_keys(&mut member).await;
+}
+
+/// Corrupts a file on a full disk, and renames `path`. Returns the new path when the member has noticed both.
+async fn corrupt_and_move(disk: &SmallDisk, member: &Member, kind: Kind, path: &Path) -> PathBuf {
+    disk.fill(0);
+    Fault::FlipBit.strike(member, kind);
+    member.until(|state| state.disk_full.contains("the self-repair of a corrupt file needs free space")).await;
+    let moved = path.with_extension("old");
+    std::fs::rename(path, &moved).unwrap();
+    until_logged(member, MOVED).await;
+    moved
+}
+
+#[tokio::test]
+async fn a_moved_directory_is_repaired_before_the_member_exits() {
+    for (kind, name) in [
+        (Kind::Manifest, "member"),
+        (Kind::Segment, "member"),
+        (Kind::Manifest, "member/wal"),
+        (Kind::Segment, "member/db"),
+    ] {
+        let dir = tempfile::tempdir().unwrap();
+        let (disk, mut member) = on_small_disk(dir.path(), true).await;
+        let path = member.data_dir().join(name);
+        let moved = corrupt_and_move(&disk, &member, kind, &path).await;
+        std::fs::create_dir(&path).unwrap();
+        disk.free();
+        assert_eq!(member.until_exit().await, Some(1), "{}", member.log_tail());
+        // This fails unless the replacement is still empty.
+        std::fs::remove_dir(&path).unwrap();
+        std::fs::rename(moved, path).unwrap();
+        assert_restarts_with_all_keys(&mut member).await;
+    }
+}
+
+#[tokio::test]
+async fn a_member_that_awaits_a_repair_exits_when_its_files_are_deleted() {
+    let dir = tempfile::tempdir().unwrap();
+    let (disk, mut member) = on_small_disk(dir.path(), true).await;
+    corrupt_and_move(&disk, &member, Kind::Manifest, &member.member_dir()).await;
+    // The WAL has another volume, so this frees no space.
+    member.signal(SIGSTOP);
+    std::fs::remove_dir_all(dir.path().join("wal")).unwrap();
+    member.signal(SIGCONT);
+    assert_eq!(member.until_exit().await, Some(1), "{}", member.log_tail());
+}
+
+#[tokio::test]
+async fn a_follower_takes_no_part_in_raft_until_its_directory_is_back() {
+    let dir = tempfile::tempdir().unwrap();
+    let (disk, mut members) = with_full_follower(dir.path()).await;
+    let moved = corrupt_and_move(&disk, &members[1], Kind::Manifest, &members[1].member_dir()).await;
+    members[1].until(|state| state.leader_id == 0).await;
+    members[0].put("while moved", "v").await;
+    let read = pb::RangeRequest { key: "k".into(), serializable: true, ..Default::default() };
+    let rejection = members[1].kv().range(read).await.unwrap_err();
+    assert!(rejection.message().contains(MOVED), "{rejection}");
+    std::fs::rename(moved, members[1].member_dir()).unwrap();
+    until_logged(&members[1], "back in place").await;
+    disk.free();
+    until_logged(&members[1], REPLACED).await;
+    assert_equal_and_ready(&mut members).await;
 }
