@@ -21,34 +21,56 @@ use crate::sys::systemd;
 
 const POLL_INTERVAL: Duration = Duration::from_millis(10);
 const REPORT_INTERVAL: Duration = Duration::from_secs(10);
+/// A disk that corrupts every new file must not prevent the exit.
+const VERIFICATIONS_MAX: u32 = 5;
 
 /// The verification and the repairs that must precede an exit.
 struct Repairs<'a> {
     store: &'a Store,
     log: &'a WalReader,
     verification: Option<JoinHandle<()>>,
+    needs_verification: bool,
+    verifications: u32,
     next_report: Instant,
 }
 
 impl<'a> Repairs<'a> {
     /// `is_recovery` means that this member exits to become the only member.
-    fn start(store: &'a Store, log: &'a WalReader, is_recovery: bool) -> Self {
+    fn new(store: &'a Store, log: &'a WalReader, is_recovery: bool) -> Self {
         // Any other member reads no file yet, so that a stalled disk cannot delay its leadership transfer.
         let is_essential =
             is_recovery || !RepairPolicy::has_quorum_without(store.identity().member_id, &store.membership());
-        let verification = (is_essential || is_pending(store, log)).then(|| {
-            let (store, log) = (store.clone(), log.clone());
-            tokio::task::spawn_blocking(move || {
-                if let Err(error @ (VerifyError::Corrupt(_) | VerifyError::Failed(_))) = verify(&store, &log) {
-                    tracing::warn!(%error, "cannot verify this member's files before shutdown");
-                }
-            })
-        });
-        Repairs { store, log, verification, next_report: Instant::now() }
+        Repairs {
+            store,
+            log,
+            verification: None,
+            needs_verification: is_essential,
+            verifications: 0,
+            next_report: Instant::now(),
+        }
     }
 
-    fn are_finished(&self) -> bool {
-        self.verification.as_ref().is_none_or(JoinHandle::is_finished) && !is_pending(self.store, self.log)
+    /// Returns whether the member may exit.
+    fn poll(&mut self) -> bool {
+        // Read first, because a verification may find corruption just before it finishes.
+        let is_verifying = self.verification.as_ref().is_some_and(|task| !task.is_finished());
+        let is_pending = is_pending(self.store, self.log);
+        // Another file may become corrupt while a repair waits for space.
+        self.needs_verification |= is_pending && self.verifications < VERIFICATIONS_MAX;
+        if is_verifying || (is_pending && self.verification.is_some()) {
+            return false;
+        }
+        if !std::mem::take(&mut self.needs_verification) {
+            return true;
+        }
+        let (store, log) = (self.store.clone(), self.log.clone());
+        self.verifications += 1;
+        self.verification = Some(tokio::task::spawn_blocking(move || {
+            if let Err(error @ (VerifyError::Corrupt(_) | VerifyError::Failed(_))) = verify(&store, &log) {
+                tracing::warn!(%error, "cannot verify this member's files before shutdown");
+            }
+        }));
+        false
     }
 
     /// True once per `REPORT_INTERVAL` while a repair is pending.
@@ -63,8 +85,8 @@ impl<'a> Repairs<'a> {
 
 /// Returns when a requested shutdown may proceed.
 pub(super) async fn finish(store: &Store, log: &WalReader, is_recovery: bool, forced_exit: &ForcedExit) {
-    let (mut repairs, mut suspension) = (Repairs::start(store, log, is_recovery), None);
-    while !repairs.are_finished() {
+    let (mut repairs, mut suspension) = (Repairs::new(store, log, is_recovery), None);
+    while !repairs.poll() {
         if repairs.should_report() {
             suspension.get_or_insert_with(|| forced_exit.suspend());
             systemd::extend_timeout(3 * REPORT_INTERVAL);
@@ -94,14 +116,15 @@ pub(super) async fn finish_or_resume(store: &Store, log: &WalReader, directory: 
             Location::Deleted => return false,
             Location::Moved => {}
         }
-        let repairs = repairs.get_or_insert_with(|| Repairs::start(store, log, false));
-        if repairs.are_finished() {
+        let repairs = repairs.get_or_insert_with(|| Repairs::new(store, log, false));
+        if repairs.poll() {
             return false;
         }
         if repairs.should_report() {
             tracing::error!(
-                "a directory of this member was moved, so it serves nothing, and exits when its corrupt file is repaired. Move the \
-                 directory back and free some space, or send SIGKILL if you no longer need that data"
+                "a directory of this member was moved before its corrupt file was repaired. Move it back: until then this member \
+                 serves no snapshot, and cannot finish a repair that needs a quorum. Also free some space if the disk is full. Send \
+                 SIGKILL only if you no longer need that data"
             );
         }
     }

@@ -90,7 +90,8 @@ pub enum Error {
     #[error("{} is a member directory: name it `member`, and set --data-dir to its parent", .path.user_path())]
     MemberAsDataDirectory { path: PathBuf },
     #[error(
-        "{} was removed or replaced while this member was running; exiting without writing to it. Start the member again to use what is there now",
+        "{} was removed or replaced while this member was running; exiting without writing to a replacement. If you moved it, move \
+         it back. Otherwise start the member again to use what is there now",
         .path.user_path()
     )]
     Replaced { path: PathBuf },

@@ -270,15 +270,18 @@ impl Directory {
         check_pinned(&pinned.databases, &member_dir.join(DATABASES)).and_then(|()| check_pinned(&pinned.log, log))
     }
 
-    /// Whether the files of `db` or of the WAL are deleted, wherever their directory is now.
+    /// Whether the database's files or the WAL directory are deleted, wherever they were moved. False if a failing disk prevents the check.
     pub(crate) fn is_deleted(&self) -> bool {
         let Pinned { databases, log, .. } = &self.shared.pinned;
-        [databases, log].iter().any(|path| match path.read_dir() {
-            Ok(mut entries) => entries.next().is_none(),
-            Err(error) => {
-                matches!(error.kind(), std::io::ErrorKind::NotFound | std::io::ErrorKind::StaleNetworkFileHandle)
-            }
-        })
+        let is_gone =
+            |error: io::Error| matches!(error.kind(), io::ErrorKind::NotFound | io::ErrorKind::StaleNetworkFileHandle);
+        // RocksDB's retries may create other files in an emptied directory.
+        let is_emptied =
+            |path: PathBuf| ["LOCK", "CURRENT"].iter().all(|name| path.join(name).metadata().is_err_and(is_gone));
+        databases
+            .read_dir()
+            .map_or_else(is_gone, |mut entries| entries.all(|entry| entry.is_ok_and(|entry| is_emptied(entry.path()))))
+            || log.metadata().map_or_else(is_gone, |metadata| metadata.nlink() == 0)
     }
 
     /// Whether `db` is missing from a member directory that is still in place.

@@ -1,6 +1,7 @@
 //! Tests of a member that must replace a corrupt file on a full disk.
 
 use std::os::unix::net::UnixDatagram;
+use std::process::Command;
 
 use nix::sys::signal::{SIGCONT, SIGHUP, SIGSTOP, SigHandler, signal};
 
@@ -210,14 +211,20 @@ async fn a_moved_directory_is_repaired_before_the_member_exits() {
 
 #[tokio::test]
 async fn a_member_that_awaits_a_repair_exits_when_its_files_are_deleted() {
-    let dir = tempfile::tempdir().unwrap();
-    let (disk, mut member) = on_small_disk(dir.path(), true).await;
-    corrupt_and_move(&disk, &member, Kind::Manifest, &member.member_dir()).await;
-    // The WAL has another volume, so this frees no space.
-    member.signal(SIGSTOP);
-    std::fs::remove_dir_all(dir.path().join("wal")).unwrap();
-    member.signal(SIGCONT);
-    assert_eq!(member.until_exit().await, Some(1), "{}", member.log_tail());
+    for (name, types) in [("wal", "f,d"), ("db", "f")] {
+        let dir = tempfile::tempdir().unwrap();
+        let (disk, mut member) = on_small_disk(dir.path(), true).await;
+        let moved = corrupt_and_move(&disk, &member, Kind::Segment, &member.member_dir()).await;
+        let target = moved.join(name).canonicalize().unwrap();
+        member.signal(SIGSTOP);
+        // These links keep the disk full.
+        assert!(
+            Command::new("cp").arg("-al").arg(&moved).arg(moved.with_extension("links")).status().unwrap().success()
+        );
+        assert!(Command::new("find").arg(target).args(["-type", types, "-delete"]).status().unwrap().success());
+        member.signal(SIGCONT);
+        assert_eq!(member.until_exit().await, Some(1), "{}", member.log_tail());
+    }
 }
 
 #[tokio::test]
@@ -235,4 +242,22 @@ async fn a_follower_takes_no_part_in_raft_until_its_directory_is_back() {
     disk.free();
     until_logged(&members[1], REPLACED).await;
     assert_equal_and_ready(&mut members).await;
+}
+
+#[tokio::test]
+async fn corruption_during_a_postponed_shutdown_is_repaired_too() {
+    let dir = tempfile::tempdir().unwrap();
+    let (disk, mut member) = on_small_disk(dir.path(), true).await;
+    member.kill();
+    let mut member = member.without_flag(SCRUB).with_flag(NO_SCRUB);
+    assert_restarts_with_all_keys(&mut member).await;
+    disk.fill(0);
+    Fault::FlipBit.strike(&member, Kind::Manifest);
+    member.request_stop();
+    until_logged(&member, POSTPONED).await;
+    Fault::FlipBit.strike(&member, Kind::Segment);
+    disk.free();
+    assert_eq!(member.until_exit().await, Some(0));
+    assert!(member.log().contains("a WAL segment is corrupt"), "{}", member.log_tail());
+    assert_restarts_with_all_keys(&mut member).await;
 }
