@@ -290,10 +290,10 @@ pub async fn run(mut config: Config, log: logging::Handle) -> Result<(), Error> 
         error = serving.until_replaced(&directory, &lifecycle) => Some(error),
     };
     if let Err(replaced) = upkeep::check(&directory, &lifecycle).await {
-        serving.stop_replaced(&directory).await?;
+        serving.stop_replaced(&directory, &forced_exit).await?;
         return Err(replaced.into());
     }
-    let ended = serving.stop().await;
+    let ended = serving.stop(&forced_exit).await;
     if let Some(replaced) = replaced.or(upkeep::check_subdirectories(&directory).await.err()) {
         early.stop().await;
         if config.self_repair && !stop_requested && upkeep::is_repaired_by_restart(&directory).await {

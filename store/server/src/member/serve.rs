@@ -351,12 +351,15 @@ impl Serving {
     }
 
     /// Stops without acknowledging more writes, which a replacement of `member` would lack.
-    pub(super) async fn stop_replaced(self, directory: &Directory) -> Result<(), Error> {
+    pub(super) async fn stop_replaced(self, directory: &Directory, forced_exit: &ForcedExit) -> Result<(), Error> {
         self.store.health().set_moved(true);
         match upkeep::locate(directory).await {
-            Location::Deleted => std::mem::forget(self),
+            Location::Deleted => {
+                shutdown_repair::flush_database(&self.store, &self.log, forced_exit).await;
+                std::mem::forget(self);
+            }
             // The WAL may still be deleting a corrupt segment.
-            Location::InPlace | Location::Moved => _ = self.stop().await?,
+            Location::InPlace | Location::Moved => _ = self.stop(forced_exit).await?,
         }
         Ok(())
     }
@@ -365,7 +368,7 @@ impl Serving {
     ///
     /// # Errors
     /// The driver's thread cannot be joined.
-    pub async fn stop(self) -> Result<Ended, Error> {
+    pub(super) async fn stop(self, forced_exit: &ForcedExit) -> Result<Ended, Error> {
         if self.store.status().role == Role::Leader
             && let Ok(successor) = self.store.cluster(Call::internal()).successor().await
         {
@@ -384,6 +387,7 @@ impl Serving {
             () = self.server.stop(STOP_GRACE + CLOSE_GRACE) => {}
             () = self.fail_pending_requests() => {}
         }
+        shutdown_repair::flush_database(&self.store, &self.log, forced_exit).await;
         self.store.inbox().push(Input::Stop);
         let ended = self.driver.await.map_err(|_| Error::Panicked("the driver's thread could not be joined"))?;
         if let Some((stop, audit)) = self.audit {

@@ -12,9 +12,11 @@ use tokio::task::JoinHandle;
 
 use super::forced_exit::ForcedExit;
 use super::upkeep::{self, Location};
+use super::wait;
 use crate::maintenance::scrub;
 use crate::state::store::Store;
-use crate::storage::datadir::Directory;
+use crate::storage::datadir::{self, Directory};
+use crate::storage::rocksdb::is_no_space;
 use crate::storage::verify::{Verifier, VerifyError};
 use crate::storage::wal::WalReader;
 use crate::sys::systemd;
@@ -131,6 +133,34 @@ pub(super) async fn finish_or_resume(store: &Store, log: &WalReader, directory: 
     tracing::info!("this member's directories are back in place; serving again");
     store.health().set_moved(false);
     true
+}
+
+/// Finishes the part of a pending repair that needs neither Raft nor the WAL, for a member that has lost one of them. The next start then
+/// has a valid MANIFEST, and needs no segment whose entries are applied.
+pub(super) async fn flush_database(store: &Store, log: &WalReader, forced_exit: &ForcedExit) {
+    let (mut repairs, _suspension) =
+        (Repairs::new(store, log, false), is_pending(store, log).then(|| forced_exit.suspend()));
+    while is_pending(store, log) {
+        store.health().set_moved(true);
+        let backend = store.backend();
+        let lacks_space = wait::on_thread(move || {
+            !datadir::is_database_deleted(backend.path())
+                && match backend.flush_or_fail() {
+                    Ok(()) => backend.restore_manifest().is_err_and(|error| is_no_space(&error.to_string())),
+                    Err(error) => is_no_space(&error.reason),
+                }
+        });
+        if !lacks_space.await {
+            return;
+        }
+        if repairs.should_report() {
+            systemd::extend_timeout(3 * REPORT_INTERVAL);
+            tracing::error!(
+                "this member has stopped serving, but must flush its database to repair a corrupt file; free some space"
+            );
+        }
+        tokio::time::sleep(upkeep::INTERVAL).await;
+    }
 }
 
 /// Ignores SIGHUP during a repair. At other times it terminates the process, as in etcd, unless `nohup` has started it.

@@ -26,7 +26,7 @@ pub struct ServingState {
     pub joining: bool,
     /// The operator has fenced the member off from raft.
     pub fenced: bool,
-    /// A directory of the member was moved, so the next start would not find its writes. It is fenced off from raft too.
+    /// A directory of the member was moved, or it has lost its WAL, so the next start would not find its writes. It is fenced off from raft too.
     pub moved: bool,
     /// The member has found corruption, of which other members may not know yet.
     pub corruption_detected: bool,

@@ -134,6 +134,15 @@ fn check_pinned(pinned: &Path, path: &Path) -> Result<(), Error> {
     if pinned_dir::is_replaced(pinned.metadata(), path) { Err(Error::Replaced { path: path.into() }) } else { Ok(()) }
 }
 
+fn is_gone(error: io::Error) -> bool {
+    matches!(error.kind(), io::ErrorKind::NotFound | io::ErrorKind::StaleNetworkFileHandle)
+}
+
+/// RocksDB's retries may create other files in an emptied directory.
+pub(crate) fn is_database_deleted(path: &Path) -> bool {
+    ["LOCK", "CURRENT"].iter().all(|name| path.join(name).metadata().is_err_and(is_gone))
+}
+
 fn unpinned(path: &Path) -> Result<PathBuf, Error> {
     Ok(path.to_owned())
 }
@@ -273,15 +282,9 @@ impl Directory {
     /// Whether the database's files or the WAL directory are deleted, wherever they were moved. False if a failing disk prevents the check.
     pub(crate) fn is_deleted(&self) -> bool {
         let Pinned { databases, log, .. } = &self.shared.pinned;
-        let is_gone =
-            |error: io::Error| matches!(error.kind(), io::ErrorKind::NotFound | io::ErrorKind::StaleNetworkFileHandle);
-        // RocksDB's retries may create other files in an emptied directory.
-        let is_emptied =
-            |path: PathBuf| ["LOCK", "CURRENT"].iter().all(|name| path.join(name).metadata().is_err_and(is_gone));
-        databases
-            .read_dir()
-            .map_or_else(is_gone, |mut entries| entries.all(|entry| entry.is_ok_and(|entry| is_emptied(entry.path()))))
-            || log.metadata().map_or_else(is_gone, |metadata| metadata.nlink() == 0)
+        databases.read_dir().map_or_else(is_gone, |mut entries| {
+            entries.all(|entry| entry.is_ok_and(|entry| is_database_deleted(&entry.path())))
+        }) || log.metadata().map_or_else(is_gone, |metadata| metadata.nlink() == 0)
     }
 
     /// Whether `db` is missing from a member directory that is still in place.

@@ -210,20 +210,37 @@ async fn a_moved_directory_is_repaired_before_the_member_exits() {
 }
 
 #[tokio::test]
-async fn a_member_that_awaits_a_repair_exits_when_its_files_are_deleted() {
-    for (name, types) in [("wal", "f,d"), ("db", "f")] {
+async fn a_member_that_awaits_a_repair_exits_when_its_database_is_deleted() {
+    let dir = tempfile::tempdir().unwrap();
+    let (disk, mut member) = on_small_disk(dir.path(), true).await;
+    let moved = corrupt_and_move(&disk, &member, Kind::Segment, &member.member_dir()).await;
+    // The links keep the disk full.
+    run_while_paused(&member, &moved, "cp -al db links && find db -type f -delete");
+    assert_eq!(member.until_exit().await, Some(1), "{}", member.log_tail());
+}
+
+fn run_while_paused(member: &Member, directory: &Path, script: &str) {
+    member.signal(SIGSTOP);
+    assert!(Command::new("sh").args(["-c", script]).current_dir(directory).status().unwrap().success());
+    member.signal(SIGCONT);
+}
+
+#[tokio::test]
+async fn the_database_is_repaired_although_the_wal_was_moved_to_another_volume() {
+    for kind in [Kind::Manifest, Kind::Segment] {
         let dir = tempfile::tempdir().unwrap();
         let (disk, mut member) = on_small_disk(dir.path(), true).await;
-        let moved = corrupt_and_move(&disk, &member, Kind::Segment, &member.member_dir()).await;
-        let target = moved.join(name).canonicalize().unwrap();
-        member.signal(SIGSTOP);
-        // These links keep the disk full.
-        assert!(
-            Command::new("cp").arg("-al").arg(&moved).arg(moved.with_extension("links")).status().unwrap().success()
-        );
-        assert!(Command::new("find").arg(target).args(["-type", types, "-delete"]).status().unwrap().success());
-        member.signal(SIGCONT);
+        disk.fill(0);
+        Fault::FlipBit.strike(&member, kind);
+        member.until(|state| state.disk_full.contains("the self-repair of a corrupt file needs free space")).await;
+        // The copy must have every entry that the database applies.
+        member.until(|state| !state.alarms.is_empty()).await;
+        run_while_paused(&member, dir.path(), "cp -a wal copy && rm -r wal");
+        until_logged(&member, "must flush its database").await;
+        disk.free();
         assert_eq!(member.until_exit().await, Some(1), "{}", member.log_tail());
+        std::fs::rename(dir.path().join("copy"), dir.path().join("wal")).unwrap();
+        assert_restarts_with_all_keys(&mut member).await;
     }
 }
 
