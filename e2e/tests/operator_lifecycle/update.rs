@@ -26,11 +26,12 @@ pub async fn memory(world: &World) -> Outcome {
         loads.push(Load::below(prefix, session));
     }
     let edited = async {
-        limit(world, "8Mi").await?;
+        // No node has this much. With a tiny limit instead, a member may thrash for many minutes before it is OOM-killed.
+        limit(world, "64Ti").await?;
         world.await_condition("main", "Stalled", "UpdateStopped").await?;
         let stalled = world.condition("main", "Stalled").await?.map(|one| one.message).unwrap_or_default();
         println!("       {stalled}");
-        assert!(stalled.contains("Change or revert the spec"), "{stalled}");
+        assert!(stalled.contains("Insufficient memory") && stalled.contains("Change or revert the spec"), "{stalled}");
         assert_eq!(world.condition("main", "Ready").await?.map(|one| one.status).as_deref(), Some("False"));
         let now = world.pod_uids("main").await?;
         assert_eq!(now.iter().filter(|uid| uids.contains(uid)).count(), 2, "two members stay as they are");
@@ -115,6 +116,6 @@ async fn made_anew(world: &World, uids: &[Option<String>]) -> Result<usize, Erro
 }
 
 async fn limit(world: &World, memory: &str) -> Outcome {
-    let pods = json!({"resources": {"limits": {"memory": memory}}});
+    let pods = json!({"resources": {"requests": {"memory": memory}, "limits": {"memory": memory}}});
     world.patch("main", json!({"spec": {"pods": pods, "update": {"soakSeconds": SOAK_SECONDS}}})).await
 }
