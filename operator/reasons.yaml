@@ -111,7 +111,7 @@ sections:
   reasons:
     Progressing: "`False`. Nothing is blocked."
     BackupFailed: The backup required before an update or hibernation failed, or backups cannot be listed. Fix the cause, then delete the failed `QuorateBackup` to retry.
-    StandbyDiffers: The standby's data differs from its source's, or the source has lost data. Promote the standby with `force`, or create it again.
+    StandbyDiffers: The standby's data differs from its source's, or the source has lost data. Promote the standby with `force`, or run `quoratectl standby rejoin` against it.
     CopiedDisk: A member runs on a copy of its volume, which may lack acknowledged writes. Put the original PVC back, or follow the message.
     DataDiverged: The members' data differs and no majority agrees, so the operator changes no membership. Start the members that are down, rebuild the corrupt one, or restore a backup.
     DefinitionOutdated: The `QuorateCluster` CRD is older than the operator. Apply the CRDs of the operator's release.

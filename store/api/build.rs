@@ -42,6 +42,10 @@ fn main() -> Result<(), Box<dyn Error>> {
         std::fs::write(out.join("descriptors.bin"), bare.encode_to_vec())?;
     }
     let generated = tonic_prost_build::configure().build_client(services).build_server(services).bytes(".");
+    // prost omits these traits if a message contains a list of messages, but released versions have them.
+    let comparable = ["GroupState", "StandbyState", "StandbyStatusResponse"].iter();
+    let generated =
+        comparable.fold(generated, |generated, name| generated.message_attribute(name, "#[derive(Eq, Hash)]"));
     generated.codec_path("crate::codec::Exact").compile_fds(descriptors)?;
     Ok(())
 }

@@ -14,7 +14,7 @@ pub(super) fn next(context: Context<'_>) -> Option<Step> {
 fn standby(context: Context<'_>) -> Option<Step> {
     let standby = facts::standby(context.observed)?;
     if standby.differs {
-        let remedy = "stop the source and promote the standby with force, or create the standby again";
+        let remedy = "promote the standby with force, or run `quoratectl standby rejoin` against it";
         return Some(Step::stall(StallReason::StandbyDiffers, format!("{}; {remedy}", standby.problem)));
     }
     if standby.phase == StandbyPhase::Seeding {

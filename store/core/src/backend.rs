@@ -108,14 +108,40 @@ pub enum Write {
     Delete { family: Family, key: Bytes },
 }
 
+/// The rows with `lower <= key < upper` (`None` = to the end of the column family).
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct RowRange {
+    pub family: Family,
+    pub lower: &'static [u8],
+    pub upper: Option<&'static [u8]>,
+}
+
+impl RowRange {
+    pub(crate) fn contains(&self, family: Family, key: &[u8]) -> bool {
+        family == self.family && self.lower <= key && self.upper.is_none_or(|upper| key < upper)
+    }
+}
+
 /// Changes that become visible and durable together, in order (a later change of a row wins).
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct WriteBatch {
+    cleared: Vec<RowRange>,
     writes: Vec<Write>,
     bytes: usize,
 }
 
 impl WriteBatch {
+    /// A batch that first deletes these ranges.
+    pub(crate) fn clearing(cleared: Vec<RowRange>) -> WriteBatch {
+        WriteBatch { cleared, ..WriteBatch::default() }
+    }
+
+    /// The ranges that are deleted before the writes. If there are any, the revisions start again, so everything that is cached by
+    /// revision is invalid.
+    pub fn cleared(&self) -> &[RowRange] {
+        &self.cleared
+    }
+
     pub fn put(&mut self, family: Family, key: impl Into<Bytes>, value: impl Into<Bytes>) {
         let (key, value) = (key.into(), value.into());
         self.bytes += key.len() + value.len();
@@ -138,11 +164,12 @@ impl WriteBatch {
     }
 
     pub fn is_empty(&self) -> bool {
-        self.writes.is_empty()
+        self.writes.is_empty() && self.cleared.is_empty()
     }
 
     /// Appends the changes of `other` after those of this batch.
     pub fn append(&mut self, other: WriteBatch) {
+        assert!(other.cleared.is_empty(), "ranges are deleted only at the start of a batch");
         self.bytes += other.bytes;
         self.writes.extend(other.writes);
     }

@@ -28,8 +28,10 @@ pub const AUTHORS: u32 = 9;
 pub const SOURCE_FENCES: u32 = 10;
 /// A corrupt member repairs itself instead of raising its CORRUPT alarm.
 pub const SELF_REPAIR: u32 = 11;
+/// Primaries and standbys have epochs, fences are final, and a standby stages a new seeding.
+pub const EPOCHS: u32 = 12;
 /// The last of the levels above.
-const NEWEST: u32 = SELF_REPAIR;
+const NEWEST: u32 = EPOCHS;
 /// The highest level that this version supports. The test build that simulates the next minor version supports one
 /// more.
 pub const KNOWN: u32 = if cfg!(feature = "next-minor") { NEWEST + 1 } else { NEWEST };

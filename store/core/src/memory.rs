@@ -24,6 +24,10 @@ pub const DAMAGE: &str = "the checksum of its block does not match";
 impl Memory {
     /// Executes the changes of a batch, in order.
     pub fn write(&mut self, batch: &WriteBatch) {
+        for range in batch.cleared() {
+            self.damaged.take_if(|(family, key)| range.contains(*family, key));
+            self.rows_mut(range.family).retain(|key, _| !range.contains(range.family, key));
+        }
         for write in batch.writes() {
             match write {
                 Write::Put { family, key, value } => {

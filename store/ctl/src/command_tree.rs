@@ -106,6 +106,13 @@ pub enum Action {
     HistoryPurge,
     Top,
     Ui,
+    StandbyAttach,
+    StandbyDetach,
+    StandbyRejoin,
+    ExportApply,
+    ExportDelete,
+    ExportSave,
+    ExportShow,
 }
 
 #[derive(Debug, Clone, Copy)]
@@ -274,8 +281,44 @@ const SNAPSHOT: &[Command] = &[
     leaf("status", "Prints the status of a snapshot file", "<filename>", &[], Action::SnapshotStatus),
 ];
 
-const STANDBY: &[Command] =
-    &[leaf("status", "Prints the phase of a standby, and its lag", "", &[], Action::StandbyStatus)];
+const EXPORT: &[Command] = &[
+    leaf(
+        "apply",
+        "Repeats the writes that only an export has",
+        "<filename> [prefix]",
+        history::export::APPLY,
+        Action::ExportApply,
+    ),
+    leaf("delete", "Deletes an export from a member", "<name>", standby::CONFIRMED, Action::ExportDelete),
+    leaf("save", "Downloads an export from a member", "<name> <filename>", &[], Action::ExportSave),
+    leaf(
+        "show",
+        "Lists the writes that only an export has",
+        "<filename> [prefix]",
+        history::export::SHOW,
+        Action::ExportShow,
+    ),
+];
+
+const STANDBY: &[Command] = &[
+    leaf("attach", "Allows a restored or recovered cluster to be promoted", "", &[], Action::StandbyAttach),
+    leaf(
+        "detach",
+        "Makes a cluster an independent primary that fences no other",
+        "",
+        standby::CONFIRMED,
+        Action::StandbyDetach,
+    ),
+    Command {
+        details: history::export::DETAILS,
+        ..group("export", "Recovers writes from data that was replaced", &[], EXPORT)
+    },
+    Command {
+        details: standby::REJOIN_DETAILS,
+        ..leaf("rejoin", "Exports a cluster's data, and makes it a standby", "<filename>", &[], Action::StandbyRejoin)
+    },
+    leaf("status", "Prints the role of a cluster, and the lag of a standby", "", &[], Action::StandbyStatus),
+];
 
 const HISTORY: &[Command] = &[
     Command {
@@ -357,7 +400,7 @@ pub const ALL: &[Command] = &[
         details: standby::PROMOTE_DETAILS,
         ..leaf("promote", "Makes a standby cluster the primary", "", standby::PROMOTE, Action::Promote)
     },
-    group("standby", "Inspects a standby cluster", &[], STANDBY),
+    group("standby", "Manages standby clusters and former primaries", &[], STANDBY),
     concurrency(
         leaf(
             "elect",

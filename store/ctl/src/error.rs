@@ -55,6 +55,14 @@ pub enum Error {
     PromotionUnknown(Box<Error>),
     #[error("this endpoint is etcd, or an older Quorate: set --endpoints to the standby")]
     NoStandbyService,
+    #[error("the file does not end with the checksum of its content: it is corrupt, incomplete, or not a snapshot")]
+    Checksum,
+    #[error("{0} already exists, and may be the only copy of its data: choose another file")]
+    ExportExists(String),
+    #[error(
+        "{0}. The rejoin is incomplete, and no data is lost: run the command again, with another file if this one was saved"
+    )]
+    RejoinIncomplete(Box<Error>),
 
     #[error(transparent)]
     History(#[from] history::Error),
@@ -258,6 +266,9 @@ impl Error {
             | E::Rpc(_)
             | E::PromotionUnknown(_)
             | E::NoStandbyService
+            | E::Checksum
+            | E::ExportExists(_)
+            | E::RejoinIncomplete(_)
             | E::History(_)
             | E::Lease { .. }
             | E::ClusterEndpoints(_)

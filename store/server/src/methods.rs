@@ -216,6 +216,13 @@ pub(crate) static METHODS: &[Method] = methods! {
     "quorate.v1.Standby", metrics: false {
         Status               Unary        Root        Voters Unused  Normal         Local;
         Promote              Unary        CurrentRoot Voters Unused  Normal         Local;
+        Attach               Unary        CurrentRoot Voters Unused  Normal         Local;
+        Detach               Unary        CurrentRoot Voters Unused  Normal         Local;
+        Rejoin               Unary        CurrentRoot Voters Unused  Normal         Local;
+        ReadExport           ServerStream CurrentRoot Voters Unused  Normal         Local;
+        DeleteExport         Unary        CurrentRoot Voters Unused  Normal         Local;
+        Describe             Unary        Root        Voters Unused  Reserved       Local;
+        Fence                Unary        CurrentRoot Voters Unused  Reserved       Local;
     }
     // Only the operator's listener serves this. It authenticates by TLS, and serves in every state.
     "quorate.v1.Admin", metrics: false {

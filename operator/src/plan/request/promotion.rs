@@ -20,8 +20,8 @@ impl Request<'_> {
         match (standby.phase, before) {
             (StandbyPhase::Primary, _) => match standby.promoted_at.filter(|_| is_running(self.seen)) {
                 Some(revision) if standby.was_forced => Ok(Progress::Complete(format!(
-                    "the cluster was promoted by force at revision {revision} of its source, and its revision was bumped. The source \
-                     is not fenced: make sure that it does not start again"
+                    "the cluster was promoted by force at revision {revision} of its source, and its revision was bumped. Keep \
+                     spec.standby, so that the source is fenced if it returns"
                 ))),
                 Some(revision) => Ok(Progress::Complete(format!(
                     "the cluster was promoted at revision {revision} of its source: stop the source, unless it is now a standby"

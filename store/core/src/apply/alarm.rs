@@ -24,13 +24,10 @@ impl Turn<'_> {
                 }
                 vec![pb::AlarmMember { member_id, alarm }]
             }
-            Ok(AlarmAction::Deactivate) if self.machine.alarms.raised.remove(&(alarm, member_id)) => {
-                self.rows.delete(Family::Meta, row_key(alarm, member_id));
-                if standby::is_fence_id(member_id) && self.machine.feature_level() >= feature::STANDBY {
-                    // No lease could be renewed while a standby had fenced this cluster.
-                    self.restart_leases();
-                }
-                self.alarms_changed = true;
+            // An error for a pinned alarm would keep `etcdctl alarm disarm` from disarming the others.
+            Ok(AlarmAction::Deactivate)
+                if !self.machine.is_pinned(alarm, member_id) && self.disarm(alarm, member_id) =>
+            {
                 vec![pb::AlarmMember { member_id, alarm }]
             }
             // etcd returns an empty list for activating NONE, for disarming an inactive alarm, and for an unknown
@@ -38,5 +35,24 @@ impl Turn<'_> {
             Ok(AlarmAction::Activate | AlarmAction::Deactivate) | Err(_) => Vec::new(),
         };
         Response::Alarm(pb::AlarmResponse { header: self.header(), alarms })
+    }
+
+    /// Disarms the alarm of a standby's fence, even if it is pinned.
+    pub(super) fn lift_fence(&mut self, id: u64) {
+        self.disarm(pb::AlarmType::Corrupt.into(), id);
+    }
+
+    /// Returns whether the alarm was raised.
+    fn disarm(&mut self, alarm: i32, member_id: u64) -> bool {
+        if !self.machine.alarms.raised.remove(&(alarm, member_id)) {
+            return false;
+        }
+        self.rows.delete(Family::Meta, row_key(alarm, member_id));
+        if standby::is_fence_id(member_id) && self.machine.feature_level() >= feature::STANDBY {
+            // No lease could be renewed while a standby had fenced this cluster.
+            self.restart_leases();
+        }
+        self.alarms_changed = true;
+        true
     }
 }

@@ -22,7 +22,6 @@ mod overlay;
 mod parts;
 mod quota;
 mod recovery;
-mod replay;
 mod standby;
 mod txn;
 mod writer;
@@ -37,6 +36,7 @@ pub use lease::{Lease, attached_keys, each_attached, each_lease};
 pub use meta::AppliedIndex;
 pub use parts::{Parts, TurnMemoryLimits, Unfinished};
 pub use quota::{LEASE_COST_BYTES, NoSpace, put_cost, txn_cost};
+pub use standby::load as standby_state;
 
 use std::collections::BTreeMap;
 use std::sync::Arc;

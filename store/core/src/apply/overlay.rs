@@ -9,7 +9,7 @@ use std::ops::Bound;
 use bytes::{Bytes, BytesMut};
 
 use super::parts::{Parts, Responses, row_bytes};
-use crate::backend::{Cursor, Error, Family, Row, View, WriteBatch};
+use crate::backend::{Cursor, Error, Family, Row, RowRange, View, WriteBatch};
 use crate::membership::IN_PARTS;
 use crate::mvcc::rows::FORMAT;
 
@@ -22,6 +22,8 @@ type Rows = BTreeMap<Bytes, Option<Bytes>>;
 pub(super) struct Overlay<'v> {
     base: &'v dyn View,
     families: [Rows; Family::ALL.len()],
+    /// The ranges of `base` that this turn has deleted.
+    cleared: Vec<RowRange>,
     block: BytesMut,
     /// Caches the last row of `keys` read from the view, because a transaction often compares a key and then puts it.
     read_last: RefCell<Option<(Vec<u8>, Option<Bytes>)>>,
@@ -38,6 +40,7 @@ impl<'v> Overlay<'v> {
         Overlay {
             base,
             families: Default::default(),
+            cleared: Vec::new(),
             block: BytesMut::new(),
             read_last: RefCell::new(None),
             bytes: 0,
@@ -61,6 +64,18 @@ impl<'v> Overlay<'v> {
     pub fn delete(&mut self, family: Family, key: Bytes) {
         self.bytes += row_bytes(&key, &[]);
         self.families[family as usize].insert(key, None);
+    }
+
+    /// Deletes a range. A later cursor must lie entirely inside or outside of it. The rest of the turn is not written in parts, because
+    /// `Unfinished` could not undo them.
+    pub fn clear(&mut self, range: RowRange) {
+        self.families[range.family as usize].retain(|key, _| !range.contains(range.family, key));
+        self.cleared.push(range);
+        self.bytes_max = usize::MAX;
+    }
+
+    fn is_cleared(&self, family: Family, key: &[u8]) -> bool {
+        self.cleared.iter().any(|range| range.contains(family, key))
     }
 
     /// Writes the rows of keys as a part if they exceed the limit. Call it only between two key changes. Other rows
@@ -117,7 +132,7 @@ impl<'v> Overlay<'v> {
     }
 
     pub fn into_batch(self) -> WriteBatch {
-        let mut batch = WriteBatch::default();
+        let mut batch = WriteBatch::clearing(self.cleared);
         for (family, rows) in Family::ALL.into_iter().zip(self.families) {
             add(&mut batch, family, rows);
         }
@@ -138,13 +153,14 @@ impl View for Overlay<'_> {
     fn get(&self, family: Family, key: &[u8]) -> Result<Option<Bytes>, Error> {
         match self.families[family as usize].get(key) {
             Some(value) => Ok(value.clone()),
+            None if self.is_cleared(family, key) => Ok(None),
             None if family == Family::Keys => self.read_key(key),
             None => self.base.get(family, key),
         }
     }
 
     fn cursor(&self, family: Family, lower: &[u8], upper: Option<&[u8]>) -> Result<Box<dyn Cursor + '_>, Error> {
-        let base = self.base.cursor(family, lower, upper)?;
+        let base = self.base.cursor(family, lower, if self.is_cleared(family, lower) { Some(lower) } else { upper })?;
         let rows = &self.families[family as usize];
         let (lower, upper) = (Bound::Included(lower), upper.map_or(Bound::Unbounded, Bound::Excluded));
         if is_backwards(lower, upper) || rows.range::<[u8], _>((lower, upper)).next().is_none() {

@@ -11,6 +11,7 @@ use quorate_api::etcdserverpb::{self as pb, request_op::Request as Op};
 use super::checks::Rejection;
 use super::{Response, Turn};
 use crate::alarms::{self, Alarms};
+use crate::auth::Change;
 use crate::command::Request;
 use crate::log::MemberId;
 
@@ -50,6 +51,9 @@ impl Turn<'_> {
             Request::Put(_) | Request::LeaseGrant(_) => (true, true),
             Request::Txn(txn) => (true, txn_cost(txn) > 0),
             Request::DeleteRange(_) | Request::Compact(_) | Request::LeaseRevoke { .. } => (true, false),
+            Request::Auth(Change::Authenticate(_)) => (false, false),
+            // An earlier version would let clients disarm the fence.
+            Request::Auth(_) | Request::Downgrade { .. } if self.machine.is_fenced() => (true, false),
             Request::Alarm(_)
             | Request::Auth(_)
             | Request::MemberAttributes { .. }

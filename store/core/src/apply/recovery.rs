@@ -15,6 +15,7 @@ impl Turn<'_> {
         assert!(self.outcomes.is_empty() && self.change.is_none(), "a recovery must be applied in a separate turn");
         self.advance(index, term);
         self.end_timeline(Cause::Recovery);
+        self.recover_standby();
         let id = survivor.id;
         let membership = &mut self.machine.membership;
         if membership.is_removed(id) {

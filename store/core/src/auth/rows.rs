@@ -105,6 +105,23 @@ impl Auth {
         }
     }
 
+    /// The inverse of `to_message`, also for etcd's rows; `None` if one is malformed.
+    pub(crate) fn from_message(message: SourceUsers) -> Option<Auth> {
+        let mut auth = Auth::default();
+        let name = |name: &Bytes| String::from_utf8(name.to_vec()).ok().filter(|name| !name.is_empty());
+        for row in message.roles {
+            let role = authpb::Role::decode(row).ok()?;
+            auth.adopt_role(name(&role.name)?, role);
+        }
+        for row in message.users {
+            let user = authpb::User::decode(row).ok()?;
+            auth.adopt_user(name(&user.name)?, user);
+        }
+        i64::try_from(message.revision).ok()?;
+        auth.adopt(message.enabled, message.revision);
+        Some(auth)
+    }
+
     /// A user as etcd stores it.
     pub fn to_user(&self, name: &str) -> Option<authpb::User> {
         let User { password, no_password, roles, .. } = self.users.get(name)?;

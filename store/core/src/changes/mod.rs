@@ -16,9 +16,9 @@
 mod read;
 mod rows;
 
-pub use read::{ReadError, Reader, mismatch, uncompacted_records};
+pub use read::{ReadError, Reader, mismatch, position_at, uncompacted_records};
 pub(crate) use rows::{LEASES, rows_hash, touched_rows};
-pub use rows::{auth_rows, lease_row};
+pub use rows::{auth_rows, lease_row, leases_hash, users_hash};
 
 use prost::Message;
 use quorate_api::admin::{ChangeRecord, Position, Timeline};

@@ -152,17 +152,7 @@ pub fn uncompacted_records<E: From<Error>>(
 ) -> Result<(), E> {
     let log = ChangeLog::load(view)?;
     let Some(start) = log.timeline.start else { return Ok(()) };
-    let compact_revision = State::load(view)?.compact_revision;
-    // Binary search for the first record that has reached the compaction.
-    let oldest = log.oldest.max(start.sequence);
-    let (mut first, mut last) = (oldest, log.head.sequence);
-    while first < last {
-        let middle = first.midpoint(last);
-        if record(view, middle)?.0.revision < compact_revision { first = middle + 1 } else { last = middle }
-    }
-    if first > oldest && record(view, first)?.0.revision > compact_revision {
-        first -= 1;
-    }
+    let first = sequence_at(view, &log, &start, State::load(view)?.compact_revision)?;
     let cursor = view.cursor(Family::Meta, &record_key(first), Some(&[RECORD[0], RECORD[1] + 1]));
     let mut cursor = cursor.map_err(Error::from)?;
     while let Some(row) = cursor.next().map_err(Error::from)? {
@@ -184,12 +174,44 @@ pub fn mismatch(view: &dyn View, machine: &Machine, check: &StateCheck) -> Resul
         return Ok(Some("hash of leases, users and roles"));
     }
     let Some((mut position, until)) = check.keys_after.zip(check.keys_until) else { return Ok(None) };
+    add_keys(view, &mut position, until.revision)?;
+    Ok((position.keys_hash != until.keys_hash).then_some("hash of the key changes"))
+}
+
+/// The `timeline`, `revision` and `keys_hash` at a revision, which may be within an entry. `None` if the log does not cover it.
+///
+/// # Errors
+/// A backend error or a malformed row.
+pub fn position_at(view: &dyn View, revision: i64) -> Result<Option<Position>, Error> {
+    let log = ChangeLog::load(view)?;
+    let Some(start) = log.timeline.start.filter(|_| revision <= log.head.revision) else { return Ok(None) };
+    let (mut position, _) = record(view, sequence_at(view, &log, &start, revision)?)?;
+    if position.revision != revision && !(mvcc::Position::load(view)?.target..revision).contains(&position.revision) {
+        return Ok(None);
+    }
+    add_keys(view, &mut position, revision)?;
+    Ok(Some(Position { timeline: position.timeline, revision, keys_hash: position.keys_hash, ..Default::default() }))
+}
+
+/// The first record of the timeline at this revision, or else the last before it, or else the oldest.
+fn sequence_at(view: &dyn View, log: &ChangeLog, start: &Position, revision: i64) -> Result<u64, Error> {
+    let oldest = log.oldest.max(start.sequence);
+    let (mut first, mut last) = (oldest, log.head.sequence);
+    while first < last {
+        let middle = first.midpoint(last);
+        if record(view, middle)?.0.revision < revision { first = middle + 1 } else { last = middle }
+    }
+    Ok(first - u64::from(first > oldest && record(view, first)?.0.revision > revision))
+}
+
+/// Adds the key changes after a position, up to this revision, to its hashes.
+fn add_keys(view: &dyn View, position: &mut Position, until: i64) -> Result<(), Error> {
     let after = |revision: i64| keys::log_key(Revision::new(revision.max(0).saturating_add(1), 0));
-    if position.revision < until.revision {
-        let mut cursor = view.cursor(Family::Log, &after(position.revision), Some(&after(until.revision)))?;
+    if position.revision < until {
+        let mut cursor = view.cursor(Family::Log, &after(position.revision), Some(&after(until)))?;
         while let Some(row) = cursor.next()? {
             position.add_key(LogRow::decode(row.key, row.value)?.row_crc);
         }
     }
-    Ok((position.keys_hash != until.keys_hash).then_some("hash of the key changes"))
+    Ok(())
 }

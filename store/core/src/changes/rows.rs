@@ -5,8 +5,10 @@ use prost::Message;
 use quorate_api::changes::row_hash;
 use quorate_api::leasepb;
 
-use crate::apply::{Lease, Machine};
+use crate::apply::{Lease, Machine, each_lease};
 use crate::auth::{Auth, Touched};
+use crate::backend::View;
+use crate::mvcc::Error;
 
 pub(crate) const LEASES: &str = "lease";
 
@@ -42,7 +44,32 @@ pub fn auth_rows(auth: &Auth) -> Vec<Row> {
 
 /// `Position::rows_hash` of a state.
 pub(crate) fn rows_hash(machine: &Machine) -> u64 {
-    let auth = auth_rows(machine.auth()).into_iter().map(|(bucket, key, value)| row_hash(bucket, &key, &value));
-    let leases = machine.leases().iter().map(|(id, lease)| lease_row(*id, *lease));
-    auth.chain(leases.map(|(key, value)| row_hash(LEASES, &key, &value))).fold(0, u64::wrapping_add)
+    machine
+        .leases()
+        .iter()
+        .map(|(id, lease)| lease_hash(*id, *lease))
+        .fold(users_hash(machine.auth()), u64::wrapping_add)
+}
+
+/// The part of `Position::rows_hash` that covers users and roles.
+pub fn users_hash(auth: &Auth) -> u64 {
+    auth_rows(auth).into_iter().map(|(bucket, key, value)| row_hash(bucket, &key, &value)).fold(0, u64::wrapping_add)
+}
+
+/// The part of `Position::rows_hash` that covers leases.
+///
+/// # Errors
+/// A backend error or a malformed row.
+pub fn leases_hash(view: &dyn View) -> Result<u64, Error> {
+    let mut hash = 0_u64;
+    each_lease(view, |id, lease| {
+        hash = hash.wrapping_add(lease_hash(id, lease));
+        Ok::<(), Error>(())
+    })?;
+    Ok(hash)
+}
+
+fn lease_hash(id: i64, lease: Lease) -> u64 {
+    let (key, value) = lease_row(id, lease);
+    row_hash(LEASES, &key, &value)
 }

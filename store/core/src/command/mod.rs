@@ -13,7 +13,7 @@ use quorate_api::etcdserverpb as pb;
 
 use crate::auth::Change;
 use crate::feature;
-use crate::standby::Step;
+use crate::standby;
 pub use origin::Origin;
 pub(crate) use origin::truncated;
 
@@ -101,10 +101,7 @@ impl Request {
             Request::Auth(_) => feature::USERS,
             Request::Downgrade { .. } => feature::DOWNGRADES,
             Request::CommitTime { .. } => feature::CHANGE_LOG,
-            Request::Standby(step) => match step.kind {
-                Some(Step::SourceFenced(_) | Step::SourceUnfenced(_)) => feature::SOURCE_FENCES,
-                _ => feature::STANDBY,
-            },
+            Request::Standby(step) => step.kind.as_ref().map_or(feature::STANDBY, standby::feature_level),
             Request::PurgeHistory { .. } => feature::AUTHORS,
             _ => feature::BASE_LEVEL,
         }

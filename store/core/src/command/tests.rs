@@ -1,6 +1,7 @@
 //! Tests of the encoding of commands.
 
 use super::*;
+use crate::standby::Step;
 
 fn command(counter: u64, request: Request) -> Command {
     let id = CommandId { member: 7, boot: 2, counter };

@@ -2,9 +2,9 @@
 
 use bytes::{Buf, BufMut, Bytes};
 
-use super::block::{Author, Block, row_key};
+use super::block::{AFTER_PREFIX, Author, Block, PREFIX, row_key};
 use super::commits::Commits;
-use crate::backend::{Family, View};
+use crate::backend::{Family, RowRange, View};
 use crate::mvcc::Error;
 use crate::mvcc::rows::{FORMAT, body};
 
@@ -25,6 +25,11 @@ pub(super) fn load_purged(view: &dyn View) -> Result<i64, Error> {
 }
 
 impl HistoryState {
+    pub const ROWS: [RowRange; 2] = [
+        RowRange { family: Family::Meta, lower: &PREFIX, upper: Some(&AFTER_PREFIX) },
+        RowRange { family: Family::Meta, lower: PURGED_KEY, upper: Some(b"hq") },
+    ];
+
     pub fn load(view: &dyn View) -> Result<HistoryState, Error> {
         let newest = Commits::new(view)?.block_until(i64::MAX)?;
         Ok(HistoryState { newest, is_dirty: false, purged: load_purged(view)? })

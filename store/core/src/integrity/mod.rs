@@ -170,6 +170,13 @@ impl Chain {
         self.points.clear();
     }
 
+    /// Starts again with an empty store at this log index. The negative start differs from every earlier one, so that no hash is compared
+    /// with that of a member which still has the previous history.
+    pub(crate) fn restart(&mut self, index: Index) {
+        (self.since, self.at, self.hash, self.changed) = (-index.cast_signed(), 1, 0, true);
+        self.points.clear();
+    }
+
     pub(crate) fn is_suspended(&self) -> bool {
         self.since == SUSPENDED
     }

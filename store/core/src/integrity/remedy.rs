@@ -26,6 +26,8 @@ pub fn corrupt(member_id: MemberId, raised: bool) -> pb::AlarmRequest {
 pub struct Comparison {
     /// The last revision at which all voters agreed. Reports may be too short to show it.
     agreed: i64,
+    /// The start of the hashes after the last reset of the data (`Chain::restart`); 0 if there was none.
+    restarted: i64,
 }
 
 /// The result of a comparison, and what the leader must do about it.
@@ -49,6 +51,10 @@ impl Comparison {
     ) -> Judgement {
         let (mut reports, voters) = (trusted(reports, alarms), membership.voter_ids().collect());
         let is_aligned = align_newest(&mut reports, &voters);
+        let restarted = reports.values().map(|report| report.since).fold(self.restarted, i64::min);
+        if restarted != self.restarted {
+            (self.restarted, self.agreed) = (restarted, 0);
+        }
         let mut verdict = compare(&reports, &voters, &mut self.agreed);
         if matches!(verdict, Verdict::Undecided { .. }) && !is_aligned && !alarms.is_corrupt(CLUSTER_WIDE_ALARM_ID) {
             // A voter that is one write ahead or behind could decide the next comparison, so that must not stop the cluster.

@@ -11,7 +11,7 @@ use bytes::{Buf, BufMut, Bytes};
 use super::Error;
 use super::rows::{Core, FORMAT, NEVER_REACHED, body};
 use super::runs::{Freed, Runs};
-use crate::backend::{Family, View};
+use crate::backend::{Family, RowRange, View};
 
 /// The size of an empty database: in etcd, five pages of 4 KiB are in use.
 pub const BASE_BYTES: u64 = 20_480;
@@ -41,6 +41,8 @@ pub(crate) struct Superseded {
 }
 
 impl Superseded {
+    pub const ROWS: RowRange = RowRange { family: Family::Meta, lower: PREFIX, upper: Some(AFTER_PREFIX) };
+
     pub fn load(view: &dyn View) -> Result<Superseded, Error> {
         let mut buckets = BTreeMap::new();
         let mut cursor = view.cursor(Family::Meta, PREFIX, Some(AFTER_PREFIX))?;

@@ -2,8 +2,13 @@
 //!
 //! A standby changes only through [`StandbyStep`]s, which its leader derives from the source. `seed` and `batch` turn the source's
 //! history into steps, `replication` drives them, `promotion` takes over from the source, and `apply::standby` applies the steps.
+//! `epoch` orders promotions, `peers` decides what a cluster does when it meets another, and `continuity` compares their histories.
 
 mod batch;
+pub mod continuity;
+pub mod epoch;
+pub mod forwarded;
+pub mod peers;
 pub mod promotion;
 pub mod replication;
 mod seed;
@@ -12,12 +17,16 @@ pub use batch::{Batcher, Gap};
 pub use quorate_api::admin::standby_state::Phase;
 pub use quorate_api::admin::standby_step::Kind as Step;
 pub use quorate_api::admin::{StandbyState, StandbyStep};
-pub use seed::{SeedError, Seeder, compaction_step, needs_linearizable_snapshot};
+pub use seed::{SeedError, Seeder, Stager, compaction_step, needs_linearizable_snapshot};
+
+use std::sync::LazyLock;
 
 use quorate_api::Error as ApiError;
+use quorate_api::admin::GroupState;
 use quorate_api::etcdserverpb::AlarmType;
 
 use crate::alarms::Alarms;
+use crate::feature;
 use crate::log::MemberId;
 use crate::membership::Membership;
 
@@ -38,6 +47,30 @@ pub fn rejection() -> ApiError {
 /// Whether the state is that of a standby.
 pub fn is_standby(state: &StandbyState) -> bool {
     state.phase() != Phase::Primary
+}
+
+/// The part of the state that feature level 12 has added; empty below that level.
+pub fn group(state: &StandbyState) -> &GroupState {
+    static EMPTY: LazyLock<GroupState> = LazyLock::new(GroupState::default);
+    state.group.as_ref().unwrap_or(&EMPTY)
+}
+
+/// Whether a complete seed is being applied, which does not need the source.
+pub fn is_unstaging(state: &StandbyState) -> bool {
+    state.phase() == Phase::Seeding && group(state).seed.is_some()
+}
+
+/// The feature level that a step requires.
+pub fn feature_level(step: &Step) -> u32 {
+    use Step::*;
+    match step {
+        Promote(promotion) if promotion.epoch.is_some() => feature::EPOCHS,
+        Seed(_) | Replay(_) | Seeded(_) | Compact(_) | Leases(_) | Users(_) | Compared(_) | Problem(_) | Request(_)
+        | Fence(_) | Abort(_) | Promote(_) | Demote(_) => feature::STANDBY,
+        SourceFenced(_) | SourceUnfenced(_) => feature::SOURCE_FENCES,
+        FenceChange(_) | Follow(_) | Renumber(_) | Freeze(_) | Reset(_) | Restored(_) | Attach(_) | Detach(_)
+        | Verified(_) | Denied(_) | Stage(_) | Unstage(_) | LeaseUpdate(_) => feature::EPOCHS,
+    }
 }
 
 /// Whether this status is that of a new cluster that waits to be seeded. Such a cluster has no data, and accepts no writes.
@@ -73,6 +106,11 @@ pub fn is_aborted(state: &StandbyState, attempt: u32) -> bool {
 
 /// The id of the alarm with which a standby has fenced this cluster, if one has.
 pub fn fence(alarms: &Alarms, membership: &Membership) -> Option<MemberId> {
-    let mut ids = alarms.iter().filter(|raised| raised.alarm() == AlarmType::Corrupt).map(|raised| raised.member_id);
-    ids.find(|id| is_fence_id(*id) && membership.get(*id).is_none() && !membership.is_removed(*id))
+    fences(alarms, membership).next()
+}
+
+/// The ids of all such alarms.
+pub fn fences(alarms: &Alarms, membership: &Membership) -> impl Iterator<Item = MemberId> {
+    let ids = alarms.iter().filter(|raised| raised.alarm() == AlarmType::Corrupt).map(|raised| raised.member_id);
+    ids.filter(|id| is_fence_id(*id) && membership.get(*id).is_none() && !membership.is_removed(*id))
 }

@@ -8,10 +8,11 @@ use std::fmt::Display;
 use std::sync::Arc;
 use std::time::Duration;
 
-use quorate_api::admin::{Attempt, PromoteRequest, Promotion};
+use quorate_api::admin::fence_change::Kind as FenceKind;
+use quorate_api::admin::{Attempt, ClusterInfo, Epoch, PromoteRequest, Promotion};
 use quorate_api::etcdserverpb::{self as pb, AlarmType};
 
-use super::{Phase, StandbyState, Step, attempt_of, fence_id, is_aborted};
+use super::{Phase, StandbyState, Step, attempt_of, epoch, fence_id, group, is_aborted};
 use crate::integrity::corrupt;
 use crate::log::MemberId;
 
@@ -38,6 +39,10 @@ pub enum Error {
     Superseded,
     #[error("the standby's leader changed")]
     LeaderChanged,
+    #[error(
+        "this cluster was restored or recovered, and a promotion would fence its source: run `quoratectl standby attach` first, or `quoratectl standby detach` if it is a test copy"
+    )]
+    Unattached,
 }
 
 /// The points of the protocol at which a leader logs, and tests inject faults.
@@ -65,10 +70,22 @@ pub trait Leader {
     fn step(&self, step: Step) -> impl Future<Output = Result<(), Self::Error>>;
     /// Calls the source's Alarm API. Returns the member ids of the affected alarms, and the revision at which the request was applied.
     fn alarm(&self, request: pb::AlarmRequest) -> impl Future<Output = Result<(Vec<MemberId>, i64), Self::Error>>;
+    /// Calls the source's `Standby.Fence`. Returns its revision, or `None` if only an alarm can fence it.
+    fn change_fence(&self, _change: FenceKind) -> impl Future<Output = Result<Option<i64>, Self::Error>> {
+        async { Ok(None) }
+    }
+    /// This cluster, as far as this member has applied it. The default has no epochs.
+    fn describe(&self) -> ClusterInfo {
+        ClusterInfo::default()
+    }
+    /// The endpoints of `--standby-source`.
+    fn source_endpoints(&self) -> Vec<String> {
+        Vec::new()
+    }
     fn is_source_alive(&self) -> impl Future<Output = bool>;
     /// Whether another standby has fenced the source.
     fn is_superseded(&self) -> bool {
-        self.state().source_fence != 0
+        self.state().source_fence != 0 || group(&self.state()).successor.is_some()
     }
     /// Checks the preconditions, and catches up so that little remains for the pause.
     fn prepare(&self, request: PromoteRequest) -> impl Future<Output = Result<Self::Prepared, Self::Error>>;
@@ -126,10 +143,29 @@ pub fn ensure_no_other_primary(
     if is_source_alive { Err(Error::SourceAlive) } else { Ok(()) }
 }
 
+/// The step of a forced promotion.
+pub fn forced_step(own: &ClusterInfo, random: u32, source_endpoints: Vec<String>) -> Step {
+    let promotion = Promotion { forced: true, ..Default::default() };
+    promotion_step(own, promotion, epoch::forced(own, random), source_endpoints)
+}
+
+fn promotion_step(own: &ClusterInfo, promotion: Promotion, epoch: Epoch, source_endpoints: Vec<String>) -> Step {
+    Step::Promote(match own.has_epochs {
+        true => {
+            Promotion { epoch: Some(epoch), previous_epoch: Some(epoch::current(own)), source_endpoints, ..promotion }
+        }
+        false => promotion,
+    })
+}
+
 async fn attempt<L: Leader>(leader: &L, number: u32, request: PromoteRequest) -> Result<(), L::Error> {
+    if group(&leader.state()).unattached {
+        return Err(Error::Unattached.into());
+    }
     if request.force {
+        let step = forced_step(&leader.describe(), leader.random(), leader.source_endpoints());
         ensure_no_other_primary(request, leader.is_source_alive().await, leader.is_superseded())?;
-        return leader.step(Step::Promote(Promotion { forced: true, ..Default::default() })).await;
+        return leader.step(step).await;
     }
     disarm_aborted(leader).await?;
     check_alarms(leader, None).await?;
@@ -137,7 +173,9 @@ async fn attempt<L: Leader>(leader: &L, number: u32, request: PromoteRequest) ->
     let revision = leader.timeout(PAUSE_MAX, fence_and_drain(leader, number, &prepared)).await.ok_or(Error::Slow)??;
     let promotion = Promotion { attempt: number, revision, forced: false, ..leader.record(prepared, revision) };
     leader.reached(Stage::BeforePromotion);
-    leader.step(Step::Promote(promotion)).await
+    let own = leader.describe();
+    let epoch = epoch::planned(&own, fence_id(leader.state().fence_owner, number));
+    leader.step(promotion_step(&own, promotion, epoch, leader.source_endpoints())).await
 }
 
 /// Returns the source's last revision, once the standby has everything.
@@ -145,7 +183,7 @@ async fn fence_and_drain<L: Leader>(leader: &L, number: u32, prepared: &L::Prepa
     leader.step(Step::Fence(Attempt { number, fence_owner: leader.random(), ..Default::default() })).await?;
     leader.reached(Stage::BeforeFence { attempt: number });
     let fence = fence_id(leader.until(|state, _| state.phase() == Phase::Fencing).await.fence_owner, number);
-    let (_, last) = leader.alarm(corrupt(fence, true)).await?;
+    let last = set_fence(leader, fence, true).await?;
     leader.reached(Stage::AfterFence);
     leader.until(|_, revision| revision >= last).await;
     leader.reconcile(prepared).await?;
@@ -154,6 +192,18 @@ async fn fence_and_drain<L: Leader>(leader: &L, number: u32, prepared: &L::Prepa
         true => Ok(last),
         false => Err(Error::Changed.into()),
     }
+}
+
+/// Raises or lifts a provisional fence. Returns the source's revision.
+async fn set_fence<L: Leader>(leader: &L, id: MemberId, raised: bool) -> Result<i64, L::Error> {
+    let own = leader.describe();
+    let change = if raised { FenceKind::Raise(epoch::planned(&own, id)) } else { FenceKind::Lift(id) };
+    if own.has_epochs
+        && let Some(revision) = leader.change_fence(change).await?
+    {
+        return Ok(revision);
+    }
+    Ok(leader.alarm(corrupt(id, raised)).await?.1)
 }
 
 /// The member ids of the source's CORRUPT alarms, and its revision.
@@ -178,7 +228,7 @@ async fn disarm_aborted<L: Leader>(leader: &L) -> Result<(), L::Error> {
     for id in ids {
         if attempt_of(state.fence_owner, id).is_some_and(|attempt| is_aborted(&state, attempt)) {
             leader.reached(Stage::BeforeDisarm);
-            leader.alarm(corrupt(id, false)).await?;
+            set_fence(leader, id, false).await?;
             leader.reached(Stage::AfterDisarm);
         }
     }

@@ -8,8 +8,9 @@ use std::time::Duration;
 use quorate_api::admin::{SourceLease, SourceLeases};
 use quorate_api::etcdserverpb as pb;
 
+use super::forwarded::update_leases;
 use super::promotion::Leader;
-use super::{Batcher, Gap, Phase, Step};
+use super::{Batcher, Gap, Phase, Step, group, is_unstaging};
 
 /// Bounds of the exponential backoff after a failure.
 const BACKOFF_MIN: Duration = Duration::from_millis(25);
@@ -67,7 +68,14 @@ pub trait Replicator: Leader<Error: ReplicationError> {
 pub async fn replicate(leader: &impl Replicator) {
     let mut backoff = BACKOFF_MIN;
     loop {
-        let mut is_seeding = leader.until(|state, _| !state.diverged).await.phase() == Phase::Seeding;
+        let state = leader.until(|state, _| !state.diverged || is_unstaging(state)).await;
+        if let Some(seed) = group(&state).seed.filter(|_| is_unstaging(&state)) {
+            if leader.step(Step::Unstage(seed.applied)).await.is_err() {
+                leader.sleep(BACKOFF_MIN).await;
+            }
+            continue;
+        }
+        let mut is_seeding = state.phase() == Phase::Seeding;
         let before = leader.revision();
         let mut result = if is_seeding { leader.seed().await } else { follow(leader).await };
         if result.as_ref().is_err_and(ReplicationError::is_compacted) {
@@ -138,18 +146,24 @@ impl LeaseCopier {
         // every key that depends on the new TTL has an event.
         let used = std::mem::take(&mut *leader.used_leases());
         self.copied.retain(|id| !used.contains(id));
-        let local = leader.leases();
+        let lease_changes = || leader.describe().has_epochs.then(|| group(&leader.state()).lease_changes);
+        let (seen, local) = (lease_changes(), BTreeSet::from_iter(leader.leases()));
         let listed: BTreeSet<i64> = leader.source_leases().await?.into_iter().collect();
-        self.copied.retain(|id| listed.contains(id));
+        self.copied.retain(|id| listed.contains(id) && local.contains(id));
         let revoked: Vec<i64> = local.into_iter().filter(|id| !listed.contains(id)).collect();
         for revoked in revoked.chunks(LEASES_PER_STEP) {
-            leader.step(Step::Leases(SourceLeases { granted: Vec::new(), revoked: revoked.to_vec() })).await?;
+            leader
+                .step(update_leases(SourceLeases { granted: Vec::new(), revoked: revoked.to_vec() }, seen, false))
+                .await?;
         }
         let new: Vec<i64> = listed.difference(&self.copied).copied().collect();
         for ids in new.chunks(TTL_CALLS_MAX) {
+            let seen = lease_changes();
             let mut granted = leader.source_ttls(ids).await?;
             granted.retain(|lease| lease.ttl > 0);
-            leader.step(Step::Leases(SourceLeases { granted: granted.clone(), revoked: Vec::new() })).await?;
+            leader
+                .step(update_leases(SourceLeases { granted: granted.clone(), revoked: Vec::new() }, seen, false))
+                .await?;
             self.copied.extend(granted.iter().map(|lease| lease.id));
         }
         Ok(())

@@ -8,10 +8,10 @@ use std::collections::BTreeSet;
 
 use bytes::Bytes;
 use prost::Message;
-use quorate_api::admin::{KeyVersion, Seeded};
+use quorate_api::admin::{KeyVersion, Seeded, StagedStep};
 use quorate_api::mvccpb::KeyValue;
 
-use super::{Batcher, Phase, Step};
+use super::{Batcher, Phase, StandbyStep, Step};
 use crate::apply::read_row_key;
 use crate::backend::{Family, View};
 use crate::mvcc::{self, KeyRow};
@@ -36,6 +36,24 @@ pub fn needs_linearizable_snapshot(phase: Phase, revision: i64) -> bool {
 /// The step that repeats the source's compaction at `compacted`, unless that is done or the revision was not replicated yet.
 pub fn compaction_step(local: mvcc::State, compacted: i64) -> Option<Step> {
     (local.compact_revision + 1..=local.revision).contains(&compacted).then_some(Step::Compact(compacted))
+}
+
+/// Wraps the steps of a seeding, so that the standby stores all of them before it changes its data.
+pub struct Stager(StagedStep);
+
+impl Stager {
+    /// `after` is the standby's revision. `id` must differ from that of an earlier seeding whose steps may still arrive.
+    pub fn new(after: i64, id: u64) -> Stager {
+        Stager(StagedStep { seed: id, after, ..Default::default() })
+    }
+
+    pub fn wrap(&mut self, step: Step) -> Step {
+        let last = matches!(step, Step::Seeded(_));
+        let staged =
+            StagedStep { step: StandbyStep { term: 0, kind: Some(step) }.encode_to_vec().into(), last, ..self.0 };
+        self.0.number += 1;
+        Step::Stage(staged)
+    }
 }
 
 /// Consumes the rows of a snapshot's bucket `key` in order, and passes the resulting steps to `emit`.

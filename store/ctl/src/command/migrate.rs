@@ -1,21 +1,28 @@
 //! `migrate check` examines a cluster before a migration to Quorate. Without `check`, `migrate` is etcdutl's command for a data directory
 //! of another version, which Quorate does not need.
 
+use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use quorate_api::Error as ApiError;
+use quorate_api::admin::StandbyStatusRequest;
+use quorate_api::admin::standby_state::Phase;
 use quorate_api::etcdserverpb as pb;
 use tokio::time::{Instant, timeout};
 
 use super::Context;
 use crate::Error;
-use crate::client::http;
+use crate::client::failover::Failover;
+use crate::client::{Options, http};
+use crate::doctor::metrics::Metrics;
 use crate::flags::{Flag, Kind, flag};
+use crate::history::member_status;
 use crate::render::standby::{Examined, V2};
 
 pub const DETAILS: &str = "\
 check reads the version, size, authentication, alarms and v2 keys of the cluster at --endpoints, and estimates how long a migration takes.
-It changes nothing. The flags are those of etcdutl's migrate, which only prints an alternative.";
+It makes the checks of a promotion on each endpoint, so list all members. It changes nothing.
+The flags are those of etcdutl's migrate, which only prints an alternative.";
 
 pub const FLAGS: &[Flag] = &[
     flag("data-dir", Kind::Text(""), "path to the data directory"),
@@ -28,6 +35,8 @@ const UNSUPPORTED: &str = "Quorate's data directories are not migrated: a later 
 
 /// The speed of a download is measured for this long.
 const SAMPLE_TIME: Duration = Duration::from_secs(2);
+/// HashKV reads the whole database.
+const HASH_TIMEOUT: Duration = Duration::from_secs(600);
 
 pub fn run(_: &Context) -> Result<(), Error> {
     Err(Error::NotOffline(UNSUPPORTED))
@@ -51,7 +60,9 @@ pub async fn check(context: &Context) -> Result<(), Error> {
         Ok(Err(error)) if ["401", "500"].iter().any(|status| error.to_string().starts_with(status)) => V2::Keys,
         _ => V2::NotServed,
     };
-    let examined = Examined {
+    let mut examined = Examined {
+        promotion_problems: Vec::new(),
+        promotion_notes: Vec::new(),
         members: members.get_ref().members.len(),
         leases: leases.get_ref().leases.len(),
         is_auth_enabled,
@@ -59,8 +70,85 @@ pub async fn check(context: &Context) -> Result<(), Error> {
         download_bytes_per_second: download_speed(context).await?,
         status,
     };
+    check_promotion(context, &mut examined).await?;
     context.print(&examined)?;
     if examined.obstacles().is_empty() { Ok(()) } else { Err(Error::Reported) }
+}
+
+/// Makes the checks that a standby makes of its source before it fences it.
+async fn check_promotion(context: &Context, examined: &mut Examined) -> Result<(), Error> {
+    let (settings, first) = (&context.settings, examined.status.header.unwrap_or_default());
+    let (problems, notes) = (&mut examined.promotion_problems, &mut examined.promotion_notes);
+    // Unlike the status, this call needs a quorum, as the fence does.
+    if let Err(error) = context.call(async |client| client.maintenance().alarm(pb::AlarmRequest::default()).await).await
+    {
+        problems.push(format!("the alarms cannot be listed, so the source could not be fenced: {error}"));
+    }
+    let standby = context.call(async |client| client.standby().status(StandbyStatusRequest {}).await).await;
+    if standby.is_ok_and(|status| status.get_ref().state.as_ref().is_some_and(|state| state.phase() != Phase::Primary))
+    {
+        problems.push("the cluster is itself a standby: promote it first, or use its source".to_owned());
+    }
+    let (mut members, mut hashes) = (BTreeSet::new(), BTreeMap::new());
+    for endpoint in &settings.client.endpoints {
+        let options = Options { endpoints: vec![endpoint.clone()], ..settings.client.clone() };
+        let member = Failover::new(options.clone(), settings.command_timeout).retrying_for(Duration::ZERO);
+        let Ok(pb::StatusResponse { header: Some(header), is_learner: false, .. }) = member_status(&member).await
+        else {
+            notes.push(format!("{endpoint} was not checked, because it is down or is a learner"));
+            continue;
+        };
+        if header.cluster_id != first.cluster_id {
+            problems.push(format!("{endpoint} belongs to cluster {:x}, not {:x}", header.cluster_id, first.cluster_id));
+            continue;
+        }
+        members.insert(header.member_id);
+        let request = pb::HashKvRequest { revision: first.revision };
+        match member
+            .waiting_longer(HASH_TIMEOUT)
+            .call(&request, |client, request| async move { client.maintenance().hash_kv(request).await })
+            .await
+        {
+            Ok(hashed) => {
+                let (other, hash) = *hashes.entry(hashed.compact_revision).or_insert((endpoint, hashed.hash));
+                problems.extend((hash != hashed.hash).then(|| {
+                    format!(
+                        "{other} and {endpoint} have different hashes at revision {}: repair the source first",
+                        first.revision
+                    )
+                }));
+            }
+            Err(error) => notes.push(format!("the hash of {endpoint} was not compared: {error}")),
+        }
+        notes.extend(clients(&options, settings.command_timeout).await.map(|found| format!("{endpoint} {found}")));
+    }
+    if members.len() < examined.members {
+        notes.push(format!(
+            "only {} of {} members were checked: list all of them in --endpoints and --standby-source",
+            members.len(),
+            examined.members
+        ));
+    }
+    Ok(())
+}
+
+/// Describes the clients of a member that would abort a promotion, if there are any.
+async fn clients(options: &Options, wait: Duration) -> Option<String> {
+    let fetch = async || timeout(wait, http::get(options, "/metrics")).await.ok()?.ok().map(Metrics);
+    let before = fetch().await;
+    tokio::time::sleep(SAMPLE_TIME).await;
+    let Some((before, after)) = before.zip(fetch().await) else {
+        return Some("does not serve /metrics, so a promotion cannot find its clients".to_owned());
+    };
+    let calls = |metrics: &Metrics, stage: &str, method: &str| {
+        let (name, label) = (format!("grpc_server_{stage}_total"), format!("grpc_method=\"{method}"));
+        metrics.samples(&name).filter(|(labels, _)| labels.contains(&label)).map(|(_, value)| value as u64).sum::<u64>()
+    };
+    let watches = after.sum("etcd_debugging_mvcc_watch_stream_total") as u64;
+    let keep_alives =
+        calls(&after, "started", "LeaseKeepAlive").saturating_sub(calls(&after, "handled", "LeaseKeepAlive"));
+    let reads = calls(&after, "started", "Range").saturating_sub(calls(&before, "started", "Range"));
+    (watches + keep_alives + reads > 0).then(|| format!("has {watches} watch streams, {keep_alives} keep-alive streams and {reads} reads in 2 s: move these clients to the standby before its promotion"))
 }
 
 /// Downloads the start of a snapshot, which also shows that the user may do so.

@@ -1,17 +1,34 @@
-//! `standby status` and `promote`. Quorate only.
+//! `standby` and `promote`. Quorate only.
 
-use quorate_api::admin::{PromoteRequest, StandbyStatusRequest};
+use std::fs::File;
+use std::io::Write;
+use std::path::Path;
+
+use quorate_api::admin::{
+    AttachRequest, DetachRequest, ExportRequest, PromoteRequest, RejoinRequest, StandbyStatusRequest,
+};
+use tempfile::NamedTempFile;
 use tokio::time::Instant;
 use tonic::Code;
 
-use super::{Context, connect};
-use crate::Error;
-use crate::client::call_any;
+use super::history::undo::{YES, ask};
+use super::{Context, connect, text, write};
+use crate::client::{Client, call_any};
 use crate::flags::{Flag, Kind, flag};
+use crate::{Error, snapshot};
 
 pub const PROMOTE_DETAILS: &str = "\
-Fences the source with a CORRUPT alarm, replicates its last revisions, compares the hashes, and then accepts writes. If a step fails, the
+Fences the source, replicates its last revisions, compares the hashes, and then accepts writes. If a step fails, the
 source remains the primary. The promotion continues if this command is interrupted; run it again to see the result.";
+
+pub(crate) const REJOIN_DETAILS: &str = "\
+For a former primary, or a standby that has stopped following. Saves the cluster's data to the file, deletes it, and seeds the cluster from
+the primary that its --standby-source names. `standby export show` then lists the writes in the file that the primary never got.";
+
+const DETACH_RISK: &str = "This cluster will accept writes independently of its source and of any promoted standby, and nothing will fence \
+    either side. Clients that use both will lose writes, and may hold one lock twice.";
+
+pub(crate) const CONFIRMED: &[Flag] = &[YES];
 
 const FORCE: Flag = flag(
     "force",
@@ -24,7 +41,7 @@ const SKIP_HASH_CHECK: Flag = flag("skip-hash-check", Kind::Bool(false), "do not
 pub(crate) const IGNORE_FENCE: Flag = flag(
     "ignore-fence",
     Kind::Bool(false),
-    "with --force, promote although another standby has fenced the source; that cluster must be permanently stopped",
+    "with --force, promote although another standby has fenced the source, or this cluster; that standby must be permanently stopped, and its writes are lost",
 );
 
 pub const PROMOTE: &[Flag] = &[FORCE, ALLOW_CLIENTS, SKIP_HASH_CHECK, IGNORE_FENCE];
@@ -34,11 +51,14 @@ pub async fn status(context: &Context) -> Result<(), Error> {
         return Err(Error::Arguments("standby status takes no arguments"));
     }
     let response = context.read(async |client| client.standby().status(StandbyStatusRequest {}).await).await;
-    let response = response.map_err(|error| match error {
+    context.print(response.map_err(explain)?.get_ref())
+}
+
+fn explain(error: impl Into<Error>) -> Error {
+    match error.into() {
         Error::Rpc(status) if status.code() == Code::Unimplemented => Error::NoStandbyService,
         error => error,
-    })?;
-    context.print(response.get_ref())
+    }
 }
 
 /// Waits without a timeout, because the checks may read the whole database.
@@ -60,4 +80,122 @@ pub async fn promote(context: &Context) -> Result<(), Error> {
         _ => status.into(),
     })?;
     context.print(response.get_ref())
+}
+
+pub(crate) async fn attach(context: &Context) -> Result<(), Error> {
+    if !context.args().is_empty() {
+        return Err(Error::Arguments("standby attach takes no arguments"));
+    }
+    context.call(async |client| client.standby().attach(AttachRequest {}).await).await.map_err(explain)?;
+    Ok(write(b"Attached. A promotion of this cluster will fence the primary that its --standby-source names.\n")?)
+}
+
+pub(crate) async fn detach(context: &Context) -> Result<(), Error> {
+    if !context.args().is_empty() {
+        return Err(Error::Arguments("standby detach takes no arguments"));
+    }
+    eprintln!("{DETACH_RISK}");
+    if !context.parsed.bool(&YES) {
+        ask("Detach it?")?;
+    }
+    context.call(async |client| client.standby().detach(DetachRequest {}).await).await.map_err(explain)?;
+    Ok(write(b"Detached. Remove the --standby-source flag at the next restart of each member.\n")?)
+}
+
+/// A client for calls that have no timeout.
+async fn transfer_client(context: &Context) -> Result<Client, Error> {
+    connect(&context.settings.client.clone().for_transfer(), Instant::now() + context.settings.command_timeout).await
+}
+
+/// A snapshot that is being downloaded. It never replaces a file.
+struct Download {
+    path: String,
+    part: NamedTempFile,
+    directory: File,
+}
+
+impl Download {
+    fn create(path: String) -> Result<Download, Error> {
+        if Path::new(&path).symlink_metadata().is_ok() {
+            return Err(Error::ExportExists(path));
+        }
+        let directory =
+            Path::new(&path).parent().filter(|parent| !parent.as_os_str().is_empty()).unwrap_or(Path::new("."));
+        match File::open(directory).and_then(|opened| Ok((opened, NamedTempFile::with_suffix_in(".part", directory)?)))
+        {
+            Ok((directory, part)) => Ok(Download { path, part, directory }),
+            Err(source) => Err(Error::SaveFile { path, source }),
+        }
+    }
+
+    /// Verifies the file, and makes it durable under its name.
+    fn finish(self) -> Result<(), Error> {
+        snapshot::verified(self.part.reopen()?)?.sync_all()?;
+        self.part.persist_noclobber(&self.path).map_err(std::io::Error::from)?;
+        self.directory.sync_all()?;
+        Ok(write(format!("Export saved at {}\n", self.path).as_bytes())?)
+    }
+}
+
+pub(crate) async fn rejoin(context: &Context) -> Result<(), Error> {
+    let [file] = context.args() else {
+        return Err(Error::Arguments("standby rejoin expects one argument: the file for the export"));
+    };
+    let mut download = Download::create(text(file))?;
+    // One member must serve all calls: another may not have applied the last writes, or may belong to another cluster.
+    let mut options = context.settings.client.clone().for_transfer();
+    options.endpoints = vec![transfer_client(context).await?.endpoint().1.to_owned()];
+    let member = async || connect(&options, Instant::now() + context.settings.command_timeout).await;
+    let client = member().await?;
+    let frozen = client.standby().rejoin(RejoinRequest::default()).await.map_err(explain)?.into_inner();
+    let export_and_reset = async {
+        super::snapshot::receive(&client, download.part.as_file_mut(), None).await?;
+        snapshot::ensure_export(download.part.reopen()?)?;
+        download.finish()?;
+        // The token may have expired during the download.
+        Ok(member().await?.standby().rejoin(RejoinRequest { exported_revision: frozen.revision }).await?)
+    };
+    let next = match frozen.revision {
+        0 => "It had no complete data, so there is no export.",
+        _ => {
+            export_and_reset.await.map_err(|error| Error::RejoinIncomplete(Box::new(error)))?;
+            "To list the writes that the primary never got, run `quoratectl standby export show` with that file against the primary."
+        }
+    };
+    Ok(write(
+        format!("This cluster is being seeded as a standby of cluster {:x}. {next}\n", frozen.source_cluster_id)
+            .as_bytes(),
+    )?)
+}
+
+pub(crate) async fn save_export(context: &Context) -> Result<(), Error> {
+    let [name, file] = context.args() else {
+        return Err(Error::Arguments("standby export save expects the export's name, and a file"));
+    };
+    let mut download = Download::create(text(file))?;
+    let mut chunks = transfer_client(context)
+        .await?
+        .standby()
+        .read_export(ExportRequest { name: text(name) })
+        .await
+        .map_err(explain)?
+        .into_inner();
+    while let Some(chunk) = chunks.message().await? {
+        download.part.write_all(&chunk.blob)?;
+    }
+    download.finish()
+}
+
+pub(crate) async fn delete_export(context: &Context) -> Result<(), Error> {
+    let [name] = context.args() else {
+        return Err(Error::Arguments("standby export delete expects the export's name"));
+    };
+    if !context.parsed.bool(&YES) {
+        ask("The export may be the only copy of some writes. Delete it?")?;
+    }
+    context
+        .call(async |client| client.standby().delete_export(ExportRequest { name: text(name) }).await)
+        .await
+        .map_err(explain)?;
+    Ok(write(b"Export deleted\n")?)
 }

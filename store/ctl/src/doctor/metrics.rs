@@ -2,7 +2,7 @@
 
 /// The metrics of one member.
 #[derive(Debug, Clone, Default)]
-pub(super) struct Metrics(pub String);
+pub(crate) struct Metrics(pub String);
 
 impl Metrics {
     pub(super) fn text(&self) -> &str {
@@ -10,7 +10,7 @@ impl Metrics {
     }
 
     /// The samples of a metric: the text of their labels, and their values.
-    pub(super) fn samples<'a>(&'a self, name: &'a str) -> impl Iterator<Item = (&'a str, f64)> {
+    pub(crate) fn samples<'a>(&'a self, name: &'a str) -> impl Iterator<Item = (&'a str, f64)> {
         self.0.lines().filter_map(move |line| {
             let (labels, value) = line.strip_prefix(name)?.rsplit_once(' ')?;
             Some((labels, value.parse().ok()?)).filter(|_| labels.is_empty() || labels.starts_with('{'))
@@ -18,7 +18,7 @@ impl Metrics {
     }
 
     /// The sum over all labels; 0 if the metric is missing.
-    pub(super) fn sum(&self, name: &str) -> f64 {
+    pub(crate) fn sum(&self, name: &str) -> f64 {
         self.samples(name).map(|(_, value)| value).sum()
     }
 

@@ -2,7 +2,7 @@
 //! into findings without I/O, and `report` prints these and writes the support bundle.
 
 mod checks;
-mod metrics;
+pub(crate) mod metrics;
 mod probe;
 mod report;
 

@@ -34,6 +34,8 @@ pub enum Error {
     NotConfirmed,
     #[error("the undo is incomplete: {0} skipped")]
     Skipped(String),
+    #[error("the export is not applied completely: {0} skipped")]
+    ExportSkipped(String),
     #[error("{source}\nThe undo was interrupted after at least {done}. To resume it, run:\n  {resume}")]
     Interrupted { source: Box<crate::Error>, done: String, resume: String },
     #[error("the backup's state ends early or has an invalid row: run `quoratectl backup verify`")]

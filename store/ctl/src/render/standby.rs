@@ -22,7 +22,19 @@ fn lines<const N: usize>(out: &mut Vec<u8>, lines: [(&str, String); N]) {
 }
 
 fn phase(state: &StandbyState) -> String {
-    if state.diverged { "stopped".to_owned() } else { state.phase().as_str_name().to_lowercase() }
+    match state.phase() {
+        _ if state.diverged => "stopped".to_owned(),
+        Phase::Primary if state.group.as_ref().is_some_and(|group| group.successor.is_some()) => "fenced".to_owned(),
+        phase => phase.as_str_name().to_lowercase(),
+    }
+}
+
+fn epoch(state: &StandbyState) -> u64 {
+    state.group.as_ref().and_then(|group| group.epochs.last()).map_or(0, |epoch| epoch.number)
+}
+
+fn is_unattached(state: &StandbyState) -> bool {
+    state.group.as_ref().is_some_and(|group| group.unattached)
 }
 
 fn unless_zero(number: i64) -> String {
@@ -45,16 +57,16 @@ impl Render for StandbyStatusResponse {
         let is_known = self.source_revision > 0 && !state.diverged;
         let source =
             if state.source_cluster_id == 0 { String::new() } else { format!("{:x}", state.source_cluster_id) };
-        let verified = if state.unverifiable {
-            "none, because the source was restored with --bump-revision".to_owned()
-        } else {
-            unless_zero(state.verified_revision)
-        };
         let problem = if state.problem.is_empty() { self.source_error.clone() } else { state.problem.clone() };
         lines(
             out,
             [
                 ("Phase", phase(&state)),
+                ("Epoch", unless_zero(epoch(&state).cast_signed())),
+                (
+                    "Attached",
+                    if is_unattached(&state) { "no, because it was restored or recovered" } else { "" }.to_owned(),
+                ),
                 (if state.phase() == Phase::Primary { "Former source cluster" } else { "Source cluster" }, source),
                 ("Revision", self.revision.to_string()),
                 ("Source revision", unless_zero(self.source_revision)),
@@ -66,13 +78,18 @@ impl Render for StandbyStatusResponse {
                         String::new()
                     },
                 ),
-                ("Hashes equal at revision", verified),
+                (
+                    if state.unverifiable { "Keys equal at revision" } else { "Hashes equal at revision" },
+                    unless_zero(state.verified_revision),
+                ),
                 ("Promoted at revision", unless_zero(state.promotion.map_or(0, |promotion| promotion.revision))),
                 ("Mismatch", state.mismatch),
                 ("Problem", problem),
                 ("Last promotion failed", state.failure),
             ],
         );
+        self.warnings.iter().for_each(|warning| lines(out, [("Warning", warning.clone())]));
+        self.exports.iter().for_each(|name| lines(out, [("Export on this member", name.clone())]));
     }
 
     fn json(&self, _: Style) -> String {
@@ -87,6 +104,10 @@ impl Render for StandbyStatusResponse {
             .text("problem", if state.problem.is_empty() { &self.source_error } else { &state.problem })
             .text("failure", &state.failure)
             .optional("promotion", state.promotion.as_ref().map(promotion_json))
+            .number("epoch", epoch(&state))
+            .optional("unattached", is_unattached(&state).then(|| true.to_string()))
+            .list("warnings", self.warnings.iter().map(|warning| json::string(warning)))
+            .list("exports", self.exports.iter().map(|name| json::string(name)))
             .finish()
     }
 
@@ -97,7 +118,7 @@ impl Render for StandbyStatusResponse {
 
 impl Render for PromoteResponse {
     fn simple(&self, _: Style, out: &mut Vec<u8>) {
-        let Promotion { revision, forced, verified_revision, pause_ms, warnings, .. } =
+        let Promotion { revision, forced, verified_revision, pause_ms, warnings, epoch, .. } =
             self.promotion.clone().unwrap_or_default();
         let mut text = match forced {
             true => format!(
@@ -111,11 +132,13 @@ impl Render for PromoteResponse {
             revision => format!("The hashes were equal at revision {revision}.\n"),
         };
         text.extend(warnings.iter().map(|warning| format!("Warning: {warning}\n")));
-        text += match forced {
-            true => "The source is not fenced: make sure that it never starts again with its data.\n",
-            false => {
-                "Stop the source now, unless it has become a standby of this cluster: it may still serve stale reads and watches. Do not \
-                 disarm its CORRUPT alarm yourself.\n"
+        text += match (forced, epoch) {
+            (true, None) => "The source is not fenced: make sure that it never starts again with its data.\n",
+            (true, Some(_)) => {
+                "This cluster fences the former primary as soon as it reaches it, so keep it in --standby-source.\n"
+            }
+            (false, _) => {
+                "If the source is etcd, stop it now: it still serves stale reads and watches. Do not disarm its CORRUPT alarm.\n"
             }
         };
         out.extend_from_slice(text.as_bytes());
@@ -146,6 +169,9 @@ pub struct Examined {
     pub is_auth_enabled: bool,
     pub v2: V2,
     pub download_bytes_per_second: u64,
+    /// What would abort a promotion, and what the administrator must do before one.
+    pub promotion_problems: Vec<String>,
+    pub promotion_notes: Vec<String>,
 }
 
 impl Examined {
@@ -166,6 +192,7 @@ impl Examined {
         if self.v2 == V2::Keys {
             found.push("the v2 store has keys, which a swap or a standby does not migrate: copy them with `quoratectl import-v2`".to_owned());
         }
+        found.extend_from_slice(&self.promotion_problems);
         found
     }
 
@@ -181,7 +208,12 @@ impl Examined {
                 "etcd 3.4 does not report changes to users, so a standby copies them only when it is seeded and promoted",
             ),
         ];
-        notes.into_iter().filter(|(applies, _)| *applies).map(|(_, note)| note.to_owned()).collect()
+        notes
+            .into_iter()
+            .filter(|(applies, _)| *applies)
+            .map(|(_, note)| note.to_owned())
+            .chain(self.promotion_notes.clone())
+            .collect()
     }
 
     fn v2(&self) -> &'static str {

@@ -83,7 +83,7 @@ impl HashKv {
 }
 
 /// The main revision at the start of a row's key.
-pub(super) fn main_revision(key: &[u8]) -> Result<i64, Error> {
+pub(crate) fn main_revision(key: &[u8]) -> Result<i64, Error> {
     let main = key.first_chunk().filter(|_| key.len() >= VERSION_KEY_BYTES).ok_or(Error::NoRevision)?;
     Ok(i64::from_be_bytes(*main))
 }

@@ -3,14 +3,17 @@
 mod hash;
 
 pub use hash::HashKv;
+pub(crate) use hash::main_revision;
 
 use std::collections::HashSet;
 use std::fs::{File, TryLockError};
+use std::io::{BufRead, BufReader, Read, Seek};
 use std::time::{Duration, Instant};
 
 use prost::Message;
 use quorate_api::mvccpb::KeyValue;
-use quorate_bolt::{Database, ReadAt};
+use quorate_bolt::{Database, HASH_BYTES, ReadAt};
+use sha2::{Digest, Sha256};
 
 use crate::Error;
 
@@ -36,6 +39,33 @@ pub fn open(path: String, timeout: Duration) -> Result<File, Error> {
     }
     // On a file system without locks there is none to wait for.
     Ok(file)
+}
+
+/// Returns the file, if it ends with the checksum of its content.
+pub(crate) fn verified(mut file: File) -> Result<File, Error> {
+    file.rewind()?;
+    let (mut hash, mut expected) = (Sha256::new(), Vec::new());
+    let mut content = BufReader::new((&file).take(file.metadata()?.len().saturating_sub(HASH_BYTES)));
+    while let length @ 1.. = content.fill_buf()?.len() {
+        hash.update(content.buffer());
+        content.consume(length);
+    }
+    file.read_to_end(&mut expected)?;
+    if hash.finalize()[..] == expected { Ok(file) } else { Err(Error::Checksum) }
+}
+
+/// Fails unless the snapshot was taken after a rejoin had stopped all changes. Behind a load balancer, it may come from a lagging member.
+pub(crate) fn ensure_export(file: File) -> Result<(), Error> {
+    let database = Database::open(file)?;
+    for (_, bucket) in database.buckets()?.iter().filter(|(name, _)| name == b"meta") {
+        let mut rows = database.rows(bucket)?;
+        while let Some((key, _)) = rows.next()? {
+            if key == quorate_api::FORK_REVISION_KEY.as_bytes() {
+                return Ok(());
+            }
+        }
+    }
+    Err(Error::Arguments("the snapshot predates the rejoin: set --endpoints to one member"))
 }
 
 /// The hash, revision, size and version of a snapshot.

@@ -395,7 +395,7 @@ pub const GROUPS: &[Group] = &[
                 "standby-source",
                 List,
                 "",
-                "Client endpoints of an etcd or Quorate cluster. A new cluster becomes its standby; a cluster with data does so only when that cluster is promoted in its place.",
+                "Client endpoints of an etcd or Quorate cluster, and of its other standbys. A new or restored cluster becomes a standby. A primary uses them to fence a former primary, and to learn of a newer one.",
             ),
             ours("standby-cacert", Text, "", "CAs of the source's certificates (PEM); system CAs when empty."),
             ours("standby-cert", Text, "", "Client certificate for the source (PEM)."),

@@ -140,7 +140,7 @@ pub(super) fn build(
         compacted_views: tokio::sync::broadcast::Sender::new(crate::state::store::COMPACTED_VIEWS_MAX),
         lessor: Lessor::new(leases, timers.election),
         access: Access::new(&config.access, machine.auth().clone(), serve_from)?.reserving_v2_keys(config.enable_v2),
-        standby: Standby::new(config.standby.clone(), &machine),
+        standby: Standby::new(config.standby.clone(), identity.member_id, &machine),
         retention: Retention::new(config.history_retention, config.audit_log.is_some()),
         activity: Default::default(),
         peers: peers.clone(),

@@ -35,6 +35,14 @@ pub async fn publish(store: &Store, client_urls: &[String]) {
         let level = (!lacks_initial_level(store)).then(|| store.status().feature_level);
         let next = match own.next(store.status().leader, level, &store.membership()) {
             Publication::InitialLevel => initial_level(store).await,
+            // The member's attributes would show that it has served clients.
+            Publication::Propose(_) if store.standby().role().is_restored => {
+                if let Err(error) = propose_step(store, Call::internal(), 0, Step::Restored(true)).await {
+                    tracing::warn!(%error, "cannot make this restored cluster a standby yet");
+                    tokio::time::sleep(RETRY).await;
+                }
+                continue;
+            }
             next => next,
         };
         match next {

@@ -209,7 +209,7 @@ impl Serving {
         tokio::spawn(crate::maintenance::corruption_check::watch(store.clone()));
         tokio::spawn(crate::maintenance::corruption_check::report_own_corruption(store.clone()));
         let primary = Primary::new(store.clone());
-        tokio::spawn(standby::run(primary.clone(), directory.snapshots()));
+        tokio::spawn(standby::run(primary.clone(), directory.snapshots(), standby::Exports::of(config)));
         if let Some(keep) = config.auto_compaction {
             tokio::spawn(crate::maintenance::compactor::run(store.clone(), keep));
         }
@@ -259,10 +259,11 @@ impl Serving {
         let advertised: Vec<String> = config.advertise_client_urls.iter().map(Url::to_string).collect();
         let (wait_timeout, mode) = (config.wait_cluster_ready, config.founding.clone());
         let levels = publish::Levels { raises: config.raise_feature_level, downgrade_check: config.downgrade_check };
+        let primary = primary.clone();
         let serving = async move {
             let opened = async {
                 tokio::select! {
-                    () = ready::joined(&store, serve_from, &advertised) => {}
+                    () = ready::joined(&store, serve_from, &advertised) => standby::look_for_successor(&primary).await,
                     () = ready::left_alone(&store, serve_from, wait_timeout) => {
                         tracing::warn!("there is no quorum: serving only requests that do not need one");
                     }

@@ -3,6 +3,7 @@
 use std::io;
 use std::path::Path;
 use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -65,10 +66,36 @@ impl Dialer {
         dial_timeout: Duration,
         keepalive: (Duration, Duration),
     ) -> Result<Channel, tonic::transport::Error> {
-        let (dialer, target) = (self.clone(), endpoint.clone());
+        self.open(endpoint, dial_timeout, keepalive, true).await
+    }
+
+    /// Like `channel`, but it never reconnects, so all its calls reach one process.
+    pub(crate) async fn connection(
+        &self,
+        endpoint: &RegistryEndpoint,
+        dial_timeout: Duration,
+        keepalive: (Duration, Duration),
+    ) -> Result<Channel, tonic::transport::Error> {
+        self.open(endpoint, dial_timeout, keepalive, false).await
+    }
+
+    async fn open(
+        &self,
+        endpoint: &RegistryEndpoint,
+        dial_timeout: Duration,
+        keepalive: (Duration, Duration),
+        reconnects: bool,
+    ) -> Result<Channel, tonic::transport::Error> {
+        let (dialer, target, has_dialed) = (self.clone(), endpoint.clone(), AtomicBool::new(false));
         let connector = tower::service_fn(move |_: http::Uri| {
             let (dialer, target) = (dialer.clone(), target.clone());
-            async move { dialer.dial(&target, b"h2").await.map(TokioIo::new) }
+            let may_dial = !has_dialed.swap(true, Ordering::Relaxed) || reconnects;
+            async move {
+                match may_dial {
+                    true => dialer.dial(&target, b"h2").await.map(TokioIo::new),
+                    false => Err(io::Error::other("the connection was closed")),
+                }
+            }
         });
         // The connector handles TLS.
         let channel = Endpoint::from_shared(format!("http://{endpoint}"))?.connect_timeout(dial_timeout);

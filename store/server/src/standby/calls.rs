@@ -2,57 +2,32 @@
 //! whether other clients still read from it.
 
 use std::sync::{Arc, PoisonError};
-use std::time::Duration;
 
-use quorate_api::admin::standby_client::StandbyClient;
-use quorate_api::admin::{StandbyState, StandbyStatusRequest};
+use quorate_api::admin::{ClusterInfo, DescribeRequest, StandbyState};
+use quorate_api::etcdserverpb as pb;
 use quorate_api::etcdserverpb::auth_client::AuthClient;
 use quorate_api::etcdserverpb::cluster_client::ClusterClient;
 use quorate_api::etcdserverpb::kv_client::KvClient;
 use quorate_api::etcdserverpb::lease_client::LeaseClient;
 use quorate_api::etcdserverpb::maintenance_client::MaintenanceClient;
-use quorate_api::etcdserverpb::watch_client::WatchClient;
-use quorate_api::etcdserverpb::watch_request::RequestUnion;
-use quorate_api::etcdserverpb::{self as pb, request_op, response_op};
-use quorate_api::mvccpb::KeyValue;
 use quorate_core::apply::Response as Applied;
 use quorate_core::command::Request as Command;
 use quorate_core::standby;
-use tonic::{Response, Status, Streaming};
+use tonic::{Response, Status};
 
-use super::source::{Error, Session, Source};
+use super::session::{CALL_TIMEOUT, Error, PROBE_TIMEOUT, Session, probe, revision_of};
+use super::source::Source;
 use crate::config::RegistryEndpoint;
-
-/// Longer than etcd's own request timeout with default flags.
-const CALL_TIMEOUT: Duration = Duration::from_secs(10);
-/// A member of the source that does not report its revision within this time is abandoned.
-const PROBE_TIMEOUT: Duration = Duration::from_secs(3);
-/// HashKV reads etcd's whole database.
-const HASH_TIMEOUT: Duration = Duration::from_secs(600);
 
 /// Makes a call with a copy of the request for each try. The source limits the sizes of its responses.
 macro_rules! call {
-    ($source:expr, $timeout:expr, $client:ident.$method:ident($request:expr)) => {
-        $source.call($timeout, |session| {
+    ($source:ident.$how:ident, $timeout:expr, $client:ident.$method:ident($request:expr)) => {
+        $source.$how($timeout, |session| {
             let request = session.request($request);
             let mut client = $client::new(session.channel.clone()).max_decoding_message_size(usize::MAX);
             async move { client.$method(request).await }
         })
     };
-}
-
-fn revision_of(header: Option<pb::ResponseHeader>) -> i64 {
-    header.map_or(0, |header| header.revision)
-}
-
-/// A transaction that reads nothing.
-fn probe(revision: i64, serializable: bool) -> pb::TxnRequest {
-    txn(pb::RangeRequest { key: "\0".into(), count_only: true, revision, serializable, ..Default::default() })
-}
-
-fn txn(range: pb::RangeRequest) -> pb::TxnRequest {
-    let success = vec![pb::RequestOp { request: Some(request_op::Request::RequestRange(range)) }];
-    pb::TxnRequest { success, ..Default::default() }
 }
 
 impl Source {
@@ -61,12 +36,12 @@ impl Source {
         if self.store.serving_state().is_superseded() {
             return Err(Error::Superseded);
         }
-        Ok(revision_of(call!(self, PROBE_TIMEOUT, KvClient.txn(probe(0, false))).await?.header))
+        self.with_session(|session| async move { session.revision().await }).await
     }
 
     /// The status of one member. Unlike a read, this works with every fenced source, but it may be stale.
     pub(super) async fn status(&self) -> Result<pb::StatusResponse, Error> {
-        call!(self, PROBE_TIMEOUT, MaintenanceClient.status(pb::StatusRequest {})).await
+        self.with_session(|session| async move { session.status().await }).await
     }
 
     /// The source's revision, read linearizably, and the status of a member that has applied every earlier alarm.
@@ -77,26 +52,14 @@ impl Source {
                 MaintenanceClient::new(session.channel.clone()).status(session.request(pb::StatusRequest {})).await?;
             Ok(status.map(|status| (revision_of(read.into_inner().header), status)))
         };
-        self.call(PROBE_TIMEOUT, read_first).await
-    }
-
-    pub async fn read(&self, range: pb::RangeRequest) -> Result<Vec<KeyValue>, Error> {
-        match call!(self, CALL_TIMEOUT, KvClient.txn(txn(range.clone()))).await?.responses.pop() {
-            Some(pb::ResponseOp { response: Some(response_op::Response::ResponseRange(range)) }) => Ok(range.kvs),
-            _ => Err(Error::Lost("its response is incomplete".to_owned())),
-        }
-    }
-
-    /// Fails with `Compacted` if the source's history starts after this revision.
-    pub async fn read_at(&self, revision: i64) -> Result<(), Error> {
-        call!(self, PROBE_TIMEOUT, KvClient.txn(probe(revision, true))).await.map(drop)
+        self.call_checked(PROBE_TIMEOUT, read_first).await
     }
 
     /// Executes a client's write. Returns the response, and the revision that it reflects.
     pub async fn forward(&self, request: &Command) -> Result<(Applied, i64), Error> {
         macro_rules! forward {
             ($variant:ident, $client:ident.$method:ident($request:expr)) => {{
-                let response = call!(self, CALL_TIMEOUT, $client.$method($request)).await?;
+                let response = call!(self.call_checked, CALL_TIMEOUT, $client.$method($request)).await?;
                 let revision = revision_of(response.header);
                 Ok((Applied::$variant(response), revision))
             }};
@@ -151,7 +114,7 @@ impl Source {
 
     /// Whether authentication is enabled, and the auth revision. `None` for etcd 3.4, which does not report them.
     pub async fn auth_status(&self) -> Result<Option<(bool, u64)>, Error> {
-        match call!(self, CALL_TIMEOUT, AuthClient.auth_status(pb::AuthStatusRequest {})).await {
+        match call!(self.call, CALL_TIMEOUT, AuthClient.auth_status(pb::AuthStatusRequest {})).await {
             Ok(status) => Ok(Some((status.enabled, status.auth_revision.max(1)))),
             Err(Error::Unimplemented) => Ok(None),
             Err(error) => Err(error),
@@ -159,7 +122,7 @@ impl Source {
     }
 
     pub async fn has_users(&self) -> Result<bool, Error> {
-        Ok(!call!(self, CALL_TIMEOUT, AuthClient.user_list(pb::AuthUserListRequest {})).await?.users.is_empty())
+        Ok(!call!(self.call, CALL_TIMEOUT, AuthClient.user_list(pb::AuthUserListRequest {})).await?.users.is_empty())
     }
 
     /// Returns the affected alarms, and the revision at which the request was applied.
@@ -179,7 +142,7 @@ impl Source {
     }
 
     pub async fn hash_kv(&self, revision: i64) -> Result<pb::HashKvResponse, Error> {
-        call!(self, HASH_TIMEOUT, MaintenanceClient.hash_kv(pb::HashKvRequest { revision })).await
+        self.with_session(|session| async move { session.hash_kv(revision).await }).await
     }
 
     /// The HashKV of each endpoint that can report it. A single endpoint is not asked, because there is nothing to compare it with.
@@ -191,59 +154,30 @@ impl Source {
         let dialer = &dialer;
         let hashes = endpoints.iter().map(|endpoint| async move {
             let session = tokio::time::timeout(PROBE_TIMEOUT, self.open(dialer, endpoint)).await.ok()?.ok()?;
-            let mut client = MaintenanceClient::new(session.channel.clone());
-            let hash =
-                tokio::time::timeout(HASH_TIMEOUT, client.hash_kv(session.request(pb::HashKvRequest { revision })));
-            Some((endpoint.to_string(), hash.await.ok()?.ok()?.into_inner()))
+            Some((endpoint.to_string(), session.hash_kv(revision).await.ok()?))
         });
         futures::future::join_all(hashes).await.into_iter().flatten().collect()
     }
 
-    pub async fn snapshot(&self) -> Result<Streaming<pb::SnapshotResponse>, Error> {
-        call!(self, HASH_TIMEOUT, MaintenanceClient.snapshot(pb::SnapshotRequest {})).await
-    }
-
-    /// A snapshot that includes everything that the source had committed before this call. It needs a quorum.
-    pub(crate) async fn linearizable_snapshot(&self) -> Result<Streaming<pb::SnapshotResponse>, Error> {
-        let read_first = |session: Arc<Session>| async move {
-            KvClient::new(session.channel.clone()).txn(session.request(probe(0, false))).await?;
-            MaintenanceClient::new(session.channel.clone()).snapshot(session.request(pb::SnapshotRequest {})).await
-        };
-        self.call(HASH_TIMEOUT, read_first).await
-    }
-
     /// The source's own standby state. That of etcd is the default.
     pub async fn standby_state(&self) -> Result<StandbyState, Error> {
-        match call!(self, CALL_TIMEOUT, StandbyClient.status(StandbyStatusRequest {})).await {
-            Err(Error::Unimplemented) => Ok(StandbyState::default()),
-            status => Ok(status?.state.unwrap_or_default()),
-        }
+        Ok(self.with_session(|session| async move { session.cluster_info().await }).await?.state.unwrap_or_default())
+    }
+
+    /// `None` for etcd and for earlier versions.
+    pub async fn describe(&self, request: DescribeRequest) -> Result<Option<ClusterInfo>, Error> {
+        self.with_session(|session| async move { session.describe(request).await }).await
     }
 
     /// Returns the number of the source's members, and remembers their client URLs.
     pub async fn list_members(&self) -> Result<usize, Error> {
         let members =
-            call!(self, CALL_TIMEOUT, ClusterClient.member_list(pb::MemberListRequest::default())).await?.members;
+            call!(self.call, CALL_TIMEOUT, ClusterClient.member_list(pb::MemberListRequest::default())).await?.members;
         let urls =
             members.iter().flat_map(|member| &member.client_ur_ls).filter_map(|url| RegistryEndpoint::from_url(url));
         // These would name this machine.
         let remote = urls.filter(|url| !["localhost", "0.0.0.0", "::"].contains(&url.host.as_str()));
         *self.advertised.lock().unwrap_or_else(PoisonError::into_inner) = remote.collect();
         Ok(members.len())
-    }
-
-    /// Starts a watch. Returns its responses, and the session that they arrive on.
-    pub async fn watch(
-        &self,
-        create: &pb::WatchCreateRequest,
-    ) -> Result<(Streaming<pb::WatchResponse>, Arc<Session>), Error> {
-        let open = |session: Arc<Session>| {
-            let request = pb::WatchRequest { request_union: Some(RequestUnion::CreateRequest(create.clone())) };
-            // The watch outlives its request stream. An open request stream would keep it alive after the responses are dropped.
-            let requests = session.request(tokio_stream::once(request));
-            let mut client = WatchClient::new(session.channel.clone()).max_decoding_message_size(usize::MAX);
-            async move { Ok(client.watch(requests).await?.map(|responses| (responses, session))) }
-        };
-        self.call(CALL_TIMEOUT, open).await
     }
 }

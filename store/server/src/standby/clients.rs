@@ -45,7 +45,8 @@ impl Sample {
 /// `Clients` if there are any.
 pub async fn reject(source: &Source) -> Result<Vec<String>, Error> {
     let dialer = Source::dialer(source.settings()).map_err(|error| std::io::Error::other(error.to_string()))?;
-    let endpoints = &source.settings().endpoints;
+    let endpoints: Vec<_> =
+        source.settings().endpoints.iter().filter(|endpoint| source.may_be_source(endpoint)).collect();
     let (mut warnings, mut found, mut watch_streams, mut others) = (Vec::new(), Vec::new(), 0.0, 0.0);
     let observed = join_all(endpoints.iter().map(|endpoint| observe(&dialer, endpoint))).await;
     for (endpoint, observed) in endpoints.iter().zip(observed) {

@@ -1,28 +1,24 @@
-//! Detects a source whose history no longer continues the standby's, because it was restored or recreated. Following it would mix two
-//! histories, and seeding from it would destroy what may be the only copy of the lost writes.
+//! The leader verifies each new connection to the source before it copies anything through it, and stops the standby if the source has
+//! another history.
 
-use prost::Message;
-use quorate_api::Error as ApiError;
+use std::sync::Arc;
+
 use quorate_api::admin::HashComparison;
-use quorate_api::etcdserverpb as pb;
-use quorate_api::mvccpb::KeyValue;
-use quorate_core::apply::read_row_key;
-use quorate_core::mvcc;
-use quorate_core::standby::{FORCED_BUMP, Step};
+use quorate_core::standby::continuity::{Continuity, Divergence, divergence};
+use quorate_core::standby::{Phase, Step, peers};
 
-use super::SourceError;
 use super::error::Error;
-use super::leader::{Leader, blocking};
-use super::snapshot::Snapshot;
-use crate::state::call::Call;
-use crate::state::store::ReadView;
+use super::history::{Comparison, Depth};
+use super::leader::{Leader, Verified};
+use super::own_info;
+use super::session::{CALL_TIMEOUT, Session};
 
 impl Leader<'_> {
-    /// Records permanently that the source is not followed, and returns the reason.
-    pub(super) async fn diverge(&self, reason: Error) -> Error {
+    /// Records that the source is not followed any more, and returns the reason.
+    pub(super) async fn diverge(&self, reason: Divergence) -> Error {
         tracing::error!(error = %reason, "{}", Error::Diverged);
         let comparison = HashComparison { revision: 0, mismatch: reason.to_string(), diverged: true };
-        self.step(Step::Compared(comparison)).await.err().unwrap_or(reason)
+        self.step(Step::Compared(comparison)).await.err().unwrap_or(reason.into())
     }
 
     /// Fails if the source is behind the standby. Returns the source's revision.
@@ -34,52 +30,51 @@ impl Leader<'_> {
         let (revision, source_revision) = (role.revision, self.source.revision().await?);
         match source_revision >= revision {
             true => Ok(source_revision),
-            false => Err(self.diverge(Error::WentBack { revision, source_revision }).await),
+            false => Err(self.diverge(divergence(&role.state, revision, source_revision)).await),
         }
     }
 
-    /// Fails if the last replicated keys are different in the source. It may have been restored, and then have passed the standby's
-    /// revision while the two were disconnected. Also fails if the source has compacted at the next revision, because older versions of
-    /// etcd would then omit its deletes from a watch.
-    pub(super) async fn check_last_keys(&self) -> Result<(), Error> {
-        let view = self.store.reader(Call::internal()).view()?.past_the_cache();
-        let revision = view.state.revision;
-        match self.source.read_at(revision).await {
-            Err(SourceError::Api(ApiError::Compacted)) => return Err(Error::Compacted),
-            result => result?,
+    /// Stores the source's epoch, so that a promotion takes the next. Returns the session, with the source's timeline.
+    pub(super) async fn adopt_epoch(&self) -> Result<Verified, Error> {
+        let describe = |session: Arc<Session>| async move { Ok((session.cluster_info().await?, session)) };
+        let (info, session) = self.source.with_session(describe).await?;
+        let pending = || peers::follow(&own_info(self.store), &info);
+        // Another member may propose the same step.
+        if let Some(step) = pending()
+            && let Err(error) = self.step(step).await
+            && pending().is_some()
+        {
+            return Err(error);
         }
-        let local = blocking(move || {
-            let read = |key| {
-                let request = pb::RangeRequest { key, revision, ..Default::default() };
-                Ok((mvcc::range(&view, &view.state, &request)?.kvs, request))
-            };
-            mvcc::recently_put(&view, revision)?.into_iter().map(read).collect::<Result<Vec<_>, Error>>()
-        });
-        for (expected, request) in local.await? {
-            if self.source.read(request).await? != expected {
-                return Err(self.diverge(Error::OtherHistory(revision)).await);
-            }
-        }
-        Ok(())
+        Ok(Verified { session, timeline: info.timeline })
     }
-}
 
-/// Fails with `OtherHistory` if a snapshot cannot be a later state of `view`.
-pub(super) fn check_snapshot(snapshot: &Snapshot, view: &ReadView) -> Result<(), Error> {
-    let after = view.state.revision;
-    // A version that has survived a later compaction was the newest of its key at the standby's revision.
-    let has_only_newest = snapshot.number("meta", "finishedCompactRev")? > after;
-    let mut is_later = snapshot.number("meta", "scheduledCompactRev")? - after < FORCED_BUMP;
-    let mut rows = snapshot.buckets()?.rows("key")?;
-    while is_later && let Some((key, value)) = rows.next()? {
-        let (at, deleted) = read_row_key(key).ok_or(Error::Row("key"))?;
-        if value.is_empty() {
-            // `etcdutl snapshot restore --bump-revision` wrote this row.
-            is_later = at.main <= after;
-        } else if has_only_newest && at.main <= after && !deleted {
-            let kv = KeyValue::decode(value).map_err(|_| Error::Row("key"))?;
-            is_later = mvcc::lookup(view, &kv.key)?.is_some_and(|row| row.modified == at);
+    /// Compares the histories. Never returns `Refuted`.
+    pub(super) async fn compare_histories(&self, candidate: &Verified) -> Result<(Continuity, Depth), Error> {
+        if self.role().phase() == Phase::Seeding {
+            return Ok((Continuity::Unknown, Depth::Full));
+        }
+        let earlier = self.verified.borrow().clone().filter(|earlier| earlier.timeline == candidate.timeline);
+        let depth = match earlier {
+            Some(earlier) if candidate.session.continues(&earlier.session).await => Depth::Trusted,
+            _ => Depth::Full,
+        };
+        match Comparison::new(self.store, &candidate.session, depth)?.run().await? {
+            Continuity::Refuted(reason) => Err(self.diverge(reason).await),
+            continuity => Ok((continuity, depth)),
         }
     }
-    if is_later { Ok(()) } else { Err(Error::OtherHistory(after)) }
+
+    /// Waits until the task that follows the source has verified the current session.
+    pub(super) async fn verified_session(&self) -> Result<Arc<Session>, Error> {
+        let mut changes = self.verified.subscribe();
+        let is_current = |verified: &Option<Verified>| {
+            verified.as_ref().is_some_and(|verified| self.source.is_current(&verified.session))
+        };
+        match tokio::time::timeout(CALL_TIMEOUT, changes.wait_for(is_current)).await {
+            _ if self.role().state.diverged => Err(Error::Diverged),
+            Ok(Ok(verified)) => verified.clone().map(|verified| verified.session).ok_or(Error::Unverified),
+            _ => Err(Error::Unverified),
+        }
+    }
 }

@@ -1,15 +1,22 @@
 //! Copies the source's compactions and users, which a watch does not report.
 
+use std::sync::Arc;
+use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use quorate_api::Error as ApiError;
+use quorate_api::admin::DescribeRequest;
 use quorate_api::etcdserverpb as pb;
+use quorate_core::auth::Auth;
+use quorate_core::changes::users_hash;
 use quorate_core::mvcc;
-use quorate_core::standby::{self, SeedError, Step};
+use quorate_core::standby::continuity::{Divergence, has_lost_users};
+use quorate_core::standby::{self, Phase, SeedError, Step};
 
 use super::SourceError;
 use super::error::Error;
 use super::leader::{Leader, blocking};
+use super::session::Session;
 use super::snapshot::Snapshot;
 
 /// etcd reports a compaction to a watcher within 100 ms.
@@ -19,15 +26,21 @@ impl Leader<'_> {
     /// Compacts the history where the source has. HashKV depends on that.
     pub(super) async fn copy_compaction(&self) -> Result<(), Error> {
         let oldest = self.store.status().compact_revision.max(1);
-        match self.source.read_at(oldest).await {
+        let session = self.verified_session().await?;
+        match session.read_at(oldest).await {
             Err(SourceError::Api(ApiError::Compacted)) => {}
             // The source is fenced, or its member lags.
             Ok(()) | Err(SourceError::Api(ApiError::Corrupt | ApiError::FutureRev)) => return Ok(()),
+            // The token may have expired. The caller tries again.
+            Err(SourceError::Denied(_)) => {
+                self.source.abandon(&session);
+                return Ok(());
+            }
             Err(error) => return Err(error.into()),
         }
         // Only a watch, or the expensive HashKV, reports the revision of the compaction.
         let create = pb::WatchCreateRequest { key: "\0".into(), start_revision: oldest, ..Default::default() };
-        let (mut responses, _) = self.source.watch(&create).await?;
+        let mut responses = session.watch(create).await?;
         while let Ok(response) = tokio::time::timeout(WATCH_TIMEOUT, responses.message()).await {
             match response? {
                 Some(response) if response.compact_revision > 0 => {
@@ -52,6 +65,10 @@ impl Leader<'_> {
 
     /// Whether the users and roles equal the source's; `None` if the source does not report their revision.
     pub(super) async fn has_current_users(&self) -> Result<Option<bool>, Error> {
+        if let Some(info) = self.source.describe(DescribeRequest::default()).await? {
+            self.are_users_unverified.store(false, Ordering::Relaxed);
+            return Ok(Some(info.users_hash == users_hash(&self.store.auth())));
+        }
         let (source, auth) = (self.source.auth_status().await?, self.store.auth());
         Ok(source.map(|source| source == (auth.is_enabled(), auth.revision())))
     }
@@ -60,20 +77,55 @@ impl Leader<'_> {
     /// they are copied only if `when_unknown` is set.
     pub(super) async fn copy_users(&self, when_unknown: bool) -> Result<(), Error> {
         let _users = self.copying_users.lock().await;
-        let is_needed = match self.has_current_users().await? {
+        let (is_current, auth) = (self.has_current_users().await?, self.store.auth());
+        let is_needed = match is_current {
+            _ if self.are_users_unverified.load(Ordering::Relaxed) && *auth != Auth::default() => true,
             Some(is_current) => !is_current,
-            None if !self.store.auth().is_enabled() && self.source.requires_login().await? => true,
-            None => when_unknown && (self.store.auth().users().next().is_some() || self.source.has_users().await?),
+            None if !auth.is_enabled() && self.source.requires_login().await? => true,
+            None => when_unknown && (auth.users().next().is_some() || self.source.has_users().await?),
         };
         if !is_needed {
             return Ok(());
         }
-        let snapshot = Snapshot::download(self).await?;
+        let session = self.verified_session().await?;
+        // Either call is linearizable, so the snapshot is not from a lagging member.
+        let is_quorate = session.describe(DescribeRequest::default()).await?.is_some();
+        if !is_quorate {
+            session.revision().await?;
+        }
+        let snapshot = Snapshot::download(self, &session).await?;
         let users = blocking(move || snapshot.users()).await?;
-        if users.revision < self.store.auth().revision() {
+        // The members of etcd 3.4 may count the auth revision differently.
+        if is_current.is_none() && users.revision < auth.revision() {
             return Err(SeedError::OldSnapshot.into());
         }
+        if is_current.is_some() && has_lost_users(&auth, &users, is_quorate) {
+            return Err(self.diverge(Divergence::OtherUsers(auth.revision())).await);
+        }
         tracing::info!(auth_revision = users.revision, enabled = users.enabled, "copying the source's users and roles");
-        self.step(Step::Users(users)).await
+        self.step(Step::Users(users)).await?;
+        self.are_users_unverified.fetch_and(!self.source.is_current(&session), Ordering::Relaxed);
+        Ok(())
+    }
+
+    /// Closes the standby to its clients while its source requires a login, and its own copy of the users does not. Never returns.
+    pub(super) async fn mirror_denials(&self, interval: Duration) {
+        loop {
+            let was_denied = standby::group(&self.role().state).denied;
+            let is_denied = !self.store.auth().is_enabled() && self.role().phase() != Phase::Seeding && {
+                let has_login =
+                    |session: Arc<Session>| async move { session.read_at(0).await.map(|()| session.token.is_some()) };
+                match self.source.with_session(has_login).await {
+                    Err(SourceError::Denied(_)) => true,
+                    Ok(false) if was_denied => !matches!(self.has_current_users().await, Ok(Some(true) | None)),
+                    Ok(_) | Err(_) => was_denied,
+                }
+            };
+            if is_denied != was_denied {
+                // A failure is repeated.
+                let _ = self.step(Step::Denied(is_denied)).await;
+            }
+            tokio::time::sleep(interval).await;
+        }
     }
 }

@@ -4,6 +4,7 @@ use std::io;
 
 use quorate_api::Error as ApiError;
 use quorate_core::mvcc;
+use quorate_core::standby::continuity::Divergence;
 use quorate_core::standby::replication::ReplicationError;
 use quorate_core::standby::{Gap, SeedError, promotion};
 
@@ -32,16 +33,24 @@ pub enum Error {
     Promotion(#[from] promotion::Error),
     #[error("the source has compacted revisions that were not replicated yet")]
     Compacted,
+    #[error(transparent)]
+    Divergence(#[from] Divergence),
     #[error(
-        "the source's revision is {source_revision}, but revision {revision} was already replicated: the source has lost data"
-    )]
-    WentBack { revision: i64, source_revision: i64 },
-    #[error("the source's history up to revision {0} is not the one that was replicated: the source has lost data")]
-    OtherHistory(i64),
-    #[error(
-        "the source has lost data, so replication has stopped: stop the source and promote this standby with --force, or recreate it"
+        "the source lacks data of this standby, so replication has stopped: run `quoratectl standby rejoin`, or promote this standby with --force"
     )]
     Diverged,
+    #[error("the source's history has not been verified since the last reconnection; see `quoratectl standby status`")]
+    Unverified,
+    #[error("cannot export the standby's data before it is seeded again: {0}")]
+    Export(String),
+    #[error(
+        "seeding the standby again needs {needed} bytes, but its leader has {free}: enlarge the volumes, delete exports, or run `quoratectl standby rejoin`"
+    )]
+    NoSpace { needed: u64, free: u64 },
+    #[error("the keys at revision {0} differ from those in the source")]
+    KeysDiffer(i64),
+    #[error("the source's leases changed during the promotion; retry")]
+    LeasesDiffer,
     #[error("HashKV at revision {revision} is {found}, but {expected} in the source")]
     Mismatch { revision: i64, found: u32, expected: u32 },
     #[error(
@@ -52,10 +61,6 @@ pub enum Error {
         "the source's members {one} and {other} have different hashes at revision {revision}: repair the source, and create the standby again"
     )]
     MembersDiffer { one: String, other: String, revision: i64 },
-    #[error(
-        "the hashes cannot be compared, because the source was restored with --bump-revision; use --skip-hash-check"
-    )]
-    Unverifiable,
     #[error("{0}: move these clients to the standby, or use --allow-clients")]
     Clients(String),
     #[error("this cluster would not accept writes after a promotion: {0}")]

@@ -2,20 +2,25 @@
 
 use std::collections::BTreeSet;
 use std::ops::DerefMut;
+use std::sync::atomic::Ordering;
 use std::sync::{Arc, PoisonError};
 
 use futures::FutureExt;
 use futures::future::try_join_all;
+use quorate_api::Error as ApiError;
 use quorate_api::admin::SourceLease;
 use quorate_api::etcdserverpb as pb;
+use quorate_core::feature;
+use quorate_core::standby::continuity::Continuity;
 use quorate_core::standby::replication::Replicator;
 use quorate_core::standby::{Batcher, Phase, Step};
 use tonic::{Status, Streaming};
 
 use super::SourceError;
 use super::error::Error;
+use super::history::Depth;
 use super::leader::Leader;
-use super::source::Session;
+use super::session::Session;
 use crate::state::call::Call;
 
 impl Replicator for Leader<'_> {
@@ -57,22 +62,30 @@ impl Replicator for Leader<'_> {
         if self.role().phase() != Phase::Seeding {
             tracing::warn!(revision = self.role().revision, "{}; seeding again", Error::Compacted);
         }
-        self.seed_from_snapshot().await
+        Box::pin(self.seed_from_snapshot()).await
     }
 
     async fn watch(&self, start_revision: i64) -> Result<Self::Watch, Error> {
-        let continues = async {
-            self.check_source_is_ahead().await?;
-            self.check_last_keys().await
-        };
-        match continues.await {
+        let candidate = self.adopt_epoch().await?;
+        let session = candidate.session.clone();
+        match session.read_at(start_revision - 1).await {
+            // Older versions of etcd omit the deletes of the revision at which they have compacted from a watch.
+            Err(SourceError::Api(ApiError::Compacted)) => return Err(Error::Compacted),
             // Up to etcd 3.5, a fenced source rejects reads but still serves watches.
-            Ok(()) | Err(Error::Source(SourceError::Api(quorate_api::Error::Corrupt))) => {}
-            Err(error) => return Err(error),
+            Err(SourceError::Api(ApiError::Corrupt | ApiError::FutureRev)) => {}
+            result => result?,
         }
+        let (Continuity::Proven(position), depth) = self.compare_histories(&candidate).await? else {
+            return Err(Error::Compacted);
+        };
+        if self.store.status().feature_level >= feature::EPOCHS {
+            self.step(Step::Verified(position)).await?;
+        }
+        self.are_users_unverified.fetch_or(depth == Depth::Full, Ordering::Relaxed);
+        self.verified.send_replace(Some(candidate));
         let (key, range_end) = ("\0".into(), "\0".into());
         let all = pb::WatchCreateRequest { key, range_end, start_revision, fragment: true, ..Default::default() };
-        Ok(self.source.watch(&all).await?)
+        Ok((session.watch(all).await?, session))
     }
 
     fn try_receive(&self, (responses, session): &mut Self::Watch) -> Result<Option<pb::WatchResponse>, Error> {
@@ -80,6 +93,9 @@ impl Replicator for Leader<'_> {
     }
 
     async fn receive(&self, (responses, session): &mut Self::Watch) -> Result<Option<pb::WatchResponse>, Error> {
+        if !self.source.is_current(session) {
+            return Ok(None);
+        }
         let next = self.source.while_current(session, responses.message()).await;
         next.map(|next| self.ensure_open(session, next)).transpose()
     }

@@ -4,6 +4,7 @@ use std::time::{Duration, Instant};
 
 use quorate_core::standby::Phase;
 
+use super::peer::Warning;
 use super::{Source, SourceError};
 use crate::state::call::Call;
 use crate::state::store::Store;
@@ -16,10 +17,6 @@ const LIST_INTERVAL: Duration = Duration::from_secs(30);
 /// A follower requests leadership after this many successful probes during which the leader has a problem, and again whenever the count
 /// doubles, because the problem may affect every leader.
 const TAKEOVER_PROBES: u32 = 4;
-/// How often a primary that has a source checks whether that has replaced it.
-const PRIMARY_INTERVAL: Duration = Duration::from_secs(5);
-
-const REPLACED: &str = "this cluster's standby was promoted with --force, so both accept writes: stop this cluster, and recreate it as a standby";
 
 /// Updates the metrics every second. Never returns.
 pub async fn measure(store: &Store, source: Option<&Source>) {
@@ -35,6 +32,9 @@ pub async fn measure(store: &Store, source: Option<&Source>) {
             Some(source) => prober.probe(store, source).await,
             None => None,
         };
+        if standby.check_fence_age() {
+            store.publisher().notify_changes();
+        }
         let role = standby.role();
         let is_reached =
             |revision: i64| role.revision >= revision && !role.state.diverged && role.phase() != Phase::Seeding;
@@ -59,8 +59,9 @@ pub async fn measure(store: &Store, source: Option<&Source>) {
             standby.set_probe_failure(None);
             tokio::select! {
                 _ = standby.until(|role| role.is_standby()) => {}
-                () = detect_forced_promotion(store, source) => {}
+                () = report_peers(store, source) => {}
             }
+            metrics.former_source_running.set(0);
             (current_at, pending) = (Instant::now(), None);
         }
     }
@@ -109,21 +110,16 @@ impl Prober {
     }
 }
 
-/// Reports whether this primary's source is a former standby of it that was promoted by force. Never returns.
-async fn detect_forced_promotion(store: &Store, source: Option<&Source>) {
+/// Publishes what a primary has found at the endpoints of its source. Never returns.
+async fn report_peers(store: &Store, source: Option<&Source>) {
     let Some(source) = source else { return std::future::pending().await };
-    let mut was_replaced = false;
     loop {
-        let is_replaced = source.standby_state().await.is_ok_and(|other| {
-            other.source_cluster_id == store.identity().cluster_id
-                && other.promotion.is_some_and(|promotion| promotion.forced)
-        });
-        if is_replaced && !was_replaced {
-            tracing::error!("{REPLACED}");
-        }
-        was_replaced = is_replaced;
-        store.standby().set_probe_failure(is_replaced.then(|| REPLACED.to_owned()));
-        store.metrics().standby.mismatch.set(is_replaced.into());
-        tokio::time::sleep(PRIMARY_INTERVAL).await;
+        let (warnings, metrics) = (source.warnings(), &store.metrics().standby);
+        let conflict = warnings.iter().find(|warning| matches!(warning, Warning::Conflict(_)));
+        store.standby().set_probe_failure(conflict.map(ToString::to_string));
+        metrics.mismatch.set(conflict.is_some().into());
+        let is_promoted = store.standby().role().state.promotion.is_some();
+        metrics.former_source_running.set((is_promoted && !warnings.is_empty()).into());
+        tokio::time::sleep(INTERVAL).await;
     }
 }

@@ -2,19 +2,29 @@
 
 use std::collections::BTreeSet;
 use std::path::Path;
+use std::sync::Arc;
+use std::sync::atomic::AtomicBool;
 use std::time::{Duration, Instant};
 
 use quorate_core::log::Term;
 use quorate_core::standby::replication::LeaseCopier;
 use quorate_core::standby::{Phase, Step};
-use tokio::sync::Mutex;
+use tokio::sync::{Mutex, watch};
 
 use super::error::Error;
-use super::{Source, SourceError, propose_step};
+use super::session::Session;
+use super::{Exports, Source, SourceError, propose_step};
 use crate::state::call::Call;
 use crate::state::standby::Role;
 use crate::state::store::Store;
 use crate::sys::rate_limit::RateLimit;
+
+/// A session through which the source has shown the standby's history, and the source's timeline then.
+#[derive(Clone)]
+pub struct Verified {
+    pub session: Arc<Session>,
+    pub timeline: u64,
+}
 
 pub struct Leader<'a> {
     pub store: &'a Store,
@@ -22,6 +32,10 @@ pub struct Leader<'a> {
     pub term: Term,
     /// The directory for downloaded snapshots, which every start empties.
     pub downloads: &'a Path,
+    pub exports: &'a Exports,
+    pub verified: watch::Sender<Option<Verified>>,
+    /// The source may have been restored since its users were last copied, so an equal auth revision proves nothing.
+    pub are_users_unverified: AtomicBool,
     pub lease_copier: Mutex<LeaseCopier>,
     pub used_leases: std::sync::Mutex<BTreeSet<i64>>,
     /// Locked while users are copied, so that an older snapshot cannot replace a newer one.
@@ -49,7 +63,7 @@ impl Leader<'_> {
             self.store.standby().until(|role| role.phase() != Phase::Seeding && !role.state.diverged).await;
             match work().await {
                 // An unreachable source is reported by the task that follows it.
-                Ok(()) | Err(Error::Source(SourceError::Unreachable(_))) => {}
+                Ok(()) | Err(Error::Source(SourceError::Unreachable(_)) | Error::Unverified | Error::Diverged) => {}
                 Err(error) if failures.allows(&error.to_string(), Instant::now()) => {
                     tracing::warn!(%error, "cannot {what}; retrying")
                 }

@@ -1,40 +1,48 @@
 //! Standby clusters (`docs/design/standby.md`), as a layer above the store: [`Primary`] serves their clients, and [`run`] does the
 //! background work. The leader of a standby seeds it, follows the source, and performs promotions.
-//! A fenced primary's leader makes it a standby of the cluster that has replaced it.
+//! Every member exchanges epochs with the other clusters (`meetings`), which fences a replaced primary or makes it a standby.
 
 mod calls;
 mod clients;
 mod continuity;
 mod copy;
 mod error;
+mod exports;
 mod follow;
+mod history;
 mod lag;
 mod leader;
+mod meetings;
 mod other_fences;
+mod peer;
 mod primary;
 mod promotion;
 mod requests;
+pub(crate) mod roles;
 mod seed;
+mod session;
 mod snapshot;
 mod source;
 mod verify;
 
+pub(crate) use exports::Exports;
 pub(crate) use primary::Primary;
 pub use requests::{NotPromoted, promote, start_promotion, status};
-pub use source::{Error as SourceError, Source};
+pub use session::Error as SourceError;
+pub use source::Source;
 
 use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant};
 
-use quorate_api::admin::{Attempt, Demotion};
+use quorate_api::admin::{Attempt, ClusterInfo};
 use quorate_core::feature;
 use quorate_core::standby::promotion::{promote_when_requested, sweep_fences};
 use quorate_core::standby::replication::{Replicator, replicate};
 use quorate_core::standby::{self, Phase, StandbyStep, Step};
 
 use crate::state::call::Call;
+use crate::state::standby::Role;
 use crate::state::store::Store;
-use crate::sys::rate_limit::RateLimit;
 use error::Error;
 use leader::Leader;
 use quorate_core::command::Request;
@@ -46,16 +54,18 @@ const PROBE_INTERVAL: Duration = Duration::from_secs(1);
 const COPY_INTERVAL: Duration = Duration::from_secs(3);
 /// How often the TTLs of all leases are read, which takes one call for each.
 const TTL_INTERVAL: Duration = Duration::from_mins(5);
-/// Bounds of the exponential backoff while a cluster waits to become a standby. During a switchover its clients wait too.
+/// Bounds of the exponential backoff while a cluster waits to become a standby.
 const BACKOFF_MIN: Duration = Duration::from_millis(20);
 const BACKOFF_MAX: Duration = Duration::from_secs(1);
+/// How long a starting primary waits for other clusters, which may be down.
+const STARTUP_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// Runs until the member stops. `downloads` is a directory for temporary files.
-pub async fn run(primary: Primary, downloads: PathBuf) {
+pub async fn run(primary: Primary, downloads: PathBuf, exports: Exports) {
     let store = primary.store();
     let lead = async {
         match primary.source() {
-            Some(source) => lead_each_term(store, source, &downloads).await,
+            Some(source) => tokio::join!(lead_each_term(store, source, &downloads, &exports), source.keep_meeting()).0,
             None => lead_without_source(store).await,
         }
     };
@@ -66,8 +76,32 @@ pub async fn run(primary: Primary, downloads: PathBuf) {
     }
 }
 
+/// Call it before a member serves clients, so that a primary that was replaced while it was down acknowledges no write.
+pub(crate) async fn look_for_successor(primary: &Primary) {
+    if let Some(source) = primary.source().filter(|_| primary.store().standby().is_ordinary()) {
+        let _ = tokio::time::timeout(STARTUP_TIMEOUT, source.meet_all()).await;
+    }
+}
+
+/// This cluster, as far as this member has applied it.
+fn own_info(store: &Store) -> ClusterInfo {
+    let (role, status) = (store.standby().role(), store.status());
+    ClusterInfo {
+        cluster_id: store.identity().cluster_id,
+        state: Some(standby::StandbyState { phase: role.phase().into(), ..(*role.state).clone() }),
+        revision: if role.is_ordinary() { status.revision } else { role.revision },
+        fences: role.fences,
+        has_epochs: status.feature_level >= feature::EPOCHS,
+        ..Default::default()
+    }
+}
+
 /// Replicates a step of this standby. It takes effect only in `term`, or in any term if that is 0.
 pub(crate) async fn propose_step(store: &Store, call: &Call, term: Term, step: Step) -> Result<(), quorate_api::Error> {
+    // A converted cluster replicates its users before it has a feature level.
+    if standby::feature_level(&step) > store.status_ref().feature_level && !matches!(step, Step::Users(_)) {
+        return Err(quorate_api::Error::NotCapable);
+    }
     store.writer(call).propose_own(Request::Standby(Box::new(StandbyStep { term, kind: Some(step) }))).await.map(drop)
 }
 
@@ -92,14 +126,14 @@ async fn lead_without_source(store: &Store) {
     }
 }
 
-async fn lead_each_term(store: &Store, source: &Source, downloads: &Path) {
+async fn lead_each_term(store: &Store, source: &Source, downloads: &Path, exports: &Exports) {
     if store.standby().is_ordinary() {
         tracing::warn!(
-            "this cluster has its own data and is a primary; --standby-source takes effect only after that cluster is promoted, when this one becomes its standby"
+            "this cluster has its own data and is a primary; it follows a cluster in --standby-source only after that one is promoted in its place"
         );
     }
     loop {
-        store.standby().until(|role| !role.is_ordinary()).await;
+        store.standby().until(|role| role.is_standby() && !role.is_restored).await;
         store.wait_status(|status| status.is_leader() && status.feature_level >= feature::STANDBY).await;
         let Ok(term) = store.reader(Call::internal()).confirm_leadership().await else {
             tokio::time::sleep(BACKOFF_MIN).await;
@@ -110,13 +144,20 @@ async fn lead_each_term(store: &Store, source: &Source, downloads: &Path) {
             source,
             term,
             downloads,
+            exports,
+            verified: Default::default(),
+            are_users_unverified: Default::default(),
             lease_copier: Default::default(),
             used_leases: Default::default(),
             copying_users: Default::default(),
         };
+        // Nothing that was learned about one source holds for another, or after a reset.
+        let source_of = |role: &Role| (role.state.source_cluster_id, standby::group(&role.state).resets);
+        let followed = source_of(&store.standby().role());
         tokio::select! {
+            biased;
             () = store.wait_status(|status| !status.is_leader() || status.term != term) => {}
-            _ = store.standby().until(|role| role.is_ordinary()) => {}
+            _ = store.standby().until(|role| !role.is_standby() || source_of(role) != followed) => {}
             () = Box::pin(leader.lead()) => {}
         }
         if let Some(promotion) =
@@ -130,14 +171,10 @@ async fn lead_each_term(store: &Store, source: &Source, downloads: &Path) {
 impl Leader<'_> {
     /// Never returns. The caller stops it when the term ends or the cluster is promoted.
     async fn lead(&self) {
-        let (began, mut failures) = (Instant::now(), RateLimit::default());
+        let began = Instant::now();
         while !standby::is_standby(&self.role().state) {
-            match self.become_standby().await {
-                Err(error) if self.role().fence.is_none() => self.report(error.to_string()).await,
-                Err(error) if failures.allows(&error.to_string(), Instant::now()) => {
-                    tracing::warn!(%error, "cannot become a standby; retrying");
-                }
-                Ok(()) | Err(_) => {}
+            if let Err(error) = self.become_standby().await {
+                self.report(error.to_string()).await;
             }
             tokio::time::sleep((began.elapsed() / 20).clamp(BACKOFF_MIN, BACKOFF_MAX)).await;
         }
@@ -153,6 +190,7 @@ impl Leader<'_> {
             replicate(self),
             self.repeat("check the source's revisions", PROBE_INTERVAL, probe),
             self.repeat("copy the source's leases", COPY_INTERVAL, || async {
+                self.verified_session().await?;
                 self.lease_copier.lock().await.copy_new(self).await
             }),
             async {
@@ -165,28 +203,20 @@ impl Leader<'_> {
             self.repeat("compare HashKV with the source", COPY_INTERVAL, || self.verify_and_record()),
             promote_when_requested(self),
             sweep_fences(self),
+            self.mirror_denials(PROBE_INTERVAL),
         );
     }
 
-    /// Starts seeding a new cluster, or demotes a fenced one once its source has been promoted.
+    /// Starts seeding a new cluster.
     async fn become_standby(&self) -> Result<(), Error> {
-        let (source_cluster_id, own_id) = (self.source.session().await?.cluster_id, self.store.identity().cluster_id);
-        let other = self.source.standby_state().await?;
-        let Some(fence) = self.role().fence else {
-            return match other.source_cluster_id == own_id && standby::is_standby(&other) {
-                true => Err(Error::Cycle),
-                false => self.step(Step::Seed(source_cluster_id)).await,
-            };
-        };
-        let is_successor =
-            |attempt| other.source_cluster_id == own_id && standby::fence_id(other.fence_owner, attempt) == fence;
-        if let Some(promotion) = other.promotion.as_ref().filter(|promotion| is_successor(promotion.attempt)) {
-            self.step(Step::Demote(Demotion { source_cluster_id, fence, revision: promotion.revision })).await?;
-            tracing::info!(
-                revision = promotion.revision,
-                "this cluster's standby was promoted, and this cluster is now its standby"
-            );
+        let source = self.source.with_session(|session| async move { session.cluster_info().await }).await?;
+        let other = standby::epoch::state(&source);
+        if standby::is_standby(other) && other.source_cluster_id == self.store.identity().cluster_id {
+            return Err(Error::Cycle);
         }
-        Ok(())
+        if standby::is_unseeded(other) {
+            return Err(SourceError::Unreachable("it waits to be seeded too".to_owned()).into());
+        }
+        self.step(Step::Seed(source.cluster_id)).await
     }
 }

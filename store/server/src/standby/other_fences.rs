@@ -2,12 +2,12 @@
 //! because the source is usually stopped soon afterwards, and a restarted member could not find out again.
 
 use quorate_api::etcdserverpb as pb;
-use quorate_core::feature;
 use quorate_core::log::MemberId;
 use quorate_core::standby::{self, Step};
 
 use super::propose_step;
-use super::source::{Error, Source};
+use super::session::{Error, fences};
+use super::source::Source;
 use crate::state::call::Call;
 
 impl Source {
@@ -37,14 +37,17 @@ impl Source {
     async fn ensure_no_other_fence(&self, status: &pb::StatusResponse) -> Result<(), Error> {
         let other_fence = || {
             let owner = self.store.standby().role().state.fence_owner;
-            let mut ids = status.errors.iter().filter_map(|error| corrupt_member(error));
-            ids.find(|id| standby::is_fence_id(*id) && standby::attempt_of(owner, *id).is_none())
+            fences(status).find(|id| standby::attempt_of(owner, *id).is_none())
         };
         if other_fence().is_none() {
             return Ok(());
         }
         // A lagging member may not recognize the fence of its own cluster yet.
         self.store.reader(Call::internal()).linearizable().await.map_err(Error::Api)?;
+        if status.header.is_some_and(|header| header.cluster_id != self.store.standby().role().state.source_cluster_id)
+        {
+            return Err(Error::Unreachable("it is a former source".to_owned()));
+        }
         match other_fence() {
             Some(fence) => Err(self.record_fence(fence).await),
             None => Ok(()),
@@ -62,9 +65,7 @@ impl Source {
 
     /// Below the feature level, each member knows only what it has seen since its start. After a failure, the next probe repeats the step.
     async fn replicate(&self, step: Step) {
-        if self.store.status().feature_level >= feature::SOURCE_FENCES {
-            let _ = propose_step(&self.store, Call::internal(), 0, step).await;
-        }
+        let _ = propose_step(&self.store, Call::internal(), 0, step).await;
     }
 
     fn set_superseded(&self, is_superseded: bool) {
@@ -72,10 +73,4 @@ impl Source {
             self.store.publisher().notify_changes();
         }
     }
-}
-
-/// The member id in an entry of a status's errors, if that is a CORRUPT alarm.
-fn corrupt_member(error: &str) -> Option<MemberId> {
-    let id = error.split_once("memberID:").filter(|_| error.contains("CORRUPT"))?.1;
-    id.split_whitespace().next()?.parse().ok()
 }

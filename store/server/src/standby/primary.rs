@@ -9,11 +9,11 @@ use std::time::Duration;
 
 use futures::future::Either;
 use quorate_api::Error as ApiError;
-use quorate_api::admin::{SourceLease, SourceLeases};
 use quorate_core::apply::{self, Response};
 use quorate_core::auth::Caller;
 use quorate_core::command::Request;
-use quorate_core::standby::{self, Phase, Step};
+use quorate_core::feature;
+use quorate_core::standby::{self, Phase, Step, forwarded};
 use tokio::time::{Instant, sleep, timeout_at};
 
 use super::{Source, SourceError, propose_step};
@@ -21,13 +21,11 @@ use crate::methods::OnStandby;
 use crate::state::call::Call;
 use crate::state::lease::TimeToLive;
 use crate::state::serving::{Operation, Rejection, ServingState};
-use crate::state::store::Store;
+use crate::state::standby::{FOREIGN_FENCE_TIMEOUT, Role};
+use crate::state::store::{ReadView, Store};
 
 /// Delay before a request is sent to the source again.
 const RETRY_INTERVAL: Duration = Duration::from_millis(25);
-
-/// How long requests wait for another standby to abort its promotion. It does so after 4 s, and the source is probed every second.
-const FOREIGN_FENCE_TIMEOUT: Duration = Duration::from_secs(6);
 
 /// A standby would forward an undo without its id, so that it could not be found or undone.
 const UNDO_ON_STANDBY: &str = "etcdserver: this cluster is a standby: run the undo against its source";
@@ -122,7 +120,8 @@ impl Primary {
 
     /// The remaining time of a lease, without its keys.
     pub async fn time_to_live(&self, call: &Call, id: i64) -> Result<TimeToLive, ApiError> {
-        // A fenced primary responds itself, because its standby asks for the leases before it is promoted.
+        self.store.serving_state().check(Operation::ServeLive)?;
+        // During a provisional fence the primary responds itself, because its standby asks for the leases before it is promoted.
         if self.store.standby().is_standby()
             && let Some(found) = Box::pin(self.call_source(call, |source| source.time_to_live(id))).await?
         {
@@ -171,7 +170,7 @@ impl Primary {
             timeout_at(until - RETRY_INTERVAL, changed).await.unwrap_or_else(|_| self.store.serving_state())
         };
         let state = wait_while(Rejection::Switching, until).await;
-        if !state.is_superseded() {
+        if !state.is_superseded() || state.check(Operation::ServeLive).is_err() {
             return state;
         }
         let since = self.store.standby().role().superseded_since;
@@ -229,12 +228,13 @@ impl Primary {
         }
         let permitted = apply::permit(&store.auth(), &store.reader(call).served_view()?, caller, request);
         permitted.map_err(|error| store.health().client_error(error))??;
-        let before = store.standby().role().revision;
+        let Role { revision: before, state, .. } = store.standby().role();
+        let seen = (store.status_ref().feature_level >= feature::EPOCHS).then(|| standby::group(&state).lease_changes);
         match source.forward(request).await {
             // This write will never be replicated.
             Ok((_, revision)) if (1..before).contains(&revision) => Err(Rejection::Diverged.into()),
             Ok((response, revision)) => {
-                let replicated = timeout_at(until, self.is_replicated(call, request, &response, revision)).await;
+                let replicated = timeout_at(until, self.is_replicated(call, request, &response, revision, seen)).await;
                 if replicated == Ok(true) { Ok(Attempt::Done(response)) } else { Err(ApiError::Timeout) }
             }
             Err(SourceError::Api(ApiError::Corrupt)) => Ok(Attempt::NoEffect(ApiError::Corrupt)),
@@ -244,23 +244,33 @@ impl Primary {
 
     /// Waits until this member has the effect of a forwarded write, which then survives the loss of the source. Even a serializable read
     /// finds it. Returns false if that is uncertain, so that the write must not be acknowledged.
-    async fn is_replicated(&self, call: &Call, request: &Request, response: &Response, revision: i64) -> bool {
+    async fn is_replicated(
+        &self,
+        call: &Call,
+        request: &Request,
+        response: &Response,
+        revision: i64,
+        seen: Option<u64>,
+    ) -> bool {
         let store = &self.store;
-        store.standby().until(|role| role.revision >= revision || !role.is_standby()).await;
+        let has_arrived = |role: &Role| role.revision >= revision && role.phase() != Phase::Seeding;
+        let role = store.standby().until(|role| has_arrived(role) || role.state.diverged || !role.is_standby()).await;
+        let has_effects = |view: ReadView| forwarded::has_effects(&*view, request, response, revision).unwrap_or(false);
+        if role.state.diverged || !store.reader(call).served_view().is_ok_and(has_effects) {
+            return false;
+        }
         if let Request::Compact(compaction) = request {
             // If this fails, the leader finds the compaction within a second.
             let _ = propose_step(store, call, 0, Step::Compact(compaction.revision)).await;
         }
-        let mut has_lease = true;
-        if let Response::LeaseGrant(lease) = response {
-            let leases =
-                SourceLeases { granted: vec![SourceLease { id: lease.id, ttl: lease.ttl }], revoked: Vec::new() };
-            has_lease = propose_step(store, call, 0, Step::Leases(leases)).await.is_ok();
-        }
+        let has_lease = match forwarded::lease_step(request, response, seen) {
+            Some(step) => propose_step(store, call, 0, step).await.is_ok(),
+            None => true,
+        };
         let state = store.standby().role().state;
         match &state.promotion {
             Some(promotion) => !promotion.forced || (has_lease && revision <= promotion.revision),
-            None => has_lease && !state.diverged,
+            None => has_lease && !state.diverged && standby::is_standby(&state),
         }
     }
 

@@ -3,16 +3,19 @@
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use quorate_api::admin::{PromoteRequest, Promotion};
+use quorate_api::admin::fence_change::Kind as FenceKind;
+use quorate_api::admin::{ClusterInfo, DescribeRequest, PromoteRequest, Promotion};
 use quorate_api::etcdserverpb as pb;
+use quorate_core::changes::leases_hash;
 use quorate_core::log::MemberId;
 use quorate_core::standby::promotion::{self, Stage};
 use quorate_core::standby::{self, StandbyState, Step};
 
-use super::clients;
 use super::error::Error;
-use super::leader::Leader;
+use super::leader::{Leader, blocking};
 use super::requests::{check_writable, is_source_alive};
+use super::{clients, own_info};
+use crate::state::call::Call;
 use crate::sys::clock::millis;
 
 /// How long the standby may take to catch up before writes are paused.
@@ -52,8 +55,20 @@ impl promotion::Leader for Leader<'_> {
         Ok((alarms.into_iter().map(|alarm| alarm.member_id).collect(), revision))
     }
 
+    async fn change_fence(&self, change: FenceKind) -> Result<Option<i64>, Error> {
+        Ok(self.source.with_session(|session| async move { session.change_fence(change).await }).await?)
+    }
+
+    fn describe(&self) -> ClusterInfo {
+        own_info(self.store)
+    }
+
+    fn source_endpoints(&self) -> Vec<String> {
+        self.source.endpoint_names()
+    }
+
     async fn is_source_alive(&self) -> bool {
-        is_source_alive(self.store, Some(self.source)).await
+        self.source.find_rival().await.is_some() || is_source_alive(self.store, self.source).await
     }
 
     fn is_superseded(&self) -> bool {
@@ -63,12 +78,17 @@ impl promotion::Leader for Leader<'_> {
     async fn prepare(&self, request: PromoteRequest) -> Result<Prepared, Error> {
         check_writable(self.store)?;
         self.check_source_is_primary().await?;
+        self.check_source_is_ahead().await?;
+        self.adopt_epoch().await?;
+        self.verified_session().await?;
         let mut warnings = if request.allow_clients { Vec::new() } else { clients::reject(self.source).await? };
         self.copy_users(true).await?;
         self.catch_up().await?;
         let began = Instant::now();
         let verified_revision = if request.skip_hash_check { 0 } else { self.verify().await? };
-        let hashes_again = !request.skip_hash_check && began.elapsed() <= HASH_IN_PAUSE_MAX;
+        // Up to version 3.5, a fenced etcd reports its hash but not its keys.
+        let hashes_again =
+            !request.skip_hash_check && !self.role().state.unverifiable && began.elapsed() <= HASH_IN_PAUSE_MAX;
         if !request.skip_hash_check {
             self.compare_source_members(verified_revision).await?;
         }
@@ -86,6 +106,13 @@ impl promotion::Leader for Leader<'_> {
             self.verify().await?;
         }
         self.check_source_is_primary().await?;
+        self.verified_session().await?;
+        if let Some(info) = self.source.describe(DescribeRequest { revision: 0, with_leases: true }).await? {
+            let view = self.store.reader(Call::internal()).view()?;
+            if blocking(move || Ok(leases_hash(&*view)?)).await? != info.leases_hash {
+                return Err(Error::LeasesDiffer);
+            }
+        }
         match self.has_current_users().await? {
             Some(false) => Err(promotion::Error::Changed.into()),
             Some(true) | None => Ok(()),

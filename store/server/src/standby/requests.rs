@@ -3,14 +3,15 @@
 use std::time::Duration;
 
 use quorate_api::Error as ApiError;
-use quorate_api::admin::{Attempt, PromoteRequest, Promotion, StandbyStatusResponse};
+use quorate_api::admin::{Attempt, ClusterInfo, PromoteRequest, Promotion, StandbyStatusResponse};
 use quorate_core::standby::promotion::{self, ensure_no_other_primary};
 use quorate_core::standby::{self, ATTEMPTS_MAX, Phase, StandbyState, Step};
 use tokio::time::timeout;
 
 use super::error::Error;
+use super::meetings::SWITCH_TIMEOUT;
 use super::verify::{Comparison, compare};
-use super::{Primary, Source, SourceError, propose_step};
+use super::{Primary, Source, SourceError, own_info, propose_step};
 use crate::state::call::Call;
 use crate::state::standby::Role;
 use crate::state::store::Store;
@@ -36,6 +37,16 @@ pub enum NotPromoted {
     SourceAlive,
     #[error("{}", promotion::Error::Superseded)]
     Superseded,
+    #[error("{}", promotion::Error::Unattached)]
+    Unattached,
+    #[error(
+        "a standby has fenced this cluster, and may have accepted writes since: run `quoratectl standby rejoin` to follow it. If it is permanently stopped, --force with --ignore-fence makes this cluster the primary again, without those writes"
+    )]
+    Fenced,
+    #[error(
+        "the cluster at {0} is a working primary, or is being promoted: run `quoratectl standby rejoin` to follow it, or stop it first"
+    )]
+    Rival(String),
     #[error("this standby has used all {ATTEMPTS_MAX} attempts: recreate it")]
     Attempts,
     #[error(
@@ -66,7 +77,16 @@ pub async fn status(primary: &Primary, call: &Call) -> Result<StandbyStatusRespo
         None => Ok(0),
     };
     let (source_revision, source_error) = probed.map_or_else(|error| (0, error), |revision| (revision, String::new()));
-    Ok(StandbyStatusResponse { state: Some(state), revision, source_revision, source_error })
+    let warnings = primary.source().filter(|_| !role.is_standby()).map(Source::warnings).unwrap_or_default();
+    let warnings = warnings.iter().map(ToString::to_string).filter(|warning| *warning != state.problem).collect();
+    Ok(StandbyStatusResponse {
+        state: Some(state),
+        revision,
+        source_revision,
+        source_error,
+        warnings,
+        exports: Vec::new(),
+    })
 }
 
 /// Requests a promotion, or joins one that is in progress, and waits for its result. On a cluster that was promoted, returns that
@@ -82,10 +102,19 @@ pub async fn promote(primary: &Primary, call: &Call, request: PromoteRequest) ->
         // Only the leader can force a promotion during an attempt, which aborts soon if the source is down.
         role = attempt_ended(store, role.state.attempt).await?;
     }
+    if standby::is_unstaging(&role.state) {
+        role = until(store, |role| !standby::is_unstaging(&role.state)).await?;
+    }
+    let own = own_info(store);
     let attempt = match role.phase() {
-        Phase::Primary => {
-            return role.state.promotion.clone().filter(|_| role.fence.is_none()).ok_or(NotPromoted::Primary);
+        Phase::Primary if role.is_ordinary() => return role.state.promotion.clone().ok_or(NotPromoted::Primary),
+        Phase::Primary if !own.has_epochs => return Err(NotPromoted::Primary),
+        _ if standby::group(&role.state).unattached => return Err(NotPromoted::Unattached),
+        Phase::Primary if request.force && request.ignore_fence => {
+            check_forced(primary, request).await?;
+            return force(primary, call, &own).await;
         }
+        Phase::Primary => return Err(NotPromoted::Fenced),
         Phase::Seeding => return Err(NotPromoted::Seeding),
         _ if primary.source().is_none() => return Err(NotPromoted::NoSource),
         _ if request.force
@@ -95,7 +124,7 @@ pub async fn promote(primary: &Primary, call: &Call, request: PromoteRequest) ->
         }
         // Otherwise the leader checks too, because it may reach the source although this member does not.
         _ if request.force && (store.status().is_leader() || role.state.attempt == ATTEMPTS_MAX) => {
-            return force(store, call).await;
+            return force(primary, call, &own).await;
         }
         Phase::Following if role.state.attempt == ATTEMPTS_MAX => return Err(NotPromoted::Attempts),
         Phase::Following => {
@@ -114,15 +143,21 @@ pub async fn promote(primary: &Primary, call: &Call, request: PromoteRequest) ->
     let state = attempt_ended(store, attempt).await?.state;
     let mut promotion = state.promotion.clone().ok_or_else(|| NotPromoted::Aborted(state.failure.clone()))?;
     // The fenced source does not change any more, so a slow comparison can follow the promotion.
-    if let Some(source) = primary
-        .source()
-        .filter(|_| !request.skip_hash_check && !promotion.forced && promotion.verified_revision < promotion.revision)
-    {
+    if let Some(source) = primary.source().filter(|_| {
+        !request.skip_hash_check
+            && !role.state.unverifiable
+            && !promotion.forced
+            && promotion.verified_revision < promotion.revision
+    }) {
         match compare(store, source, promotion.revision).await {
             Ok(Comparison::Equal(revision)) => promotion.verified_revision = revision,
             Ok(Comparison::Compacted(_) | Comparison::Moved) => {}
             Err(error) => promotion.warnings.push(format!("the last revisions were not verified: {error}")),
         }
+    }
+    if let Some(source) = primary.source().filter(|_| !promotion.forced) {
+        // Makes the fence final before the command returns.
+        let _ = timeout(SWITCH_TIMEOUT + PROBE_TIMEOUT, source.meet_all()).await;
     }
     Ok(promotion)
 }
@@ -133,8 +168,12 @@ fn is_attempting(state: &StandbyState) -> bool {
 
 /// Waits until an attempt is promoted or aborted.
 async fn attempt_ended(store: &Store, attempt: u32) -> Result<Role, ApiError> {
+    until(store, |role| !role.is_standby() || standby::is_aborted(&role.state, attempt)).await
+}
+
+async fn until(store: &Store, wanted: impl FnMut(&Role) -> bool) -> Result<Role, ApiError> {
     tokio::select! {
-        role = store.standby().until(|role| !role.is_standby() || standby::is_aborted(&role.state, attempt)) => Ok(role),
+        role = store.standby().until(wanted) => Ok(role),
         () = store.lessor().stopped() => Err(ApiError::Stopped),
     }
 }
@@ -162,11 +201,13 @@ pub(super) fn check_writable(store: &Store) -> Result<(), Error> {
     }
 }
 
-/// Whether any member of the source responds, unless the source is known to have lost replicated revisions.
-pub(super) async fn is_source_alive(store: &Store, source: Option<&Source>) -> bool {
+/// Whether any member of the source responds, unless the source has lost replicated revisions or has a final fence.
+pub(super) async fn is_source_alive(store: &Store, source: &Source) -> bool {
     let role = store.standby().role();
-    let Some(source) = source.filter(|_| !role.state.diverged) else { return false };
-    if matches!(timeout(PROBE_TIMEOUT, source.standby_state()).await, Ok(Ok(state)) if standby::is_unseeded(&state)) {
+    let is_out = |state: &StandbyState| standby::is_unseeded(state) || standby::group(state).successor.is_some();
+    if role.state.diverged
+        || matches!(timeout(PROBE_TIMEOUT, source.standby_state()).await, Ok(Ok(state)) if is_out(&state))
+    {
         return false;
     }
     match timeout(PROBE_TIMEOUT, source.revision()).await {
@@ -180,15 +221,22 @@ pub(super) async fn is_source_alive(store: &Store, source: Option<&Source>) -> b
 }
 
 async fn check_forced(primary: &Primary, request: PromoteRequest) -> Result<(), NotPromoted> {
-    let store = primary.store();
-    let is_alive = is_source_alive(store, primary.source()).await;
+    let (store, mut is_alive) = (primary.store(), false);
+    if let Some(source) = primary.source() {
+        if let Some(endpoint) = source.find_rival().await {
+            return Err(NotPromoted::Rival(endpoint));
+        }
+        is_alive = store.standby().is_standby() && is_source_alive(store, source).await;
+    }
     ensure_no_other_primary(request, is_alive, store.serving_state().is_superseded()).map_err(|error| match error {
         promotion::Error::Superseded => NotPromoted::Superseded,
         _ => NotPromoted::SourceAlive,
     })
 }
 
-async fn force(store: &Store, call: &Call) -> Result<Promotion, NotPromoted> {
-    propose_step(store, call, 0, Step::Promote(Promotion { forced: true, ..Default::default() })).await?;
+/// `own` must predate the checks, so that the step is rejected if a newer epoch has become known since.
+async fn force(primary: &Primary, call: &Call, own: &ClusterInfo) -> Result<Promotion, NotPromoted> {
+    let (store, endpoints) = (primary.store(), primary.source().map(Source::endpoint_names).unwrap_or_default());
+    propose_step(store, call, 0, promotion::forced_step(own, rand::random(), endpoints)).await?;
     store.standby().role().state.promotion.clone().ok_or(NotPromoted::Primary)
 }

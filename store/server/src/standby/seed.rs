@@ -1,12 +1,15 @@
 //! Brings a standby to the state of a snapshot of its source: at first, after an interrupted seeding, or after the source has compacted
 //! revisions that the standby lacks.
 
+use std::sync::Arc;
+
 use quorate_api::admin::SourceLeases;
+use quorate_core::feature;
+use quorate_core::standby::continuity::{Continuity, Descent, DescentCheck, Divergence, divergence, has_lost_users};
 use quorate_core::standby::replication::LEASES_PER_STEP;
-use quorate_core::standby::{Batcher, Phase, Seeder, Step};
+use quorate_core::standby::{self, Batcher, Phase, Seeder, Stager, Step};
 use tokio::sync::mpsc;
 
-use super::continuity;
 use super::error::Error;
 use super::leader::{Leader, blocking};
 use super::snapshot::Snapshot;
@@ -18,30 +21,37 @@ const READ_AHEAD: usize = 2;
 
 impl Leader<'_> {
     pub(super) async fn seed_from_snapshot(&self) -> Result<(), Error> {
-        let cluster_id = self.source.session().await?.cluster_id;
-        tracing::info!(source_cluster_id = format!("{cluster_id:x}"), "downloading a snapshot of the source");
-        // The standby stays promotable until the download is complete.
-        let snapshot = Snapshot::download(self).await?;
-        let before =
-            (self.role().phase() != Phase::Seeding).then(|| self.store.reader(Call::internal()).view()).transpose()?;
-        let checked = blocking(move || {
-            before.map_or(Ok(()), |view| continuity::check_snapshot(&snapshot, &view.past_the_cache()))?;
-            Ok(snapshot)
-        });
-        let snapshot = match checked.await {
-            Err(reason @ Error::OtherHistory(_)) => return Err(self.diverge(reason).await),
-            checked => checked?,
-        };
+        let (candidate, role) = (self.adopt_epoch().await?, self.role());
+        let (session, is_again) = (&candidate.session, role.phase() != Phase::Seeding);
+        let is_resumed = standby::needs_linearizable_snapshot(role.phase(), role.revision);
+        if is_resumed {
+            session.revision().await?;
+        }
+        let is_proven = self.compare_histories(&candidate).await?.0 != Continuity::Unknown;
+        if is_again {
+            // The snapshot, and at worst all of it as staged steps and as new versions.
+            let status = session.status().await?;
+            self.ensure_space(status.db_size.unsigned_abs() + 2 * status.db_size_in_use.unsigned_abs())?;
+        }
+        tracing::info!(source_cluster_id = format!("{:x}", session.cluster_id), "downloading a snapshot of the source");
+        let snapshot = Arc::new(Snapshot::download(self, session).await?);
         let _users = self.copying_users.lock().await;
         let compacted =
             snapshot.number("meta", "scheduledCompactRev")?.max(snapshot.number("meta", "finishedCompactRev")?);
-        self.step(Step::Seed(cluster_id)).await?;
+        if !is_proven && (is_again || is_resumed) {
+            self.preserve_data(&snapshot, compacted).await?;
+        }
+        let is_staged = is_again && self.store.status().feature_level >= feature::EPOCHS;
+        if !is_staged {
+            self.step(Step::Seed(session.cluster_id)).await?;
+        }
         let view = self.store.reader(Call::internal()).view()?.past_the_cache();
         tracing::info!(
             bytes = snapshot.bytes(),
             after_revision = view.state.revision,
             "seeding the standby from the snapshot"
         );
+        let mut stager = Stager::new(view.state.revision, rand::random());
         let (steps, mut received) = mpsc::channel(READ_AHEAD);
         let read = blocking(move || {
             read(&snapshot, &view, compacted, &mut |step| {
@@ -50,12 +60,57 @@ impl Leader<'_> {
         });
         let replicate = async move {
             while let Some(step) = received.recv().await {
-                self.step(step).await?;
+                self.step(if is_staged { stager.wrap(step) } else { step }).await?;
             }
             Ok(())
         };
         futures::try_join!(replicate, read)?;
-        tracing::info!(revision = self.role().revision, "the standby is seeded, and follows its source");
+        // A resumed seeding may have mixed the snapshots of two histories.
+        self.verified.send_replace(Some(candidate).filter(|_| !is_resumed));
+        match is_staged {
+            true => tracing::info!("the new seed is complete, and replaces the standby's data"),
+            false => tracing::info!(revision = self.role().revision, "the standby is seeded, and follows its source"),
+        }
+        Ok(())
+    }
+
+    fn ensure_space(&self, needed: u64) -> Result<(), Error> {
+        let free = self.store.backend().free_bytes();
+        if free >= needed { Ok(()) } else { Err(Error::NoSpace { needed, free }) }
+    }
+
+    /// Stops the standby if the snapshot cannot descend from its data, and exports the data if the snapshot may lack some of it.
+    async fn preserve_data(&self, snapshot: &Arc<Snapshot>, compacted: i64) -> Result<(), Error> {
+        let (view, role, auth) =
+            (self.store.reader(Call::internal()).view()?.past_the_cache(), self.role(), self.store.auth());
+        let (file, state, revision) = (snapshot.clone(), role.state.clone(), view.state.revision);
+        let (descent, users, view) = blocking(move || {
+            let mut check = DescentCheck::new(&*view, &state, compacted, file.number("meta", "finishedCompactRev")?)?;
+            let mut rows = file.buckets()?.rows("key")?;
+            while let Some((key, value)) = rows.next()? {
+                check.push(key, value)?;
+            }
+            Ok((check.finish()?, file.users()?, view))
+        })
+        .await?;
+        match descent {
+            Descent::Refuted => return Err(self.diverge(divergence(&role.state, revision, revision)).await),
+            _ if role.phase() == Phase::Seeding => return Ok(()),
+            _ if has_lost_users(&auth, &users, false) => {
+                return Err(self.diverge(Divergence::OtherUsers(auth.revision())).await);
+            }
+            Descent::Contains if users.revision == auth.revision() => return Ok(()),
+            Descent::Contains | Descent::Unknown => {}
+        }
+        let status = self.store.status();
+        self.ensure_space(status.db_size_in_use + 2 * snapshot.bytes())?;
+        let (exports, version) = (self.exports.clone(), status.cluster_version().to_owned());
+        let name =
+            blocking(move || exports.write(&view, &version).map_err(|error| Error::Export(error.to_string()))).await?;
+        tracing::warn!(
+            export = name,
+            "the source cannot prove that it has this standby's history, so this member keeps an export of the data"
+        );
         Ok(())
     }
 }

@@ -8,11 +8,11 @@ use std::time::Duration;
 use bytes::Bytes;
 use prost::Message;
 use quorate_api::admin::{SourceLease, SourceUsers};
-use quorate_core::standby;
 
 use super::SourceError;
 use super::error::Error;
 use super::leader::{Leader, blocking};
+use super::session::Session;
 use crate::etcd::snapshot::import::{self, Buckets, Source as _};
 use crate::etcd::snapshot::source;
 
@@ -35,12 +35,8 @@ impl Drop for Temporary {
 }
 
 impl Snapshot {
-    pub async fn download(leader: &Leader<'_>) -> Result<Snapshot, Error> {
-        let mut pieces =
-            match standby::needs_linearizable_snapshot(leader.role().phase(), leader.store.status().revision) {
-                true => leader.source.linearizable_snapshot().await?,
-                false => leader.source.snapshot().await?,
-            };
+    pub async fn download(leader: &Leader<'_>, session: &Session) -> Result<Snapshot, Error> {
+        let mut pieces = session.snapshot().await?;
         let path = Temporary(leader.downloads.join(format!("source-{:016x}.db", rand::random::<u64>())));
         let (mut file, mut buffer) = (File::create_new(&path.0)?, Vec::new());
         loop {

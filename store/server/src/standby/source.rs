@@ -4,97 +4,21 @@ use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
 use quorate_api::Error as ApiError;
-use quorate_api::error::innermost;
 use quorate_api::etcdserverpb as pb;
-use quorate_api::etcdserverpb::auth_client::AuthClient;
 use quorate_api::etcdserverpb::maintenance_client::MaintenanceClient;
-use tonic::metadata::{Ascii, MetadataValue};
-use tonic::transport::Channel;
-use tonic::{Code, Request, Response, Status};
+use tonic::{Code, Response, Status};
 
-use crate::config::{RegistryEndpoint, RegistryUser, StandbySource};
+use super::history::check_session;
+use super::peer::Peer;
+use super::session::{CONNECT_TIMEOUT, DIAL_TIMEOUT, Error, KEEPALIVE, Session, within};
+use crate::config::{RegistryEndpoint, StandbySource};
 use crate::net::endpoints::{Current, Endpoints};
 use crate::net::remote::Dialer;
 use crate::net::tls;
-use crate::state::serving::Rejection;
 use crate::state::store::Store;
 
-const DIAL_TIMEOUT: Duration = Duration::from_secs(2);
-/// How long connecting and logging in may take. Checking a password is slow on purpose.
-const CONNECT_TIMEOUT: Duration = Duration::from_secs(5);
-/// The ping interval and timeout. etcd closes a connection that pings more often than every 5 s.
-const KEEPALIVE: (Duration, Duration) = (Duration::from_secs(10), Duration::from_secs(5));
 /// How often a waiting call or watch checks whether other calls have found its member unresponsive.
 const SESSION_CHECK_INTERVAL: Duration = Duration::from_millis(500);
-
-/// Why a call to the source failed.
-#[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
-pub enum Error {
-    /// The request had no effect.
-    #[error("cannot reach the source: {0}")]
-    Unreachable(String),
-    /// The request may have had an effect.
-    #[error("the source did not respond: {0}")]
-    Lost(String),
-    #[error(
-        "the source denies access ({0}): set --standby-user and --standby-password, or --standby-cert, to a user with the root role"
-    )]
-    Denied(ApiError),
-    #[error("the source does not support this call")]
-    Unimplemented,
-    /// The request had no effect. The source may be a standby that reports this of its own source.
-    #[error("another standby has fenced the source: use the promoted cluster")]
-    Superseded,
-    #[error("the source returned an error: {0}")]
-    Api(ApiError),
-}
-
-impl Error {
-    pub fn of(status: &Status) -> Error {
-        let causes = std::iter::successors(std::error::Error::source(status), |error| error.source());
-        if causes.clone().any(|cause| cause.is::<tonic::ConnectError>()) {
-            return Error::Unreachable(innermost(status));
-        }
-        match ApiError::from_message(status.message()) {
-            error @ (ApiError::NoLeader | ApiError::NoConnection | ApiError::NotSupportedForLearner) => {
-                Error::Unreachable(error.to_string())
-            }
-            error @ (ApiError::AuthFailed
-            | ApiError::UserEmpty
-            | ApiError::PermissionDenied
-            | ApiError::InvalidAuthToken
-            | ApiError::AuthOldRevision) => Error::Denied(error),
-            error if error == Rejection::Superseded.into() => Error::Superseded,
-            _ if causes.count() > 0 => Error::Lost(innermost(status)),
-            error if matches!(status.code(), Code::Unavailable | Code::Cancelled | Code::DeadlineExceeded) => {
-                Error::Lost(error.to_string())
-            }
-            _ if status.code() == Code::Unimplemented => Error::Unimplemented,
-            error => Error::Api(error),
-        }
-    }
-}
-
-/// A connection to one member of the source.
-#[derive(Debug)]
-pub struct Session {
-    pub channel: Channel,
-    token: Option<MetadataValue<Ascii>>,
-    pub cluster_id: u64,
-}
-
-impl Session {
-    /// A request that a member without a leader rejects, instead of letting it time out.
-    pub fn request<T>(&self, message: T) -> Request<T> {
-        let mut request = Request::new(message);
-        request.metadata_mut().insert("hasleader", MetadataValue::from_static("true"));
-        request.metadata_mut().insert(quorate_v2::layout::ALL_KEYS, MetadataValue::from_static("true"));
-        if let Some(token) = &self.token {
-            request.metadata_mut().insert("token", token.clone());
-        }
-        request
-    }
-}
 
 /// The client for the source.
 pub struct Source {
@@ -102,6 +26,9 @@ pub struct Source {
     pub(super) store: Store,
     endpoints: Endpoints,
     session: Current<Session>,
+    /// One for each endpoint, to whichever cluster it belongs.
+    pub(super) peers: Vec<Peer>,
+    pub(super) repairing_alarm: tokio::sync::Mutex<()>,
     /// The client URLs that the source's members advertised when they were last listed.
     pub(super) advertised: Mutex<Vec<RegistryEndpoint>>,
 }
@@ -113,6 +40,8 @@ impl Source {
             store,
             endpoints: Endpoints::new(settings.endpoints.clone(), Duration::ZERO),
             session: Current::default(),
+            peers: settings.endpoints.iter().cloned().map(Peer::new).collect(),
+            repairing_alarm: Default::default(),
             advertised: Mutex::default(),
         }
     }
@@ -145,16 +74,23 @@ impl Source {
         timeout: Duration,
         call: impl Fn(Arc<Session>) -> F,
     ) -> Result<T, Error> {
+        self.with_session(|session| within(timeout, call(session))).await
+    }
+
+    /// Like `call`, for work that sets its own timeouts.
+    pub(super) async fn with_session<T, F: Future<Output = Result<T, Error>>>(
+        &self,
+        work: impl Fn(Arc<Session>) -> F,
+    ) -> Result<T, Error> {
         let mut retries = self.settings.endpoints.len();
         loop {
             // Both futures are large. Unboxed, every caller up to the leader's task would hold them, and copy them on its stack.
             let session = Box::pin(self.session()).await?;
-            let error = match tokio::time::timeout(timeout, Box::pin(call(session.clone()))).await {
-                Ok(Ok(response)) => return Ok(response.into_inner()),
-                Ok(Err(status)) => Error::of(&status),
-                Err(_) => Error::Lost(format!("timeout after {} s", timeout.as_secs())),
+            let error = match Box::pin(work(session.clone())).await {
+                Ok(response) => return Ok(response),
+                Err(error) => error,
             };
-            if matches!(error, Error::Unreachable(_) | Error::Lost(_) | Error::Denied(_)) {
+            if error.ends_session() {
                 self.abandon(&session);
             }
             if retries == 0 || !matches!(error, Error::Unreachable(_) | Error::Denied(_)) {
@@ -164,7 +100,21 @@ impl Source {
         }
     }
 
-    /// Like `call`, for a request that may take effect twice. It moves to the next endpoint as soon as a probe has failed, instead of
+    /// Like `call`, for a request whose result counts only if the source still has the standby's history.
+    pub(super) async fn call_checked<T, F: Future<Output = Result<Response<T>, Status>>>(
+        &self,
+        timeout: Duration,
+        call: impl Fn(Arc<Session>) -> F,
+    ) -> Result<T, Error> {
+        let call = &call;
+        self.with_session(|session| async move {
+            check_session(&self.store, &session).await?;
+            within(timeout, call(session)).await
+        })
+        .await
+    }
+
+    /// Like `call_checked`, for a request that may take effect twice. It moves to the next endpoint as soon as a probe has failed, instead of
     /// waiting for its own timeout.
     ///
     /// # Errors
@@ -181,7 +131,7 @@ impl Source {
                 response.unwrap_or_else(|| Err(Status::unavailable(ApiError::NoConnection.message())))
             }
         };
-        self.call(timeout, abandonable).await
+        self.call_checked(timeout, abandonable).await
     }
 
     /// The current session, which is opened if there is none.
@@ -205,6 +155,12 @@ impl Source {
             }
         };
         self.endpoints.first(open).await.map_err(|error| Error::Unreachable(error.to_string()))?
+    }
+
+    /// False if another cluster than the source was last found at this endpoint.
+    pub(super) fn may_be_source(&self, endpoint: &RegistryEndpoint) -> bool {
+        let found = self.peers.iter().find(|peer| peer.endpoint == *endpoint).and_then(Peer::cluster_id);
+        found.is_none_or(|found| found == self.expected_cluster_id())
     }
 
     /// Whether any known member of the source responds, even without a quorum. That includes members which the flag does not list.
@@ -231,6 +187,7 @@ impl Source {
         };
         let mut endpoints = self.advertised.lock().unwrap_or_else(PoisonError::into_inner).clone();
         endpoints.extend_from_slice(&self.settings.endpoints);
+        endpoints.retain(|endpoint| self.may_be_source(endpoint));
         let probes = endpoints.into_iter().map(|endpoint| tokio::time::timeout(CONNECT_TIMEOUT, responds(endpoint)));
         futures::future::join_all(probes).await.contains(&Ok(true))
     }
@@ -250,10 +207,14 @@ impl Source {
         let mut work = std::pin::pin!(work);
         loop {
             match tokio::time::timeout(SESSION_CHECK_INTERVAL, &mut work).await {
-                Err(_) if self.session.get().is_some_and(|current| Arc::ptr_eq(&current, session)) => {}
+                Err(_) if self.is_current(session) => {}
                 result => return result.ok(),
             }
         }
+    }
+
+    pub(super) fn is_current(&self, session: &Arc<Session>) -> bool {
+        self.session.get().is_some_and(|current| Arc::ptr_eq(&current, session))
     }
 
     /// Makes the next call use another endpoint, unless this session was already replaced.
@@ -262,26 +223,8 @@ impl Source {
     }
 
     pub(super) async fn open(&self, dialer: &Dialer, endpoint: &RegistryEndpoint) -> Result<Session, Error> {
-        let channel = dialer.channel(endpoint, DIAL_TIMEOUT, KEEPALIVE).await;
-        let mut session = Session {
-            channel: channel.map_err(|error| Error::Unreachable(innermost(&error)))?,
-            token: None,
-            cluster_id: 0,
-        };
-        if let Some(RegistryUser { name, password }) = &self.settings.user {
-            let request = session.request(pb::AuthenticateRequest { name: name.clone(), password: password.clone() });
-            session.token = match AuthClient::new(session.channel.clone()).authenticate(request).await {
-                Ok(response) => response.into_inner().token.parse().ok(),
-                Err(status) if status.message() == ApiError::AuthNotEnabled.message() => None,
-                Err(status) => return Err(Error::of(&status)),
-            };
-        }
-        let status =
-            MaintenanceClient::new(session.channel.clone()).status(session.request(pb::StatusRequest {})).await;
-        let status = status.map_err(|status| Error::of(&status))?.into_inner();
-        session.cluster_id = status.header.map_or(0, |header| header.cluster_id);
+        let session = Session::open(dialer, endpoint, self.settings.user.as_ref()).await?;
         match (session.cluster_id, self.expected_cluster_id()) {
-            _ if status.is_learner => Err(Error::Unreachable("it is a learner".to_owned())),
             (found, _) if found == self.store.identity().cluster_id => Err(Error::Unreachable(
                 "it has this cluster's own ID: correct --standby-source, or bootstrap the standby with another \
                  --initial-cluster-token"

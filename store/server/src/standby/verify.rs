@@ -1,5 +1,6 @@
 //! Compares the standby's HashKV with the source's.
 
+use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use quorate_api::Error as ApiError;
@@ -9,7 +10,9 @@ use quorate_core::mvcc;
 use quorate_core::standby::Step;
 
 use super::error::Error;
+use super::history::{self, Depth};
 use super::leader::{Leader, blocking};
+use super::session::Session;
 use super::{Source, SourceError};
 use crate::state::call::Call;
 use crate::state::store::Store;
@@ -60,7 +63,7 @@ impl Leader<'_> {
     /// tried again too.
     pub(super) async fn verify(&self) -> Result<i64, Error> {
         if self.role().state.unverifiable {
-            return Err(Error::Unverifiable);
+            return self.verify_keys().await;
         }
         let mut mismatches = Vec::new();
         for _ in 0..TRIES {
@@ -75,6 +78,21 @@ impl Leader<'_> {
             tokio::time::sleep(RETRY_INTERVAL).await;
         }
         Err(Error::Incomparable)
+    }
+
+    /// Compares the keys themselves. The row that `--bump-revision` leaves in etcd is part of its HashKV, and no compaction deletes it.
+    async fn verify_keys(&self) -> Result<i64, Error> {
+        let compare = |session: Arc<Session>| async move {
+            let comparison = history::Comparison::new(self.store, &session, Depth::Full)?;
+            session.revision().await?;
+            Ok((comparison.state.revision, comparison.has_all_keys().await?))
+        };
+        match self.source.with_session(compare).await {
+            Ok((revision, true)) => Ok(revision),
+            Ok((revision, false)) => Err(Error::KeysDiffer(revision)),
+            Err(SourceError::Api(ApiError::Compacted)) => Err(Error::Incomparable),
+            Err(error) => Err(error.into()),
+        }
     }
 
     /// Fails if the source's members differ at this revision, because the standby has the data of only one of them.
@@ -93,14 +111,15 @@ impl Leader<'_> {
 
     /// Compares the hashes, records the result, and then pauses.
     pub(super) async fn verify_and_record(&self) -> Result<(), Error> {
+        self.verified_session().await?;
         let began = Instant::now();
         let (revision, mismatch) = match self.verify().await {
             Ok(revision) => (revision, String::new()),
-            Err(error @ Error::Mismatch { revision, .. }) => {
+            Err(error @ (Error::Mismatch { revision, .. } | Error::KeysDiffer(revision))) => {
                 tracing::error!(%error, "the standby differs from its source; compare the source's members, and recreate the standby");
                 (revision, error.to_string())
             }
-            Err(Error::Incomparable | Error::Unverifiable) => (0, String::new()),
+            Err(Error::Incomparable) => (0, String::new()),
             Err(error) => return Err(error),
         };
         let (took, state) = (began.elapsed(), self.role().state);

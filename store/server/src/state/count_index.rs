@@ -119,9 +119,12 @@ fn start(store: &Store, backend: &Arc<Backend>) {
 fn run(store: &Store, backend: &Backend, rows: &Snapshot) {
     let index = renew(store, backend, rows);
     let is_renewed = index.is_some();
-    backend.counts().set(index, store.budget());
+    backend.counts().set(index.filter(|_| !rows.is_replaced()), store.budget());
+    if rows.is_replaced() {
+        backend.counts().clear();
+    }
     // After a failure the task is not released, so the refresh is never retried for this database.
-    if is_renewed {
+    if is_renewed || rows.is_replaced() {
         backend.counts().end();
     }
 }

@@ -58,6 +58,10 @@ pub struct Replication {
     pub read_only: bool,
     /// Another standby has fenced the source.
     pub superseded: bool,
+    /// The fence is final: another cluster is the primary, and this one does not follow it.
+    pub replaced: bool,
+    /// The source requires authentication, but its users could not be copied.
+    pub denied: bool,
     /// The source has lost revisions that were replicated.
     pub diverged: bool,
     /// HashKV differs from the source's.
@@ -79,6 +83,8 @@ pub(crate) enum Operation {
     FollowLeader,
     /// Keeping a client's stream open.
     Stream,
+    /// Anything that implies that this cluster is the primary or follows it: writes, watches, keep-alives and lease queries.
+    ServeLive,
     /// Reading rows that will leave this member.
     ReadRows,
     /// Any proposal or ReadIndex round.
@@ -125,6 +131,8 @@ pub(crate) enum Rejection {
     Seeding,
     ReadOnly,
     Superseded,
+    Replaced,
+    UsersUnknown,
     Diverged,
     Mismatch,
 }
@@ -188,10 +196,16 @@ impl ServingState {
         rule(lacks_space && others_have_space, Rejection::DiskFull, &[Grow])?;
         rule(lacks_space, Rejection::NoSpace, &[Grow])?;
 
-        let Some(Replication { phase, has_source, read_only, superseded, diverged, mismatch }) = standby else {
+        let Some(Replication { phase, has_source, read_only, superseded, replaced, denied, diverged, mismatch }) =
+            standby
+        else {
             return Ok(());
         };
         rule(true, Rejection::NotPrimary, &[Renew])?;
+        rule(denied, Rejection::UsersUnknown, &[AdmitData, AdmitCopy, ServeLive, ProbeRead, ProbeLag])?;
+        let misleading = [ServeLive, Forward, ListLeases, ReadPrimary, ProbeRead, ProbeLag];
+        rule(replaced && phase == Phase::Primary, Rejection::Replaced, &misleading)?;
+        rule(replaced, Rejection::Superseded, &misleading)?;
         rule(!has_source && phase == Phase::Primary, Rejection::NotPrimary, &[Forward, ReadPrimary])?;
         rule(!has_source, Rejection::NoSource, &[Forward, ReadPrimary])?;
         rule(matches!(phase, Phase::Primary | Phase::Fencing), Rejection::Switching, &[Forward, ReadPrimary])?;
@@ -231,9 +245,15 @@ impl From<Rejection> for Error {
             Rejection::Superseded => {
                 "etcdserver: another standby has fenced the source of this standby: use the promoted cluster"
             }
+            Rejection::Replaced => {
+                "etcdserver: this cluster is fenced, because a standby was promoted in its place: use the promoted cluster"
+            }
+            Rejection::UsersUnknown => {
+                "etcdserver: the source of this standby requires authentication: restart the standby with --standby-user or --standby-cert"
+            }
             Rejection::Diverged => {
-                "etcdserver: the source of this standby has lost revisions that were replicated: stop the source and \
-                 promote the standby with --force, or recreate it"
+                "etcdserver: this standby has stopped following, because it was restored or its source has lost revisions; see \
+                 `quoratectl standby status`"
             }
             Rejection::Mismatch => {
                 "etcdserver: the data of this standby differs from its source; see `quoratectl standby status`"

@@ -3,10 +3,12 @@
 
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex, PoisonError};
+use std::time::Duration;
 
+use quorate_api::admin::Epoch;
 use quorate_core::apply::Machine;
 use quorate_core::log::MemberId;
-use quorate_core::standby::{self, Phase, StandbyState};
+use quorate_core::standby::{self, Phase, StandbyState, group};
 use tokio::sync::watch;
 use tokio::time::Instant;
 
@@ -16,33 +18,43 @@ use crate::config::StandbySource;
 const FENCED: &str = "a standby has fenced this cluster, so it accepts no writes. It becomes a standby only if --standby-source names the \
     promoted cluster, and no downgrade is enabled";
 
+/// How long requests wait for another standby to abort its promotion. It does so after 4 s, and the source is probed every second.
+pub(crate) const FOREIGN_FENCE_TIMEOUT: Duration = Duration::from_secs(6);
+
 /// The applied state, as far as it concerns a standby or a fenced primary.
 #[derive(Debug, Clone)]
 pub struct Role {
     pub state: Arc<StandbyState>,
     /// Current only while the cluster is not an ordinary primary.
     pub revision: i64,
-    /// The alarm with which a standby has fenced this cluster.
-    pub fence: Option<MemberId>,
+    /// The alarms with which standbys have fenced this cluster.
+    pub fences: Vec<MemberId>,
     /// The cluster is new and has a source, so it is about to be seeded.
     is_new: bool,
+    /// This member was restored, has a source, and has never served clients. Its cluster is about to become a stopped standby.
+    pub(crate) is_restored: bool,
+    /// The source's fence has outlasted any attempt, so it counts as final.
+    is_fence_overdue: bool,
     /// Since when this member knows that another standby has fenced the source, from the replicated state or its own calls.
     pub(crate) superseded_since: Option<Instant>,
 }
 
 impl Role {
-    fn of(machine: &Machine, has_source: bool) -> Role {
+    fn of(machine: &Machine, member: MemberId, has_source: bool) -> Role {
+        let is_unpublished = || machine.membership().get(member).is_some_and(|member| member.client_urls.is_empty());
         Role {
             state: machine.standby().clone(),
             revision: machine.revision(),
-            fence: standby::fence(machine.alarms(), machine.membership()),
+            fences: standby::fences(machine.alarms(), machine.membership()).collect(),
             is_new: has_source && machine.is_pristine(),
+            is_restored: has_source && machine.is_fresh_restore() && is_unpublished(),
+            is_fence_overdue: false,
             superseded_since: (machine.standby().source_fence != 0).then(Instant::now),
         }
     }
 
     pub fn phase(&self) -> Phase {
-        if self.is_new { Phase::Seeding } else { self.state.phase() }
+        if self.is_new || self.is_restored { Phase::Seeding } else { self.state.phase() }
     }
 
     pub fn is_standby(&self) -> bool {
@@ -51,13 +63,14 @@ impl Role {
 
     /// Whether the cluster serves requests on its own.
     pub fn is_ordinary(&self) -> bool {
-        !self.is_standby() && self.fence.is_none()
+        !self.is_standby() && self.fences.is_empty()
     }
 }
 
 /// The standby state of one member.
 pub struct Standby {
     settings: Option<StandbySource>,
+    member: MemberId,
     role: watch::Sender<Role>,
     /// Mirrors the role, so that an ordinary primary takes no lock for a request.
     is_ordinary: AtomicBool,
@@ -66,10 +79,11 @@ pub struct Standby {
 }
 
 impl Standby {
-    pub fn new(settings: Option<StandbySource>, machine: &Machine) -> Standby {
-        let role = Role::of(machine, settings.is_some());
+    pub fn new(settings: Option<StandbySource>, member: MemberId, machine: &Machine) -> Standby {
+        let role = Role::of(machine, member, settings.is_some());
         Standby {
             settings,
+            member,
             is_ordinary: AtomicBool::new(role.is_ordinary()),
             role: watch::Sender::new(role),
             probe_failure: Mutex::default(),
@@ -80,15 +94,16 @@ impl Standby {
     /// has changed.
     #[must_use]
     pub fn publish(&self, machine: &Machine) -> bool {
-        let mut role = Role::of(machine, self.settings.is_some());
+        let mut role = Role::of(machine, self.member, self.settings.is_some());
         let is_ordinary = role.is_ordinary();
         if is_ordinary && self.is_ordinary() && Arc::ptr_eq(&role.state, &self.role.borrow().state) {
             return false;
         }
+        let source_of = |role: &Role| (role.state.source_cluster_id, role.state.source_fence);
         let mut has_changed = false;
         self.role.send_modify(|current| {
-            if role.is_standby() && role.state.source_fence == current.state.source_fence {
-                role.superseded_since = current.superseded_since;
+            if role.is_standby() && source_of(&role) == source_of(current) {
+                (role.superseded_since, role.is_fence_overdue) = (current.superseded_since, current.is_fence_overdue);
             }
             has_changed = self.replication_of(current) != self.replication_of(&role);
             *current = role;
@@ -113,7 +128,9 @@ impl Standby {
             phase: role.phase(),
             has_source: self.settings.is_some(),
             read_only: self.settings().is_some_and(|settings| settings.read_only),
-            superseded: role.superseded_since.is_some(),
+            superseded: role.superseded_since.is_some() || group(&role.state).successor.is_some(),
+            replaced: role.is_fence_overdue || group(&role.state).successor.is_some(),
+            denied: group(&role.state).denied,
             diverged: role.state.diverged,
             mismatch: !role.state.mismatch.is_empty(),
         })
@@ -127,9 +144,19 @@ impl Standby {
             let is_superseded = role.is_standby() && (is_superseded || role.state.source_fence != 0);
             let has_changed = is_superseded != role.superseded_since.is_some();
             if has_changed {
-                role.superseded_since = is_superseded.then(Instant::now);
+                (role.superseded_since, role.is_fence_overdue) = (is_superseded.then(Instant::now), false);
             }
             has_changed
+        })
+    }
+
+    /// Treats another standby's fence as final once it is old enough, because an etcd does not report whether it is. Returns whether the
+    /// serving state has changed.
+    #[must_use]
+    pub(crate) fn check_fence_age(&self) -> bool {
+        self.role.send_if_modified(|role| {
+            let is_overdue = role.superseded_since.is_some_and(|since| since.elapsed() >= FOREIGN_FENCE_TIMEOUT);
+            std::mem::replace(&mut role.is_fence_overdue, is_overdue) != is_overdue
         })
     }
 
@@ -152,7 +179,8 @@ impl Standby {
     /// The state with this member's own problem, unless the leader has recorded one.
     pub fn to_message(&self) -> StandbyState {
         let role = self.role();
-        let mut problem = match role.fence {
+        let mut problem = match role.fences.first() {
+            _ if let Some(successor) = &group(&role.state).successor => replaced(successor, role.is_standby()),
             _ if role.is_standby() => role.state.problem.clone(),
             Some(_) => FENCED.to_owned(),
             // A cluster may have been restarted without a source after it failed to reach one.
@@ -170,4 +198,18 @@ impl Standby {
         let role = roles.wait_for(wanted).await.expect("`self` holds the sender");
         role.clone()
     }
+}
+
+fn replaced(successor: &Epoch, is_standby: bool) -> String {
+    let by = if successor.cluster_id == 0 {
+        "another standby".to_owned()
+    } else {
+        format!("cluster {:x}", successor.cluster_id)
+    };
+    let (fenced, remedy) =
+        if is_standby { ("the source", "") } else { ("this cluster", ", and run `quoratectl standby rejoin`") };
+    format!(
+        "{by} was promoted in epoch {}, and has fenced {fenced}. To follow it, make sure that --standby-source names it{remedy}",
+        successor.number
+    )
 }

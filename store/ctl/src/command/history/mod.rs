@@ -1,6 +1,7 @@
 //! The commands that read the history of keys, and undo changes: `log`, `diff`, `undo` and `history`. Quorate only.
 
 pub(crate) mod diff;
+pub(crate) mod export;
 pub(crate) mod log;
 pub(crate) mod status;
 pub(crate) mod undo;

@@ -31,15 +31,15 @@ Before it writes, the command prints how to resume it after an interruption, and
 
 const TO: Flag = flag("to", Kind::Text(""), "the point to return to");
 const UNTIL: Flag = flag("until", Kind::Text(""), "undo only the changes up to this point (default now)");
-const FORCE: Flag = flag("force", Kind::Bool(false), "overwrite changes that are later or are not selected");
-const LOST_LEASE: Flag = flag(
+pub(super) const FORCE: Flag = flag("force", Kind::Bool(false), "overwrite changes that are later or are not selected");
+pub(super) const LOST_LEASE: Flag = flag(
     "lost-lease",
     Kind::Text("skip"),
     "for keys whose lease is gone: skip, detach, or the TTL of a new lease, such as 1h",
 );
 const NAMESPACE: Flag =
     flag("kubernetes-namespace", Kind::Text(""), "select only this Kubernetes namespace and its objects");
-const YES: Flag = Flag { short: Some('y'), ..flag("yes", Kind::Bool(false), "do not ask for confirmation") };
+pub(crate) const YES: Flag = Flag { short: Some('y'), ..flag("yes", Kind::Bool(false), "do not ask for confirmation") };
 const DRY_RUN: Flag = flag("dry-run", Kind::Bool(false), "print the whole plan, and change nothing");
 const FROM_BACKUP: Flag = flag("from-backup", Kind::Text(""), "read the old versions from the backups at this URL");
 const BACKUP_NAME: Flag =
@@ -226,7 +226,7 @@ async fn is_clock_ahead(cluster: &Failover, newest: i64) -> bool {
 }
 
 /// One line for each step. Unless `is_complete`, long lists are cut.
-fn list<'a>(plan: &Plan, steps: impl Iterator<Item = &'a Step>, is_json: bool, is_complete: bool) -> String {
+pub(super) fn list<'a>(plan: &Plan, steps: impl Iterator<Item = &'a Step>, is_json: bool, is_complete: bool) -> String {
     let (mut text, mut counts) = (String::new(), std::collections::BTreeMap::new());
     for step in steps {
         let (action, note) = (step.action(), plan.note(step));
@@ -248,7 +248,7 @@ fn list<'a>(plan: &Plan, steps: impl Iterator<Item = &'a Step>, is_json: bool, i
 }
 
 /// Names the flags that would restore skipped keys.
-fn advise(plan: &Plan) {
+pub(super) fn advise(plan: &Plan) {
     let has = |is_wanted: fn(&Skip) -> bool| plan.steps.iter().any(|step| step.skip.as_ref().is_some_and(is_wanted));
     if has(|skip| matches!(skip, Skip::Conflict(_))) {
         eprintln!("To overwrite the other changes, pass --force");
@@ -258,12 +258,17 @@ fn advise(plan: &Plan) {
     }
 }
 
-fn confirm(context: &Context, plan: &Plan) -> Result<(), Error> {
+pub(super) fn confirm(context: &Context, plan: &Plan) -> Result<(), Error> {
     if context.parsed.bool(&YES) {
         return Ok(());
     }
     advise(plan);
-    eprint!("Change {}? [y/N] ", show::keys(plan.summary().writes()));
+    ask(&format!("Change {}?", show::keys(plan.summary().writes())))
+}
+
+/// Fails unless the user confirms.
+pub(crate) fn ask(question: &str) -> Result<(), Error> {
+    eprint!("{question} [y/N] ");
     let mut input = String::new();
     std::io::stdin().read_line(&mut input)?;
     if ["y", "yes"].contains(&input.trim().to_lowercase().as_str()) {

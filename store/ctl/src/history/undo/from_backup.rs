@@ -19,12 +19,12 @@ use crate::history::{self, Keys};
 use crate::value::is_being_deleted;
 
 /// The bucket of etcd's database with the versions of keys, in revision order. The row key of a tombstone is one byte longer.
-const KEY_BUCKET: &str = "key";
-const TOMBSTONE_KEY_BYTES: usize = 18;
+pub(super) const KEY_BUCKET: &str = "key";
+pub(super) const TOMBSTONE_KEY_BYTES: usize = 18;
 const KEYS_PER_PAGE: i64 = 200;
 
 #[derive(Debug, Clone, Default)]
-pub(crate) struct State(BTreeMap<Bytes, Version>);
+pub(crate) struct State(pub(super) BTreeMap<Bytes, Version>);
 
 /// The keys of a backup with their values.
 #[derive(Default)]

@@ -1,12 +1,13 @@
 //! Undo: a three-way merge of each key, between its version before a mistake, after the mistake, and now.
 //!
-//! `from_history` or `from_backup` makes a [`Plan`], and `apply` writes it as ordinary transactions.
+//! `from_history`, `from_backup` or `from_export` makes a [`Plan`], and `apply` writes it as ordinary transactions.
 //!
 //! Invariant: a step is written only if its key still has the revision that the plan saw. Applying a plan twice is therefore harmless, and
 //! an interrupted undo is resumed by planning it again.
 
 mod apply;
 pub(crate) mod from_backup;
+pub(crate) mod from_export;
 mod from_history;
 mod planner;
 mod spool;

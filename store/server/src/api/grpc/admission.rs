@@ -42,7 +42,10 @@ pub(super) fn admit(
     match method.data {
         Data::Unused => {}
         Data::Copies => check(Operation::AdmitCopy)?,
-        Data::Reads | Data::Lists | Data::Watches | Data::Writes | Data::Updates => check(Operation::AdmitData)?,
+        Data::Reads | Data::Lists => check(Operation::AdmitData)?,
+        Data::Watches | Data::Writes | Data::Updates => {
+            check(Operation::AdmitData).and_then(|()| check(Operation::ServeLive))?
+        }
     }
     if method.served_by == ServedBy::Voters {
         check(Operation::ServeAsVoter)?;
@@ -67,7 +70,11 @@ fn status(data: Data, state: &ServingState, rejection: Rejection) -> Status {
             true => fail_over(data, error.message()),
             false => Status::unavailable(error.message()),
         },
-        Rejection::Quarantined if data == Data::Watches => end_stream(rejection),
+        Rejection::Quarantined | Rejection::Replaced | Rejection::Superseded | Rejection::UsersUnknown
+            if data == Data::Watches =>
+        {
+            end_stream(rejection)
+        }
         Rejection::Quarantined if state.corrupt && state.has_other_voters => fail_over(data, CORRUPT),
         // After Unavailable, `etcdctl snapshot save` would retry indefinitely.
         Rejection::Seeding if data == Data::Copies => Status::failed_precondition(error.message()),
@@ -111,7 +118,7 @@ mod tests {
     }
 
     /// `.` is admitted, `U` Unavailable, `R` the error after which writes are retried, `I` Unimplemented, `C` corrupt cluster,
-    /// `L` not supported for learner, and `P` FailedPrecondition.
+    /// `L` not supported for learner, `P` FailedPrecondition, and `E` an error that clients do not retry.
     fn outcome(method: &Method, state: &ServingState) -> char {
         let Err(status) = admitted(method, state, &HeaderMap::new()) else { return '.' };
         match (Error::from_message(status.message()), status.code()) {
@@ -121,6 +128,7 @@ mod tests {
             (Error::Corrupt, _) => 'C',
             (_, Code::Unimplemented) => 'I',
             (_, Code::FailedPrecondition) => 'P',
+            (_, Code::Unknown) => 'E',
             _ => panic!("{}: {status}", method.path),
         }
     }
@@ -128,15 +136,16 @@ mod tests {
     #[test]
     fn every_rpc_is_admitted_or_rejected_as_expected_in_every_state() {
         // The columns. A name without a method stands for the rest of its service.
-        const GROUPS: [&str; 8] = [
+        const GROUPS: [&str; 9] = [
             "KV/Range",
             "KV/RangeStream",
             "KV Lease/LeaseGrant Lease/LeaseRevoke",
             "Watch",
-            "Lease Lock Election History Usage",
+            "Lease Election History Usage",
             "Maintenance/Snapshot Backup",
             "Maintenance/Status Recovery Usage/Activity",
             "Maintenance Cluster Auth Health Standby",
+            "Lease/LeaseKeepAlive Lock Election/Campaign Election/Proclaim Election/Resign History/Purge",
         ];
         let corrupt = ServingState { corrupt: true, quarantined: true, ..healthy() };
         let following = Replication { phase: Phase::Following, has_source: true, ..Default::default() };
@@ -148,40 +157,47 @@ mod tests {
             [Stream, ReadRows, UseRaft, AwaitApply, Write, Grow, Forward, ListLeases, ReadPrimary, ProbeRead, ProbeLag];
         // Each state, the admission of each group, and the later steps that fail.
         for (state, expected, failing) in [
-            (healthy(), "........", &[][..]),
-            (ServingState { leader: 0, ..healthy() }, "........", &[]),
-            (ServingState { learner: true, ..healthy() }, ".LLLL..L", &[]),
-            (ServingState { joining: true, ..healthy() }, "UIRUUUUU", &[ProbeLag]),
-            (ServingState { joining: true, has_other_voters: false, ..healthy() }, "UUUUUUUU", &[ProbeLag]),
-            (ServingState { fenced: true, ..healthy() }, "UIRUUUUU", &[Stream, UseRaft, ProbeLag]),
-            (ServingState { moved: true, ..healthy() }, "UIRUUUUU", &[Stream, UseRaft, ProbeLag]),
-            (corrupt, "UIRUU...", &[Stream, ReadRows]),
-            (ServingState { joining: true, ..corrupt }, "UIRUU...", &[Stream, ReadRows]),
-            (ServingState { incomplete: true, ..corrupt }, "UIRUUURR", &[Stream, ReadRows, ProbeRead, ProbeLag]),
+            (healthy(), ".........", &[][..]),
+            (ServingState { leader: 0, ..healthy() }, ".........", &[]),
+            (ServingState { learner: true, ..healthy() }, ".LLLL..LL", &[]),
+            (ServingState { joining: true, ..healthy() }, "UIRUUUUUU", &[ProbeLag]),
+            (ServingState { joining: true, has_other_voters: false, ..healthy() }, "UUUUUUUUU", &[ProbeLag]),
+            (ServingState { fenced: true, ..healthy() }, "UIRUUUUUU", &[Stream, UseRaft, ProbeLag]),
+            (ServingState { moved: true, ..healthy() }, "UIRUUUUUU", &[Stream, UseRaft, ProbeLag]),
+            (corrupt, "UIRUU...U", &[Stream, ReadRows]),
+            (ServingState { joining: true, ..corrupt }, "UIRUU...U", &[Stream, ReadRows]),
+            (ServingState { incomplete: true, ..corrupt }, "UIRUUURRU", &[Stream, ReadRows, ProbeRead, ProbeLag]),
             (
                 ServingState { corruption_detected: true, rebuilding: true, ..corrupt },
-                "UIRUUURR",
+                "UIRUUURRU",
                 &[Stream, ReadRows, AwaitApply, Write, ProbeRead, ProbeLag],
             ),
-            (ServingState { has_other_voters: false, ..corrupt }, "CCCUC...", &[Stream, ReadRows]),
-            (ServingState { quarantined: true, ..healthy() }, "CCCUC...", &[Stream, ReadRows]),
-            (ServingState { rebuilding: true, ..healthy() }, "........", &[AwaitApply, Write]),
-            (ServingState { lacks_space: true, ..healthy() }, "........", &[Grow]),
-            (ServingState { left_behind: true, ..healthy() }, "...R....", &[Write]),
-            (standby(following), "........", &[]),
-            (standby(Replication { phase: Phase::Checking, ..following }), "........", &[]),
-            (standby(Replication { phase: Phase::Seeding, ..following }), "UIRUUP..", &later_steps[6..]),
-            (standby(Replication { phase: Phase::Fencing, ..following }), "........", &[Forward, ReadPrimary]),
-            (standby(Replication { phase: Phase::Primary, ..following }), "........", &[Forward, ReadPrimary]),
-            (standby(Replication { has_source: false, ..following }), "........", &[Forward, ReadPrimary]),
-            (standby(Replication { read_only: true, ..following }), "........", &[Forward]),
+            (ServingState { has_other_voters: false, ..corrupt }, "CCCUC...C", &[Stream, ReadRows]),
+            (ServingState { quarantined: true, ..healthy() }, "CCCUC...C", &[Stream, ReadRows]),
+            (ServingState { rebuilding: true, ..healthy() }, ".........", &[AwaitApply, Write]),
+            (ServingState { lacks_space: true, ..healthy() }, ".........", &[Grow]),
+            (ServingState { left_behind: true, ..healthy() }, "...R.....", &[Write]),
+            (standby(following), ".........", &[]),
+            (standby(Replication { phase: Phase::Checking, ..following }), ".........", &[]),
+            (standby(Replication { phase: Phase::Seeding, ..following }), "UIRUUP..U", &later_steps[6..]),
+            (standby(Replication { phase: Phase::Fencing, ..following }), ".........", &[Forward, ReadPrimary]),
+            (standby(Replication { phase: Phase::Primary, ..following }), ".........", &[Forward, ReadPrimary]),
+            (standby(Replication { has_source: false, ..following }), ".........", &[Forward, ReadPrimary]),
+            (standby(Replication { read_only: true, ..following }), ".........", &[Forward]),
             (
                 standby(Replication { superseded: true, ..following }),
-                "........",
+                ".........",
                 &[Forward, ListLeases, ReadPrimary, ProbeRead],
             ),
-            (standby(Replication { diverged: true, ..following }), "........", &[Forward, ReadPrimary]),
-            (standby(Replication { mismatch: true, ..following }), "........", &[ReadPrimary, ProbeRead]),
+            (standby(Replication { replaced: true, ..following }), "..EU....E", &later_steps[6..]),
+            (
+                standby(Replication { replaced: true, phase: Phase::Primary, ..following }),
+                "..EU....E",
+                &later_steps[6..],
+            ),
+            (standby(Replication { denied: true, ..following }), "EEEUEE..E", &[ProbeRead, ProbeLag]),
+            (standby(Replication { diverged: true, ..following }), ".........", &[Forward, ReadPrimary]),
+            (standby(Replication { mismatch: true, ..following }), ".........", &[ReadPrimary, ProbeRead]),
         ] {
             for method in METHODS.iter().filter(|method| method.service != "quorate.v1.Admin") {
                 let group = |name: &str| {

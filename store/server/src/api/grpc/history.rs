@@ -13,6 +13,7 @@ use super::memory::{self, Read};
 use super::read_pool::ReadPool;
 use super::request::accept;
 use crate::state::call::Call;
+use crate::state::serving::Operation;
 use crate::state::store::{ReadView, Store};
 use crate::sys::clock::millis;
 
@@ -151,6 +152,9 @@ impl history_server::History for History {
         let keys = checked_keys(&request.key, &request.range_end)?;
         if !request.serializable {
             self.store.reader(&call).linearizable().await?;
+            if request.revision <= 0 {
+                self.store.serving_state().check(Operation::ServeLive).map_err(quorate_api::Error::from)?;
+            }
         }
         let read = move |view: &ReadView, readable: Readable| {
             readable.check(request.revision.max(0))?;

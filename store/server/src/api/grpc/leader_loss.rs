@@ -1,6 +1,6 @@
 //! Decides when client streams must end. Streams that require a leader (the `hasleader` metadata) end when this member
 //! has followed none for a while. Watches also end when the member is left behind by the others. All streams end when
-//! it is fenced or its data is corrupt.
+//! it is fenced, its data is corrupt, or another cluster has replaced its own.
 
 use quorate_api::Error;
 use tonic::Status;
@@ -8,7 +8,7 @@ use tonic::metadata::MetadataMap;
 
 use super::admission::end_stream;
 use super::metadata::requires_leader;
-use crate::state::serving::Operation;
+use crate::state::serving::{Operation, Rejection};
 use crate::state::store::{ServingState, Store};
 
 /// A stream ends after this many consecutive election timeouts in which its member has no leader, as in etcd, or does
@@ -27,7 +27,7 @@ pub(super) fn lost(store: Store, metadata: &MetadataMap, watches: bool) -> impl 
     async move {
         loop {
             let now = store.health().until(|now| ends_all(now) || is_lost(now)).await;
-            if let Err(rejection) = now.check(Operation::Stream) {
+            if let Err(rejection) = check_streams(&now) {
                 return end_stream(rejection);
             }
             let recovered = store.health().until(|now| ends_all(now) || !is_lost(now));
@@ -53,5 +53,9 @@ pub(super) async fn until_resumable(store: Store) {
 }
 
 fn ends_all(now: &ServingState) -> bool {
-    now.check(Operation::Stream).is_err()
+    check_streams(now).is_err()
+}
+
+fn check_streams(now: &ServingState) -> Result<(), Rejection> {
+    now.check(Operation::Stream).and(now.check(Operation::ServeLive))
 }

@@ -79,7 +79,8 @@ macro_rules! ranges {
 
 ranges! {
     one: pb::RangeRequest, pb::DeleteRangeRequest, pb::Compare, pb::WatchCreateRequest, admin::LogRequest, admin::DiffRequest;
-    none: admin::Attempt, admin::BrowseRequest, admin::ChangeMembershipRequest, admin::CompactRequest,
+    none: admin::AttachRequest, admin::DescribeRequest, admin::DetachRequest, admin::FenceChange, admin::RejoinRequest,
+        admin::Attempt, admin::BrowseRequest, admin::ChangeMembershipRequest, admin::CompactRequest,
         admin::ConfigurationRequest, admin::DisarmRequest, admin::HandOverRequest, admin::HistoryStatusRequest,
         admin::PromoteRequest, admin::PurgeRequest, admin::ReadChangesRequest,
         admin::ReadStateRequest, admin::RevisionAtRequest, admin::SetAuthRequest, admin::SizesRequest,

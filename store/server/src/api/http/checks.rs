@@ -47,7 +47,7 @@ impl Check {
 
     async fn run(self, pages: &Pages) -> Result<(), String> {
         match self {
-            // A Service must keep routing to a fenced cluster, because its standby may have to disarm the fence through it.
+            // A Service must keep routing during a provisional fence, which the standby may have to lift. A final fence fails other checks.
             Check::DataCorruption if pages.probe.facts().is_only_fenced => Ok(()),
             Check::DataCorruption if pages.probe.facts().alarms.contains(&AlarmType::Corrupt) => {
                 Err("alarm activated: CORRUPT".to_owned())

@@ -30,7 +30,7 @@ impl Probe for Store {
             cluster_version: Some(status.cluster_version().to_owned()),
             disk_full: status.disk_full.as_ref().map(|full| full.reason.clone()),
             left_behind: state.left_behind,
-            is_only_fenced: self.standby().role().fence.is_some()
+            is_only_fenced: !self.standby().role().fences.is_empty()
                 && !state.corrupt
                 && alarms.iter().all(|alarm| alarm.alarm() != AlarmType::Corrupt || is_fence_id(alarm.member_id)),
         }

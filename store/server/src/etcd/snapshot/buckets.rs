@@ -204,6 +204,9 @@ fn meta(view: &dyn View, membership: &Membership, version: &str) -> Result<BTree
         ("storageVersion", version.into()),
         ("term", term.to_be_bytes().to_vec()),
     ]);
+    if let Some(group) = apply::standby_state(view)?.group.filter(|group| group.rejoining || group.fork_revision > 0) {
+        rows.insert(quorate_api::FORK_REVISION_KEY, group.fork_revision.to_be_bytes().to_vec());
+    }
     let State { compact_revision, .. } = State::load(view)?;
     if compact_revision >= 0 {
         let revision = [&compact_revision.to_be_bytes()[..], b"_", &[0; 8]].concat();

@@ -11,7 +11,7 @@
 //! clients, and `refusal` has the errors that invalidate a backup.
 
 mod arguments;
-mod buckets;
+pub(crate) mod buckets;
 mod changes;
 mod client;
 pub(crate) mod import;

@@ -61,6 +61,13 @@ pub(crate) struct Audit {
     next: ChangeId,
     /// The commit time in the last line of the file when it was opened.
     last_time_ms: Option<i64>,
+    /// `resets` when the last page was written.
+    resets: u32,
+}
+
+/// How often a rejoin has deleted the data, after which the revisions start again.
+fn resets(store: &Store) -> u32 {
+    quorate_core::standby::group(&store.standby().role().state).resets
 }
 
 /// Removes an incomplete line from the end of a file, and returns the position after its last line.
@@ -102,7 +109,8 @@ impl Audit {
     /// The file cannot be opened.
     pub fn open(store: &Store, settings: AuditLog) -> io::Result<Audit> {
         let next = ChangeId { revision: store.status().revision + 1, index: 0 };
-        let mut audit = Audit { store: store.clone(), settings, output: None, next, last_time_ms: None };
+        let mut audit =
+            Audit { store: store.clone(), settings, output: None, next, last_time_ms: None, resets: resets(store) };
         audit.reopen()?;
         Ok(audit)
     }
@@ -157,9 +165,9 @@ impl Audit {
             if is_last {
                 return;
             }
-            let next = self.next.revision;
+            let (next, seen) = (self.next.revision, self.resets);
             stop.run_until_cancelled(async {
-                store.wait_status(|status| has_failed || status.revision >= next).await;
+                store.wait_status(|status| has_failed || status.revision >= next || resets(&store) != seen).await;
                 tokio::time::sleep(if has_failed { RETRY_INTERVAL } else { BATCH_DELAY }).await;
             })
             .await;
@@ -199,6 +207,9 @@ impl Audit {
     fn write_page(&mut self) -> Result<bool, Error> {
         if self.output.is_none() || matches!(&self.settings, AuditLog::File { path, .. } if !path.exists()) {
             self.reopen()?;
+        }
+        if std::mem::replace(&mut self.resets, resets(&self.store)) != self.resets {
+            self.next = ChangeId { revision: 2, index: 0 };
         }
         let (view, cluster) = (self.store.reader(Call::internal()).served_view()?, self.store.identity().cluster_id);
         let (oldest, newest) =

@@ -111,8 +111,14 @@ impl Storage {
     fn hold(&mut self, mut held: Held) -> Result<(), Fatal> {
         assert!(self.held.is_none(), "the node passes new entries only after the previous ones are applied");
         let Applied { size_peak_bytes, compact_revision, revision, keys_change, ref mut batch, .. } = held.applied;
+        let is_reset = !batch.cleared().is_empty();
+        if is_reset {
+            self.key_counter.clear();
+            self.sweeper = Default::default();
+            self.store.compaction_hashes().reset();
+        }
         self.note_size(size_peak_bytes, compact_revision, batch);
-        if revision > self.store.status_ref().revision {
+        if is_reset || revision > self.store.status_ref().revision {
             self.key_counter.note(keys_change, revision, batch);
         }
         self.held = Some(held);

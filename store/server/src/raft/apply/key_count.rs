@@ -52,6 +52,11 @@ impl KeyCounter {
         *self = KeyCounter::begin(backend, &self.0.gauge);
     }
 
+    /// Starts over, because the next batch deletes all keys.
+    pub fn clear(&self) {
+        self.0.update(|counted| *counted = Counted::Known(0));
+    }
+
     /// Stores the number in a batch that changes it by `change`.
     pub fn note(&self, change: i64, revision: i64, batch: &mut WriteBatch) {
         if let Counted::Known(keys) = *self.0.lock() {

@@ -47,6 +47,12 @@ impl Counts {
         self.index.store(index.map(Arc::new));
     }
 
+    /// Drops the index. A concurrent refresh must discard its own result.
+    pub(crate) fn clear(&self) {
+        self.index.store(None);
+        self.charge.get().inspect(|charge| charge.set(0));
+    }
+
     /// Records a count that the index served.
     pub fn answered(&self, Count { keys, missing }: Count) {
         self.spared.fetch_add(keys, Ordering::Relaxed);

@@ -4,6 +4,7 @@
 //! Invariant: `meta` holds the applied row (`APPLIED_KEY`). The other column families all hold a copy of it, or none does. Opening the database verifies this.
 
 mod background_error;
+mod batch;
 mod counts;
 mod cursor;
 mod key_cache;
@@ -35,7 +36,7 @@ use std::sync::{Arc, Mutex, OnceLock};
 use std::time::{Duration, Instant};
 
 use quorate_core::apply::AppliedIndex;
-use quorate_core::backend::{Error, Family, Write, WriteBatch};
+use quorate_core::backend::{Error, Family, WriteBatch};
 use quorate_core::integrity::SnapshotSource;
 use quorate_core::log::{Index, Term};
 use quorate_core::mvcc::APPLIED_KEY;
@@ -73,9 +74,6 @@ const STALL_MAX: Duration = Duration::from_secs(2);
 /// The amount of unflushed data is checked each time this many bytes were written. A memtable holds at least this much.
 const CHECK_BYTES: u64 = 4 << 20;
 
-/// Maximum overhead of a RocksDB batch per row, and once per batch: type, column family and two lengths.
-const ROW_HEAD_BYTES: usize = 16;
-
 /// The number of databases that this process has opened.
 static OPENED: AtomicU64 = AtomicU64::new(0);
 
@@ -106,8 +104,10 @@ pub(crate) struct Database {
     /// The crc32c of the verified SST files that have none in the MANIFEST, by name.
     older_tables: OnceLock<BTreeMap<String, u32>>,
     manifest_repair: Mutex<()>,
-    /// The number of databases that this process opened before this one.
-    serial: u64,
+    /// The number of databases that this process opened or cleared before this one.
+    serial: AtomicU64,
+    /// The sequence number of the last batch that cleared the rows; 0 if there was none.
+    cleared_at: AtomicU64,
     /// Invariant: declared after `rocks`, so that the files are removed only after the database is closed.
     removal: Removal,
     /// The enclosing data directory, if a member runs on it. Invariant: declared after `rocks`, so that the directory stays locked until the database is
@@ -190,7 +190,8 @@ impl Database {
             source: labels::source(directory).map_or_else(OnceLock::new, OnceLock::from),
             older_tables: OnceLock::new(),
             manifest_repair: Mutex::default(),
-            serial: OPENED.fetch_add(1, Ordering::Relaxed),
+            serial: AtomicU64::new(OPENED.fetch_add(1, Ordering::Relaxed)),
+            cleared_at: AtomicU64::new(0),
             removal,
             directory: OnceLock::new(),
             write_options,
@@ -353,14 +354,7 @@ impl Backend {
         if !self.has_memory_left() {
             return Ok(false);
         }
-        let space = batch.bytes() + ROW_HEAD_BYTES * (1 + batch.writes().len());
-        let mut rocks = rocksdb::WriteBatch::with_capacity_bytes(space);
-        for write in batch.writes() {
-            match write {
-                Write::Put { family, key, value } => rocks.put_cf(self.database.family(*family), key, value),
-                Write::Delete { family, key } => rocks.delete_cf(self.database.family(*family), key),
-            }
-        }
+        let rocks = self.prepare(batch)?;
         // Held until both the cache and the database have the batch, so that the cache never returns a row that is not in the database.
         let mut written = self.database.written.lock();
         self.database.gaps.will_write(batch, self.database.rocks.latest_sequence_number());

@@ -8,8 +8,8 @@
 //! value may be missing, or outlive its row in the database. It is never wrong, because readers look values up by
 //! revision and each database has its own cache.
 
-use std::sync::RwLock;
 use std::sync::atomic::{AtomicUsize, Ordering};
+use std::sync::{PoisonError, RwLock};
 
 use bytes::Bytes;
 use quorate_core::backend::{Family, Write, WriteBatch};
@@ -35,6 +35,7 @@ pub(super) struct Values {
     /// For how many more written bytes every key is cached.
     for_lists: AtomicUsize,
     for_lists_max: usize,
+    shard_bytes_max: usize,
 }
 
 impl Values {
@@ -43,6 +44,7 @@ impl Values {
         let bytes_max = memory_bytes / MEMORY_PART;
         Values {
             shards: std::array::from_fn(|_| RwLock::new(RecentValues::new(bytes_max / SHARDS))),
+            shard_bytes_max: bytes_max / SHARDS,
             for_lists: AtomicUsize::new(0),
             for_lists_max: bytes_max.saturating_mul(AFTER_LIST_FACTOR),
         }
@@ -67,10 +69,18 @@ impl Values {
         value
     }
 
-    /// Caches a row that a point read had to read from the database.
-    pub fn read(&self, row_key: &[u8], row: &[u8]) {
-        if let Ok(mut shard) = self.shard(row_key).try_write() {
+    /// Caches a row that a point read had to read from the database. `is_valid` is checked under the lock that `clear` takes.
+    pub fn read(&self, row_key: &[u8], row: &[u8], is_valid: impl FnOnce() -> bool) {
+        if let Ok(mut shard) = self.shard(row_key).try_write()
+            && is_valid()
+        {
             shard.put(row_key, row);
+        }
+    }
+
+    pub fn clear(&self) {
+        for shard in &self.shards {
+            *shard.write().unwrap_or_else(PoisonError::into_inner) = RecentValues::new(self.shard_bytes_max);
         }
     }
 
@@ -114,10 +124,10 @@ mod tests {
         let values = Values::new(16 << 20);
         put(&values, 2);
         assert_eq!(values.get(&row_key(2)), None);
-        values.read(&row_key(2), b"2");
+        values.read(&row_key(2), b"2", || true);
         assert_eq!(values.get(&row_key(2)).as_deref(), Some(&b"2"[..]));
         put(&values, 3);
-        values.read(&row_key(2), b"2");
+        values.read(&row_key(2), b"2", || true);
         assert_eq!(values.get(&row_key(3)).as_deref(), Some(&b"3"[..]), "a slow reader does not replace a newer row");
     }
 

@@ -1,6 +1,7 @@
 //! Views of the database.
 
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -79,7 +80,7 @@ impl View for Newest<'_> {
         let row = self.database.rocks.get_pinned_cf_opt(handle, key, &self.seen.rocks.options);
         let Some(row) = row.map_err(failed("get", family))? else { return Ok(None) };
         if family == Family::Values {
-            self.database.values.read(key, &row);
+            self.database.values.read(key, &row, || !self.database.is_cleared_since(&self.seen.rocks));
         }
         Ok(Some(Bytes::copy_from_slice(&row)))
     }
@@ -92,7 +93,7 @@ impl View for Newest<'_> {
     }
 
     fn recent_value(&self, row_key: &[u8]) -> Option<Bytes> {
-        self.database.values.get(row_key)
+        self.database.values.get(row_key).filter(|_| !self.database.is_cleared_since(&self.seen.rocks))
     }
 
     fn admits(&self, bytes: usize) -> bool {
@@ -126,12 +127,17 @@ impl Snapshot {
 
     /// A number that no other database of this process has.
     pub fn database_serial(&self) -> u64 {
-        self.database.serial
+        let serial = self.database.serial.load(Ordering::SeqCst);
+        if self.is_cleared() { u64::MAX } else { serial }
     }
 
-    /// Whether this database has been replaced. Its files are removed when its last view is dropped.
+    /// Whether this database has been cleared or replaced. In the second case, its files are removed when its last view is dropped.
     pub fn is_replaced(&self) -> bool {
-        self.database.is_replaced()
+        self.database.is_replaced() || self.is_cleared()
+    }
+
+    fn is_cleared(&self) -> bool {
+        self.database.is_cleared_since(&self.seen.rocks)
     }
 
     /// The same snapshot for long scans. Its reads do not fill the block cache, so they evict nothing, and its cursors
@@ -185,12 +191,12 @@ impl View for Snapshot {
     /// Readers that bypass the block cache need the rows as they are on disk, or scan all of them, so they skip this
     /// cache too.
     fn recent_value(&self, row_key: &[u8]) -> Option<Bytes> {
-        if self.fills_cache { self.database.values.get_for_list(row_key) } else { None }
+        if self.fills_cache { self.database.values.get_for_list(row_key).filter(|_| !self.is_cleared()) } else { None }
     }
 
     /// Counts with the count index. On an error it returns `None`, and the caller scans the keys instead.
     fn count(&self, lower: &[u8], upper: Option<&[u8]>, revision: i64) -> Option<usize> {
-        let (index, state) = (self.database.counts.index()?, self.state().ok()?);
+        let (index, state) = (self.database.counts.index().filter(|_| !self.is_cleared())?, self.state().ok()?);
         let Some(count) = index.count(self, &state, (lower, upper), revision).ok()? else {
             if revision < index.revision() {
                 self.database.counts.unanswered(revision);

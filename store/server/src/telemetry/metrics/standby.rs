@@ -1,4 +1,4 @@
-//! Metrics of a standby cluster. All are 0 on a primary.
+//! Metrics of a standby cluster, and of a primary that has a source.
 
 use prometheus::{Gauge, IntGauge};
 
@@ -12,6 +12,7 @@ pub(crate) struct Standby {
     pub lag_seconds: Gauge,
     pub verified_revision: IntGauge,
     pub mismatch: IntGauge,
+    pub former_source_running: IntGauge,
 }
 
 impl Standby {
@@ -37,7 +38,16 @@ impl Standby {
                 "quorate_standby_verified_revision",
                 "Newest revision at which HashKV equaled the source's.",
             ),
-            mismatch: gauge(r, "quorate_standby_mismatch", "1 if the standby's data differs from the source's."),
+            mismatch: gauge(
+                r,
+                "quorate_standby_mismatch",
+                "1 if the standby's data differs from the source's, or if both accept writes.",
+            ),
+            former_source_running: gauge(
+                r,
+                "quorate_standby_former_source_running",
+                "1 on a promoted cluster while its former source responds, and has no final fence.",
+            ),
         }
     }
 }

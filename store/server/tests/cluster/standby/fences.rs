@@ -12,7 +12,7 @@ pub(super) async fn until_unready(member: &Member) {
     member.until(|_| member.get("/readyz").0 == 503).await;
 }
 
-async fn renew(member: &Member, id: i64) -> Result<i64, Status> {
+pub(super) async fn renew(member: &Member, id: i64) -> Result<i64, Status> {
     let mut responses = member.lease().lease_keep_alive(tokio_stream::once(pb::LeaseKeepAliveRequest { id })).await?;
     Ok(responses.get_mut().message().await?.unwrap().ttl)
 }
@@ -64,14 +64,10 @@ async fn a_standby_does_not_disarm_the_fence_of_another_with_the_same_cluster_id
 }
 
 #[tokio::test]
-async fn a_fenced_cluster_stays_ready_so_that_its_standby_can_reach_it() {
+async fn a_provisional_fence_leaves_a_cluster_ready_so_that_its_standby_can_reach_it() {
     let dir = tempfile::tempdir().unwrap();
-    let mut source = Member::static_cluster(&dir.path().join("source"), 1);
-    source[0].start();
-    source[0].put("first", "v").await;
-    let member = standby(dir.path(), 1, &source, &[]).remove(0);
-    following(&member).await;
-    promote(&member, PromoteRequest { allow_clients: true, ..Default::default() }).await.unwrap();
+    let source = quorate(dir.path(), 1).await;
+    set_other_fence(&source[0], true).await;
     assert_eq!((source[0].get("/readyz").0, source[0].get("/health").0), (200, 503));
 }
 
@@ -122,7 +118,8 @@ async fn a_leader_that_is_behind_in_applying_renews_no_lease_after_a_promotion()
     assert_eq!(renew(&slow, 7).await.unwrap(), 600);
 
     let promotion = promote(&member, PromoteRequest { allow_clients: true, ..Default::default() }).await.unwrap();
-    assert_eq!(renew(&slow, 7).await.unwrap_err().message(), CORRUPT);
+    let error = renew(&slow, 7).await.unwrap_err();
+    assert!(error.message() == CORRUPT || error.message().contains(FENCED), "{error}");
     assert!(promotion.warnings.iter().any(|warning| warning.contains("too many leases")), "{promotion:?}");
 }
 

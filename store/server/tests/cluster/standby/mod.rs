@@ -1,6 +1,8 @@
 //! Standby clusters follow a real etcd or another Quorate cluster, serve its clients, and are promoted.
 
+mod epochs;
 mod fences;
+mod histories;
 mod leases;
 
 use std::path::Path;
@@ -18,9 +20,14 @@ use tonic::{Status, Streaming};
 use crate::users::{DENIED, auth, denials, log_in, make_users, with};
 
 const CORRUPT: &str = "etcdserver: corrupt cluster";
+const FENCED: &str = "this cluster is fenced";
+const PLANNED: PromoteRequest =
+    PromoteRequest { force: false, allow_clients: true, skip_hash_check: false, ignore_fence: false };
+const FORCED: PromoteRequest = PromoteRequest { force: true, ..PLANNED };
 
-fn source_flag(source: &[Member]) -> String {
-    let endpoints: Vec<String> = source.iter().map(|member| format!("http://127.0.0.1:{}", member.client)).collect();
+fn source_flag<'m>(source: impl IntoIterator<Item = &'m Member>) -> String {
+    let endpoints: Vec<String> =
+        source.into_iter().map(|member| format!("http://127.0.0.1:{}", member.client)).collect();
     format!("--standby-source={}", endpoints.join(","))
 }
 
@@ -29,6 +36,54 @@ async fn etcd(dir: &Path) -> Vec<Member> {
     source[0].start_etcd(&[]);
     source[0].put("first", "v").await;
     source
+}
+
+async fn quorate(dir: &Path, count: usize) -> Vec<Member> {
+    let mut source = Member::static_cluster(&dir.join("source"), count);
+    source.iter_mut().for_each(Member::start);
+    source[0].put("first", "v").await;
+    source
+}
+
+/// Starts stopped members with another `--standby-source`.
+fn restart_with(members: Vec<Member>, flag: &str) -> Vec<Member> {
+    let mut members: Vec<Member> = members.into_iter().map(|member| member.with_flag(flag)).collect();
+    members.iter_mut().for_each(Member::start);
+    members
+}
+
+/// Runs `quoratectl` in a directory. Returns whether it has succeeded, and all its output.
+fn try_ctl(dir: &Path, member: &Member, arguments: &str) -> (bool, String) {
+    let mut command = std::process::Command::new(quorate_testkit::binary("quoratectl"));
+    command.current_dir(dir).args([&format!("--endpoints={}", member.client_url()), "--command-timeout=60s"]);
+    let output = command.args(arguments.split(' ')).output().unwrap();
+    (output.status.success(), String::from_utf8([output.stdout, output.stderr].concat()).unwrap())
+}
+
+fn ctl(dir: &Path, member: &Member, arguments: &str) -> String {
+    let (succeeded, output) = try_ctl(dir, member, arguments);
+    assert!(succeeded, "{arguments}: {output}");
+    output
+}
+
+/// Kills a sole member, and replaces its data with the snapshot `saved.db`, by `quoratectl` or `etcdutl`.
+fn restore(dir: &Path, member: &mut Member, tool: &Path, flags: &[&str]) {
+    member.kill();
+    std::fs::remove_dir_all(member.data_dir()).unwrap();
+    let (name, url) = (&member.name, member.peer_url());
+    let mut command = std::process::Command::new(tool);
+    command.current_dir(dir).args([
+        "snapshot",
+        "restore",
+        "saved.db",
+        "--name",
+        name,
+        "--initial-advertise-peer-urls",
+        &url,
+    ]);
+    command.arg(format!("--initial-cluster={name}={url}")).arg("--data-dir").arg(member.data_dir()).args(flags);
+    let output = command.output().unwrap();
+    assert!(output.status.success(), "{output:?}");
 }
 
 /// Starts a standby of `source`.
@@ -388,19 +443,4 @@ async fn writes_are_acknowledged_only_once_replicated_and_a_member_that_reaches_
     source[0].kill();
     promote(&members[1], PromoteRequest { force: true, ..Default::default() }).await.unwrap();
     assert_eq!(members[1].count().await.0, 2);
-}
-
-#[tokio::test]
-async fn a_primary_that_returns_after_a_forced_promotion_reports_it() {
-    let dir = tempfile::tempdir().unwrap();
-    let mut one = Member::static_cluster(&dir.path().join("source"), 1);
-    one[0].start();
-    one[0].put("first", "v").await;
-    let other = standby(dir.path(), 1, &one, &[]);
-    following(&other[0]).await;
-    one[0].kill();
-    promote(&other[0], PromoteRequest { force: true, ..Default::default() }).await.unwrap();
-    let mut one = one.remove(0).with_flag(&source_flag(&other));
-    one.start();
-    until(&one, |state| state.problem.contains("both accept writes")).await;
 }

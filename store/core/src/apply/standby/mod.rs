@@ -2,13 +2,17 @@
 //!
 //! Row of `meta`: `standby` → `StandbyState`.
 
+mod replay;
+mod reseed;
+mod roles;
+
 use std::sync::Arc;
 
 use bytes::Bytes;
 use prost::Message;
 use quorate_api::Error as ApiError;
 use quorate_api::admin::timeline::Cause;
-use quorate_api::admin::{Attempt, Demotion, HashComparison, Promotion, Seeded};
+use quorate_api::admin::{Attempt, GroupState, HashComparison, Seeded};
 use quorate_api::etcdserverpb as pb;
 
 use super::checks::Rejection;
@@ -16,14 +20,18 @@ use super::{Machine, Turn};
 use crate::auth::{Auth, Change};
 use crate::backend::{Family, View};
 use crate::command::Request;
-use crate::integrity;
+use crate::feature;
 use crate::mvcc::rows::{FORMAT, NEVER_REACHED, encode};
 use crate::mvcc::{Error, Position};
-use crate::standby::{self, ATTEMPTS_MAX, FORCED_BUMP, Phase, StandbyState, StandbyStep, Step};
+use crate::standby::{self, ATTEMPTS_MAX, Phase, StandbyState, StandbyStep, Step, group};
 
 const KEY: &[u8] = b"standby";
 
-pub(super) fn load(view: &dyn View) -> Result<StandbyState, Error> {
+/// The standby state of a view.
+///
+/// # Errors
+/// A backend error or a malformed row.
+pub fn load(view: &dyn View) -> Result<StandbyState, Error> {
     let Some(row) = view.get(Family::Meta, KEY)? else { return Ok(StandbyState::default()) };
     let state = row.strip_prefix(&[FORMAT]).and_then(|body| StandbyState::decode(body).ok());
     let state = state.filter(|state| Phase::try_from(state.phase).is_ok());
@@ -56,6 +64,26 @@ impl Machine {
             && *self.auth == Auth::default()
             && *self.standby == StandbyState { problem: self.standby.problem.clone(), ..Default::default() }
     }
+
+    /// Whether the state was restored from a snapshot, and no client has changed it since.
+    pub fn is_fresh_restore(&self) -> bool {
+        let (timeline, head) = (self.change_log.timeline, self.change_log.head);
+        timeline.cause() == Cause::Restore
+            && timeline.start.is_none_or(|start| start.sequence == head.sequence)
+            && *self.standby == StandbyState::default()
+            && !self.is_pristine()
+    }
+
+    /// Whether a standby has fenced this cluster, at the feature level at which that also stops changes to users.
+    pub(super) fn is_fenced(&self) -> bool {
+        self.feature_level() >= feature::EPOCHS && standby::fence(&self.alarms, &self.membership).is_some()
+    }
+
+    /// Whether the Alarm API cannot disarm this alarm, because it stands for a fence with an epoch.
+    pub(super) fn is_pinned(&self, alarm: i32, id: u64) -> bool {
+        let GroupState { successor, reserved, .. } = group(&self.standby);
+        alarm == i32::from(pb::AlarmType::Corrupt) && successor.iter().chain(reserved).any(|epoch| epoch.id == id)
+    }
 }
 
 impl Turn<'_> {
@@ -87,13 +115,38 @@ impl Turn<'_> {
     pub(super) fn standby_step(&mut self, step: StandbyStep) -> Result<(), Rejection> {
         require(step.term == 0 || step.term == self.machine.applied.term)?;
         let (state, before) = (StandbyState::clone(&self.machine.standby), self.machine.standby.phase());
-        let state = Transition { turn: self, state }.apply(step.kind)?;
+        let mut transition = Transition { turn: self, state };
+        transition.apply(step.kind)?;
+        let state = transition.state;
         self.skips_history |= [before, state.phase()].contains(&Phase::Seeding);
+        self.store_standby(state);
+        Ok(())
+    }
+
+    /// Marks a cluster after a quorum recovery as a possible test copy. Its original may have been promoted since, so a standby also
+    /// disowns its fences, which it would otherwise lift.
+    pub(super) fn recover_standby(&mut self) {
+        let mut state = StandbyState::clone(&self.machine.standby);
+        if self.machine.feature_level() < feature::EPOCHS || (state.source_cluster_id == 0 && state.group.is_none()) {
+            return;
+        }
+        state.group.get_or_insert_default().unattached = true;
+        if standby::is_standby(&state) {
+            state.fence_owner = 0;
+        }
+        self.store_standby(state);
+    }
+
+    fn store_standby(&mut self, mut state: StandbyState) {
+        state.group.take_if(|group| *group == GroupState::default());
         if state != *self.machine.standby {
+            if self.machine.feature_level() < feature::EPOCHS {
+                // After a downgrade, members of an earlier version drop the field when they write the row.
+                state.group = None;
+            }
             self.rows.put(Family::Meta, Bytes::from_static(KEY), encode(&state));
             self.machine.standby = Arc::new(state);
         }
-        Ok(())
     }
 }
 
@@ -104,17 +157,50 @@ pub(super) struct Transition<'t, 'a> {
 }
 
 impl Transition<'_, '_> {
-    /// Returns the new state.
-    fn apply(mut self, step: Option<Step>) -> Result<StandbyState, Rejection> {
+    fn group(&mut self) -> &mut GroupState {
+        self.state.group.get_or_insert_default()
+    }
+
+    fn apply(&mut self, step: Option<Step>) -> Result<(), Rejection> {
         let (state, machine) = (&mut self.state, &*self.turn.machine);
         let phase = state.phase();
         match step {
-            Some(Step::Seed(source)) => self.seed(source)?,
+            Some(Step::Seed(source)) => {
+                // From this level on, a standby that has data stages its seeding.
+                let is_first = matches!(phase, Phase::Primary | Phase::Seeding) && !standby::is_unstaging(state);
+                require(is_first || machine.feature_level() < feature::EPOCHS)?;
+                self.seed(source)?;
+            }
             Some(Step::Demote(demotion)) => self.demote(demotion)?,
+            Some(Step::Promote(promotion)) => self.promote(promotion)?,
+            Some(Step::FenceChange(change)) => self.change_fence(change.kind)?,
+            Some(Step::Follow(change)) => self.follow(change)?,
+            Some(Step::Renumber(change)) => self.renumber(change)?,
+            Some(Step::Freeze(change)) => self.freeze(change)?,
+            Some(Step::Restored(_)) => self.restored()?,
+            Some(Step::Attach(_)) => self.group().unattached = false,
+            Some(Step::Detach(epoch)) => self.detach(epoch)?,
             Some(Step::Users(users)) if machine.is_converting() => self.copy_users(users)?,
             Some(Step::Problem(problem)) if phase != Phase::Primary || machine.is_pristine() => state.problem = problem,
             Some(Step::Problem(_)) | None => require(false)?,
             _ if phase == Phase::Primary => require(false)?,
+            Some(Step::Reset(change)) => self.reset(change)?,
+            // The data must stay as it was exported.
+            Some(Step::Compact(_) | Step::Leases(_) | Step::LeaseUpdate(_) | Step::Users(_) | Step::Compared(_))
+                if group(state).rejoining =>
+            {
+                require(false)?
+            }
+            Some(Step::Stage(staged)) => self.stage(staged)?,
+            Some(Step::Unstage(number)) => self.unstage(number)?,
+            Some(Step::LeaseUpdate(update)) => self.update_leases(update)?,
+            Some(Step::Denied(denied)) => self.group().denied = denied,
+            Some(Step::Verified(position)) => {
+                require(phase != Phase::Seeding && !state.diverged && position.revision == machine.revision())?;
+                self.discard_seed();
+                let group = self.group();
+                (group.source_position, group.fork_revision) = ((position.timeline != 0).then_some(position), 0);
+            }
             Some(Step::Replay(chunk)) => self.replay(chunk)?,
             Some(Step::Seeded(seeded)) => self.seeded(seeded)?,
             Some(Step::Compact(revision)) => {
@@ -149,7 +235,6 @@ impl Transition<'_, '_> {
                 state.failure = failure;
                 state.set_phase(Phase::Following);
             }
-            Some(Step::Promote(promotion)) => self.promote(promotion)?,
             Some(Step::SourceFenced(fence)) => state.source_fence = fence,
             Some(Step::SourceUnfenced(fence)) => {
                 // A delayed step must not clear a later fence.
@@ -157,7 +242,7 @@ impl Transition<'_, '_> {
                 state.source_fence = 0;
             }
         }
-        Ok(self.state)
+        Ok(())
     }
 
     fn seed(&mut self, source: u64) -> Result<(), Rejection> {
@@ -169,6 +254,7 @@ impl Transition<'_, '_> {
                 .clone_into(&mut self.state.failure);
         }
         self.leave_timeline();
+        self.group().source_position = None;
         self.state.source_cluster_id = source;
         self.state.problem.clear();
         self.state.set_phase(Phase::Seeding);
@@ -187,42 +273,7 @@ impl Transition<'_, '_> {
             self.turn.rows.put(Family::Meta, key, value);
         }
         self.state.unverifiable = unverifiable;
-        self.state.set_phase(Phase::Following);
-        Ok(())
-    }
-
-    fn promote(&mut self, mut promotion: Promotion) -> Result<(), Rejection> {
-        let revision = self.turn.machine.revision();
-        if promotion.forced {
-            require(self.state.phase() != Phase::Seeding && revision < NEVER_REACHED - FORCED_BUMP)?;
-            self.leave_timeline();
-            self.turn.adopt_revision(revision + FORCED_BUMP);
-            self.compact_to(revision + FORCED_BUMP)?;
-            self.turn.skips_history = true;
-            promotion = Promotion { attempt: self.state.attempt, revision, ..promotion };
-        } else {
-            require(self.state.phase() == Phase::Fencing)?;
-            require((promotion.attempt, promotion.revision) == (self.state.attempt, revision))?;
-        }
-        self.discard_staged();
-        // The source has renewed the leases so far.
-        self.turn.restart_leases();
-        let StandbyState { source_cluster_id, attempt, fence_owner, .. } = self.state;
-        promotion.verified_revision = promotion.verified_revision.max(self.state.verified_revision);
-        self.state =
-            StandbyState { source_cluster_id, attempt, fence_owner, promotion: Some(promotion), ..Default::default() };
-        Ok(())
-    }
-
-    fn demote(&mut self, demotion: Demotion) -> Result<(), Rejection> {
-        let Demotion { source_cluster_id, fence, revision } = demotion;
-        let machine = &self.turn.machine;
-        require(
-            self.state.phase() == Phase::Primary && machine.alarms.is_corrupt(fence) && revision == machine.revision(),
-        )?;
-        self.turn.alarm(&integrity::corrupt(fence, false));
-        let StandbyState { attempt, fence_owner, .. } = self.state;
-        self.state = StandbyState { source_cluster_id, attempt, fence_owner, ..Default::default() };
+        self.group().fork_revision = 0;
         self.state.set_phase(Phase::Following);
         Ok(())
     }

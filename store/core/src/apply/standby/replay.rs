@@ -1,29 +1,36 @@
 //! Copies a source's keys, leases and users into a standby.
 //!
-//! Rows of `meta`: `standby/` ∥ chunk number → a `ReplayChunk` whose batch is not complete yet.
+//! Rows of `meta`: `standby/` ∥ chunk number → a `ReplayChunk` whose batch is not complete yet; `standby#` ∥ slot → the id of a
+//! lease that a forwarded request has changed, in a ring.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use bytes::Bytes;
 use prost::Message;
-use quorate_api::admin::{KeyVersion, ReplayChunk, SourceLeases, SourceUsers, StagedBatch};
-use quorate_api::authpb;
+use quorate_api::admin::{KeyVersion, LeaseUpdate, ReplayChunk, SourceLeases, SourceUsers, StagedBatch};
 use quorate_api::mvccpb::KeyValue;
 
-use super::adopt::is_consistent;
-use super::checks::Rejection;
-use super::standby::{Transition, require};
-use super::{Lease, LeaseChange, TokenChange, lease};
+use super::{Transition, require};
+use crate::apply::adopt::is_consistent;
+use crate::apply::checks::Rejection;
+use crate::apply::{Lease, LeaseChange, TokenChange, lease};
 use crate::auth::{Auth, Touched};
 use crate::backend::{Family, View};
-use crate::mvcc::rows::NEVER_REACHED;
+use crate::mvcc::rows::{NEVER_REACHED, etcd_row_checksum, etcd_tombstone};
 use crate::mvcc::{Error, Revision};
-use crate::standby::Phase;
+use crate::standby::{Phase, group};
 use crate::validate::LEASE_TTL_SECONDS_MAX;
 
 /// The TTL of a lease that a key refers to, until the leader has asked the source. It matters only if the source is lost before that.
 const PLACEHOLDER_TTL_SECONDS: i64 = 60;
+
+/// The slots of the ring. A standby forwards far fewer lease requests during one call to its source.
+const LEASE_CHANGES_MAX: u64 = 1 << 14;
+
+fn lease_change_key(number: u64) -> Bytes {
+    [&b"standby#"[..], &(number % LEASE_CHANGES_MAX).to_be_bytes()].concat().into()
+}
 
 fn staged_key(chunk: u32) -> Bytes {
     [&b"standby/"[..], &chunk.to_be_bytes()].concat().into()
@@ -81,6 +88,11 @@ impl Transition<'_, '_> {
                 decode(&version).ok_or_else(|| Error::malformed(Family::Meta, b"standby/", "a version is invalid"))?;
             self.turn.adopt_revision(version.revision);
             let at = Revision::new(version.revision, version.sub.into());
+            if let Some(position) = &mut self.group().source_position {
+                let row = if version.deleted { etcd_tombstone(kv.key.clone()).into() } else { version.kv.clone() };
+                position.add_key(etcd_row_checksum(at, version.deleted, &row).1);
+                position.revision = version.revision;
+            }
             self.turn.write_version(at, version.deleted, kv, version.kv)?;
             self.turn.rows.relieve()?;
         }
@@ -91,6 +103,27 @@ impl Transition<'_, '_> {
         for chunk in 0..self.state.staged.take().map_or(0, |staged| staged.chunks) {
             self.turn.rows.delete(Family::Meta, staged_key(chunk));
         }
+    }
+
+    /// Like `copy_leases`, but an older response of the source cannot undo a grant or a revocation that this standby has acknowledged.
+    pub(super) fn update_leases(&mut self, update: LeaseUpdate) -> Result<(), Rejection> {
+        let (mut leases, next) = (update.leases.unwrap_or_default(), group(&self.state).lease_changes);
+        require(next.checked_sub(update.seen).is_some_and(|since| since <= LEASE_CHANGES_MAX) && !self.state.diverged)?;
+        let changed = (update.seen..next).map(|number| self.turn.rows.get(Family::Meta, &lease_change_key(number)));
+        let changed: BTreeSet<Bytes> =
+            changed.filter_map(Result::transpose).collect::<Result<_, _>>().map_err(Error::from)?;
+        let is_current = |id: &i64| !changed.contains(&id.to_be_bytes()[..]);
+        let ids = leases.granted.iter().map(|lease| lease.id).chain(leases.revoked.iter().copied());
+        let forwarded: Vec<i64> = ids.filter(|_| update.forwarded).collect();
+        require(forwarded.iter().all(is_current))?;
+        leases.granted.retain(|lease| is_current(&lease.id));
+        leases.revoked.retain(is_current);
+        self.copy_leases(leases)?;
+        for (number, id) in (next..).zip(forwarded) {
+            self.turn.rows.put(Family::Meta, lease_change_key(number), Bytes::copy_from_slice(&id.to_be_bytes()));
+            self.group().lease_changes = number + 1;
+        }
+        Ok(())
     }
 
     /// Adds, corrects and removes leases. The keys of a revoked lease are deleted by the source's revision, not here.
@@ -128,15 +161,7 @@ impl Transition<'_, '_> {
 
     /// Replaces the users and roles, and revokes the tokens that the source's changes have invalidated.
     pub(super) fn copy_users(&mut self, source: SourceUsers) -> Result<(), Rejection> {
-        let mut auth = Auth::default();
-        let name = |name: &Bytes| String::from_utf8(name.to_vec()).ok().filter(|name| !name.is_empty());
-        let roles = source.roles.into_iter().map(|row| authpb::Role::decode(row).ok());
-        let mut roles = roles.map(|role| role.and_then(|role| Some(auth.adopt_role(name(&role.name)?, role))));
-        require(roles.all(|adopted| adopted.is_some()))?;
-        let users = source.users.into_iter().map(|row| authpb::User::decode(row).ok());
-        let mut users = users.map(|user| user.and_then(|user| Some(auth.adopt_user(name(&user.name)?, user))));
-        require(users.all(|adopted| adopted.is_some()) && i64::try_from(source.revision).is_ok())?;
-        auth.adopt(source.enabled, source.revision);
+        let Some(auth) = Auth::from_message(source) else { return require(false) };
         let before = std::mem::replace(&mut self.turn.machine.auth, Arc::new(auth));
         let after = self.turn.machine.auth.clone();
         let owned = |names: BTreeSet<&str>| names.into_iter().map(str::to_owned).collect();

@@ -1,0 +1,114 @@
+//! Epochs order the promotions of a replication group: a primary, and all clusters that descend from it as standbys.
+//!
+//! Invariant: an epoch is stored as a cluster's own or as its successor only after its promotion has committed. Any cluster may therefore
+//! pass it on, however late.
+
+use std::sync::LazyLock;
+
+use quorate_api::admin::{ClusterInfo, Epoch};
+use quorate_api::changes::row_hash;
+
+use super::{ATTEMPTS_MAX, StandbyState, fence_id, group, is_standby};
+use crate::log::MemberId;
+
+/// How many epochs a cluster remembers. Older ones only matter for finding where a history has forked.
+pub(crate) const EPOCHS_MAX: usize = 16;
+/// The random bits in the id of a forced promotion. The eight above them hold its number.
+const RANDOM_BITS: u32 = 24;
+
+/// The standby state of a cluster; that of etcd is empty.
+pub fn state(cluster: &ClusterInfo) -> &StandbyState {
+    static EMPTY: LazyLock<StandbyState> = LazyLock::new(StandbyState::default);
+    cluster.state.as_ref().unwrap_or(&EMPTY)
+}
+
+/// The fence of a forced promotion has the attempt 0.
+pub fn is_forced(epoch: &Epoch) -> bool {
+    epoch.id != 0 && epoch.id & u64::from(ATTEMPTS_MAX) == 0
+}
+
+/// The position of an epoch in the order of its group. A forced promotion outranks a planned one with the same number, because only its
+/// alarm on an etcd shows that it has committed.
+pub(super) fn rank(epoch: &Epoch) -> (u64, bool, u64) {
+    (epoch.number, is_forced(epoch), epoch.id)
+}
+
+/// Whether both are in one group, and the first has replaced the second.
+pub fn is_newer(epoch: &Epoch, other: &Epoch) -> bool {
+    epoch.group == other.group && rank(epoch) > rank(other)
+}
+
+pub fn is_same(epoch: &Epoch, other: &Epoch) -> bool {
+    epoch.group == other.group && rank(epoch) == rank(other)
+}
+
+/// The epoch of the history that a cluster writes or follows.
+///
+/// Without a stored epoch, the group is named after its primary. A promotion below feature level 12 starts a new group, because it cannot
+/// be ordered with others.
+pub fn current(cluster: &ClusterInfo) -> Epoch {
+    let state = state(cluster);
+    group(state).epochs.last().copied().unwrap_or_else(|| {
+        let cluster_id = if is_standby(state) { state.source_cluster_id } else { cluster.cluster_id };
+        let promoted = state.promotion.as_ref().map_or(0, |promotion| {
+            row_hash(
+                "",
+                &fence_id(state.fence_owner, promotion.attempt).to_be_bytes(),
+                &promotion.revision.to_be_bytes(),
+            )
+        });
+        Epoch { group: cluster_id ^ promoted, cluster_id, ..Default::default() }
+    })
+}
+
+/// The epochs that lead to the current one, which is the last.
+pub fn chain(cluster: &ClusterInfo) -> Vec<Epoch> {
+    Some(group(state(cluster)).epochs.clone())
+        .filter(|epochs| !epochs.is_empty())
+        .unwrap_or_else(|| vec![current(cluster)])
+}
+
+/// The newest epoch that a cluster knows to have committed. An etcd knows the forced promotions that have raised an alarm on it.
+pub fn newest(cluster: &ClusterInfo) -> Epoch {
+    let known = group(state(cluster)).successor.unwrap_or_else(|| current(cluster));
+    let alarms =
+        cluster.fences.iter().filter(|_| !cluster.has_epochs).filter_map(|id| of_forced_alarm(known.group, *id));
+    alarms.fold(known, |newest, epoch| if is_newer(&epoch, &newest) { epoch } else { newest })
+}
+
+fn of_forced_alarm(group: u64, id: MemberId) -> Option<Epoch> {
+    let number = u64::from((id >> (u16::BITS + RANDOM_BITS)) as u8);
+    Some(Epoch { group, number, id, ..Default::default() }).filter(is_forced)
+}
+
+pub(super) fn forced_id(number: u64, random: u32) -> MemberId {
+    let number = u32::from(u8::try_from(number).unwrap_or(u8::MAX));
+    fence_id(number << RANDOM_BITS | random & ((1 << RANDOM_BITS) - 1), 0)
+}
+
+/// The epoch that a planned promotion reserves on its source.
+pub(super) fn planned(own: &ClusterInfo, fence: MemberId) -> Epoch {
+    let Epoch { group, number, .. } = current(own);
+    Epoch { group, number: number.saturating_add(1), id: fence, cluster_id: own.cluster_id, ..Default::default() }
+}
+
+/// The epoch of a forced promotion. It also outranks a promotion whose fence this cluster has seen, because that may have committed.
+pub(super) fn forced(own: &ClusterInfo, random: u32) -> Epoch {
+    let (state, newest) = (state(own), newest(own));
+    let has_seen_fence = state.source_fence != 0 || !own.fences.is_empty();
+    let by_alarm = of_forced_alarm(newest.group, state.source_fence).map_or(0, |epoch| epoch.number);
+    let number =
+        current(own).number.saturating_add(has_seen_fence.into()).max(newest.number).max(by_alarm).saturating_add(1);
+    let group = group(state).reserved.unwrap_or(newest).group;
+    // A restored standby does not know its group.
+    let group = if group == 0 { own.cluster_id ^ u64::from(random) } else { group };
+    Epoch { group, number, id: forced_id(number, random), cluster_id: own.cluster_id, ..Default::default() }
+}
+
+/// The last revision that two histories share according to their epochs; 0 if these do not show it.
+pub(crate) fn fork_revision(one: &[Epoch], other: &[Epoch]) -> i64 {
+    let in_other = |epoch: &Epoch| other.iter().position(|found| is_same(found, epoch));
+    let common = one.iter().enumerate().rev().find_map(|(at, epoch)| Some((at, in_other(epoch)?)));
+    let Some((at, other_at)) = common else { return 0 };
+    one[at + 1..].iter().chain(&other[other_at + 1..]).map(|epoch| epoch.shared_revision).min().unwrap_or(0)
+}

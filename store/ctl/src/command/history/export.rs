@@ -1,0 +1,144 @@
+//! `standby export show|apply`: the writes in an export that the primary never got.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::time::Duration;
+
+use quorate_api::admin::state_block::Content;
+use quorate_api::admin::{HistoryStatusRequest, ReadStateRequest};
+use quorate_api::history::format_undo_id;
+use serde_json::{Map, json};
+
+use super::undo::{FORCE, LOST_LEASE, YES, advise, confirm, list};
+use crate::client::failover::Failover;
+use crate::command::{Context, text, write};
+use crate::flags::{Flag, Kind, flag};
+use crate::history::undo::from_backup::State;
+use crate::history::undo::from_export::{Export, USER_BUCKETS};
+use crate::history::undo::{LostLease, Options, Plan, Summary};
+use crate::history::{self, Keys, show};
+use crate::value::escape;
+use crate::{Error, snapshot};
+
+pub(crate) const DETAILS: &str = "\
+An export is a snapshot of data that a rejoin or a new seeding has replaced. show compares it with the primary at --endpoints, and lists the
+keys that were changed after the two histories forked. apply writes them as new revisions. It skips a key that the primary has changed too,
+unless --force is given, and then exits with 1. Users and roles are compared, but not written.";
+
+const AFTER: Flag =
+    flag("after", Kind::Int(0), "the last revision that the export shares with the primary (default from the export)");
+const VALUES: Flag = flag("values", Kind::Bool(false), "print the exported values too, including secrets");
+pub(crate) const SHOW: &[Flag] = &[AFTER, FORCE, LOST_LEASE, VALUES];
+pub(crate) const APPLY: &[Flag] = &[AFTER, FORCE, LOST_LEASE, YES];
+
+pub(crate) async fn show(context: &Context) -> Result<(), Error> {
+    let (is_json, plan) = (super::is_json(context)?, plan(context, &context.failover()).await?);
+    for step in &plan.steps {
+        let value = if context.parsed.bool(&VALUES) { plan.target(step)? } else { None };
+        let line = list(&plan, [step].into_iter(), is_json, true);
+        let line = match value {
+            Some(kv) if is_json => {
+                let mut fields: Map<_, _> = serde_json::from_str(&line).unwrap_or_default();
+                fields.extend([show::bytes_json("value", &kv.value)]);
+                format!("{}\n", json!(fields))
+            }
+            Some(kv) => format!("{line}        {}\n", escape(&kv.value)),
+            None => line,
+        };
+        write(line.as_bytes())?;
+    }
+    advise(&plan);
+    Ok(())
+}
+
+pub(crate) async fn apply(context: &Context) -> Result<(), Error> {
+    let (is_json, cluster) = (super::is_json(context)?, context.failover());
+    let mut plan = plan(context, &cluster).await?;
+    write(list(&plan, plan.steps.iter(), is_json, is_json).as_bytes())?;
+    if plan.summary().writes() > 0 {
+        confirm(context, &plan)?;
+        let (id, start, mut done) = (rand::random_range(1..=u32::MAX), plan.start_revision(&cluster).await?, 0);
+        eprintln!(
+            "If this is interrupted, run it again. To undo it, run:\n  quoratectl undo '' --prefix --to={start} --undo-id={}",
+            format_undo_id(id)
+        );
+        plan.apply(&cluster, id, |count| done = count).await?;
+        eprintln!("Changed {}", show::keys(done));
+    }
+    advise(&plan);
+    match plan.summary().skip {
+        0 => Ok(()),
+        skipped => Err(history::Error::ExportSkipped(show::keys(skipped)).into()),
+    }
+}
+
+async fn plan(context: &Context, cluster: &Failover) -> Result<Plan, Error> {
+    let (parsed, all) = (&context.parsed, Keys::with_prefix(Default::default()));
+    let (file, selected) = match context.args() {
+        [file] => (file, all.clone()),
+        [file, prefix] => (file, Keys::with_prefix(prefix.clone())),
+        _ => return Err(Error::Arguments("pass the file of an export, and optionally a key prefix")),
+    };
+    let options = Options {
+        force: parsed.bool(&FORCE),
+        lost_lease: LostLease::parse(parsed.text(&LOST_LEASE))?,
+        namespace: None,
+    };
+    let file = snapshot::verified(snapshot::open(text(file), Duration::ZERO)?)?;
+    let newest = history::status(cluster, &HistoryStatusRequest {}).await?.revision;
+    let current = State::of_cluster(cluster, &all, newest).await?;
+    let export = Export::read(file, &current)?;
+    let (fork, is_exact) = if parsed.given(&AFTER) { (parsed.int(&AFTER), true) } else { export.fork(&current) };
+    if !is_exact {
+        eprintln!(
+            "Warning: the fork is estimated from the keys that both still have, so the list may include keys that the primary has deleted on purpose"
+        );
+    }
+    if export.v2_revision > fork {
+        eprintln!(
+            "Warning: the export has changes to v2 data, which are not listed: restore it as a separate cluster to read them"
+        );
+    }
+    compare_users(context, &export).await?;
+    let plan = export.plan(cluster, &current, &selected, fork, options).await?;
+    let Summary { create, update, delete, skip } = plan.summary();
+    eprintln!(
+        "Changes after revision {fork} that the primary lacks: create {create}, update {update}, delete {delete}, skip {skip}"
+    );
+    Ok(plan)
+}
+
+async fn compare_users(context: &Context, export: &Export) -> Result<(), Error> {
+    let current = context
+        .read(async |client| {
+            let mut blocks = client
+                .backup()
+                .read_state(ReadStateRequest { without_keys: true, with_changes: false })
+                .await?
+                .into_inner();
+            let mut users = BTreeMap::new();
+            while let Some(block) = blocks.message().await? {
+                if let Some(Content::Rows(rows)) = block.content
+                    && USER_BUCKETS.contains(&rows.bucket.as_str())
+                {
+                    users.extend(rows.rows.into_iter().map(|row| ((rows.bucket.clone(), row.key), row.value)));
+                }
+            }
+            Ok(users)
+        })
+        .await?;
+    let names: BTreeSet<_> = current.keys().chain(export.users.keys()).collect();
+    for id @ (bucket, name) in names {
+        let difference = match (export.users.get(id), current.get(id)) {
+            (exported, now) if exported == now => continue,
+            (_, None) => "exists only in the export",
+            (None, _) => "exists only in the primary",
+            _ => "differs from the primary's",
+        };
+        eprintln!(
+            "Warning: the {} {} {difference}",
+            if bucket == USER_BUCKETS[0] { "role" } else { "user" },
+            escape(name)
+        );
+    }
+    Ok(())
+}

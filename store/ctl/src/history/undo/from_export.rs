@@ -1,0 +1,136 @@
+//! Plans to repeat the writes that only the export of a former primary or standby has. The base of the merge is the *fork*: the last
+//! revision that the export shares with the cluster.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::fs::File;
+
+use bytes::Bytes;
+use prost::Message;
+use quorate_api::FORK_REVISION_KEY;
+use quorate_api::mvccpb::KeyValue;
+use quorate_bolt::Database;
+use quorate_v2::layout::PREFIX as V2_PREFIX;
+
+use super::from_backup::{KEY_BUCKET, State, TOMBSTONE_KEY_BYTES};
+use super::planner::{Planner, Version, Wanted};
+use super::spool::{Span, Spool};
+use super::{Conflict, Options, Plan};
+use crate::Error;
+use crate::client::failover::Failover;
+use crate::history::Keys;
+use crate::snapshot::main_revision;
+
+pub(crate) const USER_BUCKETS: [&str; 2] = ["authRoles", "authUsers"];
+
+/// The newest version of a key in the export.
+struct Exported {
+    revision: i64,
+    created: i64,
+    /// The encoded version, unless it is a tombstone or the cluster has it too.
+    kv: Option<Span>,
+    is_shared: bool,
+}
+
+/// An export, as far as it differs from the cluster.
+#[derive(Default)]
+pub(crate) struct Export {
+    keys: BTreeMap<Bytes, Exported>,
+    spool: Spool,
+    compact_revision: i64,
+    /// The fork according to the clusters' epochs; 0 if it is unknown.
+    recorded_fork: i64,
+    /// The newest version that is current in the cluster, and that the export has too.
+    newest_shared: i64,
+    /// The revision of the last change to v2 data, which the v3 API cannot write.
+    pub v2_revision: i64,
+    /// Users and roles, by bucket and name.
+    pub users: BTreeMap<(String, Bytes), Bytes>,
+}
+
+impl Export {
+    pub fn read(file: File, current: &State) -> Result<Export, Error> {
+        let (database, mut export) = (Database::open(file)?, Export::default());
+        let number = |value: &[u8]| value.first_chunk().copied().map_or(0, i64::from_be_bytes);
+        for (name, bucket) in database.buckets()? {
+            let (name, mut rows) = (String::from_utf8_lossy(&name), database.rows(&bucket)?);
+            while let Some((key, value)) = rows.next()? {
+                match &*name {
+                    KEY_BUCKET if !value.is_empty() => export.add(key, value, current)?,
+                    "meta" if key == FORK_REVISION_KEY.as_bytes() => export.recorded_fork = number(value),
+                    "meta" if key == b"scheduledCompactRev" => export.compact_revision = number(value),
+                    name if USER_BUCKETS.contains(&name) => {
+                        export
+                            .users
+                            .insert((name.to_owned(), Bytes::copy_from_slice(key)), Bytes::copy_from_slice(value));
+                    }
+                    _ => {}
+                }
+            }
+        }
+        Ok(export)
+    }
+
+    fn add(&mut self, row_key: &[u8], row: &[u8], current: &State) -> Result<(), Error> {
+        let (revision, kv) = (main_revision(row_key)?, KeyValue::decode(row).map_err(|_| Error::NoRevision)?);
+        if kv.key.starts_with(V2_PREFIX) {
+            self.v2_revision = revision;
+            return Ok(());
+        }
+        let is_shared = current.0.get(&kv.key).is_some_and(|now| now.revision == revision && *now == Version::of(&kv));
+        if is_shared {
+            self.newest_shared = revision;
+        }
+        let stored = (!is_shared && row_key.len() != TOMBSTONE_KEY_BYTES).then(|| self.spool.add(row)).transpose()?;
+        self.keys.insert(kv.key, Exported { revision, created: kv.create_revision, kv: stored, is_shared });
+        Ok(())
+    }
+
+    /// The fork, and whether it is exact. Otherwise it is too early, so the plan may revive keys that the cluster has deleted.
+    ///
+    /// The recorded fork is wrong if either cluster was rolled back. The export then lacks versions from before it.
+    pub fn fork(&self, current: &State) -> (i64, bool) {
+        let fork = self.recorded_fork;
+        let is_explained = |key: &Bytes| {
+            self.keys.get(key).map_or(self.compact_revision > fork, |found| found.is_shared || found.revision > fork)
+        };
+        let is_exact = fork >= self.newest_shared.max(1)
+            && current.0.iter().all(|(key, now)| now.revision > fork || is_explained(key));
+        (if is_exact { fork } else { self.newest_shared }, is_exact)
+    }
+
+    pub async fn plan(
+        &self,
+        cluster: &Failover,
+        current: &State,
+        selected: &Keys,
+        fork: i64,
+        options: Options,
+    ) -> Result<Plan, Error> {
+        let keys: BTreeSet<&Bytes> =
+            self.keys.keys().chain(current.0.keys()).filter(|key| selected.contains(key)).collect();
+        let mut planner = Planner::new(cluster, options).await?;
+        for key in keys.into_iter().filter(|key| !key.starts_with(V2_PREFIX)) {
+            let (exported, now) = (self.keys.get(key), current.0.get(key));
+            let is_lost = match exported {
+                Some(exported) => {
+                    !exported.is_shared && exported.revision > now.map_or(fork, |now| now.revision.min(fork))
+                }
+                // Its tombstone was compacted.
+                None => self.compact_revision > fork && now.is_some_and(|now| now.created <= fork),
+            };
+            if !is_lost {
+                continue;
+            }
+            let conflict = match now {
+                Some(now) => (now.revision > fork).then_some(now.revision),
+                None => exported.is_some_and(|exported| exported.created <= fork).then_some(0),
+            };
+            let wanted = match exported.and_then(|exported| exported.kv) {
+                Some(span) => Wanted::Version(KeyValue::decode(self.spool.read(span)?).map_err(|_| Error::NoRevision)?),
+                None => Wanted::Absent,
+            };
+            planner.add(key, wanted, now, conflict.map(|revision| Conflict::Later(revision, None))).await?;
+        }
+        Ok(planner.finish())
+    }
+}

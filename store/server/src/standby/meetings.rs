@@ -1,0 +1,179 @@
+//! Every member contacts each endpoint of `--standby-source` once a second, and performs what `quorate_core::standby::peers` decides.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use futures::future::join_all;
+use quorate_api::admin::ClusterInfo;
+use quorate_api::admin::fence_change::Kind as FenceKind;
+use quorate_core::log::MemberId;
+use quorate_core::standby::peers::{self, Action, Evidence};
+use quorate_core::standby::{self, Step, epoch};
+use tokio::time::{Instant, sleep, timeout};
+
+use super::history::{Comparison, Depth};
+use super::peer::{Peer, Warning};
+use super::session::{Error, Session};
+use super::{Source, own_info, propose_step};
+use crate::state::call::Call;
+use crate::state::standby::Role;
+
+const INTERVAL: Duration = Duration::from_secs(1);
+/// The first interval after a fence, because clients wait during a switch.
+const INTERVAL_MIN: Duration = Duration::from_millis(20);
+/// Each login costs the other cluster a password check.
+const DENIED_INTERVAL: Duration = Duration::from_secs(5);
+/// How long a cluster may take to follow the new primary after a planned switch, before its fence becomes final.
+pub(super) const SWITCH_TIMEOUT: Duration = Duration::from_secs(3);
+
+fn is_fenced(role: &Role) -> bool {
+    !role.fences.is_empty() || role.superseded_since.is_some()
+}
+
+impl Source {
+    pub(super) fn endpoint_names(&self) -> Vec<String> {
+        self.peers.iter().map(|peer| peer.endpoint.to_string()).collect()
+    }
+
+    pub(super) fn warnings(&self) -> Vec<Warning> {
+        let mut warnings: Vec<Warning> = self.peers.iter().filter_map(|peer| peer.findings().warning.clone()).collect();
+        warnings.dedup();
+        warnings
+    }
+
+    async fn contact(&self, peer: &Peer) -> Result<(ClusterInfo, Arc<Session>), Error> {
+        match Box::pin(peer.contact(|| Source::dialer(self.settings()), self.settings().user.as_ref())).await? {
+            (info, _) if info.cluster_id == self.store.identity().cluster_id => {
+                Err(Error::Unreachable("it has this cluster's own ID".to_owned()))
+            }
+            found => Ok(found),
+        }
+    }
+
+    /// The result for each endpoint.
+    pub(super) async fn describe_peers(&self) -> Vec<Result<ClusterInfo, Error>> {
+        join_all(self.peers.iter().map(|peer| async { Ok(self.contact(peer).await?.0) })).await
+    }
+
+    /// The endpoint of a cluster that a forced promotion must not replace.
+    pub(super) async fn find_rival(&self) -> Option<String> {
+        let (found, own) = (self.describe_peers().await, own_info(&self.store));
+        let is_rival = |found: &Result<ClusterInfo, Error>| match found {
+            Ok(peer) => peers::is_rival(&own, peer),
+            // It may be a primary.
+            Err(error) => matches!(error, Error::Denied(_)) && peers::is_rival(&own, &ClusterInfo::default()),
+        };
+        found.iter().position(is_rival).map(|at| self.peers[at].endpoint.to_string())
+    }
+
+    /// Meets every peer once.
+    pub(super) async fn meet_all(&self) {
+        join_all(self.peers.iter().map(|peer| self.meet(peer))).await;
+    }
+
+    /// Never returns. Each endpoint has a separate loop, so that an unresponsive one delays no other.
+    pub(super) async fn keep_meeting(&self) {
+        let standby = self.store.standby();
+        join_all(self.peers.iter().map(|peer| async move {
+            let mut fenced_since = None;
+            loop {
+                self.meet(peer).await;
+                fenced_since = is_fenced(&standby.role()).then(|| fenced_since.unwrap_or_else(Instant::now));
+                let is_denied = matches!(peer.findings().warning, Some(Warning::Denied(_)));
+                match fenced_since {
+                    _ if is_denied => sleep(DENIED_INTERVAL).await,
+                    Some(since) => sleep((since.elapsed() / 20).clamp(INTERVAL_MIN, INTERVAL)).await,
+                    None => drop(timeout(INTERVAL, self.store.health().until(|_| is_fenced(&standby.role()))).await),
+                }
+            }
+        }))
+        .await;
+    }
+
+    /// The next meeting repeats whatever fails.
+    async fn meet(&self, peer: &Peer) {
+        let warning = match Box::pin(self.try_to_meet(peer)).await {
+            Ok(warning) => warning,
+            Err(error @ Error::Denied(_)) => {
+                peer.abandon();
+                Some(Warning::Denied(error))
+            }
+            Err(error) => {
+                tracing::debug!(endpoint = %peer.endpoint, %error, "cannot exchange epochs");
+                None
+            }
+        };
+        if std::mem::replace(&mut peer.findings().warning, warning.clone()) != warning
+            && let Some(warning) = warning
+        {
+            tracing::warn!(endpoint = %peer.endpoint, "{warning}");
+        }
+    }
+
+    async fn try_to_meet(&self, peer: &Peer) -> Result<Option<Warning>, Error> {
+        let ((info, session), store) = (self.contact(peer).await?, &self.store);
+        // A member that has missed a detach or a demotion must not act as the primary.
+        store.reader(Call::internal()).linearizable().await.map_err(Error::Api)?;
+        let (own, cluster) = (own_info(store), format!("{:x}", info.cluster_id));
+        let promotion = epoch::state(&own).promotion.as_ref();
+        let is_former_endpoint =
+            promotion.is_some_and(|promotion| promotion.source_endpoints.contains(&peer.endpoint.to_string()));
+        let shares_keys = is_former_endpoint
+            && peers::may_be_restored_source(&own, &info)
+            && (info.fences.contains(&epoch::current(&own).id)
+                || Comparison::new(store, &session, Depth::Full)?.shares_keys().await?);
+        let newer_since = peer.findings().newer_since.take().unwrap_or_else(Instant::now);
+        let propose = async |step: Step| propose_step(store, Call::internal(), 0, step).await.map_err(Error::Api);
+        match peers::meet(&own, &info, Evidence { is_former_endpoint, shares_keys }) {
+            None => {}
+            Some(Action::Step(step)) => {
+                propose(step).await?;
+                let (before, now) = (epoch::state(&own), store.standby().role().state);
+                if standby::is_standby(&now)
+                    && (!standby::is_standby(before) || before.source_cluster_id != now.source_cluster_id)
+                {
+                    tracing::info!(source_cluster_id = cluster, "this cluster is now a standby of that cluster");
+                }
+            }
+            Some(Action::Yield(epoch)) if peers::may_switch(&own, &epoch) && newer_since.elapsed() < SWITCH_TIMEOUT => {
+                peer.findings().newer_since = Some(newer_since);
+            }
+            Some(Action::Yield(epoch)) => {
+                propose(peers::fence_step(FenceKind::Supersede(epoch))).await?;
+                tracing::warn!(epoch = epoch.number, "another cluster was promoted, so this one is fenced");
+            }
+            Some(Action::Supersede(epoch)) => {
+                session.change_fence(FenceKind::Supersede(epoch)).await?;
+                tracing::info!(cluster, epoch = epoch.number, "notified a replaced cluster of the new epoch");
+            }
+            Some(Action::Alarm(id)) => {
+                self.keep_alarm(peer, &session, &info, id).await?;
+                return Ok(Some(Warning::Running(info.cluster_id)));
+            }
+            Some(Action::Conflict) => return Ok(Some(Warning::Conflict(info.cluster_id))),
+        }
+        Ok(None)
+    }
+
+    async fn keep_alarm(&self, peer: &Peer, session: &Session, info: &ClusterInfo, id: MemberId) -> Result<(), Error> {
+        if !info.fences.contains(&id) {
+            tracing::warn!(endpoint = %peer.endpoint, "fencing the former source with a CORRUPT alarm");
+            return session.set_alarm(id, true).await;
+        }
+        // Up to version 3.5, a change of etcd's NOSPACE alarm lifts the fence but leaves it listed, and only the first CORRUPT alarm takes
+        // effect. One task at a time repairs that.
+        if info.state.is_none()
+            && self.store.is_leader()
+            && let Ok(_repair) = self.repairing_alarm.try_lock()
+            && session.applies_writes().await?
+        {
+            tracing::warn!(endpoint = %peer.endpoint, "the former source accepts writes despite its CORRUPT alarm; raising the alarm again");
+            for raised in [false, true] {
+                for id in &info.fences {
+                    session.set_alarm(*id, raised).await?;
+                }
+            }
+        }
+        Ok(())
+    }
+}

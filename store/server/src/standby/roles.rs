@@ -1,0 +1,126 @@
+//! The requests that report or change a cluster's place in its replication group, apart from promotions.
+
+use quorate_api::Error as ApiError;
+use quorate_api::admin::fence_change::Kind as FenceKind;
+use quorate_api::admin::{ClusterInfo, DescribeRequest, Epoch, RejoinResponse};
+use quorate_core::changes::{self, ChangeLog};
+use quorate_core::standby::{self, Phase, Step, epoch, peers};
+use quorate_core::{feature, mvcc};
+
+use super::meetings::SWITCH_TIMEOUT;
+use super::{Primary, own_info, propose_step};
+use crate::state::call::Call;
+use crate::state::store::Store;
+
+#[derive(Debug, thiserror::Error)]
+pub(crate) enum Error {
+    #[error("this needs feature level {}: upgrade all members first, and cancel any downgrade", feature::EPOCHS)]
+    Level,
+    #[error("this cluster is being seeded or promoted; see `quoratectl standby status`")]
+    Busy,
+    #[error("this member has no --standby-source: restart the members with the endpoints of the primary")]
+    NoSource,
+    #[error("--standby-source names no current primary: {0}")]
+    NoPrimary(String),
+    #[error("epoch {0} is not available: another standby has fenced this cluster, or it has another history")]
+    EpochTaken(u64),
+    #[error(transparent)]
+    Api(#[from] ApiError),
+}
+
+async fn current_info(store: &Store, call: &Call) -> Result<ClusterInfo, Error> {
+    store.reader(call).linearizable().await?;
+    Some(own_info(store)).filter(|own| own.has_epochs).ok_or(Error::Level)
+}
+
+pub(crate) async fn describe(store: &Store, call: &Call, request: DescribeRequest) -> Result<ClusterInfo, Error> {
+    store.reader(call).linearizable().await?;
+    // Only the hashes need intact rows. A cluster with corrupt data must still be fenced.
+    let reader = store.reader(Call::internal());
+    let view = if request == DescribeRequest::default() { reader.view()? } else { reader.served_view()? };
+    let (own, auth) = (own_info(store), store.auth());
+    let read = tokio::task::spawn_blocking(move || {
+        Ok::<_, mvcc::Error>(ClusterInfo {
+            timeline: ChangeLog::load(&*view)?.current().map_or(0, |(_, head)| head.timeline),
+            position: if request.revision > 0 { changes::position_at(&*view, request.revision)? } else { None },
+            users_hash: changes::users_hash(&auth),
+            leases_hash: if request.with_leases { changes::leases_hash(&*view)? } else { 0 },
+            ..own
+        })
+    });
+    Ok(read.await.map_err(|_| ApiError::Stopped)?.map_err(|error| store.health().client_error(error))?)
+}
+
+/// Returns the revision afterwards.
+pub(crate) async fn change_fence(store: &Store, call: &Call, change: FenceKind) -> Result<i64, Error> {
+    let own = current_info(store, call).await?;
+    let is_known = |epoch: &Epoch| {
+        let newest = epoch::newest(&own_info(store));
+        epoch::is_same(&newest, epoch) || epoch::is_newer(&newest, epoch)
+    };
+    match &change {
+        FenceKind::Raise(epoch) if !peers::may_reserve(&own, epoch) => return Err(Error::EpochTaken(epoch.number)),
+        FenceKind::Supersede(epoch) if peers::may_switch(&own, epoch) && store.standby().settings().is_some() => {
+            let _ = tokio::time::timeout(SWITCH_TIMEOUT, store.health().until(|_| is_known(epoch))).await;
+        }
+        _ => {}
+    }
+    match (propose_step(store, call, 0, peers::fence_step(change)).await, change) {
+        (Ok(()), FenceKind::Supersede(epoch)) => {
+            tracing::warn!(epoch = epoch.number, "another cluster was promoted, so this one is fenced")
+        }
+        (Err(_), FenceKind::Supersede(epoch)) if is_known(&epoch) => {}
+        (Err(_), FenceKind::Raise(epoch)) if !peers::may_reserve(&own_info(store), &epoch) => {
+            return Err(Error::EpochTaken(epoch.number));
+        }
+        (result, _) => result?,
+    }
+    Ok(store.status().revision)
+}
+
+pub(crate) async fn attach(store: &Store, call: &Call) -> Result<(), Error> {
+    current_info(store, call).await?;
+    Ok(propose_step(store, call, 0, Step::Attach(true)).await?)
+}
+
+pub(crate) async fn detach(store: &Store, call: &Call) -> Result<(), Error> {
+    let own = current_info(store, call).await?;
+    if !matches!(epoch::state(&own).phase(), Phase::Primary | Phase::Following) {
+        return Err(Error::Busy);
+    }
+    let epoch = Epoch { group: rand::random_range(1..=u64::MAX), cluster_id: own.cluster_id, ..Default::default() };
+    propose_step(store, call, 0, Step::Detach(epoch)).await?;
+    tracing::warn!("this cluster has left its replication group, and is an independent primary");
+    Ok(())
+}
+
+/// With an `exported_revision` of 0, stops all changes to the data. Otherwise deletes the data, if it is still at that revision.
+pub(crate) async fn rejoin(primary: &Primary, call: &Call, exported_revision: i64) -> Result<RejoinResponse, Error> {
+    let (store, source) = (primary.store(), primary.source().ok_or(Error::NoSource)?);
+    let (results, own) = (source.describe_peers().await, current_info(store, call).await?);
+    let found: Vec<ClusterInfo> = results.iter().flatten().cloned().collect();
+    let Some(target) = peers::rejoin_target(&own, &found) else {
+        let reasons = source.endpoint_names().into_iter().zip(results).map(|(endpoint, result)| match result {
+            Ok(peer) if standby::is_standby(epoch::state(&peer)) => format!("{endpoint} is a standby"),
+            Ok(_) => format!("{endpoint} is fenced, or has an older epoch"),
+            Err(error) => format!("{endpoint}: {error}"),
+        });
+        return Err(Error::NoPrimary(reasons.collect::<Vec<_>>().join("; ")));
+    };
+    let (state, source_cluster_id) = (epoch::state(&own), target.cluster_id);
+    match state.phase() {
+        Phase::Primary | Phase::Following if exported_revision == 0 => {
+            propose_step(store, call, 0, peers::freeze(&own, target)).await?;
+            return Ok(RejoinResponse { source_cluster_id, revision: store.status().revision });
+        }
+        Phase::Checking | Phase::Fencing => return Err(Error::Busy),
+        // A seeding that can finish is not restarted.
+        Phase::Seeding
+            if standby::is_unseeded(state) || (!state.diverged && state.source_cluster_id == source_cluster_id) => {}
+        Phase::Primary | Phase::Following | Phase::Seeding => {
+            propose_step(store, call, 0, peers::reset(&own, target, exported_revision)).await?;
+            tracing::warn!(exported_revision, "this cluster has deleted its data, and rejoins as a standby");
+        }
+    }
+    Ok(RejoinResponse { source_cluster_id, revision: 0 })
+}

@@ -1,0 +1,115 @@
+//! A standby recognizes a restored source, and keeps what only it has.
+
+use quorate_testkit::tool_path;
+
+use super::*;
+
+/// A restarted standby that has replicated `lost`, and its etcd, which was restored to the state before that and has executed `later`.
+async fn after_restore(dir: &Path, lost: &[&str], later: &[&str]) -> (Member, Member) {
+    let mut source = etcd(dir).await;
+    // A restore changes the cluster ID only the first time.
+    ctl(dir, &source[0], "snapshot save saved.db");
+    restore(dir, &mut source[0], &tool_path("etcdutl"), &[]);
+    source[0].start_etcd(&[]);
+    lost.iter().for_each(|command| drop(ctl(dir, &source[0], command)));
+    let mut member = standby(dir, 1, &source, &[]).remove(0);
+    following(&member).await;
+    member.kill();
+    restore(dir, &mut source[0], &tool_path("etcdutl"), &[]);
+    source[0].start_etcd(&[]);
+    later.iter().for_each(|command| drop(ctl(dir, &source[0], command)));
+    member.start();
+    (member, source.remove(0))
+}
+
+#[tokio::test]
+async fn a_standby_stops_if_its_restored_source_has_equal_numbers_but_other_content() {
+    let same = ["put a v", "put b v", "put c v", "put d v", "put e v"];
+    for (lost, later) in [
+        ([&["put lost v"][..], &same].concat(), [&["put other v"][..], &same].concat()),
+        (vec!["put lost v"], vec!["put first 1", "put first 2", "put first 3", "compact 5 --physical"]),
+        (vec!["role add lost"], vec!["role add other"]),
+    ] {
+        let dir = tempfile::tempdir().unwrap();
+        let (member, _source) = after_restore(dir.path(), &lost, &later).await;
+        until(&member, |state| state.diverged).await;
+        member.kv().put(put("late")).await.unwrap_err();
+        promote(&member, FORCED).await.unwrap();
+        assert!(["get lost", "role list"].iter().any(|command| ctl(dir.path(), &member, command).contains("lost")));
+    }
+}
+
+#[tokio::test]
+async fn a_seeding_whose_descent_is_unknown_leaves_an_export() {
+    let dir = tempfile::tempdir().unwrap();
+    let dir = dir.path();
+    let (member, _source) =
+        after_restore(dir, &["put lost v"], &["put a v", "del a", "put b v", "compact 5 --physical"]).await;
+    until(&member, |state| state.verified_revision == 5).await;
+    promote(&member, PLANNED).await.unwrap();
+    let exports = async || member.standby().status(StandbyStatusRequest {}).await.unwrap().into_inner().exports;
+    let name = exports().await.remove(0);
+    assert!(try_ctl(dir, &member, "standby export save ../member/member.json x").1.contains("has no export"));
+    ctl(dir, &member, &format!("standby export save {name} lost.db"));
+    assert!(ctl(dir, &member, "standby export apply lost.db --yes").contains("the fork is estimated"));
+    assert_eq!(ctl(dir, &member, "get a z"), "b\nv\nfirst\nv\nlost\nv\n");
+    ctl(dir, &member, &format!("standby export delete {name} --yes"));
+    assert_eq!(exports().await, [""; 0]);
+}
+
+#[tokio::test]
+async fn a_quorate_source_proves_its_history_after_a_compaction() {
+    let dir = tempfile::tempdir().unwrap();
+    let source = quorate(dir.path(), 1).await;
+    let mut member = standby(dir.path(), 1, &source, &[]).remove(0);
+    member.put("second", "v").await;
+    ctl(dir.path(), &member, "del first");
+    member.kill();
+    for command in ["del second", "put third v", "compact 6 --physical"] {
+        ctl(dir.path(), &source[0], command);
+    }
+    member.start();
+    until(&member, |state| state.verified_revision == 6).await;
+    assert!(!ctl(dir.path(), &member, "standby status").contains("Export"));
+}
+
+#[tokio::test]
+async fn an_etcd_with_a_bumped_revision_is_verified_by_its_keys() {
+    let dir = tempfile::tempdir().unwrap();
+    let (dir, mut source) = (dir.path(), etcd(dir.path()).await);
+    ctl(dir, &source[0], "snapshot save saved.db");
+    restore(dir, &mut source[0], &tool_path("etcdutl"), &["--bump-revision=1000000000", "--mark-compacted"]);
+    source[0].start_etcd(&[]);
+    let member = standby(dir, 1, &source, &[]).remove(0);
+    member.put("second", "v").await;
+    assert!(ctl(dir, &source[0], "migrate check").contains("watch streams"));
+    assert!(try_ctl(dir, &member, "migrate check").1.contains("Problem: the cluster is itself a standby"));
+    let promotion = promote(&member, PLANNED).await.unwrap();
+    assert_eq!((promotion.verified_revision, promotion.warnings), (1_000_000_003, Vec::new()));
+}
+
+#[tokio::test]
+async fn a_standby_without_credentials_serves_no_keys_while_its_source_requires_a_login() {
+    let dir = tempfile::tempdir().unwrap();
+    let source = quorate(dir.path(), 1).await;
+    let member = standby(dir.path(), 1, &source, &[]).remove(0);
+    following(&member).await;
+    make_users(&source[0]).await;
+    let is_served = || try_ctl(dir.path(), &member, "get first --consistency=s").0;
+    member.until(|_| !is_served()).await;
+    ctl(dir.path(), &source[0], "--user=root:root auth disable");
+    member.until(|_| is_served()).await;
+}
+
+#[tokio::test]
+async fn a_lease_that_was_revoked_through_the_standby_is_gone_after_a_forced_promotion() {
+    let dir = tempfile::tempdir().unwrap();
+    let mut source = etcd(dir.path()).await;
+    let member = standby(dir.path(), 1, &source, &[]).remove(0);
+    following(&member).await;
+    member.lease().lease_grant(pb::LeaseGrantRequest { ttl: 600, id: 7 }).await.unwrap();
+    member.lease().lease_revoke(pb::LeaseRevokeRequest { id: 7 }).await.unwrap();
+    source[0].kill();
+    promote(&member, FORCED).await.unwrap();
+    assert_eq!(member.lease().lease_leases(pb::LeaseLeasesRequest {}).await.unwrap().into_inner().leases, []);
+}
