@@ -16,6 +16,7 @@ steps() {
   step sim-three              simulator            scripts/sim.sh --seeds 3000
   step sim-five               simulator            scripts/sim.sh --seeds 500 --members 5
   step sim-standby            simulator            scripts/sim.sh --seeds 1000 --standby
+  step sim-group              simulator            scripts/sim.sh --seeds 20000 --group
   step backup-model-1         ""                   long_test --test model
   step backup-model-2         ""                   long_test --test model
   step operator-model         ""                   long_test --lib -- plan::model::disruptions
@@ -27,6 +28,8 @@ steps() {
   step storage-faults-3       servers              long_test --test cluster -- self_repair::matrix
   step storage-faults-4       servers              long_test --test cluster -- self_repair::matrix
   step chaos                  servers              long_test --test chaos -- members_restarted five_members_keep_every_promise
+  step standby-chaos-1        servers              long_test --test cluster -- standby::chaos
+  step standby-chaos-2        servers              long_test --test cluster -- standby::chaos
   step alerts                 tools                long_test --test alerts
   step bench-workloads        servers              long_test --test soak -- a_run_shows_both_servers
   step bench-soak             servers              long_test --test soak -- --skip a_run_shows_both_servers

@@ -315,7 +315,13 @@ const STANDBY: &[Command] = &[
     },
     Command {
         details: standby::REJOIN_DETAILS,
-        ..leaf("rejoin", "Exports a cluster's data, and makes it a standby", "<filename>", &[], Action::StandbyRejoin)
+        ..leaf(
+            "rejoin",
+            "Exports a cluster's data, and makes it a standby",
+            "<filename>",
+            standby::CONFIRMED,
+            Action::StandbyRejoin,
+        )
     },
     leaf("status", "Prints the role of a cluster, and the lag of a standby", "", &[], Action::StandbyStatus),
 ];

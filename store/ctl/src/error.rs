@@ -60,9 +60,9 @@ pub enum Error {
     #[error("{0} already exists, and may be the only copy of its data: choose another file")]
     ExportExists(String),
     #[error(
-        "{0}. The rejoin is incomplete, and no data is lost: run the command again, with another file if this one was saved"
+        "the rejoin with the export {0} is incomplete: {1}. No data is lost: run the command again, with another file if this one exists"
     )]
-    RejoinIncomplete(Box<Error>),
+    RejoinIncomplete(String, Box<Error>),
 
     #[error(transparent)]
     History(#[from] history::Error),
@@ -268,7 +268,7 @@ impl Error {
             | E::NoStandbyService
             | E::Checksum
             | E::ExportExists(_)
-            | E::RejoinIncomplete(_)
+            | E::RejoinIncomplete(..)
             | E::History(_)
             | E::Lease { .. }
             | E::ClusterEndpoints(_)

@@ -193,6 +193,26 @@ pub const STANDBY: [&str; 14] = [
     "standby: HashKV compared with the source",
 ];
 
+/// Every fault and check that a suite with a replication group must have run.
+pub const GROUP: [&str; 16] = [
+    "group: alarms disarmed",
+    "group: changes of the source",
+    "group: exports",
+    "group: final fences",
+    "group: forced promotions",
+    "group: forwarded writes checked",
+    "group: outages of a site",
+    "group: outages of the link between the others",
+    "group: planned promotions",
+    "group: primaries that became standbys",
+    "group: reads and keep-alives checked",
+    "group: rejoins",
+    "group: sites restored from a snapshot",
+    "group: sites rolled back",
+    "group: staged seedings",
+    "group: standbys stopped",
+];
+
 /// Counts by name. The key starts with the length, so that a lookup compares few strings.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Counts(BTreeMap<(usize, &'static str), u64>);
@@ -200,7 +220,7 @@ pub struct Counts(BTreeMap<(usize, &'static str), u64>);
 impl Counts {
     pub fn add(&mut self, name: &'static str) {
         let count = self.0.entry((name.len(), name)).or_default();
-        let mut listed = FAULTS.iter().chain(&CHECKS).chain(&RARE).chain(&STANDBY);
+        let mut listed = FAULTS.iter().chain(&CHECKS).chain(&RARE).chain(&STANDBY).chain(&GROUP);
         debug_assert!(*count > 0 || listed.any(|listed| *listed == name), "{name} is not listed");
         *count += 1;
     }
@@ -218,6 +238,7 @@ impl Counts {
     /// Like `missing`, for a suite with these options.
     pub fn missing_with(&self, options: &Options) -> Vec<&'static str> {
         match options.standby {
+            _ if options.group => GROUP.iter().copied().filter(|name| self.get(name) == 0).collect(),
             true => STANDBY.iter().copied().filter(|name| self.get(name) == 0).collect(),
             false => self.missing(),
         }

@@ -4,7 +4,7 @@
 //!
 //! Reading order: `world` and `model` (what must hold), `env` and `cluster` (time and the event loop), `host` and `effects`
 //! (a member, driven like the server's driver does), `data_dir`, `log` and `disk` (what survives a crash), `network` and
-//! `connections`, `clients`, `faults`. `standby` runs two clusters.
+//! `connections`, `clients`, `faults`. `standby` runs two clusters, and `group` three without Raft.
 //!
 //! Every other module is one effect or one kind of fault, and has methods of the type whose state they change. A `Process`
 //! never ends itself: whatever can crash it is a method of its `Host`. `Hosts` has the queries over all machines.
@@ -32,6 +32,7 @@ mod faults;
 mod flush;
 mod force_new_cluster;
 mod full_disk;
+mod group;
 mod guard;
 mod held;
 mod host;
@@ -70,7 +71,7 @@ pub mod trace;
 mod watchers;
 mod world;
 
-pub use counts::{CHECKS, Counts, FAULTS, RARE, STANDBY};
+pub use counts::{CHECKS, Counts, FAULTS, GROUP, RARE, STANDBY};
 pub use options::{Bug, Options};
 pub use shrink::Shrunk;
 
@@ -90,6 +91,9 @@ pub struct Report {
 /// trace. A failed assertion in the core also counts as a violation.
 pub fn run(seed: u64, options: &Options) -> Report {
     trace::begin(options.keep);
+    if options.group {
+        return group::run(seed, options);
+    }
     if options.standby {
         return standby::run(seed, options);
     }

@@ -8,7 +8,7 @@ use clap::{Parser, Subcommand};
 use quorate_sim::hours::{self, Line};
 use quorate_sim::suite::{Failure, Suite, Summary};
 use quorate_sim::trace::{self, Keep};
-use quorate_sim::{Bug, CHECKS, FAULTS, Options, RARE, STANDBY, run};
+use quorate_sim::{Bug, CHECKS, FAULTS, GROUP, Options, RARE, STANDBY, run};
 
 #[global_allocator]
 static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
@@ -50,6 +50,9 @@ struct Arguments {
     /// Add a standby cluster that follows the first and is promoted, with faults on both sides
     #[arg(long)]
     standby: bool,
+    /// Simulate a primary and two standbys without Raft, which are switched, forced, restored and rejoined
+    #[arg(long, conflicts_with = "standby")]
+    group: bool,
     /// Never refuse connections, like a proxy, so that every failover takes an election timeout
     #[arg(long)]
     no_fast_failover: bool,
@@ -113,6 +116,7 @@ fn options(arguments: &Arguments) -> Options {
         only: arguments.faults.clone().map(|faults| faults.into_iter().collect()),
         salt: arguments.salt,
         standby: arguments.standby,
+        group: arguments.group,
         fast_failover: !arguments.no_fast_failover,
         bug: arguments.bug,
         keep: if arguments.trace { Keep::All } else { Keep::Some },
@@ -183,9 +187,8 @@ fn print_failure(failure: &Failure) {
 
 fn conclude(suite: &Suite, summary: &Summary) {
     let standby = suite.options.standby.then_some(("Standby", &STANDBY[..]));
-    for (title, names) in
-        [("Faults", &FAULTS[..]), ("Checks", &CHECKS[..]), ("Rare", &RARE[..])].into_iter().chain(standby)
-    {
+    let of_cluster = [("Faults", &FAULTS[..]), ("Checks", &CHECKS[..]), ("Rare", &RARE[..])].into_iter().chain(standby);
+    for (title, names) in if suite.options.group { vec![("Group", &GROUP[..])] } else { of_cluster.collect() } {
         println!("{title}");
         for name in names {
             println!("  {name:<52} {:>12}", summary.counts.get(name));

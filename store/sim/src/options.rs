@@ -119,6 +119,26 @@ pub enum Bug {
     KeepDeletedKeys,
     /// Votes and acknowledges entries immediately after it has replaced a corrupt log.
     VoteAfterLoss,
+    /// A former primary is not fenced when it meets the new one.
+    NoFenceOnContact,
+    /// The fence of a Quorate source is an ordinary alarm.
+    FenceByAlarm,
+    /// A restored cluster with a source starts as a primary.
+    RestoredIsPrimary,
+    /// A replaced cluster can be forced while the new primary responds.
+    ForceOverNewPrimary,
+    /// A standby acknowledges a forwarded write once it has its revision.
+    AcknowledgeByRevision,
+    /// A standby follows any source that has reached its revision.
+    FollowByRevision,
+    /// A standby copies users only if the auth revision has risen.
+    UsersByRevision,
+    /// A standby is seeded again without a check of the snapshot, and without an export.
+    SeedOverOnlyCopy,
+    /// A standby renews leases on an etcd that another standby has fenced.
+    RenewOnFencedSource,
+    /// A standby does not record the lease requests that it forwards.
+    ForgetRevocation,
 }
 
 #[derive(Debug, Clone)]
@@ -147,6 +167,8 @@ pub struct Options {
     pub parts_percent: u64,
     /// A second cluster follows the first as a standby, and is promoted.
     pub standby: bool,
+    /// Three clusters without Raft form a replication group.
+    pub group: bool,
     pub bug: Option<Bug>,
 }
 
@@ -166,6 +188,7 @@ impl Default for Options {
             fast_failover: false,
             parts_percent: 6,
             standby: false,
+            group: false,
             bug: None,
         }
     }
@@ -182,6 +205,9 @@ impl Options {
         }
         if self.standby {
             command += " --standby";
+        }
+        if self.group {
+            command += " --group";
         }
         if !self.fast_failover {
             command += " --no-fast-failover";

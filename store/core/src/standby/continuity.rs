@@ -11,17 +11,17 @@ use crate::auth::Auth;
 use crate::backend::View;
 use crate::mvcc::{self, KeyCount, State};
 
+const LOST: &str = "the source has lost data. To keep the standby's data, promote it with --force; otherwise run `quoratectl standby rejoin`";
+
 /// The proof that a source lacks something that the standby has.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
 pub enum Divergence {
-    #[error(
-        "the source's revision is {source_revision}, but revision {revision} was already replicated: the source has lost data"
-    )]
+    #[error("the source's revision is {source_revision}, but revision {revision} was already replicated: {LOST}")]
     WentBack { revision: i64, source_revision: i64 },
-    #[error("the source's history up to revision {0} is not the one that was replicated: the source has lost data")]
+    #[error("the source's history up to revision {0} is not the one that was replicated: {LOST}")]
     OtherHistory(i64),
     #[error(
-        "the source's users and roles are older than, or differ from, those that were replicated at auth revision {0}: the source has lost data"
+        "the source's users and roles are older than, or differ from, those that were replicated at auth revision {0}: {LOST}"
     )]
     OtherUsers(u64),
     #[error(
@@ -54,10 +54,6 @@ pub trait Probe {
 /// # Errors
 /// A call failed.
 pub async fn compare<P: Probe>(probe: &P, state: &StandbyState, revision: i64) -> Result<Continuity, P::Error> {
-    let mut forced = group(state).epochs.iter().filter(|epoch| epoch::is_forced(epoch));
-    if let Some(epoch) = forced.find(|epoch| (1..FORCED_BUMP).contains(&revision.saturating_sub(epoch.revision))) {
-        return Ok(Continuity::Refuted(Divergence::Ahead { revision, promoted: epoch.revision }));
-    }
     let (source_revision, position) = probe.locate(revision).await?;
     let is_equal = match group(state).source_position.zip(position) {
         _ if source_revision < revision => Some(false),
@@ -69,7 +65,10 @@ pub async fn compare<P: Probe>(probe: &P, state: &StandbyState, revision: i64) -
     Ok(match is_equal {
         Some(true) => Continuity::Proven(position.unwrap_or(Position { revision, ..Default::default() })),
         Some(false) => Continuity::Refuted(divergence(state, revision, source_revision)),
-        None => Continuity::Unknown,
+        None => match epoch::skipped_after(&group(state).epochs, revision) {
+            Some(promoted) => Continuity::Refuted(Divergence::Ahead { revision, promoted }),
+            None => Continuity::Unknown,
+        },
     })
 }
 
@@ -96,6 +95,15 @@ pub fn has_lost_users(local: &Auth, source: &SourceUsers, compares_passwords: bo
     };
     // Enabling authentication does not raise the auth revision, but disabling it does.
     content(local) != content(&source) || (local.is_enabled() && !source.is_enabled())
+}
+
+/// Whether copying the source's users would delete or change a user or role of the standby. After a restore, the source may have passed
+/// the standby's auth revision without ever having had it.
+pub fn replaces_users(local: &Auth, source: &SourceUsers) -> bool {
+    Auth::from_message(source.clone()).filter(|source| source.revision() > local.revision()).is_some_and(|source| {
+        local.users().any(|name| local.to_user(name) != source.to_user(name))
+            || local.roles().any(|name| local.to_role(name) != source.to_role(name))
+    })
 }
 
 /// What a snapshot's keys show about its descent from the standby's data.

@@ -8,7 +8,7 @@ use std::sync::LazyLock;
 use quorate_api::admin::{ClusterInfo, Epoch};
 use quorate_api::changes::row_hash;
 
-use super::{ATTEMPTS_MAX, StandbyState, fence_id, group, is_standby};
+use super::{ATTEMPTS_MAX, FORCED_BUMP, StandbyState, fence_id, group, is_standby};
 use crate::log::MemberId;
 
 /// How many epochs a cluster remembers. Older ones only matter for finding where a history has forked.
@@ -28,9 +28,10 @@ pub fn is_forced(epoch: &Epoch) -> bool {
 }
 
 /// The position of an epoch in the order of its group. A forced promotion outranks a planned one with the same number, because only its
-/// alarm on an etcd shows that it has committed.
-pub(super) fn rank(epoch: &Epoch) -> (u64, bool, u64) {
-    (epoch.number, is_forced(epoch), epoch.id)
+/// alarm on an etcd shows that it has committed. Two planned ones have one number only if the first fence was removed, and the later
+/// has the higher revision.
+pub(super) fn rank(epoch: &Epoch) -> (u64, i64, u64) {
+    (epoch.number, if is_forced(epoch) { i64::MAX } else { epoch.revision }, epoch.id)
 }
 
 /// Whether both are in one group, and the first has replaced the second.
@@ -39,7 +40,14 @@ pub fn is_newer(epoch: &Epoch, other: &Epoch) -> bool {
 }
 
 pub fn is_same(epoch: &Epoch, other: &Epoch) -> bool {
-    epoch.group == other.group && rank(epoch) == rank(other)
+    epoch.group == other.group && (epoch.number, epoch.id) == (other.number, other.id)
+}
+
+/// Orders the primaries of two groups, into which a restore or an earlier version has split one. A promoted restore wins, because an
+/// administrator has attached it, and otherwise the promotion at the higher revision.
+pub(crate) fn outranks_group(epoch: &Epoch, other: &Epoch) -> bool {
+    let rank = |epoch: &Epoch| (epoch.restored, epoch.revision, epoch.group);
+    epoch.group != other.group && !epoch.detached && !other.detached && rank(epoch) > rank(other)
 }
 
 /// The epoch of the history that a cluster writes or follows.
@@ -81,15 +89,22 @@ fn of_forced_alarm(group: u64, id: MemberId) -> Option<Epoch> {
     Some(Epoch { group, number, id, ..Default::default() }).filter(is_forced)
 }
 
-pub(super) fn forced_id(number: u64, random: u32) -> MemberId {
+fn forced_id(number: u64, random: u32) -> MemberId {
     let number = u32::from(u8::try_from(number).unwrap_or(u8::MAX));
     fence_id(number << RANDOM_BITS | random & ((1 << RANDOM_BITS) - 1), 0)
 }
 
 /// The epoch that a planned promotion reserves on its source.
 pub(super) fn planned(own: &ClusterInfo, fence: MemberId) -> Epoch {
-    let Epoch { group, number, .. } = current(own);
-    Epoch { group, number: number.saturating_add(1), id: fence, cluster_id: own.cluster_id, ..Default::default() }
+    let current = current(own);
+    Epoch {
+        number: current.number.saturating_add(1),
+        id: fence,
+        cluster_id: own.cluster_id,
+        revision: 0,
+        shared_revision: 0,
+        ..current
+    }
 }
 
 /// The epoch of a forced promotion. It also outranks a promotion whose fence this cluster has seen, because that may have committed.
@@ -99,10 +114,21 @@ pub(super) fn forced(own: &ClusterInfo, random: u32) -> Epoch {
     let by_alarm = of_forced_alarm(newest.group, state.source_fence).map_or(0, |epoch| epoch.number);
     let number =
         current(own).number.saturating_add(has_seen_fence.into()).max(newest.number).max(by_alarm).saturating_add(1);
-    let group = group(state).reserved.unwrap_or(newest).group;
     // A restored standby does not know its group.
-    let group = if group == 0 { own.cluster_id ^ u64::from(random) } else { group };
-    Epoch { group, number, id: forced_id(number, random), cluster_id: own.cluster_id, ..Default::default() }
+    let (group, restored) =
+        if newest.group == 0 { (own.cluster_id ^ u64::from(random), true) } else { (newest.group, newest.restored) };
+    Epoch { group, restored, number, id: forced_id(number, random), cluster_id: own.cluster_id, ..newest }
+}
+
+/// The revision of the forced promotion whose bump has skipped `revision` in the history of the last epoch, if there is one.
+pub(super) fn skipped_after(epochs: &[Epoch], revision: i64) -> Option<i64> {
+    let mut shared = i64::MAX;
+    epochs.iter().rev().find_map(|epoch| {
+        let bumped = epoch.revision.saturating_add(FORCED_BUMP);
+        let has_skipped = is_forced(epoch) && bumped <= shared && epoch.revision < revision && revision < bumped;
+        shared = shared.min(epoch.shared_revision);
+        has_skipped.then_some(epoch.revision)
+    })
 }
 
 /// The last revision that two histories share according to their epochs; 0 if these do not show it.

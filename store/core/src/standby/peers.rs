@@ -5,7 +5,7 @@
 use quorate_api::admin::fence_change::Kind as FenceKind;
 use quorate_api::admin::{ClusterInfo, Demotion, Epoch, FenceChange, SourceChange};
 
-use super::epoch::{self, chain, current, is_forced, is_newer, is_same, newest, state};
+use super::epoch::{self, chain, current, is_forced, is_newer, is_same, newest, outranks_group, state};
 use super::{Phase, Step, fence_id, group, is_standby, is_unseeded};
 use crate::log::MemberId;
 
@@ -24,13 +24,21 @@ pub enum Action {
     Conflict,
 }
 
-/// What the endpoint at which a peer was found shows about it.
-#[derive(Debug, Clone, Copy, Default)]
-pub struct Evidence {
-    /// `--standby-source` already named this endpoint at the own cluster's promotion.
-    pub is_former_endpoint: bool,
-    /// The peer has a key that was created in the own cluster's history. Needed only if `may_be_restored_source`.
-    pub shares_keys: bool,
+/// Why a new cluster is not seeded yet.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
+pub enum NoSource {
+    #[error(
+        "--standby-source names a standby of this cluster: if this cluster has lost its data, promote that standby with --force. Otherwise remove the flag until this cluster has data"
+    )]
+    Cycle,
+    #[error(
+        "--standby-source names clusters with different histories, or a detached cluster and an endpoint that does not respond: list only the intended source"
+    )]
+    Ambiguous,
+    #[error(
+        "the clusters in --standby-source are new or stopped too: start the first primary without the flag until it has data"
+    )]
+    NoData,
 }
 
 pub fn fence_step(kind: FenceKind) -> Step {
@@ -39,15 +47,6 @@ pub fn fence_step(kind: FenceKind) -> Step {
 
 pub fn is_writable(cluster: &ClusterInfo) -> bool {
     !is_standby(state(cluster)) && cluster.fences.is_empty()
-}
-
-/// Whether the peer is a primary that has never been in a group. A former source looks like that after a restore, which changes its
-/// cluster id.
-pub fn may_be_restored_source(own: &ClusterInfo, peer: &ClusterInfo) -> bool {
-    let theirs = state(peer);
-    let has_no_group =
-        group(theirs).epochs.is_empty() && group(theirs).successor.is_none() && theirs.promotion.is_none();
-    !is_standby(theirs) && has_no_group && newest(own).group != newest(peer).group
 }
 
 /// Whether a cluster that learns of this epoch may be about to follow its primary, in a planned switch. It accepts no writes of its own
@@ -63,23 +62,30 @@ pub fn may_reserve(own: &ClusterInfo, epoch: &Epoch) -> bool {
         && own.fences.iter().all(|id| *id == epoch.id)
 }
 
-pub fn meet(own: &ClusterInfo, peer: &ClusterInfo, evidence: Evidence) -> Option<Action> {
+/// `is_former_endpoint`: `--standby-source` already named the peer's endpoint at the own cluster's promotion.
+pub fn meet(own: &ClusterInfo, peer: &ClusterInfo, is_former_endpoint: bool) -> Option<Action> {
     if let Some(step) = follow(own, peer).or_else(|| demote(own, peer)) {
         return Some(Action::Step(step));
     }
     if own.has_epochs && is_newer(&newest(peer), &newest(own)) {
         return Some(Action::Yield(newest(peer)));
     }
-    let ordered =
-        own.has_epochs.then(|| renumber(own, peer, evidence).or_else(|| fence(own, peer, evidence))).flatten();
-    let has_replaced = |one: &ClusterInfo, other: &ClusterInfo| {
-        state(one).promotion.is_some() && state(one).source_cluster_id == other.cluster_id
-    };
-    let is_related = newest(own).group == newest(peer).group
-        || evidence.is_former_endpoint
-        || has_replaced(own, peer)
-        || has_replaced(peer, own);
+    if is_foreign_drill(own, peer) || is_foreign_drill(peer, own) {
+        return None;
+    }
+    let is_former_source = is_former_endpoint || has_replaced(own, peer);
+    let ordered = own.has_epochs.then(|| renumber(own, peer).or_else(|| fence(own, peer, is_former_source))).flatten();
+    let is_related = newest(own).group == newest(peer).group || is_former_source || has_replaced(peer, own);
     ordered.or((is_related && is_writable(own) && is_writable(peer)).then_some(Action::Conflict))
+}
+
+fn has_replaced(one: &ClusterInfo, other: &ClusterInfo) -> bool {
+    state(one).promotion.is_some() && state(one).source_cluster_id == other.cluster_id
+}
+
+/// Whether the peer is in a detached group, and the own cluster is not in that group.
+fn is_foreign_drill(own: &ClusterInfo, peer: &ClusterInfo) -> bool {
+    current(peer).detached && current(peer).group != current(own).group
 }
 
 fn change(own: &ClusterInfo, peer: &ClusterInfo, epochs: Vec<Epoch>) -> SourceChange {
@@ -90,19 +96,30 @@ fn change(own: &ClusterInfo, peer: &ClusterInfo, epochs: Vec<Epoch>) -> SourceCh
 /// The step that makes the peer the source, or adopts the source's epoch.
 pub fn follow(own: &ClusterInfo, peer: &ClusterInfo) -> Option<Step> {
     let (ours, theirs, epoch) = (state(own), state(peer), current(peer));
-    if !own.has_epochs || group(ours).rejoining || is_unseeded(theirs) || is_newer(&newest(own), &epoch) {
+    if !own.has_epochs
+        || group(ours).rejoining
+        || is_unseeded(ours)
+        || is_unseeded(theirs)
+        || is_newer(&newest(own), &epoch)
+    {
         return None;
     }
-    let is_wanted = if is_unseeded(ours) {
-        is_writable(peer)
-    } else if !is_standby(ours) {
-        !is_forced(&epoch) && own.fences.contains(&epoch.id) && own.revision == epoch.revision && is_writable(peer)
+    // This cluster was rolled back to before its own promotion. Following the peer would close a cycle of standbys.
+    if epoch.cluster_id == own.cluster_id {
+        return None;
+    }
+    let is_wanted = if !is_standby(ours) {
+        epoch.group == current(own).group
+            && !is_forced(&epoch)
+            && own.fences.contains(&epoch.id)
+            && own.revision == epoch.revision
+            && is_writable(peer)
     } else if peer.cluster_id == ours.source_cluster_id {
         // A source that was detached or promoted by an earlier version is in a new group. One that has lost its data only seems to be.
         let has_new_group =
             epoch.group != current(own).group && (theirs.promotion.is_some() || !group(theirs).epochs.is_empty());
         is_newer(&epoch, &current(own))
-            || (group(ours).successor.is_none() && (has_new_group || group(ours).epochs.is_empty()))
+            || (group(ours).successor.is_none() && ((has_new_group && !ours.diverged) || group(ours).epochs.is_empty()))
     } else {
         let is_primary = is_same(&epoch, &current(own)) && epoch.cluster_id == peer.cluster_id;
         is_writable(peer) && (is_primary || is_newer(&epoch, &current(own)))
@@ -127,66 +144,110 @@ fn demote(own: &ClusterInfo, peer: &ClusterInfo) -> Option<Step> {
         .then_some(Step::Demote(Demotion { source_cluster_id: peer.cluster_id, fence, revision }))
 }
 
-/// Whether a cluster was restored from a snapshot and then promoted, without knowing its group.
-fn is_promoted_restore(cluster: &ClusterInfo) -> bool {
-    state(cluster).promotion.is_some() && state(cluster).source_cluster_id == 0 && is_writable(cluster)
+/// Places a planned promotion of an earlier version in the group of its source. An upgrade must not fence a cluster that accepts writes,
+/// so its fence must be intact.
+fn renumber(own: &ClusterInfo, peer: &ClusterInfo) -> Option<Action> {
+    let (ours, (id, revision)) = (group(state(own)), planned_fence(own, peer)?);
+    let epoch = Epoch { cluster_id: own.cluster_id, revision, shared_revision: revision, ..epoch::planned(peer, id) };
+    (is_writable(own) && ours.epochs.is_empty() && !ours.unattached && !is_standby(state(peer)))
+        .then(|| Action::Step(Step::Renumber(change(own, peer, [chain(peer), vec![epoch]].concat()))))
 }
 
-/// Places a promotion in the group of the cluster that it has replaced.
-fn renumber(own: &ClusterInfo, peer: &ClusterInfo, evidence: Evidence) -> Option<Action> {
-    let (ours, theirs, newest) = (state(own), state(peer), newest(peer));
-    if !is_writable(own) || group(ours).unattached || is_standby(theirs) || newest.group == current(own).group {
-        return None;
-    }
-    let next = Epoch { number: newest.number.saturating_add(1), cluster_id: own.cluster_id, ..newest };
-    let epoch = if is_promoted_restore(own) {
-        let is_detached = theirs.promotion.is_none() && !group(theirs).epochs.is_empty();
-        // Otherwise two such clusters could each move to the group that the other has just left.
-        if is_promoted_restore(peer) && own.cluster_id < peer.cluster_id {
-            return evidence.is_former_endpoint.then(|| Action::Yield(current(peer)));
-        }
-        let Epoch { id, revision, .. } = current(own);
-        let id = epoch::forced_id(next.number, (id >> u16::BITS) as u32);
-        (evidence.is_former_endpoint && !is_detached).then_some(Epoch { id, revision, shared_revision: 0, ..next })?
-    } else {
-        // An upgrade must not fence a cluster that accepts writes, so a promotion of an earlier version needs its fence to be intact.
-        let (id, revision) = planned_fence(own, peer).filter(|_| group(ours).epochs.is_empty())?;
-        Epoch { number: current(peer).number.saturating_add(1), id, revision, shared_revision: revision, ..next }
-    };
-    Some(Action::Step(Step::Renumber(change(own, peer, [chain(peer), vec![epoch]].concat()))))
-}
-
-fn fence(own: &ClusterInfo, peer: &ClusterInfo, evidence: Evidence) -> Option<Action> {
-    let (ours, epoch) = (state(own), newest(own));
+fn fence(own: &ClusterInfo, peer: &ClusterInfo, is_former_source: bool) -> Option<Action> {
+    let (ours, theirs, epoch) = (state(own), state(peer), newest(own));
     let is_attached_primary = is_writable(own) && !group(ours).unattached && epoch.number > 0;
-    let is_restored_source = is_attached_primary
-        && may_be_restored_source(own, peer)
-        && (peer.cluster_id == ours.source_cluster_id || (evidence.is_former_endpoint && evidence.shares_keys));
+    // A restore or an earlier version has taken the former source out of this group.
+    let has_left = is_attached_primary && is_former_source && !is_standby(theirs) && newest(peer).group != epoch.group;
+    if has_left
+        && is_writable(peer)
+        && !group(theirs).unattached
+        && current(peer).number > 0
+        && outranks_group(&current(peer), &epoch)
+    {
+        return Some(Action::Yield(current(peer)));
+    }
+    let is_outranked = has_left
+        && match group(theirs).epochs.last() {
+            Some(other) => (is_writable(peer) || peer.fences.contains(&epoch.id)) && outranks_group(&epoch, other),
+            // An earlier version may have forced it after this cluster's promotion.
+            None => group(theirs).successor.is_none() && !has_replaced(peer, own),
+        };
     if !peer.has_epochs {
-        let is_replaced = !is_standby(state(peer)) && (is_restored_source || is_newer(&epoch, &current(peer)));
+        let is_replaced = !is_standby(state(peer)) && (is_outranked || is_newer(&epoch, &current(peer)));
         return (is_attached_primary && is_replaced).then_some(Action::Alarm(epoch.id));
     }
     // A test copy may have learned of an epoch from its own standbys.
     let is_credible = !group(ours).unattached || is_writable(own);
     // After a planned switch, standbys continue to follow the former primary.
     let is_affected = !is_standby(state(peer)) || is_forced(&epoch);
-    (is_restored_source || (is_credible && is_affected && is_newer(&epoch, &newest(peer))))
+    (is_outranked || (is_credible && is_affected && is_newer(&epoch, &newest(peer))))
         .then_some(Action::Supersede(epoch))
+}
+
+/// Whether the source does not prevent a forced promotion although it may respond: it has no usable data, is already replaced, or is in a
+/// cycle of standbys after a rollback.
+pub fn is_source_out_of_service(own: &ClusterInfo, peers: &[ClusterInfo]) -> bool {
+    let source_of = |cluster: &&ClusterInfo| {
+        peers
+            .iter()
+            .chain([own])
+            .find(|peer| is_standby(state(cluster)) && peer.cluster_id == state(cluster).source_cluster_id)
+    };
+    let path = std::iter::successors(Some(own), source_of).map(state).take(peers.len() + 2);
+    path.enumerate()
+        .any(|(hops, one)| hops > peers.len() || is_unseeded(one) || one.diverged || group(one).successor.is_some())
+}
+
+/// A detached cluster may be a drill. It counts only if every endpoint has responded, and no cluster of another group has data.
+fn without_drills(peers: &[ClusterInfo], is_complete: bool) -> impl Iterator<Item = &ClusterInfo> + Clone {
+    let with_data = peers.iter().filter(|peer| current(peer).group != 0);
+    let is_drill = |peer: &ClusterInfo| current(peer).detached;
+    let has_only_drills = is_complete && with_data.clone().all(is_drill);
+    with_data.filter(move |peer| has_only_drills || !is_drill(peer))
+}
+
+/// The first step of a new cluster. `is_complete` means that every endpoint has responded.
+///
+/// # Errors
+/// No peer is known to have the data that this cluster's clients expect.
+pub fn first_step(own: &ClusterInfo, peers: &[ClusterInfo], is_complete: bool) -> Result<Step, NoSource> {
+    let candidates = without_drills(peers, is_complete);
+    let Some(best) = candidates.clone().max_by_key(|peer| (is_writable(peer), epoch::rank(&current(peer)))) else {
+        return Err(if peers.iter().any(|peer| current(peer).detached) {
+            NoSource::Ambiguous
+        } else {
+            NoSource::NoData
+        });
+    };
+    let follows_own = |peer: &ClusterInfo| is_standby(state(peer)) && state(peer).source_cluster_id == own.cluster_id;
+    if !is_writable(best) && peers.iter().any(follows_own) {
+        return Err(NoSource::Cycle);
+    }
+    if candidates.clone().any(|peer| is_writable(peer) && current(peer).group != current(best).group) {
+        return Err(NoSource::Ambiguous);
+    }
+    Ok(if own.has_epochs { Step::Follow(change(own, best, chain(best))) } else { Step::Seed(best.cluster_id) })
 }
 
 /// Whether a forced promotion would replace a working primary. The promotion checks a standby's ordinary source separately.
 pub fn is_rival(own: &ClusterInfo, peer: &ClusterInfo) -> bool {
     let (ours, epoch) = (state(own), current(peer));
-    if !is_standby(ours) || ours.source_cluster_id == 0 || group(ours).rejoining {
-        return is_writable(peer) || state(peer).phase() == Phase::Fencing;
+    if is_foreign_drill(own, peer) || is_foreign_drill(peer, own) {
+        return false;
     }
+    if !is_standby(ours) || ours.source_cluster_id == 0 || group(ours).rejoining {
+        return (is_writable(peer) && !is_newer(&newest(own), &epoch)) || state(peer).phase() == Phase::Fencing;
+    }
+    let is_split = epoch.group != current(own).group && state(peer).promotion.is_some();
     let is_new_source = group(ours).fork_revision > 0 || peer.cluster_id != ours.source_cluster_id;
     let is_primary = is_same(&epoch, &current(own)) && epoch.cluster_id == peer.cluster_id;
-    is_writable(peer) && (is_newer(&epoch, &current(own)) || (is_primary && is_new_source))
+    is_writable(peer)
+        && !is_newer(&newest(own), &epoch)
+        && (is_newer(&epoch, &current(own)) || (is_primary && is_new_source) || is_split)
 }
 
 /// The cluster to rejoin: the newest primary, or else a standby that follows it.
-pub fn rejoin_target<'p>(own: &ClusterInfo, peers: &'p [ClusterInfo]) -> Option<&'p ClusterInfo> {
+pub fn rejoin_target<'p>(own: &ClusterInfo, peers: &'p [ClusterInfo], is_complete: bool) -> Option<&'p ClusterInfo> {
     let is_usable = |peer: &&ClusterInfo| {
         let theirs = state(peer);
         let follows =
@@ -194,7 +255,9 @@ pub fn rejoin_target<'p>(own: &ClusterInfo, peers: &'p [ClusterInfo]) -> Option<
         let is_replaced = peers.iter().chain([own]).any(|other| is_newer(&newest(other), &current(peer)));
         !is_replaced && (is_writable(peer) || (follows && !is_writable(own)))
     };
-    peers.iter().filter(is_usable).max_by_key(|peer| (is_writable(peer), epoch::rank(&current(peer))))
+    without_drills(peers, is_complete)
+        .filter(is_usable)
+        .max_by_key(|peer| (is_writable(peer), epoch::rank(&current(peer))))
 }
 
 /// The first step of a rejoin.
@@ -207,4 +270,13 @@ pub fn freeze(own: &ClusterInfo, target: &ClusterInfo) -> Step {
 /// The second step of a rejoin, after the data was exported at this revision.
 pub fn reset(own: &ClusterInfo, target: &ClusterInfo, revision: i64) -> Step {
     Step::Reset(SourceChange { revision, ..change(own, target, chain(target)) })
+}
+
+/// The step that deletes the keys of an interrupted first seeding, because the next snapshot may belong to another history.
+pub fn restart_seeding(own: &ClusterInfo) -> Option<Step> {
+    let ours = state(own);
+    // An earlier version seeds again in place, so that data may be the only copy of some keys.
+    let is_first = ours.phase() == Phase::Seeding && ours.verified_revision == 0;
+    let source = ClusterInfo { cluster_id: ours.source_cluster_id, ..own.clone() };
+    (own.has_epochs && is_first && own.revision > 1).then(|| reset(own, &source, 0))
 }

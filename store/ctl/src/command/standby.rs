@@ -4,6 +4,7 @@ use std::fs::File;
 use std::io::Write;
 use std::path::Path;
 
+use quorate_api::admin::standby_state::Phase;
 use quorate_api::admin::{
     AttachRequest, DetachRequest, ExportRequest, PromoteRequest, RejoinRequest, StandbyStatusRequest,
 };
@@ -87,7 +88,7 @@ pub(crate) async fn attach(context: &Context) -> Result<(), Error> {
         return Err(Error::Arguments("standby attach takes no arguments"));
     }
     context.call(async |client| client.standby().attach(AttachRequest {}).await).await.map_err(explain)?;
-    Ok(write(b"Attached. A promotion of this cluster will fence the primary that its --standby-source names.\n")?)
+    Ok(write(b"Attached. This cluster can be promoted, and as a primary it fences its former source.\n")?)
 }
 
 pub(crate) async fn detach(context: &Context) -> Result<(), Error> {
@@ -147,6 +148,18 @@ pub(crate) async fn rejoin(context: &Context) -> Result<(), Error> {
     options.endpoints = vec![transfer_client(context).await?.endpoint().1.to_owned()];
     let member = async || connect(&options, Instant::now() + context.settings.command_timeout).await;
     let client = member().await?;
+    let state =
+        client.standby().status(StandbyStatusRequest {}).await.map_err(explain)?.into_inner().state.unwrap_or_default();
+    if state.phase() == Phase::Primary
+        && state.group.is_none_or(|group| group.successor.is_none())
+        && !context.parsed.bool(&YES)
+    {
+        ask(&format!(
+            "{} is a primary without a final fence, and may be in use. Replace its data?",
+            client.endpoint().1
+        ))?;
+    }
+    let client = member().await?;
     let frozen = client.standby().rejoin(RejoinRequest::default()).await.map_err(explain)?.into_inner();
     let export_and_reset = async {
         super::snapshot::receive(&client, download.part.as_file_mut(), None).await?;
@@ -158,8 +171,8 @@ pub(crate) async fn rejoin(context: &Context) -> Result<(), Error> {
     let next = match frozen.revision {
         0 => "It had no complete data, so there is no export.",
         _ => {
-            export_and_reset.await.map_err(|error| Error::RejoinIncomplete(Box::new(error)))?;
-            "To list the writes that the primary never got, run `quoratectl standby export show` with that file against the primary."
+            export_and_reset.await.map_err(|error| Error::RejoinIncomplete(text(file), Box::new(error)))?;
+            "Restart its clients, whose revisions belong to the previous history. To list the writes that the primary never got, run `quoratectl standby export show` with that file against the primary."
         }
     };
     Ok(write(

@@ -78,7 +78,7 @@ fn status(name: &str, Responses { status, read, .. }: &Responses, committed: u64
         } else if error.contains(SELF_REPAIR) {
             report.add(Error, "repair", format!("{name}: {error}"), REPAIR_REMEDY);
         } else if error.contains("CORRUPT") && !status.errors.iter().any(|error| error.contains(SELF_REPAIR)) {
-            let remedy = "if `quoratectl alarm list` names a member, rebuild or replace it; otherwise start all members, and follow the runbook QuorateCorrupt. The promotion of a standby raises this alarm on purpose, to fence its source";
+            let remedy = "if `quoratectl alarm list` names a member, rebuild or replace it; otherwise start all members, and follow the runbook QuorateCorrupt. The promotion of a standby raises this alarm on purpose, to fence its source: see `quoratectl standby status`";
             report.add(Error, "corrupt", "the alarm CORRUPT is active", remedy);
         }
     }

@@ -102,6 +102,7 @@ calls! {
     log = history.log(api::LogRequest) -> api::LogResponse;
     diff = history.diff(api::DiffRequest) -> api::DiffResponse;
     range = history.range(pb::RangeRequest) -> pb::RangeResponse;
+    kv_range = kv.range(pb::RangeRequest) -> pb::RangeResponse;
     purge = history.purge(api::PurgeRequest) -> api::PurgeResponse;
     browse = usage.browse(api::BrowseRequest) -> api::BrowseResponse;
     sizes = usage.sizes(api::SizesRequest) -> api::SizesResponse;

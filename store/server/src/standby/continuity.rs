@@ -2,10 +2,11 @@
 //! another history.
 
 use std::sync::Arc;
+use std::time::Duration;
 
 use quorate_api::admin::HashComparison;
 use quorate_core::standby::continuity::{Continuity, Divergence, divergence};
-use quorate_core::standby::{Phase, Step, peers};
+use quorate_core::standby::{Phase, Step, group, peers};
 
 use super::error::Error;
 use super::history::{Comparison, Depth};
@@ -49,19 +50,52 @@ impl Leader<'_> {
         Ok(Verified { session, timeline: info.timeline })
     }
 
+    /// Whether the source has been running on one timeline since this leader last copied from it.
+    pub(super) async fn is_trusted(&self, candidate: &Verified) -> bool {
+        let earlier = self.verified.borrow().clone().filter(|earlier| earlier.timeline == candidate.timeline);
+        let Some(earlier) = earlier else { return false };
+        candidate.session.continues(&earlier.session).await
+    }
+
     /// Compares the histories. Never returns `Refuted`.
     pub(super) async fn compare_histories(&self, candidate: &Verified) -> Result<(Continuity, Depth), Error> {
         if self.role().phase() == Phase::Seeding {
             return Ok((Continuity::Unknown, Depth::Full));
         }
-        let earlier = self.verified.borrow().clone().filter(|earlier| earlier.timeline == candidate.timeline);
-        let depth = match earlier {
-            Some(earlier) if candidate.session.continues(&earlier.session).await => Depth::Trusted,
-            _ => Depth::Full,
-        };
+        let depth = if self.is_trusted(candidate).await { Depth::Trusted } else { Depth::Full };
         match Comparison::new(self.store, &candidate.session, depth)?.run().await? {
             Continuity::Refuted(reason) => Err(self.diverge(reason).await),
             continuity => Ok((continuity, depth)),
+        }
+    }
+
+    /// Resumes a stopped standby if its source returns with the standby's history, for example once its volume is mounted. Never returns.
+    pub(super) async fn resume_when_proven(&self, interval: Duration) {
+        let mut checked: Option<Arc<Session>> = None;
+        loop {
+            let state = self.store.standby().until(|role| role.state.diverged).await.state;
+            // Equal keys prove nothing about the users.
+            let has_other_users = state.mismatch == Divergence::OtherUsers(self.store.auth().revision()).to_string();
+            let refuted = checked.clone();
+            let resume = async {
+                let session = self.source.session().await?;
+                if let Some(earlier) = &refuted
+                    && (Arc::ptr_eq(earlier, &session) || session.continues(earlier).await)
+                {
+                    return Ok(session);
+                }
+                if let Continuity::Proven(position) = Comparison::new(self.store, &session, Depth::Full)?.run().await? {
+                    self.step(Step::Verified(position)).await?;
+                    tracing::info!("the source has this standby's history again");
+                }
+                Ok::<_, Error>(session)
+            };
+            let may_resume =
+                state.phase() != Phase::Seeding && state.source_cluster_id != 0 && !group(&state).rejoining;
+            if may_resume && !has_other_users && own_info(self.store).has_epochs {
+                checked = Box::pin(resume).await.ok().or(checked);
+            }
+            tokio::time::sleep(interval).await;
         }
     }
 

@@ -10,8 +10,7 @@ use quorate_api::etcdserverpb as pb;
 use quorate_core::auth::Auth;
 use quorate_core::changes::users_hash;
 use quorate_core::mvcc;
-use quorate_core::standby::continuity::{Divergence, has_lost_users};
-use quorate_core::standby::{self, Phase, SeedError, Step};
+use quorate_core::standby::{self, Phase, Step};
 
 use super::SourceError;
 use super::error::Error;
@@ -66,8 +65,9 @@ impl Leader<'_> {
     /// Whether the users and roles equal the source's; `None` if the source does not report their revision.
     pub(super) async fn has_current_users(&self) -> Result<Option<bool>, Error> {
         if let Some(info) = self.source.describe(DescribeRequest::default()).await? {
-            self.are_users_unverified.store(false, Ordering::Relaxed);
-            return Ok(Some(info.users_hash == users_hash(&self.store.auth())));
+            let is_current = info.users_hash == users_hash(&self.store.auth());
+            self.are_users_unverified.fetch_and(!is_current, Ordering::Relaxed);
+            return Ok(Some(is_current));
         }
         let (source, auth) = (self.source.auth_status().await?, self.store.auth());
         Ok(source.map(|source| source == (auth.is_enabled(), auth.revision())))
@@ -95,12 +95,8 @@ impl Leader<'_> {
         }
         let snapshot = Snapshot::download(self, &session).await?;
         let users = blocking(move || snapshot.users()).await?;
-        // The members of etcd 3.4 may count the auth revision differently.
-        if is_current.is_none() && users.revision < auth.revision() {
-            return Err(SeedError::OldSnapshot.into());
-        }
-        if is_current.is_some() && has_lost_users(&auth, &users, is_quorate) {
-            return Err(self.diverge(Divergence::OtherUsers(auth.revision())).await);
+        if self.are_users_unverified.load(Ordering::Relaxed) || users.revision <= auth.revision() {
+            self.preserve_users(&users, is_quorate).await?;
         }
         tracing::info!(auth_revision = users.revision, enabled = users.enabled, "copying the source's users and roles");
         self.step(Step::Users(users)).await?;

@@ -6,7 +6,7 @@ use quorate_api::Error as ApiError;
 use quorate_core::mvcc;
 use quorate_core::standby::continuity::Divergence;
 use quorate_core::standby::replication::ReplicationError;
-use quorate_core::standby::{Gap, SeedError, promotion};
+use quorate_core::standby::{Gap, SeedError, peers, promotion};
 
 use super::SourceError;
 use crate::etcd::snapshot::{import, source};
@@ -71,10 +71,8 @@ pub enum Error {
     SourceIsStandby,
     #[error("the source has lost its data, and waits to be seeded: promote this standby with --force")]
     SourceIsEmpty,
-    #[error(
-        "--standby-source names a standby of this cluster: if this cluster has lost its data, promote that standby with --force. Otherwise remove the flag until this cluster has data"
-    )]
-    Cycle,
+    #[error(transparent)]
+    NoSource(#[from] peers::NoSource),
 }
 
 impl ReplicationError for Error {

@@ -66,7 +66,7 @@ impl Exports {
             Err(error) if error.kind() == io::ErrorKind::NotFound => Vec::new(),
             names => names?,
         };
-        names.sort();
+        names.sort_by_key(|name| (name.len(), name.clone()));
         Ok(names)
     }
 

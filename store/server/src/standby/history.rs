@@ -126,25 +126,6 @@ impl<'a> Comparison<'a> {
             }
         }
     }
-
-    /// Whether one of the other cluster's first keys was created in this cluster's history.
-    pub async fn shares_keys(&self) -> Result<bool, Error> {
-        let first = pb::RangeRequest {
-            key: "\0".into(),
-            range_end: "\0".into(),
-            limit: PAGE_KEYS,
-            keys_only: true,
-            ..Default::default()
-        };
-        let theirs = self.session.read(first).await?;
-        self.read(move |view, _| {
-            theirs.iter().try_fold(false, |is_found, kv| {
-                Ok(is_found
-                    || mvcc::lookup(view, &kv.key)?.is_some_and(|row| row.create_revision == kv.create_revision))
-            })
-        })
-        .await
-    }
 }
 
 impl Probe for Comparison<'_> {

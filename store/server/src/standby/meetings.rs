@@ -7,13 +7,13 @@ use futures::future::join_all;
 use quorate_api::admin::ClusterInfo;
 use quorate_api::admin::fence_change::Kind as FenceKind;
 use quorate_core::log::MemberId;
-use quorate_core::standby::peers::{self, Action, Evidence};
+use quorate_core::standby::peers::{self, Action};
 use quorate_core::standby::{self, Step, epoch};
 use tokio::time::{Instant, sleep, timeout};
 
-use super::history::{Comparison, Depth};
 use super::peer::{Peer, Warning};
 use super::session::{Error, Session};
+use super::source::OWN_ID;
 use super::{Source, own_info, propose_step};
 use crate::state::call::Call;
 use crate::state::standby::Role;
@@ -25,6 +25,15 @@ const INTERVAL_MIN: Duration = Duration::from_millis(20);
 const DENIED_INTERVAL: Duration = Duration::from_secs(5);
 /// How long a cluster may take to follow the new primary after a planned switch, before its fence becomes final.
 pub(super) const SWITCH_TIMEOUT: Duration = Duration::from_secs(3);
+
+/// What all endpoints have responded.
+#[derive(Default)]
+pub(super) struct Survey {
+    pub found: Vec<ClusterInfo>,
+    pub failures: Vec<String>,
+    /// Whether every endpoint of another cluster has responded.
+    pub is_complete: bool,
+}
 
 fn is_fenced(role: &Role) -> bool {
     !role.fences.is_empty() || role.superseded_since.is_some()
@@ -44,15 +53,29 @@ impl Source {
     async fn contact(&self, peer: &Peer) -> Result<(ClusterInfo, Arc<Session>), Error> {
         match Box::pin(peer.contact(|| Source::dialer(self.settings()), self.settings().user.as_ref())).await? {
             (info, _) if info.cluster_id == self.store.identity().cluster_id => {
-                Err(Error::Unreachable("it has this cluster's own ID".to_owned()))
+                Err(Error::Unreachable(OWN_ID.to_owned()))
             }
             found => Ok(found),
         }
     }
 
     /// The result for each endpoint.
-    pub(super) async fn describe_peers(&self) -> Vec<Result<ClusterInfo, Error>> {
+    async fn describe_peers(&self) -> Vec<Result<ClusterInfo, Error>> {
         join_all(self.peers.iter().map(|peer| async { Ok(self.contact(peer).await?.0) })).await
+    }
+
+    pub(super) async fn survey(&self) -> Survey {
+        let (mut survey, own_id) =
+            (Survey { is_complete: true, ..Default::default() }, self.store.identity().cluster_id);
+        for (peer, result) in self.peers.iter().zip(self.describe_peers().await) {
+            survey.is_complete &= result.is_ok() || peer.cluster_id() == Some(own_id);
+            match result {
+                Ok(info) => survey.found.push(info),
+                Err(Error::Unreachable(reason)) => survey.failures.push(format!("{}: {reason}", peer.endpoint)),
+                Err(error) => survey.failures.push(format!("{}: {error}", peer.endpoint)),
+            }
+        }
+        survey
     }
 
     /// The endpoint of a cluster that a forced promotion must not replace.
@@ -118,13 +141,21 @@ impl Source {
         let promotion = epoch::state(&own).promotion.as_ref();
         let is_former_endpoint =
             promotion.is_some_and(|promotion| promotion.source_endpoints.contains(&peer.endpoint.to_string()));
-        let shares_keys = is_former_endpoint
-            && peers::may_be_restored_source(&own, &info)
-            && (info.fences.contains(&epoch::current(&own).id)
-                || Comparison::new(store, &session, Depth::Full)?.shares_keys().await?);
         let newer_since = peer.findings().newer_since.take().unwrap_or_else(Instant::now);
         let propose = async |step: Step| propose_step(store, Call::internal(), 0, step).await.map_err(Error::Api);
-        match peers::meet(&own, &info, Evidence { is_former_endpoint, shares_keys }) {
+        // The leader does this too, unless it lacks the flag.
+        if standby::is_unseeded(epoch::state(&own))
+            && own.has_epochs
+            && !store.is_leader()
+            && !store.standby().role().is_restored
+        {
+            let survey = self.survey().await;
+            if let Ok(step) = peers::first_step(&own, &survey.found, survey.is_complete) {
+                propose(step).await?;
+            }
+            return Ok(None);
+        }
+        match peers::meet(&own, &info, is_former_endpoint) {
             None => {}
             Some(Action::Step(step)) => {
                 propose(step).await?;

@@ -36,6 +36,7 @@ use std::time::{Duration, Instant};
 
 use quorate_api::admin::{Attempt, ClusterInfo};
 use quorate_core::feature;
+use quorate_core::standby::peers::NoSource;
 use quorate_core::standby::promotion::{promote_when_requested, sweep_fences};
 use quorate_core::standby::replication::{Replicator, replicate};
 use quorate_core::standby::{self, Phase, StandbyStep, Step};
@@ -203,20 +204,19 @@ impl Leader<'_> {
             self.repeat("compare HashKV with the source", COPY_INTERVAL, || self.verify_and_record()),
             promote_when_requested(self),
             sweep_fences(self),
+            self.resume_when_proven(PROBE_INTERVAL),
             self.mirror_denials(PROBE_INTERVAL),
         );
     }
 
     /// Starts seeding a new cluster.
     async fn become_standby(&self) -> Result<(), Error> {
-        let source = self.source.with_session(|session| async move { session.cluster_info().await }).await?;
-        let other = standby::epoch::state(&source);
-        if standby::is_standby(other) && other.source_cluster_id == self.store.identity().cluster_id {
-            return Err(Error::Cycle);
+        let survey = self.source.survey().await;
+        match standby::peers::first_step(&own_info(self.store), &survey.found, survey.is_complete) {
+            Err(NoSource::NoData) if !survey.failures.is_empty() => {
+                Err(SourceError::Unreachable(survey.failures.join("; ")).into())
+            }
+            step => self.step(step?).await,
         }
-        if standby::is_unseeded(other) {
-            return Err(SourceError::Unreachable("it waits to be seeded too".to_owned()).into());
-        }
-        self.step(Step::Seed(source.cluster_id)).await
     }
 }

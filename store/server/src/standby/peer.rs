@@ -15,7 +15,7 @@ use crate::net::tls;
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub(super) enum Warning {
     #[error(
-        "this cluster and cluster {0:x} both accept writes: stop one of them, or run `quoratectl standby rejoin` against it"
+        "this cluster and cluster {0:x} both accept writes: stop or rejoin one of them. If this one was recovered, `quoratectl standby attach` lets it fence its former source"
     )]
     Conflict(u64),
     #[error(

@@ -63,17 +63,22 @@ pub async fn status(primary: &Primary, call: &Call) -> Result<StandbyStatusRespo
     let store = primary.store();
     store.reader(call).linearizable().await?;
     let (role, revision) = (store.standby().role(), store.status().revision);
-    let mut state = store.standby().to_message();
+    let mut state = store.standby().to_message(store.identity().cluster_id);
     if let Some(error) = check_writable(store).err().filter(|_| role.is_standby() && state.problem.is_empty()) {
         state.problem = error.to_string();
     }
     // During a switchover, or after it has lost its data, the source asks for this status while it serves no reads.
-    let probed = match primary.source().filter(|_| matches!(role.phase(), Phase::Following | Phase::Checking)) {
+    let probed = match primary
+        .source()
+        .filter(|_| matches!(role.phase(), Phase::Following | Phase::Checking) && !role.state.diverged)
+    {
         Some(source) => match timeout(STATUS_TIMEOUT, source.revision()).await {
             Ok(revision) => revision.map_err(|error| error.to_string()),
             Err(_) => Err(format!("the source did not respond within {} s", STATUS_TIMEOUT.as_secs())),
         },
-        None if role.phase() == Phase::Following => Err(NotPromoted::NoSource.to_string()),
+        None if role.phase() == Phase::Following && primary.source().is_none() => {
+            Err(NotPromoted::NoSource.to_string())
+        }
         None => Ok(0),
     };
     let (source_revision, source_error) = probed.map_or_else(|error| (0, error), |revision| (revision, String::new()));
@@ -97,6 +102,10 @@ pub async fn status(primary: &Primary, call: &Call) -> Result<StandbyStatusRespo
 pub async fn promote(primary: &Primary, call: &Call, request: PromoteRequest) -> Result<Promotion, NotPromoted> {
     let store = primary.store();
     store.reader(call).linearizable().await?;
+    if let Some(source) = primary.source().filter(|_| !request.force && store.standby().is_standby()) {
+        // Another cluster may just have become the primary.
+        let _ = timeout(STATUS_TIMEOUT, source.meet_all()).await;
+    }
     let mut role = store.standby().role();
     if request.force && !store.status().is_leader() && is_attempting(&role.state) {
         // Only the leader can force a promotion during an attempt, which aborts soon if the source is down.
@@ -107,7 +116,13 @@ pub async fn promote(primary: &Primary, call: &Call, request: PromoteRequest) ->
     }
     let own = own_info(store);
     let attempt = match role.phase() {
-        Phase::Primary if role.is_ordinary() => return role.state.promotion.clone().ok_or(NotPromoted::Primary),
+        Phase::Primary if role.is_ordinary() => {
+            let mut promotion = role.state.promotion.clone().ok_or(NotPromoted::Primary)?;
+            promotion
+                .warnings
+                .push("this cluster was already the primary, and this is the result of its last promotion".to_owned());
+            return Ok(promotion);
+        }
         Phase::Primary if !own.has_epochs => return Err(NotPromoted::Primary),
         _ if standby::group(&role.state).unattached => return Err(NotPromoted::Unattached),
         Phase::Primary if request.force && request.ignore_fence => {
@@ -115,6 +130,9 @@ pub async fn promote(primary: &Primary, call: &Call, request: PromoteRequest) ->
             return force(primary, call, &own).await;
         }
         Phase::Primary => return Err(NotPromoted::Fenced),
+        _ if standby::group(&role.state).rejoining && !request.force => {
+            return Err(NotPromoted::Aborted(role.state.mismatch.clone()));
+        }
         Phase::Seeding => return Err(NotPromoted::Seeding),
         _ if primary.source().is_none() => return Err(NotPromoted::NoSource),
         _ if request.force
@@ -204,10 +222,7 @@ pub(super) fn check_writable(store: &Store) -> Result<(), Error> {
 /// Whether any member of the source responds, unless the source has lost replicated revisions or has a final fence.
 pub(super) async fn is_source_alive(store: &Store, source: &Source) -> bool {
     let role = store.standby().role();
-    let is_out = |state: &StandbyState| standby::is_unseeded(state) || standby::group(state).successor.is_some();
-    if role.state.diverged
-        || matches!(timeout(PROBE_TIMEOUT, source.standby_state()).await, Ok(Ok(state)) if is_out(&state))
-    {
+    if standby::peers::is_source_out_of_service(&own_info(store), &source.survey().await.found) {
         return false;
     }
     match timeout(PROBE_TIMEOUT, source.revision()).await {

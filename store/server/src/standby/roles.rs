@@ -1,5 +1,7 @@
 //! The requests that report or change a cluster's place in its replication group, apart from promotions.
 
+use std::collections::BTreeSet;
+
 use quorate_api::Error as ApiError;
 use quorate_api::admin::fence_change::Kind as FenceKind;
 use quorate_api::admin::{ClusterInfo, DescribeRequest, Epoch, RejoinResponse};
@@ -22,6 +24,8 @@ pub(crate) enum Error {
     NoSource,
     #[error("--standby-source names no current primary: {0}")]
     NoPrimary(String),
+    #[error("this standby already follows that primary, and reports no problem")]
+    Following,
     #[error("epoch {0} is not available: another standby has fenced this cluster, or it has another history")]
     EpochTaken(u64),
     #[error(transparent)]
@@ -88,7 +92,12 @@ pub(crate) async fn detach(store: &Store, call: &Call) -> Result<(), Error> {
     if !matches!(epoch::state(&own).phase(), Phase::Primary | Phase::Following) {
         return Err(Error::Busy);
     }
-    let epoch = Epoch { group: rand::random_range(1..=u64::MAX), cluster_id: own.cluster_id, ..Default::default() };
+    let epoch = Epoch {
+        group: rand::random_range(1..=u64::MAX),
+        cluster_id: own.cluster_id,
+        detached: true,
+        ..Default::default()
+    };
     propose_step(store, call, 0, Step::Detach(epoch)).await?;
     tracing::warn!("this cluster has left its replication group, and is an independent primary");
     Ok(())
@@ -97,26 +106,30 @@ pub(crate) async fn detach(store: &Store, call: &Call) -> Result<(), Error> {
 /// With an `exported_revision` of 0, stops all changes to the data. Otherwise deletes the data, if it is still at that revision.
 pub(crate) async fn rejoin(primary: &Primary, call: &Call, exported_revision: i64) -> Result<RejoinResponse, Error> {
     let (store, source) = (primary.store(), primary.source().ok_or(Error::NoSource)?);
-    let (results, own) = (source.describe_peers().await, current_info(store, call).await?);
-    let found: Vec<ClusterInfo> = results.iter().flatten().cloned().collect();
-    let Some(target) = peers::rejoin_target(&own, &found) else {
-        let reasons = source.endpoint_names().into_iter().zip(results).map(|(endpoint, result)| match result {
-            Ok(peer) if standby::is_standby(epoch::state(&peer)) => format!("{endpoint} is a standby"),
-            Ok(_) => format!("{endpoint} is fenced, or has an older epoch"),
-            Err(error) => format!("{endpoint}: {error}"),
+    let (survey, own) = (source.survey().await, current_info(store, call).await?);
+    let Some(target) = peers::rejoin_target(&own, &survey.found, survey.is_complete) else {
+        let unusable = survey.found.iter().map(|peer| match standby::is_standby(epoch::state(peer)) {
+            true => format!("cluster {:x} is a standby", peer.cluster_id),
+            false => {
+                format!("cluster {:x} is fenced or older, or is detached and not the only one listed", peer.cluster_id)
+            }
         });
-        return Err(Error::NoPrimary(reasons.collect::<Vec<_>>().join("; ")));
+        return Err(Error::NoPrimary(Vec::from_iter(BTreeSet::from_iter(unusable.chain(survey.failures))).join("; ")));
     };
     let (state, source_cluster_id) = (epoch::state(&own), target.cluster_id);
+    let is_healthy = state.source_cluster_id == source_cluster_id
+        && state.mismatch.is_empty()
+        && state.problem.is_empty()
+        && standby::group(state).fork_revision == 0;
     match state.phase() {
+        Phase::Following if is_healthy && !store.serving_state().is_superseded() => return Err(Error::Following),
         Phase::Primary | Phase::Following if exported_revision == 0 => {
             propose_step(store, call, 0, peers::freeze(&own, target)).await?;
             return Ok(RejoinResponse { source_cluster_id, revision: store.status().revision });
         }
         Phase::Checking | Phase::Fencing => return Err(Error::Busy),
         // A seeding that can finish is not restarted.
-        Phase::Seeding
-            if standby::is_unseeded(state) || (!state.diverged && state.source_cluster_id == source_cluster_id) => {}
+        Phase::Seeding if standby::is_unseeded(state) || is_healthy => {}
         Phase::Primary | Phase::Following | Phase::Seeding => {
             propose_step(store, call, 0, peers::reset(&own, target, exported_revision)).await?;
             tracing::warn!(exported_revision, "this cluster has deleted its data, and rejoins as a standby");

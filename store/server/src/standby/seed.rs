@@ -3,14 +3,17 @@
 
 use std::sync::Arc;
 
-use quorate_api::admin::SourceLeases;
+use quorate_api::admin::{SourceLeases, SourceUsers};
 use quorate_core::feature;
-use quorate_core::standby::continuity::{Continuity, Descent, DescentCheck, Divergence, divergence, has_lost_users};
+use quorate_core::standby::continuity::{
+    Continuity, Descent, DescentCheck, Divergence, divergence, has_lost_users, replaces_users,
+};
 use quorate_core::standby::replication::LEASES_PER_STEP;
 use quorate_core::standby::{self, Batcher, Phase, Seeder, Stager, Step};
 use tokio::sync::mpsc;
 
 use super::error::Error;
+use super::history::Depth;
 use super::leader::{Leader, blocking};
 use super::snapshot::Snapshot;
 use crate::state::call::Call;
@@ -22,16 +25,30 @@ const READ_AHEAD: usize = 2;
 impl Leader<'_> {
     pub(super) async fn seed_from_snapshot(&self) -> Result<(), Error> {
         let (candidate, role) = (self.adopt_epoch().await?, self.role());
+        if let Some(restart) = standby::peers::restart_seeding(&super::own_info(self.store))
+            && !self.is_trusted(&candidate).await
+        {
+            return self.step(restart).await;
+        }
         let (session, is_again) = (&candidate.session, role.phase() != Phase::Seeding);
         let is_resumed = standby::needs_linearizable_snapshot(role.phase(), role.revision);
         if is_resumed {
             session.revision().await?;
         }
-        let is_proven = self.compare_histories(&candidate).await?.0 != Continuity::Unknown;
+        let (continuity, depth) = self.compare_histories(&candidate).await?;
+        let is_proven = continuity != Continuity::Unknown;
         if is_again {
             // The snapshot, and at worst all of it as staged steps and as new versions.
             let status = session.status().await?;
-            self.ensure_space(status.db_size.unsigned_abs() + 2 * status.db_size_in_use.unsigned_abs())?;
+            let (staged, export) = (
+                2 * status.db_size_in_use.unsigned_abs(),
+                if is_proven { 0 } else { self.store.status().db_size_in_use },
+            );
+            self.ensure_space(status.db_size.unsigned_abs() + staged + export)?;
+        }
+        if !role.state.problem.is_empty() {
+            // Otherwise the other members would take over the leadership in the middle of the download.
+            self.step(Step::Problem(String::new())).await?;
         }
         tracing::info!(source_cluster_id = format!("{:x}", session.cluster_id), "downloading a snapshot of the source");
         let snapshot = Arc::new(Snapshot::download(self, session).await?);
@@ -41,16 +58,27 @@ impl Leader<'_> {
         if !is_proven && (is_again || is_resumed) {
             self.preserve_data(&snapshot, compacted).await?;
         }
+        if is_again && depth == Depth::Full {
+            self.preserve_users(&snapshot.users()?, false).await?;
+        }
         let is_staged = is_again && self.store.status().feature_level >= feature::EPOCHS;
         if !is_staged {
             self.step(Step::Seed(session.cluster_id)).await?;
         }
         let view = self.store.reader(Call::internal()).view()?.past_the_cache();
+        if view.state.revision != role.revision {
+            // A step that had timed out was applied after all, so the checks above are outdated.
+            return Ok(());
+        }
         tracing::info!(
             bytes = snapshot.bytes(),
             after_revision = view.state.revision,
             "seeding the standby from the snapshot"
         );
+        if !is_again && !is_resumed {
+            // This leader can then resume the seeding after a failed step.
+            self.verified.send_replace(Some(candidate.clone()));
+        }
         let mut stager = Stager::new(view.state.revision, rand::random());
         let (steps, mut received) = mpsc::channel(READ_AHEAD);
         let read = blocking(move || {
@@ -81,29 +109,36 @@ impl Leader<'_> {
 
     /// Stops the standby if the snapshot cannot descend from its data, and exports the data if the snapshot may lack some of it.
     async fn preserve_data(&self, snapshot: &Arc<Snapshot>, compacted: i64) -> Result<(), Error> {
-        let (view, role, auth) =
-            (self.store.reader(Call::internal()).view()?.past_the_cache(), self.role(), self.store.auth());
+        let (view, role) = (self.store.reader(Call::internal()).view()?.past_the_cache(), self.role());
         let (file, state, revision) = (snapshot.clone(), role.state.clone(), view.state.revision);
-        let (descent, users, view) = blocking(move || {
+        let descent = blocking(move || {
             let mut check = DescentCheck::new(&*view, &state, compacted, file.number("meta", "finishedCompactRev")?)?;
             let mut rows = file.buckets()?.rows("key")?;
             while let Some((key, value)) = rows.next()? {
                 check.push(key, value)?;
             }
-            Ok((check.finish()?, file.users()?, view))
-        })
-        .await?;
-        match descent {
-            Descent::Refuted => return Err(self.diverge(divergence(&role.state, revision, revision)).await),
-            _ if role.phase() == Phase::Seeding => return Ok(()),
-            _ if has_lost_users(&auth, &users, false) => {
-                return Err(self.diverge(Divergence::OtherUsers(auth.revision())).await);
-            }
-            Descent::Contains if users.revision == auth.revision() => return Ok(()),
-            Descent::Contains | Descent::Unknown => {}
+            Ok(check.finish()?)
+        });
+        match descent.await? {
+            Descent::Refuted => Err(self.diverge(divergence(&role.state, revision, revision)).await),
+            Descent::Contains => Ok(()),
+            Descent::Unknown => self.export().await,
         }
-        let status = self.store.status();
-        self.ensure_space(status.db_size_in_use + 2 * snapshot.bytes())?;
+    }
+
+    /// Like `preserve_data`, for the users of a source that may have been restored.
+    pub(super) async fn preserve_users(&self, users: &SourceUsers, compares_passwords: bool) -> Result<(), Error> {
+        let auth = self.store.auth();
+        if has_lost_users(&auth, users, compares_passwords) {
+            return Err(self.diverge(Divergence::OtherUsers(auth.revision())).await);
+        }
+        if replaces_users(&auth, users) { self.export().await } else { Ok(()) }
+    }
+
+    async fn export(&self) -> Result<(), Error> {
+        let (view, status) = (self.store.reader(Call::internal()).view()?.past_the_cache(), self.store.status());
+        // The export must not fill the volume.
+        self.ensure_space(2 * status.db_size_in_use)?;
         let (exports, version) = (self.exports.clone(), status.cluster_version().to_owned());
         let name =
             blocking(move || exports.write(&view, &version).map_err(|error| Error::Export(error.to_string()))).await?;

@@ -20,6 +20,8 @@ use crate::state::store::Store;
 /// How often a waiting call or watch checks whether other calls have found its member unresponsive.
 const SESSION_CHECK_INTERVAL: Duration = Duration::from_millis(500);
 
+pub(super) const OWN_ID: &str = "it has this cluster's own ID: correct --standby-source, or bootstrap the standby with another --initial-cluster-token";
+
 /// The client for the source.
 pub struct Source {
     settings: StandbySource,
@@ -225,13 +227,9 @@ impl Source {
     pub(super) async fn open(&self, dialer: &Dialer, endpoint: &RegistryEndpoint) -> Result<Session, Error> {
         let session = Session::open(dialer, endpoint, self.settings.user.as_ref()).await?;
         match (session.cluster_id, self.expected_cluster_id()) {
-            (found, _) if found == self.store.identity().cluster_id => Err(Error::Unreachable(
-                "it has this cluster's own ID: correct --standby-source, or bootstrap the standby with another \
-                 --initial-cluster-token"
-                    .to_owned(),
-            )),
+            (found, _) if found == self.store.identity().cluster_id => Err(Error::Unreachable(OWN_ID.to_owned())),
             (found, expected) if expected != 0 && found != expected => Err(Error::Unreachable(format!(
-                "it belongs to cluster {found:x}, but this standby follows cluster {expected:x}"
+                "it belongs to cluster {found:x}, but this standby follows cluster {expected:x} (if that was restored, promote the standby with --force, or run `quoratectl standby rejoin`)"
             ))),
             _ => Ok(session),
         }

@@ -252,7 +252,7 @@ impl From<Rejection> for Error {
                 "etcdserver: the source of this standby requires authentication: restart the standby with --standby-user or --standby-cert"
             }
             Rejection::Diverged => {
-                "etcdserver: this standby has stopped following, because it was restored or its source has lost revisions; see \
+                "etcdserver: this standby has stopped following, because it was restored, is rejoining, or its source has lost revisions; see \
                  `quoratectl standby status`"
             }
             Rejection::Mismatch => {

@@ -15,8 +15,8 @@ use tokio::time::Instant;
 use super::serving::Replication;
 use crate::config::StandbySource;
 
-const FENCED: &str = "a standby has fenced this cluster, so it accepts no writes. It becomes a standby only if --standby-source names the \
-    promoted cluster, and no downgrade is enabled";
+const FENCED: &str = "a standby has fenced this cluster, so it accepts no writes until that promotion is aborted. It follows the promoted \
+    cluster only if --standby-source names it, and no downgrade is enabled. If that standby is permanently lost, see \"Lift a fence\" in the manual";
 
 /// How long requests wait for another standby to abort its promotion. It does so after 4 s, and the source is probed every second.
 pub(crate) const FOREIGN_FENCE_TIMEOUT: Duration = Duration::from_secs(6);
@@ -177,10 +177,14 @@ impl Standby {
     }
 
     /// The state with this member's own problem, unless the leader has recorded one.
-    pub fn to_message(&self) -> StandbyState {
+    pub fn to_message(&self, cluster_id: u64) -> StandbyState {
         let role = self.role();
         let mut problem = match role.fences.first() {
-            _ if let Some(successor) = &group(&role.state).successor => replaced(successor, role.is_standby()),
+            // `mismatch` says what to do.
+            _ if group(&role.state).rejoining => return StandbyState::clone(&role.state),
+            _ if let Some(successor) = &group(&role.state).successor => {
+                replaced(successor, cluster_id, role.is_standby())
+            }
             _ if role.is_standby() => role.state.problem.clone(),
             Some(_) => FENCED.to_owned(),
             // A cluster may have been restarted without a source after it failed to reach one.
@@ -200,7 +204,13 @@ impl Standby {
     }
 }
 
-fn replaced(successor: &Epoch, is_standby: bool) -> String {
+fn replaced(successor: &Epoch, cluster_id: u64, is_standby: bool) -> String {
+    if successor.cluster_id == cluster_id {
+        return format!(
+            "this cluster was rolled back to before its promotion in epoch {}, and is fenced: promote the cluster with the newest data with --force and --ignore-fence",
+            successor.number
+        );
+    }
     let by = if successor.cluster_id == 0 {
         "another standby".to_owned()
     } else {
@@ -209,7 +219,7 @@ fn replaced(successor: &Epoch, is_standby: bool) -> String {
     let (fenced, remedy) =
         if is_standby { ("the source", "") } else { ("this cluster", ", and run `quoratectl standby rejoin`") };
     format!(
-        "{by} was promoted in epoch {}, and has fenced {fenced}. To follow it, make sure that --standby-source names it{remedy}",
+        "{by} was promoted in epoch {}, and has fenced {fenced}. To follow it, make sure that --standby-source names it{remedy}. If it is permanently lost, promote this cluster with --force and --ignore-fence",
         successor.number
     )
 }

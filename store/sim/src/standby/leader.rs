@@ -19,13 +19,14 @@ use quorate_api::mvccpb::event::EventType;
 use quorate_api::mvccpb::{Event, KeyValue};
 use quorate_core::apply::{Machine, read_row_key};
 use quorate_core::command::Request;
+use quorate_core::feature;
 use quorate_core::integrity::corrupt;
 use quorate_core::log::{MemberId, Term};
 use quorate_core::memory::Memory;
 use quorate_core::mvcc::{self, Wanted};
 use quorate_core::standby::promotion::{self, Leader as _, Stage};
 use quorate_core::standby::replication::{self, LeaseCopier, ReplicationError, Replicator};
-use quorate_core::standby::{self, Batcher, Gap, Phase, SeedError, Seeder, StandbyState, Step};
+use quorate_core::standby::{self, Batcher, Gap, Phase, SeedError, Seeder, Stager, StandbyState, Step};
 
 use super::sites::{self, Sites};
 use crate::clients::Asked;
@@ -46,10 +47,10 @@ pub(super) struct Identity {
     pub term: Term,
 }
 
-pub(super) type Task<'s> = Pin<Box<dyn Future<Output = ()> + 's>>;
+pub(crate) type Task<'s> = Pin<Box<dyn Future<Output = ()> + 's>>;
 
 #[derive(Debug, thiserror::Error)]
-pub(super) enum Error {
+pub(crate) enum Error {
     #[error("a call failed or timed out")]
     Call,
     #[error("the source has compacted revisions that were not replicated yet")]
@@ -92,9 +93,9 @@ pub(super) struct Leader<'s> {
 }
 
 /// The rows of a member as etcd's database has them.
-fn rows(process: &Process) -> Vec<(Bytes, Bytes)> {
+pub(crate) fn rows(view: &Memory) -> Vec<(Bytes, Bytes)> {
     let mut rows = Vec::new();
-    let visited = mvcc::versions(&process.live, Wanted::Values, |row| {
+    let visited = mvcc::versions(view, Wanted::Values, |row| {
         rows.push((Bytes::copy_from_slice(row.key), Bytes::copy_from_slice(row.value)));
         Ok::<(), mvcc::Error>(())
     });
@@ -103,7 +104,7 @@ fn rows(process: &Process) -> Vec<(Bytes, Bytes)> {
 }
 
 /// The event that a watch reports for a row, if its revision is above `after`.
-fn event((key, value): (Bytes, Bytes), after: i64) -> Option<Event> {
+pub(crate) fn event((key, value): (Bytes, Bytes), after: i64) -> Option<Event> {
     let (at, deleted) = read_row_key(&key).filter(|(at, _)| at.main > after)?;
     let kv = KeyValue { mod_revision: at.main, ..KeyValue::decode(value).ok()? };
     let kind = if deleted { EventType::Delete } else { EventType::Put };
@@ -200,7 +201,8 @@ impl<'s> Leader<'s> {
         if compact_revision > watch.revision {
             watch.in_flight.push_back(pb::WatchResponse { compact_revision, ..Default::default() });
         } else if revision > watch.revision {
-            let events: Vec<Event> = rows(process).into_iter().filter_map(|row| event(row, watch.revision)).collect();
+            let events: Vec<Event> =
+                rows(&process.live).into_iter().filter_map(|row| event(row, watch.revision)).collect();
             let mut fragments = events.chunks(fragment_events);
             while let Some(events) = fragments.next() {
                 let (events, fragment) = (events.to_vec(), fragments.len() > 0);
@@ -241,7 +243,7 @@ impl Replicator for Leader<'_> {
     }
 
     async fn seed(&self) -> Result<(), Error> {
-        let snapshot = |process: &Process| (rows(process), process.machine.compact_revision());
+        let snapshot = |process: &Process| (rows(&process.live), process.machine.compact_revision());
         let (rows, compacted) = self.sites.borrow_mut().reach_source().map(snapshot).ok_or(Error::Call)?;
         let (phase, revision) = (self.state().phase(), self.local(|process| Some(process.machine.revision())).await);
         let is_again = phase != Phase::Seeding;
@@ -250,7 +252,10 @@ impl Replicator for Leader<'_> {
         {
             return Err(Error::Call);
         }
-        self.step(Step::Seed(SOURCE_CLUSTER_ID)).await?;
+        let is_staged = is_again && self.applied(Machine::feature_level) >= feature::EPOCHS;
+        if !is_staged {
+            self.step(Step::Seed(SOURCE_CLUSTER_ID)).await?;
+        }
         let (mut view, after) = self.local(|process| Some((process.live.clone(), process.machine.revision()))).await;
         if self.has(Bug::KeepDeletedKeys) {
             view = Memory::default();
@@ -265,8 +270,9 @@ impl Replicator for Leader<'_> {
         if after > 1 {
             self.sites.borrow_mut().count(if is_again { "standby: seeded again" } else { "standby: seedings resumed" });
         }
+        let mut stager = Stager::new(after, self.random().into());
         for step in steps {
-            self.step(step).await?;
+            self.step(if is_staged { stager.wrap(step) } else { step }).await?;
         }
         Ok(())
     }

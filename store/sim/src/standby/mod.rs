@@ -13,7 +13,8 @@ use std::task::{Context, Waker};
 
 use crate::options::Options;
 use crate::{Report, guard, trace};
-use leader::{Identity, Leader, Task};
+pub(crate) use leader::{Error, Task, event, rows};
+use leader::{Identity, Leader};
 use sites::Sites;
 
 /// The two clusters and the leaders' tasks take turns at this interval.

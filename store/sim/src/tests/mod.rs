@@ -3,6 +3,7 @@
 mod aftermath;
 mod days;
 mod disk;
+mod group;
 mod membership;
 mod planted;
 mod regressions;

@@ -196,7 +196,11 @@ impl Transition<'_, '_> {
             Some(Step::LeaseUpdate(update)) => self.update_leases(update)?,
             Some(Step::Denied(denied)) => self.group().denied = denied,
             Some(Step::Verified(position)) => {
-                require(phase != Phase::Seeding && !state.diverged && position.revision == machine.revision())?;
+                require(phase != Phase::Seeding && position.revision == machine.revision())?;
+                require(!group(state).rejoining && state.source_cluster_id != 0)?;
+                if std::mem::take(&mut state.diverged) {
+                    state.mismatch.clear();
+                }
                 self.discard_seed();
                 let group = self.group();
                 (group.source_position, group.fork_revision) = ((position.timeline != 0).then_some(position), 0);

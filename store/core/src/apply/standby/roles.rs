@@ -9,12 +9,13 @@ use super::{Transition, require};
 use crate::apply::checks::Rejection;
 use crate::log::MemberId;
 use crate::mvcc::rows::NEVER_REACHED;
-use crate::standby::epoch::{EPOCHS_MAX, fork_revision, is_forced, is_newer, is_same};
+use crate::standby::epoch::{EPOCHS_MAX, fork_revision, is_forced, is_newer, is_same, outranks_group};
 use crate::standby::{self, FORCED_BUMP, Phase, StandbyState, group};
 use crate::{feature, integrity};
 
 const RESTORED: &str = "this cluster was restored and has --standby-source, so it accepts no writes: run `quoratectl standby rejoin` to follow \
-    the source, or `quoratectl standby detach` if it is a test copy";
+    the source, or `quoratectl standby detach` if it is a test copy. If no primary is left, run `quoratectl standby attach`, \
+    and promote it with --force";
 const REJOINING: &str = "a rejoin waits for this cluster's data to be exported: run `quoratectl standby rejoin` again if it was interrupted";
 
 impl Transition<'_, '_> {
@@ -63,7 +64,8 @@ impl Transition<'_, '_> {
         if let Some(epoch) = &mut promotion.epoch {
             require(
                 !group.unattached
-                    && self.newest_epoch().iter().chain(&group.reserved).all(|known| is_newer(epoch, known)),
+                    && self.newest_epoch().is_none_or(|known| is_newer(epoch, &known))
+                    && group.reserved.is_none_or(|reserved| !is_newer(&reserved, epoch)),
             )?;
             let is_forked = self.state.diverged || group.fork_revision > 0;
             (epoch.revision, epoch.shared_revision) =
@@ -126,11 +128,7 @@ impl Transition<'_, '_> {
                 epoch
             }
             Some(FenceKind::Supersede(epoch)) => {
-                // A promoted restore has yet to find its group.
-                let has_no_group = self.state.promotion.is_some()
-                    && self.state.source_cluster_id == 0
-                    && group(&self.state).successor.is_none();
-                let is_news = |known: Epoch| is_newer(&epoch, &known) || (has_no_group && known.group != epoch.group);
+                let is_news = |known: Epoch| is_newer(&epoch, &known) || outranks_group(&epoch, &known);
                 require(standby::is_fence_id(epoch.id) && self.newest_epoch().is_none_or(is_news))?;
                 self.group().successor = Some(epoch);
                 epoch
@@ -156,7 +154,8 @@ impl Transition<'_, '_> {
         require(
             !group.rejoining && group.successor.is_none_or(|known| is_same(&epoch, &known) || is_newer(&epoch, &known)),
         )?;
-        if self.turn.machine.is_pristine() && self.fences().is_empty() {
+        if self.turn.machine.is_pristine() {
+            self.fences().into_iter().for_each(|id| self.turn.lift_fence(id));
             self.seed(source)?;
             self.group().epochs = change.epochs;
         } else if phase == Phase::Primary {

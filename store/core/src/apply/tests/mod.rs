@@ -5,6 +5,7 @@ mod changes;
 mod conversion;
 mod count_index;
 mod downgrade;
+mod epochs;
 mod etcd;
 pub(crate) mod fixture;
 mod hash;

@@ -13,19 +13,23 @@ use crate::mvcc::{self, EventKind};
 use crate::standby::{self, FORCED_BUMP, Phase, StandbyStep, Step};
 use crate::{feature, integrity};
 
-const SOURCE: u64 = 77;
+pub(super) const SOURCE: u64 = 77;
 
-fn request(step: Step) -> Request {
+pub(super) fn request(step: Step) -> Request {
     Request::Standby(Box::new(StandbyStep { term: 1, kind: Some(step) }))
 }
 
-fn step(store: &mut Store, step: Step) -> Result<(), ApiError> {
+pub(super) fn step(store: &mut Store, step: Step) -> Result<(), ApiError> {
     store.apply(request(step)).map(drop)
 }
 
-fn following() -> Store {
+pub(super) fn following() -> Store {
+    following_at(feature::KNOWN)
+}
+
+fn following_at(level: u32) -> Store {
     let mut store = Store::new();
-    store.apply(Request::FeatureLevel(feature::KNOWN)).unwrap();
+    store.apply(Request::FeatureLevel(level)).unwrap();
     step(&mut store, Step::Seed(SOURCE)).unwrap();
     step(&mut store, Step::Seeded(Seeded { revision: 1, ..Default::default() })).unwrap();
     store.apply(Request::CommitTime { unix_ms: 1 }).unwrap();
@@ -43,18 +47,18 @@ fn versions(applied: &Applied) -> Vec<KeyVersion> {
 }
 
 /// A source at revision 5, and its versions. The key `c` is attached to lease 7.
-fn source() -> (Store, Vec<KeyVersion>) {
+pub(super) fn source() -> (Store, Vec<KeyVersion>) {
     let mut source = Store::new();
     let both = Request::Txn(txn(vec![], vec![op_put("a", "2"), op_put("b", "2")], vec![]));
     let applied = source.turn(vec![vec![grant(7), put("a", "1"), both, delete("a", "c"), put_leased("c", 7)]]);
     (source, versions(&applied))
 }
 
-fn chunk(number: u32, more: bool, versions: &[KeyVersion]) -> Step {
+pub(super) fn chunk(number: u32, more: bool, versions: &[KeyVersion]) -> Step {
     Step::Replay(ReplayChunk { after: 1, batch: 9, chunk: number, more, versions: versions.to_vec() })
 }
 
-fn hash(store: &Store) -> mvcc::HashKv {
+pub(super) fn hash(store: &Store) -> mvcc::HashKv {
     mvcc::hash_kv(&store.rows, &store.state(), 0).unwrap()
 }
 
@@ -134,7 +138,7 @@ fn an_attempt_ends_in_either_a_promotion_or_an_abort() {
 #[test]
 fn seeding_again_aborts_a_promotion() {
     let attempt = Attempt { number: 1, ..Default::default() };
-    let mut store = following();
+    let mut store = following_at(feature::STANDBY);
     for next in [Step::Request(attempt.clone()), Step::Fence(attempt), Step::Seed(SOURCE)] {
         step(&mut store, next).unwrap();
     }
@@ -175,7 +179,7 @@ fn leases_restart_when_the_fence_of_an_aborted_promotion_is_disarmed() {
 
 #[test]
 fn the_fence_of_the_source_is_stored_until_that_fence_is_lifted_or_the_standby_is_promoted() {
-    let mut store = following();
+    let mut store = following_at(feature::SOURCE_FENCES);
     step(&mut store, Step::SourceFenced(5)).unwrap();
     step(&mut store, Step::SourceFenced(6)).unwrap();
     step(&mut store, Step::SourceUnfenced(5)).unwrap_err();

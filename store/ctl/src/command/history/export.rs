@@ -3,10 +3,12 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
+use quorate_api::admin::ReadStateRequest;
 use quorate_api::admin::state_block::Content;
-use quorate_api::admin::{HistoryStatusRequest, ReadStateRequest};
+use quorate_api::etcdserverpb::RangeRequest;
 use quorate_api::history::format_undo_id;
 use serde_json::{Map, json};
+use tonic::Code;
 
 use super::undo::{FORCE, LOST_LEASE, YES, advise, confirm, list};
 use crate::client::failover::Failover;
@@ -84,13 +86,29 @@ async fn plan(context: &Context, cluster: &Failover) -> Result<Plan, Error> {
         namespace: None,
     };
     let file = snapshot::verified(snapshot::open(text(file), Duration::ZERO)?)?;
-    let newest = history::status(cluster, &HistoryStatusRequest {}).await?.revision;
+    let newest = history::kv_range(cluster, &RangeRequest { key: all.key.clone(), ..Default::default() })
+        .await?
+        .header
+        .unwrap_or_default()
+        .revision;
     let current = State::of_cluster(cluster, &all, newest).await?;
     let export = Export::read(file, &current)?;
     let (fork, is_exact) = if parsed.given(&AFTER) { (parsed.int(&AFTER), true) } else { export.fork(&current) };
+    if !(0..=export.revision).contains(&fork) {
+        return Err(history::Error::Value(
+            fork.to_string(),
+            "a revision of the export: see `quoratectl snapshot status`",
+        )
+        .into());
+    }
+    if !is_exact && fork == 0 {
+        return Err(Error::Arguments(
+            "the export shares no version of a key with this cluster: check --endpoints, or pass --after=0 to list all differences",
+        ));
+    }
     if !is_exact {
         eprintln!(
-            "Warning: the fork is estimated from the keys that both still have, so the list may include keys that the primary has deleted on purpose"
+            "Warning: the fork is estimated from the keys that both still have, so the list may miss changes, or revive keys that the primary has deleted. Set it with --after; 0 lists all differences"
         );
     }
     if export.v2_revision > fork {
@@ -125,7 +143,14 @@ async fn compare_users(context: &Context, export: &Export) -> Result<(), Error> 
             }
             Ok(users)
         })
-        .await?;
+        .await;
+    let current = match current {
+        Err(Error::Rpc(status)) if status.code() == Code::Unimplemented => {
+            eprintln!("Warning: the primary is etcd, so users and roles are not compared, and nothing can be undone");
+            return Ok(());
+        }
+        current => current?,
+    };
     let names: BTreeSet<_> = current.keys().chain(export.users.keys()).collect();
     for id @ (bucket, name) in names {
         let difference = match (export.users.get(id), current.get(id)) {

@@ -42,7 +42,10 @@ impl State {
         let mut request = RangeRequest { key, range_end, revision, limit: KEYS_PER_PAGE, ..Default::default() };
         let mut state = State::default();
         loop {
-            let page = history::range(cluster, &request).await?;
+            let page = match history::range(cluster, &request).await {
+                Err(Error::History(history::Error::Unsupported)) => history::kv_range(cluster, &request).await?,
+                page => page?,
+            };
             state.0.extend(page.kvs.iter().map(|kv| (Bytes::copy_from_slice(&kv.key), Version::of(kv))));
             match page.kvs.last().filter(|_| page.more) {
                 Some(last) => request.key = [&last.key[..], &[0]].concat().into(),

@@ -7,6 +7,8 @@ use std::fs::File;
 use bytes::Bytes;
 use prost::Message;
 use quorate_api::FORK_REVISION_KEY;
+use quorate_api::admin::key_change::Kind;
+use quorate_api::admin::{HistoryStatusRequest, LogRequest};
 use quorate_api::mvccpb::KeyValue;
 use quorate_bolt::Database;
 use quorate_v2::layout::PREFIX as V2_PREFIX;
@@ -17,7 +19,7 @@ use super::spool::{Span, Spool};
 use super::{Conflict, Options, Plan};
 use crate::Error;
 use crate::client::failover::Failover;
-use crate::history::Keys;
+use crate::history::{self, Keys};
 use crate::snapshot::main_revision;
 
 pub(crate) const USER_BUCKETS: [&str; 2] = ["authRoles", "authUsers"];
@@ -39,8 +41,9 @@ pub(crate) struct Export {
     compact_revision: i64,
     /// The fork according to the clusters' epochs; 0 if it is unknown.
     recorded_fork: i64,
-    /// The newest version that is current in the cluster, and that the export has too.
-    newest_shared: i64,
+    pub revision: i64,
+    /// The revisions of the cluster's current versions that the export has too.
+    shared: BTreeSet<i64>,
     /// The revision of the last change to v2 data, which the v3 API cannot write.
     pub v2_revision: i64,
     /// Users and roles, by bucket and name.
@@ -67,25 +70,27 @@ impl Export {
                 }
             }
         }
+        export.revision = export.revision.max(export.compact_revision);
         Ok(export)
     }
 
     fn add(&mut self, row_key: &[u8], row: &[u8], current: &State) -> Result<(), Error> {
         let (revision, kv) = (main_revision(row_key)?, KeyValue::decode(row).map_err(|_| Error::NoRevision)?);
+        self.revision = revision;
         if kv.key.starts_with(V2_PREFIX) {
             self.v2_revision = revision;
             return Ok(());
         }
         let is_shared = current.0.get(&kv.key).is_some_and(|now| now.revision == revision && *now == Version::of(&kv));
         if is_shared {
-            self.newest_shared = revision;
+            self.shared.insert(revision);
         }
         let stored = (!is_shared && row_key.len() != TOMBSTONE_KEY_BYTES).then(|| self.spool.add(row)).transpose()?;
         self.keys.insert(kv.key, Exported { revision, created: kv.create_revision, kv: stored, is_shared });
         Ok(())
     }
 
-    /// The fork, and whether it is exact. Otherwise it is too early, so the plan may revive keys that the cluster has deleted.
+    /// The fork, and whether it is exact. Otherwise it is the last common version before the first that the export cannot have had, or 0.
     ///
     /// The recorded fork is wrong if either cluster was rolled back. The export then lacks versions from before it.
     pub fn fork(&self, current: &State) -> (i64, bool) {
@@ -93,9 +98,44 @@ impl Export {
         let is_explained = |key: &Bytes| {
             self.keys.get(key).map_or(self.compact_revision > fork, |found| found.is_shared || found.revision > fork)
         };
-        let is_exact = fork >= self.newest_shared.max(1)
+        let is_foreign = |(key, now): &(&Bytes, &Version)| {
+            let is_uncompacted = now.revision > self.compact_revision
+                || self.keys.get(*key).is_some_and(|found| found.revision <= now.revision);
+            is_uncompacted && !self.shared.contains(&now.revision)
+        };
+        let first_foreign = current.0.iter().filter(is_foreign).map(|(_, now)| now.revision).min().unwrap_or(i64::MAX);
+        let estimate = self.shared.range(..first_foreign).next_back().copied().unwrap_or(0);
+        let is_exact = (estimate.max(1)..first_foreign).contains(&fork)
             && current.0.iter().all(|(key, now)| now.revision > fork || is_explained(key));
-        (if is_exact { fork } else { self.newest_shared }, is_exact)
+        (if is_exact { fork } else { estimate }, is_exact)
+    }
+
+    /// The revisions at which the cluster has deleted exported keys after the fork, as far as its history shows them.
+    async fn deleted_since(
+        &self,
+        cluster: &Failover,
+        selected: &Keys,
+        fork: i64,
+    ) -> Result<BTreeMap<Bytes, i64>, Error> {
+        let (Keys { key, range_end }, mut deleted) = (selected.clone(), BTreeMap::new());
+        let status = match history::status(cluster, &HistoryStatusRequest {}).await {
+            Err(Error::History(history::Error::Unsupported)) => return Ok(deleted),
+            status => status?,
+        };
+        let (after_revision, until_revision) = (fork.max(status.oldest_revision).min(status.revision), status.revision);
+        let mut request = LogRequest { key, range_end, after_revision, until_revision, ..Default::default() };
+        loop {
+            let page = history::log(cluster, &request).await?;
+            let found = page
+                .changes
+                .iter()
+                .filter(|change| change.kind() == Kind::Delete && self.keys.contains_key(&change.key));
+            deleted.extend(
+                found.map(|change| (Bytes::copy_from_slice(&change.key), change.id.unwrap_or_default().revision)),
+            );
+            let Some(next) = page.next else { return Ok(deleted) };
+            request.start = Some(next);
+        }
     }
 
     pub async fn plan(
@@ -108,6 +148,7 @@ impl Export {
     ) -> Result<Plan, Error> {
         let keys: BTreeSet<&Bytes> =
             self.keys.keys().chain(current.0.keys()).filter(|key| selected.contains(key)).collect();
+        let deleted = self.deleted_since(cluster, selected, fork).await?;
         let mut planner = Planner::new(cluster, options).await?;
         for key in keys.into_iter().filter(|key| !key.starts_with(V2_PREFIX)) {
             let (exported, now) = (self.keys.get(key), current.0.get(key));
@@ -116,14 +157,19 @@ impl Export {
                     !exported.is_shared && exported.revision > now.map_or(fork, |now| now.revision.min(fork))
                 }
                 // Its tombstone was compacted.
-                None => self.compact_revision > fork && now.is_some_and(|now| now.created <= fork),
+                None => {
+                    self.compact_revision > fork
+                        && now.is_some_and(|now| now.created <= if fork == 0 { self.revision } else { fork })
+                }
             };
             if !is_lost {
                 continue;
             }
             let conflict = match now {
                 Some(now) => (now.revision > fork).then_some(now.revision),
-                None => exported.is_some_and(|exported| exported.created <= fork).then_some(0),
+                None => {
+                    deleted.get(key).copied().or(exported.is_some_and(|exported| exported.created <= fork).then_some(0))
+                }
             };
             let wanted = match exported.and_then(|exported| exported.kv) {
                 Some(span) => Wanted::Version(KeyValue::decode(self.spool.read(span)?).map_err(|_| Error::NoRevision)?),

@@ -14,6 +14,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use quorate_api::admin::{ChangeId, LogRequest};
+use quorate_core::changes::ChangeLog;
 use quorate_core::history::{self, PageLimits, Readable};
 use quorate_core::mvcc::Position;
 use tokio::time::{Instant, timeout};
@@ -208,10 +209,22 @@ impl Audit {
         if self.output.is_none() || matches!(&self.settings, AuditLog::File { path, .. } if !path.exists()) {
             self.reopen()?;
         }
-        if std::mem::replace(&mut self.resets, resets(&self.store)) != self.resets {
-            self.next = ChangeId { revision: 2, index: 0 };
-        }
+        let resets = resets(&self.store);
         let (view, cluster) = (self.store.reader(Call::internal()).served_view()?, self.store.identity().cluster_id);
+        if resets != self.resets {
+            let Some(start) = ChangeLog::load(&view)
+                .map_err(history::Error::from)?
+                .current()
+                .and_then(|(timeline, _)| timeline.start)
+            else {
+                return Ok(false);
+            };
+            // After a crash, the WAL may replay a reset that the file has already passed.
+            if self.last_time_ms.is_none_or(|last| last < start.time_ms) {
+                self.next = ChangeId { revision: 2, index: 0 };
+            }
+            self.resets = resets;
+        }
         let (oldest, newest) =
             (Position::load(&view).map_err(history::Error::from)?.target.max(1), view.state.revision);
         let (mut text, mut next) = (Vec::new(), self.next);

@@ -502,7 +502,7 @@ async fn running_state(store: &Store, state: &mut admin::MemberStateResponse) {
     state.disk_full = status.disk_full.as_ref().map_or_else(String::new, |full| full.reason.clone());
     state.log_disk_full = status.disk_full.as_ref().is_some_and(|full| full.is_log);
     state.left_behind = status.is_left_behind();
-    state.standby = Some(store.standby().to_message());
+    state.standby = Some(store.standby().to_message(store.identity().cluster_id));
     state.standby_lag_seconds = store.metrics().standby.lag_seconds.get() as u64;
     let limits = wire_limits(store.limits());
     state.quota_bytes = limits.quota_bytes;

@@ -159,7 +159,7 @@ impl Storage {
         let index = applied.at.index;
         self.store.write_pressure().applied(index, now);
         self.store.metrics().server.applied(&applied.outcomes, began.elapsed());
-        let deleted_keys = -applied.keys_change;
+        let deleted_keys = if applied.batch.cleared().is_empty() { -applied.keys_change } else { i64::MAX };
         match change {
             None => {
                 self.finish(applied, began.elapsed());

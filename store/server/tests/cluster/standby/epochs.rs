@@ -77,7 +77,7 @@ async fn a_former_primary_is_fenced_and_rejoins_and_its_lost_writes_are_applied_
     until_replaced(&old[0]).await;
     assert_fenced(&old[0]).await;
     assert!(try_ctl(dir, &old[0], "promote --force --ignore-fence").1.contains("is a working primary"));
-    assert!(try_ctl(dir, &new[0], "standby rejoin lost.db").1.contains("names no current primary"));
+    assert!(try_ctl(dir, &new[0], "standby rejoin lost.db --yes").1.contains("names no current primary"));
     // This member applies the reset and the seeding together.
     old[2].terminate();
     until_replaced(&old[0]).await;
@@ -95,9 +95,12 @@ async fn a_former_primary_is_fenced_and_rejoins_and_its_lost_writes_are_applied_
     assert!(shown.contains("after revision 7 that the primary lacks: create 1, update 1, delete 2, skip 1"), "{shown}");
     assert!(shown.contains("the role lost exists only in the export"), "{shown}");
     assert!(try_ctl(dir, &new[0], "standby export apply lost.db --yes").1.contains("1 key skipped"));
+    ctl(dir, &new[0], "del created");
+    assert!(ctl(dir, &new[0], "standby export show lost.db").contains("create 0, update 0, delete 0, skip 2"));
+    assert!(try_ctl(dir, &old[0], "standby rejoin again.db").1.contains("already follows"));
     promote(&old[1], PLANNED).await.unwrap();
     let keys = ctl(dir, &new[0], "get a z").replace('\n', " ");
-    assert_eq!(keys, "both new created lost first v forwarded v updated lost ");
+    assert_eq!(keys, "both new first v forwarded v updated lost ");
 }
 
 #[tokio::test]
@@ -206,7 +209,8 @@ async fn a_restored_standby_accepts_no_writes_even_without_its_flag_and_fences_n
     let member = restart_with(vec![member], &source_flag(&source)).remove(0);
     member.put("drill", "v").await;
     source[0].put("production", "v").await;
-    ctl(dir, &member, "standby rejoin drill.db");
+    assert!(try_ctl(dir, &member, "standby rejoin drill.db").1.contains("may be in use"));
+    ctl(dir, &member, "standby rejoin drill.db --yes");
     following(&member).await;
     assert_eq!(member.count().await, (2, 3));
 }

@@ -43,15 +43,14 @@ async fn a_standby_stops_if_its_restored_source_has_equal_numbers_but_other_cont
 async fn a_seeding_whose_descent_is_unknown_leaves_an_export() {
     let dir = tempfile::tempdir().unwrap();
     let dir = dir.path();
-    let (member, _source) =
+    let (member, source) =
         after_restore(dir, &["put lost v"], &["put a v", "del a", "put b v", "compact 5 --physical"]).await;
     until(&member, |state| state.verified_revision == 5).await;
-    promote(&member, PLANNED).await.unwrap();
     let exports = async || member.standby().status(StandbyStatusRequest {}).await.unwrap().into_inner().exports;
     let name = exports().await.remove(0);
     assert!(try_ctl(dir, &member, "standby export save ../member/member.json x").1.contains("has no export"));
     ctl(dir, &member, &format!("standby export save {name} lost.db"));
-    assert!(ctl(dir, &member, "standby export apply lost.db --yes").contains("the fork is estimated"));
+    assert!(ctl(dir, &source, "standby export apply lost.db --yes").contains("the fork is estimated"));
     assert_eq!(ctl(dir, &member, "get a z"), "b\nv\nfirst\nv\nlost\nv\n");
     ctl(dir, &member, &format!("standby export delete {name} --yes"));
     assert_eq!(exports().await, [""; 0]);
@@ -112,4 +111,39 @@ async fn a_lease_that_was_revoked_through_the_standby_is_gone_after_a_forced_pro
     source[0].kill();
     promote(&member, FORCED).await.unwrap();
     assert_eq!(member.lease().lease_leases(pb::LeaseLeasesRequest {}).await.unwrap().into_inner().leases, []);
+}
+
+#[tokio::test]
+async fn users_that_a_restored_source_may_never_have_had_are_exported() {
+    let dir = tempfile::tempdir().unwrap();
+    let (member, _source) = after_restore(dir.path(), &["role add lost"], &["role add one", "role add other"]).await;
+    member.until(|_| try_ctl(dir.path(), &member, "role get other").0).await;
+    assert!(ctl(dir.path(), &member, "standby status").contains("Export on this member"));
+}
+
+#[tokio::test]
+async fn an_estimated_fork_precedes_the_first_difference_despite_an_equal_write_after_it() {
+    let dir = tempfile::tempdir().unwrap();
+    let (member, source) =
+        after_restore(dir.path(), &["put lost v", "put same v"], &["put other v", "put same v"]).await;
+    until(&member, |state| state.diverged).await;
+    ctl(dir.path(), &member, "standby rejoin lost.db");
+    assert!(ctl(dir.path(), &source, "standby export show lost.db").contains("create  lost"));
+}
+
+#[tokio::test]
+async fn a_stopped_standby_resumes_when_its_source_returns_with_its_data() {
+    let dir = tempfile::tempdir().unwrap();
+    let (mut source, volume) = (etcd(dir.path()).await, dir.path().join("volume"));
+    let member = standby(dir.path(), 1, &source, &[]).remove(0);
+    following(&member).await;
+    source[0].kill();
+    std::fs::rename(source[0].data_dir(), &volume).unwrap();
+    source[0].start_etcd(&[]);
+    until(&member, |state| state.diverged).await;
+    source[0].kill();
+    std::fs::remove_dir_all(source[0].data_dir()).unwrap();
+    std::fs::rename(&volume, source[0].data_dir()).unwrap();
+    source[0].start_etcd(&[]);
+    member.put("second", "v").await;
 }

@@ -1,5 +1,6 @@
 //! Standby clusters follow a real etcd or another Quorate cluster, serve its clients, and are promoted.
 
+mod chaos;
 mod epochs;
 mod fences;
 mod histories;
