@@ -297,6 +297,14 @@ spec:
         summary: A standby differs from its source.
         description: 'Cluster {{ with $labels.namespace }}{{ . }}/{{ end }}{{ $labels.cluster }}: the hashes of the standby and its source differ, the source has lost data, or both accept writes.'
         runbook_url: https://github.com/quorate/quorate/blob/main/docs/monitoring.md#quoratestandbydiffers
+    - alert: QuorateFormerSourceRunning
+      expr: max by (namespace, cluster) (quorate_standby_former_source_running{job="quorate"}) == 1
+      for: 5m
+      labels: {severity: warning}
+      annotations:
+        summary: The source of a promoted standby still runs.
+        description: 'Cluster {{ with $labels.namespace }}{{ . }}/{{ end }}{{ $labels.cluster }}: its former source still responds and has no final fence, so clients of it may read stale data and keep expired locks.'
+        runbook_url: https://github.com/quorate/quorate/blob/main/docs/monitoring.md#quorateformersourcerunning
     - alert: QuorateAuditLogFailing
       expr: quorate_audit_log_failing{job="quorate"} == 1
       for: 5m

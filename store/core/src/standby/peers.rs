@@ -39,6 +39,10 @@ pub enum NoSource {
         "the clusters in --standby-source are new or stopped too: start the first primary without the flag until it has data"
     )]
     NoData,
+    #[error(
+        "the source was detached from this cluster, so it lacks this cluster's later writes: restore a backup, or bootstrap with another --initial-cluster-token to follow it anyway"
+    )]
+    Drill,
 }
 
 pub fn fence_step(kind: FenceKind) -> Step {
@@ -62,7 +66,8 @@ pub fn may_reserve(own: &ClusterInfo, epoch: &Epoch) -> bool {
         && own.fences.iter().all(|id| *id == epoch.id)
 }
 
-/// `is_former_endpoint`: `--standby-source` already named the peer's endpoint at the own cluster's promotion.
+/// `is_former_endpoint`: `--standby-source` already named the peer's endpoint at the own cluster's promotion. In a detached
+/// group, which may list production too, only the endpoints at which that group was found count.
 pub fn meet(own: &ClusterInfo, peer: &ClusterInfo, is_former_endpoint: bool) -> Option<Action> {
     if let Some(step) = follow(own, peer).or_else(|| demote(own, peer)) {
         return Some(Action::Step(step));
@@ -70,7 +75,7 @@ pub fn meet(own: &ClusterInfo, peer: &ClusterInfo, is_former_endpoint: bool) -> 
     if own.has_epochs && is_newer(&newest(peer), &newest(own)) {
         return Some(Action::Yield(newest(peer)));
     }
-    if is_foreign_drill(own, peer) || is_foreign_drill(peer, own) {
+    if is_foreign_drill(own, peer) || (is_foreign_drill(peer, own) && !is_former_endpoint) {
         return None;
     }
     let is_former_source = is_former_endpoint || has_replaced(own, peer);
@@ -219,6 +224,13 @@ pub fn first_step(own: &ClusterInfo, peers: &[ClusterInfo], is_complete: bool) -
             NoSource::NoData
         });
     };
+    if current(best).detached
+        && current(best).number == 0
+        && is_writable(best)
+        && state(best).source_cluster_id == own.cluster_id
+    {
+        return Err(NoSource::Drill);
+    }
     let follows_own = |peer: &ClusterInfo| is_standby(state(peer)) && state(peer).source_cluster_id == own.cluster_id;
     if !is_writable(best) && peers.iter().any(follows_own) {
         return Err(NoSource::Cycle);

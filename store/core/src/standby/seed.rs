@@ -81,7 +81,7 @@ struct Survivors {
 impl<'v, E: From<SeedError>, F: FnMut(Step) -> Result<(), E>> Seeder<'v, F> {
     /// `view` is the standby's state, and `batcher` starts at its revision. The snapshot is compacted at `compact_revision`.
     pub fn new(view: &'v dyn View, batcher: Batcher, compact_revision: i64, emit: F) -> Self {
-        let seeded = Seeded { revision: compact_revision.max(1), compact_revision, unverifiable: false };
+        let seeded = Seeded { revision: compact_revision.max(1), compact_revision, ..Default::default() };
         Seeder { view, emit, after: batcher.revision(), batcher, survivors: Some(Survivors::default()), seeded }
     }
 
@@ -124,7 +124,7 @@ impl<'v, E: From<SeedError>, F: FnMut(Step) -> Result<(), E>> Seeder<'v, F> {
         if let Some(chunk) = self.batcher.finish() {
             (self.emit)(Step::Replay(chunk))?;
         }
-        (self.emit)(Step::Seeded(self.seeded))
+        (self.emit)(Step::Seeded(Seeded { after: self.batcher.revision(), ..self.seeded }))
     }
 
     fn write(&mut self, version: KeyVersion) -> Result<(), E> {

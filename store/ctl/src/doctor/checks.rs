@@ -237,7 +237,16 @@ fn activity(name: &str, metrics: &Metrics, (members, now): (usize, f64), report:
             Error,
             "standby",
             "the standby's data differs from its source",
-            "see `quoratectl standby status`, and do not promote it",
+            "see `quoratectl standby status`, and find out which side is right",
+        );
+    }
+    if metrics.sum("quorate_standby_exports") > 0.0 {
+        let remedy = "see `quoratectl standby status` on that member, and review them before you replace it";
+        report.add(
+            Warning,
+            "exports",
+            format!("{name} has exports, which may be the only copy of some writes"),
+            remedy,
         );
     }
 }

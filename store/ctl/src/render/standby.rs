@@ -33,6 +33,10 @@ fn epoch(state: &StandbyState) -> u64 {
     state.group.as_ref().and_then(|group| group.epochs.last()).map_or(0, |epoch| epoch.number)
 }
 
+fn is_detached(state: &StandbyState) -> bool {
+    state.group.as_ref().and_then(|group| group.epochs.last()).is_some_and(|epoch| epoch.detached)
+}
+
 fn is_unattached(state: &StandbyState) -> bool {
     state.group.as_ref().is_some_and(|group| group.unattached)
 }
@@ -62,6 +66,7 @@ impl Render for StandbyStatusResponse {
             out,
             [
                 ("Phase", phase(&state)),
+                ("Group", if is_detached(&state) { "detached" } else { "" }.to_owned()),
                 ("Epoch", unless_zero(epoch(&state).cast_signed())),
                 (
                     "Attached",
@@ -105,6 +110,7 @@ impl Render for StandbyStatusResponse {
             .text("failure", &state.failure)
             .optional("promotion", state.promotion.as_ref().map(promotion_json))
             .number("epoch", epoch(&state))
+            .optional("detached", is_detached(&state).then(|| true.to_string()))
             .optional("unattached", is_unattached(&state).then(|| true.to_string()))
             .list("warnings", self.warnings.iter().map(|warning| json::string(warning)))
             .list("exports", self.exports.iter().map(|name| json::string(name)))
@@ -135,7 +141,7 @@ impl Render for PromoteResponse {
         text += match (forced, epoch) {
             (true, None) => "The source is not fenced: make sure that it never starts again with its data.\n",
             (true, Some(_)) => {
-                "This cluster fences the former primary as soon as it reaches it, so keep it in --standby-source.\n"
+                "This cluster fences the former primary as soon as it reaches it, so keep it in --standby-source until its endpoints are reused.\n"
             }
             (false, _) => {
                 "If the source is etcd, stop it now: it still serves stale reads and watches. Do not disarm its CORRUPT alarm.\n"

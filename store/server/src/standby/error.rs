@@ -67,7 +67,7 @@ pub enum Error {
     NotWritable(&'static str),
     #[error("the standby is {0} revisions behind, and does not catch up; see `quoratectl standby status`")]
     Behind(i64),
-    #[error("the source is itself a standby: promote that one first")]
+    #[error("the source is itself a standby: promote that one first, or retry if the roles have just been switched")]
     SourceIsStandby,
     #[error("the source has lost its data, and waits to be seeded: promote this standby with --force")]
     SourceIsEmpty,

@@ -6,6 +6,7 @@ use std::path::PathBuf;
 
 use bytes::Bytes;
 use futures::Stream;
+use prometheus::IntGauge;
 use quorate_core::auth::Auth;
 use quorate_core::changes::users_hash;
 use quorate_core::mvcc;
@@ -13,7 +14,7 @@ use sha2::{Digest, Sha256};
 
 use crate::config::Config;
 use crate::etcd::snapshot::buckets;
-use crate::state::store::ReadView;
+use crate::state::store::{ReadView, Store};
 
 /// Next to `member`, so that rebuilding the member keeps the exports.
 const DIRECTORY: &str = "standby-exports";
@@ -22,25 +23,30 @@ const CHUNK_BYTES: u64 = 256 << 10;
 const SYNC_BYTES: usize = 4 << 20;
 
 #[derive(Debug, Clone)]
-pub(crate) struct Exports(PathBuf);
+pub(crate) struct Exports {
+    directory: PathBuf,
+    /// Set whenever the exports are listed.
+    count: IntGauge,
+}
 
 async fn blocking<T: Send + 'static>(work: impl FnOnce() -> io::Result<T> + Send + 'static) -> io::Result<T> {
     tokio::task::spawn_blocking(work).await?
 }
 
 impl Exports {
-    pub fn of(config: &Config) -> Exports {
-        Exports(config.data_dir.join(DIRECTORY))
+    pub fn of(config: &Config, store: &Store) -> Exports {
+        Exports { directory: config.data_dir.join(DIRECTORY), count: store.metrics().standby.exports.clone() }
     }
 
     /// Saves a view durably, and returns the export's name. That depends only on the data, so a repeated seeding adds no file.
     pub(super) fn write(&self, view: &ReadView, version: &str) -> Result<String, buckets::Error> {
         let hash = mvcc::hash_kv(&**view, &view.state, 0)?.hash ^ users_hash(&Auth::load(&**view)?) as u32;
         let name = format!("revision-{}-{hash:08x}.db", view.state.revision);
-        let (path, part, failed) = (self.0.join(&name), self.0.join(format!("{name}.part")), quorate_bolt::Error::Io);
+        let (path, part, failed) =
+            (self.directory.join(&name), self.directory.join(format!("{name}.part")), quorate_bolt::Error::Io);
         if !path.exists() {
-            let created =
-                std::fs::create_dir_all(&self.0).and_then(|()| File::options().append(true).create(true).open(&part));
+            let created = std::fs::create_dir_all(&self.directory)
+                .and_then(|()| File::options().append(true).create(true).open(&part));
             // The thread of an earlier term may still be writing this file.
             let file = created.and_then(|file| Ok(file.try_lock().map(|()| file)?)).map_err(failed)?;
             file.set_len(0).map_err(failed)?;
@@ -52,7 +58,7 @@ impl Exports {
                 .and_then(|()| Ok(out.finish().and_then(|()| std::fs::rename(&part, &path)).map_err(failed)?));
             written.inspect_err(|_| _ = std::fs::remove_file(&part))?;
         }
-        [self.0.clone(), self.0.join("..")]
+        [self.directory.clone(), self.directory.join("..")]
             .iter()
             .try_for_each(|directory| File::open(directory)?.sync_all())
             .map_err(failed)?;
@@ -60,20 +66,21 @@ impl Exports {
     }
 
     pub async fn list(&self) -> io::Result<Vec<String>> {
-        let directory = self.0.clone();
+        let directory = self.directory.clone();
         let name = |entry: io::Result<std::fs::DirEntry>| Ok(entry?.file_name().to_string_lossy().into_owned());
         let mut names: Vec<String> = match blocking(move || directory.read_dir()?.map(name).collect()).await {
             Err(error) if error.kind() == io::ErrorKind::NotFound => Vec::new(),
             names => names?,
         };
         names.sort_by_key(|name| (name.len(), name.clone()));
+        self.count.set(names.len() as i64);
         Ok(names)
     }
 
     /// Accepts only a listed name, so that a client cannot reach other files.
     async fn path(&self, name: &str) -> io::Result<PathBuf> {
         match self.list().await?.iter().any(|listed| listed == name) {
-            true => Ok(self.0.join(name)),
+            true => Ok(self.directory.join(name)),
             false => Err(io::Error::new(
                 io::ErrorKind::NotFound,
                 format!("this member has no export {name:?}: see `quoratectl standby status` on each member"),
@@ -93,7 +100,8 @@ impl Exports {
 
     pub async fn delete(&self, name: &str) -> io::Result<()> {
         let path = self.path(name).await?;
-        blocking(move || std::fs::remove_file(path)).await
+        blocking(move || std::fs::remove_file(path)).await?;
+        self.list().await.map(drop)
     }
 }
 

@@ -40,8 +40,14 @@ fn is_fenced(role: &Role) -> bool {
 }
 
 impl Source {
+    /// The endpoints at which a promotion fences any primary that is in no group.
     pub(super) fn endpoint_names(&self) -> Vec<String> {
-        self.peers.iter().map(|peer| peer.endpoint.to_string()).collect()
+        let own = epoch::current(&own_info(&self.store));
+        self.peers
+            .iter()
+            .filter(|peer| !own.detached || peer.findings().detached_group == own.group)
+            .map(|peer| peer.endpoint.to_string())
+            .collect()
     }
 
     pub(super) fn warnings(&self) -> Vec<Warning> {
@@ -55,7 +61,12 @@ impl Source {
             (info, _) if info.cluster_id == self.store.identity().cluster_id => {
                 Err(Error::Unreachable(OWN_ID.to_owned()))
             }
-            found => Ok(found),
+            (info, session) => {
+                if epoch::current(&info).detached {
+                    peer.findings().detached_group = epoch::current(&info).group;
+                }
+                Ok((info, session))
+            }
         }
     }
 
@@ -138,6 +149,7 @@ impl Source {
         // A member that has missed a detach or a demotion must not act as the primary.
         store.reader(Call::internal()).linearizable().await.map_err(Error::Api)?;
         let (own, cluster) = (own_info(store), format!("{:x}", info.cluster_id));
+        let ours = epoch::state(&own);
         let promotion = epoch::state(&own).promotion.as_ref();
         let is_former_endpoint =
             promotion.is_some_and(|promotion| promotion.source_endpoints.contains(&peer.endpoint.to_string()));
@@ -179,7 +191,12 @@ impl Source {
             }
             Some(Action::Alarm(id)) => {
                 self.keep_alarm(peer, &session, &info, id).await?;
-                return Ok(Some(Warning::Running(info.cluster_id)));
+                let is_own = |fence: &MemberId| {
+                    standby::attempt_of(ours.fence_owner, *fence).is_some()
+                        || standby::group(ours).epochs.iter().any(|epoch| epoch.id == *fence)
+                };
+                let warning = if info.fences.iter().all(is_own) { Warning::Running } else { Warning::OtherFence };
+                return Ok(Some(warning(info.cluster_id)));
             }
             Some(Action::Conflict) => return Ok(Some(Warning::Conflict(info.cluster_id))),
         }

@@ -64,6 +64,9 @@ const STARTUP_TIMEOUT: Duration = Duration::from_secs(2);
 /// Runs until the member stops. `downloads` is a directory for temporary files.
 pub async fn run(primary: Primary, downloads: PathBuf, exports: Exports) {
     let store = primary.store();
+    if let Err(error) = exports.list().await {
+        tracing::warn!(%error, "cannot list the exports");
+    }
     let lead = async {
         match primary.source() {
             Some(source) => tokio::join!(lead_each_term(store, source, &downloads, &exports), source.keep_meeting()).0,

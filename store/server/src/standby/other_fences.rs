@@ -36,8 +36,10 @@ impl Source {
 
     async fn ensure_no_other_fence(&self, status: &pb::StatusResponse) -> Result<(), Error> {
         let other_fence = || {
-            let owner = self.store.standby().role().state.fence_owner;
-            fences(status).find(|id| standby::attempt_of(owner, *id).is_none())
+            let state = self.store.standby().role().state;
+            // A source that was rolled back is fenced by its own promotion.
+            let followed = standby::group(&state).epochs.last().map(|epoch| epoch.id);
+            fences(status).find(|id| standby::attempt_of(state.fence_owner, *id).is_none() && Some(*id) != followed)
         };
         if other_fence().is_none() {
             return Ok(());

@@ -22,6 +22,10 @@ pub(super) enum Warning {
         "the former source {0:x} still runs, and only an alarm fences it: stop it, because it serves stale reads and renews leases"
     )]
     Running(u64),
+    #[error(
+        "another standby has fenced the former source {0:x} too, and may accept writes: add it to --standby-source, or make sure that it is stopped"
+    )]
+    OtherFence(u64),
     #[error("{0}. Until then, this cluster can neither fence that one, nor learn of its promotion")]
     Denied(Error),
 }
@@ -29,6 +33,8 @@ pub(super) enum Warning {
 #[derive(Default)]
 pub(super) struct Findings {
     cluster_id: Option<u64>,
+    /// The last detached group that this member has found here; 0 if there was none.
+    pub detached_group: u64,
     pub warning: Option<Warning>,
     /// Since when the peer reports a newer epoch, for which this cluster has not fenced itself yet.
     pub newer_since: Option<Instant>,

@@ -142,6 +142,7 @@ impl Leader<'_> {
         let (exports, version) = (self.exports.clone(), status.cluster_version().to_owned());
         let name =
             blocking(move || exports.write(&view, &version).map_err(|error| Error::Export(error.to_string()))).await?;
+        self.exports.list().await?;
         tracing::warn!(
             export = name,
             "the source cannot prove that it has this standby's history, so this member keeps an export of the data"

@@ -266,7 +266,11 @@ impl Transition<'_, '_> {
     }
 
     fn seeded(&mut self, seeded: Seeded) -> Result<(), Rejection> {
-        let Seeded { revision, compact_revision, unverifiable } = seeded;
+        let Seeded { revision, compact_revision, unverifiable, after } = seeded;
+        // A reset may have deleted the seed's versions while this step was in flight.
+        require(
+            [0, self.turn.machine.revision()].contains(&after) || self.turn.machine.feature_level() < feature::EPOCHS,
+        )?;
         require(self.state.phase() == Phase::Seeding && compact_revision <= revision)?;
         require((self.turn.machine.revision()..NEVER_REACHED).contains(&revision))?;
         self.turn.adopt_revision(revision);

@@ -195,7 +195,7 @@ impl Transition<'_, '_> {
 
     pub(super) fn detach(&mut self, epoch: Epoch) -> Result<(), Rejection> {
         require(matches!(self.state.phase(), Phase::Primary | Phase::Following))?;
-        self.enter(Phase::Primary, 0, vec![epoch]);
+        self.enter(Phase::Primary, self.state.source_cluster_id, vec![epoch]);
         self.group().unattached = false;
         Ok(())
     }

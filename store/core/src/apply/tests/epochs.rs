@@ -162,6 +162,7 @@ fn a_new_cluster_is_not_seeded_from_a_drill_while_another_cluster_may_have_its_d
         (4, vec![production, drill.clone()], true, Ok(SOURCE)),
         (SOURCE, vec![standby, drill.clone()], true, Err(peers::NoSource::Cycle)),
         (4, vec![drill.clone()], false, Err(peers::NoSource::Ambiguous)),
+        (SOURCE, vec![drill.clone()], true, Err(peers::NoSource::Drill)),
         (4, vec![drill], true, Ok(2)),
     ] {
         let own = ClusterInfo { cluster_id: own_id, ..Default::default() };
@@ -181,6 +182,6 @@ fn primaries_of_two_groups_are_ordered_unless_one_group_is_detached() {
     assert!(matches!(peers::meet(&high, &low, true), Some(Action::Supersede(_))));
     assert!(peers::is_rival(&info(&following(), 4), &high));
     for other in [low, info(&primary(), SOURCE)] {
-        assert_eq!((peers::meet(&drill, &other, true), peers::meet(&other, &drill, true)), (None, None));
+        assert_eq!((peers::meet(&drill, &other, false), peers::meet(&other, &drill, true)), (None, None));
     }
 }

@@ -146,7 +146,9 @@ async fn compare_users(context: &Context, export: &Export) -> Result<(), Error> 
         .await;
     let current = match current {
         Err(Error::Rpc(status)) if status.code() == Code::Unimplemented => {
-            eprintln!("Warning: the primary is etcd, so users and roles are not compared, and nothing can be undone");
+            eprintln!(
+                "Warning: the primary is etcd, so users and roles are not compared, and `undo` does not work there"
+            );
             return Ok(());
         }
         current => current?,

@@ -110,6 +110,6 @@ pub(crate) fn client_services(primary: &Primary, metrics: &Arc<Metrics>, health:
         .with_generated(HistoryServer::new(history::History::new(store.clone())))
         .with_generated(UsageServer::new(usage::Usage::new(store.clone())))
         .with_generated(RecoveryServer::new(repair::Repair::new(store.clone())))
-        .with_generated(StandbyServer::new(standby::Standby::new(primary.clone(), Exports::of(config))))
+        .with_generated(StandbyServer::new(standby::Standby::new(primary.clone(), Exports::of(config, store))))
         .with_generated(HealthServer::new(health))
 }

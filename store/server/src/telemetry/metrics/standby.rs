@@ -12,6 +12,7 @@ pub(crate) struct Standby {
     pub lag_seconds: Gauge,
     pub verified_revision: IntGauge,
     pub mismatch: IntGauge,
+    pub exports: IntGauge,
     pub former_source_running: IntGauge,
 }
 
@@ -42,6 +43,11 @@ impl Standby {
                 r,
                 "quorate_standby_mismatch",
                 "1 if the standby's data differs from the source's, or if both accept writes.",
+            ),
+            exports: gauge(
+                r,
+                "quorate_standby_exports",
+                "Exports on this member, each of which may be the only copy of some writes.",
             ),
             former_source_running: gauge(
                 r,

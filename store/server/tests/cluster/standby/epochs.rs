@@ -217,14 +217,19 @@ async fn a_restored_standby_accepts_no_writes_even_without_its_flag_and_fences_n
 
 #[tokio::test]
 async fn a_former_source_that_is_restored_with_another_cluster_id_is_fenced() {
-    let dir = tempfile::tempdir().unwrap();
-    let (dir, mut source) = (dir.path(), quorate(dir.path(), 1).await);
-    let member = standby(dir, 1, &source, &[]).remove(0);
-    following(&member).await;
-    ctl(dir, &source[0], "snapshot save saved.db");
-    restore(dir, &mut source[0], &binary("quoratectl"), &[]);
-    promote(&member, FORCED).await.unwrap();
-    source[0].start();
-    until_replaced(&source[0]).await;
-    assert_fenced(&source[0]).await;
+    for is_detached in [false, true] {
+        let dir = tempfile::tempdir().unwrap();
+        let (dir, mut source) = (dir.path(), quorate(dir.path(), 1).await);
+        if is_detached {
+            ctl(dir, &source[0], "standby detach --yes");
+        }
+        let member = standby(dir, 1, &source, &[]).remove(0);
+        following(&member).await;
+        ctl(dir, &source[0], "snapshot save saved.db");
+        restore(dir, &mut source[0], &binary("quoratectl"), &[]);
+        promote(&member, FORCED).await.unwrap();
+        source[0].start();
+        until_replaced(&source[0]).await;
+        assert_fenced(&source[0]).await;
+    }
 }

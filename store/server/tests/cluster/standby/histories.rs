@@ -47,6 +47,7 @@ async fn a_seeding_whose_descent_is_unknown_leaves_an_export() {
         after_restore(dir, &["put lost v"], &["put a v", "del a", "put b v", "compact 5 --physical"]).await;
     until(&member, |state| state.verified_revision == 5).await;
     let exports = async || member.standby().status(StandbyStatusRequest {}).await.unwrap().into_inner().exports;
+    assert_eq!(member.metric("quorate_standby_exports"), 1.0);
     let name = exports().await.remove(0);
     assert!(try_ctl(dir, &member, "standby export save ../member/member.json x").1.contains("has no export"));
     ctl(dir, &member, &format!("standby export save {name} lost.db"));
