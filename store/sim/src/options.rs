@@ -131,8 +131,6 @@ pub enum Bug {
     AcknowledgeByRevision,
     /// A standby follows any source that has reached its revision.
     FollowByRevision,
-    /// A standby copies users only if the auth revision has risen.
-    UsersByRevision,
     /// A standby is seeded again without a check of the snapshot, and without an export.
     SeedOverOnlyCopy,
     /// A standby renews leases on an etcd that another standby has fenced.

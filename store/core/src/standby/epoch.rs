@@ -3,8 +3,6 @@
 //! Invariant: an epoch is stored as a cluster's own or as its successor only after its promotion has committed. Any cluster may therefore
 //! pass it on, however late.
 
-use std::sync::LazyLock;
-
 use quorate_api::admin::{ClusterInfo, Epoch};
 use quorate_api::changes::row_hash;
 
@@ -18,7 +16,23 @@ const RANDOM_BITS: u32 = 24;
 
 /// The standby state of a cluster; that of etcd is empty.
 pub fn state(cluster: &ClusterInfo) -> &StandbyState {
-    static EMPTY: LazyLock<StandbyState> = LazyLock::new(StandbyState::default);
+    static EMPTY: StandbyState = StandbyState {
+        phase: 0,
+        source_cluster_id: 0,
+        attempt: 0,
+        request: None,
+        failure: String::new(),
+        promotion: None,
+        verified_revision: 0,
+        mismatch: String::new(),
+        unverifiable: false,
+        diverged: false,
+        problem: String::new(),
+        staged: None,
+        fence_owner: 0,
+        source_fence: 0,
+        group: None,
+    };
     cluster.state.as_ref().unwrap_or(&EMPTY)
 }
 

@@ -19,8 +19,6 @@ pub use quorate_api::admin::standby_step::Kind as Step;
 pub use quorate_api::admin::{StandbyState, StandbyStep};
 pub use seed::{SeedError, Seeder, Stager, compaction_step, needs_linearizable_snapshot};
 
-use std::sync::LazyLock;
-
 use quorate_api::Error as ApiError;
 use quorate_api::admin::GroupState;
 use quorate_api::etcdserverpb::AlarmType;
@@ -51,7 +49,19 @@ pub fn is_standby(state: &StandbyState) -> bool {
 
 /// The part of the state that feature level 12 has added; empty below that level.
 pub fn group(state: &StandbyState) -> &GroupState {
-    static EMPTY: LazyLock<GroupState> = LazyLock::new(GroupState::default);
+    static EMPTY: GroupState = GroupState {
+        epochs: Vec::new(),
+        successor: None,
+        reserved: None,
+        unattached: false,
+        source_position: None,
+        fork_revision: 0,
+        seed: None,
+        lease_changes: 0,
+        denied: false,
+        rejoining: false,
+        resets: 0,
+    };
     state.group.as_ref().unwrap_or(&EMPTY)
 }
 

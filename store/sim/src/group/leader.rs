@@ -116,12 +116,7 @@ impl<'w> Leader<'w> {
         let _users = self.copying_users.lock().await;
         let own = self.member.read(|site| site.machine.auth().clone());
         match self.ask(self.verified.get(), |site| site.machine.auth().to_message()).await? {
-            users
-                if users == own.to_message()
-                    || (self.member.has(Bug::UsersByRevision) && users.revision <= own.revision()) =>
-            {
-                Ok(())
-            }
+            users if users == own.to_message() => Ok(()),
             users if has_lost_users(&own, &users, true) => self.diverge().await,
             users => self.step(Step::Users(users)).await,
         }

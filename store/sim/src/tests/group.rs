@@ -22,7 +22,6 @@ fn each_missing_protection_of_a_group_is_found() {
         (Bug::ForceOverNewPrimary, "although it reaches a newer primary"),
         (Bug::AcknowledgeByRevision, "acknowledges a write that it lacks"),
         (Bug::FollowByRevision, "keys that no primary had"),
-        (Bug::UsersByRevision, "other users than the primary"),
         (Bug::SeedOverOnlyCopy, "without an export"),
         (Bug::RenewOnFencedSource, "a replaced primary has renewed a lease"),
         (Bug::ForgetRevocation, "a revoked lease is back"),
