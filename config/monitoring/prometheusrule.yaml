@@ -305,6 +305,14 @@ spec:
         summary: The source of a promoted standby still runs.
         description: 'Cluster {{ with $labels.namespace }}{{ . }}/{{ end }}{{ $labels.cluster }}: its former source still responds and has no final fence, so clients of it may read stale data and keep expired locks.'
         runbook_url: https://github.com/quorate/quorate/blob/main/docs/monitoring.md#quorateformersourcerunning
+    - alert: QuorateStandbyHasExports
+      expr: max by (namespace, cluster) (quorate_standby_exports{job="quorate"}) > 0
+      for: 5m
+      labels: {severity: warning}
+      annotations:
+        summary: A standby has exported data that its source may lack.
+        description: 'Cluster {{ with $labels.namespace }}{{ . }}/{{ end }}{{ $labels.cluster }}: its members keep exports, which use space and may be the only copy of some writes.'
+        runbook_url: https://github.com/quorate/quorate/blob/main/docs/monitoring.md#quoratestandbyhasexports
     - alert: QuorateAuditLogFailing
       expr: quorate_audit_log_failing{job="quorate"} == 1
       for: 5m

@@ -43,7 +43,7 @@ fn main() -> Result<(), Box<dyn Error>> {
     }
     let generated = tonic_prost_build::configure().build_client(services).build_server(services).bytes(".");
     // prost omits these traits if a message contains a list of messages, but released versions have them.
-    let comparable = ["GroupState", "StandbyState", "StandbyStatusResponse"].iter();
+    let comparable = ["GroupState", "MemberTask", "StandbyState", "StandbyStatusResponse"].iter();
     let generated =
         comparable.fold(generated, |generated, name| generated.message_attribute(name, "#[derive(Eq, Hash)]"));
     generated.codec_path("crate::codec::Exact").compile_fds(descriptors)?;

@@ -95,6 +95,7 @@ tests:
   - {series: 'quorate_standby_lag_seconds{job="quorate", cluster="cut-off", instance="a"}', values: 0+60x360}
   - {series: 'quorate_standby_mismatch{job="quorate", cluster="diverged", instance="a"}', values: 1x360}
   - {series: 'quorate_standby_former_source_running{job="quorate", cluster="migrated", instance="a"}', values: 1x360}
+  - {series: 'quorate_standby_exports{job="quorate", cluster="reseeded", instance="a"}', values: 1x360}
   - {series: 'quorate_audit_log_failing{job="quorate", cluster="unaudited", instance="a"}', values: 1x360}
   - {series: 'quorate_disk_size_bytes{job="quorate", cluster="nearly-full", instance="a", disk="wal"}', values: 1000x360}
   - {series: 'quorate_disk_available_bytes{job="quorate", cluster="nearly-full", instance="a", disk="wal"}', values: 50x360}
@@ -174,6 +175,7 @@ tests:
     - {labels: '{alertname="QuorateStandbyLags", cluster="cut-off"}', value: 1}
     - {labels: '{alertname="QuorateStandbyDiffers", cluster="diverged"}', value: 1}
     - {labels: '{alertname="QuorateFormerSourceRunning", cluster="migrated"}', value: 1}
+    - {labels: '{alertname="QuorateStandbyHasExports", cluster="reseeded"}', value: 1}
     - {labels: '{alertname="QuorateAuditLogFailing", cluster="unaudited", job="quorate"}', value: 1}
     - {labels: '{alertname="QuorateMemberInAnotherCluster", cluster="mixed"}', value: 1}
     - {labels: '{alertname="QuorateCertificateEndsSoon", cluster="old", job="quorate"}', value: 1}

@@ -289,8 +289,14 @@ const EXPORT: &[Command] = &[
         history::export::APPLY,
         Action::ExportApply,
     ),
-    leaf("delete", "Deletes an export from a member", "<name>", standby::CONFIRMED, Action::ExportDelete),
-    leaf("save", "Downloads an export from a member", "<name> <filename>", &[], Action::ExportSave),
+    leaf("delete", "Deletes an export on each of the endpoints", "<name>", standby::CONFIRMED, Action::ExportDelete),
+    leaf(
+        "save",
+        "Downloads an export from the first endpoint that has it",
+        "<name> <filename>",
+        &[],
+        Action::ExportSave,
+    ),
     leaf(
         "show",
         "Lists the writes that only an export has",

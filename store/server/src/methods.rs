@@ -221,6 +221,7 @@ pub(crate) static METHODS: &[Method] = methods! {
         Rejoin               Unary        CurrentRoot Voters Unused  Normal         Local;
         ReadExport           ServerStream CurrentRoot Voters Unused  Normal         Local;
         DeleteExport         Unary        CurrentRoot Voters Unused  Normal         Local;
+        NewestEpoch          Unary        ByHandler   All    Unused  Normal         Local;
         Describe             Unary        Root        Voters Unused  Reserved       Local;
         Fence                Unary        CurrentRoot Voters Unused  Reserved       Local;
     }

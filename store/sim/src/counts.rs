@@ -194,10 +194,11 @@ pub const STANDBY: [&str; 14] = [
 ];
 
 /// Every fault and check that a suite with a replication group must have run.
-pub const GROUP: [&str; 16] = [
+pub const GROUP: [&str; 17] = [
     "group: alarms disarmed",
     "group: changes of the source",
     "group: exports",
+    "group: quorum recoveries",
     "group: final fences",
     "group: forced promotions",
     "group: forwarded writes checked",

@@ -137,6 +137,10 @@ pub enum Bug {
     RenewOnFencedSource,
     /// A standby does not record the lease requests that it forwards.
     ForgetRevocation,
+    /// A fenced primary accepts changes to users, and a standby copies users only if their revision is higher.
+    UsersByRevision,
+    /// An unattached primary keeps accepting writes next to another.
+    UnattachedWrites,
 }
 
 #[derive(Debug, Clone)]

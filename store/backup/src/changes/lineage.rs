@@ -33,6 +33,12 @@ impl Catalog {
                 return Ok(None);
             };
             let parent = self.get(id).ok_or_else(|| self.not_covered(target, Some(child)))?;
+            if child.timeline.cause == Cause::Replacement {
+                let reason = format!(
+                    "a rejoin or a new seeding has replaced timeline {id}, so its revisions may belong to an abandoned history"
+                );
+                return Err(self.ambiguous(target, reason));
+            }
             // A restore forks from what was stored. A recovery may fork from a data directory that was rolled back.
             let needs_proof = child.timeline.cause != Cause::Restore && parent.timeline.start.revision <= revision;
             if needs_proof && !self.leads_to(id, revision, fork) {
@@ -125,6 +131,17 @@ mod tests {
             catalog.timeline_for(&Target::Time(time(hours * HOUR))).ok().flatten().map(|stored| stored.timeline.id.0)
         };
         assert_eq!([2, 4, 6].map(chosen), [Some(1), None, Some(2)]);
+    }
+
+    #[test]
+    fn a_revision_before_a_rejoin_needs_its_timeline_named() {
+        for cause in [Cause::Restore, Cause::Replacement] {
+            let mut child = stored(2, (6, 9), Some(5));
+            (child.timeline.cause, child.timeline.start.revision) = (cause, 7);
+            let catalog = catalog([child, stored(1, (0, 5), None)]);
+            let is_ambiguous = matches!(catalog.timeline_for(&Target::Revision(1)), Err(Error::Ambiguous { .. }));
+            assert_eq!(is_ambiguous, cause == Cause::Replacement);
+        }
     }
 
     #[test]

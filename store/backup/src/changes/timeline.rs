@@ -81,6 +81,7 @@ pub(crate) fn time(unix_ms: i64) -> Timestamp {
 pub enum Cause {
     Recovery,
     Restore,
+    Replacement,
     #[serde(other)]
     Start,
 }
@@ -91,6 +92,7 @@ impl Cause {
             Cause::Start => "start",
             Cause::Recovery => "recovery",
             Cause::Restore => "restore",
+            Cause::Replacement => "replacement",
         }
     }
 }
@@ -113,6 +115,7 @@ impl Timeline {
             admin::timeline::Cause::Start => Cause::Start,
             admin::timeline::Cause::Recovery => Cause::Recovery,
             admin::timeline::Cause::Restore => Cause::Restore,
+            admin::timeline::Cause::Replacement => Cause::Replacement,
         };
         let fork = timeline.fork.map(|fork| (TimelineId(fork.timeline), fork.into()));
         Some((Timeline { id: TimelineId(position.timeline), cause, start: timeline.start?.into(), fork }, position))

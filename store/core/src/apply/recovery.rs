@@ -12,10 +12,15 @@ impl Turn<'_> {
     /// Makes `survivor` the only member, as an entry at `index` would. It needs a separate turn. Also removes the
     /// alarms of all lost members, which could never be disarmed and would block all writes.
     pub fn recover(&mut self, index: Index, term: Term, survivor: Member) {
+        self.recover_as(index, term, survivor, true);
+    }
+
+    /// Like `recover`. Unless the data may be a test copy, the cluster stays attached to its replication group.
+    pub fn recover_as(&mut self, index: Index, term: Term, survivor: Member, may_be_copy: bool) {
         assert!(self.outcomes.is_empty() && self.change.is_none(), "a recovery must be applied in a separate turn");
         self.advance(index, term);
         self.end_timeline(Cause::Recovery);
-        self.recover_standby();
+        self.recover_standby(may_be_copy);
         let id = survivor.id;
         let membership = &mut self.machine.membership;
         if membership.is_removed(id) {

@@ -13,6 +13,9 @@ use crate::mvcc::{self, KeyCount, State};
 
 const LOST: &str = "the source has lost data. To keep the standby's data, promote it with --force; otherwise run `quoratectl standby rejoin`";
 
+/// A member that lags by more than this cancels valid watches too, which is safe.
+const FUTURE_REVISIONS_MAX: i64 = 1_000_000;
+
 /// The proof that a source lacks something that the standby has.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
 pub enum Divergence {
@@ -79,6 +82,20 @@ pub fn divergence(state: &StandbyState, revision: i64, source_revision: i64) -> 
         _ if source_revision < revision => Divergence::WentBack { revision, source_revision },
         _ => Divergence::OtherHistory(revision),
     }
+}
+
+/// If a watch from `start` may resume another history, returns the compact revision with which it is canceled. Its client would otherwise
+/// keep changes that this history lacks, and miss those that replace them.
+pub fn foreign_watch(state: &StandbyState, revision: i64, start: i64) -> Option<i64> {
+    let (group, seen) = (group(state), start.saturating_sub(1));
+    if (1..group.watch_floor).contains(&start) {
+        return Some(group.watch_floor);
+    }
+    let is_far = group.epochs.last().is_some_and(|epoch| epoch.number > 0)
+        && seen.saturating_sub(revision) > FUTURE_REVISIONS_MAX;
+    // If a bump separates the revision from the discarded ones, this member only lags.
+    let is_discarded = seen > revision && (0..FORCED_BUMP / 2).contains(&(group.discarded_revision - seen));
+    (is_far || is_discarded).then_some(revision)
 }
 
 /// Whether current users of the source contradict the standby's copy. The members of an etcd that once ran version 3.4 have different

@@ -13,6 +13,9 @@ use crate::log::MemberId;
 pub(crate) const EPOCHS_MAX: usize = 16;
 /// The random bits in the id of a forced promotion. The eight above them hold its number.
 const RANDOM_BITS: u32 = 24;
+const RANDOM_MASK: u32 = (1 << RANDOM_BITS) - 1;
+/// Spreads the bumps over 168 billion revisions. Lua formats integers exactly only up to 10^14, which allows about 1,000 failovers.
+const BUMP_STEP: u64 = 10_000;
 
 /// The standby state of a cluster; that of etcd is empty.
 pub fn state(cluster: &ClusterInfo) -> &StandbyState {
@@ -105,7 +108,7 @@ fn of_forced_alarm(group: u64, id: MemberId) -> Option<Epoch> {
 
 fn forced_id(number: u64, random: u32) -> MemberId {
     let number = u32::from(u8::try_from(number).unwrap_or(u8::MAX));
-    fence_id(number << RANDOM_BITS | random & ((1 << RANDOM_BITS) - 1), 0)
+    fence_id(number << RANDOM_BITS | random & RANDOM_MASK, 0)
 }
 
 /// The epoch that a planned promotion reserves on its source.
@@ -117,6 +120,7 @@ pub(super) fn planned(own: &ClusterInfo, fence: MemberId) -> Epoch {
         cluster_id: own.cluster_id,
         revision: 0,
         shared_revision: 0,
+        extra_bump: 0,
         ..current
     }
 }
@@ -131,14 +135,21 @@ pub(super) fn forced(own: &ClusterInfo, random: u32) -> Epoch {
     // A restored standby does not know its group.
     let (group, restored) =
         if newest.group == 0 { (own.cluster_id ^ u64::from(random), true) } else { (newest.group, newest.restored) };
-    Epoch { group, restored, number, id: forced_id(number, random), cluster_id: own.cluster_id, ..newest }
+    // Of two promotions with one number, the winner has the higher revisions.
+    let extra_bump = u64::from(random & RANDOM_MASK) * BUMP_STEP;
+    Epoch { group, restored, number, id: forced_id(number, random), cluster_id: own.cluster_id, extra_bump, ..newest }
+}
+
+/// The revision at which a forced epoch starts.
+pub fn bumped_revision(epoch: &Epoch) -> i64 {
+    epoch.revision.saturating_add(FORCED_BUMP).saturating_add_unsigned(epoch.extra_bump)
 }
 
 /// The revision of the forced promotion whose bump has skipped `revision` in the history of the last epoch, if there is one.
 pub(super) fn skipped_after(epochs: &[Epoch], revision: i64) -> Option<i64> {
     let mut shared = i64::MAX;
     epochs.iter().rev().find_map(|epoch| {
-        let bumped = epoch.revision.saturating_add(FORCED_BUMP);
+        let bumped = bumped_revision(epoch);
         let has_skipped = is_forced(epoch) && bumped <= shared && epoch.revision < revision && revision < bumped;
         shared = shared.min(epoch.shared_revision);
         has_skipped.then_some(epoch.revision)

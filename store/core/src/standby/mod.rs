@@ -28,12 +28,14 @@ use crate::feature;
 use crate::log::MemberId;
 use crate::membership::Membership;
 
-/// A forced promotion skips this many revisions, like a restore, so that no client confuses new revisions with lost ones.
+/// A forced promotion skips at least this many revisions, like a restore, so that no client confuses new revisions with lost ones.
 pub const FORCED_BUMP: i64 = 1_000_000_000;
 /// The attempt's number must fit into the id of its fence.
 pub const ATTEMPTS_MAX: u32 = u16::MAX as u32;
 /// The top 16 bits of a fence's id: "QU".
 const FENCE_TAG: u64 = 0x5155;
+/// The fence that an unattached primary raises on itself when it meets another primary. No standby has the `fence_owner` 0.
+pub const OWN_FENCE: MemberId = fence_id(0, ATTEMPTS_MAX);
 
 const REJECTED: &str = "etcdserver: this cluster is a standby: send the request to its source, or promote it first";
 
@@ -61,6 +63,12 @@ pub fn group(state: &StandbyState) -> &GroupState {
         denied: false,
         rejoining: false,
         resets: 0,
+        discarded_revision: 0,
+        watch_floor: 0,
+        needs_seed: false,
+        task: None,
+        users_diverged: false,
+        endpoints: Vec::new(),
     };
     state.group.as_ref().unwrap_or(&EMPTY)
 }
@@ -79,7 +87,8 @@ pub fn feature_level(step: &Step) -> u32 {
         | Fence(_) | Abort(_) | Promote(_) | Demote(_) => feature::STANDBY,
         SourceFenced(_) | SourceUnfenced(_) => feature::SOURCE_FENCES,
         FenceChange(_) | Follow(_) | Renumber(_) | Freeze(_) | Reset(_) | Restored(_) | Attach(_) | Detach(_)
-        | Verified(_) | Denied(_) | Stage(_) | Unstage(_) | LeaseUpdate(_) => feature::EPOCHS,
+        | Verified(_) | Denied(_) | Stage(_) | Unstage(_) | LeaseUpdate(_) | Gap(_) | Task(_) | TaskResult(_)
+        | Endpoint(_) => feature::EPOCHS,
     }
 }
 
@@ -90,8 +99,8 @@ pub fn is_unseeded(state: &StandbyState) -> bool {
 
 /// The member id of the CORRUPT alarm with which the standby with this `fence_owner` fences its source in one attempt. Each attempt has its own id, so
 /// a delayed request to disarm an aborted attempt cannot lift the fence of the next.
-pub fn fence_id(owner: u32, attempt: u32) -> MemberId {
-    FENCE_TAG << 48 | u64::from(owner) << 16 | u64::from(attempt & ATTEMPTS_MAX)
+pub const fn fence_id(owner: u32, attempt: u32) -> MemberId {
+    FENCE_TAG << 48 | (owner as u64) << 16 | (attempt & ATTEMPTS_MAX) as u64
 }
 
 /// Whether some standby may have raised the alarm with this id.

@@ -3,10 +3,10 @@
 //! Both descriptions may be outdated by the time that an action takes effect, so the state machine checks each step again.
 
 use quorate_api::admin::fence_change::Kind as FenceKind;
-use quorate_api::admin::{ClusterInfo, Demotion, Epoch, FenceChange, SourceChange};
+use quorate_api::admin::{ClusterInfo, Demotion, Epoch, FenceChange, GroupEndpoint, SourceChange};
 
 use super::epoch::{self, chain, current, is_forced, is_newer, is_same, newest, outranks_group, state};
-use super::{Phase, Step, fence_id, group, is_standby, is_unseeded};
+use super::{OWN_FENCE, Phase, Step, fence_id, group, is_standby, is_unseeded};
 use crate::log::MemberId;
 
 /// The result of a meeting.
@@ -81,7 +81,24 @@ pub fn meet(own: &ClusterInfo, peer: &ClusterInfo, is_former_endpoint: bool) -> 
     let is_former_source = is_former_endpoint || has_replaced(own, peer);
     let ordered = own.has_epochs.then(|| renumber(own, peer).or_else(|| fence(own, peer, is_former_source))).flatten();
     let is_related = newest(own).group == newest(peer).group || is_former_source || has_replaced(peer, own);
-    ordered.or((is_related && is_writable(own) && is_writable(peer)).then_some(Action::Conflict))
+    // An unattached cluster may be a test copy, so it stops its own writes.
+    let conflict = || match own.has_epochs && group(state(own)).unattached {
+        true => Action::Step(fence_step(FenceKind::Raise(epoch::planned(own, OWN_FENCE)))),
+        false => Action::Conflict,
+    };
+    ordered.or((is_related && is_writable(own) && is_writable(peer)).then(conflict))
+}
+
+/// Whether the own cluster is replaced by the epoch of a peer that cannot be described.
+pub fn yields_to(own: &ClusterInfo, epoch: &Epoch) -> bool {
+    own.has_epochs && is_newer(epoch, &newest(own)) && !may_switch(own, epoch)
+}
+
+/// The step that records a new endpoint of the own detached group.
+pub fn new_endpoint(own: &ClusterInfo, peer: &ClusterInfo, endpoint: &str) -> Option<Step> {
+    let (epoch, is_known) = (current(own), group(state(own)).endpoints.iter().any(|known| known == endpoint));
+    (own.has_epochs && epoch.detached && epoch.group == current(peer).group && !is_known)
+        .then(|| Step::Endpoint(GroupEndpoint { group: epoch.group, endpoint: endpoint.to_owned() }))
 }
 
 fn has_replaced(one: &ClusterInfo, other: &ClusterInfo) -> bool {
@@ -241,13 +258,18 @@ pub fn first_step(own: &ClusterInfo, peers: &[ClusterInfo], is_complete: bool) -
     Ok(if own.has_epochs { Step::Follow(change(own, best, chain(best))) } else { Step::Seed(best.cluster_id) })
 }
 
+/// Whether any listed primary prevents a forced promotion, even one that denies access. Other standbys check their source instead.
+pub fn has_no_source(own: &ClusterInfo) -> bool {
+    !is_standby(state(own)) || state(own).source_cluster_id == 0 || group(state(own)).rejoining
+}
+
 /// Whether a forced promotion would replace a working primary. The promotion checks a standby's ordinary source separately.
 pub fn is_rival(own: &ClusterInfo, peer: &ClusterInfo) -> bool {
     let (ours, epoch) = (state(own), current(peer));
     if is_foreign_drill(own, peer) || is_foreign_drill(peer, own) {
         return false;
     }
-    if !is_standby(ours) || ours.source_cluster_id == 0 || group(ours).rejoining {
+    if has_no_source(own) {
         return (is_writable(peer) && !is_newer(&newest(own), &epoch)) || state(peer).phase() == Phase::Fencing;
     }
     let is_split = epoch.group != current(own).group && state(peer).promotion.is_some();

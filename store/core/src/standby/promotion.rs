@@ -149,7 +149,9 @@ pub fn forced_step(own: &ClusterInfo, random: u32, source_endpoints: Vec<String>
     promotion_step(own, promotion, epoch::forced(own, random), source_endpoints)
 }
 
-fn promotion_step(own: &ClusterInfo, promotion: Promotion, epoch: Epoch, source_endpoints: Vec<String>) -> Step {
+fn promotion_step(own: &ClusterInfo, promotion: Promotion, epoch: Epoch, mut source_endpoints: Vec<String>) -> Step {
+    // A detached group may list production too.
+    source_endpoints.retain(|endpoint| !epoch.detached || group(epoch::state(own)).endpoints.contains(endpoint));
     Step::Promote(match own.has_epochs {
         true => {
             Promotion { epoch: Some(epoch), previous_epoch: Some(epoch::current(own)), source_endpoints, ..promotion }

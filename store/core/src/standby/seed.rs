@@ -47,6 +47,11 @@ impl Stager {
         Stager(StagedStep { seed: id, after, ..Default::default() })
     }
 
+    /// Records that the seed may not descend from the standby's data.
+    pub fn set_unproven(&mut self, unproven: bool) {
+        self.0.unproven = unproven;
+    }
+
     pub fn wrap(&mut self, step: Step) -> Step {
         let last = matches!(step, Step::Seeded(_));
         let staged =

@@ -103,9 +103,11 @@ pub(crate) async fn detach(context: &Context) -> Result<(), Error> {
     Ok(write(b"Detached. Remove the --standby-source flag at the next restart of each member.\n")?)
 }
 
-/// A client for calls that have no timeout.
-async fn transfer_client(context: &Context) -> Result<Client, Error> {
-    connect(&context.settings.client.clone().for_transfer(), Instant::now() + context.settings.command_timeout).await
+/// A client of one member, for calls that have no timeout.
+async fn member_client(context: &Context, endpoint: &str) -> Result<Client, Error> {
+    let mut options = context.settings.client.clone().for_transfer();
+    options.endpoints = vec![endpoint.to_owned()];
+    connect(&options, Instant::now() + context.settings.command_timeout).await
 }
 
 /// A snapshot that is being downloaded. It never replaces a file.
@@ -144,9 +146,8 @@ pub(crate) async fn rejoin(context: &Context) -> Result<(), Error> {
     };
     let mut download = Download::create(text(file))?;
     // One member must serve all calls: another may not have applied the last writes, or may belong to another cluster.
-    let mut options = context.settings.client.clone().for_transfer();
-    options.endpoints = vec![transfer_client(context).await?.endpoint().1.to_owned()];
-    let member = async || connect(&options, Instant::now() + context.settings.command_timeout).await;
+    let first = connect(&context.settings.client, Instant::now() + context.settings.command_timeout).await?;
+    let member = async || member_client(context, first.endpoint().1).await;
     let client = member().await?;
     let state =
         client.standby().status(StandbyStatusRequest {}).await.map_err(explain)?.into_inner().state.unwrap_or_default();
@@ -186,13 +187,16 @@ pub(crate) async fn save_export(context: &Context) -> Result<(), Error> {
         return Err(Error::Arguments("standby export save expects the export's name, and a file"));
     };
     let mut download = Download::create(text(file))?;
-    let mut chunks = transfer_client(context)
-        .await?
-        .standby()
-        .read_export(ExportRequest { name: text(name) })
-        .await
-        .map_err(explain)?
-        .into_inner();
+    let mut found = Err(Error::Arguments("--endpoints is empty"));
+    for endpoint in &context.settings.client.endpoints {
+        let request = ExportRequest { name: text(name) };
+        found = async { member_client(context, endpoint).await?.standby().read_export(request).await.map_err(explain) }
+            .await;
+        if found.is_ok() {
+            break;
+        }
+    }
+    let mut chunks = found?.into_inner();
     while let Some(chunk) = chunks.message().await? {
         download.part.write_all(&chunk.blob)?;
     }
@@ -206,9 +210,19 @@ pub(crate) async fn delete_export(context: &Context) -> Result<(), Error> {
     if !context.parsed.bool(&YES) {
         ask("The export may be the only copy of some writes. Delete it?")?;
     }
-    context
-        .call(async |client| client.standby().delete_export(ExportRequest { name: text(name) }).await)
-        .await
-        .map_err(explain)?;
-    Ok(write(b"Export deleted\n")?)
+    let (mut is_deleted, mut missing, mut failure) = (false, None, None);
+    for endpoint in &context.settings.client.endpoints {
+        let request = ExportRequest { name: text(name) };
+        match async { member_client(context, endpoint).await?.standby().delete_export(request).await.map_err(explain) }
+            .await
+        {
+            Ok(_) => {
+                is_deleted = true;
+                write(format!("Export deleted on {endpoint}\n").as_bytes())?;
+            }
+            Err(Error::Rpc(status)) if status.code() == Code::NotFound => missing = Some(Error::Rpc(status)),
+            Err(error) => failure = Some(error),
+        }
+    }
+    failure.or(missing.filter(|_| !is_deleted)).map_or(Ok(()), Err)
 }

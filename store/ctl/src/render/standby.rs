@@ -2,7 +2,7 @@
 
 use prost::Message;
 use quorate_api::admin::standby_state::Phase;
-use quorate_api::admin::{PromoteResponse, Promotion, StandbyState, StandbyStatusResponse};
+use quorate_api::admin::{GroupState, PromoteResponse, Promotion, StandbyState, StandbyStatusResponse};
 use quorate_api::etcdserverpb as pb;
 
 use super::{Render, Style};
@@ -22,9 +22,10 @@ fn lines<const N: usize>(out: &mut Vec<u8>, lines: [(&str, String); N]) {
 }
 
 fn phase(state: &StandbyState) -> String {
+    let is_fenced = |group: &GroupState| group.successor.is_some() || (group.unattached && group.reserved.is_some());
     match state.phase() {
         _ if state.diverged => "stopped".to_owned(),
-        Phase::Primary if state.group.as_ref().is_some_and(|group| group.successor.is_some()) => "fenced".to_owned(),
+        Phase::Primary if state.group.as_ref().is_some_and(is_fenced) => "fenced".to_owned(),
         phase => phase.as_str_name().to_lowercase(),
     }
 }
@@ -39,6 +40,10 @@ fn is_detached(state: &StandbyState) -> bool {
 
 fn is_unattached(state: &StandbyState) -> bool {
     state.group.as_ref().is_some_and(|group| group.unattached)
+}
+
+fn needs_seed(state: &StandbyState) -> bool {
+    state.phase() != Phase::Seeding && !state.diverged && state.group.as_ref().is_some_and(|group| group.needs_seed)
 }
 
 fn unless_zero(number: i64) -> String {
@@ -66,6 +71,11 @@ impl Render for StandbyStatusResponse {
             out,
             [
                 ("Phase", phase(&state)),
+                (
+                    "Seed",
+                    if needs_seed(&state) { "pending, because the source has compacted missing revisions" } else { "" }
+                        .to_owned(),
+                ),
                 ("Group", if is_detached(&state) { "detached" } else { "" }.to_owned()),
                 ("Epoch", unless_zero(epoch(&state).cast_signed())),
                 (
@@ -111,6 +121,7 @@ impl Render for StandbyStatusResponse {
             .optional("promotion", state.promotion.as_ref().map(promotion_json))
             .number("epoch", epoch(&state))
             .optional("detached", is_detached(&state).then(|| true.to_string()))
+            .optional("needs_seed", needs_seed(&state).then(|| true.to_string()))
             .optional("unattached", is_unattached(&state).then(|| true.to_string()))
             .list("warnings", self.warnings.iter().map(|warning| json::string(warning)))
             .list("exports", self.exports.iter().map(|name| json::string(name)))
@@ -129,7 +140,7 @@ impl Render for PromoteResponse {
         let mut text = match forced {
             true => format!(
                 "Promoted by force. The last replicated revision was {revision}; later writes to the source are lost. The revision was \
-                 bumped by one billion and the history compacted, so watchers must list again.\n"
+                 bumped by at least one billion and the history compacted, so watchers must list again.\n"
             ),
             false => format!("Promoted at revision {revision}, after pausing writes for {pause_ms} ms.\n"),
         };

@@ -373,6 +373,8 @@ impl Lifecycle {
             decided = recovery::decide(member, phase, held, request);
             if let Ok(Decision::Begin(recovery)) = &decided {
                 member.recovery = Some(recovery.clone());
+                // A copy inherits what its original has observed.
+                member.fenced_leaderless &= !request.copied;
             }
             Ok(())
         })?;

@@ -18,7 +18,8 @@ impl Leader<'_> {
     /// Records that the source is not followed any more, and returns the reason.
     pub(super) async fn diverge(&self, reason: Divergence) -> Error {
         tracing::error!(error = %reason, "{}", Error::Diverged);
-        let comparison = HashComparison { revision: 0, mismatch: reason.to_string(), diverged: true };
+        let users = matches!(reason, Divergence::OtherUsers(_));
+        let comparison = HashComparison { revision: 0, mismatch: reason.to_string(), diverged: true, users };
         self.step(Step::Compared(comparison)).await.err().unwrap_or(reason.into())
     }
 
@@ -74,8 +75,6 @@ impl Leader<'_> {
         let mut checked: Option<Arc<Session>> = None;
         loop {
             let state = self.store.standby().until(|role| role.state.diverged).await.state;
-            // Equal keys prove nothing about the users.
-            let has_other_users = state.mismatch == Divergence::OtherUsers(self.store.auth().revision()).to_string();
             let refuted = checked.clone();
             let resume = async {
                 let session = self.source.session().await?;
@@ -92,7 +91,7 @@ impl Leader<'_> {
             };
             let may_resume =
                 state.phase() != Phase::Seeding && state.source_cluster_id != 0 && !group(&state).rejoining;
-            if may_resume && !has_other_users && own_info(self.store).has_epochs {
+            if may_resume && !group(&state).users_diverged && own_info(self.store).has_epochs {
                 checked = Box::pin(resume).await.ok().or(checked);
             }
             tokio::time::sleep(interval).await;

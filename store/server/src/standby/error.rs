@@ -3,6 +3,7 @@
 use std::io;
 
 use quorate_api::Error as ApiError;
+use quorate_core::log::MemberId;
 use quorate_core::mvcc;
 use quorate_core::standby::continuity::Divergence;
 use quorate_core::standby::replication::ReplicationError;
@@ -44,9 +45,13 @@ pub enum Error {
     #[error("cannot export the standby's data before it is seeded again: {0}")]
     Export(String),
     #[error(
-        "seeding the standby again needs {needed} bytes, but its leader has {free}: enlarge the volumes, delete exports, or run `quoratectl standby rejoin`"
+        "seeding the standby again needs {needed} bytes, but {free} are free: enlarge the volumes, delete exports, or run `quoratectl standby rejoin`"
     )]
     NoSpace { needed: u64, free: u64 },
+    #[error("member {0:x}: {1}")]
+    Member(MemberId, String),
+    #[error("too few members have prepared the new seeding")]
+    TaskIncomplete,
     #[error("the keys at revision {0} differ from those in the source")]
     KeysDiffer(i64),
     #[error("the source's leases changed during the promotion; retry")]

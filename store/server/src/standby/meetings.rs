@@ -4,15 +4,15 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use futures::future::join_all;
-use quorate_api::admin::ClusterInfo;
 use quorate_api::admin::fence_change::Kind as FenceKind;
+use quorate_api::admin::{ClusterInfo, Epoch};
 use quorate_core::log::MemberId;
 use quorate_core::standby::peers::{self, Action};
 use quorate_core::standby::{self, Step, epoch};
 use tokio::time::{Instant, sleep, timeout};
 
 use super::peer::{Peer, Warning};
-use super::session::{Error, Session};
+use super::session::{self, Error, Session};
 use super::source::OWN_ID;
 use super::{Source, own_info, propose_step};
 use crate::state::call::Call;
@@ -21,6 +21,8 @@ use crate::state::standby::Role;
 const INTERVAL: Duration = Duration::from_secs(1);
 /// The first interval after a fence, because clients wait during a switch.
 const INTERVAL_MIN: Duration = Duration::from_millis(20);
+/// Until the seeding starts, a leader without the flag accepts writes.
+const NEW_CLUSTER_INTERVAL: Duration = Duration::from_millis(500);
 /// Each login costs the other cluster a password check.
 const DENIED_INTERVAL: Duration = Duration::from_secs(5);
 /// How long a cluster may take to follow the new primary after a planned switch, before its fence becomes final.
@@ -33,6 +35,8 @@ pub(super) struct Survey {
     pub failures: Vec<String>,
     /// Whether every endpoint of another cluster has responded.
     pub is_complete: bool,
+    /// The endpoint of a cluster that a forced promotion must not replace.
+    pub rival: Option<String>,
 }
 
 fn is_fenced(role: &Role) -> bool {
@@ -40,14 +44,8 @@ fn is_fenced(role: &Role) -> bool {
 }
 
 impl Source {
-    /// The endpoints at which a promotion fences any primary that is in no group.
     pub(super) fn endpoint_names(&self) -> Vec<String> {
-        let own = epoch::current(&own_info(&self.store));
-        self.peers
-            .iter()
-            .filter(|peer| !own.detached || peer.findings().detached_group == own.group)
-            .map(|peer| peer.endpoint.to_string())
-            .collect()
+        self.peers.iter().map(|peer| peer.endpoint.to_string()).collect()
     }
 
     pub(super) fn warnings(&self) -> Vec<Warning> {
@@ -61,27 +59,22 @@ impl Source {
             (info, _) if info.cluster_id == self.store.identity().cluster_id => {
                 Err(Error::Unreachable(OWN_ID.to_owned()))
             }
-            (info, session) => {
-                if epoch::current(&info).detached {
-                    peer.findings().detached_group = epoch::current(&info).group;
-                }
-                Ok((info, session))
-            }
+            found => Ok(found),
         }
     }
 
-    /// The result for each endpoint.
-    async fn describe_peers(&self) -> Vec<Result<ClusterInfo, Error>> {
-        join_all(self.peers.iter().map(|peer| async { Ok(self.contact(peer).await?.0) })).await
-    }
-
     pub(super) async fn survey(&self) -> Survey {
-        let (mut survey, own_id) =
-            (Survey { is_complete: true, ..Default::default() }, self.store.identity().cluster_id);
-        for (peer, result) in self.peers.iter().zip(self.describe_peers().await) {
-            survey.is_complete &= result.is_ok() || peer.cluster_id() == Some(own_id);
+        let results = join_all(self.peers.iter().map(|peer| self.contact(peer))).await;
+        let (mut survey, own) = (Survey { is_complete: true, ..Default::default() }, own_info(&self.store));
+        for (peer, result) in self.peers.iter().zip(results) {
+            survey.is_complete &= result.is_ok() || peer.cluster_id() == Some(own.cluster_id);
+            let is_rival = match &result {
+                Ok((info, _)) => peers::is_rival(&own, info),
+                Err(error) => matches!(error, Error::Denied(_)) && peers::has_no_source(&own),
+            };
+            survey.rival = survey.rival.or(is_rival.then(|| peer.endpoint.to_string()));
             match result {
-                Ok(info) => survey.found.push(info),
+                Ok((info, _)) => survey.found.push(info),
                 Err(Error::Unreachable(reason)) => survey.failures.push(format!("{}: {reason}", peer.endpoint)),
                 Err(error) => survey.failures.push(format!("{}: {error}", peer.endpoint)),
             }
@@ -89,15 +82,51 @@ impl Source {
         survey
     }
 
-    /// The endpoint of a cluster that a forced promotion must not replace.
-    pub(super) async fn find_rival(&self) -> Option<String> {
-        let (found, own) = (self.describe_peers().await, own_info(&self.store));
-        let is_rival = |found: &Result<ClusterInfo, Error>| match found {
-            Ok(peer) => peers::is_rival(&own, peer),
-            // It may be a primary.
-            Err(error) => matches!(error, Error::Denied(_)) && peers::is_rival(&own, &ClusterInfo::default()),
-        };
-        found.iter().position(is_rival).map(|at| self.peers[at].endpoint.to_string())
+    /// Starts the seeding of a new cluster whose leader lacks the flag.
+    pub(super) async fn start_seeding(&self) {
+        let store = &self.store;
+        while standby::is_unseeded(epoch::state(&own_info(store))) && !store.standby().role().is_restored {
+            if !store.is_leader() && own_info(store).has_epochs {
+                let survey = self.survey().await;
+                if let Ok(step) = peers::first_step(&own_info(store), &survey.found, survey.is_complete) {
+                    // A failure is repeated.
+                    let _ = self.propose(step).await;
+                }
+            }
+            sleep(NEW_CLUSTER_INTERVAL).await;
+        }
+    }
+
+    async fn propose(&self, step: Step) -> Result<(), Error> {
+        propose_step(&self.store, Call::internal(), 0, step).await.map_err(Error::Api)
+    }
+
+    async fn fence_own_cluster(&self, epoch: Epoch) -> Result<(), Error> {
+        self.propose(peers::fence_step(FenceKind::Supersede(epoch))).await?;
+        tracing::warn!(epoch = epoch.number, "another cluster was promoted, so this one is fenced");
+        Ok(())
+    }
+
+    /// Learns of a promotion from a peer that denies access or has no quorum. The next call repeats whatever fails.
+    async fn ask_for_epoch(&self, peer: &Peer) {
+        if let Ok(dialer) = Source::dialer(self.settings())
+            && let Ok(epoch) = Box::pin(session::newest_epoch(&dialer, &peer.endpoint)).await
+            && self.store.reader(Call::internal()).linearizable().await.is_ok()
+            && peers::yields_to(&own_info(&self.store), &epoch)
+        {
+            let _ = self.fence_own_cluster(epoch).await;
+        }
+    }
+
+    async fn exchange_epochs(&self, peer: &Peer) {
+        if !self.meet(peer).await {
+            self.ask_for_epoch(peer).await;
+        }
+    }
+
+    /// Like `meet_all`, but also asks the peers that cannot be described.
+    pub(super) async fn look_for_successor(&self) {
+        join_all(self.peers.iter().map(|peer| self.exchange_epochs(peer))).await;
     }
 
     /// Meets every peer once.
@@ -111,7 +140,7 @@ impl Source {
         join_all(self.peers.iter().map(|peer| async move {
             let mut fenced_since = None;
             loop {
-                self.meet(peer).await;
+                self.exchange_epochs(peer).await;
                 fenced_since = is_fenced(&standby.role()).then(|| fenced_since.unwrap_or_else(Instant::now));
                 let is_denied = matches!(peer.findings().warning, Some(Warning::Denied(_)));
                 match fenced_since {
@@ -124,9 +153,11 @@ impl Source {
         .await;
     }
 
-    /// The next meeting repeats whatever fails.
-    async fn meet(&self, peer: &Peer) {
-        let warning = match Box::pin(self.try_to_meet(peer)).await {
+    /// Returns false after a failure. The next meeting repeats whatever has failed.
+    async fn meet(&self, peer: &Peer) -> bool {
+        let result = Box::pin(self.try_to_meet(peer)).await;
+        let has_met = result.is_ok();
+        let warning = match result {
             Ok(warning) => warning,
             Err(error @ Error::Denied(_)) => {
                 peer.abandon();
@@ -142,6 +173,7 @@ impl Source {
         {
             tracing::warn!(endpoint = %peer.endpoint, "{warning}");
         }
+        has_met
     }
 
     async fn try_to_meet(&self, peer: &Peer) -> Result<Option<Warning>, Error> {
@@ -150,27 +182,17 @@ impl Source {
         store.reader(Call::internal()).linearizable().await.map_err(Error::Api)?;
         let (own, cluster) = (own_info(store), format!("{:x}", info.cluster_id));
         let ours = epoch::state(&own);
-        let promotion = epoch::state(&own).promotion.as_ref();
+        let endpoint = peer.endpoint.to_string();
         let is_former_endpoint =
-            promotion.is_some_and(|promotion| promotion.source_endpoints.contains(&peer.endpoint.to_string()));
+            ours.promotion.as_ref().is_some_and(|promotion| promotion.source_endpoints.contains(&endpoint));
         let newer_since = peer.findings().newer_since.take().unwrap_or_else(Instant::now);
-        let propose = async |step: Step| propose_step(store, Call::internal(), 0, step).await.map_err(Error::Api);
-        // The leader does this too, unless it lacks the flag.
-        if standby::is_unseeded(epoch::state(&own))
-            && own.has_epochs
-            && !store.is_leader()
-            && !store.standby().role().is_restored
-        {
-            let survey = self.survey().await;
-            if let Ok(step) = peers::first_step(&own, &survey.found, survey.is_complete) {
-                propose(step).await?;
-            }
-            return Ok(None);
+        if let Some(step) = peers::new_endpoint(&own, &info, &endpoint) {
+            self.propose(step).await?;
         }
         match peers::meet(&own, &info, is_former_endpoint) {
             None => {}
             Some(Action::Step(step)) => {
-                propose(step).await?;
+                self.propose(step).await?;
                 let (before, now) = (epoch::state(&own), store.standby().role().state);
                 if standby::is_standby(&now)
                     && (!standby::is_standby(before) || before.source_cluster_id != now.source_cluster_id)
@@ -181,10 +203,7 @@ impl Source {
             Some(Action::Yield(epoch)) if peers::may_switch(&own, &epoch) && newer_since.elapsed() < SWITCH_TIMEOUT => {
                 peer.findings().newer_since = Some(newer_since);
             }
-            Some(Action::Yield(epoch)) => {
-                propose(peers::fence_step(FenceKind::Supersede(epoch))).await?;
-                tracing::warn!(epoch = epoch.number, "another cluster was promoted, so this one is fenced");
-            }
+            Some(Action::Yield(epoch)) => self.fence_own_cluster(epoch).await?,
             Some(Action::Supersede(epoch)) => {
                 session.change_fence(FenceKind::Supersede(epoch)).await?;
                 tracing::info!(cluster, epoch = epoch.number, "notified a replaced cluster of the new epoch");

@@ -13,6 +13,7 @@ mod history;
 mod lag;
 mod leader;
 mod meetings;
+mod member_tasks;
 mod other_fences;
 mod peer;
 mod primary;
@@ -69,13 +70,21 @@ pub async fn run(primary: Primary, downloads: PathBuf, exports: Exports) {
     }
     let lead = async {
         match primary.source() {
-            Some(source) => tokio::join!(lead_each_term(store, source, &downloads, &exports), source.keep_meeting()).0,
+            Some(source) => {
+                tokio::join!(
+                    lead_each_term(store, source, &downloads, &exports),
+                    source.keep_meeting(),
+                    source.start_seeding()
+                )
+                .0
+            }
             None => lead_without_source(store).await,
         }
     };
     tokio::select! {
         () = store.lessor().stopped() => {}
         () = lag::measure(store, primary.source()) => {}
+        () = member_tasks::serve(store, &exports) => {}
         () = lead => {}
     }
 }
@@ -83,7 +92,7 @@ pub async fn run(primary: Primary, downloads: PathBuf, exports: Exports) {
 /// Call it before a member serves clients, so that a primary that was replaced while it was down acknowledges no write.
 pub(crate) async fn look_for_successor(primary: &Primary) {
     if let Some(source) = primary.source().filter(|_| primary.store().standby().is_ordinary()) {
-        let _ = tokio::time::timeout(STARTUP_TIMEOUT, source.meet_all()).await;
+        let _ = tokio::time::timeout(STARTUP_TIMEOUT, source.look_for_successor()).await;
     }
 }
 

@@ -14,9 +14,7 @@ use crate::net::tls;
 /// Something at an endpoint that needs an administrator.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub(super) enum Warning {
-    #[error(
-        "this cluster and cluster {0:x} both accept writes: stop or rejoin one of them. If this one was recovered, `quoratectl standby attach` lets it fence its former source"
-    )]
+    #[error("this cluster and cluster {0:x} both accept writes: stop or rejoin one of them")]
     Conflict(u64),
     #[error(
         "the former source {0:x} still runs, and only an alarm fences it: stop it, because it serves stale reads and renews leases"
@@ -26,15 +24,13 @@ pub(super) enum Warning {
         "another standby has fenced the former source {0:x} too, and may accept writes: add it to --standby-source, or make sure that it is stopped"
     )]
     OtherFence(u64),
-    #[error("{0}. Until then, this cluster can neither fence that one, nor learn of its promotion")]
+    #[error("{0}. Until then, this cluster can neither fence nor follow that one")]
     Denied(Error),
 }
 
 #[derive(Default)]
 pub(super) struct Findings {
     cluster_id: Option<u64>,
-    /// The last detached group that this member has found here; 0 if there was none.
-    pub detached_group: u64,
     pub warning: Option<Warning>,
     /// Since when the peer reports a newer epoch, for which this cluster has not fenced itself yet.
     pub newer_since: Option<Instant>,

@@ -68,7 +68,8 @@ impl promotion::Leader for Leader<'_> {
     }
 
     async fn is_source_alive(&self) -> bool {
-        self.source.find_rival().await.is_some() || is_source_alive(self.store, self.source).await
+        let survey = self.source.survey().await;
+        survey.rival.is_some() || is_source_alive(self.source, &survey.found).await
     }
 
     fn is_superseded(&self) -> bool {

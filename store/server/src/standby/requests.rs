@@ -220,9 +220,9 @@ pub(super) fn check_writable(store: &Store) -> Result<(), Error> {
 }
 
 /// Whether any member of the source responds, unless the source has lost replicated revisions or has a final fence.
-pub(super) async fn is_source_alive(store: &Store, source: &Source) -> bool {
-    let role = store.standby().role();
-    if standby::peers::is_source_out_of_service(&own_info(store), &source.survey().await.found) {
+pub(super) async fn is_source_alive(source: &Source, peers: &[ClusterInfo]) -> bool {
+    let role = source.store.standby().role();
+    if standby::peers::is_source_out_of_service(&own_info(&source.store), peers) {
         return false;
     }
     match timeout(PROBE_TIMEOUT, source.revision()).await {
@@ -238,10 +238,11 @@ pub(super) async fn is_source_alive(store: &Store, source: &Source) -> bool {
 async fn check_forced(primary: &Primary, request: PromoteRequest) -> Result<(), NotPromoted> {
     let (store, mut is_alive) = (primary.store(), false);
     if let Some(source) = primary.source() {
-        if let Some(endpoint) = source.find_rival().await {
+        let survey = source.survey().await;
+        if let Some(endpoint) = survey.rival {
             return Err(NotPromoted::Rival(endpoint));
         }
-        is_alive = store.standby().is_standby() && is_source_alive(store, source).await;
+        is_alive = store.standby().is_standby() && is_source_alive(source, &survey.found).await;
     }
     ensure_no_other_primary(request, is_alive, store.serving_state().is_superseded()).map_err(|error| match error {
         promotion::Error::Superseded => NotPromoted::Superseded,
@@ -249,7 +250,7 @@ async fn check_forced(primary: &Primary, request: PromoteRequest) -> Result<(), 
     })
 }
 
-/// `own` must predate the checks, so that the step is rejected if a newer epoch has become known since.
+/// `own` must be from before the checks, so that the step is rejected if a newer epoch has become known since.
 async fn force(primary: &Primary, call: &Call, own: &ClusterInfo) -> Result<Promotion, NotPromoted> {
     let (store, endpoints) = (primary.store(), primary.source().map(Source::endpoint_names).unwrap_or_default());
     propose_step(store, call, 0, promotion::forced_step(own, rand::random(), endpoints)).await?;

@@ -55,11 +55,15 @@ pub(crate) async fn describe(store: &Store, call: &Call, request: DescribeReques
     Ok(read.await.map_err(|_| ApiError::Stopped)?.map_err(|error| store.health().client_error(error))?)
 }
 
+pub(crate) fn newest_epoch(store: &Store) -> Epoch {
+    epoch::newest(&own_info(store))
+}
+
 /// Returns the revision afterwards.
 pub(crate) async fn change_fence(store: &Store, call: &Call, change: FenceKind) -> Result<i64, Error> {
     let own = current_info(store, call).await?;
     let is_known = |epoch: &Epoch| {
-        let newest = epoch::newest(&own_info(store));
+        let newest = newest_epoch(store);
         epoch::is_same(&newest, epoch) || epoch::is_newer(&newest, epoch)
     };
     match &change {

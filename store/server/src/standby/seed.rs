@@ -15,6 +15,8 @@ use tokio::sync::mpsc;
 use super::error::Error;
 use super::history::Depth;
 use super::leader::{Leader, blocking};
+use super::member_tasks::ensure_space;
+use super::session::Session;
 use super::snapshot::Snapshot;
 use crate::state::call::Call;
 use crate::state::store::ReadView;
@@ -37,14 +39,12 @@ impl Leader<'_> {
         }
         let (continuity, depth) = self.compare_histories(&candidate).await?;
         let is_proven = continuity != Continuity::Unknown;
+        let is_staged = is_again && self.store.status().feature_level >= feature::EPOCHS;
+        if is_staged {
+            self.step(Step::Gap(role.revision)).await?;
+        }
         if is_again {
-            // The snapshot, and at worst all of it as staged steps and as new versions.
-            let status = session.status().await?;
-            let (staged, export) = (
-                2 * status.db_size_in_use.unsigned_abs(),
-                if is_proven { 0 } else { self.store.status().db_size_in_use },
-            );
-            self.ensure_space(status.db_size.unsigned_abs() + staged + export)?;
+            self.ensure_space_for_seed(session, is_proven).await?;
         }
         if !role.state.problem.is_empty() {
             // Otherwise the other members would take over the leadership in the middle of the download.
@@ -55,13 +55,10 @@ impl Leader<'_> {
         let _users = self.copying_users.lock().await;
         let compacted =
             snapshot.number("meta", "scheduledCompactRev")?.max(snapshot.number("meta", "finishedCompactRev")?);
-        if !is_proven && (is_again || is_resumed) {
-            self.preserve_data(&snapshot, compacted).await?;
-        }
+        let is_exported = !is_proven && (is_again || is_resumed) && self.preserve_data(&snapshot, compacted).await?;
         if is_again && depth == Depth::Full {
             self.preserve_users(&snapshot.users()?, false).await?;
         }
-        let is_staged = is_again && self.store.status().feature_level >= feature::EPOCHS;
         if !is_staged {
             self.step(Step::Seed(session.cluster_id)).await?;
         }
@@ -80,19 +77,8 @@ impl Leader<'_> {
             self.verified.send_replace(Some(candidate.clone()));
         }
         let mut stager = Stager::new(view.state.revision, rand::random());
-        let (steps, mut received) = mpsc::channel(READ_AHEAD);
-        let read = blocking(move || {
-            read(&snapshot, &view, compacted, &mut |step| {
-                steps.blocking_send(step).map_err(|_| quorate_api::Error::Stopped.into())
-            })
-        });
-        let replicate = async move {
-            while let Some(step) = received.recv().await {
-                self.step(if is_staged { stager.wrap(step) } else { step }).await?;
-            }
-            Ok(())
-        };
-        futures::try_join!(replicate, read)?;
+        stager.set_unproven(is_exported);
+        self.replicate_seed(snapshot, view, compacted, |step| if is_staged { stager.wrap(step) } else { step }).await?;
         // A resumed seeding may have mixed the snapshots of two histories.
         self.verified.send_replace(Some(candidate).filter(|_| !is_resumed));
         match is_staged {
@@ -102,13 +88,40 @@ impl Leader<'_> {
         Ok(())
     }
 
-    fn ensure_space(&self, needed: u64) -> Result<(), Error> {
-        let free = self.store.backend().free_bytes();
-        if free >= needed { Ok(()) } else { Err(Error::NoSpace { needed, free }) }
+    async fn ensure_space_for_seed(&self, session: &Session, is_proven: bool) -> Result<(), Error> {
+        let status = session.status().await?;
+        let export = if is_proven { 0 } else { self.store.status().db_size_in_use };
+        // At worst, all data is stored as staged steps and as new versions. Only the leader stores the snapshot.
+        let needed = 2 * status.db_size_in_use.unsigned_abs() + export;
+        ensure_space(self.store, needed + status.db_size.unsigned_abs())?;
+        self.ensure_members_have_space(needed).await
     }
 
-    /// Stops the standby if the snapshot cannot descend from its data, and exports the data if the snapshot may lack some of it.
-    async fn preserve_data(&self, snapshot: &Arc<Snapshot>, compacted: i64) -> Result<(), Error> {
+    async fn replicate_seed(
+        &self,
+        snapshot: Arc<Snapshot>,
+        view: ReadView,
+        compacted: i64,
+        mut wrap: impl FnMut(Step) -> Step,
+    ) -> Result<(), Error> {
+        let (steps, mut received) = mpsc::channel(READ_AHEAD);
+        let read = blocking(move || {
+            read(&snapshot, &view, compacted, &mut |step| {
+                steps.blocking_send(step).map_err(|_| quorate_api::Error::Stopped.into())
+            })
+        });
+        let replicate = async move {
+            while let Some(step) = received.recv().await {
+                self.step(wrap(step)).await?;
+            }
+            Ok(())
+        };
+        futures::try_join!(replicate, read).map(drop)
+    }
+
+    /// Stops the standby if the snapshot cannot descend from its data, and exports the data if the snapshot may lack some of it. Returns
+    /// whether it has.
+    async fn preserve_data(&self, snapshot: &Arc<Snapshot>, compacted: i64) -> Result<bool, Error> {
         let (view, role) = (self.store.reader(Call::internal()).view()?.past_the_cache(), self.role());
         let (file, state, revision) = (snapshot.clone(), role.state.clone(), view.state.revision);
         let descent = blocking(move || {
@@ -121,8 +134,8 @@ impl Leader<'_> {
         });
         match descent.await? {
             Descent::Refuted => Err(self.diverge(divergence(&role.state, revision, revision)).await),
-            Descent::Contains => Ok(()),
-            Descent::Unknown => self.export().await,
+            Descent::Contains => Ok(false),
+            Descent::Unknown => self.export().await.map(|()| true),
         }
     }
 
@@ -133,21 +146,6 @@ impl Leader<'_> {
             return Err(self.diverge(Divergence::OtherUsers(auth.revision())).await);
         }
         if replaces_users(&auth, users) { self.export().await } else { Ok(()) }
-    }
-
-    async fn export(&self) -> Result<(), Error> {
-        let (view, status) = (self.store.reader(Call::internal()).view()?.past_the_cache(), self.store.status());
-        // The export must not fill the volume.
-        self.ensure_space(2 * status.db_size_in_use)?;
-        let (exports, version) = (self.exports.clone(), status.cluster_version().to_owned());
-        let name =
-            blocking(move || exports.write(&view, &version).map_err(|error| Error::Export(error.to_string()))).await?;
-        self.exports.list().await?;
-        tracing::warn!(
-            export = name,
-            "the source cannot prove that it has this standby's history, so this member keeps an export of the data"
-        );
-        Ok(())
     }
 }
 

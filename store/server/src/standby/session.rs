@@ -6,7 +6,7 @@ use std::time::Duration;
 use quorate_api::Error as ApiError;
 use quorate_api::admin::fence_change::Kind as FenceKind;
 use quorate_api::admin::standby_client::StandbyClient;
-use quorate_api::admin::{ClusterInfo, DescribeRequest, FenceChange, StandbyStatusRequest};
+use quorate_api::admin::{ClusterInfo, DescribeRequest, Epoch, FenceChange, NewestEpochRequest, StandbyStatusRequest};
 use quorate_api::error::innermost;
 use quorate_api::etcdserverpb::auth_client::AuthClient;
 use quorate_api::etcdserverpb::kv_client::KvClient;
@@ -135,6 +135,13 @@ pub(super) fn fences(status: &pb::StatusResponse) -> impl Iterator<Item = Member
         id.split_whitespace().next()?.parse().ok()
     };
     status.errors.iter().filter_map(corrupt_member).filter(|id| standby::is_fence_id(*id))
+}
+
+/// Asks an endpoint for its newest epoch, without logging in.
+pub(super) async fn newest_epoch(dialer: &Dialer, endpoint: &RegistryEndpoint) -> Result<Epoch, Error> {
+    let channel = dialer.connection(endpoint, DIAL_TIMEOUT, KEEPALIVE).await;
+    let mut client = StandbyClient::new(channel.map_err(|error| Error::Unreachable(innermost(&error)))?);
+    within(PROBE_TIMEOUT, client.newest_epoch(NewestEpochRequest {})).await
 }
 
 #[derive(Debug)]

@@ -199,7 +199,7 @@ impl Source {
     /// # Errors
     /// No endpoint is usable.
     pub async fn requires_login(&self) -> Result<bool, Error> {
-        // A token may predate `auth disable`.
+        // A token may be from before `auth disable`.
         self.session.abandon_if(|session| session.token.is_some());
         Ok(self.session().await?.token.is_some())
     }

@@ -124,7 +124,7 @@ impl Leader<'_> {
         };
         let (took, state) = (began.elapsed(), self.role().state);
         if revision > 0 && !state.diverged && (revision, &mismatch) != (state.verified_revision, &state.mismatch) {
-            self.step(Step::Compared(HashComparison { revision, mismatch, diverged: false })).await?;
+            self.step(Step::Compared(HashComparison { revision, mismatch, ..Default::default() })).await?;
         }
         tokio::time::sleep(PAUSE_MIN.max(took * PAUSE_FACTOR)).await;
         Ok(())

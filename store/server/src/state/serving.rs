@@ -66,6 +66,8 @@ pub struct Replication {
     pub diverged: bool,
     /// HashKV differs from the source's.
     pub mismatch: bool,
+    /// The standby cannot follow until it is seeded again.
+    pub needs_seed: bool,
 }
 
 /// A step of a request.
@@ -196,8 +198,17 @@ impl ServingState {
         rule(lacks_space && others_have_space, Rejection::DiskFull, &[Grow])?;
         rule(lacks_space, Rejection::NoSpace, &[Grow])?;
 
-        let Some(Replication { phase, has_source, read_only, superseded, replaced, denied, diverged, mismatch }) =
-            standby
+        let Some(Replication {
+            phase,
+            has_source,
+            read_only,
+            superseded,
+            replaced,
+            denied,
+            diverged,
+            mismatch,
+            needs_seed,
+        }) = standby
         else {
             return Ok(());
         };
@@ -214,6 +225,7 @@ impl ServingState {
         rule(read_only, Rejection::ReadOnly, &[Forward])?;
         rule(superseded, Rejection::Superseded, &[Forward, ListLeases, ReadPrimary, ProbeRead])?;
         rule(diverged, Rejection::Diverged, &[Forward, ReadPrimary])?;
+        rule(needs_seed, Rejection::Seeding, &[Forward, ReadPrimary, ProbeRead])?;
         rule(mismatch, Rejection::Mismatch, &[ReadPrimary, ProbeRead])
     }
 }

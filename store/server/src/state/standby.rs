@@ -17,6 +17,8 @@ use crate::config::StandbySource;
 
 const FENCED: &str = "a standby has fenced this cluster, so it accepts no writes until that promotion is aborted. It follows the promoted \
     cluster only if --standby-source names it, and no downgrade is enabled. If that standby is permanently lost, see \"Lift a fence\" in the manual";
+const UNATTACHED: &str = "this cluster was recovered, and has fenced itself because its former source accepts writes: run `quoratectl standby \
+    attach` to fence that one instead, or `quoratectl standby detach` if this is a test copy";
 
 /// How long requests wait for another standby to abort its promotion. It does so after 4 s, and the source is probed every second.
 pub(crate) const FOREIGN_FENCE_TIMEOUT: Duration = Duration::from_secs(6);
@@ -131,6 +133,7 @@ impl Standby {
             superseded: role.superseded_since.is_some() || group(&role.state).successor.is_some(),
             replaced: role.is_fence_overdue || group(&role.state).successor.is_some(),
             denied: group(&role.state).denied,
+            needs_seed: group(&role.state).needs_seed && !role.state.diverged,
             diverged: role.state.diverged,
             mismatch: !role.state.mismatch.is_empty(),
         })
@@ -186,6 +189,7 @@ impl Standby {
                 replaced(successor, cluster_id, role.is_standby())
             }
             _ if role.is_standby() => role.state.problem.clone(),
+            Some(&standby::OWN_FENCE) => UNATTACHED.to_owned(),
             Some(_) => FENCED.to_owned(),
             // A cluster may have been restarted without a source after it failed to reach one.
             None => String::new(),
@@ -216,8 +220,10 @@ fn replaced(successor: &Epoch, cluster_id: u64, is_standby: bool) -> String {
     } else {
         format!("cluster {:x}", successor.cluster_id)
     };
-    let (fenced, remedy) =
-        if is_standby { ("the source", "") } else { ("this cluster", ", and run `quoratectl standby rejoin`") };
+    let (fenced, remedy) = match is_standby {
+        true => ("the source", "; if it already does, run `quoratectl standby rejoin`"),
+        false => ("this cluster", ", and run `quoratectl standby rejoin`"),
+    };
     format!(
         "{by} was promoted in epoch {}, and has fenced {fenced}. To follow it, make sure that --standby-source names it{remedy}. If it is permanently lost, promote this cluster with --force and --ignore-fence",
         successor.number

@@ -122,7 +122,7 @@ async fn quorum_lost(dir: &Path) -> (Member, Member, Vec<String>) {
 }
 
 /// Fences a member whose cluster lost its quorum, requests its recovery, and restarts it after it has exited.
-async fn recovered(survivor: &mut Member) -> (MemberStateResponse, RecoverResponse) {
+pub async fn recovered(survivor: &mut Member) -> (MemberStateResponse, RecoverResponse) {
     let before = survivor.until(|state| state.leaderless).await;
     fence(survivor, 1, true).await.unwrap();
     let response = recover(survivor, request(&before)).await.unwrap();

@@ -6,8 +6,8 @@ use quorate_core::integrity::corrupt;
 use quorate_core::standby::{self, Phase, Step, epoch, group, peers, promotion};
 
 use super::member::Member;
-use super::site::Site;
-use super::world::{SITES, TICK_MS, World, step};
+use super::site::{Site, step};
+use super::world::{SITES, TICK_MS, World};
 use crate::options::Bug;
 use crate::standby::Error;
 
@@ -34,6 +34,10 @@ pub(super) fn inject_faults(world: &mut World) {
         4..6 if !(world.is_planned && world.sites[at].is_etcd) => disarm(world, at),
         6..9 if world.sites[at].phase() != Phase::Seeding => world.backups[at] = Some(world.sites[at].clone()),
         9..11 if !world.is_planned => restore(world, at),
+        11 if world.has_recoveries && !world.is_planned && !world.sites[at].is_etcd => {
+            world.sites[at].recover();
+            world.record(at, "group: quorum recoveries");
+        }
         _ => {}
     }
 }
@@ -152,6 +156,9 @@ async fn rejoin(member: Member<'_>) -> Result<(), Error> {
 }
 
 async fn repair(member: Member<'_>) -> Result<(), Error> {
+    if member.read(Site::fences).contains(&standby::OWN_FENCE) {
+        return member.step(Step::Attach(true)).await;
+    }
     let (is_etcd, is_seeding) = member.read(|site| (site.is_etcd, site.phase() == Phase::Seeding));
     if !needs_rejoin(member) || (!is_etcd && rejoin(member).await.is_ok()) || member.world.borrow().is_planned {
         return Ok(());

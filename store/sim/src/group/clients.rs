@@ -49,6 +49,12 @@ async fn request(member: Member<'_>) -> Result<(), Error> {
             member
                 .call(member, |world, at| match &world.sites[at] {
                     site if site.is_etcd && !site.is_writable() => Err(Error::Call),
+                    site if world.bug == Some(Bug::UsersByRevision)
+                        && !site.is_writable()
+                        && matches!(request, Request::Auth(_)) =>
+                    {
+                        world.sites[at].apply_despite_fence(request, world.now_ms)
+                    }
                     _ => world.apply(at, request).map(drop),
                 })
                 .await

@@ -70,8 +70,13 @@ impl<'w> Leader<'w> {
     }
 
     async fn diverge<T>(&self) -> Result<T, Error> {
-        self.step(Step::Compared(HashComparison { revision: 0, mismatch: "diverged".to_owned(), diverged: true }))
-            .await?;
+        self.step(Step::Compared(HashComparison {
+            revision: 0,
+            mismatch: "diverged".to_owned(),
+            diverged: true,
+            users: false,
+        }))
+        .await?;
         Err(Error::Call)
     }
 
@@ -117,6 +122,7 @@ impl<'w> Leader<'w> {
         let own = self.member.read(|site| site.machine.auth().clone());
         match self.ask(self.verified.get(), |site| site.machine.auth().to_message()).await? {
             users if users == own.to_message() => Ok(()),
+            users if self.member.has(Bug::UsersByRevision) && users.revision <= own.revision() => Ok(()),
             users if has_lost_users(&own, &users, true) => self.diverge().await,
             users => self.step(Step::Users(users)).await,
         }

@@ -15,8 +15,8 @@ use quorate_core::standby::continuity::{self, Continuity, Probe};
 use quorate_core::standby::peers::{self, Action};
 use quorate_core::standby::{Phase, Step, epoch, is_unseeded};
 
-use super::site::Site;
-use super::world::{SITES, World, step};
+use super::site::{Site, step};
+use super::world::{SITES, World};
 use crate::options::Bug;
 use crate::standby::Error;
 
@@ -172,6 +172,7 @@ impl<'w> Member<'w> {
                 .await;
         }
         match peers::meet(&own, &info, epoch::state(&own).promotion.is_some()) {
+            Some(Action::Step(Step::FenceChange(_))) if self.has(Bug::UnattachedWrites) => Ok(()),
             Some(Action::Step(step)) => self.step(step).await,
             _ if self.has(Bug::NoFenceOnContact) || self.has(Bug::FenceByAlarm) => Ok(()),
             Some(Action::Yield(epoch)) => self.step(peers::fence_step(FenceKind::Supersede(epoch))).await,

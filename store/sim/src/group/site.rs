@@ -1,16 +1,22 @@
 //! One cluster, as its state machine and rows.
 
 use quorate_api::admin::ClusterInfo;
+use quorate_api::admin::fence_change::Kind as FenceKind;
 use quorate_api::etcdserverpb as pb;
 use quorate_api::mvccpb::KeyValue;
 use quorate_core::apply::{Adopted, Limits, Machine, Response, Turn};
 use quorate_core::changes::{auth_rows, lease_row};
 use quorate_core::command::{BatchBuilder, Command, CommandId, Request};
+use quorate_core::membership::Member;
 use quorate_core::memory::Memory;
-use quorate_core::standby::{self, Phase, StandbyState, group};
+use quorate_core::standby::{self, Phase, StandbyState, StandbyStep, Step, group, peers};
 use quorate_core::{feature, mvcc};
 
 use crate::standby::{Error, rows};
+
+pub(super) fn step(term: u64, step: Step) -> Request {
+    Request::Standby(Box::new(StandbyStep { term, kind: Some(step) }))
+}
 
 #[derive(Clone)]
 pub(super) struct Site {
@@ -84,6 +90,24 @@ impl Site {
             self.rows.write(&sweep.expect("no fault corrupts a site").batch);
         }
         applied.outcomes.remove(0).result.map_err(|_| Error::Call)
+    }
+
+    /// For a planted bug.
+    pub fn apply_despite_fence(&mut self, request: Request, now_ms: u64) -> Result<(), Error> {
+        let epoch = group(self.state()).reserved.ok_or(Error::Call)?;
+        let [lift, raise] =
+            [FenceKind::Lift(epoch.id), FenceKind::Raise(epoch)].map(|kind| step(0, peers::fence_step(kind)));
+        [lift, request, raise].into_iter().try_for_each(|request| self.apply(request, now_ms).map(drop))
+    }
+
+    /// Like `--force-new-cluster`.
+    pub fn recover(&mut self) {
+        self.term += 1;
+        let index = self.machine.applied().index + 1;
+        let mut turn = self.machine.turn(&self.rows, Limits::default());
+        turn.recover(index, self.term, Member { id: 1, ..Member::default() });
+        let batch = turn.finish().batch;
+        self.rows.write(&batch);
     }
 
     pub fn state(&self) -> &StandbyState {

@@ -5,7 +5,6 @@ use std::collections::BTreeMap;
 use quorate_api::etcdserverpb as pb;
 use quorate_core::apply::Response;
 use quorate_core::command::Request;
-use quorate_core::standby::{StandbyStep, Step};
 
 use super::checks::Ledger;
 use super::site::Site;
@@ -32,6 +31,7 @@ pub(super) struct World {
     pub bug: Option<Bug>,
     /// The administrator neither forces a promotion, nor restores a site, nor disarms an etcd.
     pub is_planned: bool,
+    pub has_recoveries: bool,
     faults_until_ms: u64,
     pub down_until_ms: [u64; SITES],
     /// For each link, by the site that it does not connect.
@@ -40,10 +40,6 @@ pub(super) struct World {
     pub applied_at_ms: [u64; SITES],
     in_flight: BTreeMap<(u64, u64), Delivery>,
     tickets: u64,
-}
-
-pub(super) fn step(term: u64, step: Step) -> Request {
-    Request::Standby(Box::new(StandbyStep { term, kind: Some(step) }))
 }
 
 impl World {
@@ -56,6 +52,7 @@ impl World {
             backups: Default::default(),
             now_ms: 0,
             is_planned: chance.percent(33),
+            has_recoveries: Chance::new(!seed).percent(40),
             chance,
             counts: Counts::default(),
             ledger: Ledger::default(),

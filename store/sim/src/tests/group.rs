@@ -24,6 +24,8 @@ fn each_missing_protection_of_a_group_is_found() {
         (Bug::FollowByRevision, "keys that no primary had"),
         (Bug::SeedOverOnlyCopy, "without an export"),
         (Bug::RenewOnFencedSource, "a replaced primary has renewed a lease"),
+        (Bug::UsersByRevision, "other users than the primary"),
+        (Bug::UnattachedWrites, "although they reach each other"),
         (Bug::ForgetRevocation, "a revoked lease is back"),
     ] {
         let planted = Options { bug: Some(bug), ..options() };

@@ -123,14 +123,14 @@ impl Turn<'_> {
         Ok(())
     }
 
-    /// Marks a cluster after a quorum recovery as a possible test copy. Its original may have been promoted since, so a standby also
-    /// disowns its fences, which it would otherwise lift.
-    pub(super) fn recover_standby(&mut self) {
+    /// After a quorum recovery, the lost members may have committed a promotion. So a standby disowns its fences, which it would
+    /// otherwise lift.
+    pub(super) fn recover_standby(&mut self, may_be_copy: bool) {
         let mut state = StandbyState::clone(&self.machine.standby);
         if self.machine.feature_level() < feature::EPOCHS || (state.source_cluster_id == 0 && state.group.is_none()) {
             return;
         }
-        state.group.get_or_insert_default().unattached = true;
+        state.group.get_or_insert_default().unattached |= may_be_copy;
         if standby::is_standby(&state) {
             state.fence_owner = 0;
         }
@@ -169,7 +169,7 @@ impl Transition<'_, '_> {
                 // From this level on, a standby that has data stages its seeding.
                 let is_first = matches!(phase, Phase::Primary | Phase::Seeding) && !standby::is_unstaging(state);
                 require(is_first || machine.feature_level() < feature::EPOCHS)?;
-                self.seed(source)?;
+                self.seed(source, Cause::Restore)?;
             }
             Some(Step::Demote(demotion)) => self.demote(demotion)?,
             Some(Step::Promote(promotion)) => self.promote(promotion)?,
@@ -178,7 +178,8 @@ impl Transition<'_, '_> {
             Some(Step::Renumber(change)) => self.renumber(change)?,
             Some(Step::Freeze(change)) => self.freeze(change)?,
             Some(Step::Restored(_)) => self.restored()?,
-            Some(Step::Attach(_)) => self.group().unattached = false,
+            Some(Step::Attach(_)) => self.attach()?,
+            Some(Step::Endpoint(found)) => self.add_endpoint(found)?,
             Some(Step::Detach(epoch)) => self.detach(epoch)?,
             Some(Step::Users(users)) if machine.is_converting() => self.copy_users(users)?,
             Some(Step::Problem(problem)) if phase != Phase::Primary || machine.is_pristine() => state.problem = problem,
@@ -191,19 +192,26 @@ impl Transition<'_, '_> {
             {
                 require(false)?
             }
+            Some(Step::Gap(revision)) => {
+                require(revision == machine.revision())?;
+                self.group().needs_seed = true;
+            }
+            Some(Step::Task(task)) => self.group().task = (task.id != 0).then_some(task),
+            Some(Step::TaskResult(result)) => self.add_task_result(result)?,
             Some(Step::Stage(staged)) => self.stage(staged)?,
             Some(Step::Unstage(number)) => self.unstage(number)?,
             Some(Step::LeaseUpdate(update)) => self.update_leases(update)?,
             Some(Step::Denied(denied)) => self.group().denied = denied,
             Some(Step::Verified(position)) => {
                 require(phase != Phase::Seeding && position.revision == machine.revision())?;
-                require(!group(state).rejoining && state.source_cluster_id != 0)?;
+                require(!group(state).rejoining && !group(state).users_diverged && state.source_cluster_id != 0)?;
                 if std::mem::take(&mut state.diverged) {
                     state.mismatch.clear();
                 }
                 self.discard_seed();
                 let group = self.group();
                 (group.source_position, group.fork_revision) = ((position.timeline != 0).then_some(position), 0);
+                (group.needs_seed, group.task) = (false, None);
             }
             Some(Step::Replay(chunk)) => self.replay(chunk)?,
             Some(Step::Seeded(seeded)) => self.seeded(seeded)?,
@@ -213,7 +221,7 @@ impl Transition<'_, '_> {
             }
             Some(Step::Leases(leases)) => self.copy_leases(leases)?,
             Some(Step::Users(users)) => self.copy_users(users)?,
-            Some(Step::Compared(HashComparison { revision, mismatch, diverged })) => {
+            Some(Step::Compared(HashComparison { revision, mismatch, diverged, users })) => {
                 if mismatch.is_empty() {
                     state.verified_revision = revision;
                 }
@@ -221,6 +229,7 @@ impl Transition<'_, '_> {
                 if diverged {
                     state.problem.clear();
                 }
+                self.group().users_diverged |= users;
             }
             Some(Step::Request(Attempt { number, request, .. })) => {
                 require(phase == Phase::Following && number == state.attempt + 1 && number <= ATTEMPTS_MAX)?;
@@ -249,7 +258,7 @@ impl Transition<'_, '_> {
         Ok(())
     }
 
-    fn seed(&mut self, source: u64) -> Result<(), Rejection> {
+    fn seed(&mut self, source: u64, cause: Cause) -> Result<(), Rejection> {
         let follows_source = standby::is_standby(&self.state) && source == self.state.source_cluster_id;
         require(follows_source || self.turn.machine.is_pristine())?;
         // This aborts a promotion. Otherwise attempts that cannot catch up, one after another, would prevent the seeding that they need.
@@ -257,8 +266,8 @@ impl Transition<'_, '_> {
             "the source has compacted revisions that the standby lacks, so it is seeded again"
                 .clone_into(&mut self.state.failure);
         }
-        self.leave_timeline();
-        self.group().source_position = None;
+        self.leave_timeline(cause);
+        (self.group().source_position, self.group().task) = (None, None);
         self.state.source_cluster_id = source;
         self.state.problem.clear();
         self.state.set_phase(Phase::Seeding);
@@ -281,7 +290,12 @@ impl Transition<'_, '_> {
             self.turn.rows.put(Family::Meta, key, value);
         }
         self.state.unverifiable = unverifiable;
-        self.group().fork_revision = 0;
+        let group = self.group();
+        (group.fork_revision, group.needs_seed) = (0, false);
+        if group.discarded_revision > 0 {
+            // A client that has seen the last discarded revision resumes at the next.
+            group.watch_floor = revision.min(group.discarded_revision + 2);
+        }
         self.state.set_phase(Phase::Following);
         Ok(())
     }
@@ -295,8 +309,8 @@ impl Transition<'_, '_> {
     }
 
     /// Ends the change log's timeline, because the following changes cannot be replayed from it.
-    fn leave_timeline(&mut self) {
+    fn leave_timeline(&mut self, cause: Cause) {
         self.turn.commit_changes();
-        self.turn.end_timeline(Cause::Restore);
+        self.turn.end_timeline(cause);
     }
 }

@@ -4,7 +4,8 @@
 
 use bytes::Bytes;
 use prost::Message;
-use quorate_api::admin::{SourceChange, StagedSeed, StagedStep};
+use quorate_api::admin::timeline::Cause;
+use quorate_api::admin::{SourceChange, StagedSeed, StagedStep, TaskResult};
 
 use super::{Transition, require};
 use crate::apply::checks::Rejection;
@@ -21,9 +22,18 @@ fn step_key(number: u32) -> Bytes {
 }
 
 impl Transition<'_, '_> {
+    pub(super) fn add_task_result(&mut self, result: TaskResult) -> Result<(), Rejection> {
+        let Some(task) = self.group().task.as_mut().filter(|task| task.id == result.task) else {
+            return require(false);
+        };
+        task.results.retain(|earlier| earlier.member_id != result.member_id);
+        task.results.push(result);
+        Ok(())
+    }
+
     /// Stores a step. The data stays promotable until the last one, after which any leader can finish the seeding without the source.
     pub(super) fn stage(&mut self, staged: StagedStep) -> Result<(), Rejection> {
-        let StagedStep { seed: id, number, after, step, last } = staged;
+        let StagedStep { seed: id, number, after, step, last, unproven } = staged;
         require(self.state.phase() != Phase::Seeding && !self.state.diverged && after == self.turn.machine.revision())?;
         require(number == 0 || group(&self.state).seed.is_some_and(|seed| (seed.id, seed.steps) == (id, number)))?;
         if number == 0 {
@@ -31,7 +41,8 @@ impl Transition<'_, '_> {
         }
         self.turn.rows.put(Family::Meta, step_key(number), step);
         self.group().seed = Some(StagedSeed { id, steps: number + 1, applied: 0 });
-        if last { self.seed(self.state.source_cluster_id) } else { Ok(()) }
+        let cause = if unproven { Cause::Replacement } else { Cause::Restore };
+        if last { self.seed(self.state.source_cluster_id, cause) } else { Ok(()) }
     }
 
     pub(super) fn unstage(&mut self, number: u32) -> Result<(), Rejection> {
@@ -69,7 +80,10 @@ impl Transition<'_, '_> {
         let is_exported = group.rejoining && change.revision == self.turn.machine.revision();
         require(is_exported || (self.state.phase() == Phase::Seeding && change.revision == 0))?;
         require(group.successor.is_none_or(|known| !is_newer(&known, &epoch)))?;
-        self.leave_timeline();
+        if is_exported {
+            self.group().discarded_revision = change.revision;
+        }
+        self.leave_timeline(Cause::Replacement);
         self.enter(Phase::Seeding, change.source_cluster_id, change.epochs);
         self.turn.delete_data();
         let group = self.group();

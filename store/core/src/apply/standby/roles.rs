@@ -3,15 +3,18 @@
 //! Invariant: a primary with a `reserved` epoch or a `successor` has the CORRUPT alarm of that epoch, which rejects its writes.
 
 use quorate_api::admin::fence_change::Kind as FenceKind;
-use quorate_api::admin::{Demotion, Epoch, GroupState, Promotion, SourceChange};
+use quorate_api::admin::timeline::Cause;
+use quorate_api::admin::{Demotion, Epoch, GroupEndpoint, GroupState, Promotion, SourceChange};
 
 use super::{Transition, require};
 use crate::apply::checks::Rejection;
 use crate::log::MemberId;
 use crate::mvcc::rows::NEVER_REACHED;
-use crate::standby::epoch::{EPOCHS_MAX, fork_revision, is_forced, is_newer, is_same, outranks_group};
-use crate::standby::{self, FORCED_BUMP, Phase, StandbyState, group};
+use crate::standby::epoch::{EPOCHS_MAX, bumped_revision, fork_revision, is_forced, is_newer, is_same, outranks_group};
+use crate::standby::{self, OWN_FENCE, Phase, StandbyState, group};
 use crate::{feature, integrity};
+
+const ENDPOINTS_MAX: usize = 128;
 
 const RESTORED: &str = "this cluster was restored and has --standby-source, so it accepts no writes: run `quoratectl standby rejoin` to follow \
     the source, or `quoratectl standby detach` if it is a test copy. If no primary is left, run `quoratectl standby attach`, \
@@ -51,8 +54,19 @@ impl Transition<'_, '_> {
             self.turn.restart_leases();
         }
         epochs.drain(..epochs.len().saturating_sub(EPOCHS_MAX));
-        let GroupState { unattached, lease_changes, resets, .. } = *group(&self.state);
-        let group = Some(GroupState { epochs, unattached, lease_changes, resets, ..Default::default() });
+        let is_same_group = self.stored_epoch().zip(epochs.last()).is_some_and(|(old, new)| old.group == new.group);
+        let endpoints = if is_same_group { std::mem::take(&mut self.group().endpoints) } else { Vec::new() };
+        let GroupState { unattached, lease_changes, resets, discarded_revision, watch_floor, .. } = *group(&self.state);
+        let group = Some(GroupState {
+            epochs,
+            unattached,
+            lease_changes,
+            resets,
+            discarded_revision,
+            watch_floor,
+            endpoints,
+            ..Default::default()
+        });
         let StandbyState { attempt, fence_owner, .. } = self.state;
         self.state =
             StandbyState { phase: phase.into(), source_cluster_id, attempt, fence_owner, group, ..Default::default() };
@@ -78,11 +92,12 @@ impl Transition<'_, '_> {
             require(phase != Phase::Primary && self.newest_epoch().is_none())?;
         }
         if promotion.forced {
-            require(phase != Phase::Seeding && revision < NEVER_REACHED - FORCED_BUMP)?;
+            let bumped = bumped_revision(&Epoch { revision, ..promotion.epoch.unwrap_or_default() });
+            require(phase != Phase::Seeding && bumped < NEVER_REACHED)?;
             require(phase != Phase::Primary || self.turn.machine.is_fenced())?;
-            self.leave_timeline();
-            self.turn.adopt_revision(revision + FORCED_BUMP);
-            self.compact_to(revision + FORCED_BUMP)?;
+            self.leave_timeline(Cause::Restore);
+            self.turn.adopt_revision(bumped);
+            self.compact_to(bumped)?;
             self.turn.skips_history = true;
             promotion = Promotion { attempt: self.state.attempt, revision, ..promotion };
         } else {
@@ -124,6 +139,7 @@ impl Transition<'_, '_> {
                     is_primary && (current.group, current.number.checked_add(1)) == (epoch.group, Some(epoch.number)),
                 )?;
                 require(standby::is_fence_id(epoch.id) && self.fences().iter().all(|id| *id == epoch.id))?;
+                require(epoch.id != OWN_FENCE || group(&self.state).unattached)?;
                 self.group().reserved = Some(epoch);
                 epoch
             }
@@ -156,7 +172,7 @@ impl Transition<'_, '_> {
         )?;
         if self.turn.machine.is_pristine() {
             self.fences().into_iter().for_each(|id| self.turn.lift_fence(id));
-            self.seed(source)?;
+            self.seed(source, Cause::Restore)?;
             self.group().epochs = change.epochs;
         } else if phase == Phase::Primary {
             require(!is_forced(&epoch) && self.fences().contains(&epoch.id) && epoch.revision == revision)?;
@@ -190,6 +206,20 @@ impl Transition<'_, '_> {
         require(self.turn.machine.is_fresh_restore())?;
         self.enter(Phase::Following, 0, Vec::new());
         (self.state.diverged, self.state.mismatch, self.group().unattached) = (true, RESTORED.to_owned(), true);
+        Ok(())
+    }
+
+    pub(super) fn attach(&mut self) -> Result<(), Rejection> {
+        self.group().unattached = false;
+        self.change_fence(Some(FenceKind::Lift(OWN_FENCE)))
+    }
+
+    pub(super) fn add_endpoint(&mut self, found: GroupEndpoint) -> Result<(), Rejection> {
+        require(self.stored_epoch().is_some_and(|epoch| epoch.group == found.group))?;
+        let endpoints = &mut self.group().endpoints;
+        endpoints.retain(|known| *known != found.endpoint);
+        endpoints.insert(0, found.endpoint);
+        endpoints.truncate(ENDPOINTS_MAX);
         Ok(())
     }
 

@@ -185,3 +185,17 @@ fn primaries_of_two_groups_are_ordered_unless_one_group_is_detached() {
         assert_eq!((peers::meet(&drill, &other, false), peers::meet(&other, &drill, true)), (None, None));
     }
 }
+
+#[test]
+fn the_later_of_two_planned_promotions_with_one_number_wins() {
+    for (first, second) in [(5, 6), (6, 5)] {
+        let [earlier, later] = [Epoch { revision: 7, ..epoch(1, first) }, Epoch { revision: 8, ..epoch(1, second) }];
+        assert!(standby::epoch::is_newer(&later, &earlier));
+    }
+}
+
+#[test]
+fn only_an_unattached_cluster_can_fence_itself() {
+    let own = Epoch { id: standby::OWN_FENCE, ..epoch(1, 0) };
+    step(&mut primary(), fence_step(FenceKind::Raise(own))).unwrap_err();
+}

@@ -41,6 +41,11 @@ pub trait Port {
 
     fn compacted(&self) -> i64;
 
+    /// The compact revision with which a new watcher is canceled, if its start revision may belong to another history.
+    fn foreign_start(&self, _start: i64, _published: i64) -> Option<i64> {
+        None
+    }
+
     /// The revision up to which streams were woken for all events.
     fn dispatched(&self) -> i64;
 
@@ -271,6 +276,9 @@ impl Session {
         if start != 0 && start < compacted {
             let removed = self.watchers.cancel_compacted(compacted);
             messages.extend(removed.into_iter().map(|removed| end_compacted(port, removed, compacted)));
+        } else if let Some(compacted) = port.foreign_start(start, published) {
+            messages
+                .extend(self.watchers.cancel(created.watch_id).map(|removed| end_compacted(port, removed, compacted)));
         }
         Handled { purge: None, messages }
     }

@@ -108,8 +108,14 @@ async fn plan(context: &Context, cluster: &Failover) -> Result<Plan, Error> {
     }
     if !is_exact {
         eprintln!(
-            "Warning: the fork is estimated from the keys that both still have, so the list may miss changes, or revive keys that the primary has deleted. Set it with --after; 0 lists all differences"
+            "Warning: the fork is estimated from the keys that both still have, so the list may revive keys that the primary has deleted. Set it with --after; 0 lists all differences"
         );
+        for (key, created) in export.undecided(&current, fork).into_iter().filter(|(key, _)| selected.contains(key)) {
+            eprintln!(
+                "Warning: {} is not listed, but was deleted in the export if the fork is at revision {created} or later",
+                escape(key)
+            );
+        }
     }
     if export.v2_revision > fork {
         eprintln!(

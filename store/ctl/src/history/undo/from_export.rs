@@ -98,16 +98,29 @@ impl Export {
         let is_explained = |key: &Bytes| {
             self.keys.get(key).map_or(self.compact_revision > fork, |found| found.is_shared || found.revision > fork)
         };
+        let first_foreign = self.first_foreign(current);
+        let estimate = self.shared.range(..first_foreign).next_back().copied().unwrap_or(0);
+        let is_exact = (estimate.max(1)..first_foreign).contains(&fork)
+            && current.0.iter().all(|(key, now)| now.revision > fork || is_explained(key));
+        (if is_exact { fork } else { estimate }, is_exact)
+    }
+
+    /// The first revision of the cluster that is known to follow the fork.
+    fn first_foreign(&self, current: &State) -> i64 {
         let is_foreign = |(key, now): &(&Bytes, &Version)| {
             let is_uncompacted = now.revision > self.compact_revision
                 || self.keys.get(*key).is_some_and(|found| found.revision <= now.revision);
             is_uncompacted && !self.shared.contains(&now.revision)
         };
-        let first_foreign = current.0.iter().filter(is_foreign).map(|(_, now)| now.revision).min().unwrap_or(i64::MAX);
-        let estimate = self.shared.range(..first_foreign).next_back().copied().unwrap_or(0);
-        let is_exact = (estimate.max(1)..first_foreign).contains(&fork)
-            && current.0.iter().all(|(key, now)| now.revision > fork || is_explained(key));
-        (if is_exact { fork } else { estimate }, is_exact)
+        current.0.iter().filter(is_foreign).map(|(_, now)| now.revision).min().unwrap_or(i64::MAX)
+    }
+
+    /// The cluster's keys that are either newer than the real fork, or were deleted in the export's compacted history, with the revisions
+    /// at which they were created.
+    pub fn undecided<'s>(&self, current: &'s State, estimate: i64) -> Vec<(&'s Bytes, i64)> {
+        let possible = estimate + 1..self.first_foreign(current).min(self.compact_revision);
+        let created = current.0.iter().map(|(key, now)| (key, now.created));
+        created.filter(|(key, created)| possible.contains(created) && !self.keys.contains_key(*key)).collect()
     }
 
     /// The revisions at which the cluster has deleted exported keys after the fork, as far as its history shows them.

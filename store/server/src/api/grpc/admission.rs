@@ -197,6 +197,7 @@ mod tests {
             ),
             (standby(Replication { denied: true, ..following }), "EEEUEE..E", &[ProbeRead, ProbeLag]),
             (standby(Replication { diverged: true, ..following }), ".........", &[Forward, ReadPrimary]),
+            (standby(Replication { needs_seed: true, ..following }), ".........", &[Forward, ReadPrimary, ProbeRead]),
             (standby(Replication { mismatch: true, ..following }), ".........", &[ReadPrimary, ProbeRead]),
         ] {
             for method in METHODS.iter().filter(|method| method.service != "quorate.v1.Admin") {

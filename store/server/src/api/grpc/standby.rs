@@ -84,6 +84,10 @@ impl standby_server::Standby for Standby {
         respond(roles::describe(self.primary.store(), &call, request).await)
     }
 
+    async fn newest_epoch(&self, _: Request<api::NewestEpochRequest>) -> Result<Response<api::Epoch>, Status> {
+        Ok(Response::new(roles::newest_epoch(self.primary.store())))
+    }
+
     async fn fence(&self, request: Request<api::FenceChange>) -> Result<Response<api::FenceChangeResponse>, Status> {
         let (call, request) = accept(request);
         let change =

@@ -170,7 +170,8 @@ fn alone(
     // location.
     let moved = directory.member().pending_recovery().map(|_| peer_urls.clone());
     let fallback = membership::Member { id, name: config.name.clone(), peer_urls, ..Default::default() };
-    let (meta, survivor) = apply_all(&database, &wal.reader(), term, fallback, moved, HOLDS)?;
+    let may_be_copy = moved.is_none() || !directory.member().fenced_leaderless;
+    let (meta, survivor) = apply_all(&database, &wal.reader(), term, fallback, moved, may_be_copy, HOLDS)?;
     let received = copy.finish(&database)?;
     drop(database);
     drop(copy);
@@ -193,6 +194,7 @@ fn apply_all(
     term: u64,
     fallback: membership::Member,
     moved: Option<Vec<String>>,
+    may_be_copy: bool,
     holds: TurnMemoryLimits,
 ) -> Result<(SnapshotMeta, membership::Member), Error> {
     let mut machine = Machine::open(&database.live())?;
@@ -211,7 +213,7 @@ fn apply_all(
     let survivor = membership::Member { peer_urls: moved.unwrap_or_else(|| known.peer_urls.clone()), ..known };
     let view = database.live();
     let mut turn = machine.turn(&view, Limits::default());
-    turn.recover(last + 1, term, survivor);
+    turn.recover_as(last + 1, term, survivor, may_be_copy);
     let Applied { batch, at, .. } = turn.finish();
     database.write(&batch)?;
     database.flush()?;
@@ -319,7 +321,8 @@ mod tests {
         let volume = TempDir::new().unwrap();
         let wal = log(&volume, committed, more);
         let database = Backend::open(&volume.path().join("db"), rocksdb::Options::of_this_machine()).unwrap();
-        let (meta, survivor) = apply_all(&database, &wal.reader(), TERM + 1, member(SURVIVOR), None, holds).unwrap();
+        let (meta, survivor) =
+            apply_all(&database, &wal.reader(), TERM + 1, member(SURVIVOR), None, true, holds).unwrap();
         assert_eq!(database.durable_applied().unwrap(), (meta.index, meta.term), "all of it is durable");
         let machine = Machine::open(&database.live()).unwrap();
         (meta, survivor, machine)
@@ -380,7 +383,7 @@ mod tests {
         let database = Backend::open(&volume.path().join("db"), rocksdb::Options::of_this_machine()).unwrap();
         let moved = vec!["http://elsewhere:2380".to_owned()];
         let (_, survivor) =
-            apply_all(&database, &wal.reader(), TERM + 1, member(SURVIVOR), Some(moved.clone()), HOLDS).unwrap();
+            apply_all(&database, &wal.reader(), TERM + 1, member(SURVIVOR), Some(moved.clone()), true, HOLDS).unwrap();
         assert_eq!(survivor, Member { peer_urls: moved, ..member(SURVIVOR) });
     }
 
@@ -390,7 +393,7 @@ mod tests {
         let compact = asked(Request::Compact(pb::CompactionRequest { revision: 3, physical: false }));
         let wal = log(&volume, 3, vec![put("a"), put("a"), changed(Change::AddVoter(member(9))), compact]);
         let database = Backend::open(&volume.path().join("db"), rocksdb::Options::of_this_machine()).unwrap();
-        apply_all(&database, &wal.reader(), TERM + 1, member(SURVIVOR), None, HOLDS).unwrap();
+        apply_all(&database, &wal.reader(), TERM + 1, member(SURVIVOR), None, true, HOLDS).unwrap();
         let view = database.live();
         let in_use = Machine::open(&view).unwrap().size_in_use_bytes();
         assert!(Peak::load(&view, in_use).unwrap().bytes() > in_use);

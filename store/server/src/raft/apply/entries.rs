@@ -9,6 +9,7 @@ use quorate_core::alarms::Alarms;
 use quorate_core::apply::{self, Applied, Limits};
 use quorate_core::log::{Entry, Index};
 use quorate_core::node::Event;
+use quorate_core::standby::group;
 
 use super::parts::{GivenUp, Writer, holds};
 use super::{Storage, Work, describe};
@@ -141,7 +142,8 @@ impl Storage {
             self.store.access().set(auth);
         }
         if held.applied.skips_history {
-            self.store.watch_hub().close();
+            let (hub, before) = (self.store.watch_hub(), self.store.standby().role().state);
+            if group(&before).resets == group(self.machine.standby()).resets { hub.close() } else { hub.discard() }
         }
         fail::fail_point!("apply::before_write");
         let began = Instant::now();

@@ -143,6 +143,8 @@ struct Hub {
     streams: Mutex<CancellationToken>,
     /// Set while streams are closed although the store did not roll back, so that their clients may resume.
     is_closed: AtomicBool,
+    /// The hub was closed because its history was deleted.
+    is_discarded: AtomicBool,
     counters: Arc<Counters>,
     shares: Arc<Shares>,
     send_loop: SendLoop,
@@ -192,6 +194,7 @@ impl WatchHub {
             look_ups: Arc::new(Semaphore::new(LOOK_UPS_MAX)),
             streams: Mutex::new(stopped.child_token()),
             is_closed: AtomicBool::new(false),
+            is_discarded: AtomicBool::new(false),
             stopped,
             counters: Arc::default(),
             shares: Arc::new(Shares::new(&budget)),
@@ -284,6 +287,12 @@ impl WatchHub {
         lock(&self.0.streams).cancel();
     }
 
+    /// Like [`WatchHub::close`], but cancels the watchers as compacted. Called before a rejoin deletes their history.
+    pub(crate) fn discard(&self) {
+        self.0.is_discarded.store(true, Ordering::Release);
+        self.close();
+    }
+
     /// Accepts streams again after [`WatchHub::close`].
     pub(crate) fn reopen(&self) {
         let mut streams = lock(&self.0.streams);
@@ -291,6 +300,7 @@ impl WatchHub {
             *streams = self.0.stopped.child_token();
         }
         self.0.is_closed.store(false, Ordering::Release);
+        self.0.is_discarded.store(false, Ordering::Release);
     }
 
     /// Closes every stream and rejects new ones, for example on shutdown.

@@ -35,6 +35,11 @@ pub trait Source: Clone + Send + Sync + 'static {
     /// A header of this member that shows exactly this revision.
     fn header(&self, revision: i64) -> ResponseHeader;
 
+    /// See [`Port::foreign_start`].
+    fn foreign_start(&self, _start: i64, _published: i64) -> Option<i64> {
+        None
+    }
+
     /// Converts a read error into the error for the client.
     fn told(&self, error: mvcc::Error) -> Error {
         error.for_client().unwrap_or_else(|| Error::Unmapped(error.to_string()))
@@ -89,7 +94,10 @@ pub(super) struct Member<S> {
 impl<S> Member<S> {
     /// Whether the store rolled back, so that the stream may have reported changes that never happened.
     pub fn went_back(&self) -> bool {
-        self.ends.is_cancelled() && !self.hub.stopped.is_cancelled() && !self.hub.is_closed.load(Ordering::Acquire)
+        let Hub { stopped, is_closed, is_discarded, .. } = &*self.hub;
+        self.ends.is_cancelled()
+            && !stopped.is_cancelled()
+            && (is_discarded.load(Ordering::Acquire) || !is_closed.load(Ordering::Acquire))
     }
 }
 
@@ -125,6 +133,10 @@ impl<S: Source> Port for Member<S> {
 
     fn compacted(&self) -> i64 {
         self.hub.compacted.load(Ordering::Acquire)
+    }
+
+    fn foreign_start(&self, start: i64, published: i64) -> Option<i64> {
+        self.source.foreign_start(start, published)
     }
 
     fn dispatched(&self) -> i64 {

@@ -39,15 +39,29 @@ async fn write(ledger: Arc<Ledger>, site: usize, member: usize, channel: Channel
     }
 }
 
-async fn hold_lock(ledger: &Ledger, channel: &Channel) -> Result<(), Status> {
-    let (mut leases, expiry) = (LeaseClient::new(channel.clone()), Instant::now() + TTL);
-    let id =
-        leases.lease_grant(pb::LeaseGrantRequest { ttl: TTL.as_secs().cast_signed(), id: 0 }).await?.into_inner().id;
+async fn hold_lock(ledger: &Ledger, channel: &Channel, id: i64) -> Result<(), Status> {
+    let expiry = Instant::now() + TTL;
+    LeaseClient::new(channel.clone())
+        .lease_grant(pb::LeaseGrantRequest { ttl: TTL.as_secs().cast_signed(), id })
+        .await?;
     LockClient::new(channel.clone()).lock(LockRequest { name: "lock".into(), lease: id }).await?;
     let start = Instant::now();
     tokio::time::sleep(4 * PAUSE).await;
     ledger.holds.lock().unwrap().extend((start < expiry).then(|| (start, expiry.min(Instant::now()))));
-    leases.lease_revoke(pb::LeaseRevokeRequest { id }).await.map(drop)
+    Ok(())
+}
+
+async fn compete_for_lock(ledger: Arc<Ledger>, site: usize, channel: Channel) {
+    let (mut leases, parity) = (LeaseClient::new(channel.clone()), i64::try_from(site).unwrap());
+    for id in (2 + parity..).step_by(2) {
+        let _ = tokio::time::timeout(TTL, hold_lock(&ledger, &channel, id)).await;
+        // Each promotion restarts the leases, so an abandoned one would block the lock for long. A failover may also undo a revocation.
+        let listed = leases.lease_leases(pb::LeaseLeasesRequest {}).await.map(|response| response.into_inner().leases);
+        for lease in listed.unwrap_or_default().iter().filter(|lease| lease.id % 2 == parity) {
+            let _ = leases.lease_revoke(pb::LeaseRevokeRequest { id: lease.id }).await;
+        }
+        tokio::time::sleep(PAUSE).await;
+    }
 }
 
 async fn assert_has(member: &Member, expected: Vec<String>) {
@@ -89,13 +103,7 @@ async fn random_switches_failovers_and_rejoins_lose_no_write_and_grant_no_lock_t
     let mut clients = tokio::task::JoinSet::new();
     for (site, members) in sites.iter().enumerate() {
         (0..3).for_each(|at| drop(clients.spawn(write(ledger.clone(), site, at, members[at].channel()))));
-        let (ledger, channel) = (ledger.clone(), members[1].channel());
-        clients.spawn(async move {
-            loop {
-                let _ = tokio::time::timeout(TTL, hold_lock(&ledger, &channel)).await;
-                tokio::time::sleep(PAUSE).await;
-            }
-        });
+        clients.spawn(compete_for_lock(ledger.clone(), site, members[1].channel()));
     }
     let end = Instant::now()
         + Duration::from_mins(if is_long { number("QUORATE_CHAOS_MINUTES").unwrap_or(MINUTES) } else { 0 });
@@ -106,6 +114,8 @@ async fn random_switches_failovers_and_rejoins_lose_no_write_and_grant_no_lock_t
         let (action, at) = (if round < 4 { round } else { rng.random_range(0..4) }, rng.random_range(0..3));
         counts[action] += 1;
         new[at].put("barrier", "v").await;
+        let held = ledger.holds.lock().unwrap().len();
+        new[at].until(|_| ledger.holds.lock().unwrap().len() > held + 1).await;
         let delay = Duration::from_millis(rng.random_range(0..150));
         match action {
             0 => until_promoted(&new[at], PLANNED).await,
@@ -150,7 +160,6 @@ async fn random_switches_failovers_and_rejoins_lose_no_write_and_grant_no_lock_t
     let mut holds = ledger.holds.lock().unwrap().clone();
     holds.sort();
     assert_eq!(holds.windows(2).find(|pair| pair[1].0 < pair[0].1), None, "two clients have held the lock");
-    assert!(!is_long || !holds.is_empty());
     println!(
         "{counts:?} switches, with a crash, interrupted by a failover, and failovers; {} writes, {} locks",
         acknowledged(0).len() + acknowledged(1).len(),

@@ -118,7 +118,9 @@ async fn two_forced_standbys_are_ordered_through_their_former_source_and_the_los
             member.put("owner", &member.client_url()).await;
         }
         let mut loser = members.remove(usize::from(ids[0] > ids[1]));
-        loser.put("higher-revision", "v").await;
+        let seen = loser.put("later", "v").await.header.unwrap().revision;
+        assert!(compaction_of_watch(&members[0], seen + 1).await > 0, "the watch continues in another history");
+        assert!(compaction_of_watch(&loser, seen + 2_000_000).await > 0);
         if is_etcd {
             source[0].start_etcd(&[])
         } else {
@@ -130,7 +132,6 @@ async fn two_forced_standbys_are_ordered_through_their_former_source_and_the_los
         loser.kill();
         let loser = restart_with(vec![loser], &source_flag(&members)).remove(0);
         until_replaced(&loser).await;
-        // Both histories have this key at the same revision, and the read caches its value.
         assert!(ctl(dir.path(), &loser, "get owner --consistency=s").contains(&loser.client_url()));
         ctl(dir.path(), &loser, "standby rejoin lost.db");
         following(&loser).await;
@@ -179,9 +180,12 @@ async fn the_alarm_of_an_etcd_is_raised_again_and_reported_until_the_primary_is_
     ctl(dir.path(), &source[0], "alarm disarm");
     member.until(|_| ctl(dir.path(), &source[0], "alarm list").contains("CORRUPT")).await;
     member.until(|_| member.metric("quorate_standby_former_source_running") == 1.0).await;
+    let other = quorate_core::integrity::corrupt(quorate_core::standby::fence_id(7, 1), true);
+    source[0].maintenance().alarm(other).await.unwrap();
+    member.until(|_| ctl(dir.path(), &member, "standby status").contains("another standby has fenced")).await;
     assert!(!try_ctl(dir.path(), &member, "standby detach").0, "it needs a confirmation");
     ctl(dir.path(), &member, "standby detach --yes");
-    member.until(|_| !ctl(dir.path(), &member, "standby status").contains("still runs")).await;
+    member.until(|_| !ctl(dir.path(), &member, "standby status").contains("Warning")).await;
 }
 
 #[tokio::test]
@@ -223,13 +227,71 @@ async fn a_former_source_that_is_restored_with_another_cluster_id_is_fenced() {
         if is_detached {
             ctl(dir, &source[0], "standby detach --yes");
         }
-        let member = standby(dir, 1, &source, &[]).remove(0);
-        following(&member).await;
+        let mut member = standby(dir, 1, &source, &[]).remove(0);
+        until(&member, |state| state.phase() == Phase::Following && group(state).endpoints.is_empty() != is_detached)
+            .await;
         ctl(dir, &source[0], "snapshot save saved.db");
         restore(dir, &mut source[0], &binary("quoratectl"), &[]);
+        member.kill();
+        member.start();
+        following(&member).await;
         promote(&member, FORCED).await.unwrap();
         source[0].start();
         until_replaced(&source[0]).await;
         assert_fenced(&source[0]).await;
     }
+}
+
+#[tokio::test]
+async fn a_former_primary_fences_itself_even_if_the_new_one_denies_access_or_has_no_quorum() {
+    for has_users in [true, false] {
+        let dir = tempfile::tempdir().unwrap();
+        let mut old = quorate(dir.path(), 1).await;
+        let mut new = standby(dir.path(), 2, &old, &[]);
+        following(&new[0]).await;
+        old[0].kill();
+        promote(&new[0], FORCED).await.unwrap();
+        new.iter_mut().for_each(Member::kill);
+        let mut new = restart_with(new, "--standby-source=http://127.0.0.1:1");
+        new[0].put("new", "v").await;
+        if has_users {
+            make_users(&new[0]).await
+        } else {
+            new[1].kill()
+        }
+        let old = restart_with(old, &source_flag(&new));
+        until_replaced(&old[0]).await;
+        assert_fenced(&old[0]).await;
+    }
+}
+
+#[tokio::test]
+async fn a_recovered_primary_next_to_a_writable_etcd_fences_itself_until_it_is_attached() {
+    let dir = tempfile::tempdir().unwrap();
+    let mut source = etcd(dir.path()).await;
+    let mut members = standby(dir.path(), 1, &source, &[]);
+    following(&members[0]).await;
+    source[0].kill();
+    promote(&members[0], FORCED).await.unwrap();
+    members[0].kill();
+    source[0].start_etcd(&[]);
+    let member = restart_with(members, "--force-new-cluster").remove(0);
+    until(&member, |state| state.problem.contains("has fenced itself")).await;
+    member.kv().put(put("copy")).await.unwrap_err();
+    source[0].put("production", "v").await;
+    ctl(dir.path(), &member, "standby attach");
+    member.put("attached", "v").await;
+    member.until(|_| ctl(dir.path(), &source[0], "alarm list").contains("CORRUPT")).await;
+}
+
+#[tokio::test]
+async fn a_standby_stays_attached_in_a_quorum_recovery_by_the_operator() {
+    let dir = tempfile::tempdir().unwrap();
+    let source = etcd(dir.path()).await;
+    let mut members = standby(dir.path(), 2, &source, &[]);
+    following(&members[0]).await;
+    members[1].kill();
+    crate::recover::recovered(&mut members[0]).await;
+    members[0].put("forwarded", "v").await;
+    promote(&members[0], PLANNED).await.unwrap();
 }

@@ -148,3 +148,50 @@ async fn a_stopped_standby_resumes_when_its_source_returns_with_its_data() {
     source[0].start_etcd(&[]);
     member.put("second", "v").await;
 }
+
+#[tokio::test]
+async fn no_watch_or_cached_value_survives_a_rejoin_and_the_audit_log_continues() {
+    let dir = tempfile::tempdir().unwrap();
+    let (dir, audit) = (dir.path(), dir.path().join("audit"));
+    let (mut member, _source) = after_restore(dir, &["put k old"; 5], &["put other v", "put k new"]).await;
+    member.kill();
+    let member = restart_with(vec![member], &format!("--audit-log={}", audit.display())).remove(0);
+    until(&member, |state| state.diverged).await;
+    let mut open = watch(&member, 0).await;
+    assert_eq!(ctl(dir, &member, "get k --rev=4 --consistency=s"), "k\nold\n");
+    ctl(dir, &member, "standby rejoin lost.db");
+    assert!(open.message().await.unwrap().unwrap().compact_revision > 0);
+    following(&member).await;
+    assert_eq!(ctl(dir, &member, "get k"), "k\nnew\n");
+    for start in [3, 6, 8] {
+        assert_eq!(compaction_of_watch(&member, start).await, 4, "from {start}");
+    }
+    member.put("later", "v").await;
+    assert_eq!(compaction_of_watch(&member, 5).await, 0);
+    member.until(|_| std::fs::read_to_string(&audit).is_ok_and(|log| log.contains("later"))).await;
+}
+
+#[tokio::test]
+async fn a_compacted_deletion_that_an_estimated_fork_omits_is_reported() {
+    let dir = tempfile::tempdir().unwrap();
+    let lost = ["put gone v", "del gone", "put lost v", "compact 5 --physical"];
+    let (member, source) = after_restore(dir.path(), &lost, &["put gone v"]).await;
+    until(&member, |state| state.diverged).await;
+    ctl(dir.path(), &member, "standby rejoin lost.db");
+    assert!(ctl(dir.path(), &source, "standby export show lost.db").contains("gone is not listed"));
+    assert!(ctl(dir.path(), &source, "standby export show lost.db --after=3").contains("delete  gone"));
+}
+
+#[tokio::test]
+async fn migrate_check_finds_members_with_different_keys() {
+    let dir = tempfile::tempdir().unwrap();
+    let mut members = quorate(dir.path(), 2).await;
+    members.iter_mut().for_each(Member::kill);
+    let members = restart_with(members, "--force-new-cluster");
+    for member in &members {
+        member.put("owner", &member.name).await;
+    }
+    let (_, output) =
+        try_ctl(dir.path(), &members[0], &format!("migrate check --endpoints={}", members[1].client_url()));
+    assert!(output.contains("have different hashes"), "{output}");
+}

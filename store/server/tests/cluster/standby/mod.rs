@@ -5,6 +5,7 @@ mod epochs;
 mod fences;
 mod histories;
 mod leases;
+mod seeds;
 
 use std::path::Path;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -133,6 +134,11 @@ async fn watch(member: &Member, start_revision: i64) -> Streaming<pb::WatchRespo
     responses
 }
 
+/// The compact revision in the first response after a watch's creation.
+async fn compaction_of_watch(member: &Member, start_revision: i64) -> i64 {
+    watch(member, start_revision).await.message().await.unwrap().unwrap().compact_revision
+}
+
 /// Runs `during` while a client of each member writes and reads its write back. No request may fail, and a watch must report every
 /// revision. Returns the last revision.
 async fn under_load(members: &[&Member], during: impl Future<Output = ()>) -> i64 {
@@ -254,8 +260,9 @@ async fn a_standby_that_missed_a_compaction_is_seeded_again_and_survives_the_los
     assert!(promote(&member, force).await.unwrap_err().message().contains("the source still responds"));
     source[0].kill();
     assert_eq!(promote(&member, force).await.unwrap().revision, last);
-    assert_eq!(member.put("new", "v").await.header.unwrap().revision, last + 1_000_000_001);
-    assert_eq!(watch(&member, last + 1).await.message().await.unwrap().unwrap().compact_revision, last + 1_000_000_000);
+    let bumped = member.put("new", "v").await.header.unwrap().revision - 1;
+    assert!(bumped >= last + 1_000_000_000);
+    assert_eq!(compaction_of_watch(&member, last + 1).await, bumped);
 }
 
 #[tokio::test]

@@ -183,6 +183,10 @@ impl Source for Client {
         Ok((auth.is_enabled() && caller != Caller::MEMBER).then_some(caller.user))
     }
 
+    fn foreign_start(&self, start: i64, published: i64) -> Option<i64> {
+        quorate_core::standby::continuity::foreign_watch(&self.store.standby().role().state, published, start)
+    }
+
     fn still_knows(&self, user: &str) -> bool {
         self.store.auth().knows(user)
     }
