@@ -21,6 +21,9 @@ pub const MANAGED_USER_PREFIX: &str = "quorate.io/";
 /// The row of the bucket `meta` in a standby's export: the last revision that it shares with the primary, or 0 if that is unknown.
 pub const FORK_REVISION_KEY: &str = "quorateForkRevision";
 
+/// The error of a standby whose data is incomplete.
+pub const SEEDING: &str = "etcdserver: this standby is being seeded from its source; see `quoratectl standby status`";
+
 /// All messages and services by name, as an encoded `FileDescriptorSet` without comments.
 #[cfg(feature = "services")]
 pub const DESCRIPTORS: &[u8] = include_bytes!(concat!(env!("OUT_DIR"), "/descriptors.bin"));

@@ -157,7 +157,7 @@ pub fn log(
         changes.push(change);
         Ok(())
     })?;
-    Ok(LogResponse { after_revision: after, until_revision: until, changes, next })
+    Ok(LogResponse { after_revision: after, until_revision: until, changes, next, resets: 0 })
 }
 
 /// The key after and before a change.

@@ -86,13 +86,14 @@ pub fn divergence(state: &StandbyState, revision: i64, source_revision: i64) -> 
 
 /// If a watch from `start` may resume another history, returns the compact revision with which it is canceled. Its client would otherwise
 /// keep changes that this history lacks, and miss those that replace them.
-pub fn foreign_watch(state: &StandbyState, revision: i64, start: i64) -> Option<i64> {
+pub fn foreign_watch(state: &StandbyState, has_source: bool, revision: i64, start: i64) -> Option<i64> {
     let (group, seen) = (group(state), start.saturating_sub(1));
     if (1..group.watch_floor).contains(&start) {
         return Some(group.watch_floor);
     }
-    let is_far = group.epochs.last().is_some_and(|epoch| epoch.number > 0)
-        && seen.saturating_sub(revision) > FUTURE_REVISIONS_MAX;
+    // A restore has no epochs, but has bumped the revision.
+    let may_have_forked = has_source || !group.epochs.is_empty() || revision >= FORCED_BUMP;
+    let is_far = may_have_forked && seen.saturating_sub(revision) > FUTURE_REVISIONS_MAX;
     // If a bump separates the revision from the discarded ones, this member only lags.
     let is_discarded = seen > revision && (0..FORCED_BUMP / 2).contains(&(group.discarded_revision - seen));
     (is_far || is_discarded).then_some(revision)

@@ -47,8 +47,8 @@ pub fn is_forced(epoch: &Epoch) -> bool {
 /// The position of an epoch in the order of its group. A forced promotion outranks a planned one with the same number, because only its
 /// alarm on an etcd shows that it has committed. Two planned ones have one number only if the first fence was removed, and the later
 /// has the higher revision.
-pub(super) fn rank(epoch: &Epoch) -> (u64, i64, u64) {
-    (epoch.number, if is_forced(epoch) { i64::MAX } else { epoch.revision }, epoch.id)
+pub(super) fn rank(epoch: &Epoch) -> (u64, i64, u64, u64) {
+    (epoch.number, if is_forced(epoch) { i64::MAX } else { epoch.revision }, epoch.id, epoch.generation)
 }
 
 /// Whether both are in one group, and the first has replaced the second.
@@ -121,6 +121,7 @@ pub(super) fn planned(own: &ClusterInfo, fence: MemberId) -> Epoch {
         revision: 0,
         shared_revision: 0,
         extra_bump: 0,
+        generation: 0,
         ..current
     }
 }
@@ -136,12 +137,28 @@ pub(super) fn forced(own: &ClusterInfo, random: u32) -> Epoch {
     let (group, restored) =
         if newest.group == 0 { (own.cluster_id ^ u64::from(random), true) } else { (newest.group, newest.restored) };
     // Of two promotions with one number, the winner has the higher revisions.
-    let extra_bump = u64::from(random & RANDOM_MASK) * BUMP_STEP;
-    Epoch { group, restored, number, id: forced_id(number, random), cluster_id: own.cluster_id, extra_bump, ..newest }
+    let (id, extra_bump) = (forced_id(number, random), extra_bump(random));
+    Epoch { group, restored, number, id, cluster_id: own.cluster_id, extra_bump, generation: 0, ..newest }
+}
+
+/// The first epoch of a detached group. If another cluster continues the same history, it bumps the revision like a forced promotion.
+pub fn detached(own: &ClusterInfo, group: u64) -> Epoch {
+    let is_fork = !own.fences.is_empty() || (is_standby(state(own)) && state(own).source_cluster_id != 0);
+    let extra_bump = if is_fork { extra_bump(group as u32).max(1) } else { 0 };
+    Epoch { group, cluster_id: own.cluster_id, detached: true, extra_bump, ..Default::default() }
+}
+
+fn extra_bump(random: u32) -> u64 {
+    u64::from(random & RANDOM_MASK) * BUMP_STEP
+}
+
+/// The upper half counts the recoveries, and the timeline orders two copies of one cluster.
+pub(crate) fn next_generation(epoch: &Epoch, timeline: u64) -> u64 {
+    (epoch.generation | u64::from(u32::MAX)).saturating_add(1) | timeline >> u32::BITS
 }
 
 /// The revision at which a forced epoch starts.
-pub fn bumped_revision(epoch: &Epoch) -> i64 {
+pub(crate) fn bumped_revision(epoch: &Epoch) -> i64 {
     epoch.revision.saturating_add(FORCED_BUMP).saturating_add_unsigned(epoch.extra_bump)
 }
 

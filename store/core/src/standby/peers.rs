@@ -69,24 +69,34 @@ pub fn may_reserve(own: &ClusterInfo, epoch: &Epoch) -> bool {
 /// `is_former_endpoint`: `--standby-source` already named the peer's endpoint at the own cluster's promotion. In a detached
 /// group, which may list production too, only the endpoints at which that group was found count.
 pub fn meet(own: &ClusterInfo, peer: &ClusterInfo, is_former_endpoint: bool) -> Option<Action> {
+    if own.cluster_id == peer.cluster_id {
+        // It is the own cluster, or one is a recovered copy of the other.
+        return match is_newer(&newest(peer), &newest(own)) {
+            _ if !is_writable(own) || !is_writable(peer) || !own.has_epochs => None,
+            true => Some(Action::Yield(newest(peer))),
+            false => is_newer(&newest(own), &newest(peer)).then(|| Action::Supersede(newest(own))),
+        };
+    }
     if let Some(step) = follow(own, peer).or_else(|| demote(own, peer)) {
         return Some(Action::Step(step));
     }
-    if own.has_epochs && is_newer(&newest(peer), &newest(own)) {
+    if own.has_epochs && (is_newer(&newest(peer), &newest(own)) || has_overridden(peer, own)) {
         return Some(Action::Yield(newest(peer)));
     }
     if is_foreign_drill(own, peer) || (is_foreign_drill(peer, own) && !is_former_endpoint) {
         return None;
     }
-    let is_former_source = is_former_endpoint || has_replaced(own, peer);
+    // An earlier version has recorded no endpoints, but its fences are still raised.
+    let has_old_fence =
+        !peer.fences.is_empty() && state(own).promotion.as_ref().is_some_and(|promotion| promotion.epoch.is_none());
+    let is_former_source = is_former_endpoint || has_old_fence || has_replaced(own, peer);
     let ordered = own.has_epochs.then(|| renumber(own, peer).or_else(|| fence(own, peer, is_former_source))).flatten();
-    let is_related = newest(own).group == newest(peer).group || is_former_source || has_replaced(peer, own);
     // An unattached cluster may be a test copy, so it stops its own writes.
     let conflict = || match own.has_epochs && group(state(own)).unattached {
         true => Action::Step(fence_step(FenceKind::Raise(epoch::planned(own, OWN_FENCE)))),
         false => Action::Conflict,
     };
-    ordered.or((is_related && is_writable(own) && is_writable(peer)).then(conflict))
+    ordered.or((is_writable(own) && is_writable(peer)).then(conflict))
 }
 
 /// Whether the own cluster is replaced by the epoch of a peer that cannot be described.
@@ -101,8 +111,22 @@ pub fn new_endpoint(own: &ClusterInfo, peer: &ClusterInfo, endpoint: &str) -> Op
         .then(|| Step::Endpoint(GroupEndpoint { group: epoch.group, endpoint: endpoint.to_owned() }))
 }
 
+/// The id of the cluster that this one has replaced in its promotion.
+fn replaced_by(cluster: &ClusterInfo) -> Option<u64> {
+    Some(state(cluster).source_cluster_id).filter(|id| *id != 0 && state(cluster).promotion.is_some())
+}
+
 fn has_replaced(one: &ClusterInfo, other: &ClusterInfo) -> bool {
-    state(one).promotion.is_some() && state(one).source_cluster_id == other.cluster_id
+    replaced_by(one) == Some(other.cluster_id)
+}
+
+/// Whether an earlier version has promoted `other`, and a forced promotion in the history of `one` has lifted that fence.
+fn has_overridden(one: &ClusterInfo, other: &ClusterInfo) -> bool {
+    let Some(promotion) = state(other).promotion.as_ref().filter(|promotion| !promotion.forced) else { return false };
+    let lifts = |epoch: &Epoch| {
+        is_forced(epoch) && (Some(epoch.cluster_id), epoch.revision) == (replaced_by(other), promotion.revision)
+    };
+    is_writable(other) && group(state(other)).epochs.is_empty() && group(state(one)).epochs.iter().any(lifts)
 }
 
 /// Whether the peer is in a detached group, and the own cluster is not in that group.
@@ -112,7 +136,13 @@ fn is_foreign_drill(own: &ClusterInfo, peer: &ClusterInfo) -> bool {
 
 fn change(own: &ClusterInfo, peer: &ClusterInfo, epochs: Vec<Epoch>) -> SourceChange {
     let expected = group(state(own)).epochs.last().copied();
-    SourceChange { source_cluster_id: peer.cluster_id, epochs, expected, revision: 0 }
+    SourceChange {
+        source_cluster_id: peer.cluster_id,
+        epochs,
+        expected,
+        revision: 0,
+        unattached: group(state(peer)).unattached,
+    }
 }
 
 /// The step that makes the peer the source, or adopts the source's epoch.
@@ -192,7 +222,7 @@ fn fence(own: &ClusterInfo, peer: &ClusterInfo, is_former_source: bool) -> Optio
         && match group(theirs).epochs.last() {
             Some(other) => (is_writable(peer) || peer.fences.contains(&epoch.id)) && outranks_group(&epoch, other),
             // An earlier version may have forced it after this cluster's promotion.
-            None => group(theirs).successor.is_none() && !has_replaced(peer, own),
+            None => group(theirs).successor.is_none() && (!has_replaced(peer, own) || has_overridden(own, peer)),
         };
     if !peer.has_epochs {
         let is_replaced = !is_standby(state(peer)) && (is_outranked || is_newer(&epoch, &current(peer)));

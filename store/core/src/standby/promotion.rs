@@ -40,7 +40,7 @@ pub enum Error {
     #[error("the standby's leader changed")]
     LeaderChanged,
     #[error(
-        "this cluster was restored or recovered, and a promotion would fence its source: run `quoratectl standby attach` first, or `quoratectl standby detach` if it is a test copy"
+        "this cluster or its source was restored or recovered, and a promotion would fence its source: run `quoratectl standby attach` first, or `quoratectl standby detach` if it is a test copy"
     )]
     Unattached,
 }

@@ -27,7 +27,7 @@ For a former primary, or a standby that has stopped following. Saves the cluster
 the primary that its --standby-source names. `standby export show` then lists the writes in the file that the primary never got.";
 
 const DETACH_RISK: &str = "This cluster will accept writes independently of its source and of any promoted standby, and nothing will fence \
-    either side. Clients that use both will lose writes, and may hold one lock twice.";
+    either side. Clients that use both will lose writes, and may hold one lock twice. A standby or a fenced cluster also compacts its history.";
 
 pub(crate) const CONFIRMED: &[Flag] = &[YES];
 
@@ -100,7 +100,7 @@ pub(crate) async fn detach(context: &Context) -> Result<(), Error> {
         ask("Detach it?")?;
     }
     context.call(async |client| client.standby().detach(DetachRequest {}).await).await.map_err(explain)?;
-    Ok(write(b"Detached. Remove the --standby-source flag at the next restart of each member.\n")?)
+    Ok(write(b"Detached. Remove all --standby-* flags at the next restart of each member.\n")?)
 }
 
 /// A client of one member, for calls that have no timeout.

@@ -36,6 +36,8 @@ pub enum Error {
     Skipped(String),
     #[error("the export is not applied completely: {0} skipped")]
     ExportSkipped(String),
+    #[error("a rejoin has replaced the cluster's history, so it may lack the changes above: run the command again")]
+    Replaced,
     #[error("{source}\nThe undo was interrupted after at least {done}. To resume it, run:\n  {resume}")]
     Interrupted { source: Box<crate::Error>, done: String, resume: String },
     #[error("the backup's state ends early or has an invalid row: run `quoratectl backup verify`")]

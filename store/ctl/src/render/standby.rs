@@ -80,7 +80,8 @@ impl Render for StandbyStatusResponse {
                 ("Epoch", unless_zero(epoch(&state).cast_signed())),
                 (
                     "Attached",
-                    if is_unattached(&state) { "no, because it was restored or recovered" } else { "" }.to_owned(),
+                    if is_unattached(&state) { "no, because it or its source was restored or recovered" } else { "" }
+                        .to_owned(),
                 ),
                 (if state.phase() == Phase::Primary { "Former source cluster" } else { "Source cluster" }, source),
                 ("Revision", self.revision.to_string()),

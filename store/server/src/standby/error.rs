@@ -68,7 +68,7 @@ pub enum Error {
     MembersDiffer { one: String, other: String, revision: i64 },
     #[error("{0}: move these clients to the standby, or use --allow-clients")]
     Clients(String),
-    #[error("this cluster would not accept writes after a promotion: {0}")]
+    #[error("this cluster cannot accept writes as a primary: {0}")]
     NotWritable(&'static str),
     #[error("the standby is {0} revisions behind, and does not catch up; see `quoratectl standby status`")]
     Behind(i64),

@@ -55,18 +55,17 @@ impl Source {
     }
 
     async fn contact(&self, peer: &Peer) -> Result<(ClusterInfo, Arc<Session>), Error> {
-        match Box::pin(peer.contact(|| Source::dialer(self.settings()), self.settings().user.as_ref())).await? {
-            (info, _) if info.cluster_id == self.store.identity().cluster_id => {
-                Err(Error::Unreachable(OWN_ID.to_owned()))
-            }
-            found => Ok(found),
-        }
+        Box::pin(peer.contact(|| Source::dialer(self.settings()), self.settings().user.as_ref())).await
     }
 
     pub(super) async fn survey(&self) -> Survey {
         let results = join_all(self.peers.iter().map(|peer| self.contact(peer))).await;
         let (mut survey, own) = (Survey { is_complete: true, ..Default::default() }, own_info(&self.store));
         for (peer, result) in self.peers.iter().zip(results) {
+            let result = match result {
+                Ok((info, _)) if info.cluster_id == own.cluster_id => Err(Error::Unreachable(OWN_ID.to_owned())),
+                result => result,
+            };
             survey.is_complete &= result.is_ok() || peer.cluster_id() == Some(own.cluster_id);
             let is_rival = match &result {
                 Ok((info, _)) => peers::is_rival(&own, info),

@@ -100,6 +100,12 @@ pub async fn status(primary: &Primary, call: &Call) -> Result<StandbyStatusRespo
 /// # Errors
 /// The cluster remains a standby, or the outcome is unknown after a timeout.
 pub async fn promote(primary: &Primary, call: &Call, request: PromoteRequest) -> Result<Promotion, NotPromoted> {
+    let mut promotion = await_promotion(primary, call, request).await?;
+    promotion.warnings.extend(check_writable(primary.store()).err().map(|error| error.to_string()));
+    Ok(promotion)
+}
+
+async fn await_promotion(primary: &Primary, call: &Call, request: PromoteRequest) -> Result<Promotion, NotPromoted> {
     let store = primary.store();
     store.reader(call).linearizable().await?;
     if let Some(source) = primary.source().filter(|_| !request.force && store.standby().is_standby()) {

@@ -26,6 +26,10 @@ pub(crate) enum Error {
     NoPrimary(String),
     #[error("this standby already follows that primary, and reports no problem")]
     Following,
+    #[error(
+        "attach does not undo a detach: to return to the former group, run `quoratectl standby rejoin`. To replace its lost primary, see \"Restores and test copies\" in the manual"
+    )]
+    Detached,
     #[error("epoch {0} is not available: another standby has fenced this cluster, or it has another history")]
     EpochTaken(u64),
     #[error(transparent)]
@@ -87,7 +91,10 @@ pub(crate) async fn change_fence(store: &Store, call: &Call, change: FenceKind) 
 }
 
 pub(crate) async fn attach(store: &Store, call: &Call) -> Result<(), Error> {
-    current_info(store, call).await?;
+    let own = current_info(store, call).await?;
+    if epoch::current(&own).detached && !standby::group(epoch::state(&own)).unattached {
+        return Err(Error::Detached);
+    }
     Ok(propose_step(store, call, 0, Step::Attach(true)).await?)
 }
 
@@ -96,12 +103,7 @@ pub(crate) async fn detach(store: &Store, call: &Call) -> Result<(), Error> {
     if !matches!(epoch::state(&own).phase(), Phase::Primary | Phase::Following) {
         return Err(Error::Busy);
     }
-    let epoch = Epoch {
-        group: rand::random_range(1..=u64::MAX),
-        cluster_id: own.cluster_id,
-        detached: true,
-        ..Default::default()
-    };
+    let epoch = epoch::detached(&own, rand::random_range(1..=u64::MAX));
     propose_step(store, call, 0, Step::Detach(epoch)).await?;
     tracing::warn!("this cluster has left its replication group, and is an independent primary");
     Ok(())

@@ -32,6 +32,10 @@ impl Leader<'_> {
         {
             return self.step(restart).await;
         }
+        if standby::group(&role.state).epochs.last().is_some_and(|epoch| epoch.detached) {
+            // Records the endpoints that a promotion may fence.
+            self.source.meet_all().await;
+        }
         let (session, is_again) = (&candidate.session, role.phase() != Phase::Seeding);
         let is_resumed = standby::needs_linearizable_snapshot(role.phase(), role.revision);
         if is_resumed {
@@ -91,8 +95,8 @@ impl Leader<'_> {
     async fn ensure_space_for_seed(&self, session: &Session, is_proven: bool) -> Result<(), Error> {
         let status = session.status().await?;
         let export = if is_proven { 0 } else { self.store.status().db_size_in_use };
-        // At worst, all data is stored as staged steps and as new versions. Only the leader stores the snapshot.
-        let needed = 2 * status.db_size_in_use.unsigned_abs() + export;
+        // At worst, all data is stored in the WAL, as staged steps and as new versions. Only the leader stores the snapshot.
+        let needed = 3 * status.db_size_in_use.unsigned_abs() + export;
         ensure_space(self.store, needed + status.db_size.unsigned_abs())?;
         self.ensure_members_have_space(needed).await
     }

@@ -110,7 +110,8 @@ impl Source {
     ) -> Result<T, Error> {
         let call = &call;
         self.with_session(|session| async move {
-            check_session(&self.store, &session).await?;
+            let checked = self.while_current(&session, check_session(&self.store, &session)).await;
+            checked.ok_or_else(|| Error::Unreachable("no response".to_owned()))??;
             within(timeout, call(session)).await
         })
         .await

@@ -68,6 +68,8 @@ pub struct Replication {
     pub mismatch: bool,
     /// The standby cannot follow until it is seeded again.
     pub needs_seed: bool,
+    /// An unattached primary has fenced itself.
+    pub self_fenced: bool,
 }
 
 /// A step of a request.
@@ -134,6 +136,7 @@ pub(crate) enum Rejection {
     ReadOnly,
     Superseded,
     Replaced,
+    Unattached,
     UsersUnknown,
     Diverged,
     Mismatch,
@@ -208,6 +211,7 @@ impl ServingState {
             diverged,
             mismatch,
             needs_seed,
+            self_fenced,
         }) = standby
         else {
             return Ok(());
@@ -217,6 +221,7 @@ impl ServingState {
         let misleading = [ServeLive, Forward, ListLeases, ReadPrimary, ProbeRead, ProbeLag];
         rule(replaced && phase == Phase::Primary, Rejection::Replaced, &misleading)?;
         rule(replaced, Rejection::Superseded, &misleading)?;
+        rule(self_fenced, Rejection::Unattached, &misleading)?;
         rule(!has_source && phase == Phase::Primary, Rejection::NotPrimary, &[Forward, ReadPrimary])?;
         rule(!has_source, Rejection::NoSource, &[Forward, ReadPrimary])?;
         rule(matches!(phase, Phase::Primary | Phase::Fencing), Rejection::Switching, &[Forward, ReadPrimary])?;
@@ -248,9 +253,7 @@ impl From<Rejection> for Error {
             Rejection::Joining => JOINING,
             Rejection::Repairing => "etcdserver: this member is repairing its corrupt data; use another endpoint",
             Rejection::NoSource => "etcdserver: this cluster is a standby, but this member has no --standby-source",
-            Rejection::Seeding => {
-                "etcdserver: this standby is being seeded from its source; see `quoratectl standby status`"
-            }
+            Rejection::Seeding => quorate_api::SEEDING,
             Rejection::ReadOnly => {
                 "etcdserver: this cluster is a read-only standby: send the request to its source, or promote it first"
             }
@@ -259,6 +262,9 @@ impl From<Rejection> for Error {
             }
             Rejection::Replaced => {
                 "etcdserver: this cluster is fenced, because a standby was promoted in its place: use the promoted cluster"
+            }
+            Rejection::Unattached => {
+                "etcdserver: this cluster is fenced, because it was recovered and has met another primary; see `quoratectl standby status`"
             }
             Rejection::UsersUnknown => {
                 "etcdserver: the source of this standby requires authentication: restart the standby with --standby-user or --standby-cert"

@@ -17,7 +17,7 @@ use crate::config::StandbySource;
 
 const FENCED: &str = "a standby has fenced this cluster, so it accepts no writes until that promotion is aborted. It follows the promoted \
     cluster only if --standby-source names it, and no downgrade is enabled. If that standby is permanently lost, see \"Lift a fence\" in the manual";
-const UNATTACHED: &str = "this cluster was recovered, and has fenced itself because its former source accepts writes: run `quoratectl standby \
+const UNATTACHED: &str = "this cluster was recovered, and has fenced itself because it has met another primary: run `quoratectl standby \
     attach` to fence that one instead, or `quoratectl standby detach` if this is a test copy";
 
 /// How long requests wait for another standby to abort its promotion. It does so after 4 s, and the source is probed every second.
@@ -131,9 +131,12 @@ impl Standby {
             has_source: self.settings.is_some(),
             read_only: self.settings().is_some_and(|settings| settings.read_only),
             superseded: role.superseded_since.is_some() || group(&role.state).successor.is_some(),
-            replaced: role.is_fence_overdue || group(&role.state).successor.is_some(),
+            replaced: role.is_fence_overdue
+                || (role.state.diverged && group(&role.state).fork_revision > 0)
+                || group(&role.state).successor.is_some(),
             denied: group(&role.state).denied,
             needs_seed: group(&role.state).needs_seed && !role.state.diverged,
+            self_fenced: role.fences.contains(&standby::OWN_FENCE),
             diverged: role.state.diverged,
             mismatch: !role.state.mismatch.is_empty(),
         })

@@ -87,7 +87,8 @@ impl Transition<'_, '_> {
         self.enter(Phase::Seeding, change.source_cluster_id, change.epochs);
         self.turn.delete_data();
         let group = self.group();
-        (group.unattached, group.resets) = (group.unattached && !is_exported, group.resets.wrapping_add(1));
+        (group.unattached, group.resets) =
+            (change.unattached || (group.unattached && !is_exported), group.resets.wrapping_add(1));
         Ok(())
     }
 }

@@ -10,7 +10,9 @@ use super::{Transition, require};
 use crate::apply::checks::Rejection;
 use crate::log::MemberId;
 use crate::mvcc::rows::NEVER_REACHED;
-use crate::standby::epoch::{EPOCHS_MAX, bumped_revision, fork_revision, is_forced, is_newer, is_same, outranks_group};
+use crate::standby::epoch::{
+    EPOCHS_MAX, bumped_revision, fork_revision, is_forced, is_newer, is_same, next_generation, outranks_group,
+};
 use crate::standby::{self, OWN_FENCE, Phase, StandbyState, group};
 use crate::{feature, integrity};
 
@@ -92,13 +94,8 @@ impl Transition<'_, '_> {
             require(phase != Phase::Primary && self.newest_epoch().is_none())?;
         }
         if promotion.forced {
-            let bumped = bumped_revision(&Epoch { revision, ..promotion.epoch.unwrap_or_default() });
-            require(phase != Phase::Seeding && bumped < NEVER_REACHED)?;
-            require(phase != Phase::Primary || self.turn.machine.is_fenced())?;
-            self.leave_timeline(Cause::Restore);
-            self.turn.adopt_revision(bumped);
-            self.compact_to(bumped)?;
-            self.turn.skips_history = true;
+            require(phase != Phase::Seeding && (phase != Phase::Primary || self.turn.machine.is_fenced()))?;
+            self.bump_revision(promotion.epoch.unwrap_or_default())?;
             promotion = Promotion { attempt: self.state.attempt, revision, ..promotion };
         } else {
             require(
@@ -117,6 +114,15 @@ impl Transition<'_, '_> {
         self.enter(Phase::Primary, replaced, epochs);
         self.state.promotion = Some(promotion);
         Ok(())
+    }
+
+    fn bump_revision(&mut self, epoch: Epoch) -> Result<(), Rejection> {
+        let bumped = bumped_revision(&Epoch { revision: self.turn.machine.revision(), ..epoch });
+        require(bumped < NEVER_REACHED)?;
+        self.leave_timeline(Cause::Restore);
+        self.turn.adopt_revision(bumped);
+        self.turn.skips_history = true;
+        self.compact_to(bumped)
     }
 
     pub(super) fn demote(&mut self, demotion: Demotion) -> Result<(), Rejection> {
@@ -173,7 +179,7 @@ impl Transition<'_, '_> {
         if self.turn.machine.is_pristine() {
             self.fences().into_iter().for_each(|id| self.turn.lift_fence(id));
             self.seed(source, Cause::Restore)?;
-            self.group().epochs = change.epochs;
+            (self.group().epochs, self.group().unattached) = (change.epochs, change.unattached);
         } else if phase == Phase::Primary {
             require(!is_forced(&epoch) && self.fences().contains(&epoch.id) && epoch.revision == revision)?;
             self.enter(Phase::Following, source, change.epochs);
@@ -210,7 +216,13 @@ impl Transition<'_, '_> {
     }
 
     pub(super) fn attach(&mut self) -> Result<(), Rejection> {
-        self.group().unattached = false;
+        let is_primary = self.state.phase() == Phase::Primary && group(&self.state).successor.is_none();
+        let (timeline, group) = (self.turn.machine.change_log.head.timeline, self.group());
+        if std::mem::take(&mut group.unattached)
+            && let Some(epoch) = group.epochs.last_mut().filter(|epoch| is_primary && epoch.number > 0)
+        {
+            epoch.generation = next_generation(epoch, timeline);
+        }
         self.change_fence(Some(FenceKind::Lift(OWN_FENCE)))
     }
 
@@ -225,6 +237,9 @@ impl Transition<'_, '_> {
 
     pub(super) fn detach(&mut self, epoch: Epoch) -> Result<(), Rejection> {
         require(matches!(self.state.phase(), Phase::Primary | Phase::Following))?;
+        if epoch.extra_bump > 0 {
+            self.bump_revision(epoch)?;
+        }
         self.enter(Phase::Primary, self.state.source_cluster_id, vec![epoch]);
         self.group().unattached = false;
         Ok(())

@@ -133,6 +133,8 @@ fn the_fence_of_an_earlier_version_becomes_final_only_if_it_is_intact() {
     old.apply(Request::Alarm(integrity::corrupt(fence_id(5, 1), true))).unwrap();
     let Some(Action::Step(renumber)) = meet(&new, &old) else { panic!("the promotion gets no epoch") };
     step(&mut new, renumber).unwrap();
+    let earlier_source = info(&old, 3);
+    assert!(matches!(peers::meet(&info(&new, 1), &earlier_source, false), Some(Action::Supersede(_))));
     assert!(
         matches!(meet(&new, &old), Some(Action::Supersede(found)) if standby::epoch::is_same(&found, &epoch(1, 5)))
     );
@@ -198,4 +200,26 @@ fn the_later_of_two_planned_promotions_with_one_number_wins() {
 fn only_an_unattached_cluster_can_fence_itself() {
     let own = Epoch { id: standby::OWN_FENCE, ..epoch(1, 0) };
     step(&mut primary(), fence_step(FenceKind::Raise(own))).unwrap_err();
+}
+
+#[test]
+fn a_promotion_by_an_earlier_version_yields_to_a_lifted_fence_and_reports_a_sibling() {
+    let (mut old, mut new) = (primary(), fencing());
+    step(&mut new, chunk(0, false, &source().1)).unwrap();
+    step(&mut new, Step::Promote(Promotion { attempt: 1, revision: 5, ..Default::default() })).unwrap();
+    assert_eq!(peers::meet(&info(&new, 1), &info(&new, 2), false), Some(Action::Conflict));
+    old.apply(Request::Alarm(integrity::corrupt(fence_id(5, 1), true))).unwrap();
+    let force = forced_step(&info(&old, SOURCE), 1, Vec::new());
+    step(&mut old, force).unwrap();
+    assert!(matches!(peers::meet(&info(&new, 1), &info(&old, SOURCE), false), Some(Action::Yield(_))));
+    assert!(matches!(peers::meet(&info(&old, SOURCE), &info(&new, 1), true), Some(Action::Supersede(_))));
+}
+
+#[test]
+fn a_watch_far_in_the_future_is_canceled_only_if_the_history_may_have_forked() {
+    for (has_source, revision, expected) in [(false, 5, false), (true, 5, true), (false, standby::FORCED_BUMP, true)] {
+        let canceled =
+            |ahead| standby::continuity::foreign_watch(&Default::default(), has_source, revision, revision + ahead);
+        assert_eq!((canceled(1_000), canceled(2_000_000)), (None, expected.then_some(revision)));
+    }
 }

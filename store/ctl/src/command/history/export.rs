@@ -3,8 +3,8 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-use quorate_api::admin::ReadStateRequest;
 use quorate_api::admin::state_block::Content;
+use quorate_api::admin::{Epoch, ReadStateRequest, StandbyStatusRequest};
 use quorate_api::etcdserverpb::RangeRequest;
 use quorate_api::history::format_undo_id;
 use serde_json::{Map, json};
@@ -93,7 +93,8 @@ async fn plan(context: &Context, cluster: &Failover) -> Result<Plan, Error> {
         .revision;
     let current = State::of_cluster(cluster, &all, newest).await?;
     let export = Export::read(file, &current)?;
-    let (fork, is_exact) = if parsed.given(&AFTER) { (parsed.int(&AFTER), true) } else { export.fork(&current) };
+    let (fork, is_exact) =
+        if parsed.given(&AFTER) { (parsed.int(&AFTER), true) } else { export.fork(&current, &epochs(context).await?) };
     if !(0..=export.revision).contains(&fork) {
         return Err(history::Error::Value(
             fork.to_string(),
@@ -129,6 +130,14 @@ async fn plan(context: &Context, cluster: &Failover) -> Result<Plan, Error> {
         "Changes after revision {fork} that the primary lacks: create {create}, update {update}, delete {delete}, skip {skip}"
     );
     Ok(plan)
+}
+
+/// Empty for etcd.
+async fn epochs(context: &Context) -> Result<Vec<Epoch>, Error> {
+    match context.read(async |client| client.standby().status(StandbyStatusRequest {}).await).await {
+        Err(Error::Rpc(status)) if status.code() == Code::Unimplemented => Ok(Vec::new()),
+        status => Ok(status?.into_inner().state.and_then(|state| state.group).unwrap_or_default().epochs),
+    }
 }
 
 async fn compare_users(context: &Context, export: &Export) -> Result<(), Error> {

@@ -57,6 +57,7 @@ pub(crate) async fn run(context: &Context) -> Result<(), Error> {
         start_at_newest(&cluster, &mut request, limit).await?;
     }
     request.with_values = parsed.bool(&PATCH);
+    let mut resets = None;
     loop {
         let page = match history::log(&cluster, &request).await {
             Err(error) if parsed.bool(&FOLLOW) && history::is_out_of_range(&error) => {
@@ -73,6 +74,9 @@ pub(crate) async fn run(context: &Context) -> Result<(), Error> {
             }
             page => page?,
         };
+        if *resets.get_or_insert(page.resets) != page.resets {
+            return Err(history::Error::Replaced.into());
+        }
         if limit == 0 && request.after_revision == 0 && request.start.is_none() {
             warn_of_start(page.after_revision);
         }

@@ -8,7 +8,7 @@ use bytes::Bytes;
 use prost::Message;
 use quorate_api::FORK_REVISION_KEY;
 use quorate_api::admin::key_change::Kind;
-use quorate_api::admin::{HistoryStatusRequest, LogRequest};
+use quorate_api::admin::{Epoch, HistoryStatusRequest, LogRequest};
 use quorate_api::mvccpb::KeyValue;
 use quorate_bolt::Database;
 use quorate_v2::layout::PREFIX as V2_PREFIX;
@@ -92,8 +92,9 @@ impl Export {
 
     /// The fork, and whether it is exact. Otherwise it is the last common version before the first that the export cannot have had, or 0.
     ///
-    /// The recorded fork is wrong if either cluster was rolled back. The export then lacks versions from before it.
-    pub fn fork(&self, current: &State) -> (i64, bool) {
+    /// The recorded fork is wrong if either cluster was rolled back. The export then lacks versions from before it. If the
+    /// cluster was restored, its `epochs` no longer have that fork.
+    pub fn fork(&self, current: &State, epochs: &[Epoch]) -> (i64, bool) {
         let fork = self.recorded_fork;
         let is_explained = |key: &Bytes| {
             self.keys.get(key).map_or(self.compact_revision > fork, |found| found.is_shared || found.revision > fork)
@@ -101,6 +102,7 @@ impl Export {
         let first_foreign = self.first_foreign(current);
         let estimate = self.shared.range(..first_foreign).next_back().copied().unwrap_or(0);
         let is_exact = (estimate.max(1)..first_foreign).contains(&fork)
+            && (estimate == fork || epochs.iter().any(|epoch| epoch.shared_revision == fork))
             && current.0.iter().all(|(key, now)| now.revision > fork || is_explained(key));
         (if is_exact { fork } else { estimate }, is_exact)
     }

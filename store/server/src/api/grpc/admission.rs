@@ -70,7 +70,11 @@ fn status(data: Data, state: &ServingState, rejection: Rejection) -> Status {
             true => fail_over(data, error.message()),
             false => Status::unavailable(error.message()),
         },
-        Rejection::Quarantined | Rejection::Replaced | Rejection::Superseded | Rejection::UsersUnknown
+        Rejection::Quarantined
+        | Rejection::Replaced
+        | Rejection::Superseded
+        | Rejection::Unattached
+        | Rejection::UsersUnknown
             if data == Data::Watches =>
         {
             end_stream(rejection)
@@ -195,6 +199,7 @@ mod tests {
                 "..EU....E",
                 &later_steps[6..],
             ),
+            (standby(Replication { self_fenced: true, ..following }), "..EU....E", &later_steps[6..]),
             (standby(Replication { denied: true, ..following }), "EEEUEE..E", &[ProbeRead, ProbeLag]),
             (standby(Replication { diverged: true, ..following }), ".........", &[Forward, ReadPrimary]),
             (standby(Replication { needs_seed: true, ..following }), ".........", &[Forward, ReadPrimary, ProbeRead]),

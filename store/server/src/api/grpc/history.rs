@@ -132,7 +132,11 @@ impl history_server::History for History {
     async fn log(&self, request: Request<api::LogRequest>) -> Result<Response<api::LogResponse>, Status> {
         let (call, request) = accept(request);
         let keys = checked_keys(&request.key, &request.range_end)?;
-        let page = self.read(&call, keys, move |view, readable| history::log(view, readable, &request, PAGE)).await?;
+        let read = move |view: &ReadView, readable: Readable| {
+            let resets = quorate_core::standby::group(&quorate_core::apply::standby_state(view)?).resets;
+            Ok(api::LogResponse { resets, ..history::log(view, readable, &request, PAGE)? })
+        };
+        let page = self.read(&call, keys, read).await?;
         Ok(memory::respond(self.store.budget(), call.share(), page))
     }
 

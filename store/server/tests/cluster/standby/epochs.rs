@@ -148,6 +148,7 @@ async fn another_standby_follows_the_new_primary_unless_it_has_writes_that_the_p
         let mut new = standby(dir.path(), 1, &source, &[]).remove(0);
         let other = standby(&dir.path().join("other"), 1, &source, &[&source_flag([&source[0], &new])]).remove(0);
         tokio::join!(following(&new), following(&other));
+        let mut events = watch(&other, 100).await;
         new.kill();
         if is_ahead {
             other.put("only-here", "v").await;
@@ -161,6 +162,7 @@ async fn another_standby_follows_the_new_primary_unless_it_has_writes_that_the_p
         until(&other, |state| state.source_cluster_id == id).await;
         if is_ahead {
             until(&other, |state| state.mismatch.contains("the new primary was promoted at revision 2")).await;
+            assert_eq!(events.message().await.unwrap_err().code(), tonic::Code::Unavailable);
             assert!(promote(&other, FORCED).await.unwrap_err().message().contains("is a working primary"));
             ctl(dir.path(), &other, "standby rejoin lost.db");
             ctl(dir.path(), &new, "standby export apply lost.db --yes");
@@ -228,8 +230,7 @@ async fn a_former_source_that_is_restored_with_another_cluster_id_is_fenced() {
             ctl(dir, &source[0], "standby detach --yes");
         }
         let mut member = standby(dir, 1, &source, &[]).remove(0);
-        until(&member, |state| state.phase() == Phase::Following && group(state).endpoints.is_empty() != is_detached)
-            .await;
+        following(&member).await;
         ctl(dir, &source[0], "snapshot save saved.db");
         restore(dir, &mut source[0], &binary("quoratectl"), &[]);
         member.kill();
@@ -277,7 +278,7 @@ async fn a_recovered_primary_next_to_a_writable_etcd_fences_itself_until_it_is_a
     source[0].start_etcd(&[]);
     let member = restart_with(members, "--force-new-cluster").remove(0);
     until(&member, |state| state.problem.contains("has fenced itself")).await;
-    member.kv().put(put("copy")).await.unwrap_err();
+    assert_fenced(&member).await;
     source[0].put("production", "v").await;
     ctl(dir.path(), &member, "standby attach");
     member.put("attached", "v").await;
@@ -294,4 +295,57 @@ async fn a_standby_stays_attached_in_a_quorum_recovery_by_the_operator() {
     crate::recover::recovered(&mut members[0]).await;
     members[0].put("forwarded", "v").await;
     promote(&members[0], PLANNED).await.unwrap();
+}
+
+#[tokio::test]
+async fn an_attached_copy_of_a_promoted_primary_fences_the_original() {
+    let dir = tempfile::tempdir().unwrap();
+    let source = etcd(dir.path()).await;
+    let mut members = standby(dir.path(), 3, &source, &[]);
+    following(&members[0]).await;
+    promote(&members[0], PLANNED).await.unwrap();
+    members[0].kill();
+    let copy = members.remove(0).with_flag("--force-new-cluster").with_flag(&source_flag(&members));
+    members[0].put("original", "v").await;
+    members.iter().for_each(Member::pause);
+    let copy =
+        restart_with(vec![copy], &format!("--listen-peer-urls=http://{}", quorate_testkit::free_address())).remove(0);
+    copy.put("copy", "v").await;
+    let rehearsal = standby(&dir.path().join("rehearsal"), 1, std::slice::from_ref(&copy), &[]).remove(0);
+    following(&rehearsal).await;
+    assert!(promote(&rehearsal, PLANNED).await.unwrap_err().message().contains("standby attach"));
+    ctl(dir.path(), &copy, "standby attach");
+    members.iter().for_each(Member::resume);
+    until_replaced(&members[0]).await;
+    copy.put("still", "v").await;
+}
+
+#[tokio::test]
+async fn a_detached_standby_shares_no_later_revision_with_its_source_and_cannot_be_attached() {
+    let dir = tempfile::tempdir().unwrap();
+    let source = quorate(dir.path(), 1).await;
+    let member = standby(dir.path(), 1, &source, &[]).remove(0);
+    following(&member).await;
+    ctl(dir.path(), &member, "standby detach --yes");
+    assert!(compaction_of_watch(&member, 3).await > 1_000_000_000);
+    assert!(try_ctl(dir.path(), &member, "standby attach").1.contains("does not undo a detach"));
+}
+
+#[tokio::test]
+async fn an_export_lists_what_its_new_primary_has_lost_in_a_restore() {
+    let dir = tempfile::tempdir().unwrap();
+    let (dir, mut old) = (dir.path(), quorate(dir.path(), 1).await);
+    let mut new = standby(dir, 1, &old, &[]);
+    ctl(dir, &old[0], "snapshot save saved.db");
+    new[0].put("before-the-fork", "v").await;
+    old[0].kill();
+    promote(&new[0], FORCED).await.unwrap();
+    let old = restart_with(old, &source_flag(&new));
+    until_replaced(&old[0]).await;
+    ctl(dir, &old[0], "standby rejoin lost.db");
+    let mut new = new.remove(0).without_flag(&source_flag(&old));
+    restore(dir, &mut new, &binary("quoratectl"), &["--bump-revision=1000000000", "--mark-compacted"]);
+    new.start();
+    new.put("later", "v").await;
+    assert!(ctl(dir, &new, "standby export show lost.db").contains("create  before-the-fork"));
 }

@@ -163,6 +163,9 @@ async fn no_watch_or_cached_value_survives_a_rejoin_and_the_audit_log_continues(
     assert!(open.message().await.unwrap().unwrap().compact_revision > 0);
     following(&member).await;
     assert_eq!(ctl(dir, &member, "get k"), "k\nnew\n");
+    let mut history = quorate_api::admin::history_client::HistoryClient::new(member.channel());
+    let page = history.log(quorate_api::admin::LogRequest { key: "k".into(), ..Default::default() }).await.unwrap();
+    assert_eq!(page.into_inner().resets, 1);
     for start in [3, 6, 8] {
         assert_eq!(compaction_of_watch(&member, start).await, 4, "from {start}");
     }

@@ -154,6 +154,7 @@ fn is_retryable(error: &Error, has_user: bool) -> bool {
     match error {
         // Authentication was disabled when the process started.
         Error::Rpc(status) if status.message() == Api::UserEmpty.message() => has_user,
+        Error::Rpc(status) if status.message() == quorate_api::SEEDING => true,
         // A restarted member no longer knows our token, and cancels the watch. If one member's data is corrupt, another
         // member may work.
         Error::Rpc(status) => {
@@ -347,4 +348,14 @@ async fn state_of(client: &Client) -> Result<State, Error> {
         }
     }
     Err(Status::unavailable("the member stopped before it had sent its whole state").into())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_continuous_backup_outlasts_the_seeding_of_a_standby() {
+        assert!(is_retryable(&tonic::Status::failed_precondition(quorate_api::SEEDING).into(), false));
+    }
 }

@@ -184,7 +184,13 @@ impl Source for Client {
     }
 
     fn foreign_start(&self, start: i64, published: i64) -> Option<i64> {
-        quorate_core::standby::continuity::foreign_watch(&self.store.standby().role().state, published, start)
+        let standby = self.store.standby();
+        quorate_core::standby::continuity::foreign_watch(
+            &standby.role().state,
+            standby.settings().is_some(),
+            published,
+            start,
+        )
     }
 
     fn still_knows(&self, user: &str) -> bool {
