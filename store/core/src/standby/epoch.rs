@@ -152,9 +152,9 @@ fn extra_bump(random: u32) -> u64 {
     u64::from(random & RANDOM_MASK) * BUMP_STEP
 }
 
-/// The upper half counts the recoveries, and the timeline orders two copies of one cluster.
-pub(crate) fn next_generation(epoch: &Epoch, timeline: u64) -> u64 {
-    (epoch.generation | u64::from(u32::MAX)).saturating_add(1) | timeline >> u32::BITS
+/// The upper half counts the recoveries, and the lower orders two copies of one cluster.
+pub(crate) fn next_generation(epoch: &Epoch, random: u64) -> u64 {
+    (epoch.generation | u64::from(u32::MAX)).saturating_add(1) | random >> u32::BITS
 }
 
 /// The revision at which a forced epoch starts.

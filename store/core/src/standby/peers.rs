@@ -9,6 +9,9 @@ use super::epoch::{self, chain, current, is_forced, is_newer, is_same, newest, o
 use super::{OWN_FENCE, Phase, Step, fence_id, group, is_standby, is_unseeded};
 use crate::log::MemberId;
 
+/// The alarm on the copies of an attached primary in epoch 0.
+const FIRST_PRIMARY_FENCE: MemberId = OWN_FENCE - 1;
+
 /// The result of a meeting.
 #[derive(Debug, Clone, PartialEq)]
 pub enum Action {
@@ -322,6 +325,15 @@ pub fn rejoin_target<'p>(own: &ClusterInfo, peers: &'p [ClusterInfo], is_complet
     without_drills(peers, is_complete)
         .filter(is_usable)
         .max_by_key(|peer| (is_writable(peer), epoch::rank(&current(peer))))
+}
+
+/// The step with which a primary that was never promoted outranks its copies. The step `Attach` does that for any other.
+pub fn attach_first_primary(own: &ClusterInfo, random: u64) -> Option<Step> {
+    let (ours, epoch) = (state(own), current(own));
+    let epoch = Epoch { id: FIRST_PRIMARY_FENCE, generation: epoch::next_generation(&epoch, random), ..epoch };
+    (is_writable(own) && ours.promotion.is_none()).then(|| {
+        Step::Renumber(SourceChange { source_cluster_id: ours.source_cluster_id, ..change(own, own, vec![epoch]) })
+    })
 }
 
 /// The first step of a rejoin.

@@ -88,7 +88,7 @@ pub(crate) async fn attach(context: &Context) -> Result<(), Error> {
         return Err(Error::Arguments("standby attach takes no arguments"));
     }
     context.call(async |client| client.standby().attach(AttachRequest {}).await).await.map_err(explain)?;
-    Ok(write(b"Attached. This cluster can be promoted, and as a primary it fences its former source.\n")?)
+    Ok(write(b"Attached. This cluster can be promoted, and as a primary it fences the replaced clusters that its --standby-source names.\n")?)
 }
 
 pub(crate) async fn detach(context: &Context) -> Result<(), Error> {

@@ -95,7 +95,14 @@ pub(crate) async fn attach(store: &Store, call: &Call) -> Result<(), Error> {
     if epoch::current(&own).detached && !standby::group(epoch::state(&own)).unattached {
         return Err(Error::Detached);
     }
-    Ok(propose_step(store, call, 0, Step::Attach(true)).await?)
+    if own.fences.contains(&standby::OWN_FENCE) && store.standby().settings().is_none() {
+        return Err(Error::NoSource);
+    }
+    propose_step(store, call, 0, Step::Attach(true)).await?;
+    if let Some(step) = peers::attach_first_primary(&own_info(store), rand::random()) {
+        propose_step(store, call, 0, step).await?;
+    }
+    Ok(())
 }
 
 pub(crate) async fn detach(store: &Store, call: &Call) -> Result<(), Error> {

@@ -212,6 +212,9 @@ impl Standby {
 }
 
 fn replaced(successor: &Epoch, cluster_id: u64, is_standby: bool) -> String {
+    if successor.cluster_id == cluster_id && successor.generation > 0 {
+        return "a recovered copy of this cluster was attached, and has fenced it: save a snapshot for `quoratectl standby export show`, and stop this cluster".to_owned();
+    }
     if successor.cluster_id == cluster_id {
         return format!(
             "this cluster was rolled back to before its promotion in epoch {}, and is fenced: promote the cluster with the newest data with --force and --ignore-fence",

@@ -114,6 +114,11 @@ pub(super) async fn is_force_rejected(member: Member<'_>) -> bool {
 async fn force(member: Member<'_>) -> Result<(), Error> {
     member.step(Step::Attach(true)).await?;
     let own = member.read(Site::info);
+    if member.world.borrow().has_recoveries
+        && let Some(step) = peers::attach_first_primary(&own, member.term)
+    {
+        return member.step(step).await;
+    }
     match member.read(Site::phase) {
         Phase::Primary if own.fences.is_empty() || is_force_rejected(member).await => Err(Error::Call),
         Phase::Primary => member.step(promotion::forced_step(&own, member.random(1 << 32) as u32, Vec::new())).await,

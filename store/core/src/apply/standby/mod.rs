@@ -137,6 +137,14 @@ impl Turn<'_> {
         self.store_standby(state);
     }
 
+    /// Call it before the recovery of a possible test copy, whose only member would raise the level afterwards. Below this level, the copy
+    /// could not be marked as unattached.
+    pub fn enable_epochs(&mut self) {
+        if self.machine.standby.source_cluster_id != 0 && self.machine.downgrade.is_none() {
+            self.raise_level(feature::EPOCHS);
+        }
+    }
+
     fn store_standby(&mut self, mut state: StandbyState) {
         state.group.take_if(|group| *group == GroupState::default());
         if state != *self.machine.standby {
@@ -292,7 +300,7 @@ impl Transition<'_, '_> {
         self.state.unverifiable = unverifiable;
         let group = self.group();
         (group.fork_revision, group.needs_seed) = (0, false);
-        if group.discarded_revision > 0 {
+        if group.discarded_revision > 0 && group.watch_floor == 0 {
             // A client that has seen the last discarded revision resumes at the next.
             group.watch_floor = revision.min(group.discarded_revision + 2);
         }

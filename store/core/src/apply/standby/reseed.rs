@@ -41,6 +41,9 @@ impl Transition<'_, '_> {
         }
         self.turn.rows.put(Family::Meta, step_key(number), step);
         self.group().seed = Some(StagedSeed { id, steps: number + 1, applied: 0 });
+        if last && unproven {
+            self.group().watch_floor = after + 2;
+        }
         let cause = if unproven { Cause::Replacement } else { Cause::Restore };
         if last { self.seed(self.state.source_cluster_id, cause) } else { Ok(()) }
     }
@@ -81,7 +84,7 @@ impl Transition<'_, '_> {
         require(is_exported || (self.state.phase() == Phase::Seeding && change.revision == 0))?;
         require(group.successor.is_none_or(|known| !is_newer(&known, &epoch)))?;
         if is_exported {
-            self.group().discarded_revision = change.revision;
+            (self.group().discarded_revision, self.group().watch_floor) = (change.revision, 0);
         }
         self.leave_timeline(Cause::Replacement);
         self.enter(Phase::Seeding, change.source_cluster_id, change.epochs);

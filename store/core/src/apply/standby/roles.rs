@@ -203,7 +203,7 @@ impl Transition<'_, '_> {
 
     pub(super) fn renumber(&mut self, change: SourceChange) -> Result<(), Rejection> {
         self.check(&change)?;
-        require(self.state.promotion.is_some() && !self.turn.machine.is_fenced())?;
+        require(self.state.phase() == Phase::Primary && !self.turn.machine.is_fenced())?;
         (self.state.source_cluster_id, self.group().epochs) = (change.source_cluster_id, change.epochs);
         Ok(())
     }

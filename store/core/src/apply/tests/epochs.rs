@@ -103,6 +103,35 @@ fn an_older_list_of_the_source_does_not_undo_a_forwarded_grant_or_revocation() {
     assert!(store.machine.leases().keys().eq(&[7]));
 }
 
+fn recover(store: &mut Store) {
+    let index = store.machine.applied().index + 1;
+    let mut turn = store.machine.turn(&store.rows, Limits::default());
+    turn.enable_epochs();
+    turn.recover(index, 1, Member { id: 1, ..Member::default() });
+    let batch = turn.finish().batch;
+    store.rows.write(&batch);
+}
+
+#[test]
+fn a_copy_of_a_standby_of_an_earlier_version_is_unattached() {
+    let mut store = super::standby::following_at(feature::AUTHORS);
+    recover(&mut store);
+    assert!(group(Machine::open(&store.rows).unwrap().standby()).unattached);
+}
+
+#[test]
+fn an_attached_copy_of_a_first_primary_fences_the_original_and_keeps_its_standby() {
+    let (mut original, mut copy) = (primary(), primary());
+    let attach = peers::attach_first_primary(&info(&copy, SOURCE), 7).unwrap();
+    step(&mut copy, attach).unwrap();
+    let Some(Action::Supersede(epoch)) = peers::meet(&info(&copy, SOURCE), &info(&original, SOURCE), false) else {
+        panic!("both accept writes")
+    };
+    step(&mut original, fence_step(FenceKind::Supersede(epoch))).unwrap();
+    assert_eq!(original.apply(put("k", "v")), Err(ApiError::Corrupt));
+    assert!(peers::follow(&info(&following(), 1), &info(&copy, SOURCE)).is_some());
+}
+
 fn fencing() -> Store {
     let (mut store, attempt) = (following(), Attempt { number: 1, fence_owner: 5, ..Default::default() });
     [Step::Request(attempt.clone()), Step::Fence(attempt)].into_iter().for_each(|next| step(&mut store, next).unwrap());
@@ -112,11 +141,7 @@ fn fencing() -> Store {
 #[test]
 fn a_recovered_standby_owns_no_fence_and_is_promoted_only_once_it_is_attached() {
     let mut store = fencing();
-    let index = store.machine.applied().index + 1;
-    let mut turn = store.machine.turn(&store.rows, Limits::default());
-    turn.recover(index, 1, Member { id: 1, ..Member::default() });
-    let batch = turn.finish().batch;
-    store.rows.write(&batch);
+    recover(&mut store);
     assert_eq!(standby::attempt_of(store.machine.standby().fence_owner, fence_id(5, 1)), None);
     let force = forced_step(&info(&store, 1), 1, Vec::new());
     step(&mut store, force.clone()).unwrap_err();

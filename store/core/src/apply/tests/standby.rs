@@ -27,7 +27,7 @@ pub(super) fn following() -> Store {
     following_at(feature::KNOWN)
 }
 
-fn following_at(level: u32) -> Store {
+pub(super) fn following_at(level: u32) -> Store {
     let mut store = Store::new();
     store.apply(Request::FeatureLevel(level)).unwrap();
     step(&mut store, Step::Seed(SOURCE)).unwrap();

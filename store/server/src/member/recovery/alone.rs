@@ -34,6 +34,13 @@ const HOLDS: TurnMemoryLimits = TurnMemoryLimits { rows_bytes: 32 << 20, events_
 /// No client waits for a response.
 const LIMITS: Limits = Limits { quota_bytes: None, answer_bytes: None, answers_to: Some((0, 0)) };
 
+/// Whether the cluster from which the data directory comes may still be running.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+enum Origin {
+    InPlace,
+    PossibleCopy { raises_level: bool },
+}
+
 /// Why a recovery failed. The old state is still valid, unless the error says that the marker was written.
 #[derive(Debug, thiserror::Error)]
 pub enum Error {
@@ -170,8 +177,11 @@ fn alone(
     // location.
     let moved = directory.member().pending_recovery().map(|_| peer_urls.clone());
     let fallback = membership::Member { id, name: config.name.clone(), peer_urls, ..Default::default() };
-    let may_be_copy = moved.is_none() || !directory.member().fenced_leaderless;
-    let (meta, survivor) = apply_all(&database, &wal.reader(), term, fallback, moved, may_be_copy, HOLDS)?;
+    let origin = match moved.is_some() && directory.member().fenced_leaderless {
+        true => Origin::InPlace,
+        false => Origin::PossibleCopy { raises_level: config.raise_feature_level },
+    };
+    let (meta, survivor) = apply_all(&database, &wal.reader(), term, fallback, moved, origin, HOLDS)?;
     let received = copy.finish(&database)?;
     drop(database);
     drop(copy);
@@ -194,7 +204,7 @@ fn apply_all(
     term: u64,
     fallback: membership::Member,
     moved: Option<Vec<String>>,
-    may_be_copy: bool,
+    origin: Origin,
     holds: TurnMemoryLimits,
 ) -> Result<(SnapshotMeta, membership::Member), Error> {
     let mut machine = Machine::open(&database.live())?;
@@ -213,7 +223,10 @@ fn apply_all(
     let survivor = membership::Member { peer_urls: moved.unwrap_or_else(|| known.peer_urls.clone()), ..known };
     let view = database.live();
     let mut turn = machine.turn(&view, Limits::default());
-    turn.recover_as(last + 1, term, survivor, may_be_copy);
+    if matches!(origin, Origin::PossibleCopy { raises_level: true }) {
+        turn.enable_epochs();
+    }
+    turn.recover_as(last + 1, term, survivor, origin != Origin::InPlace);
     let Applied { batch, at, .. } = turn.finish();
     database.write(&batch)?;
     database.flush()?;
@@ -322,7 +335,7 @@ mod tests {
         let wal = log(&volume, committed, more);
         let database = Backend::open(&volume.path().join("db"), rocksdb::Options::of_this_machine()).unwrap();
         let (meta, survivor) =
-            apply_all(&database, &wal.reader(), TERM + 1, member(SURVIVOR), None, true, holds).unwrap();
+            apply_all(&database, &wal.reader(), TERM + 1, member(SURVIVOR), None, Origin::InPlace, holds).unwrap();
         assert_eq!(database.durable_applied().unwrap(), (meta.index, meta.term), "all of it is durable");
         let machine = Machine::open(&database.live()).unwrap();
         (meta, survivor, machine)
@@ -382,8 +395,16 @@ mod tests {
         let wal = log(&volume, 3, vec![put("a")]);
         let database = Backend::open(&volume.path().join("db"), rocksdb::Options::of_this_machine()).unwrap();
         let moved = vec!["http://elsewhere:2380".to_owned()];
-        let (_, survivor) =
-            apply_all(&database, &wal.reader(), TERM + 1, member(SURVIVOR), Some(moved.clone()), true, HOLDS).unwrap();
+        let (_, survivor) = apply_all(
+            &database,
+            &wal.reader(),
+            TERM + 1,
+            member(SURVIVOR),
+            Some(moved.clone()),
+            Origin::InPlace,
+            HOLDS,
+        )
+        .unwrap();
         assert_eq!(survivor, Member { peer_urls: moved, ..member(SURVIVOR) });
     }
 
@@ -393,7 +414,7 @@ mod tests {
         let compact = asked(Request::Compact(pb::CompactionRequest { revision: 3, physical: false }));
         let wal = log(&volume, 3, vec![put("a"), put("a"), changed(Change::AddVoter(member(9))), compact]);
         let database = Backend::open(&volume.path().join("db"), rocksdb::Options::of_this_machine()).unwrap();
-        apply_all(&database, &wal.reader(), TERM + 1, member(SURVIVOR), None, true, HOLDS).unwrap();
+        apply_all(&database, &wal.reader(), TERM + 1, member(SURVIVOR), None, Origin::InPlace, HOLDS).unwrap();
         let view = database.live();
         let in_use = Machine::open(&view).unwrap().size_in_use_bytes();
         assert!(Peak::load(&view, in_use).unwrap().bytes() > in_use);

@@ -53,7 +53,11 @@ impl Storage {
         self.peak = Peak::load(&backend.live(), self.machine.size_in_use_bytes()).map_err(apply::Error::from)?;
         self.store.access().reset(self.machine.auth().clone());
         self.store.watch_hub().prepare_reset(self.machine.revision(), self.machine.compact_revision());
-        if self.machine.is_seeding() {
+        let before = self.store.standby().role().state;
+        let [old, new] = [&before, self.machine.standby()].map(|state| quorate_core::standby::group(state));
+        if (old.resets, old.watch_floor) != (new.resets, new.watch_floor) {
+            self.store.watch_hub().discard();
+        } else if self.machine.is_seeding() {
             self.store.watch_hub().close();
         }
         self.store.publisher().publish_backend(backend.clone());

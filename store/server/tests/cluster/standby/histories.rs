@@ -198,3 +198,40 @@ async fn migrate_check_finds_members_with_different_keys() {
         try_ctl(dir.path(), &members[0], &format!("migrate check --endpoints={}", members[1].client_url()));
     assert!(output.contains("have different hashes"), "{output}");
 }
+
+#[tokio::test]
+async fn a_seed_of_unknown_descent_cancels_a_watch_even_if_its_next_revision_is_not_compacted() {
+    let dir = tempfile::tempdir().unwrap();
+    let later = ["del first", "put b v", "compact 4 --physical"];
+    let (member, _source) = after_restore(dir.path(), &["put lost v"], &later).await;
+    member.put("seeded", "v").await;
+    assert!(compaction_of_watch(&member, 4).await > 0);
+}
+
+#[tokio::test]
+async fn a_member_that_learns_of_a_rejoin_from_a_raft_snapshot_cancels_its_watches() {
+    let dir = tempfile::tempdir().unwrap();
+    let source = quorate(dir.path(), 1).await;
+    let mut members = quorate(&dir.path().join("other"), 3).await;
+    members[2].put("lost", "v").await;
+    members.iter_mut().for_each(Member::kill);
+    let short_log = |member: Member| member.with_flag("--snapshot-catchup-entries=1").with_flag("--wal-keep-bytes=1");
+    let mut members = restart_with(members.into_iter().map(short_log).collect(), &source_flag(&source));
+    members[2].put("lost", "v").await;
+    let mut events = watch(&members[2], 0).await;
+    members[2].pause();
+    // The paused member must not find the entries in its sockets.
+    members[..2].iter_mut().for_each(Member::kill);
+    members[..2].iter_mut().for_each(Member::start);
+    until(&members[0], |_| true).await;
+    ctl(dir.path(), &members[0], "standby rejoin lost.db --yes");
+    for number in 0..80 {
+        members[0].put(&number.to_string(), &"v".repeat(1_000_000)).await;
+    }
+    members[..2].iter_mut().for_each(|member| _ = member.terminate());
+    members[..2].iter_mut().for_each(Member::start);
+    members[0].put("last", "v").await;
+    members[2].resume();
+    assert!(events.message().await.unwrap().unwrap().compact_revision > 0);
+    members[2].until(|_| members[2].log().contains("applied snapshot")).await;
+}
