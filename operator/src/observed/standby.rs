@@ -30,11 +30,10 @@ pub struct Standby {
 }
 
 impl Standby {
-    /// Whether the data must not be served, so that members may fail their readiness probes. A primary has a problem if it was replaced.
+    /// Whether the data must not be served, so that members may fail their readiness probes. That includes a fenced primary, and a
+    /// standby whose source is fenced or denies access.
     pub fn is_withheld(&self) -> bool {
-        self.phase == StandbyPhase::Seeding
-            || self.differs
-            || (self.phase == StandbyPhase::Primary && !self.problem.is_empty())
+        self.phase == StandbyPhase::Seeding || self.differs || !self.problem.is_empty()
     }
 
     /// Whether linearizable reads fail or miss writes, although the cluster has a quorum.

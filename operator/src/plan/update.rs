@@ -486,7 +486,8 @@ mod tests {
     #[test]
     fn a_standby_without_data_and_a_fenced_primary_are_updated_although_no_pod_is_ready() {
         let seeding = Standby { phase: StandbyPhase::Seeding, ..Default::default() };
-        for standby in [seeding, Standby { problem: "fenced".to_owned(), ..Default::default() }] {
+        let fenced = |phase| Standby { phase, problem: "fenced".to_owned(), ..Default::default() };
+        for standby in [seeding, fenced(StandbyPhase::Primary), fenced(StandbyPhase::Following)] {
             let mut desired = fixture::desired(3);
             let mut observed = fixture::running(&desired, 3);
             for ordinal in 0..3 {

@@ -327,11 +327,18 @@ pub fn rejoin_target<'p>(own: &ClusterInfo, peers: &'p [ClusterInfo], is_complet
         .max_by_key(|peer| (is_writable(peer), epoch::rank(&current(peer))))
 }
 
-/// The step with which a primary that was never promoted outranks its copies. The step `Attach` does that for any other.
-pub fn attach_first_primary(own: &ClusterInfo, random: u64) -> Option<Step> {
+/// Completes the step `Attach` for a primary that no promotion has given an epoch. It then outranks its copies, or the source over which
+/// an earlier version has forced it.
+pub fn attach_primary(own: &ClusterInfo, random: u64) -> Option<Step> {
     let (ours, epoch) = (state(own), current(own));
-    let epoch = Epoch { id: FIRST_PRIMARY_FENCE, generation: epoch::next_generation(&epoch, random), ..epoch };
-    (is_writable(own) && ours.promotion.is_none()).then(|| {
+    let epoch = match &ours.promotion {
+        None => Epoch { id: FIRST_PRIMARY_FENCE, generation: epoch::next_generation(&epoch, random), ..epoch },
+        Some(promotion) if group(ours).epochs.is_empty() && promotion.forced => {
+            Epoch { revision: promotion.revision, extra_bump: 0, ..epoch::forced(own, random as u32) }
+        }
+        Some(_) => return None,
+    };
+    is_writable(own).then(|| {
         Step::Renumber(SourceChange { source_cluster_id: ours.source_cluster_id, ..change(own, own, vec![epoch]) })
     })
 }

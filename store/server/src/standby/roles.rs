@@ -99,7 +99,7 @@ pub(crate) async fn attach(store: &Store, call: &Call) -> Result<(), Error> {
         return Err(Error::NoSource);
     }
     propose_step(store, call, 0, Step::Attach(true)).await?;
-    if let Some(step) = peers::attach_first_primary(&own_info(store), rand::random()) {
+    if let Some(step) = peers::attach_primary(&own_info(store), rand::random()) {
         propose_step(store, call, 0, step).await?;
     }
     Ok(())

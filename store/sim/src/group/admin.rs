@@ -115,7 +115,7 @@ async fn force(member: Member<'_>) -> Result<(), Error> {
     member.step(Step::Attach(true)).await?;
     let own = member.read(Site::info);
     if member.world.borrow().has_recoveries
-        && let Some(step) = peers::attach_first_primary(&own, member.term)
+        && let Some(step) = peers::attach_primary(&own, member.term)
     {
         return member.step(step).await;
     }

@@ -105,6 +105,7 @@ impl Site {
         self.term += 1;
         let index = self.machine.applied().index + 1;
         let mut turn = self.machine.turn(&self.rows, Limits::default());
+        turn.mark_unattached();
         turn.recover(index, self.term, Member { id: 1, ..Member::default() });
         let batch = turn.finish().batch;
         self.rows.write(&batch);

@@ -140,8 +140,18 @@ impl Turn<'_> {
     /// Call it before the recovery of a possible test copy, whose only member would raise the level afterwards. Below this level, the copy
     /// could not be marked as unattached.
     pub fn enable_epochs(&mut self) {
-        if self.machine.standby.source_cluster_id != 0 && self.machine.downgrade.is_none() {
+        if self.machine.feature_level() >= feature::STANDBY && self.machine.downgrade.is_none() {
             self.raise_level(feature::EPOCHS);
+        }
+    }
+
+    /// Call it before a recovery that keeps the cluster id. That names the group of a first primary, which does not know whether it has
+    /// standbys.
+    pub fn mark_unattached(&mut self) {
+        if self.machine.feature_level() >= feature::EPOCHS && !self.machine.is_pristine() {
+            let mut state = StandbyState::clone(&self.machine.standby);
+            state.group.get_or_insert_default().unattached = true;
+            self.store_standby(state);
         }
     }
 

@@ -122,7 +122,7 @@ fn a_copy_of_a_standby_of_an_earlier_version_is_unattached() {
 #[test]
 fn an_attached_copy_of_a_first_primary_fences_the_original_and_keeps_its_standby() {
     let (mut original, mut copy) = (primary(), primary());
-    let attach = peers::attach_first_primary(&info(&copy, SOURCE), 7).unwrap();
+    let attach = peers::attach_primary(&info(&copy, SOURCE), 7).unwrap();
     step(&mut copy, attach).unwrap();
     let Some(Action::Supersede(epoch)) = peers::meet(&info(&copy, SOURCE), &info(&original, SOURCE), false) else {
         panic!("both accept writes")
@@ -247,4 +247,14 @@ fn a_watch_far_in_the_future_is_canceled_only_if_the_history_may_have_forked() {
             |ahead| standby::continuity::foreign_watch(&Default::default(), has_source, revision, revision + ahead);
         assert_eq!((canceled(1_000), canceled(2_000_000)), (None, expected.then_some(revision)));
     }
+}
+
+#[test]
+fn a_forced_promotion_by_an_earlier_version_fences_its_source_once_it_is_attached() {
+    let (old, mut new) = (info(&primary(), SOURCE), following());
+    step(&mut new, Step::Promote(Promotion { forced: true, ..Default::default() })).unwrap();
+    assert_eq!(peers::meet(&info(&new, 1), &old, false), Some(Action::Conflict));
+    let attach = peers::attach_primary(&info(&new, 1), 7).unwrap();
+    step(&mut new, attach).unwrap();
+    assert!(matches!(peers::meet(&info(&new, 1), &old, false), Some(Action::Supersede(_))));
 }

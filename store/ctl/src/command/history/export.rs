@@ -118,6 +118,11 @@ async fn plan(context: &Context, cluster: &Failover) -> Result<Plan, Error> {
             );
         }
     }
+    if let Some(shared) = export.unverified_after(fork).filter(|_| !parsed.given(&AFTER)) {
+        eprintln!(
+            "Warning: the primary's keys confirm the common history only up to revision {shared}. If the exported cluster was rolled back, pass --after={shared} to list its earlier changes too"
+        );
+    }
     if export.v2_revision > fork {
         eprintln!(
             "Warning: the export has changes to v2 data, which are not listed: restore it as a separate cluster to read them"

@@ -107,6 +107,13 @@ impl Export {
         (if is_exact { fork } else { estimate }, is_exact)
     }
 
+    /// The last revision that both are proven to share, if the export has versions between that and the fork. The cluster has replaced
+    /// those, or, after a rollback, never had them.
+    pub fn unverified_after(&self, fork: i64) -> Option<i64> {
+        let shared = self.shared.range(..=fork).next_back().copied().unwrap_or(0);
+        self.keys.values().any(|key| (shared + 1..=fork).contains(&key.revision)).then_some(shared)
+    }
+
     /// The first revision of the cluster that is known to follow the fork.
     fn first_foreign(&self, current: &State) -> i64 {
         let is_foreign = |(key, now): &(&Bytes, &Version)| {

@@ -208,7 +208,7 @@ fn apply_all(
     holds: TurnMemoryLimits,
 ) -> Result<(SnapshotMeta, membership::Member), Error> {
     let mut machine = Machine::open(&database.live())?;
-    let id = fallback.id;
+    let (id, keeps_cluster_id) = (fallback.id, moved.is_none());
     let before = machine.membership().get(id).cloned();
     let from = machine.applied().index;
     let last = log.last_index();
@@ -225,6 +225,9 @@ fn apply_all(
     let mut turn = machine.turn(&view, Limits::default());
     if matches!(origin, Origin::PossibleCopy { raises_level: true }) {
         turn.enable_epochs();
+    }
+    if keeps_cluster_id {
+        turn.mark_unattached();
     }
     turn.recover_as(last + 1, term, survivor, origin != Origin::InPlace);
     let Applied { batch, at, .. } = turn.finish();

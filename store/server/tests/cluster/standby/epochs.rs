@@ -96,7 +96,8 @@ async fn a_former_primary_is_fenced_and_rejoins_and_its_lost_writes_are_applied_
     assert!(shown.contains("the role lost exists only in the export"), "{shown}");
     assert!(try_ctl(dir, &new[0], "standby export apply lost.db --yes").1.contains("1 key skipped"));
     ctl(dir, &new[0], "del created");
-    assert!(ctl(dir, &new[0], "standby export show lost.db").contains("create 0, update 0, delete 0, skip 2"));
+    let shown = ctl(dir, &new[0], "standby export show lost.db");
+    assert!(shown.contains("create 0, update 0, delete 0, skip 2") && shown.contains("pass --after=2"), "{shown}");
     assert!(try_ctl(dir, &old[0], "standby rejoin again.db").1.contains("already follows"));
     promote(&old[1], PLANNED).await.unwrap();
     let keys = ctl(dir, &new[0], "get a z").replace('\n', " ");
@@ -348,4 +349,17 @@ async fn an_export_lists_what_its_new_primary_has_lost_in_a_restore() {
     new.start();
     new.put("later", "v").await;
     assert!(ctl(dir, &new, "standby export show lost.db").contains("create  before-the-fork"));
+}
+
+#[tokio::test]
+async fn a_new_standby_of_a_copied_first_primary_is_promoted_only_once_it_is_attached() {
+    let dir = tempfile::tempdir().unwrap();
+    let mut copy = quorate(dir.path(), 1).await;
+    copy[0].kill();
+    let copy = restart_with(copy, "--force-new-cluster");
+    let member = standby(dir.path(), 1, &copy, &[]).remove(0);
+    following(&member).await;
+    assert!(promote(&member, PLANNED).await.unwrap_err().message().contains("standby attach"));
+    ctl(dir.path(), &member, "standby attach");
+    promote(&member, PLANNED).await.unwrap();
 }
