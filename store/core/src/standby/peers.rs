@@ -302,15 +302,15 @@ pub fn is_rival(own: &ClusterInfo, peer: &ClusterInfo) -> bool {
     if is_foreign_drill(own, peer) || is_foreign_drill(peer, own) {
         return false;
     }
+    // The peer may have raised its generation since it was described.
+    let is_current = is_writable(peer) && (is_same(&newest(own), &epoch) || !is_newer(&newest(own), &epoch));
     if has_no_source(own) {
-        return (is_writable(peer) && !is_newer(&newest(own), &epoch)) || state(peer).phase() == Phase::Fencing;
+        return is_current || state(peer).phase() == Phase::Fencing;
     }
     let is_split = epoch.group != current(own).group && state(peer).promotion.is_some();
     let is_new_source = group(ours).fork_revision > 0 || peer.cluster_id != ours.source_cluster_id;
     let is_primary = is_same(&epoch, &current(own)) && epoch.cluster_id == peer.cluster_id;
-    is_writable(peer)
-        && !is_newer(&newest(own), &epoch)
-        && (is_newer(&epoch, &current(own)) || (is_primary && is_new_source) || is_split)
+    is_current && (is_newer(&epoch, &current(own)) || (is_primary && is_new_source) || is_split)
 }
 
 /// The cluster to rejoin: the newest primary, or else a standby that follows it.
