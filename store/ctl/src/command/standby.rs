@@ -100,7 +100,7 @@ pub(crate) async fn detach(context: &Context) -> Result<(), Error> {
         ask("Detach it?")?;
     }
     context.call(async |client| client.standby().detach(DetachRequest {}).await).await.map_err(explain)?;
-    Ok(write(b"Detached. Remove all --standby-* flags at the next restart of each member.\n")?)
+    Ok(write(b"Detached. Remove all standby flags at the next restart of each member.\n")?)
 }
 
 /// A client of one member, for calls that have no timeout.
