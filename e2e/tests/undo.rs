@@ -29,6 +29,7 @@ async fn main() -> ExitCode {
         runner
             .run("stored_objects_are_decoded_as_the_api_server_serves_them", async { decode(&cluster) }.boxed())
             .await;
+        runner.run("the_garbage_collector_keeps_three_levels_of_restored_objects", owners(&cluster).boxed()).await;
         runner.always("kubernetes_stops", async { Ok(cluster.stop().await?) }.boxed()).await;
     }
     runner.finish()
@@ -111,6 +112,51 @@ async fn undo(cluster: &Cluster) -> Outcome {
     }
     until("the pods return", greet).await?;
     assert_eq!(identities()?, before);
+    Ok(())
+}
+
+/// Each round deletes five custom resources, each of which owns a Deployment with a Secret and a ReplicaSet.
+async fn owners(cluster: &Cluster) -> Outcome {
+    const ROUNDS: usize = 20;
+    let names = "names: {kind: App, plural: apps}, scope: Namespaced";
+    let versions = "versions: [{name: v1, served: true, storage: true, schema: {openAPIV3Schema: {type: object}}}]";
+    let crd = "apiVersion: apiextensions.k8s.io/v1\nkind: CustomResourceDefinition\nmetadata: {name: apps.example.com}";
+    cluster.apply(&format!("{crd}\nspec: {{group: example.com, {names}, {versions}}}")).await?;
+    kubectl(cluster, "wait --for=condition=Established crd/apps.example.com")?;
+    kubectl(cluster, "create namespace owned")?;
+    let kubectl = |arguments: &str| kubectl(cluster, &format!("{arguments} --namespace=owned"));
+    let uids =
+        || kubectl("get apps.example.com,deployments,secrets,replicasets --output=jsonpath={.items[*].metadata.uid}");
+    for name in ["a", "b", "c", "d", "e"] {
+        let metadata = format!("name: {name}, namespace: owned");
+        cluster.apply(&format!("apiVersion: example.com/v1\nkind: App\nmetadata: {{{metadata}}}")).await?;
+        let uid = kubectl(&format!("get apps.example.com/{name} --output=jsonpath={{.metadata.uid}}"))?;
+        let owner = format!("ownerReferences: [{{apiVersion: example.com/v1, kind: App, name: {name}, uid: {uid}}}]");
+        let template =
+            format!("{{metadata: {{labels: {{app: {name}}}}}, spec: {{containers: [{{name: main, image: none}}]}}}}");
+        let spec = format!("spec: {{replicas: 0, selector: {{matchLabels: {{app: {name}}}}}, template: {template}}}");
+        cluster
+            .apply(&format!("apiVersion: apps/v1\nkind: Deployment\nmetadata: {{{metadata}, {owner}}}\n{spec}"))
+            .await?;
+        let uid = kubectl(&format!("get deployment/{name} --output=jsonpath={{.metadata.uid}}"))?;
+        let owner = format!("ownerReferences: [{{apiVersion: apps/v1, kind: Deployment, name: {name}, uid: {uid}}}]");
+        cluster.apply(&format!("apiVersion: v1\nkind: Secret\nmetadata: {{{metadata}, {owner}}}")).await?;
+    }
+    until("the ReplicaSets exist", || Ok(uids()?.split_whitespace().count() == 20)).await?;
+    // The Deployment controller may be faster with a ReplicaSet, which then has another UID.
+    let owners = || Ok::<_, Error>(uids()?.split_whitespace().take(15).collect::<String>());
+    let before = owners()?;
+    let status = |name: &str| Ok::<_, Error>(ctl(cluster, "history status")?[0][name].as_i64().unwrap_or(0));
+    for round in 0..ROUNDS {
+        let revision = status("revision")?;
+        kubectl("delete apps.example.com --all")?;
+        until("the dependents are collected", || Ok(uids()?.trim().is_empty())).await?;
+        ctl(cluster, &format!("undo /registry/ --prefix --kubernetes-namespace=owned --to={revision} --yes"))?;
+        // That gives the garbage collector several more seconds.
+        let restored = status("revision")?;
+        until("the API server compacts", || Ok(status("compactRevision")? > restored)).await?;
+        assert_eq!((owners()?, uids()?.split_whitespace().count()), (before.clone(), 20), "round {round}");
+    }
     Ok(())
 }
 

@@ -42,6 +42,8 @@ pub struct Backups {
     pub jobs: BTreeMap<String, ObservedJob>,
     /// The live continuous backup Deployment.
     pub continuous: Option<Value>,
+    /// The locations in `spec.backup` of other clusters. A hibernated one writes nothing, but still owns its destination.
+    pub other_destinations: Vec<String>,
 }
 
 impl Backups {

@@ -133,6 +133,7 @@ async fn round(shared: &Shared, name: &str) -> Result<Option<Duration>, Error> {
         let mut seen = Backups { made, schedules, continuous, ..Backups::default() };
         if let Some(cluster) = of_cluster.as_ref().filter(|_| seen.under_way().is_some()) {
             seen.jobs = observe::jobs::jobs(client, cluster.desired).await.map_err(Error::Observe)?;
+            seen.other_destinations = other_destinations(shared, cluster.desired);
         }
         let now = Timestamp::now();
         let Some((act, why)) = backup::next(of_cluster.as_ref(), &seen, now) else {
@@ -145,6 +146,15 @@ async fn round(shared: &Shared, name: &str) -> Result<Option<Duration>, Error> {
         }
     }
     Ok(Some(Duration::ZERO))
+}
+
+fn other_destinations(shared: &Shared, own: &Desired) -> Vec<String> {
+    let location = |other: &Desired| {
+        let destination = &other.backup.as_ref().filter(|_| other.uid != own.uid && !other.deleting)?.destination;
+        // The name of a PVC is unique only in its namespace.
+        (destination.volume_claim.is_none() || other.namespace == own.namespace).then(|| destination.location())
+    };
+    shared.clusters.all_known().iter().filter_map(|known| location(&known.desired)).collect()
 }
 
 async fn exists(client: &Client, namespace: &str, name: &str) -> Result<bool, Error> {

@@ -3,6 +3,11 @@
 /// For an in-place restore, the operator sets this environment variable to the old cluster's revision. The revision bump then exceeds it
 /// too, even if the destination has no backup of that cluster.
 pub const SEEN_REVISION_VARIABLE: &str = "QUORATE_SEEN_REVISION";
+/// The operator sets this environment variable for a backup. The cluster's spec names the destination, so a new timeline may take it over
+/// unless continuous backup of the previous one is still running.
+pub const MANAGED_VARIABLE: &str = "QUORATE_MANAGED_BACKUP";
+/// `quoratectl backup restore` describes its destination and target to the server binary in this environment variable.
+pub const RESTORE_SOURCE_VARIABLE: &str = "QUORATE_RESTORE_SOURCE";
 
 /// The `reason` of a failure, in `--report` and in the status of `backup follow`. The names are stable. A reader must
 /// accept unknown ones, which a later release may report.

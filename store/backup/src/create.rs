@@ -1,6 +1,7 @@
 //! Creates a backup from the state that a member streams. Only the parts that are being uploaded are in memory, however
 //! large the state is. If a backup is interrupted, the next attempt writes only the missing parts.
 
+use std::collections::HashSet;
 use std::pin::pin;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
@@ -15,6 +16,7 @@ use tokio::task::JoinSet;
 
 use crate::archive::{Archive, Parts};
 use crate::changes::catalog::Catalog;
+use crate::changes::takeover::Objection;
 use crate::changes::timeline::{self, Anchor, Head, Timeline};
 use crate::history::{archive_of, enter};
 use crate::log::KEYS;
@@ -61,7 +63,9 @@ pub async fn create(
     let archive = archive_of(destination, key, &begin, time).await?;
     enter(&archive, &begin).await?;
     archive.destination.remove_leftovers(&archive.path(""), UNUSED_KEPT).await;
-    let mut writer = Writer::new(archive.clone(), archive.parts().await?);
+    let owner = Catalog::load(destination, key).await?.timelines.first().map(|owner| owner.timeline.id);
+    let stored = archive.parts().await?;
+    let mut writer = Writer::new(archive.clone(), Existing { trusted: archive.trusted_parts(&stored).await?, stored });
     let mut oldest = Oldest::default();
     let end = loop {
         match next().await? {
@@ -79,6 +83,11 @@ pub async fn create(
     let (mut anchor, mut head, mut taken) = (None, None, Vec::new());
     if let Some((timeline, position)) = Timeline::of(&begin) {
         let catalog = Catalog::load(destination, key).await?;
+        if let Some(new) =
+            catalog.timelines.first().filter(|now| ![owner, Some(timeline.id)].contains(&Some(now.timeline.id)))
+        {
+            return Err(Objection::Replaced.error(&archive, new));
+        }
         let generation = catalog.next_generation();
         let (oldest, oldest_revision) = oldest.position.zip(oldest.revision).unwrap_or((position, position.revision));
         anchor = Some(Anchor { timeline, generation, position, oldest, oldest_revision });
@@ -169,14 +178,20 @@ async fn vanished(archive: &Archive, name: &str, manifest: &Manifest) -> Result<
         }
         tokio::time::sleep(POLL_INTERVAL).await;
     }
-    let stored_parts = archive.parts().await?.whole;
-    Ok(manifest.parts.iter().filter(|part| !stored_parts.contains(&part.id)).count())
+    Ok(archive.lost_parts(manifest.parts.clone()).await?.len())
+}
+
+/// The parts in the archive at the start of a backup.
+struct Existing {
+    stored: Parts,
+    /// The others are read before they are reused.
+    trusted: HashSet<String>,
 }
 
 /// Splits rows into parts, and uploads the parts that are not stored yet.
 struct Writer {
     archive: Archive,
-    stored_parts: Arc<Parts>,
+    existing: Arc<Existing>,
     uploads: JoinSet<Result<Upload, Error>>,
     /// Their ids are filled in after the uploads.
     parts: Vec<Part>,
@@ -193,15 +208,16 @@ struct Writer {
 struct Upload {
     index: usize,
     id: String,
-    /// Bytes that were written; `None` if the part was already stored.
-    written: Option<u64>,
+    stored_bytes: u64,
+    /// False if the part was already stored.
+    is_written: bool,
 }
 
 impl Writer {
-    fn new(archive: Archive, stored_parts: Parts) -> Writer {
+    fn new(archive: Archive, existing: Existing) -> Writer {
         Writer {
             archive,
-            stored_parts: Arc::new(stored_parts),
+            existing: Arc::new(existing),
             uploads: JoinSet::new(),
             parts: Vec::new(),
             parts_written: 0,
@@ -246,20 +262,21 @@ impl Writer {
         let content = std::mem::take(&mut self.content);
         let (index, bytes) = (self.parts.len(), content.len() as u64);
         let (bucket, first_revision) = (self.bucket.clone(), self.first_revision);
-        self.parts.push(Part { bucket, id: String::new(), bytes, first_revision });
-        self.uploads.spawn(upload(self.archive.clone(), self.stored_parts.clone(), index, content));
+        self.parts.push(Part { bucket, id: String::new(), bytes, first_revision, stored_bytes: None });
+        self.uploads.spawn(upload(self.archive.clone(), self.existing.clone(), index, content));
         Ok(())
     }
 
     /// Waits until one part is uploaded.
     async fn settle(&mut self) -> Result<(), Error> {
         let Some(done) = self.uploads.join_next().await else { return Ok(()) };
-        let Upload { index, id, written } = done??;
-        if let Some(bytes) = written {
+        let Upload { index, id, stored_bytes, is_written } = done??;
+        if is_written {
             self.parts_written += 1;
-            self.bytes_written += bytes;
+            self.bytes_written += stored_bytes;
         }
         self.parts[index].id = id;
+        self.parts[index].stored_bytes = Some(stored_bytes);
         Ok(())
     }
 
@@ -272,22 +289,23 @@ impl Writer {
     }
 }
 
-async fn upload(archive: Archive, stored_parts: Arc<Parts>, index: usize, content: Vec<u8>) -> Result<Upload, Error> {
-    let (owner, known) = (archive.clone(), stored_parts.clone());
-    let sealed = tokio::task::spawn_blocking(move || {
-        let id = owner.seal.part_id(&content);
-        let is_stored = known.whole.contains(&id);
-        let path = owner.path(&Archive::part_path(&id));
-        let object = if is_stored { None } else { Some(owner.seal.close(&path, &content)?) };
-        Ok::<_, Error>((id, object))
-    });
-    let (id, object) = sealed.await??;
-    let Some(object) = object else { return Ok(Upload { index, id, written: None }) };
-    let bytes = object.len() as u64;
-    archive.destination.put(&archive.path(&Archive::part_path(&id)), object).await?;
-    if stored_parts.corrupt_parts.contains(&id) {
+async fn upload(archive: Archive, existing: Arc<Existing>, index: usize, content: Vec<u8>) -> Result<Upload, Error> {
+    let seal = archive.seal.clone();
+    let (id, content) = tokio::task::spawn_blocking(move || (seal.part_id(&content), content)).await?;
+    let path = Archive::part_path(&id);
+    if let Some(found) = existing.stored.whole.get(&id) {
+        if existing.trusted.contains(&id) || archive.is_readable(&path).await? {
+            return Ok(Upload { index, id, stored_bytes: found.bytes, is_written: false });
+        }
+        archive.destination.report(&format!("The stored part {id} is corrupt or unreadable, so it is written again"));
+    }
+    let (seal, at) = (archive.seal.clone(), archive.path(&path));
+    let object = tokio::task::spawn_blocking(move || seal.close(&at, &content)).await??;
+    let stored_bytes = object.len() as u64;
+    archive.destination.put(&archive.path(&path), object).await?;
+    if existing.stored.corrupt_parts.contains(&id) {
         // This also repairs older backups that use this part.
         archive.destination.delete(&archive.path(&format!("damaged/{id}"))).await?;
     }
-    Ok(Upload { index, id, written: Some(bytes) })
+    Ok(Upload { index, id, stored_bytes, is_written: true })
 }

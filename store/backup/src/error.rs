@@ -1,6 +1,8 @@
 //! Errors from creating, finding, reading or deleting a backup.
 
 use crate::changes::plan;
+use crate::changes::takeover::Objection;
+use crate::changes::timeline::TimelineId;
 use crate::{destination, restore_plan, seal};
 
 #[derive(Debug, thiserror::Error)]
@@ -68,6 +70,11 @@ pub enum Error {
          --take-over={cluster}`"
     )]
     Taken { url: String, cluster: String },
+    #[error(
+        "{url} belongs to another cluster: timeline {timeline} {objection}. If this cluster is a copy, use a separate prefix. If it replaces \
+         the other one, stop that and its `follow`, and run `quoratectl backup create --take-over={owner}` once"
+    )]
+    TimelineTaken { url: String, timeline: TimelineId, objection: Objection, owner: String },
     #[error("{url} holds no backups{}", hint(.keys))]
     Empty { url: String, keys: Vec<String> },
     #[error("cannot prune: backup {name} is unreadable ({source}). Verify it, then delete it manually")]

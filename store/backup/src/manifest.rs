@@ -42,6 +42,9 @@ pub struct Part {
     /// The revision of the first row, in the bucket `key`; 0 in others.
     #[serde(default, skip_serializing_if = "is_zero")]
     pub first_revision: i64,
+    /// The size of the stored object; absent if an earlier version wrote the manifest.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub stored_bytes: Option<u64>,
 }
 
 fn is_zero(number: &i64) -> bool {
@@ -87,8 +90,13 @@ mod tests {
 
     #[test]
     fn a_manifest_round_trips_and_determines_the_backup_name() {
-        let part =
-            |bucket: &str, first_revision| Part { bucket: bucket.into(), id: "00ff".into(), bytes: 9, first_revision };
+        let part = |bucket: &str, first_revision| Part {
+            bucket: bucket.into(),
+            id: "00ff".into(),
+            bytes: 9,
+            first_revision,
+            stored_bytes: None,
+        };
         let manifest = Manifest {
             format: FORMAT,
             time: "2026-12-23T22:28:05.5Z".parse().unwrap(),

@@ -1,6 +1,6 @@
 //! Destination ownership. A destination belongs to the cluster that took its newest backup, because a restore of the
 //! newest state uses that backup. A cluster that was restored from the destination takes it over once the owner has
-//! stopped. Any other cluster is rejected.
+//! stopped. Any other cluster is rejected. [`crate::changes::takeover`] has the further rules for timelines.
 //!
 //! A restore bumps the revision far above all revisions in the destination, which shows where a cluster came from. A
 //! process that ships the log of a live cluster writes a periodic heartbeat to the destination, even while nothing
@@ -34,7 +34,7 @@ const ABSENT_POLLS: u32 = 5;
 pub(crate) const HEARTBEATS: &str = "following";
 /// How long an exiting process tries to remove its heartbeat.
 const REMOVING_MAX: Duration = Duration::from_secs(3);
-/// After this long without a heartbeat or change, no process is shipping the log, even allowing for clock skew.
+/// After this long without a change, no process of an earlier version is shipping the log, even allowing for clock skew.
 const SILENT_SECONDS: i64 = 80 + CLOCKS_APART_SECONDS;
 
 /// The heartbeat object of a process that ships a cluster's log.
@@ -142,11 +142,22 @@ pub async fn check_not_in_use(destination: &Destination, begin: &StateBegin) -> 
     }
 }
 
+async fn has_heartbeat(archive: &Archive) -> Result<bool, Error> {
+    Ok(!archive.destination.list(&archive.path(HEARTBEATS)).await?.is_empty())
+}
+
+/// Whether a `follow` with a heartbeat in this archive is still running.
+pub(crate) async fn is_followed(archive: &Archive, revision: i64) -> Result<bool, Error> {
+    Ok(has_heartbeat(archive).await?
+        && is_shipping(&Other { archive: archive.clone(), newest: (Timestamp::MIN, revision) }, POLL_INTERVAL).await?)
+}
+
 /// Whether a process is still shipping a cluster's log. The log of a cluster that has lost its quorum does not advance.
 async fn is_shipping(other: &Other, pause: Duration) -> Result<bool, Error> {
     let before = shipped_until(other).await?;
     let now = Timestamp::now().as_second();
-    if before.is_none_or(|before| now - before.as_second() > SILENT_SECONDS) {
+    // A heartbeat counts whatever its age, because this clock may be ahead.
+    if before.is_none_or(|before| now - before.as_second() > SILENT_SECONDS) && !has_heartbeat(&other.archive).await? {
         return Ok(false);
     }
     let (destination, cluster) = (&other.archive.destination, other.archive.cluster());

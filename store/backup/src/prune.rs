@@ -1,7 +1,7 @@
 //! Deletes objects that are no longer needed: backups according to their [`Retention`], parts that no backup uses, the
 //! log before the first backup, and segments that were merged.
 
-use std::collections::HashSet;
+use std::collections::{BTreeMap, HashSet};
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, Instant};
 
@@ -12,7 +12,7 @@ use tokio::time::timeout;
 
 use crate::archive::Archive;
 use crate::changes::catalog::Catalog;
-use crate::changes::timeline::Head;
+use crate::changes::timeline::{Head, TimelineId};
 use crate::changes::{merge, segment};
 use crate::merged::{Listed, due};
 use crate::merger::superfluous;
@@ -45,10 +45,23 @@ pub struct Pruned {
 /// A request to the destination failed, or a retained backup has an unreadable manifest, so the parts that it needs are
 /// unknown.
 pub async fn prune(archive: &Archive, retention: Retention, stops: &AtomicBool) -> Result<Pruned, Error> {
+    prune_releasing(archive, retention, None, stops).await
+}
+
+/// Like [`prune`], but `retention` also applies to the last backup of the timeline `released`.
+///
+/// # Errors
+/// As [`prune`].
+pub async fn prune_releasing(
+    archive: &Archive,
+    retention: Retention,
+    released: Option<TimelineId>,
+    stops: &AtomicBool,
+) -> Result<Pruned, Error> {
     let token = token()?;
     let mark = format!("cleaning/{token}");
     archive.destination.put(&archive.path(&mark), Vec::new()).await?;
-    let cleaner = Cleaner { archive, began: Instant::now(), stops };
+    let cleaner = Cleaner { archive, released, began: Instant::now(), stops };
     let cleaned = cleaner.clean(retention, &token).await;
     archive.unmark(&mark).await;
     cleaned
@@ -74,8 +87,17 @@ fn generation(backup: &Known, manifests: &[(String, Manifest)]) -> u64 {
     own.map_or_else(inherited, |anchor| anchor.generation)
 }
 
+/// The newest good backup of each timeline, or its newest one if all are corrupt. It may hold the only copy of acknowledged writes.
+fn last_of_timelines(known: &[Known], manifests: &[(String, Manifest)]) -> BTreeMap<TimelineId, String> {
+    let is_good = |name: &String| known.iter().any(|backup| backup.name == *name && backup.verdict != Verdict::Damaged);
+    let mut anchored: Vec<_> = manifests.iter().filter_map(|(name, manifest)| Some((name, manifest.anchor?))).collect();
+    anchored.sort_by_cached_key(|(name, anchor)| (is_good(name), anchor.position.sequence, anchor.generation));
+    anchored.into_iter().map(|(name, anchor)| (anchor.timeline.id, name.clone())).collect()
+}
+
 struct Cleaner<'a> {
     archive: &'a Archive,
+    released: Option<TimelineId>,
     began: Instant,
     stops: &'a AtomicBool,
 }
@@ -184,11 +206,13 @@ impl Cleaner<'_> {
         now: Timestamp,
     ) -> Result<(Vec<String>, Vec<Manifest>, HashSet<String>), Error> {
         let (mut known, mut manifests, mut unread) = (Vec::new(), Vec::new(), Vec::new());
-        // Parts are listed after the manifests, because they are written before them.
-        let (backups, stored) = (self.archive.backups().await?, self.archive.parts().await?.whole);
+        let backups = self.archive.backups().await?;
+        let parts =
+            backups.iter().flat_map(|backup| &backup.manifest).flat_map(|manifest| manifest.parts.clone()).collect();
+        let lost = self.archive.lost_parts(parts).await?;
         for mut backup in backups {
             let parts = backup.manifest.iter().flat_map(|manifest| &manifest.parts);
-            backup.damaged_parts = parts.filter(|part| !stored.contains(&part.id)).count();
+            backup.damaged_parts = parts.filter(|part| lost.contains(&part.id)).count();
             let (name, verdict) = (backup.name.clone(), backup.verdict());
             match (backup.manifest, Manifest::read_name(&name)) {
                 (Ok(manifest), _) => {
@@ -205,7 +229,10 @@ impl Cleaner<'_> {
                 (Err(source), None) => return Err(Error::Unreadable { name, source: Box::new(source) }),
             }
         }
-        let gone = retention.superfluous_by(known, now, |backup| generation(backup, &manifests));
+        let mut last = last_of_timelines(&known, &manifests);
+        last.retain(|timeline, _| Some(*timeline) != self.released);
+        let mut gone = retention.superfluous_by(known, now, |backup| generation(backup, &manifests));
+        gone.retain(|name| !last.values().any(|last| last == name));
         if let Some((name, source)) = unread.into_iter().find(|(name, _)| !gone.contains(name)) {
             return Err(Error::Unreadable { name, source: Box::new(source) });
         }

@@ -30,8 +30,10 @@ pub const SOURCE_FENCES: u32 = 10;
 pub const SELF_REPAIR: u32 = 11;
 /// Primaries and standbys have epochs, fences are final, and a standby stages a new seeding.
 pub const EPOCHS: u32 = 12;
+/// The retention of history is replicated, and a purge makes every member rewrite its files.
+pub const REPLICATED_RETENTION: u32 = 13;
 /// The last of the levels above.
-const NEWEST: u32 = EPOCHS;
+const NEWEST: u32 = REPLICATED_RETENTION;
 /// The highest level that this version supports. The test build that simulates the next minor version supports one
 /// more.
 pub const KNOWN: u32 = if cfg!(feature = "next-minor") { NEWEST + 1 } else { NEWEST };

@@ -2,7 +2,7 @@
 
 use crate::command::{
     backup, benchmark, check, compaction, defrag, del, doctor, dump, elect, endpoint, get, hashkv, history, import_v2,
-    lease, lock, make_mirror, member, migrate, put, role, snapshot, standby, top, txn, ui, user, watch,
+    lease, lock, make_mirror, member, migrate, put, role, snapshot, standby, top, transfer, txn, ui, user, watch,
 };
 use crate::flags::Flag;
 
@@ -104,6 +104,8 @@ pub enum Action {
     Undo,
     HistoryStatus,
     HistoryPurge,
+    Export,
+    Import,
     Top,
     Ui,
     StandbyAttach,
@@ -334,8 +336,8 @@ const STANDBY: &[Command] = &[
 
 const HISTORY: &[Command] = &[
     Command {
-        details: history::status::PURGE_DETAILS,
-        ..leaf("purge", "Deletes retained history on all members", "", history::status::PURGE, Action::HistoryPurge)
+        details: history::purge::DETAILS,
+        ..leaf("purge", "Deletes retained history on all members", "", history::purge::FLAGS, Action::HistoryPurge)
     },
     leaf("status", "Prints how far back the history reaches", "", &[], Action::HistoryStatus),
 ];
@@ -348,8 +350,28 @@ pub const ALL: &[Command] = &[
         "",
     ),
     key_value(
+        leaf(
+            "export",
+            "Saves the keys with a prefix as JSON, YAML or files",
+            "<prefix> [path]",
+            transfer::EXPORT,
+            Action::Export,
+        ),
+        transfer::DETAILS,
+    ),
+    key_value(
         leaf("get", "Gets a key, or the keys in [key, range_end)", "<key> [range_end]", get::FLAGS, Action::Get),
         "",
+    ),
+    key_value(
+        leaf(
+            "import",
+            "Writes the keys of an export under a prefix",
+            "<prefix> <path>",
+            transfer::IMPORT,
+            Action::Import,
+        ),
+        transfer::DETAILS,
     ),
     key_value(group("lease", "Manages leases", &[], LEASE), ""),
     key_value(leaf("put", "Puts a key", "<key> [value]", put::FLAGS, Action::Put), put::DETAILS),

@@ -66,6 +66,8 @@ pub enum Error {
 
     #[error(transparent)]
     History(#[from] history::Error),
+    #[error(transparent)]
+    Transfer(#[from] crate::transfer::Error),
     #[error("unsupported output format")]
     FormatUnknown,
     #[error("{0} not supported as output format")]
@@ -249,6 +251,7 @@ impl Error {
             | E::LogDamaged { .. }
             | E::Backup(
                 Backup::Taken { .. }
+                | Backup::TimelineTaken { .. }
                 | Backup::SetBack { .. }
                 | Backup::OtherHistory { .. }
                 | Backup::RolledBack { .. }
@@ -270,6 +273,7 @@ impl Error {
             | E::ExportExists(_)
             | E::RejoinIncomplete(..)
             | E::History(_)
+            | E::Transfer(_)
             | E::Lease { .. }
             | E::ClusterEndpoints(_)
             | E::DeadlineExceeded

@@ -23,6 +23,7 @@ pub mod program;
 pub mod render;
 pub mod settings;
 pub mod snapshot;
+mod transfer;
 pub mod txn;
 pub mod v2;
 mod value;

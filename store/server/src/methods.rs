@@ -204,11 +204,14 @@ pub(crate) static METHODS: &[Method] = methods! {
         Diff                 Unary        ByHandler   Voters Reads   Normal         Local;
         Range                Unary        ByHandler   Voters Reads   Normal         Local;
         Purge                Unary        ByHandler   Voters Updates Normal         Local;
+        PurgeStatus          Unary        Root        All    Unused  Normal         Local;
+        Ancestry             Unary        ByHandler   Voters Reads   Normal         Local;
     }
     "quorate.v1.Usage", metrics: false {
         Browse               Unary        ByHandler   Voters Reads   Normal         Local;
         Sizes                Unary        ByHandler   Voters Reads   Normal         Local;
         Activity             Unary        Root        All    Unused  Normal         Local;
+        Readable             Unary        ByHandler   Voters Reads   Normal         Local;
     }
     "quorate.v1.Recovery", metrics: false {
         Rebuild              Unary        Repairer    All    Unused  Normal         Local;

@@ -46,6 +46,19 @@ pub(crate) fn nodes(path: &Path) -> Range<Bytes> {
     key(&[b"n", path.as_bytes(), b"/"])..key(&[b"n", path.as_bytes(), b"0"])
 }
 
+/// The common start of the keys of all nodes whose paths start with this text.
+pub fn node_prefix(path_prefix: &[u8]) -> Bytes {
+    key(&[b"n", path_prefix])
+}
+
+/// Decodes a key with a [`node_prefix`].
+///
+/// # Errors
+/// The record is malformed.
+pub fn decode_node(kv: &KeyValue) -> Result<Node, Error> {
+    Record::decode(kv).map(|record| record.node)
+}
+
 /// The keys of a directory's contents.
 pub(crate) fn contents(path: &Path) -> Range<Bytes> {
     key(&[b"n", path.as_bytes(), b"/\0"])..nodes(path).end

@@ -184,10 +184,11 @@ impl Run<'_> {
     }
 
     /// Whether any backups already in this destination are unrelated to the cluster. Related ones are those it was
-    /// restored from, and its own from before a quorum recovery.
+    /// restored from, unless another cluster still uses the destination, and its own from before a quorum recovery.
     fn is_new_to(&self, location: &str) -> bool {
         let desired = self.cluster.desired;
-        let is_origin = restore::source(desired).is_some_and(|source| source.location() == location);
+        let is_origin = restore::source(desired).is_some_and(|source| source.location() == location)
+            && !self.seen.other_destinations.iter().any(|other| other == location);
         // After an in-place restore, `quoratectl` still requires that the destination's owner has stopped.
         let is_predecessors =
             desired.is_restored_in_place && self.seen.made.iter().any(|one| one.is_stored_in(location));

@@ -173,6 +173,9 @@ fn first_backup_shares_a_destination_only_if_the_cluster_was_restored_from_it() 
         let bootstrap = serde_json::from_value(json!({"backup": source})).unwrap();
         let restored = Desired { bootstrap: Some(bootstrap), ..desired.clone() };
         assert_eq!(begins(&restored, &seen), is_elsewhere);
+        let in_use =
+            Backups { made: seen.made.clone(), other_destinations: vec!["s3://b".to_owned()], ..Backups::default() };
+        assert!(begins(&restored, &in_use), "the original may only be hibernated");
     }
     seen.made.insert(0, good("before", 1));
     assert!(!begins(&desired, &seen));

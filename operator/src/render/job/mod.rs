@@ -122,7 +122,10 @@ pub fn create(
     }
     let (volumes, mounts) = as_client(desired, &mut arguments);
     let name = create_name(&backup.name);
-    job(desired, &Run { arguments, volumes, mounts, ..of_backup(desired, name, template, backup, destination) })
+    let mut document =
+        job(desired, &Run { arguments, volumes, mounts, ..of_backup(desired, name, template, backup, destination) });
+    set_variable(&mut document, quorate_api::backup::MANAGED_VARIABLE, "true");
+    document
 }
 
 /// The client Service, which routes to whichever members are serving.

@@ -16,6 +16,8 @@
 //! | `cleaning/…` | markers of running prunes |
 //! | `following/…` | heartbeats of processes that ship the log ([`crate::owner`]) |
 
+mod inspect;
+
 use std::collections::{HashMap, HashSet};
 use std::sync::Arc;
 
@@ -42,6 +44,8 @@ pub struct Archive {
     dir: String,
     cluster: String,
     pub(crate) seal: Seal,
+    /// The parts and segments that an inspection has found missing or corrupt. They count as if they were marked.
+    lost: Arc<HashSet<String>>,
 }
 
 /// The verification status of a backup.
@@ -96,7 +100,7 @@ impl ArchiveDir {
 /// The ids of the parts in an archive.
 pub(crate) struct Parts {
     /// Parts that are not known to be corrupt.
-    pub whole: HashSet<String>,
+    pub whole: HashMap<String, ObjectInfo>,
     /// Parts that could not be read, or were missing.
     pub corrupt_parts: HashSet<String>,
 }
@@ -134,6 +138,7 @@ impl Archive {
             dir: format!("{cluster}{suffix}"),
             cluster,
             seal: Seal(key.cloned()),
+            lost: Arc::default(),
         }
     }
 
@@ -233,12 +238,13 @@ impl Archive {
 
     /// The parts and log segments that are marked as corrupt.
     pub(crate) async fn corrupt_parts(&self) -> Result<HashSet<String>, Error> {
-        Ok(self.destination.list(&self.path("damaged")).await?.into_iter().map(|found| found.name).collect())
+        let marked = self.destination.list(&self.path("damaged")).await?.into_iter().map(|found| found.name);
+        Ok(marked.chain(self.lost.iter().cloned()).collect())
     }
 
     /// The parts in the archive.
     pub(crate) async fn parts(&self) -> Result<Parts, Error> {
-        let id = |found: ObjectInfo| found.name.rsplit('/').next().map(str::to_owned);
+        let id = |found: ObjectInfo| Some((found.name.rsplit('/').next()?.to_owned(), found));
         let corrupt = self.corrupt_parts().await?;
         // An interrupted copy leaves empty files.
         let whole = self
@@ -248,7 +254,7 @@ impl Archive {
             .into_iter()
             .filter(|found| found.bytes > 0)
             .filter_map(id);
-        Ok(Parts { whole: whole.filter(|id| !corrupt.contains(id)).collect(), corrupt_parts: corrupt })
+        Ok(Parts { whole: whole.filter(|(id, _)| !corrupt.contains(id)).collect(), corrupt_parts: corrupt })
     }
 
     /// The manifest of a backup.

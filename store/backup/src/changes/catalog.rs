@@ -35,6 +35,23 @@ impl Catalog {
         Catalog::of(&Archive::all(destination, key).await?).await
     }
 
+    /// Like `load`, but missing and truncated objects count as corrupt. A restore needs no such check, because it reads them.
+    ///
+    /// # Errors
+    /// As `load`.
+    pub async fn inspect(destination: &Arc<Destination>, key: Option<&Key>) -> Result<Catalog, Error> {
+        let mut archives = Archive::all(destination, key).await?;
+        for archive in &mut archives {
+            *archive = archive.inspected().await?;
+        }
+        Catalog::of(&archives).await
+    }
+
+    /// All archives that were read.
+    pub fn archives(&self) -> impl Iterator<Item = &Archive> {
+        self.archives.values()
+    }
+
     pub(crate) async fn of(archives: &[Archive]) -> Result<Catalog, Error> {
         let mut catalog = Catalog::default();
         for archive in archives {

@@ -5,7 +5,7 @@
 //! change. Ordering never depends on clocks; they only select a position for `--to-time`.
 //!
 //! [`timeline`] and [`segment`] are the stored formats. [`catalog`] lists them, `lineage` and [`plan`] choose what restores a target, and [`replay`]
-//! reads that. [`ship`] writes segments, and [`merge`] reduces their number.
+//! reads that. [`ship`] writes segments, and [`merge`] reduces their number. [`takeover`] decides which timeline may write.
 
 pub mod catalog;
 mod lineage;
@@ -14,4 +14,5 @@ pub mod plan;
 pub mod replay;
 pub mod segment;
 pub mod ship;
+pub mod takeover;
 pub mod timeline;

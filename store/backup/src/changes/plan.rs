@@ -10,8 +10,9 @@ use super::segment::{SegmentName, chain};
 use super::timeline::{Anchor, Head, Mark, Timeline, TimelineId, time};
 use crate::{Target, restore_plan};
 
-/// A change gets its commit time before it is applied, usually by far less than this.
-const COMMIT_MS_MAX: i64 = 1_000;
+/// The time of a backup comes from a clock that may differ from the leader's, so it proves nothing about commit times.
+const AFTER_LAST_CHANGE: &str =
+    ", because that is after its last stored change. For the newest stored state, use its revision or omit the target";
 
 /// A backup of a timeline.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -85,11 +86,14 @@ pub enum Error {
          (spec.bootstrap.backup.allowIncomplete)"
     )]
     Incomplete { target: String, reason: String },
-    #[error("cannot choose a timeline for {target}: {reason}. Name one (spec.bootstrap.backup.timeline): {windows}")]
+    #[error(
+        "cannot choose a timeline for {target}: {reason}. Name one with --timeline (spec.bootstrap.backup.timeline): {windows}"
+    )]
     Ambiguous { target: String, reason: String, windows: String },
 }
 
-pub(crate) fn describe(target: &Target) -> String {
+/// A target in words. Restored members store this text, so it must not change.
+pub fn describe(target: &Target) -> String {
     match target {
         Target::Newest => "the newest state".to_owned(),
         Target::Name(name) => format!("backup {name}"),
@@ -171,18 +175,8 @@ impl Stored {
             Target::Newest => is_tip || is_last,
             Target::Name(_) => true,
             Target::Revision(revision) => is_last && revision == end.revision,
-            Target::Time(time) => {
-                (is_last && time == end.time()) || self.idle_until(end).is_some_and(|idle| time <= idle)
-            }
+            Target::Time(time) => is_last && time == end.time(),
         }
-    }
-
-    /// The time of the last backup that found the cluster at this position. A backup does not count if its member's clock was ahead,
-    /// which a later change with an earlier commit time shows.
-    fn idle_until(&self, mark: Mark) -> Option<Timestamp> {
-        let changed = self.marks().filter(|later| later.sequence > mark.sequence).map(|later| later.time_ms).min();
-        let times = self.bases.iter().filter(|base| Mark::from(base.anchor.position) == mark).map(|base| base.time);
-        times.filter(|time| changed.is_none_or(|changed| time.as_millisecond() - COMMIT_MS_MAX <= changed)).max()
     }
 
     /// The positions that are known without reading a segment or a part.
@@ -205,8 +199,8 @@ impl Stored {
             overlaps
         });
         let window = |(anchor, end): (Anchor, Mark)| {
-            let open = i64::from(end != self.tip || self.is_continued);
-            let until = time(end.time_ms - open).max(self.idle_until(end).unwrap_or(Timestamp::MIN));
+            let open = i64::from(end != self.tip || self.is_continued || !self.is_tip_certain());
+            let until = time(end.time_ms - open);
             Window {
                 revisions: (anchor.oldest_revision, end.revision - open),
                 times: (time(anchor.oldest.time_ms), until),
@@ -323,7 +317,9 @@ impl Catalog {
         match *target {
             Target::Time(time) if time > Timestamp::now() => Error::Future { time, windows },
             _ => {
-                let on = on.map_or(String::new(), |stored| format!(" on timeline {}", stored.timeline.id));
+                let is_after = |stored: &Stored| matches!(*target, Target::Time(time) if time > stored.tip.time());
+                let reason = if on.is_some_and(is_after) { AFTER_LAST_CHANGE } else { "" };
+                let on = on.map_or(String::new(), |stored| format!(" on timeline {}{reason}", stored.timeline.id));
                 Error::NotCovered { target: describe(target), on, windows }
             }
         }

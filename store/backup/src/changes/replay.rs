@@ -95,6 +95,8 @@ pub struct Replay {
     pub position: Position,
     /// The restored revision. It is above that of `position` if the target is in the middle of an entry.
     pub revision: i64,
+    /// The entry that contains `revision`: `position`, or the next one.
+    pub last_entry: Position,
     /// `position`, with the changes that are restored of the next entry.
     partial: Position,
     small: SmallBuckets,
@@ -173,7 +175,20 @@ impl Replay {
         let (small, meta) = state::small_buckets(archive, &manifest).await?;
         let (archive, segments, position) = (archive.clone(), stored.segments.clone(), anchor.position);
         let (revision, partial, compaction, faults) = (position.revision, position, None, Vec::new());
-        Ok(Replay { archive, manifest, anchor, segments, position, revision, partial, small, meta, compaction, faults })
+        Ok(Replay {
+            archive,
+            manifest,
+            anchor,
+            segments,
+            position,
+            last_entry: position,
+            revision,
+            partial,
+            small,
+            meta,
+            compaction,
+            faults,
+        })
     }
 
     /// Whether the restored state is the backup's own.
@@ -196,7 +211,7 @@ impl Replay {
             }
             for Entry { changes, position } in entries {
                 if is_beyond(position.into(), target) {
-                    self.apply_partially(&changes, target);
+                    self.apply_partially(&changes, position, target);
                     return Ok(None);
                 }
                 changes.iter().for_each(|change| self.apply(change));
@@ -210,14 +225,14 @@ impl Replay {
     async fn rewind(&mut self, target: &Target) -> Result<(), Error> {
         let parts: Vec<String> =
             self.manifest.parts.iter().filter(|part| part.bucket == BUCKET).map(|part| part.id.clone()).collect();
-        let mut undone = Vec::new();
+        let (mut undone, mut next) = (Vec::new(), self.position);
         for id in parts.iter().rev() {
             for row in state::rows(id, self.archive.part(id).await?)?.into_iter().rev() {
                 let record = ChangeRecord::decode(row.value).map_err(|_| Error::Content { id: id.clone() })?;
                 let position = record.position.ok_or_else(|| Error::Content { id: id.clone() })?;
                 if !is_beyond(position.into(), target) {
                     self.move_to(position);
-                    self.apply_partially(&undone, target);
+                    self.apply_partially(&undone, next, target);
                     return Ok(());
                 }
                 for change in record.changes.iter().rev() {
@@ -225,7 +240,7 @@ impl Replay {
                         self.small.set(&row.bucket, &row.key, &row.previous);
                     }
                 }
-                undone = record.changes;
+                (undone, next) = (record.changes, position);
             }
         }
         Err(Error::Content { id: parts.first().cloned().unwrap_or_default() })
@@ -233,11 +248,15 @@ impl Replay {
 
     fn move_to(&mut self, position: Position) {
         (self.position, self.partial, self.revision) = (position, position, position.revision);
+        self.last_entry = position;
     }
 
     /// A revision is the state just before the next revision, which may be in the middle of an entry.
-    fn apply_partially(&mut self, changes: &[Change], target: &Target) {
+    fn apply_partially(&mut self, changes: &[Change], entry: Position, target: &Target) {
         let Target::Revision(revision) = *target else { return };
+        if revision > self.position.revision {
+            self.last_entry = entry;
+        }
         for change in changes.iter().filter(|change| change.revision <= revision) {
             self.apply(change);
             self.partial.add(change);

@@ -1,12 +1,14 @@
 //! Decides whether a cluster may add to its timeline in an archive, and where its log continues.
 
+use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use quorate_api::admin::{Position, StateBegin};
 
 use super::catalog::Catalog;
-use super::segment::{self, Builder, chain};
-use super::timeline::{Head, Mark, Timeline};
+use super::segment::{self, Builder, Listed, SegmentName, chain};
+use super::takeover::Objection;
+use super::timeline::{HEADS, Head, Mark, Timeline};
 use crate::{Archive, Destination, Error, Key};
 
 /// The cluster's response to a lookup of a position on its timeline (`Backup.ReadChanges`).
@@ -43,7 +45,7 @@ impl Resume {
         lookup: impl AsyncFnOnce(Position) -> Result<Lookup, E>,
     ) -> Result<Option<Resume>, E> {
         let Some((timeline, position)) = Timeline::of(begin) else { return Ok(None) };
-        let catalog = match Catalog::load(destination, key).await {
+        let catalog = match Catalog::inspect(destination, key).await {
             Err(Error::Empty { .. }) => Catalog::default(),
             catalog => catalog?,
         };
@@ -100,4 +102,68 @@ pub async fn newest_backup(archive: &Archive, head: &Head) -> Result<u64, Error>
     let catalog = Catalog::of(std::slice::from_ref(archive)).await?;
     let base = catalog.get(head.timeline.id).and_then(|stored| stored.bases.iter().rfind(|base| !base.is_corrupt));
     Ok(base.map_or(0, |base| base.anchor.position.sequence))
+}
+
+/// The periodic check of a running `follow`. It remembers the newest backup, because reading all manifests is expensive.
+#[derive(Debug, Default)]
+pub struct Auditor {
+    /// The name and sequence number of that backup.
+    base: Option<(String, u64)>,
+    /// The manifests, and the heads of other timelines, when `base` was found. Any new backup or owner changes these.
+    listed: Vec<(String, jiff::Timestamp)>,
+    /// The segments after `base` that were read, with their size and modification time.
+    read: BTreeSet<(SegmentName, u64, jiff::Timestamp)>,
+}
+
+impl Auditor {
+    /// Reads the new and the changed segments after the backup, and marks those that are corrupt. Returns all of them.
+    async fn read_segments(&mut self, archive: &Archive, head: &Head) -> Result<Vec<Listed>, Error> {
+        let after = match self.base {
+            Some((_, after)) => after,
+            None => newest_backup(archive, head).await?,
+        };
+        let listed = segment::list(archive, head.timeline.id, after).await?;
+        let current: BTreeSet<_> = listed.iter().map(|listed| (listed.name, listed.bytes, listed.modified)).collect();
+        for (name, ..) in current.difference(&self.read) {
+            if archive.is_corrupt(*name).await? {
+                archive.mark_corrupt(&name.marker()).await;
+            }
+        }
+        self.read = current;
+        Ok(listed)
+    }
+
+    /// Checks that a restore of the newest state reaches `head.tip`. Returns the last position that any process has stored.
+    ///
+    /// # Errors
+    /// `Gap` if a needed object is lost, `TimelineTaken`, or an error of the destination.
+    pub async fn check(&mut self, archive: &Archive, head: &Head) -> Result<Mark, Error> {
+        let (id, destination) = (head.timeline.id, &archive.destination);
+        let segments = self.read_segments(archive, head).await?;
+        let mut objects = destination.list(&archive.path(HEADS)).await?;
+        objects.retain(|found| found.name != id.to_string());
+        objects.extend(destination.list(&archive.path("full")).await?);
+        let listed: Vec<_> = objects.into_iter().map(|found| (found.name, found.modified)).collect();
+        if let Some((name, after)) = self.base.as_ref().filter(|_| listed == self.listed)
+            && Head::load(archive, id).await?.is_some()
+            && archive.is_intact_from(name, &segments).await?
+        {
+            return audit(archive, head, *after).await;
+        }
+        let catalog = Catalog::of(&[archive.inspected().await?]).await?;
+        match catalog.timelines.first() {
+            Some(owner) if owner.timeline.id != id && catalog.get(id).is_some() => {
+                Err(Objection::Replaced.error(archive, owner))
+            }
+            Some(stored)
+                if stored.timeline.id == id && stored.is_complete() && stored.tip.sequence >= head.tip.sequence =>
+            {
+                let base = stored.bases.iter().rfind(|base| !base.is_corrupt);
+                (self.base, self.listed) =
+                    (base.map(|base| (base.name.clone(), base.anchor.position.sequence)), listed);
+                Ok(stored.tip)
+            }
+            _ => Err(Error::Gap { url: destination.url().to_owned() }),
+        }
+    }
 }

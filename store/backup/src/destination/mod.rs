@@ -278,6 +278,11 @@ impl Destination {
         self.listed(dir, || self.store.list(Some(&self.path(dir)))).await
     }
 
+    /// Whether the objects are files. Unlike the objects in a bucket, they can change in place, and reading them is free.
+    pub fn is_directory(&self) -> bool {
+        self.dir.is_some()
+    }
+
     /// Like [`Destination::list`], but only names after this one. Buckets skip the earlier names, however many there are.
     ///
     /// # Errors

@@ -5,6 +5,7 @@
 
 #![allow(clippy::unwrap_used)]
 
+mod claims;
 mod cluster;
 mod requests;
 
@@ -45,8 +46,7 @@ const HOUR_MS: i64 = 3_600_000;
 struct History {
     moments: Vec<Moment>,
     fork: Option<(u64, i64)>,
-    /// The moment and clock time of each backup.
-    backups: Vec<(Moment, i64)>,
+
     inherited: Option<Vec<Moment>>,
 }
 
@@ -65,6 +65,8 @@ struct Counts {
     exact: usize,
     failed: usize,
     rollbacks_detected: usize,
+    copies_rejected: usize,
+    windows_restored: usize,
 }
 
 struct World {
@@ -74,6 +76,8 @@ struct World {
     clock_ms: i64,
     cluster: Cluster,
     copy: Cluster,
+    /// A forced copy that runs next to the cluster, with the same backup commands.
+    test_copy: Option<Cluster>,
     followers: Vec<(Archive, Resume)>,
     histories: BTreeMap<u64, History>,
     /// The timeline of the last backup. From this revision on, everything that was stored of it must be restorable.
@@ -120,6 +124,7 @@ impl World {
             cluster,
             copy,
             followers,
+            test_copy: None,
             histories,
             current: None,
             names: Vec::new(),
@@ -170,6 +175,8 @@ impl World {
                 self.check(self.newest(), counts).await;
             }
             75..77 => self.check_name(counts).await,
+            77..80 => self.run_test_copy(counts).await,
+            80..82 => self.check_listing(counts).await,
             67..69 => {
                 if let Some((timeline, blocks, revision)) = self.check_restore(counts).await {
                     let (bump, disk) = (self.random.random_range(0..2) * 1_000, self.random.random());
@@ -219,11 +226,14 @@ impl World {
     }
 
     async fn create(&mut self) {
-        let blocks = stream::iter(self.cluster.blocks(self.clock_ms).into_iter().map(Ok));
+        self.take_over().await;
+        // The clock of the member that is backed up may be ahead of the leader's.
+        let member_clock_ms = self.clock_ms + HOUR_MS * self.random.random_range(0..2);
+        let blocks = stream::iter(self.cluster.blocks(member_clock_ms).into_iter().map(Ok));
         let created = create(&self.destination, None, Timestamp::now(), blocks, |_| {}).await.unwrap();
+        self.check_created(&created.name).await;
         self.names.push((created.name, self.cluster.last().clone()));
-        let backup = (self.cluster.last().clone(), self.clock_ms);
-        self.note_stored().backups.push(backup);
+        self.note_stored();
         let oldest = self.cluster.moments[0].state.revision.max(self.cluster.database.machine.compact_revision());
         self.current = Some((self.cluster.timeline(), oldest));
     }
@@ -281,8 +291,10 @@ impl World {
             std::fs::File::open(path).unwrap().set_modified(SystemTime::now() - Duration::from_secs(7_200)).unwrap();
         }
         let retention = Retention { count: Some(self.random.random_range(1..4)), age: None };
+        let restorable = self.restorable_timelines().await;
         let pruned = prune(archive, retention, &AtomicBool::new(false)).await;
         assert!(pruned.is_ok() || self.has_lost_objects, "{pruned:?}");
+        assert_eq!(self.restorable_timelines().await, restorable, "the last backup of a timeline is deleted");
         self.names.clear();
         // A former timeline without backups is forgotten, and its followers are long gone.
         let catalog = Catalog::load(&self.destination, None).await.unwrap();
@@ -310,9 +322,11 @@ impl World {
         let newest = paths.iter().rfind(|path| path.to_string_lossy().contains(&current));
         let any = paths.get(self.random.random_range(0..paths.len().max(1)));
         let Some(path) = newest.filter(|_| self.random.random()).or(any) else { return };
-        match self.random.random_bool(0.5) {
-            true => std::fs::remove_file(path).unwrap(),
-            false => std::fs::write(path, "corrupt").unwrap(),
+        let content = std::fs::read(path).unwrap();
+        match self.random.random_range(0..3) {
+            0 => std::fs::remove_file(path).unwrap(),
+            1 => std::fs::write(path, &content[..content.len() / 2]).unwrap(),
+            _ => std::fs::write(path, "corrupt").unwrap(),
         }
         self.has_lost_objects = true;
     }
@@ -342,11 +356,11 @@ impl World {
             1 => {
                 let time_ms = moment.time_ms + self.random.random_range(-1..2);
                 let committed = history.moments.iter().rfind(|moment| moment.time_ms <= time_ms);
-                let idle = history.backups.iter().filter(|(moment, read)| (moment.time_ms..=*read).contains(&time_ms));
+
                 named = true;
                 is_promised &= committed.is_some_and(|moment| moment.state.revision > oldest)
                     && time_ms <= history.moments.last()?.time_ms;
-                let correct = committed.into_iter().chain(idle.map(|(moment, _)| moment)).cloned().collect();
+                let correct = committed.into_iter().cloned().collect();
                 (Target::Time(Timestamp::from_millisecond(time_ms).unwrap()), correct)
             }
             _ => {
@@ -437,4 +451,5 @@ async fn every_restore_equals_the_model_or_fails_and_none_fails_without_a_loss()
     }
     println!("{} seeds: {counts:?}", seeds.count());
     assert!(one.is_some() || (counts.exact > counts.failed && counts.failed > 0 && counts.rollbacks_detected > 0));
+    assert!(one.is_some() || (counts.copies_rejected > 0 && counts.windows_restored > 0));
 }

@@ -1,4 +1,4 @@
-//! Records the commit time and author of each revision ([`crate::history`]), and applies purges.
+//! Records the commit time and author of each revision ([`crate::history`]), and applies purges and retention settings.
 
 use quorate_api::admin::commit::Cause;
 
@@ -6,7 +6,7 @@ use super::{Machine, Response, Turn};
 use crate::backend::Family;
 use crate::command::{Origin, Request, truncated};
 use crate::feature;
-use crate::history::Author;
+use crate::history::{Author, RetentionSetting, RetentionSettings, purge_index_row};
 
 /// A standby's batch has at most a few thousand revisions. A larger step is a revision bump, which has no commits to record.
 const RECORDED_STEP_MAX: i64 = 1 << 16;
@@ -35,6 +35,11 @@ impl Machine {
     /// No member retains history below this revision; 0 if there was no purge.
     pub fn purged_revision(&self) -> i64 {
         self.history.purged()
+    }
+
+    /// The replicated retention of history.
+    pub fn history_retention(&self) -> &RetentionSettings {
+        &self.history.settings
     }
 }
 
@@ -66,6 +71,18 @@ impl Turn<'_> {
     /// Raises the purge watermark, at most to the compact revision. Each member's sweep then deletes the rows.
     pub(super) fn purge_history(&mut self, revision: i64) -> Response {
         let (key, value) = self.machine.history.purge(revision.min(self.machine.compact_revision()));
+        self.rows.put(Family::Meta, key, value);
+        if self.machine.feature_level() >= feature::REPLICATED_RETENTION {
+            let (key, value) = purge_index_row(self.machine.applied.index);
+            self.rows.put(Family::Meta, key, value);
+        }
+        Response::Done
+    }
+
+    pub(super) fn set_history_retention(&mut self, setting: RetentionSetting) -> Response {
+        let Machine { history, membership, .. } = &mut *self.machine;
+        history.settings = history.settings.with(setting, membership);
+        let (key, value) = history.settings.row();
         self.rows.put(Family::Meta, key, value);
         Response::Done
     }

@@ -517,6 +517,7 @@ impl Turn<'_> {
             Request::Downgrade { target } => self.downgrade(target),
             Request::Standby(step) => self.standby_step(*step).map(|()| Response::Done),
             Request::PurgeHistory { revision } => Ok(self.purge_history(revision)),
+            Request::HistoryRetention(setting) => Ok(self.set_history_retention(setting)),
             Request::CommitTime { unix_ms } => {
                 self.set_commit_time(unix_ms);
                 Ok(Response::Done)

@@ -61,6 +61,7 @@ impl Turn<'_> {
             | Request::FeatureLevel(_)
             | Request::CommitTime { .. }
             | Request::PurgeHistory { .. }
+            | Request::HistoryRetention(_)
             | Request::Standby(_)
             | Request::Downgrade { .. } => (false, false),
         };

@@ -177,7 +177,10 @@ impl Auth {
             Request::LeaseGrant(_) | Request::LeaseRevoke { expiry: None, .. } => self.permit_user(caller),
             Request::Alarm(alarm) if alarm.action == i32::from(AlarmAction::Get) => self.permit_user(caller),
             Request::Alarm(_) | Request::Compact(_) => self.permit_root(caller),
-            Request::Auth(_) | Request::Downgrade { .. } | Request::PurgeHistory { .. } => self.permit_root(caller),
+            Request::Auth(_)
+            | Request::Downgrade { .. }
+            | Request::PurgeHistory { .. }
+            | Request::HistoryRetention(_) => self.permit_root(caller),
             // Only members propose these commands.
             Request::LeaseRevoke { expiry: Some(_), .. }
             | Request::MemberAttributes { .. }

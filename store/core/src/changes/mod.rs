@@ -16,7 +16,7 @@
 mod read;
 mod rows;
 
-pub use read::{ReadError, Reader, mismatch, position_at, uncompacted_records};
+pub use read::{ReadError, Reader, is_ancestor, mismatch, position_at, uncompacted_records};
 pub(crate) use rows::{LEASES, rows_hash, touched_rows};
 pub use rows::{auth_rows, lease_row, leases_hash, users_hash};
 
@@ -49,6 +49,11 @@ impl ChangeLog {
         let timeline = decode(TIMELINE_KEY, &value)?;
         let last: ChangeRecord = last_until(view, RECORD, u64::MAX)?.unwrap_or_default();
         Ok(ChangeLog { timeline, head: last.position.unwrap_or_default(), oldest: last.oldest })
+    }
+
+    /// The current timeline or, after a downgrade, one without a start whose fork is the end of the last.
+    pub fn timeline(&self) -> Option<Timeline> {
+        Some(self.timeline).filter(|timeline| timeline.start.or(timeline.fork).is_some())
     }
 
     /// The current timeline and its last position; `None` while changes are not recorded.

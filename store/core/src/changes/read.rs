@@ -5,6 +5,7 @@ use std::collections::VecDeque;
 use bytes::Bytes;
 use prost::Message;
 use quorate_api::admin::change::Kind;
+use quorate_api::admin::timeline::Cause;
 use quorate_api::admin::{Change, ChangeRecord, Position, StateCheck, StateRow};
 use quorate_api::changes::key_checksum;
 
@@ -46,17 +47,14 @@ impl Reader {
     /// The position is not in this history, or its record was deleted.
     pub fn open(view: &dyn View, after: &Position) -> Result<Reader, ReadError> {
         let log = current(view, after.timeline)?;
-        let epoch: Option<Position> = last_until(view, EPOCH, after.sequence)?;
-        if after.sequence > log.head.sequence || epoch.is_none_or(|first| first.epoch != after.epoch) {
+        if !is_ancestor(view, after)? {
             return Err(ReadError::Diverged(after.sequence));
         }
         if after.sequence < log.oldest {
             return Err(ReadError::Compacted(after.sequence));
         }
         let (position, _) = record(view, after.sequence)?;
-        if position.hash != after.hash {
-            return Err(ReadError::Diverged(after.sequence));
-        }
+
         let reader = Reader { position, pending: VecDeque::new(), next_key: Revision::new(position.revision + 1, 0) };
         reader.check_not_swept(view)?;
         Ok(reader)
@@ -114,6 +112,22 @@ impl Reader {
             false => Err(ReadError::Compacted(self.position.sequence)),
         }
     }
+}
+
+/// Whether this state descends from a position of its timeline, or of an earlier timeline in the same database.
+///
+/// # Errors
+/// A backend error or a malformed row.
+pub fn is_ancestor(view: &dyn View, position: &Position) -> Result<bool, Error> {
+    let (log, sequence) = (ChangeLog::load(view)?, position.sequence);
+    let is_replaced =
+        log.timeline.cause() == Cause::Replacement && log.timeline.start.is_none_or(|start| sequence < start.sequence);
+    let epoch: Option<Position> = last_until(view, EPOCH, sequence)?;
+    if is_replaced || sequence > log.head.sequence || epoch.is_none_or(|first| first.epoch != position.epoch) {
+        return Ok(false);
+    }
+    let stored = last_until::<ChangeRecord>(view, RECORD, sequence)?.and_then(|record| record.position);
+    Ok(stored.is_none_or(|stored| stored.hash == position.hash))
 }
 
 /// The log of a view that is on this timeline.

@@ -13,6 +13,7 @@ use quorate_api::etcdserverpb as pb;
 
 use crate::auth::Change;
 use crate::feature;
+use crate::history::RetentionSetting;
 use crate::standby;
 pub use origin::Origin;
 pub(crate) use origin::truncated;
@@ -91,6 +92,8 @@ pub enum Request {
     PurgeHistory {
         revision: i64,
     },
+    /// Records the retention of history that a member's flags ask for. Requires feature level 13.
+    HistoryRetention(RetentionSetting),
 }
 
 impl Request {
@@ -103,6 +106,7 @@ impl Request {
             Request::CommitTime { .. } => feature::CHANGE_LOG,
             Request::Standby(step) => step.kind.as_ref().map_or(feature::STANDBY, standby::feature_level),
             Request::PurgeHistory { .. } => feature::AUTHORS,
+            Request::HistoryRetention(_) => feature::REPLICATED_RETENTION,
             _ => feature::BASE_LEVEL,
         }
     }
@@ -124,6 +128,7 @@ impl Request {
             | Request::MemberDisk { .. }
             | Request::CommitTime { .. }
             | Request::PurgeHistory { .. }
+            | Request::HistoryRetention(_)
             | Request::Standby(_) => return None,
         })
     }
@@ -196,6 +201,8 @@ const KIND_COMMIT_TIME: u8 = 13;
 const KIND_STANDBY: u8 = 14;
 /// Since feature level 9.
 const KIND_PURGE_HISTORY: u8 = 15;
+/// Since feature level 13.
+const KIND_HISTORY_RETENTION: u8 = 16;
 /// A flag in the kind, since feature level 9: the payload starts with a length byte and an [`Origin`].
 const HAS_ORIGIN: u8 = 0x80;
 
@@ -319,6 +326,7 @@ fn kind_and_length(request: &Request) -> (u8, usize) {
         Request::CommitTime { .. } => (KIND_COMMIT_TIME, 8),
         Request::Standby(step) => (KIND_STANDBY, step.encoded_len()),
         Request::PurgeHistory { .. } => (KIND_PURGE_HISTORY, 8),
+        Request::HistoryRetention(_) => (KIND_HISTORY_RETENTION, RetentionSetting::BYTES),
     }
 }
 
@@ -356,6 +364,7 @@ fn encode_payload(request: &Request, data: &mut BytesMut) {
         Request::CommitTime { unix_ms } => data.put_i64(*unix_ms),
         Request::Standby(step) => step.encode(data).expect(GROWS),
         Request::PurgeHistory { revision } => data.put_i64(*revision),
+        Request::HistoryRetention(setting) => setting.encode(data),
     }
 }
 
@@ -510,6 +519,10 @@ fn decode_payload(kind: u8, mut payload: Bytes) -> Result<Request, Error> {
             return Err(Error::Payload { kind, reason: format!("{} bytes, not 8", payload.len()) });
         }
         KIND_STANDBY => Request::Standby(message(kind, payload)?),
+        KIND_HISTORY_RETENTION => Request::HistoryRetention(
+            RetentionSetting::decode(&payload)
+                .ok_or_else(|| Error::Payload { kind, reason: format!("{} bytes, not 24", payload.len()) })?,
+        ),
         kind => return Err(Error::Kind { kind }),
     })
 }

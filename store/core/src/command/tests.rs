@@ -139,3 +139,11 @@ fn an_origin_does_not_count_against_the_request_limit_and_can_be_stripped() {
     [&with, &without].into_iter().for_each(|encoded| batch.push_without_origin(encoded));
     assert_eq!(batch.finish(), [&[FORMAT][..], &without, &without].concat());
 }
+
+#[test]
+fn a_retention_setting_keeps_its_encoding() {
+    let command = command(1, Request::HistoryRetention(RetentionSetting { member: 1, age_ms: 2, bytes_max: 3 }));
+    let bytes = encode(&command);
+    assert!(bytes[32] == 16 && bytes.ends_with(&[1_u64, 2, 3].map(u64::to_be_bytes).concat()));
+    assert_eq!(decode([&[FORMAT][..], &bytes].concat().into()), Ok(vec![command]));
+}

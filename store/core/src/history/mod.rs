@@ -7,6 +7,8 @@
 //! |---|---|
 //! | `ha` ∥ first revision | the commits of consecutive revisions (`block`) |
 //! | `hp` | the revision below which history is purged |
+//! | `hr` | the retention that each member asks for (`settings`) |
+//! | `hs` | the Raft index of the last purge |
 //!
 //! Invariant: these rows are part of no hash, snapshot or backup, and earlier versions ignore them.
 
@@ -15,6 +17,7 @@ mod commits;
 mod diff;
 mod log;
 mod retention;
+mod settings;
 mod state;
 
 pub(crate) use block::Author;
@@ -23,7 +26,9 @@ pub use commits::{oldest_time_ms, revision_at};
 pub use diff::diff;
 pub use log::{PageLimits, log};
 pub use retention::{RetentionLimits, oldest_revision, retain_from, retained_bytes};
-pub(crate) use state::HistoryState;
+pub use settings::{RetentionSetting, RetentionSettings};
+pub use state::purge_index;
+pub(crate) use state::{HistoryState, purge_index_row};
 
 use crate::mvcc;
 

@@ -1,14 +1,17 @@
-//! The part of the history that the state machine holds in memory: the newest block of commits, and the purge watermark.
+//! The part of the history that the state machine holds in memory: the newest block of commits, the purge watermark, and the retention.
 
 use bytes::{Buf, BufMut, Bytes};
 
 use super::block::{AFTER_PREFIX, Author, Block, PREFIX, row_key};
 use super::commits::Commits;
+use super::settings::RetentionSettings;
 use crate::backend::{Family, RowRange, View};
+use crate::log::Index;
 use crate::mvcc::Error;
 use crate::mvcc::rows::{FORMAT, body};
 
 const PURGED_KEY: &[u8] = b"hp";
+const PURGE_INDEX_KEY: &[u8] = b"hs";
 
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub(crate) struct HistoryState {
@@ -17,6 +20,20 @@ pub(crate) struct HistoryState {
     is_dirty: bool,
     /// No member retains history below this revision; 0 if there was no purge.
     purged: i64,
+    pub settings: RetentionSettings,
+}
+
+/// The Raft index of the last purge; 0 if there was none at feature level 13.
+///
+/// # Errors
+/// A store error.
+pub fn purge_index(view: &dyn View) -> Result<Index, Error> {
+    let Some(value) = view.get(Family::Meta, PURGE_INDEX_KEY)? else { return Ok(0) };
+    Ok(body(Family::Meta, PURGE_INDEX_KEY, &value, 8)?.get_u64())
+}
+
+pub(crate) fn purge_index_row(index: Index) -> (Bytes, Bytes) {
+    (Bytes::from_static(PURGE_INDEX_KEY), [&[FORMAT][..], &index.to_be_bytes()].concat().into())
 }
 
 pub(super) fn load_purged(view: &dyn View) -> Result<i64, Error> {
@@ -32,7 +49,12 @@ impl HistoryState {
 
     pub fn load(view: &dyn View) -> Result<HistoryState, Error> {
         let newest = Commits::new(view)?.block_until(i64::MAX)?;
-        Ok(HistoryState { newest, is_dirty: false, purged: load_purged(view)? })
+        Ok(HistoryState {
+            newest,
+            is_dirty: false,
+            purged: load_purged(view)?,
+            settings: RetentionSettings::load(view)?,
+        })
     }
 
     /// The newest revision that has a record; 0 if there is none.

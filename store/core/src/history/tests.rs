@@ -212,6 +212,16 @@ fn retention_is_bounded_by_age_by_size_and_by_a_purge() {
     assert!(matches!(error, Error::NotRetained { revision: 200, oldest: 201 }), "{error}");
 }
 
+#[test]
+fn the_rows_of_feature_level_13_keep_their_encoding() {
+    let setting = super::RetentionSetting { member: 1, age_ms: 2, bytes_max: 3 };
+    let row = |key: &'static str, numbers: &[u64]| {
+        (key.into(), [1].into_iter().chain(numbers.iter().flat_map(|number| number.to_be_bytes())).collect())
+    };
+    assert_eq!(super::RetentionSettings::default().with(setting, &Default::default()).row(), row("hr", &[1, 2, 3]));
+    assert_eq!(super::purge_index_row(9), row("hs", &[9]));
+}
+
 /// The user, the key, and the value or a deletion of that key and the next one.
 type Write = (u8, u8, Option<u8>);
 /// The revision, user, key and value of a change.

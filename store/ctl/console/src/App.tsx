@@ -1,14 +1,16 @@
 // The frame around all pages: navigation, theme, keyboard shortcuts and the undo dialog.
-import { Activity, History, Keyboard, KeyRound, Lock, Moon, Server, Sun, Timer, Users } from "lucide-react";
+import { Activity, History, Keyboard, KeyRound, Lock, Moon, Search, Server, Sun, Timer, Users } from "lucide-react";
 import { useEffect, useState, useSyncExternalStore } from "react";
-import { useGet, type Selection, type Session } from "./api";
-import { Badge, Dialog, Notice } from "./components/basics";
+import { useGet, type Cluster, type Range, type Selection, type Session } from "./api";
+import { Badge, Dialog, Empty, Notice } from "./components/basics";
 import { OpenUndo, UndoDialog } from "./components/UndoDialog";
+import { Environment } from "./environment";
 import { AccessPage } from "./pages/Access";
 import { ChangesPage } from "./pages/Changes";
 import { ClusterPage } from "./pages/Cluster";
 import { KeysPage } from "./pages/Keys";
 import { LeasesPage } from "./pages/Leases";
+import { SearchPage } from "./pages/Search";
 import { TopPage } from "./pages/Top";
 import { go, link, useRoute } from "./route";
 
@@ -19,10 +21,15 @@ const PAGES = [
   { page: "top", name: "Top", Icon: Activity, Page: TopPage },
   { page: "leases", name: "Leases", Icon: Timer, Page: LeasesPage },
   { page: "access", name: "Users and roles", Icon: Users, Page: AccessPage },
+  { page: "search", name: "Search", Icon: Search, Page: SearchPage },
 ] as const;
 
+const ROOT_PAGES: string[] = ["top", "access"];
+const QUORUM_PAGES: string[] = ["changes", "top", "leases", "access"];
+const REFRESH_MS = 5000;
+
 const SHORTCUTS = [
-  ["1 – 6", "Open a page"],
+  ["1 – 7", "Open a page"],
   ["/", "Go to the first field"],
   ["↑ ↓", "Move in the key tree"],
   ["→ ←", "Expand or collapse a prefix"],
@@ -74,6 +81,14 @@ function useShortcuts(showHelp: (shown: boolean) => void): void {
 export function App() {
   const route = useRoute();
   const session = useGet<Session>("session");
+  const hasQuorum =
+    useGet<Cluster>("cluster", {}, { refetchInterval: REFRESH_MS, enabled: session.isSuccess }).data?.quorum ?? true;
+  const readable = useGet<{ ranges: Range[] | null }>(
+    "readable",
+    {},
+    { refetchInterval: REFRESH_MS, enabled: session.isSuccess },
+  );
+  const ranges = readable.data?.ranges ?? null;
   const [undo, setUndo] = useState<Selection>();
   const [showsHelp, showHelp] = useState(false);
   const [isDark, toggleTheme] = useTheme();
@@ -93,65 +108,97 @@ export function App() {
     );
   }
   const { title, user, writable } = session.data;
+  const lacks =
+    ranges !== null && ROOT_PAGES.includes(current.page)
+      ? "the root role"
+      : !hasQuorum && QUORUM_PAGES.includes(current.page)
+        ? "a quorum"
+        : undefined;
   return (
-    <OpenUndo value={setUndo}>
-      <div className="app">
-        <nav aria-label="Pages">
-          <div className="brand">
-            <img src="icon.svg" alt="" width={28} height={28} />
-            <div>
-              <strong>Quorate</strong>
-              <span className="muted clip" title={title}>
-                {title}
-              </span>
-            </div>
-          </div>
-          {PAGES.map(({ page, name, Icon }, index) => (
-            <a key={page} href={link(page)} aria-label={name} aria-current={page === current.page ? "page" : undefined}>
-              <Icon aria-hidden />
-              <span>{name}</span>
-              <kbd aria-hidden>{index + 1}</kbd>
-            </a>
-          ))}
-          <footer>
-            {user !== null && <span className="muted clip">Signed in as {user}</span>}
-            <Badge tone={writable ? "warning" : "neutral"}>
-              {!writable && <Lock aria-hidden />}
-              {writable ? "Undo allowed" : "Read-only"}
-            </Badge>
-            <button className="icon" aria-label="Keyboard shortcuts" onClick={() => showHelp(true)}>
-              <Keyboard aria-hidden />
-            </button>
-            <button
-              className="icon"
-              aria-label={isDark ? "Use the light theme" : "Use the dark theme"}
-              onClick={toggleTheme}
-            >
-              {isDark ? <Sun aria-hidden /> : <Moon aria-hidden />}
-            </button>
-          </footer>
-        </nav>
-        <main>
-          <current.Page />
-        </main>
-      </div>
-      {undo && (
-        <UndoDialog key={JSON.stringify(undo)} initial={undo} writable={writable} onClose={() => setUndo(undefined)} />
-      )}
-      {showsHelp && (
-        <Dialog title="Keyboard shortcuts" onClose={() => showHelp(false)}>
-          <dl className="shortcuts">
-            {SHORTCUTS.map(([keys, effect]) => (
-              <div key={keys}>
-                <dt>
-                  <kbd>{keys}</kbd>
-                </dt>
-                <dd>{effect}</dd>
+    <Environment value={{ writable: writable && hasQuorum, hasQuorum, ranges }}>
+      <OpenUndo value={setUndo}>
+        <div className="app">
+          <nav aria-label="Pages">
+            <div className="brand">
+              <img src="icon.svg" alt="" width={28} height={28} />
+              <div>
+                <strong>Quorate</strong>
+                <span className="muted clip" title={title}>
+                  {title}
+                </span>
               </div>
+            </div>
+            {PAGES.map(({ page, name, Icon }, index) => (
+              <a
+                key={page}
+                href={link(page)}
+                aria-label={name}
+                aria-current={page === current.page ? "page" : undefined}
+              >
+                <Icon aria-hidden />
+                <span>{name}</span>
+                <kbd aria-hidden>{index + 1}</kbd>
+              </a>
             ))}
-          </dl>
-        </Dialog>
-      )}
-    </OpenUndo>
+            <footer>
+              {!hasQuorum && (
+                <a className="badge bad" href={link("")}>
+                  No quorum
+                </a>
+              )}
+              {user !== null && <span className="muted clip">Signed in as {user}</span>}
+              <Badge tone={writable ? "warning" : "neutral"}>
+                {!writable && <Lock aria-hidden />}
+                {writable ? "Writes allowed" : "Read-only"}
+              </Badge>
+              <button className="icon" aria-label="Keyboard shortcuts" onClick={() => showHelp(true)}>
+                <Keyboard aria-hidden />
+              </button>
+              <button
+                className="icon"
+                aria-label={isDark ? "Use the light theme" : "Use the dark theme"}
+                onClick={toggleTheme}
+              >
+                {isDark ? <Sun aria-hidden /> : <Moon aria-hidden />}
+              </button>
+            </footer>
+          </nav>
+          <main>
+            {lacks ? (
+              <div className="page">
+                <h1>{current.name}</h1>
+                <Notice>This page needs {lacks}.</Notice>
+              </div>
+            ) : current.page === "" || readable.isFetched ? (
+              <current.Page />
+            ) : (
+              <Empty>Loading…</Empty>
+            )}
+          </main>
+        </div>
+        {undo && (
+          <UndoDialog
+            key={JSON.stringify(undo)}
+            initial={undo}
+            writable={writable}
+            onClose={() => setUndo(undefined)}
+          />
+        )}
+        {showsHelp && (
+          <Dialog title="Keyboard shortcuts" onClose={() => showHelp(false)}>
+            <dl className="shortcuts">
+              {SHORTCUTS.map(([keys, effect]) => (
+                <div key={keys}>
+                  <dt>
+                    <kbd>{keys}</kbd>
+                  </dt>
+                  <dd>{effect}</dd>
+                </div>
+              ))}
+            </dl>
+          </Dialog>
+        )}
+      </OpenUndo>
+    </Environment>
   );
 }

@@ -16,7 +16,10 @@ export interface Member {
   error?: string;
   status?: {
     leader: boolean;
-    term: number;
+    hasLeader: boolean;
+    /** These two are unknown if only the metrics of the member are available. */
+    leaderId: string | null;
+    term: number | null;
     committed: number;
     applied: number;
     revision: number;
@@ -29,6 +32,8 @@ export interface Member {
 
 export interface Cluster {
   members: Member[];
+  /** Whether any member has a leader. */
+  quorum: boolean;
   alarms: { member: string; type: string }[];
   keys: number | null;
   error: string | null;
@@ -63,6 +68,8 @@ export interface TreePage {
   entries: TreeEntry[];
   next: string | null;
   keys: number;
+  /** Read from one member without a quorum. */
+  stale: boolean;
 }
 
 export const VIEWS = ["yaml", "json", "text", "hex"] as const;
@@ -74,9 +81,10 @@ export interface Version {
   version: number;
   lease: string | null;
   bytes: number;
-  encoding: "text" | "json" | "protobuf" | "encrypted" | "binary";
+  encoding: "text" | "json" | "protobuf" | "cbor" | "encrypted" | "binary";
   masked: boolean;
   views: Record<View, string | null>;
+  editable: { text: string; escaped: boolean } | null;
 }
 
 export interface Commit {
@@ -137,11 +145,14 @@ export interface Step {
 
 export interface Plan {
   id: string;
-  from: number;
-  until: number;
   summary: Record<Action, number>;
   steps: Step[];
   skipped: Step[];
+}
+
+export interface UndoPlan extends Plan {
+  from: number;
+  until: number;
 }
 
 export interface Applied {
@@ -179,10 +190,13 @@ export interface Lease {
   keyCount: number;
 }
 
-export interface Permission {
+export interface Range {
   scope: "key" | "prefix" | "from" | "range" | "all";
   key: string;
   end: string;
+}
+
+export interface Permission extends Range {
   read: boolean;
   write: boolean;
 }
@@ -191,6 +205,43 @@ export interface Access {
   enabled: boolean;
   users: { name: string; roles: string[] }[];
   roles: { name: string; permissions: Permission[] }[];
+}
+
+export interface Finding {
+  severity: "error" | "warning" | "note";
+  check: string;
+  message: string;
+  remedy: string;
+}
+
+export interface Sample {
+  time: number;
+  members: { id: string; requests: number; seconds: number; size: number }[];
+}
+
+export interface Match {
+  key: string;
+  revision: number;
+  excerpt?: string | null;
+  /** A node of the v2 API. A directory has no value. */
+  node?: { value: string | null; expires: string | null };
+}
+
+export interface SearchPage {
+  matches: Match[];
+  scanned: number;
+  stale: boolean;
+  next: string | null;
+}
+
+export interface Edit {
+  /** The key and the revision that were shown. */
+  original?: [string, number];
+  result?: { key: string; value?: string; escaped: boolean; validate: string; lease: string; ttl: number };
+}
+
+export interface EditPreview {
+  changes: { key: string; type: Action; diff: Diff }[];
 }
 
 export class ApiError extends Error {
@@ -223,7 +274,7 @@ export function takeToken(): boolean {
   return true;
 }
 
-async function call<T>(path: string, init: RequestInit): Promise<T> {
+async function send(path: string, init: RequestInit): Promise<Response> {
   const headers = {
     authorization: `Bearer ${localStorage.getItem("token") ?? ""}`,
     "content-type": "application/json",
@@ -234,12 +285,23 @@ async function call<T>(path: string, init: RequestInit): Promise<T> {
       : new ApiError(0, "The console has stopped. Start it again, and open the new URL.");
   });
   if (response.status === 401 && location.hash.startsWith("#/")) localStorage.setItem("link", location.hash);
-  if (response.ok) return (await response.json()) as T;
+  if (response.ok) return response;
   const isJson = response.headers.get("content-type") === "application/json";
   throw new ApiError(
     response.status,
     isJson ? ((await response.json()) as { error: string }).error : await response.text(),
   );
+}
+
+async function call<T>(path: string, init: RequestInit): Promise<T> {
+  return (await (await send(path, init)).json()) as T;
+}
+
+/** Saves a response as a file. A plain link could not send the token. */
+export async function download(path: string, parameters: Parameters, name: string): Promise<void> {
+  const href = URL.createObjectURL(await (await send(`${path}?${query(parameters)}`, {})).blob());
+  Object.assign(document.createElement("a"), { href, download: name }).click();
+  URL.revokeObjectURL(href);
 }
 
 export function get<T>(path: string, parameters: Parameters, signal?: AbortSignal): Promise<T> {

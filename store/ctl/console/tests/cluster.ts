@@ -22,7 +22,7 @@ async function freeUrls(count: number): Promise<string[]> {
 export class Cluster {
   readonly members: ChildProcess[] = [];
   private readonly clients: ChildProcess[] = [];
-  private urls: string[] = [];
+  urls: string[] = [];
 
   constructor(readonly dir: string) {}
 
@@ -43,6 +43,7 @@ export class Cluster {
         "history-retention": "24h",
         "max-txn-ops": "10000",
         "bcrypt-cost": "4",
+        "enable-v2": "true",
       };
       const args = Object.entries(flags).map(([name, value]) => `--${name}=${value}`);
       this.members.push(spawn(binary("quorate"), args, { stdio: "ignore" }));
@@ -52,6 +53,11 @@ export class Cluster {
 
   async ctl(...args: string[]): Promise<string> {
     return (await promisify(execFile)(binary("quoratectl"), [`--endpoints=${this.urls.join(",")}`, ...args])).stdout;
+  }
+
+  async enableAuth(...commands: string[]): Promise<void> {
+    for (const command of ["user add root:r", "user grant-role root root", ...commands, "auth enable"])
+      await this.ctl(...command.split(" "));
   }
 
   /** Starts a command that runs until the test ends. */

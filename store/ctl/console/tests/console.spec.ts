@@ -10,7 +10,7 @@ test("the cluster page shows the members, a lost member, and backups", async ({ 
   await cluster.ctl("backup", "create", `file://${cluster.dir}`);
   await cluster.open(page, `--backups=file://${cluster.dir}`);
   const members = page.getByRole("region", { name: "Members" });
-  await expect(members.getByText("Leader")).toHaveCount(1);
+  await expect(members.getByText("Leader", { exact: true })).toHaveCount(1);
   await expect(members.getByText("Follower")).toHaveCount(2);
   await expect(page.getByRole("region", { name: "Health" })).toContainText("Healthy");
   await expect(page.getByRole("region", { name: "Backups" })).toContainText("not verified");
@@ -98,6 +98,8 @@ test("a Kubernetes Secret is decoded, and its data reaches the browser only on r
   await cluster.open(page);
   await visit(page, "changes", { mode: "compare", from: "1" });
   await expect(page.getByRole("group", { name: "Difference" })).toContainText("password: (masked)");
+  await visit(page, "search", { text: `hunter|${base64("hunter")}`, regex: "true", values: "true" });
+  await expect(page.locator("main")).toContainText("Finished: 0 of 1 key");
   await visit(page, "keys", { key });
   const value = page.getByRole("group", { name: "Value" });
   await expect(value).toContainText(/password: \(masked\).*kind: Secret.*namespace: shop/);
@@ -127,33 +129,51 @@ test("other origins, callers without the token, and writes to a read-only consol
   expect(await status({ authorization, host: "rebound.example" })).toBe(403);
   expect(await status({ authorization, origin: "http://127.0.0.1:1" })).toBe(403);
   const post = (path: string, data: object) =>
-    page.request.post(`${url.origin}/api/undo/${path}`, { data, headers: { authorization } });
-  const plan = await post("plan", { selection: { key: "/a", from: "1" }, force: false, lostLease: "skip" });
-  expect((await post("apply", { id: ((await plan.json()) as { id: string }).id })).status()).toBe(403);
+    page.request.post(`${url.origin}/api/${path}`, { data, headers: { authorization } });
+  const plan = await post("undo/plan", { selection: { key: "/a", from: "1" }, force: false, lostLease: "skip" });
+  for (const path of ["edit/apply", "lease/revoke", "access/change"])
+    expect((await post(path, { original: ["/a", 2] })).status()).toBe(403);
+  expect((await post("undo/apply", { id: ((await plan.json()) as { id: string }).id })).status()).toBe(403);
   expect(await cluster.ctl("get", "/a", "--print-value-only")).toBe("1\n");
 });
 
 test("a user sees only the keys that its roles permit", async ({ page, cluster }) => {
   await cluster.start();
-  await cluster.put(["/app/a", "mine"], ["/other/b", "theirs"]);
-  for (const command of [
-    "user add root:r",
-    "user grant-role root root",
+  await cluster.put(
+    ["/app/a", "mine"],
+    ["/other/b", "theirs"],
+    ["/one", "1"],
+    ["/one2", "2"],
+    ["/r2", "3"],
+    ["/r5", "4"],
+  );
+  await cluster.enableAuth(
     "user add app:a",
     "role add app",
     "role grant-permission app read /app/ --prefix",
+    "role grant-permission app read /one",
+    "role grant-permission app read /r1 /r5",
     "user grant-role app app",
-    "auth enable",
-  ]) {
-    await cluster.ctl(...command.split(" "));
-  }
+  );
+  const denied: string[] = [];
+  page.on("response", (response) => response.ok() || denied.push(response.url()));
   await cluster.open(page, "--user=app:a");
-  await visit(page, "keys", { key: "/other/b" });
-  await expect(page.getByRole("alert")).toHaveText([/permission denied/, /permission denied/]);
-  await page.getByLabel("Find by prefix").fill("/app/");
-  await page.keyboard.press("Enter");
+  for (const [name, text] of [
+    ["", "Healthy"],
+    ["changes", "/app/a"],
+    ["top", "root role"],
+    ["leases", "root role"],
+    ["search", "3 of 3 keys searched/app/a/one/r2"],
+    ["keys", "You may read/app/"],
+  ] as const) {
+    await visit(page, name);
+    await expect(page.locator("main")).toContainText(text);
+  }
+  expect(denied).toEqual([]);
   await expect(page.getByRole("treeitem")).toHaveCount(1);
   await expect(page.getByRole("heading", { name: "1 change" })).toBeVisible();
+  await visit(page, "keys", { key: "/other/b" });
+  await expect(page.getByRole("alert")).toHaveText(/permission denied/);
   await cluster.open(page, "--user=root:r");
   await visit(page, "access");
   await expect(page.getByRole("region", { name: "Roles" })).toContainText("readprefix/app/");
@@ -164,7 +184,7 @@ test("the console works with the keyboard, and every page is accessible in both 
   await cluster.put(["/a/x", '{"n": 1}'], ["/b/y", "2"]);
   const lease = (await cluster.ctl("lease", "grant", "600")).split(" ")[1] ?? "";
   await cluster.ctl("put", "/b/z", "3", `--lease=${lease}`);
-  await cluster.open(page);
+  await cluster.open(page, "--allow-writes");
   await page.keyboard.press("2");
   await expect(page.getByRole("treeitem")).toHaveCount(3);
   for (const key of ["/", "Tab", "ArrowDown", "ArrowRight"]) await page.keyboard.press(key);
@@ -179,6 +199,7 @@ test("the console works with the keyboard, and every page is accessible in both 
     ["top", {}, "Prefixes"],
     ["leases", { id: lease }, "/b/z"],
     ["access", {}, "No users"],
+    ["search", { values: "true" }, "Finished"],
   ];
   for (const [name, parameters, text] of views) {
     await visit(page, name, parameters);
@@ -223,4 +244,11 @@ test("the tree of a million keys loads only what is visible", async ({ page, clu
   await visit(page, "changes");
   await page.getByRole("button", { name: "Skip the rest of revision 201" }).click();
   await expect(page.getByRole("button", { name: "Skip the rest of revision 200" })).toBeVisible();
+
+  await visit(page, "search", { text: "/999999$", regex: "true" });
+  const results = page.getByRole("region", { name: "Results" });
+  await results.getByRole("button", { name: "Stop" }).click();
+  await expect(results).toContainText("Stopped: 0 of");
+  await results.getByRole("button", { name: "Continue" }).click();
+  await expect(results).toContainText("Finished: 1 of 1,000,000 keys", { timeout: 300_000 });
 });

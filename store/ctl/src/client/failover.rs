@@ -4,12 +4,12 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use quorate_api::Error as Api;
-use tokio::sync::Mutex;
+use tokio::sync::{Mutex, watch};
 use tokio::time::{Instant, timeout};
 use tonic::{Code, Response, Status};
 
 use super::retry::is_from_learner;
-use super::{Client, Options, is_transient};
+use super::{Client, Options, Token, is_transient};
 use crate::Error;
 
 const RETRY_PAUSE: Duration = Duration::from_millis(100);
@@ -18,6 +18,10 @@ const RETRY_PAUSE: Duration = Duration::from_millis(100);
 #[derive(Debug, Clone)]
 pub(crate) struct Failover {
     connection: Arc<Mutex<Connection>>,
+    /// As they were given.
+    options: Arc<Options>,
+    /// The token of the last login. New connections reuse it, because a login needs a quorum.
+    token: watch::Sender<Option<Token>>,
     /// The timeout of one attempt.
     attempt_timeout: Duration,
     /// No attempt starts later than this after the first.
@@ -28,11 +32,16 @@ pub(crate) struct Failover {
 struct Connection {
     options: Options,
     client: Option<Client>,
+    /// The member has rejected the token.
+    needs_login: bool,
 }
 
-fn is_retriable(error: &Error) -> bool {
-    let is_stale =
-        |status: &Status| status.code() == Code::Unauthenticated || status.message() == Api::AuthOldRevision.message();
+fn is_stale(status: &Status) -> bool {
+    status.code() == Code::Unauthenticated || status.message() == Api::AuthOldRevision.message()
+}
+
+/// Whether a call has failed because a member or the cluster is unavailable, and not because of the request.
+pub(crate) fn is_retriable(error: &Error) -> bool {
     match error {
         Error::DeadlineExceeded | Error::Client(super::Error::Connect(_)) => true,
         Error::Client(super::Error::Authenticate(status)) => is_transient(status) || is_from_learner(status),
@@ -52,8 +61,37 @@ impl Failover {
         if options.request_bytes_max == 0 {
             options.request_bytes_max = usize::MAX;
         }
-        let connection = Arc::new(Mutex::new(Connection { options, client: None }));
-        Failover { connection, attempt_timeout: timeout, retry_timeout: timeout }
+        let connection =
+            Arc::new(Mutex::new(Connection { options: options.clone(), client: None, needs_login: false }));
+        Failover {
+            connection,
+            options: Arc::new(options),
+            token: watch::Sender::new(None),
+            attempt_timeout: timeout,
+            retry_timeout: timeout,
+        }
+    }
+
+    /// A separate connection to other endpoints of the same cluster, with the same login.
+    pub fn to(&self, endpoints: Vec<String>) -> Failover {
+        let options = Options { endpoints, ..Options::clone(&self.options) };
+        Failover { token: self.token.clone(), ..Failover::new(options, self.attempt_timeout) }
+    }
+
+    pub fn options(&self) -> &Options {
+        &self.options
+    }
+
+    /// The token of the last login.
+    pub fn token(&self) -> Option<String> {
+        self.token.borrow().as_ref()?.text()
+    }
+
+    /// Continues on the connection of `other`, until that fails.
+    pub async fn switch_to(&self, other: &Failover) -> Result<(), Error> {
+        let client = other.client().await?;
+        self.connection.lock().await.client = Some(client);
+        Ok(())
     }
 
     /// The same connection, for calls that are retried this long.
@@ -71,13 +109,15 @@ impl Failover {
     where
         F: Future<Output = Result<Response<T>, Status>>,
     {
-        let started = Instant::now();
+        let (started, mut has_logged_in) = (Instant::now(), false);
         loop {
             let attempt = async { Ok(call(self.client().await?, request.clone()).await?.into_inner()) };
             match timeout(self.attempt_timeout, attempt).await.unwrap_or(Err(Error::DeadlineExceeded)) {
                 Err(error) if is_retriable(&error) => {
-                    self.disconnect();
-                    if started.elapsed() >= self.retry_timeout {
+                    let needs_login = matches!(&error, Error::Rpc(status) if is_stale(status));
+                    self.disconnect(needs_login);
+                    let is_first_login = needs_login && !std::mem::replace(&mut has_logged_in, true);
+                    if started.elapsed() >= self.retry_timeout && !is_first_login {
                         return Err(error);
                     }
                     tokio::time::sleep(RETRY_PAUSE).await;
@@ -95,13 +135,21 @@ impl Failover {
         let options = connection.options.clone();
         // The next connection starts at another endpoint, also if this attempt times out.
         connection.options.endpoints.rotate_left(1.min(options.endpoints.len()));
-        Ok(connection.client.insert(Client::connect(&options).await?).clone())
+        let earlier = if std::mem::take(&mut connection.needs_login) { None } else { self.token.borrow().clone() };
+        let earlier = earlier.filter(|token| token.text().is_some());
+        let logs_in = earlier.is_none();
+        let (client, token) = Client::connect_with(&options, earlier).await?;
+        if logs_in {
+            self.token.send_replace(Some(token));
+        }
+        Ok(connection.client.insert(client).clone())
     }
 
-    fn disconnect(&self) {
+    fn disconnect(&self, needs_login: bool) {
         // If the lock is held, another call is already connecting.
         if let Ok(mut connection) = self.connection.try_lock() {
             connection.client = None;
+            connection.needs_login |= needs_login;
         }
     }
 }

@@ -8,14 +8,12 @@ use std::time::Duration;
 use futures::future::join_all;
 use quorate_api::etcdserverpb::{Member, MemberListRequest, StatusResponse};
 
-use super::Options;
 use super::failover::Failover;
 use crate::{Error, history};
 
 /// Connections to single members, which are kept between calls.
+#[derive(Default)]
 pub(crate) struct Members {
-    options: Options,
-    timeout: Duration,
     connections: Mutex<HashMap<Vec<String>, Failover>>,
 }
 
@@ -26,15 +24,12 @@ pub(crate) struct Reached {
 }
 
 impl Members {
-    pub fn new(options: Options, timeout: Duration) -> Members {
-        Members { options, timeout, connections: Mutex::default() }
-    }
-
     /// Lists the members, and asks each for its status. This works without a quorum.
     pub async fn reach(&self, cluster: &Failover) -> Result<Vec<Reached>, Error> {
         let request = MemberListRequest { linearizable: false };
         let list = cluster.call(&request, |client, request| async move { client.cluster().member_list(request).await });
-        let given = join_all(self.options.endpoints.iter().map(|endpoint| self.status(vec![endpoint.clone()])));
+        let given =
+            join_all(cluster.options().endpoints.iter().map(|endpoint| self.status(cluster, vec![endpoint.clone()])));
         let (list, given) = tokio::join!(list, given);
         let given: Vec<_> = given.into_iter().flatten().collect();
         let reach = |member: Member| async {
@@ -45,18 +40,20 @@ impl Members {
             let status = match given.iter().find(|(_, status)| is_its(status)) {
                 Some(found) => Ok(found.clone()),
                 None if member.client_ur_ls.is_empty() => Err(Error::Arguments("the member has not started yet")),
-                None => self.status(member.client_ur_ls.clone()).await.and_then(|found| match is_its(&found.1) {
-                    true => Ok(found),
-                    false => Err(Error::Arguments("its client URL leads to another member: add it to --endpoints")),
-                }),
+                None => {
+                    self.status(cluster, member.client_ur_ls.clone()).await.and_then(|found| match is_its(&found.1) {
+                        true => Ok(found),
+                        false => Err(Error::Arguments("its client URL leads to another member: add it to --endpoints")),
+                    })
+                }
             };
             Reached { member, status }
         };
         Ok(join_all(list?.members.into_iter().map(reach)).await)
     }
 
-    async fn status(&self, endpoints: Vec<String>) -> Result<(Failover, StatusResponse), Error> {
-        let connect = || Failover::new(Options { endpoints: endpoints.clone(), ..self.options.clone() }, self.timeout);
+    async fn status(&self, cluster: &Failover, endpoints: Vec<String>) -> Result<(Failover, StatusResponse), Error> {
+        let connect = || cluster.to(endpoints.clone());
         let connection = {
             let mut connections = self.connections.lock().unwrap_or_else(PoisonError::into_inner);
             // One more attempt replaces an expired token or a closed connection.

@@ -186,6 +186,11 @@ impl Client {
     /// Connects to the first endpoint that responds, trying each once, and authenticates. If that member may be
     /// partitioned, it authenticates at the next one.
     pub async fn connect(options: &Options) -> Result<Client, Error> {
+        Ok(Client::connect_with(options, None).await?.0)
+    }
+
+    /// Like `connect`, but uses the token of an earlier login if there is one. Also returns the token.
+    async fn connect_with(options: &Options, earlier: Option<Token>) -> Result<(Client, Token), Error> {
         let connector = connector::Connector::new(options, b"h2")?;
         let current_endpoint = connector.current_endpoint();
         let mut endpoint = connector.endpoint()?;
@@ -200,9 +205,10 @@ impl Client {
             // The connector continues after the endpoint that responded last.
             let connecting = endpoint.connect_with_connector(connector.clone().service());
             let channel = connecting.await.map_err(|error| Error::Connect(innermost(&error)))?;
-            let token = match &options.credentials {
-                Some(credentials) => Token::new(credentials, &channel).await,
-                None => Ok(Token::default()),
+            let token = match (&earlier, &options.credentials) {
+                (Some(token), _) => Ok(token.clone()),
+                (None, Some(credentials)) => Token::new(credentials, &channel).await,
+                (None, None) => Ok(Token::default()),
             };
             match token {
                 Err(Error::Authenticate(status)) if retry::may_be_cut_off(&status) && others.next().is_some() => {}
@@ -210,12 +216,13 @@ impl Client {
             }
         };
         let or = |bytes: usize, default| if bytes == 0 { default } else { bytes };
-        Ok(Client {
-            service: InterceptedService::new(channel, token),
+        let client = Client {
+            service: InterceptedService::new(channel, token.clone()),
             current_endpoint,
             request_bytes_max: or(options.request_bytes_max, REQUEST_BYTES_MAX_DEFAULT),
             response_bytes_max: or(options.response_bytes_max, usize::MAX),
-        })
+        };
+        Ok((client, token))
     }
 
     /// The endpoint that responded last: its index in the options, and its display name.

@@ -40,6 +40,11 @@ impl Interceptor for Token {
 }
 
 impl Token {
+    /// The current token; `None` if authentication is disabled.
+    pub(crate) fn text(&self) -> Option<String> {
+        Some(self.0.borrow().as_ref()?.to_str().ok()?.to_owned())
+    }
+
     /// The token for `credentials`. A password is exchanged for one over `channel`.
     pub async fn new(credentials: &Credentials, channel: &Channel) -> Result<Token, Error> {
         match credentials {

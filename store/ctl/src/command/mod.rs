@@ -30,6 +30,7 @@ mod signals;
 pub mod snapshot;
 pub(crate) mod standby;
 pub(crate) mod top;
+pub(crate) mod transfer;
 mod turn;
 pub mod txn;
 pub(crate) mod ui;
@@ -70,7 +71,9 @@ pub async fn run(action: Action, context: &Context) -> Result<(), Error> {
         Action::Diff => reader::while_read(history::diff::run(context)).await,
         Action::Undo => history::undo::run(context).await,
         Action::HistoryStatus => history::status::status(context).await,
-        Action::HistoryPurge => history::status::purge(context).await,
+        Action::HistoryPurge => history::purge::run(context).await,
+        Action::Export => transfer::export(context).await,
+        Action::Import => transfer::import(context).await,
         Action::Top => top::run(context).await,
         Action::Ui => ui::run(context).await,
         Action::LeaseGrant => lease::grant(context).await,

@@ -40,8 +40,7 @@ pub(crate) async fn run(context: &Context) -> Result<(), Error> {
     let limit = parsed.int(&LIMIT).try_into().map_err(|_| Error::Arguments("--limit takes 0 or more"))?;
     let (grouping, rank, period) =
         (Grouping { prefix, depth }, Rank::parse(parsed.text(&SORT))?, parsed.duration(&INTERVAL));
-    let (cluster, members) =
-        (context.failover(), Members::new(context.settings.client.clone(), context.settings.command_timeout));
+    let (cluster, members) = (context.failover(), Members::default());
     let repeats = std::io::stdout().is_terminal() && !parsed.bool(&ONCE) && !is_json;
     let (mut sizes, mut sized_at) = (usage::sizes(&cluster, &grouping).await?, Instant::now());
     loop {

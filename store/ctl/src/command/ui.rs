@@ -12,7 +12,7 @@ may read. The URL contains a random token, without which other users and web pag
 pub(crate) const PORT: Flag =
     flag("port", Kind::Int(0), "local port; 0 is any free one (default 2390 if that is free)");
 pub(crate) const ALLOW_WRITES: Flag =
-    flag("allow-writes", Kind::Bool(false), "allow undo, instead of only its preview");
+    flag("allow-writes", Kind::Bool(false), "allow edits, imports, undo, and changes to leases, users and roles");
 const BACKUPS: Flag = flag("backups", Kind::Text(""), "list the backups at this URL");
 pub(crate) const FLAGS: &[Flag] =
     &[PORT, ALLOW_WRITES, BACKUPS, backup::ENCRYPTION_KEY_FILE, backup::INSTANCE_CREDENTIALS];

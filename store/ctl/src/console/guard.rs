@@ -67,6 +67,14 @@ pub(super) async fn require_same_origin(request: Request, next: Next) -> Respons
     response
 }
 
+pub(super) async fn require_writable(State(allows_writes): State<bool>, request: Request, next: Next) -> Response {
+    match allows_writes {
+        true => next.run(request).await,
+        false => Failure(StatusCode::FORBIDDEN, "the console is read-only: start it with --allow-writes".to_owned())
+            .into_response(),
+    }
+}
+
 pub(super) async fn require_token(State(token): State<Token>, request: Request, next: Next) -> Response {
     match token.is_in(request.headers()) {
         true => next.run(request).await,

@@ -54,7 +54,11 @@ impl Parameters {
     /// The revisions of both points; 0 where there is none.
     pub async fn period(&self, cluster: &Failover) -> Result<(i64, i64), Error> {
         let (from, to) = (Point::parse(&self.from)?, Point::parse(&self.to)?);
-        Ok((Point::revision_or_newest(from, cluster).await?, Point::revision_or_newest(to, cluster).await?))
+        let from = match from {
+            Some(point) => point.revision(cluster).await?,
+            None => 0,
+        };
+        Ok((from, Point::revision_or_newest(to, cluster).await?))
     }
 
     /// The last revision of the first page, and the position of this one.
@@ -84,27 +88,47 @@ fn change_json(change: &KeyChange) -> Value {
 }
 
 pub(super) async fn tree(console: State, Query(query): Query<Parameters>) -> Reply {
-    let request = BrowseRequest { prefix: unescape(&query.key), start: unescape(&query.start), limit: TREE_PAGE };
-    let page = history::browse(&console.cluster, &request).await?;
+    let (cluster, query) = (&console.cluster, &query);
+    let browse = |serializable| async move {
+        history::browse(
+            cluster,
+            &BrowseRequest {
+                prefix: unescape(&query.key),
+                start: unescape(&query.start),
+                limit: TREE_PAGE,
+                serializable,
+            },
+        )
+        .await
+    };
+    let (page, stale) = console.read(browse).await?;
     let entry = |entry: &TreeEntry| json!({ "key": escape(&entry.key), "keys": entry.keys, "bytes": entry.bytes, "lease": lease(entry.lease) });
     let (entries, next): (Vec<_>, _) =
         (page.entries.iter().map(entry).collect(), (!page.next.is_empty()).then(|| escape(&page.next)));
-    Ok(Json(json!({ "entries": entries, "next": next, "keys": page.keys })))
+    Ok(Json(json!({ "entries": entries, "next": next, "keys": page.keys, "stale": stale })))
 }
 
 /// A key at a revision, or now for 0.
-pub(super) async fn version(cluster: &Failover, key: &[u8], revision: i64) -> Result<Option<KeyValue>, Error> {
-    let request = RangeRequest { key: key.to_vec().into(), revision, ..Default::default() };
+pub(super) async fn version(
+    cluster: &Failover,
+    key: &[u8],
+    revision: i64,
+    serializable: bool,
+) -> Result<Option<KeyValue>, Error> {
+    let request = RangeRequest { key: key.to_vec().into(), revision, serializable, ..Default::default() };
     Ok(history::range(cluster, &request).await?.kvs.into_iter().next())
 }
 
 pub(super) async fn key(console: State, Query(query): Query<Parameters>) -> Reply {
     let key = unescape(&query.key);
-    let Some(kv) = version(&console.cluster, &key, query.revision).await? else {
-        return Ok(Json(json!({ "version": null })));
+    let (found, stale) =
+        console.read(|serializable| version(&console.cluster, &key, query.revision, serializable)).await?;
+    let Some(kv) = found else {
+        return Ok(Json(json!({ "version": null, "stale": stale })));
     };
     let document = Document::new(&key, &kv.value, query.reveal);
-    Ok(Json(json!({ "version": {
+    Ok(Json(json!({ "stale": stale, "version": {
+        "editable": document.editable().map(|(text, escaped)| json!({ "text": text, "escaped": escaped })),
         "modRevision": kv.mod_revision,
         "createRevision": kv.create_revision,
         "version": kv.version,
@@ -114,6 +138,23 @@ pub(super) async fn key(console: State, Query(query): Query<Parameters>) -> Repl
         "masked": document.is_masked(),
         "views": { "yaml": document.yaml(), "json": document.json(), "text": document.text(), "hex": document.hex() },
     } })))
+}
+
+/// The time and author of a key's change at a revision; `null` if the history starts later.
+pub(super) async fn commit(console: State, Query(query): Query<Parameters>) -> Reply {
+    let (after_revision, until_revision) = (query.revision.saturating_sub(1), query.revision);
+    let request =
+        LogRequest { key: unescape(&query.key), after_revision, until_revision, limit: 1, ..Default::default() };
+    // Most keys are older than the history, so no other member is asked.
+    let change = match console
+        .cluster
+        .call(&request, |client, request| async move { client.history().log(request).await })
+        .await
+    {
+        Err(error) if history::is_out_of_range(&error) => None,
+        page => page?.changes.pop(),
+    };
+    Ok(Json(json!({ "commit": change.map(|change| commit_json(change.commit.as_ref())) })))
 }
 
 /// The changes, newest first.

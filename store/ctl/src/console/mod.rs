@@ -3,15 +3,22 @@
 //!
 //! Keys travel as escaped text (`value::escape`), so the frontend never handles bytes.
 
+mod access;
 mod cluster;
+mod edit;
 mod guard;
+mod health;
 mod keys;
+mod search;
+mod transfer;
 mod undo;
 
 use std::net::{Ipv4Addr, SocketAddr};
-use std::sync::Arc;
+use std::sync::atomic::AtomicBool;
+use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
+use axum::extract::DefaultBodyLimit;
 use axum::http::StatusCode;
 use axum::http::header::CONTENT_TYPE;
 use axum::response::{IntoResponse, Response};
@@ -25,7 +32,7 @@ use tokio::net::TcpListener;
 use tonic::Code;
 
 use crate::client::Options;
-use crate::client::failover::Failover;
+use crate::client::failover::{Failover, is_retriable};
 use crate::client::members::Members;
 use crate::{Error, history};
 
@@ -69,6 +76,10 @@ struct Console {
     settings: Settings,
     cluster: Failover,
     members: Members,
+    /// The last member list, for when no member accepts a login.
+    known_members: Mutex<Vec<quorate_api::etcdserverpb::Member>>,
+    /// Whether any member had a leader at the last check.
+    has_quorum: AtomicBool,
     plans: undo::Plans,
     sizes: cluster::CachedSizes,
 }
@@ -91,20 +102,20 @@ impl<E: Into<Error>> From<E> for Failure {
             Error::Rpc(status) if matches!(status.code(), Code::OutOfRange | Code::InvalidArgument) => {
                 StatusCode::BAD_REQUEST
             }
-            Error::Arguments(_) | Error::History(_) => StatusCode::BAD_REQUEST,
+            Error::Arguments(_) | Error::History(_) | Error::Transfer(_) => StatusCode::BAD_REQUEST,
             _ => StatusCode::BAD_GATEWAY,
         };
         match error {
             Error::DeadlineExceeded => Failure(
                 status,
-                "The cluster did not respond in time. It may have lost its quorum: see the Cluster page.".to_owned(),
+                "The cluster did not respond in time. Logins, writes and the history need a quorum. A write that was sent may still take effect.".to_owned(),
             ),
-            error if status == StatusCode::FORBIDDEN => Failure(
-                status,
-                format!(
-                    "{error}. Enter a prefix that you may use. Top, the list of leases, users and roles need the root role."
-                ),
-            ),
+            error if status == StatusCode::FORBIDDEN => {
+                Failure(status, format!("{error}. Your roles do not allow this."))
+            }
+            Error::Rpc(denial) if denial.message() == Api::InvalidAuthMgmt.message() => {
+                Failure(status, "The user root and its role must stay while authentication is enabled.".to_owned())
+            }
             error => Failure(status, error.to_string()),
         }
     }
@@ -128,26 +139,53 @@ async fn listen(port: Option<u16>) -> Result<TcpListener, history::Error> {
 
 /// Prints the console's URL, and serves it until the process exits.
 pub(crate) async fn serve(settings: Settings) -> Result<(), Error> {
-    let (cluster, members) = (
-        Failover::new(settings.client.clone(), settings.timeout),
-        Members::new(settings.client.clone(), settings.timeout),
-    );
+    let (cluster, allows_writes) = (Failover::new(settings.client.clone(), settings.timeout), settings.allows_writes);
+    let console = Arc::new(Console {
+        // A call that has timed out at a hanging member is repeated at the next.
+        cluster: cluster.retrying_for(settings.timeout + settings.timeout / 2),
+        settings,
+        members: Members::default(),
+        known_members: Mutex::default(),
+        has_quorum: AtomicBool::new(true),
+        plans: Default::default(),
+        sizes: Default::default(),
+    });
     // Wrong endpoints or credentials are reported here, where they can be corrected.
-    history::member_status(&cluster).await?;
-    // A call that has timed out at a hanging member is repeated at the next.
-    let cluster = cluster.retrying_for(settings.timeout + settings.timeout / 2);
-    let (listener, token) = (listen(settings.port).await?, guard::Token::random());
-    let mode = if settings.allows_writes { "Undo is allowed" } else { "It is read-only; --allow-writes allows undo" };
+    if let Err(error) = history::member_status(&cluster).await {
+        if !is_retriable(&error) || !console.lacks_leader().await {
+            return Err(error);
+        }
+        eprintln!("Warning: a password login needs a quorum. Until there is one, the console shows only the members");
+    }
+    tokio::spawn(health::keep_alive(console.clone()));
+    let (listener, token) = (listen(console.settings.port).await?, guard::Token::random());
+    let mode =
+        if allows_writes { "Writes are allowed" } else { "It is read-only; --allow-writes allows edits and undo" };
     eprintln!("Open this URL, and keep its token to yourself. {mode}. Ctrl-C stops the console.");
     crate::command::write(format!("http://{}/#token={token}\n", listener.local_addr()?).as_bytes())?;
+    let writes = Router::new()
+        .route("/undo/apply", post(undo::apply))
+        .route("/edit/apply", post(edit::apply))
+        .route("/lease/revoke", post(cluster::revoke_lease))
+        .route("/access/change", post(access::change))
+        .route_layer(middleware::from_fn_with_state(allows_writes, guard::require_writable));
     let api = Router::new()
         .route("/session", get(cluster::session))
-        .route("/cluster", get(cluster::overview))
+        .route("/cluster", get(health::overview))
+        .route("/findings", get(health::findings))
+        .route("/sample", get(health::sample))
         .route("/backups", get(cluster::backups))
         .route("/top", get(cluster::top))
         .route("/leases", get(cluster::leases))
         .route("/lease", get(cluster::lease))
-        .route("/access", get(cluster::access))
+        .route("/access", get(access::access))
+        .route("/readable", get(access::readable))
+        .route("/search", get(search::search))
+        .route("/commit", get(keys::commit))
+        .route("/export", get(transfer::export))
+        .route("/import/plan", post(transfer::plan_import))
+        .route("/delete/plan", post(transfer::plan_deletion))
+        .route("/edit/preview", post(edit::preview))
         .route("/tree", get(keys::tree))
         .route("/key", get(keys::key))
         .route("/log", get(keys::log))
@@ -155,13 +193,13 @@ pub(crate) async fn serve(settings: Settings) -> Result<(), Error> {
         .route("/diff", get(keys::diff))
         .route("/undo/plan", post(undo::plan))
         .route("/undo/step", get(undo::step))
-        .route("/undo/apply", post(undo::apply))
+        .merge(writes)
+        .layer(DefaultBodyLimit::max(2 * transfer::BYTES_MAX))
         .layer(middleware::from_fn_with_state(token, guard::require_token));
     let pages = ASSETS.into_iter().fold(Router::new(), |pages, (path, media_type, content)| {
         pages.route(path, get(move || std::future::ready(([(CONTENT_TYPE, media_type)], content))))
     });
-    let console =
-        Arc::new(Console { settings, cluster, members, plans: Default::default(), sizes: Default::default() });
+
     let router = pages.nest("/api", api).layer(middleware::from_fn(guard::require_same_origin)).with_state(console);
     Ok(axum::serve(listener, router).await?)
 }

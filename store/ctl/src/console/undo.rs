@@ -1,4 +1,4 @@
-//! The console's API for undo. A plan is kept here between its preview and its confirmation, so that exactly the previewed steps are written.
+//! The console's API for undo, and for applying any plan. A plan is kept here between its preview and its confirmation, so that exactly the previewed steps are written.
 
 use std::collections::VecDeque;
 use std::sync::{Mutex, MutexGuard, PoisonError};
@@ -23,10 +23,10 @@ const PLANS_MAX: usize = 4;
 /// The preview lists this many steps of each action.
 const LISTED_MAX: usize = 200;
 
-/// The newest plans, by the id that their undo will have, with their selection as text.
-pub(super) type Plans = Mutex<VecDeque<(u32, Plan, String)>>;
+/// The newest plans, by id. An undo has its selection as text, and gets that id.
+pub(super) type Plans = Mutex<VecDeque<(u32, Plan, Option<String>)>>;
 
-fn plans(console: &Console) -> MutexGuard<'_, VecDeque<(u32, Plan, String)>> {
+fn plans(console: &Console) -> MutexGuard<'_, VecDeque<(u32, Plan, Option<String>)>> {
     console.plans.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
@@ -54,26 +54,36 @@ pub(super) async fn plan(console: State, Json(request): Json<PlanRequest>) -> Re
     let (cluster, query) = (&console.cluster, &request.selection);
     let newest = history::status(cluster, &HistoryStatusRequest {}).await?.revision;
     let (from, until) = query.period(cluster).await?;
-    let selection =
-        Selection { keys: query.keys(), from, until: if until == 0 { newest } else { until }, filter: query.filter()? };
+    let selection = Selection {
+        keys: query.keys(),
+        from,
+        until: if until == 0 { newest } else { until },
+        filter: query.filter()?,
+        has_end: until != 0,
+    };
     let options = Options { force: request.force, lost_lease: LostLease::parse(&request.lost_lease)?, namespace: None };
-    let (id, plan) = (rand::random_range(1..=u32::MAX), undo::plan(cluster, &selection, options).await?);
+    let period =
+        format!(" from {}. To resume it, use --to={from} --until={}", escape(&selection.keys.key), selection.until);
+    let mut plan = undo::plan(cluster, &selection, options).await?;
+    plan.scope = Some((selection.keys.clone(), newest));
+    let mut preview = keep_plan(&console, plan, Some(period));
+    (preview["from"], preview["until"]) = (from.into(), selection.until.into());
+    Ok(Json(preview))
+}
+
+/// Keeps a plan until it is applied, and returns its preview.
+pub(super) fn keep_plan(console: &Console, plan: Plan, period: Option<String>) -> Value {
+    let id = rand::random_range(1..=u32::MAX);
     let preview = json!({
         "id": format_undo_id(id),
-        "from": from,
-        "until": selection.until,
         "summary": plan.summary(),
         "skipped": steps_json(&plan, &["skip"]),
         "steps": steps_json(&plan, &["delete", "update", "create"]),
     });
-    let mut plans = plans(&console);
+    let mut plans = plans(console);
     plans.truncate(PLANS_MAX - 1);
-    plans.push_front((
-        id,
-        plan,
-        format!("from {}. To resume it, use --to={from} --until={}", escape(&selection.keys.key), selection.until),
-    ));
-    Ok(Json(preview))
+    plans.push_front((id, plan, period));
+    preview
 }
 
 #[derive(Deserialize)]
@@ -92,7 +102,7 @@ pub(super) async fn step(console: State, Query(query): Query<StepQuery>) -> Repl
         let step = plan.steps.get(query.index).ok_or_else(expired)?;
         (step.key.clone(), plan.target(step)?)
     };
-    let current = keys::version(&console.cluster, &key, 0).await?;
+    let current = keys::version(&console.cluster, &key, 0, false).await?;
     Ok(Json(keys::lines_json(&key, current.as_ref(), target.as_ref(), query.reveal)))
 }
 
@@ -102,12 +112,6 @@ pub(super) struct ApplyRequest {
 }
 
 pub(super) async fn apply(console: State, Json(request): Json<ApplyRequest>) -> Reply {
-    if !console.settings.allows_writes {
-        return Err(Failure(
-            StatusCode::FORBIDDEN,
-            "the console is read-only: start it with --allow-writes".to_owned(),
-        ));
-    }
     let (id, mut plan, period) = {
         let mut plans = plans(&console);
         let found = plans.iter().position(|(id, ..)| Some(*id) == parse_undo_id(&request.id));
@@ -115,13 +119,18 @@ pub(super) async fn apply(console: State, Json(request): Json<ApplyRequest>) -> 
     };
     let start = plan.start_revision(&console.cluster).await?;
     let name = format_undo_id(id);
-    eprintln!("Undo {name} is changing {} {}", show::keys(plan.summary().writes()), period);
+    let (title, undo_id, filter) = match &period {
+        Some(_) => (format!("Undo {name}"), id, format!(" --undo-id={name}")),
+        None => (format!("Edit {name}"), 0, String::new()),
+    };
+    eprintln!("{title} is changing {}{}", show::keys(plan.summary().writes()), period.unwrap_or_default());
     // A separate task finishes the undo even if the tab is closed.
     let applied = tokio::spawn(async move {
         let mut written = 0;
-        let error = plan.apply(&console.cluster, id, |done| written = done).await.err().map(|error| error.to_string());
+        let error =
+            plan.apply(&console.cluster, undo_id, |done| written = done).await.err().map(|error| error.to_string());
         let end = if error.is_some() { "was interrupted after" } else { "has finished, and changed" };
-        eprintln!("Undo {name} {end} {}. To undo it, use --to={start} --undo-id={name}", show::keys(written));
+        eprintln!("{title} {end} {}. To undo it, use --to={start}{filter}", show::keys(written));
         json!({ "start": start, "written": written, "skippedCount": plan.summary().skip, "skipped": steps_json(&plan, &["skip"]), "error": error })
     });
     Ok(Json(applied.await.map_err(|_| Error::Interrupted)?))

@@ -41,7 +41,7 @@ impl Metrics {
 }
 
 /// The value of a label that needs no escaping.
-pub(super) fn label<'a>(labels: &'a str, name: &str) -> Option<&'a str> {
+pub(crate) fn label<'a>(labels: &'a str, name: &str) -> Option<&'a str> {
     let mut pairs = labels.trim_matches(['{', '}']).split(',').filter_map(|pair| pair.split_once('='));
     pairs.find(|(own, _)| *own == name).map(|(_, value)| value.trim_matches('"'))
 }

@@ -7,10 +7,12 @@ pub(crate) mod usage;
 
 use bytes::Bytes;
 use quorate_api::admin as api;
+use quorate_api::admin::commit::Cause;
 use quorate_api::etcdserverpb as pb;
 use tonic::Code;
 
 use crate::client::failover::Failover;
+use crate::client::members::Members;
 use crate::client::prefix_end;
 pub(crate) use point::Point;
 
@@ -53,6 +55,19 @@ pub enum Error {
     )]
     OtherDisks { backup: String },
     #[error(
+        "the backups have revision {revision} on timeline {timeline}, which is not known to be this cluster's history at that point: a \
+         recovery, a rollback or a copy has forked it. To write that state anyway, pass --allow-other-cluster"
+    )]
+    OtherTimeline { timeline: quorate_backup::changes::timeline::TimelineId, revision: i64 },
+    #[error(
+        "{time:.0} is in the future: the cluster's time is {now:.0}. Check the time zone; for an earlier day, add the date, as in '2026-12-24 23:55'"
+    )]
+    Future { time: jiff::Timestamp, now: jiff::Timestamp },
+    #[error("nothing matches the selection: {0}")]
+    NoMatch(&'static str),
+    #[error("the purge is incomplete: {0}")]
+    PurgeIncomplete(String),
+    #[error(
         "nothing was changed, because the endpoints belong to another cluster than when the plan was made: plan the undo again"
     )]
     ClusterReplaced,
@@ -77,8 +92,11 @@ impl Keys {
         Keys { key: if prefix.is_empty() { Bytes::from_static(&[0]) } else { prefix }, range_end }
     }
 
+    /// Whether a Range of these keys returns this one. Like the server, it excludes the data of the v2 API.
     pub fn contains(&self, key: &[u8]) -> bool {
-        match &self.range_end[..] {
+        let mut range_end = self.range_end.clone();
+        quorate_v2::layout::exclude(&self.key, &mut range_end);
+        match &range_end[..] {
             [] => self.key == key,
             [0] => self.key <= key,
             end => self.key <= key && key < end,
@@ -90,7 +108,9 @@ impl Keys {
 macro_rules! calls {
     ($($name:ident = $service:ident.$method:ident($request:ty) -> $response:ty;)*) => {
         $(pub(crate) async fn $name(cluster: &Failover, request: &$request) -> Result<$response, crate::Error> {
-            match cluster.call(request, |client, request| async move { client.$service().$method(request).await }).await {
+            let call = || cluster.call(request, |client, request| async move { client.$service().$method(request).await });
+            match call().await {
+                Err(error) if is_not_retained(&error) && use_longest_history(cluster).await => call().await,
                 Err(crate::Error::Rpc(status)) if status.code() == Code::Unimplemented => Err(Error::Unsupported.into()),
                 result => result,
             }
@@ -106,6 +126,9 @@ calls! {
     range = history.range(pb::RangeRequest) -> pb::RangeResponse;
     kv_range = kv.range(pb::RangeRequest) -> pb::RangeResponse;
     purge = history.purge(api::PurgeRequest) -> api::PurgeResponse;
+    purge_status = history.purge_status(api::PurgeStatusRequest) -> api::PurgeStatusResponse;
+    ancestry = history.ancestry(api::AncestryRequest) -> api::AncestryResponse;
+    readable = usage.readable(api::ReadableRequest) -> api::ReadableResponse;
     browse = usage.browse(api::BrowseRequest) -> api::BrowseResponse;
     sizes = usage.sizes(api::SizesRequest) -> api::SizesResponse;
     activity = usage.activity(api::ActivityRequest) -> api::ActivityResponse;
@@ -124,6 +147,27 @@ pub(crate) fn is_out_of_range(error: &crate::Error) -> bool {
     matches!(error, crate::Error::Rpc(status) if status.code() == Code::OutOfRange)
 }
 
+fn is_not_retained(error: &crate::Error) -> bool {
+    is_out_of_range(error) && error.to_string().contains("this member's history")
+}
+
+/// Switches to the member whose history reaches furthest back, because a full disk may have shortened this one's. Returns whether it did.
+pub(crate) async fn use_longest_history(cluster: &Failover) -> bool {
+    let oldest = |member: Failover| async move {
+        let status = member.call(&api::HistoryStatusRequest {}, |client, request| async move {
+            client.history().status(request).await
+        });
+        Some((status.await.ok()?.oldest_revision, member))
+    };
+    let members = Members::default().reach(cluster).await.unwrap_or_default();
+    let members: Vec<_> = members.into_iter().filter_map(|reached| Some(oldest(reached.status.ok()?.0))).collect();
+    let longest = futures::future::join_all(members).await.into_iter().flatten().min_by_key(|(revision, _)| *revision);
+    match longest.zip(oldest(cluster.clone()).await) {
+        Some(((theirs, member), (own, _))) if theirs < own => cluster.switch_to(&member).await.is_ok(),
+        _ => false,
+    }
+}
+
 /// A filter from its text form. Empty texts select everything.
 pub(crate) fn filter(author: &str, cause: &str, undo_id: &str) -> Result<api::CommitFilter, Error> {
     const CAUSES: &str = "a cause: use client, lease-expiry, lease-revoke, undo, replication or unknown";
@@ -131,11 +175,28 @@ pub(crate) fn filter(author: &str, cause: &str, undo_id: &str) -> Result<api::Co
     {
         return Err(Error::Value(author.to_owned(), "an author: use either the name or the address"));
     }
-    let found = api::commit::Cause::ALL.into_iter().find(|known| known.name() == cause);
+    let found = Cause::ALL.into_iter().find(|known| known.name() == cause);
     let cause =
         found.map(Some).or(cause.is_empty().then_some(None)).ok_or_else(|| Error::Value(cause.to_owned(), CAUSES))?;
     let id = quorate_api::history::parse_undo_id(undo_id).or(undo_id.is_empty().then_some(0));
     let undo_id =
         id.ok_or_else(|| Error::Value(undo_id.to_owned(), "the id of an undo, which has 8 hexadecimal digits"))?;
+    if undo_id != 0 && cause.is_some_and(|cause| cause != Cause::Undo) {
+        return Err(Error::NoMatch("the changes with an undo ID have the cause undo"));
+    }
+    if !author.is_empty() && matches!(cause, Some(Cause::LeaseExpiry | Cause::Replication | Cause::Unknown)) {
+        return Err(Error::NoMatch("the changes with this cause have no author"));
+    }
     Ok(api::CommitFilter { author: author.to_owned(), cause: cause.map(Into::into), undo_id })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn all_keys_do_not_include_the_data_of_the_v2_api() {
+        let all = Keys::with_prefix(Bytes::new());
+        assert!(all.contains(b"\xff\xff") && !all.contains(&quorate_v2::layout::node_prefix(b"/a")));
+    }
 }

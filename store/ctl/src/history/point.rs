@@ -1,10 +1,13 @@
 //! A point in the history, as users write it: a revision, a time, or an age.
 
-use jiff::{Span, Timestamp, Zoned, civil};
-use quorate_api::admin::RevisionAtRequest;
+use jiff::{SignedDuration, Span, Timestamp, Zoned, civil};
+use quorate_api::admin::{RevisionAtRequest, RevisionAtResponse};
 
 use super::Error;
 use crate::client::failover::Failover;
+
+/// The current time on another machine is not yet the future.
+const CLOCK_SKEW_MAX: SignedDuration = SignedDuration::from_secs(2);
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Point {
@@ -32,28 +35,47 @@ impl Point {
             // A time of day with an offset would silently lose it.
             text.bytes().all(|byte| byte.is_ascii_digit() || b":.".contains(&byte)).then_some(())?;
             local(now.date().to_datetime(time))?
+        } else if text.starts_with('+') {
+            return None;
         } else {
             now.checked_sub(text.parse::<Span>().ok()?.abs()).ok()?.timestamp()
         };
         Some(Point::Time(time))
     }
 
-    /// The revision that was current at this point.
+    /// The revision that was current at this point. A time in the future is an error, because no change can follow it.
     pub async fn revision(self, cluster: &Failover) -> Result<i64, crate::Error> {
-        match self {
-            Point::Revision(revision) => Ok(revision),
-            Point::Time(time) => {
-                Ok(super::revision_at(cluster, &RevisionAtRequest { time_ms: time.as_millisecond() }).await?.revision)
+        match (self, self.look_up(cluster).await?) {
+            (Point::Time(time), (_, now)) if time.duration_since(now) > CLOCK_SKEW_MAX => {
+                Err(Error::Future { time, now }.into())
             }
+            (_, (revision, _)) => Ok(revision),
         }
     }
 
-    /// Like `revision`, with 0 for no point, which requests take as the newest revision.
+    /// The last revision of a period that ends at this point, which may be in the future.
+    pub async fn last_revision(self, cluster: &Failover) -> Result<i64, crate::Error> {
+        Ok(self.look_up(cluster).await?.0)
+    }
+
+    /// Like `last_revision`, with 0 for no point, which requests take as the newest revision.
     pub async fn revision_or_newest(point: Option<Point>, cluster: &Failover) -> Result<i64, crate::Error> {
         match point {
-            Some(point) => point.revision(cluster).await,
+            Some(point) => point.last_revision(cluster).await,
             None => Ok(0),
         }
+    }
+
+    /// The revision, and the cluster's current time.
+    async fn look_up(self, cluster: &Failover) -> Result<(i64, Timestamp), crate::Error> {
+        let RevisionAtResponse { revision, now_ms } = match self {
+            Point::Revision(revision) => RevisionAtResponse { revision, now_ms: 0 },
+            Point::Time(time) => {
+                super::revision_at(cluster, &RevisionAtRequest { time_ms: time.as_millisecond() }).await?
+            }
+        };
+        // Earlier versions do not report their time.
+        Ok((revision, Timestamp::from_millisecond(now_ms).ok().filter(|_| now_ms > 0).unwrap_or_else(Timestamp::now)))
     }
 }
 
@@ -77,6 +99,7 @@ mod tests {
             ("11:30+05:00", None),
             ("0", None),
             ("-5", None),
+            ("+10m", None),
             ("99999999999999999999", None),
             ("yesterday", None),
         ] {

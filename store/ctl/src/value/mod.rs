@@ -11,7 +11,7 @@ use serde::Serialize;
 use serde_json::Value;
 use similar::{ChangeTag, TextDiff};
 
-pub(crate) use kubernetes::{Traits, is_being_deleted, is_in_namespace};
+pub(crate) use kubernetes::{Traits, is_being_deleted, with_owners};
 pub(crate) use text::{escape, escape_line, unescape};
 
 /// Unchanged lines around each change.
@@ -26,6 +26,7 @@ pub(crate) enum Encoding {
     Json,
     /// A Kubernetes object in protobuf.
     Protobuf,
+    Cbor,
     Encrypted,
     Binary,
 }
@@ -43,6 +44,8 @@ impl<'a> Document<'a> {
     pub fn new(key: &[u8], value: &'a [u8], reveal: bool) -> Document<'a> {
         let (encoding, mut object) = if let Some(object) = kubernetes::decode(value) {
             (Encoding::Protobuf, Some(object))
+        } else if let Some(object) = kubernetes::cbor::decode(value) {
+            (Encoding::Cbor, Some(object))
         } else if let Some(object) = json::parse(value) {
             (Encoding::Json, Some(object))
         } else if value.starts_with(kubernetes::ENCRYPTED) {
@@ -85,10 +88,17 @@ impl<'a> Document<'a> {
         Some(text::escape_block(serde_saphyr::to_string_with_options(self.object.as_ref()?, options).ok()?.as_bytes()))
     }
 
+    /// The value for a text field, and whether it is [`escape`]d. A browser would change carriage returns and invalid UTF-8.
+    pub fn editable(&self) -> Option<(String, bool)> {
+        let (bytes, text) = self.bytes.zip(self.text())?;
+        let escaped = || bytes.split(|byte| *byte == b'\n').map(escape).collect::<Vec<_>>().join("\n");
+        Some(if text.as_bytes() == bytes { (text, false) } else { (escaped(), true) })
+    }
+
     /// The most readable form.
     pub fn readable(&self) -> String {
         let readable = match self.encoding {
-            Encoding::Protobuf => self.yaml(),
+            Encoding::Protobuf | Encoding::Cbor => self.yaml(),
             Encoding::Json => self.json(),
             Encoding::Text => self.text(),
             Encoding::Encrypted => {

@@ -119,3 +119,10 @@ fn a_difference_shows_the_changed_lines_with_their_context() {
     assert_eq!(lines("1\n2\n3\n4\n5\n", "1\n2\n3\n4\n\x1b\n"), ["@line 2", " 2", " 3", " 4", "-5", "+\\x1b"]);
     assert_eq!(lines("[1]", "[ 1 ]"), ["@the values differ only in masked data or in their encoding"]);
 }
+
+#[test]
+fn a_custom_resource_in_cbor_is_decoded() {
+    let value = b"\xd9\xd9\xf7\xa2\x4aapiVersion\x44a/v1\x48metadata\xa2\x43uid\x41u\x51deletionTimestamp\x41t";
+    assert!(is_being_deleted(value) && Traits::of(value).uid.as_deref() == Some("u"));
+    assert!(Document::new(b"key", value, false).readable().contains("apiVersion: a/v1"));
+}

@@ -240,7 +240,7 @@ fn only_one_live_cluster_backs_up_to_a_destination() {
     destination.make(&before, &[]);
     // Only their disks distinguish them.
     let (first, second) = (destination.restore(&before, &[]), destination.restore(&before, &[]));
-    let owner = destination.make(&first, &[])["cluster"].as_str().unwrap().to_owned();
+    let owner = destination.take_over(&first, &[])["cluster"].as_str().unwrap().to_owned();
     let expected = format!("belongs to another cluster ({owner}): use a separate prefix for this cluster");
     for other in [&second, &before] {
         let error = destination.error_of(other, &["create"]);
@@ -494,7 +494,7 @@ fn each_restore_continues_above_the_previous_ones() {
     for times in 1..=2 {
         let restored = destination.restore(&server, &[name]);
         assert_eq!(revision(&restored), (old + times * 1_000_000_000).to_string());
-        destination.make(&restored, &[]);
+        destination.take_over(&restored, &[]);
     }
 }
 

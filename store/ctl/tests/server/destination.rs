@@ -65,6 +65,13 @@ impl TestDestination {
         serde_json::from_str(&made).unwrap()
     }
 
+    /// Creates the first backup of a new timeline, with the flag that the error names.
+    pub fn take_over(&self, server: &Side, more: &[&str]) -> Value {
+        let error = self.error_of(server, &["create"]);
+        let flag = error.split([' ', '`']).find(|word| word.starts_with("--take-over=")).expect(&error);
+        self.make(server, &[&[flag], more].concat())
+    }
+
     pub fn list(&self, server: &Side) -> Vec<String> {
         self.done(server, &["list"]).lines().map(str::to_owned).collect()
     }

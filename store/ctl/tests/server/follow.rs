@@ -68,7 +68,7 @@ fn following_reports_that_a_clone_took_the_destination_over() {
     original.output(&["put", "k", "v"]);
     destination.make(&original, &[]);
     let clone = destination.restore(&original, &[]);
-    let owner = destination.make(&clone, &[])["cluster"].take();
+    let owner = destination.take_over(&clone, &[])["cluster"].take();
     let address = free_address();
     let _follow = start(&original, &destination, &address);
     await_response(&address, "/status", |_, status| owner.is_string() && status["inventory"]["takenBy"] == owner);

@@ -351,3 +351,15 @@ fn a_followed_log_continues_after_a_compaction_has_overtaken_it() {
     assert!(follow.line().ends_with("delete  a"));
     follow.end(Signal::SIGKILL);
 }
+
+#[test]
+fn a_start_without_the_flag_keeps_the_retention_and_a_purge_names_other_copies() {
+    let mut server = retaining(&[]);
+    // The purge takes long enough for the setting to be recorded.
+    run(&server, &["history purge", "put a 1", "put a 2", "compaction 3"]);
+    server.restart_with(&[], |data| std::fs::write(data.join("old.db"), "1").unwrap());
+    until_ready(&server);
+    assert_eq!(run(&server, &["defrag", "put a 3", "get a --at=2"]), "a\n1\n");
+    let output = fails(&server, "history purge --before=4", 1);
+    assert!(output.contains("old.db on member") && output.contains("not compacted"), "{output}");
+}

@@ -5,6 +5,7 @@
 mod auth;
 mod backup;
 mod check;
+mod claims;
 mod clouds;
 mod destination;
 mod doctor;
@@ -19,6 +20,7 @@ mod s3;
 mod side;
 mod snapshot;
 mod timelines;
+mod transfer;
 mod undo;
 
 use std::net::TcpListener;

@@ -12,13 +12,13 @@ use super::destination::{TIMEOUT, TestDestination, revision};
 use super::s3::S3;
 use super::side::{Running, Side, quoratectl};
 
-fn copy(from: &Path, to: &Path) {
+pub fn copy(from: &Path, to: &Path) {
     let _ = std::fs::remove_dir_all(to);
     assert!(Command::new("cp").arg("-a").args([from, to]).status().unwrap().success());
 }
 
 /// Waits for a restarted server, too.
-fn put(server: &Side, key: &str) {
+pub fn put(server: &Side, key: &str) {
     let deadline = Instant::now() + TIMEOUT;
     while !server.command(&["endpoint", "health"]).output().unwrap().status.success() {
         assert!(Instant::now() < deadline, "the server is not ready");
@@ -26,12 +26,12 @@ fn put(server: &Side, key: &str) {
     server.output(&["put", key, "v"]);
 }
 
-fn keys(server: &Side) -> String {
+pub fn keys(server: &Side) -> String {
     server.output(&["get", "", "--prefix", "--keys-only"]).split_whitespace().collect::<Vec<_>>().join(" ")
 }
 
 /// Starts `follow`, and waits until it has stored a new key.
-fn follow(server: &Side, destination: &TestDestination, key: &str) -> Running {
+pub fn follow(server: &Side, destination: &TestDestination, key: &str) -> Running {
     let follow = server.start_command(&quoratectl(), &["backup", "follow", &destination.url, "--interval=100ms"]);
     put(server, key);
     std::fs::remove_dir_all(destination.restored_soon(server, &[&format!("--to-revision={}", revision(server))]))
@@ -39,12 +39,12 @@ fn follow(server: &Side, destination: &TestDestination, key: &str) -> Running {
     follow
 }
 
-fn timelines(server: &Side, destination: &TestDestination) -> Vec<Value> {
+pub fn timelines(server: &Side, destination: &TestDestination) -> Vec<Value> {
     serde_json::from_str(&destination.done(server, &["list", "--timelines", "-w=json"])).unwrap()
 }
 
 /// The segments of the only timeline, in order.
-fn segments(destination: &TestDestination) -> Vec<PathBuf> {
+pub fn segments(destination: &TestDestination) -> Vec<PathBuf> {
     let entries = |path: &Path| std::fs::read_dir(path).unwrap().map(|entry| entry.unwrap().path()).collect::<Vec<_>>();
     let mut segments = entries(&entries(&entries(destination.dir.path())[0].join("changes"))[0]);
     segments.sort();
@@ -70,7 +70,7 @@ fn a_rolled_back_member_is_rejected_until_a_forced_new_cluster_starts_a_timeline
 
     server.restart_with(&["--force-new-cluster"], |data| copy(&lagging, data));
     put(&server, "new1");
-    destination.make(&server, &["--keep=2"]);
+    destination.take_over(&server, &["--keep=2"]);
     destination.done(&server, &["verify"]);
     let [current, parent] = &timelines(&server, &destination)[..] else { panic!("not two timelines") };
     assert_eq!(
@@ -165,13 +165,13 @@ fn a_revision_before_a_forced_new_cluster_is_not_taken_from_an_abandoned_history
     put(&server, "forced");
     let forced_at = format!("--to-time={}", jiff::Timestamp::now());
     put(&server, "later");
-    destination.make(&server, &[]);
+    destination.take_over(&server, &[]);
     assert!(destination.try_restore(&server, &["--to-revision=3"]).unwrap_err().contains("the abandoned history"));
 
     // The first timeline becomes the current one again.
     server.restart_after(|data| copy(&abandoned, data));
     put(&server, "back");
-    destination.make(&server, &[]);
+    destination.take_over(&server, &[]);
     assert!(destination.try_restore(&server, &[&forced_at]).unwrap_err().contains("both cover that time"));
 }
 

@@ -256,3 +256,88 @@ fn a_namespace_is_restored_alone_and_an_object_that_still_exists_keeps_its_delet
     );
     assert!(run(&server, &["get /r/c"]).ends_with("\"now\"}}\n"));
 }
+
+#[test]
+fn a_future_time_and_a_selection_without_a_match_are_errors() {
+    let server = retaining(&[]);
+    run(&server, &["put /c/a 1", "put /c/a 2"]);
+    for (command, cause) in [
+        ("undo /c/a --to=2999-01-01", "in the future"),
+        ("log --since=2999-01-01", "in the future"),
+        ("diff --from=2999-01-01", "in the future"),
+        ("undo /c/ --to=2", "--prefix"),
+        ("undo /c/a --to=3 --until=3", "did not change"),
+        ("undo /d/ --prefix --to=2", "no such key"),
+        ("undo /d /c --to=2", "range end"),
+        ("undo /c/a --to=2 --author=nobody", "this author"),
+        ("undo /c/ --prefix --to=2 --kubernetes-namespace=Shop", "this namespace"),
+        ("log --cause=lease-expiry --author=a", "no author"),
+    ] {
+        assert!(fails(&server, command, 1).contains(cause), "{command}");
+    }
+    run(&server, &["undo /c/a --to=2 --until=2999-01-01 --yes"; 2]);
+    assert_eq!(state(&server), "/c/a 1");
+}
+
+#[test]
+fn an_object_that_is_deleted_again_is_restored_again_and_then_reported() {
+    let server = retaining(&[]);
+    let object = |uid: &str, owner: &str| {
+        format!(
+            r#"put /{uid} {{"apiVersion":"v1","metadata":{{"uid":"{uid}","ownerReferences":[{{"uid":"x"}},{{"uid":"{owner}"}}]}}}}"#
+        )
+    };
+    run(&server, &[&object("child", "parent"), &object("parent", "top"), &object("top", "x"), "del / --prefix"]);
+    let (mut undo, mut output) = planned(&server, "undo --revision=5");
+    confirm(&mut undo, &mut output);
+    for _ in 0..3 {
+        until("the object is restored", || run(&server, &["del /child"]) == "1\n");
+    }
+    let done = undo.wait_with_output().unwrap();
+    assert!(!done.status.success() && String::from_utf8_lossy(&done.stdout).contains("deleted it again"), "{done:?}");
+    assert!(matches!(&log(&server, "--revision=7")[..], [only] if only.ends_with("/child")));
+}
+
+#[test]
+fn a_recreated_encrypted_object_is_skipped_and_a_namespace_is_found_under_any_prefix() {
+    let server = retaining(&[]);
+    let secret = "put /two/segments/secrets/shop/db k8s:enc:aescbc:v1:key:";
+    run(
+        &server,
+        &["put /two/segments/namespaces/shop v", &format!("{secret}old"), "del / --prefix", &format!("{secret}new")],
+    );
+    let plan = run(&server, &["undo /two/ --prefix --kubernetes-namespace=shop --to=3 --dry-run"]);
+    assert!(plan.starts_with("create  /two/segments/namespaces/shop\nskip") && plan.contains("recreated"), "{plan}");
+}
+
+#[test]
+fn an_object_without_its_namespace_or_crd_is_skipped() {
+    let server = retaining(&[]);
+    for key in ["namespaces/default", "configmaps/default/a", "configmaps/gone/a", "example.com/apps/default/a"] {
+        run(&server, &[&format!(r#"put /registry/{key} {{"apiVersion":"v1","metadata":{{"uid":"{key}"}}}}"#)]);
+    }
+    let plan = run(&server, &["del /registry/c /registry/f", "undo --revision=6 --dry-run"]);
+    assert!(
+        plan.starts_with("create")
+            && plan.contains("namespaces/gone is missing")
+            && plan.contains("/apps.example.com is missing"),
+        "{plan}"
+    );
+}
+
+#[test]
+fn a_missing_owner_and_a_deletion_that_is_still_cascading_fail_the_undo() {
+    let server = retaining(&[]);
+    let put = |name: &str, owners: &str| {
+        format!(r#"put /r/{name} {{"apiVersion":"v1","metadata":{{"uid":"{name}","ownerReferences":[{owners}]}}}}"#)
+    };
+    let owner = r#"{"uid":"top","kind":"Top","name":"top"}"#;
+    run(&server, &["put /r/namespaces/default v", &put("top", ""), &put("a", owner), &put("b", owner), "del /r/a"]);
+    assert!(run(&server, &["undo /r/a --to=5 --dry-run"]).starts_with("create"));
+    assert!(run(&server, &["del /r/top", "undo /r/a --to=5 --dry-run"]).contains("its owner Top top is missing"));
+    let (mut undo, mut output) = planned(&server, "undo /r/ --prefix --to=5");
+    run(&server, &["del /r/b"]);
+    confirm(&mut undo, &mut output);
+    let done = undo.wait_with_output().unwrap();
+    assert!(!done.status.success() && String::from_utf8_lossy(&done.stdout).contains("skip    /r/b"), "{done:?}");
+}

@@ -115,6 +115,7 @@ impl Config {
             scrub_interval: Some(values.duration("scrub-interval")).filter(|interval| !interval.is_zero()),
             self_repair: values.bool("self-repair"),
             history_retention: super::history::retention(&values),
+            has_history_retention_flag: values.is_set("history-retention"),
             audit_log: super::history::audit_log(&values),
             raise_feature_level: values.bool("raise-feature-level"),
             downgrade_check: Some(values.duration("downgrade-check-time")).filter(|interval| !interval.is_zero()),

@@ -137,6 +137,8 @@ pub struct Config {
     pub self_repair: bool,
     /// `None`: compacted history is swept immediately.
     pub history_retention: Option<HistoryRetention>,
+    /// Distinguishes an age of 0 from a missing flag, which leaves the replicated retention unchanged.
+    pub has_history_retention_flag: bool,
     pub audit_log: Option<AuditLog>,
     /// Whether the cluster enables new features as soon as all members support them. Otherwise they must be enabled
     /// explicitly.

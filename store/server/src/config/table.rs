@@ -515,7 +515,7 @@ pub const GROUPS: &[Group] = &[
                 "history-retention",
                 Duration,
                 "0s",
-                "How long compacted history stays available to quoratectl log, diff and undo, such as 168h; 0 disables this. Deleted values stay on disk that long.",
+                "How long compacted history stays available to quoratectl log, diff and undo, such as 168h. The cluster stores this, and uses the longest value of its members; pass 0s to all of them to disable it. Deleted values stay on disk that long.",
             ),
             ours(
                 "history-retention-bytes",

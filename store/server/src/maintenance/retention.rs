@@ -3,12 +3,13 @@
 use std::time::Duration;
 
 use quorate_core::command::Request;
-use quorate_core::history::{self, RetentionLimits};
+use quorate_core::history::{self, RetentionLimits, RetentionSetting, RetentionSettings};
 use quorate_core::{feature, mvcc};
 
+use crate::config::{BootstrapMode, Config, HistoryRetention};
 use crate::state::call::Call;
 use crate::state::store::{ReadView, Store};
-use crate::sys::clock::unix_millis;
+use crate::sys::clock::{millis, unix_millis};
 use crate::sys::volume::Volume;
 
 const CHECK_INTERVAL: Duration = Duration::from_secs(1);
@@ -33,16 +34,36 @@ struct Decision {
     is_worth_reclaiming: bool,
 }
 
+/// The retention that this member asks the cluster for. Under the operator a missing flag is deliberate, because the spec is complete.
+pub(crate) fn requested(config: &Config) -> Option<HistoryRetention> {
+    let is_explicit = config.has_history_retention_flag || matches!(config.founding, BootstrapMode::Await);
+    config.history_retention.or(is_explicit.then_some(HistoryRetention { age: Duration::ZERO, bytes_max: None }))
+}
+
+/// Keeps this member's setting in the replicated state, until the member stops.
+pub(crate) async fn replicate(store: Store, HistoryRetention { age, bytes_max }: HistoryRetention) {
+    let own =
+        RetentionSetting { member: store.identity().member_id, age_ms: millis(age), bytes_max: bytes_max.unwrap_or(0) };
+    while !store.is_stopping() {
+        store.wait_status(|status| status.feature_level >= feature::REPLICATED_RETENTION && status.leader != 0).await;
+        let stored = store.reader(Call::internal()).view().ok().and_then(|view| RetentionSettings::load(&view).ok());
+        if stored.is_some_and(|stored| stored.with(own, &store.membership()) != stored)
+            && let Err(error) = store.writer(Call::internal()).propose_own(Request::HistoryRetention(own)).await
+        {
+            tracing::debug!(%error, "cannot record the retention of history; will retry");
+        }
+        tokio::time::sleep(CHECK_INTERVAL).await;
+    }
+}
+
 /// Runs until the member stops.
-pub(crate) async fn run(store: Store, age: Duration) {
+pub(crate) async fn run(store: Store) {
     let mut retained_bytes = 0;
     while !store.is_stopping() {
         let of_task = store.clone();
         let decided = tokio::task::spawn_blocking(move || {
             let view = of_task.reader(Call::internal()).served_view().ok()?;
-            decide(&of_task, &view, age, retained_bytes)
-                .map_err(|error| of_task.health().report_read_error(&error))
-                .ok()
+            decide(&of_task, &view, retained_bytes).map_err(|error| of_task.health().report_read_error(&error)).ok()
         });
         if let Ok(Some(decision)) = decided.await {
             retained_bytes = decision.retained_bytes;
@@ -66,22 +87,21 @@ pub(crate) async fn run(store: Store, age: Duration) {
     }
 }
 
-fn decide(store: &Store, view: &ReadView, age: Duration, retained_before: u64) -> Result<Decision, mvcc::Error> {
+fn decide(store: &Store, view: &ReadView, retained_before: u64) -> Result<Decision, mvcc::Error> {
+    let nothing =
+        |retain_from| Decision { retain_from, retained_bytes: 0, dropped_bytes: 0, is_worth_reclaiming: false };
+    // If another member enables retention, nothing is swept until the next check.
+    let Some((age, bytes_max)) = store.retention_limits(view)? else { return Ok(nothing(-1)) };
     let (state, oldest) = (&view.state, store.readable(view)?.oldest);
     if store.status_ref().feature_level < feature::AUTHORS {
-        return Ok(Decision {
-            retain_from: state.revision,
-            retained_bytes: 0,
-            dropped_bytes: 0,
-            is_worth_reclaiming: false,
-        });
+        return Ok(nothing(state.revision));
     }
     let retain = |bytes_max: u64| {
         let limits = RetentionLimits { since_ms: expired_ms(unix_millis(), age), bytes_max };
         let from = history::retain_from(view, state, oldest, limits)?;
         Ok::<_, mvcc::Error>((from, history::retained_bytes(view, state, from)?))
     };
-    let (retain_from, retained_bytes) = retain(store.retained_bytes_max())?;
+    let (retain_from, retained_bytes) = retain(bytes_max)?;
     let volume = Volume::of(store.backend().path()).ok();
     let Some((allowed, reserve)) = volume.and_then(|volume| allowed_when_short(volume, retained_bytes)) else {
         return Ok(Decision { retain_from, retained_bytes, dropped_bytes: 0, is_worth_reclaiming: false });

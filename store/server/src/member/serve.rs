@@ -210,6 +210,7 @@ impl Serving {
         tokio::spawn(crate::maintenance::corruption_check::report_own_corruption(store.clone()));
         let primary = Primary::new(store.clone());
         tokio::spawn(standby::run(primary.clone(), directory.snapshots(), standby::Exports::of(config, &store)));
+        tokio::spawn(crate::maintenance::purge::run(store.clone(), directory.clone()));
         if let Some(keep) = config.auto_compaction {
             tokio::spawn(crate::maintenance::compactor::run(store.clone(), keep));
         }
@@ -218,8 +219,9 @@ impl Serving {
             tokio::spawn(crate::maintenance::scrub::run_on_files(store.clone(), directory, log.clone(), rest));
         }
         tokio::spawn(retention::record_first_time(store.clone()));
-        if let Some(settings) = config.history_retention {
-            tokio::spawn(retention::run(store.clone(), settings.age));
+        tokio::spawn(retention::run(store.clone()));
+        if let Some(requested) = retention::requested(config) {
+            tokio::spawn(retention::replicate(store.clone(), requested));
         }
         let audit = audit.map(|audit| {
             let stop = CancellationToken::new();

@@ -92,6 +92,8 @@ pub enum Input {
     },
     /// The database was rewritten without previously compacted history.
     Defragmented(oneshot::Sender<()>),
+    /// Deletes all current files of the WAL. The sender is dropped if there is no space for a new segment.
+    PurgeLog(oneshot::Sender<()>),
     /// Changes the raft timers.
     SetTimers {
         timers: Timers,

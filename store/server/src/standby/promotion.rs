@@ -22,6 +22,8 @@ use crate::sys::clock::millis;
 const CATCH_UP_TIMEOUT: Duration = Duration::from_secs(30);
 /// If a comparison of the hashes took longer, the last one follows the promotion instead of prolonging the pause.
 const HASH_IN_PAUSE_MAX: Duration = Duration::from_millis(500);
+/// A token that expires this often is shorter than the checks before a promotion.
+const PREPARE_ATTEMPTS: usize = 3;
 
 const TTLS_NOT_READ: &str = "there were too many leases to read all TTLs while writes were paused: if a client of the source reused a lease ID during the promotion, and attached no key, grant that lease again";
 
@@ -77,28 +79,14 @@ impl promotion::Leader for Leader<'_> {
     }
 
     async fn prepare(&self, request: PromoteRequest) -> Result<Prepared, Error> {
-        check_writable(self.store)?;
-        self.check_source_is_primary().await?;
-        self.check_source_is_ahead().await?;
-        self.adopt_epoch().await?;
-        self.verified_session().await?;
-        let mut warnings = if request.allow_clients { Vec::new() } else { clients::reject(self.source).await? };
-        self.copy_users(true).await?;
-        self.catch_up().await?;
-        let began = Instant::now();
-        let verified_revision = if request.skip_hash_check { 0 } else { self.verify().await? };
-        // Up to version 3.5, a fenced etcd reports its hash but not its keys.
-        let hashes_again =
-            !request.skip_hash_check && !self.role().state.unverifiable && began.elapsed() <= HASH_IN_PAUSE_MAX;
-        if !request.skip_hash_check {
-            self.compare_source_members(verified_revision).await?;
+        // A JWT can expire between two calls of one session. The next attempt logs in again.
+        for _ in 1..PREPARE_ATTEMPTS {
+            match Box::pin(self.prepare_once(request)).await {
+                Err(Error::Source(super::session::Error::Denied(quorate_api::Error::InvalidAuthToken))) => {}
+                prepared => return prepared,
+            }
         }
-        let ttls_again = self.prepare_leases().await?;
-        if request.allow_clients && !ttls_again {
-            warnings.push(TTLS_NOT_READ.to_owned());
-        }
-        self.catch_up().await?;
-        Ok(Prepared { warnings, verified_revision, hashes_again, ttls_again, paused: Instant::now() })
+        Box::pin(self.prepare_once(request)).await
     }
 
     async fn reconcile(&self, prepared: &Prepared) -> Result<(), Error> {
@@ -164,6 +152,31 @@ impl promotion::Leader for Leader<'_> {
 }
 
 impl Leader<'_> {
+    async fn prepare_once(&self, request: PromoteRequest) -> Result<Prepared, Error> {
+        check_writable(self.store)?;
+        self.check_source_is_primary().await?;
+        self.check_source_is_ahead().await?;
+        self.adopt_epoch().await?;
+        self.verified_session().await?;
+        let mut warnings = if request.allow_clients { Vec::new() } else { clients::reject(self.source).await? };
+        self.copy_users(true).await?;
+        self.catch_up().await?;
+        let began = Instant::now();
+        let verified_revision = if request.skip_hash_check { 0 } else { self.verify().await? };
+        // Up to version 3.5, a fenced etcd reports its hash but not its keys.
+        let hashes_again =
+            !request.skip_hash_check && !self.role().state.unverifiable && began.elapsed() <= HASH_IN_PAUSE_MAX;
+        if !request.skip_hash_check {
+            self.compare_source_members(verified_revision).await?;
+        }
+        let ttls_again = self.prepare_leases().await?;
+        if request.allow_clients && !ttls_again {
+            warnings.push(TTLS_NOT_READ.to_owned());
+        }
+        self.catch_up().await?;
+        Ok(Prepared { warnings, verified_revision, hashes_again, ttls_again, paused: Instant::now() })
+    }
+
     /// Fencing another standby would not stop the primary behind it.
     async fn check_source_is_primary(&self) -> Result<(), Error> {
         match self.source.standby_state().await? {

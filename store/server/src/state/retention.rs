@@ -1,32 +1,47 @@
 //! How far this member's sweep may advance. Retained history and the audit log both hold it back.
 
 use std::sync::atomic::{AtomicI64, Ordering};
+use std::time::Duration;
+
+use quorate_api::admin::PurgeStatusResponse;
+use quorate_core::history::RetentionSettings;
+use tokio::sync::watch;
 
 use crate::config::HistoryRetention;
 
 /// The bounds of the sweep. `maintenance::retention` and `maintenance::audit` advance them.
 #[derive(Debug)]
 pub(crate) struct Retention {
-    settings: Option<HistoryRetention>,
+    /// This member's flags, which apply even before they are replicated.
+    own: Option<HistoryRetention>,
     retain_from: AtomicI64,
     audited: AtomicI64,
+    /// The progress of `maintenance::purge`.
+    pub purge: watch::Sender<PurgeStatusResponse>,
 }
 
 impl Retention {
     /// Nothing is swept until each enabled task has reported.
-    pub fn new(settings: Option<HistoryRetention>, is_audited: bool) -> Retention {
-        let bound = |holds: bool| AtomicI64::new(if holds { -1 } else { i64::MAX });
-        Retention { settings, retain_from: bound(settings.is_some()), audited: bound(is_audited) }
+    pub fn new(own: Option<HistoryRetention>, is_audited: bool) -> Retention {
+        let audited = AtomicI64::new(if is_audited { -1 } else { i64::MAX });
+        Retention { own, retain_from: AtomicI64::new(-1), audited, purge: watch::Sender::default() }
     }
 
-    /// `None` if this member retains no history.
-    pub fn settings(&self) -> Option<HistoryRetention> {
-        self.settings
+    /// The maximum age and size of the retained history; `None` if none is retained.
+    pub fn limits(&self, replicated: &RetentionSettings, default_bytes: u64) -> Option<(Duration, u64)> {
+        let own = self.own.map(|own| (own.age, own.bytes_max.unwrap_or(0)));
+        let all = replicated.all().iter().map(|one| (Duration::from_millis(one.age_ms), one.bytes_max)).chain(own);
+        all.map(|(age, bytes)| (age, if bytes == 0 { default_bytes } else { bytes }))
+            .reduce(|one, other| (one.0.max(other.0), one.1.max(other.1)))
     }
 
     /// The oldest revision that must stay readable. It has no effect above the compact revision.
-    pub fn retain_from(&self) -> i64 {
-        self.retain_from.load(Ordering::Acquire)
+    pub fn retain_from(&self, replicated: &RetentionSettings) -> i64 {
+        if self.own.is_none() && replicated.all().is_empty() {
+            i64::MAX
+        } else {
+            self.retain_from.load(Ordering::Acquire)
+        }
     }
 
     pub fn set_retain_from(&self, revision: i64) {

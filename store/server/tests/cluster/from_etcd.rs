@@ -109,7 +109,7 @@ async fn a_directory_of_etcd_3_4_is_converted_once_its_v2_keys_may_be_dropped() 
     assert_eq!(fingerprint(&member.member_dir().join("etcd")), original);
     member.start_etcd(&[]);
     assert_ne!(member.until_exit().await, Some(0));
-    assert!(member.log().contains("member/snap/db: is a directory"), "{}", member.log());
+    assert!(member.log().contains("member/snap/.touch: is a directory"), "{}", member.log());
 }
 
 #[tokio::test]

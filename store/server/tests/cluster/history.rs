@@ -4,7 +4,9 @@ use std::time::{Duration, Instant};
 
 use quorate_api::admin::commit::Cause;
 use quorate_api::admin::history_client::HistoryClient;
-use quorate_api::admin::{HistoryStatusRequest, HistoryStatusResponse, KeyChange, LogRequest, PurgeRequest};
+use quorate_api::admin::{
+    HistoryStatusRequest, HistoryStatusResponse, KeyChange, LogRequest, PurgeRequest, PurgeStatusRequest,
+};
 use quorate_api::etcdserverpb as pb;
 use quorate_testkit::{Member, SmallDisk};
 
@@ -61,6 +63,87 @@ async fn all_members_have_the_same_authors_and_one_that_was_down_purges_when_it_
     assert_eq!(until(&members[2], |_| true).await.oldest_revision, compacted);
     members[2].maintenance().defragment(pb::DefragmentRequest {}).await.unwrap();
     assert_eq!(members[2].metric("quorate_mvcc_swept_revision"), compacted as f64);
+}
+
+#[tokio::test]
+async fn one_members_flag_retains_the_history_on_all() {
+    let dir = tempfile::tempdir().unwrap();
+    let flags = [RETENTION, "--history-retention=0s", "--bcrypt-cost=4"];
+    let mut members: Vec<_> =
+        Member::static_cluster(dir.path(), 3).into_iter().zip(flags).map(|(one, flag)| one.with_flag(flag)).collect();
+    members.iter_mut().for_each(Member::start);
+    for member in &members {
+        until(member, |status| status.retention_ms > 0).await;
+    }
+    members.remove(0).terminate();
+    for member in &members {
+        member.put("key", "value").await;
+        compact(member).await;
+        assert_eq!(until(member, |_| true).await.oldest_revision, 1);
+    }
+}
+
+#[tokio::test]
+async fn an_undo_asks_another_member_for_history_that_a_full_disk_has_dropped() {
+    let dir = tempfile::tempdir().unwrap();
+    let mut members: Vec<_> =
+        Member::static_cluster(dir.path(), 3).into_iter().map(|one| one.with_flag(RETENTION)).collect();
+    let disk = SmallDisk::mount(&members[0].data_dir(), 768);
+    members.iter_mut().for_each(Member::start);
+    until(&members[0], |status| status.records_authors).await;
+    for value in ["good", "bad"] {
+        members[0].put("key", value).await;
+    }
+    let compacted = compact(&members[0]).await;
+    disk.fill(140 << 20);
+    until(&members[0], |status| status.oldest_revision == compacted).await;
+    let mut undo = std::process::Command::new(quorate_testkit::binary("quoratectl"));
+    let output = undo
+        .args(["undo", "key", "--to=2", "--yes", "--command-timeout=60s", "--endpoints", &members[0].client_url()])
+        .output()
+        .unwrap();
+    assert!(output.status.success() && output.stdout.starts_with(b"update  key"), "{output:?}");
+}
+
+#[tokio::test]
+async fn a_purge_leaves_the_value_in_no_file_of_any_member() {
+    let dir = tempfile::tempdir().unwrap();
+    let mut members: Vec<_> =
+        Member::static_cluster(dir.path(), 3).into_iter().map(|one| one.with_flag(RETENTION)).collect();
+    // Small segments are recycled soon.
+    let _disk = SmallDisk::mount(&members[0].data_dir(), 192);
+    members.iter_mut().for_each(Member::start);
+    until(&members[0], |status| status.records_authors).await;
+    let secret = hex::encode(noise(1_000, 16));
+    for number in 0..30 {
+        let value = [noise(number, 1 << 20), secret.clone().into_bytes()].concat().into();
+        members[0].kv().put(pb::PutRequest { key: "key".into(), value, ..Default::default() }).await.unwrap();
+    }
+    let files = |member: &Member| {
+        let found =
+            std::process::Command::new("grep").args(["-rlaF", &secret]).arg(member.data_dir()).output().unwrap();
+        String::from_utf8(found.stdout).unwrap()
+    };
+    until(&members[2], |_| true).await;
+    members[2].terminate();
+    assert!(files(&members[2]).contains(".wal") && files(&members[2]).contains(".sst"));
+    members[0].put("key", "rotated").await;
+    compact(&members[0]).await;
+    let index =
+        HistoryClient::new(members[0].channel()).purge(PurgeRequest::default()).await.unwrap().into_inner().index;
+    let (deadline, mut polls) = (Instant::now() + TIMEOUT, tokio::time::interval(Duration::from_millis(100)));
+    for (number, member) in members.iter_mut().enumerate() {
+        if number == 2 {
+            member.start();
+        }
+        loop {
+            match HistoryClient::new(member.channel()).purge_status(PurgeStatusRequest {}).await {
+                Ok(status) if status.get_ref().finished_index == index => break,
+                status => assert!(polls.tick().await.into_std() < deadline, "{status:?}\n{}", member.log()),
+            }
+        }
+        assert_eq!(files(member), "");
+    }
 }
 
 #[tokio::test]

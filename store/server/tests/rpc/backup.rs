@@ -335,7 +335,7 @@ fn etcd_exits_on_a_quorate_data_directory_instead_of_serving_an_empty_database()
     // If etcd starts anyway, `timeout` stops it.
     let etcd = Command::new("timeout").arg("30").arg(tool_path("etcd")).arg(data).args(urls).output().unwrap();
     let output = String::from_utf8_lossy(&etcd.stderr);
-    assert!(etcd.status.code() == Some(2) && output.contains("member/snap/db: is a directory"), "{output}");
+    assert!(!etcd.status.success() && output.contains("member/snap/.touch: is a directory"), "{output}");
     drop(Server::quorate_on(dir));
 }
 

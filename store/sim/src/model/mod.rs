@@ -244,6 +244,7 @@ impl Model {
             | Request::MemberDisk { .. }
             | Request::CommitTime { .. }
             | Request::PurgeHistory { .. }
+            | Request::HistoryRetention(_)
             | Request::Standby(_)
             | Request::Downgrade { .. } => return Ok(None),
         }))
@@ -333,6 +334,7 @@ pub fn writes(request: &Request) -> bool {
             | Request::FeatureLevel(_)
             | Request::CommitTime { .. }
             | Request::PurgeHistory { .. }
+            | Request::HistoryRetention(_)
             | Request::Standby(_)
             | Request::Downgrade { .. }
     )

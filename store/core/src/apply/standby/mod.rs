@@ -100,6 +100,7 @@ impl Turn<'_> {
             | Request::FeatureLevel(_)
             | Request::CommitTime { .. }
             | Request::PurgeHistory { .. }
+            | Request::HistoryRetention(_)
             | Request::Standby(_) => Ok(()),
             Request::Put(_)
             | Request::DeleteRange(_)

@@ -1,11 +1,12 @@
 // Previews an undo, and applies exactly the previewed plan.
-import { useMutation, useQuery, useQueryClient } from "@tanstack/react-query";
-import { ChevronRight, Undo2 } from "lucide-react";
+import { useQuery } from "@tanstack/react-query";
+import { Undo2 } from "lucide-react";
 import { createContext, use, useEffect, useState } from "react";
-import { post, type Applied, type Plan, type Selection, type Step } from "../api";
-import { absolutePoint, count, plural } from "../format";
-import { ACTION_TONES, ActionBadge, Badge, Choice, Dialog, Empty, Field, Loaded, Notice } from "./basics";
-import { FetchedDiff } from "./Code";
+import { post, type Applied, type Selection, type UndoPlan } from "../api";
+import { useWrite } from "../environment";
+import { absolutePoint, plural } from "../format";
+import { Choice, Dialog, Empty, Field, Loaded, Notice } from "./basics";
+import { PlanView, Steps, writesOf } from "./PlanView";
 
 /** Opens the dialog. */
 export const OpenUndo = createContext<(selection: Selection) => void>(() => undefined);
@@ -16,48 +17,13 @@ const LOST_LEASES: [string, string][] = [
   ["1h", "Attach a new lease of 1 h"],
 ];
 
-function Steps({ planId, steps, total }: { planId?: string; steps: Step[]; total: number }) {
-  const [open, setOpen] = useState(steps.length === 1 ? steps[0]?.index : undefined);
-  return (
-    <ol className="steps">
-      {steps.map(({ index, key, action, note }) => (
-        <li key={index}>
-          <button
-            className="expander"
-            disabled={planId === undefined}
-            aria-expanded={open === index}
-            onClick={() => setOpen(open === index ? undefined : index)}
-          >
-            <ChevronRight aria-hidden />
-            <ActionBadge action={action} />
-            <span className="mono wrap">
-              {key}
-              {note && <span className="note">{note}</span>}
-            </span>
-          </button>
-          {open === index && planId !== undefined && (
-            <div className="detail">
-              <FetchedDiff path="undo/step" parameters={{ id: planId, index }} />
-            </div>
-          )}
-        </li>
-      ))}
-      {total > steps.length && (
-        <li className="empty">
-          and {count(total - steps.length)} more; <code>quoratectl undo --dry-run</code> lists all
-        </li>
-      )}
-    </ol>
-  );
-}
-
 function Result({
   plan,
   applied,
   selection,
   onClose,
 }: {
-  plan: Plan;
+  plan: UndoPlan;
   applied: Applied;
   selection: Selection;
   onClose: () => void;
@@ -101,17 +67,12 @@ export function UndoDialog({
   writable: boolean;
   onClose: () => void;
 }) {
-  const client = useQueryClient();
   const [request, setRequest] = useState({ selection: initial, force: false, lostLease: "skip" });
   const { selection } = request;
-  const apply = useMutation({
-    mutationFn: (plan: Plan) => post<Applied>("undo/apply", { id: plan.id }),
-    onSettled: () =>
-      void client.invalidateQueries({ predicate: ({ queryKey }) => !String(queryKey[0]).startsWith("undo") }),
-  });
+  const apply = useWrite((plan: UndoPlan) => post<Applied>("undo/apply", { id: plan.id }));
   const preview = useQuery({
     queryKey: ["undo/plan", request],
-    queryFn: ({ signal }) => post<Plan>("undo/plan", request, signal),
+    queryFn: ({ signal }) => post<UndoPlan>("undo/plan", request, signal),
     enabled: Boolean(selection.from),
     staleTime: Infinity,
     gcTime: 0,
@@ -124,7 +85,7 @@ export function UndoDialog({
   }, [apply.isPending, onClose]);
   const select = (changes: Partial<Selection>) => setRequest({ ...request, selection: { ...selection, ...changes } });
   const plan = preview.data;
-  const writes = plan ? plan.summary.create + plan.summary.update + plan.summary.delete : 0;
+  const writes = writesOf(plan);
   const filters = [
     selection.author && `author ${selection.author}`,
     selection.cause,
@@ -176,33 +137,12 @@ export function UndoDialog({
         )}
         {selection.from ? (
           <Loaded query={preview}>
-            {({ id, from, summary, steps, skipped }) => (
-              <>
-                <p className="summary">
-                  <span>Return to revision {from}:</span>
-                  {(["create", "update", "delete", "skip"] as const).map((action) => (
-                    <Badge key={action} tone={summary[action] > 0 ? ACTION_TONES[action] : "neutral"}>
-                      {action} {count(summary[action])}
-                    </Badge>
-                  ))}
-                  {filters.some(Boolean) && (
-                    <span className="muted">Only changes of {filters.filter(Boolean).join(", ")}</span>
-                  )}
-                </p>
-                {summary.skip > 0 && <Steps key={`skipped ${id}`} planId={id} steps={skipped} total={summary.skip} />}
-                {(["delete", "update", "create"] as const).map(
-                  (action) =>
-                    summary[action] > 0 && (
-                      <Steps
-                        key={`${action} ${id}`}
-                        planId={id}
-                        steps={steps.filter((step) => step.action === action)}
-                        total={summary[action]}
-                      />
-                    ),
+            {(plan) => (
+              <PlanView plan={plan} title={`Return to revision ${plan.from}`}>
+                {filters.some(Boolean) && (
+                  <span className="muted">Only changes of {filters.filter(Boolean).join(", ")}</span>
                 )}
-                {writes === 0 && <Empty>There is nothing to write.</Empty>}
-              </>
+              </PlanView>
             )}
           </Loaded>
         ) : (
@@ -228,8 +168,7 @@ export function UndoDialog({
           className="primary"
           disabled={!writable || writes === 0 || apply.isPending}
           onClick={() => {
-            // The second click of a double click arrives before the button is disabled.
-            if (plan && client.isMutating() === 0) apply.mutate(plan);
+            if (plan) apply.start(plan);
           }}
         >
           {apply.isPending ? "Writing…" : `Change ${plural(writes, "key")}`}

@@ -188,11 +188,14 @@ export function CopyLink() {
 export function Dialog({
   title,
   isBusy,
+  hasDraft,
   onClose,
   children,
 }: {
   title: string;
   isBusy?: boolean;
+  /** Escape does not discard it. */
+  hasDraft?: boolean;
   onClose: () => void;
   children: ReactNode;
 }) {
@@ -207,7 +210,14 @@ export function Dialog({
     return () => removeEventListener("hashchange", onClose);
   }, [isBusy, onClose]);
   return (
-    <dialog ref={dialog} aria-label={title} onClose={() => (isBusy ? dialog.current?.showModal() : onClose())}>
+    <dialog
+      ref={dialog}
+      onKeyDown={(event) => {
+        if (hasDraft && event.key === "Escape") event.preventDefault();
+      }}
+      aria-label={title}
+      onClose={() => (isBusy ? dialog.current?.showModal() : onClose())}
+    >
       <header>
         <h2>{title}</h2>
         <button className="icon" aria-label="Close" disabled={isBusy} onClick={() => dialog.current?.close()}>
@@ -255,4 +265,26 @@ export function Author({ commit }: { commit: Commit }) {
       )}
     </span>
   );
+}
+
+export function Checkbox({
+  label,
+  checked,
+  onChange,
+}: {
+  label: string;
+  checked: boolean;
+  onChange: (checked: boolean) => void;
+}) {
+  return (
+    <label className="check">
+      <input type="checkbox" checked={checked} onChange={(event) => onChange(event.target.checked)} />
+      {label}
+    </label>
+  );
+}
+
+/** Marks the result of a serializable read. */
+export function Stale() {
+  return <Notice tone="warning">Serializable read from one member, without a quorum: it may be stale.</Notice>;
 }

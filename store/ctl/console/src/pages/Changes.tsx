@@ -18,6 +18,7 @@ import {
 import { ChangeList } from "../components/ChangeList";
 import { DiffView, Masked } from "../components/Code";
 import { OpenUndo } from "../components/UndoDialog";
+import { Environment, readablePrefixes } from "../environment";
 import { absolutePoint } from "../format";
 import { go, keyLink, useRoute } from "../route";
 
@@ -82,7 +83,19 @@ export function ChangesPage() {
   const route = useRoute();
   const openUndo = use(OpenUndo);
   const [key, from, to, author, cause, undoId] = ["key", "from", "to", "author", "cause", "undoId"].map(route.get);
-  const selection: Selection = { key: key ?? "", prefix: true, from, to, author, cause, undoId };
+  const { ranges } = use(Environment);
+  // A restricted user starts at the first prefix or key that it may read.
+  const first =
+    key || !readablePrefixes(ranges) ? undefined : (ranges?.find(({ scope }) => scope === "prefix") ?? ranges?.[0]);
+  const selection: Selection = {
+    key: first?.key ?? key ?? "",
+    prefix: !first || first.scope === "prefix",
+    from,
+    to,
+    author,
+    cause,
+    undoId,
+  };
   const compares = route.get("mode") === "compare";
   const field = (name: string) => ({
     value: route.get(name),
@@ -104,7 +117,7 @@ export function ChangesPage() {
         </button>
       </PageHeader>
       <div className="filters">
-        <Field wide label="Prefix" hint="All keys" {...field("key")} />
+        <Field wide label="Prefix" hint={first?.key ?? "All keys"} {...field("key")} />
         <Field label="After" hint="1234, 14:05 or 10m" {...field("from")} />
         <Field label="Until" hint="Now" {...field("to")} />
         <Field label="Author" hint="User or address" {...field("author")} />

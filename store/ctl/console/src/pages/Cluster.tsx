@@ -1,11 +1,14 @@
 // The state of the cluster: members, size, alarms, history and backups.
 import type { ReactNode } from "react";
-import { useGet, type Backup, type Cluster, type Member } from "../api";
+import { useGet, type Backup, type Cluster, type Finding } from "../api";
 import { Badge, Card, Empty, Loaded, Meter, Notice, PageHeader, Table, Time } from "../components/basics";
+import { Charts } from "../components/Charts";
 import { count, duration, plural, size } from "../format";
 
 const REFRESH_MS = 2000;
 const BACKUPS_REFRESH_MS = 60_000;
+const FINDINGS_REFRESH_MS = 10_000;
+const SEVERITY_TONES = { error: "bad", warning: "warning", note: "neutral" } as const;
 const BACKUPS_SHOWN = 10;
 
 function Stat({ name, value, children }: { name: string; value: ReactNode; children: ReactNode }) {
@@ -18,17 +21,22 @@ function Stat({ name, value, children }: { name: string; value: ReactNode; child
   );
 }
 
-function Stats({ members, history, keys, alarms }: Cluster) {
+function Stats({ members, history, keys, alarms, quorum, error }: Cluster) {
   const up = members.filter(({ status }) => status).length;
   const status = (members.find(({ status }) => status?.leader) ?? members.find(({ status }) => status))?.status;
   const isHealthy =
-    up === members.length && alarms.length === 0 && members.every(({ status }) => status?.errors.length === 0);
+    error === null &&
+    up === members.length &&
+    alarms.length === 0 &&
+    members.every(({ status }) => status?.errors.length === 0);
   const [tone, health] =
-    history === null && !status?.leader
-      ? ["bad", "No leader"]
-      : isHealthy
-        ? ["good", "Healthy"]
-        : ["warning", "Degraded"];
+    up === 0
+      ? ["bad", "Unreachable"]
+      : !quorum
+        ? ["bad", "No quorum"]
+        : isHealthy
+          ? ["good", "Healthy"]
+          : ["warning", "Degraded"];
   const used = status && status.quota > 0 ? status.sizeInUse / status.quota : 0;
   return (
     <div className="stats">
@@ -57,36 +65,49 @@ function Stats({ members, history, keys, alarms }: Cluster) {
         {history?.retentionMs === 0 && "Compacted history is not retained."}
         {history &&
           history.retentionMs > 0 &&
-          `${size(history.retainedBytes)} retained, for up to ${duration(history.retentionMs / 1000)}.`}
+          `Retains ${size(history.retainedBytes)}, for up to ${duration(history.retentionMs / 1000)}.`}
       </Stat>
     </div>
   );
 }
 
-function Members({ members }: { members: Member[] }) {
+function Members({ members, quorum }: Cluster) {
+  const nameOf = (id: string | null) => members.find((member) => member.id === id)?.name ?? "Unknown";
   const committed = Math.max(...members.map(({ status }) => status?.committed ?? 0));
-  const numeric = ["Term", "Applied index", "Lag", "Size"];
+  const numeric = ["Term", "Raft index", "Applied index", "Lag", "Size"];
   return (
     <Card title="Members">
-      <Table columns={["Name", "Role", "ID", "Client URLs", ...numeric]} numeric={numeric}>
+      <Table columns={["Name", "Role", "ID and client URLs", "Its leader", ...numeric]} numeric={numeric}>
         {members
           .toSorted((one, other) => one.name.localeCompare(other.name))
           .map(({ id, name, urls, learner, status, error }) => (
-            <tr key={id}>
+            <tr key={id + name}>
               <td>
-                <span className={`dot ${!status ? "bad" : status.errors.length > 0 ? "warning" : "good"}`} />{" "}
+                <span
+                  className={`dot ${!status ? "bad" : status.errors.length > 0 || !status.hasLeader ? "warning" : "good"}`}
+                />{" "}
                 {name || "(not started)"}
               </td>
               <td>
                 <Badge tone={status?.leader ? "accent" : "neutral"}>
-                  {learner ? "Learner" : !status ? "Unknown" : status.leader ? "Leader" : "Follower"}
-                </Badge>
+                  {learner
+                    ? "Learner"
+                    : !status
+                      ? "Unknown"
+                      : status.leader
+                        ? "Leader"
+                        : status.hasLeader
+                          ? "Follower"
+                          : "Voter"}
+                </Badge>{" "}
+                {!quorum && status?.committed === committed && <Badge tone="warning">Newest log</Badge>}
               </td>
-              <td className="mono muted">{id}</td>
-              <td className="mono muted wrap">{urls.join(", ")}</td>
+              <td className="mono muted wrap">{[id, ...urls].join("\n")}</td>
               {status ? (
                 <>
-                  <td className="number">{status.term}</td>
+                  <td>{status.hasLeader ? nameOf(status.leaderId) : "None"}</td>
+                  <td className="number">{status.term ?? "–"}</td>
+                  <td className="number">{count(status.committed)}</td>
                   <td className="number">{count(status.applied)}</td>
                   <td className="number" title="Committed entries that this member has not applied">
                     {count(Math.max(0, committed - status.applied))}
@@ -94,13 +115,42 @@ function Members({ members }: { members: Member[] }) {
                   <td className="number">{size(status.size)}</td>
                 </>
               ) : (
-                <td colSpan={numeric.length} className="error wrap">
+                <td colSpan={numeric.length + 1} className="error wrap">
                   {error}
                 </td>
               )}
             </tr>
           ))}
       </Table>
+    </Card>
+  );
+}
+
+function Findings({ state }: { state: string }) {
+  // The parameter only discards the findings from before a member or the leader was lost or regained.
+  const report = useGet<{ findings: Finding[] }>(
+    "findings",
+    { state },
+    { refetchInterval: FINDINGS_REFRESH_MS, gcTime: 0 },
+  );
+  return (
+    <Card title="Findings" aside={<code className="muted">quoratectl doctor</code>}>
+      <Loaded query={report}>
+        {({ findings }) =>
+          findings.length === 0 ? (
+            <Empty>No problems found.</Empty>
+          ) : (
+            <ul className="list">
+              {findings.map(({ severity, message, remedy }) => (
+                <li key={message} className="wrap">
+                  <Badge tone={SEVERITY_TONES[severity]}>{severity}</Badge> {message}
+                  <span className="note">Remedy: {remedy}</span>
+                </li>
+              ))}
+            </ul>
+          )
+        }
+      </Loaded>
     </Card>
   );
 }
@@ -160,6 +210,13 @@ export function ClusterPage() {
       <Loaded query={cluster}>
         {(cluster) => (
           <>
+            {!cluster.quorum && cluster.members.some(({ status }) => status) && (
+              <Notice tone="bad">
+                No member that responds has a leader, so writes and linearizable reads fail. Bring back a majority of
+                the voters. Only if they are permanently lost, recover from the survivor with the newest log; writes
+                that it lacks are then lost.
+              </Notice>
+            )}
             {cluster.error !== null && <Notice tone="bad">{cluster.error}</Notice>}
             {cluster.alarms.map(({ member, type }) => (
               <Notice key={member + type} tone="bad">
@@ -174,7 +231,9 @@ export function ClusterPage() {
               )),
             )}
             <Stats {...cluster} />
-            <Members members={cluster.members} />
+            <Charts />
+            <Members {...cluster} />
+            <Findings state={cluster.members.map(({ status }) => status?.hasLeader).join()} />
           </>
         )}
       </Loaded>

@@ -1,12 +1,16 @@
 // The key tree, next to the value and history of the selected key, or the changes of the selected prefix.
-import { GitCompare, Undo2 } from "lucide-react";
-import { use, useState } from "react";
-import { useGet, VIEWS, type TreePage, type Version, type View } from "../api";
-import { Badge, CopyLink, Field, Loaded, Notice, Tabs } from "../components/basics";
+import { GitCompare, Pencil, Plus, Search, Trash2, Undo2, Upload } from "lucide-react";
+import { use, useState, type ReactNode } from "react";
+import { useGet, VIEWS, type Commit, type Range, type TreePage, type Version, type View } from "../api";
+import { Author, Badge, CopyLink, Empty, Field, Loaded, Notice, Stale, Tabs, Time } from "../components/basics";
 import { ChangeList } from "../components/ChangeList";
 import { Code, Masked } from "../components/Code";
+import { EditDialog, type Editing } from "../components/EditDialog";
+import { DialogButton } from "../components/FormButton";
+import { DeletePrefixDialog, ExportButton, ImportDialog } from "../components/Transfer";
 import { Tree } from "../components/Tree";
 import { OpenUndo } from "../components/UndoDialog";
+import { Environment, readablePrefixes } from "../environment";
 import { plural, size } from "../format";
 import { go, link, useRoute } from "../route";
 
@@ -14,20 +18,57 @@ const REFRESH_MS = 2000;
 const VIEW_NAMES = { yaml: "YAML", json: "JSON", text: "Text", hex: "Hex" };
 const ENCODINGS: Record<Version["encoding"], [string, View]> = {
   protobuf: ["Kubernetes protobuf", "yaml"],
+  cbor: ["Kubernetes CBOR", "yaml"],
   json: ["JSON", "json"],
   text: ["Text", "text"],
   binary: ["Binary", "hex"],
   encrypted: ["Encrypted by the API server", "hex"],
 };
 
-function Value({ version, onReveal }: { version: Version; onReveal: () => void }) {
+/** A revision of a key, with its time and author if it is still in the history. */
+function Revision({ name, revision }: { name: string; revision: number }) {
+  const commit = useGet<{ commit: Commit | null }>(
+    "commit",
+    { key: name, revision },
+    { staleTime: Infinity, enabled: use(Environment).hasQuorum },
+  ).data?.commit;
+  return (
+    <span className="actions">
+      {revision}
+      {commit?.time && (
+        <>
+          <span className="muted">
+            <Time time={commit.time} />
+          </span>
+          <Author commit={commit} />
+        </>
+      )}
+    </span>
+  );
+}
+
+function History({ selection }: { selection: { key: string; prefix: boolean } }) {
+  return use(Environment).hasQuorum ? <ChangeList selection={selection} /> : <Empty>The history needs a quorum.</Empty>;
+}
+
+function Value({
+  name,
+  version,
+  onReveal,
+  children,
+}: {
+  name: string;
+  children: ReactNode;
+  version: Version;
+  onReveal: () => void;
+}) {
   const route = useRoute();
   const available = VIEWS.filter((view) => version.views[view] !== null);
   const [encoding, preferred] = ENCODINGS[version.encoding];
   const view = available.find((view) => view === route.get("view")) ?? preferred;
   const facts = {
-    Modified: version.modRevision,
-    Created: version.createRevision,
+    Modified: <Revision name={name} revision={version.modRevision} />,
+    Created: <Revision name={name} revision={version.createRevision} />,
     Version: version.version,
     "Value size": size(version.bytes),
   };
@@ -58,7 +99,10 @@ function Value({ version, onReveal }: { version: Version; onReveal: () => void }
               current: one === view,
             }))}
           />
-          <Badge>{encoding}</Badge>
+          <span className="actions">
+            <Badge>{encoding}</Badge>
+            {children}
+          </span>
         </header>
         <Code text={version.views[view] ?? ""} isStructured={view === "yaml" || view === "json"} />
       </section>
@@ -66,11 +110,12 @@ function Value({ version, onReveal }: { version: Version; onReveal: () => void }
   );
 }
 
-function KeyValue({ name }: { name: string }) {
+function KeyValue({ name, onEdit }: { name: string; onEdit: (editing: Editing) => void }) {
+  const { writable } = use(Environment);
   const route = useRoute();
   const revision = route.get("revision");
   const [reveal, setReveal] = useState(false);
-  const found = useGet<{ version: Version | null }>(
+  const found = useGet<{ version: Version | null; stale: boolean }>(
     "key",
     { key: name, revision, reveal },
     { refetchInterval: !revision && REFRESH_MS, gcTime: 0 },
@@ -82,14 +127,26 @@ function KeyValue({ name }: { name: string }) {
           This is the key at revision {revision}. <a href={route.with({ revision: "" })}>Show the current value</a>
         </Notice>
       )}
+      {found.data?.stale && <Stale />}
       <Loaded query={found}>
         {({ version }) =>
           version ? (
-            <Value version={version} onReveal={() => setReveal(true)} />
+            <Value name={name} version={version} onReveal={() => setReveal(true)}>
+              {writable && !revision && (
+                <>
+                  <button className="small" onClick={() => onEdit({ name, version })}>
+                    <Pencil aria-hidden /> Edit or rename…
+                  </button>
+                  <button className="small" onClick={() => onEdit({ name, version, deletes: true })}>
+                    <Trash2 aria-hidden /> Delete…
+                  </button>
+                </>
+              )}
+            </Value>
           ) : (
             <>
               <Notice>This key does not exist{revision && " at this revision"}.</Notice>
-              <ChangeList selection={{ key: name, prefix: false }} />
+              <History selection={{ key: name, prefix: false }} />
             </>
           )
         }
@@ -103,11 +160,83 @@ function KeyCount({ prefix }: { prefix: string }) {
   return <p className="muted">{page.data ? plural(page.data.keys, "key") : "\u00a0"}</p>;
 }
 
+/** Links to what a restricted user may read. The tree needs a prefix, so other ranges lead to the search. */
+function Readable({ ranges }: { ranges: Range[] }) {
+  return (
+    <ul className="list readable" aria-label="Readable keys">
+      <li className="muted">You may read{ranges.length === 0 && " no keys"}</li>
+      {ranges.map(({ scope, key, end }) => (
+        <li key={`${key} ${end}`}>
+          <a
+            className="mono wrap"
+            href={
+              scope === "prefix"
+                ? link("keys", { root: key })
+                : scope === "key"
+                  ? link("keys", { key })
+                  : link("search")
+            }
+          >
+            {key}
+            {scope === "from" && " and later"}
+            {scope === "range" && ` to before ${end}`}
+          </a>
+        </li>
+      ))}
+    </ul>
+  );
+}
+
+function PrefixActions({ prefix, onCreate }: { prefix: string; onCreate: () => void }) {
+  const { writable } = use(Environment);
+  return (
+    <div className="actions">
+      {writable && (
+        <button onClick={onCreate}>
+          <Plus aria-hidden /> New key…
+        </button>
+      )}
+      <a className="button" href={link("search", { key: prefix })}>
+        <Search aria-hidden /> Search here
+      </a>
+      <ExportButton prefix={prefix} />
+      {writable && (
+        <DialogButton
+          label={
+            <>
+              <Upload aria-hidden /> Import…
+            </>
+          }
+        >
+          {(close) => <ImportDialog prefix={prefix} onClose={close} />}
+        </DialogButton>
+      )}
+      {writable && prefix && (
+        <DialogButton
+          label={
+            <>
+              <Trash2 aria-hidden /> Delete prefix…
+            </>
+          }
+        >
+          {(close) => <DeletePrefixDialog prefix={prefix} onClose={close} />}
+        </DialogButton>
+      )}
+    </div>
+  );
+}
+
 export function KeysPage() {
   const route = useRoute();
   const openUndo = use(OpenUndo);
-  const root = route.get("root");
-  const [first] = useGet<TreePage>("tree", { key: root, start: "" }).data?.entries ?? [];
+  const [editing, setEditing] = useState<Editing>();
+  const { ranges } = use(Environment);
+  const prefixes = readablePrefixes(ranges);
+  const root =
+    route.get("root") || (prefixes?.find((prefix) => route.get("key").startsWith(prefix)) ?? prefixes?.[0] ?? "");
+  const hasTree = prefixes === null || root !== "";
+  const top = useGet<TreePage>("tree", { key: root, start: "" }, { enabled: hasTree }).data;
+  const [first] = top?.entries ?? [];
   const isKey = first?.key === root && first.keys === 0 && !root.endsWith("/");
   const selected = route.get("key")
     ? { key: route.get("key"), prefix: route.get("prefix") !== "" }
@@ -123,40 +252,50 @@ export function KeysPage() {
           value={root}
           onChange={(root) => go(link("keys", { root }))}
         />
-        <Tree
-          key={root}
-          root={root}
-          selected={selected}
-          onSelect={(chosen) => go(route.with({ ...chosen, revision: "" }))}
-        />
-      </section>
-      <div className="page" key={`${String(selected.prefix)} ${selected.key}`}>
-        <header className="page-header">
-          <div>
-            <h1 className={selected.key ? "mono wrap" : undefined}>{selected.key || "All keys"}</h1>
-            {selected.prefix && <KeyCount prefix={selected.key} />}
-          </div>
-          {selected.prefix && (
-            <a className="button" href={link("changes", { key: selected.key, mode: "compare" })}>
-              <GitCompare aria-hidden /> Compare
-            </a>
-          )}
-          <button onClick={() => openUndo(selected)}>
-            <Undo2 aria-hidden /> Undo…
-          </button>
-          <CopyLink />
-        </header>
-        {!selected.prefix && (
-          <Tabs
-            label="Details"
-            tabs={[
-              { name: "Value", href: route.with({ tab: "" }), current: !showsHistory },
-              { name: "History", href: route.with({ tab: "history" }), current: showsHistory },
-            ]}
+        {prefixes && <Readable ranges={ranges ?? []} />}
+        {top?.stale && <Stale />}
+        {hasTree && (
+          <Tree
+            key={root}
+            root={root}
+            selected={selected}
+            onSelect={(chosen) => go(route.with({ ...chosen, revision: "" }))}
           />
         )}
-        {showsHistory ? <ChangeList selection={selected} /> : <KeyValue name={selected.key} />}
-      </div>
+      </section>
+      {editing && <EditDialog {...editing} onClose={() => setEditing(undefined)} />}
+      {(hasTree || !selected.prefix) && (
+        <div className="page" key={`${String(selected.prefix)} ${selected.key}`}>
+          <header className="page-header">
+            <div>
+              <h1 className={selected.key ? "mono wrap" : undefined}>{selected.key || "All keys"}</h1>
+              {selected.prefix && <KeyCount prefix={selected.key} />}
+            </div>
+            {selected.prefix && (
+              <a className="button" href={link("changes", { key: selected.key, mode: "compare" })}>
+                <GitCompare aria-hidden /> Compare
+              </a>
+            )}
+            <button onClick={() => openUndo(selected)}>
+              <Undo2 aria-hidden /> Undo…
+            </button>
+            <CopyLink />
+          </header>
+          {!selected.prefix && (
+            <Tabs
+              label="Details"
+              tabs={[
+                { name: "Value", href: route.with({ tab: "" }), current: !showsHistory },
+                { name: "History", href: route.with({ tab: "history" }), current: showsHistory },
+              ]}
+            />
+          )}
+          {selected.prefix && (
+            <PrefixActions prefix={selected.key} onCreate={() => setEditing({ name: selected.key })} />
+          )}
+          {showsHistory ? <History selection={selected} /> : <KeyValue name={selected.key} onEdit={setEditing} />}
+        </div>
+      )}
     </div>
   );
 }

@@ -8,6 +8,9 @@ use futures::{StreamExt, stream};
 use jiff::Timestamp;
 use quorate_api::admin::state_block::Content;
 use quorate_api::admin::{ReadStateRequest, StateBegin, StateBlock};
+use quorate_api::backup::MANAGED_VARIABLE;
+use quorate_backup::changes::takeover;
+use quorate_backup::changes::timeline::TimelineId;
 use quorate_backup::create::{Created, create};
 use quorate_backup::history::archive_of;
 use quorate_backup::owner::{check_not_in_use, check_ownership};
@@ -31,8 +34,11 @@ const FAIL_IF_IN_USE: Flag = flag(
     Kind::Bool(false),
     "fail if the destination holds only other clusters' backups, even if this cluster was restored from them (alias: --unless-taken)",
 );
-const TAKE_OVER: Flag =
-    flag("take-over", Kind::Text(""), "take over the destination from the named cluster, which must no longer use it");
+const TAKE_OVER: Flag = flag(
+    "take-over",
+    Kind::Text(""),
+    "take over the destination from the named cluster or timeline, which must no longer use it",
+);
 /// The operator sets this to the name of the cluster's archive, so that the cluster keeps its destination even after
 /// all its disks were replaced.
 const ARCHIVE_VARIABLE: &str = "QUORATE_ARCHIVE";
@@ -41,9 +47,9 @@ pub const FLAGS: &[Flag] = &[KEEP, KEEP_FOR, ETCD_SNAPSHOT, FAIL_IF_IN_USE, TAKE
 
 pub const DETAILS: &str = "\
 Uploads only the data that changed since the last backup. With --keep or --keep-for, it then deletes the backups that match neither flag,
-but never the newest intact one. A snapshot in etcd's format is neither incremental nor encrypted, and is deleted with its backup.
-A destination is owned by the cluster that took its newest backup. Another cluster is rejected, unless it was restored from that destination
-and the owner has stopped.";
+but never the newest intact one of a timeline. A snapshot in etcd's format is neither incremental nor encrypted, and is deleted with its backup.
+A destination is owned by the timeline that took its newest backup. A restored or recovered cluster needs --take-over
+once, with the name from the error message, unless a running `backup follow` has already moved to it.";
 
 /// Creates a backup, and returns the JSON report.
 pub async fn run(context: &Context) -> Result<String, Error> {
@@ -79,7 +85,7 @@ pub async fn run(context: &Context) -> Result<String, Error> {
     let (archive, made) = (created.archive.clone(), Made { created, snapshot });
     context.print(&made)?;
     let has_retention = retention != Retention::default();
-    let deleted = if has_retention { prune_archive(&archive, retention).await? } else { Vec::new() };
+    let deleted = if has_retention { prune_archive(&archive, retention, None).await? } else { Vec::new() };
     let inventory = if report::is_wanted(context) { Inventory::list(&destination).await } else { None };
     Ok(with_deleted(made.object(), &deleted).optional("inventory", inventory.as_ref().map(Inventory::json)).finish())
 }
@@ -89,7 +95,7 @@ pub async fn run(context: &Context) -> Result<String, Error> {
 async fn free_space(client: &Client, destination: &Arc<Destination>, key: Option<&Key>, retention: Retention) {
     let pruned = async {
         let begin = first_block(client.clone()).await?;
-        prune_archive(&archive_of(destination, key, &begin, Timestamp::now()).await?, retention).await?;
+        prune_archive(&archive_of(destination, key, &begin, Timestamp::now()).await?, retention, None).await?;
         Ok::<_, Error>(())
     };
     if let Err(error) = pruned.await {
@@ -105,11 +111,31 @@ pub(super) struct Predecessor {
     /// The cluster's own archive, named by the operator. The cluster id is checked, because a recreated cluster with
     /// the same name may already respond at the same addresses.
     own: Option<String>,
+    is_managed: bool,
+    /// The timeline that this process has followed last.
+    pub followed: Option<TimelineId>,
 }
 
 impl Predecessor {
     pub(super) fn from_environment(context: &Context) -> Self {
-        Self { replaced: None, own: context.environment.get(ARCHIVE_VARIABLE).cloned() }
+        let own = context.environment.get(ARCHIVE_VARIABLE).cloned();
+        Self { is_managed: own.is_some() || context.environment.contains_key(MANAGED_VARIABLE), own, ..Self::default() }
+    }
+
+    /// Fails unless the cluster and the timeline of `begin` own the destination, or may take it over.
+    pub(super) async fn ensure_owner(
+        &self,
+        destination: &Arc<Destination>,
+        key: Option<&Key>,
+        begin: &StateBegin,
+    ) -> Result<(), Error> {
+        check_ownership(destination, begin, self.of(begin.cluster_id)).await?;
+        let claim = takeover::Claim {
+            replaces: self.replaced.as_deref(),
+            followed: self.followed,
+            is_managed: self.is_managed,
+        };
+        Ok(takeover::ensure_owner(destination, key, begin, claim).await?)
     }
 
     /// The name of the cluster whose destination this one may take over.
@@ -143,7 +169,7 @@ pub async fn back_up(
         if fail_if_in_use {
             check_not_in_use(destination, begin).await?;
         }
-        check_ownership(destination, begin, before.of(begin.cluster_id)).await?;
+        before.ensure_owner(destination, key, begin).await?;
     }
     if let Some(Ok(StateBlock { content: Some(Content::Begin(begin)) })) = &first {
         // This fails if the cluster was rolled back.
@@ -206,10 +232,10 @@ mod tests {
     #[test]
     fn a_recreated_cluster_does_not_take_over_its_predecessors_destination() {
         let own = Some("00000000000000c1-0123456789abcdef");
-        let before = Predecessor { replaced: None, own: own.map(str::to_owned) };
+        let before = Predecessor { own: own.map(str::to_owned), ..Predecessor::default() };
         assert_eq!((before.of(0xc1), before.of(0xc2)), (own, None));
         assert_eq!(
-            Predecessor { replaced: own.map(str::to_owned), own: None }.of(0xc2),
+            Predecessor { replaced: own.map(str::to_owned), ..Predecessor::default() }.of(0xc2),
             own,
             "the user asked for the takeover"
         );

@@ -18,7 +18,7 @@ pub(super) struct Inventory {
     names: Vec<String>,
     started: Instant,
     /// The other cluster that has taken the destination over.
-    taken_by: Option<String>,
+    pub taken_by: Option<String>,
 }
 
 impl Inventory {
@@ -42,7 +42,12 @@ impl Inventory {
         }
         match check_ownership(destination, begin, before).await {
             Ok(()) => *owned_at = self.names.last().cloned(),
-            Err(Error::Taken { cluster, .. }) => self.taken_by = Some(cluster),
+            Err(Error::Taken { cluster, .. }) => {
+                eprintln!(
+                    "Warning: cluster {cluster} has taken the destination over, so the newest state is not this cluster's"
+                );
+                self.taken_by = Some(cluster);
+            }
             // The next listing retries.
             Err(_) => {}
         }

@@ -20,7 +20,7 @@ use std::sync::Arc;
 
 use quorate_api::Error as Api;
 use quorate_backup::changes::catalog::Catalog;
-use quorate_backup::{Access, Archive, Destination, Key};
+use quorate_backup::{Access, Destination, Key};
 use tonic::Code;
 
 use super::{Context, connect, text, write};
@@ -172,12 +172,13 @@ fn opened_at(context: &Context, url: &str) -> Result<(Arc<Destination>, Option<K
 
 async fn list(context: &Context) -> Result<(), Error> {
     let (destination, key) = opened(context)?;
-    let timelines = Timelines(Catalog::load(&destination, key.as_ref()).await?.timelines);
+    let catalog = Catalog::inspect(&destination, key.as_ref()).await?;
+    let timelines = Timelines(catalog.timelines.clone());
     if context.parsed.bool(&TIMELINES) {
         return context.print(&timelines);
     }
     let mut backups = Vec::new();
-    for archive in Archive::all(&destination, key.as_ref()).await? {
+    for archive in catalog.archives() {
         backups.extend(archive.backups().await?.into_iter().map(|backup| (archive.cluster().to_owned(), backup)));
     }
     // Backup names start with the time.

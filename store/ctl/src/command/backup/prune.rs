@@ -4,7 +4,10 @@ use std::pin::pin;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
-use quorate_backup::prune::prune;
+use quorate_backup::changes::catalog::Catalog;
+use quorate_backup::changes::plan;
+use quorate_backup::changes::timeline::TimelineId;
+use quorate_backup::prune::prune_releasing;
 use quorate_backup::{Archive, Retention};
 
 use super::{Context, opened, write};
@@ -18,10 +21,11 @@ use crate::render::backup::with_deleted;
 pub const KEEP: Flag = flag("keep", Kind::Int(0), "number of most recent intact backups to keep");
 pub const KEEP_FOR: Flag = flag("keep-for", Kind::Text(""), "keep backups up to this age, such as 7d, 12h or 1h30m");
 
-pub const FLAGS: &[Flag] = &[KEEP, KEEP_FOR];
+const RELEASE: Flag =
+    flag("release-timeline", Kind::Text(""), "apply the policy to the last backup of this former timeline too");
+pub const FLAGS: &[Flag] = &[KEEP, KEEP_FOR, RELEASE];
 
-pub const DETAILS: &str =
-    "Keeps the backups that match --keep or --keep-for, and always the newest intact and the newest verified one.";
+pub const DETAILS: &str = "Keeps the backups that match --keep or --keep-for, and always the newest verified one, and the newest intact one of each timeline.";
 
 /// The retention policy from the flags.
 pub fn retention(context: &Context) -> Result<Retention, Error> {
@@ -58,18 +62,40 @@ pub async fn run(context: &Context) -> Result<String, Error> {
         return Err(Error::Arguments("missing a retention policy: pass --keep, --keep-for or both"));
     }
     let (destination, key) = opened(context)?;
+    let released = super::restore::timeline_in(context, &RELEASE)?;
+    let is_stored = async |id| {
+        Ok::<_, Error>(
+            Catalog::load(&destination, key.as_ref()).await?.timelines.iter().any(|stored| stored.timeline.id == id),
+        )
+    };
+    if let Some(id) = released
+        && !is_stored(id).await?
+    {
+        return Err(Error::Backup(plan::Error::NoTimeline(id).into()));
+    }
     let mut deleted = Vec::new();
     for archive in Archive::all(&destination, key.as_ref()).await? {
-        deleted.extend(prune_archive(&archive, retention).await?);
+        deleted.extend(prune_archive(&archive, retention, released).await?);
+    }
+    if let Some(id) = released
+        && is_stored(id).await?
+    {
+        return Err(Error::Arguments(
+            "the timeline still has a backup, which the policy keeps, or which is the newest or the newest verified one of its cluster",
+        ));
     }
     Ok(with_deleted(Object::new(), &deleted).finish())
 }
 
 /// Prunes one archive, and returns the names of the deleted backups. A signal stops it once the deletions in progress
 /// have finished.
-pub async fn prune_archive(archive: &Archive, retention: Retention) -> Result<Vec<String>, Error> {
+pub async fn prune_archive(
+    archive: &Archive,
+    retention: Retention,
+    released: Option<TimelineId>,
+) -> Result<Vec<String>, Error> {
     let (stops, mut signals) = (AtomicBool::new(false), Signals::listen()?);
-    let mut pruning = pin!(prune(archive, retention, &stops));
+    let mut pruning = pin!(prune_releasing(archive, retention, released, &stops));
     let pruned = tokio::select! {
         pruned = &mut pruning => pruned?,
         () = signals.received() => {

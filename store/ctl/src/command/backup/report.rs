@@ -87,7 +87,7 @@ pub fn reason_of_backup(error: &Backup) -> FailureReason {
         Backup::NoKey { .. } | Backup::Plain { .. } | Backup::Seal(_) => FailureReason::WrongKey,
         Backup::Gap { .. } | Backup::Plan(plan::Error::Incomplete { .. }) => FailureReason::LogDamaged,
         Backup::SetBack { .. } | Backup::OtherHistory { .. } | Backup::RolledBack { .. } => FailureReason::SetBack,
-        Backup::Taken { .. } => FailureReason::PlaceTaken,
+        Backup::Taken { .. } | Backup::TimelineTaken { .. } => FailureReason::PlaceTaken,
         Backup::Choice(_) | Backup::Plan(_) | Backup::Empty { .. } => FailureReason::NoSuchBackup,
         Backup::Source(_) | Backup::Unfinished => FailureReason::NoAnswer,
         _ => FailureReason::Failed,

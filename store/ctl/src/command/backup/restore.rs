@@ -10,8 +10,8 @@ use futures::{Stream, StreamExt, stream};
 use nix::sys::signal::{Signal, kill};
 use nix::unistd::Pid;
 use prost::Message;
-use quorate_api::admin::StateBlock;
-use quorate_api::backup::SEEN_REVISION_VARIABLE;
+use quorate_api::admin::{Position, StateBlock};
+use quorate_api::backup::{RESTORE_SOURCE_VARIABLE, SEEN_REVISION_VARIABLE};
 use quorate_backup::archive::{find, highest_revision, require_key};
 use quorate_backup::bump::bump;
 use quorate_backup::changes::catalog::Catalog;
@@ -40,7 +40,7 @@ Existing data is never overwritten. For a multi-member cluster, run it for each 
 same --to-revision. For a member that is restored later than the others, also pass the --bump-revision that they used.
 The revision is bumped and all earlier revisions count as compacted, which forces clients to resynchronize. The bump also exceeds the revisions
 of previously restored clusters that have backups in this destination.
-The restored cluster can back up to the same destination once the previous cluster has stopped.
+The restored cluster can back up to the same destination once it has taken that over: see `backup create`.
 With --etcd-snapshot, <url> names a snapshot in etcd's format, such as s3://BUCKET/PREFIX/snapshot.db.
 It runs `quorate snapshot restore`, so the server binary must be next to this one or in the PATH.";
 
@@ -76,7 +76,7 @@ const SKIP_HASH_CHECK: Flag = flag(
 const IDEMPOTENT: Flag = flag(
     "idempotent",
     Kind::Bool(false),
-    "restart an interrupted restore, and do nothing if this member is already restored (alias: --once)",
+    "restart an interrupted restore, and do nothing if this member is already restored to this target (alias: --once)",
 );
 pub const SCRATCH_DIR: Flag = flag(
     "scratch-dir",
@@ -147,8 +147,12 @@ fn target(context: &Context) -> Result<Target, Error> {
 
 /// The timeline in the arguments.
 pub fn timeline(context: &Context) -> Result<Option<TimelineId>, Error> {
-    let given = Some(context.parsed.text(&TIMELINE)).filter(|id| !id.is_empty());
-    let invalid = || Error::Arguments("--timeline takes 16 hexadecimal digits, as `backup list` shows them");
+    timeline_in(context, &TIMELINE)
+}
+
+pub(super) fn timeline_in(context: &Context, flag: &Flag) -> Result<Option<TimelineId>, Error> {
+    let given = Some(context.parsed.text(flag)).filter(|id| !id.is_empty());
+    let invalid = || Error::Arguments("the ID of a timeline has 16 hexadecimal digits, as `backup list` shows them");
     given.map(|id| TimelineId::parse(id).ok_or_else(invalid)).transpose()
 }
 
@@ -158,6 +162,8 @@ pub(super) struct Source {
     name: String,
     manifest: Manifest,
     pub revision: i64,
+    /// The entry of that revision; `None` without a change log.
+    pub position: Option<Position>,
     /// A later revision that was stored but cannot be reached.
     missing_revision: Option<i64>,
     pub blocks: BoxStream<'static, Result<StateBlock, quorate_backup::Error>>,
@@ -186,7 +192,15 @@ impl Source {
         replay.faults.iter().for_each(|fault| eprintln!("Warning: {fault}"));
         let missing_revision = (!replay.faults.is_empty()).then_some(stored.tip.revision);
         let (archive, blocks) = (archive.clone(), replay.blocks());
-        Ok(Source { archive, name, manifest: replay.manifest, revision, missing_revision, blocks })
+        Ok(Source {
+            archive,
+            name,
+            manifest: replay.manifest,
+            revision,
+            position: Some(replay.last_entry),
+            missing_revision,
+            blocks,
+        })
     }
 
     pub async fn of_legacy_log(
@@ -214,7 +228,15 @@ impl Source {
         }
         let revision = gaps::reached(&archive, &manifest, &chosen).await?;
         let blocks = state::read(&archive, &manifest, &chosen).await?;
-        Ok(Source { archive, name: chosen.name, manifest, revision, missing_revision: chosen.unreached, blocks })
+        Ok(Source {
+            archive,
+            name: chosen.name,
+            position: None,
+            manifest,
+            revision,
+            missing_revision: chosen.unreached,
+            blocks,
+        })
     }
 }
 
@@ -282,7 +304,7 @@ async fn restore(
     request: &Request,
     source: Source,
 ) -> Result<String, Error> {
-    let Source { archive, name, manifest, revision, missing_revision, blocks } = source;
+    let Source { archive, name, manifest, revision, missing_revision, blocks, .. } = source;
     let is_whole = matches!(request.target, Target::Newest | Target::Name(_));
     let later = check_other_clusters(destination, key, &archive).await?.filter(|_| is_whole);
     if let Some(revision) = later {
@@ -300,7 +322,14 @@ async fn restore(
             bump.saturating_mul(2)
         );
     }
-    let program = server(OsStr::new(STANDARD_INPUT), arguments, report::is_wanted(context))?;
+    let timeline = request.timeline.map(|id| format!(" on timeline {id}")).unwrap_or_default();
+    let origin = format!(
+        "{}{timeline} in {}{}",
+        plan::describe(&request.target),
+        destination.url().trim_end_matches('/'),
+        given_bump(context)
+    );
+    let program = server(OsStr::new(STANDARD_INPUT), arguments, &origin, report::is_wanted(context))?;
     check_exit(feed(program, blocks).await?)?;
     let until = if let Target::Time(time) = request.target { Some(string(&time.to_string())) } else { None };
     // The keys are counted only at the backup's own revision.
@@ -359,9 +388,18 @@ async fn run_snapshot(context: &Context) -> Result<String, Error> {
         fetched = snapshot::fetch(&destination, name, &file) => fetched?,
         () = signals.received() => return Err(Error::Interrupted),
     }
-    let program = server(file.as_os_str(), arguments, report::is_wanted(context))?;
+    let program =
+        server(file.as_os_str(), arguments, &format!("at {url}{}", given_bump(context)), report::is_wanted(context))?;
     check_exit(feed(program, stream::empty()).await?)?;
     Ok(Object::new().always("name", string(name)).finish())
+}
+
+fn given_bump(context: &Context) -> String {
+    if context.parsed.given(&BUMP_REVISION) {
+        format!(", bumped by {}", context.parsed.int(&BUMP_REVISION))
+    } else {
+        String::new()
+    }
 }
 
 /// Fails unless the server binary has created the data directory.
@@ -419,11 +457,16 @@ fn arguments(context: &Context, bump: i64) -> Result<Vec<OsString>, Error> {
 }
 
 /// Starts the server binary, which reads a state from a file or from standard input. Its messages are captured if
-/// `is_kept`, and otherwise shown to the user.
-pub fn server(source: &OsStr, arguments: Vec<OsString>, is_kept: bool) -> Result<Child, Error> {
+/// `is_kept`, and otherwise shown to the user. `origin` describes the state, for a later --idempotent.
+pub fn server(source: &OsStr, arguments: Vec<OsString>, origin: &str, is_kept: bool) -> Result<Child, Error> {
     let program = server_program().ok_or(Error::NoServer(SERVER))?;
     let mut command = Command::new(&program);
-    command.args(["snapshot", "restore"]).arg(source).args(arguments).stdin(Stdio::piped());
+    command
+        .args(["snapshot", "restore"])
+        .arg(source)
+        .args(arguments)
+        .env(RESTORE_SOURCE_VARIABLE, origin)
+        .stdin(Stdio::piped());
     if is_kept {
         command.stdout(Stdio::null()).stderr(Stdio::piped());
     }

@@ -45,7 +45,7 @@ impl Subject {
     async fn of_timeline(archive: &Archive, plan: Plan<'_>) -> Result<Subject, Backup> {
         let (replay, alone) = (Replay::whole_log(archive, plan).await?, Replay::of_backup(archive, plan).await?);
         let with_log = (!replay.is_backup_alone()).then(|| replay.blocks());
-        let time = if with_log.is_some() { Mark::from(replay.position).time() } else { plan.base.time };
+        let time = Mark::from(replay.position).time();
         let (archive, name, alone) = (archive.clone(), plan.base.name.clone(), alone.blocks());
         Ok(Subject { archive, name, revision: replay.revision, time, faults: replay.faults, with_log, alone })
     }
@@ -153,7 +153,7 @@ fn corrupt(name: &str) -> impl Fn(Backup) -> Error {
 async fn restored(name: &str, blocks: Blocks, scratch: &Scratch, directory: &str) -> Result<Option<String>, Error> {
     let mut data = OsString::from("--data-dir=");
     data.push(scratch.path(directory));
-    let program = server(OsStr::new(STANDARD_INPUT), vec![data], true)?;
+    let program = server(OsStr::new(STANDARD_INPUT), vec![data], name, true)?;
     let Fed { status, stderr_text, read, is_interrupted } = feed(program, blocks).await?;
     if is_interrupted {
         return Err(Error::Interrupted);

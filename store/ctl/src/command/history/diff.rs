@@ -29,11 +29,16 @@ pub(crate) async fn run(context: &Context) -> Result<(), Error> {
     let (filter, cluster) = (Some(super::filter(context)?), context.failover());
     let (from_revision, to_revision) = (from.revision(&cluster).await?, Point::revision_or_newest(to, &cluster).await?);
     let mut request = DiffRequest { key, range_end, from_revision, to_revision, filter, ..Default::default() };
+    let mut is_empty = true;
     loop {
         let page = history::diff(&cluster, &request).await?;
+        is_empty &= page.keys.is_empty();
         write(page.keys.iter().map(|diff| render(context, diff, is_json)).collect::<String>().as_bytes())?;
         (request.start, request.to_revision) = (page.next, page.to_revision);
         if page.next.is_none() {
+            if is_empty {
+                super::note_no_changes(&request.range_end);
+            }
             return Ok(());
         }
     }

@@ -46,6 +46,14 @@ pub(crate) async fn run(context: &Context) -> Result<(), Error> {
         return Err(Error::Arguments("--follow cannot be combined with --until or --revision"));
     }
     let (filter, mut cluster) = (Some(super::filter(context)?), context.failover());
+    let status = history::status(&cluster, &HistoryStatusRequest {}).await?;
+    // A member's history is shorter than the retention after its disk was nearly full. A log would just start later.
+    if status.oldest_revision > 1
+        && status.retention_ms > 0
+        && jiff::Timestamp::now().as_millisecond() - status.oldest_time_ms < status.retention_ms
+    {
+        history::use_longest_history(&cluster).await;
+    }
     let after_revision = match since {
         Some(before) if parsed.given(&REVISION) => before.revision(&cluster).await?,
         Some(since) => after(&cluster, since).await?,
@@ -57,7 +65,7 @@ pub(crate) async fn run(context: &Context) -> Result<(), Error> {
         start_at_newest(&cluster, &mut request, limit).await?;
     }
     request.with_values = parsed.bool(&PATCH);
-    let mut resets = None;
+    let (mut resets, mut is_empty) = (None, true);
     loop {
         let page = match history::log(&cluster, &request).await {
             Err(error) if parsed.bool(&FOLLOW) && history::is_out_of_range(&error) => {
@@ -74,6 +82,7 @@ pub(crate) async fn run(context: &Context) -> Result<(), Error> {
             }
             page => page?,
         };
+        is_empty &= page.changes.is_empty();
         if *resets.get_or_insert(page.resets) != page.resets {
             return Err(history::Error::Replaced.into());
         }
@@ -84,6 +93,9 @@ pub(crate) async fn run(context: &Context) -> Result<(), Error> {
         (request.start, request.until_revision) = (page.next, page.until_revision);
         if page.next.is_none() {
             if !parsed.bool(&FOLLOW) {
+                if is_empty {
+                    super::note_no_changes(&request.range_end);
+                }
                 return Ok(());
             }
             (request.after_revision, request.until_revision) = (page.until_revision, 0);

@@ -3,6 +3,7 @@
 pub(crate) mod diff;
 pub(crate) mod export;
 pub(crate) mod log;
+pub(crate) mod purge;
 pub(crate) mod status;
 pub(crate) mod undo;
 
@@ -35,7 +36,13 @@ fn keys(context: &Context) -> Result<Keys, Error> {
     match context.args() {
         [] => Ok(Keys::with_prefix(Bytes::new())),
         [key, end @ ..] if end.len() <= 1 => {
-            get::range(key, end.first(), prefix, from_key).map(|(key, range_end)| Keys { key, range_end })
+            let (key, range_end) = get::range(key, end.first(), prefix, from_key)?;
+            match range_end[..] {
+                [] | [0] => {}
+                _ if range_end > key => {}
+                _ => return Err(history::Error::NoMatch("the range end is not after the key").into()),
+            }
+            Ok(Keys { key, range_end })
         }
         _ => Err(Error::Arguments("too many arguments: pass a key, and optionally a range end")),
     }
@@ -76,6 +83,12 @@ pub(super) fn is_json(context: &Context) -> Result<bool, Error> {
     let format = context.settings.format;
     format.ensure_not_table().and(format.ensure_not_fields()).and(format.ensure_not_protobuf())?;
     Ok(format == Format::Json)
+}
+
+/// For an empty result, which a mistyped selection would give too.
+fn note_no_changes(range_end: &[u8]) {
+    let hint = if range_end.is_empty() { "; for all keys with this prefix, pass --prefix" } else { "" };
+    eprintln!("No change matches the selection{hint}");
 }
 
 fn has_colors(context: &Context) -> bool {

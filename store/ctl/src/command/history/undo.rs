@@ -40,12 +40,20 @@ pub(super) const LOST_LEASE: Flag = flag(
 const NAMESPACE: Flag =
     flag("kubernetes-namespace", Kind::Text(""), "select only this Kubernetes namespace and its objects");
 pub(crate) const YES: Flag = Flag { short: Some('y'), ..flag("yes", Kind::Bool(false), "do not ask for confirmation") };
-const DRY_RUN: Flag = flag("dry-run", Kind::Bool(false), "print the whole plan, and change nothing");
+pub(crate) const DRY_RUN: Flag = flag("dry-run", Kind::Bool(false), "print the whole plan, and change nothing");
 const FROM_BACKUP: Flag = flag("from-backup", Kind::Text(""), "read the old versions from the backups at this URL");
 const BACKUP_NAME: Flag =
     flag("backup-name", Kind::Text(""), "with --from-backup: return to this backup, instead of --to");
-const OTHER_CLUSTER: Flag =
-    flag("allow-other-cluster", Kind::Bool(false), "with --from-backup: accept the backups of another cluster");
+const OTHER_CLUSTER: Flag = flag(
+    "allow-other-cluster",
+    Kind::Bool(false),
+    "with --from-backup: accept the backups of another cluster or timeline",
+);
+const UNTIL_LIVE: Flag = flag(
+    "until-live",
+    Kind::Text(""),
+    "like --until, but always in this cluster's history, even with --allow-other-cluster or --timeline",
+);
 const BACKUP_FLAGS: [Flag; 7] = [
     FROM_BACKUP,
     BACKUP_NAME,
@@ -62,6 +70,7 @@ pub(crate) const FLAGS: &[Flag] = &{
         FROM_KEY,
         TO,
         UNTIL,
+        UNTIL_LIVE,
         REVISION,
         AUTHOR,
         CAUSE,
@@ -92,8 +101,12 @@ pub(crate) async fn run(context: &Context) -> Result<(), Error> {
         return Err(Error::Arguments("pass a key, or a prefix with --prefix; '' with --prefix selects all keys"));
     }
     let newest = history::status(&cluster, &HistoryStatusRequest {}).await?.revision;
-    let period = super::period(context, &TO, &UNTIL)?;
+    if parsed.given(&UNTIL) && parsed.given(&UNTIL_LIVE) {
+        return Err(Error::Arguments("pass either --until or --until-live, not both"));
+    }
+    let period = super::period(context, &TO, if parsed.given(&UNTIL_LIVE) { &UNTIL_LIVE } else { &UNTIL })?;
     let (selection, mut plan) = plan(context, &cluster, period, newest).await?;
+    plan.scope = Some((selection.keys.clone(), newest));
     let (summary, is_dry) = (plan.summary(), parsed.bool(&DRY_RUN));
     write(list(&plan, plan.steps.iter(), is_json, is_dry || is_json).as_bytes())?;
     let undo::Summary { create, update, delete, skip } = summary;
@@ -123,14 +136,18 @@ pub(crate) async fn run(context: &Context) -> Result<(), Error> {
             applied = plan.apply(&cluster, id, |count| done = count) => applied,
             () = signals.received() => Err(Error::Interrupted),
         };
-        let late = plan.steps.iter().zip(skipped_before).filter(|(step, before)| step.skip.is_some() && !before);
+        let late = plan
+            .steps
+            .iter()
+            .zip(skipped_before.into_iter().chain(std::iter::repeat(false)))
+            .filter(|(step, before)| step.skip.is_some() && !before);
         write(list(&plan, late.map(|(step, _)| step), is_json, true).as_bytes())?;
         applied.map_err(|source| match source {
             Error::Rpc(ref status) if done == 0 && status.code() == Code::PermissionDenied => source,
             source => history::Error::Interrupted { source: Box::new(source), done: show::keys(done), resume }.into(),
         })?;
         // Another undo has written these, or a transaction whose response was lost.
-        let found_done = plan.summary().writes() - done;
+        let found_done = plan.summary().writes().saturating_sub(done);
         let text = match (is_json, found_done) {
             (true, _) => json!({ "undoId": format_undo_id(id), "planRevision": newest, "written": done, "alreadyRestored": found_done }).to_string(),
             (false, 0) => format!("Undo {} changed {}", format_undo_id(id), show::keys(done)),
@@ -138,9 +155,7 @@ pub(crate) async fn run(context: &Context) -> Result<(), Error> {
         };
         write(format!("{text}\n").as_bytes())?;
     } else if skip == 0 {
-        let is_prefix = selection.keys.range_end.is_empty() && selection.keys.key.ends_with(b"/");
-        let hint = if is_prefix { "; for all keys with this prefix, pass --prefix" } else { "" };
-        eprintln!("There is nothing to undo: no change matches, or the keys already are as they were{hint}");
+        eprintln!("There is nothing to undo: the keys already are as they were");
     }
     advise(&plan);
     match plan.summary().skip {
@@ -160,14 +175,22 @@ async fn plan(
     let options =
         Options { force: parsed.bool(&FORCE), lost_lease: LostLease::parse(parsed.text(&LOST_LEASE))?, namespace };
     let (keys, filter) = (super::keys(context)?, super::filter(context)?);
+    let has_end = until.is_some();
+
+    let ends_in_backup = names_other_history(context) && has_end && !parsed.given(&UNTIL_LIVE);
     let (url, until) = (super::text(context, &FROM_BACKUP)?, until.unwrap_or(Point::Revision(newest)));
     if url.is_empty() {
         if BACKUP_FLAGS.iter().any(|flag| parsed.given(flag)) {
             return Err(Error::Arguments("the flags for backups need --from-backup"));
         }
         let to = to.ok_or(Error::Arguments("pass --to with a revision, a time or an age, or pass --revision"))?;
-        let selection =
-            Selection { keys, from: to.revision(cluster).await?, until: until.revision(cluster).await?, filter };
+        let selection = Selection {
+            keys,
+            from: to.revision(cluster).await?,
+            until: until.last_revision(cluster).await?,
+            filter,
+            has_end,
+        };
         let plan = undo::plan(cluster, &selection, options).await?;
         return Ok((selection, plan));
     }
@@ -190,11 +213,15 @@ async fn plan(
     let current = State::of_cluster(cluster, &keys, newest).await?;
     let (from, blocks) = backup::read_state(context, url, to, owner).await?;
     let before = Stored::read(blocks, &keys).await?;
-    let in_history = async {
-        let revision = until.revision(cluster).await?;
+    let found = async {
+        if ends_in_backup {
+            let (revision, blocks) = backup::read_state(context, url, target(until), owner).await?;
+            return Ok((revision, Some(Stored::read(blocks, &keys).await?.state)));
+        }
+        let revision = until.last_revision(cluster).await?;
         Ok((revision, if revision == newest { None } else { Some(State::of_cluster(cluster, &keys, revision).await?) }))
     };
-    let (until, after) = match in_history.await {
+    let (until, after) = match found.await {
         Err(error) if history::is_out_of_range(&error) => {
             match (backup::read_state(context, url, target(until), owner).await, until) {
                 (Ok((revision, blocks)), _) => (revision, Some(Stored::read(blocks, &keys).await?.state)),
@@ -215,18 +242,29 @@ async fn plan(
     if from > until && parsed.given(&UNTIL) && owner.is_some() {
         return Err(Error::Arguments("--until must not be before the point to return to"));
     }
+    if ![&before.state, &current].into_iter().chain(&after).any(|state| state.has_selected(&options)) {
+        return Err(undo::no_match(&keys, &options).into());
+    }
+    if has_end && after.as_ref().unwrap_or(&current) == &before.state {
+        return Err(history::Error::NoMatch(undo::NO_CHANGE).into());
+    }
     let plan = from_backup::plan(cluster, &before, [after.as_ref().unwrap_or(&current), &current], options).await?;
-    Ok((Selection { keys, from, until, filter }, plan))
+    Ok((Selection { keys, from, until, filter, has_end }, plan))
+}
+
+/// Another cluster or timeline uses the same revisions for other changes.
+fn names_other_history(context: &Context) -> bool {
+    context.parsed.bool(&OTHER_CLUSTER) || context.parsed.given(&backup::TIMELINE)
 }
 
 /// Whether the newest revision has a commit time that this machine has not reached yet.
-async fn is_clock_ahead(cluster: &Failover, newest: i64) -> bool {
+pub(super) async fn is_clock_ahead(cluster: &Failover, newest: i64) -> bool {
     let soon = Timestamp::now().saturating_add(CLOCK_SKEW_MAX).unwrap_or(Timestamp::MAX);
-    Point::Time(soon).revision(cluster).await.is_ok_and(|revision| revision < newest)
+    Point::Time(soon).last_revision(cluster).await.is_ok_and(|revision| revision < newest)
 }
 
 /// One line for each step. Unless `is_complete`, long lists are cut.
-pub(super) fn list<'a>(plan: &Plan, steps: impl Iterator<Item = &'a Step>, is_json: bool, is_complete: bool) -> String {
+pub(crate) fn list<'a>(plan: &Plan, steps: impl Iterator<Item = &'a Step>, is_json: bool, is_complete: bool) -> String {
     let (mut text, mut counts) = (String::new(), std::collections::BTreeMap::new());
     for step in steps {
         let (action, note) = (step.action(), plan.note(step));
@@ -258,7 +296,7 @@ pub(super) fn advise(plan: &Plan) {
     }
 }
 
-pub(super) fn confirm(context: &Context, plan: &Plan) -> Result<(), Error> {
+pub(crate) fn confirm(context: &Context, plan: &Plan) -> Result<(), Error> {
     if context.parsed.bool(&YES) {
         return Ok(());
     }
@@ -324,7 +362,9 @@ fn resume_command(context: &Context, (to, until): Period, selection: &Selection)
         context,
         &[[AUTHOR, CAUSE, UNDO_ID, NAMESPACE, FORCE, LOST_LEASE].as_slice(), &BACKUP_FLAGS].concat(),
     );
-    command(context, &format!("{to} --until={}{rest}", fixed(until, selection.until)))
+    let is_live = names_other_history(context) && (until.is_none() || context.parsed.given(&UNTIL_LIVE));
+    let flag = if is_live { UNTIL_LIVE.name } else { UNTIL.name };
+    command(context, &format!("{to} --{flag}={}{rest}", fixed(until, selection.until)))
 }
 
 #[cfg(test)]

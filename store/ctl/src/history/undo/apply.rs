@@ -1,6 +1,6 @@
 //! Writes a plan in transactions that compare each key's revision. They are safe to repeat when their outcome is unknown.
 
-use std::collections::{BTreeSet, VecDeque};
+use std::collections::{BTreeSet, HashSet, VecDeque};
 use std::time::Duration;
 
 use quorate_api::Error as Api;
@@ -12,10 +12,11 @@ use quorate_api::history::{UNDO_METADATA, format_undo_id};
 use tonic::metadata::MetadataValue;
 use tonic::{Code, Request, Status};
 
+use super::kubernetes::{LEVEL_PAUSE, SETTLE_TIME};
 use super::planner::is_lease_gone;
-use super::{LostLease, Plan, Skip};
+use super::{LostLease, Plan, Skip, Step};
 use crate::client::failover::Failover;
-use crate::value::escape;
+use crate::value::{Traits, escape};
 use crate::{Error, history};
 
 /// The server's default limits. A server with lower ones makes the transactions smaller.
@@ -23,6 +24,9 @@ const OPERATIONS_MAX: usize = 128;
 const TRANSACTION_BYTES_MAX: usize = 1 << 20;
 /// Long enough for an election or the restart of a member.
 const RETRY_TIMEOUT: Duration = Duration::from_secs(60);
+
+/// How often an object is written if Kubernetes deletes it again.
+const ATTEMPTS_MAX: u32 = 3;
 
 fn is_too_large(status: &Status) -> bool {
     let is_message_limit = matches!(status.code(), Code::ResourceExhausted | Code::OutOfRange)
@@ -59,7 +63,7 @@ impl Plan {
     }
 
     /// Writes all steps that are not skipped, and marks those that can no longer be written. `progress` gets the number of keys
-    /// that were written.
+    /// that were written. With an `undo_id` of 0, the history shows ordinary writes.
     pub async fn apply(
         &mut self,
         cluster: &Failover,
@@ -68,9 +72,46 @@ impl Plan {
     ) -> Result<(), Error> {
         let cluster = cluster.retrying_for(RETRY_TIMEOUT);
         let mut queue: Vec<usize> = (0..self.steps.len()).filter(|step| self.steps[*step].skip.is_none()).collect();
-        queue.sort_by_key(|step| self.steps[*step].order);
-        let (mut queue, mut operations_max, mut done) = (VecDeque::from(queue), OPERATIONS_MAX, 0);
-        let new_lease = self.grant_lease(&cluster).await?;
+        let (new_lease, mut written) = (self.grant_lease(&cluster).await?, HashSet::<usize>::new());
+        for attempt in 1..=ATTEMPTS_MAX {
+            let mut on_written = |batch: &[usize]| {
+                written.extend(batch);
+                progress(written.len());
+            };
+            let detached = self.detach_data(&queue)?;
+            let mut levels = self.levels(queue, attempt > 1).into_iter().peekable();
+            while let Some(steps) = levels.next() {
+                let is_last = levels.peek().is_none() && detached.is_empty();
+                let pause = self.pause_after(&steps, if is_last { SETTLE_TIME } else { LEVEL_PAUSE * attempt });
+                self.write(&cluster, steps.into(), (undo_id, new_lease), &mut on_written).await?;
+                tokio::time::sleep(pause).await;
+            }
+            if !detached.is_empty() {
+                for _ in 0..ATTEMPTS_MAX {
+                    let steps = self.attach_data(&cluster, &detached).await?;
+                    self.write(&cluster, steps.into(), (undo_id, new_lease), &mut on_written).await?;
+                }
+                for (number, original) in detached {
+                    self.steps[number] = Step { skip: self.steps[number].skip.take(), ..original };
+                }
+                tokio::time::sleep(SETTLE_TIME).await;
+            }
+            queue = self.deleted_again(&cluster, attempt < ATTEMPTS_MAX).await?;
+            if queue.is_empty() {
+                break;
+            }
+        }
+        self.add_cascaded_deletions(&cluster).await
+    }
+
+    async fn write(
+        &mut self,
+        cluster: &Failover,
+        mut queue: VecDeque<usize>,
+        (undo_id, new_lease): (u32, i64),
+        mut on_written: impl FnMut(&[usize]),
+    ) -> Result<(), Error> {
+        let mut operations_max = OPERATIONS_MAX;
         // Each pass finishes or skips a step, or halves the size of the transactions.
         while !queue.is_empty() {
             let batch = self.take_batch(&mut queue, operations_max);
@@ -79,12 +120,14 @@ impl Plan {
                 let mut request = Request::new(txn);
                 let id =
                     MetadataValue::try_from(format_undo_id(undo_id)).expect("hexadecimal digits are valid metadata");
-                request.metadata_mut().insert(UNDO_METADATA, id);
+                if undo_id != 0 {
+                    request.metadata_mut().insert(UNDO_METADATA, id);
+                }
                 client.kv().txn(request).await
             });
             let again = match written.await {
                 Ok(response) if response.succeeded => {
-                    done += batch.len();
+                    on_written(&batch);
                     Vec::new()
                 }
                 Ok(response) => self.keep_unchanged(&batch, response.responses)?,
@@ -97,17 +140,16 @@ impl Plan {
                     Vec::new()
                 }
                 Err(Error::Rpc(status)) if status.message() == Api::LeaseNotFound.message() => {
-                    Some(self.keep_leased(&cluster, &batch).await?)
+                    Some(self.keep_leased(cluster, &batch).await?)
                         .filter(|again| again.len() < batch.len())
                         .ok_or(status)?
                 }
                 Err(Error::Rpc(status)) if status.code() == Code::PermissionDenied => {
-                    return Err(name_denied_key(&cluster, txn, status).await.into());
+                    return Err(name_denied_key(cluster, txn, status).await.into());
                 }
                 Err(error) => return Err(error),
             };
             again.into_iter().rev().for_each(|step| queue.push_front(step));
-            progress(done);
         }
         Ok(())
     }
@@ -174,7 +216,9 @@ impl Plan {
             let (step, current) = (&self.steps[*number], found.kvs.into_iter().next());
             if current.as_ref().map_or(0, |kv| kv.mod_revision) == step.expected {
                 again.push(*number);
-            } else if current.map(|kv| kv.value) != self.target(step)?.map(|kv| kv.value) {
+            } else if !current.as_ref().is_some_and(|kv| step.traits.is_regenerated_as(&Traits::of(&kv.value)))
+                && current.map(|kv| kv.value) != self.target(step)?.map(|kv| kv.value)
+            {
                 self.steps[*number].skip = Some(Skip::ChangedAfterPlan);
             }
         }

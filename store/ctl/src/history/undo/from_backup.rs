@@ -23,7 +23,7 @@ pub(super) const KEY_BUCKET: &str = "key";
 pub(super) const TOMBSTONE_KEY_BYTES: usize = 18;
 const KEYS_PER_PAGE: i64 = 200;
 
-#[derive(Debug, Clone, Default)]
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub(crate) struct State(pub(super) BTreeMap<Bytes, Version>);
 
 /// The keys of a backup with their values.
@@ -60,6 +60,10 @@ impl State {
             (key.clone(), if now.revision > revision { now.unknown_predecessor() } else { now.clone() })
         };
         State(self.0.iter().filter(|(_, now)| now.created <= revision).map(rewind).collect())
+    }
+
+    pub fn has_selected(&self, options: &Options) -> bool {
+        self.0.iter().any(|(key, version)| options.selects(key, &version.traits))
     }
 
     fn content(&self, key: &[u8]) -> Option<Content> {
@@ -140,5 +144,5 @@ pub(crate) async fn plan(
         let conflict = (now != then).then(|| Conflict::Later(now.map_or(0, |now| now.revision), None));
         planner.add(key, before.wanted(key, then)?, now, conflict).await?;
     }
-    Ok(planner.finish())
+    planner.finish().await
 }

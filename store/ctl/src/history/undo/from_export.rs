@@ -199,6 +199,6 @@ impl Export {
             };
             planner.add(key, wanted, now, conflict.map(|revision| Conflict::Later(revision, None))).await?;
         }
-        Ok(planner.finish())
+        planner.finish().await
     }
 }

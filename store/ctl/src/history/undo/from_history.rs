@@ -2,19 +2,21 @@
 
 use quorate_api::admin::commit::Cause;
 use quorate_api::admin::{DiffRequest, KeyDiff, LogRequest};
+use quorate_api::etcdserverpb::RangeRequest;
 use quorate_api::mvccpb::KeyValue;
 
 use super::planner::{Content, Planner, Version, Wanted};
-use super::{Conflict, Options, Plan, Selection};
+use super::{Conflict, Options, Plan, Selection, no_match};
 use crate::client::failover::Failover;
-use crate::value::is_being_deleted;
+use crate::history::Keys;
+use crate::value::{Traits, is_being_deleted};
 use crate::{Error, history};
 
 /// An object usually has two or three versions with a `deletionTimestamp`.
 const VERSIONS_PER_PAGE: u32 = 8;
 
 pub(crate) async fn plan(cluster: &Failover, selection: &Selection, options: Options) -> Result<Plan, Error> {
-    let Selection { keys, from, until, filter } = selection.clone();
+    let Selection { keys, from, until, filter, .. } = selection.clone();
     // An undo of an undo returns the exact bytes.
     let (key, range_end, is_exact) = (keys.key, keys.range_end, filter.undo_id != 0);
     let mut request = DiffRequest {
@@ -48,8 +50,54 @@ pub(crate) async fn plan(cluster: &Failover, selection: &Selection, options: Opt
         }
         request.start = page.next;
         if page.next.is_none() {
-            return Ok(planner.finish());
+            let plan = planner.finish().await?;
+            if plan.steps.is_empty() {
+                ensure_match(cluster, selection, &plan.options).await?;
+            }
+            return Ok(plan);
         }
+    }
+}
+
+/// An empty plan is a success if the selected keys already are as they were, but not if the selection is mistyped.
+async fn ensure_match(cluster: &Failover, selection: &Selection, options: &Options) -> Result<(), Error> {
+    let Selection { keys: Keys { key, range_end }, from, until, filter, .. } = selection.clone();
+    let count = RangeRequest {
+        key: key.clone(),
+        range_end: range_end.clone(),
+        revision: until,
+        count_only: true,
+        ..Default::default()
+    };
+    let mut request = LogRequest {
+        key,
+        range_end,
+        after_revision: from,
+        until_revision: until,
+        filter: Some(filter),
+        ..Default::default()
+    };
+    loop {
+        let page = history::log(cluster, &request).await?;
+        if page.changes.iter().any(|change| options.selects(&change.key, &Traits::default())) {
+            return Ok(());
+        }
+        request.start = page.next;
+        if page.next.is_none() {
+            break;
+        }
+    }
+    if options.namespace.is_some() || history::range(cluster, &count).await?.count == 0 {
+        Err(no_match(&selection.keys, options).into())
+    } else if !selection.filter.is_empty() {
+        Err(history::Error::NoMatch(
+            "no change of that period has this author, cause or undo ID; `quoratectl log` lists them",
+        )
+        .into())
+    } else if selection.has_end {
+        Err(history::Error::NoMatch(super::NO_CHANGE).into())
+    } else {
+        Ok(())
     }
 }
 

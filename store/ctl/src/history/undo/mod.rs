@@ -1,14 +1,17 @@
 //! Undo: a three-way merge of each key, between its version before a mistake, after the mistake, and now.
 //!
-//! `from_history`, `from_backup` or `from_export` makes a [`Plan`], and `apply` writes it as ordinary transactions.
+//! `from_history`, `from_backup`, `from_export` or `from_file` makes a [`Plan`], and `apply` writes it as ordinary transactions.
 //!
 //! Invariant: a step is written only if its key still has the revision that the plan saw. Applying a plan twice is therefore harmless, and
 //! an interrupted undo is resumed by planning it again.
 
 mod apply;
+mod dependencies;
 pub(crate) mod from_backup;
 pub(crate) mod from_export;
+pub(crate) mod from_file;
 mod from_history;
+mod kubernetes;
 mod planner;
 mod spool;
 
@@ -31,6 +34,8 @@ pub(crate) struct Selection {
     pub from: i64,
     pub until: i64,
     pub filter: CommitFilter,
+    /// Whether the user has chosen `until`, and so expects a change in the period.
+    pub has_end: bool,
 }
 
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -40,6 +45,26 @@ pub(crate) struct Options {
     pub lost_lease: LostLease,
     /// Limits the plan to a Kubernetes namespace and its objects.
     pub namespace: Option<String>,
+}
+
+impl Options {
+    fn selects(&self, key: &[u8], traits: &Traits) -> bool {
+        self.namespace.as_ref().is_none_or(|namespace| traits.is_in_namespace(key, namespace))
+    }
+}
+
+pub(crate) const NO_CHANGE: &str =
+    "these keys did not change in that revision or period; `quoratectl log` lists the changes";
+
+/// The error for a selection without any key, now or then.
+pub(crate) fn no_match(keys: &Keys, options: &Options) -> Error {
+    Error::NoMatch(match options.namespace {
+        _ if keys.range_end.is_empty() => {
+            "this key did not exist in that period; for all keys with this prefix, pass --prefix"
+        }
+        Some(_) => "no object of this namespace existed under this prefix, or changed in that period",
+        None => "no such key existed in that period",
+    })
 }
 
 /// What happens to a key whose lease no longer exists.
@@ -87,6 +112,12 @@ pub(crate) enum Skip {
     Recreated,
     /// The owner of a Kubernetes object is skipped, and would no longer match its dependents.
     OwnerSkipped,
+    /// A Kubernetes object was restored, but did not stay.
+    DeletedAgain,
+    /// A cascading deletion has reached it after the plan was made.
+    DeletedAfterPlan,
+    /// This owner, namespace or CRD is missing or terminating.
+    DependencyGone(String),
     TooLarge,
 }
 
@@ -109,7 +140,7 @@ pub(crate) struct Step {
     target: Option<Target>,
     /// The key's revision when the plan was made; 0 if it did not exist.
     pub expected: i64,
-    /// The order of the writes: the number of restored owners above the key, then its create revision.
+    /// The order of the writes: the level of the key below its restored owners, then its create revision.
     order: (usize, i64),
     overwrites: Option<Conflict>,
     /// Of the version that is written, or for a deletion of the one that is deleted.
@@ -121,6 +152,8 @@ pub(crate) struct Step {
 pub(crate) struct Plan {
     /// In key order.
     pub steps: Vec<Step>,
+    /// The selected keys, and the revision at which they were planned. `apply` then reports a cascading deletion that has continued.
+    pub scope: Option<(Keys, i64)>,
     cluster_id: u64,
     options: Options,
     values: Spool,
@@ -161,8 +194,8 @@ impl Step {
 
     /// What can go wrong in Kubernetes.
     fn caution(&self) -> Option<String> {
-        let Traits { owner, has_finalizers, is_service, has_pod_ips, encryption_key, .. } = &self.traits;
-        match (self.kind(), owner, encryption_key) {
+        let Traits { owners, has_finalizers, is_service, has_pod_ips, encryption_key, .. } = &self.traits;
+        match (self.kind(), owners.first(), encryption_key) {
             (Kind::Delete, ..) => {
                 has_finalizers.then(|| "its finalizers do not run, unless you delete it with kubectl".to_owned())
             }
@@ -171,7 +204,7 @@ impl Step {
             )),
             (Kind::Create, ..) if *is_service => Some("its cluster IP and node ports must still be free".to_owned()),
             _ if *has_pod_ips => Some("its old pod IPs may belong to other pods by now".to_owned()),
-            (Kind::Create, Some(owner), _) if self.order.0 == 0 => {
+            (_, Some(owner), _) if self.order.0 == 0 => {
                 Some(format!("Kubernetes deletes it again unless its owner {} exists", owner.1))
             }
             _ => None,
@@ -212,8 +245,15 @@ impl Plan {
                 return "it was recreated with another UID: delete it with kubectl first".to_owned();
             }
             Some(Skip::OwnerSkipped) => return "its owner is skipped".to_owned(),
+            Some(Skip::DeletedAgain) => {
+                return "Kubernetes deleted it again: check that its owners and its namespace exist".to_owned();
+            }
+            Some(Skip::DependencyGone(name)) => return format!("{name} is missing or terminating: restore it first"),
+            Some(Skip::DeletedAfterPlan) => {
+                return "Kubernetes deleted it after the plan was made: repeat the undo without --until".to_owned();
+            }
             Some(Skip::TooLarge) => {
-                return "its transaction exceeds the request limit: restore it with get --at and put".to_owned();
+                return "its transaction exceeds the request limit: write it with put".to_owned();
             }
             None => {}
         }

@@ -7,21 +7,20 @@ use quorate_api::etcdserverpb::LeaseTimeToLiveRequest;
 use quorate_api::mvccpb::KeyValue;
 use sha2::{Digest, Sha256};
 
+use super::dependencies::skip_orphans;
+use super::kubernetes::{OWNERS_MAX, assign_levels};
 use super::spool::Spool;
 use super::{Conflict, LostLease, Options, Plan, Skip, Step, Target};
 use crate::Error;
 use crate::client::failover::Failover;
 use crate::history::{member_status, time_to_live};
-use crate::value::{Traits, is_in_namespace};
-
-/// Longer chains of owners are cycles.
-const OWNERS_MAX: usize = 16;
+use crate::value::Traits;
 
 /// What matters about a version when it is compared with another.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) struct Content {
     digest: [u8; 32],
-    lease: i64,
+    pub lease: i64,
 }
 
 impl Content {
@@ -36,7 +35,7 @@ pub(super) struct Version {
     pub revision: i64,
     pub created: i64,
     pub content: Content,
-    traits: Traits,
+    pub traits: Traits,
 }
 
 impl Version {
@@ -81,7 +80,7 @@ pub(super) async fn is_lease_gone(cluster: &Failover, id: i64) -> Result<bool, E
 impl<'a> Planner<'a> {
     pub async fn new(cluster: &'a Failover, options: Options) -> Result<Planner<'a>, Error> {
         let cluster_id = member_status(cluster).await?.header.unwrap_or_default().cluster_id;
-        let plan = Plan { steps: Vec::new(), cluster_id, options, values: Spool::default() };
+        let plan = Plan { steps: Vec::new(), scope: None, cluster_id, options, values: Spool::default() };
         Ok(Planner { cluster, plan, leases: HashMap::new(), skipped_uids: HashSet::new() })
     }
 
@@ -99,7 +98,9 @@ impl<'a> Planner<'a> {
             Wanted::Absent => None,
             Wanted::Version(kv) | Wanted::Earlier(kv) | Wanted::BeingDeleted(kv) => Some(kv),
         };
-        if self.plan.options.namespace.as_ref().is_some_and(|namespace| !is_in_namespace(key, namespace)) {
+        let current_traits = current.map(|current| current.traits.clone()).unwrap_or_default();
+        let traits = kv.as_ref().map_or_else(|| current_traits.clone(), |kv| Traits::of(&kv.value));
+        if !self.plan.options.selects(key, &traits) {
             return Ok(());
         }
         let lease = kv.as_ref().map_or(0, |kv| kv.lease);
@@ -113,20 +114,28 @@ impl<'a> Planner<'a> {
             }
             (wanted, current) => wanted.is_none() && current.is_none(),
         };
-        if is_done {
+        if is_done || traits.is_regenerated_as(&current_traits) {
             return Ok(());
         }
         let Options { force, lost_lease, .. } = self.plan.options;
-        let current_traits = current.map(|current| current.traits.clone()).unwrap_or_default();
-        let traits = kv.as_ref().map_or_else(|| current_traits.clone(), |kv| Traits::of(&kv.value));
-        if self.plan.options.namespace.is_some() && traits.has_pod_ips && traits.owner.is_some() {
+
+        if self.plan.options.namespace.is_some() && traits.has_pod_ips && !traits.owners.is_empty() {
             // The owner's controller replaces it.
             return Ok(());
         }
-        let skip = match conflict.clone().filter(|_| !force) {
-            _ if traits.uid.as_ref().zip(current_traits.uid.as_ref()).is_some_and(|(old, new)| old != new) => {
-                Some(Skip::Recreated)
+        let is_recreated = match traits.uid.as_ref().zip(current_traits.uid.as_ref()) {
+            Some((old, new)) => old != new,
+            // The UID of an encrypted object is unreadable. A file has no create revisions.
+            None => {
+                (traits.encryption_key.is_some() || current_traits.encryption_key.is_some())
+                    && kv
+                        .as_ref()
+                        .zip(current)
+                        .is_some_and(|(old, new)| ![0, new.created].contains(&old.create_revision))
             }
+        };
+        let skip = match conflict.clone().filter(|_| !force) {
+            _ if is_recreated => Some(Skip::Recreated),
             Some(conflict) => Some(Skip::Conflict(conflict)),
             None if is_being_deleted => Some(Skip::BeingDeleted),
             None => (is_lease_gone && lost_lease == LostLease::Skip).then_some(Skip::LeaseGone(lease)),
@@ -160,7 +169,7 @@ impl<'a> Planner<'a> {
     fn skip_dependents(&mut self) {
         for _ in 0..OWNERS_MAX {
             for step in self.plan.steps.iter_mut().filter(|step| step.skip.is_none()) {
-                if step.traits.owner.as_ref().is_some_and(|owner| self.skipped_uids.contains(owner.0.as_str())) {
+                if step.traits.owners.iter().any(|owner| self.skipped_uids.contains(owner.0.as_str())) {
                     step.skip = Some(Skip::OwnerSkipped);
                     self.skipped_uids.extend(step.traits.uid.clone());
                 }
@@ -168,19 +177,13 @@ impl<'a> Planner<'a> {
         }
     }
 
-    pub fn finish(mut self) -> Plan {
+    pub async fn finish(mut self) -> Result<Plan, Error> {
+        if !self.plan.options.force {
+            self.skipped_uids.extend(skip_orphans(self.cluster, &mut self.plan.steps).await?);
+        }
         self.skip_dependents();
-        let is_created = |step: &&Step| step.target.is_some() && step.expected == 0 && step.skip.is_none();
-        let created = self.plan.steps.iter().filter(is_created);
-        let by_uid: HashMap<&str, &Traits> =
-            created.filter_map(|step| Some((step.traits.uid.as_deref()?, &step.traits))).collect();
-        let owner = |traits: &Traits| by_uid.get(traits.owner.as_ref()?.0.as_str()).copied();
-        let depth =
-            |step: &Step| std::iter::successors(owner(&step.traits), |traits| owner(traits)).take(OWNERS_MAX).count();
-        let depths: Vec<usize> =
-            self.plan.steps.iter().map(|step| if step.target.is_some() { depth(step) } else { usize::MAX }).collect();
-        self.plan.steps.iter_mut().zip(depths).for_each(|(step, depth)| step.order.0 = depth);
+        assign_levels(&mut self.plan.steps);
         self.plan.steps.sort_unstable_by(|one, other| one.key.cmp(&other.key));
-        self.plan
+        Ok(self.plan)
     }
 }

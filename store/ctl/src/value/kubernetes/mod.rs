@@ -1,24 +1,30 @@
 //! What the history commands know about Kubernetes objects: Secrets, deletions in progress, namespaces, and the risks of restoring one.
 
+pub(super) mod cbor;
+mod owners;
 mod protobuf;
 
 use serde_json::Value;
 
 use super::{escape, escape_line, json};
+pub(crate) use owners::with_owners;
 pub(super) use protobuf::decode;
 
 /// The start of a value that the API server has encrypted. The provider, its version and the key's name follow, separated by colons.
 pub(super) const ENCRYPTED: &[u8] = b"k8s:enc:";
 /// The envelope of a Secret, whose rest may be corrupt.
 const PROTOBUF_SECRET: &[u8] = b"k8s\0\n\x0c\n\x02v1\x12\x06Secret";
-const CBOR: &[u8] = b"\xd9\xd9\xf7";
+
 /// `kubectl apply` copies the whole object, including a Secret's data, into this annotation.
 const LAST_APPLIED: &str = "kubectl.kubernetes.io/last-applied-configuration";
 const SECRET_FIELDS: [&str; 2] = ["data", "stringData"];
 
-/// An object in protobuf or JSON.
+/// An object in protobuf, CBOR or JSON.
 fn object(value: &[u8]) -> Option<Value> {
-    decode(value).or_else(|| json::parse(value)).filter(|object| object["apiVersion"].is_string())
+    decode(value)
+        .or_else(|| cbor::decode(value))
+        .or_else(|| json::parse(value))
+        .filter(|object| object["apiVersion"].is_string())
 }
 
 fn contains(bytes: &[u8], part: &[u8]) -> bool {
@@ -31,22 +37,18 @@ pub(crate) fn is_being_deleted(value: &[u8]) -> bool {
         .unwrap_or_else(|| object(value).is_some_and(|object| object["metadata"]["deletionTimestamp"].is_string()))
 }
 
-/// Whether a key is that of a namespace or of an object in it: `PREFIX/[GROUP/]RESOURCE/NAMESPACE/NAME`. A cluster-scoped resource may have
-/// the namespace's name, but then follows the prefix or a group, which has a dot.
-pub(crate) fn is_in_namespace(key: &[u8], namespace: &str) -> bool {
-    match key.rsplit(|byte| *byte == b'/').filter(|segment| !segment.is_empty()).take(4).collect::<Vec<_>>()[..] {
-        [name, b"namespaces", _] => name == namespace.as_bytes(),
-        [_, parent, resource, _] => parent == namespace.as_bytes() && !resource.contains(&b'.'),
-        _ => false,
-    }
-}
-
 /// What matters about an object when it is written past the API server. The default is any other value.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub(crate) struct Traits {
     pub uid: Option<Box<str>>,
-    /// The UID of its first owner, and that owner's kind and name.
-    pub owner: Option<Box<(String, String)>>,
+    /// The UID of each owner, and that owner's kind and name.
+    pub owners: Box<[(String, String)]>,
+    /// Its namespace, or its name if it is one; empty for another cluster-scoped object. `None` if it is unknown.
+    namespace: Option<Box<str>>,
+    /// Whether its owner's controller derives all of it from that owner.
+    is_derived: bool,
+    /// Whether a controller that recreates it would lose its data.
+    pub holds_data: bool,
     pub has_finalizers: bool,
     pub is_service: bool,
     /// Whether it is of a kind that holds pod IPs that may have been reassigned.
@@ -56,6 +58,24 @@ pub(crate) struct Traits {
 }
 
 impl Traits {
+    /// Whether this is a namespace or an object in it. If the value is unreadable, the key decides: `PREFIX/[GROUP/]RESOURCE/NAMESPACE/NAME`. A
+    /// cluster-scoped resource may have the namespace's name, but then follows the prefix or a group, which has a dot.
+    pub fn is_in_namespace(&self, key: &[u8], namespace: &str) -> bool {
+        if let Some(own) = &self.namespace {
+            return **own == *namespace;
+        }
+        match key.rsplit(|byte| *byte == b'/').filter(|segment| !segment.is_empty()).take(4).collect::<Vec<_>>()[..] {
+            [name, b"namespaces", ..] if name == namespace.as_bytes() => true,
+            [_, parent, resource, _] => parent == namespace.as_bytes() && !resource.contains(&b'.'),
+            _ => false,
+        }
+    }
+
+    /// Whether the controller of the same owner has recreated this object, which is as good as restoring it.
+    pub fn is_regenerated_as(&self, current: &Traits) -> bool {
+        self.is_derived && self.uid != current.uid && !self.owners.is_empty() && self.owners == current.owners
+    }
+
     pub fn of(value: &[u8]) -> Traits {
         if let Some(rest) = value.strip_prefix(ENCRYPTED) {
             let key: Vec<String> =
@@ -64,14 +84,23 @@ impl Traits {
         }
         let Some(object) = object(value) else { return Traits::default() };
         let (metadata, text) = (&object["metadata"], |value: &Value| escape_line(value.as_str().unwrap_or_default()));
-        let owner = metadata["ownerReferences"].get(0);
+        let owners = metadata["ownerReferences"].as_array().into_iter().flatten();
+        let is_namespace = object["kind"] == "Namespace" && object["apiVersion"] == "v1";
         Traits {
             uid: metadata["uid"].is_string().then(|| text(&metadata["uid"]).into()),
-            owner: owner.map(|owner| {
-                Box::new((text(&owner["uid"]), format!("{} {}", text(&owner["kind"]), text(&owner["name"]))))
-            }),
+            owners: owners
+                .map(|owner| (text(&owner["uid"]), format!("{} {}", text(&owner["kind"]), text(&owner["name"]))))
+                .collect(),
+            namespace: metadata["name"]
+                .is_string()
+                .then(|| text(&metadata[if is_namespace { "name" } else { "namespace" }]).into()),
             has_finalizers: metadata["finalizers"].get(0).is_some(),
             is_service: object["kind"] == "Service",
+            holds_data: matches!(object["kind"].as_str(), Some("PersistentVolumeClaim" | "Secret" | "ConfigMap")),
+            is_derived: matches!(
+                object["kind"].as_str(),
+                Some("ReplicaSet" | "ControllerRevision" | "Pod" | "EndpointSlice")
+            ),
             has_pod_ips: matches!(object["kind"].as_str(), Some("Pod" | "EndpointSlice" | "Endpoints")),
             encryption_key: None,
         }
@@ -86,7 +115,7 @@ pub(super) fn is_secret(object: &Value) -> bool {
 pub(super) fn is_undecoded_secret(key: &[u8], value: &[u8]) -> bool {
     key.starts_with(b"/registry/secrets/")
         || value.starts_with(PROTOBUF_SECRET)
-        || value.starts_with(CBOR) && contains(key, b"/secrets/")
+        || value.starts_with(cbor::MAGIC) && contains(key, b"/secrets/")
         || value.starts_with(b"apiVersion: v1\n") && contains(value, b"\nkind: Secret\n")
 }
 

@@ -14,7 +14,7 @@ use serde_json::{Map, Value, json};
 
 use crate::value::json;
 
-const MAGIC: &[u8] = b"k8s\0";
+pub(super) const MAGIC: &[u8] = b"k8s\0";
 /// The fields that every kind has.
 const UNKNOWN_KIND: &str = "1:metadata:meta.v1.ObjectMeta";
 /// The field of `ObjectMeta` that is set while an object waits for its finalizers or its grace period.

@@ -147,7 +147,7 @@ mod tests {
             "Watch",
             "Lease Election History Usage",
             "Maintenance/Snapshot Backup",
-            "Maintenance/Status Recovery Usage/Activity Standby/NewestEpoch",
+            "Maintenance/Status Recovery Usage/Activity Standby/NewestEpoch History/PurgeStatus",
             "Maintenance Cluster Auth Health Standby",
             "Lease/LeaseKeepAlive Lock Election/Campaign Election/Proclaim Election/Resign History/Purge",
         ];

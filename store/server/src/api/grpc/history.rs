@@ -15,7 +15,8 @@ use super::request::accept;
 use crate::state::call::Call;
 use crate::state::serving::Operation;
 use crate::state::store::{ReadView, Store};
-use crate::sys::clock::millis;
+use crate::sys::clock::{millis, unix_millis};
+use quorate_core::changes::{self, ChangeLog};
 
 /// A page takes about 50 ms at most, and fits gRPC's default message limit unless a single change is larger.
 const PAGE: PageLimits = PageLimits { rows: 100_000, items: 2_000, bytes: 1 << 20 };
@@ -91,15 +92,15 @@ impl history_server::History for History {
         let (call, _) = accept(request);
         let store = self.store.clone();
         let read = move |view: &ReadView, readable: Readable| {
-            let settings = store.retention().settings();
+            let (age, retention_bytes) = store.retention_limits(view)?.unwrap_or_default();
             Ok(api::HistoryStatusResponse {
                 revision: readable.newest,
                 compact_revision: view.state.compact_revision,
                 oldest_revision: readable.oldest,
                 oldest_time_ms: history::oldest_time_ms(view, readable)?.unwrap_or(0),
                 retained_bytes: history::retained_bytes(view, &view.state, readable.oldest)?,
-                retention_ms: settings.map_or(0, |settings| i64::try_from(millis(settings.age)).unwrap_or(i64::MAX)),
-                retention_bytes: settings.map_or(0, |_| store.retained_bytes_max()),
+                retention_ms: i64::try_from(millis(age)).unwrap_or(i64::MAX),
+                retention_bytes,
                 records_authors: store.status_ref().feature_level >= feature::AUTHORS,
             })
         };
@@ -113,10 +114,13 @@ impl history_server::History for History {
         let (call, request) = accept(request);
         let time_ms = request.time_ms;
         let read = move |view: &ReadView, readable| {
-            Ok((history::revision_at(view, readable, time_ms)?, history::oldest_time_ms(view, readable)?))
+            let now_ms = ChangeLog::load(view)?.current().map_or(0, |(_, head)| head.time_ms).max(unix_millis());
+            let found = history::revision_at(view, readable, time_ms)?
+                .map(|revision| api::RevisionAtResponse { revision, now_ms });
+            Ok((found, history::oldest_time_ms(view, readable)?))
         };
         let reason = match self.read(&call, None, read).await?.value {
-            (Some(revision), _) => return Ok(Response::new(api::RevisionAtResponse { revision })),
+            (Some(found), _) => return Ok(Response::new(found)),
             (None, Some(oldest)) if oldest > time_ms => format!(
                 "the oldest commit time in this member's history is {}. Use a later time, a revision or a backup; \
                  --history-retention sets how long history is kept",
@@ -174,13 +178,44 @@ impl history_server::History for History {
         let revision = Some(request.revision).filter(|revision| *revision > 0).unwrap_or(i64::MAX);
         self.store.reader(&call).linearizable().await?;
         self.store.permissions(&call).require_root().await?;
+        let applied_before = self.store.status().applied;
         // Below this level no member retains anything.
         if self.store.status_ref().feature_level >= feature::AUTHORS {
             self.store.writer(&call).propose(Command::PurgeHistory { revision }).await?;
         }
         self.store.swept(self.store.status().compact_revision).await?;
-        let read = |view: &ReadView, readable: Readable| {
-            Ok(api::PurgeResponse { oldest_revision: readable.oldest, compact_revision: view.state.compact_revision })
+        let read = move |view: &ReadView, readable: Readable| {
+            let index = Some(history::purge_index(view)?).filter(|index| *index > applied_before).unwrap_or(0);
+            Ok(api::PurgeResponse {
+                oldest_revision: readable.oldest,
+                compact_revision: view.state.compact_revision,
+                index,
+            })
+        };
+        Ok(Response::new(self.read(&call, None, read).await?.value))
+    }
+
+    async fn purge_status(
+        &self,
+        _: Request<api::PurgeStatusRequest>,
+    ) -> Result<Response<api::PurgeStatusResponse>, Status> {
+        Ok(Response::new(self.store.retention().purge.borrow().clone()))
+    }
+
+    async fn ancestry(
+        &self,
+        request: Request<api::AncestryRequest>,
+    ) -> Result<Response<api::AncestryResponse>, Status> {
+        let (call, api::AncestryRequest { position }) = accept(request);
+        let read = move |view: &ReadView, _| {
+            let start = ChangeLog::load(view)?.current().and_then(|(timeline, _)| timeline.start).unwrap_or_default();
+            let is_ancestor = position.map(|position| changes::is_ancestor(view, &position)).transpose()? == Some(true);
+            Ok(api::AncestryResponse {
+                timeline: start.timeline,
+                start_revision: start.revision,
+                start_time_ms: start.time_ms,
+                is_ancestor,
+            })
         };
         Ok(Response::new(self.read(&call, None, read).await?.value))
     }

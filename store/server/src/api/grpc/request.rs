@@ -82,7 +82,7 @@ ranges! {
     none: admin::AttachRequest, admin::DescribeRequest, admin::DetachRequest, admin::FenceChange, admin::RejoinRequest,
         admin::Attempt, admin::BrowseRequest, admin::ChangeMembershipRequest, admin::CompactRequest,
         admin::ConfigurationRequest, admin::DisarmRequest, admin::HandOverRequest, admin::HistoryStatusRequest,
-        admin::PromoteRequest, admin::PurgeRequest, admin::ReadChangesRequest,
+        admin::PromoteRequest, admin::PurgeRequest, admin::AncestryRequest, admin::ReadableRequest, admin::ReadChangesRequest,
         admin::ReadStateRequest, admin::RevisionAtRequest, admin::SetAuthRequest, admin::SizesRequest,
         admin::StandbyStatusRequest, election::CampaignRequest, election::LeaderRequest, election::ProclaimRequest,
         election::ResignRequest, lock::LockRequest, lock::UnlockRequest, pb::AlarmRequest, pb::AuthDisableRequest,

@@ -5,7 +5,9 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use prost::Message;
+use quorate_api::admin::readable_response::Range;
 use quorate_api::admin::{self as api, usage_server};
+use quorate_api::authpb::permission::Type;
 use quorate_core::mvcc::{self, Interval};
 use tonic::{Request, Response, Status};
 
@@ -30,15 +32,18 @@ impl Usage {
         Usage { store, read_pool: ReadPool::new() }
     }
 
-    /// Runs a linearizable read of the keys with a prefix.
+    /// Reads the keys with a prefix.
     async fn read<T: Message + 'static>(
         &self,
         call: &Call,
         prefix: Bytes,
+        serializable: bool,
         read: impl Fn(&ReadView, &Interval) -> Result<T, mvcc::Error> + Send + 'static,
     ) -> Result<Response<T>, Status> {
         let (key, range_end) = prefix_range(call, &prefix);
-        self.store.reader(call).linearizable().await?;
+        if !serializable {
+            self.store.reader(call).linearizable().await?;
+        }
         let permit =
             self.store.permissions(call).permit(|auth, caller| auth.permit_read(caller, &key, &range_end)).await?;
         let interval = Interval::new(&key, &range_end);
@@ -51,9 +56,9 @@ impl Usage {
 #[tonic::async_trait]
 impl usage_server::Usage for Usage {
     async fn browse(&self, request: Request<api::BrowseRequest>) -> Result<Response<api::BrowseResponse>, Status> {
-        let (call, api::BrowseRequest { prefix, start, limit }) = accept(request);
+        let (call, api::BrowseRequest { prefix, start, limit, serializable }) = accept(request);
         let limit = if limit == 0 { ENTRIES_MAX } else { ENTRIES_MAX.min(limit as usize) };
-        self.read(&call, prefix.clone(), move |view, keys| {
+        self.read(&call, prefix.clone(), serializable, move |view, keys| {
             mvcc::browse(view, &view.state, (&prefix, keys), &start, limit)
         })
         .await
@@ -62,10 +67,26 @@ impl usage_server::Usage for Usage {
     async fn sizes(&self, request: Request<api::SizesRequest>) -> Result<Response<api::SizesResponse>, Status> {
         let (call, api::SizesRequest { grouping, start }) = accept(request);
         let grouping = grouping.unwrap_or_default();
-        self.read(&call, grouping.prefix.clone(), move |view, keys| {
+        self.read(&call, grouping.prefix.clone(), false, move |view, keys| {
             mvcc::sizes(view, (&grouping, keys), &start, SIZED_KEYS_MAX)
         })
         .await
+    }
+
+    async fn readable(
+        &self,
+        request: Request<api::ReadableRequest>,
+    ) -> Result<Response<api::ReadableResponse>, Status> {
+        let (call, _) = accept(request);
+        let Some((auth, caller)) = self.store.permissions(&call).limited_reader().await? else {
+            return Ok(Response::new(api::ReadableResponse::default()));
+        };
+        let roles = auth.to_user(&caller.user).into_iter().flat_map(|user| user.roles);
+        let permissions = roles.filter_map(|role| auth.to_role(&role)).flat_map(|role| role.key_permission);
+        let ranges = permissions
+            .filter(|one| one.perm_type() != Type::Write)
+            .map(|one| Range { key: one.key, range_end: one.range_end });
+        Ok(Response::new(api::ReadableResponse { is_restricted: true, ranges: ranges.collect() }))
     }
 
     async fn activity(

@@ -42,7 +42,7 @@ impl<T> Client<T> {
         let reason = match self.runtime.block_on(self.slot.wait(sending)) {
             Some(Ok(sent)) => return sent.map_err(|_| io::ErrorKind::BrokenPipe.into()),
             Some(Err(_)) => format!("the client has read nothing for {} s", self.silence_max.as_secs()),
-            None => "the client had stopped reading, and another backup has replaced this one".to_owned(),
+            None => "another backup has replaced this one, because its client was the slowest".to_owned(),
         };
         Err(io::Error::new(io::ErrorKind::TimedOut, reason))
     }

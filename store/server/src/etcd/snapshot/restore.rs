@@ -7,7 +7,8 @@
 //! another file.
 
 use std::io::Write;
-use std::path::PathBuf;
+use std::os::unix::fs::FileExt;
+use std::path::{Path, PathBuf};
 use std::process::ExitCode;
 
 use prost::Message;
@@ -56,6 +57,10 @@ pub enum Error {
     Log(#[from] wal::Error),
     #[error("cannot listen for signals: {0}")]
     Signals(std::io::Error),
+    #[error("cannot read the snapshot: {0}")]
+    Read(std::io::Error),
+    #[error("{} was restored from {restored}; not from {wanted}: move it away, or use another --data-dir", .path.display())]
+    OtherSource { path: PathBuf, restored: String, wanted: String },
     #[error(
         "no space for the restored state in {}: it needs up to {needed} bytes, and {free} are free; free space, \
          or use a directory on a larger disk",
@@ -114,14 +119,44 @@ fn run(arguments: impl IntoIterator<Item = String>) -> Result<String, Error> {
 /// Runs the restore and returns the message to print.
 fn restore(arguments: &Arguments) -> Result<String, Error> {
     let Arguments { file, skip_hash_check, .. } = arguments;
+    let origin = describe_request(arguments);
     if file.as_os_str() == arguments::STANDARD_INPUT {
-        return into_directory(arguments, &mut StdinState::open(std::io::stdin().lock())?);
+        return into_directory(arguments, &origin, &mut StdinState::open(std::io::stdin().lock())?);
     }
     let database = source::open(file, *skip_hash_check)?;
-    into_directory(arguments, &mut Buckets::of(&database)?)
+    let origin = format!("{}, {origin}", describe_file(file).map_err(Error::Read)?);
+    into_directory(arguments, &origin, &mut Buckets::of(&database)?)
 }
 
-fn into_directory(arguments: &Arguments, source: &mut impl import::Source) -> Result<String, Error> {
+/// Everything but the file that determines the result. `quoratectl backup restore` describes its source itself, because the bump that it
+/// chooses may differ between two runs. Restored members store this text, so it must not change.
+fn describe_request(Arguments { config, bump_revision, .. }: &Arguments) -> String {
+    let source = std::env::var(quorate_api::backup::RESTORE_SOURCE_VARIABLE)
+        .unwrap_or_else(|_| format!("bumped by {bump_revision}"));
+    let mut members: Vec<String> = bootstrap_ids(config)
+        .members
+        .iter()
+        .map(|member| format!("{}={}", member.name, member.peer_urls.join("+")))
+        .collect();
+    members.sort();
+    let log = config.wal_dir.as_ref().map(|log| format!(", with the WAL in {}", log.display())).unwrap_or_default();
+    format!("{source}, for the members {}{log}", members.join(","))
+}
+
+/// Identifies a snapshot by its first pages, which have its transaction id, and by its end, which has its checksum.
+fn describe_file(path: &Path) -> std::io::Result<String> {
+    const END_BYTES: u64 = 1 << 20;
+    let (file, mut hash) = (std::fs::File::open(path)?, Sha256::new());
+    let length = file.metadata()?.len();
+    let mut bytes = vec![0; length.min(END_BYTES) as usize];
+    for offset in [0, length.saturating_sub(END_BYTES)] {
+        file.read_exact_at(&mut bytes, offset)?;
+        hash.update(&bytes);
+    }
+    Ok(format!("the snapshot {} of {length} bytes", hex::encode(&hash.finalize()[..8])))
+}
+
+fn into_directory(arguments: &Arguments, origin: &str, source: &mut impl import::Source) -> Result<String, Error> {
     let config = &arguments.config;
     // From here on, an interrupted restore leaves files to remove.
     interrupt::listen().map_err(Error::Signals)?;
@@ -129,6 +164,17 @@ fn into_directory(arguments: &Arguments, source: &mut impl import::Source) -> Re
     let directory = if arguments.once {
         match Directory::admitted(&config.data_dir)?.filter(|identity| is_restored_as(identity, config)) {
             Some(Identity { member_id, .. }) => {
+                match Directory::restore_source(&config.data_dir)? {
+                    Some(restored) if restored == origin => {}
+                    Some(restored) => {
+                        return Err(Error::OtherSource {
+                            path: config.data_dir.clone(),
+                            restored,
+                            wanted: origin.to_owned(),
+                        });
+                    }
+                    None => eprintln!("Warning: an earlier version restored this member, and did not record from what"),
+                }
                 return Ok(format!("Member {member_id:x} was restored before; its data directory is unchanged"));
             }
             None => Directory::begin_restore_anew(&config.data_dir, log)?,
@@ -138,6 +184,7 @@ fn into_directory(arguments: &Arguments, source: &mut impl import::Source) -> Re
     };
     match fill(arguments, source, &directory) {
         Ok(text) => {
+            directory.set_restore_source(origin)?;
             directory.end_restore()?;
             Ok(text)
         }

@@ -20,7 +20,7 @@ use tonic::Status;
 
 use super::buckets::{self, Target, fill};
 use super::client::Client;
-use super::slots::Slots;
+use super::slots::{STREAMS_MAX, Slots};
 use super::throttle::{self, ThrottledView};
 use super::validity::{invalidity, replaced};
 use crate::state::call::Call;
@@ -31,17 +31,19 @@ use crate::version;
 const BLOCK_BYTES: usize = 64 << 10;
 /// Blocks that may wait for their client: half a MiB, enough to continue while one is being sent.
 const BLOCKS_WAITING_MAX: usize = 8;
-/// States that are sent at the same time. Each keeps compacted rows on the disk until its client has read everything.
-const STREAMS_MAX: usize = 4;
 
 type Block = Result<StateBlock, Status>;
 
 /// Limits the number of states that are sent at the same time.
-pub struct States(Slots);
+pub struct States {
+    whole: Slots,
+    /// Continuous backup polls these, which must not replace a running backup.
+    without_keys: Slots,
+}
 
 impl Default for States {
     fn default() -> States {
-        States(Slots::new(STREAMS_MAX))
+        States { whole: Slots::new(STREAMS_MAX), without_keys: Slots::new(STREAMS_MAX) }
     }
 }
 
@@ -57,7 +59,7 @@ impl States {
         request: ReadStateRequest,
         time_ms: i64,
     ) -> Result<impl Stream<Item = Block> + use<>, ApiError> {
-        let slot = self.0.acquire()?;
+        let slot = if request.without_keys { &self.without_keys } else { &self.whole }.acquire()?;
         let view = store.reader(call).served_view()?.past_the_cache();
         let (blocks, waiting) = mpsc::channel(BLOCKS_WAITING_MAX);
         let (store, timeout) = (store.clone(), call.timeout_left());
@@ -113,7 +115,8 @@ fn write(
     let cluster_id = store.identity().cluster_id;
     let version = version::ETCD_CLUSTER.to_owned();
     let disks = disks(store);
-    let (timeline, position) = ChangeLog::load(view)?.current().unzip();
+    let log = ChangeLog::load(view)?;
+    let (timeline, position) = (log.timeline(), log.current().map(|(_, position)| position));
     let begin = StateBegin { cluster_id, revision, compact_revision, version, disks, ..StateBegin::default() };
     let begin = StateBegin { timeline, position, time_ms, ..begin };
     blocks.send(Content::Begin(begin))?;

@@ -18,7 +18,7 @@ use tonic::Status;
 
 use super::buckets;
 use super::client::Client;
-use super::slots::Slots;
+use super::slots::{STREAMS_MAX, Slots};
 use super::throttle::{self, ThrottledView};
 use super::validity::{invalidity, replaced};
 use crate::state::call::Call;
@@ -31,9 +31,6 @@ const PIECE_BYTES: usize = 32 << 10;
 const BATCH_BYTES: usize = 8 * PIECE_BYTES;
 /// Chunks that may wait for their client: half a MiB, enough to continue while one is being sent.
 const PIECES_WAITING_MAX: usize = 16;
-/// The maximum number of concurrent snapshots. Each keeps the rows that were compacted since its start on disk until
-/// its client has finished.
-const STREAMS_MAX: usize = 4;
 
 type Piece = Result<SnapshotResponse, Status>;
 

@@ -153,7 +153,11 @@ impl Storage {
     /// The watermark up to which rows are neither visible to etcd's clients nor retained.
     fn sweep_limit(&self) -> i64 {
         let purged = Some(self.machine.purged_revision()).filter(|purged| *purged > 0);
-        self.store.retention().retain_from().max(purged.unwrap_or(-1)).min(self.machine.compact_revision())
+        self.store
+            .retention()
+            .retain_from(self.machine.history_retention())
+            .max(purged.unwrap_or(-1))
+            .min(self.machine.compact_revision())
     }
 
     /// The watermark up to which rows may be deleted now.

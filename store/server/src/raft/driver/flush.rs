@@ -80,11 +80,12 @@ impl Loop {
         // The older version cannot read some entries, and their segment also has later ones. So none are kept until it is deleted.
         let is_blocking = status.enabled_downgrade().is_some_and(|one| self.driver.log.begins_at() <= one.unreadable);
         let within_bytes = (applied + 1).saturating_sub(self.driver.log.first_within(CATCH_UP_BYTES_MAX));
-        let keep_entries = if is_blocking || self.driver.log.has_corrupt_segment() {
-            0
-        } else {
-            self.driver.catch_up_entries.min(within_bytes)
-        };
+        let keep_entries =
+            if is_blocking || self.driver.log.has_corrupt_segment() || self.driver.log.has_purged_segment() {
+                0
+            } else {
+                self.driver.catch_up_entries.min(within_bytes)
+            };
         self.events.push(Event::Flushed { applied, keep_entries });
     }
 }

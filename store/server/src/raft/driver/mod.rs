@@ -311,6 +311,7 @@ impl Loop {
             Input::Rebuild(done) => self.begin_rebuild(done),
             Input::SweepTo { revision, done } => self.hand_to_storage(Work::SweepTo { revision, done }, false)?,
             Input::Defragmented(done) => self.hand_to_storage(Work::Defragmented(done), false)?,
+            Input::PurgeLog(done) => self.driver.log.purge(done)?,
             Input::SetTimers { timers, done } => self.set_timers(timers, done),
             Input::Fence { fenced, done } => self.fence(fenced, done)?,
             Input::Stop => self.stop(),

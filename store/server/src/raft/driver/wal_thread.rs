@@ -13,6 +13,8 @@ use quorate_core::log::{Entry, HardState, Index};
 use quorate_core::node::Event;
 use quorate_core::wal_format::{Group, Persist, SnapshotMarker};
 
+use tokio::sync::oneshot;
+
 use super::Fatal;
 use super::remover::Remover;
 use crate::peer::inbox::{Inbox, Input, LogShortage};
@@ -43,6 +45,8 @@ enum Job {
     Cut,
     /// Delete entries up to this index as soon as possible.
     Release(Index),
+    /// Delete all current files, and report when they are gone.
+    Purge(oneshot::Sender<()>),
 }
 
 /// The driver's handle to the WAL thread.
@@ -141,7 +145,8 @@ impl LogThread {
             cut: Mutex::default(),
             yields: AtomicBool::new(false),
         });
-        let mut writer = Writer { shared: shared.clone(), remover, checked: Instant::now(), corrupt_segment: 0 };
+        let mut writer =
+            Writer { shared: shared.clone(), remover, checked: Instant::now(), corrupt_segment: 0, purging: None };
         let thread = std::thread::Builder::new().name("wal".into()).spawn(move || {
             if let Err(error) = writer.run(&receiver) {
                 writer.shared.inbox.push(Input::Failed(error.to_string()));
@@ -284,6 +289,15 @@ impl LogThread {
         self.reader.corrupt_segment().is_some()
     }
 
+    pub(super) fn has_purged_segment(&self) -> bool {
+        self.reader.has_purged_segment()
+    }
+
+    /// See `Wal::purge`.
+    pub(super) fn purge(&self, done: oneshot::Sender<()>) -> Result<(), Fatal> {
+        if self.shared.is_held() { Ok(()) } else { self.offer(Job::Purge(done)) }
+    }
+
     /// See [`WalReader::first_within`].
     pub fn first_within(&self, bytes: u64) -> Index {
         self.reader.first_within(bytes)
@@ -298,6 +312,8 @@ struct Writer {
     checked: Instant,
     /// The last corrupt segment that was counted.
     corrupt_segment: u64,
+    /// Waits for the deletion of the purged segments.
+    purging: Option<oneshot::Sender<()>>,
 }
 
 impl Writer {
@@ -325,6 +341,11 @@ impl Writer {
                 Ok(Job::Release(last)) => match self.shared.lock().release(last) {
                     Err(error) if !error.is_no_space() => return Err(error),
                     _ => {}
+                },
+                Ok(Job::Purge(done)) => match self.shared.lock().purge() {
+                    Ok(()) => self.purging = Some(done),
+                    Err(error) if error.is_no_space() => {}
+                    Err(error) => return Err(error),
                 },
                 Err(RecvTimeoutError::Timeout) => {}
                 Err(RecvTimeoutError::Disconnected) => return Ok(()),
@@ -391,6 +412,17 @@ impl Writer {
         wal.leave_corrupt_segment().or_else(|error| if error.is_no_space() { Ok(()) } else { Err(error) })
     }
 
+    /// Requests the flush that lets a truncation delete the purged segments, or reports that they are gone.
+    fn continue_purge(&mut self) {
+        if self.shared.lock().reader().has_purged_segment() {
+            self.shared.inbox.push(Input::Event(Event::Flush));
+        } else if let Some(done) = self.purging.take() {
+            self.remover.settle();
+            // The caller may have stopped waiting.
+            let _ = done.send(());
+        }
+    }
+
     /// Tries to preallocate missing segments, at most once in `FULL_RETRY`.
     fn check_periodically(&mut self) -> Result<(), wal::Error> {
         if self.checked.elapsed() < FULL_RETRY {
@@ -398,6 +430,7 @@ impl Writer {
         }
         self.checked = Instant::now();
         self.retire_corrupt_segment()?;
+        self.continue_purge();
         // This truncation may have been left to a write that was waiting for space and succeeded at the same moment.
         self.cut()?;
         let lacks_space = self.shared.lock().shortage().is_some();

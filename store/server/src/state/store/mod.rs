@@ -367,15 +367,16 @@ impl Store {
         &self.0.retention
     }
 
-    /// The limit of the retained history's size.
-    pub(crate) fn retained_bytes_max(&self) -> u64 {
-        let set = self.0.retention.settings().and_then(|settings| settings.bytes_max);
-        set.or(self.limits().quota_bytes).unwrap_or(RETAINED_BYTES_DEFAULT)
+    /// The maximum age and size of the retained history; `None` if none is retained.
+    pub(crate) fn retention_limits(&self, view: &ReadView) -> Result<Option<(std::time::Duration, u64)>, mvcc::Error> {
+        let default_bytes = self.limits().quota_bytes.unwrap_or(RETAINED_BYTES_DEFAULT);
+        Ok(self.0.retention.limits(&history::RetentionSettings::load(view)?, default_bytes))
     }
 
     /// The revisions that history reads may use in a view.
     pub(crate) fn readable(&self, view: &ReadView) -> Result<Readable, mvcc::Error> {
-        let oldest = history::oldest_revision(view, &view.state, self.0.retention.retain_from())?;
+        let retain_from = self.0.retention.retain_from(&history::RetentionSettings::load(view)?);
+        let oldest = history::oldest_revision(view, &view.state, retain_from)?;
         Ok(Readable { oldest, newest: view.state.revision })
     }
 

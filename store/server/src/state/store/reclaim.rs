@@ -9,10 +9,12 @@ use tokio::sync::oneshot;
 
 use super::Store;
 use crate::peer::inbox::Input;
-use crate::storage::rocksdb::{BackgroundError, compaction_space};
+use crate::storage::rocksdb::{Backend, BackgroundError, compaction_space};
 
 /// How often a waiting caller checks whether the database has run out of space.
 const SPACE_CHECK_INTERVAL: Duration = Duration::from_millis(200);
+
+type Compaction = fn(&Backend, Family) -> Result<(), quorate_core::backend::Error>;
 
 impl Store {
     /// Reclaims the space of compacted history without blocking requests: finishes the sweep, runs a RocksDB
@@ -23,12 +25,21 @@ impl Store {
     /// # Errors
     /// The database failed, its disk is full or would become full, or the server is stopping.
     pub async fn defragment(&self) -> Result<(), ApiError> {
+        self.defragment_with(Backend::compact).await
+    }
+
+    /// Like `defragment`, but replaces every file of the database.
+    pub(crate) async fn rewrite_database(&self) -> Result<(), ApiError> {
+        self.defragment_with(Backend::rewrite).await
+    }
+
+    async fn defragment_with(&self, compact: Compaction) -> Result<(), ApiError> {
         tokio::select! {
             biased;
             reason = database_full(self) => Err(ApiError::Unmapped(format!(
                 "etcdserver: cannot defragment, because the disk of this member is full ({reason}): free some space or enlarge the volume, and try again"
             ))),
-            result = defragment_in_turn(self) => result,
+            result = defragment_in_turn(self, compact) => result,
         }
     }
 
@@ -63,7 +74,7 @@ async fn database_full(store: &Store) -> String {
     }
 }
 
-async fn defragment_in_turn(store: &Store) -> Result<(), ApiError> {
+async fn defragment_in_turn(store: &Store, compact: Compaction) -> Result<(), ApiError> {
     let turn = store.0.defragments.clone().lock_owned().await;
     let store = store.clone();
     let done = tokio::spawn(async move {
@@ -71,7 +82,7 @@ async fn defragment_in_turn(store: &Store) -> Result<(), ApiError> {
         disk.defrag_inflight.inc();
         let (started, before) = (Instant::now(), store.status().db_size);
         let timer = disk.defrag.start_timer();
-        let result = reclaim(&store).await;
+        let result = reclaim(&store, compact).await;
         timer.observe_duration();
         let (took, after) = (format!("{:?}", started.elapsed()), store.status().db_size);
         match &result {
@@ -101,7 +112,7 @@ fn check_free_space(store: &Store) -> Result<(), ApiError> {
     )))
 }
 
-async fn reclaim(store: &Store) -> Result<(), ApiError> {
+async fn reclaim(store: &Store, compact: Compaction) -> Result<(), ApiError> {
     let (directory, failed) = (store.0.repair.directory.clone(), ApiError::Unmapped);
     // They may hold deleted values.
     let removed = tokio::task::spawn_blocking(move || directory.remove_samples()).await;
@@ -110,7 +121,7 @@ async fn reclaim(store: &Store) -> Result<(), ApiError> {
     store.swept(store.status().compact_revision).await?;
     let backend = store.backend();
     let compacted =
-        tokio::task::spawn_blocking(move || Family::ALL.into_iter().try_for_each(|family| backend.compact(family)));
+        tokio::task::spawn_blocking(move || Family::ALL.into_iter().try_for_each(|family| compact(&backend, family)));
     compacted.await.map_err(|error| failed(error.to_string()))?.map_err(|error| failed(error.to_string()))?;
     store.0.inbox.push(Input::Event(Event::Defragmented));
     let (sender, done) = oneshot::channel();

@@ -12,7 +12,7 @@
 //! The commit point is the rename of `member/snap` to `member/etcd/snap`. Before it, etcd's files are unchanged, and the next start begins
 //! again. After it, the next start completes the remaining renames.
 //!
-//! Invariant: etcd's WAL is moved only after `member/snap/db` has become a directory, so etcd never bootstraps an empty member here.
+//! Invariant: etcd's WAL is moved only after the guard in `member/snap` exists, so etcd never bootstraps an empty member here.
 
 use std::path::{Path, PathBuf};
 
@@ -48,7 +48,12 @@ impl EtcdDirectory {
     pub(crate) fn find(data: &Path, log: Option<&Path>) -> Result<Option<EtcdDirectory>, Error> {
         let member_dir = data.join(MEMBER_DIR);
         let has_database = || member_dir.join(etcd::SNAP).join(etcd::DATABASE).is_file();
-        let is_etcd = || has_database() && !member_dir.join(FORMAT_FILE).exists() && !flat::is_flat(data);
+        let is_etcd = || {
+            has_database()
+                && !etcd::is_guarded(&member_dir)
+                && !member_dir.join(FORMAT_FILE).exists()
+                && !flat::is_flat(data)
+        };
         let is_committed = || member_dir.join(STAGING).exists() && member_dir.join(KEPT).join(etcd::SNAP).exists();
         if !is_etcd() && !is_committed() {
             return Ok(None);

@@ -1,15 +1,18 @@
 //! Keeps etcd and Quorate from starting on each other's data. Both use `member`, and each would serve an empty database next to the files of
-//! the other. etcd needs the file `member/snap/db`, so Quorate has a directory with that name. Scripts that test for `member/snap` then
-//! find the member, and a plain `cp` of etcd's database fails.
+//! the other. etcd first tests whether it can write `member/snap/.touch`, so Quorate has a directory with that name: the guard. Scripts that
+//! test for `member/snap` then find the member, and every copy of `member/snap/db` fails.
+//!
+//! Earlier versions use a directory `member/snap/db` instead, and take a `snap` without it for etcd's. It exists while they may take over.
 
 use std::path::Path;
 
-use super::{Error, FORMAT_FILE, LOG, MEMBER_DIR, atomic, create, names};
+use super::{Error, FORMAT_FILE, LOG, MEMBER_DIR, atomic, create, names, remove};
 
 /// A directory in `member`. A file with this name stops etcd too, and is left alone.
 pub(super) const SNAP: &str = "snap";
 pub(super) const DATABASE: &str = "db";
-/// The only file in that directory.
+const GUARD: &str = ".touch";
+/// The only file in a guard.
 const NOTE: &str = "README";
 
 /// The Debian package puts this file into the data directory if it finds etcd data, so that no empty member replaces
@@ -26,9 +29,12 @@ database beside them.\nThe way back to etcd: start Quorate here, `quoratectl sna
 pub(super) fn reject_data_of_etcd(data: &Path) -> Result<(), Error> {
     let member_dir = data.join(MEMBER_DIR);
     let (snap, database) = (member_dir.join(SNAP), member_dir.join(SNAP).join(DATABASE));
-    if database.is_dir() {
+    if is_guarded(&member_dir) {
         if names(&member_dir)?.iter().all(|name| [SNAP, LOG].contains(&name.as_str())) {
             return Err(Error::PartialCopy { path: member_dir });
+        }
+        if database.is_file() {
+            return Err(Error::SnapshotCopied { path: database });
         }
         let copied = names(&database)?.into_iter().find(|name| name != NOTE && !atomic::is_temporary(name));
         return copied.map_or(Ok(()), |name| Err(Error::SnapshotCopied { path: database.join(name) }));
@@ -42,12 +48,31 @@ pub(super) fn reject_data_of_etcd(data: &Path) -> Result<(), Error> {
     }
 }
 
-/// Creates what stops etcd in a member directory, unless it exists.
+/// Whether `snap` in a member directory is Quorate's.
+pub(super) fn is_guarded(member_dir: &Path) -> bool {
+    [GUARD, DATABASE].iter().any(|name| member_dir.join(SNAP).join(name).is_dir())
+}
+
+/// Creates the guard in a member directory, unless it exists.
 pub(super) fn keep_out(member_dir: &Path) -> Result<(), Error> {
-    let database = member_dir.join(SNAP).join(DATABASE);
-    if member_dir.join(SNAP).is_file() || database.join(NOTE).exists() {
+    create_guard(member_dir, GUARD)
+}
+
+pub(super) fn create_former_guard(member_dir: &Path) -> Result<(), Error> {
+    create_guard(member_dir, DATABASE)
+}
+
+/// A file that was copied there stays, and fails the next start.
+pub(super) fn remove_former_guard(member_dir: &Path) -> Result<(), Error> {
+    let guard = member_dir.join(SNAP).join(DATABASE);
+    if guard.is_dir() && names(&guard)?.iter().all(|name| name == NOTE) { remove(&guard) } else { Ok(()) }
+}
+
+fn create_guard(member_dir: &Path, name: &str) -> Result<(), Error> {
+    let guard = member_dir.join(SNAP).join(name);
+    if member_dir.join(SNAP).is_file() || guard.join(NOTE).exists() {
         return Ok(());
     }
-    create(&database)?;
-    atomic::replace(&database, NOTE, TEXT)
+    create(&guard)?;
+    atomic::replace(&guard, NOTE, TEXT)
 }

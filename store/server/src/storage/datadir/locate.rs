@@ -3,7 +3,7 @@
 use std::path::{Path, PathBuf};
 
 use super::conversion::KEPT;
-use super::etcd::{DATABASE, SNAP};
+use super::etcd::{SNAP, is_guarded};
 use super::{DATABASES, LOG, MEMBER_DIR, MEMBER_FILE, read_pointer, volume_of};
 
 /// Whether a data directory has the files of a member, of any version or of etcd.
@@ -30,7 +30,7 @@ pub(crate) fn database_of(data: &Path) -> Option<PathBuf> {
 pub(crate) fn etcd_files_of(data: &Path, log: Option<&Path>) -> (PathBuf, PathBuf) {
     let member_dir = volume_of(data);
     let log = log.map_or_else(|| member_dir.join(LOG), Path::to_owned);
-    match member_dir.join(SNAP).join(DATABASE).is_dir() {
+    match is_guarded(&member_dir) {
         true => (
             member_dir.join(KEPT).join(SNAP),
             Some(log.join(KEPT)).filter(|kept| kept.is_dir()).unwrap_or(member_dir.join(KEPT).join(LOG)),

@@ -39,6 +39,7 @@ mod lock;
 mod log;
 mod member;
 mod metadata;
+mod purge;
 mod restore;
 #[cfg(test)]
 mod tests;
@@ -249,10 +250,10 @@ impl Directory {
         }
         let mut failed = lock_ignoring_poison(links_failed);
         let changed = if wanted {
-            links::create(path, *log == member_dir.join(LOG))
+            etcd::create_former_guard(member_dir).and_then(|()| links::create(path, *log == member_dir.join(LOG)))
         } else {
             has_links.store(false, Ordering::Relaxed);
-            links::remove(path)
+            links::remove(path).and_then(|()| etcd::remove_former_guard(member_dir))
         };
         has_links.store(wanted && changed.is_ok(), Ordering::Relaxed);
         if let (Err(error), false) = (&changed, *failed) {

@@ -12,8 +12,10 @@ use super::{
 
 /// The marker file.
 pub(super) const UNFINISHED_FILE: &str = "restore_unfinished";
+/// Describes the snapshot, or the backups and the recovery target, from which the member was restored.
+const SOURCE_FILE: &str = "RESTORED";
 /// Everything that a restore creates next to the marker, except for the lock.
-const CREATED: [&str; 7] = [LOG, DATABASES, SNAPSHOTS, POINTER_FILE, MEMBER_FILE, FORMAT_FILE, etcd::SNAP];
+const CREATED: [&str; 8] = [SOURCE_FILE, LOG, DATABASES, SNAPSHOTS, POINTER_FILE, MEMBER_FILE, FORMAT_FILE, etcd::SNAP];
 
 /// The directory that contains the marker: `member`, or the data directory if a version with the flat layout started
 /// the restore.
@@ -88,6 +90,17 @@ impl Directory {
     pub(crate) fn admitted(path: &Path) -> Result<Option<Identity>, Error> {
         let is_admitted = |member: &Member| member.admission.as_ref().is_some_and(|how| how.origin == Origin::Admitted);
         Ok(Directory::finished_member(path)?.filter(is_admitted).and_then(|member| member.identity))
+    }
+
+    /// `None` if an earlier version has restored the member.
+    pub(crate) fn restore_source(path: &Path) -> Result<Option<String>, Error> {
+        let member_dir = path.join(MEMBER_DIR);
+        let text = if member_dir.is_dir() { super::read_if_exists(&member_dir.join(SOURCE_FILE))? } else { None };
+        Ok(text.map(|text| String::from_utf8_lossy(&text).into_owned()))
+    }
+
+    pub(crate) fn set_restore_source(&self, source: &str) -> Result<(), Error> {
+        atomic::replace(self.member_dir(), SOURCE_FILE, source.as_bytes())
     }
 
     fn finished_member(path: &Path) -> Result<Option<Member>, Error> {

@@ -5,6 +5,7 @@
 
 mod background_error;
 mod batch;
+mod compaction;
 mod counts;
 mod cursor;
 mod key_cache;
@@ -42,10 +43,7 @@ use quorate_core::log::{Index, Term};
 use quorate_core::mvcc::APPLIED_KEY;
 use rocksdb::checkpoint::Checkpoint;
 use rocksdb::properties::{self, PropName};
-use rocksdb::{
-    ColumnFamily, ColumnFamilyDescriptor, CompactOptions, DB, ErrorKind, FlushOptions, ReadOptions, ReadTier,
-    WriteOptions,
-};
+use rocksdb::{ColumnFamily, ColumnFamilyDescriptor, DB, ErrorKind, FlushOptions, ReadOptions, ReadTier, WriteOptions};
 
 use crate::storage::datadir::{Directory, labels};
 use crate::sys::pinned_dir::{UserPath, with_user_paths};
@@ -562,24 +560,6 @@ impl Backend {
         Checkpoint::new(&self.database.rocks)
             .and_then(|checkpoint| checkpoint.create_checkpoint(directory))
             .map_err(|error| Error { operation: "checkpoint", family: "all", reason: with_user_paths(error) })
-    }
-
-    /// Compacts one column family to reclaim the space of deleted rows. Blocks the caller, but not readers or writers. The rate limiter applies.
-    pub fn compact(&self, family: Family) -> Result<(), Error> {
-        let mut options = CompactOptions::default();
-        options.set_exclusive_manual_compaction(false);
-        // RocksDB first moves all rows to the last level, range by range, which drops deleted rows. It then rewrites the other files of that level, and stops
-        // at the first range that it has just written. Any garbage left there was still visible to a reader when it was deleted, and RocksDB compacts such
-        // files automatically.
-        options.set_bottommost_level_compaction(rocksdb::BottommostLevelCompaction::ForceOptimized);
-        let handle = self.database.family(family);
-        self.database.rocks.compact_range_cf_opt(handle, None::<&[u8]>, None::<&[u8]>, &options);
-        match self.background_error() {
-            None => Ok(()),
-            Some(
-                BackgroundError::Full(reason) | BackgroundError::Corrupt(reason) | BackgroundError::Failed(reason),
-            ) => Err(Error { operation: "compaction", family: family.name(), reason }),
-        }
     }
 
     /// RocksDB's own metrics.

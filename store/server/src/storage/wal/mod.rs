@@ -343,7 +343,7 @@ impl Wal {
     pub fn cut(&mut self, below: Index, wanted_from: Index) -> Result<ObsoleteSegments, Error> {
         self.failure()?;
         let Options { keep_bytes, keep_wanted_bytes, .. } = self.options;
-        let is_released = self.shared.read().index.first() <= self.released;
+        let is_released = self.reader().has_purged_segment() || self.shared.read().index.first() <= self.released;
         let cut = match self.spares.shortage().is_some() || self.reader().corrupt_segment().is_some() {
             true => Cut { below, wanted_from, keep_bytes: 0, keep_wanted_bytes: 0 },
             false if is_released => Cut { below, wanted_from, keep_bytes: 0, keep_wanted_bytes },
@@ -381,6 +381,16 @@ impl Wal {
         self.noted(begun)
     }
 
+    /// Continues in a file that has never held entries, and lets truncations delete all earlier segments instead of recycling them.
+    pub(crate) fn purge(&mut self) -> Result<(), Error> {
+        self.failure()?;
+        let last = self.tail.seq;
+        let begun = self.spares.replace_all().and_then(|()| self.begin_segment());
+        self.noted(begun)?;
+        self.shared.write().purged = last;
+        Ok(())
+    }
+
     fn begin_segment(&mut self) -> Result<(), Error> {
         let from = self.roll(0)?;
         self.current.sync()?;
@@ -409,11 +419,12 @@ impl Wal {
         Ok(self.pending.add(files, &self.directory_handle).and_recycled(recycled))
     }
 
-    /// Whether the file is intact, and no older one is awaiting deletion, either from an earlier truncation or in `files`.
+    /// Whether the file is intact and not purged, and no older one is awaiting deletion, either from an earlier truncation or in `files`.
     fn may_recycle(&self, segment: &SegmentFile, files: &[PathBuf]) -> bool {
         files.is_empty()
             && self.pending.is_empty()
             && segment.name.seq > self.shared.read().corrupt
+            && segment.name.seq > self.shared.read().purged
             && segment::is_at(&segment.file, &segment.path)
     }
 

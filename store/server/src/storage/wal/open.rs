@@ -145,7 +145,7 @@ fn assemble(
         // The old hint is not carried over, so the first new hint is always written. The old one may have been erased
         // together with a torn group.
         hint: commit,
-        shared: Arc::new(Shared::new(Contents { index, segments, discarded_below: 0, corrupt: 0 })),
+        shared: Arc::new(Shared::new(Contents { index, segments, discarded_below: 0, corrupt: 0, purged: 0 })),
         spares,
         pending: Pending::default(),
         released: 0,
@@ -204,6 +204,7 @@ fn begin_log(
         segments: VecDeque::from([Arc::clone(&current)]),
         discarded_below: 0,
         corrupt: 0,
+        purged: 0,
     };
     Ok(Wal {
         directory: directory.to_owned(),

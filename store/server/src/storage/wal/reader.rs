@@ -43,6 +43,8 @@ pub(super) struct Contents {
     pub discarded_below: u64,
     /// The number of the newest segment that a reader found corrupt; 0 if none.
     pub corrupt: u64,
+    /// The number of the newest segment that may hold purged values; 0 if none.
+    pub purged: u64,
 }
 
 impl Shared {
@@ -170,6 +172,11 @@ impl WalReader {
     pub(crate) fn corrupt_segment(&self) -> Option<u64> {
         let contents = self.shared.read();
         Some(contents.corrupt).filter(|seq| contents.has_segment(*seq))
+    }
+
+    pub(crate) fn has_purged_segment(&self) -> bool {
+        let contents = self.shared.read();
+        contents.has_segment(contents.purged)
     }
 
     fn plan(&self, low: Index, high: Index, max_bytes: u64) -> Result<Vec<Run>, ReadError> {

@@ -126,21 +126,21 @@ impl Spares {
         }
         self.top_up();
         self.shortage.get_or_insert_with(|| Errno::ENOSPC.into());
-        for spare in self.ready.split_off(self.ready.len().min(1)) {
-            match std::fs::remove_file(&spare.path) {
-                // An administrator may have removed the file to free space.
-                Err(error) if error.kind() != io::ErrorKind::NotFound => {
-                    return Err(Error::io("removal", &spare.path)(error));
-                }
-                _ => {}
-            }
-        }
+        self.ready.drain(self.ready.len().min(1)..).try_for_each(remove)?;
         if let Some(kept) = self.ready.front_mut()
             && kept.bytes > FIRST_BYTES
         {
             kept.file.set_len(FIRST_BYTES).map_err(Error::io("shortening", &kept.path))?;
             kept.bytes = FIRST_BYTES;
         }
+        Ok(())
+    }
+
+    /// Replaces the spare files, because a recycled one still holds its old entries. During a shortage the log cannot do without them.
+    pub fn replace_all(&mut self) -> Result<(), Error> {
+        self.check()?;
+        self.ready.drain(..).try_for_each(remove)?;
+        self.top_up();
         Ok(())
     }
 
@@ -286,6 +286,14 @@ impl Spares {
     #[cfg(test)]
     pub fn ready(&self) -> usize {
         self.ready.len()
+    }
+}
+
+fn remove(spare: Spare) -> Result<(), Error> {
+    match std::fs::remove_file(&spare.path) {
+        // An administrator may have removed the file to free space.
+        Err(error) if error.kind() != io::ErrorKind::NotFound => Err(Error::io("removal", &spare.path)(error)),
+        _ => Ok(()),
     }
 }
 

@@ -119,7 +119,9 @@ impl Lag {
     /// The metrics, in the Prometheus text format.
     pub fn metrics(&self, now: Timestamp) -> String {
         let behind = (self.newest - self.restorable).max(0);
+        let is_taken = self.inventory.as_ref().map(|inventory| inventory.taken_by.is_some().into());
         let gauges = [
+            ("destination_taken", "1 if another cluster has taken the destination over.", is_taken),
             ("restorable_revision", "The newest revision that can be restored.", Some(self.restorable)),
             ("behind_revisions", "Revisions of the cluster that are not in the backups yet.", Some(behind)),
             ("behind_seconds", "Age of the oldest change that may not be in the backups.", self.seconds(now)),

@@ -10,7 +10,7 @@ use quorate_api::admin::StateBegin;
 use quorate_api::etcdserverpb::{RangeRequest, WatchResponse};
 use quorate_backup::follow::{Change, Shipper, check_no_gap, reached};
 use quorate_backup::history::{archive_of, enter, note_disk};
-use quorate_backup::owner::{Heartbeat, check_ownership};
+use quorate_backup::owner::Heartbeat;
 use quorate_backup::{Archive, Error as Backup};
 use tokio::sync::mpsc;
 use tokio::time::{Instant, sleep, timeout, timeout_at};
@@ -49,7 +49,7 @@ impl Follower {
         if reached.is_none() {
             // Check before shipping anything: the log of a cluster without a backup in the destination would never be
             // pruned.
-            check_ownership(&self.destination, &state.begin, self.before.of(state.begin.cluster_id)).await?;
+            self.before.ensure_owner(&self.destination, self.key.as_ref(), &state.begin).await?;
         }
         enter(&archive, &state.begin).await?;
         // Another `follow` may be ahead by now.

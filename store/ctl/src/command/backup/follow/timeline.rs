@@ -8,10 +8,10 @@ use quorate_api::admin::{ChangeBatch, Position, StateBegin};
 use quorate_api::backup::FailureReason;
 use quorate_backup::changes::merge::{delete_replaced, merge};
 use quorate_backup::changes::segment::Builder;
-use quorate_backup::changes::ship::{Lookup, Resume, audit, newest_backup, rolled_back};
+use quorate_backup::changes::ship::{Auditor, Lookup, Resume, newest_backup, rolled_back};
 use quorate_backup::changes::timeline::Head;
 use quorate_backup::history::{archive_of, enter, note_disk};
-use quorate_backup::owner::{Heartbeat, check_ownership};
+use quorate_backup::owner::Heartbeat;
 use quorate_backup::{Archive, Error as Backup};
 use tokio::sync::watch;
 use tokio::time::{Instant, sleep, sleep_until, timeout};
@@ -33,10 +33,14 @@ const MERGE_INTERVAL: Duration = Duration::from_secs(600);
 /// Pause between two attempts to store a segment. Each attempt takes as long as the destination's own retries.
 const RETRY_PAUSE: Duration = Duration::from_secs(1);
 
+/// A directory is checked this often, unless that would take more than this fraction of the time.
+const DIRECTORY_AUDIT_INTERVAL: Duration = Duration::from_secs(10);
+const AUDIT_PART: u32 = 50;
+
 impl Follower {
     /// Continues where the archive ends if `resumes` is set and that is possible; otherwise it starts with a backup.
     pub(super) async fn follow_timeline(
-        &self,
+        &mut self,
         begin: &StateBegin,
         resumes: bool,
         has_begun: &mut bool,
@@ -51,8 +55,9 @@ impl Follower {
         }
         if !is_restorable {
             // The log of a cluster without a backup in the destination would never be pruned.
-            check_ownership(destination, begin, self.before.of(begin.cluster_id)).await?;
+            self.before.ensure_owner(destination, key, begin).await?;
         }
+        self.before.followed = Some(head.timeline.id);
         enter(&archive, begin).await?;
         if !is_restorable {
             head.store(&archive).await;
@@ -193,26 +198,29 @@ impl Follower {
         Ok(())
     }
 
-    /// Returns when stored objects have disappeared, or when a copy of the cluster writes another history to the same
+    /// Returns when stored objects or the ownership are lost, or when a copy of the cluster writes another history to the same
     /// timeline. Other errors are left to the shipper, which also gets and reports them.
     async fn until_lost(&self, archive: &Archive, heads: &watch::Receiver<Head>) -> Error {
-        let (mut backup, mut audits) = (None, 0_u32);
+        let (mut auditor, mut took) = (Auditor::default(), Duration::ZERO);
+        let least = if self.destination.is_directory() { DIRECTORY_AUDIT_INTERVAL } else { AUDIT_INTERVAL };
         loop {
-            let head = *heads.borrow();
-            sleep(AUDIT_INTERVAL).await;
-            // Reading all manifests is expensive, so the newest backup is looked up once an hour.
-            if audits.is_multiple_of(12) || backup.is_none() {
-                backup = newest_backup(archive, &head).await.ok();
-            }
-            audits = audits.wrapping_add(1);
-            let Some(after) = backup else { continue };
-            match audit(archive, &head, after).await {
+            sleep((took * AUDIT_PART).clamp(least, AUDIT_INTERVAL)).await;
+            let (head, began) = (*heads.borrow(), Instant::now());
+            let checked = auditor.check(archive, &head).await;
+            took = began.elapsed();
+            match checked {
+                Err(error @ Backup::Place(quorate_backup::destination::Error::Gone { .. })) => {
+                    let mut lag = self.shared.lag();
+                    lag.lost();
+                    lag.failed(FailureReason::PlaceMissing, &error.to_string());
+                }
                 Ok(tip) => {
+                    self.shared.lag().backed_up();
                     if let Ok(Lookup::Diverged) = lookup(&self.client, &self.options, tip.on(head.timeline.id)).await {
                         return rolled_back(&self.destination, tip).into();
                     }
                 }
-                Err(error @ Backup::Gap { .. }) => return error.into(),
+                Err(error @ (Backup::Gap { .. } | Backup::TimelineTaken { .. })) => return error.into(),
                 Err(_) => {}
             }
         }

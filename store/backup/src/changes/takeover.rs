@@ -1,0 +1,121 @@
+//! A destination belongs to one timeline: the current one, from which the newest state is restored. A recovered or restored cluster cannot
+//! know whether it replaces the owner or is a test copy. So it takes over only on request, or if there is evidence that the owner has stopped.
+
+use std::sync::Arc;
+
+use jiff::Timestamp;
+use quorate_api::admin::StateBegin;
+
+use super::catalog::Catalog;
+use super::plan::Stored;
+use super::timeline::{Cause, Timeline, TimelineId};
+use crate::history::{archive_of, belongs_to};
+use crate::owner::is_followed;
+use crate::{Archive, Destination, Error, Key};
+
+/// What the caller knows about a takeover.
+#[derive(Debug, Clone, Copy, Default)]
+pub struct Claim<'a> {
+    /// The owner that the user wants to replace, as the error names it.
+    pub replaces: Option<&'a str>,
+    /// The timeline that the same endpoints served before.
+    pub followed: Option<TimelineId>,
+    /// The operator has assigned the destination to this cluster.
+    pub is_managed: bool,
+}
+
+/// Why a timeline may not take a destination over.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
+pub enum Objection {
+    #[error("has taken it over from this cluster")]
+    Replaced,
+    #[error("is still running, or its `follow` is")]
+    Running,
+    #[error("was still running after this cluster had started")]
+    Concurrent,
+    #[error("may still be running")]
+    Unknown,
+}
+
+impl Objection {
+    pub(crate) fn error(self, own: &Archive, owner: &Stored) -> Error {
+        let url = own.destination.url().to_owned();
+        Error::TimelineTaken { url, timeline: owner.timeline.id, objection: self, owner: owner_name(own, owner) }
+    }
+}
+
+/// A copy shares its cluster's name, so only the timeline identifies an owner in the same archive.
+fn owner_name(own: &Archive, owner: &Stored) -> String {
+    if owner.cluster == own.cluster() { owner.timeline.id.to_string() } else { owner.cluster.clone() }
+}
+
+/// The objection that the stored objects give.
+fn objection(
+    catalog: &Catalog,
+    owner: &Stored,
+    own: &Timeline,
+    has_same_disks: bool,
+    claim: Claim<'_>,
+) -> Option<Objection> {
+    // A canceled downgrade, a seeding and a promotion end the previous timeline on the same members. That the owner is silent proves nothing,
+    // and the other members may outlive one that was forced into a new cluster.
+    let is_in_place = has_same_disks && own.fork.is_some_and(|(parent, _)| parent == owner.timeline.id);
+    let has_ended = own.cause != Cause::Recovery && (is_in_place || claim.followed == Some(owner.timeline.id));
+    if catalog.get(own.id).is_some() {
+        Some(Objection::Replaced)
+    } else if claim.is_managed {
+        None
+    } else if owner.tip.time() > own.start.time() {
+        Some(Objection::Concurrent)
+    } else {
+        (!has_ended).then_some(Objection::Unknown)
+    }
+}
+
+/// Fails unless the timeline of `begin` owns the destination or may take it over. Call it after `owner::check_ownership`, which rejects
+/// unrelated clusters, and waits for the heartbeats of an owner on other disks.
+///
+/// # Errors
+/// `TimelineTaken`, or an error of the destination.
+pub async fn ensure_owner(
+    destination: &Arc<Destination>,
+    key: Option<&Key>,
+    begin: &StateBegin,
+    claim: Claim<'_>,
+) -> Result<(), Error> {
+    let catalog = match Catalog::load(destination, key).await {
+        Err(Error::Empty { .. }) => return Ok(()),
+        catalog => catalog?,
+    };
+    let Some(owner) = catalog.timelines.first() else { return Ok(()) };
+    // A downgraded cluster reports the timeline that it has ended, until it runs the earlier version.
+    let last = begin.position.or_else(|| begin.timeline?.fork).map(|position| TimelineId(position.timeline));
+    let archive = archive_of(destination, key, begin, Timestamp::now()).await?;
+    let has_backups = catalog.timelines.iter().any(|stored| !stored.bases.is_empty());
+    if last.or(claim.followed) == Some(owner.timeline.id)
+        || !has_backups
+        || claim.replaces == Some(&owner_name(&archive, owner))
+    {
+        return Ok(());
+    }
+    let Some((own, _)) = Timeline::of(begin) else {
+        let has_taken_over = catalog.legacy.as_ref().is_some_and(|(time, ..)| *time > owner.last_time());
+        return if has_taken_over || claim.is_managed {
+            Ok(())
+        } else {
+            Err(Objection::Unknown.error(&archive, owner))
+        };
+    };
+    let has_same_disks = belongs_to(catalog.archive(owner), begin).await?;
+    if let Some(objection) = objection(&catalog, owner, &own, has_same_disks, claim) {
+        return Err(objection.error(&archive, owner));
+    }
+    if has_same_disks && is_followed(catalog.archive(owner), owner.tip.revision).await? {
+        // The heartbeats may be those of a `follow` that has just moved to this timeline.
+        let catalog = Catalog::load(destination, key).await?;
+        if let Some(owner) = catalog.timelines.first().filter(|owner| owner.timeline.id != own.id) {
+            return Err(Objection::Running.error(&archive, owner));
+        }
+    }
+    Ok(())
+}

@@ -1,0 +1,130 @@
+//! A backup command that succeeds has done what it says, also next to a copy of the cluster, and after objects were lost.
+
+use nix::sys::signal::Signal;
+
+use super::destination::{TestDestination, revision};
+use super::history::{fails, run, until};
+use super::side::{Side, new_dir};
+use super::timelines::{copy, follow, keys, put, segments, timelines};
+
+/// A server with the key `a`, and a function that starts a forced copy of it.
+fn with_copy() -> (Side, impl FnOnce() -> Side) {
+    let (mut server, dir) = (Side::quorate(), new_dir("copy"));
+    put(&server, "a");
+    server.restart_after(|data| copy(data, &dir));
+    put(&server, "live");
+    (server, move || {
+        let copy = Side::quorate_with(dir, &["--force-new-cluster"]);
+        put(&copy, "junk");
+        copy
+    })
+}
+
+#[test]
+fn a_copy_takes_the_destination_only_on_request_and_keeps_the_originals_last_backup() {
+    let ((server, start_copy), destination) = (with_copy(), TestDestination::dir());
+    destination.make(&server, &[]);
+    let original = timelines(&server, &destination)[0]["timeline"].as_str().unwrap().to_owned();
+    let (copy, restored) = (start_copy(), destination.restore(&server, &[]));
+    for other in [&copy, &restored] {
+        for command in ["create", "follow"] {
+            assert!(destination.error_of(other, &[command]).contains("may still be running"));
+        }
+    }
+    run(&restored, &["downgrade enable 3.6"]);
+    assert!(destination.error_of(&restored, &["create"]).contains("may still be running"));
+    destination.take_over(&copy, &["--keep=1"]);
+    assert!(destination.error_of(&server, &["create"]).contains("has taken it over"));
+    assert_eq!(keys(&destination.restore(&server, &[&format!("--timeline={original}")])), "a live");
+    destination.done(&server, &["prune", "--keep=1", &format!("--release-timeline={original}")]);
+    assert_eq!(timelines(&server, &destination).len(), 1);
+}
+
+#[test]
+fn a_copy_is_rejected_while_the_original_is_followed_and_after_that_has_stopped() {
+    let ((server, start_copy), destination) = (with_copy(), TestDestination::dir());
+    destination.make(&server, &[]);
+    let (following, copy) = (follow(&server, &destination, "b"), start_copy());
+    let mut create = copy
+        .command(&["backup", "create", &destination.url])
+        .env(quorate_api::backup::MANAGED_VARIABLE, "true")
+        .spawn()
+        .unwrap();
+    let mut lines = std::io::BufRead::lines(std::io::BufReader::new(create.stderr.take().unwrap())).map(Result::unwrap);
+    assert!(lines.next().unwrap().contains("waiting"));
+    put(&server, "c");
+    assert!(lines.next().unwrap().contains("is still running") && !create.wait().unwrap().success());
+    assert_eq!(following.end(Signal::SIGTERM).0, Some(0));
+    assert!(destination.error_of(&copy, &["create"]).contains("after this cluster had started"));
+}
+
+#[test]
+fn an_undo_reads_only_the_clusters_own_history_and_its_ancestors() {
+    let ((server, start_copy), destination) = (with_copy(), TestDestination::dir());
+    destination.make(&server, &[]);
+    let (copy, undo) = (start_copy(), format!("undo a z --yes --from-backup={}", destination.url));
+    assert!(fails(&copy, &format!("{undo} --to=3"), 1).contains("forked"));
+    destination.take_over(&copy, &[]);
+    run(&server, &["del a z", &format!("{undo} --to=3")]);
+    run(&copy, &["del a z", &format!("{undo} --to=2")]);
+    assert_eq!([keys(&server), keys(&copy)], ["a live", "a"]);
+    // Revision 3 of the backups created `junk`. That of this cluster created `live`.
+    run(&server, &[&format!("{undo} --revision=3 --allow-other-cluster")]);
+    assert_eq!(keys(&server), "a live");
+}
+
+#[test]
+fn corrupt_parts_are_neither_listed_as_restorable_nor_reused() {
+    let (server, destination) = (Side::quorate(), TestDestination::dir());
+    put(&server, "a");
+    let part = destination.first_keys(destination.make(&server, &[])["name"].as_str().unwrap());
+    let mut content = std::fs::read(&part).unwrap();
+    std::fs::write(&part, &content[..20]).unwrap();
+    assert!(destination.list(&server)[0].contains("damaged"), "{:?}", destination.list(&server));
+    assert!(!destination.done(&server, &["list", "--timelines"]).contains(" to "));
+    content[50] ^= 1;
+    std::fs::write(&part, content).unwrap();
+    destination.make(&server, &[]);
+    assert_eq!(keys(&destination.restore(&server, &[])), "a");
+}
+
+#[test]
+fn a_running_follow_replaces_lost_parts_and_segments() {
+    let (server, destination) = (Side::quorate(), TestDestination::dir());
+    destination.make(&server, &[]);
+    let _following = follow(&server, &destination, "a");
+    std::fs::write(segments(&destination).pop().unwrap(), "truncated").unwrap();
+    until("the segment is replaced", || destination.list(&server).len() > 1);
+    destination.parts().iter().for_each(|part| std::fs::write(part, "truncated").unwrap());
+    until("the parts are replaced", || destination.list(&server).iter().any(|line| !line.contains("damaged")));
+    assert_eq!(keys(&destination.restore_soon(&server, &[])), "a");
+}
+
+#[test]
+fn an_idempotent_restore_rejects_a_directory_with_another_target() {
+    let (server, destination) = (Side::quorate(), TestDestination::dir());
+    ["a", "b"].iter().for_each(|key| put(&server, key));
+    destination.make(&server, &[]);
+    let data = format!("--data-dir={}/restored", destination.dir.path().display());
+    for _ in 0..2 {
+        destination.done(&server, &["restore", "--idempotent", &data, "--to-revision=2"]);
+    }
+    assert!(
+        destination
+            .error_of(&server, &["restore", "--idempotent", &data, "--to-revision=2", "--bump-revision=5"])
+            .contains("bumped by 5")
+    );
+    let other = format!("--to-revision={}", revision(&server));
+    assert!(
+        destination.error_of(&server, &["restore", "--idempotent", &data, &other]).contains("restored from revision 2")
+    );
+}
+
+#[test]
+fn there_is_no_database_file_to_copy_and_the_whole_directory_can_be_copied() {
+    let (server, start_copy) = with_copy();
+    for member in [server, start_copy()] {
+        let snap = member.dir().join("member/snap");
+        until("the previous version cannot take over", || snap.is_dir() && snap.join("db").symlink_metadata().is_err());
+    }
+}
