@@ -19,6 +19,7 @@ steps() {
   step sim-group              simulator            scripts/sim.sh --seeds 20000 --group
   step backup-model-1         ""                   long_test --test model
   step backup-model-2         ""                   long_test --test model
+  step backup-commands        servers              long_test --test server -- backup_model::
   step operator-model         ""                   long_test --lib -- plan::model::disruptions
   step large-requests         servers              long_test --test cluster -- any_number_of_keys
   step tracing                servers,collector    long_test --test streams -- traces::

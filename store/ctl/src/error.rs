@@ -183,6 +183,10 @@ pub enum Error {
     ServerKilled(std::process::ExitStatus),
     #[error("not all changes were shipped before exiting: the next `quoratectl backup follow` resumes from there")]
     NotShipped,
+    #[error("the newest state may not be restorable until the next `backup follow` or `backup create`: {0}")]
+    LostAtExit(quorate_backup::Error),
+    #[error("the snapshot {0} in etcd's format does not match its checksum: run `backup create --etcd-snapshot`")]
+    CorruptSnapshot(String),
     #[error("this server does not support `backup`: use `quoratectl snapshot save`, which works with any etcd")]
     NoBackups,
     /// The cluster's response to a user without the root role, or to an unauthenticated client.
@@ -299,6 +303,8 @@ impl Error {
             | E::Scratch { .. }
             | E::ServerKilled(_)
             | E::NotShipped
+            | E::LostAtExit(_)
+            | E::CorruptSnapshot(_)
             | E::NoBackups
             | E::NotRoot(_)
             | E::CutOff { .. }

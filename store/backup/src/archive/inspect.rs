@@ -10,8 +10,10 @@ use crate::destination::ObjectInfo;
 use crate::manifest::Part;
 use crate::{Error, destination};
 
-/// No size of a segment is recorded, so the newest ones in a directory are read, up to this size. That takes about a second.
+/// No size of a segment is recorded, so the newest ones are read, up to this size. In a directory that takes about a second.
 const READ_BYTES_MAX: u64 = 256 << 20;
+/// A bucket charges for each request, but changes an object only by replacing it, which makes it the newest.
+const BUCKET_READS_MAX: usize = 16;
 
 impl Archive {
     /// This archive, in which missing and truncated objects count as corrupt. Nothing is written.
@@ -58,11 +60,12 @@ impl Archive {
 
     /// Returns their markers.
     async fn corrupt_segments(&self, mut listed: Vec<Listed>) -> Result<Vec<String>, Error> {
-        let (mut corrupt, mut left) = (Vec::new(), if self.destination.is_directory() { READ_BYTES_MAX } else { 0 });
+        let (mut corrupt, mut left) = (Vec::new(), READ_BYTES_MAX);
+        let reads = if self.destination.is_directory() { usize::MAX } else { BUCKET_READS_MAX };
         // A file that was changed in place is among the newest.
         listed.sort_by_key(|listed| std::cmp::Reverse(listed.modified));
-        for Listed { name, bytes, .. } in listed {
-            let Some(rest) = left.checked_sub(bytes) else { continue };
+        for (number, Listed { name, bytes, .. }) in listed.into_iter().enumerate() {
+            let Some(rest) = left.checked_sub(bytes).filter(|_| number < reads || bytes == 0) else { continue };
             left = rest;
             corrupt.extend(self.is_corrupt(name).await?.then(|| name.marker()));
         }
@@ -74,6 +77,8 @@ impl Archive {
             // It was merged or pruned since the listing.
             Ok(_) | Err(Error::Place(destination::Error::Missing { .. })) => Ok(false),
             Err(error) if error.is_corruption() => Ok(true),
+            // A restore says how to get it back.
+            Err(error) if error.is_cold() => Ok(false),
             Err(error) => Err(error),
         }
     }

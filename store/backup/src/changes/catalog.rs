@@ -133,16 +133,12 @@ impl Catalog {
                 Err(_) => unreadable.extend(Manifest::read_name(&backup.name)),
             }
         }
-        for name in archive
-            .destination
-            .list(&archive.path(SEGMENTS))
-            .await?
-            .iter()
-            .filter_map(|found| SegmentName::parse_path(&found.name))
-        {
+        for found in archive.destination.list(&archive.path(SEGMENTS)).await? {
+            let Some(name) = SegmentName::parse_path(&found.name) else { continue };
             let Some(stored) = timelines.get_mut(&name.timeline) else { continue };
             stored.tip = stored.tip.max(name.last);
             stored.segments.push(name);
+            stored.uploads.push((name.last.time(), found.modified));
             stored.corrupt.extend(corrupt.contains(&name.marker()).then_some(name));
         }
         for mut stored in timelines.into_values() {

@@ -7,7 +7,9 @@ use super::catalog::Catalog;
 use super::plan::{Error, Stored, describe, is_beyond};
 use super::timeline::{Cause, Mark, TimelineId};
 use crate::Target;
-use crate::restore_plan::CLOCKS_APART_SECONDS;
+
+/// A commit time that is further ahead of another clock causes a warning.
+const SKEW_SECONDS_MAX: i64 = 5;
 
 impl Catalog {
     pub(super) fn timeline_for(&self, target: &Target) -> Result<Option<&Stored>, Error> {
@@ -91,9 +93,11 @@ impl Catalog {
             }
             Target::Time(time) => {
                 let observed = stored.bases.iter().map(|base| (Mark::from(base.anchor.position).time(), base.time));
-                let (committed, seen) = observed.chain([(stored.tip.time(), now)]).find(|(committed, seen)| {
-                    committed > time && committed.as_second() - seen.as_second() > CLOCKS_APART_SECONDS
-                })?;
+                let uploads = stored.uploads.iter().copied().filter(|(_, uploaded)| uploaded <= time);
+                let (committed, seen) =
+                    observed.chain(uploads).chain([(stored.tip.time(), now)]).find(|(committed, seen)| {
+                        committed > time && committed.as_second() - seen.as_second() > SKEW_SECONDS_MAX
+                    })?;
                 Some(format!(
                     "a leader's clock was ahead: a change with the commit time {committed} existed at {seen}. Changes made before {time} may \
                      be missing from this state; --to-revision does not depend on clocks"

@@ -37,6 +37,8 @@ pub struct Stored {
     pub(crate) segments: Vec<SegmentName>,
     /// The segments that were found to be corrupt before.
     pub(crate) corrupt: Vec<SegmentName>,
+    /// The last commit time of each segment, and the destination's clock when it was stored.
+    pub(crate) uploads: Vec<(Timestamp, Timestamp)>,
     /// The revision of a backup beyond `tip` whose manifest cannot be read.
     pub(crate) unreadable_revision: Option<i64>,
     /// Without a readable head, objects beyond `tip` may have been lost.
@@ -122,6 +124,7 @@ impl Stored {
             bases,
             segments,
             corrupt,
+            uploads: Vec::new(),
             unreadable_revision: None,
             has_head: true,
             is_continued: false,

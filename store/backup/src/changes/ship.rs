@@ -69,6 +69,28 @@ impl Resume {
     }
 }
 
+/// Only the comparison of [`Resume::of`], which reads no segment.
+///
+/// # Errors
+/// As `Resume::of`.
+pub async fn ensure_not_rolled_back<E: From<Error>>(
+    destination: &Arc<Destination>,
+    key: Option<&Key>,
+    begin: &StateBegin,
+    lookup: impl AsyncFnOnce(Position) -> Result<Lookup, E>,
+) -> Result<(), E> {
+    let Some((timeline, _)) = Timeline::of(begin) else { return Ok(()) };
+    let catalog = match Catalog::load(destination, key).await {
+        Err(Error::Empty { .. }) => return Ok(()),
+        catalog => catalog?,
+    };
+    let Some(stored) = catalog.get(timeline.id) else { return Ok(()) };
+    match lookup(stored.tip.on(timeline.id)).await? {
+        Lookup::Diverged => Err(rolled_back(destination, stored.tip).into()),
+        Lookup::Found(_) | Lookup::Compacted => Ok(()),
+    }
+}
+
 /// The error for a cluster that has never been at this stored position.
 pub fn rolled_back(destination: &Destination, stored: Mark) -> Error {
     Error::RolledBack { url: destination.url().to_owned(), sequence: stored.sequence, revision: stored.revision }

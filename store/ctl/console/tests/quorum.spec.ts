@@ -13,7 +13,7 @@ test("without a quorum, it shows the survivor, the remedies and stale keys", asy
   await expect(region("Database size").locator("strong")).toHaveText(/\d/);
   cluster.members.slice(0, 2).forEach((member) => member.kill("SIGKILL"));
   await expect(region("Health")).toContainText("No quorum", { timeout: 60_000 });
-  await expect(page.getByRole("row", { name: /main-2/ })).toContainText(/Newest log.*None/);
+  await expect(page.getByRole("row", { name: /main-2/ })).toContainText(/Newest log.*None/s);
   await expect(region("Findings")).toContainText(/main-2 has no leader.*bring back a majority/);
   await visit(page, "keys", { key: "/a" });
   await expect(page.getByRole("group", { name: "Value" })).toHaveText("kept");

@@ -186,21 +186,27 @@ pub(crate) async fn save_export(context: &Context) -> Result<(), Error> {
     let [name, file] = context.args() else {
         return Err(Error::Arguments("standby export save expects the export's name, and a file"));
     };
-    let mut download = Download::create(text(file))?;
-    let mut found = Err(Error::Arguments("--endpoints is empty"));
+    let mut saved = Err(Error::Arguments("--endpoints is empty"));
     for endpoint in &context.settings.client.endpoints {
-        let request = ExportRequest { name: text(name) };
-        found = async { member_client(context, endpoint).await?.standby().read_export(request).await.map_err(explain) }
-            .await;
-        if found.is_ok() {
-            break;
-        }
+        let (mut download, request) = (Download::create(text(file))?, ExportRequest { name: text(name) });
+        let save = async {
+            let mut chunks = member_client(context, endpoint)
+                .await?
+                .standby()
+                .read_export(request)
+                .await
+                .map_err(explain)?
+                .into_inner();
+            while let Some(chunk) = chunks.message().await? {
+                download.part.write_all(&chunk.blob)?;
+            }
+            download.finish()
+        };
+        saved = save.await;
+        let Err(error) = &saved else { break };
+        eprintln!("Cannot save the copy on {endpoint}: {error}");
     }
-    let mut chunks = found?.into_inner();
-    while let Some(chunk) = chunks.message().await? {
-        download.part.write_all(&chunk.blob)?;
-    }
-    download.finish()
+    saved
 }
 
 pub(crate) async fn delete_export(context: &Context) -> Result<(), Error> {

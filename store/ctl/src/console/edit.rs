@@ -122,7 +122,9 @@ pub(super) async fn apply(console: State, Json(edit): Json<Edit>) -> Reply {
     let cluster = &console.cluster;
     let mut writes = edit.writes(cluster).await?;
     if let Some(ttl) = edit.result.map(|result| result.ttl).filter(|ttl| *ttl > 0) {
-        // If the edit fails, the unused lease expires.
+        // A server checks the permissions for a branch that it does not take, so a denied edit leaves no lease. After a conflict, that expires.
+        let probe = pb::TxnRequest { failure: transaction(&writes).success, ..Default::default() };
+        cluster.call(&probe, |client, probe| async move { client.kv().txn(probe).await }).await?;
         let request = pb::LeaseGrantRequest { ttl: ttl.into(), id: 0 };
         let lease =
             cluster.call(&request, |client, request| async move { client.lease().lease_grant(request).await }).await?;

@@ -4,11 +4,12 @@ use nix::sys::signal::Signal;
 
 use super::destination::{TestDestination, revision};
 use super::history::{fails, run, until};
+use super::s3::S3;
 use super::side::{Side, new_dir};
 use super::timelines::{copy, follow, keys, put, segments, timelines};
 
 /// A server with the key `a`, and a function that starts a forced copy of it.
-fn with_copy() -> (Side, impl FnOnce() -> Side) {
+pub fn with_copy() -> (Side, impl FnOnce() -> Side) {
     let (mut server, dir) = (Side::quorate(), new_dir("copy"));
     put(&server, "a");
     server.restart_after(|data| copy(data, &dir));
@@ -118,6 +119,11 @@ fn an_idempotent_restore_rejects_a_directory_with_another_target() {
     assert!(
         destination.error_of(&server, &["restore", "--idempotent", &data, &other]).contains("restored from revision 2")
     );
+    for (directory, name) in [("wal", "WAL"), ("db", "database")] {
+        std::fs::remove_dir_all(destination.dir.path().join("restored/member").join(directory)).unwrap();
+        let error = destination.error_of(&server, &["restore", "--idempotent", &data, "--to-revision=2"]);
+        assert!(error.contains(&format!("its {name} is missing")), "{error}");
+    }
 }
 
 #[test]
@@ -127,4 +133,71 @@ fn there_is_no_database_file_to_copy_and_the_whole_directory_can_be_copied() {
         let snap = member.dir().join("member/snap");
         until("the previous version cannot take over", || snap.is_dir() && snap.join("db").symlink_metadata().is_err());
     }
+}
+
+#[test]
+fn follow_succeeds_only_if_the_newest_state_is_restorable_when_it_exits() {
+    let (server, destination) = (Side::quorate(), TestDestination::dir());
+    destination.make(&server, &[]);
+    let following = follow(&server, &destination, "a");
+    std::fs::write(segments(&destination).pop().unwrap(), "truncated").unwrap();
+    assert!(following.end(Signal::SIGTERM).0 != Some(0) || keys(&destination.restore(&server, &[])) == "a");
+}
+
+#[test]
+fn follow_fails_at_its_exit_after_the_loss_of_its_directory_or_of_the_parts_of_a_legacy_backup() {
+    for is_legacy in [false, true] {
+        let (server, destination) = (Side::quorate(), TestDestination::dir());
+        if is_legacy {
+            run(&server, &["downgrade enable 3.6"]);
+        }
+        put(&server, "first");
+        destination.make(&server, &[]);
+        let following = follow(&server, &destination, "a");
+        match is_legacy {
+            true => destination.parts().iter().try_for_each(std::fs::remove_file).unwrap(),
+            false => std::fs::remove_dir_all(destination.dir.path()).unwrap(),
+        }
+        assert_eq!(following.end(Signal::SIGTERM).0, Some(1), "{is_legacy}");
+    }
+}
+
+#[test]
+fn a_segment_that_was_stored_before_its_commit_time_shows_a_fast_clock() {
+    let (server, destination) = (Side::quorate(), TestDestination::dir());
+    destination.make(&server, &[]);
+    let time = format!("--to-time={}", jiff::Timestamp::now());
+    follow(&server, &destination, "a").end(Signal::SIGTERM);
+    let earlier = std::time::SystemTime::now() - std::time::Duration::from_hours(1);
+    std::fs::File::open(segments(&destination).pop().unwrap()).unwrap().set_modified(earlier).unwrap();
+    let data = format!("--data-dir={}/restored", destination.dir.path().display());
+    let output = destination.run(&server, &["restore", &data, &time]);
+    assert!(String::from_utf8_lossy(&output.stderr).contains("clock was ahead"), "{output:?}");
+}
+
+#[test]
+fn verify_checks_the_snapshot_in_etcds_format() {
+    let (server, destination) = (Side::quorate(), TestDestination::dir());
+    let path =
+        destination.dir.path().join(destination.make(&server, &["--etcd-snapshot"])["etcdSnapshot"].as_str().unwrap());
+    assert!(destination.done(&server, &["verify"]).contains("matches its checksum"));
+    let mut content = std::fs::read(&path).unwrap();
+    content[5_000] ^= 1;
+    for content in [&content[..], &[]] {
+        std::fs::write(&path, content).unwrap();
+        assert!(destination.error_of(&server, &["verify"]).contains("does not match"));
+    }
+}
+
+#[test]
+fn a_segment_that_was_overwritten_in_a_bucket_is_not_listed_as_restorable() {
+    let (server, s3, directory) = (Side::quorate(), S3::start(), TestDestination::dir());
+    directory.make(&server, &[]);
+    follow(&server, &directory, "a").end(Signal::SIGTERM);
+    let intact = timelines(&server, &directory);
+    std::fs::write(segments(&directory).pop().unwrap(), "truncated").unwrap();
+    std::fs::create_dir(s3.objects().join("some")).unwrap();
+    copy(directory.dir.path(), &s3.objects().join("some/prefix"));
+    let listed = timelines(&server, &TestDestination::bucket(&s3));
+    assert!(listed != intact && listed == timelines(&server, &directory), "{listed:?}");
 }

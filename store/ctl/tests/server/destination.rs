@@ -40,7 +40,7 @@ impl TestDestination {
         TestDestination::at(&format!("s3://{BUCKET}/some/prefix"), s3.variables("secret"))
     }
 
-    fn run(&self, server: &Side, arguments: &[&str]) -> Output {
+    pub fn run(&self, server: &Side, arguments: &[&str]) -> Output {
         let (command, more) = arguments.split_first().unwrap();
         let words = [&["backup", command, &self.url][..], more].concat();
         server.command(&words).envs(self.variables.clone()).output().unwrap()
@@ -62,7 +62,7 @@ impl TestDestination {
 
     pub fn make(&self, server: &Side, more: &[&str]) -> Value {
         let made = self.done(server, &[&["create", "-w=json"][..], more].concat());
-        serde_json::from_str(&made).unwrap()
+        serde_json::from_str(made.lines().next().unwrap()).unwrap()
     }
 
     /// Creates the first backup of a new timeline, with the flag that the error names.

@@ -4,6 +4,7 @@
 
 mod auth;
 mod backup;
+mod backup_model;
 mod check;
 mod claims;
 mod clouds;

@@ -341,3 +341,55 @@ fn a_missing_owner_and_a_deletion_that_is_still_cascading_fail_the_undo() {
     let done = undo.wait_with_output().unwrap();
     assert!(!done.status.success() && String::from_utf8_lossy(&done.stdout).contains("skip    /r/b"), "{done:?}");
 }
+
+#[test]
+fn an_object_that_a_controller_reverts_fails_the_undo_but_a_new_status_does_not() {
+    let server = retaining(&[]);
+    let put = |name: &str, spec: u8, status: u8| {
+        format!(r#"put /{name} {{"apiVersion":"v1","metadata":{{"uid":"{name}"}},"spec":{spec},"status":{status}}}"#)
+    };
+    let secret = "put /secret k8s:enc:aescbc:v1:key:";
+    run(&server, &[&put("kept", 1, 1), &put("reverted", 1, 1), secret]);
+    run(&server, &[&put("kept", 2, 1), &put("reverted", 2, 1), "del /secret", &put("added", 1, 1)]);
+    let (mut undo, mut output) = planned(&server, "undo / --prefix --to=4");
+    confirm(&mut undo, &mut output);
+    until("the undo writes", || revision(&server) == "9");
+    run(&server, &[&put("kept", 1, 2), &put("reverted", 2, 1), &format!("{secret}new"), &put("added", 1, 1)]);
+    let done = undo.wait_with_output().unwrap();
+    let output = String::from_utf8(done.stdout).unwrap();
+    let skipped: Vec<_> =
+        output.lines().filter_map(|line| line.strip_prefix("skip")?.split_whitespace().next()).collect();
+    assert_eq!((skipped, done.status.code()), (vec!["/added", "/reverted", "/secret"], Some(1)));
+}
+
+#[test]
+fn owners_under_other_keys_are_found_and_a_regenerated_root_ca_counts_as_restored() {
+    let server = retaining(&[]);
+    let put = |key: &str, kind: &str, metadata: &str| {
+        format!(r#"put /r/{key} {{"apiVersion":"v1","kind":"{kind}","metadata":{{{metadata}}}}}"#)
+    };
+    let root_ca =
+        |uid: u8| put("configmaps/default/ca", "ConfigMap", &format!(r#""name":"kube-root-ca.crt","uid":"{uid}""#));
+    run(&server, &["put /r/namespaces/default v", &root_ca(1)]);
+    for (resource, kind) in [("minions", "Node"), ("services/specs/default", "Service"), ("x.io/tops", "Top")] {
+        let owned = format!(r#""uid":"of{kind}","ownerReferences":[{{"uid":"{kind}","kind":"{kind}","name":"a.b"}}]"#);
+        run(&server, &[&put(&format!("{resource}/a.b"), kind, &format!(r#""uid":"{kind}""#))]);
+        run(&server, &[&put(&format!("configmaps/default/{kind}"), "ConfigMap", &owned)]);
+    }
+    let plan = run(&server, &["del /r/configmaps/ --prefix", &root_ca(2), "undo /r/ --prefix --to=9 --dry-run"]);
+    assert_eq!(plan.lines().map(|line| &line[..6]).collect::<Vec<_>>(), ["create"; 3], "{plan}");
+}
+
+#[test]
+fn a_reverted_label_fails_the_undo_but_a_compaction_during_its_check_does_not() {
+    let server = Side::quorate();
+    let put = |name: &str, label: &str| {
+        format!(r#"put /{name} {{"apiVersion":"v1","metadata":{{"uid":"{name}","labels":{{"a":"{label}"}}}}}}"#)
+    };
+    run(&server, &[&put("kept", "good"), &put("reverted", "good"), &put("kept", "bad"), &put("reverted", "bad")]);
+    let (mut undo, mut output) = planned(&server, "undo / --prefix --to=3");
+    confirm(&mut undo, &mut output);
+    until("the undo writes", || revision(&server) == "6");
+    run(&server, &[&put("reverted", "bad"), "compaction 7 --physical"]);
+    assert!(output.any(|line| line.contains("1 key skipped")) && !undo.wait().unwrap().success());
+}

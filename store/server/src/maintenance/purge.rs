@@ -84,9 +84,11 @@ impl Purge {
         store.swept(store.status().compact_revision).await?;
         let swept = backend.sequence_number();
         let (done, truncated) = oneshot::channel();
-        self.report("waiting until no follower needs the WAL");
+        let step = "waiting until no follower needs the WAL";
+        self.report(step);
         store.inbox().push(Input::PurgeLog(done));
-        truncated.await.map_err(|_| Error::Wal)?;
+        let truncated = tokio::time::timeout(CHECK_INTERVAL * WAIT_CHECKS_MAX, truncated).await;
+        truncated.map_err(|_| Error::Timeout(step))?.map_err(|_| Error::Wal)?;
         let is_unread = || std::future::ready(Ok(!backend.has_reader_before(swept)));
         self.wait("waiting for running backups and snapshots", is_unread).await?;
         self.report("rewriting the database");

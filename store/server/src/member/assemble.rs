@@ -22,6 +22,7 @@ use crate::raft::driver::{Driver, DriverRuntime, Flusher, LogReads, LogThread};
 use crate::standby::Source;
 use crate::state::auth::Access;
 use crate::state::compaction_hashes::CompactionHashes;
+use crate::state::exports::Exports;
 use crate::state::lease::Lessor;
 use crate::state::repair::SelfRepair;
 use crate::state::retention::Retention;
@@ -142,6 +143,7 @@ pub(super) fn build(
         access: Access::new(&config.access, machine.auth().clone(), serve_from)?.reserving_v2_keys(config.enable_v2),
         standby: Standby::new(config.standby.clone(), identity.member_id, &machine),
         retention: Retention::new(config.history_retention, config.audit_log.is_some()),
+        exports: Exports::open(&directory, metrics.standby.exports.clone()),
         activity: Default::default(),
         peers: peers.clone(),
         counter: AtomicU64::new(0),

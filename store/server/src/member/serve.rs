@@ -209,7 +209,7 @@ impl Serving {
         tokio::spawn(crate::maintenance::corruption_check::watch(store.clone()));
         tokio::spawn(crate::maintenance::corruption_check::report_own_corruption(store.clone()));
         let primary = Primary::new(store.clone());
-        tokio::spawn(standby::run(primary.clone(), directory.snapshots(), standby::Exports::of(config, &store)));
+        tokio::spawn(standby::run(primary.clone(), directory.snapshots()));
         tokio::spawn(crate::maintenance::purge::run(store.clone(), directory.clone()));
         if let Some(keep) = config.auto_compaction {
             tokio::spawn(crate::maintenance::compactor::run(store.clone(), keep));

@@ -38,6 +38,13 @@ pub enum Call {
     DiskRoom,
     /// A majority disagrees with this hash of the receiver. The reply is `Integrity`. Since protocol 7.
     Outvoted(Point),
+    /// Since protocol 8.
+    ListExports,
+    /// Since protocol 8.
+    ReadExport {
+        name: String,
+        offset: u64,
+    },
 }
 
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -58,6 +65,10 @@ pub enum Reply {
     /// Since protocol 5.
     DiskRoom(DiskSpaceReport),
     Failed(ApiError),
+    /// Names and sizes; 0 for a file that is not verified yet. Since protocol 8.
+    Exports(Vec<(String, u64)>),
+    /// Empty at the end of the file. Since protocol 8.
+    ExportChunk(Bytes),
 }
 
 #[derive(Debug, Clone, PartialEq)]
@@ -117,6 +128,7 @@ impl Frame {
             Frame::Reply { reply: Reply::TimeToLive { keys, .. }, .. } => {
                 keys.iter().map(|key| size_of::<Bytes>() + key.len()).sum()
             }
+            Frame::Reply { reply: Reply::ExportChunk(chunk), .. } => chunk.len(),
             Frame::Call { .. }
             | Frame::Reply { .. }
             | Frame::Ping { .. }
@@ -300,6 +312,12 @@ fn put_call(out: &mut BytesMut, call: &Call) {
             out.put_i64(*revision);
             out.put_u64(*hash);
         }
+        Call::ListExports => out.put_u8(7),
+        Call::ReadExport { name, offset } => {
+            out.put_u8(8);
+            put_bytes(out, name.as_bytes());
+            out.put_u64(*offset);
+        }
     }
 }
 
@@ -343,6 +361,18 @@ fn put_reply(out: &mut BytesMut, reply: &Reply) {
             // Versions without `goes_on` read any nonzero value as `has_room`, and `goes_on` implies `has_room`.
             out.put_u8(u8::from(*has_room) | if *goes_on { GOES_ON } else { 0 });
             out.put_u8(u8::from(*alarm_raised));
+        }
+        Reply::Exports(exports) => {
+            out.put_u8(7);
+            out.put_u32(length(exports.len()));
+            for (name, bytes) in exports {
+                put_bytes(out, name.as_bytes());
+                out.put_u64(*bytes);
+            }
+        }
+        Reply::ExportChunk(chunk) => {
+            out.put_u8(8);
+            put_bytes(out, chunk);
         }
         Reply::Failed(error) => {
             out.put_u8(4);
@@ -408,6 +438,8 @@ fn take_call(data: &mut Bytes) -> Result<Call, DecodeError> {
         4 => Call::Integrity,
         5 => Call::DiskRoom,
         6 => Call::Outvoted(Point { revision: i64(data)?, hash: u64(data)? }),
+        7 => Call::ListExports,
+        8 => Call::ReadExport { name: text(data)?, offset: u64(data)? },
         kind => return Err(DecodeError::Kind(kind)),
     })
 }
@@ -449,6 +481,10 @@ fn take_reply(data: &mut Bytes) -> Result<Reply, DecodeError> {
                 goes_on: space & GOES_ON != 0,
             })
         }
+        7 => Reply::Exports(
+            (0..count(data)?).map(|_| Ok((text(data)?, u64(data)?))).collect::<Result<_, DecodeError>>()?,
+        ),
+        8 => Reply::ExportChunk(bytes(data)?),
         kind => return Err(DecodeError::Kind(kind)),
     })
 }
@@ -461,7 +497,7 @@ mod tests {
     const ROOM: DiskSpaceReport = DiskSpaceReport { has_room: true, alarm_raised: false, goes_on: false };
 
     #[test]
-    fn the_frames_of_protocol_7_keep_their_encoding() {
+    fn the_frames_of_protocols_7_and_8_keep_their_encoding() {
         let report = |is_chosen| Report {
             since: 2,
             points: Vec::new(),
@@ -472,6 +508,16 @@ mod tests {
         let reply = |is_chosen| Frame::Reply { number: 1, reply: Reply::Integrity(report(is_chosen)) };
         for (frame, expected) in [
             (call, "04 0000000000000001 06 0000000000000002 0000000000000003"),
+            (Frame::Call { number: 1, call: Call::ListExports }, "04 0000000000000001 07"),
+            (
+                Frame::Call { number: 1, call: Call::ReadExport { name: "a".into(), offset: 2 } },
+                "04 0000000000000001 08 00000001 61 0000000000000002",
+            ),
+            (
+                Frame::Reply { number: 1, reply: Reply::Exports(vec![("a".into(), 2)]) },
+                "05 0000000000000001 07 00000001 00000001 61 0000000000000002",
+            ),
+            (Frame::Reply { number: 1, reply: Reply::ExportChunk("a".into()) }, "05 0000000000000001 08 00000001 61"),
             (reply(false), "05 0000000000000001 05 0000000000000002 00000000 0000000000000003 0000000000000004"),
             (reply(true), "05 0000000000000001 05 0000000000000002 00000000 0000000000000003 0000000000000004 01"),
             (

@@ -9,8 +9,8 @@ use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt};
 /// The lowest peer protocol version that this binary supports.
 pub const PROTOCOL_MIN: u16 = 1;
 /// The highest version. 2 added the `Integrity` call, 3 the `Reachable` frame, 4 bidirectional connections, 5 the
-/// `DiskRoom` call, 6 the `Trace` frame, and 7 self-repair, which `feature::SELF_REPAIR` implies.
-pub const PROTOCOL_MAX: u16 = 7;
+/// `DiskRoom` call, 6 the `Trace` frame, 7 self-repair, which `feature::SELF_REPAIR` implies, and 8 the calls for exports.
+pub const PROTOCOL_MAX: u16 = 8;
 /// The first version in which a peer can be asked for its hashes.
 pub const PROTOCOL_INTEGRITY: u16 = 2;
 /// The first version in which a caller announces its peer URLs.
@@ -21,6 +21,8 @@ pub const PROTOCOL_BOTH_WAYS: u16 = 4;
 pub const PROTOCOL_DISK_ROOM: u16 = 5;
 /// The first version with `Frame::Trace`.
 pub(super) const PROTOCOL_TRACE: u16 = 6;
+/// The first version in which a peer lists and sends its exports.
+pub(super) const PROTOCOL_EXPORTS: u16 = 8;
 /// The highest version assumed for an acceptor that states none. Acceptors state theirs since version 3.
 const PROTOCOL_ASSUMED: u16 = 2;
 /// Highest feature level that this binary can apply.
@@ -350,7 +352,7 @@ mod tests {
             (hello(), Ok(())),
             (Hello { cluster_id: 8, ..hello() }, Err(Refusal::Cluster { ours: 7, theirs: 8 })),
             (Hello { to: 9, ..hello() }, Err(Refusal::Member { ours: 1, wanted: 9 })),
-            (Hello { protocol_min: 8, protocol_max: 9, ..hello() }, Err(Refusal::Protocol { min: 8, max: 9 })),
+            (Hello { protocol_min: 98, protocol_max: 99, ..hello() }, Err(Refusal::Protocol { min: 98, max: 99 })),
             (Hello { feature_level: 0, ..hello() }, Err(Refusal::FeatureLevel { required: 1, theirs: 0 })),
             (Hello { from: 3, ..hello() }, Err(Refusal::Removed(3))),
             (

@@ -438,6 +438,10 @@ impl Peers {
         self.all_links().get(&id).is_some_and(|link| link.protocol >= handshake::PROTOCOL_INTEGRITY)
     }
 
+    pub(crate) fn serves_exports(&self, id: MemberId) -> bool {
+        self.all_links().get(&id).is_some_and(|link| link.protocol >= handshake::PROTOCOL_EXPORTS)
+    }
+
     /// Whether a member can currently be asked about its free disk space.
     pub fn reports_disk_space(&self, id: MemberId) -> bool {
         let reports = |link: &Link| link.connected_since.is_some() && link.protocol >= handshake::PROTOCOL_DISK_ROOM;

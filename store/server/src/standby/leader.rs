@@ -13,7 +13,7 @@ use tokio::sync::{Mutex, watch};
 
 use super::error::Error;
 use super::session::Session;
-use super::{Exports, Source, SourceError, propose_step};
+use super::{Source, SourceError, propose_step};
 use crate::state::call::Call;
 use crate::state::standby::Role;
 use crate::state::store::Store;
@@ -32,7 +32,6 @@ pub struct Leader<'a> {
     pub term: Term,
     /// The directory for downloaded snapshots, which every start empties.
     pub downloads: &'a Path,
-    pub exports: &'a Exports,
     pub verified: watch::Sender<Option<Verified>>,
     /// The source may have been restored since its users were last copied, so an equal auth revision proves nothing.
     pub are_users_unverified: AtomicBool,

@@ -12,7 +12,7 @@ use tokio::time::{sleep, timeout};
 
 use super::error::Error;
 use super::leader::{Leader, blocking};
-use super::{Exports, propose_step};
+use super::{exports, propose_step};
 use crate::state::call::Call;
 use crate::state::standby::Role;
 use crate::state::store::Store;
@@ -27,13 +27,13 @@ fn results(state: &StandbyState, id: u64) -> Option<&[TaskResult]> {
 }
 
 /// Performs each task once. Never returns.
-pub(super) async fn serve(store: &Store, exports: &Exports) {
+pub(super) async fn serve(store: &Store) {
     let member_id = store.identity().member_id;
     let is_open = |task: &MemberTask| task.results.iter().all(|result| result.member_id != member_id);
     loop {
         let state = store.standby().until(|role| group(&role.state).task.as_ref().is_some_and(is_open)).await.state;
         let task = group(&state).task.clone().unwrap_or_default();
-        let error = perform(store, exports, &task).await.err().map(|error| error.to_string()).unwrap_or_default();
+        let error = perform(store, &task).await.err().map(|error| error.to_string()).unwrap_or_default();
         let step = Step::TaskResult(TaskResult { task: task.id, member_id, error });
         while propose_step(store, Call::internal(), 0, step.clone()).await.is_err()
             && results(&store.standby().role().state, task.id).is_some()
@@ -48,7 +48,7 @@ pub(super) fn ensure_space(store: &Store, needed: u64) -> Result<(), Error> {
     if free >= needed { Ok(()) } else { Err(Error::NoSpace { needed, free }) }
 }
 
-async fn perform(store: &Store, exports: &Exports, task: &MemberTask) -> Result<(), Error> {
+async fn perform(store: &Store, task: &MemberTask) -> Result<(), Error> {
     ensure_space(store, task.needed_bytes)?;
     if !task.export {
         return Ok(());
@@ -58,10 +58,9 @@ async fn perform(store: &Store, exports: &Exports, task: &MemberTask) -> Result<
     if task.id != 0 && results(&standby_state(&*view)?, task.id).is_none() {
         return Err(Error::TaskIncomplete);
     }
-    let (writer, version) = (exports.clone(), store.status().cluster_version().to_owned());
-    let name =
-        blocking(move || writer.write(&view, &version).map_err(|error| Error::Export(error.to_string()))).await?;
-    exports.list().await?;
+    let owned = store.clone();
+    let name = blocking(move || exports::save(&owned, &view)).await?;
+    store.exports().list().await?;
     tracing::warn!(
         export = name,
         "the source cannot prove that it has this standby's history, so this member keeps an export of the data"
@@ -84,7 +83,7 @@ impl Leader<'_> {
 
     async fn run_task(&self, task: MemberTask) -> Result<(), Error> {
         if self.store.status().feature_level < feature::EPOCHS {
-            return perform(self.store, self.exports, &task).await;
+            return perform(self.store, &task).await;
         }
         let (id, started, standby) = (rand::random_range(1..=u64::MAX), Instant::now(), self.store.standby());
         self.step(Step::Task(MemberTask { id, ..task.clone() })).await?;

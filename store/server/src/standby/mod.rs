@@ -26,7 +26,6 @@ mod snapshot;
 mod source;
 mod verify;
 
-pub(crate) use exports::Exports;
 pub(crate) use primary::Primary;
 pub use requests::{NotPromoted, promote, start_promotion, status};
 pub use session::Error as SourceError;
@@ -63,20 +62,15 @@ const BACKOFF_MAX: Duration = Duration::from_secs(1);
 const STARTUP_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// Runs until the member stops. `downloads` is a directory for temporary files.
-pub async fn run(primary: Primary, downloads: PathBuf, exports: Exports) {
+pub async fn run(primary: Primary, downloads: PathBuf) {
     let store = primary.store();
-    if let Err(error) = exports.list().await {
+    if let Err(error) = store.exports().list().await {
         tracing::warn!(%error, "cannot list the exports");
     }
     let lead = async {
         match primary.source() {
             Some(source) => {
-                tokio::join!(
-                    lead_each_term(store, source, &downloads, &exports),
-                    source.keep_meeting(),
-                    source.start_seeding()
-                )
-                .0
+                tokio::join!(lead_each_term(store, source, &downloads), source.keep_meeting(), source.start_seeding()).0
             }
             None => lead_without_source(store).await,
         }
@@ -84,7 +78,8 @@ pub async fn run(primary: Primary, downloads: PathBuf, exports: Exports) {
     tokio::select! {
         () = store.lessor().stopped() => {}
         () = lag::measure(store, primary.source()) => {}
-        () = member_tasks::serve(store, &exports) => {}
+        () = member_tasks::serve(store) => {}
+        () = exports::copy_missing(store) => {}
         () = lead => {}
     }
 }
@@ -139,7 +134,7 @@ async fn lead_without_source(store: &Store) {
     }
 }
 
-async fn lead_each_term(store: &Store, source: &Source, downloads: &Path, exports: &Exports) {
+async fn lead_each_term(store: &Store, source: &Source, downloads: &Path) {
     if store.standby().is_ordinary() {
         tracing::warn!(
             "this cluster has its own data and is a primary; it follows a cluster in --standby-source only after that one is promoted in its place"
@@ -157,7 +152,6 @@ async fn lead_each_term(store: &Store, source: &Source, downloads: &Path, export
             source,
             term,
             downloads,
-            exports,
             verified: Default::default(),
             are_users_unverified: Default::default(),
             lease_copier: Default::default(),

@@ -14,7 +14,7 @@ use quorate_core::standby::{self, StandbyState, Step};
 use super::error::Error;
 use super::leader::{Leader, blocking};
 use super::requests::{check_writable, is_source_alive};
-use super::{clients, own_info};
+use super::{SourceError, clients, own_info};
 use crate::state::call::Call;
 use crate::sys::clock::millis;
 
@@ -24,6 +24,7 @@ const CATCH_UP_TIMEOUT: Duration = Duration::from_secs(30);
 const HASH_IN_PAUSE_MAX: Duration = Duration::from_millis(500);
 /// A token that expires this often is shorter than the checks before a promotion.
 const PREPARE_ATTEMPTS: usize = 3;
+const TOKEN_EXPIRED: SourceError = SourceError::Denied(quorate_api::Error::InvalidAuthToken);
 
 const TTLS_NOT_READ: &str = "there were too many leases to read all TTLs while writes were paused: if a client of the source reused a lease ID during the promotion, and attached no key, grant that lease again";
 
@@ -82,7 +83,7 @@ impl promotion::Leader for Leader<'_> {
         // A JWT can expire between two calls of one session. The next attempt logs in again.
         for _ in 1..PREPARE_ATTEMPTS {
             match Box::pin(self.prepare_once(request)).await {
-                Err(Error::Source(super::session::Error::Denied(quorate_api::Error::InvalidAuthToken))) => {}
+                Err(Error::Source(error)) if error == TOKEN_EXPIRED => {}
                 prepared => return prepared,
             }
         }
@@ -153,6 +154,7 @@ impl promotion::Leader for Leader<'_> {
 
 impl Leader<'_> {
     async fn prepare_once(&self, request: PromoteRequest) -> Result<Prepared, Error> {
+        fail::fail_point!("standby::token_expires", |_| Err(Error::Source(TOKEN_EXPIRED)));
         check_writable(self.store)?;
         self.check_source_is_primary().await?;
         self.check_source_is_ahead().await?;

@@ -7,6 +7,7 @@ mod compaction_hasher;
 pub mod compaction_hashes;
 pub mod count_index;
 pub mod downgrade;
+pub(crate) mod exports;
 pub mod lease;
 mod lease_renewal;
 pub mod reconfig;

@@ -63,6 +63,11 @@ impl Role {
         self.phase() != Phase::Primary
     }
 
+    /// False if the cluster has never been in a replication group.
+    pub(crate) fn may_have_exports(&self) -> bool {
+        self.state.source_cluster_id != 0 || self.state.group.is_some()
+    }
+
     /// Whether the cluster serves requests on its own.
     pub fn is_ordinary(&self) -> bool {
         !self.is_standby() && self.fences.is_empty()

@@ -193,3 +193,15 @@ async fn a_directory_of_feature_level_9_opens_with_its_authors_and_retained_hist
     ];
     assert_eq!(commits, expected.map(|(time, cause, undo_id)| (1_798_571_000_000 + time, cause, undo_id)));
 }
+
+/// The member had [`RETENTION`], compacted at revision 5, purged up to revision 3, and was killed after one more put.
+#[tokio::test]
+async fn a_directory_of_feature_level_13_keeps_its_retention_without_the_flag() {
+    let dir = tempfile::tempdir().unwrap();
+    let mut member = Member::static_cluster(dir.path(), 1).remove(0);
+    unpack("level-13/data.tar.gz", &member.data_dir());
+    member.start();
+    let status = until(&member, |_| true).await;
+    assert_eq!([status.oldest_revision, status.compact_revision, status.revision], [3, 5, 6]);
+    assert_eq!((status.retention_ms, member.hash_kv(6).await.hash), (876_000 * 3_600_000, 1_319_951_954));
+}

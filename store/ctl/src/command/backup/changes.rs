@@ -1,10 +1,7 @@
 //! The client side of `Backup.ReadChanges`.
 
-use std::sync::Arc;
-
-use quorate_api::admin::{ChangeBatch, Position, ReadChangesRequest, StateBegin};
-use quorate_backup::changes::ship::{Lookup, Resume};
-use quorate_backup::{Destination, Key};
+use quorate_api::admin::{ChangeBatch, Position, ReadChangesRequest};
+use quorate_backup::changes::ship::Lookup;
 use tonic::{Code, Status, Streaming};
 
 use crate::Error;
@@ -54,14 +51,4 @@ pub async fn lookup(client: &Client, options: &Options, position: Position) -> R
         Err(Error::Rpc(status)) if is_diverged(&status) => Ok(Lookup::Diverged),
         Err(error) => Err(error),
     }
-}
-
-/// [`Resume::of`] for this cluster.
-pub async fn resume(
-    (client, options): (&Client, &Options),
-    destination: &Arc<Destination>,
-    key: Option<&Key>,
-    begin: &StateBegin,
-) -> Result<Option<Resume>, Error> {
-    Resume::of(destination, key, begin, async |position| lookup(client, options, position).await).await
 }

@@ -9,6 +9,7 @@ use jiff::Timestamp;
 use quorate_api::admin::state_block::Content;
 use quorate_api::admin::{ReadStateRequest, StateBegin, StateBlock};
 use quorate_api::backup::MANAGED_VARIABLE;
+use quorate_backup::changes::ship::ensure_not_rolled_back;
 use quorate_backup::changes::takeover;
 use quorate_backup::changes::timeline::TimelineId;
 use quorate_backup::create::{Created, create};
@@ -76,6 +77,11 @@ pub async fn run(context: &Context) -> Result<String, Error> {
             }
         }
     };
+    if created.manifest.anchor.is_none() {
+        eprintln!(
+            "Warning: below feature level 6, a copy of this cluster cannot be told from it: give each copy another destination"
+        );
+    }
     let snapshot = has_snapshot.then(|| created.archive.snapshot_path(&created.name));
     if let Some(path) = &snapshot {
         while let Err(error) = snapshot::store(&source.client, &destination, path).await {
@@ -172,8 +178,10 @@ pub async fn back_up(
         before.ensure_owner(destination, key, begin).await?;
     }
     if let Some(Ok(StateBlock { content: Some(Content::Begin(begin)) })) = &first {
-        // This fails if the cluster was rolled back.
-        changes::resume((client, options), destination, key, begin).await?;
+        ensure_not_rolled_back(destination, key, begin, async |position| {
+            changes::lookup(client, options, position).await
+        })
+        .await?;
     }
     let blocks = stream::iter(first).chain(blocks);
     let blocks = blocks.map(|block| block.map_err(|status| cut_off(client, status)));

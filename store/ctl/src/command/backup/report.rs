@@ -46,8 +46,8 @@ fn failure(error: &Error) -> String {
 /// The stable reason code of a failure.
 pub fn reason(error: &Error) -> FailureReason {
     match error {
-        Error::Backup(error) => reason_of_backup(error),
-        Error::BackupDamaged { .. } => FailureReason::Damaged,
+        Error::Backup(error) | Error::LostAtExit(error) => reason_of_backup(error),
+        Error::BackupDamaged { .. } | Error::CorruptSnapshot(_) => FailureReason::Damaged,
         Error::LogDamaged { .. } => FailureReason::LogDamaged,
         Error::NotVerified(_) | Error::NotRestored(_) | Error::Scratch { .. } => FailureReason::NotRestored,
         Error::ServerKilled(_) => FailureReason::OutOfMemory,

@@ -9,6 +9,7 @@ use futures::StreamExt;
 use quorate_api::Error as Api;
 use quorate_api::etcdserverpb::SnapshotRequest;
 use quorate_backup::Destination;
+use sha2::{Digest, Sha256};
 use tonic::Status;
 
 use super::source::cut_off;
@@ -54,6 +55,24 @@ pub async fn store(client: &Client, destination: &Destination, path: &str) -> Re
             Err(error)
         }
     }
+}
+
+/// Compares a stored snapshot with its checksum. Returns whether it exists.
+pub(super) async fn verify(destination: &Destination, path: &str) -> Result<bool, Error> {
+    let length = match destination.length(path).await {
+        Err(quorate_backup::destination::Error::Missing { .. }) => return Ok(false),
+        length => length.map_err(destination_error)?,
+    };
+    let (mut hash, mut checksum, mut left) =
+        (Sha256::new(), Vec::new(), length.saturating_sub(quorate_bolt::HASH_BYTES));
+    let mut pieces = std::pin::pin!(destination.download(path, length));
+    while let Some(piece) = pieces.next().await.transpose().map_err(destination_error)? {
+        let (database, end) = piece.split_at(left.min(piece.len() as u64) as usize);
+        hash.update(database);
+        checksum.extend_from_slice(end);
+        left -= database.len() as u64;
+    }
+    if hash.finalize()[..] == checksum { Ok(true) } else { Err(Error::CorruptSnapshot(path.to_owned())) }
 }
 
 /// Splits the URL of a snapshot into the destination and the path in it.

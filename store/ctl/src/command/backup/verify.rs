@@ -17,7 +17,7 @@ use quorate_backup::{Archive, Error as Backup, Target, state};
 
 use super::restore::{Fed, LEGACY_LOG, SCRATCH_DIR, STANDARD_INPUT, feed, server, timeline, warn_of_caveat};
 use super::scratch::Scratch;
-use super::{Context, opened, text, write};
+use super::{Context, opened, snapshot, text, write};
 use crate::Error;
 use crate::command::signals::Signals;
 use crate::go::json::{Object, string};
@@ -91,7 +91,15 @@ pub async fn run(context: &Context) -> Result<String, Error> {
             () = signals.received() => {}
         }
     }
-    verified
+    let (report, path, mut signals) = (verified?, archive.snapshot_path(&name), Signals::listen()?);
+    let has_snapshot = tokio::select! {
+        exists = snapshot::verify(&destination, &path) => exists?,
+        () = signals.received() => return Err(Error::Interrupted),
+    };
+    if has_snapshot {
+        write(b"Its snapshot in etcd's format matches its checksum\n")?;
+    }
+    Ok(report)
 }
 
 async fn verify(context: &Context, subject: Subject) -> Result<String, Error> {

@@ -96,7 +96,7 @@ impl Plan {
                 }
                 tokio::time::sleep(SETTLE_TIME).await;
             }
-            queue = self.deleted_again(&cluster, attempt < ATTEMPTS_MAX).await?;
+            queue = self.verify(&cluster, attempt < ATTEMPTS_MAX).await?;
             if queue.is_empty() {
                 break;
             }

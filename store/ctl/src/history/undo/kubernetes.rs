@@ -8,10 +8,11 @@ use bytes::Bytes;
 use futures::{StreamExt, TryStreamExt, stream};
 use quorate_api::admin::{DiffRequest, KeyDiff};
 use quorate_api::etcdserverpb::RangeRequest;
+use quorate_api::mvccpb::KeyValue;
 
 use super::{Plan, Skip, Step};
 use crate::client::failover::Failover;
-use crate::value::{Traits, escape, is_being_deleted, with_owners};
+use crate::value::{Traits, is_being_deleted, with_owners};
 use crate::{Error, history};
 
 /// Longer chains of owners are cycles.
@@ -35,6 +36,30 @@ impl Step {
     /// An update can bring back a reference to a deleted owner, or end a deletion that a controller then continues.
     pub(super) fn may_be_deleted_again(&self) -> bool {
         self.is_object() && self.target.is_some() && self.skip.is_none()
+    }
+
+    /// An object with a lease, such as an Event, may expire.
+    fn is_verified(&self) -> bool {
+        self.is_object()
+            && self.skip.is_none()
+            && self.target.map_or(!self.traits.is_generated(), |target| target.lease == 0)
+    }
+
+    /// How the current object differs from the one that was written.
+    fn deviation(&self, written: Option<&KeyValue>, current: Option<&KeyValue>) -> Option<Skip> {
+        let Some(written) = written else { return current.map(|_| Skip::Overwritten) };
+        match current.filter(|current| !is_being_deleted(&current.value)) {
+            // The undo of an undo restores a terminating object as it was.
+            _ if is_being_deleted(&written.value) => None,
+            None => Some(Skip::DeletedAgain),
+            Some(current) if current.value == written.value => None,
+            Some(current) => match Traits::of(&current.value) {
+                traits if traits.encryption_key.is_some() || self.traits.encryption_key.is_some() => {
+                    Some(Skip::Unverifiable)
+                }
+                traits => self.traits.is_overwritten_by(&traits, self.replaced_metadata).then_some(Skip::Overwritten),
+            },
+        }
     }
 
     fn creates_object(&self) -> bool {
@@ -130,9 +155,15 @@ impl Plan {
     /// The time that the garbage collector needs after these steps.
     pub(super) fn pause_after(&self, steps: &[usize], usual: Duration) -> Duration {
         let steps = steps.iter().map(|step| &self.steps[*step]);
-        let objects = steps.filter(|step| step.may_be_deleted_again());
+        let objects = steps.filter(|step| step.is_verified());
         objects
-            .map(|step| if String::from_utf8_lossy(&step.key).contains(CRDS) { DISCOVERY_TIME } else { usual })
+            .map(|step| {
+                if step.target.is_some() && String::from_utf8_lossy(&step.key).contains(CRDS) {
+                    DISCOVERY_TIME
+                } else {
+                    usual
+                }
+            })
             .max()
             .unwrap_or_default()
     }
@@ -149,7 +180,15 @@ impl Plan {
         let (mut request, mut deleted) =
             (DiffRequest { key: keys.key, range_end: keys.range_end, from_revision, ..Default::default() }, Vec::new());
         loop {
-            let page = history::diff(cluster, &request).await?;
+            let page = match history::diff(cluster, &request).await {
+                Err(error) if history::is_out_of_range(&error) => {
+                    eprintln!(
+                        "Warning: the history was compacted during the undo, so other objects that were deleted since its plan are not listed"
+                    );
+                    break;
+                }
+                page => page?,
+            };
             for KeyDiff { key, before, after, .. } in page.keys {
                 let Some(before) =
                     before.filter(|kv| kv.lease == 0 && after.is_none_or(|kv| is_being_deleted(&kv.value)))
@@ -167,6 +206,7 @@ impl Plan {
                         expected: 0,
                         order: (0, 0),
                         overwrites: None,
+                        replaced_metadata: Default::default(),
                         traits,
                         skip: Some(Skip::DeletedAfterPlan),
                     });
@@ -181,49 +221,27 @@ impl Plan {
         Ok(())
     }
 
-    /// Checks that the restored objects still exist. Returns the steps to repeat, and skips those for which that is useless.
-    pub(super) async fn deleted_again(&mut self, cluster: &Failover, may_repeat: bool) -> Result<Vec<usize>, Error> {
-        // An object with a lease, such as an Event, may expire.
-        let is_checked =
-            |step: &Step| step.may_be_deleted_again() && step.target.is_some_and(|target| target.lease == 0);
-        let checked: Vec<usize> = (0..self.steps.len()).filter(|number| is_checked(&self.steps[*number])).collect();
-
-        let requests: Vec<_> = checked
-            .iter()
-            .map(|number| &self.steps[*number])
-            .map(|step| {
-                (
-                    RangeRequest { key: step.key.clone(), ..Default::default() },
-                    step.expected == 0 && step.traits.encryption_key.is_some(),
-                )
-            })
-            .collect();
-        let reads = stream::iter(requests).map(|(request, is_created_encrypted)| async move {
-            let found = history::kv_range(cluster, &request).await?.kvs.pop();
-            if is_created_encrypted && found.as_ref().is_some_and(|kv| kv.version > 1) {
-                eprintln!(
-                    "Warning: Kubernetes has rewritten {}, which is encrypted: check that it is not terminating",
-                    escape(&request.key)
-                );
-            }
-            Ok::<_, Error>(found.map(|kv| is_being_deleted(&kv.value)))
+    /// Checks that the objects are still as they were written. Returns the steps to repeat, and skips those for which that is useless.
+    pub(super) async fn verify(&mut self, cluster: &Failover, may_repeat: bool) -> Result<Vec<usize>, Error> {
+        let checked = self.steps.iter().enumerate().filter(|(_, step)| step.is_verified());
+        let keys: Vec<(usize, Bytes)> = checked.map(|(number, step)| (number, step.key.clone())).collect();
+        let reads = stream::iter(keys).map(|(number, key)| async move {
+            Ok::<_, Error>((
+                number,
+                history::kv_range(cluster, &RangeRequest { key, ..Default::default() }).await?.kvs.pop(),
+            ))
         });
-        let (found, mut again): (Vec<Option<bool>>, _) = (reads.buffered(READS_MAX).try_collect().await?, Vec::new());
-        for (number, is_terminating) in
-            checked.into_iter().zip(found).filter(|(_, is_terminating)| *is_terminating != Some(false))
-        {
+        let (mut reads, mut again) = (reads.buffered(READS_MAX), Vec::new());
+        while let Some((number, current)) = reads.try_next().await? {
             let step = &self.steps[number];
-            // The undo of an undo restores a terminating object as it was.
-            if self.target(step)?.is_some_and(|kv| is_being_deleted(&kv.value)) {
-                continue;
-            }
+            let Some(skip) = step.deviation(self.target(step)?.as_ref(), current.as_ref()) else { continue };
             // Without an owner, the garbage collector is not the cause. A controller deletes surplus pods deliberately.
             let may_be_collected =
                 (!step.traits.owners.is_empty() || step.traits.uid.is_none()) && !step.traits.has_pod_ips;
-            if may_repeat && may_be_collected && step.expected == 0 && is_terminating.is_none() {
+            if may_repeat && may_be_collected && step.expected == 0 && current.is_none() {
                 again.push(number);
             } else {
-                self.steps[number].skip = Some(Skip::DeletedAgain);
+                self.steps[number].skip = Some(skip);
             }
         }
         Ok(again)

@@ -114,6 +114,10 @@ pub(crate) enum Skip {
     OwnerSkipped,
     /// A Kubernetes object was restored, but did not stay.
     DeletedAgain,
+    /// A Kubernetes object was written, and then edited, replaced or recreated.
+    Overwritten,
+    /// An encrypted object was written again, and may be terminating.
+    Unverifiable,
     /// A cascading deletion has reached it after the plan was made.
     DeletedAfterPlan,
     /// This owner, namespace or CRD is missing or terminating.
@@ -145,6 +149,8 @@ pub(crate) struct Step {
     overwrites: Option<Conflict>,
     /// Of the version that is written, or for a deletion of the one that is deleted.
     traits: Traits,
+    /// `Traits::metadata` of the version that the step replaces.
+    replaced_metadata: [u64; 2],
     pub skip: Option<Skip>,
 }
 
@@ -247,6 +253,13 @@ impl Plan {
             Some(Skip::OwnerSkipped) => return "its owner is skipped".to_owned(),
             Some(Skip::DeletedAgain) => {
                 return "Kubernetes deleted it again: check that its owners and its namespace exist".to_owned();
+            }
+            Some(Skip::Overwritten) => {
+                return "a controller or a client has overwritten it since: correct its owner or its manifest first"
+                    .to_owned();
+            }
+            Some(Skip::Unverifiable) => {
+                return "it was restored, and then written again; it is encrypted, so check it with kubectl".to_owned();
             }
             Some(Skip::DependencyGone(name)) => return format!("{name} is missing or terminating: restore it first"),
             Some(Skip::DeletedAfterPlan) => {

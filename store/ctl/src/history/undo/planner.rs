@@ -160,6 +160,7 @@ impl<'a> Planner<'a> {
             expected: current.map_or(0, |current| current.revision),
             order: (0, kv.map_or(i64::MAX, |kv| kv.create_revision)),
             traits,
+            replaced_metadata: current_traits.metadata,
             overwrites: conflict,
             skip,
         });

@@ -4,6 +4,8 @@ pub(super) mod cbor;
 mod owners;
 mod protobuf;
 
+use std::hash::{DefaultHasher, Hash, Hasher};
+
 use serde_json::Value;
 
 use super::{escape, escape_line, json};
@@ -37,6 +39,19 @@ pub(crate) fn is_being_deleted(value: &[u8]) -> bool {
         .unwrap_or_else(|| object(value).is_some_and(|object| object["metadata"]["deletionTimestamp"].is_string()))
 }
 
+fn content_hash(object: &Value) -> Option<u64> {
+    const VOLATILE_KINDS: [&str; 5] = ["Event", "Lease", "Node", "PersistentVolume", "PersistentVolumeClaim"];
+    let mut fields = object.as_object().filter(|_| VOLATILE_KINDS.iter().all(|kind| object["kind"] != *kind))?.clone();
+    fields.retain(|name, _| !["metadata", "status"].contains(&name.as_str()));
+    Some(hash(&fields.into()))
+}
+
+fn hash(value: &Value) -> u64 {
+    let mut hasher = DefaultHasher::new();
+    value.hash(&mut hasher);
+    hasher.finish()
+}
+
 /// What matters about an object when it is written past the API server. The default is any other value.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub(crate) struct Traits {
@@ -49,6 +64,12 @@ pub(crate) struct Traits {
     is_derived: bool,
     /// Whether a controller that recreates it would lose its data.
     pub holds_data: bool,
+    /// A hash of all but its metadata and status; `None` for a kind in which Kubernetes routinely changes that.
+    content: Option<u64>,
+    /// Hashes of its labels and of its annotations.
+    pub metadata: [u64; 2],
+    /// Whether Kubernetes creates it in every namespace.
+    is_automatic: bool,
     pub has_finalizers: bool,
     pub is_service: bool,
     /// Whether it is of a kind that holds pod IPs that may have been reassigned.
@@ -71,9 +92,27 @@ impl Traits {
         }
     }
 
-    /// Whether the controller of the same owner has recreated this object, which is as good as restoring it.
+    /// Whether Kubernetes has recreated this object from the same owner or with the same content, which is as good as restoring it.
     pub fn is_regenerated_as(&self, current: &Traits) -> bool {
-        self.is_derived && self.uid != current.uid && !self.owners.is_empty() && self.owners == current.owners
+        let has_same_owner = !self.owners.is_empty() && self.owners == current.owners;
+        let is_equal = self.is_automatic && current.is_automatic && self.content == current.content;
+        self.uid != current.uid && ((self.is_derived && has_same_owner) || is_equal)
+    }
+
+    /// Whether this object was replaced or edited, apart from what Kubernetes does in normal operation. Controllers add labels and
+    /// annotations, so these count only if they are those of `replaced` again.
+    pub fn is_overwritten_by(&self, current: &Traits, replaced: [u64; 2]) -> bool {
+        let is_reverted =
+            (0..replaced.len()).any(|at| current.metadata[at] == replaced[at] && replaced[at] != self.metadata[at]);
+        !self.is_derived
+            && !self.has_pod_ips
+            && !self.is_regenerated_as(current)
+            && (is_reverted || (&self.uid, self.content) != (&current.uid, current.content))
+    }
+
+    /// Whether Kubernetes is expected to recreate this object after a deletion.
+    pub fn is_generated(&self) -> bool {
+        self.is_derived || self.has_pod_ips || self.is_automatic
     }
 
     pub fn of(value: &[u8]) -> Traits {
@@ -96,6 +135,13 @@ impl Traits {
                 .then(|| text(&metadata[if is_namespace { "name" } else { "namespace" }]).into()),
             has_finalizers: metadata["finalizers"].get(0).is_some(),
             is_service: object["kind"] == "Service",
+            content: content_hash(&object),
+            metadata: ["labels", "annotations"].map(|field| hash(&metadata[field])),
+            is_automatic: matches!(
+                (object["kind"].as_str(), metadata["name"].as_str()),
+                (Some("ConfigMap"), Some("kube-root-ca.crt")) | (Some("ServiceAccount"), Some("default"))
+            ) && metadata["labels"].is_null()
+                && (object["kind"] == "ConfigMap" || metadata["annotations"].is_null()),
             holds_data: matches!(object["kind"].as_str(), Some("PersistentVolumeClaim" | "Secret" | "ConfigMap")),
             is_derived: matches!(
                 object["kind"].as_str(),

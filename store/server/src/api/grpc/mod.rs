@@ -73,7 +73,7 @@ use bounded::Bounded;
 
 pub use crate::compat::in_grpc::*;
 use crate::config::Config;
-use crate::standby::{Exports, Primary};
+use crate::standby::Primary;
 use crate::telemetry::metrics::Metrics;
 
 /// The compression that some clients use for requests. Their responses are then also compressed (`router`), except
@@ -110,6 +110,6 @@ pub(crate) fn client_services(primary: &Primary, metrics: &Arc<Metrics>, health:
         .with_generated(HistoryServer::new(history::History::new(store.clone())))
         .with_generated(UsageServer::new(usage::Usage::new(store.clone())))
         .with_generated(RecoveryServer::new(repair::Repair::new(store.clone())))
-        .with_generated(StandbyServer::new(standby::Standby::new(primary.clone(), Exports::of(config, store))))
+        .with_generated(StandbyServer::new(standby::Standby::new(primary.clone())))
         .with_generated(HealthServer::new(health))
 }

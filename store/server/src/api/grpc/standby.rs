@@ -6,16 +6,15 @@ use quorate_api::admin::{self as api, standby_server};
 use tonic::{Request, Response, Status};
 
 use super::request::accept;
-use crate::standby::{self, Exports, NotPromoted, Primary, roles};
+use crate::standby::{self, NotPromoted, Primary, roles};
 
 pub struct Standby {
     primary: Primary,
-    exports: Exports,
 }
 
 impl Standby {
-    pub fn new(primary: Primary, exports: Exports) -> Standby {
-        Standby { primary, exports }
+    pub fn new(primary: Primary) -> Standby {
+        Standby { primary }
     }
 }
 
@@ -36,7 +35,10 @@ impl standby_server::Standby for Standby {
     ) -> Result<Response<api::StandbyStatusResponse>, Status> {
         let (call, _) = accept(request);
         let status = standby::status(&self.primary, &call).await?;
-        Ok(Response::new(api::StandbyStatusResponse { exports: self.exports.list().await?, ..status }))
+        Ok(Response::new(api::StandbyStatusResponse {
+            exports: self.primary.store().exports().list().await?,
+            ..status
+        }))
     }
 
     async fn promote(&self, request: Request<api::PromoteRequest>) -> Result<Response<api::PromoteResponse>, Status> {
@@ -67,7 +69,7 @@ impl standby_server::Standby for Standby {
         &self,
         request: Request<api::ExportRequest>,
     ) -> Result<Response<Self::ReadExportStream>, Status> {
-        let chunks = self.exports.read(&request.get_ref().name).await?;
+        let chunks = self.primary.store().exports().read(&request.get_ref().name, 0).await?;
         Ok(Response::new(chunks.map_ok(|blob| api::ExportChunk { blob }).err_into().boxed()))
     }
 
@@ -75,7 +77,7 @@ impl standby_server::Standby for Standby {
         &self,
         request: Request<api::ExportRequest>,
     ) -> Result<Response<api::DeleteExportResponse>, Status> {
-        self.exports.delete(&request.get_ref().name).await?;
+        self.primary.store().exports().delete(&request.get_ref().name).await?;
         Ok(Response::new(api::DeleteExportResponse {}))
     }
 

@@ -61,6 +61,8 @@ pub enum Error {
     Read(std::io::Error),
     #[error("{} was restored from {restored}; not from {wanted}: move it away, or use another --data-dir", .path.display())]
     OtherSource { path: PathBuf, restored: String, wanted: String },
+    #[error("{} was restored before, but its {missing} is missing: move it away, or use another --data-dir", .path.display())]
+    Incomplete { path: PathBuf, missing: &'static str },
     #[error(
         "no space for the restored state in {}: it needs up to {needed} bytes, and {free} are free; free space, \
          or use a directory on a larger disk",
@@ -165,7 +167,11 @@ fn into_directory(arguments: &Arguments, origin: &str, source: &mut impl import:
         match Directory::admitted(&config.data_dir)?.filter(|identity| is_restored_as(identity, config)) {
             Some(Identity { member_id, .. }) => {
                 match Directory::restore_source(&config.data_dir)? {
-                    Some(restored) if restored == origin => {}
+                    Some(restored) if restored == origin => {
+                        if let Some(missing) = Directory::missing_data(&config.data_dir, log)? {
+                            return Err(Error::Incomplete { path: config.data_dir.clone(), missing });
+                        }
+                    }
                     Some(restored) => {
                         return Err(Error::OtherSource {
                             path: config.data_dir.clone(),
@@ -182,9 +188,8 @@ fn into_directory(arguments: &Arguments, origin: &str, source: &mut impl import:
     } else {
         Directory::begin_restore(&config.data_dir, log)?
     };
-    match fill(arguments, source, &directory) {
+    match directory.set_restore_source(origin).map_err(Error::from).and_then(|()| fill(arguments, source, &directory)) {
         Ok(text) => {
-            directory.set_restore_source(origin)?;
             directory.end_restore()?;
             Ok(text)
         }

@@ -1,6 +1,10 @@
 //! Membership and leadership operations: membership changes with etcd's strict checks, learner promotion, and
 //! leadership transfer.
 
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use futures::future::join_all;
 use quorate_api::Error as ApiError;
 use quorate_api::etcdserverpb as pb;
 use quorate_core::log::{Index, MemberId, Progress};
@@ -14,6 +18,9 @@ use crate::peer::{self, Reply};
 use crate::state::call::Call;
 use crate::state::reconfig;
 use crate::state::serving::Operation;
+
+/// A member that does not list its exports within this time counts as down.
+const LIST_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// Changes the members or the leader for one call.
 #[derive(Clone, Copy)]
@@ -39,6 +46,7 @@ impl Cluster<'_> {
         let proposed = Proposed { id, change, expected_index, learners_max };
         self.store.0.membership.load().check(&proposed, self.store.status().feature_level)?;
         self.ensure_intact_voter_remains(&proposed.change).await?;
+        self.ensure_exports_remain(&proposed.change).await?;
         let begun = Begun::now(&self.store.status());
         let until = self.call.deadline_within(self.store.request_timeout());
         let (waiting, response) = self.store.0.proposals.wait_change(&self.store.0.inbox, id, until);
@@ -66,6 +74,48 @@ impl Cluster<'_> {
             return Err(ApiError::Unhealthy);
         }
         Ok(())
+    }
+
+    /// The exports of the members that respond, each with its size on those that have it; 0 if that copy is not verified yet.
+    pub async fn exports(self) -> BTreeMap<String, BTreeMap<MemberId, u64>> {
+        let ids: Vec<MemberId> = self.store.membership().members().map(|member| member.id).collect();
+        let mut holders: BTreeMap<String, BTreeMap<MemberId, u64>> = BTreeMap::new();
+        for (id, exports) in ids.iter().zip(join_all(ids.iter().map(|id| self.exports_of(*id))).await) {
+            for (name, bytes) in exports.unwrap_or_default() {
+                holders.entry(name).or_default().insert(*id, bytes);
+            }
+        }
+        holders
+    }
+
+    async fn exports_of(self, id: MemberId) -> Option<Vec<(String, u64)>> {
+        if id == self.store.identity().member_id {
+            return self.store.exports().sizes().await.ok();
+        }
+        let peers = Some(self.store.peers()).filter(|peers| peers.serves_exports(id))?;
+        match peers.call(id, peer::Call::ListExports, LIST_TIMEOUT).await {
+            Ok(Reply::Exports(exports)) => Some(exports),
+            _ => None,
+        }
+    }
+
+    async fn ensure_exports_remain(self, change: &Change) -> Result<(), ApiError> {
+        let changes = if let Change::Joint(changes) = change { changes } else { std::slice::from_ref(change) };
+        if !self.store.standby().role().may_have_exports()
+            || !changes.iter().any(|change| matches!(change, Change::Remove(_)))
+        {
+            return Ok(());
+        }
+        let is_removed = |id: &MemberId| changes.contains(&Change::Remove(*id));
+        let is_lost = |holders: &BTreeMap<MemberId, u64>| {
+            holders.keys().any(is_removed) && holders.iter().all(|(id, bytes)| is_removed(id) || *bytes == 0)
+        };
+        match self.exports().await.into_iter().find(|(_, holders)| is_lost(holders)) {
+            None => Ok(()),
+            Some((name, _)) => Err(ApiError::Unmapped(format!(
+                "etcdserver: no remaining member has a verified copy of the export {name}: retry when one has copied it, or save and delete it with `quoratectl standby export`"
+            ))),
+        }
     }
 
     /// Changes the membership as etcd's Cluster service does: with the strict checks, and without a guard. Returns all

@@ -25,6 +25,7 @@ use crate::peer::inbox::{Inbox, Input, Inspection};
 use crate::state::auth::Access;
 use crate::state::call::Call;
 use crate::state::compaction_hashes::CompactionHashes;
+use crate::state::exports::Exports;
 use crate::state::lease::Lessor;
 use crate::state::repair::SelfRepair;
 use crate::state::retention::Retention;
@@ -121,6 +122,7 @@ pub struct Inner {
     pub access: Access,
     pub(crate) standby: Standby,
     pub(crate) retention: Retention,
+    pub(crate) exports: Exports,
     pub(crate) activity: Activity,
     pub peers: Peers,
     pub counter: AtomicU64,
@@ -365,6 +367,10 @@ impl Store {
 
     pub(crate) fn retention(&self) -> &Retention {
         &self.0.retention
+    }
+
+    pub(crate) fn exports(&self) -> &Exports {
+        &self.0.exports
     }
 
     /// The maximum age and size of the retained history; `None` if none is retained.

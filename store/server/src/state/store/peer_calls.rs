@@ -1,5 +1,6 @@
 //! Sends and serves RPCs between members (`peer::Call`). Most of them can be served only by the leader.
 
+use futures::TryStreamExt;
 use quorate_api::Error as ApiError;
 use quorate_core::log::MemberId;
 use tokio::sync::mpsc;
@@ -45,6 +46,7 @@ impl Store {
 }
 
 async fn serve_peer_call(store: &Store, from: MemberId, call: peer::Call) -> Result<Reply, ApiError> {
+    let unreadable = |error: std::io::Error| ApiError::Unmapped(error.to_string());
     Ok(match call {
         peer::Call::KeepAlive { id } => {
             Reply::KeepAlive { ttl_seconds: store.lessor().keep_alive_here(store, id).await? }
@@ -64,5 +66,10 @@ async fn serve_peer_call(store: &Store, from: MemberId, call: peer::Call) -> Res
             Reply::Integrity(store.health().hashes())
         }
         peer::Call::DiskRoom => Reply::DiskRoom(store.health().disk_space_report(from).await),
+        peer::Call::ListExports => Reply::Exports(store.exports().sizes().await.map_err(unreadable)?),
+        peer::Call::ReadExport { name, offset } => {
+            let mut chunks = Box::pin(store.exports().read(&name, offset).await.map_err(unreadable)?);
+            Reply::ExportChunk(chunks.try_next().await.map_err(unreadable)?.unwrap_or_default())
+        }
     })
 }

@@ -80,6 +80,8 @@ const MEMBER_FILE: &str = "member.json";
 const POINTER_FILE: &str = "database.json";
 const DATABASES: &str = "db";
 const LOG: &str = "wal";
+/// The exports of a standby (`state/exports`).
+pub(crate) const EXPORTS: &str = "standby-exports";
 const SNAPSHOTS: &str = "snapshots";
 const FULL_FILE: &str = "disk_full";
 const FORCED_FILE: &str = "forced_new_cluster";

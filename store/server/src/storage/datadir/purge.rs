@@ -6,7 +6,7 @@ use std::path::{Path, PathBuf};
 use quorate_core::log::Index;
 
 use super::conversion::KEPT;
-use super::{Directory, Error, LOST_AND_FOUND, MEMBER_DIR, atomic, links, names, read_if_exists};
+use super::{Directory, EXPORTS, Error, LOST_AND_FOUND, MEMBER_DIR, atomic, links, names, read_if_exists};
 use crate::storage::wal::SET_ASIDE;
 use crate::sys::pinned_dir::UserPath;
 
@@ -16,6 +16,16 @@ const PURGED_FILE: &str = "PURGED";
 /// The entries of a directory; none if it cannot be listed.
 fn entries(dir: &Path) -> impl Iterator<Item = PathBuf> + use<> {
     std::fs::read_dir(dir).into_iter().flatten().flatten().map(|entry| entry.path())
+}
+
+fn sst_files_below(parents: &[PathBuf]) -> Result<BTreeSet<String>, Error> {
+    let mut files = BTreeSet::new();
+    for parent in parents {
+        for dir in names(parent)?.iter().map(|name| parent.join(name)).filter(|path| !path.is_file()) {
+            files.extend(names(&dir)?.iter().filter_map(|name| Some(name.split_once(".sst")?.0.to_owned())));
+        }
+    }
+    Ok(files)
 }
 
 impl Directory {
@@ -31,18 +41,15 @@ impl Directory {
 
     /// The names of the SST files in all databases and Raft snapshots. A checkpoint links a file under the same name.
     pub(crate) fn sst_files(&self) -> Result<BTreeSet<String>, Error> {
-        let mut files = BTreeSet::new();
-        for dir in entries(&self.databases()).chain(entries(&self.snapshots())).filter(|dir| dir.is_dir()) {
-            files.extend(names(&dir)?.iter().filter_map(|name| Some(name.split_once(".sst")?.0.to_owned())));
-        }
-        Ok(files)
+        sst_files_below(&[self.databases(), self.snapshots()])
     }
 
     /// Paths that may hold old values, and that only an administrator may delete: etcd's files, the exports of a standby, and anything
-    /// else next to `member`.
+    /// next to `member`.
     pub(crate) fn other_copies(&self) -> Vec<String> {
         let (data, log) = (self.path(), self.log());
-        let mut paths = vec![self.member_dir().join(KEPT), log.join(KEPT), log.join(SET_ASIDE)];
+        let mut paths =
+            vec![self.member_dir().join(KEPT), self.member_dir().join(EXPORTS), log.join(KEPT), log.join(SET_ASIDE)];
         let is_other =
             |name: &String| ![MEMBER_DIR, LOST_AND_FOUND].contains(&name.as_str()) && !links::is_leftover(data, name);
         if self.shared.member_dir != self.shared.path {
@@ -54,5 +61,18 @@ impl Directory {
             data.parent().into_iter().flat_map(entries).filter(|path| path.to_string_lossy().starts_with(&set_aside)),
         );
         paths.iter().map(|path| path.user_path().to_string()).collect()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_directory_that_cannot_be_listed_is_not_empty() {
+        let dir = tempfile::tempdir().unwrap();
+        let cycle = dir.path().join("cycle");
+        std::os::unix::fs::symlink(&cycle, &cycle).unwrap();
+        assert!(sst_files_below(&[cycle]).is_err() && sst_files_below(&[dir.path().to_owned()]).is_err());
     }
 }

@@ -99,6 +99,20 @@ impl Directory {
         Ok(text.map(|text| String::from_utf8_lossy(&text).into_owned()))
     }
 
+    /// Names the database or the WAL of a restored member, if it was deleted. The member may be running, so neither is opened.
+    pub(crate) fn missing_data(path: &Path, log: Option<&Path>) -> Result<Option<&'static str>, Error> {
+        let member_dir = path.join(MEMBER_DIR);
+        let database = member_dir.join(DATABASES).join(super::read_pointer(&member_dir)?);
+        let is_filled = |file: PathBuf| file.metadata().is_ok_and(|file| file.len() > 0);
+        let has = |dir: &Path, suffix: &str| {
+            names(dir).map(|names| names.iter().any(|name| name.ends_with(suffix) && is_filled(dir.join(name))))
+        };
+        if !(has(&database, "CURRENT")? && has(&database, ".sst")?) {
+            return Ok(Some("database"));
+        }
+        Ok((!has(log.unwrap_or(&member_dir.join(LOG)), ".wal")?).then_some("WAL"))
+    }
+
     pub(crate) fn set_restore_source(&self, source: &str) -> Result<(), Error> {
         atomic::replace(self.member_dir(), SOURCE_FILE, source.as_bytes())
     }

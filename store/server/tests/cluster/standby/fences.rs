@@ -195,3 +195,14 @@ async fn a_standby_of_a_superseded_standby_is_unready_until_the_fence_is_disarme
     set_other_fence(&source[0], false).await;
     second.put("second", "v").await;
 }
+
+#[tokio::test]
+async fn a_token_that_expires_during_the_checks_does_not_abort_a_promotion() {
+    let dir = tempfile::tempdir().unwrap();
+    let source = etcd(dir.path()).await;
+    let mut member = Member::static_cluster(&dir.path().join("standby"), 1).remove(0).with_flag(&source_flag(&source));
+    member.start_with_failpoints("standby::token_expires=5*return");
+    following(&member).await;
+    assert!(promote(&member, PLANNED).await.unwrap_err().message().contains("invalid auth token"));
+    promote(&member, PLANNED).await.unwrap();
+}

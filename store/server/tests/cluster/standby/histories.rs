@@ -1,6 +1,6 @@
 //! A standby recognizes a restored source, and keeps what only it has.
 
-use quorate_testkit::tool_path;
+use quorate_testkit::{SmallDisk, tool_path};
 
 use super::*;
 
@@ -234,4 +234,46 @@ async fn a_member_that_learns_of_a_rejoin_from_a_raft_snapshot_cancels_its_watch
     members[2].resume();
     assert!(events.message().await.unwrap().unwrap().compact_revision > 0);
     members[2].until(|_| members[2].log().contains("applied snapshot")).await;
+}
+
+#[tokio::test]
+async fn an_export_outlives_the_members_that_saved_it() {
+    let dir = tempfile::tempdir().unwrap();
+    let (dir, large) = (dir.path(), format!("put lost {}", "v".repeat(100_000)));
+    let later = ["put a v", "put a v", "put a v", "del a", "put b v", "compact 7 --physical"];
+    let (mut old, source) = after_restore(dir, &[&large, &large, &large], &later).await;
+    until(&old, |state| state.verified_revision == 7).await;
+    old.kill();
+    // An earlier build's location, with an interrupted copy.
+    std::fs::write(old.member_dir().join("standby-exports/a.part"), "").unwrap();
+    std::fs::rename(old.member_dir().join("standby-exports"), old.data_dir().join("standby-exports")).unwrap();
+    let old = restart_with(vec![old], "--strict-reconfig-check=false").remove(0);
+    following(&old).await;
+    let name = old.standby().status(StandbyStatusRequest {}).await.unwrap().into_inner().exports.remove(0);
+    let path = |member: &Member| member.member_dir().join("standby-exports").join(&name);
+    let content = std::fs::read(path(&old)).unwrap();
+
+    let mut new = Member::existing(dir, "new", &[&old]).with_flag(&source_flag([&source]));
+    old.cluster()
+        .member_add(pb::MemberAddRequest { peer_ur_ls: vec![new.peer_url()], is_learner: false })
+        .await
+        .unwrap();
+    let disk = SmallDisk::mount(&new.data_dir(), 512);
+    disk.fill(60 << 20);
+    new.start();
+    new.until(|_| new.log().contains("cannot copy an export")).await;
+    let remove = pb::MemberRemoveRequest { id: old.until(|_| true).await.member_id };
+    assert!(old.cluster().member_remove(remove).await.unwrap_err().message().contains(&name));
+
+    disk.free();
+    new.until(|_| new.log().contains("copied an export")).await;
+    std::fs::write(path(&new), &content[1..]).unwrap();
+    ctl(dir, &new, &format!("standby export save {name} other.db --endpoints={}", old.client_url()));
+    new.until(|_| new.log().matches("copied an export").count() == 2).await;
+    new.put("leader", "elected").await;
+    // The member may exit before it responds.
+    let _ = old.cluster().member_remove(remove).await;
+    new.until(|_| try_ctl(dir, &new, "member list").1.matches("started").count() == 1).await;
+    ctl(dir, &new, &format!("standby export save {name} lost.db"));
+    assert!(std::fs::read(dir.join("lost.db")).unwrap() == content);
 }

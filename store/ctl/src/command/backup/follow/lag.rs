@@ -23,6 +23,8 @@ const TEXT_CHARS_MAX: usize = 500;
 pub struct Lag {
     /// Everything written by this time can be restored. `None` until such a time is known.
     until: Option<Timestamp>,
+    /// Since when `until` is unknown.
+    unknown_since: Option<Timestamp>,
     /// The newest revision in the log, and the newest one of the cluster.
     shipped: i64,
     newest: i64,
@@ -82,8 +84,9 @@ impl Lag {
         self.shipped
     }
 
-    /// Records that stored objects have disappeared. The restorable revision is unknown until shipping restarts.
+    /// Records that stored objects have disappeared, or were not found yet. The restorable revision is unknown until shipping restarts.
     pub fn lost(&mut self) {
+        self.unknown_since = self.until.or(self.unknown_since).or_else(|| Some(Timestamp::now()));
         (self.until, self.restorable, self.is_backed_up) = (None, 0, false);
     }
 
@@ -120,11 +123,13 @@ impl Lag {
     pub fn metrics(&self, now: Timestamp) -> String {
         let behind = (self.newest - self.restorable).max(0);
         let is_taken = self.inventory.as_ref().map(|inventory| inventory.taken_by.is_some().into());
+        // An alert on an absent metric would not fire.
+        let seconds = self.seconds(now).or(self.unknown_since.map(|since| now.duration_since(since).as_secs().max(0)));
         let gauges = [
             ("destination_taken", "1 if another cluster has taken the destination over.", is_taken),
             ("restorable_revision", "The newest revision that can be restored.", Some(self.restorable)),
             ("behind_revisions", "Revisions of the cluster that are not in the backups yet.", Some(behind)),
-            ("behind_seconds", "Age of the oldest change that may not be in the backups.", self.seconds(now)),
+            ("behind_seconds", "Age of the oldest change that may not be in the backups.", seconds),
         ];
         let known =
             gauges.into_iter().filter_map(|(name, help, value)| Some((format!("{PREFIX}{name}"), help, value?)));
@@ -150,6 +155,15 @@ impl Lag {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn the_metric_of_the_lag_keeps_growing_after_a_loss() {
+        let mut lag = Lag::default();
+        lag.begin(1, true);
+        lag.saw(Timestamp::UNIX_EPOCH, 1);
+        (0..2).for_each(|_| lag.lost());
+        assert!(lag.metrics(Timestamp::constant(90, 0)).contains("quorate_backup_behind_seconds 90\n"));
+    }
 
     fn at(second: i64) -> Timestamp {
         Timestamp::from_second(1_000_000 + second).unwrap()

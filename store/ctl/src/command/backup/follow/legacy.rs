@@ -18,7 +18,7 @@ use tokio::time::{Instant, sleep, timeout, timeout_at};
 use super::status::SharedLag;
 use super::{
     AUDIT_INTERVAL, Follower, IDLE, LAST_REVISION_TIMEOUT, Outage, SEGMENT_BYTES_MAX, State, base_backup,
-    poll_revision, shutdown_requested,
+    confirm_upload, poll_revision, shutdown_requested,
 };
 use crate::Error;
 use crate::client::Client;
@@ -45,7 +45,7 @@ impl Follower {
     ) -> Result<(), Error> {
         let now = state.begin.revision;
         let archive = archive_of(&self.destination, self.key.as_ref(), &state.begin, Timestamp::now()).await?;
-        let reached = if resumes { reached(&archive).await? } else { None };
+        let reached = if resumes { reached(&archive.inspected().await?).await? } else { None };
         if reached.is_none() {
             // Check before shipping anything: the log of a cluster without a backup in the destination would never be
             // pruned.
@@ -82,7 +82,7 @@ impl Follower {
             }
             is_backed_up.set(true);
             shared.lag().backed_up();
-            Err::<(), Error>(loss(&archive, &shared).await.into())
+            Err::<(), Error>(loss(&archive, destination.url(), &shared).await.into())
         };
         let shipped = tokio::select! {
             shipped = self.ship(&archive, shipper, state) => shipped,
@@ -91,8 +91,13 @@ impl Follower {
             _ = background => Ok(()),
         };
         sign.remove().await;
+        shipped?;
         // Without an earlier backup the log is useless.
-        if is_backed_up.get() { shipped } else { shipped.and(Err(Error::NotShipped)) }
+        if !is_backed_up.get() {
+            return Err(Error::NotShipped);
+        }
+        let stored = shared.lag().stored();
+        confirm_upload(stored, audit(&archive, destination.url(), stored)).await
     }
 
     /// Ships the changes after the shipper's revision, until the member no longer has the next ones.
@@ -149,7 +154,6 @@ impl Follower {
                         if has_small_changes_only(&shipper, &known) {
                             ship(&mut shipper, &known, &shared, is_supervised).await?;
                         }
-                        eprintln!("Everything up to revision {} is uploaded", shipper.last());
                         return Ok(());
                     }
                 };
@@ -204,14 +208,20 @@ impl Follower {
     }
 }
 
+/// Fails with `Gap` if the log has a gap, or no backup has all its parts.
+async fn audit(archive: &Archive, url: &str, stored: i64) -> Result<(), Backup> {
+    check_no_gap(archive, stored).await?;
+    reached(&archive.inspected().await?).await?.map(drop).ok_or_else(|| Backup::Gap { url: url.to_owned() })
+}
+
 /// Returns when stored objects have disappeared from the destination.
-async fn loss(archive: &Archive, shared: &SharedLag) -> Backup {
+async fn loss(archive: &Archive, url: &str, shared: &SharedLag) -> Backup {
     loop {
         let stored = shared.lag().stored();
         sleep(AUDIT_INTERVAL).await;
         // Other errors are left to the shipper, which reports them and buffers the changes until the destination
         // recovers.
-        if let Err(error @ Backup::Gap { .. }) = check_no_gap(archive, stored).await {
+        if let Err(error @ Backup::Gap { .. }) = audit(archive, url, stored).await {
             return error;
         }
     }

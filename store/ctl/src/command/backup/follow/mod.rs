@@ -81,6 +81,8 @@ const AUDIT_INTERVAL: Duration = Duration::from_secs(300);
 /// Time allowed for uploading the last changes before exiting. The grace periods of Kubernetes and systemd are longer.
 /// The next `follow` uploads any remaining changes.
 const SHUTDOWN_TIMEOUT: Duration = Duration::from_secs(25);
+/// The check before the exit gets this part of that time.
+const LAST_AUDIT_TIMEOUT: Duration = Duration::from_secs(10);
 
 struct Follower {
     options: Options,
@@ -108,6 +110,7 @@ struct State {
 pub async fn run(context: &Context) -> Result<(), Error> {
     let (destination, key) = opened(context)?;
     let (parsed, shared) = (&context.parsed, SharedLag::default());
+    shared.lag().lost();
     let address = parsed.text(&STATUS_ADDRESS);
     let is_watched = !address.is_empty();
     let (cluster, before) = (watch::Sender::new(None), Predecessor::from_environment(context));
@@ -275,6 +278,18 @@ async fn base_backup(
     // The cluster may have changed its timeline or feature level since the log was chosen.
     let is_base = manifest.anchor.map(|anchor| anchor.timeline.id) == timeline;
     if is_base { Ok(manifest.revision) } else { Err(Error::TimelineEnded) }
+}
+
+/// Reports the last uploaded revision at the exit, unless `audit` finds that the destination has lost it.
+async fn confirm_upload<T>(revision: i64, audit: impl Future<Output = Result<T, Backup>>) -> Result<(), Error> {
+    match timeout(LAST_AUDIT_TIMEOUT, audit).await {
+        Ok(Ok(_)) => {}
+        Ok(Err(error @ Backup::TimelineTaken { .. })) => return Err(error.into()),
+        Ok(Err(error)) => return Err(Error::LostAtExit(error)),
+        Err(_) => eprintln!("Warning: there was no time to check that the stored objects still exist"),
+    }
+    eprintln!("Everything up to revision {revision} is uploaded");
+    Ok(())
 }
 
 /// Returns when shutdown is requested.

@@ -19,7 +19,7 @@ use tonic::{Code, Streaming};
 
 use super::{
     AUDIT_INTERVAL, Follower, IDLE, LAST_REVISION_TIMEOUT, Outage, PAUSE, SEGMENT_BYTES_MAX, base_backup,
-    poll_revision, shutdown_requested,
+    confirm_upload, poll_revision, shutdown_requested,
 };
 use crate::Error;
 use crate::client::{Client, is_transient, reconnect};
@@ -47,7 +47,9 @@ impl Follower {
     ) -> Result<(), Error> {
         let (destination, key) = (&self.destination, self.key.as_ref());
         let archive = archive_of(destination, key, begin, Timestamp::now()).await?;
-        let resume = changes::resume((&self.client, &self.options), destination, key, begin).await?;
+        let resume =
+            Resume::of(destination, key, begin, async |position| lookup(&self.client, &self.options, position).await)
+                .await?;
         let (Resume { mut builder, mut is_restorable, head }, position) =
             resume.zip(begin.position).ok_or(Error::TimelineEnded)?;
         if !resumes {
@@ -74,6 +76,7 @@ impl Follower {
             let (heads, merges) = (store_heads(&archive, heads.clone()), merge_segments(&archive, head));
             tokio::join!(polling, sign.renew(), heads, merges, self.note_disks(&archive, begin))
         };
+        let mut auditor = Auditor::default();
         // The backup is made while changes are shipped, so that the log has no gap after it.
         let backup = async {
             if !is_restorable {
@@ -83,7 +86,7 @@ impl Follower {
                 is_backed_up.set(true);
                 self.shared.lag().backed_up();
             }
-            Err(self.until_lost(&archive, &heads).await)
+            Err(self.until_lost(&archive, &heads, &mut auditor).await)
         };
         let shipped = tokio::select! {
             shipped = self.ship_changes(&archive, builder, &stored) => shipped,
@@ -95,8 +98,12 @@ impl Follower {
             let _ = timeout(LAST_REVISION_TIMEOUT, last.store(&archive)).await;
         }
         sign.remove().await;
+        shipped?;
         // Without a backup the log is useless.
-        if is_backed_up.get() { shipped } else { shipped.and(Err(Error::NotShipped)) }
+        if !is_backed_up.get() {
+            return Err(Error::NotShipped);
+        }
+        confirm_upload(last.tip.revision.max(after), auditor.check(&archive, &last)).await
     }
 
     /// A client with a fresh token, because tokens may expire sooner than the client renews them.
@@ -145,7 +152,6 @@ impl Follower {
                 Err(error) => return Err(error),
             }
         }
-        eprintln!("Everything up to revision {} is uploaded", builder.committed().revision);
         Ok(())
     }
 
@@ -200,8 +206,8 @@ impl Follower {
 
     /// Returns when stored objects or the ownership are lost, or when a copy of the cluster writes another history to the same
     /// timeline. Other errors are left to the shipper, which also gets and reports them.
-    async fn until_lost(&self, archive: &Archive, heads: &watch::Receiver<Head>) -> Error {
-        let (mut auditor, mut took) = (Auditor::default(), Duration::ZERO);
+    async fn until_lost(&self, archive: &Archive, heads: &watch::Receiver<Head>, auditor: &mut Auditor) -> Error {
+        let mut took = Duration::ZERO;
         let least = if self.destination.is_directory() { DIRECTORY_AUDIT_INTERVAL } else { AUDIT_INTERVAL };
         loop {
             sleep((took * AUDIT_PART).clamp(least, AUDIT_INTERVAL)).await;
