@@ -103,6 +103,14 @@ spec:
                   metadata: {}
                 description: The Secret with the credentials, the CA and the endpoints.
                 properties:
+                  certificateDays:
+                    description: |-
+                      Lifetime of the client certificate in days, from 1 to 3650. It is renewed after two thirds of that. Defaults to 90, and to 1825 with
+                      the formats Kubeadm and ClusterAPI, whose consumers copy the certificate once.
+                    format: int32
+                    maximum: 3650.0
+                    minimum: 1.0
+                    type: integer
                   endpoints:
                     description: Client URLs to put in the Secret, such as that of a load balancer. Defaults to the URL of the client Service.
                     items:
@@ -202,7 +210,7 @@ spec:
                 - type
                 x-kubernetes-list-type: map
               notAfter:
-                description: Expiry of the client certificate, which is renewed 30 days earlier.
+                description: Expiry of the client certificate, which is renewed after two thirds of its lifetime.
                 format: date-time
                 type: string
               observedGeneration:

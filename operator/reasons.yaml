@@ -50,6 +50,7 @@ sections:
     AwaitSilence: Quorum recovery waits until the surviving member has had no leader for an election timeout.
     AwaitSoak: An updated member must serve for `spec.update.soakSeconds` before the rolling update continues.
     AwaitTemplate: Waiting for the StatefulSet controller to observe the pod template, or for the StatefulSet to be recreated.
+    AwaitUsers: After a bootstrap, a restore or hibernation, the members serve no clients until `spec.auth` and the users apply. If it persists, see the operator's log.
     AwaitVolume: Waiting for a PVC to be created or deleted.
     AwaitVoters: Too few voters are healthy to promote a learner safely.
     Canary: The canary member is updated. Set `spec.update.strategy` to `Automatic` to update the others.
@@ -287,6 +288,13 @@ sections:
     RunLate: &run-late "`False`. A scheduled backup is at least an hour overdue because the previous one has not finished. Check that `QuorateBackup`."
     Verified: "`True`. The latest backup passed a test restore."
 
+- title: UsersReady
+  text: |
+    Present only with `spec.auth`. Whether the `QuorateUser`s of the cluster's own namespace and of the allowed ones are ready.
+  reasons:
+    UsersGranted: "`True`. Every user is ready."
+    UsersNotReady: "`False`. The message lists the users with their reasons, and the allowed namespaces that the operator does not watch."
+
 - title: VariablesRecognized
   text: |
     Present only with `spec.pods.env`. `False` when a variable looks like a server flag but matches none, and `True` otherwise.
@@ -300,7 +308,7 @@ sections:
     for the others.
   reasons:
     AuthNotConfigured: The cluster has no `spec.auth`.
-    AwaitCluster: The cluster cannot change its users now. A user that is already ready stays ready.
+    AwaitCluster: The cluster cannot change its users now. A user that is already ready stays ready, unless the cluster is a standby or is being deleted.
     Granted: The user has its permissions, and its Secret is current.
     NeedsClientCertificates: The user needs a certificate, but the cluster does not require client certificates, or the user asks for a password.
     NoSuchCluster: The cluster does not exist.

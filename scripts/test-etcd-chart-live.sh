@@ -140,9 +140,9 @@ scenario_install() {
 
   kubectl delete pvc/data-shop-etcd-1 pod/shop-etcd-1 >/dev/null
   await kubectl wait pod/shop-etcd-1 --for='jsonpath={.status.containerStatuses[0].lastState.terminated.exitCode}=1' --timeout=0
+  kubectl patch configmap shop-etcd-members --patch='{"data": {"initial-cluster-state": "existing"}}' >/dev/null
   await etcdctl member remove "$(member_id 1)"
   await etcdctl member add shop-etcd-1 --peer-urls="$(peer_url 1)"
-  kubectl patch configmap shop-etcd-members --patch='{"data": {"initial-cluster-state": "existing"}}' >/dev/null
   kubectl delete pod/shop-etcd-1 >/dev/null
   await is_ready 1
   check_ledger "lost PVC"

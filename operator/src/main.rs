@@ -128,8 +128,9 @@ async fn run(flags: Flags) -> anyhow::Result<ExitCode> {
     tracing::info!(lease = settings.lease, identity, "leading");
     metrics.set_leader(true);
     let protecting = tokio::spawn(protection::protect(client.clone()));
-    let shared = Shared::new(client, platform, metrics.clone(), &settings.identity, held.own_lease());
     let namespaces: Vec<String> = flags.namespaces.into_iter().filter(|one| !one.is_empty()).collect();
+    let platform = Platform { watched_namespaces: namespaces.clone(), ..platform };
+    let shared = Shared::new(client, platform, metrics.clone(), &settings.identity, held.own_lease());
     let (stop, stopped) = tokio::sync::oneshot::channel::<()>();
     let stopping = async move {
         // The sender lives until it fires, so an error means that the process is exiting anyway.

@@ -3013,7 +3013,7 @@ spec:
                 description: |-
                   Conditions of the cluster. Ready, Reconciling and Stalled follow the kstatus conventions. Available, QuorumLost, Degraded, UpToDate,
                   CertificatesReady, StorageHealthy, ClusterIDConsistent, ProtectionReduced, Maintained, DeletionProtected and Paused are also always
-                  present. BackupHealthy is present with spec.backup, and VariablesRecognized with spec.pods.env.
+                  present. BackupHealthy is present with spec.backup, UsersReady with spec.auth, and VariablesRecognized with spec.pods.env.
                 items:
                   description: Condition contains details for one aspect of the current state of this API Resource.
                   properties:

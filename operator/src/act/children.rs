@@ -59,6 +59,7 @@ pub async fn apply(context: &Context<'_>, child: &Child) -> Result<(), Error> {
     }
     let is_first = match child {
         Child::StatefulSet => observed.statefulset.is_none(),
+        Child::AwaitUsers => true,
         Child::Secret(kind) => !context.observation.secrets.has(*kind),
         Child::PeersService | Child::ClientService | Child::Budget | Child::NetworkPolicy | Child::Certificate(_) => {
             false

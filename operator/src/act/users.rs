@@ -3,18 +3,30 @@
 use k8s_openapi::api::core::v1::Secret;
 use kube::api::Patch;
 use kube::{Api, Client, Resource as _, ResourceExt as _};
-use quorate_api::admin::ManagedUser;
+use quorate_api::admin::SetUsersRequest;
 use serde_json::{Value, json};
 
 use super::{Context, Error, as_operator, members};
 use crate::crd::user::{QuorateUser, QuorateUserStatus};
 use crate::kubernetes::{api_of, parameters};
+use crate::plan::awaiting_users;
 
 /// Replaces the cluster's managed users. Returns whether authentication is enabled.
-pub(crate) async fn set(context: &Context<'_>, users: Vec<ManagedUser>) -> Result<bool, Error> {
+pub(crate) async fn set(context: &Context<'_>, request: SetUsersRequest) -> Result<bool, Error> {
     let ordinal = members::leader(context).ok_or(Error::NoMember)?;
-    let set = members::connect(context, ordinal).await?.set_users(users).await;
+    let set = members::connect(context, ordinal).await?.set_users(request).await;
     set.map_err(|source| Error::Member { pod: context.desired.pod(ordinal), source })
+}
+
+/// Lets the members that wait for their users serve clients. A member that fails delays no other.
+pub(crate) async fn serve_clients(context: &Context<'_>) -> Result<(), Error> {
+    let observed = &context.observation.observed;
+    let Some(record) = observed.record.record() else { return Ok(()) };
+    let calls = awaiting_users(observed).into_iter().map(|ordinal| async move {
+        let served = members::connect(context, ordinal).await?.serve_clients(record.cluster_id).await;
+        served.map_err(|source| Error::Member { pod: context.desired.pod(ordinal), source })
+    });
+    futures::future::join_all(calls).await.into_iter().collect()
 }
 
 /// Creates a Secret, or replaces its data at the version that was read.

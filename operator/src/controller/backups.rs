@@ -39,7 +39,8 @@ const UNKNOWN: Duration = Duration::from_secs(120);
 /// Delay after Kubernetes rejects a new backup or the continuous backup Deployment.
 const REJECTION_BACKOFF: Duration = Duration::from_secs(60);
 
-pub(super) type WorkQueue = super::work_queue::WorkQueue<ClusterSummary>;
+/// A pass reports why the next `QuorateBackup` cannot be created, because there is no object whose status could hold that.
+pub(super) type WorkQueue = super::work_queue::WorkQueue<ClusterSummary, crate::observed::Failure>;
 
 /// The cluster state that a backup may be waiting on.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -137,7 +138,7 @@ async fn round(shared: &Shared, name: &str) -> Result<Option<Duration>, Error> {
         }
         let now = Timestamp::now();
         let Some((act, why)) = backup::next(of_cluster.as_ref(), &seen, now) else {
-            shared.backups.set_rejection(name, None);
+            shared.backups.set_report(name, None);
             let pause = backup::idle_time(of_cluster.as_ref(), &seen, now);
             return Ok(Some(pause.unsigned_abs()));
         };
@@ -192,7 +193,7 @@ async fn perform(
         // These actions have no object whose status could report a rejection.
         let rejected = done.as_ref().err().and_then(|error| persistent_rejection(&act, error));
         match act {
-            Act::Ask { .. } => shared.backups.set_rejection(owner, rejected.clone()),
+            Act::Ask { .. } => shared.backups.set_report(owner, rejected.clone()),
             _ => shared.backup_lag.note(owner, rejected.clone()),
         }
         if let Some(Failure { message, .. }) = rejected {
@@ -292,8 +293,8 @@ mod tests {
         queue.wake_all();
         assert_eq!(queue.take(8, at(64)), ["team/main"], "something of it may be gone");
         let rejection = Some(Failure { reason: "Refused".to_owned(), message: "it is forbidden".to_owned() });
-        queue.set_rejection("team/main", rejection.clone());
-        assert_eq!((queue.rejection("team/main"), queue.rejection("team/other")), (rejection, None));
+        queue.set_report("team/main", rejection.clone());
+        assert_eq!((queue.report("team/main"), queue.report("team/other")), (rejection, None));
         queue.end("team/main", None, at(64));
         queue.wake_all();
         assert!(queue.take(8, at(65)).is_empty(), "it is forgotten");

@@ -124,7 +124,7 @@ pub struct Shared {
     open_requests: OpenRequests,
     idle: IdleClusters,
     backups: backups::WorkQueue,
-    users: work_queue::WorkQueue<users::ClusterSummary>,
+    users: work_queue::WorkQueue<users::ClusterSummary, String>,
     backup_lag: BackupLag,
 }
 
@@ -178,7 +178,8 @@ impl Shared {
     fn recall(&self, object: &QuorateCluster, desired: &Desired, observed: &mut Observed, now: Timestamp) {
         let shown = object.status.as_ref().and_then(|status| status.continuous_backup.as_ref());
         self.backup_lag.complete(desired, observed, shown, now);
-        observed.refused_backup = self.backups.rejection(&desired.owner_name());
+        observed.refused_backup = self.backups.report(&desired.owner_name());
+        observed.user_problems = self.users.report(&desired.owner_name());
     }
 
     /// Number of consecutive failed reconciles of this object.

@@ -186,6 +186,11 @@ async fn reconcile_once(
                 }
                 Err(Error::Act { source, action })
             }
+            // A member keeps rejecting this action, and another lane's may be the remedy.
+            Ok(next) if shared.rejections.lasting(&desired.uid).is_some() => {
+                act_on_other_lanes(shared, object, &context, &decision).await;
+                Ok(next)
+            }
             result => result,
         },
         Step::Wait { .. } => Ok(Some(Next::requeue(pause()))),

@@ -7,8 +7,6 @@ use std::time::Duration;
 use tokio::task::JoinSet;
 use tokio::time::{Instant, MissedTickBehavior};
 
-use crate::observed::Failure;
-
 /// Interval at which the queue is checked for due clusters.
 const EVERY: Duration = Duration::from_millis(500);
 /// Number of clusters that are processed concurrently.
@@ -16,29 +14,29 @@ const CONCURRENCY: usize = 8;
 /// Longer than any process runs. During a pass, a cluster becomes due only when something changes.
 const NEVER: Duration = Duration::from_secs(u32::MAX as u64);
 
-/// When each cluster's next pass is due, by namespace and name. `S` is the cluster state whose change starts a pass.
-pub(super) struct WorkQueue<S>(Mutex<HashMap<String, Item<S>>>);
+/// When each cluster's next pass is due, by namespace and name. `S` is the cluster state whose change starts a pass, and `R` is what
+/// a pass reports to the cluster's status.
+pub(super) struct WorkQueue<S, R>(Mutex<HashMap<String, Item<S, R>>>);
 
-impl<S> Default for WorkQueue<S> {
+impl<S, R> Default for WorkQueue<S, R> {
     fn default() -> Self {
         Self(Mutex::default())
     }
 }
 
-struct Item<S> {
+struct Item<S, R> {
     due: Instant,
     is_busy: bool,
     seen: Option<S>,
-    /// Why the next `QuorateBackup` cannot be created. There is no object whose status could hold this.
-    rejection: Option<Failure>,
+    report: Option<R>,
 }
 
-impl<S: PartialEq> WorkQueue<S> {
+impl<S: PartialEq, R: Clone> WorkQueue<S, R> {
     /// Makes a cluster due because one of its objects changed.
     pub(super) fn wake(&self, cluster: &str) {
         let now = Instant::now();
         let mut all = self.all();
-        let new = || Item { due: now, is_busy: false, seen: None, rejection: None };
+        let new = || Item { due: now, is_busy: false, seen: None, report: None };
         let item = all.entry(cluster.to_owned()).or_insert_with(new);
         item.due = item.due.min(now);
     }
@@ -60,16 +58,14 @@ impl<S: PartialEq> WorkQueue<S> {
         }
     }
 
-    /// Sets or clears the reason for which Kubernetes rejects the next backup.
-    pub(super) fn set_rejection(&self, cluster: &str, rejection: Option<Failure>) {
+    pub(super) fn set_report(&self, cluster: &str, report: Option<R>) {
         if let Some(item) = self.all().get_mut(cluster) {
-            item.rejection = rejection;
+            item.report = report;
         }
     }
 
-    /// Why the next backup cannot be created.
-    pub(super) fn rejection(&self, cluster: &str) -> Option<Failure> {
-        self.all().get(cluster).and_then(|item| item.rejection.clone())
+    pub(super) fn report(&self, cluster: &str) -> Option<R> {
+        self.all().get(cluster).and_then(|item| item.report.clone())
     }
 
     /// Claims up to `capacity` clusters that are due and not already being processed.
@@ -112,7 +108,7 @@ impl<S: PartialEq> WorkQueue<S> {
         }
     }
 
-    fn all(&self) -> MutexGuard<'_, HashMap<String, Item<S>>> {
+    fn all(&self) -> MutexGuard<'_, HashMap<String, Item<S, R>>> {
         self.0.lock().expect("nothing panics while it holds this lock")
     }
 }

@@ -77,7 +77,7 @@ pub struct QuorateClusterStatus {
     pub certificates: Vec<CertificateStatus>,
     /// Conditions of the cluster. Ready, Reconciling and Stalled follow the kstatus conventions. Available, QuorumLost, Degraded, UpToDate,
     /// CertificatesReady, StorageHealthy, ClusterIDConsistent, ProtectionReduced, Maintained, DeletionProtected and Paused are also always
-    /// present. BackupHealthy is present with spec.backup, and VariablesRecognized with spec.pods.env.
+    /// present. BackupHealthy is present with spec.backup, UsersReady with spec.auth, and VariablesRecognized with spec.pods.env.
     #[schemars(extend("x-kubernetes-list-type" = "map", "x-kubernetes-list-map-keys" = ["type"]))]
     pub conditions: Vec<Condition>,
 }

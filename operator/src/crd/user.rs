@@ -80,6 +80,11 @@ pub struct UserSecretSpec {
     #[serde(skip_serializing_if = "Vec::is_empty")]
     #[schemars(length(max = 16), inner(length(min = 1, max = 300), pattern("^https?://[^,\\s]+$")))]
     pub endpoints: Vec<String>,
+    /// Lifetime of the client certificate in days, from 1 to 3650. It is renewed after two thirds of that. Defaults to 90, and to 1825 with
+    /// the formats Kubeadm and ClusterAPI, whose consumers copy the certificate once.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    #[schemars(range(min = 1, max = 3_650))]
+    pub certificate_days: Option<i32>,
     /// Additional labels and annotations of the Secret.
     pub metadata: Metadata,
 }
@@ -104,7 +109,7 @@ pub struct QuorateUserStatus {
     pub username: Option<String>,
     /// Name of the Secret with the credentials.
     pub secret: Option<String>,
-    /// Expiry of the client certificate, which is renewed 30 days earlier.
+    /// Expiry of the client certificate, which is renewed after two thirds of its lifetime.
     pub not_after: Option<Time>,
     /// Conditions of the user: Ready, and Reconciling or Stalled while it is not ready.
     #[schemars(extend("x-kubernetes-list-type" = "map", "x-kubernetes-list-map-keys" = ["type"]))]

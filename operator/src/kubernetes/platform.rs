@@ -24,6 +24,8 @@ pub struct Platform {
     pub assigns_users: bool,
     /// The namespace of the operator's pods.
     pub operator_namespace: String,
+    /// The namespaces that the operator watches; empty for all.
+    pub watched_namespaces: Vec<String>,
 }
 
 impl Default for Platform {
@@ -32,6 +34,7 @@ impl Default for Platform {
             domain: DOMAIN_DEFAULT.to_owned(),
             assigns_users: false,
             operator_namespace: "quorate-system".to_owned(),
+            watched_namespaces: Vec::new(),
         }
     }
 }

@@ -375,6 +375,8 @@ fn member_state(mut state: proto::MemberStateResponse) -> MemberState {
         auth_enabled: state.auth_enabled,
         corrupt,
         repair: Some(state.repair.clone()).filter(|repair| !repair.is_empty()),
+        snapshot_rejection: Some(state.snapshot_rejection.clone()).filter(|why| !why.is_empty()),
+        awaits_users: state.awaits_users,
         last_repair: jiff::Timestamp::from_second(state.last_repair_unix_seconds.cast_signed())
             .ok()
             .filter(|time| !time.is_zero()),

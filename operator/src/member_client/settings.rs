@@ -3,6 +3,7 @@
 use quorate_api::admin as proto;
 
 use super::{CALL_TIMEOUT, CHANGE_TIMEOUT, Error, Member, timed};
+use crate::crd::id::Id;
 use crate::crd::raft::Timers;
 use crate::desired::Limits;
 
@@ -46,13 +47,14 @@ impl Member {
         Ok(())
     }
 
+    /// Ends the member's wait for its users.
+    pub(crate) async fn serve_clients(&mut self, cluster: Id) -> Result<(), Error> {
+        self.client.serve_clients(timed(proto::ServeClientsRequest { cluster_id: cluster.0 }, CALL_TIMEOUT)).await?;
+        Ok(())
+    }
+
     /// Replaces all managed users. Returns whether authentication is enabled.
-    pub(crate) async fn set_users(&mut self, users: Vec<proto::ManagedUser>) -> Result<bool, Error> {
-        Ok(self
-            .client
-            .set_users(timed(proto::SetUsersRequest { users }, CHANGE_TIMEOUT))
-            .await?
-            .into_inner()
-            .auth_enabled)
+    pub(crate) async fn set_users(&mut self, request: proto::SetUsersRequest) -> Result<bool, Error> {
+        Ok(self.client.set_users(timed(request, CHANGE_TIMEOUT)).await?.into_inner().auth_enabled)
     }
 }

@@ -72,6 +72,14 @@ pub(super) async fn network_policy(client: &Client, desired: &Desired) -> Result
     Ok(optional(client, desired, &Child::NetworkPolicy).await?.unwrap_or_default())
 }
 
+/// Only the pods of a cluster with `spec.auth` refer to this ConfigMap.
+pub(super) async fn await_users(client: &Client, desired: &Desired) -> Result<Option<Value>, kube::Error> {
+    match desired.auth {
+        Some(_) => Ok(optional(client, desired, &Child::AwaitUsers).await?.unwrap_or_default()),
+        None => Ok(None),
+    }
+}
+
 /// Reads the Certificates that may exist. Also returns their problems.
 pub(super) async fn certificates(
     client: &Client,

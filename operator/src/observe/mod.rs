@@ -35,7 +35,7 @@ use crate::render::LABEL_TRACKING;
 
 pub use crate::compat::in_observe::*;
 pub use pods::{is_ready, is_serving};
-pub(crate) use secrets::{ANNOTATION_CHANGED_AT, ROTATED_BY};
+pub(crate) use secrets::ROTATED_BY;
 pub use secrets::{Credentials, LEAF_CERTIFICATE, PRIVATE_KEY, REPLACED_AT, Secrets, TOKEN, TRUST};
 
 /// Key of the record in its ConfigMap.
@@ -133,6 +133,9 @@ pub async fn read(
     let ((requests, has_hidden_requests), (backups, unread_backups)) = (requests, backups);
     let (mut optional, problems) = children::certificates(client, desired, &secrets).await?;
     optional.insert(0, (Child::NetworkPolicy, policy));
+    let await_users = children::await_users(client, desired).await?;
+    let has_await_users = await_users.is_some();
+    optional.push((Child::AwaitUsers, await_users));
     let observed = Observed {
         refused_pods: rejected_pods,
         finalizer: false,
@@ -158,6 +161,8 @@ pub async fn read(
         backups,
         unread_backups,
         refused_backup: None,
+        user_problems: None,
+        has_await_users,
         continuous,
         restoration,
     };
@@ -173,15 +178,19 @@ impl Objects {
 
     /// Queries the members, which takes as long as the slowest. An unresponsive member costs seconds.
     pub async fn ask(self, client: &Client, desired: &Desired) -> Result<Observation, kube::Error> {
-        let Self { mut observed, secrets, access, documents, optional, set, mut has_requests } = self;
+        let Self { mut observed, mut secrets, access, documents, optional, set, mut has_requests } = self;
         let connections = members::Connections::default();
         ask(desired, &mut observed, access.as_ref(), &connections).await;
         if !has_requests && depends_on_a_request(&observed) {
             (observed.orders, observed.has_hidden_orders) = requests::list(client, desired).await?;
             has_requests = true;
         }
-        observed.drift = secrets.drift(desired, observed.record.record(), jiff::Timestamp::now());
-        secrets.observe_stages(desired, &mut observed, jiff::Timestamp::now());
+        let now = jiff::Timestamp::now();
+        if secrets.depends_on_users(desired, &observed, now) {
+            secrets.users = users::certificates(client, desired).await;
+        }
+        observed.drift = secrets.drift(desired, observed.record.record(), now);
+        secrets.observe_stages(desired, &mut observed, now);
         let mut documents = children::drift(desired, &observed, &documents, set.as_ref());
         documents.extend(
             optional

@@ -15,6 +15,7 @@ use crate::member_client::Access;
 use crate::observed::{Bundles, Child, Drift, ObservedCa, ObservedTrust};
 use crate::record::Record;
 use crate::render::ANNOTATION_OWNER_UID;
+use crate::tls::staged::{ANNOTATION_CHANGED_AT, UserSecrets};
 use crate::tls::{self, Authority, Held, LeafKind, Pair, Plane, SecretKind};
 
 /// Keys in the Secrets, as Kubernetes names them.
@@ -26,9 +27,6 @@ pub const TOKEN: &str = "token";
 pub const REPLACED_AT: &str = "replaced-at";
 /// In a CA's Secret: the UID of the `QuorateOperation` that created the CA.
 pub(crate) const ROTATED_BY: &str = "rotated-by";
-/// On a leaf's Secret: when the last stage of a change of CA started.
-pub(crate) const ANNOTATION_CHANGED_AT: &str = "quorate.io/ca-changed-at";
-
 /// Capacity of the cache of the operator's client certificates. It is cleared when full.
 const CERTIFICATES_MAX: usize = 1_024;
 
@@ -40,6 +38,8 @@ pub struct Secrets {
     expiries: OnceLock<Vec<CertificateStatus>>,
     /// The Secrets that other sources provide.
     supplied: BTreeMap<Plane, Secret>,
+    /// Read only before the server's Secret is written.
+    pub(super) users: UserSecrets,
 }
 
 /// One value of a Secret as text.

@@ -99,7 +99,12 @@ impl Secrets {
                 Side { issuer: &own_issuer, stored: own.as_ref() },
                 Side { issuer: &other_issuer, stored: other.as_ref() },
             );
-            let step = staged::next(desired, leaf, sides, is_loaded, now);
+            let step = staged::next(desired, leaf, sides, is_loaded, now).and_then(|step| match (leaf, &step) {
+                (LeafKind::Server, Next::Write(..)) => {
+                    Ok(staged::await_users(desired, sides, &self.users, now)?.unwrap_or(step))
+                }
+                _ => Ok(step),
+            });
             steps.push((leaf, step.map_err(|error| SourceProblem { message: error.to_string(), is_pending: false })?));
         }
         // The time marks the Secrets as staged. It stays while there is another source, so that a return to the operator's CA is staged too.
@@ -111,6 +116,15 @@ impl Secrets {
             }
         }
         Ok(steps)
+    }
+
+    /// Whether the next stage of the server's Secret is due, unless the Secrets of the `QuorateUser`s delay it.
+    pub(super) fn depends_on_users(&self, desired: &Desired, observed: &Observed, now: Timestamp) -> bool {
+        let is_due = |step: &(LeafKind, Next)| matches!(step, (LeafKind::Server, Next::Write(..)));
+        desired.auth.is_some()
+            && desired.tls.client
+            && self.is_staged(desired, Plane::Clients)
+            && self.stages(desired, observed, Plane::Clients, now).is_ok_and(|steps| steps.iter().any(is_due))
     }
 
     /// Adds the Secrets that must be written, the rotations in progress, and the problems of sources.
@@ -140,6 +154,9 @@ impl Secrets {
                         }
                     }
                     Next::AwaitTime(due) => times.push(due),
+                    Next::AwaitUsers(users) => {
+                        awaited.push(format!("waiting for the Secrets of {}; see UsersReady", users.join(", ")))
+                    }
                     Next::AwaitMembers => awaited.push(match lagging(desired, observed, plane).as_slice() {
                         [] => "waiting for the next stage".to_owned(),
                         pods => format!("waiting for {} to load the new certificates", pods.join(", ")),

@@ -5,7 +5,9 @@ use kube::api::{ApiResource, DynamicObject, ListParams};
 use kube::{Api, Client, ResourceExt as _};
 
 use crate::crd::user::QuorateUser;
-use crate::users::secret;
+use crate::desired::Desired;
+use crate::tls::staged::UserSecrets;
+use crate::users::{self, secret};
 
 /// Namespace and name of the cluster that a `QuorateUser` refers to.
 pub(crate) fn cluster_of(user: &DynamicObject) -> Option<String> {
@@ -54,4 +56,22 @@ pub(crate) async fn list(client: &Client, namespaces: &[String], owner: &str) ->
 pub(crate) async fn secrets(client: &Client, user: &QuorateUser) -> Result<Vec<Option<Secret>>, kube::Error> {
     let api: Api<Secret> = Api::namespaced(client.clone(), &user.namespace().unwrap_or_default());
     futures::future::try_join_all(secret::names(user).iter().map(|name| api.get_opt(name))).await
+}
+
+/// The Secrets of the users that have access. A failure delays a change of CA, and nothing else.
+pub(super) async fn certificates(client: &Client, desired: &Desired) -> UserSecrets {
+    let Ok(all) = list(client, &desired.platform.watched_namespaces, &desired.owner_name()).await else {
+        return vec![("the QuorateUsers, which cannot be listed".to_owned(), None)];
+    };
+    let mut found: UserSecrets =
+        users::unwatched(desired).map(|allowed| (format!("the unwatched namespace {}", allowed.name), None)).collect();
+    for user in all.iter().filter(|user| users::authorize(desired, user).is_ok()) {
+        let name = format!("QuorateUser {}/{}", user.namespace().unwrap_or_default(), user.name_any());
+        match secrets(client, user).await {
+            Ok(live) if secret::check_owner(user, &live[..1]).is_err() => {}
+            Ok(live) => found.extend(live[0].as_ref().map(|live| (name, Some(secret::stored(live))))),
+            Err(_) => found.push((name, None)),
+        }
+    }
+    found
 }

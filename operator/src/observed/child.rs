@@ -14,6 +14,8 @@ pub enum Child {
     NetworkPolicy,
     /// A Certificate of cert-manager.
     Certificate(Plane),
+    /// The ConfigMap that exists while starting members must wait for their users (`plan/access`).
+    AwaitUsers,
 }
 
 /// A child that differs from the desired state.
@@ -31,8 +33,8 @@ impl Child {
     pub const DOCUMENTS: [Self; 4] = [Self::PeersService, Self::ClientService, Self::Budget, Self::StatefulSet];
 
     /// Children that most clusters do not have, and whose kinds may be unavailable.
-    pub(crate) const OPTIONAL: [Self; 3] =
-        [Self::NetworkPolicy, Self::Certificate(Plane::Peers), Self::Certificate(Plane::Clients)];
+    pub(crate) const OPTIONAL: [Self; 4] =
+        [Self::AwaitUsers, Self::NetworkPolicy, Self::Certificate(Plane::Peers), Self::Certificate(Plane::Clients)];
 
     /// Name of the object.
     pub fn name(&self, desired: &Desired) -> String {
@@ -41,6 +43,7 @@ impl Child {
             Self::PeersService => desired.peers_service(),
             Self::ClientService | Self::Budget | Self::StatefulSet | Self::NetworkPolicy => desired.name.clone(),
             Self::Certificate(plane) => plane.issued_name(desired),
+            Self::AwaitUsers => format!("{}-await-users", desired.name),
         }
     }
 
@@ -53,6 +56,7 @@ impl Child {
             Self::StatefulSet => ("apps/v1", "StatefulSet", "statefulsets"),
             Self::NetworkPolicy => ("networking.k8s.io/v1", "NetworkPolicy", "networkpolicies"),
             Self::Certificate(_) => ("cert-manager.io/v1", "Certificate", "certificates"),
+            Self::AwaitUsers => ("v1", "ConfigMap", "configmaps"),
         }
     }
 }

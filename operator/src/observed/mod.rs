@@ -82,6 +82,10 @@ pub struct Observed {
     pub unread_backups: Option<BackupListError>,
     /// Why Kubernetes rejected the creation of the next backup, as remembered by the controller.
     pub refused_backup: Option<Failure>,
+    /// The `QuorateUser`s that are not ready, as text; `None` until this process has reconciled them.
+    pub user_problems: Option<String>,
+    /// Whether `Child::AwaitUsers` exists.
+    pub has_await_users: bool,
     /// The state of continuous backup, once its workload exists.
     pub continuous: Option<ObservedContinuousBackup>,
     /// The Job that restores the first member, during a restore by `spec.bootstrap` or in place.
@@ -431,6 +435,10 @@ pub struct MemberState {
     /// What its unfinished self-repair is doing or waiting for.
     pub repair: Option<String>,
     pub last_repair: Option<Timestamp>,
+    /// Why it has recently rejected a Raft snapshot.
+    pub snapshot_rejection: Option<String>,
+    /// Whether it serves no clients until the operator has applied the users.
+    pub awaits_users: bool,
     /// Members with the alarm NOSPACE.
     pub no_space: Vec<Id>,
     /// It cannot store more data, or cannot even start.
@@ -462,6 +470,9 @@ impl MemberState {
 
     /// Its lag, as text for messages.
     pub fn behind(&self) -> String {
+        if let Some(why) = &self.snapshot_rejection {
+            return format!("unable to catch up, because {why}: raise spec.storage.size");
+        }
         match self.lag_entries {
             0 => "not yet brought up to date by the leader".to_owned(),
             _ => format!("up to {} entries behind", self.lag_entries_at_most()),

@@ -151,7 +151,10 @@ pub(super) fn has_caught_up(observed: &Observed, id: Id, state: &MemberState) ->
         return true;
     }
     let Some(progress) = leader.progress.iter().find(|progress| progress.member_id == id) else { return false };
+    // After a restore the log is short, so even a member without any data is within the lag.
     progress.recently_active
+        && progress.match_index > 0
+        && state.applied_index > 0
         && progress.match_index.saturating_add(LAG_ENTRIES_MAX) >= leader.committed_index
         && state.applied_index.saturating_add(LAG_ENTRIES_MAX) >= leader.committed_index
 }

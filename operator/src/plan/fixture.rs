@@ -148,6 +148,8 @@ pub fn running(desired: &Desired, count: u32) -> Observed {
         backups: Vec::new(),
         unread_backups: None,
         refused_backup: None,
+        user_problems: None,
+        has_await_users: false,
         continuous: None,
         restoration: None,
     }
@@ -241,6 +243,8 @@ pub fn state(desired: &Desired, ordinal: u32, count: u32) -> MemberState {
         corrupt: Vec::new(),
         repair: None,
         last_repair: None,
+        snapshot_rejection: None,
+        awaits_users: false,
         no_space: Vec::new(),
         disk_full: false,
         log_disk_full: false,
@@ -301,6 +305,8 @@ pub fn nothing() -> Observed {
         backups: Vec::new(),
         unread_backups: None,
         refused_backup: None,
+        user_problems: None,
+        has_await_users: false,
         continuous: None,
         restoration: None,
     }

@@ -2,7 +2,7 @@
 //! resume when `spec.hibernated` is false again.
 
 use crate::desired::Desired;
-use crate::observed::{Observed, ObservedRecord};
+use crate::observed::{Child, Observed, ObservedRecord};
 use crate::reason::WaitReason;
 
 use super::facts::is_switching;
@@ -22,6 +22,7 @@ pub(super) fn next(context: Context<'_>) -> Step {
     // A cluster that was never bootstrapped has no StatefulSet, and needs none now.
     let set = || context.observed.statefulset.as_ref().and_then(|_| children::pods(context));
     let next = children::renewal(context).or_else(|| identity::owner(context));
+    let next = next.or_else(|| children::differing(context, |child| *child == Child::AwaitUsers));
     let next = next.or_else(|| end_replacement(context)).or_else(set).or_else(|| await_termination(context));
     let next = next.or_else(|| operation::without_deadline(context, "the cluster is hibernated"));
     let next = next.or_else(|| request::ended(context));

@@ -349,6 +349,16 @@ mod tests {
     }
 
     #[test]
+    fn a_learner_without_data_has_not_caught_up_with_a_short_log_and_says_why() {
+        let desired = fixture::desired(3);
+        let mut observed = fixture::running(&desired, 3);
+        let learner = fixture::state_of(&mut observed, 2);
+        (learner.applied_index, learner.snapshot_rejection) = (0, Some("it lacks space".to_owned()));
+        let learner = learner.clone();
+        assert!(!has_caught_up(&observed, fixture::member(2), &learner) && learner.behind().contains("it lacks space"));
+    }
+
+    #[test]
     fn a_learner_with_a_full_volume_is_not_promoted() {
         let desired = fixture::desired(3);
         let mut observed = fixture::running(&desired, 3);

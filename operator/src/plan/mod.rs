@@ -5,6 +5,7 @@
 //! does so. The predicates that concerns share are below them: `facts`, `guard`, `health`, `terminating`, `tolerance`,
 //! `stuck` and `open_requests`.
 
+mod access;
 mod action;
 mod advice;
 mod annotations;
@@ -64,6 +65,7 @@ use crate::desired::Desired;
 use crate::observed::Observed;
 
 pub use crate::compat::in_plan::*;
+pub(crate) use access::{awaiting_users, must_await_users};
 pub use action::{Action, Decision, MembershipChange, Stall, Step};
 pub use children::retry as retry_pods;
 pub(crate) use delete::DELETED_WITH_LAG;

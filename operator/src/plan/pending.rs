@@ -5,10 +5,10 @@ use crate::observed::StandbyPhase;
 use crate::reason::{StallReason, WaitReason};
 
 use super::stuck::hangs;
-use super::{Context, Step, facts, join, remove};
+use super::{Context, Step, access, facts, join, remove};
 
 pub(super) fn next(context: Context<'_>) -> Option<Step> {
-    stuck_operation(context).or_else(|| standby(context))
+    stuck_operation(context).or_else(|| standby(context)).or_else(|| access::wait(context))
 }
 
 fn standby(context: Context<'_>) -> Option<Step> {

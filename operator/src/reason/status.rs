@@ -63,6 +63,8 @@ reasons! {
         TemplateCurrent,
         TooFewVoters,
         UnknownVariable,
+        UsersGranted,
+        UsersNotReady,
         VolumesBound,
         VolumesTroubled,
         VotersUnhealthy,

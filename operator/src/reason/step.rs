@@ -78,6 +78,7 @@ reasons! {
         AwaitSilence,
         AwaitSoak,
         AwaitTemplate,
+        AwaitUsers,
         AwaitVolume,
         AwaitVoters,
         Canary,

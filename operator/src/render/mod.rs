@@ -1,6 +1,7 @@
 //! Renders a cluster's child objects, with pure functions and one file per kind. A document holds only the fields that
 //! the operator owns, so it serves both for server-side apply and for comparison with the live object.
 
+mod await_users;
 mod budget;
 mod certificate;
 mod compare;
@@ -45,6 +46,7 @@ impl Child {
             Self::PeersService => Some(service::peers(desired)),
             Self::ClientService => Some(service::client(desired)),
             Self::Budget => plan::budget(desired, observed).map(|available| budget::budget(desired, available)),
+            Self::AwaitUsers => plan::must_await_users(desired, observed).then(|| await_users::config_map(desired)),
             Self::NetworkPolicy => network_policy::policy(desired),
             Self::Certificate(plane) => certificate::certificate(desired, *plane),
             Self::StatefulSet => Some(statefulset_of(desired, observed, plan::in_force(desired, observed))),
@@ -118,6 +120,8 @@ pub fn drift(desired: &Desired, observed: &Observed, child: Child, live: Option<
             Some(drift("it belongs to another owner", Some(conflict(desired, &child, live))))
         }
         (None, Some(_)) => Some(drift("it is no longer wanted", None)),
+        // It is only created and deleted.
+        (Some(_), Some(_)) if child == Child::AwaitUsers => None,
         (Some(wanted), Some(live)) => {
             let hash = |object: &Value| object["metadata"]["annotations"][ANNOTATION_HASH].clone();
             let path =

@@ -288,7 +288,7 @@ fn container(desired: &Desired, template: &Template) -> Value {
         "image": image(template),
         "imagePullPolicy": template.image.pull_policy.as_str(),
         "args": arguments(desired, template),
-        "env": environment(template),
+        "env": environment(desired, template),
         "ports": [
             {"name": "client", "containerPort": 2379, "protocol": "TCP"},
             {"name": "peer", "containerPort": 2380, "protocol": "TCP"},
@@ -309,7 +309,7 @@ fn container(desired: &Desired, template: &Template) -> Value {
     })
 }
 
-fn environment(template: &Template) -> Value {
+fn environment(desired: &Desired, template: &Template) -> Value {
     let own = [
         json!({"name": "POD_NAME", "valueFrom": {"fieldRef": {"apiVersion": "v1", "fieldPath": "metadata.name"}}}),
         json!({"name": "TMPDIR", "value": "/tmp"}),
@@ -323,7 +323,7 @@ fn environment(template: &Template) -> Value {
         variable.as_object_mut().into_iter().for_each(|fields| fields.retain(|_, value| value != ""));
         variable
     });
-    own.into_iter().chain(others).collect()
+    own.into_iter().chain(super::await_users::variable(desired)).chain(others).collect()
 }
 
 /// The image reference. A digest, if set, selects the image, and the tag only shows the version.

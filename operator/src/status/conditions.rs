@@ -11,7 +11,7 @@ use crate::observed::{MemberPhase, ObservedPod};
 use crate::plan::{
     MaintenanceState, Step, awaited_feature_level, is_at_rest, is_hibernating, maintenance_state, misnamed, shortages,
 };
-use crate::reason::{ConditionReason as Reason, StallReason};
+use crate::reason::{ConditionReason as Reason, StallReason, WaitReason};
 use crate::record::{RestoreStage, Work};
 
 use super::problems::{self, decisions};
@@ -57,7 +57,7 @@ pub(super) fn all(view: &View<'_>) -> Vec<Condition> {
         deletion(view),
         paused(view),
     ];
-    let draft = draft.into_iter().chain(backups(view)).chain(variables(view));
+    let draft = draft.into_iter().chain(backups(view)).chain(variables(view)).chain(users(view));
     draft.map(|draft| condition(draft, view.previous, view.desired.generation, view.now)).collect()
 }
 
@@ -177,6 +177,10 @@ fn ready(view: &View<'_>) -> Draft {
     }
     if let Some((reason, message)) = at_rest(view) {
         return draft(type_::READY, reason == Reason::Hibernated && is_spec_applied(view), reason, message);
+    }
+    let leader = view.observed.members.values().filter_map(|member| member.state()).find(|state| state.leads());
+    if let Some(leader) = leader.filter(|leader| whole && !leader.standby.problem.is_empty()) {
+        return repeat(type_::READY, false, WaitReason::AwaitSource.as_str(), leader.standby.problem.clone());
     }
     match view.step {
         _ if whole && view.overdue.is_none() && is_spec_applied(view) => {
@@ -303,6 +307,18 @@ fn variables(view: &View<'_>) -> Option<Draft> {
     (!env.is_empty()).then(|| match variables::warning(env) {
         Some(warning) => draft(type_::VARIABLES_RECOGNIZED, false, Reason::UnknownVariable, warning),
         None => draft(type_::VARIABLES_RECOGNIZED, true, Reason::AllKnown, "spec.pods.env has no unknown flag"),
+    })
+}
+
+fn users(view: &View<'_>) -> Option<Draft> {
+    view.desired.auth.as_ref()?;
+    Some(match view.observed.user_problems.as_deref() {
+        Some("") => draft(type_::USERS_READY, true, Reason::UsersGranted, "every QuorateUser is ready"),
+        Some(problems) => draft(type_::USERS_READY, false, Reason::UsersNotReady, problems),
+        None => {
+            let before = view.previous?.conditions.iter().find(|one| one.type_ == type_::USERS_READY)?;
+            repeat(type_::USERS_READY, before.status == "True", &before.reason, before.message.clone())
+        }
     })
 }
 

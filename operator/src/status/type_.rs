@@ -18,7 +18,9 @@ pub const PAUSED: &str = "Paused";
 pub const BACKUP_HEALTHY: &str = "BackupHealthy";
 /// Present only with `spec.pods.env`.
 pub(crate) const VARIABLES_RECOGNIZED: &str = "VariablesRecognized";
-pub const ALL: [&str; 16] = [
+/// Present only with `spec.auth`.
+pub(crate) const USERS_READY: &str = "UsersReady";
+pub const ALL: [&str; 17] = [
     READY,
     RECONCILING,
     STALLED,
@@ -35,4 +37,5 @@ pub const ALL: [&str; 16] = [
     PAUSED,
     BACKUP_HEALTHY,
     VARIABLES_RECOGNIZED,
+    USERS_READY,
 ];

@@ -55,17 +55,22 @@ pub fn leaf(desired: &Desired, kind: LeafKind, authority: &Authority, now: Times
         LeafKind::Server | LeafKind::Admin => vec![ExtendedKeyUsagePurpose::ServerAuth],
         LeafKind::Client => vec![ExtendedKeyUsagePurpose::ClientAuth],
     };
-    sign(names(desired, kind), &common_name, usages, authority, now)
+    sign(names(desired, kind), &common_name, usages, authority, now, LEAF_LIFE)
 }
 
 /// Issues the operator's client certificate for the admin plane.
 pub fn operator_client(authority: &Authority, now: Timestamp) -> Result<Pair, Error> {
-    sign(Vec::new(), "quorate-operator", vec![ExtendedKeyUsagePurpose::ClientAuth], authority, now)
+    sign(Vec::new(), "quorate-operator", vec![ExtendedKeyUsagePurpose::ClientAuth], authority, now, LEAF_LIFE)
 }
 
 /// Issues a user's client certificate. With an empty name, it admits a connection and identifies no user.
-pub(crate) fn user_client(name: &str, authority: &Authority, now: Timestamp) -> Result<Pair, Error> {
-    sign(Vec::new(), name, vec![ExtendedKeyUsagePurpose::ClientAuth], authority, now)
+pub(crate) fn user_client(
+    name: &str,
+    authority: &Authority,
+    now: Timestamp,
+    life: SignedDuration,
+) -> Result<Pair, Error> {
+    sign(Vec::new(), name, vec![ExtendedKeyUsagePurpose::ClientAuth], authority, now, life)
 }
 
 /// A new bearer token or password.
@@ -81,8 +86,9 @@ fn sign(
     usages: Vec<ExtendedKeyUsagePurpose>,
     authority: &Authority,
     now: Timestamp,
+    life: SignedDuration,
 ) -> Result<Pair, Error> {
-    let mut params = parameters(common_name, now, LEAF_LIFE)?;
+    let mut params = parameters(common_name, now, life)?;
     params.subject_alt_names = CertificateParams::new(names)?.subject_alt_names;
     params.key_usages = vec![KeyUsagePurpose::DigitalSignature];
     params.extended_key_usages = usages;

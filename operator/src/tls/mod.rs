@@ -228,6 +228,17 @@ pub(crate) fn supplied_life(pem: &str) -> Option<Life> {
     Some(Life { not_after: Timestamp::from_second(end).ok()?, renew_at: Timestamp::from_second(end - margin).ok()? })
 }
 
+/// Whether a key pair is usable, was issued with this lifetime, and has more than a third of it left.
+pub(crate) fn is_fresh(pair: &Pair, lifetime: SignedDuration, now: Timestamp) -> bool {
+    let validity = inspect(&pair.certificate, |leaf| {
+        (leaf.validity().not_before.timestamp(), leaf.validity().not_after.timestamp())
+    });
+    issuer::unusable(pair, now).is_none()
+        && validity.is_some_and(|(start, end)| {
+            end - start == (lifetime + BACKDATE).as_secs() && end - now.as_second() > lifetime.as_secs() / 3
+        })
+}
+
 /// Reads from the first certificate in a PEM text; `None` if there is none.
 fn inspect<T>(pem: &str, read: impl FnOnce(&X509Certificate<'_>) -> T) -> Option<T> {
     let block = Pem::iter_from_buffer(pem.as_bytes()).next()?.ok()?;

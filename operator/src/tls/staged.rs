@@ -9,12 +9,17 @@ use jiff::{SignedDuration, Timestamp};
 use crate::desired::Desired;
 
 use super::issuer::{Issuer, certificates, unusable};
-use super::{Error, Held, LeafKind};
+use super::{Error, Held, LeafKind, Pair};
 
 /// Time between two stages among members, in addition to their reports. It covers a member that loads its files during their update.
 const PEER_DELAY: SignedDuration = SignedDuration::from_secs(10);
 /// Time for the kubelet to update the Secret of members that verify no client, and so report no bundle.
 const UNREPORTED_DELAY: SignedDuration = SignedDuration::from_mins(5);
+/// Between two of the operator's pods.
+const CLOCK_SKEW_MAX: SignedDuration = SignedDuration::from_mins(5);
+
+/// On a leaf's Secret: when the last stage of a change of CA started.
+pub(crate) const ANNOTATION_CHANGED_AT: &str = "quorate.io/ca-changed-at";
 
 /// The Secret of a leaf.
 #[derive(Clone)]
@@ -22,6 +27,15 @@ pub(crate) struct Stored {
     pub held: Held,
     /// When its last stage started.
     pub changed_at: Option<Timestamp>,
+}
+
+impl Stored {
+    /// Whether this Secret trusts a CA, or has a leaf of `issuer`, that the earlier one lacks. Its readers then need a grace period.
+    pub(crate) fn starts_stage_after(&self, earlier: &Stored, issuer: Option<&Issuer>) -> bool {
+        let trusted = certificates(&earlier.held.trust);
+        certificates(&self.held.trust).iter().any(|ca| !trusted.contains(ca))
+            || issuer.is_some_and(|issuer| issuer.anchor_of(&self.held.leaf) != issuer.anchor_of(&earlier.held.leaf))
+    }
 }
 
 /// A leaf's issuer and its current Secret.
@@ -36,6 +50,8 @@ pub(crate) enum Next {
     Write(Stored, &'static str),
     /// It waits until all members have loaded their Secret.
     AwaitMembers,
+    /// It waits for the Secrets of these `QuorateUser`s.
+    AwaitUsers(Vec<String>),
     AwaitTime(Timestamp),
     Done,
 }
@@ -105,6 +121,34 @@ pub(crate) fn next(
         Some(due) => Ok(Next::AwaitTime(due)),
         None => write(held.leaf.clone(), wanted, *changed_at, "it no longer trusts the old CA"),
     }
+}
+
+/// The Secret of each `QuorateUser`, with a description for the status; `None` if it cannot be read.
+pub(crate) type UserSecrets = Vec<(String, Option<Stored>)>;
+
+/// What a write to the server's Secret must wait for. Each user's Secret is another counterpart, with a separate grace period.
+pub(crate) fn await_users(
+    desired: &Desired,
+    (server, root): (Side<'_>, Side<'_>),
+    users: &UserSecrets,
+    now: Timestamp,
+) -> Result<Option<Next>, Error> {
+    let (mut lagging, mut due) = (Vec::new(), None);
+    let unknown = Held { leaf: Pair { certificate: String::new(), key: String::new() }, trust: String::new() };
+    for (name, stored) in users {
+        let mut stored = stored.clone().unwrap_or(Stored { held: unknown.clone(), changed_at: None });
+        if let Some(root) = root.stored.filter(|_| !desired.tls.require_client_certificates) {
+            stored.held.leaf = root.held.leaf.clone();
+        }
+        // The user's namespace can edit the annotation.
+        stored.changed_at.take_if(|at| *at > now + CLOCK_SKEW_MAX);
+        match next(desired, LeafKind::Server, (server, Side { stored: Some(&stored), ..root }), true, now)? {
+            Next::AwaitTime(at) => due = due.max(Some(at)),
+            Next::AwaitMembers | Next::AwaitUsers(_) => lagging.push(name.clone()),
+            Next::Write(..) | Next::Done => {}
+        }
+    }
+    Ok(if lagging.is_empty() { due.map(Next::AwaitTime) } else { Some(Next::AwaitUsers(lagging)) })
 }
 
 #[cfg(test)]
@@ -196,7 +240,7 @@ mod tests {
             (of(LeafKind::Peer), &ca.certificate, late, "is valid only from"),
             (of(LeafKind::Server), &ca.certificate, START, "clientAuth"),
             (of(LeafKind::Client), &ca.certificate, START, "*.main-peers.team.svc"),
-            (crate::tls::Pair { key: other.key.clone(), ..of(LeafKind::Peer) }, &ca.certificate, START, "tls.key"),
+            (Pair { key: other.key.clone(), ..of(LeafKind::Peer) }, &ca.certificate, START, "tls.key"),
         ] {
             let error = Issuer::supplying(&desired, LeafKind::Peer, leaf, bundle, now).err().unwrap();
             assert!(error.contains(expected), "{error}");

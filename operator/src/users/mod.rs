@@ -13,7 +13,7 @@ use quorate_api::MANAGED_USER_PREFIX;
 use quorate_api::admin::{ManagedPermission, ManagedUser};
 use sha2::{Digest as _, Sha256};
 
-use crate::crd::auth::{KeyAccess, Permission};
+use crate::crd::auth::{AllowedNamespace, KeyAccess, Permission};
 use crate::crd::progress::Progress;
 use crate::crd::user::{Authentication, QuorateUser, QuorateUserStatus, SecretFormat};
 use crate::crd::whole_seconds;
@@ -28,11 +28,16 @@ const READABLE_CHARS_MAX: usize = 40;
 pub(crate) struct Problem {
     pub reason: UserReason,
     pub message: String,
+    /// Whether a user that was granted before still has its access.
+    pub keeps_access: bool,
 }
+
+/// The expiry of a ready user's certificate, if it has one.
+pub(crate) type Outcome = Result<Option<Timestamp>, Problem>;
 
 impl Problem {
     pub(crate) fn new(reason: UserReason, message: impl Into<String>) -> Self {
-        Self { reason, message: message.into() }
+        Self { reason, message: message.into(), keeps_access: reason == UserReason::AwaitCluster }
     }
 }
 
@@ -61,14 +66,57 @@ fn range(permission: &Permission) -> Option<ManagedPermission> {
     Some(ManagedPermission { key: key.clone().into(), range_end: range_end.into(), read, write })
 }
 
-fn is_covered(wanted: &ManagedPermission, allowed: &[Permission]) -> bool {
-    let contains = |outer: &ManagedPermission| match outer.range_end.is_empty() {
-        true => wanted.range_end.is_empty() && wanted.key == outer.key,
-        false => wanted.key.starts_with(&outer.key),
+fn ranges(permissions: &[Permission]) -> Vec<ManagedPermission> {
+    permissions.iter().filter_map(range).collect()
+}
+
+/// The namespaces that may have users of this cluster, but that the operator does not watch.
+pub(crate) fn unwatched(cluster: &Desired) -> impl Iterator<Item = &AllowedNamespace> {
+    let (watched, auth) = (&cluster.platform.watched_namespaces, cluster.auth.iter().filter(|auth| auth.enabled));
+    auth.flat_map(|auth| &auth.allowed_namespaces)
+        .filter(|allowed| !watched.is_empty() && !watched.contains(&allowed.name))
+}
+
+/// The prefix of the user names, and the most access, of each unwatched namespace.
+pub(crate) fn unlisted(cluster: &Desired) -> Vec<ManagedUser> {
+    let prefix = |namespace: &str| format!("{MANAGED_USER_PREFIX}{:.READABLE_CHARS_MAX$}", format!("{namespace}/"));
+    let limit = |allowed: &AllowedNamespace| ManagedUser {
+        name: prefix(&allowed.name),
+        password: None,
+        root: allowed.root,
+        permissions: ranges(&allowed.permissions),
     };
-    let covering: Vec<ManagedPermission> = allowed.iter().filter_map(range).filter(contains).collect();
-    (!wanted.read || covering.iter().any(|outer| outer.read))
-        && (!wanted.write || covering.iter().any(|outer| outer.write))
+    // Long names are truncated. A revocation in a watched namespace takes precedence.
+    let is_unique =
+        |limit: &ManagedUser| cluster.platform.watched_namespaces.iter().all(|watched| prefix(watched) != limit.name);
+    unwatched(cluster).map(limit).filter(is_unique).collect()
+}
+
+/// The problems of a cluster's users for its condition `UsersReady`; empty if there are none.
+pub(crate) fn summary<'a>(cluster: &Desired, outcomes: impl Iterator<Item = (&'a QuorateUser, &'a Outcome)>) -> String {
+    let namespaces = unwatched(cluster).map(|allowed| {
+        format!(
+            "the users in {} are neither renewed nor revoked, because the operator does not watch that namespace",
+            allowed.name
+        )
+    });
+    let is_known = |namespace: &String| {
+        *namespace == cluster.namespace
+            || cluster.auth.iter().flat_map(|auth| &auth.allowed_namespaces).any(|allowed| allowed.name == *namespace)
+    };
+    let users = outcomes.filter_map(|(user, outcome)| {
+        let (namespace, problem) =
+            (user.namespace().filter(is_known)?, outcome.as_ref().err().filter(|problem| !stays_ready(user, problem))?);
+        Some(format!("{namespace}/{}: {}", user.name_any(), problem.reason.as_str()))
+    });
+    namespaces.chain(users).collect::<Vec<_>>().join("; ")
+}
+
+/// A granted user does not depend on the cluster's health, which the cluster reports.
+pub(crate) fn stays_ready(user: &QuorateUser, problem: &Problem) -> bool {
+    let status = user.status.iter().filter(|status| status.observed_generation == user.metadata.generation);
+    problem.keeps_access
+        && status.flat_map(|status| &status.conditions).any(|one| one.type_ == "Ready" && one.status == "True")
 }
 
 /// The user as the cluster should have it, with its password unchanged.
@@ -78,7 +126,7 @@ pub(crate) fn authorize(cluster: &Desired, user: &QuorateUser) -> Result<Managed
         let message = format!("QuorateCluster {owner} does not manage users: set its spec.auth");
         return Err(Problem::new(UserReason::AuthNotConfigured, message));
     };
-    let permissions: Vec<ManagedPermission> = spec.permissions.iter().filter_map(range).collect();
+    let permissions = ranges(&spec.permissions);
     if namespace != cluster.namespace {
         let deny = |what: String| {
             let message = format!(
@@ -94,7 +142,7 @@ pub(crate) fn authorize(cluster: &Desired, user: &QuorateUser) -> Result<Managed
             return deny(format!("the root role in the namespace {namespace}"));
         }
         if let Some(excess) =
-            permissions.iter().find(|wanted| !allowed.root && !is_covered(wanted, &allowed.permissions))
+            permissions.iter().find(|wanted| !allowed.root && !wanted.is_covered_by(&ranges(&allowed.permissions)))
         {
             return deny(format!(
                 "this access to {:?} in the namespace {namespace}",
@@ -113,26 +161,16 @@ pub(crate) fn authorize(cluster: &Desired, user: &QuorateUser) -> Result<Managed
     Ok(ManagedUser { name: username(user), password: None, root: spec.root, permissions })
 }
 
-/// The status after a reconcile. `outcome` has the expiry of the certificate, if there is one.
-pub(crate) fn status(
-    user: &QuorateUser,
-    outcome: &Result<Option<Timestamp>, Problem>,
-    now: Timestamp,
-) -> QuorateUserStatus {
+/// The status after a reconcile.
+pub(crate) fn status(user: &QuorateUser, outcome: &Outcome, now: Timestamp) -> QuorateUserStatus {
     let before = user.status.clone().unwrap_or_default();
-    let is_ready = before.conditions.iter().any(|one| one.type_ == "Ready" && one.status == "True");
     let (progress, reason, message) = match outcome {
         Ok(_) => (Progress::Ready, UserReason::Granted, "the user has its permissions, and its Secret is current"),
-        // A granted user does not depend on the cluster's health, which the cluster reports.
-        Err(Problem { reason: UserReason::AwaitCluster, .. })
-            if is_ready && before.observed_generation == user.metadata.generation =>
-        {
-            return before;
-        }
-        Err(Problem { reason: reason @ (UserReason::AwaitCluster | UserReason::NoSuchCluster), message }) => {
+        Err(problem) if stays_ready(user, problem) => return before,
+        Err(Problem { reason: reason @ (UserReason::AwaitCluster | UserReason::NoSuchCluster), message, .. }) => {
             (Progress::Reconciling, *reason, message.as_str())
         }
-        Err(Problem { reason, message }) => (Progress::Stalled, *reason, message.as_str()),
+        Err(Problem { reason, message, .. }) => (Progress::Stalled, *reason, message.as_str()),
     };
     let mut conditions = progress.conditions(reason.as_str(), message, &before.conditions, &whole_seconds(now));
     conditions.iter_mut().for_each(|condition| condition.observed_generation = user.metadata.generation);

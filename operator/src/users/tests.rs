@@ -8,7 +8,8 @@ use super::secret::ClusterTls;
 use super::*;
 use crate::plan::fixture;
 use crate::tls::issuer::Issuer;
-use crate::tls::{self, Plane};
+use crate::tls::staged::{Next, Side, Stored, await_users};
+use crate::tls::{self, Held, LeafKind, Plane};
 
 const NOW: Timestamp = Timestamp::constant(1_800_000_000, 0);
 
@@ -119,4 +120,66 @@ fn a_ready_user_stays_ready_while_the_cluster_is_down_but_not_after_a_denial() {
     let after = |reason| status(&user, &Err(Problem::new(reason, "why")), NOW);
     assert_eq!(Some(after(UserReason::AwaitCluster)), user.status);
     assert!(after(UserReason::NotAllowed).conditions.iter().any(|one| one.type_ == "Stalled"));
+}
+
+#[test]
+fn a_certificate_that_is_copied_once_lasts_over_a_year_unless_a_lifetime_is_set() {
+    let (cluster, own) = (cluster(), cluster_tls());
+    let issue = |secret: Value, day: i64, live: Option<&Secret>| {
+        let (user, now) = (user("ops", json!({"secret": secret})), NOW + SignedDuration::from_hours(24 * day));
+        let (mut secrets, not_after) = secret::wanted((&cluster, &own), &user, "", live, now).unwrap();
+        (secrets.remove(0), not_after.unwrap().duration_since(now).as_hours() / 24)
+    };
+    let (first, _) = issue(json!({"format": "Kubeadm"}), 0, None);
+    assert_eq!([1_216, 1_217].map(|day| issue(json!({"format": "Kubeadm"}), day, Some(&first)).1), [609, 1_825]);
+    let (short, _) = issue(json!({"certificateDays": 6}), 0, Some(&first));
+    assert_eq!([3, 4].map(|day| issue(json!({"certificateDays": 6}), day, Some(&short)).1), [3, 6]);
+}
+
+#[test]
+fn secrets_that_cluster_api_has_adopted_are_renewed_only_for_their_user() {
+    let mut user = user("ops", json!({"secret": {"format": "ClusterAPI"}}));
+    let (secrets, _) = secret::wanted((&cluster(), &cluster_tls()), &user, "", None, NOW).unwrap();
+    let adopt = |mut secret: Secret| {
+        assert_eq!(secret.type_.replace("cluster.x-k8s.io/secret".to_owned()), None);
+        secret.owner_references_mut().clear();
+        Some(secret)
+    };
+    let live: Vec<_> = secrets.into_iter().map(adopt).collect();
+    assert_eq!(secret::check_owner(&user, &live), Ok(()));
+    user.metadata.uid = Some("recreated".to_owned());
+    assert!(secret::check_owner(&user, &live).is_err());
+}
+
+#[test]
+fn an_unwatched_namespace_keeps_its_users_and_is_reported() {
+    let (mut cluster, user) = (cluster(), user("shop", json!({})));
+    assert_eq!((unlisted(&cluster), summary(&cluster, std::iter::empty())), (Vec::new(), String::new()));
+    cluster.platform.watched_namespaces = vec!["team".to_owned(), "ops".to_owned()];
+    assert!(
+        matches!(&unlisted(&cluster)[..], [limit] if username(&user).starts_with(&limit.name) && limit.permissions.len() == 3)
+    );
+    assert!(summary(&cluster, std::iter::empty()).starts_with("the users in shop"));
+}
+
+#[test]
+fn each_stage_of_a_rotation_waits_for_a_users_secret_and_then_for_its_grace_period() {
+    let (cluster, user, old, new) = (cluster(), user("shop", json!({})), cluster_tls(), cluster_tls());
+    let (issuer, grace) = (new.issuer.as_ref().unwrap(), cluster.certificates.grace);
+    let trust = [old.bundle.clone().unwrap(), new.bundle.clone().unwrap()].concat();
+    let mut live = secret::wanted((&cluster, &old), &user, "", None, NOW).unwrap().0.remove(0);
+    for (of_server, of_user) in [(&old, None), (&new, new.issuer.clone())] {
+        let leaf = tls::leaf(&cluster, LeafKind::Server, of_server.issuer.as_ref().unwrap().authority().unwrap(), NOW)
+            .unwrap();
+        let server = Stored { held: Held { leaf, trust: trust.clone() }, changed_at: None };
+        let sides = (Side { issuer, stored: Some(&server) }, Side { issuer, stored: None });
+        let next = |live: Option<&Secret>, now| {
+            await_users(&cluster, sides, &vec![("app".to_owned(), live.map(secret::stored))], now).unwrap()
+        };
+        assert!([None, Some(&live)].into_iter().all(|live| matches!(next(live, NOW), Some(Next::AwaitUsers(_)))));
+        let stage = ClusterTls { bundle: Some(trust.clone()), issuer: of_user };
+        live = secret::wanted((&cluster, &stage), &user, "", Some(&live), NOW).unwrap().0.remove(0);
+        assert!(matches!(next(Some(&live), NOW), Some(Next::AwaitTime(due)) if due == NOW + grace));
+        assert!(next(Some(&live), NOW + grace).is_none());
+    }
 }

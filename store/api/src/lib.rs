@@ -12,6 +12,7 @@ pub mod codec;
 pub mod error;
 pub mod go;
 pub mod history;
+mod managed;
 
 pub use error::{Code, Error};
 

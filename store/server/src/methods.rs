@@ -241,6 +241,7 @@ pub(crate) static METHODS: &[Method] = methods! {
         SetLogLevel          Unary        Root        All    Unused  Normal         Local;
         SetAuth              Unary        Root        All    Unused  Normal         Local;
         SetUsers             Unary        Root        All    Unused  Normal         Local;
+        ServeClients         Unary        Root        All    Unused  Normal         Local;
         ReloadTls            Unary        Root        All    Unused  Normal         Local;
         Fence                Unary        Root        All    Unused  Normal         Local;
         SetAside             Unary        Root        All    Unused  Normal         Local;

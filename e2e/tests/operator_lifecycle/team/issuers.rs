@@ -101,9 +101,12 @@ pub(super) async fn change(world: &World) -> Outcome {
     let spec = json!({"auth": {}, "tls": {"rotationGraceSeconds": 15}, "update": {"soakSeconds": 0}});
     super::create(world, NAME, 3, spec).await?;
     declare(world, NAME, "reader", json!({"permissions": [{"key": "/reader"}]}), "Granted").await?;
+    declare(world, NAME, "stuck", json!({}), "Granted").await?;
     let (pods, load) = (world.pod_uids(NAME).await?, Load::below("rotation/", world.session(NAME, 0).await?));
 
     let before = files(world, "pki-client-ca").await?;
+    world.cluster.kubectl(["patch", "secret/stuck", r#"--patch={"immutable":true}"#])?;
+    let pause = |value: Value| world.patch(NAME, json!({"metadata": {"annotations": {"quorate.io/paused": value}}}));
     let rotate = async |name: &str, ca: &str| {
         requests::done(world, name, json!({"cluster": NAME, "rotateCA": {"ca": ca}})).await
     };
@@ -113,7 +116,21 @@ pub(super) async fn change(world: &World) -> Outcome {
                 && files(world, "pki-client-ca").await? != before)
         };
         world.await_until("new CAs", is_replaced).await?;
-        await_issuers(world, ["pki-peer-ca", "pki-client-ca", "pki-client-ca"]).await
+        // The rotation continues during a pause, but not past a user whose Secret cannot be updated.
+        pause(json!("true")).await?;
+        let is_blocked = async || {
+            remount(world).await?;
+            Ok(world
+                .condition(NAME, "CertificatesReady")
+                .await?
+                .is_some_and(|one| one.message.contains("QuorateUser default/stuck")))
+        };
+        world.await_until("the report of the immutable Secret", is_blocked).await?;
+        world.await_said(NAME, "UsersReady", &["default/stuck: SecretUnavailable"]).await?;
+        connect(world, "pki-0", &files(world, "stuck").await?).await?;
+        world.cluster.kubectl(["delete", "secret/stuck"])?;
+        await_issuers(world, ["pki-peer-ca", "pki-client-ca", "pki-client-ca"]).await?;
+        pause(Value::Null).await
     };
     futures::try_join!(rotate("client-ca", "Client"), rotate("peer-ca", "Peer"), checked)?;
 
@@ -139,6 +156,6 @@ pub(super) async fn change(world: &World) -> Outcome {
     assert_eq!(world.object("default", "certificates.cert-manager.io/pki-peer-issued")?, Value::Null);
     world.renew_pod(NAME, "pki-1", 3).await?;
     record.check_kept(&mut world.session(NAME, 1).await?).await?;
-    world.cluster.kubectl(["delete", "quorateuser/reader"])?;
+    world.cluster.kubectl(["delete", "quorateuser/reader", "quorateuser/stuck"])?;
     world.delete(NAME).await
 }

@@ -88,6 +88,8 @@ pub(super) async fn operates(world: &World) -> Outcome {
     .await?;
     let (plugin, load) = (Plugin::install(world)?, Load::below("plugin/", world.service_session(NAME).await?));
     println!("{}", plugin.expect("status tool", true, "margin 1").await?);
+    let report: serde_json::Value = serde_json::from_str(&plugin.expect("status tool -o json", true, "").await?)?;
+    assert_eq!(report["status"]["quorum"]["margin"], 1);
     plugin.expect("ctl tool put /key hidden-value -n default", true, "OK").await?;
     plugin.expect("ctl tool --member=2 -- get /key", true, "hidden-value").await?;
     assert_eq!(plugin.expect("ctl tool endpoint health --cluster", true, "").await?.matches("is healthy").count(), 3);

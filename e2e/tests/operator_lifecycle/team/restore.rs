@@ -9,6 +9,7 @@ use quorate_fixtures::world::World;
 use serde_json::{Value, json};
 
 use super::plugin::Plugin;
+use super::users::{files, while_revoked};
 use crate::backups::{self, Bucket, NAME, NAMESPACE, SECRET};
 use crate::{crashing, requests};
 
@@ -29,10 +30,15 @@ async fn restores(world: &World) -> Outcome {
     let pods = json!({"affinity": {"podAntiAffinity": {"requiredDuringSchedulingIgnoredDuringExecution": apart}}});
     let shop = backups::create(world, 3, SECRET, json!({"auth": {}, "pods": pods})).await?;
     shop.await_ready(NAME, 3).await?;
+    let user = "apiVersion: quorate.io/v1alpha1\nkind: QuorateUser\nmetadata: {name: former, namespace: shop}";
+    world.cluster.apply(&format!("{user}\nspec: {{cluster: main, root: true}}")).await?;
+    shop.await_until("the user's Secret", async || Ok(!files(&shop, "former").await?.is_empty())).await?;
+    let former = files(&shop, "former").await?;
     let early = Load::below("early/", shop.service_session(NAME).await?);
     backups::await_healthy(&shop, "True", "Verified").await?;
     let early = early.stop().await;
     plugin.expect("backup main -n shop --name=good", true, "in the destination").await?;
+    world.cluster.kubectl(["delete", "--namespace=shop", "quorateuser/former"])?;
     let (late, kept, pods) =
         (Load::below("late/", shop.service_session(NAME).await?), identity(world)?, shop.pod_uids(NAME).await?);
 
@@ -50,7 +56,8 @@ async fn restores(world: &World) -> Outcome {
         .header;
     // The restored cluster's first backup then waits for the destination, and its only member is replaced meanwhile.
     bucket.leave_heartbeats()?;
-    println!("{}", plugin.expect("restore main -n shop --yes --backup=good", true, "Complete").await?);
+    let restore = async { plugin.expect("restore main -n shop --yes --backup=good", true, "Complete").await.map(drop) };
+    while_revoked(&shop, "main-3", &former, "early/", restore).await?;
     let mut session = shop.session(NAME, 0).await?;
     early.check_kept(&mut session).await?;
     assert!(session.keys_below("late/").await?.is_empty());

@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 use std::net::{SocketAddr, TcpListener};
 use std::process::Command;
+use std::time::Duration;
 
 use k8s_openapi::api::core::v1::Secret;
 use kube::Api;
@@ -80,6 +81,29 @@ async fn is_denied(session: &mut Session, key: &str) -> bool {
     session.get(key).await.is_err_and(|error| error.to_string().contains("permission denied"))
 }
 
+/// Runs `work` while a deleted user reconnects to a pod 20 times a second. It must be denied, and must never read the key.
+pub(super) async fn while_revoked(
+    world: &World,
+    pod: &str,
+    files: &Files,
+    key: &str,
+    work: impl Future<Output = Outcome>,
+) -> Outcome {
+    let attempts = async {
+        let mut ticks = tokio::time::interval(Duration::from_millis(50));
+        loop {
+            ticks.tick().await;
+            let read = async { connect(world, pod, files).await?.get(key).await };
+            match tokio::time::timeout(Duration::from_secs(5), read).await {
+                Ok(Ok(_)) => return Err(Error::from("a deleted user has read a key")),
+                Ok(Err(error)) if error.to_string().contains("permission denied") => return Ok(()),
+                _ => {}
+            }
+        }
+    };
+    futures::try_join!(work, async { tokio::time::timeout(Duration::from_secs(600), attempts).await? }).map(drop)
+}
+
 pub(super) async fn confined(world: &World) -> Outcome {
     let (orders, billing) = (world.in_namespace("orders").await?, world.in_namespace("billing").await?);
     let below = |prefix: &str| json!({"permissions": [{"prefix": prefix}]});
@@ -134,11 +158,23 @@ pub(super) async fn confined(world: &World) -> Outcome {
     let failures = record.failures_apart_from(&[], ELECTION);
     assert!(failures.iter().all(|failure| failure.contains("revision of auth store is old")), "{failures:?}");
 
+    let of_edge = files(world, "edge").await?;
+    world.patch(NAME, json!({"spec": {"hibernated": true}})).await?;
+    world.await_said(NAME, "Ready", &["no pods run"]).await?;
+    users(world).delete("edge", &DeleteParams::default()).await?;
+    let resume = async {
+        world.patch(NAME, json!({"spec": {"hibernated": false}})).await?;
+        world.await_ready(NAME, 1).await
+    };
+    while_revoked(world, pod, &of_edge, "/edge/key", resume).await?;
+    connect(world, pod, &of_orders).await?.put("/orders/resumed", "1").await?;
+    let is_deleted = async || Ok(world.object("default", "configmap/shared-await-users")?.is_null());
+    world.await_until("restarts that need no operator", is_deleted).await?;
+
     world.patch(NAME, json!({"spec": {"auth": {"allowedNamespaces": []}}})).await?;
     declare(&orders, NAME, "app", below("/orders/"), "NotAllowed").await?;
     assert!(is_denied(&mut connect(world, pod, &of_orders).await?, "/orders/load/1").await);
     world.cluster.kubectl(["delete", "namespace", "orders", "billing", "--wait=false"])?;
-    users(world).delete("edge", &DeleteParams::default()).await?;
     world.delete(NAME).await
 }
 

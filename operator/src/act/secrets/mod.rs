@@ -12,14 +12,12 @@ use serde_json::{Value, json};
 
 use crate::crd::whole_seconds;
 use crate::desired::Desired;
-use crate::observe::{
-    ANNOTATION_CHANGED_AT, LEAF_CERTIFICATE, Observation, PRIVATE_KEY, REPLACED_AT, ROTATED_BY, Secrets, TOKEN, TRUST,
-};
+use crate::observe::{LEAF_CERTIFICATE, Observation, PRIVATE_KEY, REPLACED_AT, ROTATED_BY, Secrets, TOKEN, TRUST};
 use crate::observed::Child;
 use crate::plan::Action;
 use crate::record::Phase;
 use crate::render::{ANNOTATION_OWNER_UID, labels, owner_reference};
-use crate::tls::staged::{Next, Stored};
+use crate::tls::staged::{ANNOTATION_CHANGED_AT, Next, Stored};
 use crate::tls::{self, Held, LeafKind, Pair, Plane, SecretKind};
 
 use super::{Context, Error, as_operator};

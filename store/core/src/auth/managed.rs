@@ -74,6 +74,30 @@ impl Auth {
         [revoked, granted].concat()
     }
 
+    /// The existing users whose names start with that of `limit`, and which have at most its access.
+    pub fn managed_users_within(&self, limit: &ManagedUser) -> Vec<ManagedUser> {
+        let managed = |permission: &authpb::Permission| ManagedPermission {
+            key: permission.key.clone(),
+            range_end: permission.range_end.clone(),
+            read: permission.perm_type() != Type::Write,
+            write: permission.perm_type() != Type::Read,
+        };
+        let user = |name: &str| ManagedUser {
+            name: name.to_owned(),
+            password: None,
+            root: self.is_root(name),
+            permissions: self.roles.get(name).into_iter().flatten().map(managed).collect(),
+        };
+        let is_within = |user: &ManagedUser| {
+            limit.root || (!user.root && user.permissions.iter().all(|one| one.is_covered_by(&limit.permissions)))
+        };
+        self.users()
+            .filter(|name| name.starts_with(MANAGED_USER_PREFIX) && name.starts_with(&limit.name))
+            .map(user)
+            .filter(is_within)
+            .collect()
+    }
+
     fn manage_role(&self, user: &ManagedUser, revoked: &mut Vec<Change>, granted: &mut Vec<Change>) {
         let (name, wanted) = (&user.name, permissions(user));
         let held = self.roles.get(name).map_or(&[][..], Vec::as_slice);
@@ -173,6 +197,19 @@ mod tests {
             assert!(auth.may_read(APP, b"a", b"") && !auth.may_read(APP, b"b", b""));
         }
         assert!(auth.may_read(APP, b"c", b"") && !may_write(&auth));
+    }
+
+    #[test]
+    fn unlisted_users_stay_only_within_their_limit() {
+        let (mut auth, reader) = (enabled(), user("quorate.io/shop/reader", &[("a", true, false)]));
+        let root = ManagedUser { root: true, ..user("quorate.io/shop/root", &[]) };
+        manage(
+            &mut auth,
+            &[reader.clone(), root, user("quorate.io/shop/writer", &[("a", true, true)]), user(APP, &[])],
+        );
+        let limit = user("quorate.io/shop/", &[("a", true, false)]);
+        assert_eq!(auth.managed_users_within(&limit), [reader]);
+        assert_eq!(auth.managed_users_within(&ManagedUser { root: true, ..limit }).len(), 3);
     }
 
     #[test]

@@ -179,7 +179,7 @@ fn attach(cluster: &Cluster, pods: &[Value], operators: &[Value], report: &mut R
         report.attach(format!("kubernetes/{kind}.json"), format!("{listed:#}\n"));
     }
 
-    let log = |arguments: &[&str]| kubectl.output(&[&["logs", "--request-timeout=30s", LOG_LINES], arguments].concat());
+    let log = |arguments: &[&str]| kubectl.read(&[&["logs", LOG_LINES], arguments].concat());
     for pod in pods.iter().map(|pod| text(&pod["metadata"]["name"])) {
         report.attach(
             format!("logs/{pod}.log"),

@@ -2,11 +2,18 @@
 
 use std::io::Write;
 use std::process::{Command, Output, Stdio};
+use std::sync::mpsc;
+use std::time::Duration;
 
+use nix::sys::signal::{Signal, kill};
+use nix::unistd::Pid;
 use serde_json::Value;
 
 use super::error::Error;
 use crate::flags::{Flag, Kind, Parsed, flag};
+
+/// This includes an interactive login through a credential plugin.
+const READ_TIMEOUT: Duration = Duration::from_secs(120);
 
 /// The flags that are passed on to kubectl.
 pub(super) const FLAGS: &[Flag] = &[
@@ -40,17 +47,25 @@ impl Kubectl {
         command
     }
 
-    /// The standard output of a command.
-    pub(super) fn output(&self, arguments: &[&str]) -> Result<String, Error> {
-        // A credential plugin may prompt on the terminal.
-        checked(self.command(arguments).stdin(Stdio::inherit()).output().map_err(Error::Spawn)?)
+    /// The standard output of a command, which inherits standard input because a credential plugin may prompt. It is timed here.
+    /// With `--request-timeout`, kubectl would ignore the service account of a pod.
+    pub(super) fn read(&self, arguments: &[&str]) -> Result<String, Error> {
+        let child =
+            self.command(arguments).stdout(Stdio::piped()).stderr(Stdio::piped()).spawn().map_err(Error::Spawn)?;
+        let (id, (done, output)) = (Pid::from_raw(child.id().cast_signed()), mpsc::sync_channel(1));
+        std::thread::spawn(move || done.send(child.wait_with_output()));
+        checked(output.recv_timeout(READ_TIMEOUT).map_err(|_| {
+            let _ = kill(id, Signal::SIGKILL);
+            Error::Kubectl(format!(
+                "kubectl did not finish within {} s: check the connection to the API server",
+                READ_TIMEOUT.as_secs()
+            ))
+        })??)
     }
 
     /// An object, or a list.
     pub(super) fn get(&self, arguments: &[&str]) -> Result<Value, Error> {
-        Ok(serde_json::from_str(
-            &self.output(&[&["get", "--output=json", "--request-timeout=30s"], arguments].concat())?,
-        )?)
+        Ok(serde_json::from_str(&self.read(&[&["get", "--output=json"], arguments].concat())?)?)
     }
 
     /// The items of a list.

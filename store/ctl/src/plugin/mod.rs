@@ -58,7 +58,13 @@ const COMMANDS: [Command; 9] = {
         Command { name, arguments, about, flags, action }
     }
     [
-        command("status", "CLUSTER", "Shows the members, the quorum, backups and certificates", &[], Action::Status),
+        command(
+            "status",
+            "CLUSTER",
+            "Shows the members, the quorum, backups and certificates",
+            &[status::OUTPUT],
+            Action::Status,
+        ),
         command(
             "ctl",
             "CLUSTER [--] COMMAND...",
@@ -144,7 +150,7 @@ pub fn run(arguments: &[Bytes], environment: Environment) -> Result<(), Error> {
     let cluster = Cluster::read(Kubectl::new(&parsed), &text(name))?;
     let member = member.map(|member| cluster.member(&text(member))).transpose()?;
     match command.action {
-        Action::Status => status::run(&cluster),
+        Action::Status => status::run(&cluster, &parsed),
         Action::Ctl => ctl::run(&cluster, &parsed, &passed, environment),
         Action::Ui => ui::run(cluster, &parsed, environment),
         Action::Backup => requests::backup(&cluster, &parsed),

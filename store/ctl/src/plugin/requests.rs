@@ -107,7 +107,13 @@ pub(super) fn restore(cluster: &Cluster, parsed: &Parsed) -> Result<(), Error> {
         Error::Usage(format!("{} is not bootstrapped: to start it from a backup, set spec.bootstrap", cluster.name()))
     };
     restore["clusterID"] = json!(cluster.status()["clusterID"].as_str().ok_or_else(unknown)?);
-    confirm(cluster, parsed, &format!("replaces all its data with {what}, and discards all later writes"))?;
+    confirm(
+        cluster,
+        parsed,
+        &format!(
+            "replaces all its data with {what}, discards all later writes, and stops its standbys until they rejoin"
+        ),
+    )?;
     let Some(done) = submit(cluster, parsed, &operation(cluster, "restore", restore))? else { return Ok(()) };
     poll(parsed, "the return of all members", || {
         let cluster = cluster.reread()?;

@@ -1,15 +1,18 @@
 //! `status`: the operator's view of a cluster on one screen.
 
 use jiff::Timestamp;
-use serde_json::Value;
+use serde_json::{Value, json};
 
 use super::cluster::{Cluster, condition, items, text};
 use super::error::Error;
 use crate::command::write;
+use crate::flags::{Flag, Kind, Parsed, flag};
 use crate::render::table::escape_controls;
 
+pub(super) const OUTPUT: Flag = Flag { short: Some('o'), ..flag("output", Kind::Text("text"), "text or json") };
+
 /// The conditions that report a problem, each with the status in which it does.
-const PROBLEMS: [(&str, &str); 12] = [
+const PROBLEMS: [(&str, &str); 13] = [
     ("Stalled", "True"),
     ("QuorumLost", "True"),
     ("Degraded", "True"),
@@ -17,6 +20,7 @@ const PROBLEMS: [(&str, &str); 12] = [
     ("StorageHealthy", "False"),
     ("CertificatesReady", "False"),
     ("BackupHealthy", "False"),
+    ("UsersReady", "False"),
     ("ProtectionReduced", "True"),
     ("Maintained", "False"),
     ("DeletionProtected", "False"),
@@ -30,10 +34,25 @@ pub(super) fn problems(cluster: &Cluster) -> impl Iterator<Item = &Value> {
     found.filter(|one| one["reason"] != "NotAskedFor")
 }
 
-pub(super) fn run(cluster: &Cluster) -> Result<(), Error> {
+pub(super) fn run(cluster: &Cluster, parsed: &Parsed) -> Result<(), Error> {
     // The cluster's status is useful even without the permission to list operations.
     let operations = cluster.related("quorateoperations").unwrap_or_default();
-    Ok(write(render(cluster, &operations, Timestamp::now()).as_bytes())?)
+    let output = match parsed.text(&OUTPUT) {
+        "text" => render(cluster, &operations, Timestamp::now()),
+        "json" => {
+            let report = json!({
+                "namespace": cluster.namespace(),
+                "name": cluster.name(),
+                "state": state(cluster),
+                "problems": problems(cluster).collect::<Vec<_>>(),
+                "status": cluster.status(),
+                "operations": operations,
+            });
+            format!("{report:#}\n")
+        }
+        other => return Err(Error::Usage(format!("{other:?} is not an output format: use text or json"))),
+    };
+    Ok(write(output.as_bytes())?)
 }
 
 fn render(cluster: &Cluster, operations: &[Value], now: Timestamp) -> String {

@@ -118,6 +118,7 @@ impl Config {
             has_history_retention_flag: values.is_set("history-retention"),
             audit_log: super::history::audit_log(&values),
             raise_feature_level: values.bool("raise-feature-level"),
+            await_users: values.bool("await-users"),
             downgrade_check: Some(values.duration("downgrade-check-time")).filter(|interval| !interval.is_zero()),
             unsafe_no_fsync,
             skip_recovery_verification: values.bool("unsafe-skip-recovery-verification"),

@@ -143,6 +143,8 @@ pub struct Config {
     /// Whether the cluster enables new features as soon as all members support them. Otherwise they must be enabled
     /// explicitly.
     pub raise_feature_level: bool,
+    /// Whether clients are served only after `Admin.ServeClients`.
+    pub await_users: bool,
     /// How often the leader checks whether a downgrade has finished; `None`: never.
     pub downgrade_check: Option<Duration>,
     /// Skips log syncs, so a power failure loses data.

@@ -386,6 +386,12 @@ pub const GROUPS: &[Group] = &[
                 "true",
                 "Enable new features as soon as all members support them. Returning to the previous version then requires a downgrade. The operator sets false and decides itself.",
             ),
+            ours(
+                "await-users",
+                Bool,
+                "false",
+                "Serve no clients until the operator has applied the users. The operator sets it after a restore and after hibernation.",
+            ),
         ],
     },
     Group {

@@ -71,6 +71,8 @@ pub struct Lifecycle {
     pub log: logging::Handle,
     /// The level of the flags, which applies unless the operator has pushed another.
     pub(super) configured_log_level: crate::config::LogLevel,
+    /// True until the operator lets a member with `--await-users` serve clients.
+    pub(super) awaits_users: watch::Sender<bool>,
     /// The token that the operator must send if the Admin service has no TLS.
     token: Option<String>,
     bound: watch::Sender<bool>,
@@ -139,6 +141,7 @@ impl Lifecycle {
             rejection: OnceLock::new(),
             log,
             configured_log_level: config.log.level,
+            awaits_users: watch::Sender::new(config.await_users),
             token,
             bound: watch::Sender::new(false),
             recovers: watch::Sender::new(false),

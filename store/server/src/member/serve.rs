@@ -166,6 +166,7 @@ pub struct Serving {
     ended: watch::Receiver<bool>,
     driver: tokio::task::JoinHandle<Ended>,
     peers: Vec<tokio::task::JoinHandle<()>>,
+    awaits_users: watch::Receiver<bool>,
     /// The task that writes the audit log, and what stops it.
     audit: Option<(CancellationToken, tokio::task::JoinHandle<()>)>,
 }
@@ -231,7 +232,9 @@ impl Serving {
         let stopping = CancellationToken::new();
         let server = Server::new(settings(config), metrics.clone()).drained_by(lifecycle.drain().clone()).on(threads);
         let server = Arc::new(server);
-        let serving = Serving { store: store.clone(), log, server, stopping, ended, driver, peers, audit };
+        let awaits_users = lifecycle.awaits_users.subscribe();
+        let serving =
+            Serving { store: store.clone(), log, server, stopping, ended, driver, peers, awaits_users, audit };
         serving.serve_clients(config, &primary, listeners, http, serve_from, metrics);
         Ok(serving)
     }
@@ -261,7 +264,7 @@ impl Serving {
         let advertised: Vec<String> = config.advertise_client_urls.iter().map(Url::to_string).collect();
         let (wait_timeout, mode) = (config.wait_cluster_ready, config.founding.clone());
         let levels = publish::Levels { raises: config.raise_feature_level, downgrade_check: config.downgrade_check };
-        let primary = primary.clone();
+        let (primary, mut awaits_users) = (primary.clone(), self.awaits_users.clone());
         let serving = async move {
             let opened = async {
                 tokio::select! {
@@ -271,6 +274,11 @@ impl Serving {
                     }
                     () = ready::explain(&store, serve_from) => {}
                 }
+                if *awaits_users.borrow() {
+                    tracing::info!("clients are not served until the operator has applied the users");
+                }
+                // The sender lives as long as the process.
+                let _ = awaits_users.wait_for(|awaits| !awaits).await;
                 store.health().start_serving();
             };
             tokio::pin!(opened);

@@ -438,6 +438,17 @@ impl Peers {
         self.all_links().get(&id).is_some_and(|link| link.protocol >= handshake::PROTOCOL_INTEGRITY)
     }
 
+    /// Describes a recent lack of space for a Raft snapshot.
+    pub(crate) fn snapshot_rejection(&self) -> Option<String> {
+        /// Longer than the leader's backoff between two offers.
+        const RECENT: Duration = Duration::from_secs(120);
+        let SpaceShortage { needed_bytes, free_bytes, found } = *self.0.snapshot_shortage.borrow();
+        found.filter(|found| found.elapsed() < RECENT).map(|_| {
+            let (needed, free) = (needed_bytes.div_ceil(1 << 20), free_bytes >> 20);
+            format!("the leader's snapshot needs {needed} MiB, but its volume has {free} MiB free")
+        })
+    }
+
     pub(crate) fn serves_exports(&self, id: MemberId) -> bool {
         self.all_links().get(&id).is_some_and(|link| link.protocol >= handshake::PROTOCOL_EXPORTS)
     }

@@ -192,7 +192,7 @@ async fn a_rebuild_without_space_for_the_snapshot_reports_that_and_continues_onc
     members[0].put("key", "v").await;
     let id = leadership::lead(&members, 0).await[2];
     // Enough for the WAL, but less than the margin that a snapshot must leave.
-    disk.fill(240 << 20);
+    disk.fill(60 << 20);
     let action = pb::alarm_request::AlarmAction::Activate.into();
     let alarm = pb::AlarmRequest { action, member_id: id, alarm: AlarmType::Corrupt.into() };
     members[0].maintenance().alarm(alarm).await.unwrap();
@@ -201,6 +201,7 @@ async fn a_rebuild_without_space_for_the_snapshot_reports_that_and_continues_onc
     let error = tokio::time::timeout(TIMEOUT, rebuild(&members[2])).await.expect("the call returns").unwrap_err();
     assert_eq!(error.code(), Code::FailedPrecondition);
     assert!(error.message().contains("waiting for space") && error.message().contains("expand the volume"), "{error}");
+    members[2].until(|state| state.snapshot_rejection.contains("needs 65 MiB")).await;
     disk.free();
     until_corrupt(&members[0], &[]).await;
     members[0].put("after", "v").await;

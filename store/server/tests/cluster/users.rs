@@ -199,3 +199,21 @@ async fn users_cannot_be_added_before_every_member_supports_them() {
         assert_eq!(denials(member, "", "a").await, [NOBODY; 2]);
     }
 }
+
+#[tokio::test]
+async fn a_member_that_awaits_its_users_serves_no_client_before_they_apply() {
+    let dir = tempfile::tempdir().unwrap();
+    let mut member = Member::static_cluster(dir.path(), 1).remove(0).with_flag("--await-users");
+    member.start();
+    let state =
+        member.until(|state| state.awaits_users && member.log().contains("until the operator has applied")).await;
+    let mut client = member.kv();
+    let early =
+        tokio::spawn(async move { client.range(pb::RangeRequest { key: "a".into(), ..Default::default() }).await });
+    let serve =
+        async |cluster_id| member.admin().serve_clients(authorized(admin::ServeClientsRequest { cluster_id })).await;
+    serve(state.cluster_id ^ 1).await.unwrap_err();
+    member.admin().set_auth(authorized(admin::SetAuthRequest { enabled: true })).await.unwrap();
+    serve(state.cluster_id).await.unwrap();
+    assert_eq!(early.await.unwrap().unwrap_err().message(), quorate_api::Error::UserEmpty.message());
+}

@@ -210,6 +210,13 @@ impl<'a> Restoring<'a> {
                 Step::wait(WaitReason::AwaitRestore, format!("Job {name}: {problem}"))
             }
             JobState::Failed { said: output, why } => self.abort(&failure(output.as_deref(), why).message),
+            JobState::Complete { .. } if let Some(pod) = self.unstoppable_pod() => Step::wait(
+                WaitReason::AwaitRestore,
+                format!(
+                    "the old members keep serving, because {pod} does not respond and its node may be unable to stop it. If the node is \
+                     off, delete the Node or run `kubectl delete pod {pod} --force`"
+                ),
+            ),
             JobState::Complete { .. } if self.has_unshipped_writes() => Step::wait(
                 WaitReason::AwaitBackup,
                 "waiting until continuous backup has stored the current data, so that this restore can be undone. To continue without that, \
@@ -225,6 +232,15 @@ impl<'a> Restoring<'a> {
                 self.advance(record, RestoreStage::Switching, &restored, "the old members stop for the restored data")
             }
         }
+    }
+
+    /// A pod that would stall the switch of a cluster that serves. A pod whose kubelet reports why it does not run can be stopped.
+    fn unstoppable_pod(&self) -> Option<String> {
+        let Context { desired, observed, .. } = self.context;
+        observed.configuration.as_ref()?;
+        let mut silent = observed.pods.iter().filter(|(ordinal, _)| state(observed, **ordinal).is_none());
+        let (ordinal, _) = silent.find(|(_, pod)| pod.node.is_some() && (pod.deleting || pod.trouble.is_empty()))?;
+        Some(desired.pod(*ordinal))
     }
 
     /// Whether the old cluster has writes that continuous backup could store, but has not.

@@ -196,3 +196,23 @@ fn restore_needs_no_quorum_and_avoids_retained_volumes() {
     world.observed.volumes.insert(4, fixture::volume(4));
     assert!(matches!(world.act(), Some(Action::RestoreInPlace { ordinal: 5, .. })));
 }
+
+#[test]
+fn a_serving_cluster_is_not_stopped_while_a_node_may_be_dead() {
+    for (node, problem, has_quorum, expected) in [
+        (Some("dead"), "", true, RestoreStage::Staging),
+        (Some("dead"), "", false, RestoreStage::Switching),
+        (Some("alive"), "ImagePullBackOff", true, RestoreStage::Switching),
+        (None, "", true, RestoreStage::Switching),
+    ] {
+        let mut world = World::staged(JobState::Complete { said: None });
+        world.observed.members.remove(&1);
+        world.observed.configuration.take_if(|_| !has_quorum);
+        world
+            .observed
+            .pods
+            .insert(1, ObservedPod { node: node.map(str::to_owned), trouble: problem.to_owned(), ..fixture::pod(1) });
+        world.step();
+        assert_eq!(world.stage(), Some(expected), "{node:?}, {has_quorum}");
+    }
+}

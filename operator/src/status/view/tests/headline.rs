@@ -101,3 +101,11 @@ fn a_hibernated_cluster_that_lost_its_only_volume_is_not_ready() {
     let status = status_of(&desired, &observed, Timestamp::UNIX_EPOCH);
     assert_eq!((status.conditions[0].status.as_str(), status.conditions[0].reason.as_str()), ("False", "DisksLost"));
 }
+
+#[test]
+fn a_standby_that_stops_following_is_not_ready_even_while_paused() {
+    let desired = Desired { paused: true, ..fixture::desired(3) };
+    let mut observed = fixture::running(&desired, 3);
+    fixture::state_of(&mut observed, 0).standby.problem = "the source has another ID".to_owned();
+    assert_headline(&desired, &observed, Verdict::InProgress, "AwaitSource: the source has another ID");
+}

@@ -5,7 +5,7 @@ use tonic::{Request, Response, Status};
 
 use crate::peer::SpaceShortage;
 use crate::state::store::Store;
-use crate::storage::snapshot::SPACE_MARGIN_BYTES;
+use crate::storage::snapshot::needed_space;
 
 pub struct Repair {
     store: Store,
@@ -35,7 +35,7 @@ impl recovery_server::Recovery for Repair {
         // A member that has started to rebuild serves no clients until the snapshot is installed. A corrupt one serves none anyway,
         // and the leader's data may be smaller than this estimate.
         let backend = self.store.backend();
-        let (needed, free) = (backend.metrics().live_file_bytes + SPACE_MARGIN_BYTES, backend.free_bytes());
+        let (needed, free) = (needed_space(backend.metrics().live_file_bytes), backend.free_bytes());
         if free < needed && !self.store.serving_state().corrupt {
             return Err(Status::failed_precondition(format!(
                 "cannot rebuild: the second copy of the data needs about {needed} bytes, but the volume has {free} bytes \

@@ -83,7 +83,7 @@ ranges! {
         admin::Attempt, admin::BrowseRequest, admin::ChangeMembershipRequest, admin::CompactRequest,
         admin::ConfigurationRequest, admin::DisarmRequest, admin::HandOverRequest, admin::HistoryStatusRequest,
         admin::PromoteRequest, admin::PurgeRequest, admin::AncestryRequest, admin::ReadableRequest, admin::ReadChangesRequest,
-        admin::ReadStateRequest, admin::RevisionAtRequest, admin::SetAuthRequest, admin::SizesRequest,
+        admin::ReadStateRequest, admin::RevisionAtRequest, admin::ServeClientsRequest, admin::SetAuthRequest, admin::SizesRequest,
         admin::StandbyStatusRequest, election::CampaignRequest, election::LeaderRequest, election::ProclaimRequest,
         election::ResignRequest, lock::LockRequest, lock::UnlockRequest, pb::AlarmRequest, pb::AuthDisableRequest,
         pb::AuthEnableRequest, pb::AuthRoleAddRequest, pb::AuthRoleDeleteRequest, pb::AuthRoleGetRequest,

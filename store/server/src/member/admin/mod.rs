@@ -208,6 +208,7 @@ impl Admin for AdminService {
         };
         if let Some(store) = self.lifecycle.store() {
             running_state(&store, &mut state).await;
+            state.awaits_users = *self.lifecycle.awaits_users.borrow();
             state.auth_enabled = store.access().has_users();
             state.defragmentation = Some(self.defragmentations.state(&store));
             let Timers { heartbeat, election } = store.timers();
@@ -328,9 +329,26 @@ impl Admin for AdminService {
     ) -> Result<Response<admin::SetUsersResponse>, Status> {
         self.enter(&request)?;
         // Hashing many passwords can take longer than the operator waits.
-        let (service, users) = (self.clone(), request.into_inner().users);
-        let auth_enabled = run_to_completion(async move { service.manage_users(users).await }).await?;
+        let (service, request) = (self.clone(), request.into_inner());
+        let auth_enabled = run_to_completion(async move { service.manage_users(request).await }).await?;
         Ok(Response::new(admin::SetUsersResponse { auth_enabled }))
+    }
+
+    async fn serve_clients(
+        &self,
+        request: Request<admin::ServeClientsRequest>,
+    ) -> Result<Response<admin::ServeClientsResponse>, Status> {
+        self.enter(&request)?;
+        let ((call, request), store) = (accept(request), self.store()?);
+        let (own, expected) = (store.identity().cluster_id, request.cluster_id);
+        if own != expected {
+            return Err(Status::failed_precondition(format!(
+                "this member belongs to cluster {own:x}, not to {expected:x}"
+            )));
+        }
+        store.reader(&call).linearizable().await?;
+        self.lifecycle.awaits_users.send_replace(false);
+        Ok(Response::new(admin::ServeClientsResponse {}))
     }
 
     async fn reload_tls(
@@ -498,6 +516,7 @@ async fn running_state(store: &Store, state: &mut admin::MemberStateResponse) {
     // The operator replaces a member with this alarm.
     state.alarms = alarms(&store.health().alarms_with_own(repair.is_some_and(|repair| repair.needs_replacement())));
     state.repair = repair.map(|repair| repair.to_string()).unwrap_or_default();
+    state.snapshot_rejection = store.peers().snapshot_rejection().unwrap_or_default();
     state.last_repair_unix_seconds = store.health().repair_history().last_unix_ms.unwrap_or(0) / 1_000;
     state.disk_full = status.disk_full.as_ref().map_or_else(String::new, |full| full.reason.clone());
     state.log_disk_full = status.disk_full.as_ref().is_some_and(|full| full.is_log);

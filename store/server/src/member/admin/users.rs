@@ -2,7 +2,7 @@
 
 use std::collections::{BTreeSet, HashMap};
 
-use quorate_api::admin::ManagedUser;
+use quorate_api::admin::SetUsersRequest;
 use quorate_api::{Error as ApiError, MANAGED_USER_PREFIX};
 use quorate_core::auth::{Auth, Change, Proof};
 use quorate_core::command::Request as Command;
@@ -61,7 +61,8 @@ impl AdminService {
     }
 
     /// Returns whether authentication is enabled.
-    pub(super) async fn manage_users(&self, mut users: Vec<ManagedUser>) -> Result<bool, Status> {
+    pub(super) async fn manage_users(&self, request: SetUsersRequest) -> Result<bool, Status> {
+        let SetUsersRequest { mut users, unlisted } = request;
         let mut names = BTreeSet::new();
         if let Some(user) =
             users.iter().find(|user| !user.name.starts_with(MANAGED_USER_PREFIX) || !names.insert(user.name.clone()))
@@ -78,7 +79,12 @@ impl AdminService {
                 user.password = Some(passwords.hash(&store, &user.name, password).await?);
             }
         }
-        change(&store, Call::internal(), |auth| auth.changes_to_manage(&users)).await?;
+        let changes = |auth: &Auth| {
+            let kept = unlisted.iter().flat_map(|limit| auth.managed_users_within(limit));
+            users.extend(kept.filter(|user| names.insert(user.name.clone())));
+            auth.changes_to_manage(&users)
+        };
+        change(&store, Call::internal(), changes).await?;
         Ok(store.auth().is_enabled())
     }
 }

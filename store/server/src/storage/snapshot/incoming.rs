@@ -18,8 +18,11 @@ use crate::storage::rocksdb::{self, Backend};
 use crate::storage::verify::{Verifier, VerifyError};
 use crate::sys::volume::Volume;
 
-/// Left free on the volume, so that a snapshot does not take the log's space.
-pub(crate) const SPACE_MARGIN_BYTES: u64 = 256 << 20;
+/// The free space that a snapshot of this size needs. The margin is for the log, which grows during the transfer.
+pub(crate) fn needed_space(bytes: u64) -> u64 {
+    const MARGIN_BYTES: (u64, u64) = (64 << 20, 256 << 20);
+    bytes.saturating_add(bytes.clamp(MARGIN_BYTES.0, MARGIN_BYTES.1))
+}
 
 /// Received data is synced in pieces of this size, because a long sync would delay all other syncs, including this
 /// member's WAL.
@@ -55,7 +58,7 @@ impl Incoming {
     pub fn begin(directory: &Directory, manifest: Manifest) -> Result<Incoming, Error> {
         let parent = directory.databases();
         let available = Volume::of(&parent).map_err(Error::io("inspection", &parent))?.free_bytes;
-        let needed = manifest.bytes() + SPACE_MARGIN_BYTES;
+        let needed = needed_space(manifest.bytes());
         if available < needed {
             return Err(Error::NoSpace { path: parent, needed, available });
         }

@@ -29,7 +29,7 @@ use crate::sys::pinned_dir::UserPath;
 use crate::sys::volume::is_full;
 
 pub use chunk::{CHUNK_BYTES_MAX, Chunk, Progress};
-pub(crate) use incoming::SPACE_MARGIN_BYTES;
+pub(crate) use incoming::needed_space;
 pub use incoming::{Incoming, Received};
 pub use manifest::{FORMAT, FileEntry, MANIFEST_BYTES_MAX, Manifest};
 pub use outgoing::{Chunks, Outgoing};

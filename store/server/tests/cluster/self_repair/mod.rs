@@ -150,7 +150,7 @@ async fn a_member_without_its_database_keeps_the_quorum_but_authorizes_nothing_a
     members[1].kill();
     let path = Fault::Truncate.strike(&members[1], Kind::Table);
     // Enough for the WAL, but less than the margin that a snapshot must leave.
-    disk.fill(240 << 20);
+    disk.fill(60 << 20);
     members[1].start();
     let state = members[1].until(|state| state.repair.contains("expand the volume")).await;
     assert_eq!(state.alarms.len(), 1, "the operator replaces it");

@@ -1,0 +1,58 @@
+//! Access control comes before service. The users in a backup, or in a cluster that had no pods, may be stale or missing. Its members
+//! therefore serve no clients until `controller/users` has applied the current ones.
+
+use crate::desired::Desired;
+use crate::observed::{MemberPhase, Observed};
+use crate::reason::WaitReason;
+use crate::record::RestoreStage;
+
+use super::facts::responding;
+use super::{Context, Step, is_hibernating};
+
+/// Whether a member that starts now must wait. That ends when one member serves, because the users are replicated by then.
+pub(crate) fn must_await_users(desired: &Desired, observed: &Observed) -> bool {
+    let stage = observed.record.record().and_then(|record| Some(record.restore.as_ref()?.stage));
+    let may_be_stale = observed.statefulset.as_ref().map_or(observed.pods.is_empty(), |set| set.replicas == 0)
+        || is_hibernating(desired, observed)
+        || matches!(stage, Some(RestoreStage::Switching | RestoreStage::Adopting));
+    let has_served = responding(observed).any(|(ordinal, state)| {
+        let is_ready = observed.pods.get(&ordinal).is_some_and(|pod| pod.ready && !pod.deleting);
+        is_ready && state.phase == MemberPhase::Running && !state.awaits_users
+    });
+    desired.auth.is_some() && (may_be_stale || (observed.has_await_users && !has_served))
+}
+
+/// The waiting members of the recorded cluster that have a leader.
+pub(crate) fn awaiting_users(observed: &Observed) -> Vec<u32> {
+    let cluster = observed.record.record().map(|record| record.cluster_id);
+    let waiting = responding(observed)
+        .filter(|(_, state)| state.awaits_users && state.leader_id.is_some() && state.cluster_id == cluster);
+    waiting.map(|(ordinal, _)| ordinal).collect()
+}
+
+pub(super) fn wait(context: Context<'_>) -> Option<Step> {
+    let pods: Vec<String> =
+        awaiting_users(context.observed).into_iter().map(|ordinal| context.desired.pod(ordinal)).collect();
+    let message = format!("no client is served by {} until spec.auth and the QuorateUsers apply", pods.join(", "));
+    (!pods.is_empty()).then(|| Step::wait(WaitReason::AwaitUsers, message))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::plan::fixture;
+
+    #[test]
+    fn members_wait_from_a_hibernation_until_one_serves_but_not_after_an_ordinary_restart() {
+        let desired = Desired { auth: Some(Default::default()), ..fixture::desired(1) };
+        let mut observed = fixture::running(&desired, 1);
+        assert!(!must_await_users(&desired, &Observed { members: Default::default(), ..observed.clone() }));
+        assert!(must_await_users(&Desired { hibernated: true, ..desired.clone() }, &observed));
+        observed.has_await_users = true;
+        for (awaits, is_terminating) in [(false, true), (true, false), (false, false)] {
+            fixture::state_of(&mut observed, 0).awaits_users = awaits;
+            observed.pods.get_mut(&0).unwrap().deleting = is_terminating;
+            assert_eq!(must_await_users(&desired, &observed), awaits || is_terminating);
+        }
+    }
+}
