@@ -113,7 +113,7 @@ impl Cluster<'_> {
         match self.exports().await.into_iter().find(|(_, holders)| is_lost(holders)) {
             None => Ok(()),
             Some((name, _)) => Err(ApiError::Unmapped(format!(
-                "etcdserver: no remaining member has a verified copy of the export {name}: retry when one has copied it, or save and delete it with `quoratectl standby export`"
+                "etcdserver: no remaining member has a verified copy of the export {name}: retry when one has copied it, or run `quoratectl standby export save` and then delete it"
             ))),
         }
     }
