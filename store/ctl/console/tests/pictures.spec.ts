@@ -47,7 +47,8 @@ test("screenshots of a mistake and its undo", async ({ page, cluster }) => {
   await as("deploy", "put", "/config/shop/search", config(2, "2.5.0"));
 
   await cluster.open(page, "--user=oncall:example", "--allow-writes", `--backups=file://${cluster.dir}`);
-  await expect(page.locator("main")).toContainText(/Healthy.*verified/);
+  await expect(page.locator("main")).toContainText(/Healthy.*No problems.*verified/s);
+  for (let sample = 0; sample < 10; sample++) await page.waitForResponse(/sample/);
   await shoot("cluster", "light");
   await visit(page, "keys", { key: "/registry/configmaps/shop/checkout" });
   await expect(page.getByRole("treeitem", { selected: true })).toBeVisible();
