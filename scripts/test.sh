@@ -6,6 +6,15 @@ here=$(cd "$(dirname "$0")" && pwd)
 . "$here/env.sh"
 
 mkdir -p "$QUORATE_CACHE/logs"
+# Cargo never deletes old builds. On a nearly full disk, kubelets evict the tests' pods and members drop their history, so tests would time out.
+FREE_GB_MIN=12
+free_gb() { df --block-size=1G --output=avail "$QUORATE_CACHE" | tail -1 | tr -d ' '; }
+for stale in debug/incremental debug; do
+  [ "$(free_gb)" -lt $FREE_GB_MIN ] && [ -d "$QUORATE_CACHE/target/$stale" ] || continue
+  echo "test: only $(free_gb) GiB are free, so $QUORATE_CACHE/target/$stale is deleted"
+  flock "$QUORATE_CACHE/src.lock" rm -rf "${QUORATE_CACHE:?}/target/$stale"
+done
+[ "$(free_gb)" -ge $FREE_GB_MIN ] || echo "test: only $(free_gb) GiB are free in $QUORATE_CACHE, and tests may fail below $FREE_GB_MIN GiB"
 # An empty cache has another budget: RocksDB and the Kubernetes parts are built in it first.
 if [ -s "$ROCKSDB_LIB_DIR/librocksdb.a" ] && [ -d "$CARGO_TARGET_DIR/debug/deps" ]; then export QUORATE_CACHE_WAS=warm; else export QUORATE_CACHE_WAS=empty; fi
 export QUORATE_TEST_STARTED=$(date +%s)

@@ -1,5 +1,6 @@
 //! The objects that every cluster gets at its start: DNS for Services, and the storage class of the local volumes.
 
+use std::fs::File;
 use std::path::PathBuf;
 
 use super::error::{Result, io};
@@ -22,6 +23,9 @@ pub fn images(tools: &Tools) -> Result<Vec<PathBuf>> {
         .map(|(name, reference)| {
             let program = tools.program(name)?;
             let archive = program.with_extension("tar");
+            // Clusters may start concurrently.
+            let lock = File::open(&program).map_err(io("open", &program))?;
+            lock.lock().map_err(io("lock", &program))?;
             if !archive.exists() {
                 let config = Config {
                     references: vec![reference.into()],
