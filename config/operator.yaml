@@ -65,7 +65,7 @@ rules:
   verbs: [get, list, watch, create, patch, delete]
 - apiGroups: [cert-manager.io]
   resources: [certificates]
-  verbs: [get, create, patch, delete]
+  verbs: [get, list, create, patch, delete]
 # For Kubernetes clusters that deny blockOwnerDeletion without this permission.
 - apiGroups: [quorate.io]
   resources: [quorateclusters/finalizers, quorateusers/finalizers]

@@ -101,6 +101,10 @@ spec:
                     default: false
                     description: Promotes even if clients still read from the source. Defaults to false.
                     type: boolean
+                  allowUserChanges:
+                    default: false
+                    description: Promotes even if users would lose their access, or authentication would be disabled. `force` implies it. Defaults to false.
+                    type: boolean
                   force:
                     default: false
                     description: Promotes without the source, which must be permanently stopped. Writes that were not replicated are lost. Defaults to false.
@@ -146,6 +150,9 @@ spec:
                     type: array
                 required:
                 - lost
+                type: object
+              rejoin:
+                description: Makes a fenced primary or a stopped standby follow the current primary in spec.standby. The members keep its data as an export.
                 type: object
               replaceMember:
                 description: Removes a member, deletes its volumes, and adds a new member that receives the data from the leader.
@@ -1009,8 +1016,8 @@ spec:
         title: QuorateOperation
         type: object
         x-kubernetes-validations:
-        - message: spec must set exactly one of moveLeader, restart, replaceMember, defragment, compact, finalizeUpgrade, fence, recoverQuorum, promote, rotateCA and restore
-          rule: '[has(self.spec.moveLeader), has(self.spec.restart), has(self.spec.replaceMember), has(self.spec.defragment), has(self.spec.compact), has(self.spec.finalizeUpgrade), has(self.spec.fence), has(self.spec.recoverQuorum), has(self.spec.promote), has(self.spec.rotateCA), has(self.spec.restore)].exists_one(one, one)'
+        - message: spec must set exactly one of moveLeader, restart, replaceMember, defragment, compact, finalizeUpgrade, fence, recoverQuorum, promote, rejoin, rotateCA and restore
+          rule: '[has(self.spec.moveLeader), has(self.spec.restart), has(self.spec.replaceMember), has(self.spec.defragment), has(self.spec.compact), has(self.spec.finalizeUpgrade), has(self.spec.fence), has(self.spec.recoverQuorum), has(self.spec.promote), has(self.spec.rejoin), has(self.spec.rotateCA), has(self.spec.restore)].exists_one(one, one)'
         - message: 'spec cannot be changed after creation: create another QuorateOperation'
           rule: self.spec == oldSelf.spec
     selectableFields:

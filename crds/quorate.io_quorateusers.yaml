@@ -164,6 +164,13 @@ spec:
                 x-kubernetes-validations:
                 - message: 'secret.name and secret.format cannot be changed: create another QuorateUser'
                   rule: 'self.format == oldSelf.format && (has(self.name) ? self.name : '''') == (has(oldSelf.name) ? oldSelf.name : '''')'
+              sharedID:
+                description: |-
+                  Makes the QuorateUsers with this namespace, name and ID in several Kubernetes clusters the same user. Changing it revokes the user's
+                  credentials, and reusing it makes them valid again. Defaults to metadata.uid.
+                maxLength: 64
+                minLength: 1
+                type: string
             required:
             - cluster
             type: object
@@ -221,7 +228,7 @@ spec:
                 description: Name of the Secret with the credentials.
                 type: string
               username:
-                description: Name of the user in the cluster. It is unique to this object, so the credentials of a deleted QuorateUser never work again.
+                description: Name of the user in the cluster. Without spec.sharedID it is unique, so the credentials of a deleted QuorateUser never work again.
                 type: string
             type: object
         required:

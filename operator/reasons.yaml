@@ -83,6 +83,7 @@ sections:
     OwnOrder: Making the cluster the owner of a `QuorateOperation`.
     Promote: Promoting a learner to a voter.
     PromoteStandby: Starting the promotion of a standby cluster.
+    Rejoin: Starting the rejoin of a former primary or a stopped standby.
     ProposeTemplate: Validating and recording a new pod template revision.
     RaiseFeatureLevel: Finalizing an upgrade, which enables the features of the new version.
     Recover: Starting a new cluster from the data of one surviving member.
@@ -112,7 +113,7 @@ sections:
   reasons:
     Progressing: "`False`. Nothing is blocked."
     BackupFailed: The backup required before an update or hibernation failed, or backups cannot be listed. Fix the cause, then delete the failed `QuorateBackup` to retry.
-    StandbyDiffers: The standby's data differs from its source's, or the source has lost data. Promote the standby with `force`, or run `quoratectl standby rejoin` against it.
+    StandbyDiffers: The standby's data differs from its source's, or the source has lost data. Promote the standby with `force`, or `rejoin` it with a `QuorateOperation`.
     CopiedDisk: A member runs on a copy of its volume, which may lack acknowledged writes. Put the original PVC back, or follow the message.
     DataDiverged: The members' data differs and no majority agrees, so the operator changes no membership. Start the members that are down, rebuild the corrupt one, or restore a backup.
     DefinitionOutdated: The `QuorateCluster` CRD is older than the operator. Apply the CRDs of the operator's release.
@@ -304,17 +305,19 @@ sections:
 
 - title: QuorateUser
   text: |
-    The reason of the conditions of a `QuorateUser`. `Ready` is `True` only for `Granted`. `Reconciling` is `True` for `AwaitCluster`, and `Stalled`
+    The reason of the conditions of a `QuorateUser`. `Ready` is `True` only for `Granted`. `Reconciling` is `True` for `AwaitCluster`, `NoSuchCluster` and `NotReplicated`, and `Stalled`
     for the others.
   reasons:
     AuthNotConfigured: The cluster has no `spec.auth`.
-    AwaitCluster: The cluster cannot change its users now. A user that is already ready stays ready, unless the cluster is a standby or is being deleted.
+    AwaitCluster: The cluster cannot change its users now. A user that is already ready stays ready, unless the cluster is fenced, is a stopped standby, or is being deleted.
     Granted: The user has its permissions, and its Secret is current.
     NeedsClientCertificates: The user needs a certificate, but the cluster does not require client certificates, or the user asks for a password.
     NoSuchCluster: The cluster does not exist.
     NotAllowed: The cluster's `spec.auth.allowedNamespaces` does not cover the request. The user has no access at all.
+    NotReplicated: The cluster is a standby, and its source does not have this user with these permissions and this password.
     NotSupported: The members' version cannot manage users.
     SecretUnavailable: A Secret with that name belongs to something else, or the operator cannot write it.
+    UntrustedSecret: Only in a cluster's `UsersReady`. Another cluster of the replication group writes the Secret, and has other CAs.
 
 - title: QuorateOperation
   text: |
@@ -338,7 +341,8 @@ sections:
     NoSuchRevision: "`Failed`. The revision to compact is below 1 or above the current revision."
     NobodyLeft: "`Failed`. No member with intact data is left to recover from. Restore a backup."
     NotConfirmed: "`Failed`. `recoverQuorum` omits a voter that has lost its volume. List every lost member."
-    NotPromoted: "`Failed`. The cluster is not a standby, or its promotion was aborted for the reason in the message."
+    NotPromoted: "`Failed`. The cluster is not a standby, users would lose their access, or the promotion was aborted for the reason in the message."
+    NotRejoined: "`Failed`. The cluster is a working primary or standby, finds no primary, or cannot save its export. It keeps its data."
     NotSupported: "`Failed`. A member's version does not support the operation, or a standby was asked to compact. Raise the cluster's `spec.version`, or compact the source."
     Paused: "`Waiting`. Reconciliation of the cluster is paused."
     QuorumAtRisk: "`Failed`. The operation would endanger the quorum or the data, or no suitable member can lead. Repair the other members first."
@@ -458,6 +462,7 @@ sections:
     Ready: "`Ready` became `True`."
     RecordDeleted: The ConfigMap `NAME-latch` was deleted.
     RecordRestored: The missing ConfigMap `NAME-latch` was rebuilt.
+    Rejoining: The rejoin of a former primary or a stopped standby started.
     RestoreStopped: An in-place restore was aborted, or the restore Job was deleted because the spec changed or volumes of an earlier cluster exist.
     Restored: The cluster started from restored data.
     Restoring: The restore Job was created.

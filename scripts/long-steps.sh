@@ -21,6 +21,7 @@ steps() {
   step backup-model-2         ""                   long_test --test model
   step backup-commands        servers              long_test --test server -- backup_model::
   step operator-model         ""                   long_test --lib -- plan::model::disruptions
+  step access-model           ""                   long_test --lib -- plan::model::restores users::model
   step large-requests         servers              long_test --test cluster -- any_number_of_keys
   step tracing                servers,collector    long_test --test streams -- traces::
   step crash                  servers              long_test --test crash
@@ -45,6 +46,10 @@ steps() {
   step operator-corruption    images               scenarios $MAIN,on_its_pvc
   step operator-backups       images               scenarios a_namespace_that_lost_everything,backups_
   step operator-team          images,cert_manager  scenarios team_
+  step operator-access        images               scenarios access_survives
+  step access-chaos-1         images               scenarios access_chaos
+  step access-chaos-2         images               scenarios access_chaos
+  step operator-false-alerts  images               scenarios no_alert_fires
   step operator-platform      images               scenarios admission_may_adjust,nine_members_run
   step operator-evictions     images               scenarios deleted_pvc,evictions_during,members_are_moved_apart
   step operator-lost-nodes    images               scenarios two_of_five_on,a_scale_in_finishes

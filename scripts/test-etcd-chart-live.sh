@@ -1,5 +1,5 @@
 #!/usr/bin/env bash
-# Runs charts/etcd-compatible as a subchart on a one-node Kubernetes, with the procedures of docs/bitnami.md. A client writes throughout, and every write that
+# Runs charts/etcd-compatible as a subchart on a three-node Kubernetes, with the procedures of docs/bitnami.md. A client writes throughout, and every write that
 # was acknowledged must be there at the end. e2e/bitnami/stand-in plays Bitnami's chart, with a real etcd. Needs root.
 #
 #   scripts/test-etcd-chart-live.sh [install|takeover|milvus|apisix|mayastor|tls ...]
@@ -68,7 +68,7 @@ parent() { # NAME CHART DEPENDENCY
 values=()
 deploy() { helm upgrade --install shop "$work/$1" --timeout=${TIMEOUT}s "${values[@]}" "${@:2}" >/dev/null; } # PARENT FLAG ...
 rolled_out() { kubectl rollout status statefulset/shop-etcd --timeout=${TIMEOUT}s >/dev/null; }
-pod_ids() { kubectl get pods --selector=app.kubernetes.io/component=etcd --output='jsonpath={.items[*].metadata.uid}'; }
+pod_ids() { kubectl get pods --selector=app.kubernetes.io/name=etcd --output='jsonpath={.items[*].metadata.uid}'; }
 secret() { kubectl get secret "$1" --output="go-template={{index .data \"$2\" | base64decode}}"; }
 is_ready() { kubectl wait "${@/#/pod/shop-etcd-}" --for=condition=Ready --timeout=0; } # ORDINAL ...
 
@@ -103,6 +103,11 @@ longest_pause() {
   kubectl logs client --timestamps | cut -d' ' -f1 | date --file=- +%s | awk 'NR > 1 && $1 - last > pause {pause = $1 - last} {last = $1} END {print pause}'
 }
 
+lose_volume() { # ORDINAL
+  kubectl delete "pvc/data-shop-etcd-$1" "pod/shop-etcd-$1" >/dev/null
+  await is_ready "$1"
+}
+
 runs_quorate() {
   local pod
   for pod in $(kubectl get pods --selector=app.kubernetes.io/component=etcd --output=name); do
@@ -118,6 +123,8 @@ scenario_install() {
   start_client "$password"
   needs_login
   check_ledger installation
+  lose_volume 2
+  check_ledger "lost PVC before any upgrade"
 
   before=$(pod_ids)
   deploy after --wait
@@ -138,13 +145,7 @@ scenario_install() {
   await is_ready 0 1 2
   check_ledger "restart of all pods"
 
-  kubectl delete pvc/data-shop-etcd-1 pod/shop-etcd-1 >/dev/null
-  await kubectl wait pod/shop-etcd-1 --for='jsonpath={.status.containerStatuses[0].lastState.terminated.exitCode}=1' --timeout=0
-  kubectl patch configmap shop-etcd-members --patch='{"data": {"initial-cluster-state": "existing"}}' >/dev/null
-  await etcdctl member remove "$(member_id 1)"
-  await etcdctl member add shop-etcd-1 --peer-urls="$(peer_url 1)"
-  kubectl delete pod/shop-etcd-1 >/dev/null
-  await is_ready 1
+  lose_volume 1
   check_ledger "lost PVC"
 
   before=$(pod_ids)
@@ -187,6 +188,7 @@ scenario_takeover() {
   await etcdctl user add "root:$password"
   await etcdctl auth enable
   rejected "pre-upgrade hooks failed" deploy after --set etcd.quorate.image.tag=missing,etcd.image.pullPolicy=Never --timeout=5s
+  rejected "pre-upgrade hooks failed" deploy after --set 'etcd.sidecars[0].name=s,etcd.sidecars[0].image=missing,etcd.sidecars[0].imagePullPolicy=Never' --timeout=20s
   equal "etcd's pods after the failed upgrades" "$before" "$(pod_ids)"
   check_ledger etcd
   members=$(etcdctl member list | cut -d, -f1-4)
@@ -250,17 +252,24 @@ scenario_apisix() {
   rejected "Forbidden: updates to statefulset spec" sync after --set etcd.replicaCount=3
 }
 
-# A new release on the PVCs of an uninstalled one.
+# One member on each node, with the labels of an old chart. Then a new release on the PVCs of the uninstalled one.
 scenario_mayastor() {
-  values=(--values=e2e/bitnami/values/mayastor.yaml --set "etcd.persistence.size=1Gi,etcd.persistence.storageClass=,etcd.podAntiAffinityPreset=soft"
+  values=(--values=e2e/bitnami/values/mayastor.yaml --set "etcd.persistence.size=1Gi,etcd.persistence.storageClass=,etcd.hasComponentLabel=false"
     --set "etcd.volumePermissions.image.repository=stand-in,etcd.volumePermissions.image.tag=test")
   deploy before --wait
   start_client
   check_ledger etcd
-  helm uninstall shop --wait >/dev/null
+  local before
+  before=$(pod_ids)
+  rejected "pre-upgrade hooks failed" deploy after --set etcd.volumePermissions.image.tag=missing,etcd.volumePermissions.image.pullPolicy=Never --timeout=20s
+  equal "etcd's pods after the failed upgrade" "$before" "$(pod_ids)"
+  equal "allowed disruptions" 1 "$(kubectl get pdb/shop-etcd --output='jsonpath={.status.disruptionsAllowed}')"
   deploy after --wait
   runs_quorate
   check_ledger takeover
+  helm uninstall shop --wait >/dev/null
+  deploy after --wait
+  check_ledger reinstallation
 }
 
 scenario_tls() {
@@ -281,6 +290,7 @@ scenario_tls() {
   await "${get[@]}" --cert=$certs/cert.pem --key=$certs/key.pem
   rejected "Error: " "${get[@]}"
   grep --quiet "peer sent no certificates" <(kubectl logs --selector=app.kubernetes.io/component=etcd --tail=-1) || fail "no member rejected the client without a certificate"
+  lose_volume 1
   report "mTLS works"
 
   helm uninstall shop --wait >/dev/null
@@ -296,7 +306,7 @@ scenario_tls() {
 for scenario; do declare -F "scenario_$scenario" >/dev/null || fail "there is no scenario $scenario"; done
 parent before e2e/bitnami/stand-in "name: etcd"
 parent after charts/etcd-compatible "name: etcd-compatible, alias: etcd"
-quorate-local up --nodes 1
+quorate-local up --nodes 3
 pack quorate 65532:65532 /var/lib/quorate "$(type -P quorate)" "$(type -P quoratectl)"
 ln -s "$(type -P "${ETCD:-etcd}")" "$work/etcd"
 # shellcheck disable=SC2046  # words on purpose

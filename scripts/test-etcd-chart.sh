@@ -139,6 +139,11 @@ rejects "must not set ETCD_DATA_DIR" 'extraEnvVars[0].name=ETCD_DATA_DIR'
 rejects "Use initialClusterState" 'extraEnvVars[0].name=ETCD_INITIAL_CLUSTER_STATE'
 rejects "runs a shell" 'customReadinessProbe.exec.command[0]=/bin/bash'
 rejects "expected a map or a list" tolerations=text
+rejects "Set volumePermissions.image.tag" volumePermissions.enabled=true volumePermissions.image.repository=bitnamilegacy/os-shell
+
+render --set etcd.networkPolicy.allowExternalEgress=false
+has 'name: "shop-etcd-jobs"' '"app.kubernetes.io/name":"etcd-job"'
+variable QUORATE_REPLACE_LOST_MEMBER "/usr/bin/quoratectl --user=root"
 
 # A real Bitnami chart in the same release keeps its own helpers.
 mkdir -p "$work"/shop/charts/kafka/charts/common/templates

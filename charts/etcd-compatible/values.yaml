@@ -1,5 +1,7 @@
 # Except for `quorate`, these are the values of Bitnami's etcd chart. docs/bitnami.md lists the differences, and the values that are rejected.
 quorate:
+  # A pod with an empty volume removes its former member from the running cluster, and joins as a new one.
+  replaceLostMembers: true
   image:
     # Repository of Quorate's image. global.imageRegistry, if set, is put in front of it.
     repository: quorate

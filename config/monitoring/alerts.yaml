@@ -69,7 +69,14 @@ groups:
       description: 'Cluster {{ with $labels.namespace }}{{ . }}/{{ end }}{{ $labels.cluster }}: {{ $labels.instance }} has no leader, so it cannot accept writes.'
       runbook_url: https://github.com/quorate/quorate/blob/main/docs/monitoring.md#etcdnoleader
   - alert: etcdHighNumberOfLeaderChanges
-    expr: max by (namespace, cluster) (increase(etcd_server_leader_changes_seen_total{job="quorate"}[15m])) >= 4
+    # Leadership transfers and restarts are planned. Earlier releases count them too. A deleted cluster has no target.
+    expr: |-
+      (
+          sum by (namespace, cluster) (increase(quorate_server_unplanned_elections_total{job="quorate"}[15m]))
+        or
+          max by (namespace, cluster) (increase(etcd_server_leader_changes_seen_total{job="quorate"}[15m]))
+      ) >= 4
+        and on (namespace, cluster) up{job="quorate"}
     for: 5m
     labels: {severity: warning}
     annotations:
@@ -338,12 +345,26 @@ groups:
       summary: A certificate expires soon.
       description: 'Cluster {{ with $labels.namespace }}{{ . }}/{{ end }}{{ $labels.cluster }}: the certificate of {{ $labels.instance }} for the {{ $labels.plane }} port expires in {{ $value | humanizeDuration }}.'
       runbook_url: https://github.com/quorate/quorate/blob/main/docs/monitoring.md#quoratecertificateendssoon
+  - alert: QuorateClientCertificateExpiresSoon
+    expr: time() - max by (namespace, cluster) (quorate_tls_expiring_client_seen_timestamp_seconds{job="quorate"} > 0) < 86400
+    for: 1h
+    labels: {severity: warning}
+    annotations:
+      summary: A client uses a certificate that expires soon.
+      description: 'Cluster {{ with $labels.namespace }}{{ . }}/{{ end }}{{ $labels.cluster }}: a client connected {{ $value | humanizeDuration }} ago with a certificate that is overdue for renewal. The logs of the members name it.'
+      runbook_url: https://github.com/quorate/quorate/blob/main/docs/monitoring.md#quorateclientcertificateexpiressoon
 - name: quorate-operator
   rules:
+  # Only the leading operator reports on clusters. These alerts omit its pod, and use the last values until its successor has led for a minute.
   - alert: QuorateProtectionReduced
     expr: |-
-      quorate_operator_condition{type="ProtectionReduced"} == 1
-        and on (namespace, name) quorate_operator_voters > 1
+      max by (namespace, name, job, type) (
+        quorate_operator_condition{type="ProtectionReduced"} or (
+          last_over_time(quorate_operator_condition{type="ProtectionReduced"}[3m])
+            unless on (job) (quorate_operator_leader == 1 and quorate_operator_leader offset 1m == 1)
+        )
+      ) == 1
+        and on (namespace, name) last_over_time(quorate_operator_voters[3m]) > 1
         unless on (namespace, name) quorate_operator_condition{type="QuorumLost"} == 1
     for: 10m
     labels: {severity: warning}
@@ -352,7 +373,13 @@ groups:
       description: 'Cluster {{ $labels.namespace }}/{{ $labels.name }} cannot tolerate the failure of another member, or of one node.'
       runbook_url: https://github.com/quorate/quorate/blob/main/docs/monitoring.md#quorateprotectionreduced
   - alert: QuorateOperatorStalled
-    expr: quorate_operator_condition{type="Stalled"} == 1
+    expr: |-
+      max by (namespace, name, job, type) (
+        quorate_operator_condition{type="Stalled"} or (
+          last_over_time(quorate_operator_condition{type="Stalled"}[3m])
+            unless on (job) (quorate_operator_leader == 1 and quorate_operator_leader offset 1m == 1)
+        )
+      ) == 1
     for: 5m
     labels: {severity: warning}
     annotations:
@@ -360,7 +387,13 @@ groups:
       description: 'The operator cannot make progress on {{ $labels.namespace }}/{{ $labels.name }} without an administrator.'
       runbook_url: https://github.com/quorate/quorate/blob/main/docs/monitoring.md#quorateoperatorstalled
   - alert: QuorateBackupUnhealthy
-    expr: quorate_operator_condition{type="BackupHealthy"} == 0
+    expr: |-
+      max by (namespace, name, job, type) (
+        quorate_operator_condition{type="BackupHealthy"} or (
+          last_over_time(quorate_operator_condition{type="BackupHealthy"}[3m])
+            unless on (job) (quorate_operator_leader == 1 and quorate_operator_leader offset 1m == 1)
+        )
+      ) == 0
     for: 1h
     labels: {severity: warning}
     annotations:
@@ -370,8 +403,13 @@ groups:
   - alert: QuorateContinuousBackupBehind
     # The BackupHealthy condition gives the cause.
     expr: |-
-      quorate_operator_continuous_backup_behind_seconds > 60
-        and on (namespace, name) quorate_operator_condition{type="BackupHealthy"} == 0
+      max by (namespace, name, job) (
+        quorate_operator_continuous_backup_behind_seconds or (
+          last_over_time(quorate_operator_continuous_backup_behind_seconds[3m])
+            unless on (job) (quorate_operator_leader == 1 and quorate_operator_leader offset 1m == 1)
+        )
+      ) > 60
+        and on (namespace, name) last_over_time(quorate_operator_condition{type="BackupHealthy"}[3m]) == 0
     for: 5m
     labels: {severity: warning}
     annotations:

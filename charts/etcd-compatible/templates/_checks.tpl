@@ -31,6 +31,11 @@
     {{- end -}}
   {{- end -}}
 
+  {{- $chown := $values.volumePermissions.image -}}
+  {{- if and $values.volumePermissions.enabled (not (contains "busybox" $chown.repository)) (eq (toString $chown.tag) "1.37") (not $chown.digest) }}
+volumePermissions.image.repository is {{ $chown.repository }}, but the default tag is that of busybox. Set volumePermissions.image.tag too.
+  {{- end -}}
+
   {{- /* Values that become part of a name, a URL, a path or a list of options. */ -}}
   {{- $preset := list "(|soft|hard)" "empty, soft or hard" -}}
   {{- $file := list "[-._a-zA-Z0-9]+" "a key of a Secret" -}}

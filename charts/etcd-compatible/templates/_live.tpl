@@ -3,6 +3,7 @@ What Helm finds in the namespace, as JSON. Everything is false or zero under `he
 
   exists, isForeign     there is a StatefulSet, and it is not this chart's
   members, ready        the numbers of its members and of its ready pods
+  nodes                 the nodes of its pods
   peerUrl, dataDir      its variables
   rbac, hasRoot         it is configured for authentication, and the user root is known to exist
   hasVolumes            it has a PVC template
@@ -13,7 +14,7 @@ What Helm finds in the namespace, as JSON. Everything is false or zero under `he
 {{- define "etcd-compatible.live" -}}
   {{- $name := include "etcd-compatible.fullname" . -}}
   {{- $namespace := .Release.Namespace -}}
-  {{- $live := dict "volumes" 0 "ready" 0 -}}
+  {{- $live := dict "volumes" 0 "ready" 0 "nodes" (list) -}}
   {{- range until (min .Values.replicaCount 99 | int) -}}
     {{- with lookup "v1" "PersistentVolumeClaim" $namespace (printf "data-%s-%d" $name .) -}}
       {{- $_ := set $live "volumes" (add1 $live.volumes) -}}
@@ -44,6 +45,7 @@ What Helm finds in the namespace, as JSON. Everything is false or zero under `he
       {{- range until (int $set.spec.replicas) -}}
         {{- with lookup "v1" "Pod" $namespace (printf "%s-%d" $name .) -}}
           {{- $pods = append $pods . -}}
+          {{- $_ := set $live "nodes" (append $live.nodes .spec.nodeName | compact | uniq) -}}
           {{- /* The startup probe has succeeded. */ -}}
           {{- if contains "QUORATECTL_PASSWORD" (toJson .spec.containers) -}}
             {{- range dig "status" "containerStatuses" list . }}{{ if and (eq .name "etcd") .started }}{{ $_ := set $live "hasRoot" true }}{{ end }}{{ end -}}

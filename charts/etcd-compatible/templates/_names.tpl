@@ -36,6 +36,11 @@
   {{- merge (dict "app.kubernetes.io/component" "etcd") (pick $custom "app.kubernetes.io/name" "app.kubernetes.io/instance") $labels | toJson -}}
 {{- end -}}
 
+{{- /* Selects the Jobs' pods. Their name differs, because before version 9 Bitnami's anti-affinity, PDB and Services select by name and instance. */ -}}
+{{- define "etcd-compatible.jobSelector" -}}
+  {{- dict "app.kubernetes.io/name" (printf "%s-job" (include "etcd-compatible.name" . | trunc 59)) "app.kubernetes.io/instance" .Release.Name | toJson -}}
+{{- end -}}
+
 {{- /* (list ROOT LABELS...) */ -}}
 {{- define "etcd-compatible.labels" -}}
   {{- $root := first . -}}

@@ -143,6 +143,9 @@ there, because it need not name the loopback address, nor without a CA.
     {{- $token := $values.auth.token -}}
     {{- $_ := set $env "ETCD_AUTH_TOKEN" (printf "jwt,priv-key=/opt/bitnami/etcd/certs/token/%s,sign-method=%s,ttl=%s" $token.privateKey.filename $token.signMethod $token.ttl) -}}
   {{- end -}}
+  {{- /* The member supplies the endpoints, so that scaling changes no pod. */ -}}
+  {{- $ctl := without (include "etcd-compatible.quoratectl" (list $root "others") | fromJsonArray) "--endpoints=others" -}}
+  {{- if $values.quorate.replaceLostMembers }}{{ $_ := set $env "QUORATE_REPLACE_LOST_MEMBER" (join " " $ctl) }}{{ end -}}
   {{- $extra := (include "etcd-compatible.extraEnv" $root | fromJson).items -}}
   {{- range $extra }}{{ $_ := unset $env .name }}{{ end -}}
 - {name: MY_POD_NAME, valueFrom: {fieldRef: {fieldPath: metadata.name}}}
@@ -224,12 +227,12 @@ startupProbe: {{ merge (dict) $started (omit .Values.startupProbe "enabled") | t
 
 {{- /*
 The pod template of a Job that runs one quoratectl command against the members, from a dict with root, name, serviceAccount, restartPolicy, arguments and
-optionally labels. Without arguments, it only runs the server's binary.
+optionally labels, node and images. Without arguments, it only runs the server's binary. Each of the images is pulled and run first.
 */ -}}
 {{- define "etcd-compatible.jobPod" -}}
   {{- $root := .root -}}
   {{- $fullname := include "etcd-compatible.fullname" $root -}}
-  {{- $labels := dict "app.kubernetes.io/component" (print "etcd-" .name) (print $fullname "-client") "true" -}}
+  {{- $labels := dict "app.kubernetes.io/component" (print "etcd-" .name) (print $fullname "-client") "true" | merge (include "etcd-compatible.jobSelector" $root | fromJson) -}}
   {{- $secrets := dict -}}
   {{- if and .arguments (include "etcd-compatible.tlsFile" (list $root "client" "ca")) -}}
     {{- $_ := set $secrets "client" $root.Values.auth.client.existingSecret -}}
@@ -245,6 +248,27 @@ spec:
   serviceAccountName: {{ toJson .serviceAccount }}
   automountServiceAccountToken: false
   restartPolicy: {{ .restartPolicy }}
+  {{- with .node }}
+  affinity:
+    nodeAffinity:
+      requiredDuringSchedulingIgnoredDuringExecution:
+        nodeSelectorTerms: [{matchFields: [{key: metadata.name, operator: In, values: [{{ toJson . }}]}]}]
+  {{- end }}
+  {{- if .images }}
+  initContainers:
+    - name: copy-loader
+      {{- include "etcd-compatible.containerFields" $root | nindent 6 }}
+      {{- include "etcd-compatible.jobResources" $root | nindent 6 }}
+      command: [/usr/bin/quoratectl, --copy-loader=/image-check/loader]
+      volumeMounts: [{name: image-check, mountPath: /image-check}]
+    {{- range $index, $image := .images }}
+    - name: image-{{ $index }}
+      {{- omit (include "etcd-compatible.containerFields" $root | fromYaml) "imagePullPolicy" | merge (deepCopy $image) | toYaml | nindent 6 }}
+      {{- include "etcd-compatible.jobResources" $root | nindent 6 }}
+      command: [/image-check/loader, --version]
+      volumeMounts: [{name: image-check, mountPath: /image-check}]
+    {{- end }}
+  {{- end }}
   containers:
     - name: {{ .name }}
       {{- include "etcd-compatible.containerFields" $root | nindent 6 }}
@@ -258,7 +282,32 @@ spec:
   {{- if $secrets }}
       volumeMounts:
         {{- include "etcd-compatible.secretFiles" (list $root "mount" $secrets) | trim | nindent 8 }}
+  {{- end }}
+  {{- if or $secrets .images }}
   volumes:
+    {{- if .images }}
+    - {name: image-check, emptyDir: {}}
+    {{- end }}
     {{- include "etcd-compatible.secretFiles" (list $root "volume" $secrets) | trim | nindent 4 }}
+  {{- end }}
+{{- end -}}
+
+{{- /* Lets the Jobs reach the members where egress is denied by default, from a dict with root, name and optionally annotations. */ -}}
+{{- define "etcd-compatible.jobPolicy" -}}
+apiVersion: networking.k8s.io/v1
+kind: NetworkPolicy
+metadata:
+  {{- include "etcd-compatible.metadata" . | nindent 2 }}
+spec:
+  podSelector: {matchLabels: {{ include "etcd-compatible.jobSelector" .root }}}
+  policyTypes: [Egress]
+  egress:
+  {{- if .root.Values.networkPolicy.allowExternalEgress }}
+    - {}
+  {{- else }}
+    - ports: [{port: 53, protocol: UDP}, {port: 53, protocol: TCP}]
+    - ports: [{port: {{ int .root.Values.containerPorts.client }}}]
+      to: [{podSelector: {matchLabels: {{ omit (include "etcd-compatible.selector" .root | fromJson) "app.kubernetes.io/component" | toJson }}}}]
+    {{- include "etcd-compatible.items" (list .root .root.Values.networkPolicy.extraEgress) | nindent 4 }}
   {{- end }}
 {{- end -}}

@@ -46,4 +46,8 @@ spec:
     - ports: [{port: {{ int $ports.metrics }}}]
     {{- end }}
     {{- include "etcd-compatible.items" (list . $policy.extraIngress) | nindent 4 }}
+  {{- if include "etcd-compatible.rbac" . }}
+---
+{{ include "etcd-compatible.jobPolicy" (dict "root" . "name" (printf "%s-jobs" $name)) }}
+  {{- end }}
 {{- end }}

@@ -10,18 +10,35 @@ parent chart's hooks still find etcd running.
   {{- /* A service mesh's sidecar would keep the Job from completing. */}}
   {{- $_ := set $pod "labels" (dict "sidecar.istio.io/inject" "false") }}
   {{- if $live.rbac }}{{ $_ := set $pod "arguments" (list "--command-timeout=30s" "user" "get" "root") }}{{ end }}
-# Fails the upgrade while etcd still runs, if Quorate's image cannot be pulled, or if root cannot log in with the Secret's password.
+  {{- $images := list }}
+  {{- range list .Values.initContainers .Values.sidecars }}
+    {{- range include "etcd-compatible.items" (list $ .) | fromYamlArray }}{{ $images = append $images (pick . "image" "imagePullPolicy") }}{{ end }}
+  {{- end }}
+  {{- if and .Values.volumePermissions.enabled .Values.persistence.enabled }}
+    {{- $image := .Values.volumePermissions.image }}
+    {{- $images = append $images (dict "image" (include "etcd-compatible.image" (list . $image) | trimAll "\"") "imagePullPolicy" $image.pullPolicy) }}
+  {{- end }}
+  {{- $_ := set $pod "images" (uniq $images) }}
+  {{- $name := printf "%s-takeover-check" (include "etcd-compatible.fullname" . | trunc 45 | trimSuffix "-") }}
+  {{- if and $live.rbac (lookup "networking.k8s.io/v1" "NetworkPolicy" .Release.Namespace (include "etcd-compatible.fullname" .)) }}
+{{ include "etcd-compatible.jobPolicy" (dict "root" . "name" $name "annotations" (merge (dict "helm.sh/hook-weight" "999") $hook)) }}
+---
+  {{- end }}
+  {{- range $index, $node := $live.nodes | default (list "") }}
+# Fails the upgrade while etcd still runs, if a member's node cannot pull an image of the new pods, or if root cannot log in with the Secret's password.
 apiVersion: batch/v1
 kind: Job
 metadata:
-  {{- $name := printf "%s-takeover-check" (include "etcd-compatible.fullname" . | trunc 48 | trimSuffix "-") }}
-  {{- $labels := dict "app.kubernetes.io/component" "etcd-takeover-check" }}
-  {{- include "etcd-compatible.metadata" (dict "root" . "name" $name "labels" $labels "annotations" (merge (dict "helm.sh/hook-weight" "1000") $hook)) | nindent 2 }}
+    {{- $labels := dict "app.kubernetes.io/component" "etcd-takeover-check" }}
+    {{- $job := eq $index 0 | ternary $name (printf "%s-%d" $name $index) }}
+    {{- include "etcd-compatible.metadata" (dict "root" $ "name" $job "labels" $labels "annotations" (merge (dict "helm.sh/hook-weight" "1000") $hook)) | nindent 2 }}
 spec:
   backoffLimit: 0
+  activeDeadlineSeconds: 600
   template:
-    {{- include "etcd-compatible.jobPod" $pod | nindent 4 }}
+    {{- include "etcd-compatible.jobPod" (set $pod "node" $node) | nindent 4 }}
 ---
+  {{- end }}
 apiVersion: apps/v1
 kind: StatefulSet
 metadata:

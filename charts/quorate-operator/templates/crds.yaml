@@ -36,11 +36,16 @@ spec:
     - jsonPath: .status.version
       name: Version
       type: string
+    - jsonPath: .status.phase
+      name: Phase
+      type: string
     - jsonPath: .status.operation.type
       name: Operation
+      priority: 1
       type: string
     - jsonPath: .status.conditions[?(@.type=='Ready')].reason
       name: Reason
+      priority: 1
       type: string
     - jsonPath: .status.standby.phase
       name: Standby
@@ -2490,6 +2495,31 @@ spec:
                 x-kubernetes-validations:
                 - message: 'replicas must be 1, 3, 5, 7 or 9: an even number adds no fault tolerance, and more members only slow down writes. To stop all pods, set hibernated: true'
                   rule: self in [1, 3, 5, 7, 9]
+              replicationGroup:
+                description: Shares users, and optionally a Service, between a primary and its standbys. Set the same value on each of them.
+                properties:
+                  clusters:
+                    description: |-
+                      Names of the primary and its standbys, including this cluster. The QuorateUsers of each are users of all. A name need not exist in
+                      this Kubernetes cluster.
+                    items:
+                      maxLength: 40
+                      minLength: 1
+                      pattern: ^[a-z][-a-z0-9]*$
+                      type: string
+                    maxItems: 8
+                    minItems: 1
+                    type: array
+                    x-kubernetes-list-type: set
+                  service:
+                    description: Name of a Service that follows the primary. It becomes the endpoint in the users' Secrets. By default, there is none.
+                    maxLength: 63
+                    minLength: 1
+                    pattern: ^[a-z]([-a-z0-9]*[a-z0-9])?$
+                    type: string
+                required:
+                - clusters
+                type: object
               server:
                 description: Auto-compaction, the memory budget and the v2 API. Changing them starts a rolling update.
                 properties:
@@ -2794,6 +2824,16 @@ spec:
                             required:
                             - name
                             type: object
+                          keyAlgorithm:
+                            description: Algorithm and size of the keys that cert-manager generates. Requires issuerRef. Defaults to ECDSA-256.
+                            enum:
+                            - ECDSA-256
+                            - ECDSA-384
+                            - RSA-2048
+                            - RSA-3072
+                            - RSA-4096
+                            - null
+                            type: string
                           secret:
                             description: Name of your Secret with tls.crt, tls.key and ca.crt. You renew it.
                             maxLength: 253
@@ -2804,6 +2844,8 @@ spec:
                         x-kubernetes-validations:
                         - message: certificates must set exactly one of issuerRef, secret and caSecret
                           rule: '[has(self.issuerRef), has(self.secret), has(self.caSecret)].exists_one(one, one)'
+                        - message: certificates.keyAlgorithm requires issuerRef
+                          rule: has(self.issuerRef) || !has(self.keyAlgorithm)
                       mode:
                         default: Operator
                         description: |-
@@ -2820,7 +2862,7 @@ spec:
                       trustServerIssuer:
                         description: |-
                           Also accepts client certificates from the CA of the server certificate. Anyone who can obtain one with the common name root then
-                          has full access. Defaults to false.
+                          has full access. With issuerRef, the QuorateUsers' certificates come from that issuer. Defaults to false.
                         type: boolean
                     type: object
                     x-kubernetes-validations:
@@ -2865,6 +2907,16 @@ spec:
                             required:
                             - name
                             type: object
+                          keyAlgorithm:
+                            description: Algorithm and size of the keys that cert-manager generates. Requires issuerRef. Defaults to ECDSA-256.
+                            enum:
+                            - ECDSA-256
+                            - ECDSA-384
+                            - RSA-2048
+                            - RSA-3072
+                            - RSA-4096
+                            - null
+                            type: string
                           secret:
                             description: Name of your Secret with tls.crt, tls.key and ca.crt. You renew it.
                             maxLength: 253
@@ -2875,6 +2927,8 @@ spec:
                         x-kubernetes-validations:
                         - message: certificates must set exactly one of issuerRef, secret and caSecret
                           rule: '[has(self.issuerRef), has(self.secret), has(self.caSecret)].exists_one(one, one)'
+                        - message: certificates.keyAlgorithm requires issuerRef
+                          rule: has(self.issuerRef) || !has(self.keyAlgorithm)
                       mode:
                         default: Operator
                         description: |-
@@ -3233,6 +3287,11 @@ spec:
                 - target
                 - type
                 type: object
+              phase:
+                description: |-
+                  Summary for people: Creating, Ready, Standby, Updating, Restoring, Degraded, Unavailable, Stalled, Paused, Hibernated or Deleting.
+                  Programs should use the conditions.
+                type: string
               quorum:
                 description: Quorum size and remaining fault tolerance.
                 properties:
@@ -3372,6 +3431,10 @@ spec:
           rule: has(self.spec.standby) || !has(oldSelf.spec.standby) || !has(self.status) || !has(self.status.standby) || self.status.standby.phase == 'Primary'
         - message: 'spec.pods.env sets a standby flag, which conflicts with spec.standby: remove the variable'
           rule: '!has(self.spec.standby) || !has(self.spec.pods) || !has(self.spec.pods.env) || self.spec.pods.env.all(one, !one.name.matches(''^(ETCD|QUORATE)_STANDBY_''))'
+        - message: spec.replicationGroup.clusters must include this cluster
+          rule: '!has(self.spec.replicationGroup) || self.metadata.name in self.spec.replicationGroup.clusters'
+        - message: spec.replicationGroup.service must differ from the clusters' own Services, NAME and NAME-peers
+          rule: '!has(self.spec.replicationGroup) || !has(self.spec.replicationGroup.service) || self.spec.replicationGroup.clusters.all(one, self.spec.replicationGroup.service != one && self.spec.replicationGroup.service != one + ''-peers'')'
         - message: 'spec.auth cannot be removed while authentication is enabled: keep it with `auth: {}`, or first set spec.auth.enabled to false, which gives every client full access'
           rule: has(self.spec.auth) || !has(oldSelf.spec.auth) || !oldSelf.spec.auth.enabled
         - message: 'spec.pods.env sets a flag that spec.server also sets: remove the variable'

@@ -61,6 +61,45 @@ async fn an_expiring_certificate_alerts_until_it_is_replaced() {
 }
 
 #[tokio::test]
+async fn a_client_with_an_expiring_certificate_alerts_and_is_logged() {
+    let (workspace, authority) = (Workspace::create().unwrap(), Authority::new("clients").unwrap());
+    let (end, address) = (
+        Timestamp::now().to_zoned(jiff::tz::TimeZone::UTC).date().saturating_add(2.days()),
+        quorate_testkit::free_address(),
+    );
+    let end = (end.year().into(), end.month().unsigned_abs(), end.day().unsigned_abs());
+    let issued = authority.issue_until("copied", vec!["127.0.0.1".to_owned()], end).unwrap();
+    let [ca, certificate, key] = [("ca", authority.certificate()), ("crt", issued.certificate), ("key", issued.key)]
+        .map(|(name, text)| {
+            fs::write(workspace.path().join(name), text).unwrap();
+            workspace.path().join(name).display().to_string()
+        });
+    let flags = [format!("--trusted-ca-file={ca}"), format!("--cert-file={certificate}"), format!("--key-file={key}")];
+    let member = cluster(workspace.path(), 1, &flags.each_ref().map(String::as_str)).remove(0);
+    let listen = format!("--listen-client-urls={},https://{address}", member.client_url());
+    let mut members = [member.with_flag(&listen)];
+    members[0].start();
+    members[0].until_serving().await;
+    let prometheus = watch(&workspace, &members).await;
+    let mut client = std::process::Command::new(quorate_testkit::binary("quoratectl"));
+    client.args([
+        "--endpoints",
+        &format!("https://{address}"),
+        "--cacert",
+        &ca,
+        "--cert",
+        &certificate,
+        "--key",
+        &key,
+        "get",
+        "k",
+    ]);
+    assert!(client.status().unwrap().success());
+    prometheus.begin(&["QuorateClientCertificateExpiresSoon"]).await;
+    assert!(members[0].log().contains("CN=copied"));
+}
+
+#[tokio::test]
 async fn disk_corruption_alerts_until_the_member_is_rebuilt() {
     let workspace = Workspace::create().unwrap();
     let mut members = cluster(workspace.path(), 3, &["--scrub-interval=200ms", "--self-repair=false"]);

@@ -5,7 +5,6 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
-use quorate_api::etcdserverpb::{MoveLeaderRequest, StatusRequest};
 use quorate_e2e::crash::workspace::Workspace;
 use quorate_fixtures::prometheus::LOOK_EVERY;
 use quorate_testkit::{Member, free_address};
@@ -24,7 +23,7 @@ const FAR_MS: u64 = 100;
 #[tokio::test]
 async fn repeated_elections_and_lost_members_alert_until_the_cluster_recovers() {
     let workspace = Workspace::create().unwrap();
-    let mut members = cluster(workspace.path(), 3, &[]);
+    let mut members = cluster(workspace.path(), 3, &["--election-timeout=1000"]);
     members.iter_mut().for_each(Member::start);
     put(&members[0], "first", Vec::new()).await;
     let prometheus = watch(&workspace, &members).await;
@@ -34,6 +33,7 @@ async fn repeated_elections_and_lost_members_alert_until_the_cluster_recovers() 
         () = prometheus.begin(&restless) => {}
         () = lead_in_turn(&members) => unreachable!("it has no end"),
     }
+    members.iter().for_each(Member::resume);
     prometheus.end(&restless).await;
 
     let writers: Vec<Writer> = (0..WRITERS).map(|_| Writer::start(&members[0], 1, LOOK_EVERY)).collect();
@@ -48,21 +48,19 @@ async fn repeated_elections_and_lost_members_alert_until_the_cluster_recovers() 
     prometheus.end(&["etcdMembersDown"]).await;
 }
 
-/// Has the leader hand over again and again, without end.
+/// Freezes each leader until another member is elected, without end.
 async fn lead_in_turn(members: &[Member]) {
     loop {
-        let (mut leader, mut follower) = (None, None);
-        for member in members {
-            let Ok(status) = member.maintenance().status(StatusRequest {}).await else { continue };
-            let status = status.into_inner();
-            let id = status.header.map_or(0, |header| header.member_id);
-            if id == status.leader { leader = Some(member) } else { follower = Some(id) }
+        for (index, member) in members.iter().enumerate() {
+            let state = member.until(|state| state.leader_id != 0).await;
+            if state.leader_id == state.member_id {
+                member.pause();
+                members[(index + 1) % members.len()]
+                    .until(|other| ![0, state.member_id].contains(&other.leader_id))
+                    .await;
+                member.resume();
+            }
         }
-        if let (Some(leader), Some(target_id)) = (leader, follower) {
-            // The request is rejected if there was an election in the meantime.
-            let _ = leader.maintenance().move_leader(MoveLeaderRequest { target_id }).await;
-        }
-        tokio::time::sleep(LOOK_EVERY).await;
     }
 }
 

@@ -20,6 +20,15 @@ tests:
   - {series: 'etcd_network_active_peers{job="quorate", cluster="updated", instance="m1", Remote="6"}', values: 1x25 0 1x100}
   - {series: 'etcd_network_active_peers{job="quorate", cluster="updated", instance="m1", Remote="7"}', values: 1x26 0 1x100}
 
+  # Its leadership is transferred repeatedly.
+  - {series: 'etcd_server_leader_changes_seen_total{job="quorate", cluster="updated", instance="m1"}', values: 1x20 2+1x7 9x92}
+  - {series: 'quorate_server_unplanned_elections_total{job="quorate", cluster="updated", instance="m1"}', values: 0x120}
+
+  # A cluster is deleted while its alerts are pending.
+  - {series: 'up{job="quorate", cluster="deleted", instance="a"}', values: 1x23 stale}
+  - {series: 'quorate_server_unplanned_elections_total{job="quorate", cluster="deleted", instance="a"}', values: 0x20 9x2 stale}
+  - {series: 'quorate_operator_condition{job="quorate-operator", name="deleted", type="Stalled"}', values: 0x18 1x4 stale}
+
   # Hibernated: the last scrape finds a pod that ends.
   - {series: 'up{job="quorate", cluster="hibernated", instance="a"}', values: 1x30 0 stale}
   - {series: 'quorate_server_voters{job="quorate", cluster="hibernated", instance="a"}', values: 1x30 stale}

@@ -68,6 +68,8 @@ tests:
   - {series: 'etcd_server_has_leader{job="quorate", cluster="one-cut-off", instance="c"}', values: 0x360}
   - {series: 'quorate_server_voters{job="quorate", cluster="one-cut-off", instance="a"}', values: 3x360}
   - {series: 'etcd_server_leader_changes_seen_total{job="quorate", cluster="restless", instance="a"}', values: 0+1x360}
+  - {series: 'up{job="quorate", cluster="restless", instance="a"}', values: 1x360}
+  - {series: 'quorate_tls_expiring_client_seen_timestamp_seconds{job="quorate", cluster="copied", instance="a"}', values: 0x60 3600x300}
   - {series: 'grpc_server_handled_total{job="quorate", cluster="failing", instance="a", grpc_method="Put", grpc_code="OK"}', values: 0+90x360}
   - {series: 'grpc_server_handled_total{job="quorate", cluster="failing", instance="a", grpc_method="Put", grpc_code="Unavailable"}', values: 0+10x360}
   - {series: 'etcd_server_request_duration_seconds_bucket{job="quorate", cluster="slow", instance="a", type="Put", le="0.256"}', values: 0x360}
@@ -154,6 +156,7 @@ tests:
     - {labels: '{alertname="etcdNoLeader", cluster="leaderless", job="quorate"}', value: 2}
     - {labels: '{alertname="etcdNoLeader", cluster="one-cut-off", job="quorate"}', value: 1}
     - {labels: '{alertname="etcdHighNumberOfLeaderChanges", cluster="restless"}', value: 1}
+    - {labels: '{alertname="QuorateClientCertificateExpiresSoon", cluster="copied"}', value: 1}
     # As a warning, and as critical.
     - {labels: '{alertname="etcdHighNumberOfFailedGRPCRequests", cluster="failing"}', value: 2}
     - {labels: '{alertname="etcdGRPCRequestsSlow", cluster="slow"}', value: 1}
@@ -201,3 +204,17 @@ tests:
     eval_time: 8h
     exp_samples:
     - {labels: '{alertname="QuorateDiskFullSoon", cluster="filling"}', value: 1}
+# The operator fails over while an alert is pending, and no operator reports for two minutes.
+- interval: 1m
+  input_series:
+  - {series: 'quorate_operator_leader{job="quorate-operator", instance="old"}', values: 1x5 stale}
+  - {series: 'quorate_operator_leader{job="quorate-operator", instance="new"}', values: 0x6 1x9}
+  - {series: 'quorate_operator_condition{job="quorate-operator", instance="old", name="main", type="ProtectionReduced"}', values: 1x5 stale}
+  - {series: 'quorate_operator_condition{job="quorate-operator", instance="new", name="main", type="ProtectionReduced"}', values: _x8 1x8}
+  - {series: 'quorate_operator_voters{job="quorate-operator", instance="old", name="main"}', values: 3x5 stale}
+  - {series: 'quorate_operator_voters{job="quorate-operator", instance="new", name="main"}', values: _x8 3x8}
+  promql_expr_test:
+  - expr: count by (alertname) (ALERTS{alertstate="firing"})
+    eval_time: 10m
+    exp_samples:
+    - {labels: '{alertname="QuorateProtectionReduced"}', value: 1}

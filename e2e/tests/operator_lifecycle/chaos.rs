@@ -23,7 +23,7 @@ use crate::requests;
 use crate::trial::Trial;
 
 /// `make test-long` has two such runs.
-const SECONDS: u64 = 15 * 60;
+pub const SECONDS: u64 = 15 * 60;
 /// A drain, or a series of evictions, lasts for this many writes: long enough to overlap with the update of several members.
 const EVICTING_WRITES: usize = 60;
 
@@ -64,7 +64,7 @@ struct Step {
     delay: usize,
 }
 
-fn setting(name: &str, default: u64) -> Result<u64, Error> {
+pub fn setting(name: &str, default: u64) -> Result<u64, Error> {
     std::env::var(name).map_or(Ok(default), |text| text.parse().map_err(|error| format!("{name}: {error}").into()))
 }
 

@@ -6,6 +6,7 @@
 //! The scenarios depend on each other: the cluster `main` exists during most of them. Those that have dedicated
 //! clusters run concurrently, because they mostly wait for pods.
 
+mod access;
 mod alerts;
 mod backup_changes;
 mod backups;
@@ -13,6 +14,7 @@ mod certificates;
 mod chaos;
 mod crashing;
 mod disruptions;
+mod false_alerts;
 mod first_volume;
 mod five;
 mod hibernation;
@@ -161,6 +163,7 @@ async fn changes(runner: &mut Runner, world: &World) {
             .await;
         runner.side_by_side(vec![backup_changes::scenarios(world)]).await;
         runner.side_by_side(team::scenarios(world)).await;
+        runner.side_by_side(vec![access::scenarios(world)]).await;
         runner.run("admission_may_adjust_pods_and_inject_sidecars", platform::managed(world).boxed_local()).await;
         runner.run("nine_members_run_from_a_spec_in_common_spellings", spellings::nine(world).boxed_local()).await;
         runner.run("each_alert_of_the_operator_fires_and_ends", alerts::of_the_operator(world).boxed_local()).await;
@@ -182,6 +185,7 @@ async fn changes(runner: &mut Runner, world: &World) {
     runner.run("deletion_leaves_nothing_when_that_is_asked_for", deletion(world).boxed_local()).await;
     if std::env::var_os("QUORATE_TEST_LONG").is_some() {
         runner.side_by_side(vec![disruptions::scenarios(world)]).await;
+        runner.run("no_alert_fires_for_updates_or_an_idle_cluster", false_alerts::none(world).boxed_local()).await;
         runner.run("chaos_loses_no_write_and_no_quorum", chaos::run(world).boxed_local()).await;
     }
 }

@@ -232,7 +232,7 @@ fn is_on(pod: &Pod, node: u32) -> bool {
     pod.spec.as_ref().is_some_and(|spec| spec.node_name == Some(node_name(node)))
 }
 
-fn ticks() -> Interval {
+pub fn ticks() -> Interval {
     let mut ticks = interval(TICK);
     ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
     ticks

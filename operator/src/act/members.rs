@@ -91,6 +91,8 @@ async fn perform(context: &Context<'_>, member: &mut Member, action: &Action) ->
         Action::Defragment { .. } => member.defragment().await,
         Action::Compact { revision } => member.compact(*revision).await,
         Action::PromoteStandby { attempt, options } => member.start_promotion(*attempt, *options).await,
+        Action::PromoteRestored { cluster_id } => member.promote_restored(*cluster_id).await,
+        Action::Rejoin(request) => member.start_rejoin(request.clone()).await,
         Action::Disarm { member: of } => member.disarm(*of).await,
         Action::RaiseFeatureLevel { level } => member.raise_feature_level(*level).await,
         other => unreachable!("{} is not an action on a member; `act` sends only those here", other.name()),

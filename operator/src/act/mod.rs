@@ -202,6 +202,8 @@ pub async fn act(context: &Context<'_>, action: &Action) -> Result<(), Error> {
         | Action::Defragment { .. }
         | Action::Compact { .. }
         | Action::PromoteStandby { .. }
+        | Action::PromoteRestored { .. }
+        | Action::Rejoin(_)
         | Action::Disarm { .. }
         | Action::RaiseFeatureLevel { .. } => members::call(context, action).await,
     }

@@ -51,7 +51,7 @@ use crate::kubernetes::plain;
 use crate::kubernetes::platform::Platform;
 use crate::kubernetes::protection;
 use crate::observe::Credentials;
-use crate::observed::Observed;
+use crate::observed::{Observed, UsersReport};
 use crate::plan::raft_profile::{self, RoundTrips};
 use crate::telemetry::metrics::Metrics;
 use backup_lag::BackupLag;
@@ -124,7 +124,7 @@ pub struct Shared {
     open_requests: OpenRequests,
     idle: IdleClusters,
     backups: backups::WorkQueue,
-    users: work_queue::WorkQueue<users::ClusterSummary, String>,
+    users: work_queue::WorkQueue<users::ClusterSummary, UsersReport>,
     backup_lag: BackupLag,
 }
 
@@ -179,7 +179,7 @@ impl Shared {
         let shown = object.status.as_ref().and_then(|status| status.continuous_backup.as_ref());
         self.backup_lag.complete(desired, observed, shown, now);
         observed.refused_backup = self.backups.report(&desired.owner_name());
-        observed.user_problems = self.users.report(&desired.owner_name());
+        observed.users = self.users.report(&desired.owner_name());
     }
 
     /// Number of consecutive failed reconciles of this object.

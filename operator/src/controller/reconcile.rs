@@ -219,7 +219,7 @@ fn share_observation(shared: &Shared, object: &QuorateCluster, desired: &Desired
         since: desired.created_at,
     };
     shared.backups.note(&name_of(object), seen, desired.backup.is_some());
-    users::note(shared, desired, observation);
+    users::note(shared, object, desired, observation);
 }
 
 /// Performs the actions that no step of the plan depends on: reports what operations are waiting for, and retries

@@ -47,15 +47,16 @@ impl<S: PartialEq, R: Clone> WorkQueue<S, R> {
         self.all().values_mut().for_each(|item| item.due = item.due.min(now));
     }
 
-    /// Records the state that a reconcile observed. `asks` is whether the spec needs a pass.
-    pub(super) fn note(&self, cluster: &str, seen: S, asks: bool) {
+    /// Records the state that a reconcile observed. `asks` is whether the spec needs a pass. Returns whether one is due now.
+    pub(super) fn note(&self, cluster: &str, seen: S, asks: bool) -> bool {
         if self.all().get(cluster).map_or(!asks, |item| item.seen.as_ref() == Some(&seen)) {
-            return;
+            return false;
         }
         self.wake(cluster);
         if let Some(item) = self.all().get_mut(cluster) {
             item.seen = Some(seen);
         }
+        true
     }
 
     pub(super) fn set_report(&self, cluster: &str, report: Option<R>) {

@@ -19,7 +19,7 @@ use super::raft::RaftSpec;
 use super::repair::RepairSpec;
 use super::server::{LogLevel, ServerSpec};
 use super::spelling;
-use super::standby::StandbySpec;
+use super::standby::{ReplicationGroupSpec, StandbySpec};
 use super::status::QuorateClusterStatus;
 use super::storage::StorageSpec;
 use super::tls::TlsSpec;
@@ -48,8 +48,9 @@ use super::update::UpdateSpec;
     printcolumn(name = "Ready", type_ = "string", json_path = ".status.conditions[?(@.type=='Ready')].status"),
     printcolumn(name = "Leader", type_ = "string", json_path = ".status.leader"),
     printcolumn(name = "Version", type_ = "string", json_path = ".status.version"),
-    printcolumn(name = "Operation", type_ = "string", json_path = ".status.operation.type"),
-    printcolumn(name = "Reason", type_ = "string", json_path = ".status.conditions[?(@.type=='Ready')].reason"),
+    printcolumn(name = "Phase", type_ = "string", json_path = ".status.phase"),
+    printcolumn(name = "Operation", type_ = "string", json_path = ".status.operation.type", priority = 1),
+    printcolumn(name = "Reason", type_ = "string", json_path = ".status.conditions[?(@.type=='Ready')].reason", priority = 1),
     printcolumn(name = "Standby", type_ = "string", json_path = ".status.standby.phase", priority = 1),
     printcolumn(name = "Last Backup", type_ = "date", json_path = ".status.lastBackup.time", priority = 1),
     printcolumn(name = "Age", type_ = "date", json_path = ".metadata.creationTimestamp"),
@@ -73,6 +74,10 @@ use super::update::UpdateSpec;
         .message("spec.standby cannot be removed while the cluster is a standby: promote it with a QuorateOperation first"),
     validation = Rule::new("!has(self.spec.standby) || !has(self.spec.pods) || !has(self.spec.pods.env) || self.spec.pods.env.all(one, !one.name.matches('^(ETCD|QUORATE)_STANDBY_'))")
         .message("spec.pods.env sets a standby flag, which conflicts with spec.standby: remove the variable"),
+    validation = Rule::new("!has(self.spec.replicationGroup) || self.metadata.name in self.spec.replicationGroup.clusters")
+        .message("spec.replicationGroup.clusters must include this cluster"),
+    validation = Rule::new("!has(self.spec.replicationGroup) || !has(self.spec.replicationGroup.service) || self.spec.replicationGroup.clusters.all(one, self.spec.replicationGroup.service != one && self.spec.replicationGroup.service != one + '-peers')")
+        .message("spec.replicationGroup.service must differ from the clusters' own Services, NAME and NAME-peers"),
     validation = Rule::new("has(self.spec.auth) || !has(oldSelf.spec.auth) || !oldSelf.spec.auth.enabled")
         .message("spec.auth cannot be removed while authentication is enabled: keep it with `auth: {}`, or first set spec.auth.enabled to false, which gives every client full access"),
     validation = Rule::new("!has(self.spec.server) || !has(self.spec.pods) || !has(self.spec.pods.env) || self.spec.pods.env.all(one, !(has(self.spec.server.autoCompaction) && one.name.matches('^(ETCD|QUORATE)_AUTO_COMPACTION_') || has(self.spec.server.memoryBudget) && one.name == 'QUORATE_MEMORY_BUDGET_BYTES' || self.spec.server.enableV2 && one.name.matches('^(ETCD|QUORATE)_ENABLE_V2$')))")
@@ -160,6 +165,9 @@ pub struct QuorateClusterSpec {
     /// only when that other cluster is promoted in its place. Changing it starts a rolling update.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub standby: Option<StandbySpec>,
+    /// Shares users, and optionally a Service, between a primary and its standbys. Set the same value on each of them.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub replication_group: Option<ReplicationGroupSpec>,
 
     /// Tracing of the members. Disabled by default.
     #[serde(default, skip_serializing_if = "Option::is_none")]

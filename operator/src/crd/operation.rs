@@ -7,7 +7,7 @@ use serde::{Deserialize, Serialize};
 
 use super::bootstrap::{BackupSourceSpec, BootstrapSpec, SnapshotSourceSpec};
 use super::cel::rules;
-use super::standby::Promote;
+use super::standby::{Promote, Rejoin};
 
 /// The target cluster, and exactly one action. Immutable.
 #[derive(CustomResource, KubeSchema, Serialize, Deserialize, Clone, Debug, PartialEq)]
@@ -27,8 +27,8 @@ use super::standby::Promote;
     printcolumn(name = "Phase", type_ = "string", json_path = ".status.phase"),
     printcolumn(name = "Message", type_ = "string", json_path = ".status.message"),
     printcolumn(name = "Age", type_ = "date", json_path = ".metadata.creationTimestamp"),
-    validation = Rule::new("[has(self.spec.moveLeader), has(self.spec.restart), has(self.spec.replaceMember), has(self.spec.defragment), has(self.spec.compact), has(self.spec.finalizeUpgrade), has(self.spec.fence), has(self.spec.recoverQuorum), has(self.spec.promote), has(self.spec.rotateCA), has(self.spec.restore)].exists_one(one, one)")
-        .message("spec must set exactly one of moveLeader, restart, replaceMember, defragment, compact, finalizeUpgrade, fence, recoverQuorum, promote, rotateCA and restore"),
+    validation = Rule::new("[has(self.spec.moveLeader), has(self.spec.restart), has(self.spec.replaceMember), has(self.spec.defragment), has(self.spec.compact), has(self.spec.finalizeUpgrade), has(self.spec.fence), has(self.spec.recoverQuorum), has(self.spec.promote), has(self.spec.rejoin), has(self.spec.rotateCA), has(self.spec.restore)].exists_one(one, one)")
+        .message("spec must set exactly one of moveLeader, restart, replaceMember, defragment, compact, finalizeUpgrade, fence, recoverQuorum, promote, rejoin, rotateCA and restore"),
     validation = Rule::new("self.spec == oldSelf.spec")
         .message("spec cannot be changed after creation: create another QuorateOperation")
 )]
@@ -75,6 +75,9 @@ pub struct QuorateOperationSpec {
     /// Promotes a standby cluster: fences its source, replicates the last revisions, and then accepts writes.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub promote: Option<Promote>,
+    /// Makes a fenced primary or a stopped standby follow the current primary in spec.standby. The members keep its data as an export.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub rejoin: Option<Rejoin>,
 
     /// Replaces one of the operator's CAs and all its certificates without downtime, and then stops trusting the old CA.
     #[serde(rename = "rotateCA", default, skip_serializing_if = "Option::is_none")]

@@ -1,4 +1,4 @@
-//! `spec.standby` and `status.standby`: the cluster follows another one until it is promoted.
+//! `spec.standby`, `spec.replicationGroup` and `status.standby`: the cluster follows another one until it is promoted.
 
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
@@ -42,6 +42,21 @@ fn endpoint_rules() -> serde_json::Value {
     )])
 }
 
+/// The QuorateClusters in one namespace that replicate the same data.
+#[derive(JsonSchema, Serialize, Deserialize, Clone, Debug, PartialEq, Eq)]
+#[serde(rename_all = "camelCase")]
+pub struct ReplicationGroupSpec {
+    /// Names of the primary and its standbys, including this cluster. The QuorateUsers of each are users of all. A name need not exist in
+    /// this Kubernetes cluster.
+    #[schemars(length(min = 1, max = 8), inner(length(min = 1, max = 40), pattern("^[a-z][-a-z0-9]*$")))]
+    #[schemars(extend("x-kubernetes-list-type" = "set"))]
+    pub clusters: Vec<String>,
+    /// Name of a Service that follows the primary. It becomes the endpoint in the users' Secrets. By default, there is none.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[schemars(length(min = 1, max = 63), pattern("^[a-z]([-a-z0-9]*[a-z0-9])?$"))]
+    pub service: Option<String>,
+}
+
 /// Replication from the source, as the leader reports it.
 #[derive(JsonSchema, Serialize, Deserialize, Clone, Debug, PartialEq, Eq, Default)]
 #[serde(rename_all = "camelCase")]
@@ -67,4 +82,10 @@ pub struct Promote {
     pub skip_hash_check: bool,
     /// With `force`, promotes although another standby has fenced the source. That cluster must be permanently stopped. Defaults to false.
     pub ignore_fence: bool,
+    /// Promotes even if users would lose their access, or authentication would be disabled. `force` implies it. Defaults to false.
+    pub allow_user_changes: bool,
 }
+
+/// A rejoin has no options.
+#[derive(JsonSchema, Serialize, Deserialize, Clone, Copy, Debug, PartialEq, Eq, Default)]
+pub struct Rejoin {}

@@ -41,7 +41,7 @@ pub struct ClientTlsSpec {
     #[serde(skip_serializing_if = "Option::is_none")]
     pub certificates: Option<CertificateSource>,
     /// Also accepts client certificates from the CA of the server certificate. Anyone who can obtain one with the common name root then
-    /// has full access. Defaults to false.
+    /// has full access. With issuerRef, the QuorateUsers' certificates come from that issuer. Defaults to false.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub trust_server_issuer: bool,
 }
@@ -80,7 +80,8 @@ impl Default for PeerTlsSpec {
 
 /// The source of a certificate: exactly one of the fields.
 #[derive(JsonSchema, Serialize, Deserialize, Clone, Debug, PartialEq, Eq, Default)]
-#[schemars(extend("x-kubernetes-validations" = rules(&[("[has(self.issuerRef), has(self.secret), has(self.caSecret)].exists_one(one, one)", "certificates must set exactly one of issuerRef, secret and caSecret")])))]
+#[schemars(extend("x-kubernetes-validations" = rules(&[("[has(self.issuerRef), has(self.secret), has(self.caSecret)].exists_one(one, one)", "certificates must set exactly one of issuerRef, secret and caSecret"),
+    ("has(self.issuerRef) || !has(self.keyAlgorithm)", "certificates.keyAlgorithm requires issuerRef")])))]
 #[serde(rename_all = "camelCase", default)]
 pub struct CertificateSource {
     /// A cert-manager issuer. The operator creates the Certificate. The issuer must provide ca.crt.
@@ -94,6 +95,25 @@ pub struct CertificateSource {
     #[serde(skip_serializing_if = "Option::is_none")]
     #[schemars(length(min = 1, max = 253), pattern("^[a-z0-9][-.a-z0-9]*$"))]
     pub ca_secret: Option<String>,
+    /// Algorithm and size of the keys that cert-manager generates. Requires issuerRef. Defaults to ECDSA-256.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub key_algorithm: Option<KeyAlgorithm>,
+}
+
+/// The algorithm and size of a private key.
+#[derive(JsonSchema, Serialize, Deserialize, Clone, Copy, Debug, PartialEq, Eq, Default)]
+pub enum KeyAlgorithm {
+    #[default]
+    #[serde(rename = "ECDSA-256")]
+    Ecdsa256,
+    #[serde(rename = "ECDSA-384")]
+    Ecdsa384,
+    #[serde(rename = "RSA-2048")]
+    Rsa2048,
+    #[serde(rename = "RSA-3072")]
+    Rsa3072,
+    #[serde(rename = "RSA-4096")]
+    Rsa4096,
 }
 
 /// A reference to a cert-manager issuer.

@@ -42,6 +42,11 @@ pub struct QuorateUserSpec {
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schemars(length(min = 1, max = 63), pattern("^[a-z0-9][-a-z0-9]*$"))]
     pub cluster_namespace: Option<String>,
+    /// Makes the QuorateUsers with this namespace, name and ID in several Kubernetes clusters the same user. Changing it revokes the user's
+    /// credentials, and reusing it makes them valid again. Defaults to metadata.uid.
+    #[serde(rename = "sharedID", default, skip_serializing_if = "Option::is_none")]
+    #[schemars(length(min = 1, max = 64))]
+    pub shared_id: Option<String>,
     /// Keys and prefixes that the user may access.
     #[serde(default)]
     #[schemars(length(max = 64))]
@@ -105,7 +110,7 @@ pub enum SecretFormat {
 pub struct QuorateUserStatus {
     /// Generation of the spec that the conditions describe.
     pub observed_generation: Option<i64>,
-    /// Name of the user in the cluster. It is unique to this object, so the credentials of a deleted QuorateUser never work again.
+    /// Name of the user in the cluster. Without spec.sharedID it is unique, so the credentials of a deleted QuorateUser never work again.
     pub username: Option<String>,
     /// Name of the Secret with the credentials.
     pub secret: Option<String>,

@@ -31,7 +31,7 @@ use crate::crd::id::{Id, InvalidId};
 use crate::crd::network::{NetworkPolicySpec, ServiceSpec};
 use crate::crd::quantity;
 use crate::crd::server::LogLevel;
-use crate::crd::standby::StandbySpec;
+use crate::crd::standby::{ReplicationGroupSpec, StandbySpec};
 use crate::crd::{
     ANNOTATION_ADOPT, ANNOTATION_PAUSED, ANNOTATION_PLAINTEXT_PEERS, Finalize, ImageSpec, PodsSpec, QuorateCluster,
     RaftProfile, RaftSpec, TlsMode, TracingSpec, UpdateStrategy, VolumePolicy,
@@ -93,6 +93,7 @@ pub struct Desired {
     pub certificates: Certificates,
     /// `None` leaves authentication and users as they are.
     pub auth: Option<AuthSpec>,
+    pub group: Option<ReplicationGroupSpec>,
     pub service: ServiceSpec,
     pub network_policy: Option<NetworkPolicySpec>,
     /// Overrides the level of the members' flags.
@@ -369,6 +370,7 @@ impl Desired {
             server_names: spec.tls.server_names.clone(),
             certificates: Certificates::of(&spec.tls),
             auth: spec.auth.clone(),
+            group: spec.replication_group.clone(),
             service: spec.service.clone().unwrap_or_default(),
             network_policy,
             log_level: spec.log_level,

@@ -1,11 +1,11 @@
-//! Validates `spec.standby`.
+//! Validates `spec.standby`, and interprets `spec.replicationGroup`.
 
 use crate::crd::QuorateClusterSpec;
 use crate::crd::pods::FLAGS;
 use crate::crd::standby::StandbySpec;
 
 use super::traces::is_host_and_port;
-use super::{Error, within};
+use super::{Desired, Error, within};
 
 /// The source of the cluster, if it has one.
 pub(super) fn parse(spec: &QuorateClusterSpec) -> Result<Option<StandbySpec>, Error> {
@@ -21,5 +21,26 @@ pub(super) fn parse(spec: &QuorateClusterSpec) -> Result<Option<StandbySpec>, Er
     match spec.pods.env.iter().find(|one| sets_a_flag(&one.name)) {
         Some(one) => Err(Error::Variable { variable: one.name.clone() }),
         None => Ok(Some(standby.clone())),
+    }
+}
+
+impl Desired {
+    /// The names of the other clusters in the replication group.
+    pub(crate) fn siblings(&self) -> impl Iterator<Item = &String> {
+        self.group.iter().flat_map(|group| &group.clusters).filter(|name| **name != self.name)
+    }
+
+    /// Whether the `QuorateUser`s that name this cluster of the same namespace are users here.
+    pub(crate) fn has_users_of(&self, cluster: &str) -> bool {
+        self.name == cluster || self.siblings().any(|name| name == cluster)
+    }
+
+    /// The name of the Service that follows the group's primary.
+    pub(crate) fn group_service(&self) -> Option<&str> {
+        self.group.as_ref()?.service.as_deref()
+    }
+
+    pub(crate) fn service_host(&self, service: &str) -> String {
+        format!("{service}.{}.svc", self.namespace)
     }
 }

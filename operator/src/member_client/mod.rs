@@ -3,6 +3,7 @@
 //! token.
 
 mod settings;
+mod standby;
 mod traced;
 
 use std::sync::Arc;
@@ -21,11 +22,10 @@ use tonic::{Request, Status};
 
 use crate::crd::id::Id;
 use crate::crd::raft::Timers;
-use crate::crd::standby::Promote;
 use crate::desired::Limits;
 use crate::observed::{
     Bundles, Configuration, ConfiguredMember, Defragmentation, EndedDefragmentation, MemberPhase, MemberState,
-    Progress, Role, Standby, StandbyPhase,
+    Progress, Role,
 };
 use crate::plan::MembershipChange;
 use crate::tls::Pair;
@@ -276,15 +276,6 @@ impl Member {
         Ok(())
     }
 
-    /// Starts this attempt to promote a standby.
-    pub(crate) async fn start_promotion(&mut self, number: u32, options: Promote) -> Result<(), Error> {
-        let Promote { force, allow_clients, skip_hash_check, ignore_fence } = options;
-        let request = Some(proto::PromoteRequest { force, allow_clients, skip_hash_check, ignore_fence });
-        let attempt = proto::Attempt { number, request, ..Default::default() };
-        self.client.start_promotion(timed(attempt, CHANGE_TIMEOUT)).await?;
-        Ok(())
-    }
-
     /// Disarms a member's NOSPACE alarm.
     pub async fn disarm(&mut self, member: Id) -> Result<(), Error> {
         self.client.disarm(timed(proto::DisarmRequest { member_id: member.0 }, CHANGE_TIMEOUT)).await?;
@@ -344,7 +335,8 @@ fn member_state(mut state: proto::MemberStateResponse) -> MemberState {
         log_end: (state.log_term, state.log_index),
         fence_generation: state.fence_generation,
         fenced: state.fenced,
-        standby: standby(state.standby.clone().unwrap_or_default(), state.standby_lag_seconds),
+        standby: standby::of(&state),
+        server_names: state.server_names.clone(),
         committed_index: state.committed_index,
         applied_index: state.applied_index,
         lag_entries: state.lag_entries,
@@ -414,25 +406,6 @@ fn phase(phase: proto::Phase) -> MemberPhase {
         proto::Phase::Removed => MemberPhase::Removed,
         proto::Phase::Refused => MemberPhase::Refused,
         proto::Phase::Fenced => MemberPhase::Fenced,
-    }
-}
-
-fn standby(state: proto::StandbyState, lag_seconds: u64) -> Standby {
-    use proto::standby_state::Phase;
-    Standby {
-        phase: match state.phase() {
-            Phase::Primary => StandbyPhase::Primary,
-            Phase::Seeding => StandbyPhase::Seeding,
-            Phase::Following => StandbyPhase::Following,
-            Phase::Checking | Phase::Fencing => StandbyPhase::Promoting,
-        },
-        attempt: state.attempt,
-        failure: state.failure,
-        was_forced: state.promotion.as_ref().is_some_and(|promotion| promotion.forced),
-        promoted_at: state.promotion.map(|promotion| promotion.revision),
-        differs: !state.mismatch.is_empty(),
-        problem: if state.mismatch.is_empty() { state.problem } else { state.mismatch },
-        lag_seconds,
     }
 }
 

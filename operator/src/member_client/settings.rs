@@ -53,6 +53,14 @@ impl Member {
         Ok(())
     }
 
+    /// What `set_users` would change.
+    pub(crate) async fn compare_users(
+        &mut self,
+        request: proto::SetUsersRequest,
+    ) -> Result<proto::CompareUsersResponse, Error> {
+        Ok(self.client.compare_users(timed(request, CHANGE_TIMEOUT)).await?.into_inner())
+    }
+
     /// Replaces all managed users. Returns whether authentication is enabled.
     pub(crate) async fn set_users(&mut self, request: proto::SetUsersRequest) -> Result<bool, Error> {
         Ok(self.client.set_users(timed(request, CHANGE_TIMEOUT)).await?.into_inner().auth_enabled)

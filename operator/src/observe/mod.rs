@@ -37,6 +37,7 @@ pub use crate::compat::in_observe::*;
 pub use pods::{is_ready, is_serving};
 pub(crate) use secrets::ROTATED_BY;
 pub use secrets::{Credentials, LEAF_CERTIFICATE, PRIVATE_KEY, REPLACED_AT, Secrets, TOKEN, TRUST};
+pub(crate) use sources::not_issued;
 
 /// Key of the record in its ConfigMap.
 pub const RECORD_KEY: &str = "latch.json";
@@ -161,7 +162,7 @@ pub async fn read(
         backups,
         unread_backups,
         refused_backup: None,
-        user_problems: None,
+        users: None,
         has_await_users,
         continuous,
         restoration,

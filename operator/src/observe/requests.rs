@@ -84,6 +84,7 @@ fn task(spec: QuorateOperationSpec) -> Option<Task> {
         spec.fence.map(|one| Task::Fence { member: one.member }),
         spec.recover_quorum.and_then(|one| recovered(one.lost.into_iter().map(lost).collect())),
         spec.promote.map(Task::Promote),
+        spec.rejoin.map(|_| Task::Rejoin),
         spec.restore.map(|restore| Task::Restore(Box::new(restore))),
         spec.rotate_ca.map(|one| Task::RotateCa(if one.ca == RotatedCa::Peer { Plane::Peers } else { Plane::Clients })),
     ];

@@ -52,6 +52,11 @@ impl Secrets {
         Self { owned: secrets, ..Self::default() }
     }
 
+    #[cfg(test)]
+    pub(crate) fn with_client_source(self, source: Secret, users: UserSecrets) -> Self {
+        Self { supplied: [(Plane::Clients, source)].into(), users, ..self }
+    }
+
     pub(super) fn source(&self, plane: Plane) -> Option<&Secret> {
         self.supplied.get(&plane)
     }

@@ -10,6 +10,7 @@ use crate::observed::{Child, Drift, Observed, SourceProblem};
 use crate::tls::issuer::Issuer;
 use crate::tls::staged::{self, Next, Side, Stored};
 use crate::tls::{self, LeafKind, Pair, Plane, SecretKind};
+use crate::users::secret::{ClusterTls, External};
 
 /// The pods whose members do not report the current CA bundle of a plane. A member without client certificates reports none.
 fn lagging(desired: &Desired, observed: &Observed, plane: Plane) -> Vec<String> {
@@ -24,7 +25,7 @@ fn lagging(desired: &Desired, observed: &Observed, plane: Plane) -> Vec<String> 
 }
 
 /// Why cert-manager has not issued a Certificate's current spec.
-pub(super) fn not_issued(name: &str, certificate: &Value) -> Option<SourceProblem> {
+pub(crate) fn not_issued(name: &str, certificate: &Value) -> Option<SourceProblem> {
     let conditions = || certificate["status"]["conditions"].as_array().into_iter().flatten();
     let of = |kind: &str| conditions().find(|one| one["type"] == kind);
     if of("Ready").is_some_and(|ready| {
@@ -70,12 +71,40 @@ impl Secrets {
     }
 
     /// The issuer of users' certificates, once all members trust it.
-    pub(crate) fn user_issuer(&self, desired: &Desired, observed: &Observed, now: Timestamp) -> Option<Issuer> {
+    fn user_issuer(&self, desired: &Desired, observed: &Observed, now: Timestamp) -> Option<Issuer> {
         let issuer = self.issuer(desired, LeafKind::Client, now).ok()??;
         // The certificate of root moves to a new CA only after the members have loaded it, so a member that is down delays no renewal.
         let is_verified = self.held(LeafKind::Client).is_some_and(|root| issuer.anchor_of(&root.leaf).is_some());
         let is_trusted = self.held(LeafKind::Server)?.trust.contains(issuer.anchors.first()?.trim());
-        (is_trusted && (is_verified || lagging(desired, observed, Plane::Clients).is_empty())).then_some(issuer)
+        let is_loaded = desired.group.is_none() && lagging(desired, observed, Plane::Clients).is_empty();
+        (is_trusted && (is_verified || is_loaded)).then_some(issuer)
+    }
+
+    /// What this cluster alone contributes to its users' Secrets.
+    pub(crate) fn for_users(&self, desired: &Desired, observed: &Observed, now: Timestamp) -> ClusterTls {
+        let server = self.held(LeafKind::Server);
+        let has_external = desired.certificates.trusts_server_issuer
+            && matches!(Plane::Clients.source(desired), Source::CertManager(_));
+        let external =
+            has_external.then(|| self.issuer(desired, LeafKind::Server, now).ok()?).flatten().map(|issuer| {
+                // In a group, the other clusters get the grace period that precedes the new server certificate.
+                let is_trusted = server.as_ref().is_some_and(|server| {
+                    issuer.anchors.iter().all(|anchor| server.trust.contains(anchor.trim()))
+                        && (desired.group.is_none() || issuer.anchor_of(&server.leaf).is_some())
+                });
+                External {
+                    is_trusted: is_trusted && lagging(desired, observed, Plane::Clients).is_empty(),
+                    issuer,
+                    issued: Default::default(),
+                }
+            });
+        ClusterTls {
+            bundle: self.held(LeafKind::Client).map(|root| root.trust),
+            issuer: self.user_issuer(desired, observed, now),
+            server,
+            external,
+            has_group_service: false,
+        }
     }
 
     /// The next step for each leaf of a staged plane; none while the operator's CA is unusable.

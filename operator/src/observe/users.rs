@@ -52,6 +52,29 @@ pub(crate) async fn list(client: &Client, namespaces: &[String], owner: &str) ->
     Ok(users)
 }
 
+/// Like `list`, for a cluster and its replication group. The oldest user is first.
+pub(crate) async fn of_group(
+    client: &Client,
+    namespaces: &[String],
+    desired: &Desired,
+) -> Result<Vec<QuorateUser>, kube::Error> {
+    let mut all = list(client, namespaces, &desired.owner_name()).await?;
+    for sibling in desired.siblings() {
+        all.extend(list(client, namespaces, &format!("{}/{sibling}", desired.namespace)).await?);
+    }
+    all.sort_by_key(|user| user.creation_timestamp().map(|at| at.0));
+    Ok(all)
+}
+
+/// A Secret in the cluster's namespace.
+pub(crate) async fn cluster_secret(
+    client: &Client,
+    desired: &Desired,
+    name: &str,
+) -> Result<Option<Secret>, kube::Error> {
+    Api::namespaced(client.clone(), &desired.namespace).get_opt(name).await
+}
+
 /// The user's Secrets, in the order of their names.
 pub(crate) async fn secrets(client: &Client, user: &QuorateUser) -> Result<Vec<Option<Secret>>, kube::Error> {
     let api: Api<Secret> = Api::namespaced(client.clone(), &user.namespace().unwrap_or_default());
@@ -60,7 +83,7 @@ pub(crate) async fn secrets(client: &Client, user: &QuorateUser) -> Result<Vec<O
 
 /// The Secrets of the users that have access. A failure delays a change of CA, and nothing else.
 pub(super) async fn certificates(client: &Client, desired: &Desired) -> UserSecrets {
-    let Ok(all) = list(client, &desired.platform.watched_namespaces, &desired.owner_name()).await else {
+    let Ok(all) = of_group(client, &desired.platform.watched_namespaces, desired).await else {
         return vec![("the QuorateUsers, which cannot be listed".to_owned(), None)];
     };
     let mut found: UserSecrets =

@@ -6,20 +6,18 @@ mod backups;
 mod certificates;
 mod child;
 pub(crate) mod report;
+mod request;
 mod standby;
 
 use std::collections::BTreeMap;
 
-use jiff::{SignedDuration, Timestamp};
+use jiff::Timestamp;
 
 use crate::crd::id::Id;
-use crate::crd::operation::{OperationPhase, Restore};
 use crate::crd::raft::Timers;
-use crate::crd::standby::Promote;
 use crate::desired::claim::Claim;
 use crate::desired::{Limits, quantity_bytes};
 use crate::record::{BoundVolumes, Record};
-use crate::tls::Plane;
 
 pub use crate::compat::in_observed::*;
 pub(crate) use backups::NORMAL_LAG;
@@ -30,6 +28,7 @@ pub use backups::{
 pub use certificates::{ObservedCa, ObservedTrust, SourceProblem};
 pub use child::{Child, Drift};
 pub use report::{Failure, Inventory, Restored, failure};
+pub use request::{LostMember, OperationRequest, OperationRequestStatus, Task};
 pub use standby::{Standby, StandbyPhase};
 
 /// Bytes in a mebibyte.
@@ -82,8 +81,8 @@ pub struct Observed {
     pub unread_backups: Option<BackupListError>,
     /// Why Kubernetes rejected the creation of the next backup, as remembered by the controller.
     pub refused_backup: Option<Failure>,
-    /// The `QuorateUser`s that are not ready, as text; `None` until this process has reconciled them.
-    pub user_problems: Option<String>,
+    /// `None` until this process has reconciled the `QuorateUser`s.
+    pub users: Option<UsersReport>,
     /// Whether `Child::AwaitUsers` exists.
     pub has_await_users: bool,
     /// The state of continuous backup, once its workload exists.
@@ -92,7 +91,22 @@ pub struct Observed {
     pub restoration: Option<ObservedJob>,
 }
 
+/// The result of the last reconcile of a cluster's users.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct UsersReport {
+    pub problems: Vec<String>,
+    /// What applications would lose if this standby were promoted.
+    pub promotion_obstacles: Vec<String>,
+    /// The UIDs of the requested promotions that are older than that check.
+    pub checked_promotions: Vec<String>,
+}
+
 impl Observed {
+    /// The state of the member that reports itself as the leader.
+    pub(crate) fn leader(&self) -> Option<&MemberState> {
+        self.members.values().filter_map(ObservedMember::state).find(|state| state.leads())
+    }
+
     /// The given PVC of an ordinal.
     pub fn claim(&self, claim: Claim, ordinal: u32) -> Option<&ObservedVolume> {
         match claim {
@@ -309,57 +323,6 @@ pub enum Tracked {
     Volume { name: String, uid: String },
 }
 
-/// A `QuorateOperation`: a user's request for a one-off operation.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub struct OperationRequest {
-    pub name: String,
-    pub uid: String,
-    pub resource_version: String,
-    pub created_at: Option<Timestamp>,
-    /// Whether it has an owner, with which it is deleted.
-    pub is_owned: bool,
-    pub task: Task,
-    /// How long it is kept after it finishes; `None` keeps it until a user deletes it.
-    pub kept: Option<SignedDuration>,
-    /// Its status; `None` until the operator has written one.
-    pub status: Option<OperationRequestStatus>,
-}
-
-/// What a `QuorateOperation` requests. Members are identified by pod name.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub enum Task {
-    MoveLeader { to: Option<String> },
-    Restart { member: String },
-    Replace { member: String, id: Id },
-    Defragment { member: Option<String> },
-    Compact { revision: Option<i64> },
-    Finalize { version: String },
-    Fence { member: String },
-    RecoverQuorum { lost: Vec<LostMember> },
-    Promote(Promote),
-    RotateCa(Plane),
-    Restore(Box<Restore>),
-}
-
-/// A member that an administrator has declared permanently lost.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub struct LostMember {
-    pub member: String,
-    pub id: Id,
-}
-
-/// The progress of a `QuorateOperation`, as stored in its status.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub struct OperationRequestStatus {
-    pub phase: OperationPhase,
-    pub reason: String,
-    pub message: String,
-    /// The state at the start: a pod UID, a member id, or a revision.
-    pub before: Option<String>,
-    pub started_at: Option<Timestamp>,
-    pub finished_at: Option<Timestamp>,
-}
-
 /// The result of querying a member.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum ObservedMember {
@@ -439,6 +402,8 @@ pub struct MemberState {
     pub snapshot_rejection: Option<String>,
     /// Whether it serves no clients until the operator has applied the users.
     pub awaits_users: bool,
+    /// The DNS names in its server certificate; empty without TLS, and in earlier releases.
+    pub server_names: Vec<String>,
     /// Members with the alarm NOSPACE.
     pub no_space: Vec<Id>,
     /// It cannot store more data, or cannot even start.

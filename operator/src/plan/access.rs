@@ -7,6 +7,7 @@ use crate::reason::WaitReason;
 use crate::record::RestoreStage;
 
 use super::facts::responding;
+use super::guard::{Guard, is_removed};
 use super::{Context, Step, is_hibernating};
 
 /// Whether a member that starts now must wait. That ends when one member serves, because the users are replicated by then.
@@ -19,7 +20,9 @@ pub(crate) fn must_await_users(desired: &Desired, observed: &Observed) -> bool {
         let is_ready = observed.pods.get(&ordinal).is_some_and(|pod| pod.ready && !pod.deleting);
         is_ready && state.phase == MemberPhase::Running && !state.awaits_users
     });
-    desired.auth.is_some() && (may_be_stale || (observed.has_await_users && !has_served))
+    desired.auth.is_some()
+        && !is_removed(Guard::AwaitUsers)
+        && (may_be_stale || (observed.has_await_users && !has_served))
 }
 
 /// The waiting members of the recorded cluster that have a leader.
@@ -30,7 +33,18 @@ pub(crate) fn awaiting_users(observed: &Observed) -> Vec<u32> {
     waiting.map(|(ordinal, _)| ordinal).collect()
 }
 
+/// Why clients cannot verify these members through the Service of the replication group.
+pub(crate) fn missing_server_name(desired: &Desired, observed: &Observed) -> Option<String> {
+    let host = desired.service_host(desired.group_service()?);
+    let (ordinal, _) = responding(observed)
+        .find(|(_, state)| !state.server_names.is_empty() && !state.server_names.contains(&host))?;
+    Some(format!("{} has not loaded a certificate for {host} yet, which takes up to two minutes", desired.pod(ordinal)))
+}
+
 pub(super) fn wait(context: Context<'_>) -> Option<Step> {
+    if let Some(message) = missing_server_name(context.desired, context.observed) {
+        return Some(Step::wait(WaitReason::AwaitCertificate, message));
+    }
     let pods: Vec<String> =
         awaiting_users(context.observed).into_iter().map(|ordinal| context.desired.pod(ordinal)).collect();
     let message = format!("no client is served by {} until spec.auth and the QuorateUsers apply", pods.join(", "));

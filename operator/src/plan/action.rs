@@ -351,6 +351,12 @@ pub enum Action {
         name: String,
         uid: String,
     },
+    /// Starts a rejoin; has no effect if it was already started.
+    Rejoin(quorate_api::admin::StartRejoinRequest),
+    /// Makes this restored cluster a primary although it has a source.
+    PromoteRestored {
+        cluster_id: Id,
+    },
 }
 
 /// A change of the configuration, of one member at a time.
@@ -409,7 +415,8 @@ impl Action {
             Self::SetLimits { .. } => ActionReason::SetLimits,
             Self::Defragment { .. } => ActionReason::Defragment,
             Self::Compact { .. } => ActionReason::Compact,
-            Self::PromoteStandby { .. } => ActionReason::PromoteStandby,
+            Self::Rejoin(_) => ActionReason::Rejoin,
+            Self::PromoteStandby { .. } | Self::PromoteRestored { .. } => ActionReason::PromoteStandby,
             Self::Disarm { .. } => ActionReason::Disarm,
             Self::RaiseFeatureLevel { .. } => ActionReason::RaiseFeatureLevel,
             Self::SetServing { .. } => ActionReason::SetServing,

@@ -177,7 +177,7 @@ fn disk_is_lost(observed: &Observed, record: &Record, ordinal: u32, id: Id) -> b
 }
 
 /// Whether an in-place restore has taken the old members' pods out of the StatefulSet.
-pub(super) fn is_switching(observed: &Observed) -> bool {
+pub(crate) fn is_switching(observed: &Observed) -> bool {
     observed.record.record().and_then(|record| record.restore.as_ref()).is_some_and(|restore| restore.runs_alone())
 }
 
@@ -188,5 +188,5 @@ pub(super) fn vacancies(context: Context<'_>) -> impl Iterator<Item = u32> {
 
 /// The standby state that the leader reports.
 pub(super) fn standby(observed: &Observed) -> Option<&crate::observed::Standby> {
-    responding(observed).find(|(_, state)| state.leads()).map(|(_, state)| &state.standby)
+    observed.leader().map(|leader| &leader.standby)
 }

@@ -28,6 +28,10 @@ pub enum Guard {
     SettledBudget,
     /// A pod is kept while its member's PVC is terminating.
     TerminatingVolume,
+    /// A restore stops a serving cluster only if all its pods can be stopped.
+    Stoppable,
+    /// Members with stale users serve no clients.
+    AwaitUsers,
 }
 
 /// Returns `holds`, or true if a test has disabled the guard.

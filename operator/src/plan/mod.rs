@@ -65,12 +65,13 @@ use crate::desired::Desired;
 use crate::observed::Observed;
 
 pub use crate::compat::in_plan::*;
-pub(crate) use access::{awaiting_users, must_await_users};
+pub(crate) use access::{awaiting_users, missing_server_name, must_await_users};
 pub use action::{Action, Decision, MembershipChange, Stall, Step};
 pub use children::retry as retry_pods;
 pub(crate) use delete::DELETED_WITH_LAG;
 pub(crate) use disruption::CLOSED_BUDGET;
 pub use disruption::budget;
+pub(crate) use facts::is_switching;
 pub use facts::{Facts, LAG_ENTRIES_MAX};
 pub use finalize::awaited as awaited_feature_level;
 pub use hibernate::is_hibernating;

@@ -14,7 +14,7 @@ pub(super) fn next(context: Context<'_>) -> Option<Step> {
 fn standby(context: Context<'_>) -> Option<Step> {
     let standby = facts::standby(context.observed)?;
     if standby.differs {
-        let remedy = "promote the standby with force, or run `quoratectl standby rejoin` against it";
+        let remedy = "promote the standby with force, or run `kubectl quorate rejoin`";
         return Some(Step::stall(StallReason::StandbyDiffers, format!("{}; {remedy}", standby.problem)));
     }
     if standby.phase == StandbyPhase::Seeding {
@@ -22,6 +22,13 @@ fn standby(context: Context<'_>) -> Option<Step> {
             WaitReason::AwaitSeeding,
             "the standby is being seeded from its source; see status.standby",
         ));
+    }
+    if standby.is_replaced && standby.phase == StandbyPhase::Primary {
+        let message = format!(
+            "a standby was promoted, and has fenced this cluster. To follow it, name it in spec.standby, and run `kubectl quorate rejoin {} -n {}`",
+            context.desired.name, context.desired.namespace
+        );
+        return Some(Step::wait(WaitReason::AwaitSource, message));
     }
     (!standby.problem.is_empty()).then(|| Step::wait(WaitReason::AwaitSource, standby.problem.clone()))
 }

@@ -1,7 +1,6 @@
 //! Applies `spec.auth.enabled` and `spec.logLevel` to running members.
 
 use crate::crd::server::LogLevel;
-use crate::observed::StandbyPhase;
 
 use super::tune::running;
 use super::{Action, Context, Step};
@@ -10,8 +9,7 @@ use super::{Action, Context, Step};
 pub(super) fn auth(context: Context<'_>) -> Option<Step> {
     let enabled = context.desired.auth.as_ref()?.enabled;
     context.observed.configuration.as_ref()?;
-    let (_, leader) =
-        running(context).find(|(_, state)| state.leads() && state.standby.phase == StandbyPhase::Primary)?;
+    let (_, leader) = running(context).find(|(_, state)| state.leads() && state.standby.is_writable())?;
     (leader.auth_enabled != enabled)
         .then(|| Step::act(Action::SetAuth { enabled }, format!("spec.auth.enabled is {enabled}")))
 }
@@ -31,7 +29,7 @@ mod tests {
 
     use super::*;
     use crate::desired::Desired;
-    use crate::observed::Observed;
+    use crate::observed::{Observed, StandbyPhase};
     use crate::plan::{fixture, plan};
 
     fn action(desired: &Desired, observed: &Observed) -> Option<Action> {

@@ -54,6 +54,7 @@ reasons! {
         Ready,
         RecordDeleted,
         RecordRestored,
+        Rejoining,
         RestoreStopped,
         Restored,
         Restoring,

@@ -92,6 +92,7 @@ reasons! {
         NobodyLeft,
         NotConfirmed,
         NotPromoted,
+        NotRejoined,
         NotSupported,
         Paused,
         QuorumAtRisk,
@@ -146,7 +147,9 @@ reasons! {
         NeedsClientCertificates,
         NoSuchCluster,
         NotAllowed,
+        NotReplicated,
         NotSupported,
         SecretUnavailable,
+        UntrustedSecret,
     }
 }

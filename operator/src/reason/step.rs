@@ -33,6 +33,7 @@ reasons! {
         PromoteStandby,
         ProposeTemplate,
         RaiseFeatureLevel,
+        Rejoin,
         Recover,
         RemoveFinalizer,
         RemoveMember,

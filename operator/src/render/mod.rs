@@ -24,6 +24,7 @@ use crate::plan;
 
 // Public because earlier releases had this path.
 pub use crate::observed::{Child, Drift};
+pub(crate) use certificate::user_certificate;
 pub use compare::holds;
 pub use statefulset::{METRICS_PORT, claims_of, is_lenient, made_of, patch as statefulset_patch, template_revision};
 

@@ -144,6 +144,7 @@ fn replace(
     let fresh: Vec<Condition> = draft.into_iter().map(|draft| condition(draft, previous, generation, now)).collect();
     status.conditions.retain(|old| fresh.iter().all(|new| new.type_ != old.type_));
     status.conditions.extend(fresh);
+    status.phase = Some(super::phase::STALLED.to_owned());
 }
 
 /// The transition time changes only when the status flips.
@@ -178,7 +179,7 @@ fn ready(view: &View<'_>) -> Draft {
     if let Some((reason, message)) = at_rest(view) {
         return draft(type_::READY, reason == Reason::Hibernated && is_spec_applied(view), reason, message);
     }
-    let leader = view.observed.members.values().filter_map(|member| member.state()).find(|state| state.leads());
+    let leader = view.observed.leader();
     if let Some(leader) = leader.filter(|leader| whole && !leader.standby.problem.is_empty()) {
         return repeat(type_::READY, false, WaitReason::AwaitSource.as_str(), leader.standby.problem.clone());
     }
@@ -191,6 +192,12 @@ fn ready(view: &View<'_>) -> Draft {
             draft(type_::READY, false, Reason::Paused, "the spec is not applied while the cluster is paused")
         }
         Step::Wait { .. } | Step::Act { .. } => repeat(type_::READY, false, doing, activity),
+        _ if facts.healthy.len() == voters && !all_serve => draft(
+            type_::READY,
+            false,
+            Reason::MembersUnhealthy,
+            format!("{} of {voters} pods are ready", view.ready_pods()),
+        ),
         _ => draft(type_::READY, false, Reason::MembersUnhealthy, view.member_count()),
     }
 }
@@ -257,7 +264,7 @@ fn available(view: &View<'_>) -> Draft {
     if has_copy && !view.observed.pods.values().any(|pod| pod.serving) {
         return draft(type_::AVAILABLE, false, Reason::CopiedDisk, "no pod is in the client Service; see Stalled");
     }
-    let leader = view.observed.members.values().filter_map(|member| member.state()).find(|state| state.leads());
+    let leader = view.observed.leader();
     let fails = leader.is_some_and(|leader| leader.standby.fails_reads());
     match (&view.observed.configuration, view.observed.record.record()) {
         (Some(_), _) if fails => {
@@ -311,15 +318,21 @@ fn variables(view: &View<'_>) -> Option<Draft> {
 }
 
 fn users(view: &View<'_>) -> Option<Draft> {
-    view.desired.auth.as_ref()?;
-    Some(match view.observed.user_problems.as_deref() {
-        Some("") => draft(type_::USERS_READY, true, Reason::UsersGranted, "every QuorateUser is ready"),
-        Some(problems) => draft(type_::USERS_READY, false, Reason::UsersNotReady, problems),
-        None => {
-            let before = view.previous?.conditions.iter().find(|one| one.type_ == type_::USERS_READY)?;
-            repeat(type_::USERS_READY, before.status == "True", &before.reason, before.message.clone())
-        }
-    })
+    if view.desired.auth.is_none() && view.desired.group.is_none() {
+        return None;
+    }
+    Some(
+        match view.observed.users.as_ref().map(|report| [&report.promotion_obstacles[..], &report.problems].concat()) {
+            Some(problems) if problems.is_empty() => {
+                draft(type_::USERS_READY, true, Reason::UsersGranted, "every QuorateUser is ready")
+            }
+            Some(problems) => draft(type_::USERS_READY, false, Reason::UsersNotReady, problems.join("; ")),
+            None => {
+                let before = view.previous?.conditions.iter().find(|one| one.type_ == type_::USERS_READY)?;
+                repeat(type_::USERS_READY, before.status == "True", &before.reason, before.message.clone())
+            }
+        },
+    )
 }
 
 fn up_to_date(view: &View<'_>) -> Draft {

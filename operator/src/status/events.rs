@@ -155,6 +155,11 @@ pub fn of_action(desired: &Desired, record: &ObservedRecord, action: &Action, wh
         Action::PromoteStandby { attempt, .. } => {
             normal(EventReason::Promoting, attempt.to_string(), format!("promoting the standby: {why}"))
         }
+        Action::PromoteRestored { cluster_id } => normal(EventReason::Promoting, *cluster_id, why.to_owned()),
+        Action::Rejoin(request) => {
+            let note = format!("saving an export, and then following the current primary: {why}");
+            normal(EventReason::Rejoining, request.id.clone(), note)
+        }
         Action::Disarm { member } => normal(EventReason::AlarmDisarmed, *member, why.to_owned()),
         Action::RaiseFeatureLevel { level } => {
             let note = format!("all features of the members' version are now enabled (feature level {level}): {why}");

@@ -8,6 +8,7 @@ pub mod events;
 #[cfg(test)]
 pub(crate) mod kstatus;
 mod outdated_crd;
+mod phase;
 mod problems;
 pub mod rejection;
 pub mod type_;

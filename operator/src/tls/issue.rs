@@ -1,12 +1,15 @@
 //! Issues CAs, leaf certificates and tokens. All keys are ECDSA P-256, which every TLS stack of the last decade
 //! supports.
 
+use base64::Engine as _;
+use base64::engine::general_purpose::STANDARD;
 use jiff::{SignedDuration, Timestamp};
 use rand::RngExt as _;
 use rcgen::{
     BasicConstraints, CertificateParams, DnType, ExtendedKeyUsagePurpose, IsCa, Issuer, KeyPair, KeyUsagePurpose,
 };
 use time::OffsetDateTime;
+use x509_parser::der_parser::parse_der;
 
 use crate::desired::Desired;
 
@@ -28,17 +31,37 @@ pub type Authority = Pair;
 
 /// Creates a CA for a plane.
 pub fn authority(desired: &Desired, plane: Plane, now: Timestamp) -> Result<Authority, Error> {
-    let plane = match plane {
+    let name = match plane {
         Plane::Peers => "peers",
         Plane::Clients => "clients",
         Plane::Admin => "admin",
     };
-    let mut params = parameters(&format!("quorate {} {plane} CA", desired.owner_name()), now, AUTHORITY_LIFE)?;
+    let mut params = parameters(&format!("quorate {} {name} CA", desired.owner_name()), now, AUTHORITY_LIFE)?;
     params.is_ca = IsCa::Ca(BasicConstraints::Constrained(0));
     params.key_usages = vec![KeyUsagePurpose::KeyCertSign, KeyUsagePurpose::CrlSign];
     let key = KeyPair::generate()?;
     let certificate = params.self_signed(&key)?;
-    Ok(Pair { certificate: certificate.pem(), key: key.serialize_pem() })
+    // Kamaji signs with the client CA, and its version 1.0 cannot read PKCS #8.
+    let key = if plane == Plane::Clients {
+        sec1(&key).ok_or(rcgen::Error::CouldNotParseKeyPair)?
+    } else {
+        key.serialize_pem()
+    };
+    Ok(Pair { certificate: certificate.pem(), key })
+}
+
+/// A P-256 key as an `ECPrivateKey` (RFC 5915). The one inside PKCS #8 lacks the curve, which Go requires.
+fn sec1(key: &KeyPair) -> Option<String> {
+    const BEFORE_SCALAR: &[u8] = b"\x30\x77\x02\x01\x01\x04\x20";
+    const CURVE: &[u8] = b"\xa0\x0a\x06\x08\x2a\x86\x48\xce\x3d\x03\x01\x07";
+    const BEFORE_POINT: &[u8] = b"\xa1\x44\x03\x42\x00";
+    let field = |der: &[u8], index: usize| {
+        Some(parse_der(der).ok()?.1.as_sequence().ok()?.get(index)?.as_slice().ok()?.to_vec())
+    };
+    let scalar = field(&field(key.serialized_der(), 2)?, 1)?;
+    let der = [BEFORE_SCALAR, &scalar, CURVE, BEFORE_POINT, key.public_key_raw()].concat();
+    let lines: String = der.chunks(48).map(|line| STANDARD.encode(line) + "\n").collect();
+    Some(format!("-----BEGIN EC PRIVATE KEY-----\n{lines}-----END EC PRIVATE KEY-----\n"))
 }
 
 /// Issues a leaf certificate from the CA of its plane.

@@ -23,8 +23,20 @@ enum Supply {
 }
 
 /// The certificates of a PEM text, in a form that can be compared.
-pub(super) fn certificates(bundle: &str) -> Vec<String> {
+pub(crate) fn certificates(bundle: &str) -> Vec<String> {
     authorities(bundle).map(|one| format!("{}\n", one.replace('\r', ""))).collect()
+}
+
+/// The CA in a bundle that a leaf chains to, through the intermediate CAs that follow it.
+pub(crate) fn anchor_in(bundle: &str, leaf: &Pair) -> Option<String> {
+    let chain = certificates(&leaf.certificate);
+    for (index, certificate) in chain.iter().enumerate() {
+        if let Some(anchor) = signer(certificate, bundle) {
+            return Some(anchor);
+        }
+        signer(certificate, chain.get(index + 1)?)?;
+    }
+    None
 }
 
 /// Why a key pair cannot be used now.
@@ -133,16 +145,9 @@ impl Issuer {
         }
     }
 
-    /// The anchor that a leaf chains to, through the intermediate CAs that follow it.
+    /// The anchor that a leaf chains to.
     pub(crate) fn anchor_of(&self, leaf: &Pair) -> Option<String> {
-        let (chain, anchors) = (certificates(&leaf.certificate), self.anchors.concat());
-        for (index, certificate) in chain.iter().enumerate() {
-            if let Some(anchor) = signer(certificate, &anchors) {
-                return Some(anchor);
-            }
-            signer(certificate, chain.get(index + 1)?)?;
-        }
-        None
+        anchor_in(&self.anchors.concat(), leaf)
     }
 
     /// The leaf that should replace `held`; `None` if that one is current.

@@ -173,14 +173,15 @@ pub fn needed(desired: &Desired) -> Vec<SecretKind> {
 pub fn names(desired: &Desired, kind: LeafKind) -> Vec<String> {
     let domain = &desired.platform.domain;
     let peers = format!("{}.{}.svc", desired.peers_service(), desired.namespace);
-    let service = format!("{}.{}.svc", desired.name, desired.namespace);
     let mut names = vec![format!("*.{peers}"), format!("*.{peers}.{domain}")];
     match kind {
         LeafKind::Peer | LeafKind::Admin => {}
         LeafKind::Client => names.clear(),
         LeafKind::Server => {
-            let short = format!("{}.{}", desired.name, desired.namespace);
-            names.extend([desired.name.clone(), short, service.clone(), format!("{service}.{domain}")]);
+            for name in std::iter::once(desired.name.as_str()).chain(desired.group_service()) {
+                let (short, host) = (format!("{name}.{}", desired.namespace), desired.service_host(name));
+                names.extend([name.to_owned(), short, host.clone(), format!("{host}.{domain}")]);
+            }
             names.extend(["localhost".to_owned(), "127.0.0.1".to_owned(), "::1".to_owned()]);
             names.extend(desired.server_names.iter().cloned());
         }
@@ -237,6 +238,16 @@ pub(crate) fn is_fresh(pair: &Pair, lifetime: SignedDuration, now: Timestamp) ->
         && validity.is_some_and(|(start, end)| {
             end - start == (lifetime + BACKDATE).as_secs() && end - now.as_second() > lifetime.as_secs() / 3
         })
+}
+
+/// Whether a client can authenticate with a certificate that another issuer renews, and its renewal is not overdue.
+pub(crate) fn is_current_client(pair: &Pair, now: Timestamp) -> bool {
+    let is_client = inspect(&pair.certificate, |leaf| {
+        leaf.extended_key_usage().ok().flatten().is_none_or(|usage| usage.value.client_auth)
+    });
+    issuer::unusable(pair, now).is_none()
+        && is_client == Some(true)
+        && supplied_life(&pair.certificate).is_some_and(|life| now < life.renew_at)
 }
 
 /// Reads from the first certificate in a PEM text; `None` if there is none.

@@ -8,7 +8,7 @@ use jiff::{SignedDuration, Timestamp};
 
 use crate::desired::Desired;
 
-use super::issuer::{Issuer, certificates, unusable};
+use super::issuer::{Issuer, anchor_in, certificates, unusable};
 use super::{Error, Held, LeafKind, Pair};
 
 /// Time between two stages among members, in addition to their reports. It covers a member that loads its files during their update.
@@ -30,11 +30,12 @@ pub(crate) struct Stored {
 }
 
 impl Stored {
-    /// Whether this Secret trusts a CA, or has a leaf of `issuer`, that the earlier one lacks. Its readers then need a grace period.
-    pub(crate) fn starts_stage_after(&self, earlier: &Stored, issuer: Option<&Issuer>) -> bool {
+    /// Whether this Secret trusts a CA, or has a leaf from a CA in `accepted`, that the earlier one lacks. Its readers then need a
+    /// grace period.
+    pub(crate) fn starts_stage_after(&self, earlier: &Stored, accepted: &str) -> bool {
         let trusted = certificates(&earlier.held.trust);
         certificates(&self.held.trust).iter().any(|ca| !trusted.contains(ca))
-            || issuer.is_some_and(|issuer| issuer.anchor_of(&self.held.leaf) != issuer.anchor_of(&earlier.held.leaf))
+            || anchor_in(accepted, &self.held.leaf) != anchor_in(accepted, &earlier.held.leaf)
     }
 }
 
@@ -89,6 +90,7 @@ pub(crate) fn next(
         _ => desired.certificates.grace,
     };
     let due = others.and_then(|other| other.changed_at).map(|at| at + delay).filter(|due| now < *due);
+    let has_moved = |other_stored: &Stored| other.issuer.anchor_of(&other_stored.held.leaf).is_some();
     if let Some(leaf) = successor {
         let anchor = own.issuer.anchor_of(&leaf);
         if anchor == own.issuer.anchor_of(&held.leaf) {
@@ -100,8 +102,12 @@ pub(crate) fn next(
             // Waiting protects no connection if the current leaf is rejected anyway.
             _ if unusable(&held.leaf, now).is_some() => write(leaf, trusted, Some(now), "its certificate is unusable"),
             _ if !others.is_none_or(is_trusted) || !is_loaded => Ok(Next::AwaitMembers),
-            // Members verify the client certificate, and have reported that they can.
-            Some(due) if kind != LeafKind::Client => Ok(Next::AwaitTime(due)),
+            // The members at another site report nothing here. All sites use this order, so one may start up to a grace period later.
+            _ if kind == LeafKind::Client && desired.group.is_some() && !others.is_none_or(has_moved) => {
+                Ok(Next::AwaitMembers)
+            }
+            // Otherwise members verify the client certificate, and have reported that they can.
+            Some(due) if kind != LeafKind::Client || desired.group.is_some() => Ok(Next::AwaitTime(due)),
             _ => {
                 // The comment changes the bundle's hash, by which members show that they have loaded this leaf.
                 let comment = (kind != LeafKind::Client).then(|| format!("# The certificate was replaced at {now}.\n"));
@@ -114,7 +120,6 @@ pub(crate) fn next(
             }
         };
     }
-    let has_moved = |other_stored: &Stored| other.issuer.anchor_of(&other_stored.held.leaf).is_some();
     match due {
         _ if trusted.iter().all(|anchor| wanted.contains(anchor)) => Ok(Next::Done),
         _ if !is_loaded || !others.is_some_and(has_moved) => Ok(Next::AwaitMembers),
@@ -137,7 +142,9 @@ pub(crate) fn await_users(
     let unknown = Held { leaf: Pair { certificate: String::new(), key: String::new() }, trust: String::new() };
     for (name, stored) in users {
         let mut stored = stored.clone().unwrap_or(Stored { held: unknown.clone(), changed_at: None });
-        if let Some(root) = root.stored.filter(|_| !desired.tls.require_client_certificates) {
+        let stays_trusted =
+            desired.certificates.trusts_server_issuer && server.issuer.anchor_of(&stored.held.leaf).is_some();
+        if let Some(root) = root.stored.filter(|_| stays_trusted || !desired.tls.require_client_certificates) {
             stored.held.leaf = root.held.leaf.clone();
         }
         // The user's namespace can edit the annotation.

@@ -65,3 +65,12 @@ fn server_certificate_includes_the_additional_server_names() {
         assert_eq!(names(&outside, LeafKind::Peer), names(&inside, LeafKind::Peer), "members do not need it");
     }
 }
+
+#[test]
+fn the_key_of_the_client_ca_is_sec1_with_its_curve() {
+    let ca = authority(&fixture::desired(1), Plane::Clients, Timestamp::now()).unwrap();
+    let block = Pem::iter_from_buffer(ca.key.as_bytes()).next().unwrap().unwrap();
+    let (_, key) = x509_parser::der_parser::parse_der(&block.contents).unwrap();
+    assert_eq!((block.label.as_str(), key.as_sequence().unwrap().len()), ("EC PRIVATE KEY", 4));
+    assert_eq!(spent(&ca, Timestamp::now()), None);
+}

@@ -3,6 +3,8 @@
 //! Invariant: a user outside the cluster's namespace gets nothing that `spec.auth.allowedNamespaces` does not cover. A user that requests
 //! more gets nothing at all, so that a mistake is noticed.
 
+pub(crate) mod group;
+pub(crate) mod pass;
 pub(crate) mod secret;
 #[cfg(test)]
 mod tests;
@@ -44,7 +46,8 @@ impl Problem {
 /// The name in the cluster. It depends on the UID, because the certificate of a deleted user cannot be revoked otherwise.
 pub(crate) fn username(user: &QuorateUser) -> String {
     let readable = format!("{}/{}", user.namespace().unwrap_or_default(), user.name_any());
-    let hash = hex::encode(&Sha256::digest(format!("{readable}/{}", user.uid().unwrap_or_default()))[..6]);
+    let id = user.spec.shared_id.clone().or_else(|| user.uid()).unwrap_or_default();
+    let hash = hex::encode(&Sha256::digest(format!("{readable}/{id}"))[..6]);
     format!("{MANAGED_USER_PREFIX}{readable:.READABLE_CHARS_MAX$}/{hash}")
 }
 
@@ -52,7 +55,7 @@ fn requires_certificates(cluster: &Desired) -> bool {
     cluster.tls.client && cluster.tls.require_client_certificates
 }
 
-fn uses_password(cluster: &Desired, user: &QuorateUser) -> bool {
+pub(crate) fn uses_password(cluster: &Desired, user: &QuorateUser) -> bool {
     user.spec.authentication.map_or(!requires_certificates(cluster), |chosen| chosen == Authentication::Password)
 }
 
@@ -92,8 +95,11 @@ pub(crate) fn unlisted(cluster: &Desired) -> Vec<ManagedUser> {
     unwatched(cluster).map(limit).filter(is_unique).collect()
 }
 
-/// The problems of a cluster's users for its condition `UsersReady`; empty if there are none.
-pub(crate) fn summary<'a>(cluster: &Desired, outcomes: impl Iterator<Item = (&'a QuorateUser, &'a Outcome)>) -> String {
+/// The problems of a cluster's users for its condition `UsersReady`.
+pub(crate) fn summary<'a>(
+    cluster: &Desired,
+    outcomes: impl Iterator<Item = (&'a QuorateUser, &'a Outcome)>,
+) -> Vec<String> {
     let namespaces = unwatched(cluster).map(|allowed| {
         format!(
             "the users in {} are neither renewed nor revoked, because the operator does not watch that namespace",
@@ -109,7 +115,7 @@ pub(crate) fn summary<'a>(cluster: &Desired, outcomes: impl Iterator<Item = (&'a
             (user.namespace().filter(is_known)?, outcome.as_ref().err().filter(|problem| !stays_ready(user, problem))?);
         Some(format!("{namespace}/{}: {}", user.name_any(), problem.reason.as_str()))
     });
-    namespaces.chain(users).collect::<Vec<_>>().join("; ")
+    namespaces.chain(users).collect()
 }
 
 /// A granted user does not depend on the cluster's health, which the cluster reports.
@@ -167,9 +173,11 @@ pub(crate) fn status(user: &QuorateUser, outcome: &Outcome, now: Timestamp) -> Q
     let (progress, reason, message) = match outcome {
         Ok(_) => (Progress::Ready, UserReason::Granted, "the user has its permissions, and its Secret is current"),
         Err(problem) if stays_ready(user, problem) => return before,
-        Err(Problem { reason: reason @ (UserReason::AwaitCluster | UserReason::NoSuchCluster), message, .. }) => {
-            (Progress::Reconciling, *reason, message.as_str())
-        }
+        Err(Problem {
+            reason: reason @ (UserReason::AwaitCluster | UserReason::NoSuchCluster | UserReason::NotReplicated),
+            message,
+            ..
+        }) => (Progress::Reconciling, *reason, message.as_str()),
         Err(Problem { reason, message, .. }) => (Progress::Stalled, *reason, message.as_str()),
     };
     let mut conditions = progress.conditions(reason.as_str(), message, &before.conditions, &whole_seconds(now));

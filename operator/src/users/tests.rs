@@ -31,7 +31,11 @@ fn user(namespace: &str, mut spec: Value) -> QuorateUser {
 
 fn cluster_tls() -> ClusterTls {
     let authority = tls::authority(&cluster(), Plane::Clients, NOW).unwrap();
-    ClusterTls { bundle: Some(authority.certificate.clone()), issuer: Issuer::signing(authority, "", NOW).ok() }
+    ClusterTls {
+        bundle: Some(authority.certificate.clone()),
+        issuer: Issuer::signing(authority, "", NOW).ok(),
+        ..Default::default()
+    }
 }
 
 fn value(secret: &Secret, key: &str) -> String {
@@ -81,7 +85,7 @@ fn a_certificate_is_kept_until_it_ages_or_its_ca_changes() {
     assert!(secret::is_current(&first, &at(59, &own, Some(&first))));
     assert!(!secret::is_current(&first, &at(61, &own, Some(&first))));
     let next = cluster_tls();
-    let trusting = at(1, &ClusterTls { bundle: next.bundle.clone(), issuer: None }, Some(&first));
+    let trusting = at(1, &ClusterTls { bundle: next.bundle.clone(), ..Default::default() }, Some(&first));
     assert_eq!(
         (value(&trusting, "tls.crt"), Some(value(&trusting, "ca.crt"))),
         (value(&first, "tls.crt"), next.bundle.clone())
@@ -154,12 +158,12 @@ fn secrets_that_cluster_api_has_adopted_are_renewed_only_for_their_user() {
 #[test]
 fn an_unwatched_namespace_keeps_its_users_and_is_reported() {
     let (mut cluster, user) = (cluster(), user("shop", json!({})));
-    assert_eq!((unlisted(&cluster), summary(&cluster, std::iter::empty())), (Vec::new(), String::new()));
+    assert_eq!((unlisted(&cluster), summary(&cluster, std::iter::empty())), (Vec::new(), Vec::new()));
     cluster.platform.watched_namespaces = vec!["team".to_owned(), "ops".to_owned()];
     assert!(
         matches!(&unlisted(&cluster)[..], [limit] if username(&user).starts_with(&limit.name) && limit.permissions.len() == 3)
     );
-    assert!(summary(&cluster, std::iter::empty()).starts_with("the users in shop"));
+    assert!(summary(&cluster, std::iter::empty())[0].starts_with("the users in shop"));
 }
 
 #[test]
@@ -177,9 +181,47 @@ fn each_stage_of_a_rotation_waits_for_a_users_secret_and_then_for_its_grace_peri
             await_users(&cluster, sides, &vec![("app".to_owned(), live.map(secret::stored))], now).unwrap()
         };
         assert!([None, Some(&live)].into_iter().all(|live| matches!(next(live, NOW), Some(Next::AwaitUsers(_)))));
-        let stage = ClusterTls { bundle: Some(trust.clone()), issuer: of_user };
+        let stage = ClusterTls {
+            bundle: Some(trust.clone()),
+            issuer: of_user,
+            server: Some(server.held.clone()),
+            ..Default::default()
+        };
         live = secret::wanted((&cluster, &stage), &user, "", Some(&live), NOW).unwrap().0.remove(0);
         assert!(matches!(next(Some(&live), NOW), Some(Next::AwaitTime(due)) if due == NOW + grace));
         assert!(next(Some(&live), NOW + grace).is_none());
+    }
+}
+
+#[test]
+fn a_shared_id_gives_one_name_in_all_kubernetes_clusters_and_its_change_revokes_the_password() {
+    let (cluster, first) = (cluster(), user("shop", json!({"authentication": "Password"})));
+    let mut remote = user("shop", json!({"authentication": "Password", "sharedID": first.uid()}));
+    remote.metadata.uid = Some("another".to_owned());
+    let live = secret::wanted((&cluster, &cluster_tls()), &first, "leaked", None, NOW).unwrap().0.remove(0);
+    assert_eq!(
+        (username(&remote), secret::password(&cluster, &remote, Some(&live))),
+        (username(&first), "leaked".to_owned())
+    );
+    remote.spec.shared_id = Some("2".to_owned());
+    assert!(username(&remote) != username(&first) && secret::password(&cluster, &remote, Some(&live)) != "leaked");
+}
+
+#[test]
+fn a_certificate_from_the_issuer_is_used_only_while_it_authenticates_its_user() {
+    let (cluster, user, issuer) = (cluster(), user("shop", json!({})), cluster_tls().issuer.unwrap());
+    let name = username(&user);
+    for (common_name, is_trusted, day, is_used) in
+        [(&name[..], true, 0, true), ("root", true, 0, false), (&name, false, 0, false), (&name, true, 80, false)]
+    {
+        let pair = tls::user_client(common_name, issuer.authority().unwrap(), NOW, tls::LEAF_LIFE).unwrap();
+        let external = Some(secret::External {
+            issuer: issuer.clone(),
+            is_trusted,
+            issued: [(name.clone(), pair.clone())].into(),
+        });
+        let (own, now) = (ClusterTls { external, ..cluster_tls() }, NOW + SignedDuration::from_hours(24 * day));
+        let (secrets, _) = secret::wanted((&cluster, &own), &user, "", None, now).unwrap();
+        assert_eq!(value(&secrets[0], "tls.crt") == pair.certificate, is_used, "{common_name}, {is_trusted}, {day}");
     }
 }

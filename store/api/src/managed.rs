@@ -1,6 +1,15 @@
-//! The rule by which the operator and the members limit the permissions of managed users.
+//! Predicates on Admin messages that the operator and the server must evaluate alike.
 
-use crate::admin::ManagedPermission;
+use crate::admin::{ManagedPermission, StandbyState};
+
+impl StandbyState {
+    /// Whether the cluster was restored and started with a source, and has neither rejoined nor been promoted since.
+    pub fn is_restored(&self) -> bool {
+        self.diverged
+            && self.source_cluster_id == 0
+            && self.group.as_ref().is_some_and(|group| group.epochs.is_empty() && !group.rejoining)
+    }
+}
 
 impl ManagedPermission {
     /// Whether reading and writing are each allowed by one of these keys or prefixes, as far as this permission grants them.

@@ -1,5 +1,7 @@
 //! The `quoratectl` binary. Under the name `kubectl-quorate` it is the kubectl plugin.
 
+mod image_check;
+
 use std::os::unix::ffi::OsStringExt;
 use std::process::ExitCode;
 
@@ -12,6 +14,11 @@ fn main() -> ExitCode {
         std::env::vars_os().filter_map(|(name, value)| Some((name.into_string().ok()?, value.into_string().ok()?)));
     let environment = environment.collect();
     let failure = match v2::is_selected(&environment) {
+        _ if let [only] = &args[..]
+            && let Some(path) = String::from_utf8_lossy(only).strip_prefix(image_check::FLAG) =>
+        {
+            image_check::copy_loader(path).err().map(|error| (1, false, format!("Error: {path}: {error}")))
+        }
         _ if std::env::args_os().next().is_some_and(|name| plugin::is_selected(&name)) => {
             plugin::run(&args, environment)
                 .err()

@@ -241,6 +241,7 @@ pub(crate) static METHODS: &[Method] = methods! {
         SetLogLevel          Unary        Root        All    Unused  Normal         Local;
         SetAuth              Unary        Root        All    Unused  Normal         Local;
         SetUsers             Unary        Root        All    Unused  Normal         Local;
+        CompareUsers         Unary        Root        All    Unused  Normal         Local;
         ServeClients         Unary        Root        All    Unused  Normal         Local;
         ReloadTls            Unary        Root        All    Unused  Normal         Local;
         Fence                Unary        Root        All    Unused  Normal         Local;
@@ -253,6 +254,8 @@ pub(crate) static METHODS: &[Method] = methods! {
         Compact              Unary        Root        All    Unused  Normal         Local;
         Disarm               Unary        Root        All    Unused  Normal         Local;
         StartPromotion       Unary        Root        All    Unused  Normal         Local;
+        StartRejoin          Unary        Root        All    Unused  Normal         Local;
+        PromoteRestored      Unary        Root        All    Unused  Normal         Local;
     }
 };
 

@@ -37,6 +37,11 @@ spec:
   ingress: [{}]
 ---
 {{- end }}
+apiVersion: policy/v1
+kind: PodDisruptionBudget
+metadata: {name: {{ $name }}}
+spec: {minAvailable: 51%, selector: {matchLabels: {{ toJson $labels }}}}
+---
 apiVersion: apps/v1
 kind: StatefulSet
 metadata: {name: {{ $name }}}
@@ -49,6 +54,11 @@ spec:
     metadata: {labels: {{ toJson $labels }}}
     spec:
       securityContext: {fsGroup: 1001}
+      {{- if eq (toString .Values.podAntiAffinityPreset) "hard" }}
+      affinity:
+        podAntiAffinity:
+          requiredDuringSchedulingIgnoredDuringExecution: [{topologyKey: kubernetes.io/hostname, labelSelector: {matchLabels: {{ toJson $labels }}}}]
+      {{- end }}
       containers:
         - name: etcd
           image: stand-in:test

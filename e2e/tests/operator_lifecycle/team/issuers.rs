@@ -1,8 +1,6 @@
 //! Tests changes of the certificates' source, with the real cert-manager, and CA rotation. A writer and new connections run throughout.
 
-use jiff::Timestamp;
 use kube::ResourceExt as _;
-use kube::api::{Patch, PatchParams};
 use quorate_e2e::scenario::Outcome;
 use quorate_fixtures::cert_manager;
 use quorate_fixtures::load::Load;
@@ -32,23 +30,11 @@ metadata: {name: corporate, namespace: default}
 spec: {ca: {secretName: corporate}}
 ";
 
-/// Makes the kubelets update the mounted Secrets now instead of within two minutes.
-async fn remount(world: &World) -> Outcome {
-    // It changes every ten seconds.
-    let patch = Patch::Merge(
-        json!({"metadata": {"annotations": {"example.org/remount": (Timestamp::now().as_second() / 10).to_string()}}}),
-    );
-    for pod in world.ready_pods(NAME).await? {
-        world.pods().patch(&pod.name_any(), &PatchParams::default(), &patch).await?;
-    }
-    Ok(())
-}
-
 /// Waits until the peer, server and client certificates are from the CAs in these Secrets, and no other CA is trusted. Until then, each
 /// member that keeps running must accept new connections from root and from an application.
 async fn await_issuers(world: &World, [peer, server, client]: [&str; 3]) -> Outcome {
     let is_settled = async || {
-        remount(world).await?;
+        super::remount(world, NAME).await?;
         for pod in world.ready_pods(NAME).await? {
             let (name, mut application) = (pod.name_any(), files(world, "reader").await?);
             let reached = async {
@@ -85,7 +71,7 @@ async fn await_issuers(world: &World, [peer, server, client]: [&str; 3]) -> Outc
 async fn set_sources(world: &World, peer: Value, client: Value) -> Outcome {
     let only = |source: Value| match source.as_object() {
         Some(_) => {
-            json!({"issuerRef": source["issuerRef"], "secret": source["secret"], "caSecret": source["caSecret"]})
+            json!({"issuerRef": source["issuerRef"], "secret": source["secret"], "caSecret": source["caSecret"], "keyAlgorithm": null})
         }
         None => source,
     };
@@ -95,6 +81,24 @@ async fn set_sources(world: &World, peer: Value, client: Value) -> Outcome {
             json!({"spec": {"tls": {"peer": {"certificates": only(peer)}, "client": {"certificates": only(client)}}}}),
         )
         .await
+}
+
+/// The users' certificates move to the issuer, with RSA keys, and back.
+async fn users_from_issuer(world: &World) -> Outcome {
+    let client = |client: Value| world.patch(NAME, json!({"spec": {"tls": {"client": client}}}));
+    client(json!({"trustServerIssuer": true, "certificates": {"keyAlgorithm": "RSA-2048"}})).await?;
+    let is_issued = async || {
+        super::remount(world, NAME).await?;
+        let (reader, ca) = (files(world, "reader").await?, files(world, "corporate").await?);
+        connect(world, "pki-1", &reader).await?.get("/reader").await?;
+        Ok(signer(&reader["tls.crt"], &ca["tls.crt"]).is_some() && reader["tls.key"].contains("BEGIN RSA"))
+    };
+    world.await_until("a user's certificate from the issuer", is_issued).await?;
+    client(json!({"trustServerIssuer": false})).await?;
+    await_issuers(world, ["pki-peer-ca", "corporate", "pki-client-ca"]).await?;
+    let are_deleted =
+        async || Ok(!world.cluster.kubectl(["get", "secrets,certificates", "--output=name"])?.contains("pki-user-"));
+    world.await_until("the deletion of the users' Certificates", are_deleted).await
 }
 
 pub(super) async fn change(world: &World) -> Outcome {
@@ -119,7 +123,7 @@ pub(super) async fn change(world: &World) -> Outcome {
         // The rotation continues during a pause, but not past a user whose Secret cannot be updated.
         pause(json!("true")).await?;
         let is_blocked = async || {
-            remount(world).await?;
+            super::remount(world, NAME).await?;
             Ok(world
                 .condition(NAME, "CertificatesReady")
                 .await?
@@ -141,6 +145,7 @@ pub(super) async fn change(world: &World) -> Outcome {
     world.cluster.apply(CORPORATE_CA).await?;
     world.await_until("the corporate CA", async || Ok(!files(world, "corporate").await?.is_empty())).await?;
     await_issuers(world, ["pki-peer-ca", "corporate", "pki-client-ca"]).await?;
+    users_from_issuer(world).await?;
     assert_eq!(world.pod_uids(NAME).await?, pods, "no pod was restarted");
     let record = load.stop().await;
     record.check(ELECTION)?;

@@ -2,13 +2,16 @@
 //! Services, other volumes, and one manifest for the first day and for a disaster.
 
 mod issuers;
-mod plugin;
+pub mod plugin;
 mod restore;
 mod settings;
 mod storage;
-mod users;
+pub mod users;
 
 use futures::FutureExt;
+use jiff::Timestamp;
+use kube::ResourceExt as _;
+use kube::api::{Patch, PatchParams};
 use quorate_e2e::scenario::Lane;
 use quorate_fixtures::Error;
 use quorate_fixtures::world::World;
@@ -29,8 +32,21 @@ pub fn scenarios(world: &World) -> Vec<Lane<'_>> {
 }
 
 /// Creates a cluster whose volumes are deleted with it.
-async fn create(world: &World, name: &str, replicas: u32, mut spec: Value) -> Result<(), Error> {
+pub async fn create(world: &World, name: &str, replicas: u32, mut spec: Value) -> Result<(), Error> {
     spec["storage"]["retention"] = json!({"whenDeleted": "Delete"});
     world.create(name, replicas, json!({"spec": spec})).await?;
     world.await_ready(name, replicas).await
+}
+
+/// Makes the kubelets update the mounted Secrets now instead of within two minutes.
+pub async fn remount(world: &World, name: &str) -> Result<(), Error> {
+    // It changes every ten seconds.
+    let patch = Patch::Merge(
+        json!({"metadata": {"annotations": {"example.org/remount": (Timestamp::now().as_second() / 10).to_string()}}}),
+    );
+    for pod in world.ready_pods(name).await? {
+        // The pod may be gone.
+        let _ = world.pods().patch(&pod.name_any(), &PatchParams::default(), &patch).await;
+    }
+    Ok(())
 }

@@ -18,13 +18,13 @@ use super::users::{declare, files};
 const NAME: &str = "tool";
 
 /// A directory with kubectl and the plugin, which is also the working directory.
-pub(super) struct Plugin<'a> {
+pub struct Plugin<'a> {
     world: &'a World,
     dir: TempDir,
 }
 
 impl<'a> Plugin<'a> {
-    pub(super) fn install(world: &'a World) -> Result<Self, Error> {
+    pub fn install(world: &'a World) -> Result<Self, Error> {
         let dir = tempfile::tempdir()?;
         std::os::unix::fs::symlink(workspace_program("quoratectl")?, dir.path().join("kubectl-quorate"))?;
         std::os::unix::fs::symlink(Tools::find()?.program("kubectl")?, dir.path().join("kubectl"))?;
@@ -58,13 +58,13 @@ impl<'a> Plugin<'a> {
     }
 
     /// Whether the command succeeded, and both its outputs.
-    pub(super) async fn run(&self, line: &str) -> Result<(bool, String), Error> {
+    pub async fn run(&self, line: &str) -> Result<(bool, String), Error> {
         let output = self.command(line).output().await?;
         Ok((output.status.success(), String::from_utf8([output.stdout, output.stderr].concat())?))
     }
 
     /// Runs a command that must succeed or fail, and print a text.
-    pub(super) async fn expect(&self, line: &str, succeeds: bool, text: &str) -> Result<String, Error> {
+    pub async fn expect(&self, line: &str, succeeds: bool, text: &str) -> Result<String, Error> {
         let (has_succeeded, output) = self.run(line).await?;
         if has_succeeded == succeeds && output.contains(text) {
             Ok(output)
@@ -74,7 +74,7 @@ impl<'a> Plugin<'a> {
     }
 }
 
-pub(super) async fn operates(world: &World) -> Outcome {
+pub async fn operates(world: &World) -> Outcome {
     let pods = json!({"env": [{"name": "EXAMPLE_TOKEN", "value": "hidden-token"}]});
     let server = json!({"history": {"retention": "1h"}, "auditLog": true});
     super::create(world, NAME, 3, json!({"auth": {}, "pods": pods, "logLevel": "debug", "server": server})).await?;

@@ -1,7 +1,7 @@
 //! Tests `spec.auth` and `QuorateUser`s, with a second kube-apiserver as one of the applications.
 
 use std::collections::BTreeMap;
-use std::net::{SocketAddr, TcpListener};
+use std::net::{IpAddr, SocketAddr, TcpListener};
 use std::process::Command;
 use std::time::Duration;
 
@@ -24,17 +24,12 @@ use crate::ELECTION;
 
 const NAME: &str = "shared";
 
-pub(super) type Files = BTreeMap<String, String>;
+pub type Files = BTreeMap<String, String>;
 
-/// Applies a user of this cluster in the namespace `default`, and waits for this reason. Returns the message.
-pub(super) async fn declare(
-    app: &World,
-    cluster: &str,
-    name: &str,
-    mut spec: Value,
-    reason: &str,
-) -> Result<String, Error> {
-    (spec["cluster"], spec["clusterNamespace"]) = (json!(cluster), json!("default"));
+/// Applies a user of the cluster `NAMESPACE/NAME`, by default in `default`, and waits for this reason. Returns the message.
+pub async fn declare(app: &World, cluster: &str, name: &str, mut spec: Value, reason: &str) -> Result<String, Error> {
+    let (namespace, cluster) = cluster.split_once('/').unwrap_or(("default", cluster));
+    (spec["cluster"], spec["clusterNamespace"]) = (json!(cluster), json!(namespace));
     let document =
         json!({"apiVersion": "quorate.io/v1alpha1", "kind": "QuorateUser", "metadata": {"name": name}, "spec": spec});
     users(app).patch(name, &PatchParams::apply("test").force(), &Patch::Apply(document)).await?;
@@ -60,15 +55,19 @@ fn users(app: &World) -> Api<QuorateUser> {
 }
 
 /// The contents of a Secret; empty if it does not exist.
-pub(super) async fn files(app: &World, name: &str) -> Result<Files, Error> {
+pub async fn files(app: &World, name: &str) -> Result<Files, Error> {
     let secret = Api::<Secret>::default_namespaced(app.client.clone()).get_opt(name).await?;
     let data = secret.and_then(|secret| secret.data).unwrap_or_default();
     data.into_iter().map(|(key, value)| Ok((key, String::from_utf8(value.0)?))).collect()
 }
 
 /// Connects to a pod with the files of a user's Secret, and verifies the name in its `endpoints`.
-pub(super) async fn connect(world: &World, pod: &str, files: &Files) -> Result<Session, Error> {
-    let relay = world.cluster.forward(SocketAddr::new(world.pod_address(pod).await?, 2379), 0).await?;
+pub async fn connect(world: &World, pod: &str, files: &Files) -> Result<Session, Error> {
+    connect_to(world, world.pod_address(pod).await?, files).await
+}
+
+pub async fn connect_to(world: &World, address: IpAddr, files: &Files) -> Result<Session, Error> {
+    let relay = world.cluster.forward(SocketAddr::new(address, 2379), 0).await?;
     let tls = ClientTlsConfig::new()
         .ca_certificate(Certificate::from_pem(&files["ca.crt"]))
         .identity(Identity::from_pem(&files["tls.crt"], &files["tls.key"]))
@@ -82,7 +81,7 @@ async fn is_denied(session: &mut Session, key: &str) -> bool {
 }
 
 /// Runs `work` while a deleted user reconnects to a pod 20 times a second. It must be denied, and must never read the key.
-pub(super) async fn while_revoked(
+pub async fn while_revoked(
     world: &World,
     pod: &str,
     files: &Files,
@@ -104,7 +103,7 @@ pub(super) async fn while_revoked(
     futures::try_join!(work, async { tokio::time::timeout(Duration::from_secs(600), attempts).await? }).map(drop)
 }
 
-pub(super) async fn confined(world: &World) -> Outcome {
+pub async fn confined(world: &World) -> Outcome {
     let (orders, billing) = (world.in_namespace("orders").await?, world.in_namespace("billing").await?);
     let below = |prefix: &str| json!({"permissions": [{"prefix": prefix}]});
     declare(&orders, NAME, "app", below("/orders/"), "NoSuchCluster").await?;

@@ -13,6 +13,7 @@ mod editing;
 mod hibernation;
 mod liveness;
 mod requests;
+mod restores;
 mod shown;
 mod world;
 
@@ -29,7 +30,7 @@ use super::guard::{Guard, planted};
 use super::{Step, plan};
 use world::Event::{
     AgeCertificate, Delete, DeleteClaim, DeleteRecord, DeleteRequests, Expand, FailNode, LoseDisk, Recreate, Request,
-    Retune, Scale, ToggleHibernation, Update,
+    Retune, Scale, ToggleHibernation, TogglePause, Update,
 };
 use world::{Node, Planned, VERSIONS, Violation, World};
 
@@ -62,6 +63,8 @@ struct Budget {
     requests: u8,
     /// Changes of `spec.hibernated`.
     sleeps: u8,
+    /// Changes of the pause annotation.
+    pauses: u8,
     /// Granted evictions, deletions of PVCs that are in use, and nodes that fail permanently.
     evictions: u8,
     claims: u8,
@@ -203,6 +206,9 @@ fn successors(state: &State) -> Result<Vec<State>, Violation> {
     if budget.sleeps > 0 {
         push(world.after(ToggleHibernation), Budget { sleeps: budget.sleeps - 1, ..*budget }, held.clone());
     }
+    if budget.pauses > 0 {
+        push(world.after(TogglePause), Budget { pauses: budget.pauses - 1, ..*budget }, held.clone());
+    }
     if budget.requests > 0 {
         let fence = Task::Fence { member: world.desired.pod(1) };
         let changed = if world.requests.is_empty() {
@@ -276,6 +282,7 @@ const NONE: Budget = Budget {
     creations: 0,
     requests: 0,
     sleeps: 0,
+    pauses: 0,
     evictions: 0,
     claims: 0,
     nodes: 0,

@@ -133,3 +133,25 @@ fn update_that_cannot_run_is_never_called_current_and_fails_in_the_end() {
         assert!(!verdicts.contains(&Verdict::Current), "{size}: {verdicts:?}");
     }
 }
+
+#[test]
+fn each_activity_shows_one_phase() {
+    let ready = shown(&whole(3), 1, None);
+    for (first, mut status, expected) in [
+        (World::new(3), None, &["Creating", "Ready"][..]),
+        (whole(3).after(Update(VERSIONS[2])), Some(ready.clone()), &["Updating", "Ready"]),
+        (whole(3).after(Scale(5)), Some(ready.clone()), &["Updating", "Ready"]),
+        (whole(3).after(ToggleHibernation), Some(ready.clone()), &["Hibernated"]),
+        (super::restores::restoring(3), Some(ready.clone()), &["Updating", "Restoring", "Updating", "Ready"]),
+    ] {
+        let way = editing::way(first.clone()).into_iter().chain([rest(first).unwrap().0]);
+        let mut phases: Vec<String> = way
+            .map(|world| {
+                status = Some(shown(&world, 2, status.as_ref()));
+                status.clone().unwrap().phase.unwrap()
+            })
+            .collect();
+        phases.dedup();
+        assert_eq!(phases, expected);
+    }
+}

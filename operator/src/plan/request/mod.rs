@@ -5,6 +5,7 @@
 pub(super) mod fence;
 mod promotion;
 pub(super) mod recovery;
+mod rejoin;
 pub(super) mod restore;
 mod rotation;
 pub(super) mod waiting;
@@ -159,6 +160,7 @@ impl Request<'_> {
             Task::Fence { member } => self.fence(member),
             Task::RecoverQuorum { lost } => self.recover_quorum(lost),
             Task::Promote(options) => self.promote(*options),
+            Task::Rejoin => self.rejoin(),
             Task::RotateCa(plane) => self.rotate_ca(*plane),
             Task::Restore(restore) => self.restore(restore),
         }

@@ -10,6 +10,28 @@ use crate::reason::RequestReason;
 use super::{Progress, QUICK_TASK_TIMEOUT, Rejection, Request};
 
 impl Request<'_> {
+    /// `None` if applications keep their access, or if the request accepts that they may not.
+    fn check_users(&self, options: Promote) -> Option<Result<Progress, Rejection>> {
+        let (desired, observed) = (self.context.desired, self.context.observed);
+        if options.force || options.allow_user_changes || (desired.auth.is_none() && desired.group.is_none()) {
+            return None;
+        }
+        let rejection = |why: &str| {
+            Rejection(
+                RequestReason::NotPromoted,
+                format!("nothing was changed, because {why}. To promote anyway, set allowUserChanges"),
+            )
+        };
+        match observed.users.as_ref().filter(|report| report.checked_promotions.contains(&self.seen.uid)) {
+            Some(report) if report.promotion_obstacles.is_empty() => None,
+            Some(report) => Some(Err(rejection(&report.promotion_obstacles.join("; ")))),
+            None if self.age() < QUICK_TASK_TIMEOUT => {
+                Some(Ok(Progress::Waits("checking that the users keep their access".to_owned())))
+            }
+            None => Some(Err(rejection("the operator cannot check the users"))),
+        }
+    }
+
     pub(super) fn promote(&self, options: Promote) -> Result<Progress, Rejection> {
         let rejected = |message: String| Err(Rejection(RequestReason::NotPromoted, message));
         let Some(standby) = standby(self.context.observed) else {
@@ -41,6 +63,7 @@ impl Request<'_> {
                 let waits = Progress::Goes("waiting for the result of the promotion".to_owned());
                 self.within(QUICK_TASK_TIMEOUT, waits, "the standby is being seeded")
             }
+            (StandbyPhase::Following, None) if let Some(obstacle) = self.check_users(options) => obstacle,
             (StandbyPhase::Following, None) => Ok(Progress::Begins(standby.attempt.to_string())),
             (StandbyPhase::Following, Some(before)) => {
                 let action = Action::PromoteStandby { attempt: before + 1, options };
@@ -92,6 +115,28 @@ mod tests {
             state_of(&mut observed, 0).standby = result;
             assert_eq!(act(&desired, &mut observed, 2), None);
             assert!(shown(&observed).0 == phase && shown(&observed).2.contains(text), "{:?}", shown(&observed));
+        }
+    }
+
+    #[test]
+    fn a_planned_promotion_starts_only_after_a_later_check_of_the_users_has_passed() {
+        let (planned, forced) = (Promote::default(), Promote { force: true, ..Default::default() });
+        for (options, checked, obstacle, phase) in [
+            (planned, "earlier", None, OperationPhase::Waiting),
+            (planned, "uid-0", Some("revoked"), OperationPhase::Failed),
+            (planned, "uid-0", None, OperationPhase::Running),
+            (forced, "earlier", Some("revoked"), OperationPhase::Running),
+        ] {
+            let (mut desired, mut observed) = asked(3, [Task::Promote(options)]);
+            desired.auth = Some(Default::default());
+            state_of(&mut observed, 0).standby.phase = StandbyPhase::Following;
+            let report = observed.users.insert(Default::default());
+            report.checked_promotions.push(checked.to_owned());
+            report.promotion_obstacles.extend(obstacle.map(str::to_owned));
+            assert_eq!(
+                (act(&desired, &mut observed, 0).is_some(), shown(&observed).0),
+                (phase == OperationPhase::Running, phase)
+            );
         }
     }
 }

@@ -157,7 +157,7 @@ impl Request<'_> {
             return Ok(match observed.configuration {
                 Some(_) => Progress::Complete(format!(
                     "the cluster continues as {cluster}, with the data of {before}; later writes that only the \
-                     lost members acknowledged are lost"
+                     lost members acknowledged are lost. Its standbys have stopped, and may have those writes: see status.standby of each"
                 )),
                 None => Progress::Waits(format!("waiting for cluster {cluster} to respond")),
             });

@@ -16,8 +16,8 @@ use crate::observed::{
 use crate::plan::{Action, Facts, Lane, LaneStep, Stall, Step, allowed_versions};
 use crate::reason::ConditionReason;
 
-use super::conditions;
 use super::rejection::PersistentRejection;
+use super::{conditions, phase};
 
 /// The inputs of a status.
 pub struct View<'a> {
@@ -192,7 +192,9 @@ pub fn view(view: &View<'_>) -> QuorateClusterStatus {
     };
     let round_trip_shown = view.previous.and_then(|status| status.raft.as_ref()?.max_peer_rtt_milliseconds);
     let behind_shown = view.previous.and_then(|status| status.continuous_backup.as_ref());
+    let conditions = conditions::all(view);
     QuorateClusterStatus {
+        phase: Some(phase::of(view, &conditions).to_owned()),
         observed_generation: Some(desired.generation),
         cluster_id: record.map(|record| record.cluster_id.to_string()).or_else(|| view.remembered_cluster_id()),
         version: leader.map(|leader| leader.version.clone()).or_else(|| view.previous?.version.clone()),
@@ -227,7 +229,7 @@ pub fn view(view: &View<'_>) -> QuorateClusterStatus {
         standby: standby(view, leader),
         members: members(view),
         certificates: view.certificates.clone(),
-        conditions: conditions::all(view),
+        conditions,
     }
 }
 

@@ -86,6 +86,11 @@ impl Message {
         matches!(self.0.get_msg_type(), MessageType::MsgAppend | MessageType::MsgHeartbeat | MessageType::MsgTimeoutNow)
     }
 
+    /// In a leadership transfer, the term for which the receiver is asked to campaign.
+    pub fn transferred_term(&self) -> Option<u64> {
+        (self.0.get_msg_type() == MessageType::MsgTimeoutNow).then(|| self.0.term.saturating_add(1))
+    }
+
     /// Whether it reports the entry at `index` as committed.
     pub fn announces_commit_of(&self, index: Index) -> bool {
         self.0.commit >= index

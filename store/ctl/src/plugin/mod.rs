@@ -32,6 +32,7 @@ enum Action {
     Backup,
     Restore,
     Promote,
+    Rejoin,
     Restart,
     Logs,
     Doctor,
@@ -47,7 +48,7 @@ struct Command {
 }
 
 const WITH_MEMBER: &str = "CLUSTER [MEMBER]";
-const COMMANDS: [Command; 9] = {
+const COMMANDS: [Command; 10] = {
     const fn command(
         name: &'static str,
         arguments: &'static str,
@@ -87,6 +88,13 @@ const COMMANDS: [Command; 9] = {
             "Makes a member the leader or, without a member, a standby cluster the primary",
             requests::PROMOTE,
             Action::Promote,
+        ),
+        command(
+            "rejoin",
+            "CLUSTER",
+            "Makes a former primary or a stopped standby follow the current primary",
+            requests::REJOIN,
+            Action::Rejoin,
         ),
         command(
             "restart",
@@ -156,6 +164,7 @@ pub fn run(arguments: &[Bytes], environment: Environment) -> Result<(), Error> {
         Action::Backup => requests::backup(&cluster, &parsed),
         Action::Restore => requests::restore(&cluster, &parsed),
         Action::Promote => requests::promote(&cluster, &parsed, member),
+        Action::Rejoin => requests::rejoin(&cluster, &parsed),
         Action::Restart => requests::restart(&cluster, &parsed, member),
         Action::Logs => Err(logs::run(&cluster, &parsed, member)),
         Action::Doctor => doctor::run(&cluster, &parsed, environment),

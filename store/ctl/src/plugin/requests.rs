@@ -42,10 +42,15 @@ const ALLOW_CLIENTS: Flag =
 const SKIP_HASH_CHECK: Flag =
     flag("skip-hash-check", Kind::Bool(false), "do not compare a standby's HashKV with its source");
 
+const ALLOW_USER_CHANGES: Flag =
+    flag("allow-user-changes", Kind::Bool(false), "promote a standby even if applications lose their access");
+
 pub(super) const BACKUP: &[Flag] = &[NAME, WAIT, TIMEOUT, DRY_RUN];
 pub(super) const RESTORE: &[Flag] =
     &[FROM, TO_TIME, TO_REVISION, TIMELINE, ALLOW_INCOMPLETE, ETCD_SNAPSHOT, YES, WAIT, TIMEOUT, DRY_RUN];
-pub(super) const PROMOTE: &[Flag] = &[FORCE, ALLOW_CLIENTS, SKIP_HASH_CHECK, IGNORE_FENCE, YES, WAIT, TIMEOUT, DRY_RUN];
+pub(super) const PROMOTE: &[Flag] =
+    &[FORCE, ALLOW_CLIENTS, ALLOW_USER_CHANGES, SKIP_HASH_CHECK, IGNORE_FENCE, YES, WAIT, TIMEOUT, DRY_RUN];
+pub(super) const REJOIN: &[Flag] = &[YES, WAIT, TIMEOUT, DRY_RUN];
 pub(super) const RESTART: &[Flag] = &[TIMEOUT, DRY_RUN];
 
 pub(super) fn backup(cluster: &Cluster, parsed: &Parsed) -> Result<(), Error> {
@@ -162,6 +167,7 @@ pub(super) fn promote(cluster: &Cluster, parsed: &Parsed, member: Option<String>
     let options = [
         ("force", FORCE),
         ("allowClients", ALLOW_CLIENTS),
+        ("allowUserChanges", ALLOW_USER_CHANGES),
         ("skipHashCheck", SKIP_HASH_CHECK),
         ("ignoreFence", IGNORE_FENCE),
     ];
@@ -180,15 +186,24 @@ pub(super) fn promote(cluster: &Cluster, parsed: &Parsed, member: Option<String>
         }
         None => {
             let effect = if parsed.bool(&FORCE) {
-                "promotes it without its source, which must never start again"
+                "promotes it without its source, and loses the writes that were not replicated"
             } else {
                 "fences its source, and promotes it"
             };
             confirm(cluster, parsed, effect)?;
-            operation(cluster, "promote", options.iter().map(|(field, flag)| (*field, parsed.bool(flag))).collect())
+            operation(
+                cluster,
+                "promote",
+                options.iter().filter(|(_, flag)| parsed.bool(flag)).map(|(field, _)| (*field, true)).collect(),
+            )
         }
     };
     submit(cluster, parsed, &object).map(drop)
+}
+
+pub(super) fn rejoin(cluster: &Cluster, parsed: &Parsed) -> Result<(), Error> {
+    confirm(cluster, parsed, "saves its data as an export, and replaces it with that of the current primary")?;
+    submit(cluster, parsed, &operation(cluster, "rejoin", json!({}))).map(drop)
 }
 
 /// Restarts a member, or all voters one at a time with the leader last.

@@ -128,6 +128,17 @@ fn render(cluster: &Cluster, operations: &[Value], now: Timestamp) -> String {
 pub(super) fn state(cluster: &Cluster) -> String {
     let kinds = [("Stalled", "True"), ("Reconciling", "True"), ("Ready", "True"), ("Ready", "False")];
     match kinds.iter().find_map(|(kind, status)| condition(&cluster.object, kind, status)) {
+        Some(one)
+            if cluster.is_observed()
+                && let Some(phase) = cluster.status()["phase"].as_str() =>
+        {
+            // Routine work does not change the phase.
+            let one = condition(&cluster.object, "Ready", "True")
+                .filter(|_| matches!(phase, "Ready" | "Standby"))
+                .unwrap_or(one);
+            format!("{phase}: {}", text(&one["message"]))
+        }
+        // An earlier operator reports no phase.
         Some(one) if cluster.is_observed() => {
             format!(
                 "{}{}: {}",

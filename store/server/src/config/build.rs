@@ -119,6 +119,7 @@ impl Config {
             audit_log: super::history::audit_log(&values),
             raise_feature_level: values.bool("raise-feature-level"),
             await_users: values.bool("await-users"),
+            replace_lost_member: values.text("replace-lost-member").split_whitespace().map(str::to_owned).collect(),
             downgrade_check: Some(values.duration("downgrade-check-time")).filter(|interval| !interval.is_zero()),
             unsafe_no_fsync,
             skip_recovery_verification: values.bool("unsafe-skip-recovery-verification"),

@@ -518,6 +518,12 @@ pub const GROUPS: &[Group] = &[
                 "Replace a corrupt database or WAL from the other members. If false, a corrupt member raises the CORRUPT alarm, which stops all writes, or fails to start.",
             ),
             ours(
+                "replace-lost-member",
+                Text,
+                "",
+                "Path of quoratectl and its flags for root's credentials, separated by spaces. A member with an empty data directory runs it to remove its former ID from the running cluster, and to add itself again.",
+            ),
+            ours(
                 "history-retention",
                 Duration,
                 "0s",

@@ -88,6 +88,15 @@ pub async fn found(
     let (began, mut warnings) = (Instant::now(), RateLimit::default());
     loop {
         let known = configurations_of_peers(config, members, tls, directory, own.id).await?;
+        // This member was removed, so the directory would store an ID that the cluster never accepts again.
+        let lacks_member = |newest: &admin::Configuration| {
+            newest.cluster_id == ids.cluster_id
+                && newest.members.iter().any(|member| !member.client_urls.is_empty())
+                && newest.members.iter().all(|member| member.id != own.id && member.peer_urls != own.peer_urls)
+        };
+        if known.first().is_some_and(lacks_member) {
+            return Err(Error::NotAdded { urls: own.peer_urls.join(","), cluster: ids.cluster_id });
+        }
         let Some(cluster) = expecting(&known, (ids.cluster_id, own.id), &own.peer_urls) else { break };
         let error = Error::Expected { cluster, urls: own.peer_urls.join(",") };
         // A cluster may be replaced in place by one with another token, one member at a time.

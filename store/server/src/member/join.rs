@@ -13,7 +13,7 @@ use crate::net::tls::Plane;
 use crate::storage::datadir::{Admission, Directory, Identity, Origin, Seed};
 
 /// How long to wait for the other members to respond. Each of their URLs times out after 5 s.
-const QUERY_TIMEOUT: Duration = Duration::from_secs(15);
+pub(super) const QUERY_TIMEOUT: Duration = Duration::from_secs(15);
 /// Timeout for resolving the host name of a peer URL.
 const RESOLVE_TIMEOUT: Duration = Duration::from_secs(2);
 
@@ -43,6 +43,16 @@ pub async fn join(
     let own = own.ok_or_else(|| Error::NotAdded { urls: comma_separated(urls), cluster: newest.cluster_id })?;
     query_peers::ensure_first_start(config, directory, &responses, own.id)?;
     check_list(members, newest).await?;
+    bind(config, newest, own, directory)
+}
+
+/// Binds the directory to a member of this configuration that has never run.
+pub(super) fn bind(
+    config: &Config,
+    newest: &admin::Configuration,
+    own: &admin::Member,
+    directory: &Directory,
+) -> Result<(), Error> {
     let identity = Identity { cluster_id: newest.cluster_id, member_id: own.id, name: config.name.clone() };
     let seeds = newest.members.iter().cloned().map(Seed::from).collect();
     directory.bind(&identity, Admission { origin: Origin::Admitted, members: seeds }, None)?;
@@ -72,7 +82,7 @@ async fn check_list(members: &[InitialMember], configuration: &admin::Configurat
 }
 
 /// The member with these peer URLs, compared as text or, as in etcd, by the addresses of their host names.
-async fn find<'a>(members: &'a [admin::Member], urls: &[Url]) -> Option<&'a admin::Member> {
+pub(super) async fn find<'a>(members: &'a [admin::Member], urls: &[Url]) -> Option<&'a admin::Member> {
     let text: BTreeSet<String> = urls.iter().map(ToString::to_string).collect();
     if let Some(same) = members.iter().find(|member| member.peer_urls.iter().cloned().collect::<BTreeSet<_>>() == text)
     {

@@ -15,6 +15,7 @@ use super::recovery::{self, Decision, Held};
 use crate::api::listen::Drain;
 use crate::config::{AdminAccess, Config};
 use crate::net::tls::{self, Plane};
+use crate::standby::Primary;
 use crate::state::store::Store;
 use crate::storage::datadir::{self, Directory, Identity, Origin, Owner, Recovery, Seed, Tombstone};
 use crate::sys::clock::unix_seconds;
@@ -79,6 +80,8 @@ pub struct Lifecycle {
     /// Whether this process must exit so that the next one performs a recovery.
     recovers: watch::Sender<bool>,
     store: ArcSwapOption<Store>,
+    /// Set together with `store`.
+    pub(super) primary: ArcSwapOption<Primary>,
     /// Serializes bootstrap and admission.
     binding: Mutex<()>,
     member_name: String,
@@ -146,6 +149,7 @@ impl Lifecycle {
             bound: watch::Sender::new(false),
             recovers: watch::Sender::new(false),
             store: ArcSwapOption::empty(),
+            primary: ArcSwapOption::empty(),
             binding: Mutex::default(),
             member_name: config.name.clone(),
             owner: config
@@ -194,6 +198,7 @@ impl Lifecycle {
     pub(super) fn reject(&self, error: &Error) {
         self.rejection.get_or_init(|| error.to_string());
         self.store.store(None);
+        self.primary.store(None);
     }
 
     pub fn member_name(&self) -> &str {

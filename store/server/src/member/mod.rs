@@ -18,6 +18,7 @@ mod query_peers;
 mod ready;
 mod recovery;
 mod rejection;
+mod replacement;
 mod self_repair;
 mod serve;
 mod shutdown_repair;
@@ -148,6 +149,10 @@ pub enum Error {
     LogSetAside { path: PathBuf },
     #[error("this member must restart to repair its data")]
     Restart,
+    #[error(
+        "cannot replace this member, which has no data: {0}; the other members need a quorum, and --replace-lost-member needs root's credentials"
+    )]
+    Replacement(String),
 }
 
 impl Error {
@@ -363,8 +368,14 @@ async fn bind_by_flags(config: &Config, lifecycle: &Lifecycle, directory: &Direc
     }
     let tls = lifecycle.planes().peer.as_ref();
     match &config.founding {
-        BootstrapMode::New { members, token } => bootstrap::found(config, members, token, tls, directory).await,
-        BootstrapMode::Existing { members, .. } => join::join(config, members, tls, directory).await,
+        BootstrapMode::New { members, token } => {
+            let bound = bootstrap::found(config, members, token, tls, directory).await;
+            replacement::after(bound, config, members, tls, directory).await
+        }
+        BootstrapMode::Existing { members, .. } => {
+            let bound = join::join(config, members, tls, directory).await;
+            replacement::after(bound, config, members, tls, directory).await
+        }
         BootstrapMode::Register(registry) => {
             let members = discovery::registered(config, registry).await?;
             bootstrap::found(config, &members, &registry.token, tls, directory).await

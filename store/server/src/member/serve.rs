@@ -228,6 +228,7 @@ impl Serving {
             let stop = CancellationToken::new();
             (stop.clone(), tokio::spawn(audit.run(stop)))
         });
+        lifecycle.primary.store(Some(Arc::new(primary.clone())));
         lifecycle.set_store(store.clone());
         let stopping = CancellationToken::new();
         let server = Server::new(settings(config), metrics.clone()).drained_by(lifecycle.drain().clone()).on(threads);

@@ -6,7 +6,7 @@ use std::time::{Duration, Instant};
 use quorate_api::admin::{MemberTask, TaskResult};
 use quorate_core::apply::standby_state;
 use quorate_core::feature;
-use quorate_core::log::MemberId;
+use quorate_core::log::{MemberId, Term};
 use quorate_core::standby::{StandbyState, Step, group};
 use tokio::time::{sleep, timeout};
 
@@ -63,12 +63,28 @@ async fn perform(store: &Store, task: &MemberTask) -> Result<(), Error> {
     store.exports().list().await?;
     tracing::warn!(
         export = name,
-        "the source cannot prove that it has this standby's history, so this member keeps an export of the data"
+        "the source may lack some of this standby's history, so this member keeps an export of the data"
     );
     Ok(())
 }
 
+/// Starts tasks as the leader of one term.
+pub(super) struct Tasks<'a> {
+    pub store: &'a Store,
+    pub term: Term,
+}
+
 impl Leader<'_> {
+    pub(super) fn tasks(&self) -> Tasks<'_> {
+        Tasks { store: self.store, term: self.term }
+    }
+}
+
+impl Tasks<'_> {
+    async fn step(&self, step: Step) -> Result<(), Error> {
+        Ok(propose_step(self.store, Call::internal(), self.term, step).await?)
+    }
+
     /// Fails if a member that responds has less free space.
     pub(super) async fn ensure_members_have_space(&self, needed_bytes: u64) -> Result<(), Error> {
         self.run_task(MemberTask { needed_bytes, ..Default::default() }).await
@@ -91,7 +107,7 @@ impl Leader<'_> {
         standby.until(|role| self.count_voters(role, id, |_| true).is_none_or(|(done, all)| done > all / 2)).await;
         let all_done =
             standby.until(|role| self.count_voters(role, id, |_| true).is_none_or(|(done, all)| done == all));
-        let role = timeout(started.elapsed() + GRACE_PERIOD, all_done).await.unwrap_or_else(|_| self.role());
+        let role = timeout(started.elapsed() + GRACE_PERIOD, all_done).await.unwrap_or_else(|_| standby.role());
         self.step(Step::Task(MemberTask::default())).await?;
         let has_quorum =
             self.count_voters(&role, id, |result| result.error.is_empty()).is_some_and(|(done, all)| done > all / 2);

@@ -12,6 +12,7 @@ mod follow;
 mod history;
 mod lag;
 mod leader;
+pub(crate) mod managed;
 mod meetings;
 mod member_tasks;
 mod other_fences;

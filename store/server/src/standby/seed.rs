@@ -98,7 +98,7 @@ impl Leader<'_> {
         // At worst, all data is stored in the WAL, as staged steps and as new versions. Only the leader stores the snapshot.
         let needed = 3 * status.db_size_in_use.unsigned_abs() + export;
         ensure_space(self.store, needed + status.db_size.unsigned_abs())?;
-        self.ensure_members_have_space(needed).await
+        self.tasks().ensure_members_have_space(needed).await
     }
 
     async fn replicate_seed(
@@ -139,7 +139,7 @@ impl Leader<'_> {
         match descent.await? {
             Descent::Refuted => Err(self.diverge(divergence(&role.state, revision, revision)).await),
             Descent::Contains => Ok(false),
-            Descent::Unknown => self.export().await.map(|()| true),
+            Descent::Unknown => self.tasks().export().await.map(|()| true),
         }
     }
 
@@ -149,7 +149,7 @@ impl Leader<'_> {
         if has_lost_users(&auth, users, compares_passwords) {
             return Err(self.diverge(Divergence::OtherUsers(auth.revision())).await);
         }
-        if replaces_users(&auth, users) { self.export().await } else { Ok(()) }
+        if replaces_users(&auth, users) { self.tasks().export().await } else { Ok(()) }
     }
 }
 

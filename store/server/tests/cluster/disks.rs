@@ -224,3 +224,37 @@ async fn a_directory_from_before_a_new_bootstrap_stops_none_of_the_new_members()
     }
     old[0].until(|_| old[0].log().contains("from before the cluster was bootstrapped again")).await;
 }
+
+#[tokio::test]
+async fn a_member_without_data_replaces_itself_from_any_step_of_the_replacement() {
+    let dir = tempfile::tempdir().unwrap();
+    let mut members = three(dir.path(), STEADY).await;
+    lead(&members, 0).await;
+    members[0].put("k", "v").await;
+    let flag = format!("--replace-lost-member={}", quorate_testkit::binary("quoratectl").display());
+    let mut lost = members.remove(2);
+    for done in [1, 0, 2] {
+        let id = lost.until(|_| true).await.member_id;
+        lose_disk(&mut lost);
+        if done > 0 {
+            members[0].cluster().member_remove(pb::MemberRemoveRequest { id }).await.unwrap();
+        }
+        if done == 1 {
+            // Without the flag, it leaves the directory usable.
+            lost.start();
+            assert_eq!(lost.until_exit().await, Some(1));
+            lost = lost.with_flag(&flag);
+        }
+        if done == 2 {
+            members[0]
+                .cluster()
+                .member_add(pb::MemberAddRequest { peer_ur_ls: vec![lost.peer_url()], is_learner: false })
+                .await
+                .unwrap();
+        }
+        lost.start();
+        lost.until_serving().await;
+        assert_eq!(value(&lost, "k").await.as_deref(), Some("v"));
+        assert!(until_disks_are_known(&members[0], 3).await.iter().all(|(known, _)| *known != id));
+    }
+}

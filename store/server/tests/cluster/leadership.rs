@@ -40,3 +40,25 @@ pub async fn lose_last(members: &mut [Member]) {
     lead(members, 0).await;
     members.last_mut().unwrap().kill();
 }
+
+#[tokio::test]
+async fn only_the_election_after_a_lost_leader_counts_as_unplanned() {
+    let dir = tempfile::tempdir().unwrap();
+    let mut members: Vec<Member> = Member::static_cluster(dir.path(), 3)
+        .into_iter()
+        .map(|member| member.with_flag(quorate_testkit::STEADY))
+        .collect();
+    members.iter_mut().for_each(Member::start);
+    let unplanned = |members: &[Member]| {
+        members.iter().map(|member| member.metric("quorate_server_unplanned_elections_total")).sum::<f64>()
+    };
+    lead(&members, 0).await;
+    let before = unplanned(&members[1..]);
+    for leader in [1, 2, 0] {
+        lead(&members, leader).await;
+    }
+    assert_eq!(unplanned(&members[1..]), before);
+    members[0].kill();
+    members[1].put("k", "v").await;
+    assert!(unplanned(&members[1..]) > before);
+}

@@ -43,6 +43,11 @@ impl ApiServer<'_> {
                     status.current &= self.world.budget == before;
                 }
             }
+            Action::Apply(Child::AwaitUsers) if !planned.awaits_users => {
+                self.world.children.remove(&Child::AwaitUsers);
+            }
+            Action::RestoreInPlace { ordinal, request_uid, .. } => self.world.start_job(*ordinal, request_uid),
+            Action::DeleteRestoration { .. } => self.world.job = None,
             Action::Apply(child) => {
                 self.world.expires &= *child != ENDING;
                 self.apply_child(child);
@@ -181,7 +186,13 @@ impl ApiServer<'_> {
             return violation(format!("the StatefulSet is cut to {} below member {ordinal}", planned.replicas));
         }
         let version = world.set.map_or(1, |set| set.version + 1);
-        world.set = Some(Set { made: planned.made, replicas: planned.replicas, version, owner: planned.owner });
+        world.set = Some(Set {
+            made: planned.made,
+            first: planned.first,
+            replicas: planned.replicas,
+            version,
+            owner: planned.owner,
+        });
         world.check_readable()
     }
 
@@ -194,6 +205,7 @@ impl ApiServer<'_> {
         let Some(object) = self.matching_claim(claim, ordinal, uid, version) else { return Ok(()) };
         object.deleting = true;
         object.version += 1;
+        self.world.check_old_volume(ordinal)?;
         let disk_id = match claim {
             Claim::Data => self.world.volumes.get(&ordinal).map(Volume::disk_id),
             Claim::Wal => self.world.logs.get(&ordinal).and_then(|log| log.of.clone()),

@@ -41,7 +41,7 @@ impl World {
         let votes = || self.running(ordinal).is_some_and(|id| self.voters().contains(&id));
         // The readiness probe notices a removal late.
         let has_left = || self.volumes.get(&ordinal).is_some_and(|one| matches!(one.content, Content::Tombstone(_)));
-        let runs = pod.node == Node::Up && !pod.made.fails() && !self.fence(ordinal).stands;
+        let runs = pod.node == Node::Up && !pod.made.fails() && !pod.awaits_users && !self.fence(ordinal).stands;
         runs && (self.budget_status.is_none() || votes() || !pod.serving && has_left())
     }
 
@@ -56,7 +56,7 @@ impl World {
     /// Pods that are not terminating and not about to.
     fn staying(&self) -> impl Iterator<Item = u32> {
         let is_evicted = |ordinal| self.budget_status.as_ref().is_some_and(|status| status.granted.contains(ordinal));
-        let kept = self.pods.range(..self.set.map_or(0, |set| set.replicas));
+        let kept = self.pods.range(self.set.map_or(0..0, |set| set.first..set.replicas));
         kept.filter(move |(ordinal, pod)| !pod.deleting && !is_evicted(*ordinal)).map(|(ordinal, _)| *ordinal)
     }
 
@@ -77,9 +77,10 @@ impl World {
         pods.filter_map(|ordinal| self.running(ordinal)).filter(|id| self.voters().contains(id)).collect()
     }
 
-    /// A voluntary disruption keeps the quorum, unless it restarts the only member or hibernates the cluster.
+    /// A voluntary disruption keeps the quorum, unless it restarts the only member, or hibernates or restores the cluster.
     pub(super) fn check_quorum_kept(&self, after: &World, what: &str) -> Result<(), Violation> {
-        let is_expected = self.desired.hibernated || self.voters().len() == 1 && after.voters().len() == 1;
+        let is_expected =
+            self.desired.hibernated || self.is_switching() || self.voters().len() == 1 && after.voters().len() == 1;
         if self.keeps_quorum() && !after.keeps_quorum() && !is_expected {
             return violation(format!("{what} costs the quorum"));
         }
@@ -143,7 +144,8 @@ impl World {
         let pods = self.pods.iter().map(|(ordinal, pod)| format!("pod {ordinal}: {pod:?}\n"));
         let claims = self.claims().map(|(kind, of, one)| format!("{kind:?} {of}: {:?}\n", (one.node, one.deleting)));
         let members = self.raft.iter().flat_map(|raft| &raft.members).map(|one| (&one.name, one.learner));
-        let record = self.record.as_ref().map(|(one, _)| (&one.operation, &one.postponed, one.editions.turn));
+        let record =
+            self.record.as_ref().map(|(one, _)| (&one.operation, &one.postponed, one.editions.turn, &one.restore));
         let (objects, members): (String, Vec<_>) = (pods.chain(claims).collect(), members.collect());
         let Self { budget, budget_status, requests, .. } = self;
         format!("{objects}{members:?}\n{record:?}\n{budget:?} {budget_status:?}\n{requests:?}")

@@ -1,6 +1,7 @@
 //! Kubernetes' own steps in the model.
 
 use crate::desired::claim::Claim;
+use crate::observed::Child;
 
 use super::{ClaimObject, Content, Log, Node, Owner, Pod, Set, Volume, World};
 
@@ -10,11 +11,12 @@ impl World {
         let mut next = self.disruption_steps();
         next.extend(self.without_orphans());
         if let Some(set) = self.set.filter(|set| self.is_owned(set.owner)) {
-            let absent = (0..set.replicas).filter(|ordinal| !self.pods.contains_key(ordinal));
+            let absent = (set.first..set.replicas).filter(|ordinal| !self.pods.contains_key(ordinal));
             next.extend(absent.filter_map(|ordinal| self.with_pod(ordinal, set)));
         }
         for (ordinal, pod) in &self.pods {
-            let kept = self.set.is_some_and(|set| set.owner == pod.owner && *ordinal < set.replicas);
+            let kept =
+                self.set.is_some_and(|set| set.owner == pod.owner && (set.first..set.replicas).contains(ordinal));
             if !kept && !pod.deleting {
                 next.push(self.with_pod_deleted(*ordinal));
             }
@@ -22,6 +24,8 @@ impl World {
         let deleted = self.claims().filter(|(_, ordinal, claim)| claim.deleting && !self.pods.contains_key(ordinal));
         next.extend(deleted.map(|(claim, ordinal, _)| self.without_volume(claim, ordinal)));
         next.extend(self.with_expanded_volume());
+        next.extend(self.job_steps());
+        next.extend(self.users_step());
         next
     }
 
@@ -39,7 +43,6 @@ impl World {
 
     /// The garbage collector deletes the children of a deleted object. CA Secrets have no owner reference.
     fn without_orphans(&self) -> Option<World> {
-        use crate::observed::Child;
         let mut world = self.clone();
         world
             .children
@@ -67,6 +70,7 @@ impl World {
                 owner,
                 serving: true,
                 draining: false,
+                awaits_users: self.children.contains_key(&Child::AwaitUsers),
                 deleting: false,
                 node,
             },

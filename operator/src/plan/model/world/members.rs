@@ -26,7 +26,7 @@ impl Members<'_> {
             Action::Admit { ordinal, member_id, disk_id, .. } => self.admit(*ordinal, *member_id, disk_id),
             Action::Adopt { ordinal, cluster_id } => {
                 self.adopt(*ordinal, *cluster_id);
-                Ok(())
+                self.world.adopt_restored(*ordinal, *cluster_id)
             }
             Action::SetAside { ordinal, owner_uid } => {
                 self.set_aside(*ordinal, owner_uid);

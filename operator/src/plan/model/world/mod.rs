@@ -11,6 +11,7 @@ mod event;
 mod members;
 mod observation;
 mod requests;
+mod restore;
 
 use std::collections::BTreeMap;
 use std::hash::{Hash, Hasher};
@@ -22,7 +23,9 @@ use crate::desired::claim::Claim;
 use crate::desired::{Desired, Limits};
 use crate::observed::{Child, Configuration, ConfiguredMember, Observed, OperationRequest, Task};
 use crate::plan::guard::quorum;
-use crate::plan::{Action, budget, fixture, in_force, is_lenient, statefulset_replicas};
+use crate::plan::{
+    Action, budget, first_ordinal, fixture, in_force, is_lenient, must_await_users, statefulset_replicas,
+};
 use crate::record::{Operation, Record};
 use disruptions::BudgetStatus;
 
@@ -56,6 +59,8 @@ pub enum Content {
     Tombstone(Owner),
     /// The directory is renamed, but a process that opened it earlier still runs.
     SetAside(Owner),
+    /// A restored member that is not adopted yet.
+    Restored(Id),
 }
 
 /// A PVC.
@@ -131,6 +136,7 @@ impl Made {
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub struct Set {
     pub made: Made,
+    pub first: u32,
     pub replicas: u32,
     pub version: u32,
     pub owner: Owner,
@@ -145,6 +151,7 @@ pub struct Pod {
     pub owner: Owner,
     pub serving: bool,
     pub draining: bool,
+    pub awaits_users: bool,
     pub deleting: bool,
     pub node: Node,
 }
@@ -156,6 +163,15 @@ pub struct Fence {
     pub stands: bool,
     /// Whether there was no leader when it was set.
     pub leaderless: bool,
+}
+
+/// The Job of an in-place restore.
+#[derive(Clone, Debug, PartialEq, Eq, Hash)]
+pub struct Job {
+    request_uid: String,
+    ordinal: u32,
+    /// `None` while it runs.
+    succeeded: Option<bool>,
 }
 
 /// The complete state of the model.
@@ -200,6 +216,9 @@ pub struct World {
     pub pods_made: u32,
     /// The smallest size that was ever requested. Members above it may be removed at any time.
     pub replicas_min: u32,
+    pub job: Option<Job>,
+    /// Whether the data has users that were revoked while it was in a backup, or had no pods.
+    pub has_stale_users: bool,
 }
 
 impl Hash for World {
@@ -216,12 +235,13 @@ impl Hash for World {
             let others = others.map(|one| (one.number, one.template.version.clone(), one.failure.is_some()));
             (&record.template.version, record.editions.proven, record.editions.turn, others.collect::<Vec<_>>())
                 .hash(state);
-            record.editions.finalized.hash(state);
+            (&record.editions.finalized, &record.restore).hash(state);
         }
         // The next uid does not distinguish states, because it is always new.
         (set, budget, children, status, pods, volumes, raft, leader, replicas_min).hash(state);
         (logs, self.records, self.expires, &desired.storage.size, &desired.template.version, self.level).hash(state);
         (&self.former, &self.fences, self.copied, desired.hibernated, desired.paused, &self.budget_status).hash(state);
+        (&self.job, self.has_stale_users).hash(state);
         self.requests.iter().for_each(|request| format!("{request:?}").hash(state));
     }
 }
@@ -233,6 +253,8 @@ pub struct Planned {
     owner: Owner,
     set: Option<Set>,
     replicas: u32,
+    first: u32,
+    awaits_users: bool,
     made: Made,
     /// Whether a pod replacement is in progress.
     is_turn: bool,
@@ -275,6 +297,8 @@ impl World {
             next_uid: 1,
             pods_made: 0,
             replicas_min: replicas,
+            job: None,
+            has_stale_users: false,
         }
     }
 
@@ -294,6 +318,8 @@ impl World {
             set: self.set,
             replicas: statefulset_replicas(&self.desired, observed),
             made: made(&self.desired, observed),
+            first: first_ordinal(&self.desired, observed),
+            awaits_users: must_await_users(&self.desired, observed),
             is_turn: observed.record.record().is_some_and(|record| record.editions.turn.is_some()),
             budget: budget(&self.desired, observed),
         }
@@ -404,7 +430,7 @@ impl World {
         let tuned = self.volumes.values().filter(|volume| matches!(volume.content, Content::Member(..)));
         voters.len() == self.desired.replicas as usize
             && voters.iter().all(|id| self.alive().contains(id))
-            && self.pods.values().all(|pod| pod.serving && !pod.draining)
+            && self.pods.values().all(|pod| pod.serving && !pod.draining && !pod.awaits_users)
             && tuned.into_iter().all(|one| (one.timers.1, one.limits.1) == (self.desired.timers, self.desired.limits))
             && self.pods.values().all(|pod| pod.made.version == self.desired.template.version)
             && self.is_looked_after()

@@ -8,7 +8,7 @@ use crate::observed::{
     Child, Configuration, ConfiguredMember, Drift, MemberPhase, MemberState, Observed, ObservedCa, ObservedMember,
     ObservedPod, ObservedRecord, ObservedStatefulSet, ObservedVolume, Progress, VolumeAnnotations,
 };
-use crate::plan::{budget, fixture, statefulset_replicas};
+use crate::plan::{budget, first_ordinal, fixture, must_await_users, statefulset_replicas};
 use crate::tls;
 
 use super::api_server::ENDING;
@@ -39,7 +39,7 @@ impl World {
             made_of: Some(self.made_of(set)),
             retried_at: None,
             has_outdated_claims: false,
-            first_ordinal: 0,
+            first_ordinal: set.first,
         });
         for (ordinal, pod) in &self.pods {
             observed.pods.insert(*ordinal, ObservedPod { ready: self.is_ready(*ordinal), ..pod_seen(*ordinal, pod) });
@@ -49,7 +49,13 @@ impl World {
                 ObservedMember::Silent { reason: "cut off".to_owned() }
             } else {
                 let (draining, known_feature_level) = (pod.draining, pod.made.level());
-                fixture::responding(MemberState { draining, known_feature_level, ..self.state(*ordinal, pod.owner) })
+                fixture::responding(MemberState {
+                    draining,
+                    known_feature_level,
+                    awaits_users: pod.awaits_users,
+                    auth_enabled: self.desired.auth.is_some(),
+                    ..self.state(*ordinal, pod.owner)
+                })
             };
             observed.members.insert(*ordinal, seen);
         }
@@ -71,6 +77,8 @@ impl World {
         observed.deleted_nodes = self.deleted_nodes();
         observed.deleted_nodes.retain(|ordinal, _| self.pods.contains_key(ordinal));
         observed.orders = self.requests.clone();
+        observed.restoration = self.observe_job();
+        observed.has_await_users = self.children.contains_key(&Child::AwaitUsers);
         observed.drift = self.drift(&observed);
         observed.authorities = self.authorities();
         observed
@@ -125,8 +133,17 @@ impl World {
         let available = budget(&self.desired, observed);
         let as_wanted = self.budget.map(|(available, _)| available) == available;
         all.extend(judge(Child::Budget, self.budget.map(|(_, owner)| owner), as_wanted));
-        let wanted = (statefulset_replicas(&self.desired, observed), made(&self.desired, observed));
-        let as_wanted = self.set.map(|set| (set.replicas, set.made)) == Some(wanted);
+        all.extend(judge(
+            Child::AwaitUsers,
+            None,
+            observed.has_await_users == must_await_users(&self.desired, observed),
+        ));
+        let wanted = (
+            first_ordinal(&self.desired, observed),
+            statefulset_replicas(&self.desired, observed),
+            made(&self.desired, observed),
+        );
+        let as_wanted = self.set.map(|set| (set.first, set.replicas, set.made)) == Some(wanted);
         all.extend(judge(Child::StatefulSet, self.set.map(|set| set.owner), as_wanted));
         all
     }
@@ -144,6 +161,14 @@ impl World {
                 return MemberState { phase: MemberPhase::Refused, disk_id: String::new(), ..waiting };
             }
             Content::Empty => return waiting,
+            Content::Restored(id) => {
+                return MemberState {
+                    phase: MemberPhase::AwaitingAdoption,
+                    cluster_id: Some(crate::crd::id::bootstrap_cluster_id(id)),
+                    member_id: Some(id),
+                    ..waiting
+                };
+            }
             Content::Tombstone(owner) | Content::SetAside(owner) => {
                 return MemberState { phase: MemberPhase::Removed, owner_uid: uid(owner), ..waiting };
             }

@@ -13,14 +13,16 @@ use crate::desired::claim::Claim;
 use crate::desired::restore::{destination_of, restore_name};
 use crate::observed::{
     Child, JobState, MemberPhase, MemberState, NORMAL_LAG, Observed, ObservedRecord, ObservedVolume, OperationRequest,
-    Restored, Task, failure,
+    Restored, StandbyPhase, Task, failure,
 };
 use crate::plan::facts::{is_switching, responding, state};
+use crate::plan::guard::{Guard, is_removed};
 use crate::plan::open_requests::is_running;
 use crate::plan::{Action, Context, Step, annotations, bootstrap, children, delete, health, remove, settings};
 use crate::reason::{RequestReason, StallReason, WaitReason};
 use crate::record::{InPlaceRestore, Phase, Record, RecordedMember, RestoreStage, Work};
 
+use super::rejoin::GROUP_CALLS_LEVEL;
 use super::{OperationPhase, Progress, Rejection, Request, open};
 
 /// The normal lag of continuous backup. Its pod stores the rest while the old members stop.
@@ -59,6 +61,31 @@ pub(crate) fn has_stopped_old_cluster(observed: &Observed) -> bool {
     })
 }
 
+/// Why the restore would create a second primary, or could not be promoted.
+fn not_primary(context: Context<'_>, record: &Record) -> Option<&'static str> {
+    let has_source = context.desired.template.standby.is_some() || record.template.standby.is_some();
+    match context.observed.leader() {
+        Some(leader) if !leader.standby.is_writable() => {
+            Some("the cluster is a standby or is fenced: restore its primary instead")
+        }
+        Some(leader) if has_source && (leader.feature_level < GROUP_CALLS_LEVEL || leader.standby.epoch.detached) => {
+            Some("the cluster is detached, or its version cannot be restored with a source: remove spec.standby first")
+        }
+        None if context.desired.template.standby.is_some() => Some(
+            "the cluster has no leader, so its standby may have replaced it: promote that standby, or remove spec.standby",
+        ),
+        _ => None,
+    }
+}
+
+/// What a restore does to other clusters.
+fn effect_on_standbys(context: Context<'_>) -> String {
+    match &context.desired.siblings().cloned().collect::<Vec<_>>()[..] {
+        [] => "Any standby of this cluster stops until it rejoins".to_owned(),
+        names => format!("Its standbys ({}) stop until you run `kubectl quorate rejoin` for each", names.join(", ")),
+    }
+}
+
 impl Request<'_> {
     /// Checks the request, and records the restore.
     pub(super) fn restore(&self, restore: &Restore) -> Result<Progress, Rejection> {
@@ -68,10 +95,8 @@ impl Request<'_> {
             let message = format!("the cluster's ID is now {cluster}, not {}: nothing is restored", restore.cluster_id);
             return Err(Rejection(RequestReason::AnotherCluster, message));
         }
-        if desired.template.standby.is_some() {
-            let message =
-                "a standby is seeded from its source: promote it, remove spec.standby, and create the operation again";
-            return Err(Rejection(RequestReason::NotSupported, message.to_owned()));
+        if let Some(why) = not_primary(self.context, self.record) {
+            return Err(Rejection(RequestReason::NotSupported, why.to_owned()));
         }
         if destination_of(desired, &restore.source()).is_none() {
             let message =
@@ -202,14 +227,21 @@ impl<'a> Restoring<'a> {
             JobState::Running { trouble: problem } if problem.is_empty() => Step::wait(
                 WaitReason::AwaitRestore,
                 format!(
-                    "the spare volume of {} is being restored, and the old members are not stopped yet; see `kubectl logs job/{name}`",
-                    self.pod()
+                    "the spare volume of {} is being restored, and the old members are not stopped yet; see `kubectl logs job/{name}`. {}",
+                    self.pod(),
+                    effect_on_standbys(self.context)
                 ),
             ),
             JobState::Running { trouble: problem } => {
                 Step::wait(WaitReason::AwaitRestore, format!("Job {name}: {problem}"))
             }
             JobState::Failed { said: output, why } => self.abort(&failure(output.as_deref(), why).message),
+            JobState::Complete { .. } if let Some(why) = not_primary(self.context, self.record) => {
+                match observed.leader() {
+                    Some(_) => self.abort(why),
+                    None => Step::wait(WaitReason::AwaitRestore, why),
+                }
+            }
             JobState::Complete { .. } if let Some(pod) = self.unstoppable_pod() => Step::wait(
                 WaitReason::AwaitRestore,
                 format!(
@@ -237,7 +269,7 @@ impl<'a> Restoring<'a> {
     /// A pod that would stall the switch of a cluster that serves. A pod whose kubelet reports why it does not run can be stopped.
     fn unstoppable_pod(&self) -> Option<String> {
         let Context { desired, observed, .. } = self.context;
-        observed.configuration.as_ref()?;
+        observed.configuration.as_ref().filter(|_| !is_removed(Guard::Stoppable))?;
         let mut silent = observed.pods.iter().filter(|(ordinal, _)| state(observed, **ordinal).is_none());
         let (ordinal, _) = silent.find(|(_, pod)| pod.node.is_some() && (pod.deleting || pod.trouble.is_empty()))?;
         Some(desired.pod(*ordinal))
@@ -350,7 +382,13 @@ impl<'a> Restoring<'a> {
         if state.phase == MemberPhase::AwaitingAdoption {
             return Step::act(Action::Adopt { ordinal, cluster_id }, "the old members have stopped");
         }
-        if !state.leads() {
+        if state.leads() && state.standby.is_restored {
+            let claim = self.context.desired.claim(Claim::Data, ordinal);
+            let why =
+                format!("the restored cluster becomes the primary; deleting PVC {claim} returns to the old volumes");
+            return Step::act(Action::PromoteRestored { cluster_id }, why);
+        }
+        if !state.leads() || state.standby.phase != StandbyPhase::Primary {
             return starting();
         }
         let disk = match bootstrap::disk(self.context, ordinal, member_id, state.disk_id.clone()) {
@@ -390,8 +428,10 @@ impl<'a> Restoring<'a> {
             );
         }
         let message = format!(
-            "restored {}. The cluster serves as {}, and its other members are joining",
-            self.restore.outcome, self.record.cluster_id
+            "restored {}. The cluster serves as {}, and its other members are joining. {}",
+            self.restore.outcome,
+            self.record.cluster_id,
+            effect_on_standbys(context)
         );
         self.delete_volumes(|other, _| other != ordinal, "the restored member serves")
             .or_else(|| self.delete_job(|_| true))

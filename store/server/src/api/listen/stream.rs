@@ -16,7 +16,9 @@ use super::half_close::HalfClose;
 use crate::net::socket::canonical;
 use crate::net::tls::server_name::Accepted;
 use crate::state::auth::CommonName;
+use crate::sys::clock::unix_seconds;
 use crate::sys::memory::{Counter, Share};
+use crate::sys::rate_limit::allows_client;
 use crate::telemetry::metrics::Metrics;
 
 pub enum Stream {
@@ -55,6 +57,21 @@ impl Transport {
             Transport::Plain(stream) => stream.remote(),
             Transport::Tls(stream) => stream.get_ref().0.get_ref().remote(),
         }
+    }
+
+    /// Reports a client certificate that should have been renewed. Only the server sees the copies of a certificate that are in use.
+    fn report_expiry(&self, metrics: &Metrics) -> Option<()> {
+        let Transport::Tls(stream) = self else { return None };
+        let (_, leaf) = x509_parser::parse_x509_certificate(stream.get_ref().1.peer_certificates()?.first()?).ok()?;
+        let (start, end, now) =
+            (leaf.validity().not_before.timestamp(), leaf.validity().not_after, unix_seconds().cast_signed());
+        (end.timestamp() - now < (end.timestamp() - start) / 6).then(|| {
+            metrics.server.expiring_client_seen.set(now);
+            let (remote, subject) = (self.remote(), leaf.subject().to_string());
+            if allows_client(&remote, &subject) {
+                tracing::warn!(remote, subject, not_after = %end, "a client's certificate expires soon");
+            }
+        })
     }
 
     /// The common name in the client's verified certificate, empty if it has none; `None` without a certificate.
@@ -140,6 +157,7 @@ impl Counted {
         share: Option<Arc<Share>>,
         metrics: Arc<Metrics>,
     ) -> (Counted, Arc<AtomicBool>, Arc<ClientStarted>) {
+        transport.report_expiry(&metrics);
         let (rpc, begun) = (Arc::new(AtomicBool::new(false)), Arc::new(ClientStarted::default()));
         (
             Counted {

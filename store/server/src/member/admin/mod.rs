@@ -4,7 +4,9 @@
 mod live;
 mod membership;
 mod recover;
+mod rejoin;
 mod space;
+mod state;
 mod users;
 
 use std::sync::Arc;
@@ -12,9 +14,7 @@ use std::sync::Arc;
 use quorate_api::Error as ApiError;
 use quorate_api::admin;
 use quorate_api::admin::admin_server::Admin;
-use quorate_core::alarms::Alarms;
 use quorate_core::membership::{Member, Membership};
-use quorate_core::replica::Role;
 use tonic::{Request, Response, Status};
 
 use crate::api::grpc::accept;
@@ -34,6 +34,7 @@ pub struct AdminService {
     /// Serializes setting changes, so that the setting in effect is the one persisted last.
     changing: Arc<tokio::sync::Mutex<()>>,
     defragmentations: Arc<space::Defragmentations>,
+    rejoin: Arc<std::sync::Mutex<Option<admin::RejoinAttempt>>>,
     /// Locked while the managed users change.
     passwords: Arc<tokio::sync::Mutex<users::KnownPasswords>>,
 }
@@ -45,6 +46,7 @@ impl AdminService {
             changing: Arc::default(),
             defragmentations: Arc::default(),
             passwords: Arc::default(),
+            rejoin: Arc::default(),
         }
     }
 
@@ -65,9 +67,15 @@ impl AdminService {
     }
 
     fn store(&self) -> Result<Arc<Store>, Status> {
-        let not_running =
-            || Status::unavailable(format!("Raft is not running: the member is in phase {:?}", self.lifecycle.phase()));
-        self.lifecycle.store().ok_or_else(not_running)
+        self.lifecycle.store().ok_or_else(|| self.not_running())
+    }
+
+    fn primary(&self) -> Result<Arc<standby::Primary>, Status> {
+        self.lifecycle.primary.load_full().ok_or_else(|| self.not_running())
+    }
+
+    fn not_running(&self) -> Status {
+        Status::unavailable(format!("Raft is not running: the member is in phase {:?}", self.lifecycle.phase()))
     }
 }
 
@@ -92,21 +100,6 @@ fn configuration(cluster_id: u64, membership: &Membership) -> admin::Configurati
         members: membership.members().map(Member::to_message).collect(),
         joint: membership.is_joint(),
         leaving: membership.leaving().collect(),
-    }
-}
-
-fn alarms(alarms: &Alarms) -> Vec<admin::Alarm> {
-    alarms
-        .iter()
-        .map(|alarm| admin::Alarm { member_id: alarm.member_id, r#type: alarm.alarm().as_str_name().to_owned() })
-        .collect()
-}
-
-fn wire_limits(limits: Limits) -> admin::Limits {
-    admin::Limits {
-        quota_bytes: limits.quota_bytes.map_or(-1, |bytes| i64::try_from(bytes).unwrap_or(i64::MAX)),
-        request_bytes_max: limits.request_bytes_max as u64,
-        txn_ops_max: limits.txn_ops_max as u64,
     }
 }
 
@@ -180,6 +173,7 @@ impl Admin for AdminService {
             owner_uid: owner.uid,
             owner_name: owner.name,
             version: version::QUORATE.to_owned(),
+            server_names: self.lifecycle.planes().client.iter().flat_map(|plane| plane.server_names()).collect(),
             client_ca_sha256,
             peer_ca_sha256,
             disk_age_seconds: member
@@ -207,7 +201,8 @@ impl Admin for AdminService {
             ..Default::default()
         };
         if let Some(store) = self.lifecycle.store() {
-            running_state(&store, &mut state).await;
+            state::running_state(&store, &mut state).await;
+            state.rejoin = self.last_rejoin().clone();
             state.awaits_users = *self.lifecycle.awaits_users.borrow();
             state.auth_enabled = store.access().has_users();
             state.defragmentation = Some(self.defragmentations.state(&store));
@@ -334,6 +329,15 @@ impl Admin for AdminService {
         Ok(Response::new(admin::SetUsersResponse { auth_enabled }))
     }
 
+    async fn compare_users(
+        &self,
+        request: Request<admin::SetUsersRequest>,
+    ) -> Result<Response<admin::CompareUsersResponse>, Status> {
+        self.enter(&request)?;
+        let (service, request) = (self.clone(), request.into_inner());
+        run_to_completion(async move { service.diff_users(request).await }).await.map(Response::new)
+    }
+
     async fn serve_clients(
         &self,
         request: Request<admin::ServeClientsRequest>,
@@ -422,6 +426,29 @@ impl Admin for AdminService {
         Ok(Response::new(admin::StartPromotionResponse {}))
     }
 
+    async fn start_rejoin(
+        &self,
+        request: Request<admin::StartRejoinRequest>,
+    ) -> Result<Response<admin::StartRejoinResponse>, Status> {
+        self.enter(&request)?;
+        self.begin_rejoin(request.into_inner()).await?;
+        Ok(Response::new(admin::StartRejoinResponse {}))
+    }
+
+    async fn promote_restored(
+        &self,
+        request: Request<admin::PromoteRestoredRequest>,
+    ) -> Result<Response<admin::PromoteResponse>, Status> {
+        self.enter(&request)?;
+        let (primary, cluster_id) = (self.primary()?, request.get_ref().cluster_id);
+        let promoted = async move {
+            standby::managed::promote_restored(&primary, cluster_id)
+                .await
+                .map_err(|error| Status::failed_precondition(error.to_string()))
+        };
+        Ok(Response::new(admin::PromoteResponse { promotion: Some(run_to_completion(promoted).await?) }))
+    }
+
     async fn set_aside(
         &self,
         request: Request<admin::SetAsideRequest>,
@@ -487,62 +514,6 @@ fn bundles(planes: &Planes) -> (String, String) {
     let sha256 =
         |plane: &Option<crate::net::tls::Plane>| plane.as_ref().map_or(String::new(), |plane| plane.ca_sha256());
     (sha256(&planes.client), sha256(&planes.peer))
-}
-
-/// Fills in the fields that only a running member has.
-async fn running_state(store: &Store, state: &mut admin::MemberStateResponse) {
-    let status = store.status();
-    let role = match (status.role, status.is_learner) {
-        (_, true) => admin::Role::Learner,
-        (Role::Leader, _) => admin::Role::Leader,
-        (Role::Follower, _) => admin::Role::Follower,
-        (Role::PreCandidate | Role::Candidate, _) => admin::Role::Candidate,
-    };
-    state.role = role.into();
-    state.leader_id = status.leader;
-    state.term = status.term;
-    state.committed_index = status.committed;
-    state.applied_index = status.applied;
-    state.lag_entries = store.health().known_lag();
-    state.revision = status.revision;
-    state.compact_revision = status.compact_revision;
-    state.db_size_bytes = i64::try_from(status.db_size).unwrap_or(i64::MAX);
-    state.db_size_in_use_bytes = i64::try_from(status.db_size_in_use).unwrap_or(i64::MAX);
-    state.feature_level = status.feature_level;
-    state.known_feature_level = status.known_feature_level();
-    state.oldest_release = status.oldest_release().to_owned();
-    state.configuration = Some(configuration(store.identity().cluster_id, &store.membership()));
-    let repair = store.health().repair_status();
-    // The operator replaces a member with this alarm.
-    state.alarms = alarms(&store.health().alarms_with_own(repair.is_some_and(|repair| repair.needs_replacement())));
-    state.repair = repair.map(|repair| repair.to_string()).unwrap_or_default();
-    state.snapshot_rejection = store.peers().snapshot_rejection().unwrap_or_default();
-    state.last_repair_unix_seconds = store.health().repair_history().last_unix_ms.unwrap_or(0) / 1_000;
-    state.disk_full = status.disk_full.as_ref().map_or_else(String::new, |full| full.reason.clone());
-    state.log_disk_full = status.disk_full.as_ref().is_some_and(|full| full.is_log);
-    state.left_behind = status.is_left_behind();
-    state.standby = Some(store.standby().to_message(store.identity().cluster_id));
-    state.standby_lag_seconds = store.metrics().standby.lag_seconds.get() as u64;
-    let limits = wire_limits(store.limits());
-    state.quota_bytes = limits.quota_bytes;
-    state.limits = Some(limits);
-    let links = store.peers().all_links();
-    if let Ok(inspection) = store.inspect().await {
-        state.leaderless |= inspection.leaderless;
-        (state.log_term, state.log_index) = (inspection.last_term, inspection.last_index);
-        state.progress = inspection
-            .progress
-            .into_iter()
-            .map(|progress| admin::Progress {
-                member_id: progress.id,
-                match_index: progress.match_index,
-                recently_active: progress.recently_active,
-                round_trip_microseconds: links
-                    .get(&progress.id)
-                    .map_or(0, |link| u64::try_from(link.round_trip.as_micros()).unwrap_or(0)),
-            })
-            .collect();
-    }
 }
 
 #[cfg(test)]

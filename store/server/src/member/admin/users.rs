@@ -2,15 +2,17 @@
 
 use std::collections::{BTreeSet, HashMap};
 
-use quorate_api::admin::SetUsersRequest;
+use quorate_api::admin::{CompareUsersResponse, SetUsersRequest};
 use quorate_api::{Error as ApiError, MANAGED_USER_PREFIX};
 use quorate_core::auth::{Auth, Change, Proof};
 use quorate_core::command::Request as Command;
 use quorate_core::feature;
 use sha2::{Digest, Sha256};
+use tokio::sync::MutexGuard;
 use tonic::Status;
 
 use super::AdminService;
+use crate::standby::managed::has_users_of_source;
 use crate::state::call::Call;
 use crate::state::store::Store;
 
@@ -62,6 +64,27 @@ impl AdminService {
 
     /// Returns whether authentication is enabled.
     pub(super) async fn manage_users(&self, request: SetUsersRequest) -> Result<bool, Status> {
+        let (store, (_lock, changes)) = (self.store()?, self.prepare(request).await?);
+        change(&store, Call::internal(), changes).await?;
+        Ok(store.auth().is_enabled())
+    }
+
+    pub(super) async fn diff_users(&self, request: SetUsersRequest) -> Result<CompareUsersResponse, Status> {
+        let primary = self.primary()?;
+        primary.store().reader(Call::internal()).linearizable().await?;
+        let equals_source = has_users_of_source(&primary).await;
+        let ((_lock, changes), auth) = (self.prepare(request).await?, primary.store().auth());
+        let subjects: BTreeSet<String> = changes(&auth).iter().map(|change| change.subject().to_owned()).collect();
+        let existing: BTreeSet<&str> = auth.users().collect();
+        let (changed, missing) = subjects.into_iter().partition(|name| existing.contains(name.as_str()));
+        Ok(CompareUsersResponse { auth_enabled: auth.is_enabled(), changed, missing, equals_source })
+    }
+
+    /// Validates the request and hashes its passwords. Returns the lock on the managed users, and what computes their changes.
+    async fn prepare(
+        &self,
+        request: SetUsersRequest,
+    ) -> Result<(MutexGuard<'_, KnownPasswords>, impl FnOnce(&Auth) -> Vec<Change>), Status> {
         let SetUsersRequest { mut users, unlisted } = request;
         let mut names = BTreeSet::new();
         if let Some(user) =
@@ -79,12 +102,11 @@ impl AdminService {
                 user.password = Some(passwords.hash(&store, &user.name, password).await?);
             }
         }
-        let changes = |auth: &Auth| {
+        let changes = move |auth: &Auth| {
             let kept = unlisted.iter().flat_map(|limit| auth.managed_users_within(limit));
             users.extend(kept.filter(|user| names.insert(user.name.clone())));
             auth.changes_to_manage(&users)
         };
-        change(&store, Call::internal(), changes).await?;
-        Ok(store.auth().is_enabled())
+        Ok((passwords, changes))
     }
 }

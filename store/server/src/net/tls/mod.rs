@@ -127,6 +127,20 @@ impl Plane {
         // Peers rarely connect, so a rotation that waits for this hash cannot rely on a handshake to reload the files.
         self.live.fresh().ca_sha256.clone()
     }
+
+    /// The DNS names in the server certificate.
+    pub(crate) fn server_names(&self) -> Vec<String> {
+        let material = self.live.fresh();
+        let leaf = material.server.cert.first().and_then(|leaf| x509_parser::parse_x509_certificate(leaf).ok());
+        let extension = leaf.as_ref().and_then(|(_, leaf)| leaf.subject_alternative_name().ok()?);
+        let names = extension.iter().flat_map(|extension| &extension.value.general_names);
+        names
+            .filter_map(|name| match name {
+                x509_parser::extensions::GeneralName::DNSName(name) => Some((*name).to_owned()),
+                _ => None,
+            })
+            .collect()
+    }
 }
 
 fn versions(protocol: &Protocol) -> Vec<&'static SupportedProtocolVersion> {

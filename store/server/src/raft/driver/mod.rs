@@ -93,6 +93,8 @@ struct Loop {
     read_token: u64,
     published: Option<NodeStatus>,
     leader_lost: Option<Instant>,
+    /// The last term for which a leadership transfer asked this member to campaign.
+    transferred_term: Option<u64>,
     /// Since when this member counts as removed.
     removed_at: Option<Instant>,
     stopping: Option<Instant>,
@@ -130,6 +132,7 @@ impl Driver {
                 read_token: 0,
                 published: None,
                 leader_lost: None,
+                transferred_term: None,
                 removed_at: None,
                 stopping: None,
                 began: Instant::now(),
@@ -284,6 +287,9 @@ impl Loop {
                 if self.driver.node.is_recovering_log() && !*self.store.peers().is_dialed().borrow() => {}
             Input::Event(event) => {
                 self.note_offer(&event);
+                if let Event::Message(message) = &event {
+                    self.transferred_term = self.transferred_term.max(message.transferred_term());
+                }
                 self.events.push(event);
             }
             Input::ChangeApplied { index, outcome } => self.change_applied(index, outcome),

@@ -47,6 +47,12 @@ impl Loop {
         }
         if now.leader != 0 && before.is_none_or(|before| before.leader != now.leader) {
             self.store.metrics().server.leader_changes.inc();
+            if now.leader == self.store.identity().member_id
+                && self.leader_lost.is_some()
+                && self.transferred_term != Some(now.term)
+            {
+                self.store.metrics().server.unplanned_elections.inc();
+            }
         }
         let store = self.store.clone();
         let disk_full = self.disk_full();

@@ -33,6 +33,8 @@ pub struct Server {
     pub(crate) feature_level: IntGauge,
     /// Updated by the driver when the leader changes.
     pub leader_changes: IntCounter,
+    pub(crate) unplanned_elections: IntCounter,
+    pub(crate) expiring_client_seen: IntGauge,
     pub proposals_committed: IntGauge,
     pub proposals_applied: IntGauge,
     /// Proposals that await their result.
@@ -101,6 +103,16 @@ impl Server {
                 "Feature level of the cluster, as applied by this member.",
             ),
             leader_changes: counter(r, "etcd_server_leader_changes_seen_total", "Leader changes seen."),
+            unplanned_elections: counter(
+                r,
+                "quorate_server_unplanned_elections_total",
+                "Elections that this member has won after losing a leader. Leadership transfers do not count.",
+            ),
+            expiring_client_seen: gauge(
+                r,
+                "quorate_tls_expiring_client_seen_timestamp_seconds",
+                "Unix time at which a client last connected with a certificate in the last sixth of its lifetime; 0 if none has.",
+            ),
             proposals_committed: gauge(r, "etcd_server_proposals_committed_total", "Raft commit index."),
             proposals_applied: gauge(r, "etcd_server_proposals_applied_total", "Raft applied index."),
             proposals_pending: gauge(r, "etcd_server_proposals_pending", "Raft proposals awaiting a result."),

@@ -5,6 +5,7 @@ mod epochs;
 mod fences;
 mod histories;
 mod leases;
+mod managed;
 mod seeds;
 
 use std::path::Path;

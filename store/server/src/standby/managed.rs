@@ -1,0 +1,69 @@
+//! The procedures of a replication group that the operator requests with one call, where an administrator runs several commands.
+
+use std::time::Duration;
+
+use quorate_api::admin::{DescribeRequest, PromoteRequest, Promotion, StartRejoinRequest};
+use quorate_core::changes::users_hash;
+use quorate_core::log::Term;
+use quorate_core::standby::{Phase, group};
+
+use super::member_tasks::Tasks;
+use super::{NotPromoted, Primary, promote, roles};
+use crate::state::call::Call;
+
+/// The source may be down.
+const SOURCE_TIMEOUT: Duration = Duration::from_secs(2);
+
+#[derive(Debug, thiserror::Error)]
+pub(crate) enum Error {
+    #[error("the cluster was promoted or has rejoined since this was requested")]
+    Outdated,
+    #[error("this is not the cluster {0:x}, restored and stopped")]
+    NotRestored(u64),
+    #[error(transparent)]
+    Role(#[from] roles::Error),
+    #[error(transparent)]
+    Export(#[from] super::error::Error),
+    #[error(transparent)]
+    Promotion(#[from] NotPromoted),
+}
+
+/// Like `quoratectl standby rejoin`, but the members keep the export. This member must be the leader in `term`.
+pub(crate) async fn rejoin(primary: &Primary, term: Term, request: &StartRejoinRequest) -> Result<(), Error> {
+    let (tasks, role) = (Tasks { store: primary.store(), term }, primary.store().standby().role());
+    if (group(&role.state).resets, role.state.attempt) != (request.resets, request.promotions) {
+        return Err(Error::Outdated);
+    }
+    let revision = roles::rejoin(primary, Call::internal(), 0).await?.revision;
+    if revision > 0 {
+        tasks.export().await?;
+        roles::rejoin(primary, Call::internal(), revision).await?;
+    }
+    Ok(())
+}
+
+pub(crate) async fn promote_restored(primary: &Primary, cluster_id: u64) -> Result<Promotion, Error> {
+    let store = primary.store();
+    if store.identity().cluster_id != cluster_id || !store.standby().role().state.is_restored() {
+        return Err(Error::NotRestored(cluster_id));
+    }
+    roles::attach(store, Call::internal()).await?;
+    Ok(promote(primary, Call::internal(), PromoteRequest { force: true, ..Default::default() }).await?)
+}
+
+/// Whether this standby follows a source that reports the same users and roles now.
+pub(crate) async fn has_users_of_source(primary: &Primary) -> bool {
+    let (store, role) = (primary.store(), primary.store().standby().role());
+    let follows = role.phase() == Phase::Following && !role.state.diverged && !store.serving_state().is_superseded();
+    let Some(source) = primary.source().filter(|_| follows) else { return false };
+    let compare = async {
+        let auth = store.auth();
+        Some(match source.describe(DescribeRequest::default()).await.ok()? {
+            Some(info) => info.users_hash == users_hash(&auth),
+            None => {
+                source.auth_status().await.ok()?.is_none_or(|status| status == (auth.is_enabled(), auth.revision()))
+            }
+        })
+    };
+    tokio::time::timeout(SOURCE_TIMEOUT, compare).await == Ok(Some(true))
+}

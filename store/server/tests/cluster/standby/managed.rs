@@ -1,0 +1,70 @@
+//! The Admin calls with which the operator manages a replication group.
+
+use quorate_api::admin::{ManagedUser, PromoteRestoredRequest, SetUsersRequest, StartRejoinRequest};
+use quorate_testkit::{authorized, binary};
+
+use super::*;
+
+/// Returns the failure.
+async fn rejoin(member: &Member, id: &str, resets: u32) -> String {
+    member
+        .admin()
+        .start_rejoin(authorized(StartRejoinRequest { id: id.to_owned(), resets, promotions: 0 }))
+        .await
+        .unwrap();
+    let state = member.until(|state| state.rejoin.as_ref().is_some_and(|last| last.id == id && !last.running)).await;
+    state.rejoin.unwrap().failure
+}
+
+#[tokio::test]
+async fn a_restored_primary_is_promoted_and_its_standby_rejoins_with_an_export() {
+    let dir = tempfile::tempdir().unwrap();
+    let (dir, mut source) = (dir.path(), quorate(dir.path(), 1).await);
+    let copy = standby(dir, 1, &source, &[]);
+    ctl(dir, &source[0], "snapshot save saved.db");
+    copy[0].put("discarded", "v").await;
+    assert!(rejoin(&copy[0], "healthy", 0).await.contains("already follows"));
+    let promote_restored = async |member: &Member| {
+        let cluster_id = member.until(|_| true).await.cluster_id;
+        member.admin().promote_restored(authorized(PromoteRestoredRequest { cluster_id })).await
+    };
+    restore(dir, &mut source[0], &binary("quoratectl"), &["--initial-cluster-token=restored"]);
+    promote_restored(&copy[0]).await.unwrap_err();
+    let source = restart_with(source, &source_flag(&copy));
+    until(&source[0], StandbyState::is_restored).await;
+    promote_restored(&source[0]).await.unwrap();
+
+    assert!(rejoin(&copy[0], "stale", 1).await.contains("since this was requested"));
+    assert_eq!(rejoin(&copy[0], "current", 0).await, "");
+    copy[0].put("later", "v").await;
+    assert_eq!(ctl(dir, &copy[0], "get a z"), "first\nv\nlater\nv\n");
+    let exports = copy[0].standby().status(StandbyStatusRequest {}).await.unwrap().into_inner().exports;
+    ctl(dir, &copy[0], &format!("standby export save {} lost.db", exports[0]));
+    assert!(ctl(dir, &source[0], "standby export show lost.db --after=0").contains("discarded"));
+}
+
+#[tokio::test]
+async fn a_standby_reports_how_its_users_differ_from_the_declared_ones() {
+    let dir = tempfile::tempdir().unwrap();
+    let mut source = quorate(dir.path(), 1).await;
+    let declare = |users: &[(&str, &str)]| {
+        let user = |&(name, password): &(&str, &str)| ManagedUser {
+            name: format!("quorate.io/{name}"),
+            password: Some(password.to_owned()),
+            ..Default::default()
+        };
+        authorized(SetUsersRequest { users: users.iter().map(user).collect(), unlisted: Vec::new() })
+    };
+    source[0].until(|state| state.feature_level == state.known_feature_level).await;
+    source[0].admin().set_users(declare(&[("same", "a"), ("other", "a"), ("gone", "")])).await.unwrap();
+    let copy = standby(dir.path(), 1, &source, &[]).remove(0);
+    following(&copy).await;
+    let compare = async || {
+        copy.admin().compare_users(declare(&[("same", "a"), ("other", "b"), ("new", "")])).await.unwrap().into_inner()
+    };
+    assert!(compare().await.equals_source);
+    source[0].kill();
+    let compared = compare().await;
+    assert_eq!(compared.changed, ["quorate.io/gone", "quorate.io/other"]);
+    assert_eq!((compared.missing, compared.equals_source), (vec!["quorate.io/new".to_owned()], false));
+}
