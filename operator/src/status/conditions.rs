@@ -297,8 +297,9 @@ fn degraded(view: &View<'_>) -> Draft {
         return draft(type_::DEGRADED, false, reason, message);
     }
     let operation = view.observed.record.record().and_then(|record| record.operation.as_ref());
-    // The record does not distinguish the join of a replacement from a scale-out.
-    let has_removed = operation.is_some_and(|operation| matches!(operation.work, Work::Retire { .. }))
+    // The record does not distinguish the join of a replacement from a scale-out. The spare member of a restore gets no replacement.
+    let has_removed = operation
+        .is_some_and(|one| matches!(one.work, Work::Retire { .. }) && one.ordinal < view.desired.replicas)
         || view.previous.is_some_and(|status| status.conditions.iter().any(|one| one.reason == Reason::MemberRemoved));
     match view.unhealthy() {
         Some(message) => draft(type_::DEGRADED, true, Reason::VotersUnhealthy, message),

@@ -122,7 +122,7 @@ async fn small_learner(world: &World) -> Outcome {
             &shop,
             OTHER,
             1,
-            json!({"auth": {}, "storage": {"size": "100Mi"}, "bootstrap": {"backup": {"destination": destination}}}),
+            json!({"auth": {}, "storage": {"size": "72Mi"}, "bootstrap": {"backup": {"destination": destination}}}),
         )
         .await?;
         declare(&shop, "shop/spare", "app", permissions(), "Granted").await?;
@@ -130,6 +130,18 @@ async fn small_learner(world: &World) -> Outcome {
             shop.scale(OTHER, 3).await?;
             shop.await_said(OTHER, "Ready", &["snapshot", "needs"]).await?;
             shop.patch(OTHER, json!({"spec": {"storage": {"size": "300Mi"}}})).await?;
+            let has_size = async |field: &str, ordinal: u32| {
+                let claim = shop.object("shop", &format!("pvc/data-{OTHER}-{ordinal}"))?;
+                Ok(claim.pointer(field).is_some_and(|size| size == "300Mi"))
+            };
+            shop.await_until("the expansion", async || has_size("/spec/resources/requests/storage", 1).await).await?;
+            // Some kernels expand only a volume that no pod uses.
+            shop.patch(OTHER, json!({"spec": {"hibernated": true}})).await?;
+            for ordinal in 0..2 {
+                shop.await_until("a larger volume", async || has_size("/status/capacity/storage", ordinal).await)
+                    .await?;
+            }
+            shop.patch(OTHER, json!({"spec": {"hibernated": false}})).await?;
             shop.await_ready(OTHER, 3).await
         })
         .await
