@@ -11,13 +11,14 @@ use quoratectl::settings;
 /// The source directories with user-facing text, relative to the repository root.
 const SOURCES: [&str; 5] = ["store/core/src", "store/server/src", "store/ctl/src", "store/backup/src", "operator/src"];
 /// Flags that are in no table: built-in ones, those of `kubectl` and its plugin, of the proxies and of the v2 commands, and a placeholder.
-const NOT_IN_TABLES: [&str; 13] = [
+const NOT_IN_TABLES: [&str; 14] = [
     "advertise-client-url",
     "listen-addr",
     "backup-dir",
     "help",
     "version",
     "print-flags-doc",
+    "copy-loader",
     "cascade",
     "clusterrole",
     "member",

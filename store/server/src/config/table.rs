@@ -521,7 +521,7 @@ pub const GROUPS: &[Group] = &[
                 "replace-lost-member",
                 Text,
                 "",
-                "Path of quoratectl and its flags for root's credentials, separated by spaces. A member with an empty data directory runs it to remove its former ID from the running cluster, and to add itself again.",
+                "Path of quoratectl, followed by its flags for root's credentials, separated by spaces. A member with an empty data directory runs it to remove its former ID from the running cluster, and to add itself again.",
             ),
             ours(
                 "history-retention",
