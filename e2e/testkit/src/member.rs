@@ -348,6 +348,15 @@ impl Member {
         panic!("{} is {last:#?}\n{}", self.name, self.log());
     }
 
+    /// Waits for a text in the log. The member need not listen.
+    pub async fn until_logged(&self, text: &str) {
+        let deadline = Instant::now() + TIMEOUT;
+        while !self.log().contains(text) {
+            assert!(Instant::now() < deadline, "{} has not logged {text:?}:\n{}", self.name, self.log());
+            tokio::time::sleep(LOOK_AGAIN).await;
+        }
+    }
+
     pub async fn until_phase(&self, phase: Phase) -> admin::MemberStateResponse {
         self.until(|state| state.phase() == phase).await
     }

@@ -60,6 +60,7 @@ pub(super) fn build(
         member_id: identity.member_id,
         boot: identity.boot,
         disk_id: member.disk_id.clone(),
+        fork: member.identity.as_ref().and_then(|identity| identity.fork),
         protocol_max: handshake::PROTOCOL_MAX,
         tls: lifecycle.planes().peer.clone(),
         address: config.peer_local_address,

@@ -1,17 +1,24 @@
-//! Converts etcd's data directory before the member opens it, once no other member runs etcd (`etcd::conversion`).
+//! Converts etcd's data directory before the member opens it, once the cluster has left etcd (`etcd::conversion`).
 
+use std::collections::BTreeMap;
+use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use futures::future::join_all;
+use futures::stream::FuturesUnordered;
+use futures::{FutureExt as _, StreamExt as _};
+use quorate_core::log::MemberId;
 use quorate_core::membership::Member;
+use tokio::task::JoinSet;
 
-use super::{Error, wait};
+use super::{Error, serve, wait};
 use crate::config::Config;
-use crate::etcd::conversion::{self, Conversion};
+use crate::etcd::conversion::{self, Conversion, Peer};
 use crate::net::tls::{self, Plane};
-use crate::peer;
-use crate::storage::datadir::{self, Directory, EtcdDirectory};
+use crate::peer::{self, Converting, Report};
+use crate::storage::datadir::{self, Directory, EtcdDirectory, Fork};
 use crate::sys::pinned_dir::UserPath;
+use crate::sys::rate_limit::RateLimit;
 
 /// How long the other members may take to stop. etcd first transfers leadership, for up to 7 s.
 const STOP_TIMEOUT: Duration = Duration::from_secs(10);
@@ -37,12 +44,19 @@ pub async fn if_etcd(config: &Config) -> Result<(), Error> {
     let Some(conversion) = wait::for_lock(prepare).await? else { return Ok(()) };
     // TLS settings that this server rejects must be found while etcd can still be started again.
     load_tls(config.client_tls.as_ref())?;
-    let tls = load_tls(config.peer_tls.as_ref())?;
-    if !config.force_new_cluster {
-        await_stopped(config, tls.as_ref(), conversion.peers()).await?;
-    }
+    let own = Arc::new(conversion.as_peer(load_tls(config.peer_tls.as_ref())?));
+    let listeners = serve::listen_for_peers(config).await?.into_iter();
+    let mut listeners: JoinSet<()> = listeners.map(|(listener, is_tls)| own.clone().serve(listener, is_tls)).collect();
+    let fork = match config.force_new_cluster {
+        true => conversion.candidate().own_fork(),
+        false => await_quorum(config, &own, &conversion).await?,
+    };
+    own.fork.get_or_init(|| fork);
     let config = config.clone();
-    Ok(wait::on_thread(move || conversion.run(&config)).await?)
+    wait::on_thread(move || conversion.run(&config, fork)).await?;
+    // The member binds the same addresses.
+    listeners.shutdown().await;
+    Ok(())
 }
 
 /// Reminds the administrator of etcd's files, which use disk space and contain old data.
@@ -58,25 +72,66 @@ fn load_tls(files: Option<&crate::config::tls::Files>) -> Result<Option<Plane>, 
     Ok(Some(Plane::load(files, &[])?))
 }
 
-/// Waits until none of the peers runs etcd. An unreachable peer counts as stopped: if it returns with etcd, the two sides cannot reach
-/// each other, and only the one with a majority commits.
-async fn await_stopped(config: &Config, tls: Option<&Plane>, peers: &[Member]) -> Result<(), conversion::Error> {
-    let probe = async |member: &Member| {
-        let urls = member.peer_urls.iter().map(|url| peer::runs_etcd(tls, config.peer_local_address, url));
-        join_all(urls).await.contains(&true).then(|| format!("{} ({})", member.name, member.peer_urls.join(",")))
-    };
-    let (deadline, mut is_logged) = (Instant::now() + STOP_TIMEOUT, false);
+/// Waits until no peer runs etcd, and a quorum runs Quorate. Until then, etcd can be started on the directory again.
+async fn await_quorum(config: &Config, own: &Converting, conversion: &Conversion) -> Result<Fork, conversion::Error> {
+    let (mut etcd_since, mut limit) = (None, RateLimit::default());
     loop {
-        let members = join_all(peers.iter().map(probe)).await.into_iter().flatten().collect::<Vec<_>>().join(", ");
-        if members.is_empty() {
-            return Ok(());
-        }
-        if Instant::now() >= deadline {
-            return Err(conversion::Error::PeersRunEtcd { members });
-        }
-        if !std::mem::replace(&mut is_logged, true) {
-            tracing::warn!(members, "waiting for etcd to stop on the other members");
+        // A converted peer may have a URL that etcd has never known. What a peer reports at its URL takes precedence.
+        let mut peers: BTreeMap<MemberId, Peer> =
+            own.take_callers().into_iter().map(|id| (id, Peer::Converted(None))).collect();
+        let probes = conversion.peers().iter().map(async |member| Some((member.id, probe(config, own, member).await?)));
+        peers.extend(join_all(probes).await.into_iter().flatten());
+        let names = |includes: &dyn Fn(Option<&Peer>) -> bool| {
+            let members = conversion.peers().iter().filter(|member| includes(peers.get(&member.id)));
+            members
+                .map(|member| format!("{} ({})", member.name, member.peer_urls.join(",")))
+                .collect::<Vec<_>>()
+                .join(", ")
+        };
+        let (now, members) = (Instant::now(), names(&|peer| peer == Some(&Peer::Etcd)));
+        if !members.is_empty() {
+            if now >= *etcd_since.get_or_insert(now) + STOP_TIMEOUT {
+                return Err(conversion::Error::PeersRunEtcd { members });
+            }
+            if limit.allows(&members, now) {
+                tracing::warn!(members, "waiting for etcd to stop on the other members");
+            }
+        } else if let Some(fork) = conversion.candidate().fork(&peers) {
+            return Ok(fork);
+        } else {
+            etcd_since = None;
+            let unreachable = names(&|peer| peer.is_none());
+            let missed_undo = names(&|peer| peer.is_some_and(|peer| conversion.candidate().is_ahead_of(peer)));
+            if limit.allows(&format!("{unreachable};{missed_undo}"), now) {
+                tracing::warn!(
+                    unreachable,
+                    missed_undo,
+                    help = "start Quorate on the other members. If they are lost, use --force-new-cluster",
+                    "waiting for a majority of the members before converting etcd's data directory"
+                );
+            }
         }
         tokio::time::sleep(POLL_INTERVAL).await;
     }
+}
+
+/// What runs at a member's URLs; `None` if neither etcd nor a member of this cluster responds.
+async fn probe(config: &Config, own: &Converting, member: &Member) -> Option<Peer> {
+    let (tls, from) = (own.tls.as_ref(), config.peer_local_address);
+    let quorate = async |url: &str| {
+        let (configuration, report) = peer::describe(tls, from, url).await.ok()?;
+        (configuration.cluster_id == own.cluster_id).then_some(())?;
+        match report {
+            Some(Report::Waiting { member_id, last }) => (member_id == member.id).then_some(Peer::Waiting { last }),
+            Some(Report::Forked { fork, .. }) => Some(Peer::Converted(Some(fork))),
+            None => Some(Peer::Converted(None)),
+        }
+    };
+    // The first response counts, because etcd leaves Quorate's handshake waiting.
+    let probes = FuturesUnordered::new();
+    for url in &member.peer_urls {
+        probes.push(quorate(url).left_future());
+        probes.push(peer::runs_etcd(tls, from, url).map(|runs| runs.then_some(Peer::Etcd)).right_future());
+    }
+    probes.filter_map(std::future::ready).next().await
 }

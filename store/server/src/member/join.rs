@@ -53,7 +53,7 @@ pub(super) fn bind(
     own: &admin::Member,
     directory: &Directory,
 ) -> Result<(), Error> {
-    let identity = Identity { cluster_id: newest.cluster_id, member_id: own.id, name: config.name.clone() };
+    let identity = Identity::new(newest.cluster_id, own.id, &config.name);
     let seeds = newest.members.iter().cloned().map(Seed::from).collect();
     directory.bind(&identity, Admission { origin: Origin::Admitted, members: seeds }, None)?;
     Ok(())

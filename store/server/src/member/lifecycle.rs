@@ -338,7 +338,7 @@ impl Lifecycle {
         if own.disk_id != actual {
             return Err(Refused::OtherDisk { member: member_id, added: own.disk_id.clone(), actual });
         }
-        let identity = Identity { cluster_id, member_id, name: self.member_name.clone() };
+        let identity = Identity::new(cluster_id, member_id, &self.member_name);
         let admission = datadir::Admission { origin: Origin::Admitted, members };
         self.directory()?.bind(&identity, admission, Some(owner))?;
         self.changed();
@@ -435,7 +435,7 @@ pub fn bind_bootstrapped(
 ) -> Result<Identity, datadir::Error> {
     let ids = membership::bootstrap_ids(members, token);
     let own = ids.by_name(name).expect("the caller checked that this member is in the list");
-    let identity = Identity { cluster_id: ids.cluster_id, member_id: own.id, name: name.to_owned() };
+    let identity = Identity::new(ids.cluster_id, own.id, name);
     let seeds = ids
         .members
         .iter()

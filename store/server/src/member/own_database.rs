@@ -63,7 +63,7 @@ mod tests {
     fn a_database_that_lists_no_known_peer_must_list_a_member_from_the_wal() {
         let dir = tempfile::tempdir().unwrap();
         let directory = Directory::open(dir.path(), None).unwrap();
-        let identity = Identity { cluster_id: 1, member_id: 2, name: "m2".to_owned() };
+        let identity = Identity::new(1, 2, "m2");
         directory.bind(&identity, Admission { origin: Origin::Admitted, members: Vec::new() }, None).unwrap();
         let only = |id| [membership::Member { id, ..Default::default() }].into_iter();
         let is_accepted = |id| may_precede_disk_id(&Membership::seeded(only(id)), &directory.member(), directory.log());

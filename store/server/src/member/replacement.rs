@@ -1,4 +1,4 @@
-//! `--replace-lost-member`: a member with an empty data directory takes the place of its former self, under a new ID.
+//! `--replace-lost-member`: a member with an empty data directory removes its previous ID from the cluster, and joins with a new one.
 //!
 //! It changes the membership as any client does, so the cluster checks its credentials and its own quorum. Each attempt starts from the
 //! current configuration, so an interrupted replacement continues at the next start.

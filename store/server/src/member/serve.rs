@@ -420,7 +420,7 @@ impl Serving {
 }
 
 /// Binds the peer listeners. Each is returned with whether it uses TLS.
-async fn listen_for_peers(config: &Config) -> Result<Vec<(PeerListener, bool)>, Error> {
+pub(super) async fn listen_for_peers(config: &Config) -> Result<Vec<(PeerListener, bool)>, Error> {
     let mut listeners = Vec::new();
     for url in socket::in_order(&config.listen_peer_urls) {
         let failed = |source| Error::PeerListen { url: url.to_string(), source };

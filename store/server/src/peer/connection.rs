@@ -18,6 +18,7 @@ use super::handshake::{
     self, Acceptance, Channel, FEATURE_LEVEL, Hello, PROTOCOL_BOTH_WAYS, PROTOCOL_MAX, PROTOCOL_MIN, Refusal,
 };
 use super::socket::Socket;
+use super::timeline::{self, Mismatch, Report};
 use super::{Local, tcp_keepalive};
 use crate::config;
 use crate::net::tls::Plane;
@@ -63,6 +64,8 @@ pub enum Error {
     /// The process at that URL has a different disk id than the member in the configuration.
     #[error("the peer is rejected: {0}")]
     Disk(Refusal),
+    #[error(transparent)]
+    Timeline(#[from] Mismatch),
 }
 
 impl Error {
@@ -119,7 +122,7 @@ impl Error {
                  the others"
                     .to_owned(),
             ),
-            Error::NoTls(_) | Error::Handshake(_) => None,
+            Error::NoTls(_) | Error::Handshake(_) | Error::Timeline(_) => None,
         }
     }
 }
@@ -151,6 +154,7 @@ pub async fn connect(local: &Local, to: MemberId, url: &str, channel: Channel) -
         let disk_id = &connected.acceptance.disk_id;
         handshake::check_disk(&local.membership.load(), to, disk_id).map_err(Error::Disk)?;
     }
+    timeline::check(local, to, connected.acceptance.report.as_ref())?;
     Ok(connected)
 }
 
@@ -159,6 +163,15 @@ pub async fn connect(local: &Local, to: MemberId, url: &str, channel: Channel) -
 /// # Errors
 /// The URL is invalid, the network or TLS failed, or the other side is not a peer.
 pub async fn discover(tls: Option<&Plane>, from: Option<IpAddr>, url: &str) -> Result<admin::Configuration, Error> {
+    Ok(describe(tls, from, url).await?.0)
+}
+
+/// Like [`discover`], with the report of a member that comes from etcd.
+pub(crate) async fn describe(
+    tls: Option<&Plane>,
+    from: Option<IpAddr>,
+    url: &str,
+) -> Result<(admin::Configuration, Option<Report>), Error> {
     let hello = Hello {
         channel: Channel::Discover,
         protocol_min: PROTOCOL_MIN,
@@ -171,15 +184,16 @@ pub async fn discover(tls: Option<&Plane>, from: Option<IpAddr>, url: &str) -> R
         disk_id: String::new(),
     };
     with_timeout(async {
-        let Connected { mut stream, .. } = open(tls, from, url, &hello).await?;
+        let Connected { mut stream, acceptance } = open(tls, from, url, &hello).await?;
         let length = stream.read_u32().await?;
         if length > CONFIGURATION_BYTES_MAX {
             return Err(handshake::Error::Malformed("its configuration is too long").into());
         }
         let mut data = vec![0; length as usize];
         stream.read_exact(&mut data).await?;
-        admin::Configuration::decode(data.as_slice())
-            .map_err(|_| handshake::Error::Malformed("its configuration cannot be decoded").into())
+        let configuration = admin::Configuration::decode(data.as_slice())
+            .map_err(|_| handshake::Error::Malformed("its configuration cannot be decoded"))?;
+        Ok((configuration, acceptance.report))
     })
     .await
 }

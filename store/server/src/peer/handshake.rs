@@ -6,6 +6,8 @@ use quorate_core::log::MemberId;
 use quorate_core::membership::{Membership, PeerIdentity, PeerRejection};
 use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt};
 
+use super::timeline::Report;
+
 /// The lowest peer protocol version that this binary supports.
 pub const PROTOCOL_MIN: u16 = 1;
 /// The highest version. 2 added the `Integrity` call, 3 the `Reachable` frame, 4 bidirectional connections, 5 the
@@ -65,6 +67,8 @@ pub struct Acceptance {
     pub boot: u64,
     pub feature_level: u32,
     pub disk_id: String,
+    /// Only from a member that comes from etcd. Earlier versions ignore it.
+    pub(crate) report: Option<Report>,
 }
 
 /// Why the acceptor rejects a connection.
@@ -90,6 +94,8 @@ pub enum Refusal {
     Unknown(u64),
     #[error("member {member:x} has disk {theirs}, but was added with disk {expected}: its disk was lost or copied")]
     Disk { member: u64, expected: String, theirs: String },
+    #[error("this member has not finished converting etcd's data directory")]
+    Converting,
 }
 
 const ACCEPTED: u8 = 0;
@@ -230,7 +236,9 @@ impl Acceptance {
         if protocol < PROTOCOL_BOTH_WAYS || self.protocol < PROTOCOL_BOTH_WAYS {
             return self.protocol.min(PROTOCOL_REACHABLE).to_string();
         }
-        format!("{} {} {} {}", self.protocol, self.boot, self.feature_level, self.disk_id)
+        let report = self.report.as_ref().and_then(|report| serde_json::to_string(report).ok());
+        let report = report.map(|json| format!(" {json}")).unwrap_or_default();
+        format!("{} {} {} {}{report}", self.protocol, self.boot, self.feature_level, self.disk_id)
     }
 
     /// Missing or malformed fields get their defaults.
@@ -242,6 +250,7 @@ impl Acceptance {
             boot: word().parse().unwrap_or_default(),
             feature_level: word().parse().unwrap_or_default(),
             disk_id: word().to_owned(),
+            report: serde_json::from_str(word()).ok(),
         }
     }
 }
@@ -379,7 +388,7 @@ mod tests {
     }
 
     fn acceptance() -> Acceptance {
-        Acceptance { protocol: PROTOCOL_MAX, boot: 5, feature_level: 2, disk_id: "d1".into() }
+        Acceptance { protocol: PROTOCOL_MAX, boot: 5, feature_level: 2, disk_id: "d1".into(), report: None }
     }
 
     /// The response that a caller receives to this hello.
@@ -414,6 +423,17 @@ mod tests {
         }
         assert_eq!(Acceptance::parse(""), Acceptance { protocol: PROTOCOL_ASSUMED, ..Default::default() });
         assert_eq!(Acceptance::parse("5 6 7 d8 and more").disk_id, "d8");
+    }
+
+    #[test]
+    fn the_report_of_a_converted_member_is_stable() {
+        for report in [
+            r#"{"waiting":{"member_id":1,"last":[2,3]}}"#,
+            r#"{"forked":{"fork":{"committed_term":2,"last_term":3},"disk_ids":{"1":"d1"}}}"#,
+        ] {
+            let text = format!("8 5 2 d1 {report}");
+            assert_eq!(Acceptance::parse(&text).text(PROTOCOL_MAX), text);
+        }
     }
 
     #[test]

@@ -2,7 +2,7 @@
 //! over the connection that the peer opened.
 
 use std::io;
-use std::os::fd::AsFd;
+use std::os::fd::{AsFd, OwnedFd};
 use std::sync::atomic::Ordering;
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::{Duration, Instant};
@@ -10,7 +10,7 @@ use std::time::{Duration, Instant};
 use prost::Message;
 use quorate_api::admin;
 use quorate_core::log::MemberId;
-use quorate_core::membership::{Member, Path};
+use quorate_core::membership::{Member, Membership, Path};
 use tokio::io::AsyncWriteExt;
 use tokio::net::{TcpListener, TcpStream, UnixStream};
 use tokio_rustls::TlsAcceptor;
@@ -19,9 +19,11 @@ use super::handshake::{self, Acceptance, Channel, FEATURE_LEVEL, Hello};
 use super::line::Line;
 use super::receive::{self, Sender};
 use super::socket::Socket;
+use super::timeline::Report;
 use super::{Hangup, IncomingSnapshot, Local, Peers, Stream, tcp_keepalive};
 use crate::net::socket;
 use crate::net::socket::SocketFile;
+use crate::net::tls::Plane;
 use crate::sys::rate_limit::RateLimit;
 
 /// Timeout for TLS and the peer handshake together.
@@ -33,9 +35,24 @@ pub enum PeerListener {
     File(SocketFile),
 }
 
-enum Caller {
+pub(super) enum Caller {
     Tcp(TcpStream),
     File(UnixStream),
+}
+
+impl Caller {
+    /// The stream, and for TCP a handle to change its options.
+    pub(super) fn into_stream(self) -> io::Result<(Stream, Option<OwnedFd>)> {
+        Ok(match self {
+            Caller::Tcp(tcp) => {
+                tcp.set_nodelay(true)?;
+                tcp_keepalive::guard(&tcp, Channel::Frames)?;
+                let socket = tcp.as_fd().try_clone_to_owned()?;
+                (Box::new(Socket::new(tcp)), Some(socket))
+            }
+            Caller::File(file) => (Box::new(Socket::new(file)), None),
+        })
+    }
 }
 
 impl PeerListener {
@@ -53,10 +70,18 @@ impl PeerListener {
 
 /// Accepts peers on one listener until it is dropped. `tls` says whether the listener's URL is https.
 pub async fn serve(door: PeerListener, tls: bool, peers: Peers) {
+    accept_all(door, move |caller| connection(caller, tls, peers.clone())).await;
+}
+
+/// Runs `handle` in a new task for each connection, and logs its errors.
+pub(super) async fn accept_all<F>(listener: PeerListener, handle: impl Fn(Caller) -> F)
+where
+    F: Future<Output = Result<(), handshake::Error>> + Send + 'static,
+{
     // Rate-limit the log, because a rejected peer keeps reconnecting.
     let failing = Arc::new(Mutex::new(RateLimit::default()));
     loop {
-        let (caller, remote) = match door.accept().await {
+        let (caller, remote) = match listener.accept().await {
             Ok(accepted) => accepted,
             Err(error) => {
                 // Out of file descriptors. Wait for connections to close.
@@ -65,9 +90,9 @@ pub async fn serve(door: PeerListener, tls: bool, peers: Peers) {
                 continue;
             }
         };
-        let (peers, failing) = (peers.clone(), failing.clone());
+        let (handled, failing) = (handle(caller), failing.clone());
         tokio::spawn(async move {
-            let Err(error) = connection(caller, tls, &peers).await else { return };
+            let Err(error) = handled.await else { return };
             let mut failing = failing.lock().unwrap_or_else(PoisonError::into_inner);
             if failing.allows(&error.to_string(), Instant::now()) {
                 tracing::warn!(%remote, %error, "an incoming peer connection failed");
@@ -76,23 +101,14 @@ pub async fn serve(door: PeerListener, tls: bool, peers: Peers) {
     }
 }
 
-async fn connection(caller: Caller, tls: bool, peers: &Peers) -> Result<(), handshake::Error> {
-    let (stream, socket) = match caller {
-        Caller::Tcp(tcp) => {
-            tcp.set_nodelay(true)?;
-            tcp_keepalive::guard(&tcp, Channel::Frames)?;
-            let socket = tcp.as_fd().try_clone_to_owned()?;
-            (Box::new(Socket::new(tcp)) as Stream, Some(socket))
-        }
-        Caller::File(file) => (Box::new(Socket::new(file)) as Stream, None),
-    };
-    let greeted = tokio::time::timeout(HANDSHAKE_TIMEOUT, accept_handshake(stream, tls, peers.local())).await;
-    let (stream, hello) = greeted.map_err(|_| io::Error::from(io::ErrorKind::TimedOut))??;
+async fn connection(caller: Caller, tls: bool, peers: Peers) -> Result<(), handshake::Error> {
+    let ((stream, socket), local) = (caller.into_stream()?, peers.local());
+    let (stream, hello) = with_handshake_timeout(accept_handshake(stream, tls, local)).await?;
     if let Some(socket) = socket {
         tcp_keepalive::guard(&socket, hello.channel)?;
     }
     match hello.channel {
-        Channel::Discover => send_configuration(stream, peers.local()).await,
+        Channel::Discover => send_configuration(stream, local.cluster_id, &local.membership.load_full()).await,
         Channel::Frames => {
             let from = hello.from;
             peers.0.is_dialed.send_replace(true);
@@ -150,14 +166,17 @@ async fn send_back(line: &Line, to: MemberId, peers: &Peers) -> io::Error {
 }
 
 /// Sends the cluster id and the members to a newly added member.
-async fn send_configuration(mut stream: Stream, local: &Local) -> Result<(), handshake::Error> {
-    let membership = local.membership.load();
+pub(super) async fn send_configuration(
+    mut stream: Stream,
+    cluster_id: u64,
+    membership: &Membership,
+) -> Result<(), handshake::Error> {
     // Include disk ids that are not applied here yet, because a member that starts with an empty data directory must
     // learn of them.
     let with_disk =
         |member: &Member| admin::Member { disk_id: membership.disk_id(member.id).to_owned(), ..member.to_message() };
     let configuration = admin::Configuration {
-        cluster_id: local.cluster_id,
+        cluster_id,
         index: membership.index(),
         members: membership.members().map(with_disk).collect(),
         ..Default::default()
@@ -169,15 +188,28 @@ async fn send_configuration(mut stream: Stream, local: &Local) -> Result<(), han
     Ok(())
 }
 
-async fn accept_handshake(stream: Stream, tls: bool, local: &Arc<Local>) -> Result<(Stream, Hello), handshake::Error> {
-    let mut stream: Stream = match (&local.tls, tls) {
-        (Some(plane), true) => {
-            let accepted = TlsAcceptor::from(plane.server.clone()).accept(stream).await;
-            Box::new(accepted.map_err(|error| handshake::Error::of_tls(error, local.member_id))?)
-        }
-        _ => stream,
-    };
+pub(super) async fn with_handshake_timeout<T>(
+    work: impl Future<Output = Result<T, handshake::Error>>,
+) -> Result<T, handshake::Error> {
+    tokio::time::timeout(HANDSHAKE_TIMEOUT, work).await.map_err(|_| io::Error::from(io::ErrorKind::TimedOut))?
+}
+
+/// Accepts TLS if `tls` is set, and reads the hello that is sent to the member `this`.
+pub(super) async fn receive_hello(
+    mut stream: Stream,
+    tls: Option<&Plane>,
+    this: MemberId,
+) -> Result<(Stream, Hello), handshake::Error> {
+    if let Some(plane) = tls {
+        let accepted = TlsAcceptor::from(plane.server.clone()).accept(stream).await;
+        stream = Box::new(accepted.map_err(|error| handshake::Error::of_tls(error, this))?);
+    }
     let hello = handshake::receive(&mut stream).await?;
+    Ok((stream, hello))
+}
+
+async fn accept_handshake(stream: Stream, tls: bool, local: &Arc<Local>) -> Result<(Stream, Hello), handshake::Error> {
+    let (mut stream, hello) = receive_hello(stream, local.tls.as_ref().filter(|_| tls), local.member_id).await?;
     let level = u32::try_from(local.feature_level.load(Ordering::Relaxed)).unwrap_or(u32::MAX);
     let decision = hello.check(local.cluster_id, local.member_id, level, &local.membership.load());
     if decision.is_ok()
@@ -191,6 +223,7 @@ async fn accept_handshake(stream: Stream, tls: bool, local: &Arc<Local>) -> Resu
         boot: local.boot,
         feature_level: FEATURE_LEVEL,
         disk_id: local.disk_id.clone(),
+        report: local.fork.map(|fork| Report::forked(fork, &local.membership.load())),
     };
     handshake::answer(&mut stream, hello.protocol_max, decision.as_ref().map(|()| &acceptance)).await?;
     match decision {

@@ -13,6 +13,7 @@ use quorate_core::membership::{Membership, Removal};
 
 use crate::net::tls::Plane;
 use crate::peer::inbox::Inbox;
+use crate::storage::datadir::Fork;
 use crate::sys::memory::Budget;
 use crate::telemetry::metrics::Metrics;
 
@@ -27,6 +28,8 @@ pub struct Local {
     pub boot: u64,
     /// The data directory's disk id.
     pub disk_id: String,
+    /// Only for a member that was converted from etcd.
+    pub(crate) fork: Option<Fork>,
     /// The highest protocol version offered: `handshake::PROTOCOL_MAX`, except in tests that simulate an older member.
     pub protocol_max: u16,
     pub tls: Option<Plane>,

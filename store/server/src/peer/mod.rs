@@ -10,6 +10,7 @@
 //! which raft expects of a network.
 
 mod connection;
+mod converting;
 mod frame;
 pub mod handshake;
 pub mod inbox;
@@ -27,18 +28,22 @@ mod stall;
 mod tcp_keepalive;
 #[cfg(test)]
 mod tests;
+mod timeline;
 mod transit;
 
 pub use crate::compat::in_peer::*;
 pub use crate::telemetry::link::Link;
-pub(crate) use connection::runs_etcd;
 pub use connection::{Error as ConnectError, Stream, connect, discover};
+pub(crate) use connection::{describe, runs_etcd};
+pub(crate) use converting::Converting;
 pub use frame::{Call, DecodeError, DiskSpaceReport, Frame, Reply};
 pub use incoming::{PeerListener, serve};
 pub use local::{Answered, Local};
 pub use schedule::{Schedule, due};
 pub use snapshots::Snapshots;
 pub use stall::{Stall, StallDetector};
+pub use timeline::Mismatch;
+pub(crate) use timeline::Report;
 
 use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -220,9 +225,11 @@ impl Peers {
     /// Connects to the members of a configuration and disconnects from removed ones. New URLs take effect at the next
     /// connection attempt; a working connection is kept. Called by the storage thread when the configuration changes.
     pub fn update(&self, membership: &Membership) {
-        let mut membership = membership.clone();
-        membership.remember_disks(&self.0.local.membership.load());
-        self.0.local.membership.store(Arc::new(membership));
+        self.0.local.membership.rcu(|earlier| {
+            let mut membership = membership.clone();
+            membership.remember_disks(earlier);
+            membership
+        });
         self.sync_peers();
     }
 

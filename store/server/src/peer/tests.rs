@@ -42,6 +42,7 @@ fn asked(protocol_max: u16, member_id: MemberId, membership: &Membership, inbox:
         member_id,
         boot: 1,
         disk_id: format!("disk-{member_id}"),
+        fork: None,
         protocol_max,
         tls: None,
         address: None,

@@ -83,6 +83,104 @@ async fn assert_rejected_while_peers_run(member: &mut Member) {
     assert_rejected(member, "these members still run etcd: m").await;
 }
 
+/// Three killed members of etcd that have the key `first`.
+async fn stopped_etcd(dir: &Path) -> Vec<Member> {
+    let mut cluster = Member::static_cluster(dir, 3);
+    cluster.iter_mut().for_each(|member| member.start_etcd(&[]));
+    for member in &cluster {
+        member.put("first", "v").await;
+    }
+    cluster.iter_mut().for_each(Member::kill);
+    cluster
+}
+
+/// The first member is down during a trial of Quorate, and the third misses the undo. The trial has the higher term.
+async fn partly_undone(dir: &Path) -> Vec<Member> {
+    let mut cluster = stopped_etcd(dir).await;
+    for _ in 0..3 {
+        cluster[1..].iter_mut().for_each(Member::start);
+        for member in &cluster[1..] {
+            member.put("trial", "v").await;
+        }
+        cluster.iter_mut().for_each(Member::kill);
+    }
+    let (member, trial) = (cluster[1].member_dir(), cluster[1].data_dir().join("trial"));
+    std::fs::rename(&member, &trial).unwrap();
+    std::fs::rename(trial.join("etcd"), &member).unwrap();
+    cluster
+}
+
+#[tokio::test]
+async fn a_member_without_a_majority_leaves_its_directory_to_etcd() {
+    let dir = tempfile::tempdir().unwrap();
+    let mut cluster = stopped_etcd(dir.path()).await;
+    let before = fingerprint(&cluster[2].data_dir());
+    cluster[2].start();
+    cluster[2].until_logged("waiting for a majority").await;
+    cluster[..2].iter_mut().for_each(|member| member.start_etcd(&[]));
+    assert_eq!(cluster[2].until_exit().await, Some(1));
+    assert_eq!(fingerprint(&cluster[2].data_dir()), before);
+}
+
+#[tokio::test]
+async fn a_member_that_missed_the_undo_does_not_discard_what_etcd_wrote_since() {
+    let dir = tempfile::tempdir().unwrap();
+    let mut cluster = partly_undone(dir.path()).await;
+    cluster[..2].iter_mut().for_each(|member| member.start_etcd(&[]));
+    for key in ["a", "b"] {
+        cluster[0].put(key, "v").await;
+    }
+    cluster.iter_mut().for_each(Member::kill);
+
+    cluster[2].start();
+    cluster[0].start();
+    cluster[0].until_logged(&format!(r#""missed-undo":"{}"#, cluster[2].name)).await;
+    cluster[1].start();
+    cluster[0].put("c", "v").await;
+    cluster[1].kill();
+    for member in [&cluster[0], &cluster[2]] {
+        member.until_logged("lacks what etcd has written since").await;
+    }
+    cluster[1].start();
+    cluster[0].put("d", "v").await;
+    assert_eq!(cluster[0].count().await.0, 5);
+}
+
+#[tokio::test]
+async fn a_member_that_missed_the_undo_is_rejected_even_if_etcd_has_not_run_since() {
+    let dir = tempfile::tempdir().unwrap();
+    let mut cluster = partly_undone(dir.path()).await;
+    cluster[..2].iter_mut().for_each(Member::start);
+    for member in &cluster[..2] {
+        member.put("a", "v").await;
+    }
+    cluster[1].kill();
+    cluster[2].start();
+    for member in [&cluster[0], &cluster[2]] {
+        member.until_logged("with different data directories").await;
+    }
+    cluster[1].start();
+    cluster[0].put("b", "v").await;
+    assert_eq!(cluster[0].count().await.0, 3);
+}
+
+#[tokio::test]
+async fn an_empty_raft_snapshot_is_replaced_by_the_wal() {
+    let dir = tempfile::tempdir().unwrap();
+    let mut member = Member::with_flags(dir.path(), "m1", &["--bcrypt-cost=4".to_owned()]);
+    unpack("etcd-3.4/data.tar.gz", &member.data_dir());
+    for file in std::fs::read_dir(member.member_dir().join("snap")).unwrap().map(|entry| entry.unwrap().path()) {
+        if file.extension().is_some_and(|extension| extension == "snap") {
+            std::fs::write(file, "").unwrap();
+        }
+    }
+    assert_rejected(&mut member, "its v2 store has keys").await;
+    let mut member = member.with_flag(DROP_V2);
+    member.start();
+    member.put("new", "v").await;
+    assert_eq!((member.hash_kv(8).await.hash, members(&member).await.len()), (3_875_793_268, 1));
+}
+
 #[tokio::test]
 async fn a_directory_of_etcd_3_4_is_converted_once_its_v2_keys_may_be_dropped() {
     let dir = tempfile::tempdir().unwrap();

@@ -54,6 +54,17 @@ pub enum Error {
          member and add it again"
     )]
     Ambiguous { index: Index, user: String },
+    #[error(
+        "Raft's configuration is unusable: {0}. If the other members can be converted, remove this member and add it again. Otherwise \
+         restore a snapshot of etcd"
+    )]
+    Configuration(String),
+    #[error(
+        "etcd's member list differs from Raft's configuration, so the result of the membership change in entry {index} of the WAL is \
+         unknown. Start etcd again on all members, and stop it with SIGTERM. If the other members are already converted, remove this member \
+         and add it again"
+    )]
+    AmbiguousMembers { index: Index },
     #[error("{} is corrupt: {reason}. {REPLACE}", .path.user_path())]
     Corrupt { path: PathBuf, reason: String },
     #[error("entry {index} of the WAL is unusable: {reason}. {REPLACE}")]

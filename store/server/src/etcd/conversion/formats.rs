@@ -67,12 +67,24 @@ pub struct HardState {
 }
 
 /// `walpb.Snapshot`: the position of a Raft snapshot.
-#[derive(Clone, Copy, PartialEq, Eq, Message)]
+#[derive(Clone, PartialEq, Eq, Message)]
 pub struct Position {
     #[prost(uint64, tag = "1")]
     pub index: u64,
     #[prost(uint64, tag = "2")]
     pub term: u64,
+    /// Since etcd 3.5.
+    #[prost(message, optional, tag = "3")]
+    pub conf_state: Option<ConfState>,
+}
+
+/// `raftpb.ConfState`. etcd uses no joint configurations.
+#[derive(Clone, PartialEq, Eq, Message)]
+pub struct ConfState {
+    #[prost(uint64, repeated, tag = "1")]
+    pub voters: Vec<u64>,
+    #[prost(uint64, repeated, tag = "2")]
+    pub learners: Vec<u64>,
 }
 
 /// `snappb.Snapshot`, the content of a `.snap` file.
@@ -91,6 +103,15 @@ pub struct RaftSnapshot {
     /// A [`V2Tree`] as JSON.
     #[prost(bytes = "bytes", tag = "1")]
     pub data: Bytes,
+    #[prost(message, optional, tag = "2")]
+    pub metadata: Option<SnapshotMetadata>,
+}
+
+/// `raftpb.SnapshotMetadata`.
+#[derive(Clone, PartialEq, Message)]
+pub struct SnapshotMetadata {
+    #[prost(message, optional, tag = "1")]
+    pub conf_state: Option<ConfState>,
 }
 
 /// `raftpb.ConfChange`.

@@ -98,6 +98,26 @@ impl Log {
     pub fn after(&self, index: Index) -> &[Entry] {
         &self.entries[self.entries.partition_point(|entry| entry.index <= index)..]
     }
+
+    /// The entries after `from`, up to and including `to`.
+    ///
+    /// # Errors
+    /// One of them is missing.
+    pub fn between(&self, from: Index, to: Index) -> Result<&[Entry], Error> {
+        if from >= to {
+            return Ok(&[]);
+        }
+        let offset = |index: Index| {
+            let found = self.entry(index).and(self.offset(index));
+            found.ok_or_else(|| Error::entry(index, "it is missing, and no intact .snap file replaces it"))
+        };
+        Ok(&self.entries[offset(from + 1)?..=offset(to)?])
+    }
+
+    /// The index of the last entry, or 0.
+    pub fn last_index(&self) -> Index {
+        self.entries.last().map_or(0, |entry| entry.index)
+    }
 }
 
 /// The paths of the segments, in order. etcd and Quorate name them alike.
@@ -228,11 +248,26 @@ mod tests {
     #[test]
     fn a_snapshot_from_the_leader_drops_the_entries_that_contradict_it() {
         let mut writer = Writer::default();
-        writer.cut().entries(1, 1..=2).entries(3, 3..=5).add(Record::SNAPSHOT, Position { index: 2, term: 1 });
+        writer
+            .cut()
+            .entries(1, 1..=2)
+            .entries(3, 3..=5)
+            .add(Record::SNAPSHOT, Position { index: 2, term: 1, conf_state: None });
         assert_eq!(writer.read().unwrap().len(), 5, "this snapshot is the member's own");
-        writer.add(Record::SNAPSHOT, Position { index: 4, term: 2 });
+        writer.add(Record::SNAPSHOT, Position { index: 4, term: 2, conf_state: None });
         assert_eq!(writer.read().unwrap().last(), Some(&(3, 3)));
         assert_eq!(writer.entries(4, [5]).read().unwrap(), [(5, 4)]);
+    }
+
+    #[test]
+    fn a_range_of_entries_is_complete_or_an_error() {
+        let entries = (3..=5).map(|index| Entry { index, ..Default::default() }).collect();
+        let log = Log { entries, ..Default::default() };
+        let count = |(from, to)| log.between(from, to).map(<[Entry]>::len).ok();
+        assert_eq!(
+            [(2, 5), (3, 4), (9, 9), (1, 5), (2, 6), (5, 9)].map(count),
+            [Some(3), Some(1), Some(0), None, None, None]
+        );
     }
 
     #[test]

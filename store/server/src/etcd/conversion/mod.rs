@@ -1,18 +1,22 @@
 //! Converts etcd's data directory in place (`docs/design/conversion.md`). The member keeps its ids, term, vote and log, so to Raft the
 //! conversion is a restart.
 //!
-//! `log`, `database` and `v2` read etcd's files, `translate` rewrites log entries, and `state` combines them. This file writes the new
-//! member, and `storage::datadir` swaps the files.
+//! `log`, `database`, `snapshots` and `v2` read etcd's files, `configuration` derives the members, `translate` rewrites log entries, and
+//! `state` combines them. `quorum` decides when to start. This file writes the new member, and `storage::datadir` swaps the files.
 
+mod configuration;
 mod database;
 mod error;
 mod formats;
 mod log;
+mod quorum;
+mod snapshots;
 mod state;
 mod translate;
 mod v2;
 
 pub use error::Error;
+pub(crate) use quorum::{Candidate, Peer};
 pub(crate) use state::v2_store;
 
 use std::time::{Duration, Instant};
@@ -24,7 +28,9 @@ use quorate_core::wal_format::{Group, SnapshotMarker};
 
 use crate::config::Config;
 use crate::etcd::snapshot::import;
-use crate::storage::datadir::{self, Admission, Directory, EtcdDirectory, Identity, Origin, Seed};
+use crate::net::tls::Plane;
+use crate::peer::Converting;
+use crate::storage::datadir::{self, Admission, Directory, EtcdDirectory, Fork, Identity, Origin, Seed};
 use crate::storage::rocksdb::{self, Backend};
 use crate::storage::wal::{self, Wal};
 use crate::sys::volume::Volume;
@@ -43,16 +49,38 @@ const DATABASE_BYTES_MIN: u64 = 8 << 20;
 pub(crate) struct Conversion {
     directory: EtcdDirectory,
     state: State,
+    options: wal::Options,
 }
 
 impl Conversion {
     /// Reads etcd's files.
     ///
     /// # Errors
-    /// etcd is running on them, or they cannot be converted.
+    /// etcd is running on them, they cannot be converted, or the disk is too full.
     pub(crate) fn prepare(directory: EtcdDirectory, config: &Config) -> Result<Conversion, Error> {
         let state = State::read(&directory.snap(), directory.log(), config)?;
-        Ok(Conversion { directory, state })
+        directory.discard_staged()?;
+        let options = wal::Options::new([0; 16]).on_volume(directory.log(), &directory.snap());
+        check_space(&directory, &state, options)?;
+        Ok(Conversion { directory, state, options })
+    }
+
+    pub(crate) fn candidate(&self) -> &Candidate {
+        &self.state.candidate
+    }
+
+    /// This member as its peers see it until it is converted.
+    pub(crate) fn as_peer(&self, tls: Option<Plane>) -> Converting {
+        let State { ids, membership, candidate, .. } = &self.state;
+        Converting {
+            cluster_id: ids.cluster_id,
+            member_id: ids.member_id,
+            membership: membership.clone(),
+            last: candidate.last,
+            tls,
+            fork: Default::default(),
+            callers: Default::default(),
+        }
     }
 
     /// The other members of the cluster.
@@ -63,9 +91,9 @@ impl Conversion {
     /// Builds the member next to etcd's files, and then replaces them.
     ///
     /// # Errors
-    /// The disk is too full or fails, or the database is corrupt.
-    pub(crate) fn run(self, config: &Config) -> Result<(), Error> {
-        let Conversion { directory, state } = self;
+    /// The disk fails, or the database is corrupt.
+    pub(crate) fn run(self, config: &Config, fork: Fork) -> Result<(), Error> {
+        let Conversion { directory, state, options } = self;
         let began = Instant::now();
         tracing::info!(
             cluster_id = format!("{:x}", state.ids.cluster_id),
@@ -78,10 +106,8 @@ impl Conversion {
             "converting etcd's data directory"
         );
         directory.check_in_place()?;
-        directory.discard_staged()?;
-        let options = wal::Options::new([0; 16]).on_volume(directory.log(), &directory.snap());
-        check_space(&directory, &state, options)?;
-        let built = directory.stage().map_err(Error::from).and_then(|staged| build(&staged, &state, config, options));
+        let built =
+            directory.stage().map_err(Error::from).and_then(|staged| build(&staged, &state, config, options, fork));
         let built = directory.check_in_place().map_err(Error::from).and(built);
         if built.is_err() {
             // If this fails, the next start removes the files.
@@ -115,7 +141,7 @@ fn check_space(directory: &EtcdDirectory, state: &State, options: wal::Options) 
 }
 
 /// Writes the member into the staged directory, durably. Returns its revision.
-fn build(staged: &Directory, state: &State, config: &Config, options: wal::Options) -> Result<i64, Error> {
+fn build(staged: &Directory, state: &State, config: &Config, options: wal::Options, fork: Fork) -> Result<i64, Error> {
     let name = staged.database()?;
     let database =
         Backend::open(&staged.databases().join(&name), rocksdb::Options::for_budget(config.memory_budget_bytes))?;
@@ -131,7 +157,7 @@ fn build(staged: &Directory, state: &State, config: &Config, options: wal::Optio
     write_log(wal, state, &SnapshotMarker { meta, directory: name })?;
     let (cluster_id, member_id) = (state.ids.cluster_id, state.ids.member_id);
     let members = state.membership.members().map(|member| Seed::from(member.to_message())).collect();
-    let identity = Identity { cluster_id, member_id, name: config.name.clone() };
+    let identity = Identity { cluster_id, member_id, name: config.name.clone(), fork: Some(fork) };
     staged.bind(&identity, Admission { origin: Origin::Admitted, members }, None)?;
     staged.note_log_begun()?;
     staged.end_restore()?;

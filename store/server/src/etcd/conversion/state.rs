@@ -6,10 +6,13 @@ use quorate_core::apply::AppliedIndex;
 use quorate_core::log::{Entry, HardState, Index};
 use quorate_core::membership::{Member, Membership};
 
+use super::configuration;
 use super::database::Database;
 use super::error::Error;
 use super::formats::{self, Metadata, Position};
 use super::log::Log;
+use super::quorum::Candidate;
+use super::snapshots::{self, Snapshot};
 use super::translate::{self, Translator};
 use super::v2::V2Store;
 use crate::config::Config;
@@ -27,6 +30,7 @@ pub struct State {
     pub tail: Vec<Entry>,
     /// The other members in any configuration from `applied` to the end of the log.
     pub peers: Vec<Member>,
+    pub candidate: Candidate,
 }
 
 impl State {
@@ -39,7 +43,7 @@ impl State {
         let log = Log::read(wal, |entry| entry.index > database.applied || translate::is_beyond_database(entry))?;
         // etcd does not sync the commit index, so its database may be ahead of it.
         let commit = log.hard_state.commit.max(database.applied);
-        let mut snapshots: Vec<Position> = log.snapshots.iter().copied().filter(|at| at.index <= commit).collect();
+        let mut snapshots: Vec<Position> = log.snapshots.iter().filter(|at| at.index <= commit).cloned().collect();
         snapshots.sort_by_key(|at| at.index);
         if let Some(newest) = snapshots.last().filter(|newest| newest.index > database.applied) {
             // etcd was stopped while it installed the leader's snapshot.
@@ -52,33 +56,62 @@ impl State {
         let index = database.applied.max(1);
         let term = log.term(index).filter(|term| is_applied_entry(index, *term, log.hard_state.commit, database.term));
         let applied = AppliedIndex { index, term: term.ok_or(Error::DatabaseAhead { applied: index })? };
-        let (base, store) = newest_v2_store(snap, &snapshots)?;
-        let initial = store.membership().or_else(|| (base == 0).then(Membership::default));
-        let membership = match initial.map(|initial| replay(config, initial, &log, base, index)) {
-            Some(replayed) if !database.owns_members => replayed?,
-            Some(Ok(replayed)) if has_strangers(&database.membership()?, &replayed) => replayed,
-            _ => database.membership()?,
-        };
+        let snapshot = snapshots::newest(snap, &snapshots)?;
+        let last = log.last_index().max(index);
+        let membership = members(config, &database, &log, (&snapshots, &snapshot), index)?;
         if !config.drop_v2_data {
-            store.after(log.after(base)).reject_user_data()?;
+            // Later versions of etcd have no v2 keys, and need no `.snap` file.
+            let entries =
+                if database.owns_members { log.after(snapshot.index) } else { log.between(snapshot.index, last)? };
+            snapshot.store.after(entries).reject_user_data()?;
         }
         let ids = log.metadata;
         if membership.is_removed(ids.member_id) {
             return Err(Error::Removed);
         }
-        let mut translator = Translator::new(config, membership.clone());
-        let tail =
-            consecutive(&log, index)?.iter().map(|entry| translator.entry(entry)).collect::<Result<Vec<_>, _>>()?;
-        let last = index + tail.len() as u64;
         if commit > last {
             return Err(Error::entry(last + 1, "it is committed, but missing"));
         }
+        let mut translator = Translator::new(config, membership.clone());
+        let mut tail = translator.entries(log.between(index, commit)?)?;
+        let (voters, committed_term) =
+            (translator.membership.voter_ids().collect(), tail.last().map_or(applied.term, |entry| entry.term));
+        tail.extend(translator.entries(log.between(commit, last)?)?);
+        let last_term = tail.last().map_or(applied.term, |entry| entry.term);
+        let candidate = Candidate { id: ids.member_id, voters, committed_term, last: (last_term, last) };
         let mut peers: Vec<Member> = translator.membership.members().cloned().collect();
         peers.extend(membership.members().filter(|member| translator.membership.get(member.id).is_none()).cloned());
         peers.retain(|member| member.id != ids.member_id);
-        let hard_state =
-            hard_state(log.hard_state, tail.last().map_or(applied.term, |entry| entry.term), commit.max(index));
-        Ok(State { ids, database, applied, membership, hard_state, tail, peers })
+        let hard_state = hard_state(log.hard_state, last_term, commit);
+        Ok(State { ids, database, applied, membership, hard_state, tail, peers, candidate })
+    }
+}
+
+/// The configuration at `index`, given the snapshots that the WAL records, and the newest one that has a file.
+fn members(
+    config: &Config,
+    database: &Database,
+    log: &Log,
+    (recorded, snapshot): (&[Position], &Snapshot),
+    index: Index,
+) -> Result<Membership, Error> {
+    let initial = snapshot.store.membership().or_else(|| (snapshot.index == 0).then(Membership::default));
+    let stored = database.membership()?;
+    let (listed, other) = match initial.map(|initial| replay(config, initial, log, snapshot.index, index)) {
+        Some(replayed) if !database.owns_members => (replayed?, stored),
+        Some(Ok(replayed)) if has_strangers(&stored, &replayed) => (replayed, stored),
+        replayed => (stored, replayed.and_then(Result::ok).unwrap_or_default()),
+    };
+    let newer = recorded.iter().rev().take_while(|at| at.index > snapshot.index);
+    let recorded = newer.filter_map(|at| Some((at.index, at.conf_state.as_ref()?))).next();
+    let (base, conf_state) = recorded.unwrap_or((snapshot.index, &snapshot.conf_state));
+    let membership = configuration::after(conf_state, log.between(base, index)?, &listed, &other)?;
+    // etcd validates a change against its list.
+    match log.after(index).iter().find(|entry| entry.kind != formats::Entry::NORMAL) {
+        Some(change) if listed.conf_state() != membership.conf_state() => {
+            Err(Error::AmbiguousMembers { index: change.index })
+        }
+        _ => Ok(membership),
     }
 }
 
@@ -97,16 +130,6 @@ fn hard_state(stored: formats::HardState, last_term: u64, commit: Index) -> Hard
     }
 }
 
-/// The newest snapshot that still has its file, with its index. Without one, the store is empty at index 0.
-fn newest_v2_store(snap: &Path, snapshots: &[Position]) -> Result<(Index, V2Store), Error> {
-    for at in snapshots.iter().rev() {
-        if let Some(store) = V2Store::read(snap, *at)? {
-            return Ok((at.index, store));
-        }
-    }
-    Ok((0, V2Store::default()))
-}
-
 /// etcd's v2 store. Uncommitted entries count too, because etcd does not sync its commit index.
 ///
 /// # Errors
@@ -120,32 +143,23 @@ pub(crate) fn v2_store(data: &Path, wal: Option<&Path>) -> Result<V2Store, Error
     let log = Log::read(&wal, translate::is_beyond_database)?;
     let mut snapshots = log.snapshots.clone();
     snapshots.sort_by_key(|at| at.index);
-    let (base, store) = newest_v2_store(&snap, &snapshots)?;
-    Ok(store.after(consecutive(&log, base)?))
+    let Snapshot { index, store, .. } = snapshots::newest(&snap, &snapshots)?;
+    // etcd records a snapshot from the leader before it takes effect.
+    let committed = snapshots.iter().map(|at| at.index).filter(|at| *at <= log.hard_state.commit);
+    Ok(store.after(log.between(index, committed.fold(log.last_index(), Index::max))?))
 }
 
 /// Brings the configuration from index `from` to index `to`. Up to etcd 3.5, the members in the database may be stale: a restore or
 /// `--force-new-cluster` leaves the old ones there.
 fn replay(config: &Config, membership: Membership, log: &Log, from: Index, to: Index) -> Result<Membership, Error> {
     let mut translator = Translator::new(config, membership);
-    if from < to {
-        let mut entries = consecutive(log, from)?.iter().take_while(|entry| entry.index <= to);
-        entries.try_for_each(|entry| translator.entry(entry).map(drop))?;
-    }
+    log.between(from, to)?.iter().try_for_each(|entry| translator.entry(entry).map(drop))?;
     Ok(translator.membership)
 }
 
 /// Whether the database lists members that the log has never had. etcd 3.4 leaves them there when it restores a later version's snapshot.
 fn has_strangers(listed: &Membership, replayed: &Membership) -> bool {
     listed.members().any(|member| replayed.get(member.id).is_none() && !replayed.is_removed(member.id))
-}
-
-/// The entries after `index`, which must start directly after it.
-fn consecutive(log: &Log, index: Index) -> Result<&[formats::Entry], Error> {
-    match log.after(index) {
-        [first, ..] if first.index != index + 1 => Err(Error::entry(index + 1, "it is missing")),
-        entries => Ok(entries),
-    }
 }
 
 #[cfg(test)]

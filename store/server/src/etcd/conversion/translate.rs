@@ -48,6 +48,12 @@ impl Translator<'_> {
         Ok(Entry { index, term, kind, data })
     }
 
+    /// # Errors
+    /// An entry is not one that etcd writes.
+    pub fn entries(&mut self, entries: &[formats::Entry]) -> Result<Vec<Entry>, Error> {
+        entries.iter().map(|entry| self.entry(entry)).collect()
+    }
+
     fn change(&mut self, index: Index, data: &Bytes) -> Result<Bytes, String> {
         let ConfChange { kind, member_id: id, context } = ConfChange::decode(data.clone()).map_err(text)?;
         let member =

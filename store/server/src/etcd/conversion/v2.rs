@@ -2,8 +2,6 @@
 //! users' keys.
 
 use std::collections::BTreeSet;
-use std::io;
-use std::path::Path;
 
 use bytes::Bytes;
 use prost::Message;
@@ -12,9 +10,7 @@ use quorate_core::membership::{Member, Membership};
 use quorate_v2::{Method, Node, Path as NodePath, Tree, Write};
 
 use super::error::Error;
-use super::formats::{
-    ConfChange, Entry, Envelope, MemberJson, Position, RaftSnapshot, SnapFile, V2Node, V2Request, V2Tree, member_id,
-};
+use super::formats::{ConfChange, Entry, Envelope, MemberJson, V2Node, V2Request, V2Tree, member_id};
 
 const MEMBERS: &str = "/0/members/";
 const REMOVED: &str = "/0/removed_members/";
@@ -54,26 +50,6 @@ impl From<V2Tree> for V2Store {
 }
 
 impl V2Store {
-    /// Reads the snapshot at this position from etcd's `snap` directory; `None` if it has no such file.
-    ///
-    /// # Errors
-    /// The file is unreadable or corrupt.
-    pub fn read(snap: &Path, at: Position) -> Result<Option<V2Store>, Error> {
-        let path = snap.join(format!("{:016x}-{:016x}.snap", at.term, at.index));
-        let bytes = match std::fs::read(&path) {
-            Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(None),
-            read => Bytes::from(read.map_err(Error::reading(&path))?),
-        };
-        let file = SnapFile::decode(bytes).ok().filter(|file| crc32c::crc32c(&file.data) == file.crc);
-        let file = file.ok_or_else(|| Error::corrupt(&path, "it fails its checksum"))?;
-        let snapshot = RaftSnapshot::decode(file.data).map_err(|error| Error::corrupt(&path, error))?;
-        if snapshot.data.is_empty() {
-            return Ok(Some(V2Store::default()));
-        }
-        let saved: V2Tree = serde_json::from_slice(&snapshot.data).map_err(|error| Error::corrupt(&path, error))?;
-        Ok(Some(saved.into()))
-    }
-
     /// The store after these entries.
     pub fn after(mut self, entries: &[Entry]) -> V2Store {
         for entry in entries {

@@ -285,7 +285,7 @@ fn identity(ids: &BootstrapIds, name: &str, state: &str) -> Identity {
     let own = ids.by_name(name).expect("it was checked that this member is in the list");
     let first = ids.members.first().map_or(0, |member| member.id);
     let cluster_id = membership::recovered_cluster_id(ids.cluster_id, first, state);
-    Identity { cluster_id, member_id: own.id, name: name.to_owned() }
+    Identity::new(cluster_id, own.id, name)
 }
 
 /// Writes the log's first group, which records that the database contains everything up to the restored state.

@@ -179,7 +179,7 @@ mod tests {
     /// Member 1 of voters 1 to 3, fenced after a long time without a leader.
     fn member() -> Member {
         Member {
-            identity: Some(Identity { cluster_id: OLD, member_id: 1, name: "m1".into() }),
+            identity: Some(Identity::new(OLD, 1, "m1")),
             owner: Some(Owner { uid: "uid".into(), name: "default/main".into() }),
             fence: Some(Setting { generation: 1, value: true }),
             fenced_leaderless: true,

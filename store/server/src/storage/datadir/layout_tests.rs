@@ -12,7 +12,7 @@ use crate::storage::wal::{Options, Wal};
 /// Creates a member with a log and a file in its database, without links. Returns its disk id.
 fn member_with_data(data: &Path) -> String {
     let directory = Directory::open(data, None).unwrap();
-    let identity = Identity { cluster_id: 5, member_id: 6, name: "m".to_owned() };
+    let identity = Identity::new(5, 6, "m");
     directory.bind(&identity, Admission { origin: Origin::Founded, members: Vec::new() }, None).unwrap();
     let options = Options { segment_bytes: 64 << 10, ..Options::new(directory.disk_id().unwrap()) };
     drop(Wal::open(directory.log(), options, 0).unwrap());

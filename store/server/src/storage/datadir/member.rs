@@ -73,6 +73,31 @@ pub struct Identity {
     #[serde(with = "hex_id")]
     pub member_id: u64,
     pub name: String,
+    /// Only for a member that was converted from etcd. It is here because earlier versions accept no other unknown field.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(crate) fork: Option<Fork>,
+}
+
+impl Identity {
+    pub fn new(cluster_id: u64, member_id: u64, name: impl Into<String>) -> Identity {
+        Identity { cluster_id, member_id, name: name.into(), fork: None }
+    }
+}
+
+/// Where a converted member's timeline has left etcd's log. If etcd is started again, it commits entries in a later term.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct Fork {
+    /// The term of the last entry that this member's etcd knew to be committed.
+    pub committed_term: u64,
+    /// No entry of a later term was committed when the cluster left etcd. `None` if no peer could report it.
+    pub last_term: Option<u64>,
+}
+
+impl Fork {
+    /// Whether this timeline lacks the entries that etcd has committed in `term`.
+    pub(crate) fn lacks(self, term: u64) -> bool {
+        self.last_term.is_some_and(|last| last < term)
+    }
 }
 
 /// How the member entered its cluster.

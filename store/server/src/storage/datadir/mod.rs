@@ -62,6 +62,7 @@ pub(crate) use conversion::{EtcdDirectory, kept_files};
 pub use error::Error;
 pub(crate) use incidents::{REPAIRS_MAX, RepairHistory};
 pub(crate) use locate::{database_of, default_log_of, etcd_files_of, has_member};
+pub(crate) use member::Fork;
 pub use member::{Admission, Identity, Limits, Member, Origin, Owner, Recovery, Seed, Setting, Timers, Tombstone};
 
 use lock::{Lock, LockedDir};

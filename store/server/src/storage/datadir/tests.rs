@@ -17,7 +17,7 @@ fn open_error(volume: &TempDir) -> String {
 }
 
 fn identity(cluster_id: u64) -> Identity {
-    Identity { cluster_id, member_id: 0x00ff_0000_0000_0001, name: "m0".to_owned() }
+    Identity::new(cluster_id, 0x00ff_0000_0000_0001, "m0")
 }
 
 fn admission() -> Admission {
@@ -170,7 +170,7 @@ fn an_interrupted_restore_starts_over_and_a_finished_one_is_recognized() {
     assert_eq!(Directory::restored(&path).unwrap(), None);
     let second = begin().unwrap();
     assert!(!second.databases().join("half").exists() && second.member().disk_id != disk_id);
-    let identity = Identity { cluster_id: 7, member_id: 8, name: "a".to_owned() };
+    let identity = Identity::new(7, 8, "a");
     let admission = Admission { origin: Origin::Admitted, members: Vec::new() };
     second.bind(&identity, admission, None).unwrap();
     assert_eq!(Directory::restored(&path).unwrap(), None, "the mark still stands");
@@ -513,7 +513,7 @@ fn a_wal_inside_the_database_directory_is_rejected() {
 fn an_idempotent_restore_does_not_accept_a_member_that_bootstrapped_its_cluster() {
     for (origin, is_accepted) in [(Origin::Founded, false), (Origin::Admitted, true)] {
         let dir = tempfile::tempdir().unwrap();
-        let identity = Identity { cluster_id: 1, member_id: 2, name: "a".to_owned() };
+        let identity = Identity::new(1, 2, "a");
         let directory = Directory::open(dir.path(), None).unwrap();
         directory.bind(&identity, Admission { origin, members: Vec::new() }, None).unwrap();
         assert_eq!(Directory::admitted(dir.path()).unwrap().is_some(), is_accepted);

@@ -1,0 +1,94 @@
+//! Decides whether the cluster has left etcd, so that this member may convert its directory, and where its timeline forks. It has no I/O.
+//!
+//! A member that could win a Raft election has every entry that etcd has committed, so the term of its last entry bounds them all. The
+//! other members take the bound from such a member. Neither votes nor writes anything for this, because any such bound is correct.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use quorate_core::log::{Index, MemberId, Term};
+
+use crate::storage::datadir::Fork;
+
+/// What runs at another member's URL.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Peer {
+    Etcd,
+    /// It has not converted its directory, whose last entry has this term and index.
+    Waiting {
+        last: (Term, Index),
+    },
+    /// `None` if it has joined after the conversion, runs an earlier version, or cannot be dialed.
+    Converted(Option<Fork>),
+}
+
+/// This member's position in etcd's log.
+#[derive(Debug)]
+pub(crate) struct Candidate {
+    pub id: MemberId,
+    /// The voters at the commit index.
+    pub voters: BTreeSet<MemberId>,
+    pub committed_term: Term,
+    /// The term and index of the last entry.
+    pub last: (Term, Index),
+}
+
+impl Candidate {
+    /// The fork if the timeline continues this member's log.
+    pub(crate) fn own_fork(&self) -> Fork {
+        Fork { committed_term: self.committed_term, last_term: Some(self.last.0) }
+    }
+
+    /// Whether the peer was converted before etcd committed this member's entries, and so has missed an undo.
+    pub(crate) fn is_ahead_of(&self, peer: &Peer) -> bool {
+        matches!(peer, Peer::Converted(Some(fork)) if fork.lacks(self.committed_term))
+    }
+
+    /// `None` while the other members may still run etcd. A converted peer has already found a quorum.
+    pub(crate) fn fork(&self, peers: &BTreeMap<MemberId, Peer>) -> Option<Fork> {
+        let grants_vote = |id: &&MemberId| {
+            **id == self.id || matches!(peers.get(id), Some(Peer::Waiting { last }) if *last <= self.last)
+        };
+        if self.voters.iter().filter(grants_vote).count() > self.voters.len() / 2 {
+            return Some(self.own_fork());
+        }
+        let bounds = peers.values().filter(|peer| !self.is_ahead_of(peer)).filter_map(|peer| match peer {
+            Peer::Converted(fork) => Some(fork.and_then(|fork| fork.last_term)),
+            Peer::Etcd | Peer::Waiting { .. } => None,
+        });
+        Some(Fork { committed_term: self.committed_term, last_term: bounds.max()? })
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// The bound that member 1 of three voters takes, given the members from 2 on.
+    fn bound(peers: &[Option<Peer>]) -> Option<Option<Term>> {
+        let own = Candidate { id: 1, voters: [1, 2, 3].into(), committed_term: 4, last: (5, 20) };
+        let peers = (2..).zip(peers).filter_map(|(id, peer)| Some((id, (*peer)?))).collect();
+        own.fork(&peers).map(|fork| fork.last_term)
+    }
+
+    fn converted(last_term: Term) -> Option<Peer> {
+        Some(Peer::Converted(Some(Fork { committed_term: 1, last_term: Some(last_term) })))
+    }
+
+    #[test]
+    fn only_a_member_with_the_newest_log_of_a_majority_sets_the_bound() {
+        let waiting = |last| Some(Peer::Waiting { last });
+        assert_eq!(bound(&[]), None);
+        assert_eq!(bound(&[waiting((5, 20))]), Some(Some(5)));
+        assert_eq!(bound(&[waiting((6, 3)), waiting((4, 90))]), Some(Some(5)));
+        assert_eq!(bound(&[waiting((5, 21)), waiting((6, 3))]), None);
+        assert_eq!(bound(&[None, None, waiting((5, 20))]), None, "the fourth is a learner");
+    }
+
+    #[test]
+    fn a_converted_peer_is_enough_unless_it_has_missed_an_undo() {
+        assert_eq!(bound(&[converted(4)]), Some(Some(4)));
+        assert_eq!(bound(&[converted(3)]), None);
+        assert_eq!(bound(&[Some(Peer::Converted(None))]), Some(None));
+        assert_eq!(bound(&[Some(Peer::Converted(None)), converted(7)]), Some(Some(7)));
+    }
+}
