@@ -3287,7 +3287,7 @@ spec:
                 type: object
               phase:
                 description: |-
-                  Summary for people: Creating, Ready, Standby, Updating, Restoring, Degraded, Unavailable, Stalled, Paused, Hibernated or Deleting.
+                  A summary for display: Creating, Ready, Standby, Updating, Restoring, Degraded, Unavailable, Stalled, Paused, Hibernated or Deleting.
                   Programs should use the conditions.
                 type: string
               quorum:

@@ -103,7 +103,7 @@ spec:
                     type: boolean
                   allowUserChanges:
                     default: false
-                    description: Promotes even if users would lose their access, or authentication would be disabled. `force` implies it. Defaults to false.
+                    description: Promotes even if users would lose or regain their access, or authentication would be disabled. `force` implies it. Defaults to false.
                     type: boolean
                   force:
                     default: false

@@ -155,7 +155,7 @@ sections:
     Hibernating: &hibernating "`False`. The pods are terminating for hibernation."
     CopiedDisk: "`False`. Every member is kept out of the client Service. See `Stalled`."
     LinearizableReadWorks: "`True`. The cluster serves linearizable reads."
-    NoQuorum: "`False`. Linearizable reads fail. Check the members and the operator's network access to them."
+    NoQuorum: "`False`. Linearizable reads fail, or an in-place restore stops the members. Otherwise check the members and the operator's network access to them."
     NoRecord: "`False`. The ConfigMap `NAME-latch` cannot be read. See `Stalled`."
     NotFounded: "`False`. The cluster is not bootstrapped yet."
     NotFollowing: "`False`. The cluster is a standby that is being seeded, cannot follow its source or differs from it, or a primary whose standby was promoted. See `Ready`."

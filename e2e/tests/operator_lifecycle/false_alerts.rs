@@ -1,5 +1,5 @@
 //! Tests that no alert fires for planned work or for an idle cluster. A real Prometheus scrapes the members and the operators, and evaluates
-//! the unchanged rules. `QUORATE_IDLE_SECONDS` sets the idle time.
+//! the shipped rules every 15 s. `QUORATE_IDLE_SECONDS` sets the idle time.
 
 use std::collections::BTreeMap;
 use std::fs;

@@ -82,7 +82,7 @@ pub struct Promote {
     pub skip_hash_check: bool,
     /// With `force`, promotes although another standby has fenced the source. That cluster must be permanently stopped. Defaults to false.
     pub ignore_fence: bool,
-    /// Promotes even if users would lose their access, or authentication would be disabled. `force` implies it. Defaults to false.
+    /// Promotes even if users would lose or regain their access, or authentication would be disabled. `force` implies it. Defaults to false.
     pub allow_user_changes: bool,
 }
 

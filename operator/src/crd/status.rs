@@ -13,7 +13,7 @@ pub struct QuorateClusterStatus {
     /// Generation of the spec that this status reflects, or -1 before the first reconcile.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub observed_generation: Option<i64>,
-    /// Summary for people: Creating, Ready, Standby, Updating, Restoring, Degraded, Unavailable, Stalled, Paused, Hibernated or Deleting.
+    /// A summary for display: Creating, Ready, Standby, Updating, Restoring, Degraded, Unavailable, Stalled, Paused, Hibernated or Deleting.
     /// Programs should use the conditions.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub phase: Option<String>,

@@ -1,6 +1,7 @@
 //! Validates `spec.standby`, and interprets `spec.replicationGroup`.
 
 use crate::crd::QuorateClusterSpec;
+use crate::crd::auth::AllowedNamespace;
 use crate::crd::pods::FLAGS;
 use crate::crd::standby::StandbySpec;
 
@@ -28,6 +29,13 @@ impl Desired {
     /// The names of the other clusters in the replication group.
     pub(crate) fn siblings(&self) -> impl Iterator<Item = &String> {
         self.group.iter().flat_map(|group| &group.clusters).filter(|name| **name != self.name)
+    }
+
+    /// The namespaces that may have users of this cluster, but that the operator does not watch.
+    pub(crate) fn unwatched_namespaces(&self) -> impl Iterator<Item = &AllowedNamespace> {
+        let (watched, auth) = (&self.platform.watched_namespaces, self.auth.iter().filter(|auth| auth.enabled));
+        auth.flat_map(|auth| &auth.allowed_namespaces)
+            .filter(|allowed| !watched.is_empty() && !watched.contains(&allowed.name))
     }
 
     /// Whether the `QuorateUser`s that name this cluster of the same namespace are users here.

@@ -184,7 +184,11 @@ impl Secrets {
                     }
                     Next::AwaitTime(due) => times.push(due),
                     Next::AwaitUsers(users) => {
-                        awaited.push(format!("waiting for the Secrets of {}; see UsersReady", users.join(", ")))
+                        let hint = desired
+                            .group
+                            .as_ref()
+                            .map_or("", |_| ", and CertificatesReady of the group's other clusters");
+                        awaited.push(format!("waiting for the Secrets of {}; see UsersReady{hint}", users.join(", ")))
                     }
                     Next::AwaitMembers => awaited.push(match lagging(desired, observed, plane).as_slice() {
                         [] => "waiting for the next stage".to_owned(),

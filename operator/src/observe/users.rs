@@ -86,15 +86,14 @@ pub(super) async fn certificates(client: &Client, desired: &Desired) -> UserSecr
     let Ok(all) = of_group(client, &desired.platform.watched_namespaces, desired).await else {
         return vec![("the QuorateUsers, which cannot be listed".to_owned(), None)];
     };
-    let mut found: UserSecrets =
-        users::unwatched(desired).map(|allowed| (format!("the unwatched namespace {}", allowed.name), None)).collect();
+    let mut found: UserSecrets = desired
+        .unwatched_namespaces()
+        .map(|allowed| (format!("the unwatched namespace {}", allowed.name), None))
+        .collect();
     for user in all.iter().filter(|user| users::authorize(desired, user).is_ok()) {
         let name = format!("QuorateUser {}/{}", user.namespace().unwrap_or_default(), user.name_any());
-        match secrets(client, user).await {
-            Ok(live) if secret::check_owner(user, &live[..1]).is_err() => {}
-            Ok(live) => found.extend(live[0].as_ref().map(|live| (name, Some(secret::stored(live))))),
-            Err(_) => found.push((name, None)),
-        }
+        let live = secrets(client, user).await.ok().and_then(|live| live.into_iter().next()?);
+        found.extend(secret::for_rotation(user, live).map(|stored| (name, stored)));
     }
     found
 }

@@ -152,10 +152,18 @@ fn retained(context: Context<'_>, cluster: Id) -> String {
              another name"
         );
     }
+    let lost = format!(
+        "an earlier QuorateCluster of this name left the record of cluster {cluster}, but none of its PVCs exists any more"
+    );
+    if desired.group.is_some() {
+        return format!(
+            "{lost}. Restore them, or give the QuorateCluster another name. Do not delete its client CA, which the other clusters of the \
+             replication group may use"
+        );
+    }
     let authorities = observed.authorities.iter().map(|authority| format!(" secret/{}", authority.name));
     format!(
-        "an earlier QuorateCluster of this name left the record of cluster {cluster}, but none of its PVCs \
-         exists any more. Restore them, or start over with `kubectl delete -n {} configmap/{}{}`",
+        "{lost}. Restore them, or start over with `kubectl delete -n {} configmap/{}{}`",
         desired.namespace,
         desired.record_name(),
         authorities.collect::<String>()
@@ -302,6 +310,12 @@ mod tests {
         let Step::Stall(stall) = step(&observed) else { panic!("{:?}", step(&observed)) };
         let remedy = "`kubectl delete -n team configmap/main-latch secret/main-peer-ca`";
         assert!(stall.reason == "DisksOfAnotherCluster" && stall.message.ends_with(remedy), "{}", stall.message);
+        let grouped = crate::desired::Desired {
+            group: serde_json::from_str(r#"{"clusters": ["main", "spare"]}"#).unwrap(),
+            ..desired.clone()
+        };
+        let step_in_group = plan(&grouped, &observed, Timestamp::UNIX_EPOCH, 7).step;
+        assert!(matches!(step_in_group, Step::Stall(stall) if !stall.message.contains("kubectl delete")));
         (observed.record, observed.authorities) = (ObservedRecord::Absent, Vec::new());
         assert!(matches!(step(&observed), Step::Wait { reason: "AwaitPod", .. }), "{:?}", step(&observed));
     }

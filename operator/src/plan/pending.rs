@@ -14,7 +14,10 @@ pub(super) fn next(context: Context<'_>) -> Option<Step> {
 fn standby(context: Context<'_>) -> Option<Step> {
     let standby = facts::standby(context.observed)?;
     if standby.differs {
-        let remedy = "promote the standby with force, or run `kubectl quorate rejoin`";
+        let remedy = match standby.is_replaced {
+            true => "another cluster is the primary, so run `kubectl quorate rejoin`",
+            false => "promote the standby with force, or run `kubectl quorate rejoin`",
+        };
         return Some(Step::stall(StallReason::StandbyDiffers, format!("{}; {remedy}", standby.problem)));
     }
     if standby.phase == StandbyPhase::Seeding {
@@ -23,9 +26,13 @@ fn standby(context: Context<'_>) -> Option<Step> {
             "the standby is being seeded from its source; see status.standby",
         ));
     }
-    if standby.is_replaced && standby.phase == StandbyPhase::Primary {
+    if standby.is_replaced {
+        let cause = match standby.phase {
+            StandbyPhase::Primary => "a standby was promoted, and has fenced this cluster",
+            _ => "a promoted or restored cluster has replaced the source",
+        };
         let message = format!(
-            "a standby was promoted, and has fenced this cluster. To follow it, name it in spec.standby, and run `kubectl quorate rejoin {} -n {}`",
+            "{cause}. To follow it, name it in spec.standby, and run `kubectl quorate rejoin {} -n {}`",
             context.desired.name, context.desired.namespace
         );
         return Some(Step::wait(WaitReason::AwaitSource, message));

@@ -9,7 +9,8 @@ use crate::desired::Desired;
 use crate::kubernetes::protection::CLUSTERS;
 use crate::observed::{MemberPhase, ObservedPod};
 use crate::plan::{
-    MaintenanceState, Step, awaited_feature_level, is_at_rest, is_hibernating, maintenance_state, misnamed, shortages,
+    MaintenanceState, Step, awaited_feature_level, is_at_rest, is_hibernating, is_switching, maintenance_state,
+    misnamed, shortages,
 };
 use crate::reason::{ConditionReason as Reason, StallReason, WaitReason};
 use crate::record::{RestoreStage, Work};
@@ -169,7 +170,7 @@ fn ready(view: &View<'_>) -> Draft {
     let (facts, wanted) = (view.facts, view.desired.replicas);
     let voters = facts.voters.len();
     let all_serve = facts.healthy.len() == voters && view.ready_pods() as usize >= voters;
-    let whole = all_serve && voters == wanted as usize;
+    let whole = all_serve && voters == wanted as usize && !is_switching(view.observed);
     let (doing, activity) = view.activity();
     let problems = problems::ranked(view, at_rest(view).is_some());
     if !problems.is_empty() {
@@ -263,6 +264,11 @@ fn available(view: &View<'_>) -> Draft {
     let has_copy = view.stalls().iter().any(|stall| stall.reason == StallReason::CopiedDisk);
     if has_copy && !view.observed.pods.values().any(|pod| pod.serving) {
         return draft(type_::AVAILABLE, false, Reason::CopiedDisk, "no pod is in the client Service; see Stalled");
+    }
+    // This is stored before the members stop, so it stays true if the operator fails.
+    let restore = view.observed.record.record().and_then(|record| record.restore.as_ref());
+    if restore.is_some_and(|restore| matches!(restore.stage, RestoreStage::Switching | RestoreStage::Adopting)) {
+        return draft(type_::AVAILABLE, false, Reason::NoQuorum, "an in-place restore stops the members");
     }
     let leader = view.observed.leader();
     let fails = leader.is_some_and(|leader| leader.standby.fails_reads());

@@ -128,7 +128,7 @@ pub(crate) fn next(
     }
 }
 
-/// The Secret of each `QuorateUser`, with a description for the status; `None` if it cannot be read.
+/// The Secret of each `QuorateUser`, with a description for the status; `None` if it is missing or cannot be read.
 pub(crate) type UserSecrets = Vec<(String, Option<Stored>)>;
 
 /// What a write to the server's Secret must wait for. Each user's Secret is another counterpart, with a separate grace period.

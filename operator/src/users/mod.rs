@@ -73,13 +73,6 @@ fn ranges(permissions: &[Permission]) -> Vec<ManagedPermission> {
     permissions.iter().filter_map(range).collect()
 }
 
-/// The namespaces that may have users of this cluster, but that the operator does not watch.
-pub(crate) fn unwatched(cluster: &Desired) -> impl Iterator<Item = &AllowedNamespace> {
-    let (watched, auth) = (&cluster.platform.watched_namespaces, cluster.auth.iter().filter(|auth| auth.enabled));
-    auth.flat_map(|auth| &auth.allowed_namespaces)
-        .filter(|allowed| !watched.is_empty() && !watched.contains(&allowed.name))
-}
-
 /// The prefix of the user names, and the most access, of each unwatched namespace.
 pub(crate) fn unlisted(cluster: &Desired) -> Vec<ManagedUser> {
     let prefix = |namespace: &str| format!("{MANAGED_USER_PREFIX}{:.READABLE_CHARS_MAX$}", format!("{namespace}/"));
@@ -92,7 +85,7 @@ pub(crate) fn unlisted(cluster: &Desired) -> Vec<ManagedUser> {
     // Long names are truncated. A revocation in a watched namespace takes precedence.
     let is_unique =
         |limit: &ManagedUser| cluster.platform.watched_namespaces.iter().all(|watched| prefix(watched) != limit.name);
-    unwatched(cluster).map(limit).filter(is_unique).collect()
+    cluster.unwatched_namespaces().map(limit).filter(is_unique).collect()
 }
 
 /// The problems of a cluster's users for its condition `UsersReady`.
@@ -100,7 +93,7 @@ pub(crate) fn summary<'a>(
     cluster: &Desired,
     outcomes: impl Iterator<Item = (&'a QuorateUser, &'a Outcome)>,
 ) -> Vec<String> {
-    let namespaces = unwatched(cluster).map(|allowed| {
+    let namespaces = cluster.unwatched_namespaces().map(|allowed| {
         format!(
             "the users in {} are neither renewed nor revoked, because the operator does not watch that namespace",
             allowed.name

@@ -10,7 +10,8 @@ use kube::ResourceExt as _;
 use quorate_api::admin::{CompareUsersResponse, ManagedUser, SetUsersRequest};
 
 use super::secret::{self, ClusterTls};
-use super::{Outcome, Problem, authorize, stays_ready, summary, unlisted, uses_password};
+use super::{Outcome, Problem, authorize, stays_ready, summary, unlisted, username, uses_password};
+use crate::crd::standby::Promote;
 use crate::crd::user::QuorateUser;
 use crate::desired::Desired;
 use crate::observed::{Observed, Standby, StandbyPhase, Task, UsersReport};
@@ -88,7 +89,12 @@ fn wants_auth(desired: &Desired) -> bool {
 
 /// The UIDs of the promotions that have not started.
 pub(crate) fn waiting_promotions(observed: &Observed) -> Vec<String> {
-    let promotions = observed.orders.iter().filter(|request| matches!(request.task, Task::Promote(_)));
+    waiting(observed, |_| true)
+}
+
+fn waiting(observed: &Observed, includes: impl Fn(Promote) -> bool) -> Vec<String> {
+    let promotions =
+        observed.orders.iter().filter(|request| matches!(request.task, Task::Promote(options) if includes(options)));
     promotions
         .filter(|request| {
             request.status.as_ref().is_none_or(|status| status.started_at.or(status.finished_at).is_none())
@@ -102,6 +108,20 @@ fn list(names: &[String]) -> String {
         Some((named, others @ [_, ..])) => format!("{} and {} more", named.join(", "), others.len()),
         _ => names.join(", "),
     }
+}
+
+/// A user with a `sharedID` that the source lacks may have been deleted in the source's Kubernetes cluster. Other users are declared
+/// only once, so a promotion may create them.
+fn revoked_at_source(compared: &CompareUsersResponse, all: &[QuorateUser]) -> Option<String> {
+    let shared = all.iter().filter(|user| user.spec.shared_id.is_some());
+    let missing: Vec<String> = shared.filter(|user| compared.missing.contains(&username(user))).map(path).collect();
+    (!missing.is_empty()).then(|| {
+        format!("a promotion would grant access to {}, which the source lacks: delete these QuorateUsers here, or apply them at the primary", list(&missing))
+    })
+}
+
+fn path(user: &QuorateUser) -> String {
+    format!("{}/{}", user.namespace().unwrap_or_default(), user.name_any())
 }
 
 impl Pass<'_> {
@@ -120,16 +140,32 @@ impl Pass<'_> {
             unlisted: unlisted(self.desired),
         };
         let mut report = UsersReport::default();
+        let forced = waiting(self.observed, |options| options.force);
         let state = match standby {
+            Some(standby) if standby.phase == StandbyPhase::Following && !forced.is_empty() && !self.desired.paused => {
+                // The lost source may not have replicated a revocation. A failure must not prevent the failover.
+                if self.desired.auth.is_some() {
+                    let _ = io.set_users(request).await;
+                }
+                report.checked_promotions = forced;
+                State::Unknown(awaited(self.desired, "it is being promoted"))
+            }
             Some(standby) if !is_switching(self.observed) => self.compare(io, standby, request, &mut report).await,
             _ if applies => self.apply(io, request).await,
             _ => State::Unknown(awaited(self.desired, "it does not manage users")),
         };
+        if let State::Compared(compared) = &state {
+            report.promotion_obstacles.extend(revoked_at_source(compared, all));
+            // The source's site may have revoked access that has not been replicated yet.
+            if !compared.equals_source && all.iter().any(|user| user.spec.shared_id.is_some()) {
+                report.checked_promotions.clear();
+            }
+        }
         let (state, mut outcomes, mut untrusted) = (obstacle.map_or(state, State::Unknown), Vec::new(), Vec::new());
         for (object, allowed) in all.iter().zip(allowed) {
             let outcome = async { self.settle(io, &state, object, allowed?).await }.await;
             if outcome.as_ref().is_err_and(|problem| problem.reason == UserReason::UntrustedSecret) {
-                untrusted.push(format!("{}/{}", object.namespace().unwrap_or_default(), object.name_any()));
+                untrusted.push(path(object));
             }
             outcomes.push(outcome);
         }
@@ -212,7 +248,7 @@ impl Pass<'_> {
         }
         let obstacles = &mut report.promotion_obstacles;
         if !compared.changed.is_empty() {
-            obstacles.push(format!("a promotion would revoke or change the users {}: give this cluster the spec.replicationGroup, spec.auth and QuorateUsers of the primary", list(&compared.changed)));
+            obstacles.push(format!("a promotion would revoke or change the users {}. Unless you intend that, give this cluster the spec.replicationGroup, spec.auth, QuorateUsers and passwords of the primary", list(&compared.changed)));
         }
         if compared.auth_enabled && self.desired.auth.as_ref().is_some_and(|auth| !auth.enabled) {
             obstacles.push("a promotion would disable authentication: set spec.auth.enabled".to_owned());

@@ -91,6 +91,13 @@ impl ClusterTls {
     }
 }
 
+/// What a change of CA waits for, given the user's first Secret. If that is missing or unreadable, the application may still use a copy.
+/// `None` if the Secret belongs to something else.
+pub(crate) fn for_rotation(user: &QuorateUser, live: Option<Secret>) -> Option<Option<Stored>> {
+    let live = [live];
+    check_owner(user, &live).ok().map(|()| live[0].as_ref().map(stored))
+}
+
 /// The names of a user's Secrets. The first has the credentials.
 pub(crate) fn names(user: &QuorateUser) -> Vec<String> {
     let name = user.spec.secret.name.clone().unwrap_or_else(|| user.name_any());
@@ -223,7 +230,8 @@ pub(crate) fn wanted(
     let mut secrets: Vec<Secret> =
         names(user).into_iter().zip(contents).map(|(name, data)| secret(user, name, data)).collect();
     let accepted = cluster_tls.server.as_ref().map_or("", |server| &server.trust);
-    if live.is_some_and(|live| stored(&secrets[0]).starts_stage_after(&stored(live), accepted)) {
+    // An application may still use the content of a deleted Secret. A new user has no status.
+    if live.map_or(user.status.is_some(), |live| stored(&secrets[0]).starts_stage_after(&stored(live), accepted)) {
         secrets[0].annotations_mut().insert(ANNOTATION_CHANGED_AT.to_owned(), now.to_string());
     }
     Ok((secrets, not_after))

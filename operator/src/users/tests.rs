@@ -194,6 +194,23 @@ fn each_stage_of_a_rotation_waits_for_a_users_secret_and_then_for_its_grace_peri
 }
 
 #[test]
+fn a_rotation_waits_for_a_deleted_secret_but_not_for_one_of_another_owner() {
+    let user = user("team", json!({}));
+    assert!(matches!(secret::for_rotation(&user, None), Some(None)));
+    assert!(secret::for_rotation(&user, Some(Secret::default())).is_none());
+}
+
+#[test]
+fn a_recreated_secret_gets_a_grace_period_but_that_of_a_new_user_does_not() {
+    let (cluster, tls, mut user) = (cluster(), cluster_tls(), user("team", json!({})));
+    for (status, changed_at) in [(None, None), (Some(Default::default()), Some(NOW))] {
+        user.status = status;
+        let (secrets, _) = secret::wanted((&cluster, &tls), &user, "", None, NOW).unwrap();
+        assert_eq!(secret::stored(&secrets[0]).changed_at, changed_at);
+    }
+}
+
+#[test]
 fn a_shared_id_gives_one_name_in_all_kubernetes_clusters_and_its_change_revokes_the_password() {
     let (cluster, first) = (cluster(), user("shop", json!({"authentication": "Password"})));
     let mut remote = user("shop", json!({"authentication": "Password", "sharedID": first.uid()}));

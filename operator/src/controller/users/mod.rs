@@ -182,6 +182,7 @@ async fn pass(shared: &Shared, namespaces: &[String], cluster: &str) -> Result<O
     let has =
         |reason: UserReason| outcomes.iter().any(|outcome| outcome.as_ref().is_err_and(|one| one.reason == reason));
     let is_polling = !problems.is_empty() || !report.promotion_obstacles.is_empty() || has(UserReason::NotReplicated);
+    let delays_promotion = report.checked_promotions != waiting_promotions(observed);
     report.problems.extend(problems);
     shared.users.set_report(cluster, Some(report));
     for (user, outcome) in all.iter().zip(&outcomes) {
@@ -189,7 +190,11 @@ async fn pass(shared: &Shared, namespaces: &[String], cluster: &str) -> Result<O
             write_status(shared, user, outcome).await?;
         }
     }
-    if is_awaited || live.has_failed || (obstacle(desired, observed).is_none() && has(UserReason::AwaitCluster)) {
+    if is_awaited
+        || delays_promotion
+        || live.has_failed
+        || (obstacle(desired, observed).is_none() && has(UserReason::AwaitCluster))
+    {
         return Ok(Some(RETRY));
     }
     Ok(Some(RESYNC_PER_USER * u32::try_from(all.len()).unwrap_or(u32::MAX) + if is_polling { POLL } else { RESYNC }))

@@ -10,10 +10,11 @@ use crate::reason::RequestReason;
 use super::{Progress, QUICK_TASK_TIMEOUT, Rejection, Request};
 
 impl Request<'_> {
-    /// `None` if applications keep their access, or if the request accepts that they may not.
+    /// `None` if applications keep their access, or if the request accepts that they may not. A forced promotion only waits until the
+    /// revoked users are deleted.
     fn check_users(&self, options: Promote) -> Option<Result<Progress, Rejection>> {
         let (desired, observed) = (self.context.desired, self.context.observed);
-        if options.force || options.allow_user_changes || (desired.auth.is_none() && desired.group.is_none()) {
+        if (options.allow_user_changes && !options.force) || (desired.auth.is_none() && desired.group.is_none()) {
             return None;
         }
         let rejection = |why: &str| {
@@ -23,12 +24,12 @@ impl Request<'_> {
             )
         };
         match observed.users.as_ref().filter(|report| report.checked_promotions.contains(&self.seen.uid)) {
-            Some(report) if report.promotion_obstacles.is_empty() => None,
+            Some(report) if options.force || report.promotion_obstacles.is_empty() => None,
             Some(report) => Some(Err(rejection(&report.promotion_obstacles.join("; ")))),
             None if self.age() < QUICK_TASK_TIMEOUT => {
                 Some(Ok(Progress::Waits("checking that the users keep their access".to_owned())))
             }
-            None => Some(Err(rejection("the operator cannot check the users"))),
+            None => (!options.force).then(|| Err(rejection("the operator cannot compare the users with the source's"))),
         }
     }
 
@@ -119,13 +120,14 @@ mod tests {
     }
 
     #[test]
-    fn a_planned_promotion_starts_only_after_a_later_check_of_the_users_has_passed() {
+    fn a_promotion_starts_only_after_a_later_check_of_the_users() {
         let (planned, forced) = (Promote::default(), Promote { force: true, ..Default::default() });
         for (options, checked, obstacle, phase) in [
             (planned, "earlier", None, OperationPhase::Waiting),
             (planned, "uid-0", Some("revoked"), OperationPhase::Failed),
             (planned, "uid-0", None, OperationPhase::Running),
-            (forced, "earlier", Some("revoked"), OperationPhase::Running),
+            (forced, "earlier", None, OperationPhase::Waiting),
+            (forced, "uid-0", Some("revoked"), OperationPhase::Running),
         ] {
             let (mut desired, mut observed) = asked(3, [Task::Promote(options)]);
             desired.auth = Some(Default::default());

@@ -6,7 +6,7 @@ use jiff::Timestamp;
 use super::misses_a_response;
 use crate::crd::operation::OperationPhase;
 use crate::desired::Desired;
-use crate::observed::{Observed, OperationRequest, OperationRequestStatus};
+use crate::observed::{Observed, OperationRequest, OperationRequestStatus, Task};
 use crate::plan::open_requests::is_running;
 use crate::plan::{Action, Context, Decision, Step, is_hibernating};
 use crate::reason::RequestReason;
@@ -70,7 +70,9 @@ fn waits_for(context: Context<'_>, step: &Step) -> (RequestReason, String) {
     // An active fence blocks nothing.
     let is_active_fence =
         |seen: &OperationRequest| seen.status.as_ref().is_some_and(|status| status.reason == RequestReason::Fenced);
-    let running = observed.orders.iter().find(|seen| is_running(seen) && !is_active_fence(seen));
+    // Most operations run concurrently with a CA rotation.
+    let running = observed.orders.iter().filter(|seen| is_running(seen) && !is_active_fence(seen));
+    let running = running.min_by_key(|seen| matches!(seen.task, Task::RotateCa { .. }));
     let operation = observed.record.record().and_then(|record| record.operation.as_ref());
     let message = match (running, operation, step) {
         (Some(running), ..) => format!("waiting for {}", running.name),
@@ -91,7 +93,7 @@ fn waits_for(context: Context<'_>, step: &Step) -> (RequestReason, String) {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::observed::{ObservedRecord, Task};
+    use crate::observed::ObservedRecord;
     use crate::plan::{fixture, plan};
     use crate::record::Work;
 

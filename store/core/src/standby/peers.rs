@@ -83,7 +83,8 @@ pub fn meet(own: &ClusterInfo, peer: &ClusterInfo, is_former_endpoint: bool) -> 
     if let Some(step) = follow(own, peer).or_else(|| demote(own, peer)) {
         return Some(Action::Step(step));
     }
-    if own.has_epochs && (is_newer(&newest(peer), &newest(own)) || has_overridden(peer, own)) {
+    if own.has_epochs && (is_newer(&newest(peer), &newest(own)) || has_overridden(peer, own) || has_restored(peer, own))
+    {
         return Some(Action::Yield(newest(peer)));
     }
     if is_foreign_drill(own, peer) || (is_foreign_drill(peer, own) && !is_former_endpoint) {
@@ -130,6 +131,18 @@ fn has_overridden(one: &ClusterInfo, other: &ClusterInfo) -> bool {
         is_forced(epoch) && (Some(epoch.cluster_id), epoch.revision) == (replaced_by(other), promotion.revision)
     };
     is_writable(other) && group(state(other)).epochs.is_empty() && group(state(one)).epochs.iter().any(lifts)
+}
+
+/// Whether `one` is a promoted restore that outranks the group of `standby`. Unless the standby records that, it would lose its own forced
+/// promotion, and the writes after it.
+fn has_restored(one: &ClusterInfo, standby: &ClusterInfo) -> bool {
+    let (epoch, ours) = (current(one), state(standby));
+    let has_data = is_standby(ours) && ours.source_cluster_id != 0 && !is_unseeded(ours) && !group(ours).rejoining;
+    has_data
+        && is_writable(one)
+        && epoch.restored
+        && !group(state(one)).unattached
+        && outranks_group(&epoch, &newest(standby))
 }
 
 /// Whether the peer is in a detached group, and the own cluster is not in that group.

@@ -1,14 +1,17 @@
 //! The procedures of a replication group that the operator requests with one call, where an administrator runs several commands.
 
+use std::collections::BTreeSet;
 use std::time::Duration;
 
+use prost::Message as _;
 use quorate_api::admin::{DescribeRequest, PromoteRequest, Promotion, StartRejoinRequest};
 use quorate_core::changes::users_hash;
 use quorate_core::log::Term;
-use quorate_core::standby::{Phase, group};
+use quorate_core::standby::{Phase, Step, group, rejection};
 
 use super::member_tasks::Tasks;
-use super::{NotPromoted, Primary, promote, roles};
+use super::requests::is_source_alive;
+use super::{NotPromoted, Primary, promote, propose_step, roles};
 use crate::state::call::Call;
 
 /// The source may be down.
@@ -49,6 +52,24 @@ pub(crate) async fn promote_restored(primary: &Primary, cluster_id: u64) -> Resu
     }
     roles::attach(store, Call::internal()).await?;
     Ok(promote(primary, Call::internal(), PromoteRequest { force: true, ..Default::default() }).await?)
+}
+
+/// Deletes these users of a standby before a forced promotion, so that the new primary never serves them.
+///
+/// # Errors
+/// The source responds, and so still decides the users.
+pub(crate) async fn delete_users(primary: &Primary, names: &BTreeSet<&str>) -> Result<(), quorate_api::Error> {
+    let (store, source) = (primary.store(), primary.source().ok_or_else(rejection)?);
+    if is_source_alive(source, &source.survey().await.found).await {
+        return Err(rejection());
+    }
+    let auth = store.auth();
+    let mut message = auth.to_message();
+    let kept = auth.users().filter(|name| !names.contains(name)).filter_map(|name| auth.to_user(name));
+    message.users = kept.map(|user| user.encode_to_vec().into()).collect();
+    propose_step(store, Call::internal(), store.status().term, Step::Users(message)).await?;
+    tracing::info!(users = ?names, by = "the operator", "deleted users before a forced promotion");
+    Ok(())
 }
 
 /// Whether this standby follows a source that reports the same users and roles now.

@@ -84,8 +84,11 @@ fn after(before: &World, step: Step) -> Option<World> {
         }
         Promote | Force => {
             (epoch.group, epoch.number) = (epoch.group.max(1), epoch.number + 1);
+            let options = crate::crd::standby::Promote { force: step == Force, ..Default::default() };
+            let report = world.check_users(other, Some(options));
+            world.clusters[other].must_deny |= is_revoked;
             if step == Promote {
-                world.reconcile_users(other).promotion_obstacles.is_empty().then_some(())?;
+                (!report.checked_promotions.is_empty() && report.promotion_obstacles.is_empty()).then_some(())?;
                 world = after(&world, Replicate(other))?;
                 world.clusters[primary].standby.phase = StandbyPhase::Following;
             }
@@ -134,12 +137,15 @@ fn is_settled(world: &World) -> bool {
         && world.clusters.iter().all(|one| one.serves() && has_one_ca(one))
 }
 
+fn settled(world: World) -> World {
+    let steps = [&AUTOMATIC[..], &[Tick]].concat().repeat(5);
+    steps.into_iter().fold(world, |world, step| after(&world, step).unwrap_or(world))
+}
+
 /// Explores all interleavings of the scripts, each of which runs in order. Returns the number of states.
 fn explore(mut first: World, scripts: &[&[Step]]) -> Result<usize, String> {
     first.declared.extend(scripts.concat().contains(&Revoke).then(|| user("former")));
-    for step in [&AUTOMATIC[..], &[Tick]].concat().repeat(5) {
-        first = after(&first, step).unwrap_or(first);
-    }
+    let first = settled(first);
     let (mut seen, mut queue) =
         (HashSet::new(), VecDeque::from([(first.describe(), first, scripts.to_vec(), Vec::new())]));
     while let Some((state, world, scripts, path)) = queue.pop_front() {
@@ -210,4 +216,18 @@ fn without_the_declaration_a_rotation_at_two_sites_fails_handshakes() {
     world.reconcile_users(0);
     world.clusters.iter_mut().for_each(|cluster| cluster.desired.group = None);
     assert!(explore(world, &[&[ChangeCa(0), ChangeCa(1)]]).unwrap_err().contains("TLS handshake"));
+}
+
+#[test]
+fn a_planned_promotion_does_not_restore_a_user_that_only_the_primarys_site_has_deleted() {
+    for (shared_id, may_promote) in [(Some("1"), false), (None, true)] {
+        let mut world = World::new();
+        world.declared[0].spec.shared_id = shared_id.map(str::to_owned);
+        let mut world = settled(world);
+        assert!(after(&world, Promote).is_some());
+        world.clusters[0].users.clear();
+        for world in [after(&world, Replicate(1)).unwrap(), world] {
+            assert_eq!(after(&world, Promote).is_some(), may_promote);
+        }
+    }
 }

@@ -10,11 +10,12 @@ use kube::ResourceExt as _;
 use quorate_api::admin::{CompareUsersResponse, SetUsersRequest};
 use serde_json::{Value, json};
 
+use crate::crd::standby::Promote;
 use crate::crd::user::QuorateUser;
 use crate::desired::Desired;
 use crate::desired::certificates::Source;
 use crate::observe::Secrets;
-use crate::observed::{Observed, Standby, StandbyPhase, UsersReport};
+use crate::observed::{Observed, OperationRequest, Standby, StandbyPhase, Task, UsersReport};
 use crate::plan::fixture;
 use crate::tls::issuer::anchor_in;
 use crate::tls::staged::{ANNOTATION_CHANGED_AT, Next, Stored};
@@ -160,8 +161,23 @@ impl World {
     }
 
     pub fn reconcile_users(&mut self, index: usize) -> UsersReport {
+        self.check_users(index, None)
+    }
+
+    /// Reconciles the users while a promotion may be waiting.
+    pub fn check_users(&mut self, index: usize, promotion: Option<Promote>) -> UsersReport {
         let (clusters, declared, now) = (self.clusters.clone(), self.declared.clone(), self.now);
-        let observed = clusters.each_ref().map(Cluster::observe);
+        let mut observed = clusters.each_ref().map(Cluster::observe);
+        observed[index].orders.extend(promotion.map(|options| OperationRequest {
+            name: "promote".to_owned(),
+            uid: "promote".to_owned(),
+            resource_version: String::new(),
+            created_at: None,
+            is_owned: true,
+            task: Task::Promote(options),
+            kept: None,
+            status: None,
+        }));
         let sites = [0, 1].map(|one| Site {
             desired: &clusters[one].desired,
             observed: &observed[one],
@@ -239,8 +255,11 @@ impl Io for (&mut World, usize) {
 
     async fn set_users(&mut self, request: SetUsersRequest) -> Result<bool, CallError> {
         let cluster = &mut self.0.clusters[self.1];
-        assert!(cluster.standby.is_writable() && !cluster.desired.paused);
-        cluster.users = names(request);
+        assert!(!cluster.desired.paused);
+        cluster.users = match cluster.standby.is_writable() {
+            true => names(request),
+            false => &cluster.users & &names(request),
+        };
         Ok(true)
     }
 

@@ -98,6 +98,14 @@ impl Request<'_> {
         if let Some(why) = not_primary(self.context, self.record) {
             return Err(Rejection(RequestReason::NotSupported, why.to_owned()));
         }
+        if let Some(allowed) = desired.unwatched_namespaces().next() {
+            let message = format!(
+                "the restore could bring back revoked users of the namespace {}, which the operator does not watch: add it to \
+                 watchNamespaces, or remove it from spec.auth.allowedNamespaces",
+                allowed.name
+            );
+            return Err(Rejection(RequestReason::NotSupported, message));
+        }
         if destination_of(desired, &restore.source()).is_none() {
             let message =
                 "the restore has no destination, and the cluster has no spec.backup to take one from: set one of them";

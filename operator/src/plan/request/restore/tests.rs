@@ -216,3 +216,14 @@ fn a_serving_cluster_is_not_stopped_while_a_node_may_be_dead() {
         assert_eq!(world.stage(), Some(expected), "{node:?}, {has_quorum}");
     }
 }
+
+#[test]
+fn users_in_an_unwatched_namespace_prevent_a_restore() {
+    let mut world = World::new(fixture::CLUSTER);
+    world.desired.auth =
+        serde_json::from_value(json!({"allowedNamespaces": [{"name": "shop", "root": true}]})).unwrap();
+    world.desired.platform.watched_namespaces = vec![world.desired.namespace.clone()];
+    world.step();
+    let status = world.observed.orders[0].status.as_ref().unwrap();
+    assert!(shown(&world.observed).0 == OperationPhase::Failed && format!("{status:?}").contains("namespace shop"));
+}

@@ -25,6 +25,27 @@ fn kill(observed: &mut Observed, ordinal: u32) {
 }
 
 #[test]
+fn a_restore_shows_the_outage_before_it_stops_the_members() {
+    use crate::record::{InPlaceRestore, RestoreStage};
+    let desired = fixture::desired(3);
+    let mut observed = fixture::running(&desired, 3);
+    let before = status_of(&desired, &observed, Timestamp::UNIX_EPOCH);
+    let crate::observed::ObservedRecord::Present { record, .. } = &mut observed.record else { panic!() };
+    record.restore = Some(InPlaceRestore {
+        request_uid: "uid".to_owned(),
+        ordinal: 3,
+        stage: RestoreStage::Switching,
+        outcome: String::new(),
+    });
+    let after = status_after(Some(&before), &desired, &observed, Timestamp::UNIX_EPOCH);
+    for kind in ["Ready", "Available"] {
+        let holds = [&before, &after]
+            .map(|status| status.conditions.iter().any(|one| one.type_ == kind && one.status == "True"));
+        assert_eq!(holds, [true, false], "{kind}");
+    }
+}
+
+#[test]
 fn full_quota_fails_the_health_check_until_it_is_being_raised() {
     let mut desired = fixture::desired(3);
     let mut observed = fixture::running(&desired, 3);

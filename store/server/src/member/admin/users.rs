@@ -12,7 +12,7 @@ use tokio::sync::MutexGuard;
 use tonic::Status;
 
 use super::AdminService;
-use crate::standby::managed::has_users_of_source;
+use crate::standby::managed::{delete_users, has_users_of_source};
 use crate::state::call::Call;
 use crate::state::store::Store;
 
@@ -62,10 +62,21 @@ impl AdminService {
         Ok(change(&*self.store()?, call, |auth| auth.changes_to_enable(enabled)).await?)
     }
 
-    /// Returns whether authentication is enabled.
+    /// Returns whether authentication is enabled. A standby only deletes the users that would change, and only if its source is down.
     pub(super) async fn manage_users(&self, request: SetUsersRequest) -> Result<bool, Status> {
         let (store, (_lock, changes)) = (self.store()?, self.prepare(request).await?);
-        change(&store, Call::internal(), changes).await?;
+        if store.standby().is_standby() {
+            store.reader(Call::internal()).linearizable().await?;
+            let auth = store.auth();
+            let changes = changes(&auth);
+            let changed: BTreeSet<&str> =
+                changes.iter().map(Change::subject).filter(|name| auth.proof(name).is_some()).collect();
+            if !changed.is_empty() {
+                delete_users(&*self.primary()?, &changed).await?;
+            }
+        } else {
+            change(&store, Call::internal(), changes).await?;
+        }
         Ok(store.auth().is_enabled())
     }
 

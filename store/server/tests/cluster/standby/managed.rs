@@ -44,7 +44,30 @@ async fn a_restored_primary_is_promoted_and_its_standby_rejoins_with_an_export()
 }
 
 #[tokio::test]
-async fn a_standby_reports_how_its_users_differ_from_the_declared_ones() {
+async fn a_standby_that_is_forced_after_the_restore_of_its_primary_keeps_its_writes() {
+    let dir = tempfile::tempdir().unwrap();
+    let (dir, mut source) = (dir.path(), quorate(dir.path(), 1).await);
+    let copy = standby(dir, 1, &source, &[]);
+    following(&copy[0]).await;
+    ctl(dir, &source[0], "snapshot save saved.db");
+    restore(dir, &mut source[0], &binary("quoratectl"), &["--initial-cluster-token=restored"]);
+    let mut source = restart_with(source, &source_flag(&copy));
+    until(&source[0], StandbyState::is_restored).await;
+    ctl(dir, &source[0], "standby attach");
+    ctl(dir, &source[0], "promote --force");
+    let is_replaced = |state: &StandbyState| state.group.as_ref().is_some_and(|group| group.successor.is_some());
+    until(&copy[0], is_replaced).await;
+
+    source[0].kill();
+    ctl(dir, &copy[0], "promote --force --ignore-fence");
+    copy[0].put("kept", "v").await;
+    source[0].start();
+    until(&source[0], is_replaced).await;
+    copy[0].put("later", "v").await;
+}
+
+#[tokio::test]
+async fn a_standby_reports_the_users_that_differ_and_deletes_them_only_without_its_source() {
     let dir = tempfile::tempdir().unwrap();
     let mut source = quorate(dir.path(), 1).await;
     let declare = |users: &[(&str, &str)]| {
@@ -59,12 +82,15 @@ async fn a_standby_reports_how_its_users_differ_from_the_declared_ones() {
     source[0].admin().set_users(declare(&[("same", "a"), ("other", "a"), ("gone", "")])).await.unwrap();
     let copy = standby(dir.path(), 1, &source, &[]).remove(0);
     following(&copy).await;
-    let compare = async || {
-        copy.admin().compare_users(declare(&[("same", "a"), ("other", "b"), ("new", "")])).await.unwrap().into_inner()
-    };
+    let declared = || declare(&[("same", "a"), ("other", "b"), ("new", "")]);
+    let compare = async || copy.admin().compare_users(declared()).await.unwrap().into_inner();
+    copy.admin().set_users(declared()).await.unwrap_err();
     assert!(compare().await.equals_source);
     source[0].kill();
     let compared = compare().await;
     assert_eq!(compared.changed, ["quorate.io/gone", "quorate.io/other"]);
     assert_eq!((compared.missing, compared.equals_source), (vec!["quorate.io/new".to_owned()], false));
+    copy.admin().set_users(declared()).await.unwrap();
+    ctl(dir.path(), &copy, "promote --force");
+    assert_eq!(ctl(dir.path(), &copy, "user list"), "quorate.io/same\n");
 }
