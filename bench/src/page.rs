@@ -12,7 +12,7 @@ use crate::server::{Kind, member_flags};
 use crate::soak::cluster::{MEMORY_BYTES, Shape, own_flags};
 use crate::statistics::{Spread, float};
 use crate::summary::{Figures, Ratios, Summary, summarize};
-use crate::table::{self, Table};
+use crate::table::{self, Table, ratio_text};
 use crate::window::WARM_UP;
 use crate::workload::{DELETIONS, KEYS, KEYS_PER_TXN, LIST_KEYS, PAGE_KEYS, VALUE_BYTES};
 
@@ -128,8 +128,10 @@ fn ratio(of: Option<Spread>) -> String {
     match of {
         None => "-".into(),
         // A single round has no spread.
-        Some(Spread { median, min, max }) if min.total_cmp(&max).is_eq() => format!("{median:.2}×"),
-        Some(Spread { median, min, max }) => format!("{median:.2}× ({min:.2}–{max:.2})"),
+        Some(Spread { median, min, max }) if min.total_cmp(&max).is_eq() => format!("{}×", ratio_text(median)),
+        Some(Spread { median, min, max }) => {
+            format!("{}× ({}–{})", ratio_text(median), ratio_text(min), ratio_text(max))
+        }
     }
 }
 

@@ -5,7 +5,7 @@ use serde::Serialize;
 use crate::arguments::Output;
 use crate::error::Result;
 use crate::machine::Machine;
-use crate::table::{Table, aligned, markdown};
+use crate::table::{Table, aligned, markdown, ratio_text};
 
 /// The metrics of one run.
 #[derive(Debug, Serialize)]
@@ -58,7 +58,7 @@ impl Results {
             let mut cells = vec![(*name).to_owned(), (*unit).to_owned()];
             cells.extend(self.columns.iter().map(|column| column.get(name).map_or_else(|| "-".to_owned(), rounded)));
             cells.extend(pair.map(|[first, second]| match (first.get(name), second.get(name)) {
-                (Some(first), Some(second)) if second > 0.0 => format!("{:.2}×", first / second),
+                (Some(first), Some(second)) if second > 0.0 => format!("{}×", ratio_text(first / second)),
                 _ => "-".to_owned(),
             }));
             cells
@@ -102,6 +102,11 @@ mod tests {
     fn two_runs_are_compared_wherever_both_have_the_metric() {
         let rows = rows(&[&[("load", 1.2345), ("errors", 0.0), ("only", 123.4)], &[("errors", 0.0), ("load", 12.345)]]);
         assert_eq!(rows, ["load s 1.23 12.3 0.10×", "errors s 0 0 -", "only s 123 - -"]);
+    }
+
+    #[test]
+    fn a_small_ratio_is_not_rounded_to_zero() {
+        assert_eq!(rows(&[&[("load", 1.0)], &[("load", 1_000.0)]]), ["load s 1.00 1000 <0.01×"]);
     }
 
     #[test]

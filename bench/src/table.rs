@@ -13,6 +13,11 @@ pub struct Table {
 /// Columns that hold names.
 const NAMES: usize = 2;
 
+/// A ratio with two decimals, which is never rounded to zero.
+pub(crate) fn ratio_text(ratio: f64) -> String {
+    if ratio < 0.005 { "<0.01".to_owned() } else { format!("{ratio:.2}") }
+}
+
 /// For a terminal.
 pub fn aligned(table: &Table) -> String {
     let all = || std::iter::once(&table.heading).chain(&table.rows);
