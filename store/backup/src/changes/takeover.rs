@@ -4,7 +4,7 @@
 use std::sync::Arc;
 
 use jiff::Timestamp;
-use quorate_api::admin::StateBegin;
+use quorate_api::admin::{StateBegin, timeline};
 
 use super::catalog::Catalog;
 use super::plan::Stored;
@@ -72,6 +72,11 @@ fn objection(
     }
 }
 
+/// Whether a cluster was recovered after a downgrade. It may be a copy, and its backups would not show that.
+pub fn is_recovered_without_timeline(begin: &StateBegin) -> bool {
+    begin.position.is_none() && begin.timeline.is_some_and(|ended| ended.cause() == timeline::Cause::Recovery)
+}
+
 /// Fails unless the timeline of `begin` owns the destination or may take it over. Call it after `owner::check_ownership`, which rejects
 /// unrelated clusters, and waits for the heartbeats of an owner on other disks.
 ///
@@ -89,7 +94,9 @@ pub async fn ensure_owner(
     };
     let Some(owner) = catalog.timelines.first() else { return Ok(()) };
     // A downgraded cluster reports the timeline that it has ended, until it runs the earlier version.
-    let last = begin.position.or_else(|| begin.timeline?.fork).map(|position| TimelineId(position.timeline));
+    let is_recovered = is_recovered_without_timeline(begin);
+    let ended = begin.timeline.and_then(|ended| ended.fork).filter(|_| !is_recovered);
+    let last = begin.position.or(ended).map(|position| TimelineId(position.timeline));
     let archive = archive_of(destination, key, begin, Timestamp::now()).await?;
     let has_backups = catalog.timelines.iter().any(|stored| !stored.bases.is_empty());
     if last.or(claim.followed) == Some(owner.timeline.id)
@@ -100,7 +107,7 @@ pub async fn ensure_owner(
     }
     let Some((own, _)) = Timeline::of(begin) else {
         let has_taken_over = catalog.legacy.as_ref().is_some_and(|(time, ..)| *time > owner.last_time());
-        return if has_taken_over || claim.is_managed {
+        return if (has_taken_over && !is_recovered) || claim.is_managed {
             Ok(())
         } else {
             Err(Objection::Unknown.error(&archive, owner))

@@ -69,6 +69,12 @@ impl Turn<'_> {
     pub(super) fn end_timeline(&mut self, cause: Cause) {
         if let Some((_, head)) = self.machine.change_log.current() {
             self.store_timeline(Timeline { cause: cause.into(), start: None, fork: Some(head) });
+        } else if let Some(ended) = self.machine.change_log.timeline()
+            && cause == Cause::Recovery
+            && self.machine.feature_level() < feature::CHANGE_LOG
+        {
+            // Nothing else distinguishes a forced copy of a downgraded cluster from the original.
+            self.store_timeline(Timeline { cause: cause.into(), ..ended });
         }
     }
 

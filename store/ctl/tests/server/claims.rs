@@ -1,6 +1,9 @@
 //! A backup command that succeeds has done what it says, also next to a copy of the cluster, and after objects were lost.
 
-use nix::sys::signal::Signal;
+use std::io::{BufRead, BufReader};
+
+use nix::sys::signal::{Signal, kill};
+use nix::unistd::Pid;
 
 use super::destination::{TestDestination, revision};
 use super::history::{fails, run, until};
@@ -51,12 +54,47 @@ fn a_copy_is_rejected_while_the_original_is_followed_and_after_that_has_stopped(
         .env(quorate_api::backup::MANAGED_VARIABLE, "true")
         .spawn()
         .unwrap();
-    let mut lines = std::io::BufRead::lines(std::io::BufReader::new(create.stderr.take().unwrap())).map(Result::unwrap);
+    let mut lines = BufReader::new(create.stderr.take().unwrap()).lines().map(Result::unwrap);
     assert!(lines.next().unwrap().contains("waiting"));
     put(&server, "c");
     assert!(lines.next().unwrap().contains("is still running") && !create.wait().unwrap().success());
     assert_eq!(following.end(Signal::SIGTERM).0, Some(0));
     assert!(destination.error_of(&copy, &["create"]).contains("after this cluster had started"));
+}
+
+#[test]
+fn a_forced_copy_of_a_downgraded_cluster_is_rejected() {
+    let (mut server, destination, dir) = (Side::quorate(), TestDestination::dir(), new_dir("copy"));
+    put(&server, "a");
+    destination.make(&server, &[]);
+    run(&server, &["downgrade enable 3.6"]);
+    until("a backup has no timeline", || {
+        let output = server.command(&["backup", "create", &destination.url]).output().unwrap();
+        String::from_utf8_lossy(&output.stderr).contains("below feature level 6")
+    });
+    server.restart_after(|data| copy(data, &dir));
+    let copy = Side::quorate_with(dir, &["--force-new-cluster"]);
+    put(&copy, "junk");
+    for command in ["create", "follow"] {
+        assert!(destination.error_of(&copy, &[command]).contains("may still be running"));
+    }
+    put(&server, "live");
+    destination.make(&server, &[]);
+    assert_eq!(keys(&destination.restore(&server, &[])), "a live");
+}
+
+#[test]
+fn a_follow_that_has_long_lost_its_cluster_fails_at_its_exit() {
+    let (mut server, destination) = (Side::quorate(), TestDestination::dir());
+    let mut following = server.command(&["backup", "follow", &destination.url]).spawn().unwrap();
+    let mut lines = BufReader::new(following.stderr.take().unwrap()).lines().map(Result::unwrap);
+    assert!(lines.any(|line| line.contains("Created backup")));
+    server.restart_after(|_| {
+        assert!(lines.any(|line| line.contains("No member sends its changes")));
+        kill(Pid::from_raw(following.id().cast_signed()), Signal::SIGTERM).unwrap();
+        assert!(lines.any(|line| line.contains("may not be uploaded")));
+    });
+    assert_eq!(following.wait().unwrap().code(), Some(1));
 }
 
 #[test]

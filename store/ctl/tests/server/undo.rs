@@ -168,6 +168,8 @@ fn a_mistake_older_than_the_history_is_undone_from_a_backup() {
     assert_eq!((state(&server), run(&server, &["get outside"])), (String::new(), String::new()));
     let other = retaining(&["--initial-cluster-token=other"]);
     assert!(fails(&other, &format!("{from_backup} --to=6"), 1).contains("--allow-other-cluster"));
+    let reversed = format!("{from_backup} --to=6 --until=4 --allow-other-cluster");
+    assert!(fails(&other, &reversed, 128).contains("must not be before"));
     run(&other, &[&format!("{from_backup} --to=4 --allow-other-cluster")]);
     assert_eq!(state(&other), "/a 1 /b 1");
     // Revision 12 is neither in the history nor in the backup, as when an undo is resumed after a compaction.

@@ -79,7 +79,7 @@ pub async fn run(context: &Context) -> Result<String, Error> {
     };
     if created.manifest.anchor.is_none() {
         eprintln!(
-            "Warning: below feature level 6, a copy of this cluster cannot be told from it: give each copy another destination"
+            "Warning: below feature level 6, a copy of this cluster may be taken for it: give each copy another destination"
         );
     }
     let snapshot = has_snapshot.then(|| created.archive.snapshot_path(&created.name));

@@ -239,7 +239,7 @@ async fn plan(
         }
         found => found?,
     };
-    if from > until && parsed.given(&UNTIL) && owner.is_some() {
+    if from > until && parsed.given(&UNTIL) {
         return Err(Error::Arguments("--until must not be before the point to return to"));
     }
     if ![&before.state, &current].into_iter().chain(&after).any(|state| state.has_selected(&options)) {

@@ -8,6 +8,7 @@ use jiff::Timestamp;
 use quorate_api::Error as Api;
 use quorate_api::admin::StateBegin;
 use quorate_api::etcdserverpb::{RangeRequest, WatchResponse};
+use quorate_backup::changes::takeover::is_recovered_without_timeline;
 use quorate_backup::follow::{Change, Shipper, check_no_gap, reached};
 use quorate_backup::history::{archive_of, enter, note_disk};
 use quorate_backup::owner::Heartbeat;
@@ -46,7 +47,7 @@ impl Follower {
         let now = state.begin.revision;
         let archive = archive_of(&self.destination, self.key.as_ref(), &state.begin, Timestamp::now()).await?;
         let reached = if resumes { reached(&archive.inspected().await?).await? } else { None };
-        if reached.is_none() {
+        if reached.is_none() || is_recovered_without_timeline(&state.begin) {
             // Check before shipping anything: the log of a cluster without a backup in the destination would never be
             // pruned.
             self.before.ensure_owner(&self.destination, self.key.as_ref(), &state.begin).await?;

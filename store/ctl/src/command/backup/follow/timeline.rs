@@ -33,6 +33,9 @@ const MERGE_INTERVAL: Duration = Duration::from_secs(600);
 /// Pause between two attempts to store a segment. Each attempt takes as long as the destination's own retries.
 const RETRY_PAUSE: Duration = Duration::from_secs(1);
 
+/// A cluster that stops responding less than this before the exit is taken to shut down too.
+const SILENCE_MAX: Duration = Duration::from_secs(10);
+
 /// A directory is checked this often, unless that would take more than this fraction of the time.
 const DIRECTORY_AUDIT_INTERVAL: Duration = Duration::from_secs(10);
 const AUDIT_PART: u32 = 50;
@@ -122,6 +125,7 @@ impl Follower {
         stored: &watch::Sender<Head>,
     ) -> Result<(), Error> {
         let (mut client, mut options, mut ends) = (self.client.clone(), self.options.clone(), self.ends.clone());
+        let (mut last_contact, mut is_reported) = (Instant::now(), false);
         loop {
             let opened = tokio::select! {
                 biased;
@@ -129,7 +133,11 @@ impl Follower {
                 () = async { shutdown_requested(&mut ends).await; sleep(LAST_REVISION_TIMEOUT).await } => break,
             };
             let received = match opened {
-                Ok((_, batches)) => self.receive(archive, batches, &mut builder, stored).await,
+                Ok((_, batches)) => {
+                    let received = self.receive(archive, batches, &mut builder, stored).await;
+                    (last_contact, is_reported) = (Instant::now(), false);
+                    received
+                }
                 Err(error) => Err(error),
             };
             if !matches!(received, Err(Error::Backup(Backup::Place(_)))) {
@@ -137,13 +145,16 @@ impl Follower {
             }
             builder.rewind();
             match received {
-                Ok(()) => break,
+                Ok(()) => return Ok(()),
                 Err(Error::Rpc(status)) if is_diverged(&status) => {
                     return Err(rolled_back(&self.destination, builder.committed().into()).into());
                 }
                 Err(Error::Rpc(status)) if is_transient(&status) || status.code() == Code::ResourceExhausted => {
                     if *ends.borrow() {
                         break;
+                    }
+                    if last_contact.elapsed() > SILENCE_MAX && !std::mem::replace(&mut is_reported, true) {
+                        eprintln!("No member sends its changes: {}", status.message());
                     }
                     self.shared.lag().failed(FailureReason::NoAnswer, status.message());
                     sleep(PAUSE).await;
@@ -152,7 +163,10 @@ impl Follower {
                 Err(error) => return Err(error),
             }
         }
-        Ok(())
+        match last_contact.elapsed() {
+            silence if silence > SILENCE_MAX => Err(Error::Unfollowed(silence.as_secs())),
+            _ => Ok(()),
+        }
     }
 
     /// Reads one stream. Returns `Ok` when the process is asked to exit and has received all that was committed by then.
