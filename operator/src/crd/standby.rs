@@ -84,6 +84,9 @@ pub struct Promote {
     pub ignore_fence: bool,
     /// Promotes even if users would lose or regain their access, or authentication would be disabled. `force` implies it. Defaults to false.
     pub allow_user_changes: bool,
+    /// The users that the planner has checked. The members abort the promotion if the source has others. Not a field of the CRD.
+    #[serde(skip)]
+    pub users_hash: Option<u64>,
 }
 
 /// A rejoin has no options.

@@ -10,8 +10,9 @@ use crate::observed::{Standby, StandbyPhase};
 impl Member {
     /// Starts this attempt to promote a standby.
     pub(crate) async fn start_promotion(&mut self, number: u32, options: Promote) -> Result<(), Error> {
-        let Promote { force, allow_clients, skip_hash_check, ignore_fence, allow_user_changes: _ } = options;
-        let request = Some(proto::PromoteRequest { force, allow_clients, skip_hash_check, ignore_fence });
+        let Promote { force, allow_clients, skip_hash_check, ignore_fence, allow_user_changes: _, users_hash } =
+            options;
+        let request = Some(proto::PromoteRequest { force, allow_clients, skip_hash_check, ignore_fence, users_hash });
         let attempt = proto::Attempt { number, request, ..Default::default() };
         self.client.start_promotion(timed(attempt, CHANGE_TIMEOUT)).await?;
         Ok(())

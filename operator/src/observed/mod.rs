@@ -99,6 +99,8 @@ pub struct UsersReport {
     pub promotion_obstacles: Vec<String>,
     /// The UIDs of the requested promotions that are older than that check.
     pub checked_promotions: Vec<String>,
+    /// The hash of the checked users, if another site may change them without this operator's knowledge.
+    pub users_hash: Option<u64>,
 }
 
 impl Observed {

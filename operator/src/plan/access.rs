@@ -4,7 +4,6 @@
 use crate::desired::Desired;
 use crate::observed::{MemberPhase, Observed};
 use crate::reason::WaitReason;
-use crate::record::RestoreStage;
 
 use super::facts::responding;
 use super::guard::{Guard, is_removed};
@@ -12,10 +11,10 @@ use super::{Context, Step, is_hibernating};
 
 /// Whether a member that starts now must wait. That ends when one member serves, because the users are replicated by then.
 pub(crate) fn must_await_users(desired: &Desired, observed: &Observed) -> bool {
-    let stage = observed.record.record().and_then(|record| Some(record.restore.as_ref()?.stage));
+    let restore = observed.record.record().and_then(|record| record.restore.as_ref());
     let may_be_stale = observed.statefulset.as_ref().map_or(observed.pods.is_empty(), |set| set.replicas == 0)
         || is_hibernating(desired, observed)
-        || matches!(stage, Some(RestoreStage::Switching | RestoreStage::Adopting));
+        || restore.is_some_and(|restore| restore.is_replacing_members());
     let has_served = responding(observed).any(|(ordinal, state)| {
         let is_ready = observed.pods.get(&ordinal).is_some_and(|pod| pod.ready && !pod.deleting);
         is_ready && state.phase == MemberPhase::Running && !state.awaits_users

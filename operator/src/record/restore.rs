@@ -36,6 +36,11 @@ pub enum RestoreStage {
 impl InPlaceRestore {
     /// Whether the StatefulSet has only the pod of the spare ordinal.
     pub(crate) fn runs_alone(&self) -> bool {
-        matches!(self.stage, RestoreStage::Switching | RestoreStage::Adopting | RestoreStage::Cleanup)
+        self.is_replacing_members() || self.stage == RestoreStage::Cleanup
+    }
+
+    /// Whether the old members stop or have stopped, and the restored cluster is not recorded yet.
+    pub(crate) fn is_replacing_members(&self) -> bool {
+        matches!(self.stage, RestoreStage::Switching | RestoreStage::Adopting)
     }
 }

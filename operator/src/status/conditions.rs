@@ -267,7 +267,7 @@ fn available(view: &View<'_>) -> Draft {
     }
     // This is stored before the members stop, so it stays true if the operator fails.
     let restore = view.observed.record.record().and_then(|record| record.restore.as_ref());
-    if restore.is_some_and(|restore| matches!(restore.stage, RestoreStage::Switching | RestoreStage::Adopting)) {
+    if restore.is_some_and(|restore| restore.is_replacing_members()) {
         return draft(type_::AVAILABLE, false, Reason::NoQuorum, "an in-place restore stops the members");
     }
     let leader = view.observed.leader();

@@ -156,9 +156,10 @@ impl Pass<'_> {
         };
         if let State::Compared(compared) = &state {
             report.promotion_obstacles.extend(revoked_at_source(compared, all));
-            // The source's site may have revoked access that has not been replicated yet.
-            if !compared.equals_source && all.iter().any(|user| user.spec.shared_id.is_some()) {
-                report.checked_promotions.clear();
+            // The source's site may have revoked access that has not been replicated yet, or may do so during the promotion.
+            if all.iter().any(|user| user.spec.shared_id.is_some()) {
+                report.users_hash = compared.users_hash;
+                report.checked_promotions.retain(|_| compared.equals_source);
             }
         }
         let (state, mut outcomes, mut untrusted) = (obstacle.map_or(state, State::Unknown), Vec::new(), Vec::new());

@@ -38,13 +38,15 @@ impl Request<'_> {
         let Some(standby) = standby(self.context.observed) else {
             return Ok(Progress::Waits("the cluster has no leader".to_owned()));
         };
-        // The number of attempts before this request started.
-        let before = self.before().and_then(|before| before.parse::<u32>().ok());
+        // The number of attempts before this request started, and the hash of the users that were checked then.
+        let mut recorded = self.before().unwrap_or_default().split(' ');
+        let before = recorded.next().and_then(|attempts| attempts.parse::<u32>().ok());
+        let users_hash = recorded.next().and_then(|hash| hash.parse::<u64>().ok());
         match (standby.phase, before) {
             (StandbyPhase::Primary, _) => match standby.promoted_at.filter(|_| is_running(self.seen)) {
                 Some(revision) if standby.was_forced => Ok(Progress::Complete(format!(
                     "the cluster was promoted by force at revision {revision} of its source, and its revision was bumped. Keep \
-                     spec.standby, so that the source is fenced if it returns"
+                     spec.standby, so that the source is fenced if it returns. Only a promoted restore of the source would fence this cluster instead"
                 ))),
                 Some(revision) => Ok(Progress::Complete(format!(
                     "the cluster was promoted at revision {revision} of its source: stop the source, unless it is now a standby"
@@ -65,9 +67,15 @@ impl Request<'_> {
                 self.within(QUICK_TASK_TIMEOUT, waits, "the standby is being seeded")
             }
             (StandbyPhase::Following, None) if let Some(obstacle) = self.check_users(options) => obstacle,
-            (StandbyPhase::Following, None) => Ok(Progress::Begins(standby.attempt.to_string())),
+            (StandbyPhase::Following, None) => {
+                let report = self.context.observed.users.as_ref().filter(|_| !options.allow_user_changes);
+                Ok(Progress::Begins(match report.and_then(|report| report.users_hash) {
+                    Some(hash) => format!("{} {hash}", standby.attempt),
+                    None => standby.attempt.to_string(),
+                }))
+            }
             (StandbyPhase::Following, Some(before)) => {
-                let action = Action::PromoteStandby { attempt: before + 1, options };
+                let action = Action::PromoteStandby { attempt: before + 1, options: Promote { users_hash, ..options } };
                 let step = Step::act(action, "a QuorateOperation requested it");
                 self.within(QUICK_TASK_TIMEOUT, Progress::Does(step), "see the logs of the members")
             }
@@ -116,6 +124,22 @@ mod tests {
             state_of(&mut observed, 0).standby = result;
             assert_eq!(act(&desired, &mut observed, 2), None);
             assert!(shown(&observed).0 == phase && shown(&observed).2.contains(text), "{:?}", shown(&observed));
+        }
+    }
+
+    #[test]
+    fn a_promotion_is_bound_to_the_users_that_were_checked_at_its_start() {
+        for (allow_user_changes, users_hash) in [(false, Some(7)), (true, None)] {
+            let options = Promote { allow_user_changes, ..Default::default() };
+            let (mut desired, mut observed) = asked(3, [Task::Promote(options)]);
+            desired.auth = Some(Default::default());
+            state_of(&mut observed, 0).standby.phase = StandbyPhase::Following;
+            let report = observed.users.insert(Default::default());
+            (report.checked_promotions, report.users_hash) = (vec!["uid-0".to_owned()], Some(7));
+            let action = Some(Action::PromoteStandby { attempt: 1, options: Promote { users_hash, ..options } });
+            assert_eq!(act(&desired, &mut observed, 0), action);
+            observed.users.as_mut().unwrap().users_hash = Some(8);
+            assert_eq!(act(&desired, &mut observed, 1), action);
         }
     }
 

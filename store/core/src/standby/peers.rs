@@ -6,7 +6,7 @@ use quorate_api::admin::fence_change::Kind as FenceKind;
 use quorate_api::admin::{ClusterInfo, Demotion, Epoch, FenceChange, GroupEndpoint, SourceChange};
 
 use super::epoch::{self, chain, current, is_forced, is_newer, is_same, newest, outranks_group, state};
-use super::{OWN_FENCE, Phase, Step, fence_id, group, is_standby, is_unseeded};
+use super::{OWN_FENCE, Phase, StandbyState, Step, fence_id, group, is_standby, is_unseeded};
 use crate::log::MemberId;
 
 /// The alarm on the copies of an attached primary in epoch 0.
@@ -252,18 +252,23 @@ fn fence(own: &ClusterInfo, peer: &ClusterInfo, is_former_source: bool) -> Optio
         .then_some(Action::Supersede(epoch))
 }
 
+/// `first`, its source, the source of that, and so on, as far as they are in `others`. `None` if they form a cycle.
+fn source_chain<'c>(first: &'c ClusterInfo, others: &'c [ClusterInfo]) -> Option<Vec<&'c StandbyState>> {
+    let source_of = |cluster: &&ClusterInfo| {
+        others
+            .iter()
+            .chain([first])
+            .find(|other| is_standby(state(cluster)) && other.cluster_id == state(cluster).source_cluster_id)
+    };
+    let chain: Vec<_> = std::iter::successors(Some(first), source_of).map(state).take(others.len() + 2).collect();
+    (chain.len() <= others.len() + 1).then_some(chain)
+}
+
 /// Whether the source does not prevent a forced promotion although it may respond: it has no usable data, is already replaced, or is in a
 /// cycle of standbys after a rollback.
 pub fn is_source_out_of_service(own: &ClusterInfo, peers: &[ClusterInfo]) -> bool {
-    let source_of = |cluster: &&ClusterInfo| {
-        peers
-            .iter()
-            .chain([own])
-            .find(|peer| is_standby(state(cluster)) && peer.cluster_id == state(cluster).source_cluster_id)
-    };
-    let path = std::iter::successors(Some(own), source_of).map(state).take(peers.len() + 2);
-    path.enumerate()
-        .any(|(hops, one)| hops > peers.len() || is_unseeded(one) || one.diverged || group(one).successor.is_some())
+    let is_unusable = |one: &StandbyState| is_unseeded(one) || one.diverged || group(one).successor.is_some();
+    source_chain(own, peers).is_none_or(|chain| chain.into_iter().any(is_unusable))
 }
 
 /// A detached cluster may be a drill. It counts only if every endpoint has responded, and no cluster of another group has data.
@@ -328,10 +333,13 @@ pub fn is_rival(own: &ClusterInfo, peer: &ClusterInfo) -> bool {
 
 /// The cluster to rejoin: the newest primary, or else a standby that follows it.
 pub fn rejoin_target<'p>(own: &ClusterInfo, peers: &'p [ClusterInfo], is_complete: bool) -> Option<&'p ClusterInfo> {
+    // No primary is behind a standby that has lost its source, or that is in a cycle, or would be after the rejoin.
+    let follows_another =
+        |one: &StandbyState| !is_standby(one) || (one.source_cluster_id != own.cluster_id && one.problem.is_empty());
     let is_usable = |peer: &&ClusterInfo| {
-        let theirs = state(peer);
-        let follows =
-            theirs.phase() == Phase::Following && !theirs.diverged && theirs.source_cluster_id != own.cluster_id;
+        let follows = state(peer).phase() == Phase::Following
+            && !state(peer).diverged
+            && source_chain(peer, peers).is_some_and(|chain| chain.into_iter().all(follows_another));
         let is_replaced = peers.iter().chain([own]).any(|other| is_newer(&newest(other), &current(peer)));
         !is_replaced && (is_writable(peer) || (follows && !is_writable(own)))
     };
@@ -375,4 +383,27 @@ pub fn restart_seeding(own: &ClusterInfo) -> Option<Step> {
     let is_first = ours.phase() == Phase::Seeding && ours.verified_revision == 0;
     let source = ClusterInfo { cluster_id: ours.source_cluster_id, ..own.clone() };
     (own.has_epochs && is_first && own.revision > 1).then(|| reset(own, &source, 0))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn standby(cluster_id: u64, source_cluster_id: u64, problem: &str) -> ClusterInfo {
+        let (phase, problem) = (Phase::Following.into(), problem.to_owned());
+        let state = Some(StandbyState { phase, source_cluster_id, problem, ..Default::default() });
+        ClusterInfo { cluster_id, state, has_epochs: true, ..Default::default() }
+    }
+
+    #[test]
+    fn a_cluster_rejoins_a_standby_only_if_that_may_lead_to_a_primary() {
+        for (peers, has_target) in [
+            ([standby(2, 3, ""), standby(3, 9, "")], true),
+            ([standby(2, 3, ""), standby(3, 9, "the source did not respond")], false),
+            ([standby(2, 3, ""), standby(3, 1, "")], false),
+            ([standby(2, 3, ""), standby(3, 2, "")], false),
+        ] {
+            assert_eq!(rejoin_target(&standby(1, 9, ""), &peers, true).is_some(), has_target, "{peers:?}");
+        }
+    }
 }

@@ -34,7 +34,7 @@ pub enum Error {
     #[error("the source still responds, so a forced promotion would leave two primaries")]
     SourceAlive,
     #[error(
-        "another standby has fenced the source, and may accept writes: use that cluster. If it is permanently stopped, promote with --force and --ignore-fence"
+        "another standby has fenced the source, or a restore of it was promoted, and may accept writes: use that cluster. If it is permanently stopped, promote with --force and --ignore-fence"
     )]
     Superseded,
     #[error("the standby's leader changed")]

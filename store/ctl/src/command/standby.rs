@@ -72,7 +72,7 @@ pub async fn promote(context: &Context) -> Result<(), Error> {
     let [force, allow_clients, skip_hash_check, ignore_fence] =
         [FORCE, ALLOW_CLIENTS, SKIP_HASH_CHECK, IGNORE_FENCE].map(|flag| context.parsed.bool(&flag));
     let client = connect(&context.settings.client, Instant::now() + context.settings.command_timeout).await?;
-    let request = PromoteRequest { force, allow_clients, skip_hash_check, ignore_fence };
+    let request = PromoteRequest { force, allow_clients, skip_hash_check, ignore_fence, users_hash: None };
     let response =
         call_any(client, &context.settings.client, async |client| client.standby().promote(request).await).await;
     let response = response.map_err(|status| match status.code() {

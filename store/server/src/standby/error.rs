@@ -56,6 +56,8 @@ pub enum Error {
     KeysDiffer(i64),
     #[error("the source's leases changed during the promotion; retry")]
     LeasesDiffer,
+    #[error("the source's users or roles have changed since they were checked; retry")]
+    UsersChanged,
     #[error("HashKV at revision {revision} is {found}, but {expected} in the source")]
     Mismatch { revision: i64, found: u32, expected: u32 },
     #[error(

@@ -1,6 +1,5 @@
 //! The procedures of a replication group that the operator requests with one call, where an administrator runs several commands.
 
-use std::collections::BTreeSet;
 use std::time::Duration;
 
 use prost::Message as _;
@@ -58,14 +57,15 @@ pub(crate) async fn promote_restored(primary: &Primary, cluster_id: u64) -> Resu
 ///
 /// # Errors
 /// The source responds, and so still decides the users.
-pub(crate) async fn delete_users(primary: &Primary, names: &BTreeSet<&str>) -> Result<(), quorate_api::Error> {
+pub(crate) async fn delete_users(primary: &Primary, names: &[String]) -> Result<(), quorate_api::Error> {
     let (store, source) = (primary.store(), primary.source().ok_or_else(rejection)?);
     if is_source_alive(source, &source.survey().await.found).await {
         return Err(rejection());
     }
     let auth = store.auth();
     let mut message = auth.to_message();
-    let kept = auth.users().filter(|name| !names.contains(name)).filter_map(|name| auth.to_user(name));
+    let kept =
+        auth.users().filter(|name| names.iter().all(|deleted| deleted != name)).filter_map(|name| auth.to_user(name));
     message.users = kept.map(|user| user.encode_to_vec().into()).collect();
     propose_step(store, Call::internal(), store.status().term, Step::Users(message)).await?;
     tracing::info!(users = ?names, by = "the operator", "deleted users before a forced promotion");

@@ -6,7 +6,7 @@ use std::time::{Duration, Instant};
 use quorate_api::admin::fence_change::Kind as FenceKind;
 use quorate_api::admin::{ClusterInfo, DescribeRequest, PromoteRequest, Promotion};
 use quorate_api::etcdserverpb as pb;
-use quorate_core::changes::leases_hash;
+use quorate_core::changes::{leases_hash, users_hash};
 use quorate_core::log::MemberId;
 use quorate_core::standby::promotion::{self, Stage};
 use quorate_core::standby::{self, StandbyState, Step};
@@ -102,6 +102,10 @@ impl promotion::Leader for Leader<'_> {
             if blocking(move || Ok(leases_hash(&*view)?)).await? != info.leases_hash {
                 return Err(Error::LeasesDiffer);
             }
+        }
+        let checked = self.state().request.and_then(|request| request.users_hash);
+        if checked.is_some_and(|checked| checked != users_hash(&self.store.auth())) {
+            return Err(Error::UsersChanged);
         }
         match self.has_current_users().await? {
             Some(false) => Err(promotion::Error::Changed.into()),

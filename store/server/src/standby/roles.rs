@@ -122,7 +122,7 @@ pub(crate) async fn rejoin(primary: &Primary, call: &Call, exported_revision: i6
     let (survey, own) = (source.survey().await, current_info(store, call).await?);
     let Some(target) = peers::rejoin_target(&own, &survey.found, survey.is_complete) else {
         let unusable = survey.found.iter().map(|peer| match standby::is_standby(epoch::state(peer)) {
-            true => format!("cluster {:x} is a standby", peer.cluster_id),
+            true => format!("cluster {:x} is a standby that may not follow a primary", peer.cluster_id),
             false => {
                 format!("cluster {:x} is fenced or older, or is detached and not the only one listed", peer.cluster_id)
             }

@@ -81,6 +81,8 @@ pub(crate) enum Operation {
     AdmitData,
     /// Admitting a call that copies the database.
     AdmitCopy,
+    /// Accepting a user that the operator manages, and so may have revoked on the primary.
+    AdmitManagedUser,
     /// Anything that etcd's learners reject.
     ServeAsVoter,
     /// Serving a watch, or a client that requires a leader.
@@ -218,7 +220,7 @@ impl ServingState {
         };
         rule(true, Rejection::NotPrimary, &[Renew])?;
         rule(denied, Rejection::UsersUnknown, &[AdmitData, AdmitCopy, ServeLive, ProbeRead, ProbeLag])?;
-        let misleading = [ServeLive, Forward, ListLeases, ReadPrimary, ProbeRead, ProbeLag];
+        let misleading = [AdmitManagedUser, ServeLive, Forward, ListLeases, ReadPrimary, ProbeRead, ProbeLag];
         rule(replaced && phase == Phase::Primary, Rejection::Replaced, &misleading)?;
         rule(replaced, Rejection::Superseded, &misleading)?;
         rule(self_fenced, Rejection::Unattached, &misleading)?;
@@ -229,7 +231,7 @@ impl ServingState {
         rule(phase == Phase::Seeding, Rejection::Seeding, &needs_keys)?;
         rule(read_only, Rejection::ReadOnly, &[Forward])?;
         rule(superseded, Rejection::Superseded, &[Forward, ListLeases, ReadPrimary, ProbeRead])?;
-        rule(diverged, Rejection::Diverged, &[Forward, ReadPrimary])?;
+        rule(diverged, Rejection::Diverged, &[AdmitManagedUser, Forward, ReadPrimary])?;
         rule(needs_seed, Rejection::Seeding, &[Forward, ReadPrimary, ProbeRead])?;
         rule(mismatch, Rejection::Mismatch, &[ReadPrimary, ProbeRead])
     }

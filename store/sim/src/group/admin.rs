@@ -155,6 +155,9 @@ async fn rejoin(member: Member<'_>) -> Result<(), Error> {
         member.world.borrow_mut().export(member.at, &frozen);
         revision = frozen.machine.revision();
     }
+    if !peers::is_writable(target) {
+        member.world.borrow_mut().ledger.forget_revocations(member.at);
+    }
     member.step(peers::reset(&member.read(Site::info), target, revision)).await?;
     member.record("group: rejoins");
     Ok(())

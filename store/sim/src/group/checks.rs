@@ -44,6 +44,11 @@ impl Ledger {
         self.contact_ms = [0; SITES];
     }
 
+    /// The administrator has made this site a copy of a standby, which may lag behind the revocations as it does behind the keys.
+    pub fn forget_revocations(&mut self, at: usize) {
+        self.revoked[at].clear();
+    }
+
     /// The administrator has replaced this site's data.
     pub fn forget(&mut self, at: usize) {
         self.held[at].clear();

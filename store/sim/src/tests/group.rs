@@ -38,7 +38,8 @@ fn each_missing_protection_of_a_group_is_found() {
 
 #[test]
 fn rollbacks_and_promoted_restores_leave_a_group_that_can_be_repaired() {
-    for seed in [81, 287, 292, 321, 528, 593, 885, 2138, 2574, 4209, 795_680_110_080] {
+    for seed in [81, 287, 292, 321, 528, 593, 885, 2138, 2574, 4209, 614_856_815_291, 637_548_356_162, 795_680_110_080]
+    {
         passing(&options(), seed..=seed);
     }
 }

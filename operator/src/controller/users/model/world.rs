@@ -270,6 +270,7 @@ impl Io for (&mut World, usize) {
             changed: held.difference(&wanted).cloned().collect(),
             missing: wanted.difference(held).cloned().collect(),
             equals_source: self.0.follows(self.1) && *held == self.0.clusters[1 - self.1].users,
+            users_hash: Some(held.len() as u64),
         })
     }
 

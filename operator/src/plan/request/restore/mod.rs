@@ -56,8 +56,7 @@ pub(in crate::plan) fn exclusive(context: Context<'_>) -> Option<Step> {
 /// Whether the old members have exited, and the restored cluster is not recorded yet.
 pub(crate) fn has_stopped_old_cluster(observed: &Observed) -> bool {
     observed.record.record().and_then(|record| record.restore.as_ref()).is_some_and(|restore| {
-        matches!(restore.stage, RestoreStage::Switching | RestoreStage::Adopting)
-            && observed.pods.keys().all(|ordinal| *ordinal == restore.ordinal)
+        restore.is_replacing_members() && observed.pods.keys().all(|ordinal| *ordinal == restore.ordinal)
     })
 }
 

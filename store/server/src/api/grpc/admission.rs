@@ -215,6 +215,8 @@ mod tests {
             let failed: Vec<_> = later_steps.into_iter().filter(|step| state.check(*step).is_err()).collect();
             assert_eq!(failed, failing, "{state:?}");
             assert_eq!(state.check(Operation::Renew).is_ok(), state.standby.is_none(), "{state:?}");
+            let has_stopped = state.standby.is_some_and(|one| one.replaced || one.self_fenced || one.diverged);
+            assert_eq!(state.check(Operation::AdmitManagedUser).is_err(), has_stopped, "{state:?}");
         }
     }
 

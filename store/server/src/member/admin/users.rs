@@ -5,6 +5,7 @@ use std::collections::{BTreeSet, HashMap};
 use quorate_api::admin::{CompareUsersResponse, SetUsersRequest};
 use quorate_api::{Error as ApiError, MANAGED_USER_PREFIX};
 use quorate_core::auth::{Auth, Change, Proof};
+use quorate_core::changes::users_hash;
 use quorate_core::command::Request as Command;
 use quorate_core::feature;
 use sha2::{Digest, Sha256};
@@ -64,31 +65,34 @@ impl AdminService {
 
     /// Returns whether authentication is enabled. A standby only deletes the users that would change, and only if its source is down.
     pub(super) async fn manage_users(&self, request: SetUsersRequest) -> Result<bool, Status> {
-        let (store, (_lock, changes)) = (self.store()?, self.prepare(request).await?);
+        let store = self.store()?;
         if store.standby().is_standby() {
-            store.reader(Call::internal()).linearizable().await?;
-            let auth = store.auth();
-            let changes = changes(&auth);
-            let changed: BTreeSet<&str> =
-                changes.iter().map(Change::subject).filter(|name| auth.proof(name).is_some()).collect();
+            let changed = self.diff_local_users(request).await?.changed;
             if !changed.is_empty() {
                 delete_users(&*self.primary()?, &changed).await?;
             }
         } else {
+            let (_lock, changes) = self.prepare(request).await?;
             change(&store, Call::internal(), changes).await?;
         }
         Ok(store.auth().is_enabled())
     }
 
     pub(super) async fn diff_users(&self, request: SetUsersRequest) -> Result<CompareUsersResponse, Status> {
-        let primary = self.primary()?;
-        primary.store().reader(Call::internal()).linearizable().await?;
-        let equals_source = has_users_of_source(&primary).await;
-        let ((_lock, changes), auth) = (self.prepare(request).await?, primary.store().auth());
+        let equals_source = has_users_of_source(&*self.primary()?).await;
+        Ok(CompareUsersResponse { equals_source, ..self.diff_local_users(request).await? })
+    }
+
+    /// Compares without contacting the source.
+    async fn diff_local_users(&self, request: SetUsersRequest) -> Result<CompareUsersResponse, Status> {
+        let store = self.store()?;
+        store.reader(Call::internal()).linearizable().await?;
+        let ((_lock, changes), auth) = (self.prepare(request).await?, store.auth());
         let subjects: BTreeSet<String> = changes(&auth).iter().map(|change| change.subject().to_owned()).collect();
         let existing: BTreeSet<&str> = auth.users().collect();
         let (changed, missing) = subjects.into_iter().partition(|name| existing.contains(name.as_str()));
-        Ok(CompareUsersResponse { auth_enabled: auth.is_enabled(), changed, missing, equals_source })
+        let (auth_enabled, users_hash) = (auth.is_enabled(), Some(users_hash(&auth)));
+        Ok(CompareUsersResponse { auth_enabled, changed, missing, equals_source: false, users_hash })
     }
 
     /// Validates the request and hashes its passwords. Returns the lock on the managed users, and what computes their changes.

@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use bytes::Bytes;
-use quorate_api::Error as ApiError;
+use quorate_api::{Error as ApiError, MANAGED_USER_PREFIX};
 use quorate_core::apply::each_attached;
 use quorate_core::auth::{Auth, Caller};
 use quorate_core::command::Request;
@@ -12,6 +12,7 @@ use quorate_core::feature;
 use super::Store;
 use crate::state::auth::Identified;
 use crate::state::call::Call;
+use crate::state::serving::Operation;
 use crate::telemetry::activity::ClientName;
 
 /// Permission for a read, with the users and roles that granted it (`None` if authentication was disabled). The read's
@@ -94,12 +95,20 @@ impl Permissions<'_> {
         Ok(caller)
     }
 
-    /// Resolves credentials to a caller. If the token was assigned at an index that this member has not applied yet,
-    /// waits for it.
+    /// Resolves credentials to a caller.
     ///
     /// # Errors
-    /// InvalidAuthToken, or a time-out without a quorum.
+    /// InvalidAuthToken, a time-out without a quorum, or this cluster no longer learns of the caller's revocation.
     pub async fn identify(self) -> Result<Caller, ApiError> {
+        let caller = self.resolve_credentials().await?;
+        if caller.user.starts_with(MANAGED_USER_PREFIX) {
+            self.store.serving_state().check(Operation::AdmitManagedUser)?;
+        }
+        Ok(caller)
+    }
+
+    /// If the token was assigned at an index that this member has not applied yet, waits for it.
+    async fn resolve_credentials(self) -> Result<Caller, ApiError> {
         // Read this first: a token is registered before its index counts as applied.
         let applied = self.store.status().applied;
         match self.store.0.access.identify(&self.call.credentials)? {

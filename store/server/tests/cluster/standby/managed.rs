@@ -1,6 +1,6 @@
 //! The Admin calls with which the operator manages a replication group.
 
-use quorate_api::admin::{ManagedUser, PromoteRestoredRequest, SetUsersRequest, StartRejoinRequest};
+use quorate_api::admin::{ManagedPermission, ManagedUser, PromoteRestoredRequest, SetUsersRequest, StartRejoinRequest};
 use quorate_testkit::{authorized, binary};
 
 use super::*;
@@ -93,4 +93,55 @@ async fn a_standby_reports_the_users_that_differ_and_deletes_them_only_without_i
     copy.admin().set_users(declared()).await.unwrap();
     ctl(dir.path(), &copy, "promote --force");
     assert_eq!(ctl(dir.path(), &copy, "user list"), "quorate.io/same\n");
+}
+
+/// A user that may read the key `first`.
+fn reader(name: &str) -> ManagedUser {
+    let permission = ManagedPermission { key: "first".into(), read: true, ..Default::default() };
+    let (name, password) = (format!("quorate.io/{name}"), Some("pw".to_owned()));
+    ManagedUser { name, password, root: false, permissions: vec![permission] }
+}
+
+#[tokio::test]
+async fn a_promotion_is_aborted_if_the_users_have_changed_since_they_were_compared() {
+    let dir = tempfile::tempdir().unwrap();
+    let source = quorate(dir.path(), 1).await;
+    let declare = |users| authorized(SetUsersRequest { users, unlisted: Vec::new() });
+    source[0].until(|state| state.feature_level == state.known_feature_level).await;
+    source[0].admin().set_users(declare(vec![reader("app")])).await.unwrap();
+    let copy = standby(dir.path(), 1, &source, &[]).remove(0);
+    following(&copy).await;
+    let checked = async || {
+        let users_hash = copy.admin().compare_users(declare(Vec::new())).await.unwrap().into_inner().users_hash;
+        PromoteRequest { users_hash, ..PLANNED }
+    };
+    let outdated = checked().await;
+    source[0].admin().set_users(declare(Vec::new())).await.unwrap();
+    let error = promote(&copy, outdated).await.unwrap_err();
+    assert!(error.message().contains("users or roles have changed"), "{error}");
+    promote(&copy, checked().await).await.unwrap();
+}
+
+#[tokio::test]
+async fn a_fenced_primary_rejects_the_managed_users_whose_revocation_it_would_miss() {
+    let dir = tempfile::tempdir().unwrap();
+    let (dir, source) = (dir.path(), quorate(dir.path(), 1).await.remove(0));
+    source.until(|state| state.feature_level == state.known_feature_level).await;
+    let users = SetUsersRequest { users: vec![reader("app")], unlisted: Vec::new() };
+    source.admin().set_users(authorized(users)).await.unwrap();
+    for command in ["user add root:pw", "role add root", "user grant-role root root", "auth enable"] {
+        ctl(dir, &source, command);
+    }
+    let copy = standby(dir, 1, std::slice::from_ref(&source), &["--standby-user=root", "--standby-password=pw"]);
+    copy[0].until(|state| state.standby.as_ref().is_some_and(|state| state.phase() == Phase::Following)).await;
+    let read =
+        |member: &Member, user: &str| try_ctl(dir, member, &format!("--user={user}:pw get first --consistency=s"));
+    assert!(read(&source, "quorate.io/app").0);
+
+    ctl(dir, &copy[0], "--user=root:pw promote --allow-clients");
+    let is_final = |state: &StandbyState| state.group.as_ref().is_some_and(|group| group.successor.is_some());
+    source.until(|state| state.standby.as_ref().is_some_and(is_final)).await;
+    let (succeeded, output) = read(&source, "quorate.io/app");
+    assert!(!succeeded && output.contains(FENCED), "{output}");
+    assert!(read(&source, "root").0 && read(&copy[0], "quorate.io/app").0);
 }

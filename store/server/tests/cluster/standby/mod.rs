@@ -25,7 +25,7 @@ use crate::users::{DENIED, auth, denials, log_in, make_users, with};
 const CORRUPT: &str = "etcdserver: corrupt cluster";
 const FENCED: &str = "this cluster is fenced";
 const PLANNED: PromoteRequest =
-    PromoteRequest { force: false, allow_clients: true, skip_hash_check: false, ignore_fence: false };
+    PromoteRequest { force: false, allow_clients: true, skip_hash_check: false, ignore_fence: false, users_hash: None };
 const FORCED: PromoteRequest = PromoteRequest { force: true, ..PLANNED };
 
 fn source_flag<'m>(source: impl IntoIterator<Item = &'m Member>) -> String {
