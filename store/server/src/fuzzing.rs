@@ -16,6 +16,7 @@ use tokio_util::io::InspectReader;
 use crate::api::gateway::splitter::JsonSplitter;
 use crate::api::gateway::{decode, websocket};
 use crate::api::listen::authority::AnyAuthority;
+use crate::api::listen::request_target::EscapedTarget;
 use crate::config::{self, Jwt, SignMethod};
 use crate::net::rewrite::apply;
 use crate::net::tls::server_name::Mask;
@@ -85,12 +86,13 @@ pub fn websocket(data: &[u8]) {
     }
 }
 
-/// Checks that the connection's input filters produce the same output for any chunking, and never more bytes than they
-/// read.
+/// Checks that the connection's input filters produce the same output for any chunking, and that an HTTP/2 frame never
+/// grows.
 pub fn connection(data: &[u8]) {
     let rewritten = apply(AnyAuthority::default(), data, usize::MAX);
     assert!(rewritten.len() <= data.len());
     assert_eq!(apply(AnyAuthority::default(), data, 3), rewritten);
+    assert_eq!(apply(EscapedTarget::new(true), data, 3), apply(EscapedTarget::new(true), data, usize::MAX));
     // Outside a handshake, the mask parses the records but changes nothing.
     assert_eq!(apply(Mask::default(), data, 3), data);
 }

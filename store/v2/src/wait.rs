@@ -5,7 +5,7 @@ use quorate_api::Error as ApiError;
 use quorate_api::etcdserverpb as pb;
 use quorate_api::mvccpb::{self, event::EventType};
 
-use crate::backend::{Backend, point, read};
+use crate::backend::{Backend, point, range, read};
 use crate::error::{Code, Error};
 use crate::layout::{self, Record};
 use crate::node::{Event, Node, THIS_INDEX};
@@ -16,6 +16,24 @@ async fn read_at(backend: &impl Backend, key: Bytes, revision: i64) -> Result<Op
 }
 
 impl Wait {
+    /// Moves the index past the compaction, if the compacted revisions provably had no event for this wait. An index that is not above
+    /// `timeline_start` stays, because a restore may have removed events that the client has seen.
+    pub async fn skip_compacted(self, backend: &impl Backend, compact_revision: i64, timeline_start: i64) -> Wait {
+        if self.index <= timeline_start || self.index > compact_revision || self.check_access(backend).is_err() {
+            return self;
+        }
+        let node = layout::nodes(&self.path);
+        let watched = if self.recursive { range(node.clone(), 1) } else { point(node.start.clone()) };
+        let since_index = |range: pb::RangeRequest| pb::RangeRequest { min_mod_revision: self.index, ..range };
+        let ranges = [point(node.start), since_index(watched), since_index(point(layout::last_deletion()))]
+            .map(|range| pb::RangeRequest { revision: compact_revision, keys_only: true, ..range });
+        let Ok(mut reads) = read(backend, ranges.into(), true).await else { return self };
+        let [exists, was_written, has_deletion] = [(); 3].map(|()| reads.one().is_some());
+        // Only the last deletion is recorded, so any deletion may have concerned a missing node, or the contents of a directory.
+        let is_quiet = !was_written && (!has_deletion || (exists && !self.recursive));
+        if is_quiet { Wait { index: compact_revision + 1, ..self } } else { self }
+    }
+
     /// The v3 watch that reports the changes.
     ///
     /// # Errors

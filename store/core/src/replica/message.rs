@@ -68,6 +68,11 @@ impl Message {
         self.0.term
     }
 
+    /// Whether it is Raft's AppendEntries, with or without entries.
+    pub fn is_append(&self) -> bool {
+        self.0.get_msg_type() == MessageType::MsgAppend
+    }
+
     /// Whether it carries log entries. A ReadIndex message uses the same field for its context.
     pub fn has_entries(&self) -> bool {
         !matches!(self.0.get_msg_type(), MessageType::MsgReadIndex | MessageType::MsgReadIndexResp)

@@ -52,6 +52,10 @@ impl<S: AsyncRead + Unpin, R: Rewrite> AsyncRead for Rewritten<S, R> {
                 this.state = None;
                 break;
             };
+            if state.input.is_empty() {
+                // An idle connection must not keep the buffer of its largest read.
+                (state.input, state.output) = Default::default();
+            }
             let start = buf.filled().len();
             ready!(Pin::new(&mut this.stream).poll_read(cx, buf))?;
             let is_eof = buf.filled().len() == start;

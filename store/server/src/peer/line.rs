@@ -19,6 +19,7 @@ use super::handshake::{PROTOCOL_BOTH_WAYS, PROTOCOL_REACHABLE, PROTOCOL_TRACE};
 use super::queue::Queued;
 use super::route::Lane;
 use super::{Frame, Peers, Stream};
+use crate::telemetry::link::Appends;
 
 /// How often the round trip is measured.
 const PING_INTERVAL: Duration = Duration::from_secs(1);
@@ -149,14 +150,17 @@ impl Line {
             let turn_ends = lane.turn_ends();
             tokio::pin!(turn_ends);
             loop {
+                let mut appends = Appends::default();
                 tokio::select! {
                     () = &mut turn_ends => break,
                     frame = frames.recv() => {
                         let Some(queued) = frame else { return Ok(()) };
                         self.put(&mut buffer, &queued);
+                        appends += queued.frame.appends();
                         while buffer.len() < WRITE_BYTES_MAX {
                             let Ok(queued) = frames.try_recv() else { break };
                             self.put(&mut buffer, &queued);
+                            appends += queued.frame.appends();
                         }
                     }
                     _ = ping.tick() => {
@@ -168,7 +172,10 @@ impl Line {
                 }
                 let bytes = buffer.len();
                 self.write(&mut buffer).await?;
-                links.update_known(id, |link| link.sent_bytes += bytes as u64);
+                links.update_known(id, |link| {
+                    link.sent_bytes += bytes as u64;
+                    link.sent_appends += appends;
+                });
                 slice.spend(bytes).await;
             }
             self.settle().await?;

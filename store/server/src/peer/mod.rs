@@ -322,8 +322,9 @@ impl Peers {
 
     /// Sends a raft message, or reports its recipient to raft as unreachable.
     pub fn send(&self, message: Message) {
-        let to = message.to();
+        let (to, is_append) = (message.to(), message.is_append());
         if !self.queue(to, Frame::Raft(message)) {
+            self.0.links.update_known(to, |link| link.dropped_appends += u64::from(is_append));
             self.0.local.inbox.push(Input::Event(Event::Unreachable { id: to }));
         }
     }
@@ -396,7 +397,10 @@ impl Peers {
     /// Records the round-trip time of a ping.
     fn measured(&self, id: MemberId, now: Duration) {
         self.0.local.metrics.peers.round_trip(id, now);
-        self.0.links.update_known(id, |link| link.round_trip = baseline(link.round_trip, now));
+        self.0.links.update_known(id, |link| {
+            link.round_trip = baseline(link.round_trip, now);
+            link.round_trips.record(now.as_secs_f64() * 1e3);
+        });
     }
 
     fn fetches(&self) -> MutexGuard<'_, HashMap<MemberId, oneshot::Sender<Stream>>> {

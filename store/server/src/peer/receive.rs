@@ -70,8 +70,11 @@ pub(super) async fn frames(
             membership = peers.local().membership.load_full();
             from.check(&membership)?;
         }
-        peers.links().update_known(from.id, |link| link.received_bytes += bytes as u64 + 4);
         let frame = Frame::decode(body.freeze()).map_err(|error| handshake::Error::Refused(error.to_string()))?;
+        peers.links().update_known(from.id, |link| {
+            link.received_bytes += bytes as u64 + 4;
+            link.received_appends += frame.appends();
+        });
         let event = match frame {
             Frame::Raft(message) if message.from() != from.id => {
                 return Err(handshake::Error::Malformed("it sent a raft message with another member's id"));

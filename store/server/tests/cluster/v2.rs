@@ -147,6 +147,78 @@ async fn a_directory_expires_after_the_leader_has_died_and_waits_reach_back_to_t
 }
 
 #[tokio::test]
+async fn a_wait_continues_past_a_compaction_unless_it_may_have_missed_an_event_or_a_restore() {
+    let dir = tempfile::tempdir().unwrap();
+    let member = cluster(dir.path(), 1).await.remove(0);
+    member.until(|state| state.feature_level == quorate_core::feature::KNOWN).await;
+    // Error 401 has the status 400.
+    let status = |member: &Member, query: &str, index: i64| {
+        http(member.client, &format!("GET /v2/keys{query}&wait=true&waitIndex={index}"), &[], "").status
+    };
+    let compact = async || {
+        member.put("v3", "v").await;
+        let revision = call(&member, "PUT", "/busy")["node"]["modifiedIndex"].as_i64().unwrap();
+        member.kv().compact(pb::CompactionRequest { revision, physical: true }).await.unwrap();
+    };
+    call(&member, "PUT", "/dir/other");
+    let index = call(&member, "PUT", "/dir/quiet?value=1")["node"]["modifiedIndex"].as_i64().unwrap() + 1;
+    let statuses = || {
+        ["/dir/quiet?", "/missing?", "/dir?recursive=true", "/busy?", "/?recursive=true"]
+            .map(|query| status(&member, query, index))
+    };
+
+    compact().await;
+    assert_eq!(statuses(), [200, 200, 200, 400, 400]);
+    call(&member, "DELETE", "/dir/other");
+    compact().await;
+    assert_eq!(statuses(), [200, 400, 400, 400, 400]);
+
+    let snapshot = dir.path().join("snapshot.db");
+    ctl(&member, &["snapshot", "save", snapshot.to_str().unwrap()]);
+    let written = call(&member, "PUT", "/dir/quiet?value=2");
+    assert_eq!(call(&member, "GET", &format!("/dir/quiet?wait=true&waitIndex={index}")), written);
+
+    let mut restored = Member::with_flags(dir.path(), "restored", &["--enable-v2".to_owned()]);
+    let mut restore = Command::new(binary("quorate"));
+    restore.args(["snapshot", "restore", "--bump-revision=1000", "--mark-compacted", "--name=restored"]).arg(snapshot);
+    restore.arg(format!("--initial-cluster=restored={}", restored.peer_url()));
+    restore.arg(format!("--initial-advertise-peer-urls={}", restored.peer_url()));
+    let output = restore.arg("--data-dir").arg(restored.data_dir()).output().unwrap();
+    assert!(output.status.success(), "{output:?}");
+    restored.start();
+    restored.until(|state| state.feature_level == quorate_core::feature::KNOWN).await;
+    restored.put("v3", "v").await;
+    assert_eq!(status(&restored, "/dir/quiet?", written["node"]["modifiedIndex"].as_i64().unwrap() + 1), 400);
+}
+
+#[tokio::test]
+async fn a_url_may_have_unescaped_quotes_and_the_statistics_count_appends() {
+    let dir = tempfile::tempdir().unwrap();
+    let members = cluster(dir.path(), 3).await;
+    call(&members[0], "PUT", r#"/<a>?value={"a":"<`>"}"#);
+    for member in &members {
+        assert_eq!(call(member, "GET", "/%3Ca%3E?quorum=true")["node"]["value"], r#"{"a":"<`>"}"#);
+    }
+
+    let stats = |member: &Member, name: &str| -> Value {
+        serde_json::from_str(&member.get(&format!("/v2/stats/{name}")).1).unwrap()
+    };
+    for member in &members {
+        let own = stats(member, "self");
+        let is_leader = own["state"] == "StateLeader";
+        let count = &own[if is_leader { "sendAppendRequestCnt" } else { "recvAppendRequestCnt" }];
+        assert!(count.as_u64().unwrap() > 0, "{own}");
+        let leader = stats(member, "leader");
+        let followers = leader["followers"].as_object().cloned().unwrap_or_default();
+        assert_eq!(followers.len(), if is_leader { 2 } else { 0 }, "{leader}");
+        for follower in followers.values() {
+            assert!(follower["counts"]["success"].as_u64().unwrap() > 0, "{leader}");
+            assert_eq!(follower["latency"].as_object().unwrap().len(), 5, "{leader}");
+        }
+    }
+}
+
+#[tokio::test]
 async fn a_listing_spans_pages_and_skips_hidden_nodes_and_the_contents_of_subdirectories() {
     let dir = tempfile::tempdir().unwrap();
     let member = cluster(dir.path(), 1).await.remove(0);

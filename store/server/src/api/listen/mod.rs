@@ -8,6 +8,7 @@ pub(crate) mod authority;
 mod client_threads;
 mod drain;
 mod half_close;
+pub(crate) mod request_target;
 mod service;
 mod socket;
 mod stream;
@@ -38,6 +39,7 @@ use crate::sys::fd_limit;
 use crate::sys::memory::{Budget, Share};
 use crate::telemetry::metrics::Metrics;
 use authority::AnyAuthority;
+use request_target::EscapedTarget;
 use stream::{Counted, Moved, Stream, Transport};
 
 /// Deadline for a client's TLS handshake. One handshake is fast, but thousands of concurrent ones, as when all API
@@ -310,7 +312,8 @@ impl Acceptor {
         let (io, rpc, begun) = Counted::new(transport, share.cloned(), self.metrics.clone());
         let service = self.service.clone().of_connection(is_secure, rpc, begun.clone(), io.half_close());
         let service = service.of_client(remote.as_str().into(), common_name, share.cloned());
-        let io = Rewritten::new(io, AnyAuthority::default());
+        let io =
+            Rewritten::new(Rewritten::new(io, AnyAuthority::default()), EscapedTarget::new(service.may_serve_v2()));
         let after_upgrade = service.after_upgrade();
         let connection = self.builder.serve_connection_with_upgrades(TokioIo::new(io), service);
         tokio::pin!(connection);

@@ -140,6 +140,11 @@ impl Service {
         self.rpc.as_ref().and_then(|rpc| rpc.budget()).or_else(of_http)
     }
 
+    /// Whether this service handles or proxies requests for the v2 API.
+    pub(super) fn may_serve_v2(&self) -> bool {
+        self.v2.is_some() || self.handler.is_some()
+    }
+
     /// The future that serves this connection after an upgrade from HTTP.
     pub(super) fn after_upgrade(&self) -> AfterUpgrade {
         self.after_upgrade.clone()

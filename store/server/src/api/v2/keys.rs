@@ -15,6 +15,7 @@ use quorate_api::etcdserverpb::watch_client::WatchClient;
 use quorate_api::etcdserverpb::watch_request::RequestUnion;
 use quorate_api::etcdserverpb::{self as pb};
 use quorate_api::mvccpb;
+use quorate_core::changes::ChangeLog;
 use quorate_v2::{Action, Backend, Code, Error, Event, Form, Get, Method, Request, Wait, Write, json};
 use tokio::sync::Mutex;
 use tonic::Streaming;
@@ -23,6 +24,7 @@ use super::client::Client;
 use super::{JSON, V2, login, media_type};
 use crate::api::gateway::Json;
 use crate::state::call::Call;
+use crate::state::store::Store;
 
 /// A form escapes a byte as three, and may have both `value` and `prevValue`.
 const FORM_BYTES_PER_BYTE: usize = 6;
@@ -145,6 +147,11 @@ async fn get(v2: &V2, client: &Client, get: &Get) -> Result<(i64, Response<Json>
 /// Returns as soon as the watch exists. The body follows when there is an event.
 async fn wait(v2: &V2, client: Client, wait: Wait) -> Result<(i64, Response<Json>), Error> {
     let status = v2.store.status();
+    let is_compacted = (1..=status.compact_revision).contains(&wait.index);
+    let wait = match is_compacted.then(|| timeline_start(&v2.store)).flatten() {
+        Some(start) => wait.skip_compacted(&client, status.compact_revision, start).await,
+        None => wait,
+    };
     let create = wait.start(&client, status.compact_revision, status.revision)?;
     let request = tokio_stream::once(pb::WatchRequest { request_union: Some(RequestUnion::CreateRequest(create)) });
     let failed = |status: tonic::Status| Code::RaftInternal.because(status.message());
@@ -161,6 +168,12 @@ async fn wait(v2: &V2, client: Client, wait: Wait) -> Result<(i64, Response<Json
         Bytes::from(json::line(&json::Response::of_event(&event))).into()
     });
     Ok((status.revision, v2.respond(StatusCode::OK, JSON, Bytes::new()).map(|_| Json::Lines(lines.boxed()))))
+}
+
+/// The revision at which the current timeline started; `None` if that is unknown.
+fn timeline_start(store: &Store) -> Option<i64> {
+    let log = ChangeLog::load(&store.reader(Call::internal()).served_view().ok()?).ok()?;
+    Some(log.timeline()?.start?.revision)
 }
 
 /// Ends without an error if the watch cannot continue, because the status was already sent. Clients then repeat their request, and get

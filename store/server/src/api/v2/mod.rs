@@ -41,7 +41,7 @@ pub struct V2 {
     store: Store,
     locks: keys::Locks,
     passwords: login::Verified,
-    times: stats::Times,
+    stats: stats::Stats,
     /// Set once this member has seen v2 data as a standby.
     has_replicated_data: AtomicBool,
 }
@@ -64,7 +64,7 @@ impl V2 {
             store,
             locks: keys::Locks::new(),
             passwords: login::Verified::new(),
-            times: stats::Times::new(),
+            stats: stats::Stats::new(),
             has_replicated_data: AtomicBool::new(false),
         }
     }
@@ -79,7 +79,7 @@ impl V2 {
 
     /// The background work. Never returns.
     pub(crate) async fn run(&self) {
-        tokio::join!(expiry::run(self), self.times.follow(&self.store));
+        tokio::join!(expiry::run(self), self.stats.follow(&self.store));
     }
 
     /// Handles one request. Its path is still escaped.

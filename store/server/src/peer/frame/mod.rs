@@ -11,6 +11,8 @@ use quorate_core::membership::{PeerAnnouncement, Proposed};
 use quorate_core::node::{Payload, Proposal};
 use quorate_core::replica::Message;
 
+use crate::telemetry::link::Appends;
+
 /// Maximum size of a received frame. A message is up to 1 MiB, or a single entry as large as the largest possible
 /// request.
 pub const FRAME_BYTES_MAX: usize = 256 << 20;
@@ -118,6 +120,14 @@ pub enum Frame {
 }
 
 impl Frame {
+    /// What this frame adds to the counters of appends.
+    pub(crate) fn appends(&self) -> Appends {
+        match self {
+            Frame::Raft(message) if message.is_append() => Appends { count: 1, bytes: message.entry_bytes() as u64 },
+            _ => Appends::default(),
+        }
+    }
+
     /// The approximate heap size of the frame.
     pub fn payload_bytes(&self) -> usize {
         match self {
