@@ -32,8 +32,10 @@ pub const SELF_REPAIR: u32 = 11;
 pub const EPOCHS: u32 = 12;
 /// The retention of history is replicated, and a purge makes every member rewrite its files.
 pub const REPLICATED_RETENTION: u32 = 13;
+/// A forwarded command is appended only in the term that it was sent to, so a lost one is proposed again.
+pub(crate) const BOUND_PROPOSALS: u32 = 14;
 /// The last of the levels above.
-const NEWEST: u32 = REPLICATED_RETENTION;
+const NEWEST: u32 = BOUND_PROPOSALS;
 /// The highest level that this version supports. The test build that simulates the next minor version supports one
 /// more.
 pub const KNOWN: u32 = if cfg!(feature = "next-minor") { NEWEST + 1 } else { NEWEST };

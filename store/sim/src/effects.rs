@@ -143,6 +143,7 @@ impl Host {
                 self.confirm_reads(cluster, token, index, leads.then_some(term));
             }
             Effect::Overloaded(id) => cluster.env.violate(format!("{id:?} refused, the queue is far from full")),
+            Effect::OutcomeUnknown(_) => cluster.env.count("writes failed after a leader change"),
             Effect::ReadLog(range) => {
                 // The entries are read at a random one of two moments: now, or when the result is delivered.
                 cluster.env.count("old entries read for followers");

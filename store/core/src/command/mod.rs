@@ -387,6 +387,16 @@ pub fn decode(mut data: Bytes) -> Result<Vec<Command>, Error> {
     Ok(commands)
 }
 
+/// The IDs of the commands in a normal entry. Undecodable data is ignored here; applying the entry reports it.
+pub(crate) fn ids(data: &[u8]) -> impl Iterator<Item = CommandId> {
+    let mut rest = data.strip_prefix(&[FORMAT]).unwrap_or_default();
+    std::iter::from_fn(move || {
+        let Head { id, user_length, length, .. } = Head::take(&mut rest).ok()?;
+        rest = rest.get(user_length + length..)?;
+        Some(id)
+    })
+}
+
 /// Extracts the disk ids that members register in a normal entry, skipping other commands. Undecodable data is ignored
 /// here; applying the entry reports it.
 pub fn registered_disks(mut data: Bytes) -> Vec<(u64, String)> {

@@ -182,7 +182,10 @@ impl Node {
     /// Whether anything may be waiting for `Event::Applied`. If not, the caller may defer that event until it has
     /// another one.
     pub fn awaits_applied(&self) -> bool {
-        self.replica.commit() > self.apply.handed || !self.proposals.is_empty() || self.replica.is_joint()
+        self.replica.commit() > self.apply.handed
+            || !self.proposals.is_empty()
+            || self.in_flight.awaits_applied()
+            || self.replica.is_joint()
     }
 
     /// Dispatches the next batch. Does nothing while a snapshot is awaited or installed, because the entries would be

@@ -49,8 +49,11 @@ impl Node {
             Event::Tick => self.flush.pass(self.tick_ms),
             Event::Message(_) | Event::Transfer { .. } | Event::PeerDown { .. } => {}
             Event::Propose(proposal) => self.reject_proposals(vec![proposal], effects),
-            Event::Forwarded { proposals, .. } | Event::Refused { proposals } => {
-                self.reject_proposals(proposals, effects)
+            Event::Forwarded { proposals, .. } => self.reject_proposals(proposals, effects),
+            Event::Refused { proposals } => {
+                self.take_back(proposals, effects);
+                let returned = self.proposals.take_all();
+                self.reject_proposals(returned, effects);
             }
             other => self.step(other, effects),
         }

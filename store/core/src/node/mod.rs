@@ -10,14 +10,14 @@
 //! - the log is truncated only below what the database holds durably, and not where a connected follower still needs
 //!   it;
 //! - a removed voter leaves only when a majority of the remaining voters knows of its removal;
-//! - a proposal is passed to raft at most once, and only while its client waits; until then it stays at the head of its
-//!   queue;
+//! - a proposal is passed to raft only while its client waits, and a second time only if the first can never commit;
 //! - a linearizable read is served at an index confirmed by a ReadIndex round that started after the read arrived.
 
 mod alone;
 mod apply;
 mod fence;
 mod flush;
+mod in_flight;
 mod persist;
 mod propose;
 mod read;
@@ -217,6 +217,8 @@ pub enum Effect {
     },
     /// The queue of proposals is full, and this one was not accepted.
     Overloaded(CommandId),
+    /// The leader that had this command was replaced, and this member will not learn whether it takes effect.
+    OutcomeUnknown(CommandId),
     /// Read these entries for a follower, then report `LogRead`, also after an error. At most `replica::LOG_READS_MAX` reads are pending.
     ReadLog(LogRange),
     /// A follower needs a snapshot: build one and report `SnapshotBuilt` or `SnapshotFailed`.
@@ -271,6 +273,7 @@ pub struct Node {
     /// The tick of the last message from each member. Only cluster members can send messages, so the map stays small.
     heard: BTreeMap<MemberId, u64>,
     proposals: propose::Queue,
+    in_flight: in_flight::InFlight,
     reads: read::Rounds,
     persists: persist::Order,
     apply: apply::Pipeline,
@@ -295,6 +298,7 @@ impl Node {
             tick_ms: flush.tick_ms,
             heard: BTreeMap::new(),
             proposals: propose::Queue::default(),
+            in_flight: in_flight::InFlight::default(),
             reads: read::Rounds::new(replica.id(), boot),
             persists: persist::Order::default(),
             apply: apply::Pipeline::new(applied),
@@ -317,6 +321,7 @@ impl Node {
     /// Sets the wall clock for the entries that the next turns append, with the feature level that this member has applied.
     pub fn set_clock(&mut self, unix_ms: i64, feature_level: u32) {
         self.commit_time_ms = (feature_level >= crate::feature::CHANGE_LOG).then_some(unix_ms);
+        self.in_flight.binds_terms = feature_level >= crate::feature::BOUND_PROPOSALS;
     }
 
     /// Processes events in order and returns the effects. The first turn, without events, dispatches the committed
@@ -331,6 +336,7 @@ impl Node {
         }
         if !self.fenced {
             self.leave_joint();
+            self.settle_ended_terms(&mut effects);
             self.propose_waiting(&mut effects);
             self.start_read_round();
         }
@@ -399,7 +405,7 @@ impl Node {
             }
             Event::Paused { ms } => self.paused(ms),
             Event::Propose(proposal) => self.enqueue(proposal, effects),
-            Event::Withdraw(id) => self.proposals.withdraw(id),
+            Event::Withdraw(id) => self.withdraw(id),
             Event::Forwarded { from, boot, sequence, term, proposals } => {
                 self.take_forwarded(from, boot, sequence, term, proposals, effects);
             }
@@ -426,7 +432,10 @@ impl Node {
             Event::SnapshotFailed => self.snapshot_failed(effects),
             Event::Transfer { to } => self.replica.transfer_leader(to),
             Event::Unreachable { id } => self.replica.report_unreachable(id),
-            Event::PeerDown { id } => self.replica.report_down(id, self.has_usable_disk()),
+            Event::PeerDown { id } => {
+                self.in_flight.leader_down(id);
+                self.replica.report_down(id, self.has_usable_disk());
+            }
             Event::SnapshotSent { id, installed } => self.replica.report_snapshot(id, installed),
             Event::SnapshotBuilt { meta } => self.snapshot_built(meta, effects),
             Event::LogRead { range, read } => self.replica.log_read(range, read),
@@ -445,7 +454,7 @@ impl Node {
         self.leaderless_ticks = if self.replica.leader() == 0 { self.leaderless_ticks + 1 } else { 0 };
         self.flush.pass(self.tick_ms);
         self.transfer_leadership_if_disk_unusable();
-        self.proposals.pass(self.tick_ms);
+        self.age_proposals(self.tick_ms);
     }
 
     /// Turns everything that raft has ready into effects.
@@ -455,6 +464,7 @@ impl Node {
                 let output = self.replica.output();
                 self.take_reads(output.reads, effects);
                 self.take_persist(output.messages, output.persist, effects);
+                self.in_flight.commit(&output.committed);
                 self.apply.push(output.committed);
             }
             if !self.notify_of_departure() {

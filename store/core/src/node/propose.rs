@@ -1,8 +1,8 @@
 //! The bounded proposal queue. Each turn packs waiting proposals into one entry. A follower forwards them to the leader
 //! over Quorate's peer protocol.
 //!
-//! A proposal is passed to raft at most once. Raft's built-in forwarding is not used, because it drops proposals
-//! silently.
+//! A forwarded proposal is appended in the term that it was sent to, or returned. `in_flight` relies on that to propose lost commands
+//! again. Raft's built-in forwarding is not used, because it drops proposals silently.
 //!
 //! A proposal lives only as long as its client waits. If the client times out before there is a leader, the proposal is
 //! dropped, so that it cannot overwrite the client's later writes. A proposal that raft or a leader has already
@@ -12,6 +12,7 @@ use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
 use bytes::Bytes;
 
+use super::in_flight::{Attempt, Fate};
 use super::{Effect, Node};
 use crate::command::{BatchBuilder, Command, CommandId, STAMP_BYTES};
 use crate::log::{MemberId, Term};
@@ -61,6 +62,8 @@ impl Proposal {
 #[derive(Debug)]
 struct Waiting {
     until_ms: u64,
+    /// See `Attempt::is_repeated`.
+    is_repeated: bool,
     proposal: Proposal,
 }
 
@@ -78,6 +81,8 @@ pub(super) struct Queue {
     forwarded_to: (MemberId, Term),
     /// The leader and term that rejected that message, and the tick of the rejection.
     rejected_by: Option<((MemberId, Term), u64)>,
+    /// The term in which the queued proposals of other members were accepted; `None` if there are none.
+    accepted_in: Option<Term>,
     /// Forwarded proposals are rejected until this tick.
     rejects_until: u64,
     /// Boot and sequence of the last message from each member. A message that arrives twice is dropped.
@@ -89,25 +94,11 @@ impl Queue {
         self.waiting.is_empty()
     }
 
-    /// Time has passed.
-    pub fn pass(&mut self, ms: u64) {
-        self.now_ms += ms;
-        self.drop_abandoned();
-    }
-
-    /// The client stopped waiting for this proposal, which may have left the queue long ago.
-    pub fn withdraw(&mut self, id: CommandId) {
-        // If this set is full, the proposal is dropped at its deadline instead.
-        if !self.waiting.is_empty() && self.withdrawn.len() < QUEUE_ITEMS_MAX {
-            self.withdrawn.insert(id);
-        }
-    }
-
     fn has_capacity_for(&self, proposal: &Proposal) -> bool {
         self.waiting.len() < QUEUE_ITEMS_MAX && self.bytes + proposal.bytes() <= QUEUE_BYTES_MAX
     }
 
-    fn is_abandoned(&self, Waiting { until_ms, proposal }: &Waiting) -> bool {
+    fn is_abandoned(&self, Waiting { until_ms, proposal, .. }: &Waiting) -> bool {
         *until_ms <= self.now_ms || !self.withdrawn.is_empty() && self.withdrawn.contains(&proposal.id)
     }
 
@@ -120,13 +111,15 @@ impl Queue {
 
     /// Takes all proposals whose clients still wait.
     pub fn take_all(&mut self) -> Vec<Proposal> {
-        let mut proposals = Vec::with_capacity(self.waiting.len());
-        loop {
-            self.drop_abandoned();
-            let Some(Waiting { until_ms, mut proposal }) = self.pop() else { return proposals };
-            proposal.patience_ms = Some(u32::try_from(until_ms - self.now_ms).unwrap_or(u32::MAX));
-            proposals.push(proposal);
-        }
+        std::iter::from_fn(|| self.pop_wanted()).map(|waiting| waiting.proposal).collect()
+    }
+
+    /// Takes the first proposal whose client still waits, with its remaining timeout.
+    fn pop_wanted(&mut self) -> Option<Waiting> {
+        self.drop_abandoned();
+        let mut first = self.pop()?;
+        first.proposal.patience_ms = Some(u32::try_from(first.until_ms - self.now_ms).unwrap_or(u32::MAX));
+        Some(first)
     }
 
     fn pop(&mut self) -> Option<Waiting> {
@@ -140,14 +133,14 @@ impl Queue {
         Some(first)
     }
 
-    fn push_back(&mut self, until_ms: u64, proposal: Proposal) {
-        self.bytes += proposal.bytes();
-        self.waiting.push_back(Waiting { until_ms, proposal });
+    fn push_back(&mut self, waiting: Waiting) {
+        self.bytes += waiting.proposal.bytes();
+        self.waiting.push_back(waiting);
     }
 
-    fn push_front(&mut self, until_ms: u64, proposal: Proposal) {
-        self.bytes += proposal.bytes();
-        self.waiting.push_front(Waiting { until_ms, proposal });
+    fn push_front(&mut self, waiting: Waiting) {
+        self.bytes += waiting.proposal.bytes();
+        self.waiting.push_front(waiting);
     }
 }
 
@@ -157,38 +150,95 @@ impl Node {
             effects.push(Effect::Overloaded(proposal.id));
             return;
         }
-        self.proposals.push_back(self.until_ms(&proposal), proposal);
+        self.proposals.push_back(self.waiting(proposal));
+    }
+
+    /// The client stopped waiting for this proposal, which may have left the queue long ago.
+    pub(super) fn withdraw(&mut self, id: CommandId) {
+        self.in_flight.remove(id);
+        // If this set is full, the proposal is dropped at its deadline instead.
+        if !self.proposals.waiting.is_empty() && self.proposals.withdrawn.len() < QUEUE_ITEMS_MAX {
+            self.proposals.withdrawn.insert(id);
+        }
+    }
+
+    pub(super) fn age_proposals(&mut self, ms: u64) {
+        self.proposals.now_ms += ms;
+        self.proposals.drop_abandoned();
+        self.in_flight.expire(self.proposals.now_ms);
     }
 
     /// The process was paused.
     pub(super) fn paused(&mut self, ms: u64) {
-        self.proposals.pass(ms);
+        self.age_proposals(ms);
         if ms >= self.replica.election_ticks() as u64 * self.tick_ms {
             self.proposals.rejects_until = self.ticks + REJECT_AFTER_PAUSE_TICKS;
         }
     }
 
-    /// A proposal's deadline on the queue's clock. One tick is added so that it is never dropped early, because the
+    /// Gives a proposal its deadline on the queue's clock. One tick is added so that it is never dropped early, because the
     /// next tick may come immediately and still count in full.
-    fn until_ms(&self, proposal: &Proposal) -> u64 {
+    fn waiting(&self, proposal: Proposal) -> Waiting {
         let usual_ms = || REQUEST_TIMEOUT_MS_BASE + 2 * self.replica.election_ticks() as u64 * self.tick_ms;
-        self.proposals
-            .now_ms
-            .saturating_add(proposal.patience_ms.map_or_else(usual_ms, u64::from))
-            .saturating_add(self.tick_ms)
+        let timeout_ms = proposal.patience_ms.map_or_else(usual_ms, u64::from);
+        let until_ms = self.proposals.now_ms.saturating_add(timeout_ms).saturating_add(self.tick_ms);
+        Waiting { until_ms, is_repeated: false, proposal }
+    }
+
+    /// Starts to track a proposal that has left the queue, if it is a command of this member.
+    fn track(&mut self, Waiting { until_ms, is_repeated, proposal }: &Waiting) {
+        if let Payload::Command(data) = &proposal.payload
+            && proposal.id.member == self.replica.id()
+        {
+            let (leader, term) = (self.replica.leader(), self.replica.term());
+            let attempt = Attempt { leader, term, until_ms: *until_ms, is_repeated: *is_repeated };
+            self.in_flight.insert(proposal.id, data, attempt);
+        }
+    }
+
+    /// Queues the commands again that former leaders have lost, and fails those whose outcome is unknown.
+    pub(super) fn settle_ended_terms(&mut self, effects: &mut Vec<Effect>) {
+        for (id, fate) in self.in_flight.take_ended(self.apply.applied()).into_iter().rev() {
+            match fate {
+                Fate::Lost { data, until_ms } => {
+                    let proposal = Proposal { id, payload: Payload::Command(data), patience_ms: None };
+                    self.proposals.push_front(Waiting { until_ms, is_repeated: true, proposal });
+                }
+                Fate::Unknown => effects.push(Effect::OutcomeUnknown(id)),
+            }
+        }
+    }
+
+    /// Returns the queued proposals of other members, if this member no longer leads the term that they were sent to.
+    fn return_forwarded(&mut self, effects: &mut Vec<Effect>) {
+        let leads = (self.replica.role() == Role::Leader).then(|| self.replica.term());
+        if self.proposals.accepted_in.take_if(|term| Some(*term) != leads).is_none() {
+            return;
+        }
+        let all = std::iter::from_fn(|| self.proposals.pop_wanted());
+        let (own, of_others): (Vec<_>, Vec<_>) =
+            all.partition(|waiting| waiting.proposal.id.member == self.replica.id());
+        own.into_iter().for_each(|waiting| self.proposals.push_back(waiting));
+        self.reject_proposals(of_others.into_iter().map(|waiting| waiting.proposal).collect(), effects);
     }
 
     /// Puts rejected or unsent proposals back at the head of the queue, in order. They are not resent to the same
     /// leader before the next tick, because it would reject them again.
     ///
-    /// A former leader returns other members' proposals to them, because only they know how much of the timeout is left.
+    /// Other members' proposals are returned to them, because only they know how much of the timeout is left.
     pub(super) fn take_back(&mut self, proposals: Vec<Proposal>, effects: &mut Vec<Effect>) {
         let (own, of_others): (Vec<_>, _) =
             proposals.into_iter().partition(|proposal| proposal.id.member == self.replica.id());
         self.reject_proposals(of_others, effects);
-        self.proposals.rejected_by = Some((self.proposals.forwarded_to, self.ticks));
         for proposal in own.into_iter().rev() {
-            self.proposals.push_front(self.until_ms(&proposal), proposal);
+            let rejected_by = match proposal.payload {
+                Payload::Command(_) => self.in_flight.reject(proposal.id).map(|attempt| (attempt.leader, attempt.term)),
+                Payload::Change(_) => Some(self.proposals.forwarded_to),
+            };
+            if let Some(leader) = rejected_by {
+                self.proposals.rejected_by = Some((leader, self.ticks));
+                self.proposals.push_front(self.waiting(proposal));
+            }
         }
     }
 
@@ -216,10 +266,12 @@ impl Node {
             effects.push(Effect::Refuse { to: from, proposals });
             return;
         }
+        self.return_forwarded(effects);
+        self.proposals.accepted_in = Some(term);
         // Accept a prefix, because a busy leader may never have space for all of them.
         let mut proposals = proposals.into_iter().peekable();
         while let Some(proposal) = proposals.next_if(|proposal| self.proposals.has_capacity_for(proposal)) {
-            self.proposals.push_back(self.until_ms(&proposal), proposal);
+            self.proposals.push_back(self.waiting(proposal));
         }
         let proposals: Vec<Proposal> = proposals.collect();
         if !proposals.is_empty() {
@@ -230,6 +282,7 @@ impl Node {
     /// Drains the queue into raft if this member is the leader, or forwards it to the leader. Without a leader the
     /// proposals wait.
     pub(super) fn propose_waiting(&mut self, effects: &mut Vec<Effect>) {
+        self.return_forwarded(effects);
         if self.proposals.waiting.is_empty() {
             return;
         }
@@ -245,7 +298,11 @@ impl Node {
         if self.proposals.rejected_by == Some((to, self.ticks)) {
             return;
         }
-        let proposals = self.proposals.take_all();
+        let mut proposals = Vec::with_capacity(self.proposals.waiting.len());
+        while let Some(waiting) = self.proposals.pop_wanted() {
+            self.track(&waiting);
+            proposals.push(waiting.proposal);
+        }
         if proposals.is_empty() {
             return;
         }
@@ -319,8 +376,13 @@ impl Node {
             None => commands.into_iter().for_each(|data| batch.push_without_origin(data)),
         }
         self.replica.propose(batch.finish())?;
+        // A sole voter commits whatever it appends.
+        let may_be_lost = !self.replica.is_sole_voter();
         for _ in 0..passed {
-            self.proposals.pop();
+            let was_taken = self.proposals.waiting.front().is_some_and(|first| !self.proposals.is_abandoned(first));
+            if let Some(waiting) = self.proposals.pop().filter(|_| was_taken && may_be_lost) {
+                self.track(&waiting);
+            }
         }
         Ok(())
     }

@@ -48,8 +48,6 @@ struct Waiter<T> {
     sender: oneshot::Sender<T>,
     runtime: Option<Handle>,
     until: Instant,
-    /// The term of the leader that has its proposal, if that is another member.
-    forwarded_in: Option<Term>,
 }
 
 /// Removes the waiter when the caller stops waiting, and withdraws the proposal if it has no result yet.
@@ -97,11 +95,7 @@ impl Proposals {
         until: Instant,
     ) -> (Waiting<'a>, oneshot::Receiver<Answer>) {
         let (response, receiver) = oneshot::channel();
-        self.enter(
-            &self.waiting,
-            id,
-            Waiter { sender: response, runtime: current_runtime(), until, forwarded_in: None },
-        );
+        self.enter(&self.waiting, id, Waiter { sender: response, runtime: current_runtime(), until });
         (Waiting { proposals: self, inbox, id, until }, receiver)
     }
 
@@ -113,11 +107,7 @@ impl Proposals {
         until: Instant,
     ) -> (Waiting<'a>, oneshot::Receiver<Result<(), Refused>>) {
         let (response, receiver) = oneshot::channel();
-        self.enter(
-            &self.changes,
-            id,
-            Waiter { sender: response, runtime: current_runtime(), until, forwarded_in: None },
-        );
+        self.enter(&self.changes, id, Waiter { sender: response, runtime: current_runtime(), until });
         (Waiting { proposals: self, inbox, id, until }, receiver)
     }
 
@@ -133,12 +123,7 @@ impl Proposals {
     /// knows timeouts only to within a tick, and not at all for proposals that a leader returned. Other members'
     /// proposals are left unchanged.
     pub fn keep_wanted(&self, member: u64, boot: u64, proposals: &mut Vec<Proposal>) {
-        self.keep_wanted_in(None, member, boot, proposals);
-    }
-
-    /// Like `keep_wanted`, and notes the term in which the proposals are forwarded; `None` if this member has them.
-    pub(crate) fn keep_wanted_in(&self, term: Option<Term>, member: u64, boot: u64, proposals: &mut Vec<Proposal>) {
-        let (mut waiting, changes) = (lock(&self.waiting), lock(&self.changes));
+        let (waiting, changes) = (lock(&self.waiting), lock(&self.changes));
         proposals.retain_mut(|proposal| {
             if proposal.id.member != member {
                 return true;
@@ -148,10 +133,7 @@ impl Proposals {
                 return false;
             }
             let counter = &proposal.id.counter;
-            let until = waiting.get_mut(counter).map(|one| {
-                one.forwarded_in = term;
-                one.until
-            });
+            let until = waiting.get(counter).map(|one| one.until);
             let until = until.or_else(|| changes.get(counter).map(|one| one.until));
             let left_ms = until.map_or(0, left_ms);
             proposal.patience_ms = Some(left_ms);
@@ -192,15 +174,6 @@ impl Proposals {
         }
     }
 
-    /// Fails the commands that were forwarded to the leader of this term.
-    pub(crate) fn fail_forwarded_in(&self, term: Term, error: &ApiError) {
-        let mut responses = WakeUps::new(send);
-        for (_, waiter) in lock(&self.waiting).extract_if(|_, waiter| waiter.forwarded_in == Some(term)) {
-            responses.add(waiter.runtime, (waiter.sender, Err(error.clone())));
-        }
-        responses.run();
-    }
-
     /// Fails all current and future waiters, because this member is stopping.
     pub fn close(&self) {
         self.closed.store(true, Ordering::SeqCst);
@@ -213,7 +186,7 @@ impl Proposals {
         }
     }
 
-    /// Fails a command that was not passed to raft.
+    /// Fails a command that was not passed to raft, or whose outcome this member will not learn.
     pub fn reject(&self, counter: u64, error: ApiError) {
         if let Some(waiter) = lock(&self.waiting).remove(&counter) {
             let _ = waiter.sender.send(Err(error.clone()));

@@ -26,11 +26,12 @@ async fn a_killed_leader_is_replaced_without_an_election_timeout() {
 }
 
 #[tokio::test]
-async fn a_write_that_was_forwarded_to_a_killed_leader_fails_without_a_request_timeout() {
+async fn a_write_that_was_forwarded_to_a_killed_leader_is_proposed_again() {
     let dir = tempfile::tempdir().unwrap();
     let mut members = Member::static_cluster(dir.path(), 3);
     members.iter_mut().for_each(Member::start);
     members[1].put("before", "v").await;
+    members[1].until(|state| state.feature_level == quorate_core::feature::KNOWN).await;
     lead(&members, 0).await;
     for member in &members {
         set_timers(member, 1, 1_000, 50_000).await.unwrap();
@@ -42,10 +43,9 @@ async fn a_write_that_was_forwarded_to_a_killed_leader_fails_without_a_request_t
     // The driver serves this call after it has forwarded the put.
     members[1].until(|_| true).await;
     members[0].kill();
-    let error = put.await.unwrap().unwrap_err();
-    assert_eq!(error.message(), quorate_api::Error::TimeoutDueToLeaderFail.to_string());
+    put.await.unwrap().unwrap();
     assert!(began.elapsed() < Duration::from_secs(40), "the election timeout expired\n{}", members[1].log());
-    assert_eq!(members[1].put("after", "v").await.header.unwrap().revision, 3, "the put had no effect");
+    assert_eq!(members[1].put("after", "v").await.header.unwrap().revision, 4, "the put took effect once");
 }
 
 #[tokio::test]

@@ -10,6 +10,7 @@ mod flush;
 mod hand;
 mod install;
 mod joint;
+mod leader_change;
 mod liveness;
 mod log_recovery;
 mod log_transfer;
@@ -26,6 +27,7 @@ use std::sync::{Arc, Mutex};
 use bytes::Bytes;
 
 use super::*;
+use crate::command::{self, Command, Request};
 use crate::log::EntryKind;
 use crate::membership::{Change, Member, Membership, Proposed};
 use crate::replica::{LogReadError, Timing, Window, first_group};
@@ -114,6 +116,8 @@ struct World {
     /// The one history: index → (term, data); every member's must agree.
     applied: BTreeMap<Index, (Term, Bytes)>,
     acknowledged: BTreeMap<u64, Index>,
+    /// The proposals that failed with an unknown outcome.
+    unknown: Vec<u64>,
     confirmed_reads: u64,
     reads_alone: u64,
     log_reads: u64,
@@ -130,6 +134,8 @@ struct Cluster {
     world: World,
     chance: Chance,
     seed: u64,
+    /// The feature level. At 0, a proposal is only its counter instead of a command.
+    level: u32,
 }
 
 fn member(id: MemberId) -> Member {
@@ -215,13 +221,14 @@ impl Cluster {
             hosts.insert(id, host);
         }
         let chance = Chance(seed.wrapping_mul(0x9e37_79b9_7f4a_7c15) | 1);
-        Cluster { hosts, network: Vec::new(), world: World::default(), chance, seed }
+        Cluster { hosts, network: Vec::new(), world: World::default(), chance, seed, level: 0 }
     }
 
     fn turn(&mut self, id: MemberId, more: Option<Event>) {
         let host = self.hosts.get_mut(&id).unwrap();
         let Some(node) = &mut host.node else { return };
         let events = host.events.drain(..).chain(more);
+        node.set_clock(0, self.level);
         host.effects.extend(node.turn(events));
     }
 
@@ -272,6 +279,7 @@ impl Cluster {
             Effect::Overloaded(id) => {
                 assert!(self.world.fences > 0, "seed {}: {id:?} refused, the queue is far from full", self.seed);
             }
+            Effect::OutcomeUnknown(id) => self.world.unknown.push(id.counter),
             Effect::ReadLog(range) => {
                 let read = Reader(host.disk.log.clone()).entries(range.low, range.high, range.bytes_max);
                 self.world.log_reads += 1;
@@ -310,7 +318,10 @@ impl Cluster {
     fn propose_within(&mut self, id: MemberId, counter: u64, patience_ms: Option<u32>) {
         let boot = self.hosts[&id].disk.boot;
         let command = CommandId { member: id, boot, counter };
-        let payload = Payload::Command(Bytes::from(counter.to_be_bytes().to_vec()));
+        let payload = Payload::Command(match self.level {
+            0 => Bytes::from(counter.to_be_bytes().to_vec()),
+            _ => command::encode(&Command::anonymous(command, Request::Put(Default::default()))),
+        });
         self.turn(id, Some(Event::Propose(Proposal { id: command, payload, patience_ms })));
     }
 
@@ -382,8 +393,11 @@ impl World {
         let known = self.applied.entry(index).or_insert((term, data.clone()));
         assert_eq!(*known, (term, data.clone()), "seed {seed}: member {id} applied another entry at {index}");
         if kind == EntryKind::Normal && data.len() > 1 {
-            for counter in data[1..].chunks(8) {
-                let counter = u64::from_be_bytes(counter.try_into().unwrap());
+            let counters: Vec<u64> = match command::decode(data.clone()) {
+                Ok(commands) => commands.iter().filter(|one| !one.is_stamp()).map(|one| one.id.counter).collect(),
+                Err(_) => data[1..].chunks(8).map(|counter| u64::from_be_bytes(counter.try_into().unwrap())).collect(),
+            };
+            for counter in counters {
                 let at = *self.acknowledged.entry(counter).or_insert(index);
                 assert_eq!(at, index, "seed {seed}: proposal {counter} was executed at {at} and again at {index}");
             }
@@ -398,7 +412,11 @@ fn run(seed: u64) -> (World, Index) {
 
 /// Like `run`. While there are faults, `more` is called between two steps.
 fn run_with(seed: u64, more: impl Fn(&mut Cluster)) -> (World, Index) {
-    let mut cluster = Cluster::found(seed);
+    run_at(0, seed, more)
+}
+
+fn run_at(level: u32, seed: u64, more: impl Fn(&mut Cluster)) -> (World, Index) {
+    let mut cluster = Cluster { level, ..Cluster::found(seed) };
     let mut counter = 0;
     let mut wanted: VecDeque<Change> = [2, 3]
         .into_iter()

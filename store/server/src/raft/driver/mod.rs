@@ -17,7 +17,6 @@ mod rebuild;
 mod removal;
 mod remover;
 mod runtime;
-mod stranded;
 mod trace;
 mod wal_thread;
 
@@ -102,7 +101,6 @@ struct Loop {
     full: full::Full,
     rebuild: rebuild::Rebuild,
     older: downgrade::Older,
-    stranded: stranded::Stranded,
     /// Counts changes that must be published although no index moved.
     changes: u64,
 }
@@ -139,7 +137,6 @@ impl Driver {
                 full,
                 rebuild: rebuild::Rebuild::default(),
                 older: downgrade::Older::default(),
-                stranded: stranded::Stranded::default(),
                 changes: 0,
             };
             let ended = runtime.block_on(driver_loop.run()).unwrap_or_else(Ended::Failed);
@@ -206,7 +203,6 @@ impl Loop {
             }
             // A member that is not serving yet waits until its log is applied.
             let applied = self.driver.node.awaits_applied()
-                || self.stranded.awaits_applied()
                 || store.serving_state().joining
                 || store.traces().is_some_and(|traces| traces.is_applying());
             let awaited = Awaited { read_after: self.read_token, applied };
@@ -278,10 +274,6 @@ impl Loop {
                 store.proposals().keep_wanted(store.identity().member_id, store.identity().boot, &mut proposals);
                 self.events.push(Event::Refused { proposals });
             }
-            Input::Event(event @ Event::PeerDown { id }) => {
-                self.stranded.peer_down(id);
-                self.events.push(event);
-            }
             // A copy of the data directory must not be readmitted next to its original.
             Input::Event(Event::Message(_))
                 if self.driver.node.is_recovering_log() && !*self.store.peers().is_dialed().borrow() => {}
@@ -352,11 +344,6 @@ impl Loop {
                 break;
             }
         }
-        if self.stranded.awaits_applied()
-            && let Some(term) = self.stranded.take(self.driver.node.status().applied)
-        {
-            self.store.proposals().fail_forwarded_in(term, &ApiError::TimeoutDueToLeaderFail);
-        }
         self.discard_rejected_snapshots();
         self.trace_replication();
         self.publish();
@@ -371,14 +358,8 @@ impl Loop {
                 None => store.peers().send(message),
             },
             Effect::Forward { to, sequence, term, mut proposals } => {
-                store.proposals().keep_wanted_in(
-                    Some(term),
-                    store.identity().member_id,
-                    store.identity().boot,
-                    &mut proposals,
-                );
+                store.proposals().keep_wanted(store.identity().member_id, store.identity().boot, &mut proposals);
                 if !proposals.is_empty() {
-                    self.stranded.forwarded(to, term);
                     store.peers().forward(to, sequence, term, proposals);
                 }
             }
@@ -398,10 +379,7 @@ impl Loop {
             Effect::ReplaceDatabase { number, hard_state, entries, snapshot } => {
                 self.install(Persist { number, hard_state, entries }, snapshot, false)?;
             }
-            Effect::Apply(entries) => {
-                self.stranded.dispatched(&entries);
-                self.hand_to_storage(Work::Apply(entries), true)?;
-            }
+            Effect::Apply(entries) => self.hand_to_storage(Work::Apply(entries), true)?,
             Effect::ApplyChange { entry, payload } => {
                 self.hand_to_storage(Work::ApplyChange { entry, payload }, true)?
             }
@@ -411,6 +389,7 @@ impl Loop {
             Effect::Overloaded(id) => {
                 store.proposals().reject(id.counter, ApiError::RequestTooManyRequests);
             }
+            Effect::OutcomeUnknown(id) => store.proposals().reject(id.counter, ApiError::TimeoutDueToLeaderFail),
             Effect::ReadLog(range) => self.driver.log_reads.read(range)?,
             Effect::CutLog { below, wanted_from } => self.driver.log.cut(below, wanted_from)?,
             Effect::BuildSnapshot => self.driver.snapshots.build(store.backend()),

@@ -33,7 +33,7 @@ enum Proposer {
 
 impl Writer<'_> {
     /// Replicates a command for the call's client, and waits until this member has applied it. The command
-    /// is proposed at most once, and never after the caller has stopped waiting. Once handed to raft it may still take
+    /// takes effect at most once, and is never proposed after the caller has stopped waiting. Once handed to raft it may still take
     /// effect, so the outcome is unknown after a timeout.
     ///
     /// # Errors
