@@ -184,9 +184,10 @@ pub enum Error {
     #[error("not all changes were shipped before exiting: the next `quoratectl backup follow` resumes from there")]
     NotShipped,
     #[error(
-        "no member has responded for {0} s, so newer changes may not be uploaded: the next `quoratectl backup follow` resumes from there"
+        "no member has reported the newest revision, so changes after revision {0} may not be uploaded: check the endpoints and the \
+         credentials. The next `quoratectl backup follow` resumes from there"
     )]
-    Unfollowed(u64),
+    Unconfirmed(i64),
     #[error("the newest state may not be restorable until the next `backup follow` or `backup create`: {0}")]
     LostAtExit(quorate_backup::Error),
     #[error("the snapshot {0} in etcd's format does not match its checksum: run `backup create --etcd-snapshot`")]
@@ -307,7 +308,7 @@ impl Error {
             | E::Scratch { .. }
             | E::ServerKilled(_)
             | E::NotShipped
-            | E::Unfollowed(_)
+            | E::Unconfirmed(_)
             | E::LostAtExit(_)
             | E::CorruptSnapshot(_)
             | E::NoBackups

@@ -89,6 +89,11 @@ pub enum Error {
     )]
     Incomplete { target: String, reason: String },
     #[error(
+        "cannot restore the newest state: there is no good backup on timeline {id}. Its first backup may have been interrupted. \
+         If the cluster still runs, take one. These can be restored: {windows}"
+    )]
+    NoBackup { id: TimelineId, windows: String },
+    #[error(
         "cannot choose a timeline for {target}: {reason}. Name one with --timeline (spec.bootstrap.backup.timeline): {windows}"
     )]
     Ambiguous { target: String, reason: String, windows: String },
@@ -256,6 +261,7 @@ impl Catalog {
             return Ok(named.find(|plan| request.timeline.is_none_or(|id| id == plan.stored.timeline.id)));
         }
         let stored = match request.timeline {
+            Some(TimelineId::LEGACY) if self.legacy.is_some() || self.legacy_log.is_some() => return Ok(None),
             Some(id) => self.get(id).ok_or(Error::NoTimeline(id))?,
             None => match self
                 .timeline_for(&request.target)?
@@ -271,7 +277,7 @@ impl Catalog {
         let mut parts = self.timelines.iter().filter(|part| part.timeline.id == stored.timeline.id);
         match parts.find_map(|stored| Some(Plan { stored, base: stored.base_for(request)? })) {
             Some(plan) => Ok(Some(plan)),
-            None if request.target == Target::Newest => Err(incomplete(stored)),
+            None if request.target == Target::Newest => Err(self.incomplete(stored)),
             None => Err(self.not_covered(&request.target, Some(stored))),
         }
     }
@@ -312,7 +318,14 @@ impl Catalog {
                 format!("\n  --timeline={}: revisions {revisions}, times {times}", stored.timeline.id)
             })
         });
-        described.chain(["\n  any intact backup, by its name".to_owned()]).collect()
+        let legacy =
+            self.legacy.iter().chain(&self.legacy_log).map(|(_, revision, _)| revision).max().map(|revision| {
+                format!(
+                    "\n  --timeline={}: the backups without a timeline, up to revision {revision}",
+                    TimelineId::LEGACY
+                )
+            });
+        described.chain(legacy).chain(["\n  any intact backup, by its name".to_owned()]).collect()
     }
 
     pub(super) fn not_covered(&self, target: &Target, on: Option<&Stored>) -> Error {
@@ -327,13 +340,12 @@ impl Catalog {
             }
         }
     }
-}
 
-fn incomplete(stored: &Stored) -> Error {
-    let id = stored.timeline.id;
-    let reason = match stored.good_bases().next_back() {
-        None => format!("there is no good backup on timeline {id}; --timeline selects an earlier one"),
-        Some(base) => stored.loss_after(reach(base, &stored.segments)),
-    };
-    Error::Incomplete { target: describe(&Target::Newest), reason }
+    fn incomplete(&self, stored: &Stored) -> Error {
+        let Some(base) = stored.good_bases().next_back() else {
+            return Error::NoBackup { id: stored.timeline.id, windows: self.describe_windows() };
+        };
+        let reason = stored.loss_after(reach(base, &stored.segments));
+        Error::Incomplete { target: describe(&Target::Newest), reason }
+    }
 }

@@ -2,6 +2,7 @@
 //! know whether it replaces the owner or is a test copy. So it takes over only on request, or if there is evidence that the owner has stopped.
 
 use std::sync::Arc;
+use std::time::Duration;
 
 use jiff::Timestamp;
 use quorate_api::admin::{StateBegin, timeline};
@@ -12,6 +13,10 @@ use super::timeline::{Cause, Timeline, TimelineId};
 use crate::history::{archive_of, belongs_to};
 use crate::owner::is_followed;
 use crate::{Archive, Destination, Error, Key};
+
+/// How long a `follow` may take to restart on a new timeline. It pauses for two seconds first.
+const MOVE_POLLS: u32 = 6;
+const MOVE_POLL_INTERVAL: Duration = Duration::from_secs(2);
 
 /// What the caller knows about a takeover.
 #[derive(Debug, Clone, Copy, Default)]
@@ -92,7 +97,9 @@ pub async fn ensure_owner(
         Err(Error::Empty { .. }) => return Ok(()),
         catalog => catalog?,
     };
-    let Some(owner) = catalog.timelines.first() else { return Ok(()) };
+    let Some(owner) = catalog.timelines.first() else {
+        return ensure_legacy_owner(destination, &catalog, begin, claim);
+    };
     // A downgraded cluster reports the timeline that it has ended, until it runs the earlier version.
     let is_recovered = is_recovered_without_timeline(begin);
     let ended = begin.timeline.and_then(|ended| ended.fork).filter(|_| !is_recovered);
@@ -117,12 +124,32 @@ pub async fn ensure_owner(
     if let Some(objection) = objection(&catalog, owner, &own, has_same_disks, claim) {
         return Err(objection.error(&archive, owner));
     }
-    if has_same_disks && is_followed(catalog.archive(owner), owner.tip.revision).await? {
-        // The heartbeats may be those of a `follow` that has just moved to this timeline.
-        let catalog = Catalog::load(destination, key).await?;
-        if let Some(owner) = catalog.timelines.first().filter(|owner| owner.timeline.id != own.id) {
-            return Err(Objection::Running.error(&archive, owner));
-        }
+    if !has_same_disks || !is_followed(catalog.archive(owner), owner.tip.revision).await? {
+        return Ok(());
     }
-    Ok(())
+    // The heartbeats may be those of a `follow` that is moving to this timeline.
+    for _ in 0..MOVE_POLLS {
+        let catalog = Catalog::load(destination, key).await?;
+        if catalog.timelines.first().is_none_or(|owner| owner.timeline.id == own.id) {
+            return Ok(());
+        }
+        tokio::time::sleep(MOVE_POLL_INTERVAL).await;
+    }
+    Err(Objection::Running.error(&archive, owner))
+}
+
+/// Backups without a timeline do not show which cluster took them, so a recovered one may be a copy of their owner.
+fn ensure_legacy_owner(
+    destination: &Destination,
+    catalog: &Catalog,
+    begin: &StateBegin,
+    claim: Claim<'_>,
+) -> Result<(), Error> {
+    let is_recovered = begin.timeline.is_some_and(|own| own.cause() == timeline::Cause::Recovery);
+    match &catalog.legacy {
+        Some((.., cluster)) if is_recovered && !claim.is_managed && claim.replaces != Some(cluster) => {
+            Err(Error::Taken { url: destination.url().to_owned(), cluster: cluster.clone() })
+        }
+        _ => Ok(()),
+    }
 }

@@ -2,8 +2,7 @@
 
 use std::io::{BufRead, BufReader};
 
-use nix::sys::signal::{Signal, kill};
-use nix::unistd::Pid;
+use nix::sys::signal::Signal;
 
 use super::destination::{TestDestination, revision};
 use super::history::{fails, run, until};
@@ -62,39 +61,68 @@ fn a_copy_is_rejected_while_the_original_is_followed_and_after_that_has_stopped(
     assert!(destination.error_of(&copy, &["create"]).contains("after this cluster had started"));
 }
 
-#[test]
-fn a_forced_copy_of_a_downgraded_cluster_is_rejected() {
-    let (mut server, destination, dir) = (Side::quorate(), TestDestination::dir(), new_dir("copy"));
-    put(&server, "a");
-    destination.make(&server, &[]);
-    run(&server, &["downgrade enable 3.6"]);
+fn await_downgrade(server: &Side, destination: &TestDestination) {
+    run(server, &["downgrade enable 3.6"]);
     until("a backup has no timeline", || {
         let output = server.command(&["backup", "create", &destination.url]).output().unwrap();
         String::from_utf8_lossy(&output.stderr).contains("below feature level 6")
     });
-    server.restart_after(|data| copy(data, &dir));
-    let copy = Side::quorate_with(dir, &["--force-new-cluster"]);
-    put(&copy, "junk");
-    for command in ["create", "follow"] {
-        assert!(destination.error_of(&copy, &[command]).contains("may still be running"));
-    }
-    put(&server, "live");
-    destination.make(&server, &[]);
-    assert_eq!(keys(&destination.restore(&server, &[])), "a live");
 }
 
 #[test]
-fn a_follow_that_has_long_lost_its_cluster_fails_at_its_exit() {
-    let (mut server, destination) = (Side::quorate(), TestDestination::dir());
-    let mut following = server.command(&["backup", "follow", &destination.url]).spawn().unwrap();
-    let mut lines = BufReader::new(following.stderr.take().unwrap()).lines().map(Result::unwrap);
-    assert!(lines.any(|line| line.contains("Created backup")));
-    server.restart_after(|_| {
-        assert!(lines.any(|line| line.contains("No member sends its changes")));
-        kill(Pid::from_raw(following.id().cast_signed()), Signal::SIGTERM).unwrap();
-        assert!(lines.any(|line| line.contains("may not be uploaded")));
+fn a_forced_copy_of_a_downgraded_cluster_is_rejected() {
+    let (mut server, dir) = (Side::quorate(), new_dir("copy"));
+    let (with_timeline, without) = (TestDestination::dir(), TestDestination::dir());
+    put(&server, "a");
+    with_timeline.make(&server, &[]);
+    await_downgrade(&server, &with_timeline);
+    without.make(&server, &[]);
+    server.restart_after(|data| copy(data, &dir));
+    let copy = Side::quorate_with(dir, &["--force-new-cluster"]);
+    put(&copy, "junk");
+    put(&server, "live");
+    for destination in [with_timeline, without] {
+        for command in ["create", "follow"] {
+            assert!(destination.error_of(&copy, &[command]).contains("belongs to another cluster"));
+        }
+        destination.make(&server, &[]);
+        assert_eq!(keys(&destination.restore(&server, &[])), "a live");
+    }
+}
+
+#[test]
+fn the_legacy_log_stays_restorable_if_the_first_backup_of_a_timeline_is_missing() {
+    let (server, destination) = (Side::quorate(), TestDestination::dir());
+    destination.make(&server, &[]);
+    await_downgrade(&server, &destination);
+    let following = follow(&server, &destination, "a");
+    let earlier = destination.objects("full");
+    run(&server, &["downgrade cancel"]);
+    until("the cluster has a timeline again", || {
+        let output = server.command(&["backup", "create", &TestDestination::dir().url]).output().unwrap();
+        output.status.success() && !String::from_utf8_lossy(&output.stderr).contains("below feature level 6")
     });
-    assert_eq!(following.wait().unwrap().code(), Some(1));
+    put(&server, "b");
+    // The running `follow` is moving to the new timeline, and is no rival.
+    destination.make(&server, &[]);
+    following.end(Signal::SIGKILL);
+    let new = destination.objects("full").into_iter().filter(|path| !earlier.contains(path));
+    new.for_each(|manifest| std::fs::remove_file(manifest).unwrap());
+
+    let error = destination.try_restore(&server, &[]).unwrap_err();
+    assert!(error.contains("--timeline=0000000000000000"), "{error}");
+    assert!(keys(&destination.restore(&server, &["--timeline=0000000000000000"])).starts_with('a'));
+}
+
+#[test]
+fn follow_fails_at_its_exit_unless_a_member_reports_the_newest_revision() {
+    let (mut server, destination) = (Side::quorate(), TestDestination::dir());
+    let following = follow(&server, &destination, "a");
+    server.restart_after(|_| assert_eq!(following.end(Signal::SIGTERM).0, Some(1)));
+
+    await_downgrade(&server, &destination);
+    let following = follow(&server, &destination, "b");
+    server.restart_after(|_| assert_eq!(following.end(Signal::SIGTERM).0, Some(1)));
 }
 
 #[test]

@@ -109,10 +109,15 @@ impl TestDestination {
 
     /// The files of all parts.
     pub fn parts(&self) -> Vec<PathBuf> {
-        let mut parts = Vec::new();
-        files(self.dir.path(), &mut parts);
-        parts.retain(|path| path.components().any(|part| part.as_os_str() == "parts"));
-        parts
+        self.objects("parts")
+    }
+
+    /// The files below the directories with this name.
+    pub fn objects(&self, dir: &str) -> Vec<PathBuf> {
+        let mut objects = Vec::new();
+        files(self.dir.path(), &mut objects);
+        objects.retain(|path| path.components().any(|part| part.as_os_str() == dir));
+        objects
     }
 
     /// The file of the part with the oldest keys of a backup.

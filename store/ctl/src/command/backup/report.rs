@@ -85,7 +85,9 @@ pub fn reason_of_backup(error: &Backup) -> FailureReason {
         Backup::Place(destination::Error::Failed { .. }) => FailureReason::PlaceFails,
         Backup::Place(_) => FailureReason::PlaceInvalid,
         Backup::NoKey { .. } | Backup::Plain { .. } | Backup::Seal(_) => FailureReason::WrongKey,
-        Backup::Gap { .. } | Backup::Plan(plan::Error::Incomplete { .. }) => FailureReason::LogDamaged,
+        Backup::Gap { .. } | Backup::Plan(plan::Error::Incomplete { .. } | plan::Error::NoBackup { .. }) => {
+            FailureReason::LogDamaged
+        }
         Backup::SetBack { .. } | Backup::OtherHistory { .. } | Backup::RolledBack { .. } => FailureReason::SetBack,
         Backup::Taken { .. } | Backup::TimelineTaken { .. } => FailureReason::PlaceTaken,
         Backup::Choice(_) | Backup::Plan(_) | Backup::Empty { .. } => FailureReason::NoSuchBackup,

@@ -137,7 +137,7 @@ impl Follower {
         let (shared, is_supervised) = (self.shared.clone(), self.is_supervised);
         let write = async {
             // The last revision to wait for.
-            let mut last: Option<i64> = None;
+            let (mut last, mut is_confirmed): (Option<i64>, bool) = (None, false);
             loop {
                 let first = tokio::select! {
                     () = shutdown_requested(&mut ends), if last.is_none() => {
@@ -145,7 +145,7 @@ impl Follower {
                         if let Ok(Ok(state)) = timeout(LAST_REVISION_TIMEOUT, self.state()).await
                             && is_same(&known.begin, &state.begin, shipper.last())
                         {
-                            last = Some(state.begin.revision);
+                            (last, is_confirmed) = (Some(state.begin.revision), true);
                             known = state;
                         }
                         continue;
@@ -155,7 +155,7 @@ impl Follower {
                         if has_small_changes_only(&shipper, &known) {
                             ship(&mut shipper, &known, &shared, is_supervised).await?;
                         }
-                        return Ok(());
+                        return if is_confirmed { Ok(()) } else { Err(Error::Unconfirmed(shipper.last())) };
                     }
                 };
                 let (heard, mut ended) = match first {

@@ -68,8 +68,8 @@ const RESTART_DELAY: Duration = Duration::from_secs(2);
 /// Interval between checks of leases and users while no key changes. They are also checked with every batch of key
 /// changes.
 const IDLE: Duration = Duration::from_secs(5);
-/// How long an exiting process waits for the cluster's newest revision. The cluster may be shutting down too.
-const LAST_REVISION_TIMEOUT: Duration = Duration::from_secs(3);
+/// How long an exiting process waits for the cluster's newest revision, which may take an election and a login.
+const LAST_REVISION_TIMEOUT: Duration = Duration::from_secs(6);
 /// Minimum interval between identical messages, so that a long outage does not fill a log.
 const LOG_INTERVAL: Duration = Duration::from_secs(600);
 /// Interval and timeout for polling the cluster's newest revision.
@@ -344,8 +344,18 @@ async fn poll_revision(mut client: Client, mut options: Options, shared: SharedL
         let reply = timeout(POLL_TIMEOUT, async { client.kv().range(request()).await }).await;
         match reply.ok().and_then(Result::ok).and_then(|reply| reply.into_inner().header) {
             Some(header) => shared.lag().saw(at, header.revision),
-            // The shipper gets the same error, and reports it.
-            None => reconnect(&mut client, &mut options).await,
+            None => {
+                options.endpoints.rotate_left(1);
+                match Client::connect(&options).await {
+                    Ok(other) => client = other,
+                    // The shipper's open stream outlives a change of the password.
+                    Err(client::Error::Authenticate(status)) if !is_transient(&status) => {
+                        shared.lag().failed(FailureReason::ClusterRefuses, status.message());
+                    }
+                    // The shipper gets the same error, and reports it.
+                    Err(_) => {}
+                }
+            }
         }
         sleep(POLL_INTERVAL).await;
     }

@@ -1,6 +1,7 @@
 //! Follows one timeline of a cluster that has a change log: stores its changes as segments, and maintains what is stored.
 
 use std::cell::Cell;
+use std::pin::pin;
 use std::time::Duration;
 
 use jiff::Timestamp;
@@ -33,7 +34,7 @@ const MERGE_INTERVAL: Duration = Duration::from_secs(600);
 /// Pause between two attempts to store a segment. Each attempt takes as long as the destination's own retries.
 const RETRY_PAUSE: Duration = Duration::from_secs(1);
 
-/// A cluster that stops responding less than this before the exit is taken to shut down too.
+/// A longer outage of the cluster is logged.
 const SILENCE_MAX: Duration = Duration::from_secs(10);
 
 /// A directory is checked this often, unless that would take more than this fraction of the time.
@@ -109,12 +110,20 @@ impl Follower {
         confirm_upload(last.tip.revision.max(after), auditor.check(&archive, &last)).await
     }
 
-    /// A client with a fresh token, because tokens may expire sooner than the client renews them.
-    async fn logged_in(&self) -> Client {
-        match self.options.credentials {
-            Some(_) => Client::connect(&self.options).await.unwrap_or_else(|_| self.client.clone()),
-            None => self.client.clone(),
-        }
+    /// The cluster's newest position, for an exiting process; `None` if no member reports one in time.
+    async fn last_position(&self, client: &Client) -> Option<Position> {
+        let (mut client, mut options) = (client.clone(), self.options.clone());
+        let ask = async {
+            loop {
+                if let Ok(begin) = first_block(client.clone()).await {
+                    return begin.position;
+                }
+                sleep(PAUSE).await;
+                // This also renews an expired token.
+                reconnect(&mut client, &mut options).await;
+            }
+        };
+        timeout(LAST_REVISION_TIMEOUT, ask).await.ok().flatten()
     }
 
     /// Stores changes until the process is asked to exit, reconnecting to other members as needed.
@@ -126,15 +135,19 @@ impl Follower {
     ) -> Result<(), Error> {
         let (mut client, mut options, mut ends) = (self.client.clone(), self.options.clone(), self.ends.clone());
         let (mut last_contact, mut is_reported) = (Instant::now(), false);
+        let mut deadline = pin!(async {
+            shutdown_requested(&mut ends).await;
+            sleep(LAST_REVISION_TIMEOUT).await;
+        });
         loop {
             let opened = tokio::select! {
                 biased;
+                () = &mut deadline => return Err(Error::Unconfirmed(builder.committed().revision)),
                 opened = changes::open(&client, &options, builder.committed()) => opened,
-                () = async { shutdown_requested(&mut ends).await; sleep(LAST_REVISION_TIMEOUT).await } => break,
             };
             let received = match opened {
                 Ok((_, batches)) => {
-                    let received = self.receive(archive, batches, &mut builder, stored).await;
+                    let received = self.receive(&client, archive, batches, &mut builder, stored).await;
                     (last_contact, is_reported) = (Instant::now(), false);
                     received
                 }
@@ -150,9 +163,6 @@ impl Follower {
                     return Err(rolled_back(&self.destination, builder.committed().into()).into());
                 }
                 Err(Error::Rpc(status)) if is_transient(&status) || status.code() == Code::ResourceExhausted => {
-                    if *ends.borrow() {
-                        break;
-                    }
                     if last_contact.elapsed() > SILENCE_MAX && !std::mem::replace(&mut is_reported, true) {
                         eprintln!("No member sends its changes: {}", status.message());
                     }
@@ -163,15 +173,12 @@ impl Follower {
                 Err(error) => return Err(error),
             }
         }
-        match last_contact.elapsed() {
-            silence if silence > SILENCE_MAX => Err(Error::Unfollowed(silence.as_secs())),
-            _ => Ok(()),
-        }
     }
 
     /// Reads one stream. Returns `Ok` when the process is asked to exit and has received all that was committed by then.
     async fn receive(
         &self,
+        client: &Client,
         archive: &Archive,
         mut batches: Streaming<ChangeBatch>,
         builder: &mut Builder,
@@ -182,9 +189,8 @@ impl Follower {
             tokio::select! {
                 biased;
                 () = shutdown_requested(&mut ends), if last.is_none() => {
-                    let head = timeout(LAST_REVISION_TIMEOUT, async { first_block(self.logged_in().await).await.ok()?.position }).await;
-                    let head: Option<Position> = head.ok().flatten().filter(|head| head.timeline == builder.committed().timeline);
-                    last = Some(head.map_or(0, |head| head.sequence));
+                    let head = self.last_position(client).await.filter(|head| head.timeline == builder.committed().timeline);
+                    last = Some(head.ok_or(Error::Unconfirmed(builder.committed().revision))?.sequence);
                 }
                 () = sleep_until(due.unwrap_or_else(Instant::now)), if due.is_some() => {
                     self.flush(archive, builder, stored).await?;
