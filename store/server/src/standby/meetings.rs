@@ -81,6 +81,13 @@ impl Source {
         survey
     }
 
+    /// Whether a listed standby reaches a primary now. Its status reports the loss of its source only after seconds.
+    pub(super) async fn reaches_primary(&self, standby_id: u64) -> bool {
+        let read = async |peer: &Peer| self.contact(peer).await?.1.revision().await;
+        let members = self.peers.iter().filter(|peer| peer.cluster_id() == Some(standby_id));
+        join_all(members.map(read)).await.iter().any(Result::is_ok)
+    }
+
     /// Starts the seeding of a new cluster whose leader lacks the flag.
     pub(super) async fn start_seeding(&self) {
         let store = &self.store;

@@ -116,19 +116,26 @@ pub(crate) async fn detach(store: &Store, call: &Call) -> Result<(), Error> {
     Ok(())
 }
 
+fn without_primary(standby: &ClusterInfo) -> String {
+    format!("cluster {:x} is a standby, and no primary responds through it", standby.cluster_id)
+}
+
 /// With an `exported_revision` of 0, stops all changes to the data. Otherwise deletes the data, if it is still at that revision.
 pub(crate) async fn rejoin(primary: &Primary, call: &Call, exported_revision: i64) -> Result<RejoinResponse, Error> {
     let (store, source) = (primary.store(), primary.source().ok_or(Error::NoSource)?);
     let (survey, own) = (source.survey().await, current_info(store, call).await?);
     let Some(target) = peers::rejoin_target(&own, &survey.found, survey.is_complete) else {
         let unusable = survey.found.iter().map(|peer| match standby::is_standby(epoch::state(peer)) {
-            true => format!("cluster {:x} is a standby that may not follow a primary", peer.cluster_id),
+            true => without_primary(peer),
             false => {
                 format!("cluster {:x} is fenced or older, or is detached and not the only one listed", peer.cluster_id)
             }
         });
         return Err(Error::NoPrimary(Vec::from_iter(BTreeSet::from_iter(unusable.chain(survey.failures))).join("; ")));
     };
+    if standby::is_standby(epoch::state(target)) && !Box::pin(source.reaches_primary(target.cluster_id)).await {
+        return Err(Error::NoPrimary(without_primary(target)));
+    }
     let (state, source_cluster_id) = (epoch::state(&own), target.cluster_id);
     let is_healthy = state.source_cluster_id == source_cluster_id
         && state.mismatch.is_empty()

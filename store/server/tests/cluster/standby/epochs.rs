@@ -142,6 +142,20 @@ async fn two_forced_standbys_are_ordered_through_their_former_source_and_the_los
 }
 
 #[tokio::test]
+async fn a_standby_rejoins_another_standby_only_while_a_primary_responds() {
+    let dir = tempfile::tempdir().unwrap();
+    let source = quorate(dir.path(), 1).await;
+    let relay = standby(dir.path(), 1, &source, &[]).remove(0);
+    let other = standby(&dir.path().join("other"), 1, &source, &[&source_flag([&source[0], &relay])]).remove(0);
+    tokio::join!(following(&relay), following(&other));
+    source[0].pause();
+    assert!(try_ctl(dir.path(), &other, "standby rejoin lost.db --yes").1.contains("no primary responds through it"));
+    source[0].resume();
+    following(&other).await;
+    other.put("forwarded", "v").await;
+}
+
+#[tokio::test]
 async fn another_standby_follows_the_new_primary_unless_it_has_writes_that_the_primary_lacks() {
     for (request, is_ahead) in [(PLANNED, false), (FORCED, false), (FORCED, true)] {
         let dir = tempfile::tempdir().unwrap();
