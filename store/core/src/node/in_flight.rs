@@ -92,14 +92,19 @@ impl InFlight {
                     self.remove(id);
                 }
             }
-            if entry.term > self.committed.0 {
-                (self.committed, self.has_ended_terms) = ((entry.term, entry.index), !self.commands.is_empty());
-            }
+            self.reach(entry.term, entry.index);
         }
     }
 
-    /// A snapshot with entries up to this term was accepted. It may contain the commands of these terms.
-    pub fn hide_until(&mut self, term: Term) {
+    fn reach(&mut self, term: Term, index: Index) {
+        if term > self.committed.0 {
+            (self.committed, self.has_ended_terms) = ((term, index), !self.commands.is_empty());
+        }
+    }
+
+    /// A snapshot that ends at this entry was accepted. It may contain the commands of this and earlier terms.
+    pub fn hide_until(&mut self, term: Term, index: Index) {
+        self.reach(term, index);
         for tracked in self.commands.values_mut().filter(|tracked| tracked.attempt.term <= term) {
             self.kept_bytes -= tracked.data.take().map_or(0, |data| data.len());
         }
@@ -153,7 +158,7 @@ mod tests {
         let mut in_flight = sent_in_term_2(&data);
         commit(&mut in_flight, 2, 10);
         assert_eq!(in_flight.take_ended(10), [], "a later leader may still commit it");
-        in_flight.hide_until(1);
+        in_flight.hide_until(1, 5);
         commit(&mut in_flight, 3, 12);
         assert_eq!(in_flight.take_ended(11), []);
         assert_eq!(in_flight.take_ended(12), [(ID, Fate::Lost { data, until_ms: 9 })]);
@@ -163,7 +168,11 @@ mod tests {
     #[test]
     fn the_outcome_is_unknown_after_a_snapshot_or_a_downgrade_and_above_the_size_limit() {
         let mut hidden = sent_in_term_2(&Bytes::new());
-        hidden.hide_until(2);
+        hidden.hide_until(3, 12);
+        assert_eq!(hidden.take_ended(12), [(ID, Fate::Unknown)]);
+        let mut hidden = sent_in_term_2(&Bytes::new());
+        hidden.hide_until(2, 10);
+        assert_eq!(hidden.take_ended(10), [], "its leader may still append it");
         let downgraded = InFlight { binds_terms: false, ..sent_in_term_2(&Bytes::new()) };
         for mut in_flight in [hidden, downgraded, sent_in_term_2(&vec![0; KEPT_BYTES_MAX + 1].into())] {
             commit(&mut in_flight, 3, 12);

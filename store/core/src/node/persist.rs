@@ -130,7 +130,7 @@ impl Node {
         });
         if let Some(meta) = snapshot.as_ref().or(database.as_ref()) {
             self.persists.installing.push_back((number, meta.index));
-            self.in_flight.hide_until(meta.term);
+            self.in_flight.hide_until(meta.term, meta.index);
             self.replica.set_installing(true);
         }
         if let Some(meta) = &snapshot {

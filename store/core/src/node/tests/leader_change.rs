@@ -13,11 +13,11 @@ fn led_by_1(level: u32) -> Hand {
     hand
 }
 
-/// Members 2 and 3 elect one of them.
+/// Members 2 and 3 elect member 2.
 fn replace_leader(hand: &mut Hand) {
     hand.isolate(1);
-    hand.pass_of(&[2, 3], 4 * ELECTION_TICKS);
-    assert!([2, 3].contains(&hand.status(2).leader));
+    hand.pass_of(&[3], 2 * ELECTION_TICKS);
+    hand.elect(2);
 }
 
 fn is_done(hand: &Hand, counter: u64) -> bool {
