@@ -11,7 +11,8 @@ use httparse::Status;
 use crate::api::v2::V2;
 use crate::net::rewrite::Rewrite;
 
-const REJECTED: &[u8] = b"\"<>`";
+/// hyper would drop everything after `#`.
+const REJECTED: &[u8] = b"\"<>`#";
 /// The filter buffers and parses a head until it is complete. Heads above these limits are left to hyper.
 const HEAD_BYTES_MAX: usize = 64 << 10;
 const HEADERS_MAX: usize = 100;
@@ -78,8 +79,8 @@ mod tests {
     use super::*;
     use crate::net::rewrite::apply;
 
-    const SENT: &str = "GET /v2/keys/<`?a=\"> HTTP/1.1\r\nX: \"\r\n\r\n";
-    const ESCAPED: &str = "GET /v2/keys/%3C%60?a=%22%3E HTTP/1.1\r\nX: \"\r\n\r\n";
+    const SENT: &str = "GET /v2/keys/<`?a=\">#b HTTP/1.1\r\nX: \"\r\n\r\n";
+    const ESCAPED: &str = "GET /v2/keys/%3C%60?a=%22%3E%23b HTTP/1.1\r\nX: \"\r\n\r\n";
 
     fn assert_rewrites(sent: &str, expected: &str) {
         for chunk in 1..=sent.len() {
