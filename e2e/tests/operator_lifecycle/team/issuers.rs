@@ -132,7 +132,13 @@ pub(super) async fn change(world: &World) -> Outcome {
         world.await_until("the report of the immutable Secret", is_blocked).await?;
         world.await_said(NAME, "UsersReady", &["default/stuck: SecretUnavailable"]).await?;
         connect(world, "pki-0", &files(world, "stuck").await?).await?;
+        // A deleted Secret would not be recreated during the pause, so a mutable copy replaces it.
+        let mut copy = world.object("default", "secret/stuck")?;
+        copy["immutable"] = false.into();
+        let metadata = copy["metadata"].as_object_mut().expect("a Secret has metadata");
+        metadata.retain(|name, _| !["uid", "resourceVersion", "managedFields"].contains(&name.as_str()));
         world.cluster.kubectl(["delete", "secret/stuck"])?;
+        world.cluster.apply(&copy.to_string()).await?;
         await_issuers(world, ["pki-peer-ca", "pki-client-ca", "pki-client-ca"]).await?;
         pause(Value::Null).await
     };
