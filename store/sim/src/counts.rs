@@ -150,7 +150,8 @@ pub const CHECKS: [&str; 62] = [
 ];
 
 /// Events that are counted, but need not occur in every suite.
-pub const RARE: [&str; 22] = [
+pub const RARE: [&str; 23] = [
+    "writes failed after a leader change",
     "starts without corrupt old segments",
     "snapshots that went back",
     "linearizable reads without a round",
