@@ -50,7 +50,7 @@ fn found_only_with(bug: Bug, options: &Options, seeds_max: u64, signs: &[&str]) 
 #[test]
 fn nothing_acknowledged_is_lost_under_any_fault() {
     // Together these seeds trigger every fault, including the rare ones.
-    let counts = passing(&short(), 161..=290);
+    let counts = passing(&short(), 161..=314);
     assert_eq!(counts.missing(), Vec::<&str>::new(), "faults and checks that never happened: {counts:?}");
 }
 
