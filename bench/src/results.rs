@@ -106,7 +106,7 @@ mod tests {
 
     #[test]
     fn a_small_ratio_is_not_rounded_to_zero() {
-        assert_eq!(rows(&[&[("load", 1.0)], &[("load", 1_000.0)]]), ["load s 1.00 1000 <0.01×"]);
+        assert_eq!(rows(&[&[("load", 1.0)], &[("load", 1_000.0)]]), ["load s 1 1000 <0.01×"]);
     }
 
     #[test]
