@@ -105,12 +105,11 @@ pub async fn ensure_owner(
     let ended = begin.timeline.and_then(|ended| ended.fork).filter(|_| !is_recovered);
     let last = begin.position.or(ended).map(|position| TimelineId(position.timeline));
     let archive = archive_of(destination, key, begin, Timestamp::now()).await?;
-    let has_backups = catalog.timelines.iter().any(|stored| !stored.bases.is_empty());
-    if last.or(claim.followed) == Some(owner.timeline.id)
-        || !has_backups
-        || claim.replaces == Some(&owner_name(&archive, owner))
-    {
+    if last.or(claim.followed) == Some(owner.timeline.id) || claim.replaces == Some(&owner_name(&archive, owner)) {
         return Ok(());
+    }
+    if catalog.timelines.iter().all(|stored| stored.bases.is_empty()) {
+        return ensure_legacy_owner(destination, &catalog, begin, claim);
     }
     let Some((own, _)) = Timeline::of(begin) else {
         let has_taken_over = catalog.legacy.as_ref().is_some_and(|(time, ..)| *time > owner.last_time());
