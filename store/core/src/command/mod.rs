@@ -389,31 +389,27 @@ pub fn decode(mut data: Bytes) -> Result<Vec<Command>, Error> {
 
 /// The IDs of the commands in a normal entry. Undecodable data is ignored here; applying the entry reports it.
 pub(crate) fn ids(data: &[u8]) -> impl Iterator<Item = CommandId> {
+    undecoded(data).map(|(head, _)| head.id)
+}
+
+/// The head and the payload of each command in a normal entry. It ends at undecodable data, which applying the entry reports.
+fn undecoded(data: &[u8]) -> impl Iterator<Item = (Head, &[u8])> {
     let mut rest = data.strip_prefix(&[FORMAT]).unwrap_or_default();
     std::iter::from_fn(move || {
-        let Head { id, user_length, length, .. } = Head::take(&mut rest).ok()?;
-        rest = rest.get(user_length + length..)?;
-        Some(id)
+        let head = Head::take(&mut rest).ok()?;
+        let payload = &rest.split_off(..head.user_length + head.length)?[head.user_length..];
+        Some((head, payload))
     })
 }
 
-/// Extracts the disk ids that members register in a normal entry, skipping other commands. Undecodable data is ignored
-/// here; applying the entry reports it.
-pub fn registered_disks(mut data: Bytes) -> Vec<(u64, String)> {
-    let mut disks = Vec::new();
-    if data.first() != Some(&FORMAT) {
-        return disks;
-    }
-    data.advance(1);
-    while let Ok(Head { kind, user_length, length, .. }) = Head::take(&mut data) {
-        let Ok(payload) = take(&mut data, user_length).and_then(|_| take(&mut data, length)) else { break };
-        if kind == KIND_MEMBER_DISK
-            && let Ok(Request::MemberDisk { member, disk_id }) = decode_payload(kind, payload)
-        {
-            disks.push((member, disk_id));
-        }
-    }
-    disks
+/// Extracts the disk ids that members register in a normal entry, skipping other commands.
+pub fn registered_disks(data: Bytes) -> Vec<(u64, String)> {
+    let registrations = undecoded(&data).filter(|(head, _)| head.kind == KIND_MEMBER_DISK);
+    let disk = |(head, payload): (Head, &[u8])| match decode_payload(head.kind, data.slice_ref(payload)) {
+        Ok(Request::MemberDisk { member, disk_id }) => Some((member, disk_id)),
+        _ => None,
+    };
+    registrations.filter_map(disk).collect()
 }
 
 fn take(data: &mut Bytes, length: usize) -> Result<Bytes, Error> {
