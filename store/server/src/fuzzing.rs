@@ -89,10 +89,10 @@ pub fn websocket(data: &[u8]) {
 /// Checks that the connection's input filters produce the same output for any chunking, and that an HTTP/2 frame never
 /// grows.
 pub fn connection(data: &[u8]) {
-    let rewritten = apply(AnyAuthority::default(), data, usize::MAX);
+    let rewritten = apply(AnyAuthority::new(true), data, usize::MAX);
     assert!(rewritten.len() <= data.len());
-    assert_eq!(apply(AnyAuthority::default(), data, 3), rewritten);
-    assert_eq!(apply(EscapedTarget::new(true), data, 3), apply(EscapedTarget::new(true), data, usize::MAX));
+    assert_eq!(apply(AnyAuthority::new(true), data, 3), rewritten);
+    assert_eq!(apply(EscapedTarget::default(), data, 3), apply(EscapedTarget::default(), data, usize::MAX));
     // Outside a handshake, the mask parses the records but changes nothing.
     assert_eq!(apply(Mask::default(), data, 3), data);
 }

@@ -29,8 +29,13 @@ struct State<R> {
 
 impl<S, R> Rewritten<S, R> {
     pub fn new(stream: S, filter: R) -> Self {
-        let state = State { filter: Some(filter), input: BytesMut::new(), output: BytesMut::new() };
-        Rewritten { stream, state: Some(Box::new(state)) }
+        Self::optional(stream, Some(filter))
+    }
+
+    /// Without a filter, all bytes pass unchanged.
+    pub fn optional(stream: S, filter: Option<R>) -> Self {
+        let state = |filter| Box::new(State { filter: Some(filter), input: BytesMut::new(), output: BytesMut::new() });
+        Rewritten { stream, state: filter.map(state) }
     }
 
     pub fn get_ref(&self) -> &S {

@@ -1,11 +1,15 @@
 //! Replaces an HTTP/2 `:authority` that is not a valid URI authority. grpc-go serves any value, and clients rely on that: they send socket
 //! paths, lists of addresses and `#initially=[…]`. h2 resets such streams and has no setting for it.
 //!
-//! The filter removes itself at a connection's first request, unless that request needed a replacement.
+//! With the v2 API, it also replaces a `:path` that contains `#`, so that the request fails. h2 would drop the rest of the URL, which may be
+//! a part of a value or a condition.
+//!
+//! Otherwise the filter removes itself at a connection's first request, unless that request needed a replacement.
 //!
 //! Invariant: a replacement has the decoded length of the original, so the HPACK tables of both sides evict the same entries. Its encoding
 //! is never longer, so the frame stays within the size limit.
 
+use std::convert::Infallible;
 use std::ops::{ControlFlow, Range};
 
 use bytes::{BufMut, BytesMut};
@@ -22,16 +26,28 @@ const PADDED: u8 = 0x08;
 const PRIORITY: u8 = 0x20;
 /// The index of `:authority` with an empty value in HPACK's static table.
 const AUTHORITY: usize = 1;
+/// The two indexes of `:path` there.
+const PATHS: [usize; 2] = [4, 5];
 const HUFFMAN: u8 = 0x80;
 /// A letter with one of the shortest Huffman codes.
 const FILLER: u8 = b'a';
 
+/// A range of a frame, and the bytes that replace it.
+type Edit = (Range<usize>, Vec<u8>);
+
 #[derive(Default)]
 pub(crate) struct AnyAuthority {
+    checks_paths: bool,
     has_preface: bool,
     has_replaced: bool,
     /// Number of upcoming bytes that pass through unchanged.
     passing: usize,
+}
+
+impl AnyAuthority {
+    pub fn new(checks_paths: bool) -> AnyAuthority {
+        AnyAuthority { checks_paths, ..AnyAuthority::default() }
+    }
 }
 
 impl Rewrite for AnyAuthority {
@@ -53,28 +69,31 @@ impl Rewrite for AnyAuthority {
             }
             let end = FRAME_HEADER_BYTES + length;
             // Pseudo-headers come first, so CONTINUATION frames do not matter.
-            let edit = match input.get(..end) {
-                _ if kind != HEADERS => None,
-                Some(frame) => replacement(frame, flags),
-                None => break,
-            };
-            match edit {
-                Some((range, value)) => {
-                    output.put_uint((length - range.len() + value.len()) as u64, 3);
-                    output.put_slice(&input.split_to(range.end)[3..range.start]);
-                    output.put_slice(&value);
-                    (self.has_replaced, self.passing) = (true, end - range.end);
+            let mut edits = Vec::new();
+            if kind == HEADERS {
+                let Some(frame) = input.get(..end) else { break };
+                find_edits(frame, flags, self.checks_paths, &mut edits);
+                self.has_replaced |= !edits.is_empty();
+                if !self.has_replaced && !self.checks_paths {
+                    return ControlFlow::Break(());
                 }
-                None if kind == HEADERS && !self.has_replaced => return ControlFlow::Break(()),
-                None => self.passing = end,
+            }
+            self.passing = end;
+            if !edits.is_empty() {
+                let mut frame = input.split_to(std::mem::take(&mut self.passing)).to_vec();
+                for (range, value) in edits.into_iter().rev() {
+                    frame.splice(range, value);
+                }
+                output.put_uint((frame.len() - FRAME_HEADER_BYTES) as u64, 3);
+                output.put_slice(&frame[3..]);
             }
         }
         ControlFlow::Continue(())
     }
 }
 
-/// The bytes of a HEADERS frame that must be replaced, and their replacement. A malformed frame is left to h2.
-fn replacement(frame: &[u8], flags: u8) -> Option<(Range<usize>, Vec<u8>)> {
+/// Collects the edits of a HEADERS frame, in order. Returns at the end of its header block, or at a malformed field, which is left to h2.
+fn find_edits(frame: &[u8], flags: u8, checks_paths: bool, edits: &mut Vec<Edit>) -> Option<Infallible> {
     let padding = if flags & PADDED == 0 { 0 } else { usize::from(*frame.get(FRAME_HEADER_BYTES)?) };
     let start = FRAME_HEADER_BYTES + usize::from(flags & PADDED != 0) + 5 * usize::from(flags & PRIORITY != 0);
     let end = frame.len().checked_sub(padding)?;
@@ -83,10 +102,12 @@ fn replacement(frame: &[u8], flags: u8) -> Option<(Range<usize>, Vec<u8>)> {
         let field = end - block.len();
         // The representations of RFC 7541, section 6.
         let (name, is_indexed) = match block.first()?.leading_zeros() {
-            0 => match integer(&mut block, 7)? {
-                AUTHORITY => return Some((field..end - block.len(), Vec::new())),
-                _ => continue,
-            },
+            0 => {
+                if integer(&mut block, 7)? == AUTHORITY {
+                    edits.push((field..end - block.len(), Vec::new()));
+                }
+                continue;
+            }
             1 => (integer(&mut block, 6)?, true),
             2 => {
                 integer(&mut block, 5)?;
@@ -94,15 +115,21 @@ fn replacement(frame: &[u8], flags: u8) -> Option<(Range<usize>, Vec<u8>)> {
             }
             _ => (integer(&mut block, 4)?, false),
         };
-        let is_authority = name == AUTHORITY || (name == 0 && decode(string(&mut block)?)? == b":authority");
+        let literal_name = if name == 0 { decode(string(&mut block)?)? } else { Vec::new() };
         let value_start = end - block.len();
         let value = string(&mut block)?;
-        if is_authority {
-            return match decode(value)?.as_slice() {
-                [] => (!is_indexed).then(|| (field..end - block.len(), Vec::new())),
-                value if http::uri::Authority::try_from(value).is_ok() => None,
-                value => Some((value_start..end - block.len(), filler(value.len())?)),
-            };
+        let value_end = end - block.len();
+        if name == AUTHORITY || literal_name == b":authority" {
+            match decode(value)?.as_slice() {
+                [] => edits.extend((!is_indexed).then(|| (field..value_end, Vec::new()))),
+                value if http::uri::Authority::try_from(value).is_ok() => {}
+                value => edits.push((value_start..value_end, filler(value.len())?)),
+            }
+        } else if checks_paths && (PATHS.contains(&name) || literal_name == b":path") {
+            let path = decode(value)?;
+            if path.contains(&b'#') {
+                edits.push((value_start..value_end, filler(path.len())?));
+            }
         }
     }
 }
@@ -185,6 +212,15 @@ mod tests {
         for bytes in [b"POST /".to_vec(), [PREFACE, &frame(4, 0, b""), &frame(HEADERS, 4, b"\x41\x03a:1")].concat()] {
             assert!(AnyAuthority::default().rewrite(&mut bytes[..].into(), &mut BytesMut::new()).is_break());
             assert_eq!(apply(AnyAuthority::default(), &bytes, 1), bytes);
+        }
+    }
+
+    #[test]
+    fn a_path_with_a_fragment_is_replaced_in_any_request_of_a_v2_listener() {
+        let stream = |block| [PREFACE, &frame(HEADERS, 4, b"\x04\x02/a"), &frame(HEADERS, 4, block)].concat();
+        let sent = stream(b"\x44\x03/#b\x41\x03a/b\x86");
+        for chunk in 1..sent.len() {
+            assert_eq!(apply(AnyAuthority::new(true), &sent, chunk), stream(b"\x44\x82\x18\xc7\x41\x82\x18\xc7\x86"));
         }
     }
 

@@ -312,8 +312,9 @@ impl Acceptor {
         let (io, rpc, begun) = Counted::new(transport, share.cloned(), self.metrics.clone());
         let service = self.service.clone().of_connection(is_secure, rpc, begun.clone(), io.half_close());
         let service = service.of_client(remote.as_str().into(), common_name, share.cloned());
+        let has_v2 = service.may_serve_v2();
         let io =
-            Rewritten::new(Rewritten::new(io, AnyAuthority::default()), EscapedTarget::new(service.may_serve_v2()));
+            Rewritten::optional(Rewritten::new(io, AnyAuthority::new(has_v2)), has_v2.then(EscapedTarget::default));
         let after_upgrade = service.after_upgrade();
         let connection = self.builder.serve_connection_with_upgrades(TokioIo::new(io), service);
         tokio::pin!(connection);
