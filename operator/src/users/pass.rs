@@ -1,6 +1,7 @@
 //! One reconcile of a cluster's users. The controller and the model checker supply the I/O.
 //!
-//! A primary applies the declared users. Any other cluster only compares them with those that it has replicated.
+//! A primary applies the declared users. Any other cluster compares them with those that it has replicated, and revokes access only while
+//! its source is down.
 
 use std::collections::BTreeSet;
 
@@ -144,7 +145,7 @@ impl Pass<'_> {
         let state = match standby {
             Some(standby) if standby.phase == StandbyPhase::Following && !forced.is_empty() && !self.desired.paused => {
                 // The lost source may not have replicated a revocation. A failure must not prevent the failover.
-                if self.desired.auth.is_some() {
+                if self.may_delete_users(standby) {
                     let _ = io.set_users(request).await;
                 }
                 report.checked_promotions = forced;
@@ -175,6 +176,10 @@ impl Pass<'_> {
         }
         report.problems = summary(self.desired, all.iter().zip(&outcomes));
         (outcomes, report)
+    }
+
+    fn may_delete_users(&self, standby: &Standby) -> bool {
+        standby.phase == StandbyPhase::Following && !self.desired.paused && self.desired.auth.is_some()
     }
 
     async fn read(&self, io: &mut impl Io, all: &[QuorateUser], applies: bool) -> Vec<Result<Allowed, Problem>> {
@@ -229,7 +234,17 @@ impl Pass<'_> {
         request: SetUsersRequest,
         report: &mut UsersReport,
     ) -> State {
-        let compared = io.compare_users(request).await;
+        let mut compared = io.compare_users(request.clone()).await;
+        let may_miss_revocation =
+            |compared: &CompareUsersResponse| !compared.equals_source && !compared.changed.is_empty();
+        // Only a group declares that this site knows all users. The members reject the call while the source responds.
+        if compared.as_ref().is_ok_and(may_miss_revocation)
+            && self.desired.group.is_some()
+            && self.may_delete_users(standby)
+            && io.set_users(request.clone()).await.is_ok()
+        {
+            compared = io.compare_users(request).await;
+        }
         if compared != Err(CallError::Failed) {
             report.checked_promotions = waiting_promotions(self.observed);
         }

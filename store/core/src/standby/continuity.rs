@@ -2,6 +2,7 @@
 //! Following it would then mix two histories, and seeding from it would destroy what may be the only copy of the lost writes.
 
 use prost::Message;
+use quorate_api::MANAGED_USER_PREFIX;
 use quorate_api::admin::{Position, SourceUsers};
 use quorate_api::mvccpb::KeyValue;
 
@@ -107,7 +108,9 @@ pub fn has_lost_users(local: &Auth, source: &SourceUsers, compares_passwords: bo
     };
     let compares_passwords = compares_passwords || source.revision() < local.revision();
     let content = |auth: &Auth| {
-        let users = auth.users().filter_map(|name| auth.to_user(name));
+        // The operator deletes its users from a standby whose source is down.
+        let is_compared = |name: &&str| !name.starts_with(MANAGED_USER_PREFIX) || local.to_user(name).is_some();
+        let users = auth.users().filter(is_compared).filter_map(|name| auth.to_user(name));
         let users = users.map(|user| (user.name, user.roles, compares_passwords.then_some(user.password)));
         (users.collect::<Vec<_>>(), auth.to_message().roles)
     };

@@ -53,7 +53,7 @@ pub(crate) async fn promote_restored(primary: &Primary, cluster_id: u64) -> Resu
     Ok(promote(primary, Call::internal(), PromoteRequest { force: true, ..Default::default() }).await?)
 }
 
-/// Deletes these users of a standby before a forced promotion, so that the new primary never serves them.
+/// Deletes these users of a standby whose source cannot report their revocation. If the source returns, its users are copied again.
 ///
 /// # Errors
 /// The source responds, and so still decides the users.
@@ -68,7 +68,7 @@ pub(crate) async fn delete_users(primary: &Primary, names: &[String]) -> Result<
         auth.users().filter(|name| names.iter().all(|deleted| deleted != name)).filter_map(|name| auth.to_user(name));
     message.users = kept.map(|user| user.encode_to_vec().into()).collect();
     propose_step(store, Call::internal(), store.status().term, Step::Users(message)).await?;
-    tracing::info!(users = ?names, by = "the operator", "deleted users before a forced promotion");
+    tracing::info!(users = ?names, by = "the operator", "deleted users while the source is down");
     Ok(())
 }
 

@@ -53,8 +53,10 @@ fn after(before: &World, step: Step) -> Option<World> {
         ReconcileUsers(index) => {
             world.reconcile_users(index);
             let cluster = &mut world.clusters[index];
-            cluster.must_deny |=
-                is_revoked && cluster.standby.is_writable() && !cluster.desired.paused && !cluster.is_down;
+            let has_lost_source =
+                cluster.standby.phase == StandbyPhase::Following && before.clusters[1 - index].is_down;
+            let decides = cluster.standby.is_writable() || has_lost_source;
+            cluster.must_deny |= is_revoked && decides && !cluster.desired.paused && !cluster.is_down;
         }
         Mount(index) => {
             world.clusters[index].loaded = Some(before.clusters[index].leaves.get(&LeafKind::Server)?.held.clone())

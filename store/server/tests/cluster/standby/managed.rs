@@ -91,6 +91,15 @@ async fn a_standby_reports_the_users_that_differ_and_deletes_them_only_without_i
     assert_eq!(compared.changed, ["quorate.io/gone", "quorate.io/other"]);
     assert_eq!((compared.missing, compared.equals_source), (vec!["quorate.io/new".to_owned()], false));
     copy.admin().set_users(declared()).await.unwrap();
+    assert_eq!(compare().await.changed, [""; 0]);
+
+    source[0].start();
+    let deadline = std::time::Instant::now() + TIMEOUT;
+    while !compare().await.equals_source {
+        assert!(std::time::Instant::now() < deadline, "the users were not copied again\n{}", copy.log());
+    }
+    source[0].kill();
+    copy.admin().set_users(declared()).await.unwrap();
     ctl(dir.path(), &copy, "promote --force");
     assert_eq!(ctl(dir.path(), &copy, "user list"), "quorate.io/same\n");
 }
