@@ -14,14 +14,16 @@ use quorate_api::admin::{ChangeRecord, Position, StateBlock, StateRow, StateRows
 use quorate_api::changes::BUCKET;
 use tokio::task::JoinSet;
 
-use crate::archive::{Archive, Parts};
+use crate::archive::{Archive, CREATED, Parts};
 use crate::changes::catalog::Catalog;
+use crate::changes::plan::Stored;
 use crate::changes::takeover::Objection;
-use crate::changes::timeline::{self, Anchor, Head, Timeline};
+use crate::changes::timeline::{self, Anchor, Head, Timeline, TimelineId};
 use crate::history::{archive_of, enter};
 use crate::log::KEYS;
 use crate::manifest::{FORMAT, Manifest, Part, main_revision};
 use crate::prune::{CLEANING_MAX, UNUSED_KEPT};
+use crate::reservation::{Reservation, reserve};
 use crate::{Destination, Error, Key, chunking};
 
 /// Number of concurrent part uploads: enough that the next part is ready when an upload finishes.
@@ -52,6 +54,25 @@ pub async fn create(
     key: Option<&Key>,
     time: Timestamp,
     blocks: impl Stream<Item = Result<StateBlock, SourceError>>,
+    progress: impl FnMut(u64),
+) -> Result<Created, Error> {
+    let owner = match Catalog::load(destination, key).await {
+        Err(Error::Empty { .. }) => None,
+        catalog => catalog?.owner(),
+    };
+    create_after_check(destination, key, owner, time, blocks, progress).await
+}
+
+/// Like [`create`], for a caller that may take the destination over only from `owner`.
+///
+/// # Errors
+/// As `create`, or another timeline has become the owner.
+pub async fn create_after_check(
+    destination: &Arc<Destination>,
+    key: Option<&Key>,
+    owner: Option<TimelineId>,
+    time: Timestamp,
+    blocks: impl Stream<Item = Result<StateBlock, SourceError>>,
     mut progress: impl FnMut(u64),
 ) -> Result<Created, Error> {
     let mut blocks = pin!(blocks);
@@ -63,7 +84,6 @@ pub async fn create(
     let archive = archive_of(destination, key, &begin, time).await?;
     enter(&archive, &begin).await?;
     archive.destination.remove_leftovers(&archive.path(""), UNUSED_KEPT).await;
-    let owner = Catalog::load(destination, key).await?.timelines.first().map(|owner| owner.timeline.id);
     let stored = archive.parts().await?;
     let mut writer = Writer::new(archive.clone(), Existing { trusted: archive.trusted_parts(&stored).await?, stored });
     let mut oldest = Oldest::default();
@@ -81,13 +101,14 @@ pub async fn create(
     writer.finish().await?;
     let Writer { parts, parts_written, bytes_written, .. } = writer;
     let (mut anchor, mut head, mut taken) = (None, None, Vec::new());
-    if let Some((timeline, position)) = Timeline::of(&begin) {
-        let catalog = Catalog::load(destination, key).await?;
-        if let Some(new) =
-            catalog.timelines.first().filter(|now| ![owner, Some(timeline.id)].contains(&Some(now.timeline.id)))
-        {
-            return Err(Objection::Replaced.error(&archive, new));
-        }
+    let (catalog, own) = (Catalog::load(destination, key).await?, Timeline::of(&begin));
+    let allowed = [owner, own.map(|(timeline, _)| timeline.id)];
+    if let Some(new) = catalog.timelines.first().filter(|now| !allowed.contains(&Some(now.timeline.id))) {
+        return Err(Objection::Replaced.error(&archive, new));
+    }
+    // Commit times come from the members' clocks, so the time of a backup does too.
+    let mut time = if begin.time_ms > 0 { timeline::time(begin.time_ms) } else { time };
+    if let Some((timeline, position)) = own {
         let generation = catalog.next_generation();
         let (oldest, oldest_revision) = oldest.position.zip(oldest.revision).unwrap_or((position, position.revision));
         anchor = Some(Anchor { timeline, generation, position, oldest, oldest_revision });
@@ -96,9 +117,10 @@ pub async fn create(
         head = Some(Head { timeline, generation, tip });
         let bases = catalog.timelines.iter().flat_map(|stored| &stored.bases);
         taken.extend(bases.filter(|base| base.anchor.position != position).map(|base| base.name.clone()));
+    } else if let Some(current) = catalog.timelines.first() {
+        // Only its time shows that a backup without a timeline is the newer one, and a clock may have been corrected.
+        time = time.max(timeline::time(current.last_time().as_millisecond().saturating_add(1)));
     }
-    // Commit times come from the members' clocks, so the time of a backup does too.
-    let time = if begin.time_ms > 0 { timeline::time(begin.time_ms) } else { time };
     let manifest = Manifest {
         format: FORMAT,
         time,
@@ -110,22 +132,32 @@ pub async fn create(
         parts,
         anchor,
     };
-    let name = manifest.free_name(&taken);
     let json = serde_json::to_vec(&manifest).expect("a struct of numbers and strings serialises");
-    let making = format!("making/{name}");
-    archive.put(&making, json.clone()).await?;
-    let vanished = vanished(&archive, &name, &manifest).await?;
+    let Reservation { name, marker } = reserve(&archive, &manifest, &json, taken).await?;
+    let vanished = vanished(&archive, &marker, &manifest).await?;
     if vanished == 0 {
         // A verification result exists if the same state was backed up in the same second.
         if archive.verification(&name).await?.is_some() {
             archive.destination.delete(&archive.path(&format!("verified/{name}"))).await?;
         }
-        archive.put(&format!("full/{name}"), json).await?;
-        if let Some(head) = head {
-            head.store(&archive).await;
+        let path = format!("full/{name}");
+        archive.put(&path, json).await?;
+        if let Some(first) = head.filter(|head| catalog.get(head.timeline.id).is_none()) {
+            // Of two timelines that claim the destination concurrently, at least one sees the other's manifest here.
+            let is_rival =
+                |other: &&Stored| other.generation >= first.generation && !allowed.contains(&Some(other.timeline.id));
+            if let Some(rival) = Catalog::load(destination, key).await?.timelines.iter().find(is_rival) {
+                archive.destination.delete(&archive.path(&path)).await?;
+                archive.unmark(&format!("making/{marker}")).await;
+                return Err(Objection::Running.error(&archive, rival));
+            }
+        }
+        match head {
+            Some(head) => head.store(&archive).await,
+            None => archive.destination.put(&archive.path(&format!("{CREATED}/{name}")), Vec::new()).await?,
         }
     }
-    archive.unmark(&making).await;
+    archive.unmark(&format!("making/{marker}")).await;
     if vanished > 0 {
         return Err(Error::Vanished { count: vanished });
     }
@@ -155,9 +187,9 @@ impl Oldest {
 
 /// The number of parts that are missing or corrupt, counted after all running prunes have finished. A prune reads the
 /// manifests first, and may have done so before this manifest was written. A prune that starts now sees this manifest.
-async fn vanished(archive: &Archive, name: &str, manifest: &Manifest) -> Result<usize, Error> {
+async fn vanished(archive: &Archive, marker: &str, manifest: &Manifest) -> Result<usize, Error> {
     let written = archive.destination.list(&archive.path("making")).await?;
-    let now = written.iter().find(|found| found.name == name).map_or(Timestamp::MAX, |found| found.modified);
+    let now = written.iter().find(|found| found.name == marker).map_or(Timestamp::MAX, |found| found.modified);
     let (began, mut is_reported) = (Instant::now(), false);
     loop {
         let cleaning = archive.destination.list(&archive.path("cleaning")).await?;

@@ -62,6 +62,8 @@ pub enum Error {
          were rolled back. Use another prefix, so that both histories can be restored"
     )]
     OtherHistory { url: String, revision: i64 },
+    #[error("other running backups have taken the name {name} and those after it: run fewer of them concurrently")]
+    NoFreeName { name: String },
     #[error("{url} lacks changes that were stored there before: later changes cannot be restored without a new backup")]
     Gap { url: String },
     #[error(

@@ -55,6 +55,15 @@ impl Change {
     }
 }
 
+/// The highest revision in the archive's backups without a timeline and in its legacy log.
+///
+/// # Errors
+/// A request to the destination failed.
+pub async fn highest_legacy_revision(archive: &Archive) -> Result<Option<i64>, Error> {
+    let Some(newest) = archive.fulls().await?.iter().map(|backup| backup.revision).max() else { return Ok(None) };
+    Ok(Some(archive.log_beyond(newest).await?.iter().map(|stretch| stretch.last).fold(newest, i64::max)))
+}
+
 /// Collects events and writes them as segments of the log.
 pub struct Shipper {
     archive: Archive,

@@ -33,6 +33,7 @@ pub mod merger;
 pub mod owner;
 pub mod proof;
 pub mod prune;
+mod reservation;
 pub mod restore_plan;
 pub mod retention;
 pub mod seal;

@@ -72,6 +72,15 @@ impl Manifest {
         names.find(|name| !taken.contains(name)).unwrap_or_default()
     }
 
+    /// Whether one backup can replace the other.
+    pub(crate) fn is_same_state(&self, other: &Manifest) -> bool {
+        match (self.anchor, other.anchor) {
+            (Some(own), Some(other)) => own.position == other.position,
+            (None, None) => self.parts.iter().map(|part| &part.id).eq(other.parts.iter().map(|part| &part.id)),
+            _ => false,
+        }
+    }
+
     /// The time and revision in the name of a backup; `None` if it is not such a name.
     pub fn read_name(name: &str) -> Option<(Timestamp, i64)> {
         let (time, revision) = name.split_once("-r")?;

@@ -10,7 +10,7 @@ use jiff::Timestamp;
 use ring::rand::{SecureRandom, SystemRandom};
 use tokio::time::timeout;
 
-use crate::archive::Archive;
+use crate::archive::{Archive, CREATED};
 use crate::changes::catalog::Catalog;
 use crate::changes::timeline::{Head, TimelineId};
 use crate::changes::{merge, segment};
@@ -139,7 +139,12 @@ impl Cleaner<'_> {
         // Without its manifest a backup does not exist, so manifests are deleted first. The rest waits until all of them are gone.
         let deleted = self.delete(gone.iter().map(|name| format!("full/{name}")).collect()).await?;
         let deleted: Vec<String> = gone.into_iter().filter(|name| deleted.contains(&format!("full/{name}"))).collect();
-        let beside = deleted.iter().flat_map(|name| [format!("verified/{name}"), format!("etcd/{name}.db")]);
+        let beside = deleted.iter().flat_map(|name| {
+            ["verified", CREATED, "with-snapshot"]
+                .map(|dir| format!("{dir}/{name}"))
+                .into_iter()
+                .chain([format!("etcd/{name}.db")])
+        });
         self.sweep(beside.collect()).await;
         self.sweep(abandoned).await;
         let parts = self.sweep(parts).await;
@@ -236,9 +241,38 @@ impl Cleaner<'_> {
         if let Some((name, source)) = unread.into_iter().find(|(name, _)| !gone.contains(name)) {
             return Err(Error::Unreadable { name, source: Box::new(source) });
         }
+        if !self.is_last_backup_readable(&manifests, &gone).await? {
+            self.archive
+                .destination
+                .report("The newest backup is corrupt, so no backup is deleted: create another one");
+            gone.clear();
+        }
         let (others, kept): (Vec<_>, Vec<_>) = manifests.into_iter().partition(|(name, _)| gone.contains(name));
         let released = others.into_iter().flat_map(|(_, manifest)| manifest.parts).map(|part| part.id).collect();
         Ok((gone, kept.into_iter().map(|(_, manifest)| manifest).collect(), released))
+    }
+
+    /// If only one backup of a timeline would remain, reads its parts that the others lack, because a size does not show every corruption.
+    async fn is_last_backup_readable(&self, manifests: &[(String, Manifest)], gone: &[String]) -> Result<bool, Error> {
+        let mut timelines: BTreeMap<Option<TimelineId>, (Vec<&Manifest>, HashSet<&str>)> = BTreeMap::new();
+        for (name, manifest) in manifests {
+            let (kept, older_parts) = timelines.entry(manifest.anchor.map(|anchor| anchor.timeline.id)).or_default();
+            match gone.contains(name) {
+                true => older_parts.extend(manifest.parts.iter().map(|part| part.id.as_str())),
+                false => kept.push(manifest),
+            }
+        }
+        for (kept, older_parts) in timelines.values().filter(|(kept, older)| kept.len() == 1 && !older.is_empty()) {
+            for part in kept[0].parts.iter().filter(|part| !older_parts.contains(part.id.as_str())) {
+                // This also marks a corrupt part.
+                match self.archive.part(&part.id).await {
+                    Err(error) if error.is_corruption() => return Ok(false),
+                    Err(error) if !error.is_cold() => return Err(error),
+                    _ => {}
+                }
+            }
+        }
+        Ok(true)
     }
 
     /// Deletes merge inputs that remain because the destination retained them or the merging process was killed.

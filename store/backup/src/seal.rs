@@ -58,7 +58,8 @@ impl Key {
     }
 
     fn parse(text: &str) -> Option<Key> {
-        let bytes = hex::decode(text.trim()).ok().filter(|bytes| bytes.len() == KEY_BYTES)?;
+        let bytes =
+            hex::decode(text.trim_start_matches('\u{feff}').trim()).ok().filter(|bytes| bytes.len() == KEY_BYTES)?;
         Some(Key(hmac::Key::new(hmac::HMAC_SHA256, &bytes)))
     }
 
@@ -255,7 +256,7 @@ mod tests {
 
     #[test]
     fn a_key_is_64_hexadecimal_digits() {
-        assert!(Key::parse(&format!("{}\n", "aB".repeat(32))).is_some());
+        assert!(Key::parse(&format!("\u{feff}{}\r\n", "aB".repeat(32))).is_some());
         for text in ["", "ab", &"g".repeat(64), &"a".repeat(62), &"a".repeat(66)] {
             assert!(Key::parse(text).is_none(), "{text}");
         }

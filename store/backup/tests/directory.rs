@@ -11,10 +11,13 @@ use std::time::{Duration, SystemTime};
 use futures::{Stream, StreamExt, TryStreamExt, stream};
 use jiff::Timestamp;
 use quorate_api::admin::state_block::Content;
-use quorate_api::admin::{StateBegin, StateBlock, StateEnd, StateRow, StateRows};
+use quorate_api::admin::{Position, StateBegin, StateBlock, StateEnd, StateRow, StateRows, Timeline};
 use quorate_api::mvccpb::{Event, KeyValue};
 use quorate_backup::archive::{Verification, find, highest_revision};
-use quorate_backup::create::{Created, SourceError, create};
+use quorate_backup::changes::catalog::Catalog;
+use quorate_backup::changes::plan::Request;
+use quorate_backup::changes::timeline::TimelineId;
+use quorate_backup::create::{Created, SourceError, create, create_after_check};
 use quorate_backup::follow::{Shipper, check_no_gap, reached};
 use quorate_backup::log::SmallBuckets;
 use quorate_backup::owner::check_not_in_use;
@@ -228,6 +231,96 @@ async fn an_undeletable_marker_does_not_fail_a_backup() {
     tokio::join!(make(&destination, 10, 10), concurrent);
     assert_eq!(files(dir.path(), "full").len(), 2);
     assert_eq!(revisions(&destination, Target::Newest).await.len(), 9);
+}
+
+#[tokio::test]
+async fn concurrent_backups_of_different_states_with_one_second_and_revision_get_different_names() {
+    let ((dir, destination), time) = (dir(), Timestamp::now());
+    let with_lease = async |id: u8| {
+        let mut contents = sent(9, 10);
+        contents[4] = rows("lease", vec![(vec![id], vec![1])]);
+        create(&destination, None, time, blocks(contents), |_| {}).await.unwrap()
+    };
+    let made = futures::future::join_all((0..4).map(with_lease)).await;
+    for Created { archive, name, manifest, .. } in &made {
+        assert_eq!(archive.manifest(name).await.unwrap(), *manifest);
+    }
+    assert_eq!((files(dir.path(), "making").len(), files(dir.path(), "full").len()), (0, 4));
+}
+
+#[tokio::test]
+async fn the_loss_of_the_newest_manifest_is_detected_without_a_timeline() {
+    let (dir, destination) = dir();
+    make(&destination, 9, 10).await;
+    let newest = make(&destination, 12, 10).await;
+    std::fs::remove_file(archive_dir(dir.path()).join("full").join(newest.name)).unwrap();
+    assert_eq!(find(&destination, None, &Target::Newest).await.unwrap().1.unreached, Some(12));
+}
+
+#[tokio::test]
+async fn pruning_keeps_the_previous_backup_if_a_bit_of_the_only_other_one_has_flipped() {
+    let (dir, destination) = dir();
+    let archive = make(&destination, 9, 10).await.archive;
+    let older = files(dir.path(), "parts");
+    make(&destination, 12, 10).await;
+    let part = files(dir.path(), "parts").into_iter().find(|part| !older.contains(part)).unwrap();
+    let mut content = std::fs::read(&part).unwrap();
+    let middle = content.len() / 2;
+    content[middle] ^= 1;
+    std::fs::write(part, content).unwrap();
+    for _ in 0..2 {
+        prune(&archive, Retention { count: Some(1), age: None }, &NOT_STOPPED).await.unwrap();
+    }
+    assert_eq!(revisions(&destination, Target::Revision(9)).await.len(), 8);
+}
+
+/// A state on the timeline with this id.
+fn on_timeline(id: u64, last: i64) -> Vec<Content> {
+    let mut contents = sent(last, 10);
+    if let Content::Begin(begin) = &mut contents[0] {
+        begin.position = Some(Position { timeline: id, sequence: 1, revision: last, ..Position::default() });
+        begin.timeline = Some(Timeline { start: begin.position, ..Timeline::default() });
+    }
+    contents
+}
+
+#[tokio::test]
+async fn a_backup_fails_if_the_destination_was_taken_over_after_its_check() {
+    let ((_dir, destination), now) = (dir(), Timestamp::now());
+    for id in [1, 2] {
+        create(&destination, None, now, blocks(on_timeline(id, 9)), |_| {}).await.unwrap();
+    }
+    for late in [on_timeline(1, 12), sent(12, 10)] {
+        let made = create_after_check(&destination, None, Some(TimelineId(1)), now, blocks(late), |_| {}).await;
+        assert!(matches!(made, Err(Error::TimelineTaken { .. })), "{:?}", made.map(|made| made.name));
+    }
+}
+
+#[tokio::test]
+async fn of_two_timelines_that_claim_an_empty_destination_only_the_owner_succeeds() {
+    let ((_dir, destination), now) = (dir(), Timestamp::now());
+    let claim = |id| create_after_check(&destination, None, None, now, blocks(on_timeline(id, 9)), |_| {});
+    let made = futures::future::join_all([1, 2].map(claim)).await;
+    let succeeded: Vec<_> = made.iter().flatten().map(|made| made.manifest.anchor.unwrap().timeline.id).collect();
+    let stored = Catalog::load(&destination, None).await.unwrap().timelines;
+    assert!(succeeded.len() < 2);
+    assert_eq!(stored.iter().map(|stored| stored.timeline.id).collect::<Vec<_>>(), succeeded);
+}
+
+#[tokio::test]
+async fn a_backup_after_a_downgrade_is_the_newest_although_its_clock_is_behind() {
+    let (dir, destination) = dir();
+    let ahead = Timestamp::now() + Duration::from_secs(3_600);
+    create(&destination, None, ahead, blocks(on_timeline(1, 9)), |_| {}).await.unwrap();
+    let made = make(&destination, 12, 10).await;
+    prune(&made.archive, Retention { count: Some(1), age: None }, &NOT_STOPPED).await.unwrap();
+    let (catalog, target) = (Catalog::load(&destination, None).await.unwrap(), Target::Newest);
+    assert!(catalog.plan(&Request { target, timeline: None, allow_incomplete: false }).unwrap().is_none());
+    assert_eq!(revisions(&destination, Target::Newest).await.len(), 11);
+
+    std::fs::remove_file(archive_dir(dir.path()).join("full").join(made.name)).unwrap();
+    let catalog = Catalog::load(&destination, None).await.unwrap();
+    assert_eq!(catalog.timelines[0].windows()[0].revisions.1, 8, "the end of the timeline is not the newest state");
 }
 
 /// Makes a backup of a cluster on these disks.

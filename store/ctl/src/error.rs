@@ -192,6 +192,8 @@ pub enum Error {
     LostAtExit(quorate_backup::Error),
     #[error("the snapshot {0} in etcd's format does not match its checksum: run `backup create --etcd-snapshot`")]
     CorruptSnapshot(String),
+    #[error("the snapshot {0} in etcd's format was stored, but is missing: run `backup create --etcd-snapshot`")]
+    MissingSnapshot(String),
     #[error("this server does not support `backup`: use `quoratectl snapshot save`, which works with any etcd")]
     NoBackups,
     /// The cluster's response to a user without the root role, or to an unauthenticated client.
@@ -311,6 +313,7 @@ impl Error {
             | E::Unconfirmed(_)
             | E::LostAtExit(_)
             | E::CorruptSnapshot(_)
+            | E::MissingSnapshot(_)
             | E::NoBackups
             | E::NotRoot(_)
             | E::CutOff { .. }

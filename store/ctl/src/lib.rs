@@ -6,6 +6,13 @@
 //! snapshots), `go` (Go's formatting of values), `doctor` (health checks), `v2` (the commands of `ETCDCTL_API=2`),
 //! `history` (log, diff, undo and top), `value` (keys and values for display), `console` (the web console), `plugin` (`kubectl quorate`).
 
+/// Shadows the standard macro, which panics if standard error is a closed pipe or a full disk. A message must not interrupt a command.
+macro_rules! eprintln {
+    ($($arguments:tt)*) => {{
+        let _ = std::io::Write::write_fmt(&mut std::io::stderr(), format_args!("{}\n", format_args!($($arguments)*)));
+    }};
+}
+
 pub mod client;
 pub mod command;
 pub mod command_tree;

@@ -2,6 +2,7 @@
 
 mod image_check;
 
+use std::io::Write;
 use std::os::unix::ffi::OsStringExt;
 use std::process::ExitCode;
 
@@ -33,7 +34,8 @@ fn main() -> ExitCode {
     };
     let Some((code, is_silent, text)) = failure else { return ExitCode::SUCCESS };
     if !is_silent {
-        eprintln!("{text}");
+        // The exit code still reports the failure.
+        let _ = writeln!(std::io::stderr(), "{text}");
     }
     ExitCode::from(code)
 }

@@ -5,7 +5,8 @@
 //! |---|---|
 //! | `full/NAME` | manifests: a backup exists when its manifest does |
 //! | `parts/XX/ID` | rows, named by a hash of their content |
-//! | `making/NAME` | manifests of backups in progress, which protect their parts from pruning |
+//! | `making/NAME.TOKEN` | manifests of backups in progress, which reserve their names and protect their parts from pruning |
+//! | `created/NAME` | markers of backups without a timeline, which show the loss of a manifest |
 //! | `damaged/ID` | markers of corrupt parts and log segments: the next backup rewrites such parts |
 //! | `disks/ID` | the cluster's past and current members ([`crate::history`]) |
 //! | `verified/NAME` | the result of verifying a backup |
@@ -13,6 +14,7 @@
 //! | `timelines/TIMELINE` | a timeline's fork point and last stored position ([`crate::changes::timeline::Head`]) |
 //! | `log/…` | segments of the legacy log ([`crate::merged`]) |
 //! | `etcd/NAME.db` | a snapshot in etcd's format, if requested; neither sealed nor encrypted |
+//! | `with-snapshot/NAME` | the checksum of such a snapshot, which shows its loss |
 //! | `cleaning/…` | markers of running prunes |
 //! | `following/…` | heartbeats of processes that ship the log ([`crate::owner`]) |
 
@@ -36,6 +38,7 @@ use crate::seal::{Key, Seal};
 
 /// Number of small objects that are read concurrently.
 const READS_MAX: usize = 8;
+pub(crate) const CREATED: &str = "created";
 
 /// The archive of one cluster. Cheap to clone.
 #[derive(Clone)]
@@ -171,6 +174,25 @@ impl Archive {
         self.path(&format!("etcd/{name}.db"))
     }
 
+    /// Records that this snapshot is stored, so that its loss or replacement can be detected.
+    ///
+    /// # Errors
+    /// A request to the destination failed.
+    pub async fn record_snapshot(&self, name: &str, checksum: Vec<u8>) -> Result<(), Error> {
+        self.put(&format!("with-snapshot/{name}"), checksum).await
+    }
+
+    /// `None` if no snapshot was recorded for this backup.
+    ///
+    /// # Errors
+    /// A request to the destination failed, or the record is corrupt.
+    pub async fn snapshot_checksum(&self, name: &str) -> Result<Option<Vec<u8>>, Error> {
+        match self.get(&format!("with-snapshot/{name}")).await {
+            Err(Error::Place(crate::destination::Error::Missing { .. })) => Ok(None),
+            checksum => checksum.map(Some),
+        }
+    }
+
     pub(crate) fn path(&self, path: &str) -> String {
         format!("{}/{path}", self.dir)
     }
@@ -278,6 +300,17 @@ impl Archive {
             return Err(Error::Format { path: path.to_owned(), found, known: FORMAT });
         }
         serde_json::from_slice(&json).map_err(corrupt)
+    }
+
+    /// Time and revision of the backups without a timeline whose manifests are missing. It may include old ones that were pruned.
+    pub(crate) async fn lost_manifests(&self) -> Result<Vec<(Timestamp, i64)>, Error> {
+        // A marker is written after its manifest, so the markers are listed first.
+        let mut markers = self.destination.list(&self.path(CREATED)).await?;
+        if !markers.is_empty() {
+            let manifests = self.destination.list(&self.path("full")).await?;
+            markers.retain(|marker| manifests.iter().all(|manifest| manifest.name != marker.name));
+        }
+        Ok(markers.iter().filter_map(|marker| Manifest::read_name(&marker.name)).collect())
     }
 
     /// All backups, oldest first, including unreadable ones.
@@ -469,9 +502,10 @@ pub async fn find(
     let archives = Archive::all(destination, key).await?;
     require_key(destination, key, target).await?;
     for archive in archives {
+        let lost = archive.lost_manifests().await?.into_iter().map(|(_, revision)| revision);
         let names = archive.destination.list(&archive.path("full")).await?;
         let (backups, log) = (archive.fulls().await?, archive.log().await?);
-        let revisions = names.iter().map(|found| revision_of(&found.name));
+        let revisions = names.iter().map(|found| revision_of(&found.name)).chain(lost);
         let last = revisions.chain(log.iter().map(|stretch| stretch.last)).max();
         let log = archive.whole(log).await?;
         let times: HashMap<&str, Timestamp> = backups.iter().map(|backup| (&*backup.name, backup.time)).collect();

@@ -81,6 +81,16 @@ impl Catalog {
         &self.archives[&stored.cluster]
     }
 
+    /// The current timeline.
+    pub(crate) fn owner(&self) -> Option<TimelineId> {
+        self.timelines.first().map(|current| current.timeline.id)
+    }
+
+    /// The last revision that was stored without a timeline. It may not be restorable.
+    pub fn legacy_revision(&self) -> Option<i64> {
+        self.legacy.iter().chain(&self.legacy_log).map(|(_, revision, _)| *revision).max()
+    }
+
     pub(crate) fn get(&self, id: TimelineId) -> Option<&Stored> {
         self.timelines.iter().find(|stored| stored.timeline.id == id)
     }
@@ -108,7 +118,7 @@ impl Catalog {
         let legacy_log = archive.log().await?.into_iter().map(|segment| (segment.until, segment.last)).max();
         let legacy_log = legacy_log.map(|(time, revision)| (time, revision, archive.cluster().to_owned()));
         self.legacy_log = self.legacy_log.take().max(legacy_log);
-        let (mut unreadable, corrupt) = (Vec::new(), archive.corrupt_parts().await?);
+        let (mut unreadable, corrupt) = (archive.lost_manifests().await?, archive.corrupt_parts().await?);
         for backup in archive.backups().await? {
             let has_failed = backup.verification.is_some_and(|verification| verification.damage.is_some());
             match backup.manifest {

@@ -11,8 +11,7 @@ use super::timeline::{Anchor, Head, Mark, Timeline, TimelineId, time};
 use crate::{Target, restore_plan};
 
 /// The time of a backup comes from a clock that may differ from the leader's, so it proves nothing about commit times.
-const AFTER_LAST_CHANGE: &str =
-    ", because that is after its last stored change. For the newest stored state, use its revision or omit the target";
+const AFTER_LAST_CHANGE: &str = ", because that is after its last stored change. For the newest stored state, use its revision, or in a restore omit the target";
 
 /// A backup of a timeline.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -137,7 +136,7 @@ impl Stored {
     }
 
     /// The time of its last change or backup.
-    pub(super) fn last_time(&self) -> Timestamp {
+    pub(crate) fn last_time(&self) -> Timestamp {
         self.bases.iter().map(|base| base.time).fold(self.tip.time(), Timestamp::max)
     }
 
@@ -318,13 +317,9 @@ impl Catalog {
                 format!("\n  --timeline={}: revisions {revisions}, times {times}", stored.timeline.id)
             })
         });
-        let legacy =
-            self.legacy.iter().chain(&self.legacy_log).map(|(_, revision, _)| revision).max().map(|revision| {
-                format!(
-                    "\n  --timeline={}: the backups without a timeline, up to revision {revision}",
-                    TimelineId::LEGACY
-                )
-            });
+        let legacy = self.legacy_revision().map(|revision| {
+            format!("\n  --timeline={}: the backups without a timeline, up to revision {revision}", TimelineId::LEGACY)
+        });
         described.chain(legacy).chain(["\n  any intact backup, by its name".to_owned()]).collect()
     }
 

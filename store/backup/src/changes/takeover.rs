@@ -5,7 +5,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use jiff::Timestamp;
-use quorate_api::admin::{StateBegin, timeline};
+use quorate_api::admin::{Position, StateBegin, timeline};
 
 use super::catalog::Catalog;
 use super::plan::Stored;
@@ -59,13 +59,11 @@ fn objection(
     catalog: &Catalog,
     owner: &Stored,
     own: &Timeline,
-    has_same_disks: bool,
+    is_ended_in_place: bool,
     claim: Claim<'_>,
 ) -> Option<Objection> {
-    // A canceled downgrade, a seeding and a promotion end the previous timeline on the same members. That the owner is silent proves nothing,
-    // and the other members may outlive one that was forced into a new cluster.
-    let is_in_place = has_same_disks && own.fork.is_some_and(|(parent, _)| parent == owner.timeline.id);
-    let has_ended = own.cause != Cause::Recovery && (is_in_place || claim.followed == Some(owner.timeline.id));
+    // That the owner is silent proves nothing.
+    let has_ended = is_ended_in_place || (own.cause != Cause::Recovery && claim.followed == Some(owner.timeline.id));
     if catalog.get(own.id).is_some() {
         Some(Objection::Replaced)
     } else if claim.is_managed {
@@ -83,44 +81,67 @@ pub fn is_recovered_without_timeline(begin: &StateBegin) -> bool {
 }
 
 /// Fails unless the timeline of `begin` owns the destination or may take it over. Call it after `owner::check_ownership`, which rejects
-/// unrelated clusters, and waits for the heartbeats of an owner on other disks.
+/// unrelated clusters, and waits for the heartbeats of an owner on other disks. `descends_from` asks the cluster whether it has been at
+/// a position. Returns the owner that was checked.
 ///
 /// # Errors
-/// `TimelineTaken`, or an error of the destination.
-pub async fn ensure_owner(
+/// `TimelineTaken`, or an error of the destination or of `descends_from`.
+pub async fn ensure_owner<E: From<Error>>(
     destination: &Arc<Destination>,
     key: Option<&Key>,
     begin: &StateBegin,
     claim: Claim<'_>,
-) -> Result<(), Error> {
+    descends_from: impl AsyncFnOnce(Position) -> Result<bool, E>,
+) -> Result<Option<TimelineId>, E> {
     let catalog = match Catalog::load(destination, key).await {
-        Err(Error::Empty { .. }) => return Ok(()),
+        Err(Error::Empty { .. }) => return Ok(None),
         catalog => catalog?,
     };
+    // A canceled downgrade, a seeding and a promotion end the previous timeline on the same members. A stale copy can do the same, so it must
+    // contain what that timeline has stored. A replacement keeps no such proof, and the other members may outlive a forced one.
+    let ended = begin.timeline.filter(|own| own.cause() != timeline::Cause::Recovery);
+    let has_ended_owner = match (ended, catalog.timelines.first()) {
+        (Some(own), Some(owner)) if own.fork.is_some_and(|fork| fork.timeline == owner.timeline.id.0) => {
+            own.cause() == timeline::Cause::Replacement || descends_from(owner.tip.on(owner.timeline.id)).await?
+        }
+        _ => false,
+    };
+    check_claim(destination, key, &catalog, (begin, has_ended_owner), claim).await?;
+    Ok(catalog.owner())
+}
+
+async fn check_claim(
+    destination: &Arc<Destination>,
+    key: Option<&Key>,
+    catalog: &Catalog,
+    (begin, has_ended_owner): (&StateBegin, bool),
+    claim: Claim<'_>,
+) -> Result<(), Error> {
     let Some(owner) = catalog.timelines.first() else {
-        return ensure_legacy_owner(destination, &catalog, begin, claim);
+        return ensure_legacy_owner(destination, catalog, begin, claim);
     };
     // A downgraded cluster reports the timeline that it has ended, until it runs the earlier version.
-    let is_recovered = is_recovered_without_timeline(begin);
-    let ended = begin.timeline.and_then(|ended| ended.fork).filter(|_| !is_recovered);
-    let last = begin.position.or(ended).map(|position| TimelineId(position.timeline));
+    let is_owner = match begin.position {
+        Some(position) => position.timeline == owner.timeline.id.0,
+        None => has_ended_owner || claim.followed == Some(owner.timeline.id),
+    };
     let archive = archive_of(destination, key, begin, Timestamp::now()).await?;
-    if last.or(claim.followed) == Some(owner.timeline.id) || claim.replaces == Some(&owner_name(&archive, owner)) {
+    if is_owner || claim.replaces == Some(&owner_name(&archive, owner)) {
         return Ok(());
     }
     if catalog.timelines.iter().all(|stored| stored.bases.is_empty()) {
-        return ensure_legacy_owner(destination, &catalog, begin, claim);
+        return ensure_legacy_owner(destination, catalog, begin, claim);
     }
     let Some((own, _)) = Timeline::of(begin) else {
         let has_taken_over = catalog.legacy.as_ref().is_some_and(|(time, ..)| *time > owner.last_time());
-        return if (has_taken_over && !is_recovered) || claim.is_managed {
+        return if (has_taken_over && !is_recovered_without_timeline(begin)) || claim.is_managed {
             Ok(())
         } else {
             Err(Objection::Unknown.error(&archive, owner))
         };
     };
     let has_same_disks = belongs_to(catalog.archive(owner), begin).await?;
-    if let Some(objection) = objection(&catalog, owner, &own, has_same_disks, claim) {
+    if let Some(objection) = objection(catalog, owner, &own, has_same_disks && has_ended_owner, claim) {
         return Err(objection.error(&archive, owner));
     }
     if !has_same_disks || !is_followed(catalog.archive(owner), owner.tip.revision).await? {

@@ -17,7 +17,7 @@ pub struct TimelineId(pub u64);
 
 impl TimelineId {
     /// Selects the backups without a timeline.
-    pub(crate) const LEGACY: TimelineId = TimelineId(0);
+    pub const LEGACY: TimelineId = TimelineId(0);
 
     pub fn parse(text: &str) -> Option<TimelineId> {
         u64::from_str_radix(text, 16).ok().map(TimelineId)

@@ -6,21 +6,32 @@ use quorate_backup::changes::takeover::{Claim, ensure_owner};
 
 use super::*;
 
+/// The model's clusters end no timeline in place.
+async fn descends(_: quorate_api::admin::Position) -> Result<bool, Error> {
+    Ok(false)
+}
+
 impl World {
     /// Does what the error tells an administrator to do.
     pub(super) async fn take_over(&self) {
         let begin = self.cluster.begin(self.clock_ms);
-        match ensure_owner(&self.destination, None, &begin, Claim::default()).await {
+        match ensure_owner(&self.destination, None, &begin, Claim::default(), descends).await {
             Err(Error::TimelineTaken { owner, .. }) => {
                 assert!(
                     self.current.is_some_and(|(current, _)| current != self.cluster.timeline()),
                     "the owner is rejected"
                 );
-                ensure_owner(&self.destination, None, &begin, Claim { replaces: Some(&owner), ..Claim::default() })
-                    .await
-                    .unwrap();
+                ensure_owner(
+                    &self.destination,
+                    None,
+                    &begin,
+                    Claim { replaces: Some(&owner), ..Claim::default() },
+                    descends,
+                )
+                .await
+                .unwrap();
             }
-            result => result.unwrap(),
+            result => drop(result.unwrap()),
         }
     }
 
@@ -43,7 +54,8 @@ impl World {
         if self.has_lost_objects || self.newest().is_none_or(|newest| newest.correct != [self.cluster.last().clone()]) {
             self.create().await;
         }
-        let claimed = ensure_owner(&self.destination, None, &copy.begin(self.clock_ms), Claim::default()).await;
+        let claimed =
+            ensure_owner(&self.destination, None, &copy.begin(self.clock_ms), Claim::default(), descends).await;
         assert!(matches!(claimed, Err(Error::TimelineTaken { .. })), "{claimed:?}");
         counts.copies_rejected += 1;
         self.test_copy = Some(copy);

@@ -44,5 +44,7 @@ export function absolutePoint(point: string): string {
   const date = new Date(
     `${day ?? new Date().toLocaleDateString("sv-SE")}T${(clock ?? "00:00").replace(/^\d:/, "0$&")}`,
   );
-  return Number.isNaN(date.getTime()) ? point : date.toISOString().replace(".000", "");
+  // A date such as 30 February would move to the next month. The server rejects it.
+  const isValid = !Number.isNaN(date.getTime()) && (day === undefined || date.toLocaleDateString("sv-SE") === day);
+  return isValid ? date.toISOString().replace(".000", "") : point;
 }

@@ -48,6 +48,7 @@ use quorate_api::v3lockpb::lock_client::LockClient;
 
 pub use crate::compat::in_client::*;
 pub use keep_alive::keep_alive;
+pub(crate) use retry::log_in_again;
 pub use retry::{call_any, is_transient, read_any, reconnect, repeat_read};
 pub use tls_stream::CUT_OFF;
 pub use token::Token;

@@ -95,10 +95,19 @@ pub fn is_transient(status: &Status) -> bool {
 /// Replaces a client whose stream broke with one for the next endpoint, because the member may be up but cut off from
 /// the others. The client is kept if no endpoint responds.
 pub async fn reconnect(client: &mut Client, options: &mut Options) {
+    // The next request reports a rejected login.
+    let _ = log_in_again(client, options).await;
+}
+
+/// Like [`reconnect`], but fails if the credentials are no longer accepted.
+pub(crate) async fn log_in_again(client: &mut Client, options: &mut Options) -> Result<(), Status> {
     options.endpoints.rotate_left(1);
-    if let Ok(other) = Client::connect(options).await {
-        *client = other;
+    match Client::connect(options).await {
+        Ok(other) => *client = other,
+        Err(super::Error::Authenticate(status)) if !is_transient(&status) => return Err(status),
+        Err(_) => {}
     }
+    Ok(())
 }
 
 #[cfg(test)]

@@ -89,7 +89,7 @@ async fn check_promotion(context: &Context, examined: &mut Examined) -> Result<(
     {
         problems.push("the cluster is itself a standby: promote it first, or use its source".to_owned());
     }
-    let (mut members, mut hashes) = (BTreeSet::new(), BTreeMap::new());
+    let (mut members, mut hashes, mut first_list) = (BTreeSet::new(), BTreeMap::new(), None);
     for endpoint in &settings.client.endpoints {
         let options = Options { endpoints: vec![endpoint.clone()], ..settings.client.clone() };
         let member = Failover::new(options.clone(), settings.command_timeout).retrying_for(Duration::ZERO);
@@ -103,6 +103,17 @@ async fn check_promotion(context: &Context, examined: &mut Examined) -> Result<(
             continue;
         }
         members.insert(header.member_id);
+        let request = pb::MemberListRequest::default();
+        if let Ok(listed) =
+            member.call(&request, |client, request| async move { client.cluster().member_list(request).await }).await
+        {
+            let list: BTreeMap<u64, Vec<String>> =
+                listed.members.into_iter().map(|member| (member.id, member.client_ur_ls)).collect();
+            let (other, expected) = first_list.get_or_insert_with(|| (endpoint, list.clone()));
+            problems.extend((list != *expected).then(|| {
+                format!("{other} and {endpoint} list different members, so they may be separate clusters with one ID")
+            }));
+        }
         let request = pb::HashKvRequest { revision: first.revision };
         match member
             .waiting_longer(HASH_TIMEOUT)

@@ -6,7 +6,7 @@ use std::os::unix::ffi::OsStrExt;
 use std::os::unix::fs::PermissionsExt;
 use std::path::Path;
 
-use super::history::undo::{DRY_RUN, YES, confirm, list};
+use super::history::undo::{DRY_RUN, Extent, YES, confirm, list};
 use super::{Context, write};
 use crate::Error;
 use crate::flags::{Flag, Kind, flag};
@@ -124,7 +124,7 @@ pub(super) async fn import(context: &Context) -> Result<(), Error> {
         (super::history::is_json(context)?, context.parsed.bool(&DRY_RUN), context.failover());
     let entries = load(context, Path::new(OsStr::from_bytes(path)))?;
     let mut plan = from_file::plan(&cluster, prefix, entries, context.parsed.bool(&PRUNE)).await?;
-    write(list(&plan, plan.steps.iter(), is_json, is_json || is_dry).as_bytes())?;
+    write(list(&plan, plan.steps.iter(), is_json, Extent::of(is_dry)).as_bytes())?;
     let Summary { create, update, delete, skip } = plan.summary();
     eprintln!("Plan: create {create}, update {update}, delete {delete}, skip {skip}");
     if is_dry {
@@ -135,7 +135,7 @@ pub(super) async fn import(context: &Context) -> Result<(), Error> {
         let (start, mut done) = (plan.start_revision(&cluster).await?, 0);
         eprintln!("The import starts after revision {start}. If it is interrupted, run it again");
         let applied = plan.apply(&cluster, 0, |count| done = count).await;
-        write(list(&plan, plan.steps.iter().filter(|step| step.skip.is_some()), is_json, true).as_bytes())?;
+        write(list(&plan, plan.steps.iter().filter(|step| step.skip.is_some()), is_json, Extent::All).as_bytes())?;
         eprintln!("Changed {}", show::keys(done));
         applied?;
     }

@@ -75,7 +75,14 @@ fn excerpt(pattern: &Regex, text: &[u8]) -> Option<String> {
 
 impl Search {
     fn pattern(&self) -> Result<Regex, Failure> {
-        let source = if self.regex { self.text.clone() } else { regex::escape(&self.text) };
+        let mut source = if self.regex { self.text.clone() } else { regex::escape(&self.text) };
+        if !self.regex && self.text.contains('\\') {
+            source.push('|');
+            for chunk in unescape(&self.text).utf8_chunks() {
+                source.push_str(&regex::escape(chunk.valid()));
+                source.extend(chunk.invalid().iter().map(|byte| format!("(?-u:\\x{byte:02x})")));
+            }
+        }
         let built = RegexBuilder::new(&source)
             .case_insensitive(!self.case)
             .multi_line(true)
@@ -159,4 +166,15 @@ pub(super) async fn search(console: State, Query(query): Query<Search>) -> Reply
     Ok(Json(
         json!({ "matches": matches, "scanned": scanned, "stale": is_stale, "next": next.map(|next| escape(&next.key)) }),
     ))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_text_with_escapes_finds_both_the_bytes_and_itself() {
+        let pattern = Search { text: r"A\xff\x0d".to_owned(), ..Search::default() }.pattern().ok().unwrap();
+        assert_eq!([&b"a\xff\r"[..], br"a\xff\x0d", b"a\r"].map(|value| pattern.is_match(value)), [true, true, false]);
+    }
 }

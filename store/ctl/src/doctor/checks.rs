@@ -240,6 +240,14 @@ fn activity(name: &str, metrics: &Metrics, (members, now): (usize, f64), report:
             "see `quoratectl standby status`, and find out which side is right",
         );
     }
+    if metrics.sum("quorate_standby_former_source_running") > 0.0 {
+        report.add(
+            Warning,
+            "former-source",
+            "the former source still runs without a final fence, so it may serve stale data or accept writes",
+            "see `quoratectl standby status`, and stop the former source",
+        );
+    }
     if metrics.sum("quorate_standby_exports") > 0.0 {
         let remedy = "see `quoratectl standby status` on that member, and review them before you replace it";
         report.add(
@@ -345,6 +353,7 @@ mod tests {
                 "2.5e+06",
                 "0",
             ),
+            ("former-source", "quorate_standby_former_source_running VALUE", "0", "1"),
             ("elections", "process_start_time_seconds 1; etcd_server_leader_changes_seen_total VALUE", "3", "30"),
         ] {
             assert_eq!(found(&metrics.replace("VALUE", good)), [""; 0]);

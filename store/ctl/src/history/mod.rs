@@ -24,6 +24,8 @@ pub enum Error {
          zone), or an age (10m)"
     )]
     Point(String),
+    #[error("revision {revision} does not exist yet: the newest revision is {newest}")]
+    FutureRevision { revision: i64, newest: i64 },
     #[error("{0:?} is not {1}")]
     Value(String, &'static str),
     #[error("--{0} is empty: give it a value, or leave it out")]
@@ -68,7 +70,7 @@ pub enum Error {
     #[error("the purge is incomplete: {0}")]
     PurgeIncomplete(String),
     #[error(
-        "nothing was changed, because the endpoints belong to another cluster than when the plan was made: plan the undo again"
+        "nothing was changed, because the endpoints belong to another cluster or timeline than when the plan was made: plan the undo again"
     )]
     ClusterReplaced,
     #[error("cannot serve the console on {address}: {source}")]

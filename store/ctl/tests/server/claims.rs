@@ -90,6 +90,72 @@ fn a_forced_copy_of_a_downgraded_cluster_is_rejected() {
     }
 }
 
+/// Cancels a downgrade, and waits until the cluster has a timeline again.
+fn cancel_downgrade(server: &Side) {
+    run(server, &["downgrade cancel"]);
+    until("the cluster has a timeline again", || {
+        let output = server.command(&["backup", "create", &TestDestination::dir().url]).output().unwrap();
+        output.status.success() && !String::from_utf8_lossy(&output.stderr).contains("below feature level 6")
+    });
+}
+
+#[test]
+fn a_stale_copy_does_not_take_the_destination_by_rehearsing_a_downgrade() {
+    let (mut server, dir, destination) = (Side::quorate(), new_dir("copy"), TestDestination::dir());
+    destination.make(&server, &[]);
+    server.restart_after(|data| copy(data, &dir));
+    put(&server, "live");
+    destination.make(&server, &[]);
+    let copy = Side::quorate_on(dir);
+    run(&copy, &["put x 1", "put y 1"]);
+    await_downgrade(&copy, &TestDestination::dir());
+    assert!(destination.error_of(&copy, &["create"]).contains("may still be running"));
+    cancel_downgrade(&copy);
+    assert!(destination.error_of(&copy, &["create"]).contains("may still be running"));
+
+    // The original needs no takeover, although its Raft term has changed since its last backup.
+    server.restart();
+    await_downgrade(&server, &TestDestination::dir());
+    cancel_downgrade(&server);
+    destination.make(&server, &[]);
+}
+
+#[test]
+fn an_empty_key_file_or_timeline_is_rejected() {
+    let (server, destination) = (Side::quorate(), TestDestination::dir());
+    for command in [["create", "--encryption-key-file="], ["verify", "--timeline="]] {
+        assert!(destination.error_of(&server, &command).contains("is empty"));
+    }
+}
+
+#[test]
+fn a_repeated_restore_reports_the_state_that_its_directory_holds() {
+    let (server, destination, dir) = (Side::quorate(), TestDestination::dir(), tempfile::tempdir().unwrap());
+    let reports = ["a", "b"].map(|key| {
+        put(&server, key);
+        destination.make(&server, &[]);
+        let [data, report] = ["data-dir", "report"].map(|flag| format!("--{flag}={}/{flag}", dir.path().display()));
+        destination.done(&server, &["restore", "--idempotent", &data, &report]);
+        std::fs::read_to_string(dir.path().join("report")).unwrap()
+    });
+    assert_eq!(reports[0], reports[1]);
+}
+
+#[test]
+fn a_rolled_back_cluster_without_a_timeline_is_rejected_before_and_after_it_reuses_the_stored_revisions() {
+    let (mut server, dir, destination) = (Side::quorate(), new_dir("copy"), TestDestination::dir());
+    await_downgrade(&server, &destination);
+    server.restart_after(|data| copy(data, &dir));
+    assert_eq!(follow(&server, &destination, "a").end(Signal::SIGTERM).0, Some(0));
+    let rolled_back = Side::quorate_on(dir);
+    assert!(destination.error_of(&rolled_back, &["create"]).contains("but the cluster is at revision"));
+    run(&rolled_back, &["put x 1", "put y 1"]);
+    assert!(destination.error_of(&rolled_back, &["create"]).contains("have different changes"));
+    let listed = String::from_utf8(destination.run(&server, &["list"]).stderr).unwrap();
+    assert!(listed.contains(&format!("(legacy log): stored up to revision {}", revision(&server))), "{listed}");
+    destination.make(&server, &[]);
+}
+
 #[test]
 fn the_legacy_log_stays_restorable_if_the_first_backup_of_a_timeline_is_missing() {
     let (server, destination) = (Side::quorate(), TestDestination::dir());
@@ -97,11 +163,7 @@ fn the_legacy_log_stays_restorable_if_the_first_backup_of_a_timeline_is_missing(
     await_downgrade(&server, &destination);
     let following = follow(&server, &destination, "a");
     let earlier = destination.objects("full");
-    run(&server, &["downgrade cancel"]);
-    until("the cluster has a timeline again", || {
-        let output = server.command(&["backup", "create", &TestDestination::dir().url]).output().unwrap();
-        output.status.success() && !String::from_utf8_lossy(&output.stderr).contains("below feature level 6")
-    });
+    cancel_downgrade(&server);
     put(&server, "b");
     // The running `follow` is moving to the new timeline, and is no rival.
     destination.make(&server, &[]);
@@ -253,6 +315,15 @@ fn verify_checks_the_snapshot_in_etcds_format() {
         std::fs::write(&path, content).unwrap();
         assert!(destination.error_of(&server, &["verify"]).contains("does not match"));
     }
+    std::fs::remove_dir_all(path.parent().unwrap()).unwrap();
+    assert!(destination.error_of(&server, &["verify"]).contains("was stored, but is missing"));
+
+    put(&server, "a");
+    let made = destination.make(&server, &["--etcd-snapshot"]);
+    content[5_000] ^= 1;
+    std::fs::write(destination.dir.path().join(made["etcdSnapshot"].as_str().unwrap()), content).unwrap();
+    assert!(destination.error_of(&server, &["verify"]).contains("does not match"), "it is another snapshot");
+    assert!(destination.list(&server)[1].contains("not verified"), "so pruning keeps the last verified one");
 }
 
 #[test]

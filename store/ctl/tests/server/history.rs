@@ -252,6 +252,23 @@ fn a_blocked_audit_log_does_not_block_a_physical_compaction_or_a_purge() {
 }
 
 #[test]
+fn a_purge_before_a_time_fails_if_older_revisions_have_no_commit_time() {
+    let (etcd, dir) = (Side::etcd(), new_dir("imported"));
+    run(&etcd, &["put secret 1", "del secret"]);
+    let (file, before) = (dir.with_extension("db"), format!("history purge --before={}", jiff::Timestamp::now()));
+    run(&etcd, &[&format!("snapshot save {}", file.display())]);
+    let native = retaining(&[]);
+    run(&native, &[&format!("snapshot restore {} --data-dir={}", file.display(), dir.display())]);
+    std::fs::remove_file(file).unwrap();
+    let imported = Side::quorate_on(dir);
+    for server in [&native, &imported] {
+        run(server, &["put later 1", "put later 2"]);
+    }
+    assert!(!imported.command(&before.split(' ').collect::<Vec<_>>()).output().unwrap().status.success());
+    run(&native, &["compaction 3", "history purge", &before]);
+}
+
+#[test]
 fn a_standby_has_no_history_before_its_seed_and_leaves_undo_to_its_source() {
     let source = retaining(&[]);
     run(&source, &["put a 1", "put a 2", "put a 3", "compaction 4", "put a 4"]);
@@ -359,6 +376,7 @@ fn a_start_without_the_flag_keeps_the_retention_and_a_purge_names_other_copies()
     run(&server, &["history purge", "put a 1", "put a 2", "compaction 3"]);
     server.restart_with(&[], |data| std::fs::write(data.join("old.db"), "1").unwrap());
     until_ready(&server);
+    assert!(fails(&server, "history purge --before=30", 1).contains("does not exist yet"));
     assert_eq!(run(&server, &["defrag", "put a 3", "get a --at=2"]), "a\n1\n");
     let output = fails(&server, "history purge --before=4", 1);
     assert!(output.contains("old.db on member") && output.contains("not compacted"), "{output}");

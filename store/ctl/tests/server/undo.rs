@@ -112,6 +112,41 @@ fn a_key_keeps_its_lease_or_is_restored_as_requested_if_that_is_gone() {
     };
     assert_eq!(lease("/x"), None);
     assert!(run(&server, &[&format!("lease timetolive {:x}", lease("/y").unwrap())]).contains("TTL(3600s)"));
+
+    // The value is already as it was.
+    run(&server, &[&format!("put /x 1 --lease={kept}"), "undo /x --to=4 -y --lost-lease=detach"]);
+    assert_eq!(lease("/x"), None);
+    let [first, second] = [(); 2].map(|()| {
+        run(&server, &["undo /x --to=4 -y --lost-lease=1h"]);
+        lease("/x").unwrap()
+    });
+    assert_eq!(first, second);
+}
+
+#[test]
+fn a_plan_is_not_applied_after_a_recovery() {
+    use std::io::{BufRead, BufReader, Write};
+
+    let mut server = retaining(&[]);
+    run(&server, &["put a 1", "put a 2"]);
+    let mut undo = server.command(&["undo", "--revision=3"]).stdin(std::process::Stdio::piped()).spawn().unwrap();
+    BufReader::new(undo.stderr.as_mut().unwrap()).read_until(b']', &mut Vec::new()).unwrap();
+    server.restart_with(&["--force-new-cluster"], |_| {});
+    super::history::until("the cluster has its new timeline", || {
+        server.command(&["put", "b", "1"]).output().unwrap().status.success()
+    });
+    undo.stdin.take().unwrap().write_all(b"yes\n").unwrap();
+    let error = String::from_utf8(undo.wait_with_output().unwrap().stderr).unwrap();
+    assert!(error.contains("another cluster or timeline"), "{error}");
+}
+
+#[test]
+fn an_undo_completes_although_its_messages_cannot_be_written() {
+    let server = retaining(&[]);
+    run(&server, &["put a 1", "put a 2"]);
+    let full = std::fs::File::options().write(true).open("/dev/full").unwrap();
+    assert!(server.command(&["undo", "--revision=3", "-y"]).stderr(full).output().unwrap().status.success());
+    assert_eq!(run(&server, &["get a"]), "a\n1\n");
 }
 
 #[test]

@@ -1,6 +1,6 @@
-//! The client side of `Backup.ReadChanges`.
+//! The client side of `Backup.ReadChanges`, and other questions about positions.
 
-use quorate_api::admin::{ChangeBatch, Position, ReadChangesRequest};
+use quorate_api::admin::{AncestryRequest, ChangeBatch, Position, ReadChangesRequest};
 use quorate_backup::changes::ship::Lookup;
 use tonic::{Code, Status, Streaming};
 
@@ -50,5 +50,21 @@ pub async fn lookup(client: &Client, options: &Options, position: Position) -> R
         Err(Error::Rpc(status)) if status.code() == Code::OutOfRange => Ok(Lookup::Compacted),
         Err(Error::Rpc(status)) if is_diverged(&status) => Ok(Lookup::Diverged),
         Err(error) => Err(error),
+    }
+}
+
+/// Like `lookup`, for a position on an earlier timeline.
+pub async fn descends_from(client: &Client, options: &Options, position: Position) -> Result<bool, Error> {
+    let request = AncestryRequest { position: Some(position) };
+    let response = match client.history().ancestry(request).await {
+        Err(status) if status.code() == Code::Unauthenticated => {
+            Client::connect(options).await?.history().ancestry(request).await
+        }
+        response => response,
+    };
+    match response {
+        // An earlier version cannot refute it.
+        Err(status) if status.code() == Code::Unimplemented => Ok(true),
+        response => Ok(response?.into_inner().is_ancestor),
     }
 }

@@ -12,13 +12,14 @@ use quorate_api::backup::MANAGED_VARIABLE;
 use quorate_backup::changes::ship::ensure_not_rolled_back;
 use quorate_backup::changes::takeover;
 use quorate_backup::changes::timeline::TimelineId;
-use quorate_backup::create::{Created, create};
+use quorate_backup::create::{Created, create_after_check};
 use quorate_backup::history::archive_of;
 use quorate_backup::owner::{check_not_in_use, check_ownership};
 use quorate_backup::{Destination, Key, Retention};
 use tonic::{Code, Status, Streaming};
 
 use super::inventory::Inventory;
+use super::legacy_history::ensure_continues_archive;
 use super::prune::{KEEP, KEEP_FOR, prune_archive, retention};
 use super::source::{Source, cut_off};
 use super::{Context, changes, opened, report, snapshot};
@@ -64,15 +65,13 @@ pub async fn run(context: &Context) -> Result<String, Error> {
     }
     let replaced = Some(context.parsed.text(&TAKE_OVER)).filter(|cluster| !cluster.is_empty());
     let before = &Predecessor { replaced: replaced.map(str::to_owned), ..Predecessor::from_environment(context) };
-    let claim = Claim { before, fail_if_in_use: context.parsed.bool(&FAIL_IF_IN_USE) };
+    let claim = Claim::Unchecked { before, fail_if_in_use: context.parsed.bool(&FAIL_IF_IN_USE) };
     let mut source = Source::connect(context).await?;
     let created = loop {
-        match back_up((&source.client, &source.options), &destination, key.as_ref(), Some(claim)).await {
+        match back_up((&source.client, &source.options), &destination, key.as_ref(), claim).await {
             Ok(created) => break created,
             Err(error) => {
-                if matches!(&error, Error::Backup(error) if error.is_full()) && retention != Retention::default() {
-                    free_space(&source.client, &destination, key.as_ref(), retention).await;
-                }
+                prune_if_full(&error, &source.client, &destination, key.as_ref(), retention).await;
                 source.go_on(error).await?;
             }
         }
@@ -84,9 +83,16 @@ pub async fn run(context: &Context) -> Result<String, Error> {
     }
     let snapshot = has_snapshot.then(|| created.archive.snapshot_path(&created.name));
     if let Some(path) = &snapshot {
-        while let Err(error) = snapshot::store(&source.client, &destination, path).await {
-            source.go_on(error).await?;
-        }
+        let checksum = loop {
+            match snapshot::store(&source.client, &destination, path).await {
+                Ok(checksum) => break checksum,
+                Err(error) => {
+                    prune_if_full(&error, &source.client, &destination, key.as_ref(), retention).await;
+                    source.go_on(error).await?;
+                }
+            }
+        };
+        created.archive.record_snapshot(&created.name, checksum).await?;
     }
     let (archive, made) = (created.archive.clone(), Made { created, snapshot });
     context.print(&made)?;
@@ -98,7 +104,16 @@ pub async fn run(context: &Context) -> Result<String, Error> {
 
 /// Prunes a full destination, so that the next attempt may have enough space. Otherwise a lower `--keep` would never
 /// free any.
-async fn free_space(client: &Client, destination: &Arc<Destination>, key: Option<&Key>, retention: Retention) {
+async fn prune_if_full(
+    error: &Error,
+    client: &Client,
+    destination: &Arc<Destination>,
+    key: Option<&Key>,
+    retention: Retention,
+) {
+    if !matches!(error, Error::Backup(error) if error.is_full()) || retention == Retention::default() {
+        return;
+    }
     let pruned = async {
         let begin = first_block(client.clone()).await?;
         prune_archive(&archive_of(destination, key, &begin, Timestamp::now()).await?, retention, None).await?;
@@ -128,20 +143,24 @@ impl Predecessor {
         Self { is_managed: own.is_some() || context.environment.contains_key(MANAGED_VARIABLE), own, ..Self::default() }
     }
 
-    /// Fails unless the cluster and the timeline of `begin` own the destination, or may take it over.
+    /// Fails unless the cluster and the timeline of `begin` own the destination, or may take it over. Returns the owner.
     pub(super) async fn ensure_owner(
         &self,
+        (client, options): (&Client, &Options),
         destination: &Arc<Destination>,
         key: Option<&Key>,
         begin: &StateBegin,
-    ) -> Result<(), Error> {
+    ) -> Result<Option<TimelineId>, Error> {
         check_ownership(destination, begin, self.of(begin.cluster_id)).await?;
         let claim = takeover::Claim {
             replaces: self.replaced.as_deref(),
             followed: self.followed,
             is_managed: self.is_managed,
         };
-        Ok(takeover::ensure_owner(destination, key, begin, claim).await?)
+        takeover::ensure_owner(destination, key, begin, claim, async |position| {
+            changes::descends_from(client, options, position).await
+        })
+        .await
     }
 
     /// The name of the cluster whose destination this one may take over.
@@ -152,41 +171,50 @@ impl Predecessor {
 
 /// A cluster's claim to the destination that it backs up to.
 #[derive(Debug, Clone, Copy)]
-pub struct Claim<'a> {
-    before: &'a Predecessor,
-    /// Back up only if the destination is empty or already has backups of this cluster.
-    fail_if_in_use: bool,
+pub(super) enum Claim<'a> {
+    Unchecked {
+        before: &'a Predecessor,
+        /// Back up only if the destination is empty or already has backups of this cluster.
+        fail_if_in_use: bool,
+    },
+    /// The caller has checked it against this owner.
+    Checked(Option<TimelineId>),
 }
 
-/// Creates a backup from the client's member, unless the destination belongs to another cluster. `claim` is `None` if
-/// the caller has already checked ownership.
-pub async fn back_up(
+/// Creates a backup from the client's member, unless the destination belongs to another cluster.
+pub(super) async fn back_up(
     (client, options): (&Client, &Options),
     destination: &Arc<Destination>,
     key: Option<&Key>,
-    claim: Option<Claim<'_>>,
+    claim: Claim<'_>,
 ) -> Result<Created, Error> {
     let mut blocks = state(client, false).await?;
     let first = blocks.next().await;
     let time = Timestamp::now();
-    if let Some(Ok(StateBlock { content: Some(Content::Begin(begin)) })) = &first
-        && let Some(Claim { before, fail_if_in_use }) = claim
-    {
-        if fail_if_in_use {
-            check_not_in_use(destination, begin).await?;
-        }
-        before.ensure_owner(destination, key, begin).await?;
-    }
+    let mut owner = None;
     if let Some(Ok(StateBlock { content: Some(Content::Begin(begin)) })) = &first {
+        owner = match claim {
+            Claim::Checked(owner) => owner,
+            Claim::Unchecked { before, fail_if_in_use } => {
+                if fail_if_in_use {
+                    check_not_in_use(destination, begin).await?;
+                }
+                before.ensure_owner((client, options), destination, key, begin).await?
+            }
+        };
         ensure_not_rolled_back(destination, key, begin, async |position| {
             changes::lookup(client, options, position).await
         })
         .await?;
+        if begin.position.is_none() {
+            ensure_continues_archive(client, destination.url(), &archive_of(destination, key, begin, time).await?)
+                .await?;
+        }
     }
     let blocks = stream::iter(first).chain(blocks);
     let blocks = blocks.map(|block| block.map_err(|status| cut_off(client, status)));
     let mut progress = Progress::default();
-    Ok(create(destination, key, time, blocks, |bytes| progress.at(bytes)).await?)
+    Ok(create_after_check(destination, key, owner, time, blocks, |bytes| progress.at(bytes)).await?)
 }
 
 /// The stream of a member's state.

@@ -6,6 +6,7 @@ mod changes;
 mod create;
 mod follow;
 mod inventory;
+mod legacy_history;
 mod prune;
 mod read;
 mod report;
@@ -20,9 +21,11 @@ use std::sync::Arc;
 
 use quorate_api::Error as Api;
 use quorate_backup::changes::catalog::Catalog;
+use quorate_backup::changes::timeline::TimelineId;
 use quorate_backup::{Access, Destination, Key};
 use tonic::Code;
 
+use super::history::text as non_empty;
 use super::{Context, connect, text, write};
 use crate::Error;
 use crate::command_tree::{self, Command, leaf};
@@ -162,7 +165,7 @@ fn opened_at(context: &Context, url: &str) -> Result<(Arc<Destination>, Option<K
         patience: parsed.duration(&RETRY_TIMEOUT),
         tell: |text| eprintln!("{text}"),
     };
-    let key = match parsed.text(&ENCRYPTION_KEY_FILE) {
+    let key = match non_empty(context, &ENCRYPTION_KEY_FILE)? {
         "" => None,
         file => Some(Key::read(Path::new(file)).map_err(quorate_backup::Error::from)?),
     };
@@ -185,5 +188,11 @@ async fn list(context: &Context) -> Result<(), Error> {
     backups.sort_by(|(_, one), (_, other)| one.name.cmp(&other.name));
     context.print(&Listing(backups))?;
     eprint!("{}", timelines.summary());
+    if let Some(revision) = catalog.legacy_revision() {
+        let id = TimelineId::LEGACY;
+        eprintln!(
+            "Timeline {id} (legacy log): stored up to revision {revision}; `backup verify` shows what can be restored"
+        );
+    }
     Ok(())
 }

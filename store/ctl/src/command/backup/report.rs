@@ -47,7 +47,7 @@ fn failure(error: &Error) -> String {
 pub fn reason(error: &Error) -> FailureReason {
     match error {
         Error::Backup(error) | Error::LostAtExit(error) => reason_of_backup(error),
-        Error::BackupDamaged { .. } | Error::CorruptSnapshot(_) => FailureReason::Damaged,
+        Error::BackupDamaged { .. } | Error::CorruptSnapshot(_) | Error::MissingSnapshot(_) => FailureReason::Damaged,
         Error::LogDamaged { .. } => FailureReason::LogDamaged,
         Error::NotVerified(_) | Error::NotRestored(_) | Error::Scratch { .. } => FailureReason::NotRestored,
         Error::ServerKilled(_) => FailureReason::OutOfMemory,

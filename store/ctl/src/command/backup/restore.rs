@@ -151,7 +151,7 @@ pub fn timeline(context: &Context) -> Result<Option<TimelineId>, Error> {
 }
 
 pub(super) fn timeline_in(context: &Context, flag: &Flag) -> Result<Option<TimelineId>, Error> {
-    let given = Some(context.parsed.text(flag)).filter(|id| !id.is_empty());
+    let given = Some(super::non_empty(context, flag)?).filter(|id| !id.is_empty());
     let invalid = || Error::Arguments("the ID of a timeline has 16 hexadecimal digits, as `backup list` shows them");
     given.map(|id| TimelineId::parse(id).ok_or_else(invalid)).transpose()
 }
@@ -329,15 +329,19 @@ async fn restore(
         destination.url().trim_end_matches('/'),
         given_bump(context)
     );
-    let program = server(OsStr::new(STANDARD_INPUT), arguments, &origin, report::is_wanted(context))?;
-    check_exit(feed(program, blocks).await?)?;
     let until = if let Target::Time(time) = request.target { Some(string(&time.to_string())) } else { None };
     // The keys are counted only at the backup's own revision.
     let keys = (revision == manifest.revision).then_some(manifest.keys);
     let object = Object::new().always("name", string(&name)).always("revision", revision);
     let object = object.always("newRevision", revision.saturating_add(bump)).optional("until", until);
     let object = object.optional("missingRevision", missing_revision).optional("laterRevision", later);
-    Ok(object.always("time", string(&manifest.time.to_string())).optional("keys", keys).finish())
+    let result = object.always("time", string(&manifest.time.to_string())).optional("keys", keys).finish();
+    let origin = format!("{origin}\n{result}");
+    let fed = feed(server(OsStr::new(STANDARD_INPUT), arguments, &origin, report::is_wanted(context))?, blocks).await?;
+    // The newest state may have changed since an earlier run has restored it.
+    let earlier = fed.stderr_text.lines().find(|line| line.starts_with('{')).map(str::to_owned);
+    check_exit(fed)?;
+    Ok(earlier.unwrap_or(result))
 }
 
 /// Prints a notice if the destination has backups of other clusters. Returns the last revision of one that has later
@@ -457,7 +461,8 @@ fn arguments(context: &Context, bump: i64) -> Result<Vec<OsString>, Error> {
 }
 
 /// Starts the server binary, which reads a state from a file or from standard input. Its messages are captured if
-/// `is_kept`, and otherwise shown to the user. `origin` describes the state, for a later --idempotent.
+/// `is_kept`, and otherwise shown to the user. `origin` describes the state, for a later --idempotent. That prints
+/// the second line of `origin`, if there is one.
 pub fn server(source: &OsStr, arguments: Vec<OsString>, origin: &str, is_kept: bool) -> Result<Child, Error> {
     let program = server_program().ok_or(Error::NoServer(SERVER))?;
     let mut command = Command::new(&program);

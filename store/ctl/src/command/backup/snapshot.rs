@@ -8,7 +8,7 @@ use std::path::Path;
 use futures::StreamExt;
 use quorate_api::Error as Api;
 use quorate_api::etcdserverpb::SnapshotRequest;
-use quorate_backup::Destination;
+use quorate_backup::{Archive, Destination};
 use sha2::{Digest, Sha256};
 use tonic::Status;
 
@@ -30,26 +30,27 @@ fn not_started(status: Status) -> Error {
     status.into()
 }
 
-/// Stores the state of the client's member.
+/// Stores the state of the client's member, and returns its checksum.
 ///
 /// # Errors
 /// The member or the destination failed; nothing is stored then.
-pub async fn store(client: &Client, destination: &Destination, path: &str) -> Result<(), Error> {
+pub async fn store(client: &Client, destination: &Destination, path: &str) -> Result<Vec<u8>, Error> {
     let mut pieces = client.maintenance().snapshot(SnapshotRequest {}).await.map_err(not_started)?.into_inner();
     let mut upload = destination.upload(path).await.map_err(destination_error)?;
     let sent = async {
-        let mut bytes = 0;
+        let (mut bytes, mut checksum) = (0, Vec::new());
         let cut_off = |status| quorate_backup::Error::Source(cut_off(client, status));
         while let Some(piece) = pieces.message().await.map_err(cut_off)? {
             bytes += piece.blob.len() as u64;
+            checksum = tail(&[&checksum, tail(&piece.blob)].concat()).to_vec();
             upload.write(piece.blob).await.map_err(destination_error)?;
         }
         // A truncated stream has no hash at its end.
-        if quorate_bolt::has_hash(bytes) { Ok(()) } else { Err(Error::NoChecksum(bytes)) }
+        if quorate_bolt::has_hash(bytes) { Ok(checksum) } else { Err(Error::NoChecksum(bytes)) }
     };
-    let sent: Result<(), Error> = sent.await;
+    let sent: Result<Vec<u8>, Error> = sent.await;
     match sent {
-        Ok(()) => upload.finish().await.map_err(destination_error),
+        Ok(checksum) => upload.finish().await.map(|()| checksum).map_err(destination_error),
         Err(error) => {
             upload.give_up().await;
             Err(error)
@@ -57,10 +58,20 @@ pub async fn store(client: &Client, destination: &Destination, path: &str) -> Re
     }
 }
 
-/// Compares a stored snapshot with its checksum. Returns whether it exists.
-pub(super) async fn verify(destination: &Destination, path: &str) -> Result<bool, Error> {
+/// The last bytes, as many as a checksum has.
+fn tail(bytes: &[u8]) -> &[u8] {
+    &bytes[bytes.len().saturating_sub(quorate_bolt::HASH_BYTES as usize)..]
+}
+
+/// Compares the snapshot of this backup with its checksum. Returns whether the backup has one.
+pub(super) async fn verify(destination: &Destination, archive: &Archive, name: &str) -> Result<bool, Error> {
+    // It is recorded after the snapshot is stored, so it is read first.
+    let recorded = archive.snapshot_checksum(name).await?;
+    let path = &archive.snapshot_path(name);
     let length = match destination.length(path).await {
-        Err(quorate_backup::destination::Error::Missing { .. }) => return Ok(false),
+        Err(quorate_backup::destination::Error::Missing { .. }) => {
+            return recorded.map_or(Ok(false), |_| Err(Error::MissingSnapshot(path.clone())));
+        }
         length => length.map_err(destination_error)?,
     };
     let (mut hash, mut checksum, mut left) =
@@ -72,7 +83,8 @@ pub(super) async fn verify(destination: &Destination, path: &str) -> Result<bool
         checksum.extend_from_slice(end);
         left -= database.len() as u64;
     }
-    if hash.finalize()[..] == checksum { Ok(true) } else { Err(Error::CorruptSnapshot(path.to_owned())) }
+    let is_intact = hash.finalize()[..] == checksum && recorded.is_none_or(|recorded| recorded == checksum);
+    if is_intact { Ok(true) } else { Err(Error::CorruptSnapshot(path.to_owned())) }
 }
 
 /// Splits the URL of a snapshot into the destination and the path in it.

@@ -65,12 +65,12 @@ impl Subject {
 
 /// Verifies, and returns the JSON report.
 pub async fn run(context: &Context) -> Result<String, Error> {
-    let (destination, key) = opened(context)?;
+    let (timeline, (destination, key)) = (timeline(context)?, opened(context)?);
     let target = context.args().get(1).map_or(Target::Newest, |name| Target::Name(text(name)));
     require_key(&destination, key.as_ref(), &target).await?;
     let catalog = Catalog::load(&destination, key.as_ref()).await?;
     // The newest good backup is verified even if the newest state is lost. The replay reports that loss.
-    let request = Request { target, timeline: timeline(context)?, allow_incomplete: true };
+    let request = Request { target, timeline, allow_incomplete: true };
     let plan = catalog.plan(&request).map_err(Backup::from)?.inspect(|plan| warn_of_caveat(&catalog, *plan, &request));
     let (archive, name) = match plan {
         Some(plan) => (catalog.archive(plan.stored).clone(), plan.base.name.clone()),
@@ -82,7 +82,9 @@ pub async fn run(context: &Context) -> Result<String, Error> {
         Some(plan) => Subject::of_timeline(&archive, plan).await,
         None => Subject::of_legacy_log(archive.clone(), name.clone()).await,
     };
-    let verified = async { verify(context, subject.map_err(corrupt(&name))?).await }.await;
+    // Signals are not caught yet.
+    let has_snapshot = snapshot::verify(&destination, &archive, &name).await;
+    let verified = async { verify(context, subject.map_err(corrupt(&name))?, has_snapshot.is_ok()).await }.await;
     if matches!(verified, Err(Error::BackupDamaged { .. })) {
         // A restore stops at the first corrupt part. The first error is the one to report.
         let mut signals = Signals::listen()?;
@@ -91,18 +93,15 @@ pub async fn run(context: &Context) -> Result<String, Error> {
             () = signals.received() => {}
         }
     }
-    let (report, path, mut signals) = (verified?, archive.snapshot_path(&name), Signals::listen()?);
-    let has_snapshot = tokio::select! {
-        exists = snapshot::verify(&destination, &path) => exists?,
-        () = signals.received() => return Err(Error::Interrupted),
-    };
-    if has_snapshot {
+    let report = verified?;
+    if has_snapshot? {
         write(b"Its snapshot in etcd's format matches its checksum\n")?;
     }
     Ok(report)
 }
 
-async fn verify(context: &Context, subject: Subject) -> Result<String, Error> {
+/// Pruning keeps the newest verified backup, so a success is recorded only if `is_snapshot_intact`.
+async fn verify(context: &Context, subject: Subject, is_snapshot_intact: bool) -> Result<String, Error> {
     let Subject { archive, name, revision, time, mut faults, with_log, alone } = subject;
     let mut signals = Signals::listen()?;
     let scratch = Scratch::new(context.parsed.text(&SCRATCH_DIR))?;
@@ -120,9 +119,16 @@ async fn verify(context: &Context, subject: Subject) -> Result<String, Error> {
     }
     let seconds = began.elapsed().as_secs_f64();
     let verification = Verification { time: Timestamp::now(), seconds, damage: corruption };
+    let record = async {
+        if is_snapshot_intact || verification.damage.is_some() {
+            archive.note(&name, &verification).await
+        } else {
+            Ok(())
+        }
+    };
     // The destination may be unreachable by now, and signals do not terminate this process while they are caught.
     tokio::select! {
-        noted = archive.note(&name, &verification) => match noted {
+        noted = record => match noted {
             // Read-only credentials are enough to see the result.
             Err(error) if error.is_read_only() || error.is_full() => eprintln!("Cannot store the result, so `backup list` will not show it: {error}"),
             noted => noted?,

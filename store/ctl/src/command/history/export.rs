@@ -10,7 +10,7 @@ use quorate_api::history::format_undo_id;
 use serde_json::{Map, json};
 use tonic::Code;
 
-use super::undo::{FORCE, LOST_LEASE, YES, advise, confirm, list};
+use super::undo::{Extent, FORCE, LOST_LEASE, YES, advise, confirm, list, list_newly_skipped};
 use crate::client::failover::Failover;
 use crate::command::{Context, text, write};
 use crate::flags::{Flag, Kind, flag};
@@ -36,7 +36,7 @@ pub(crate) async fn show(context: &Context) -> Result<(), Error> {
     let (is_json, plan) = (super::is_json(context)?, plan(context, &context.failover()).await?);
     for step in &plan.steps {
         let value = if context.parsed.bool(&VALUES) { plan.target(step)? } else { None };
-        let line = list(&plan, [step].into_iter(), is_json, true);
+        let line = list(&plan, [step].into_iter(), is_json, Extent::All);
         let line = match value {
             Some(kv) if is_json => {
                 let mut fields: Map<_, _> = serde_json::from_str(&line).unwrap_or_default();
@@ -55,15 +55,17 @@ pub(crate) async fn show(context: &Context) -> Result<(), Error> {
 pub(crate) async fn apply(context: &Context) -> Result<(), Error> {
     let (is_json, cluster) = (super::is_json(context)?, context.failover());
     let mut plan = plan(context, &cluster).await?;
-    write(list(&plan, plan.steps.iter(), is_json, is_json).as_bytes())?;
+    write(list(&plan, plan.steps.iter(), is_json, Extent::Cut("`standby export show`")).as_bytes())?;
     if plan.summary().writes() > 0 {
         confirm(context, &plan)?;
         let (id, start, mut done) = (rand::random_range(1..=u32::MAX), plan.start_revision(&cluster).await?, 0);
         eprintln!(
-            "If this is interrupted, run it again. To undo it, run:\n  quoratectl undo '' --prefix --to={start} --undo-id={}",
+            "If this is interrupted, run it again. To undo it on Quorate, run:\n  quoratectl undo '' --prefix --to={start} --undo-id={}",
             format_undo_id(id)
         );
+        let was_skipped: Vec<bool> = plan.steps.iter().map(|step| step.skip.is_some()).collect();
         plan.apply(&cluster, id, |count| done = count).await?;
+        write(list_newly_skipped(&plan, was_skipped, is_json).as_bytes())?;
         eprintln!("Changed {}", show::keys(done));
     }
     advise(&plan);
@@ -111,6 +113,14 @@ async fn plan(context: &Context, cluster: &Failover) -> Result<Plan, Error> {
         eprintln!(
             "Warning: the fork is estimated from the keys that both still have, so the list may revive keys that the primary has deleted. Set it with --after; 0 lists all differences"
         );
+        let mut missing = export.missing_before(&current, fork).filter(|key| selected.contains(key));
+        if let Some(first) = missing.next() {
+            eprintln!(
+                "Warning: the export has {} from before that revision that the primary lacks, such as {}. They are not listed; --after=0 lists them",
+                show::keys(1 + missing.count()),
+                escape(first)
+            );
+        }
         for (key, created) in export.undecided(&current, fork).into_iter().filter(|(key, _)| selected.contains(key)) {
             eprintln!(
                 "Warning: {} is not listed, but was deleted in the export if the fork is at revision {created} or later",
@@ -129,7 +139,7 @@ async fn plan(context: &Context, cluster: &Failover) -> Result<Plan, Error> {
         );
     }
     compare_users(context, &export).await?;
-    let plan = export.plan(cluster, &current, &selected, fork, options).await?;
+    let plan = export.plan(cluster, &current, &selected, (fork, is_exact), options).await?;
     let Summary { create, update, delete, skip } = plan.summary();
     eprintln!(
         "Changes after revision {fork} that the primary lacks: create {create}, update {update}, delete {delete}, skip {skip}"
@@ -166,9 +176,7 @@ async fn compare_users(context: &Context, export: &Export) -> Result<(), Error> 
         .await;
     let current = match current {
         Err(Error::Rpc(status)) if status.code() == Code::Unimplemented => {
-            eprintln!(
-                "Warning: the primary is etcd, so users and roles are not compared, and `undo` does not work there"
-            );
+            eprintln!("Warning: the primary is etcd, so users and roles are not compared");
             return Ok(());
         }
         current => current?,

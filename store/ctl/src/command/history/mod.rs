@@ -49,7 +49,7 @@ fn keys(context: &Context) -> Result<Keys, Error> {
 }
 
 /// The text of a flag. An empty one is rejected, because it usually is an unset shell variable and would select too much.
-fn text<'a>(context: &'a Context, flag: &'a Flag) -> Result<&'a str, Error> {
+pub(super) fn text<'a>(context: &'a Context, flag: &'a Flag) -> Result<&'a str, Error> {
     match context.parsed.text(flag) {
         "" if context.parsed.given(flag) => Err(history::Error::EmptyFlag(flag.name).into()),
         text => Ok(text),

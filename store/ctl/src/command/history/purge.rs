@@ -3,7 +3,9 @@
 use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
 
-use quorate_api::admin::{HistoryStatusRequest, PurgeRequest, PurgeStatusRequest};
+use bytes::Bytes;
+use jiff::Timestamp;
+use quorate_api::admin::{HistoryStatusRequest, LogRequest, PurgeRequest, PurgeStatusRequest};
 use serde_json::json;
 
 use crate::Error;
@@ -11,7 +13,7 @@ use crate::client::failover::Failover;
 use crate::client::members::{Members, Reached};
 use crate::command::{Context, write};
 use crate::flags::{Flag, Kind, flag};
-use crate::history::{self, Point};
+use crate::history::{self, Keys, Point};
 use crate::value::escape_line;
 
 pub(crate) const DETAILS: &str = "\
@@ -45,10 +47,12 @@ pub(crate) async fn run(context: &Context) -> Result<(), Error> {
                 "some commit times are in the future, so a time would select too little: pass a revision to --before",
             ));
         }
+        Some(Point::Revision(revision)) if revision > status.revision => {
+            return Err(history::Error::FutureRevision { revision, newest: status.revision }.into());
+        }
         Some(point) => match (point, point.revision(&cluster).await) {
-            // All history is newer than that.
             (Point::Time(time), Err(error))
-                if history::is_out_of_range(&error) && time.as_millisecond() < status.oldest_time_ms =>
+                if history::is_out_of_range(&error) && starts_after(&cluster, status.oldest_revision, time).await? =>
             {
                 1
             }
@@ -83,6 +87,16 @@ pub(crate) async fn run(context: &Context) -> Result<(), Error> {
         if before.is_some() { problems.push(uncompacted) } else { eprintln!("Warning: {uncompacted}") }
     }
     if problems.is_empty() { Ok(()) } else { Err(history::Error::PurgeIncomplete(problems.join("; ")).into()) }
+}
+
+/// Whether all changes after `oldest` are known to be later than `time`. Those that were imported from etcd have no commit time.
+async fn starts_after(cluster: &Failover, oldest: i64, time: Timestamp) -> Result<bool, Error> {
+    let Keys { key, range_end } = Keys::with_prefix(Bytes::new());
+    let request = LogRequest { key, range_end, after_revision: oldest, limit: 1, ..Default::default() };
+    let page = history::log(cluster, &request).await?;
+    Ok(page.changes.first().map_or(page.next.is_none(), |first| {
+        first.commit.as_ref().is_some_and(|commit| commit.time_ms > time.as_millisecond())
+    }))
 }
 
 /// Returns the other copies on each member that has finished, and a message for each one that has not.

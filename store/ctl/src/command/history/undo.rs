@@ -108,7 +108,7 @@ pub(crate) async fn run(context: &Context) -> Result<(), Error> {
     let (selection, mut plan) = plan(context, &cluster, period, newest).await?;
     plan.scope = Some((selection.keys.clone(), newest));
     let (summary, is_dry) = (plan.summary(), parsed.bool(&DRY_RUN));
-    write(list(&plan, plan.steps.iter(), is_json, is_dry || is_json).as_bytes())?;
+    write(list(&plan, plan.steps.iter(), is_json, Extent::of(is_dry)).as_bytes())?;
     let undo::Summary { create, update, delete, skip } = summary;
     let time = if let Some(Point::Time(time)) = period.0 { format!(" ({time:.3})") } else { String::new() };
     eprintln!(
@@ -136,12 +136,7 @@ pub(crate) async fn run(context: &Context) -> Result<(), Error> {
             applied = plan.apply(&cluster, id, |count| done = count) => applied,
             () = signals.received() => Err(Error::Interrupted),
         };
-        let late = plan
-            .steps
-            .iter()
-            .zip(skipped_before.into_iter().chain(std::iter::repeat(false)))
-            .filter(|(step, before)| step.skip.is_some() && !before);
-        write(list(&plan, late.map(|(step, _)| step), is_json, true).as_bytes())?;
+        write(list_newly_skipped(&plan, skipped_before, is_json).as_bytes())?;
         applied.map_err(|source| match source {
             Error::Rpc(ref status) if done == 0 && status.code() == Code::PermissionDenied => source,
             source => history::Error::Interrupted { source: Box::new(source), done: show::keys(done), resume }.into(),
@@ -263,8 +258,22 @@ pub(super) async fn is_clock_ahead(cluster: &Failover, newest: i64) -> bool {
     Point::Time(soon).last_revision(cluster).await.is_ok_and(|revision| revision < newest)
 }
 
-/// One line for each step. Unless `is_complete`, long lists are cut.
-pub(crate) fn list<'a>(plan: &Plan, steps: impl Iterator<Item = &'a Step>, is_json: bool, is_complete: bool) -> String {
+/// Whether a long list of keys is printed in full.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Extent {
+    All,
+    /// The list is cut, and names this flag or command that prints all of it.
+    Cut(&'static str),
+}
+
+impl Extent {
+    pub(crate) fn of(is_dry_run: bool) -> Extent {
+        if is_dry_run { Extent::All } else { Extent::Cut("--dry-run") }
+    }
+}
+
+/// One line for each step. JSON is never cut.
+pub(crate) fn list<'a>(plan: &Plan, steps: impl Iterator<Item = &'a Step>, is_json: bool, extent: Extent) -> String {
     let (mut text, mut counts) = (String::new(), std::collections::BTreeMap::new());
     for step in steps {
         let (action, note) = (step.action(), plan.note(step));
@@ -274,15 +283,28 @@ pub(crate) fn list<'a>(plan: &Plan, steps: impl Iterator<Item = &'a Step>, is_js
             let mut line = Map::from_iter([show::bytes_json("key", &step.key), ("action".to_owned(), action.into())]);
             line.extend((!note.is_empty()).then(|| ("note".to_owned(), note.into())));
             let _ = writeln!(text, "{}", json!(line));
-        } else if is_complete || *count <= LISTED_MAX {
+        } else if extent == Extent::All || *count <= LISTED_MAX {
             let note = if note.is_empty() { note } else { format!("  [{note}]") };
             let _ = writeln!(text, "{action:6}  {}{note}", escape(&step.key));
         }
     }
-    for (action, count) in counts.into_iter().filter(|(_, count)| !is_complete && *count > LISTED_MAX) {
-        let _ = writeln!(text, "{action:6}  ... and {} more; --dry-run lists all", count - LISTED_MAX);
+    if let (Extent::Cut(remedy), false) = (extent, is_json) {
+        for (action, count) in counts.into_iter().filter(|(_, count)| *count > LISTED_MAX) {
+            let _ = writeln!(text, "{action:6}  ... and {} more; {remedy} lists all", count - LISTED_MAX);
+        }
     }
     text
+}
+
+/// Lists the steps that were skipped while the plan was applied. `before` says for each step whether it was skipped already.
+pub(super) fn list_newly_skipped(plan: &Plan, before: Vec<bool>, is_json: bool) -> String {
+    let steps = plan.steps.iter().zip(before.into_iter().chain(std::iter::repeat(false)));
+    list(
+        plan,
+        steps.filter(|(step, before)| step.skip.is_some() && !before).map(|(step, _)| step),
+        is_json,
+        Extent::All,
+    )
 }
 
 /// Names the flags that would restore skipped keys.

@@ -43,7 +43,10 @@ async fn name_denied_key(cluster: &Failover, txn: pb::TxnRequest, denial: Status
             Ok(_) => {}
             Err(Error::Rpc(status)) if status.code() == Code::PermissionDenied => {
                 let key = escape(&compare.key);
-                return Status::permission_denied(format!("{}: the user may not write {key}", denial.message()));
+                return Status::permission_denied(format!(
+                    "{}: the user may not write {key}, or another key of its lease",
+                    denial.message()
+                ));
             }
             Err(_) => break,
         }
@@ -55,7 +58,8 @@ impl Plan {
     /// Call this directly before `apply`, because a confirmation may take long. Returns a revision before the undo's first write.
     pub async fn start_revision(&self, cluster: &Failover) -> Result<i64, Error> {
         let header = history::member_status(&cluster.retrying_for(RETRY_TIMEOUT)).await?.header.unwrap_or_default();
-        if header.cluster_id == self.cluster_id {
+        let timelines = self.timeline.zip(super::planner::timeline_of(cluster).await);
+        if header.cluster_id == self.cluster_id && timelines.is_none_or(|(planned, now)| planned == now) {
             Ok(header.revision)
         } else {
             Err(history::Error::ClusterReplaced.into())

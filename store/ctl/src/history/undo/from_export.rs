@@ -3,6 +3,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fs::File;
+use std::ops::Range;
 
 use bytes::Bytes;
 use prost::Message;
@@ -31,6 +32,16 @@ struct Exported {
     /// The encoded version, unless it is a tombstone or the cluster has it too.
     kv: Option<Span>,
     is_shared: bool,
+    /// The cluster's current version is this one or an earlier one, so replacing it loses no write of the cluster.
+    has_shared_version: bool,
+    /// The revisions at which the key existed before each of its deletions.
+    lifetimes: Vec<Range<i64>>,
+}
+
+impl Exported {
+    fn existed_at(&self, revision: i64) -> bool {
+        self.created <= revision || self.lifetimes.iter().any(|lifetime| lifetime.contains(&revision))
+    }
 }
 
 /// An export, as far as it differs from the cluster.
@@ -86,7 +97,13 @@ impl Export {
             self.shared.insert(revision);
         }
         let stored = (!is_shared && row_key.len() != TOMBSTONE_KEY_BYTES).then(|| self.spool.add(row)).transpose()?;
-        self.keys.insert(kv.key, Exported { revision, created: kv.create_revision, kv: stored, is_shared });
+        let (mut has_shared_version, mut lifetimes) = (is_shared, Vec::new());
+        if let Some(previous) = self.keys.remove(&kv.key) {
+            (has_shared_version, lifetimes) = (is_shared || previous.has_shared_version, previous.lifetimes);
+            lifetimes.extend((row_key.len() == TOMBSTONE_KEY_BYTES).then_some(previous.created..revision));
+        }
+        let created = kv.create_revision;
+        self.keys.insert(kv.key, Exported { revision, created, kv: stored, is_shared, has_shared_version, lifetimes });
         Ok(())
     }
 
@@ -132,6 +149,13 @@ impl Export {
         created.filter(|(key, created)| possible.contains(created) && !self.keys.contains_key(*key)).collect()
     }
 
+    /// The exported keys from before the estimated fork that the cluster lacks. It has deleted them, unless the estimate is too late.
+    pub fn missing_before<'s>(&'s self, current: &'s State, estimate: i64) -> impl Iterator<Item = &'s Bytes> {
+        let earlier =
+            self.keys.iter().filter(move |(_, exported)| exported.kv.is_some() && exported.revision <= estimate);
+        earlier.map(|(key, _)| key).filter(|key| !current.0.contains_key(*key))
+    }
+
     /// The revisions at which the cluster has deleted exported keys after the fork, as far as its history shows them.
     async fn deleted_since(
         &self,
@@ -165,7 +189,7 @@ impl Export {
         cluster: &Failover,
         current: &State,
         selected: &Keys,
-        fork: i64,
+        (fork, is_exact): (i64, bool),
         options: Options,
     ) -> Result<Plan, Error> {
         let keys: BTreeSet<&Bytes> =
@@ -188,10 +212,15 @@ impl Export {
                 continue;
             }
             let conflict = match now {
-                Some(now) => (now.revision > fork).then_some(now.revision),
-                None => {
-                    deleted.get(key).copied().or(exported.is_some_and(|exported| exported.created <= fork).then_some(0))
+                // Both histories may have an equal write at one revision, which makes an estimate too late.
+                Some(now) => {
+                    let is_shared = is_exact || exported.is_some_and(|exported| exported.has_shared_version);
+                    (now.revision > fork || !is_shared).then_some(now.revision)
                 }
+                None => deleted
+                    .get(key)
+                    .copied()
+                    .or(exported.is_some_and(|exported| exported.existed_at(fork)).then_some(0)),
             };
             let wanted = match exported.and_then(|exported| exported.kv) {
                 Some(span) => Wanted::Version(KeyValue::decode(self.spool.read(span)?).map_err(|_| Error::NoRevision)?),

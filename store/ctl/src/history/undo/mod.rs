@@ -161,6 +161,8 @@ pub(crate) struct Plan {
     /// The selected keys, and the revision at which they were planned. `apply` then reports a cascading deletion that has continued.
     pub scope: Option<(Keys, i64)>,
     cluster_id: u64,
+    /// A recovery keeps the cluster id, but may reuse the revisions that the steps expect.
+    timeline: Option<u64>,
     options: Options,
     values: Spool,
 }

@@ -3,6 +3,7 @@
 use std::collections::{HashMap, HashSet};
 
 use bytes::Bytes;
+use quorate_api::admin::AncestryRequest;
 use quorate_api::etcdserverpb::LeaseTimeToLiveRequest;
 use quorate_api::mvccpb::KeyValue;
 use sha2::{Digest, Sha256};
@@ -13,7 +14,7 @@ use super::spool::Spool;
 use super::{Conflict, LostLease, Options, Plan, Skip, Step, Target};
 use crate::Error;
 use crate::client::failover::Failover;
-use crate::history::{member_status, time_to_live};
+use crate::history::{ancestry, member_status, time_to_live};
 use crate::value::Traits;
 
 /// What matters about a version when it is compared with another.
@@ -77,10 +78,17 @@ pub(super) async fn is_lease_gone(cluster: &Failover, id: i64) -> Result<bool, E
     Ok(id != 0 && time_to_live(cluster, &LeaseTimeToLiveRequest { id, keys: false }).await?.ttl < 0)
 }
 
+/// `None` if the server reports no timeline.
+pub(super) async fn timeline_of(cluster: &Failover) -> Option<u64> {
+    let response = ancestry(cluster, &AncestryRequest::default()).await.ok()?;
+    Some(response.timeline).filter(|timeline| *timeline != 0)
+}
+
 impl<'a> Planner<'a> {
     pub async fn new(cluster: &'a Failover, options: Options) -> Result<Planner<'a>, Error> {
         let cluster_id = member_status(cluster).await?.header.unwrap_or_default().cluster_id;
-        let plan = Plan { steps: Vec::new(), scope: None, cluster_id, options, values: Spool::default() };
+        let timeline = timeline_of(cluster).await;
+        let plan = Plan { steps: Vec::new(), scope: None, cluster_id, timeline, options, values: Spool::default() };
         Ok(Planner { cluster, plan, leases: HashMap::new(), skipped_uids: HashSet::new() })
     }
 
@@ -108,17 +116,18 @@ impl<'a> Planner<'a> {
             Some(is_gone) => *is_gone,
             None => *self.leases.entry(lease).or_insert(is_lease_gone(self.cluster, lease).await?),
         };
+        let Options { force, lost_lease, .. } = self.plan.options;
         let is_done = match (kv.as_ref().map(Content::of), current.map(|current| current.content)) {
-            (Some(wanted), Some(current)) => {
-                wanted.digest == current.digest && (is_lease_gone || lease == current.lease)
+            (Some(wanted), Some(current)) if wanted.digest == current.digest && is_lease_gone => {
+                // The key's owner may have registered it again.
+                (conflict.is_some() && !force) || self.replaces_lost_lease(current.lease).await?
             }
+            (Some(wanted), Some(current)) => wanted == current,
             (wanted, current) => wanted.is_none() && current.is_none(),
         };
         if is_done || traits.is_regenerated_as(&current_traits) {
             return Ok(());
         }
-        let Options { force, lost_lease, .. } = self.plan.options;
-
         if self.plan.options.namespace.is_some() && traits.has_pod_ips && !traits.owners.is_empty() {
             // The owner's controller replaces it.
             return Ok(());
@@ -165,6 +174,18 @@ impl<'a> Planner<'a> {
             skip,
         });
         Ok(())
+    }
+
+    /// Whether this lease, or 0, is what the options give a key whose lease is gone. An interrupted undo may have granted it.
+    async fn replaces_lost_lease(&self, id: i64) -> Result<bool, Error> {
+        Ok(match self.plan.options.lost_lease {
+            LostLease::Skip => true,
+            LostLease::Detach => id == 0,
+            LostLease::Renew(seconds) => {
+                let request = LeaseTimeToLiveRequest { id, keys: false };
+                id != 0 && time_to_live(self.cluster, &request).await?.granted_ttl == seconds
+            }
+        })
     }
 
     fn skip_dependents(&mut self) {

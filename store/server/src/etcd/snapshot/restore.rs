@@ -131,7 +131,8 @@ fn restore(arguments: &Arguments) -> Result<String, Error> {
 }
 
 /// Everything but the file that determines the result. `quoratectl backup restore` describes its source itself, because the bump that it
-/// chooses may differ between two runs. Restored members store this text, so it must not change.
+/// chooses may differ between two runs. Restored members store this text, so it must not change. The JSON report of that command follows on
+/// a separate line, and is not compared.
 fn describe_request(Arguments { config, bump_revision, .. }: &Arguments) -> String {
     let source = std::env::var(quorate_api::backup::RESTORE_SOURCE_VARIABLE)
         .unwrap_or_else(|_| format!("bumped by {bump_revision}"));
@@ -142,7 +143,12 @@ fn describe_request(Arguments { config, bump_revision, .. }: &Arguments) -> Stri
         .collect();
     members.sort();
     let log = config.wal_dir.as_ref().map(|log| format!(", with the WAL in {}", log.display())).unwrap_or_default();
-    format!("{source}, for the members {}{log}", members.join(","))
+    let (source, report) = split_report(&source);
+    format!("{source}, for the members {}{log}{report}", members.join(","))
+}
+
+fn split_report(origin: &str) -> (&str, &str) {
+    origin.split_at(origin.rfind("\n{").unwrap_or(origin.len()))
 }
 
 /// Identifies a snapshot by its first pages, which have its transaction id, and by its end, which has its checksum.
@@ -166,17 +172,21 @@ fn into_directory(arguments: &Arguments, origin: &str, source: &mut impl import:
     let directory = if arguments.once {
         match Directory::admitted(&config.data_dir)?.filter(|identity| is_restored_as(identity, config)) {
             Some(Identity { member_id, .. }) => {
-                match Directory::restore_source(&config.data_dir)? {
-                    Some(restored) if restored == origin => {
+                let (wanted, _) = split_report(origin);
+                match Directory::restore_source(&config.data_dir)?.as_deref().map(split_report) {
+                    Some((restored, report)) if restored == wanted => {
                         if let Some(missing) = Directory::missing_data(&config.data_dir, log)? {
                             return Err(Error::Incomplete { path: config.data_dir.clone(), missing });
                         }
+                        if !report.is_empty() {
+                            eprintln!("The directory holds the state of an earlier restore:{report}");
+                        }
                     }
-                    Some(restored) => {
+                    Some((restored, _)) => {
                         return Err(Error::OtherSource {
                             path: config.data_dir.clone(),
-                            restored,
-                            wanted: origin.to_owned(),
+                            restored: restored.to_owned(),
+                            wanted: wanted.to_owned(),
                         });
                     }
                     None => eprintln!("Warning: an earlier version restored this member, and did not record from what"),

@@ -5,9 +5,8 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use jiff::Timestamp;
-use quorate_api::Error as Api;
 use quorate_api::admin::StateBegin;
-use quorate_api::etcdserverpb::{RangeRequest, WatchResponse};
+use quorate_api::etcdserverpb::WatchResponse;
 use quorate_backup::changes::takeover::is_recovered_without_timeline;
 use quorate_backup::follow::{Change, Shipper, check_no_gap, reached};
 use quorate_backup::history::{archive_of, enter, note_disk};
@@ -22,8 +21,9 @@ use super::{
     confirm_upload, poll_revision, shutdown_requested,
 };
 use crate::Error;
-use crate::client::Client;
 use crate::client::events::Events;
+use crate::command::backup::create::Claim;
+use crate::command::backup::legacy_history::reject_diverged_history;
 
 /// Minimum batching time, however long the changes have already waited. Otherwise a slow destination would get many
 /// small objects.
@@ -47,10 +47,14 @@ impl Follower {
         let now = state.begin.revision;
         let archive = archive_of(&self.destination, self.key.as_ref(), &state.begin, Timestamp::now()).await?;
         let reached = if resumes { reached(&archive.inspected().await?).await? } else { None };
+        let mut owner = None;
         if reached.is_none() || is_recovered_without_timeline(&state.begin) {
             // Check before shipping anything: the log of a cluster without a backup in the destination would never be
             // pruned.
-            self.before.ensure_owner(&self.destination, self.key.as_ref(), &state.begin).await?;
+            owner = self
+                .before
+                .ensure_owner((&self.client, &self.options), &self.destination, self.key.as_ref(), &state.begin)
+                .await?;
         }
         enter(&archive, &state.begin).await?;
         // Another `follow` may be ahead by now.
@@ -79,7 +83,8 @@ impl Follower {
         let begin = async {
             let mut revision = reached.unwrap_or(0);
             while revision < after {
-                revision = base_backup((&client, &options), &destination, key.as_ref(), None).await?;
+                revision =
+                    base_backup((&client, &options), &destination, key.as_ref(), None, Claim::Checked(owner)).await?;
             }
             is_backed_up.set(true);
             shared.lag().backed_up();
@@ -246,21 +251,6 @@ async fn ship(shipper: &mut Shipper, known: &State, shared: &SharedLag, is_super
 fn is_same(before: &StateBegin, now: &StateBegin, heard: i64) -> bool {
     let is_disk_left = now.disks.iter().any(|disk| before.disks.contains(disk));
     before.cluster_id == now.cluster_id && is_disk_left && now.revision >= heard
-}
-
-/// Fails if the cluster no longer has this change: its data directories were rolled back, and it may since have reused
-/// the same revisions.
-async fn reject_diverged_history(client: &Client, url: &str, change: &Change) -> Result<(), Error> {
-    let Change { key, revision, kv } = change;
-    let request = RangeRequest { key: key.clone(), revision: *revision, ..RangeRequest::default() };
-    let is_there = match client.kv().range(request).await {
-        Ok(reply) => reply.into_inner().kvs.first() == kv.as_ref(),
-        Err(status) if status.message() == Api::FutureRev.message() => false,
-        // The history is compacted, so the change can no longer be checked.
-        Err(status) if status.message() == Api::Compacted.message() => true,
-        Err(status) => return Err(status.into()),
-    };
-    if is_there { Ok(()) } else { Err(Backup::OtherHistory { url: url.to_owned(), revision: *revision }.into()) }
 }
 
 /// A watch response with its arrival time.

@@ -30,10 +30,10 @@ use tokio::sync::watch;
 use tokio::time::{Instant, sleep, timeout};
 use tonic::{Code, Status};
 
-use super::create::{Predecessor, back_up, state};
+use super::create::{Claim, Predecessor, back_up, state};
 use super::{Context, connect, opened, report};
 use crate::Error;
-use crate::client::{self, Client, Options, is_transient, reconnect};
+use crate::client::{self, Client, Options, is_transient, log_in_again, reconnect};
 use crate::command::signals::Signals;
 use crate::flags::{Flag, Kind, flag};
 use status::SharedLag;
@@ -253,16 +253,7 @@ impl Follower {
     /// # Errors
     /// The credentials are no longer accepted.
     async fn log_in(&mut self) -> Result<(), Error> {
-        self.options.endpoints.rotate_left(1);
-        match Client::connect(&self.options).await {
-            Ok(client) => self.client = client,
-            Err(client::Error::Authenticate(status)) if !is_transient(&status) => {
-                return Err(client::Error::Authenticate(status).into());
-            }
-            // Keep the old connection: its next request reports the problem.
-            Err(_) => {}
-        }
-        Ok(())
+        Ok(log_in_again(&mut self.client, &mut self.options).await.map_err(client::Error::Authenticate)?)
     }
 }
 
@@ -272,8 +263,9 @@ async fn base_backup(
     destination: &Arc<Destination>,
     key: Option<&Key>,
     timeline: Option<TimelineId>,
+    claim: Claim<'_>,
 ) -> Result<i64, Error> {
-    let Created { name, manifest, .. } = back_up(cluster, destination, key, None).await?;
+    let Created { name, manifest, .. } = back_up(cluster, destination, key, claim).await?;
     eprintln!("Created backup {name}");
     // The cluster may have changed its timeline or feature level since the log was chosen.
     let is_base = manifest.anchor.map(|anchor| anchor.timeline.id) == timeline;
@@ -345,15 +337,9 @@ async fn poll_revision(mut client: Client, mut options: Options, shared: SharedL
         match reply.ok().and_then(Result::ok).and_then(|reply| reply.into_inner().header) {
             Some(header) => shared.lag().saw(at, header.revision),
             None => {
-                options.endpoints.rotate_left(1);
-                match Client::connect(&options).await {
-                    Ok(other) => client = other,
-                    // The shipper's open stream outlives a change of the password.
-                    Err(client::Error::Authenticate(status)) if !is_transient(&status) => {
-                        shared.lag().failed(FailureReason::ClusterRefuses, status.message());
-                    }
-                    // The shipper gets the same error, and reports it.
-                    Err(_) => {}
+                // The shipper's open stream outlives a change of the password.
+                if let Err(status) = log_in_again(&mut client, &mut options).await {
+                    shared.lag().failed(FailureReason::ClusterRefuses, status.message());
                 }
             }
         }

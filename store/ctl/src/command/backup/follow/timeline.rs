@@ -25,7 +25,7 @@ use super::{
 use crate::Error;
 use crate::client::{Client, is_transient, reconnect};
 use crate::command::backup::changes::{self, is_diverged, lookup};
-use crate::command::backup::create::first_block;
+use crate::command::backup::create::{Claim, first_block};
 
 /// Minimum time between two updates of the head. Buckets charge for each.
 const HEAD_INTERVAL: Duration = Duration::from_secs(10);
@@ -59,9 +59,10 @@ impl Follower {
         if !resumes {
             (builder, is_restorable) = (Builder::new(position, true), false);
         }
+        let mut owner = None;
         if !is_restorable {
             // The log of a cluster without a backup in the destination would never be pruned.
-            self.before.ensure_owner(destination, key, begin).await?;
+            owner = self.before.ensure_owner((&self.client, &self.options), destination, key, begin).await?;
         }
         self.before.followed = Some(head.timeline.id);
         enter(&archive, begin).await?;
@@ -86,7 +87,8 @@ impl Follower {
             if !is_restorable {
                 let client =
                     Client::connect(&self.options.clone().for_transfer()).await.unwrap_or_else(|_| self.client.clone());
-                base_backup((&client, &self.options), destination, key, Some(head.timeline.id)).await?;
+                base_backup((&client, &self.options), destination, key, Some(head.timeline.id), Claim::Checked(owner))
+                    .await?;
                 is_backed_up.set(true);
                 self.shared.lag().backed_up();
             }
