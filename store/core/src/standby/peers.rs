@@ -77,7 +77,9 @@ pub fn meet(own: &ClusterInfo, peer: &ClusterInfo, is_former_endpoint: bool) -> 
         return match is_newer(&newest(peer), &newest(own)) {
             _ if !is_writable(own) || !is_writable(peer) || !own.has_epochs => None,
             true => Some(Action::Yield(newest(peer))),
-            false => is_newer(&newest(own), &newest(peer)).then(|| Action::Supersede(newest(own))),
+            false if is_newer(&newest(own), &newest(peer)) => Some(Action::Supersede(newest(own))),
+            // Descriptions are linearizable, so a member of the own cluster would be unattached too.
+            false => (group(state(own)).unattached && !group(state(peer)).unattached).then(|| fence_itself(own)),
         };
     }
     if let Some(step) = follow(own, peer).or_else(|| demote(own, peer)) {
@@ -95,12 +97,18 @@ pub fn meet(own: &ClusterInfo, peer: &ClusterInfo, is_former_endpoint: bool) -> 
         !peer.fences.is_empty() && state(own).promotion.as_ref().is_some_and(|promotion| promotion.epoch.is_none());
     let is_former_source = is_former_endpoint || has_old_fence || has_replaced(own, peer);
     let ordered = own.has_epochs.then(|| renumber(own, peer).or_else(|| fence(own, peer, is_former_source))).flatten();
-    // An unattached cluster may be a test copy, so it stops its own writes.
-    let conflict = || match own.has_epochs && group(state(own)).unattached {
-        true => Action::Step(fence_step(FenceKind::Raise(epoch::planned(own, OWN_FENCE)))),
-        false => Action::Conflict,
-    };
+    let conflict = || if own.has_epochs && group(state(own)).unattached { fence_itself(own) } else { Action::Conflict };
     ordered.or((is_writable(own) && is_writable(peer)).then(conflict))
+}
+
+/// An unattached cluster may be a test copy, so it stops its own writes when it meets another primary.
+fn fence_itself(own: &ClusterInfo) -> Action {
+    Action::Step(fence_step(FenceKind::Raise(epoch::planned(own, OWN_FENCE))))
+}
+
+/// Whether the peer accepts writes, and is neither the source nor a drill. A promotion would fence it, because it is at a listed endpoint.
+pub fn is_other_primary(own: &ClusterInfo, peer: &ClusterInfo) -> bool {
+    is_writable(peer) && peer.cluster_id != state(own).source_cluster_id && !current(peer).detached
 }
 
 /// Whether the own cluster is replaced by the epoch of a peer that cannot be described.

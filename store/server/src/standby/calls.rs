@@ -145,18 +145,26 @@ impl Source {
         self.with_session(|session| async move { session.hash_kv(revision).await }).await
     }
 
-    /// The HashKV of each endpoint that can report it. A single endpoint is not asked, because there is nothing to compare it with.
+    /// The HashKV of each endpoint that can report it.
     pub async fn hashes_of_members(&self, revision: i64) -> Vec<(String, pb::HashKvResponse)> {
+        self.ask_each(|session| async move { session.hash_kv(revision).await }).await
+    }
+
+    /// The response of each endpoint that gives one. A single endpoint is not asked, because there is nothing to compare it with.
+    pub(super) async fn ask_each<T, F: Future<Output = Result<T, Error>>>(
+        &self,
+        ask: impl Fn(Session) -> F,
+    ) -> Vec<(String, T)> {
         let endpoints = &self.settings().endpoints;
         let Some(dialer) = Source::dialer(self.settings()).ok().filter(|_| endpoints.len() > 1) else {
             return Vec::new();
         };
-        let dialer = &dialer;
-        let hashes = endpoints.iter().map(|endpoint| async move {
+        let (dialer, ask) = (&dialer, &ask);
+        let responses = endpoints.iter().map(|endpoint| async move {
             let session = tokio::time::timeout(PROBE_TIMEOUT, self.open(dialer, endpoint)).await.ok()?.ok()?;
-            Some((endpoint.to_string(), session.hash_kv(revision).await.ok()?))
+            Some((endpoint.to_string(), ask(session).await.ok()?))
         });
-        futures::future::join_all(hashes).await.into_iter().flatten().collect()
+        futures::future::join_all(responses).await.into_iter().flatten().collect()
     }
 
     /// The source's own standby state. That of etcd is the default.

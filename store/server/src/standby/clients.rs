@@ -19,6 +19,8 @@ const FETCH_TIMEOUT: Duration = Duration::from_secs(5);
 struct Sample {
     watch_streams: f64,
     keep_alive_streams: f64,
+    /// Including the streams that have ended.
+    keep_alive_calls: f64,
     reads: f64,
 }
 
@@ -33,6 +35,7 @@ impl Sample {
         Some(Sample {
             watch_streams: value(streams?)?,
             keep_alive_streams: keep_alives("grpc_server_started_total{") - keep_alives("grpc_server_handled_total{"),
+            keep_alive_calls: keep_alives("grpc_server_started_total{"),
             // This includes RangeStream.
             reads: calls("grpc_server_started_total{", "grpc_method=\"Range"),
         })
@@ -51,7 +54,13 @@ pub async fn reject(source: &Source) -> Result<Vec<String>, Error> {
     let observed = join_all(endpoints.iter().map(|endpoint| observe(&dialer, endpoint))).await;
     for (endpoint, observed) in endpoints.iter().zip(observed) {
         match observed {
-            Ok(Sample { watch_streams: watches, keep_alive_streams: keep_alives, reads }) => {
+            Ok(Sample { watch_streams: watches, keep_alive_streams: keep_alives, keep_alive_calls, reads }) => {
+                if keep_alive_calls > 0.0 {
+                    warnings.push(format!(
+                        "{endpoint} had {keep_alive_calls} short keep-alive streams in 2 s. Unless a standby has forwarded them, a client \
+                         still holds a lease there: stop the source now"
+                    ));
+                }
                 (watch_streams, others) = (watch_streams + watches, others + keep_alives + reads);
                 found.push(format!(
                     "{endpoint} has {watches} watch streams, {keep_alives} keep-alive streams and {reads} reads in 2 s"
@@ -89,6 +98,7 @@ async fn observe(dialer: &Dialer, endpoint: &crate::config::RegistryEndpoint) ->
         observed = Sample {
             watch_streams: observed.watch_streams.min(next.watch_streams),
             keep_alive_streams: observed.keep_alive_streams.min(next.keep_alive_streams).max(0.0),
+            keep_alive_calls: (next.keep_alive_calls - first.keep_alive_calls).max(0.0),
             reads: (next.reads - first.reads).max(0.0),
         };
     }

@@ -32,6 +32,10 @@ pub enum Error {
     Seed(#[from] SeedError),
     #[error(transparent)]
     Promotion(#[from] promotion::Error),
+    #[error(
+        "--standby-source also names cluster {0:x}, which accepts writes and is not the source. A promotion would fence it: remove its endpoints"
+    )]
+    OtherPrimary(u64),
     #[error("the source has compacted revisions that were not replicated yet")]
     Compacted,
     #[error(transparent)]
@@ -68,6 +72,10 @@ pub enum Error {
         "the source's members {one} and {other} have different hashes at revision {revision}: repair the source, and create the standby again"
     )]
     MembersDiffer { one: String, other: String, revision: i64 },
+    #[error(
+        "the source's endpoints {one} and {other} list different members. If they are separate clusters with one ID, stop the wrong one; otherwise retry"
+    )]
+    SourceIsSplit { one: String, other: String },
     #[error("{0}: move these clients to the standby, or use --allow-clients")]
     Clients(String),
     #[error("this cluster cannot accept writes as a primary: {0}")]

@@ -28,6 +28,9 @@ const DENIED_INTERVAL: Duration = Duration::from_secs(5);
 /// How long a cluster may take to follow the new primary after a planned switch, before its fence becomes final.
 pub(super) const SWITCH_TIMEOUT: Duration = Duration::from_secs(3);
 
+/// The provisional fence that a primary raises on itself for a standby that it cannot reach. No standby has the `fence_owner` 0.
+const REPLACED_FENCE: MemberId = standby::OWN_FENCE - 2;
+
 /// What all endpoints have responded.
 #[derive(Default)]
 pub(super) struct Survey {
@@ -55,7 +58,10 @@ impl Source {
     }
 
     async fn contact(&self, peer: &Peer) -> Result<(ClusterInfo, Arc<Session>), Error> {
-        Box::pin(peer.contact(|| Source::dialer(self.settings()), self.settings().user.as_ref())).await
+        let (info, session) =
+            Box::pin(peer.contact(|| Source::dialer(self.settings()), self.settings().user.as_ref())).await?;
+        peer.findings().epoch_id = Some(epoch::current(&info).id);
+        Ok((info, session))
     }
 
     pub(super) async fn survey(&self) -> Survey {
@@ -215,17 +221,56 @@ impl Source {
                 tracing::info!(cluster, epoch = epoch.number, "notified a replaced cluster of the new epoch");
             }
             Some(Action::Alarm(id)) => {
+                if Box::pin(self.is_fence_replaced(&own, &info, &session)).await? {
+                    let reserved =
+                        Epoch { number: epoch::current(&own).number + 1, id: REPLACED_FENCE, ..epoch::current(&own) };
+                    self.propose(peers::fence_step(FenceKind::Raise(reserved))).await?;
+                    tracing::warn!(cluster, "another standby's fence has replaced this cluster's on the former source");
+                    return Ok(None);
+                }
                 self.keep_alarm(peer, &session, &info, id).await?;
-                let is_own = |fence: &MemberId| {
-                    standby::attempt_of(ours.fence_owner, *fence).is_some()
-                        || standby::group(ours).epochs.iter().any(|epoch| epoch.id == *fence)
-                };
-                let warning = if info.fences.iter().all(is_own) { Warning::Running } else { Warning::OtherFence };
-                return Ok(Some(warning(info.cluster_id)));
+                return Ok(Some(match ours.promotion.as_ref().map(|promotion| promotion.revision) {
+                    _ if info.fences.iter().any(|fence| self.is_unknown(&own, *fence)) => {
+                        Warning::OtherFence(info.cluster_id)
+                    }
+                    Some(replicated) if info.revision > replicated => Warning::Ahead(info.cluster_id, replicated),
+                    _ => Warning::Running(info.cluster_id),
+                }));
             }
             Some(Action::Conflict) => return Ok(Some(Warning::Conflict(info.cluster_id))),
         }
         Ok(None)
+    }
+
+    /// Whether a fence is neither of the own history, nor of a listed cluster, with which epochs are exchanged.
+    fn is_unknown(&self, own: &ClusterInfo, fence: MemberId) -> bool {
+        let ours = epoch::state(own);
+        standby::attempt_of(ours.fence_owner, fence).is_none()
+            && standby::group(ours).epochs.iter().all(|epoch| epoch.id != fence)
+            && self.peers.iter().all(|peer| peer.findings().epoch_id != Some(fence))
+    }
+
+    /// Whether the fence of this cluster's planned promotion was disarmed, and an unknown standby has fenced the source since. No other
+    /// fence existed at that promotion, so the other standby may be a later primary.
+    async fn is_fence_replaced(
+        &self,
+        own: &ClusterInfo,
+        source: &ClusterInfo,
+        session: &Session,
+    ) -> Result<bool, Error> {
+        let current = epoch::current(own);
+        let is_replaced = |fences: &[MemberId]| {
+            !fences.contains(&current.id) && fences.iter().any(|fence| self.is_unknown(own, *fence))
+        };
+        if epoch::is_forced(&current)
+            || epoch::state(own).source_cluster_id != source.cluster_id
+            || !is_replaced(&source.fences)
+        {
+            return Ok(false);
+        }
+        // The other standby may be listed, and the source's description may be from a lagging member.
+        self.survey().await;
+        Ok(is_replaced(&session.current_fences().await?))
     }
 
     async fn keep_alarm(&self, peer: &Peer, session: &Session, info: &ClusterInfo, id: MemberId) -> Result<(), Error> {

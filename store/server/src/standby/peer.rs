@@ -21,6 +21,11 @@ pub(super) enum Warning {
     )]
     Running(u64),
     #[error(
+        "the former source {0:x} still runs, and has changes after revision {1} that this cluster lacks: save them with `etcdctl snapshot save` \
+         for `quoratectl standby export show --after={1}`, and then stop it"
+    )]
+    Ahead(u64, i64),
+    #[error(
         "another standby has fenced the former source {0:x} too, and may accept writes: add it to --standby-source, or make sure that it is stopped"
     )]
     OtherFence(u64),
@@ -31,6 +36,8 @@ pub(super) enum Warning {
 #[derive(Default)]
 pub(super) struct Findings {
     cluster_id: Option<u64>,
+    /// The fence that has started the peer's current epoch.
+    pub epoch_id: Option<u64>,
     pub warning: Option<Warning>,
     /// Since when the peer reports a newer epoch, for which this cluster has not fenced itself yet.
     pub newer_since: Option<Instant>,

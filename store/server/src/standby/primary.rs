@@ -28,7 +28,7 @@ use crate::state::store::{ReadView, Store};
 const RETRY_INTERVAL: Duration = Duration::from_millis(25);
 
 /// A standby would forward an undo without its id, so that it could not be found or undone.
-const UNDO_ON_STANDBY: &str = "etcdserver: this cluster is a standby: run the undo against its source";
+const UNDO_ON_STANDBY: &str = "etcdserver: this cluster is a standby: run the command against its source";
 
 /// The cluster that accepts writes: this member's own, or its source. Cheap to clone.
 #[derive(Clone)]

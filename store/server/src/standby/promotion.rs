@@ -25,6 +25,7 @@ const HASH_IN_PAUSE_MAX: Duration = Duration::from_millis(500);
 /// A token that expires this often is shorter than the checks before a promotion.
 const PREPARE_ATTEMPTS: usize = 3;
 const TOKEN_EXPIRED: SourceError = SourceError::Denied(quorate_api::Error::InvalidAuthToken);
+const ONLY_AN_ALARM: &str = "the source is below feature level 12, as during a downgrade, so only an alarm fences it, which `alarm disarm` lifts";
 
 const TTLS_NOT_READ: &str = "there were too many leases to read all TTLs while writes were paused: if a client of the source reused a lease ID during the promotion, and attached no key, grant that lease again";
 
@@ -161,10 +162,18 @@ impl Leader<'_> {
         fail::fail_point!("standby::token_expires", |_| Err(Error::Source(TOKEN_EXPIRED)));
         check_writable(self.store)?;
         self.check_source_is_primary().await?;
+        let (found, own) = (self.source.survey().await.found, own_info(self.store));
+        if let Some(other) = found.iter().find(|peer| standby::peers::is_other_primary(&own, peer)) {
+            return Err(Error::OtherPrimary(other.cluster_id));
+        }
+        self.check_source_is_one_cluster().await?;
         self.check_source_is_ahead().await?;
         self.adopt_epoch().await?;
         self.verified_session().await?;
         let mut warnings = if request.allow_clients { Vec::new() } else { clients::reject(self.source).await? };
+        if self.source.describe(DescribeRequest::default()).await?.is_some_and(|source| !source.has_epochs) {
+            warnings.push(ONLY_AN_ALARM.to_owned());
+        }
         self.copy_users(true).await?;
         self.catch_up().await?;
         let began = Instant::now();
@@ -188,6 +197,15 @@ impl Leader<'_> {
         match self.source.standby_state().await? {
             state if standby::is_unseeded(&state) => Err(Error::SourceIsEmpty),
             state if standby::is_standby(&state) => Err(Error::SourceIsStandby),
+            _ => Ok(()),
+        }
+    }
+
+    /// `--force-new-cluster` and a restore keep etcd's cluster ID, and a fence would reach only one of the clusters that share it.
+    async fn check_source_is_one_cluster(&self) -> Result<(), Error> {
+        let lists = self.source.ask_each(|session| async move { session.members().await }).await;
+        match lists.windows(2).find(|pair| pair[0].1 != pair[1].1) {
+            Some([(one, _), (other, _)]) => Err(Error::SourceIsSplit { one: one.clone(), other: other.clone() }),
             _ => Ok(()),
         }
     }

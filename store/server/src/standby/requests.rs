@@ -16,6 +16,8 @@ use crate::state::call::Call;
 use crate::state::standby::Role;
 use crate::state::store::Store;
 
+/// With less free space, a new primary would raise NOSPACE as soon as its preallocated WAL is full.
+const FREE_BYTES_MIN: u64 = 16 << 20;
 /// How long a forced promotion waits for a response from the source.
 const PROBE_TIMEOUT: Duration = Duration::from_secs(3);
 
@@ -216,6 +218,9 @@ pub async fn start_promotion(store: &Store, call: &Call, attempt: Attempt) -> Re
 /// Fails if this cluster would reject writes as a primary.
 pub(super) fn check_writable(store: &Store) -> Result<(), Error> {
     let (status, quota) = (store.status(), store.limits().quota_bytes);
+    if store.backend().free_bytes() < FREE_BYTES_MIN {
+        return Err(Error::NotWritable("a member's volume has less than 16 MiB of free space"));
+    }
     if !status.alarms.is_empty() {
         return Err(Error::NotWritable("it has an alarm; see `quoratectl alarm list`"));
     }

@@ -128,7 +128,8 @@ pub(crate) async fn rejoin(primary: &Primary, call: &Call, exported_revision: i6
         let unusable = survey.found.iter().map(|peer| match standby::is_standby(epoch::state(peer)) {
             true => without_primary(peer),
             false => {
-                format!("cluster {:x} is fenced or older, or is detached and not the only one listed", peer.cluster_id)
+                let id = peer.cluster_id;
+                format!("cluster {id:x} is fenced, older than another cluster, or detached: if it is the primary, list only its endpoints")
             }
         });
         return Err(Error::NoPrimary(Vec::from_iter(BTreeSet::from_iter(unusable.chain(survey.failures))).join("; ")));

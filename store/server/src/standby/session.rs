@@ -1,5 +1,6 @@
 //! A connection to one process of another cluster. It never reconnects, so what was verified through it stays true.
 
+use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
@@ -9,6 +10,7 @@ use quorate_api::admin::standby_client::StandbyClient;
 use quorate_api::admin::{ClusterInfo, DescribeRequest, Epoch, FenceChange, NewestEpochRequest, StandbyStatusRequest};
 use quorate_api::error::innermost;
 use quorate_api::etcdserverpb::auth_client::AuthClient;
+use quorate_api::etcdserverpb::cluster_client::ClusterClient;
 use quorate_api::etcdserverpb::kv_client::KvClient;
 use quorate_api::etcdserverpb::lease_client::LeaseClient;
 use quorate_api::etcdserverpb::maintenance_client::MaintenanceClient;
@@ -196,6 +198,12 @@ impl Session {
         call!(self, PROBE_TIMEOUT, MaintenanceClient.status(pb::StatusRequest {}))
     }
 
+    /// The client URLs of the members, by their IDs, as this member knows them.
+    pub(super) async fn members(&self) -> Result<BTreeMap<MemberId, Vec<String>>, Error> {
+        let listed = call!(self, PROBE_TIMEOUT, ClusterClient.member_list(pb::MemberListRequest::default()))?;
+        Ok(listed.members.into_iter().map(|member| (member.id, member.client_ur_ls)).collect())
+    }
+
     /// Whether the process of an earlier session still runs, and has the same leader. The cluster was then not restored in between.
     pub async fn continues(&self, earlier: &Session) -> bool {
         // The earlier token may have expired.
@@ -239,6 +247,12 @@ impl Session {
     pub async fn change_fence(&self, change: FenceKind) -> Result<Option<i64>, Error> {
         let response = call!(self, CALL_TIMEOUT, StandbyClient.fence(FenceChange { kind: Some(change) }));
         Ok(unless_unimplemented(response)?.map(|response| response.revision))
+    }
+
+    /// Like the fences of `cluster_info`, but read through Raft.
+    pub async fn current_fences(&self) -> Result<Vec<MemberId>, Error> {
+        let alarms = call!(self, CALL_TIMEOUT, MaintenanceClient.alarm(pb::AlarmRequest::default()))?.alarms;
+        Ok(alarms.iter().map(|alarm| alarm.member_id).filter(|id| standby::is_fence_id(*id)).collect())
     }
 
     pub async fn set_alarm(&self, id: MemberId, raised: bool) -> Result<(), Error> {

@@ -230,7 +230,7 @@ impl Source {
         match (session.cluster_id, self.expected_cluster_id()) {
             (found, _) if found == self.store.identity().cluster_id => Err(Error::Unreachable(OWN_ID.to_owned())),
             (found, expected) if expected != 0 && found != expected => Err(Error::Unreachable(format!(
-                "it belongs to cluster {found:x}, but this standby follows cluster {expected:x} (only if it is a restore of that cluster, promote the standby with --force, or run `quoratectl standby rejoin`)"
+                "it belongs to cluster {found:x}, but this standby follows cluster {expected:x} (this is normal for another standby; only if it is a restore of that cluster, promote the standby with --force, or run `quoratectl standby rejoin`)"
             ))),
             _ => Ok(session),
         }

@@ -222,6 +222,15 @@ fn the_later_of_two_planned_promotions_with_one_number_wins() {
 }
 
 #[test]
+fn a_recovered_copy_fences_itself_when_it_meets_its_original() {
+    let original = ClusterInfo { cluster_id: 1, has_epochs: true, ..Default::default() };
+    let mut copy = original.clone();
+    copy.state.get_or_insert_default().group.get_or_insert_default().unattached = true;
+    assert!(matches!(peers::meet(&copy, &original, false), Some(Action::Step(_))));
+    assert_eq!([peers::meet(&original, &copy, false), peers::meet(&copy, &copy, false)], [None, None]);
+}
+
+#[test]
 fn only_an_unattached_cluster_can_fence_itself() {
     let own = Epoch { id: standby::OWN_FENCE, ..epoch(1, 0) };
     step(&mut primary(), fence_step(FenceKind::Raise(own))).unwrap_err();

@@ -64,6 +64,77 @@ async fn a_standby_does_not_disarm_the_fence_of_another_with_the_same_cluster_id
 }
 
 #[tokio::test]
+async fn a_primary_whose_fence_on_etcd_was_replaced_by_that_of_an_unlisted_standby_fences_itself() {
+    let dir = tempfile::tempdir().unwrap();
+    let source = etcd(dir.path()).await;
+    let request = PromoteRequest { allow_clients: true, ..Default::default() };
+    let mut first = standby(dir.path(), 1, &source, &[]).remove(0);
+    following(&first).await;
+    promote(&first, request).await.unwrap();
+    first.kill();
+    ctl(dir.path(), &source[0], "alarm disarm");
+    let second = standby(&dir.path().join("second"), 1, &source, &[]).remove(0);
+    following(&second).await;
+    promote(&second, request).await.unwrap();
+
+    first.start();
+    until(&first, |state| state.problem.contains("a standby has fenced this cluster")).await;
+    first.kv().put(put("rejected")).await.unwrap_err();
+    second.put("only", "primary").await;
+}
+
+#[tokio::test]
+async fn a_promotion_is_rejected_if_it_would_fence_an_unrelated_primary() {
+    let dir = tempfile::tempdir().unwrap();
+    let (source, other) = (etcd(dir.path()).await, quorate(&dir.path().join("other"), 1).await);
+    let mut members = standby(dir.path(), 1, &source, &[]);
+    following(&members[0]).await;
+    members[0].kill();
+    let members = restart_with(members, &source_flag(source.iter().chain(&other)));
+    following(&members[0]).await;
+    let error = promote(&members[0], PLANNED).await.unwrap_err();
+    assert!(error.message().contains("is not the source"), "{error}");
+    other[0].put("still", "writable").await;
+}
+
+#[tokio::test]
+async fn a_promotion_is_rejected_if_the_source_has_split_into_two_clusters_with_one_id() {
+    let dir = tempfile::tempdir().unwrap();
+    let mut source = etcd(dir.path()).await;
+    let mut members = standby(dir.path(), 1, &source, &[]);
+    following(&members[0]).await;
+    let (name, url) = (source[0].name.clone(), source[0].peer_url());
+    let flags = [format!("--initial-advertise-peer-urls={url}"), format!("--initial-cluster={name}={url}")];
+    source.push(Member::with_flags(&dir.path().join("twin"), &name, &flags));
+    source[1].start_etcd(&[]);
+    source[1].put("first", "v").await;
+    members[0].kill();
+    let members = restart_with(members, &source_flag(&source));
+    following(&members[0]).await;
+
+    let (passed, report) =
+        try_ctl(dir.path(), &source[0], &format!("--endpoints={} migrate check", source[1].client_url()));
+    assert!(!passed && report.contains("list different members"), "{report}");
+    let error = promote(&members[0], PLANNED).await.unwrap_err();
+    assert!(error.message().contains("list different members"), "{error}");
+}
+
+#[tokio::test]
+async fn a_new_primary_reports_that_its_former_etcd_has_later_writes() {
+    let dir = tempfile::tempdir().unwrap();
+    let mut source = etcd(dir.path()).await;
+    let mut member = standby(dir.path(), 1, &source, &[]).remove(0);
+    following(&member).await;
+    source[0].kill();
+    let replicated = promote(&member, PromoteRequest { force: true, ..Default::default() }).await.unwrap().revision;
+    member.kill();
+    source[0].start_etcd(&[]);
+    source[0].put("late", "v").await;
+    member.start();
+    member.until(|_| member.log().contains(&format!("export show --after={replicated}`"))).await;
+}
+
+#[tokio::test]
 async fn a_provisional_fence_leaves_a_cluster_ready_so_that_its_standby_can_reach_it() {
     let dir = tempfile::tempdir().unwrap();
     let source = quorate(dir.path(), 1).await;

@@ -175,6 +175,30 @@ async fn no_watch_or_cached_value_survives_a_rejoin_and_the_audit_log_continues(
 }
 
 #[tokio::test]
+async fn a_fork_that_is_estimated_too_late_deletes_no_key_of_the_primary() {
+    let dir = tempfile::tempdir().unwrap();
+    let lost = ["put lost v", "put same v", "put last v", "compact 5 --physical"];
+    let (member, source) = after_restore(dir.path(), &lost, &["put new v", "put same v"]).await;
+    until(&member, |state| state.diverged).await;
+    ctl(dir.path(), &member, "standby rejoin lost.db");
+    let (is_complete, output) = try_ctl(dir.path(), &source, "standby export apply lost.db --yes");
+    assert!(!is_complete && output.contains("such as lost"), "{output}");
+    ctl(dir.path(), &source, "standby export apply lost.db --yes --after=2");
+    assert_eq!(ctl(dir.path(), &source, "get l o"), "last\nv\nlost\nv\nnew\nv\n");
+}
+
+#[tokio::test]
+async fn a_key_that_the_export_has_recreated_and_the_primary_has_deleted_is_skipped() {
+    let dir = tempfile::tempdir().unwrap();
+    let later = ["del first"];
+    let (member, source) = after_restore(dir.path(), &["del first", "put first again"], &later).await;
+    until(&member, |state| state.diverged).await;
+    ctl(dir.path(), &member, "standby rejoin lost.db");
+    ctl(dir.path(), &source, "compact 3 --physical");
+    assert!(ctl(dir.path(), &source, "standby export show lost.db --after=2").contains("skip    first"));
+}
+
+#[tokio::test]
 async fn a_compacted_deletion_that_an_estimated_fork_omits_is_reported() {
     let dir = tempfile::tempdir().unwrap();
     let lost = ["put gone v", "del gone", "put lost v", "compact 5 --physical"];

@@ -6,6 +6,22 @@ use quorate_testkit::SmallDisk;
 use super::*;
 
 #[tokio::test]
+async fn a_standby_with_a_full_volume_is_not_promoted() {
+    let dir = tempfile::tempdir().unwrap();
+    let source = etcd(dir.path()).await;
+    let members = Member::static_cluster(&dir.path().join("standby"), 1);
+    let disk = SmallDisk::mount(&members[0].data_dir(), 512);
+    let members = restart_with(members, &source_flag(&source));
+    following(&members[0]).await;
+    disk.fill(8 << 20);
+    let error = promote(&members[0], PLANNED).await.unwrap_err();
+    assert!(error.message().contains("free space"), "{error}");
+    source[0].put("still", "the primary").await;
+    disk.free();
+    promote(&members[0], PLANNED).await.unwrap();
+}
+
+#[tokio::test]
 async fn a_new_seed_waits_for_space_on_every_member_and_is_preceded_by_exports_on_a_quorum() {
     let dir = tempfile::tempdir().unwrap();
     let (dir, mut source) = (dir.path(), etcd(dir.path()).await);
