@@ -245,7 +245,7 @@ fn activity(name: &str, metrics: &Metrics, (members, now): (usize, f64), report:
             Warning,
             "former-source",
             "the former source still runs without a final fence, so it may serve stale data or accept writes",
-            "see `quoratectl standby status`, and stop the former source",
+            "save its later writes if `quoratectl standby status` shows any, and then stop it",
         );
     }
     if metrics.sum("quorate_standby_exports") > 0.0 {

@@ -1,5 +1,6 @@
 //! The side of the member that receives a request for the status or for a promotion.
 
+use std::collections::BTreeSet;
 use std::time::Duration;
 
 use quorate_api::Error as ApiError;
@@ -102,12 +103,19 @@ pub async fn status(primary: &Primary, call: &Call) -> Result<StandbyStatusRespo
 /// # Errors
 /// The cluster remains a standby, or the outcome is unknown after a timeout.
 pub async fn promote(primary: &Primary, call: &Call, request: PromoteRequest) -> Result<Promotion, NotPromoted> {
-    let mut promotion = await_promotion(primary, call, request).await?;
+    let mut warnings = Vec::new();
+    let mut promotion = await_promotion(primary, call, request, &mut warnings).await?;
+    promotion.warnings.extend(warnings);
     promotion.warnings.extend(check_writable(primary.store()).err().map(|error| error.to_string()));
     Ok(promotion)
 }
 
-async fn await_promotion(primary: &Primary, call: &Call, request: PromoteRequest) -> Result<Promotion, NotPromoted> {
+async fn await_promotion(
+    primary: &Primary,
+    call: &Call,
+    request: PromoteRequest,
+    warnings: &mut Vec<String>,
+) -> Result<Promotion, NotPromoted> {
     let store = primary.store();
     store.reader(call).linearizable().await?;
     if let Some(source) = primary.source().filter(|_| !request.force && store.standby().is_standby()) {
@@ -134,7 +142,7 @@ async fn await_promotion(primary: &Primary, call: &Call, request: PromoteRequest
         Phase::Primary if !own.has_epochs => return Err(NotPromoted::Primary),
         _ if standby::group(&role.state).unattached => return Err(NotPromoted::Unattached),
         Phase::Primary if request.force && request.ignore_fence => {
-            check_forced(primary, request).await?;
+            check_forced(primary, request, warnings).await?;
             return force(primary, call, &own).await;
         }
         Phase::Primary => return Err(NotPromoted::Fenced),
@@ -144,7 +152,7 @@ async fn await_promotion(primary: &Primary, call: &Call, request: PromoteRequest
         Phase::Seeding => return Err(NotPromoted::Seeding),
         _ if primary.source().is_none() => return Err(NotPromoted::NoSource),
         _ if request.force
-            && let Err(rejection) = check_forced(primary, request).await =>
+            && let Err(rejection) = check_forced(primary, request, warnings).await =>
         {
             return Err(rejection);
         }
@@ -246,13 +254,23 @@ pub(super) async fn is_source_alive(source: &Source, peers: &[ClusterInfo]) -> b
     }
 }
 
-async fn check_forced(primary: &Primary, request: PromoteRequest) -> Result<(), NotPromoted> {
+async fn check_forced(
+    primary: &Primary,
+    request: PromoteRequest,
+    warnings: &mut Vec<String>,
+) -> Result<(), NotPromoted> {
     let (store, mut is_alive) = (primary.store(), false);
     if let Some(source) = primary.source() {
         let survey = source.survey().await;
         if let Some(endpoint) = survey.rival {
             return Err(NotPromoted::Rival(endpoint));
         }
+        // It may be a restore of the source, so it must not prevent the promotion.
+        let own = own_info(store);
+        let others = survey.found.iter().filter(|peer| standby::peers::is_other_primary(&own, peer));
+        warnings.extend(BTreeSet::from_iter(others.map(|peer| peer.cluster_id)).into_iter().map(|id| {
+            format!("--standby-source also names cluster {id:x}, which has accepted writes until now. This promotion fences it")
+        }));
         is_alive = store.standby().is_standby() && is_source_alive(source, &survey.found).await;
     }
     ensure_no_other_primary(request, is_alive, store.serving_state().is_superseded()).map_err(|error| match error {

@@ -84,9 +84,9 @@ async fn a_primary_whose_fence_on_etcd_was_replaced_by_that_of_an_unlisted_stand
 }
 
 #[tokio::test]
-async fn a_promotion_is_rejected_if_it_would_fence_an_unrelated_primary() {
+async fn only_a_forced_promotion_fences_an_unrelated_primary_and_it_warns() {
     let dir = tempfile::tempdir().unwrap();
-    let (source, other) = (etcd(dir.path()).await, quorate(&dir.path().join("other"), 1).await);
+    let (mut source, other) = (etcd(dir.path()).await, quorate(&dir.path().join("other"), 1).await);
     let mut members = standby(dir.path(), 1, &source, &[]);
     following(&members[0]).await;
     members[0].kill();
@@ -95,6 +95,9 @@ async fn a_promotion_is_rejected_if_it_would_fence_an_unrelated_primary() {
     let error = promote(&members[0], PLANNED).await.unwrap_err();
     assert!(error.message().contains("is not the source"), "{error}");
     other[0].put("still", "writable").await;
+    source[0].kill();
+    let warnings = promote(&members[0], FORCED).await.unwrap().warnings;
+    assert!(warnings.iter().any(|warning| warning.contains("This promotion fences it")), "{warnings:?}");
 }
 
 #[tokio::test]

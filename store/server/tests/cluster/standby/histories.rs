@@ -183,6 +183,7 @@ async fn a_fork_that_is_estimated_too_late_deletes_no_key_of_the_primary() {
     ctl(dir.path(), &member, "standby rejoin lost.db");
     let (is_complete, output) = try_ctl(dir.path(), &source, "standby export apply lost.db --yes");
     assert!(!is_complete && output.contains("such as lost"), "{output}");
+    assert!(output.contains("skip    new  [it has a version that the export lacks"), "{output}");
     ctl(dir.path(), &source, "standby export apply lost.db --yes --after=2");
     assert_eq!(ctl(dir.path(), &source, "get l o"), "last\nv\nlost\nv\nnew\nv\n");
 }
