@@ -7,10 +7,14 @@
 //! `history` (log, diff, undo and top), `value` (keys and values for display), `console` (the web console), `plugin` (`kubectl quorate`).
 
 /// Shadows the standard macro, which panics if standard error is a closed pipe or a full disk. A message must not interrupt a command.
-macro_rules! eprintln {
+macro_rules! eprint {
     ($($arguments:tt)*) => {{
-        let _ = std::io::Write::write_fmt(&mut std::io::stderr(), format_args!("{}\n", format_args!($($arguments)*)));
+        let _ = std::io::Write::write_fmt(&mut std::io::stderr(), format_args!($($arguments)*));
     }};
+}
+
+macro_rules! eprintln {
+    ($($arguments:tt)*) => { eprint!("{}\n", format_args!($($arguments)*)) };
 }
 
 pub mod client;

@@ -135,10 +135,25 @@ fn a_repeated_restore_reports_the_state_that_its_directory_holds() {
         put(&server, key);
         destination.make(&server, &[]);
         let [data, report] = ["data-dir", "report"].map(|flag| format!("--{flag}={}/{flag}", dir.path().display()));
-        destination.done(&server, &["restore", "--idempotent", &data, &report]);
+        let output = destination.run(&server, &["restore", "--idempotent", &data, &report]);
+        assert!(output.status.success());
+        assert_eq!(String::from_utf8(output.stderr).unwrap().contains("is unchanged"), key == "b");
         std::fs::read_to_string(dir.path().join("report")).unwrap()
     });
     assert_eq!(reports[0], reports[1]);
+}
+
+#[test]
+fn verify_fails_if_the_newest_backup_without_a_timeline_is_lost() {
+    let (server, destination) = (Side::quorate(), TestDestination::dir());
+    await_downgrade(&server, &destination);
+    let earlier = destination.objects("full");
+    put(&server, "lost");
+    destination.make(&server, &[]);
+    let new = destination.objects("full").into_iter().filter(|path| !earlier.contains(path));
+    new.for_each(|manifest| std::fs::remove_file(manifest).unwrap());
+    let error = destination.error_of(&server, &["verify"]);
+    assert!(error.contains(&format!("revision {} was stored", revision(&server))), "{error}");
 }
 
 #[test]

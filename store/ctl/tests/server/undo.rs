@@ -132,9 +132,6 @@ fn a_plan_is_not_applied_after_a_recovery() {
     let mut undo = server.command(&["undo", "--revision=3"]).stdin(std::process::Stdio::piped()).spawn().unwrap();
     BufReader::new(undo.stderr.as_mut().unwrap()).read_until(b']', &mut Vec::new()).unwrap();
     server.restart_with(&["--force-new-cluster"], |_| {});
-    super::history::until("the cluster has its new timeline", || {
-        server.command(&["put", "b", "1"]).output().unwrap().status.success()
-    });
     undo.stdin.take().unwrap().write_all(b"yes\n").unwrap();
     let error = String::from_utf8(undo.wait_with_output().unwrap().stderr).unwrap();
     assert!(error.contains("another cluster or timeline"), "{error}");

@@ -341,6 +341,9 @@ async fn restore(
     // The newest state may have changed since an earlier run has restored it.
     let earlier = fed.stderr_text.lines().find(|line| line.starts_with('{')).map(str::to_owned);
     check_exit(fed)?;
+    if let Some(earlier) = &earlier {
+        eprintln!("The directory is unchanged, and holds the state of an earlier restore:\n{earlier}");
+    }
     Ok(earlier.unwrap_or(result))
 }
 

@@ -50,8 +50,12 @@ impl Subject {
         Ok(Subject { archive, name, revision: replay.revision, time, faults: replay.faults, with_log, alone })
     }
 
-    async fn of_legacy_log(archive: Archive, name: String) -> Result<Subject, Backup> {
-        let LogVerification { chosen, revision, time, faults } = verify_log(&archive, &name).await?;
+    /// `unreached` is a later revision that was stored, but that a restore of the newest state does not reach.
+    async fn of_legacy_log(archive: Archive, name: String, unreached: Option<i64>) -> Result<Subject, Backup> {
+        let LogVerification { chosen, revision, time, mut faults } = verify_log(&archive, &name).await?;
+        if let Some(last) = unreached.filter(|last| faults.is_empty() && *last > revision) {
+            faults.push(format!("revision {last} was stored, but an object needed to reach it is missing or corrupt"));
+        }
         let manifest = archive.manifest(&name).await?;
         let alone = state::read(&archive, &manifest, &RestorePlan::alone(name.clone(), End::Whole)).await?;
         let mut with_log = None;
@@ -72,15 +76,16 @@ pub async fn run(context: &Context) -> Result<String, Error> {
     // The newest good backup is verified even if the newest state is lost. The replay reports that loss.
     let request = Request { target, timeline, allow_incomplete: true };
     let plan = catalog.plan(&request).map_err(Backup::from)?.inspect(|plan| warn_of_caveat(&catalog, *plan, &request));
-    let (archive, name) = match plan {
-        Some(plan) => (catalog.archive(plan.stored).clone(), plan.base.name.clone()),
+    let (archive, name, unreached) = match plan {
+        Some(plan) => (catalog.archive(plan.stored).clone(), plan.base.name.clone(), None),
         None => {
-            find(&destination, key.as_ref(), &request.target).await.map(|(archive, chosen)| (archive, chosen.name))?
+            let (archive, chosen) = find(&destination, key.as_ref(), &request.target).await?;
+            (archive, chosen.name, chosen.unreached.filter(|_| request.target == Target::Newest))
         }
     };
     let subject = match plan {
         Some(plan) => Subject::of_timeline(&archive, plan).await,
-        None => Subject::of_legacy_log(archive.clone(), name.clone()).await,
+        None => Subject::of_legacy_log(archive.clone(), name.clone(), unreached).await,
     };
     // Signals are not caught yet.
     let has_snapshot = snapshot::verify(&destination, &archive, &name).await;

@@ -57,9 +57,11 @@ async fn name_denied_key(cluster: &Failover, txn: pb::TxnRequest, denial: Status
 impl Plan {
     /// Call this directly before `apply`, because a confirmation may take long. Returns a revision before the undo's first write.
     pub async fn start_revision(&self, cluster: &Failover) -> Result<i64, Error> {
-        let header = history::member_status(&cluster.retrying_for(RETRY_TIMEOUT)).await?.header.unwrap_or_default();
-        let timelines = self.timeline.zip(super::planner::timeline_of(cluster).await);
-        if header.cluster_id == self.cluster_id && timelines.is_none_or(|(planned, now)| planned == now) {
+        let cluster = &cluster.retrying_for(RETRY_TIMEOUT);
+        let header = history::member_status(cluster).await?.header.unwrap_or_default();
+        if header.cluster_id == self.cluster_id
+            && (self.timeline.is_none() || self.timeline == super::planner::timeline_of(cluster).await?)
+        {
             Ok(header.revision)
         } else {
             Err(history::Error::ClusterReplaced.into())

@@ -212,21 +212,23 @@ impl Export {
                 continue;
             }
             let conflict = match now {
+                Some(now) if now.revision > fork => Some(Conflict::Later(now.revision, None)),
                 // Both histories may have an equal write at one revision, which makes an estimate too late.
-                Some(now) => {
+                Some(_) => {
                     let is_shared = is_exact || exported.is_some_and(|exported| exported.has_shared_version);
-                    (now.revision > fork || !is_shared).then_some(now.revision)
+                    (!is_shared).then_some(Conflict::NotInExport)
                 }
                 None => deleted
                     .get(key)
                     .copied()
-                    .or(exported.is_some_and(|exported| exported.existed_at(fork)).then_some(0)),
+                    .or(exported.is_some_and(|exported| exported.existed_at(fork)).then_some(0))
+                    .map(|revision| Conflict::Later(revision, None)),
             };
             let wanted = match exported.and_then(|exported| exported.kv) {
                 Some(span) => Wanted::Version(KeyValue::decode(self.spool.read(span)?).map_err(|_| Error::NoRevision)?),
                 None => Wanted::Absent,
             };
-            planner.add(key, wanted, now, conflict.map(|revision| Conflict::Later(revision, None))).await?;
+            planner.add(key, wanted, now, conflict).await?;
         }
         planner.finish().await
     }

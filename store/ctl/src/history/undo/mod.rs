@@ -99,6 +99,8 @@ pub(crate) enum Conflict {
     /// The revision is 0 if it is unknown.
     Later(i64, Option<Box<Commit>>),
     Interleaved,
+    /// An export lacks the current version, and its fork is only estimated.
+    NotInExport,
 }
 
 /// Why a key is left as it is.
@@ -189,6 +191,7 @@ impl Conflict {
             Conflict::Later(revision, commit) => {
                 format!("a later change ({})", show::revision(*revision, commit.as_deref()))
             }
+            Conflict::NotInExport => "a version that the export lacks; set the fork with --after".to_owned(),
             Conflict::Interleaved => "a change between the selected ones".to_owned(),
         }
     }

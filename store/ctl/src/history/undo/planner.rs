@@ -78,16 +78,18 @@ pub(super) async fn is_lease_gone(cluster: &Failover, id: i64) -> Result<bool, E
     Ok(id != 0 && time_to_live(cluster, &LeaseTimeToLiveRequest { id, keys: false }).await?.ttl < 0)
 }
 
-/// `None` if the server reports no timeline.
-pub(super) async fn timeline_of(cluster: &Failover) -> Option<u64> {
-    let response = ancestry(cluster, &AncestryRequest::default()).await.ok()?;
-    Some(response.timeline).filter(|timeline| *timeline != 0)
+/// `None` if the server reports no timeline, as between a recovery or a restore and the next write.
+pub(super) async fn timeline_of(cluster: &Failover) -> Result<Option<u64>, Error> {
+    match ancestry(cluster, &AncestryRequest::default()).await {
+        Err(Error::History(crate::history::Error::Unsupported)) => Ok(None),
+        response => Ok(Some(response?.timeline).filter(|timeline| *timeline != 0)),
+    }
 }
 
 impl<'a> Planner<'a> {
     pub async fn new(cluster: &'a Failover, options: Options) -> Result<Planner<'a>, Error> {
         let cluster_id = member_status(cluster).await?.header.unwrap_or_default().cluster_id;
-        let timeline = timeline_of(cluster).await;
+        let timeline = timeline_of(cluster).await?;
         let plan = Plan { steps: Vec::new(), scope: None, cluster_id, timeline, options, values: Spool::default() };
         Ok(Planner { cluster, plan, leases: HashMap::new(), skipped_uids: HashSet::new() })
     }
