@@ -73,8 +73,29 @@ impl Leader<'_> {
         Ok(source.map(|source| source == (auth.is_enabled(), auth.revision())))
     }
 
-    /// Copies the users and roles if they have changed. Only a snapshot contains password hashes. If the source does not report changes,
-    /// they are copied only if `when_unknown` is set.
+    /// Closes the standby to its clients while a change of the users cannot be copied, because it may have revoked access.
+    pub(super) async fn copy_users_or_deny(&self) -> Result<(), Error> {
+        let copied = self.copy_users(false).await;
+        let was_denied = standby::group(&self.role().state).denied;
+        let is_denied = match &copied {
+            Ok(()) if !was_denied || self.store.auth().is_enabled() => false,
+            // etcd 3.4 does not report changes, so `mirror_denials` may know better.
+            Ok(()) => !matches!(self.has_current_users().await, Ok(Some(true))),
+            Err(Error::Source(SourceError::Unreachable(_)) | Error::Unverified | Error::Diverged) => was_denied,
+            Err(_) => {
+                was_denied
+                    || (matches!(self.has_current_users().await, Ok(Some(false)))
+                        && matches!(self.source.auth_status().await, Ok(Some((true, _)))))
+            }
+        };
+        if is_denied != was_denied {
+            self.step(Step::Denied(is_denied)).await?;
+        }
+        copied
+    }
+
+    /// Copies the users and roles if they have changed. If the source does not report changes, they are copied only if `when_unknown` is
+    /// set.
     pub(super) async fn copy_users(&self, when_unknown: bool) -> Result<(), Error> {
         let _users = self.copying_users.lock().await;
         let (is_current, auth) = (self.has_current_users().await?, self.store.auth());
@@ -89,12 +110,19 @@ impl Leader<'_> {
         }
         let session = self.verified_session().await?;
         // Either call is linearizable, so the snapshot is not from a lagging member.
-        let is_quorate = session.describe(DescribeRequest::default()).await?.is_some();
+        let info = session.describe(DescribeRequest { with_users: true, ..Default::default() }).await?;
+        let is_quorate = info.is_some();
         if !is_quorate {
             session.revision().await?;
         }
-        let snapshot = Snapshot::download(self, &session).await?;
-        let users = blocking(move || snapshot.users()).await?;
+        let users = match info.and_then(|info| info.users) {
+            Some(users) => users,
+            // etcd and earlier versions return password hashes only in a snapshot.
+            None => {
+                let snapshot = Snapshot::download(self, &session).await?;
+                blocking(move || snapshot.users()).await?
+            }
+        };
         if self.are_users_unverified.load(Ordering::Relaxed) || users.revision <= auth.revision() {
             self.preserve_users(&users, is_quorate).await?;
         }
@@ -108,9 +136,14 @@ impl Leader<'_> {
     pub(super) async fn mirror_denials(&self, interval: Duration) {
         loop {
             let was_denied = standby::group(&self.role().state).denied;
-            let is_denied = !self.store.auth().is_enabled() && self.role().phase() != Phase::Seeding && {
-                let has_login =
-                    |session: Arc<Session>| async move { session.read_at(0).await.map(|()| session.token.is_some()) };
+            let has_login =
+                |session: Arc<Session>| async move { session.read_at(0).await.map(|()| session.token.is_some()) };
+            let is_denied = if self.role().phase() == Phase::Seeding {
+                false
+            } else if self.store.auth().is_enabled() {
+                // `copy_users_or_deny` decides.
+                was_denied
+            } else {
                 match self.source.with_session(has_login).await {
                     Err(SourceError::Denied(_)) => true,
                     Ok(false) if was_denied => !matches!(self.has_current_users().await, Ok(Some(true) | None)),

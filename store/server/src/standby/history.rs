@@ -132,7 +132,7 @@ impl Probe for Comparison<'_> {
     type Error = Error;
 
     async fn locate(&self, revision: i64) -> Result<(i64, Option<Position>), Error> {
-        match self.session.describe(DescribeRequest { revision, with_leases: false }).await? {
+        match self.session.describe(DescribeRequest { revision, ..Default::default() }).await? {
             Some(info) if epoch::state(&info).phase() == Phase::Seeding => {
                 Err(Error::Unreachable("it is being seeded".to_owned()))
             }

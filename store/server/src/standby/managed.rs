@@ -59,7 +59,8 @@ pub(crate) async fn promote_restored(primary: &Primary, cluster_id: u64) -> Resu
 /// The source responds, and so still decides the users.
 pub(crate) async fn delete_users(primary: &Primary, names: &[String]) -> Result<(), quorate_api::Error> {
     let (store, source) = (primary.store(), primary.source().ok_or_else(rejection)?);
-    if is_source_alive(source, &source.survey().await.found).await {
+    // If the source's machines are down, each further probe would wait for its timeout, and together exceed the operator's.
+    if source.any_member_responds().await && is_source_alive(source, &source.survey().await.found).await {
         return Err(rejection());
     }
     let auth = store.auth();

@@ -207,7 +207,7 @@ impl Leader<'_> {
                 let copy_all = || async { self.lease_copier.lock().await.copy_all(self).await };
                 self.repeat("read the TTLs again", TTL_INTERVAL, copy_all).await
             },
-            self.repeat("copy the source's users", COPY_INTERVAL, || self.copy_users(false)),
+            self.repeat("copy the source's users", COPY_INTERVAL, || self.copy_users_or_deny()),
             self.repeat("compare HashKV with the source", COPY_INTERVAL, || self.verify_and_record()),
             promote_when_requested(self),
             sweep_fences(self),

@@ -98,7 +98,7 @@ impl promotion::Leader for Leader<'_> {
         }
         self.check_source_is_primary().await?;
         self.verified_session().await?;
-        if let Some(info) = self.source.describe(DescribeRequest { revision: 0, with_leases: true }).await? {
+        if let Some(info) = self.source.describe(DescribeRequest { with_leases: true, ..Default::default() }).await? {
             let view = self.store.reader(Call::internal()).view()?;
             if blocking(move || Ok(leases_hash(&*view)?)).await? != info.leases_hash {
                 return Err(Error::LeasesDiffer);

@@ -53,6 +53,7 @@ pub(crate) async fn describe(store: &Store, call: &Call, request: DescribeReques
             position: if request.revision > 0 { changes::position_at(&*view, request.revision)? } else { None },
             users_hash: changes::users_hash(&auth),
             leases_hash: if request.with_leases { changes::leases_hash(&*view)? } else { 0 },
+            users: request.with_users.then(|| auth.to_message()),
             ..own
         })
     });

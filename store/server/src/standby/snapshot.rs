@@ -55,7 +55,7 @@ impl Snapshot {
         }
         blocking(move || {
             let path = path;
-            fail::fail_point!("standby::after_download");
+            fail::fail_point!("standby::after_download", |_| Err(std::io::Error::other("failpoint").into()));
             let snapshot = Snapshot(source::open(&path.0, false)?);
             import::reject_newer_version(&snapshot.buckets()?)?;
             Ok(snapshot)

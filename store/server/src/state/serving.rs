@@ -269,7 +269,7 @@ impl From<Rejection> for Error {
                 "etcdserver: this cluster is fenced, because it was recovered and has met another primary; see `quoratectl standby status`"
             }
             Rejection::UsersUnknown => {
-                "etcdserver: the source of this standby requires authentication: restart the standby with --standby-user or --standby-cert"
+                "etcdserver: this standby cannot copy the users of its source: see its log. It needs free space, and --standby-user or --standby-cert"
             }
             Rejection::Diverged => {
                 "etcdserver: this standby has stopped following, because it was restored, is rejoining, or its source has lost revisions; see \

@@ -101,6 +101,43 @@ async fn a_standby_without_credentials_serves_no_keys_while_its_source_requires_
     member.until(|_| is_served()).await;
 }
 
+/// A standby whose source has the users `root` and `u`, and that cannot store a snapshot.
+async fn standby_without_downloads(dir: &Path, source: &[Member]) -> Member {
+    crate::users::add_users(&source[0]).await;
+    let mut member = standby(dir, 1, source, &["--standby-user=root:root"]).remove(0);
+    member.until(|_| try_ctl(dir, &member, "--user=u:u put a v").0).await;
+    member.kill();
+    member.start_with_failpoints("standby::after_download=return");
+    member.until(|_| try_ctl(dir, &member, "--user=u:u put a v").0).await;
+    member
+}
+
+#[tokio::test]
+async fn a_standby_copies_the_users_of_quorate_without_a_snapshot() {
+    let dir = tempfile::tempdir().unwrap();
+    let (dir, source) = (dir.path(), quorate(dir.path(), 1).await);
+    source[0].until(|state| state.feature_level == state.known_feature_level).await;
+    let member = standby_without_downloads(dir, &source).await;
+    ctl(dir, &source[0], "--user=root:root user delete u");
+    member.until(|_| try_ctl(dir, &member, "--user=root:root user list").1 == "root\n").await;
+    ctl(dir, &member, "--user=root:root put a v");
+}
+
+#[tokio::test]
+async fn a_standby_serves_no_keys_while_it_cannot_copy_a_change_of_etcds_users() {
+    let dir = tempfile::tempdir().unwrap();
+    let (dir, source) = (dir.path(), etcd(dir.path()).await);
+    let mut member = standby_without_downloads(dir, &source).await;
+    ctl(dir, &source[0], "--user=root:root user delete u");
+    let get =
+        |member: &Member, user: &str| try_ctl(dir, member, &format!("--user={user}:{user} get a --consistency=s"));
+    member.until(|_| get(&member, "u").1.contains("cannot copy the users")).await;
+    member.kill();
+    member.start();
+    member.until(|_| get(&member, "root").0).await;
+    assert!(!get(&member, "u").0);
+}
+
 #[tokio::test]
 async fn a_lease_that_was_revoked_through_the_standby_is_gone_after_a_forced_promotion() {
     let dir = tempfile::tempdir().unwrap();

@@ -98,8 +98,12 @@ async fn a_standby_reports_the_users_that_differ_and_deletes_them_only_without_i
     while !compare().await.equals_source {
         assert!(std::time::Instant::now() < deadline, "the users were not copied again\n{}", copy.log());
     }
+    // A machine that is down does not reject connections. The deadline is the operator's.
+    source[0].pause();
+    let mut request = declared();
+    request.set_timeout(std::time::Duration::from_secs(10));
+    copy.admin().set_users(request).await.unwrap();
     source[0].kill();
-    copy.admin().set_users(declared()).await.unwrap();
     ctl(dir.path(), &copy, "promote --force");
     assert_eq!(ctl(dir.path(), &copy, "user list"), "quorate.io/same\n");
 }
