@@ -50,7 +50,7 @@ sections:
     AwaitSilence: Quorum recovery waits until the surviving member has had no leader for an election timeout.
     AwaitSoak: An updated member must serve for `spec.update.soakSeconds` before the rolling update continues.
     AwaitTemplate: Waiting for the StatefulSet controller to observe the pod template, or for the StatefulSet to be recreated.
-    AwaitUsers: After a bootstrap, a restore or hibernation, the members serve no clients until `spec.auth` and the users apply. If it persists, see the operator's log.
+    AwaitUsers: After a bootstrap, a restore, a quorum recovery or hibernation, the members serve no clients until `spec.auth` and the users apply. If it persists, see the operator's log.
     AwaitVolume: Waiting for a PVC to be created or deleted.
     AwaitVoters: Too few voters are healthy to promote a learner safely.
     Canary: The canary member is updated. Set `spec.update.strategy` to `Automatic` to update the others.
@@ -148,9 +148,10 @@ sections:
 
 - title: Available
   text: |
-    `True` when the operator's latest linearizable read succeeded, and `False` otherwise. An available cluster can still reject writes: see
+    `True` when the operator's latest linearizable read succeeded and the members admit clients, and `False` otherwise. An available cluster can still reject writes: see
     [StorageHealthy](#storagehealthy).
   reasons:
+    AwaitUsers: "`False`. The members serve no clients until `spec.auth` and the users apply. A pause prevents that."
     Hibernated: &hibernated "`False`. The cluster is hibernated."
     Hibernating: &hibernating "`False`. The pods are terminating for hibernation."
     CopiedDisk: "`False`. Every member is kept out of the client Service. See `Stalled`."
@@ -410,7 +411,7 @@ sections:
     When continuous backup of a cluster with a quorum lags by more than 60 seconds, [BackupHealthy](#backuphealthy) becomes `False`. The reason is
     one of the following, or a `quoratectl` failure listed under [QuorateBackup](#quoratebackup), such as `PlaceRefuses`.
   reasons:
-    Behind: Changes are written faster than they can be stored. Check the destination's latency and the pod's resources. Also while a cluster is hibernated with unstored changes.
+    Behind: Changes are written faster than they can be stored, or a new pod has not caught up yet. Check the destination's latency and the pod's resources. Also while a cluster is hibernated with unstored changes.
     NameConflict: A Deployment that this cluster does not own has the required name. Delete that Deployment.
     NoAnswer: The operator cannot get the status of the continuous backup pod, or the pod cannot reach the members. Check the pod's log and the network policies.
     NotRunning: The continuous backup pod cannot start. The message gives the cause.

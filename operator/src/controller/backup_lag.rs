@@ -98,7 +98,7 @@ mod tests {
         };
         let (reason, message) = ("PlaceFull".to_owned(), "no room is left".to_owned());
         let report =
-            Some(FollowReport { behind_revisions: 32, behind_seconds: None, reason, message, inventory: None });
+            Some(FollowReport { behind_revisions: 32, behind_seconds: None, reason, message, ..Default::default() });
         let full = || Some(ObservedContinuousBackup { report: report.clone(), ..ObservedContinuousBackup::default() });
         assert_eq!(behind(&BackupLag::default(), Some(4_096), full()), (Some(2_048), false));
         let ready = Some(ObservedContinuousBackup { is_ready: true, ..ObservedContinuousBackup::default() });
@@ -126,7 +126,7 @@ mod tests {
         let reported = |seconds| {
             let (reason, message) = (String::new(), String::new());
             let report =
-                FollowReport { behind_revisions: 0, behind_seconds: seconds, reason, message, inventory: None };
+                FollowReport { behind_revisions: 0, behind_seconds: seconds, reason, message, ..Default::default() };
             Some(ObservedContinuousBackup { report: Some(report), ..ObservedContinuousBackup::default() })
         };
         let silent = || Some(ObservedContinuousBackup::default());

@@ -182,7 +182,8 @@ mod tests {
     #[tokio::test]
     async fn pod_is_queried_concurrently_and_an_unresponsive_one_barely_delays_the_members() {
         let (reason, message) = (String::new(), String::new());
-        let report = FollowReport { behind_revisions: 2, behind_seconds: Some(3), reason, message, inventory: None };
+        let report =
+            FollowReport { behind_revisions: 2, behind_seconds: Some(3), reason, message, ..Default::default() };
         let (asked, is_asked) = oneshot::channel();
         let asks = async {
             asked.send(()).unwrap();

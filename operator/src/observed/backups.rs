@@ -136,6 +136,9 @@ pub struct ObservedContinuousBackup {
 #[derive(Deserialize, Clone, Debug, Default, PartialEq, Eq)]
 #[serde(rename_all = "camelCase")]
 pub struct FollowReport {
+    /// The newest revision that can be restored; 0 if there is none.
+    #[serde(default)]
+    pub revision: i64,
     pub behind_revisions: i64,
     /// `None` until it has caught up for the first time.
     pub behind_seconds: Option<i64>,

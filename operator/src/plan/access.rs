@@ -1,9 +1,10 @@
-//! Access control comes before service. The users in a backup, or in a cluster that had no pods, may be stale or missing. Its members
-//! therefore serve no clients until `controller/users` has applied the current ones.
+//! Access control comes before service. The users in a backup, in the survivor of a quorum loss, or in a cluster that had no pods, may be
+//! stale or missing. Its members therefore serve no clients until `controller/users` has applied the current ones.
 
 use crate::desired::Desired;
 use crate::observed::{MemberPhase, Observed};
 use crate::reason::WaitReason;
+use crate::record::Work;
 
 use super::facts::responding;
 use super::guard::{Guard, is_removed};
@@ -11,10 +12,13 @@ use super::{Context, Step, is_hibernating};
 
 /// Whether a member that starts now must wait. That ends when one member serves, because the users are replicated by then.
 pub(crate) fn must_await_users(desired: &Desired, observed: &Observed) -> bool {
-    let restore = observed.record.record().and_then(|record| record.restore.as_ref());
+    let record = observed.record.record();
+    let restore = record.and_then(|record| record.restore.as_ref());
+    let operation = record.and_then(|record| record.operation.as_ref());
     let may_be_stale = observed.statefulset.as_ref().map_or(observed.pods.is_empty(), |set| set.replicas == 0)
         || is_hibernating(desired, observed)
-        || restore.is_some_and(|restore| restore.is_replacing_members());
+        || restore.is_some_and(|restore| restore.is_replacing_members())
+        || operation.is_some_and(|operation| matches!(operation.work, Work::Recover { .. }));
     let has_served = responding(observed).any(|(ordinal, state)| {
         let is_ready = observed.pods.get(&ordinal).is_some_and(|pod| pod.ready && !pod.deleting);
         is_ready && state.phase == MemberPhase::Running && !state.awaits_users
@@ -30,6 +34,13 @@ pub(crate) fn awaiting_users(observed: &Observed) -> Vec<u32> {
     let waiting = responding(observed)
         .filter(|(_, state)| state.awaits_users && state.leader_id.is_some() && state.cluster_id == cluster);
     waiting.map(|(ordinal, _)| ordinal).collect()
+}
+
+/// Why no member serves clients, if all of them wait for their users.
+pub(crate) fn outage_until_users_apply(desired: &Desired, observed: &Observed) -> Option<String> {
+    let remedy = if desired.paused { ": remove the annotation quorate.io/paused" } else { "" };
+    (!awaiting_users(observed).is_empty() && responding(observed).all(|(_, state)| state.awaits_users))
+        .then(|| format!("no client is served until spec.auth and the QuorateUsers apply{remedy}"))
 }
 
 /// Why clients cannot verify these members through the Service of the replication group.
@@ -53,7 +64,19 @@ pub(super) fn wait(context: Context<'_>) -> Option<Step> {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::observed::ObservedRecord;
     use crate::plan::fixture;
+
+    #[test]
+    fn the_survivor_of_a_quorum_loss_waits_for_its_users() {
+        let desired = Desired { auth: Some(Default::default()), ..fixture::desired(3) };
+        let mut observed = fixture::running(&desired, 3);
+        let ObservedRecord::Present { record, .. } = &mut observed.record else { panic!("no record") };
+        let disk = record.members[0].disk.clone();
+        let work = Work::Recover { disk, incident: "request".to_owned(), cluster_id: record.cluster_id };
+        record.operation = Some(fixture::operation(0, work));
+        assert!(must_await_users(&desired, &observed));
+    }
 
     #[test]
     fn members_wait_from_a_hibernation_until_one_serves_but_not_after_an_ordinary_restart() {

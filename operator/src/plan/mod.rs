@@ -65,7 +65,7 @@ use crate::desired::Desired;
 use crate::observed::Observed;
 
 pub use crate::compat::in_plan::*;
-pub(crate) use access::{awaiting_users, missing_server_name, must_await_users};
+pub(crate) use access::{awaiting_users, missing_server_name, must_await_users, outage_until_users_apply};
 pub use action::{Action, Decision, MembershipChange, Stall, Step};
 pub use children::retry as retry_pods;
 pub(crate) use delete::DELETED_WITH_LAG;

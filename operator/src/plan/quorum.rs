@@ -48,6 +48,11 @@ fn disks_lost(context: Context<'_>) -> String {
         facts.lost_disks.iter().map(|ordinal| format!("{} {}", desired.pod(*ordinal), facts.voters[ordinal])).collect();
     let left = facts.voters.keys().filter(|ordinal| !facts.lost_disks.contains(ordinal));
     let left = left.filter_map(|ordinal| Some((*ordinal, state(observed, *ordinal)?)));
+    let newest = left.clone().map(|(_, state)| state.revision).max().unwrap_or(0);
+    let backed_up = observed.continuous.as_ref().and_then(|seen| seen.report.as_ref()).map(|report| report.revision);
+    let newer = backed_up.filter(|revision| *revision > newest).map_or_else(String::new, |revision| {
+        format!(". The continuous backup has newer data, up to revision {revision}")
+    });
     let left: Vec<String> =
         left.map(|(ordinal, state)| format!("{} up to revision {}", desired.pod(ordinal), state.revision)).collect();
     let remedy = match left.as_slice() {
@@ -58,7 +63,7 @@ fn disks_lost(context: Context<'_>) -> String {
         left => format!(
             "if the disks are permanently lost, create a QuorateOperation with recoverQuorum that lists their \
              members: the cluster continues with the remaining data ({}) and loses later writes that only those \
-             members acknowledged; or restore a backup with `kubectl quorate restore`",
+             members acknowledged; or restore a backup with `kubectl quorate restore`{newer}",
             left.join(", ")
         ),
     };

@@ -10,7 +10,7 @@ use crate::kubernetes::protection::CLUSTERS;
 use crate::observed::{MemberPhase, ObservedPod};
 use crate::plan::{
     MaintenanceState, Step, awaited_feature_level, is_at_rest, is_hibernating, is_switching, maintenance_state,
-    misnamed, shortages,
+    misnamed, outage_until_users_apply, shortages,
 };
 use crate::reason::{ConditionReason as Reason, StallReason, WaitReason};
 use crate::record::{RestoreStage, Work};
@@ -184,6 +184,9 @@ fn ready(view: &View<'_>) -> Draft {
     if let Some(leader) = leader.filter(|leader| whole && !leader.standby.problem.is_empty()) {
         return repeat(type_::READY, false, WaitReason::AwaitSource.as_str(), leader.standby.problem.clone());
     }
+    if let Some(message) = outage_until_users_apply(view.desired, view.observed).filter(|_| view.desired.paused) {
+        return repeat(type_::READY, false, WaitReason::AwaitUsers.as_str(), message);
+    }
     match view.step {
         _ if whole && view.overdue.is_none() && is_spec_applied(view) => {
             draft(type_::READY, true, Reason::AllMembersHealthy, view.member_count())
@@ -277,7 +280,10 @@ fn available(view: &View<'_>) -> Draft {
             let message = "the cluster does not have the current data of its primary; see Ready";
             draft(type_::AVAILABLE, false, Reason::NotFollowing, message)
         }
-        (Some(_), _) => draft(type_::AVAILABLE, true, Reason::LinearizableReadWorks, "linearizable reads succeed"),
+        (Some(_), _) => match outage_until_users_apply(view.desired, view.observed) {
+            Some(message) => repeat(type_::AVAILABLE, false, WaitReason::AwaitUsers.as_str(), message),
+            None => draft(type_::AVAILABLE, true, Reason::LinearizableReadWorks, "linearizable reads succeed"),
+        },
         (None, Some(_)) => {
             let (reason, message) = at_rest(view).unwrap_or((Reason::NoQuorum, "linearizable reads fail"));
             draft(type_::AVAILABLE, false, reason, message)
@@ -574,7 +580,11 @@ fn deletion(view: &View<'_>) -> Draft {
 }
 
 fn paused(view: &View<'_>) -> Draft {
-    let message = if view.desired.paused { "the annotation quorate.io/paused is \"true\"" } else { "not paused" };
+    let message = match outage_until_users_apply(view.desired, view.observed) {
+        _ if !view.desired.paused => "not paused".to_owned(),
+        Some(outage) => outage,
+        None => "the annotation quorate.io/paused is \"true\"".to_owned(),
+    };
     draft(
         type_::PAUSED,
         view.desired.paused,

@@ -21,7 +21,8 @@ pub(super) fn of(view: &View<'_>, conditions: &[Condition]) -> &'static str {
         record.and_then(|record| record.operation.as_ref()).is_some_and(|one| matches!(one.work, Work::Update { .. }))
             || matches!(view.step, Step::Wait { reason, .. } if *reason == WaitReason::AwaitOrder.as_str());
     let is_planned = (is_restarting && facts.healthy.len() + 1 >= facts.voters.len())
-        || conditions.iter().any(|one| one.reason == ConditionReason::Resuming);
+        || conditions.iter().any(|one| one.reason == ConditionReason::Resuming)
+        || matches!(view.step, Step::Wait { reason, .. } if *reason == WaitReason::AwaitUsers);
     let is_standby = observed.leader().is_some_and(|leader| leader.standby.phase != StandbyPhase::Primary);
     let phases = [
         (desired.deleting, "Deleting"),

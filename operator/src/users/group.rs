@@ -84,7 +84,9 @@ pub(crate) fn service(own: Site<'_>, sites: &[Site<'_>], live: Option<&Value>) -
             Some(epoch) if supersedes(epoch, held) => {}
             Some(_) => {
                 return Err(format!(
-                    "Service {name} leads to {selected}, which this cluster has not replaced: delete the Service to move it here"
+                    "Service {name} leads to {selected}, which this cluster has not replaced. If {selected} was promoted, this cluster \
+                     lacks its writes, and is fenced when the two meet: bring {selected} back. Only if it is permanently lost, delete \
+                     the Service to move it here"
                 ));
             }
         }

@@ -80,6 +80,9 @@ pub fn problem(observed: &Observed) -> Option<Failure> {
         Some(FollowReport { reason, message, .. }) if !reason.is_empty() => {
             Failure { reason: reason.clone(), message: message.clone() }
         }
+        Some(FollowReport { behind_seconds: None, .. }) => {
+            Failure::new(BackupReason::Behind, "its pod has not caught up since it started: see the pod's log")
+        }
         Some(_) => Failure::new(
             BackupReason::Behind,
             "the cluster is written to faster than the changes can be stored, or the destination is slow",

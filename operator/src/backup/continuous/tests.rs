@@ -119,6 +119,7 @@ fn high_lag_is_reported_with_its_reason() {
     let mut observed = fixture::running(&fixture::desired(3), 3);
     assert_eq!((problem(&observed), shown(&observed, None)), (None, None));
     let report = |reason: &str| FollowReport {
+        revision: 0,
         behind_revisions: 900,
         inventory: None,
         behind_seconds: Some(1),
@@ -136,6 +137,13 @@ fn high_lag_is_reported_with_its_reason() {
             Some(rejection.clone()),
             (128, Some(1_024)),
             Some(("Behind", "the destination is slow")),
+        ),
+        (
+            99,
+            Some(FollowReport { behind_seconds: None, ..report("") }),
+            None,
+            (128, Some(1_024)),
+            Some(("Behind", "since it started")),
         ),
         (99, None, Some(rejection), (128, None), Some(("PlaceRefuses", "the bucket refuses"))),
         (99, None, None, (128, None), Some(("NoAnswer", "does not respond"))),

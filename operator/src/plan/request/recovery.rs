@@ -6,7 +6,7 @@
 use std::cmp::Reverse;
 
 use crate::crd::id;
-use crate::observed::{LostMember, MemberPhase, ObservedRecord, Task};
+use crate::observed::{Child, LostMember, MemberPhase, ObservedRecord, Task};
 use crate::reason::{RequestReason, StallReason, WaitReason};
 use crate::record::{Disk, Operation, Record, RecordedMember, RemovalReason, Work};
 
@@ -14,7 +14,7 @@ use super::{Progress, Rejection, Request, open};
 use crate::plan::bootstrap::await_pod;
 use crate::plan::facts::state;
 use crate::plan::guard::{Guard, guard};
-use crate::plan::{Action, Context, Step, advice, operation};
+use crate::plan::{Action, Context, Step, advice, children, operation};
 
 /// Unlike every other membership operation, a recovery runs without a quorum.
 pub(in crate::plan) fn next(context: Context<'_>) -> Option<Step> {
@@ -116,7 +116,10 @@ impl Recovery<'_> {
                     format!("{held}; later writes that only the lost members acknowledged are lost")
                 };
                 let disk = self.disk.clone();
-                Step::act(Action::Recover { ordinal, disk, from, incident, cluster_id, is_copy }, why)
+                // The survivor restarts, and may have missed a revocation.
+                children::differing(self.context, |child| *child == Child::AwaitUsers).unwrap_or_else(|| {
+                    Step::act(Action::Recover { ordinal, disk, from, incident, cluster_id, is_copy }, why)
+                })
             }
         }
     }

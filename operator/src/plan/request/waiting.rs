@@ -30,21 +30,40 @@ pub fn report(desired: &Desired, observed: &Observed, decision: &Decision, now: 
     }
     let context = Context { desired, observed, facts: &decision.facts, now, entropy: 0 };
     let (reason, message) = waits_for(context, &decision.step);
-    let wanted = status(reason, message.clone());
-    let is_outdated = |seen: &&OperationRequest| match &seen.status {
-        None => true,
-        Some(known) if known.phase != OperationPhase::Waiting || *known == wanted => false,
+    let wanted = status(reason, message);
+    let current = |seen: &OperationRequest| match &seen.status {
+        Some(known) if known.phase == OperationPhase::Running => suspended(seen, known, reason),
+        Some(known) if known.phase != OperationPhase::Waiting => None,
         // Otherwise every missed response would cause a status write.
         Some(known) if reason == RequestReason::Later => {
-            OWN.iter().any(|own| known.reason == *own) && !misses_a_response(context)
+            (OWN.iter().any(|own| known.reason == *own) && !misses_a_response(context)).then(|| wanted.clone())
         }
-        Some(_) => true,
+        _ => Some(wanted.clone()),
     };
     let write = |seen: &OperationRequest| {
-        let ((name, uid, resource_version), status) = (seen.key(), Box::new(wanted.clone()));
-        (Action::WriteOrderStatus { name, uid, resource_version, status }, message.clone())
+        let status = Box::new(current(seen).filter(|status| seen.status.as_ref() != Some(status))?);
+        let ((name, uid, resource_version), message) = (seen.key(), status.message.clone());
+        Some((Action::WriteOrderStatus { name, uid, resource_version, status }, message))
     };
-    observed.orders.iter().filter(is_outdated).take(WRITES_MAX).map(write).collect()
+    observed.orders.iter().filter_map(write).take(WRITES_MAX).collect()
+}
+
+/// The status of a running request that no reconcile evaluates. Only the message changes, because the other fields are its state.
+fn suspended(
+    seen: &OperationRequest,
+    known: &OperationRequestStatus,
+    cause: RequestReason,
+) -> Option<OperationRequestStatus> {
+    let state = match cause {
+        RequestReason::Paused => "paused",
+        RequestReason::Hibernated => "hibernated",
+        _ => return None,
+    };
+    // A restore reports a pause itself, and the message of a fence stays true.
+    (!matches!(seen.task, Task::Restore(_)) && known.reason != RequestReason::Fenced).then(|| OperationRequestStatus {
+        message: format!("the operation has started, and completes when the cluster is no longer {state}"),
+        ..known.clone()
+    })
 }
 
 fn status(reason: RequestReason, message: String) -> OperationRequestStatus {
@@ -139,7 +158,10 @@ mod tests {
             let asked = OperationRequestStatus { reason: "Waiting".to_owned(), ..without_cluster("main") };
             let begun = OperationRequestStatus { phase: OperationPhase::Running, ..asked.clone() };
             observed.orders = vec![request("new", None), request("asked", Some(asked)), request("begun", Some(begun))];
-            assert_eq!(write_statuses(&desired, &mut observed), ["new", "asked"]);
+            assert_eq!(write_statuses(&desired, &mut observed), ["new", "asked", "begun"]);
+            let begun = observed.orders[2].status.as_ref().unwrap();
+            assert_eq!((begun.phase, begun.reason.as_str()), (OperationPhase::Running, "Waiting"));
+            assert!(begun.message.ends_with(&expected.to_lowercase()), "{}", begun.message);
             assert_eq!(reason(&observed), expected);
             assert_eq!(write_statuses(&desired, &mut observed), [""; 0], "once");
             let served = Observed { orders: vec![observed.orders.remove(0)], ..fixture::running(&awake, 3) };

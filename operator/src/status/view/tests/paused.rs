@@ -94,3 +94,18 @@ fn paused_cluster_with_a_pending_scale_change_is_paused_and_not_unhealthy() {
         }
     }
 }
+
+#[test]
+fn cluster_is_unavailable_until_its_users_apply_and_names_a_pause_as_the_cause() {
+    let mut desired = Desired { auth: Some(Default::default()), ..fixture::desired(3) };
+    let mut observed = fixture::running(&desired, 3);
+    (0..3).for_each(|ordinal| fixture::state_of(&mut observed, ordinal).awaits_users = true);
+    for paused in [false, true] {
+        desired.paused = paused;
+        let conditions = status_of(&desired, &observed, Timestamp::UNIX_EPOCH).conditions;
+        let available = conditions.iter().find(|one| one.type_ == "Available").unwrap();
+        assert_eq!((available.status.as_str(), available.reason.as_str()), ("False", "AwaitUsers"));
+        let ready = conditions.iter().find(|one| one.type_ == "Ready").unwrap();
+        assert_eq!(ready.message.contains("quorate.io/paused"), paused, "{ready:?}");
+    }
+}
