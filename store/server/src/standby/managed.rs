@@ -9,8 +9,7 @@ use quorate_core::log::Term;
 use quorate_core::standby::{Phase, Step, group, rejection};
 
 use super::member_tasks::Tasks;
-use super::requests::is_source_alive;
-use super::{NotPromoted, Primary, promote, propose_step, roles};
+use super::{NotPromoted, Primary, Source, SourceError, promote, propose_step, roles};
 use crate::state::call::Call;
 
 /// The source may be down.
@@ -56,11 +55,13 @@ pub(crate) async fn promote_restored(primary: &Primary, cluster_id: u64) -> Resu
 /// Deletes these users of a standby whose source cannot report their revocation. If the source returns, its users are copied again.
 ///
 /// # Errors
-/// The source responds, and so still decides the users.
+/// The source serves linearizable reads, and so still decides the users.
 pub(crate) async fn delete_users(primary: &Primary, names: &[String]) -> Result<(), quorate_api::Error> {
     let (store, source) = (primary.store(), primary.source().ok_or_else(rejection)?);
-    // If the source's machines are down, each further probe would wait for its timeout, and together exceed the operator's.
-    if source.any_member_responds().await && is_source_alive(source, &source.survey().await.found).await {
+    // A member that responds without a quorum can neither change the users nor report them.
+    let replicated = store.standby().role().revision;
+    if matches!(tokio::time::timeout(SOURCE_TIMEOUT, source.revision()).await, Ok(Ok(revision)) if revision >= replicated)
+    {
         return Err(rejection());
     }
     let auth = store.auth();
@@ -71,6 +72,19 @@ pub(crate) async fn delete_users(primary: &Primary, names: &[String]) -> Result<
     propose_step(store, Call::internal(), store.status().term, Step::Users(message)).await?;
     tracing::info!(users = ?names, by = "the operator", "deleted users while the source is down");
     Ok(())
+}
+
+/// Whether the source has revoked or changed this user, which this standby has not copied yet. False if it does not report its users.
+pub(super) async fn is_outdated_user(source: &Source, name: &str) -> Result<bool, SourceError> {
+    let auth = source.store.auth();
+    if source.describe(DescribeRequest::default()).await?.is_none_or(|info| info.users_hash == users_hash(&auth)) {
+        return Ok(false);
+    }
+    let info = source.describe(DescribeRequest { with_users: true, ..Default::default() }).await?;
+    let (Some(current), Some(user)) = (info.and_then(|info| info.users), auth.to_user(name)) else { return Ok(false) };
+    let mut roles = user.roles.iter().filter_map(|role| auth.to_role(role));
+    Ok(!current.users.contains(&user.encode_to_vec().into())
+        || roles.any(|role| !current.roles.contains(&role.encode_to_vec().into())))
 }
 
 /// Whether this standby follows a source that reports the same users and roles now.

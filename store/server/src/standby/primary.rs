@@ -8,7 +8,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use futures::future::Either;
-use quorate_api::Error as ApiError;
+use quorate_api::{Error as ApiError, MANAGED_USER_PREFIX};
 use quorate_core::apply::{self, Response};
 use quorate_core::auth::Caller;
 use quorate_core::command::Request;
@@ -16,6 +16,7 @@ use quorate_core::feature;
 use quorate_core::standby::{self, Phase, Step, forwarded};
 use tokio::time::{Instant, sleep, timeout_at};
 
+use super::managed::is_outdated_user;
 use super::{Source, SourceError, propose_step};
 use crate::methods::OnStandby;
 use crate::state::call::Call;
@@ -225,6 +226,11 @@ impl Primary {
         // The source sees only the standby's own user. The permission to use a lease depends on its current keys.
         if store.auth().is_enabled() && may_use_lease(request) {
             self.linearizable(call).await?;
+        }
+        if caller.user.starts_with(MANAGED_USER_PREFIX)
+            && Box::pin(is_outdated_user(source, &caller.user)).await != Ok(false)
+        {
+            return Ok(Attempt::NoEffect(ApiError::NoConnection));
         }
         let permitted = apply::permit(&store.auth(), &store.reader(call).served_view()?, caller, request);
         permitted.map_err(|error| store.health().client_error(error))??;

@@ -108,6 +108,20 @@ async fn a_standby_reports_the_users_that_differ_and_deletes_them_only_without_i
     assert_eq!(ctl(dir.path(), &copy, "user list"), "quorate.io/same\n");
 }
 
+#[tokio::test]
+async fn a_standby_deletes_a_revoked_user_while_its_source_has_no_quorum() {
+    let dir = tempfile::tempdir().unwrap();
+    let mut source = quorate(dir.path(), 2).await;
+    let declare = |users| authorized(SetUsersRequest { users, unlisted: Vec::new() });
+    source[0].until(|state| state.feature_level == state.known_feature_level).await;
+    source[0].admin().set_users(declare(vec![reader("app")])).await.unwrap();
+    let copy = standby(dir.path(), 1, &source, &[]).remove(0);
+    following(&copy).await;
+    source[1].kill();
+    copy.admin().set_users(declare(Vec::new())).await.unwrap();
+    assert!(copy.admin().compare_users(declare(Vec::new())).await.unwrap().into_inner().changed.is_empty());
+}
+
 /// A user that may read the key `first`.
 fn reader(name: &str) -> ManagedUser {
     let permission = ManagedPermission { key: "first".into(), read: true, ..Default::default() };
@@ -157,4 +171,23 @@ async fn a_fenced_primary_rejects_the_managed_users_whose_revocation_it_would_mi
     let (succeeded, output) = read(&source, "quorate.io/app");
     assert!(!succeeded && output.contains(FENCED), "{output}");
     assert!(read(&source, "root").0 && read(&copy[0], "quorate.io/app").0);
+}
+
+#[tokio::test]
+async fn a_standby_forwards_no_write_of_a_managed_user_after_its_revocation() {
+    let dir = tempfile::tempdir().unwrap();
+    let (dir, source) = (dir.path(), quorate(dir.path(), 1).await.remove(0));
+    source.until(|state| state.feature_level == state.known_feature_level).await;
+    let writer = |name: &str| ManagedUser { root: true, ..reader(name) };
+    let declare = |users| authorized(SetUsersRequest { users, unlisted: Vec::new() });
+    source.admin().set_users(declare(vec![writer("app"), writer("kept")])).await.unwrap();
+    for command in ["user add root:pw", "user grant-role root root", "auth enable"] {
+        ctl(dir, &source, command);
+    }
+    let copy = standby(dir, 1, std::slice::from_ref(&source), &["--standby-user=root:pw"]).remove(0);
+    let put = |user: &str| try_ctl(dir, &copy, &format!("--user=quorate.io/{user}:pw put {user} v")).0;
+    copy.until(|_| put("app")).await;
+    source.admin().set_users(declare(vec![writer("kept")])).await.unwrap();
+    assert!(put("kept"));
+    assert!(!put("app"));
 }
