@@ -221,6 +221,8 @@ scenario_milvus() {
   rejected "would delete its PVCs" deploy after
   kubectl patch statefulset shop-etcd --patch='{"spec": {"persistentVolumeClaimRetentionPolicy": {"whenDeleted": "Retain"}}}' >/dev/null
   await deploy after --dry-run=server
+  helm upgrade shop "$work/after" --dry-run=server "${values[@]}" --set etcd.auth.rbac.create=true | grep -F '"user","list"' | grep -vF -- --user=root >/dev/null ||
+    fail "nothing checks whether authentication was enabled with etcdctl"
   deploy after --wait
   runs_quorate
   check_ledger takeover

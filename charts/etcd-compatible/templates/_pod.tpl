@@ -227,7 +227,7 @@ startupProbe: {{ merge (dict) $started (omit .Values.startupProbe "enabled") | t
 
 {{- /*
 The pod template of a Job that runs one quoratectl command against the members, from a dict with root, name, serviceAccount, restartPolicy, arguments and
-optionally labels, node and images. Without arguments, it only runs the server's binary. Each of the images is pulled and run first.
+optionally labels, node, images and anonymous. Without arguments, it only runs the server's binary. Each of the images is pulled and run first.
 */ -}}
 {{- define "etcd-compatible.jobPod" -}}
   {{- $root := .root -}}
@@ -274,8 +274,13 @@ spec:
       {{- include "etcd-compatible.containerFields" $root | nindent 6 }}
       {{- include "etcd-compatible.jobResources" $root | nindent 6 }}
   {{- if .arguments }}
-      command: {{ include "etcd-compatible.quoratectl" (concat (list $root (join "," $endpoints)) .arguments) }}
+    {{- $command := include "etcd-compatible.quoratectl" (concat (list $root (join "," $endpoints)) .arguments) }}
+    {{- if .anonymous }}
+      command: {{ without (fromJsonArray $command) "--user=root" | toJson }}
+    {{- else }}
+      command: {{ $command }}
       env: [{{ include "etcd-compatible.passwordEnv" $root }}]
+    {{- end }}
   {{- else }}
       command: [/usr/bin/quorate, --version]
   {{- end }}

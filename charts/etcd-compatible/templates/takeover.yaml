@@ -9,7 +9,13 @@ parent chart's hooks still find etcd running.
   {{- $pod := dict "root" . "name" "takeover-check" "serviceAccount" ($live.serviceAccount | default "default") "restartPolicy" "Never" }}
   {{- /* A service mesh's sidecar would keep the Job from completing. */}}
   {{- $_ := set $pod "labels" (dict "sidecar.istio.io/inject" "false") }}
-  {{- if $live.rbac }}{{ $_ := set $pod "arguments" (list "--command-timeout=30s" "user" "get" "root") }}{{ end }}
+  {{- if $live.rbac }}
+    {{- $_ := set $pod "arguments" (list "--command-timeout=30s" "user" "get" "root") }}
+  {{- else if and $live.exists (include "etcd-compatible.rbac" .) }}
+    {{- /* Authentication may have been enabled with etcdctl. The chart's own Secret does not exist yet, so without another one it must be disabled. */}}
+    {{- $_ := set $pod "arguments" (list "--command-timeout=30s" "user" "list") }}
+    {{- $_ := set $pod "anonymous" (not .Values.auth.rbac.existingSecret) }}
+  {{- end }}
   {{- $images := list }}
   {{- range list .Values.initContainers .Values.sidecars }}
     {{- range include "etcd-compatible.items" (list $ .) | fromYamlArray }}{{ $images = append $images (pick . "image" "imagePullPolicy") }}{{ end }}
@@ -20,7 +26,7 @@ parent chart's hooks still find etcd running.
   {{- end }}
   {{- $_ := set $pod "images" (uniq $images) }}
   {{- $name := printf "%s-takeover-check" (include "etcd-compatible.fullname" . | trunc 45 | trimSuffix "-") }}
-  {{- if and $live.rbac (lookup "networking.k8s.io/v1" "NetworkPolicy" .Release.Namespace (include "etcd-compatible.fullname" .)) }}
+  {{- if and $pod.arguments (lookup "networking.k8s.io/v1" "NetworkPolicy" .Release.Namespace (include "etcd-compatible.fullname" .)) }}
 {{ include "etcd-compatible.jobPolicy" (dict "root" . "name" $name "annotations" (merge (dict "helm.sh/hook-weight" "999") $hook)) }}
 ---
   {{- end }}
