@@ -111,13 +111,16 @@ fn list(names: &[String]) -> String {
     }
 }
 
-/// A user with a `sharedID` that the source lacks may have been deleted in the source's Kubernetes cluster. Other users are declared
-/// only once, so a promotion may create them.
-fn revoked_at_source(compared: &CompareUsersResponse, all: &[QuorateUser]) -> Option<String> {
-    let shared = all.iter().filter(|user| user.spec.shared_id.is_some());
-    let missing: Vec<String> = shared.filter(|user| compared.missing.contains(&username(user))).map(path).collect();
+/// A user that the source lacks may have been deleted in the source's Kubernetes cluster if it has a `sharedID`, or be rejected by the
+/// source's `spec.auth`. Other users are declared only once, so a promotion may create them.
+pub(super) fn revoked_at_source(compared: &CompareUsersResponse, all: &[QuorateUser]) -> Option<String> {
+    let is_rejected = |user: &QuorateUser| {
+        user.status.iter().flat_map(|status| &status.conditions).any(|one| one.reason == UserReason::NotAllowed)
+    };
+    let revocable = all.iter().filter(|user| user.spec.shared_id.is_some() || is_rejected(user));
+    let missing: Vec<String> = revocable.filter(|user| compared.missing.contains(&username(user))).map(path).collect();
     (!missing.is_empty()).then(|| {
-        format!("a promotion would grant access to {}, which the source lacks: delete these QuorateUsers here, or apply them at the primary", list(&missing))
+        format!("a promotion would grant access to {}, which the source lacks: delete these QuorateUsers here, or apply and allow them at the primary", list(&missing))
     })
 }
 
@@ -237,7 +240,7 @@ impl Pass<'_> {
         let mut compared = io.compare_users(request.clone()).await;
         let may_miss_revocation =
             |compared: &CompareUsersResponse| !compared.equals_source && !compared.changed.is_empty();
-        // Only a group declares that this site knows all users. The members reject the call while the source responds.
+        // Only a group declares that this site knows all users. The members reject the call while the source has a quorum.
         if compared.as_ref().is_ok_and(may_miss_revocation)
             && self.desired.group.is_some()
             && self.may_delete_users(standby)

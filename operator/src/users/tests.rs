@@ -66,6 +66,15 @@ fn another_namespace_gets_only_what_the_cluster_allows() {
 }
 
 #[test]
+fn a_promotion_may_create_a_new_user_but_not_one_that_the_primary_rejects() {
+    let mut app = user("shop", json!({}));
+    let compared = quorate_api::admin::CompareUsersResponse { missing: vec![username(&app)], ..Default::default() };
+    assert_eq!(pass::revoked_at_source(&compared, std::slice::from_ref(&app)), None);
+    app.status = Some(status(&app, &Err(Problem::new(UserReason::NotAllowed, "")), NOW));
+    assert!(pass::revoked_at_source(&compared, &[app]).unwrap().contains("shop/app"));
+}
+
+#[test]
 fn a_recreated_user_has_another_name_that_fits_a_certificate() {
     let mut first = user(&"n".repeat(63), json!({}));
     let name = username(&first);
