@@ -267,7 +267,7 @@ impl Pass<'_> {
         }
         let obstacles = &mut report.promotion_obstacles;
         if !compared.changed.is_empty() {
-            obstacles.push(format!("a promotion would revoke or change the users {}. Unless you intend that, give this cluster the spec.replicationGroup, spec.auth, QuorateUsers and passwords of the primary", list(&compared.changed)));
+            obstacles.push(format!("a promotion would revoke or change the users {}. If they have just changed, try again. Otherwise, unless you intend that, give this cluster the spec.replicationGroup, spec.auth, QuorateUsers and passwords of the primary", list(&compared.changed)));
         }
         if compared.auth_enabled && self.desired.auth.as_ref().is_some_and(|auth| !auth.enabled) {
             obstacles.push("a promotion would disable authentication: set spec.auth.enabled".to_owned());

@@ -60,6 +60,8 @@ fn promotion_json(promotion: &Promotion) -> String {
         .finish()
 }
 
+const USERS_UNKNOWN: &str = "the standby cannot copy the source's users, and so serves no keys: see the leader's log";
+
 impl Render for StandbyStatusResponse {
     fn simple(&self, _: Style, out: &mut Vec<u8>) {
         let state = self.state.clone().unwrap_or_default();
@@ -67,6 +69,7 @@ impl Render for StandbyStatusResponse {
         let source =
             if state.source_cluster_id == 0 { String::new() } else { format!("{:x}", state.source_cluster_id) };
         let problem = if state.problem.is_empty() { self.source_error.clone() } else { state.problem.clone() };
+        let is_denied = state.group.as_ref().is_some_and(|group| group.denied);
         lines(
             out,
             [
@@ -101,6 +104,7 @@ impl Render for StandbyStatusResponse {
                 ("Promoted at revision", unless_zero(state.promotion.map_or(0, |promotion| promotion.revision))),
                 ("Mismatch", state.mismatch),
                 ("Problem", problem),
+                ("Problem", if is_denied { USERS_UNKNOWN } else { "" }.to_owned()),
                 ("Last promotion failed", state.failure),
             ],
         );

@@ -324,6 +324,8 @@ fn final_error(error: SourceError) -> Option<ApiError> {
     match error {
         // A fence may just have been raised, or is about to be disarmed.
         SourceError::Unreachable(_) | SourceError::Superseded | SourceError::Api(ApiError::Corrupt) => None,
+        // The source's users have changed since the standby logged in.
+        SourceError::Denied(ApiError::AuthOldRevision) => None,
         SourceError::Api(error) => Some(error),
         SourceError::Lost(_) => Some(ApiError::TimeoutDueToConnectionLost),
         // The client's own credentials are valid, so it must not get the source's error.

@@ -260,6 +260,12 @@ async fn check_forced(
     warnings: &mut Vec<String>,
 ) -> Result<(), NotPromoted> {
     let (store, mut is_alive) = (primary.store(), false);
+    if standby::group(&store.standby().role().state).denied {
+        warnings.push(
+            "the last changes to the source's users were not copied: repeat them here, especially revocations"
+                .to_owned(),
+        );
+    }
     if let Some(source) = primary.source() {
         let survey = source.survey().await;
         if let Some(endpoint) = survey.rival {

@@ -132,10 +132,22 @@ async fn a_standby_serves_no_keys_while_it_cannot_copy_a_change_of_etcds_users()
     let get =
         |member: &Member, user: &str| try_ctl(dir, member, &format!("--user={user}:{user} get a --consistency=s"));
     member.until(|_| get(&member, "u").1.contains("cannot copy the users")).await;
+    assert!(ctl(dir, &member, "--user=root:root standby status").contains("cannot copy the source's users"));
     member.kill();
     member.start();
     member.until(|_| get(&member, "root").0).await;
     assert!(!get(&member, "u").0);
+}
+
+#[tokio::test]
+async fn a_forced_promotion_warns_of_users_that_were_not_copied() {
+    let dir = tempfile::tempdir().unwrap();
+    let (dir, mut source) = (dir.path(), etcd(dir.path()).await);
+    let member = standby_without_downloads(dir, &source).await;
+    ctl(dir, &source[0], "--user=root:root user delete u");
+    member.until(|state| state.standby.as_ref().is_some_and(|state| quorate_core::standby::group(state).denied)).await;
+    source[0].kill();
+    assert!(ctl(dir, &member, "--user=root:root promote --force").contains("users were not copied"));
 }
 
 #[tokio::test]
