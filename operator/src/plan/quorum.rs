@@ -76,3 +76,32 @@ fn disks_lost(context: Context<'_>) -> String {
         lost.join(", ")
     )
 }
+
+#[cfg(test)]
+mod tests {
+    use jiff::Timestamp;
+
+    use crate::observed::{FollowReport, ObservedContinuousBackup};
+    use crate::plan::fixture::{awaiting, desired, running, state_of};
+    use crate::plan::{Step, plan};
+
+    #[test]
+    fn lost_quorum_names_a_continuous_backup_that_is_newer_than_the_survivor() {
+        let desired = desired(3);
+        let mut observed = running(&desired, 3);
+        observed.configuration = None;
+        for ordinal in 0..2 {
+            observed.volumes.get_mut(&ordinal).unwrap().uid = format!("pvc-new-{ordinal}");
+            observed.members.insert(ordinal, awaiting(&desired, ordinal, &format!("disk-new-{ordinal}")));
+        }
+        state_of(&mut observed, 2).revision = 10;
+        for (revision, is_named) in [(10, false), (11, true)] {
+            let report = Some(FollowReport { revision, ..Default::default() });
+            observed.continuous = Some(ObservedContinuousBackup { report, ..Default::default() });
+            let Step::Stall(stall) = plan(&desired, &observed, Timestamp::UNIX_EPOCH, 7).step else {
+                panic!("the quorum is lost")
+            };
+            assert_eq!(stall.message.contains("backup has newer data, up to revision 11"), is_named, "{stall:?}");
+        }
+    }
+}

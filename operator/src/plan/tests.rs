@@ -446,25 +446,6 @@ fn cluster_that_lost_its_only_disk_is_never_bootstrapped_again() {
 }
 
 #[test]
-fn lost_quorum_names_a_continuous_backup_that_is_newer_than_the_survivor() {
-    use crate::observed::{FollowReport, ObservedContinuousBackup};
-    let desired = desired(3);
-    let mut observed = running(&desired, 3);
-    observed.configuration = None;
-    for ordinal in 0..2 {
-        observed.volumes.get_mut(&ordinal).unwrap().uid = format!("pvc-new-{ordinal}");
-        observed.members.insert(ordinal, awaiting(&desired, ordinal, &format!("disk-new-{ordinal}")));
-    }
-    super::fixture::state_of(&mut observed, 2).revision = 10;
-    for (revision, is_named) in [(10, false), (11, true)] {
-        let report = Some(FollowReport { revision, ..Default::default() });
-        observed.continuous = Some(ObservedContinuousBackup { report, ..Default::default() });
-        let Step::Stall(stall) = step(&desired, &observed) else { panic!("the quorum is lost") };
-        assert_eq!(stall.message.contains("backup has newer data, up to revision 11"), is_named, "{stall:?}");
-    }
-}
-
-#[test]
 fn clients_are_drained_for_a_bounded_time_before_their_member_is_removed() {
     let desired = desired(1);
     let mut observed = running(&desired, 3);

@@ -1,6 +1,9 @@
 //! Tests of creating, restoring and pruning backups of synthetic states in a local directory.
 #![allow(clippy::unwrap_used)]
 
+mod log;
+mod ownership;
+
 use std::collections::BTreeMap;
 use std::ops::RangeInclusive;
 use std::path::{Path, PathBuf};
@@ -78,6 +81,15 @@ fn blocks(contents: Vec<Content>) -> impl Stream<Item = Result<StateBlock, Sourc
 
 async fn make(destination: &Arc<Destination>, last: i64, value_bytes: usize) -> Created {
     create(destination, None, Timestamp::now(), blocks(sent(last, value_bytes)), |_| {}).await.unwrap()
+}
+
+/// Makes a backup of a cluster on these disks.
+async fn make_on(destination: &Arc<Destination>, disks: &[&str], last: i64) -> Result<Created, Error> {
+    let mut contents = sent(last, 10);
+    if let Content::Begin(begin) = &mut contents[0] {
+        begin.disks = disks.iter().map(|disk| (*disk).to_owned()).collect();
+    }
+    create(destination, None, Timestamp::now(), blocks(contents), |_| {}).await
 }
 
 /// The blocks that a restore to this target receives: the first block, the buckets in order with their keys, and the
@@ -274,134 +286,6 @@ async fn pruning_keeps_the_previous_backup_if_a_bit_of_the_only_other_one_has_fl
     assert_eq!(revisions(&destination, Target::Revision(9)).await.len(), 8);
 }
 
-/// A state on the timeline with this id.
-fn on_timeline(id: u64, last: i64) -> Vec<Content> {
-    let mut contents = sent(last, 10);
-    if let Content::Begin(begin) = &mut contents[0] {
-        begin.position = Some(Position { timeline: id, sequence: 1, revision: last, ..Position::default() });
-        begin.timeline = Some(Timeline { start: begin.position, ..Timeline::default() });
-    }
-    contents
-}
-
-#[tokio::test]
-async fn a_backup_fails_if_the_destination_was_taken_over_after_its_check() {
-    let ((_dir, destination), now) = (dir(), Timestamp::now());
-    for id in [1, 2] {
-        create(&destination, None, now, blocks(on_timeline(id, 9)), |_| {}).await.unwrap();
-    }
-    for late in [on_timeline(1, 12), sent(12, 10)] {
-        let made = create_after_check(&destination, None, Some(TimelineId(1)), now, blocks(late), |_| {}).await;
-        assert!(matches!(made, Err(Error::TimelineTaken { .. })), "{:?}", made.map(|made| made.name));
-    }
-}
-
-#[tokio::test]
-async fn of_two_timelines_that_claim_an_empty_destination_only_the_owner_succeeds() {
-    let ((_dir, destination), now) = (dir(), Timestamp::now());
-    let claim = |id| create_after_check(&destination, None, None, now, blocks(on_timeline(id, 9)), |_| {});
-    let made = futures::future::join_all([1, 2].map(claim)).await;
-    let succeeded: Vec<_> = made.iter().flatten().map(|made| made.manifest.anchor.unwrap().timeline.id).collect();
-    let stored = Catalog::load(&destination, None).await.unwrap().timelines;
-    assert!(succeeded.len() < 2);
-    assert_eq!(stored.iter().map(|stored| stored.timeline.id).collect::<Vec<_>>(), succeeded);
-}
-
-#[tokio::test]
-async fn a_backup_after_a_downgrade_is_the_newest_although_its_clock_is_behind() {
-    let (dir, destination) = dir();
-    let ahead = Timestamp::now() + Duration::from_secs(3_600);
-    create(&destination, None, ahead, blocks(on_timeline(1, 9)), |_| {}).await.unwrap();
-    let made = make(&destination, 12, 10).await;
-    prune(&made.archive, Retention { count: Some(1), age: None }, &NOT_STOPPED).await.unwrap();
-    let (catalog, target) = (Catalog::load(&destination, None).await.unwrap(), Target::Newest);
-    assert!(catalog.plan(&Request { target, timeline: None, allow_incomplete: false }).unwrap().is_none());
-    assert_eq!(revisions(&destination, Target::Newest).await.len(), 11);
-
-    std::fs::remove_file(archive_dir(dir.path()).join("full").join(made.name)).unwrap();
-    let catalog = Catalog::load(&destination, None).await.unwrap();
-    assert_eq!(catalog.timelines[0].windows()[0].revisions.1, 8, "the end of the timeline is not the newest state");
-}
-
-/// Makes a backup of a cluster on these disks.
-async fn make_on(destination: &Arc<Destination>, disks: &[&str], last: i64) -> Result<Created, Error> {
-    let mut contents = sent(last, 10);
-    if let Content::Begin(begin) = &mut contents[0] {
-        begin.disks = disks.iter().map(|disk| (*disk).to_owned()).collect();
-    }
-    create(destination, None, Timestamp::now(), blocks(contents), |_| {}).await
-}
-
-#[tokio::test]
-async fn clusters_with_the_same_id_and_different_disks_get_separate_archives() {
-    let (_dir, destination) = dir();
-    let mut clusters = Vec::new();
-    // Members are replaced one by one, and then all at once.
-    for (disks, last) in [(&["a", "b", "c"][..], 9), (&["b", "c", "d"], 10), (&["d", "e", "f"], 11), (&["g"], 3)] {
-        clusters.push(make_on(&destination, disks, last).await.unwrap().archive.cluster().to_owned());
-    }
-    assert!(clusters[..3].iter().all(|cluster| *cluster == clusters[0]) && clusters[3] != clusters[0], "{clusters:?}");
-    assert_eq!(Archive::all(&destination, None).await.unwrap().len(), 2);
-    assert_eq!(revisions(&destination, Target::Revision(10)).await.len(), 9);
-}
-
-#[tokio::test]
-async fn a_destination_with_only_other_clusters_backups_is_in_use() {
-    let (_dir, destination) = dir();
-    let begin = |cluster_id, disk: &str| {
-        let disks = vec![disk.to_owned()];
-        StateBegin { cluster_id, disks, ..StateBegin::default() }
-    };
-    let (own, new) = (begin(CLUSTER, "disk"), begin(CLUSTER, "another"));
-    check_not_in_use(&destination, &new).await.unwrap();
-    let made = make(&destination, 9, 10).await;
-    check_not_in_use(&destination, &own).await.unwrap();
-    for other in [&new, &begin(1, "disk")] {
-        let error = check_not_in_use(&destination, other).await.unwrap_err();
-        assert!(matches!(&error, Error::Taken { cluster, .. } if cluster == made.archive.cluster()), "{error}");
-    }
-    make_on(&destination, &["another"], 9).await.unwrap();
-    check_not_in_use(&destination, &new).await.unwrap();
-}
-
-#[tokio::test]
-async fn following_resumes_at_the_end_of_a_log_of_any_length() {
-    let (dir, destination) = dir();
-    let archive = make(&destination, 9, 10).await.archive;
-    assert_eq!(reached(&archive).await.unwrap(), Some(9));
-    let log = archive_dir(dir.path()).join("log");
-    std::fs::create_dir_all(&log).unwrap();
-    let write = |after, last| {
-        let stretch = RevisionRange { after, last, until: Timestamp::now(), has_small: false };
-        std::fs::write(log.join(stretch.name()), "").unwrap();
-    };
-    write(9, 5_000_000);
-    write(5_000_000, 5_000_100);
-    assert_eq!(reached(&archive).await.unwrap(), Some(5_000_100));
-    // After a later backup, the first segment is no longer listed.
-    let mut contents = sent(9, 10);
-    if let Content::Begin(begin) = &mut contents[0] {
-        begin.revision = 5_000_050;
-    }
-    let archive = create(&destination, None, Timestamp::now(), blocks(contents), |_| {}).await.unwrap().archive;
-    assert_eq!(reached(&archive).await.unwrap(), Some(5_000_100));
-}
-
-#[tokio::test]
-async fn a_gap_in_the_log_is_noticed_until_a_backup_covers_it() {
-    let (dir, destination) = dir();
-    let archive = make(&destination, 9, 10).await.archive;
-    ship(&archive, 10..=14, false).await;
-    check_no_gap(&archive, 14).await.unwrap();
-    let mut log = files(dir.path(), "log");
-    log.sort();
-    std::fs::remove_file(&log[2]).unwrap();
-    check_no_gap(&archive, 11).await.unwrap();
-    assert!(matches!(check_no_gap(&archive, 14).await, Err(Error::Gap { .. })));
-    make(&destination, 13, 10).await;
-    check_no_gap(&archive, 14).await.unwrap();
-}
-
 #[tokio::test]
 async fn a_rolled_back_cluster_is_rejected() {
     let (dir, destination) = dir();
@@ -517,42 +401,6 @@ async fn an_interrupted_prune_deletes_nothing_more_and_removes_its_marker() {
 }
 
 #[tokio::test]
-async fn the_log_after_a_backup_is_verified_and_its_faults_are_reported() {
-    let (dir, destination) = dir();
-    let Created { archive, name, .. } = make(&destination, 9, 10).await;
-    let proof = verify_log(&archive, &name).await.unwrap();
-    assert_eq!((proof.revision, proof.faults.len(), proof.chosen.log.len()), (9, 0, 0));
-    let mut shipper = Shipper::new(archive.clone(), 9);
-    for revision in 10..=13 {
-        let kv = KeyValue { key: "k".into(), mod_revision: revision, ..KeyValue::default() };
-        shipper.add(vec![Event { kv: Some(kv), ..Event::default() }], Timestamp::now(), false);
-        shipper.ship(SmallBuckets::default(), |error| panic!("{error}")).await.unwrap();
-    }
-    let proof = verify_log(&archive, &name).await.unwrap();
-    assert_eq!((proof.revision, proof.faults.len(), proof.chosen.log.len()), (13, 0, 4));
-    assert_eq!(highest_revision(&destination).await.unwrap(), 13);
-
-    let segments = files(dir.path(), "log");
-    let third = segments.iter().find(|path| path.to_string_lossy().contains("/000000000000000b-")).unwrap();
-    let mut bytes = std::fs::read(third).unwrap();
-    *bytes.last_mut().unwrap() ^= 1;
-    std::fs::write(third, bytes).unwrap();
-    // The second verification reports the same, although it skips the marked segment.
-    for _ in 0..2 {
-        let proof = verify_log(&archive, &name).await.unwrap();
-        let faults = proof.faults.join("\n");
-        assert!(
-            proof.revision == 11 && faults.contains("corrupt") && faults.contains("continues to revision 13"),
-            "{faults}"
-        );
-    }
-    // The log after the next backup does not need it.
-    let next = make(&destination, 12, 10).await;
-    let proof = verify_log(&archive, &next.name).await.unwrap();
-    assert_eq!((proof.revision, proof.faults), (13, Vec::<String>::new()));
-}
-
-#[tokio::test]
 async fn repaired_objects_are_used_again_after_a_verification() {
     let (dir, destination) = dir();
     let Created { archive, name, manifest, .. } = make(&destination, 9, 10).await;
@@ -571,47 +419,6 @@ async fn repaired_objects_are_used_again_after_a_verification() {
     let proof = verify_log(&archive, &name).await.unwrap();
     assert_eq!((proof.revision, proof.faults), (12, Vec::<String>::new()));
     assert_eq!(revisions(&destination, Target::Newest).await, (2..=12).collect::<Vec<_>>());
-}
-
-#[tokio::test]
-async fn the_log_restores_any_revision_and_time_after_a_backup() {
-    let (dir, destination) = dir();
-    let archive = make(&destination, 9, 10).await.archive;
-    let event = |revision: i64| {
-        let kv = KeyValue { key: "k".into(), mod_revision: revision, ..KeyValue::default() };
-        Event { kv: Some(kv), ..Event::default() }
-    };
-    // Shipping started before the backup, so the log also contains changes that are in the backup.
-    let mut shipper = Shipper::new(archive.clone(), 7);
-    let mut small = SmallBuckets::default();
-    let mut between = Vec::new();
-    for revision in 8..=12 {
-        shipper.add(vec![event(revision)], Timestamp::now(), false);
-        let Content::Rows(lease) = rows("lease", vec![(vec![u8::try_from(revision).unwrap()], vec![1])]) else {
-            panic!()
-        };
-        small.take(lease);
-        shipper.ship(small.clone(), |error| panic!("{error}")).await.unwrap();
-        between.push(Timestamp::now());
-        // The log cannot distinguish two moments in the same millisecond.
-        while Timestamp::now().as_millisecond() == between.last().unwrap().as_millisecond() {}
-    }
-    assert_eq!(revisions(&destination, Target::Newest).await, (2..=12).collect::<Vec<_>>());
-    assert_eq!(revisions(&destination, Target::Revision(11)).await, (2..=11).collect::<Vec<_>>());
-    assert_eq!(revisions(&destination, Target::Time(between[2])).await, (2..=10).collect::<Vec<_>>());
-    let (_, buckets, _) = restored_blocks(&destination, Target::Revision(11)).await;
-    let leases = buckets.into_iter().find(|(bucket, _)| bucket == "lease").unwrap().1;
-    assert_eq!(leases, [8_u8, 9, 10, 11].map(|id| vec![id]));
-
-    // A segment before all backups, written long before them, is of no use.
-    let log = archive_dir(dir.path()).join("log");
-    for (last, seconds) in [(7, 3_600), (8, 0), (11, 3_600)] {
-        let until = Timestamp::from_second(Timestamp::now().as_second() - seconds).unwrap();
-        let stretch = RevisionRange { after: 1, last, until, has_small: false };
-        std::fs::write(log.join(stretch.name()), "").unwrap();
-    }
-    assert_eq!(prune(&archive, Retention { count: Some(1), age: None }, &NOT_STOPPED).await.unwrap().segments, 1);
-    assert_eq!(files(dir.path(), "log").len(), 7);
 }
 
 /// Ships these revisions one at a time, the last one with a new user. With `merges`, a merger runs concurrently.
@@ -637,50 +444,4 @@ async fn ship(archive: &Archive, revisions: RangeInclusive<i64>, merges: bool) {
         }
     };
     tokio::join!(merging, shipping);
-}
-
-#[tokio::test]
-async fn small_segments_are_merged_and_deleted_when_no_longer_needed() {
-    let (dir, destination) = dir();
-    let archive = make(&destination, 9, 10).await.archive;
-    let log = || files(dir.path(), "log");
-    // Pretend that the segment was merged two days ago.
-    let age = |after: i64, last: i64| {
-        let prefix = format!("/{after:016x}-{last:016x}-");
-        let merged = log().into_iter().find(|path| path.to_string_lossy().contains(&prefix)).unwrap();
-        let long_ago = SystemTime::now() - Duration::from_secs(48 * 3_600);
-        std::fs::File::options().append(true).open(merged).unwrap().set_modified(long_ago).unwrap();
-    };
-    ship(&archive, 10..=14, false).await;
-    let (_, listed) = find(&destination, None, &Target::Newest).await.unwrap();
-    assert_eq!((log().len(), listed.log.len()), (5, 5));
-    // The next process merges the segments that the first one left. Each process starts by logging all users, so its
-    // first segment is not merged with later ones.
-    ship(&archive, 15..=16, true).await;
-    assert_eq!(log().len(), 8);
-    let (_, chosen) = find(&destination, None, &Target::Newest).await.unwrap();
-    let chain: Vec<(i64, i64)> = chosen.log.iter().map(|stretch| (stretch.after, stretch.last)).collect();
-    assert_eq!(chain, [(9, 10), (10, 14), (14, 15), (15, 16)]);
-    for last in 10..=16 {
-        assert_eq!(revisions(&destination, Target::Revision(last)).await, (2..=last).collect::<Vec<_>>());
-    }
-
-    age(10, 14);
-    ship(&archive, 17..=21, true).await;
-    assert_eq!(log().len(), 10, "four inputs are gone, and six segments are new");
-    // A restore that listed the inputs earlier still finds them.
-    let manifest = archive.manifest(&listed.name).await.unwrap();
-    let blocks: Vec<StateBlock> = state::read(&archive, &manifest, &listed).await.unwrap().try_collect().await.unwrap();
-    let keys = blocks.into_iter().filter_map(|block| match block.content {
-        Some(Content::Rows(found)) if found.bucket == "key" => Some(found.rows.len()),
-        _ => None,
-    });
-    assert_eq!(keys.sum::<usize>(), (2..=14).count());
-
-    age(17, 21);
-    let pruned = prune(&archive, Retention { count: Some(1), age: None }, &NOT_STOPPED).await.unwrap();
-    assert_eq!((pruned.segments, log().len()), (4, 6));
-    assert_eq!(revisions(&destination, Target::Newest).await, (2..=21).collect::<Vec<_>>());
-    let proof = verify_log(&archive, &listed.name).await.unwrap();
-    assert_eq!((proof.revision, proof.faults), (21, Vec::<String>::new()));
 }
