@@ -502,10 +502,10 @@ pub async fn find(
     let archives = Archive::all(destination, key).await?;
     require_key(destination, key, target).await?;
     for archive in archives {
-        let lost = archive.lost_manifests().await?.into_iter().map(|(_, revision)| revision);
+        let lost = archive.lost_manifests().await?;
         let names = archive.destination.list(&archive.path("full")).await?;
         let (backups, log) = (archive.fulls().await?, archive.log().await?);
-        let revisions = names.iter().map(|found| revision_of(&found.name)).chain(lost);
+        let revisions = names.iter().map(|found| revision_of(&found.name)).chain(lost.iter().map(|lost| lost.1));
         let last = revisions.chain(log.iter().map(|stretch| stretch.last)).max();
         let log = archive.whole(log).await?;
         let times: HashMap<&str, Timestamp> = backups.iter().map(|backup| (&*backup.name, backup.time)).collect();
@@ -529,7 +529,10 @@ pub async fn find(
         {
             // A newer backup, or the end of the log, may be corrupt.
             let reached = chosen.log.last().map_or(revision_of(&chosen.name), |last| last.last);
-            chosen.unreached = last.filter(|last| *last > reached);
+            // Users and leases change without a revision.
+            let end = chosen.log.last().map(|last| (last.until, reached)).max(Manifest::read_name(&chosen.name));
+            let has_lost_later = lost.iter().any(|lost| lost.1 == reached && Some(*lost) > end);
+            chosen.unreached = last.filter(|last| *last > reached || has_lost_later);
         }
         candidates.push((newest, archive, chosen));
     }

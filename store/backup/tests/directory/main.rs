@@ -263,10 +263,14 @@ async fn concurrent_backups_of_different_states_with_one_second_and_revision_get
 #[tokio::test]
 async fn the_loss_of_the_newest_manifest_is_detected_without_a_timeline() {
     let (dir, destination) = dir();
-    make(&destination, 9, 10).await;
-    let newest = make(&destination, 12, 10).await;
-    std::fs::remove_file(archive_dir(dir.path()).join("full").join(newest.name)).unwrap();
-    assert_eq!(find(&destination, None, &Target::Newest).await.unwrap().1.unreached, Some(12));
+    let earlier = Timestamp::now() - Duration::from_mins(1);
+    create(&destination, None, earlier, blocks(sent(9, 10)), |_| {}).await.unwrap();
+    // A backup at the same revision may have other users and leases.
+    for revision in [9, 12] {
+        let newest = make(&destination, revision, 10).await;
+        std::fs::remove_file(archive_dir(dir.path()).join("full").join(newest.name)).unwrap();
+        assert_eq!(find(&destination, None, &Target::Newest).await.unwrap().1.unreached, Some(revision));
+    }
 }
 
 #[tokio::test]

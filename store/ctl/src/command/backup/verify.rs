@@ -50,10 +50,10 @@ impl Subject {
         Ok(Subject { archive, name, revision: replay.revision, time, faults: replay.faults, with_log, alone })
     }
 
-    /// `unreached` is a later revision that was stored, but that a restore of the newest state does not reach.
+    /// `unreached` is the revision of a later state that was stored, but that a restore of the newest state does not reach.
     async fn of_legacy_log(archive: Archive, name: String, unreached: Option<i64>) -> Result<Subject, Backup> {
         let LogVerification { chosen, revision, time, mut faults } = verify_log(&archive, &name).await?;
-        if let Some(last) = unreached.filter(|last| faults.is_empty() && *last > revision) {
+        if let Some(last) = unreached.filter(|last| faults.is_empty() && *last >= revision) {
             faults.push(format!("revision {last} was stored, but an object needed to reach it is missing or corrupt"));
         }
         let manifest = archive.manifest(&name).await?;
