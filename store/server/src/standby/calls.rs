@@ -11,6 +11,8 @@ use quorate_api::etcdserverpb::kv_client::KvClient;
 use quorate_api::etcdserverpb::lease_client::LeaseClient;
 use quorate_api::etcdserverpb::maintenance_client::MaintenanceClient;
 use quorate_core::apply::Response as Applied;
+use quorate_core::auth::Auth;
+use quorate_core::changes::users_hash;
 use quorate_core::command::Request as Command;
 use quorate_core::standby;
 use tonic::{Response, Status};
@@ -175,6 +177,11 @@ impl Source {
     /// `None` for etcd and for earlier versions.
     pub async fn describe(&self, request: DescribeRequest) -> Result<Option<ClusterInfo>, Error> {
         self.with_session(|session| async move { session.describe(request).await }).await
+    }
+
+    /// Whether the source has exactly these users and roles; `None` if it does not report their hash.
+    pub(super) async fn has_users_of(&self, auth: &Auth) -> Result<Option<bool>, Error> {
+        Ok(self.describe(DescribeRequest::default()).await?.map(|info| info.users_hash == users_hash(auth)))
     }
 
     /// Returns the number of the source's members, and remembers their client URLs.

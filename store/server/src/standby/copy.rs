@@ -4,11 +4,10 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
-use quorate_api::Error as ApiError;
 use quorate_api::admin::DescribeRequest;
 use quorate_api::etcdserverpb as pb;
+use quorate_api::{Error as ApiError, MANAGED_USER_PREFIX};
 use quorate_core::auth::Auth;
-use quorate_core::changes::users_hash;
 use quorate_core::mvcc;
 use quorate_core::standby::{self, Phase, Step};
 
@@ -20,6 +19,9 @@ use super::snapshot::Snapshot;
 
 /// etcd reports a compaction to a watcher within 100 ms.
 const WATCH_TIMEOUT: Duration = Duration::from_secs(3);
+/// Revisions wait this long for a change of the users. They must also be replicated if the source fails meanwhile.
+const USERS_TIMEOUT: Duration = Duration::from_secs(5);
+const USERS_POLL_INTERVAL: Duration = Duration::from_millis(25);
 
 impl Leader<'_> {
     /// Compacts the history where the source has. HashKV depends on that.
@@ -64,13 +66,28 @@ impl Leader<'_> {
 
     /// Whether the users and roles equal the source's; `None` if the source does not report their revision.
     pub(super) async fn has_current_users(&self) -> Result<Option<bool>, Error> {
-        if let Some(info) = self.source.describe(DescribeRequest::default()).await? {
-            let is_current = info.users_hash == users_hash(&self.store.auth());
+        if let Some(is_current) = self.source.has_users_of(&self.store.auth()).await? {
             self.are_users_unverified.fetch_and(!is_current, Ordering::Relaxed);
             return Ok(Some(is_current));
         }
         let (source, auth) = (self.source.auth_status().await?, self.store.auth());
         Ok(source.map(|source| source == (auth.is_enabled(), auth.revision())))
+    }
+
+    /// Call it before received revisions are applied, so that a managed user sees none that follows its revocation.
+    pub(super) async fn await_current_users(&self) {
+        if !self.store.auth().users().any(|name| name.starts_with(MANAGED_USER_PREFIX)) {
+            return;
+        }
+        let copied = async {
+            while !standby::group(&self.role().state).denied
+                && self.source.has_users_of(&self.store.auth()).await == Ok(Some(false))
+            {
+                self.users_changed.notify_one();
+                tokio::time::sleep(USERS_POLL_INTERVAL).await;
+            }
+        };
+        let _ = tokio::time::timeout(USERS_TIMEOUT, copied).await;
     }
 
     /// Closes the standby to its clients while a change of the users cannot be copied, because it may have revoked access.

@@ -9,7 +9,7 @@ use std::time::{Duration, Instant};
 use quorate_core::log::Term;
 use quorate_core::standby::replication::LeaseCopier;
 use quorate_core::standby::{Phase, Step};
-use tokio::sync::{Mutex, watch};
+use tokio::sync::{Mutex, Notify, watch};
 
 use super::error::Error;
 use super::session::Session;
@@ -39,6 +39,8 @@ pub struct Leader<'a> {
     pub used_leases: std::sync::Mutex<BTreeSet<i64>>,
     /// Locked while users are copied, so that an older snapshot cannot replace a newer one.
     pub copying_users: Mutex<()>,
+    /// Ends the pause before the next copy of the users.
+    pub users_changed: Notify,
 }
 
 impl Leader<'_> {
@@ -57,6 +59,16 @@ impl Leader<'_> {
         interval: Duration,
         work: impl Fn() -> F,
     ) {
+        self.repeat_after(what, || tokio::time::sleep(interval), work).await
+    }
+
+    /// Like `repeat`, with any pause.
+    pub async fn repeat_after<P: Future, F: Future<Output = Result<(), Error>>>(
+        &self,
+        what: &str,
+        pause: impl Fn() -> P,
+        work: impl Fn() -> F,
+    ) {
         let mut failures = RateLimit::default();
         loop {
             self.store.standby().until(|role| role.phase() != Phase::Seeding && !role.state.diverged).await;
@@ -68,7 +80,7 @@ impl Leader<'_> {
                 }
                 Err(_) => {}
             }
-            tokio::time::sleep(interval).await;
+            pause().await;
         }
     }
 }

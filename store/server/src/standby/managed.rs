@@ -3,8 +3,8 @@
 use std::time::Duration;
 
 use prost::Message as _;
+use quorate_api::MANAGED_USER_PREFIX;
 use quorate_api::admin::{DescribeRequest, PromoteRequest, Promotion, StartRejoinRequest};
-use quorate_core::changes::users_hash;
 use quorate_core::log::Term;
 use quorate_core::standby::{Phase, Step, group, rejection};
 
@@ -70,14 +70,15 @@ pub(crate) async fn delete_users(primary: &Primary, names: &[String]) -> Result<
         auth.users().filter(|name| names.iter().all(|deleted| deleted != name)).filter_map(|name| auth.to_user(name));
     message.users = kept.map(|user| user.encode_to_vec().into()).collect();
     propose_step(store, Call::internal(), store.status().term, Step::Users(message)).await?;
-    tracing::info!(users = ?names, by = "the operator", "deleted users while the source is down");
+    tracing::info!(users = ?names, by = "the operator", "deleted users while the source is down or has no quorum");
     Ok(())
 }
 
-/// Whether the source has revoked or changed this user, which this standby has not copied yet. False if it does not report its users.
+/// Whether the source has revoked or changed this managed user, which this standby has not copied yet. False for any other user, and if
+/// the source does not report its users.
 pub(super) async fn is_outdated_user(source: &Source, name: &str) -> Result<bool, SourceError> {
     let auth = source.store.auth();
-    if source.describe(DescribeRequest::default()).await?.is_none_or(|info| info.users_hash == users_hash(&auth)) {
+    if !name.starts_with(MANAGED_USER_PREFIX) || source.has_users_of(&auth).await? != Some(false) {
         return Ok(false);
     }
     let info = source.describe(DescribeRequest { with_users: true, ..Default::default() }).await?;
@@ -94,8 +95,8 @@ pub(crate) async fn has_users_of_source(primary: &Primary) -> bool {
     let Some(source) = primary.source().filter(|_| follows) else { return false };
     let compare = async {
         let auth = store.auth();
-        Some(match source.describe(DescribeRequest::default()).await.ok()? {
-            Some(info) => info.users_hash == users_hash(&auth),
+        Some(match source.has_users_of(&auth).await.ok()? {
+            Some(is_equal) => is_equal,
             None => {
                 source.auth_status().await.ok()?.is_none_or(|status| status == (auth.is_enabled(), auth.revision()))
             }

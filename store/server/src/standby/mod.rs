@@ -158,6 +158,7 @@ async fn lead_each_term(store: &Store, source: &Source, downloads: &Path) {
             lease_copier: Default::default(),
             used_leases: Default::default(),
             copying_users: Default::default(),
+            users_changed: Default::default(),
         };
         // Nothing that was learned about one source holds for another, or after a reset.
         let source_of = |role: &Role| (role.state.source_cluster_id, standby::group(&role.state).resets);
@@ -207,7 +208,11 @@ impl Leader<'_> {
                 let copy_all = || async { self.lease_copier.lock().await.copy_all(self).await };
                 self.repeat("read the TTLs again", TTL_INTERVAL, copy_all).await
             },
-            self.repeat("copy the source's users", COPY_INTERVAL, || self.copy_users_or_deny()),
+            self.repeat_after(
+                "copy the source's users",
+                || tokio::time::timeout(COPY_INTERVAL, self.users_changed.notified()),
+                || self.copy_users_or_deny()
+            ),
             self.repeat("compare HashKV with the source", COPY_INTERVAL, || self.verify_and_record()),
             promote_when_requested(self),
             sweep_fences(self),

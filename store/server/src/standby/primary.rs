@@ -8,7 +8,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use futures::future::Either;
-use quorate_api::{Error as ApiError, MANAGED_USER_PREFIX};
+use quorate_api::Error as ApiError;
 use quorate_core::apply::{self, Response};
 use quorate_core::auth::Caller;
 use quorate_core::command::Request;
@@ -90,7 +90,7 @@ impl Primary {
         }
     }
 
-    /// After it returns, this member has every write that the primary acknowledged before the call.
+    /// After it returns, this member has every write that the primary acknowledged before the call, and every change of a managed caller.
     ///
     /// # Errors
     /// A timeout without a quorum here or in the source, or this cluster's data is not current.
@@ -100,7 +100,7 @@ impl Primary {
             return Ok(());
         }
         let until = call.deadline_within(self.store.request_timeout());
-        Box::pin(timeout_at(until, self.catch_up_with_source(until))).await.unwrap_or(Err(ApiError::Timeout))
+        Box::pin(timeout_at(until, self.catch_up_with_source(call, until))).await.unwrap_or(Err(ApiError::Timeout))
     }
 
     /// Renews a lease. Returns its TTL in seconds, or 0 if the lease does not exist.
@@ -178,14 +178,18 @@ impl Primary {
         wait_while(Rejection::Superseded, since.map_or(until, |since| until.min(since + FOREIGN_FENCE_TIMEOUT))).await
     }
 
-    async fn catch_up_with_source(&self, until: Instant) -> Result<(), ApiError> {
+    async fn catch_up_with_source(&self, call: &Call, until: Instant) -> Result<(), ApiError> {
         let (standby, health) = (self.store.standby(), self.store.health());
         loop {
             let state = self.settled_state(Operation::ReadPrimary, until).await;
             let Some(source) = self.target(&state, Operation::ReadPrimary)? else { return Ok(()) };
             let replicated = standby.role().revision;
             let caught_up = async {
-                match source.unfenced_revision().await {
+                // The caller of this function authorizes the read, and reports invalid credentials.
+                let user = self.store.permissions(call).caller().await.unwrap_or_default().user;
+                let (revision, is_outdated) = tokio::join!(source.unfenced_revision(), is_outdated_user(source, &user));
+                match revision {
+                    Ok(_) if is_outdated != Ok(false) => None,
                     Ok(revision) if revision < replicated => Some(Err(Rejection::Diverged.into())),
                     Ok(revision) => Some(Ok(standby.until(|role| role.revision >= revision).await)),
                     Err(SourceError::Lost(_)) => None,
@@ -227,9 +231,7 @@ impl Primary {
         if store.auth().is_enabled() && may_use_lease(request) {
             self.linearizable(call).await?;
         }
-        if caller.user.starts_with(MANAGED_USER_PREFIX)
-            && Box::pin(is_outdated_user(source, &caller.user)).await != Ok(false)
-        {
+        if Box::pin(is_outdated_user(source, &caller.user)).await != Ok(false) {
             return Ok(Attempt::NoEffect(ApiError::NoConnection));
         }
         let permitted = apply::permit(&store.auth(), &store.reader(call).served_view()?, caller, request);

@@ -51,6 +51,9 @@ impl promotion::Leader for Leader<'_> {
     }
 
     async fn step(&self, step: Step) -> Result<(), Error> {
+        if matches!(step, Step::Replay(_)) {
+            Box::pin(self.await_current_users()).await;
+        }
         Leader::step(self, step).await
     }
 

@@ -63,7 +63,7 @@ impl AdminService {
         Ok(change(&*self.store()?, call, |auth| auth.changes_to_enable(enabled)).await?)
     }
 
-    /// Returns whether authentication is enabled. A standby only deletes the users that would change, and only if its source is down.
+    /// Returns whether authentication is enabled. A standby only deletes the users that would change, and only if its source has no quorum.
     pub(super) async fn manage_users(&self, request: SetUsersRequest) -> Result<bool, Status> {
         let store = self.store()?;
         if store.standby().is_standby() {
