@@ -68,27 +68,16 @@ pub(crate) fn service(own: Site<'_>, sites: &[Site<'_>], live: Option<&Value>) -
     let Some(name) = desired.group_service().filter(|_| !desired.deleting) else { return Ok(None) };
     let mut annotation = epoch.map(|epoch| format!("{:x}/{}", epoch.group, epoch.number));
     if let Some(live) = live {
-        let selected = live["spec"]["selector"][LABEL_CLUSTER].as_str().unwrap_or_default();
-        let mut owners = live["metadata"]["ownerReferences"].as_array().into_iter().flatten();
-        if live["metadata"]["labels"][LABEL_GROUP] != name
-            || !owners.any(|owner| owner["name"].as_str().is_some_and(|owner| desired.has_users_of(owner)))
-        {
+        let Some((selected, held)) = selection(desired, live) else {
             return Err(format!(
                 "Service {name} belongs to something else: choose another spec.replicationGroup.service"
             ));
-        }
-        let held = live["metadata"]["annotations"][ANNOTATION_EPOCH].as_str();
-        match epoch {
-            _ if selected == desired.name => annotation = annotation.or(held.map(str::to_owned)),
-            None => return Ok(None),
-            Some(epoch) if supersedes(epoch, held) => {}
-            Some(_) => {
-                return Err(format!(
-                    "Service {name} leads to {selected}, which this cluster has not replaced. If {selected} was promoted, this cluster \
-                     lacks its writes, and is fenced when the two meet: bring {selected} back. Only if it is permanently lost, delete \
-                     the Service to move it here"
-                ));
-            }
+        };
+        ensure_may_take_service(own, live)?;
+        if selected == desired.name {
+            annotation = annotation.or(held.map(str::to_owned));
+        } else if epoch.is_none() {
+            return Ok(None);
         }
     }
     let shares = |site: &&Site<'_>| {
@@ -117,6 +106,44 @@ pub(crate) fn service(own: Site<'_>, sites: &[Site<'_>], live: Option<&Value>) -
         service["metadata"]["resourceVersion"] = live["metadata"]["resourceVersion"].clone();
     }
     Ok(live.is_none_or(|live| holds(live, &service).is_err()).then_some(service))
+}
+
+/// The cluster that the group's Service selects, and its epoch; `None` if `live` is not that Service.
+fn selection<'a>(desired: &Desired, live: &'a Value) -> Option<(&'a str, Option<&'a str>)> {
+    let mut owners = live["metadata"]["ownerReferences"].as_array()?.iter();
+    let is_of_group = live["metadata"]["labels"][LABEL_GROUP] == desired.group_service()?
+        && owners.any(|owner| owner["name"].as_str().is_some_and(|owner| desired.has_users_of(owner)));
+    let selected = live["spec"]["selector"][LABEL_CLUSTER].as_str().unwrap_or_default();
+    is_of_group.then(|| (selected, live["metadata"]["annotations"][ANNOTATION_EPOCH].as_str()))
+}
+
+/// Fails if `own` accepts writes, although another cluster of the group is or was the primary after it.
+pub(crate) fn ensure_not_replaced(own: Site<'_>, sites: &[Site<'_>], service: Option<&Value>) -> Result<(), String> {
+    let is_successor = |site: &&Site<'_>| {
+        own.desired.has_users_of(&site.desired.name) && site.writable_epoch().is_some() && site.rank() > own.rank()
+    };
+    match sites.iter().find(is_successor).filter(|_| own.writable_epoch().is_some()) {
+        Some(site) => Err(format!(
+            "{} is the primary of the replication group, so this cluster serves no clients: let it reach that cluster through \
+             spec.standby, or remove it from spec.replicationGroup",
+            site.desired.name
+        )),
+        None => service.map_or(Ok(()), |service| ensure_may_take_service(own, service)),
+    }
+}
+
+fn ensure_may_take_service(own: Site<'_>, live: &Value) -> Result<(), String> {
+    match (own.writable_epoch(), selection(own.desired, live)) {
+        (Some(epoch), Some((selected, held))) if selected != own.desired.name && !supersedes(epoch, held) => {
+            Err(format!(
+                "Service {} leads to {selected}, which this cluster has not replaced. If {selected} was promoted, this cluster lacks its \
+             writes, and is fenced when the two meet: bring {selected} back. Only if it is permanently lost, delete the Service to \
+             move it here",
+                own.desired.group_service().unwrap_or_default()
+            ))
+        }
+        _ => Ok(()),
+    }
 }
 
 fn supersedes(epoch: Epoch, held: Option<&str>) -> bool {

@@ -47,6 +47,8 @@ pub(crate) struct Pass<'a> {
     pub tls: &'a ClusterTls,
     /// The clusters whose users get their Secrets and statuses from this one (`group::manager`).
     pub managed: &'a [String],
+    /// Whether a primary's members may serve clients when their users apply (`group::ensure_not_replaced`).
+    pub may_release: bool,
     pub now: Timestamp,
 }
 
@@ -219,7 +221,9 @@ impl Pass<'_> {
             // A certificate would give full access.
             Ok(false) if wants_auth(self.desired) => awaited(self.desired, AUTH_DISABLED),
             Ok(_) => {
-                io.serve_clients().await;
+                if self.may_release {
+                    io.serve_clients().await;
+                }
                 return State::Applied;
             }
             Err(CallError::Unsupported) => Problem::new(

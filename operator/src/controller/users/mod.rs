@@ -13,7 +13,7 @@ use jiff::Timestamp;
 use kube::api::DynamicObject;
 use kube::runtime::watcher::{self, Event};
 use kube::{Api, Client};
-use serde_json::json;
+use serde_json::{Value, json};
 
 use super::probe::Known;
 use super::watches::{self, Read};
@@ -151,8 +151,8 @@ async fn pass(shared: &Shared, namespaces: &[String], cluster: &str) -> Result<O
     };
     let Known { desired, observation, object } = &**known;
     let (observed, now) = (&observation.observed, Timestamp::now());
-    let mut live =
-        Live { shared, context: Context { client: &shared.client, desired, observation }, has_failed: false };
+    let context = Context { client: &shared.client, desired, observation };
+    let mut live = Live { shared, context, has_failed: false };
     let is_awaited = !awaiting_users(observed).is_empty();
     if desired.auth.is_none() && desired.invalid.is_none() {
         live.serve_clients().await;
@@ -166,18 +166,24 @@ async fn pass(shared: &Shared, namespaces: &[String], cluster: &str) -> Result<O
     let (own, mut tls, mut problems) =
         (site(object, desired, observation), observation.secrets.for_users(desired, observed, now), Vec::new());
     let managed = read_group(shared, own, &sites, &mut tls).await.map_err(Error::Observe)?;
-    if managed.contains(&desired.name)
-        && let Some(name) = desired.group_service()
-    {
-        let applied = apply_service(&live, own, &sites, name).await;
+    let service_name = desired.group_service().filter(|_| is_awaited || managed.contains(&desired.name));
+    let service = match service_name {
+        Some(name) => read_service(shared, desired, name).await,
+        None => Ok(None),
+    };
+    // A primary that resumes after a failover would be a second writer until it meets its successor.
+    let release = service.clone().and_then(|service| group::ensure_not_replaced(own, &sites, service.as_ref()));
+    if let Some(name) = service_name.filter(|_| managed.contains(&desired.name)) {
+        let applied = async { apply_service(&live, own, &sites, name, service?.as_ref()).await }.await;
         tls.has_group_service =
             applied.is_ok() && observed.leader().is_some() && missing_server_name(desired, observed).is_none();
         problems.extend(applied.err());
     }
+    problems.extend(release.clone().err().filter(|_| is_awaited && problems.is_empty()));
     let own_users: Vec<&QuorateUser> = all.iter().filter(|user| managed.contains(&user.spec.cluster)).collect();
     problems.extend(certificates::reconcile(&live, &own_users, tls.external.as_mut()).await);
 
-    let pass = Pass { desired, observed, tls: &tls, managed: &managed, now };
+    let pass = Pass { desired, observed, tls: &tls, managed: &managed, may_release: release.is_ok(), now };
     let (outcomes, mut report) = pass.run(&mut live, &all).await;
     let has =
         |reason: UserReason| outcomes.iter().any(|outcome| outcome.as_ref().is_err_and(|one| one.reason == reason));
@@ -224,11 +230,20 @@ async fn read_group(
 }
 
 /// The error is for the status, and delays no revocation.
-async fn apply_service(live: &Live<'_>, own: Site<'_>, sites: &[Site<'_>], name: &str) -> Result<(), String> {
+async fn read_service(shared: &Shared, desired: &Desired, name: &str) -> Result<Option<Value>, String> {
+    let found = api_of(&shared.client, &desired.namespace, Child::ClientService.kind()).get_opt(name).await;
+    Ok(found.map_err(|error| format!("cannot read Service {name}: {}", plain(&error)))?.map(|service| json!(service)))
+}
+
+async fn apply_service(
+    live: &Live<'_>,
+    own: Site<'_>,
+    sites: &[Site<'_>],
+    name: &str,
+    current: Option<&Value>,
+) -> Result<(), String> {
     let failed = |error: &dyn std::fmt::Display| format!("cannot apply Service {name}: {}", plain(&error));
-    let api = api_of(live.context.client, &own.desired.namespace, Child::ClientService.kind());
-    let current = api.get_opt(name).await.map_err(|error| failed(&error))?.map(|service| json!(service));
-    let Some(service) = group::service(own, sites, current.as_ref())? else { return Ok(()) };
+    let Some(service) = group::service(own, sites, current)? else { return Ok(()) };
     live.shared.check_lease().map_err(|error| failed(&error))?;
     act::users::apply(&live.context, &Child::ClientService, &service).await.map_err(|error| failed(&error))?;
     tracing::info!(

@@ -2,7 +2,7 @@
 //! replication and time, with CA rotations, pauses, promotions, restores and revocations. `QUORATE_TEST_LONG` adds the large scenarios.
 //!
 //! Invariants: a ready user can connect to both clusters, also with a Secret that is up to a grace period old; a revoked user does not
-//! return; and at rest the user is ready, the rotation is complete, and the Service leads to the primary.
+//! return; a primary that is known to be replaced does not resume; and at rest the user is ready, the rotation is complete, and the Service leads to the primary.
 
 mod world;
 
@@ -177,6 +177,17 @@ fn explore(mut first: World, scripts: &[&[Step]]) -> Result<usize, String> {
             .any(|(_, next, ..)| selected(next) != selected(&world) && selected(next) != world.primary())
         {
             return Err(fail("the Service leaves the primary"));
+        }
+        let releases_former_primary = |next: &World| {
+            let (former, primary) = (1 - next.primary(), &next.clusters[next.primary()]);
+            let is_known = !primary.is_down || selected(next) == next.primary();
+            is_known
+                && world.clusters[former].awaits_users
+                && next.clusters[former].serves()
+                && next.clusters[former].standby.is_writable()
+        };
+        if successors.iter().any(|(_, next, ..)| releases_former_primary(next)) {
+            return Err(fail("a replaced primary is released"));
         }
         queue.extend(
             successors.into_iter().filter(|(state, _, scripts, _)| seen.insert((state.clone(), scripts.clone()))),

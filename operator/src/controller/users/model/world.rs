@@ -194,7 +194,8 @@ impl World {
         {
             self.service = Some(service);
         }
-        let pass = Pass { desired, observed, tls: &tls, managed: &managed, now };
+        let may_release = group::ensure_not_replaced(sites[index], local, self.service.as_ref()).is_ok();
+        let pass = Pass { desired, observed, tls: &tls, managed: &managed, may_release, now };
         let (outcomes, report) = pass.run(&mut (&mut *self, index), &declared).now_or_never().unwrap();
         for (user, outcome) in self.declared.iter_mut().zip(&outcomes).filter(|(user, _)| pass.manages(user)) {
             user.status = Some(users::status(user, outcome, now));
