@@ -10,7 +10,7 @@ use quorate_harness::{Process, member_flags};
 use tempfile::TempDir;
 use tonic::transport::{Channel, Endpoint};
 
-use crate::flags::STEADY;
+use crate::flags::{STEADY, TRANSFERS};
 use crate::paths::quorate_path;
 use crate::ports::{Port, free_port};
 use crate::process::{TIMEOUT, await_ready, start_member};
@@ -40,6 +40,7 @@ impl Cluster {
             let mut command = Command::new(quorate_path());
             command
                 .env_clear()
+                .env(TRANSFERS, "false")
                 .args(member_flags(&format!("m{n}"), &data, &client, peer, peer))
                 .args([&format!("--initial-cluster={}", all.join(",")), "--socket-reuse-port"])
                 .args((count > 1).then_some(STEADY))

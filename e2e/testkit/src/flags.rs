@@ -8,6 +8,9 @@ use quorate_harness::member_flags;
 /// An election fails the requests in flight. When a leader dies, the next one is elected correspondingly later.
 pub const STEADY: &str = "--election-timeout=5000";
 
+/// The variable of `--transfer-from-slow-leader`. Test members set it to false, so that a busy machine does not move their leader.
+pub const TRANSFERS: &str = "QUORATE_TRANSFER_FROM_SLOW_LEADER";
+
 /// The peer URL of a single member, which is never dialled. A fixed URL gives Quorate and etcd the same IDs.
 pub const PEER: &str = "http://127.0.0.1:1";
 

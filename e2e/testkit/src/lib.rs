@@ -18,7 +18,7 @@ mod small_disk;
 
 pub use cluster::Cluster;
 pub use collector::{Collector, OtelCollector};
-pub use flags::{PEER, STEADY, single_member_flags};
+pub use flags::{PEER, STEADY, TRANSFERS, single_member_flags};
 pub use http::{HttpResponse, http, http_get, try_http};
 pub use member::{Member, authorized};
 pub use paths::{binary, cached, etcd_path, quorate_path, repository, target_tmpdir, tool_path};

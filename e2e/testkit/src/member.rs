@@ -17,7 +17,7 @@ use quorate_api::etcdserverpb::maintenance_client::MaintenanceClient;
 use quorate_harness::{Process, Status, log_tail, member_flags};
 use tonic::transport::{Channel, Endpoint};
 
-use crate::flags::STEADY;
+use crate::flags::{STEADY, TRANSFERS};
 use crate::http::http_get;
 use crate::paths::{etcd_path, quorate_path};
 use crate::ports::free_port;
@@ -194,6 +194,7 @@ impl Member {
         let mut command = Command::new(binary);
         command
             .env_clear()
+            .env(TRANSFERS, "false")
             .envs(self.environment.iter().map(|(name, value)| (name, value)))
             .envs(failpoints.map(|failpoints| ("FAILPOINTS", failpoints)))
             .args(member_flags(&self.name, &self.data_dir(), &self.client_url(), &self.peer_url(), &self.peer_url()))

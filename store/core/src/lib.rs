@@ -7,7 +7,7 @@
 //! - the effect of a committed command: `apply`, `mvcc` (keys and their versions), `auth`, `membership`, `alarms`,
 //!   `integrity` (the hash that members compare), `changes` (the ordered log of all effects)
 //! - logic built on that state: `lease` (lease expiry), `watch` (event delivery), `compactor` (automatic compaction),
-//!   `history` (authors, and reads of retained history), `full_disk`, `startup`
+//!   `history` (authors, and reads of retained history), `full_disk`, `health` (slow members), `startup`
 //! - storage: `backend` (the interface), `memory` (the implementation for tests and the simulator)
 //!
 //! Invariant: nothing here does I/O, reads a clock, generates random numbers, starts threads or awaits. The manifest
@@ -23,6 +23,7 @@ pub mod compactor;
 mod compat;
 pub mod feature;
 pub mod full_disk;
+pub mod health;
 pub mod history;
 pub mod integrity;
 pub mod lease;

@@ -239,6 +239,7 @@ pub(crate) static METHODS: &[Method] = methods! {
         SetTimers            Unary        Root        All    Unused  Normal         Local;
         SetLimits            Unary        Root        All    Unused  Normal         Local;
         SetLogLevel          Unary        Root        All    Unused  Normal         Local;
+        SetLeaderPreference  Unary        Root        All    Unused  Normal         Local;
         SetAuth              Unary        Root        All    Unused  Normal         Local;
         SetUsers             Unary        Root        All    Unused  Normal         Local;
         CompareUsers         Unary        Root        All    Unused  Normal         Local;

@@ -194,7 +194,7 @@ impl Cluster {
             What::Worked { id, .. } => self.with(id, |cluster, host| host.worked(cluster)),
             What::Flushed { id, flushing, .. } => self.with(id, |cluster, host| {
                 let Some(process) = &mut host.process else { return };
-                process.flushed(&cluster.env, &mut host.dir, flushing);
+                process.flushed(&mut cluster.env, &mut host.dir, flushing);
                 host.turn(cluster);
             }),
             What::SnapshotBuilt { id, .. } => self.with(id, |cluster, host| {

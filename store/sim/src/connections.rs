@@ -170,6 +170,7 @@ impl Lines {
             Packet::Snapshot { boot, .. } => env.at(at, What::SnapshotSent { id, boot, to, installed: false }),
             Packet::Forward { proposals, .. } => env.at(at, What::GivenBack { id, boot, proposals }),
             Packet::Reject { .. }
+            | Packet::Health(_)
             | Packet::Reachable { .. }
             | Packet::AskHashes { .. }
             | Packet::Hashes { .. }

@@ -6,7 +6,7 @@ use std::collections::BTreeMap;
 use crate::options::Options;
 
 /// Every fault that a suite must have injected.
-pub const FAULTS: [&str; 74] = [
+pub const FAULTS: [&str; 77] = [
     "messages lost",
     "messages delayed",
     "messages duplicated",
@@ -60,6 +60,9 @@ pub const FAULTS: [&str; 74] = [
     "snapshots installed",
     "old entries read for followers",
     "leaderships handed over",
+    "transfers from slow leaders",
+    "batches applied before their sync",
+    "flushes that waited for the log",
     "members added",
     "members added after the faults",
     "learners promoted",

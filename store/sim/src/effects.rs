@@ -2,6 +2,7 @@
 //! `wal_thread.rs`.
 
 use bytes::{Bytes, BytesMut};
+use quorate_core::health::TransferReason;
 use quorate_core::log::SnapshotMeta;
 use quorate_core::mvcc::verify_rows;
 use quorate_core::node::{Effect, Event};
@@ -40,6 +41,7 @@ impl Host {
             let events = std::mem::take(&mut process.events);
             let node = &mut process.node;
             node.set_clock(cluster.env.now.cast_signed(), process.machine.feature_level());
+            node.set_monotonic_clock(cluster.env.now);
             let effects = if self.dir.log.lock().is_corrupt() {
                 guard::catch(|| node.turn(events))
             } else {
@@ -120,6 +122,14 @@ impl Host {
                 let (boot, proposals) = (self.dir.boot, process.keep_wanted(cluster, proposals));
                 process.lines.post(cluster, to, Packet::Forward { boot, sequence, term, proposals });
             }
+            Effect::ReportHealth { to, report } if process.lines.is_connected(to) => {
+                process.lines.post(cluster, to, Packet::Health(report));
+            }
+            Effect::ReportHealth { .. } => {}
+            Effect::Transferring { reason: TransferReason::Slow(_), .. } => {
+                cluster.env.count("transfers from slow leaders")
+            }
+            Effect::Transferring { .. } => cluster.env.count("transfers to preferred members"),
             Effect::Refuse { to, proposals } => process.lines.post(cluster, to, Packet::Reject { proposals }),
             Effect::Persist { number, hard_state, entries, snapshot } => {
                 cluster.env.note(self.id, "persists {} with {} entries", [number, entries.len() as u64, 0]);
@@ -135,7 +145,13 @@ impl Host {
                 cluster.env.count("self-repair: databases replaced without their log");
                 self.install(cluster, Persist { number, hard_state, entries }, snapshot, false);
             }
-            Effect::Apply(entries) => self.hand_to_storage(cluster, Work::Apply(entries)),
+            Effect::Apply(entries) => {
+                let first_unsynced = process.jobs.iter().find_map(|job| job.entries.first());
+                if first_unsynced.zip(entries.last()).is_some_and(|(unsynced, last)| unsynced.index <= last.index) {
+                    cluster.env.count("batches applied before their sync");
+                }
+                self.hand_to_storage(cluster, Work::Apply(entries));
+            }
             Effect::ApplyChange { entry, payload } => {
                 self.hand_to_storage(cluster, Work::ApplyChange { entry, payload });
             }

@@ -100,7 +100,7 @@ impl Cluster {
                 }
             }
             Kind::SlowLeader => {
-                host.fsync_micros = chance.pick(&[100_000, 300_000]);
+                host.fsync_micros = chance.pick(&[100_000, 300_000, 1_000_000]);
                 self.env.count("slow disks");
             }
             Kind::CutInSync => host.cut_in_sync = true,

@@ -23,6 +23,8 @@ pub struct Flushing {
     batches: usize,
     /// The applied index at that time.
     applied: Index,
+    /// The last persist that was pending at that time.
+    persist: Option<u64>,
 }
 
 impl Process {
@@ -44,20 +46,33 @@ impl Process {
         }
         self.flush_waits = false;
         let applied = self.machine.applied().index;
-        let flushing = Flushing { name: dir.name.clone(), batches: self.unflushed.len(), applied };
+        let persist = self.jobs.back().map(|job| job.number).or(self.syncing);
+        let flushing = Flushing { name: dir.name.clone(), batches: self.unflushed.len(), applied, persist };
         let at = env.now + chance.between(2_000, 50_000);
         env.at(at, What::Flushed { id: self.id, boot: self.boot, flushing });
     }
 
-    pub(crate) fn flushed(&mut self, env: &Env, dir: &mut DataDir, flushing: Flushing) {
+    pub(crate) fn flushed(&mut self, env: &mut Env, dir: &mut DataDir, flushing: Flushing) {
+        // As in the server, a flush waits for the log, unless that has no space.
+        if self.syncing.is_some()
+            && flushing.persist.is_some_and(|awaited| self.synced < awaited)
+            && !env.has(Bug::FlushUnsynced)
+        {
+            env.count("flushes that waited for the log");
+            return env.after(20_000, What::Flushed { id: self.id, boot: self.boot, flushing });
+        }
         self.flushing = false;
         let keep_entries = env.keep_entries;
-        let Flushing { name, batches, applied } = flushing;
+        let Flushing { name, batches, applied, .. } = flushing;
         if name != dir.name {
             // A snapshot replaced the database during the flush. In the server, the old database still completes its
             // flush.
             self.events.push(Event::Flushed { applied, keep_entries });
             return;
+        }
+        let first_unsynced = self.jobs.iter().find_map(|job| job.entries.first());
+        if first_unsynced.is_some_and(|entry| entry.index <= applied) && !dir.log.lock().is_full() {
+            env.violate(format!("member {} flushes entry {applied} before its log has synced it", self.id));
         }
         for batch in self.unflushed.drain(..batches) {
             dir.database.write(&batch);

@@ -117,6 +117,8 @@ pub struct Process {
     pub asked_back_ms: Option<u64>,
     /// Number of the persist whose sync is in progress.
     pub syncing: Option<u64>,
+    /// Number of the last persist whose sync has completed.
+    pub synced: u64,
     pub built: Option<(SnapshotMeta, Memory)>,
     /// When the next tick should come.
     pub tick_due: u64,
@@ -309,6 +311,7 @@ impl Host {
             space_responder: SpaceResponder::default(),
             asked_back_ms: None,
             syncing: None,
+            synced: 0,
             built: None,
             tick_due: 0,
             next_counter: 0,

@@ -156,8 +156,10 @@ impl Process {
             Some(Step::AskForSnapshot) => self.events.push(Event::RequestSnapshot),
             Some(Step::HandOver) => {
                 let (progress, membership) = (&self.node.progress(), self.machine.membership());
-                let is_connected = &|id| self.lines.is_connected(id);
-                if let Some(to) = (Succession { this: id, progress, membership, alarms, is_connected }).for_rebuild() {
+                let (is_connected, preferred) = (&|id| self.lines.is_connected(id), &self.node.assessment().successors);
+                if let Some(to) =
+                    (Succession { this: id, progress, membership, alarms, is_connected, preferred }).for_rebuild()
+                {
                     env.count("integrity: leaders with wrong data that handed over");
                     self.events.push(Event::Transfer { to });
                 }

@@ -44,6 +44,7 @@ pub enum Packet {
     Reject {
         proposals: Vec<Proposal>,
     },
+    Health(quorate_core::health::Report),
     /// The leader wants the member's hashes.
     AskHashes {
         boot: u64,
@@ -300,6 +301,7 @@ impl Host {
                 let proposals = process.keep_wanted(cluster, proposals);
                 process.events.push(Event::Refused { proposals });
             }
+            Packet::Health(report) => process.events.push(Event::Health { from, report }),
             Packet::Reachable { boot: sender, line, announcement } => {
                 process.lines.heard(&cluster.env, (from, sender), line, announcement)
             }

@@ -43,6 +43,8 @@ pub enum Bug {
     SweepAbove,
     /// Flushes the applied index before the rows of its last batch.
     FlushApart,
+    /// Flushes entries that the log has not synced.
+    FlushUnsynced,
     /// Leaves the last event out of messages with several.
     DropEvent,
     /// Sends a message with events twice.

@@ -78,6 +78,7 @@ impl Host {
     pub(crate) fn synced(&mut self, cluster: &mut Cluster) {
         let Some(process) = &mut self.process else { return };
         let Some(number) = process.syncing.take() else { return };
+        process.synced = number;
         if !self.sync(cluster) {
             return;
         }

@@ -13,13 +13,15 @@ pub struct Succession<'a> {
     pub alarms: &'a Alarms,
     /// Raft counts a member that has just stopped as active for another election timeout.
     pub is_connected: &'a dyn Fn(MemberId) -> bool,
+    /// See `health::Assessment::successors`.
+    pub preferred: &'a [MemberId],
 }
 
 impl Succession<'_> {
-    /// The most caught-up other voter. A corrupt or disconnected one is the last choice.
+    /// The most caught-up other voter, a preferred one if possible. A corrupt or disconnected one is the last choice.
     pub fn best(self) -> Option<MemberId> {
-        let is_last_choice = |id| self.alarms.is_corrupt(id) || !(self.is_connected)(id);
-        successor(self.progress, self.membership, self.this, is_last_choice)
+        let rank = |id| (!self.alarms.is_corrupt(id) && (self.is_connected)(id), self.preferred.contains(&id));
+        best_successor(self.progress, self.this, |id| self.membership.is_lasting_voter(id), rank)
     }
 
     /// The successor of a leader that is to be rebuilt. It sends the new data, so it must not be corrupt.
@@ -35,21 +37,20 @@ pub fn successor(
     this: MemberId,
     is_last_choice: impl Fn(MemberId) -> bool,
 ) -> Option<MemberId> {
-    best_successor(progress, this, |id| membership.is_lasting_voter(id), is_last_choice)
+    best_successor(progress, this, |id| membership.is_lasting_voter(id), |id| !is_last_choice(id))
 }
 
-/// The best leader to replace `this`: the eligible, recently active member with the longest log. A member for which
-/// `is_last_choice` is true is chosen only if there is no other.
-pub(crate) fn best_successor(
+/// The best leader to replace `this`: the eligible, recently active member with the highest rank, and then the longest log.
+pub(crate) fn best_successor<R: Ord>(
     progress: &[Progress],
     this: MemberId,
     may_lead: impl Fn(MemberId) -> bool,
-    is_last_choice: impl Fn(MemberId) -> bool,
+    rank: impl Fn(MemberId) -> R,
 ) -> Option<MemberId> {
     progress
         .iter()
         .filter(|progress| progress.id != this && progress.recently_active && may_lead(progress.id))
-        .max_by_key(|progress| (!is_last_choice(progress.id), progress.match_index))
+        .max_by_key(|progress| (rank(progress.id), progress.match_index))
         .map(|progress| progress.id)
 }
 
@@ -86,8 +87,15 @@ mod tests {
         let progress = [(2, 7), (3, 8)].map(|(id, match_index)| Progress { id, match_index, recently_active: true });
         let chosen = |corrupt: &[MemberId], is_connected: &dyn Fn(MemberId) -> bool| {
             let alarms = Alarms { raised: corrupt.iter().map(|id| (AlarmType::Corrupt.into(), *id)).collect() };
-            Succession { this: 1, progress: &progress, membership: &three(), alarms: &alarms, is_connected }
-                .for_rebuild()
+            Succession {
+                this: 1,
+                progress: &progress,
+                membership: &three(),
+                alarms: &alarms,
+                is_connected,
+                preferred: &[],
+            }
+            .for_rebuild()
         };
         assert_eq!((chosen(&[], &|_| true), chosen(&[], &|id| id == 2)), (Some(3), Some(2)));
         assert_eq!((chosen(&[3], &|_| true), chosen(&[2, 3], &|_| true)), (Some(2), None));

@@ -47,7 +47,11 @@ impl Node {
         match event {
             // Unflushed changes still grow older.
             Event::Tick => self.flush.pass(self.tick_ms),
-            Event::Message(_) | Event::Transfer { .. } | Event::PeerDown { .. } => {}
+            Event::Message(_)
+            | Event::Health { .. }
+            | Event::Measured(_)
+            | Event::Transfer { .. }
+            | Event::PeerDown { .. } => {}
             Event::Propose(proposal) => self.reject_proposals(vec![proposal], effects),
             Event::Forwarded { proposals, .. } => self.reject_proposals(proposals, effects),
             Event::Refused { proposals } => {

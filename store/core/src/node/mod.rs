@@ -5,8 +5,8 @@
 //!
 //! Guarantees:
 //! - a message that makes a promise (a vote, an append response) is sent only after the promised state is durable;
-//! - an entry is applied once, in order, after it is committed; a membership change is applied alone, after everything
-//!   before it;
+//! - an entry is applied once, in order, after it is committed, even if only other members have synced it; a membership change is applied
+//!   alone, after everything before it and after its sync;
 //! - the log is truncated only below what the database holds durably, and not where a connected follower still needs
 //!   it;
 //! - a removed voter leaves only when a majority of the remaining voters knows of its removal;
@@ -17,6 +17,7 @@ mod alone;
 mod apply;
 mod fence;
 mod flush;
+mod health;
 mod in_flight;
 mod persist;
 mod propose;
@@ -36,6 +37,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use bytes::Bytes;
 
 use crate::command::CommandId;
+use crate::health::{Cause, Local, Monitor, Report, TransferReason};
 use crate::log::{ConfState, Entry, HardState, Index, MemberId, SnapshotMeta, Term};
 use crate::replica::{DatabaseState, LogRange, LogReadError, LogReader, Loss, Message, Progress, Replica, Role, Start};
 
@@ -49,6 +51,12 @@ pub enum Event {
     /// One heartbeat interval passed.
     Tick,
     Message(Message),
+    /// What the server has measured since the last tick.
+    Measured(Local),
+    Health {
+        from: MemberId,
+        report: Report,
+    },
     /// The process or its machine was paused for this long, without ticks. Raft does not count this time, but waiting
     /// proposals age by it.
     Paused {
@@ -173,6 +181,16 @@ pub enum Event {
 #[derive(Debug)]
 pub enum Effect {
     Send(Message),
+    /// Send this to a member that supports it. It may be lost.
+    ReportHealth {
+        to: MemberId,
+        report: Report,
+    },
+    /// Only for logs and metrics: this leader has started a transfer that was not requested.
+    Transferring {
+        to: MemberId,
+        reason: TransferReason,
+    },
     Forward {
         to: MemberId,
         sequence: u64,
@@ -226,7 +244,7 @@ pub enum Effect {
     /// No follower needs the built snapshot any more: delete its files.
     DropSnapshot,
     /// Flush the database, so that it is durable without the log, then report `Flushed`. A full disk may delay this. At most one flush is
-    /// pending.
+    /// pending. Like any other flush, it must first wait for the earlier persists, because entries may be applied before they are synced.
     Flush,
     /// This member does not need the log below `below`; followers may still need it from `wanted_from`. Truncate as far
     /// as disk space requires, then report `LogCut`.
@@ -280,6 +298,9 @@ pub struct Node {
     flush: flush::Flush,
     space: space::Space,
     snapshot: snapshot::Retained,
+    health: Monitor,
+    /// The feature level lets a member recover if its database is ever ahead of its log.
+    may_apply_unsynced: bool,
     fenced: bool,
     /// Consecutive unfenced ticks without a known leader.
     leaderless_ticks: u64,
@@ -305,6 +326,8 @@ impl Node {
             flush: flush::Flush::new(flush),
             space: space::Space::default(),
             snapshot: snapshot::Retained::default(),
+            health: Monitor::default(),
+            may_apply_unsynced: false,
             fenced: false,
             leaderless_ticks: 0,
             alone: None,
@@ -322,6 +345,7 @@ impl Node {
     pub fn set_clock(&mut self, unix_ms: i64, feature_level: u32) {
         self.commit_time_ms = (feature_level >= crate::feature::CHANGE_LOG).then_some(unix_ms);
         self.in_flight.binds_terms = feature_level >= crate::feature::BOUND_PROPOSALS;
+        self.may_apply_unsynced = feature_level >= crate::feature::SELF_REPAIR;
     }
 
     /// Processes events in order and returns the effects. The first turn, without events, dispatches the committed
@@ -393,7 +417,9 @@ impl Node {
 
     fn step(&mut self, event: Event, effects: &mut Vec<Effect>) {
         match event {
-            Event::Tick => self.tick(),
+            Event::Tick => self.tick(effects),
+            Event::Measured(local) => self.health.observe(local),
+            Event::Health { from, report } => self.health.receive(from, report),
             Event::Message(message) => {
                 self.heard.insert(message.from(), self.ticks);
                 self.replica.set_dispatched(self.apply.dispatched());
@@ -430,7 +456,10 @@ impl Node {
             Event::Database(state) => self.replica.set_database_state(state),
             Event::Defragmented => self.snapshot.is_outdated = true,
             Event::SnapshotFailed => self.snapshot_failed(effects),
-            Event::Transfer { to } => self.replica.transfer_leader(to),
+            Event::Transfer { to } => {
+                self.health.note_requested_transfer();
+                self.replica.transfer_leader(to);
+            }
             Event::Unreachable { id } => self.replica.report_unreachable(id),
             Event::PeerDown { id } => {
                 self.in_flight.leader_down(id);
@@ -448,17 +477,21 @@ impl Node {
         }
     }
 
-    fn tick(&mut self) {
+    fn tick(&mut self, effects: &mut Vec<Effect>) {
         self.ticks += 1;
         self.replica.tick();
         self.leaderless_ticks = if self.replica.leader() == 0 { self.leaderless_ticks + 1 } else { 0 };
         self.flush.pass(self.tick_ms);
-        self.transfer_leadership_if_disk_unusable();
+        self.tick_health(effects);
+        if let Some(to) = self.transfer_leadership_if_disk_unusable() {
+            effects.push(Effect::Transferring { to, reason: TransferReason::Slow(Cause::Disk) });
+        }
         self.age_proposals(self.tick_ms);
     }
 
     /// Turns everything that raft has ready into effects.
     fn pump(&mut self, effects: &mut Vec<Effect>) {
+        self.replica.allow_unsynced(self.may_apply_unsynced && !self.space.is_full());
         loop {
             while self.replica.has_output() {
                 let output = self.replica.output();

@@ -29,6 +29,7 @@ struct Waiting {
     since: u64,
     /// The size of its entries.
     bytes: usize,
+    last_index: Option<Index>,
     withheld: Option<Withheld>,
     change_committed: bool,
     messages: Vec<Message>,
@@ -49,7 +50,13 @@ impl Order {
         self.waiting.iter().filter(|waiting| !waiting.durable).count()
     }
 
-    /// Bytes of their entries.
+    /// The same, without those whose entries are committed up to this index, because other members have synced them.
+    pub fn outstanding_above(&self, commit: Index) -> usize {
+        let is_needed = |waiting: &&Waiting| !waiting.durable && waiting.last_index.is_none_or(|last| last > commit);
+        self.waiting.iter().filter(is_needed).count()
+    }
+
+    /// Bytes of the outstanding entries.
     pub fn outstanding_bytes(&self) -> usize {
         self.waiting.iter().filter(|waiting| !waiting.durable).map(|waiting| waiting.bytes).sum()
     }
@@ -124,10 +131,14 @@ impl Node {
             durable: !must_sync,
             since: self.ticks,
             bytes: entries.iter().map(|entry| entry.data.len()).sum(),
+            last_index: entries.last().map(|entry| entry.index),
             withheld,
             change_committed: change_committed.is_some(),
             messages: messages_after,
         });
+        if must_sync {
+            self.health.note_log(false, true);
+        }
         if let Some(meta) = snapshot.as_ref().or(database.as_ref()) {
             self.persists.installing.push_back((number, meta.index));
             self.in_flight.hide_until(meta.term, meta.index);
@@ -150,6 +161,7 @@ impl Node {
         for waiting in self.persists.waiting.iter_mut().take_while(|waiting| waiting.number <= number) {
             waiting.durable = true;
         }
+        self.health.note_log(true, self.persists.waits_since().is_some());
         self.release_durable(effects);
     }
 

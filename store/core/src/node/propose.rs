@@ -24,7 +24,7 @@ const QUEUE_ITEMS_MAX: usize = 65_536;
 const QUEUE_BYTES_MAX: usize = 128 << 20;
 /// Commands are packed into one entry up to this many bytes; a larger command gets a separate entry.
 const ENTRY_BYTES_MAX: usize = 1 << 20;
-/// While this many persists are outstanding on the leader, new proposals accumulate for the next entry.
+/// While this many persists are outstanding on the leader and not committed, new proposals accumulate for the next entry.
 const PERSISTS_OUTSTANDING_MAX: usize = 2;
 /// The default request timeout is this plus two election timeouts. It applies to proposals that carry no timeout.
 const REQUEST_TIMEOUT_MS_BASE: u64 = 5_000;
@@ -315,7 +315,10 @@ impl Node {
         if self.replica.transferring_to().is_some() {
             return;
         }
-        while self.persists.outstanding() < PERSISTS_OUTSTANDING_MAX && self.keeps_up() {
+        while self.persists.outstanding_above(self.replica.commit()) < PERSISTS_OUTSTANDING_MAX
+            && self.log_has_capacity()
+            && self.keeps_up()
+        {
             self.proposals.drop_abandoned();
             let Some(first) = self.proposals.waiting.front() else { return };
             let proposed = match &first.proposal.payload {

@@ -42,6 +42,12 @@ pub(super) struct Space {
     last_transfer: Option<(u64, MemberId)>,
 }
 
+impl Space {
+    pub fn is_full(&self) -> bool {
+        self.full
+    }
+}
+
 impl Node {
     pub(super) fn disk_full(&mut self) {
         self.space.full = true;
@@ -54,7 +60,7 @@ impl Node {
 
     /// Whether this member can store and apply entries, as a leader must.
     pub(super) fn has_usable_disk(&self) -> bool {
-        (!self.space.full || self.space.may_lead) && !self.is_stalled() && !self.is_corrupt()
+        (!self.space.full || self.space.may_lead) && !self.is_disk_stalled() && !self.is_corrupt()
     }
 
     fn is_corrupt(&self) -> bool {
@@ -62,20 +68,21 @@ impl Node {
     }
 
     /// Transfers leadership if this member cannot store entries. Called at every tick, because such a member can still
-    /// be elected later.
-    pub(super) fn transfer_leadership_if_disk_unusable(&mut self) {
+    /// be elected later. Returns the target.
+    pub(super) fn transfer_leadership_if_disk_unusable(&mut self) -> Option<MemberId> {
         if self.has_usable_disk() || self.replica.role() != Role::Leader || self.replica.transferring_to().is_some() {
-            return;
+            return None;
         }
         let timeouts = if self.is_corrupt() { RETRY_HALTED_ELECTION_TIMEOUTS } else { RETRY_ELECTION_TIMEOUTS };
         let pause = timeouts * self.replica.election_ticks() as u64;
         if self.space.last_transfer.is_some_and(|(tick, _)| self.ticks < tick + pause) {
-            return;
+            return None;
         }
-        if let Some(to) = self.replica.successor(self.space.last_transfer.map(|(_, tried)| tried)) {
-            self.space.last_transfer = Some((self.ticks, to));
-            self.replica.transfer_leader(to);
-        }
+        let tried = self.space.last_transfer.map(|(_, tried)| tried);
+        let to = self.replica.successor_preferring(&self.health.successors(), tried)?;
+        self.space.last_transfer = Some((self.ticks, to));
+        self.replica.transfer_leader(to);
+        Some(to)
     }
 
     /// Changes heartbeat responses so that they request no entries. Normally a leader reacts to each response by
@@ -94,22 +101,30 @@ impl Node {
     }
 
     /// Whether a log sync or an apply batch is taking too long.
-    fn is_stalled(&self) -> bool {
-        let timeout = self.replica.election_ticks() as u64;
-        let lasts = |since: Option<u64>, timeouts| since.is_some_and(|since| self.ticks >= since + timeouts * timeout);
-        lasts(self.persists.waits_since(), STALL_ELECTION_TIMEOUTS)
-            || lasts(self.apply.waits_since(), STALL_APPLY_ELECTION_TIMEOUTS)
+    fn is_disk_stalled(&self) -> bool {
+        self.is_log_stalled()
+            || self.has_lasted(self.apply.waits_since(), STALL_APPLY_ELECTION_TIMEOUTS)
+            || self.health.is_stalled()
+    }
+
+    pub(super) fn is_log_stalled(&self) -> bool {
+        self.has_lasted(self.persists.waits_since(), STALL_ELECTION_TIMEOUTS)
+    }
+
+    fn has_lasted(&self, since: Option<u64>, election_timeouts: u64) -> bool {
+        since.is_some_and(|since| self.ticks >= since + election_timeouts * self.replica.election_ticks() as u64)
     }
 
     /// Whether to accept a message. If its entries exceed the backlog limits, it is dropped as if it were lost on the
     /// network.
     pub(super) fn has_capacity_for(&self, message: &Message) -> bool {
+        !message.has_entries() || (self.log_has_capacity() && self.apply.backlog().1 < BACKLOG_BYTES_MAX)
+    }
+
+    pub(super) fn log_has_capacity(&self) -> bool {
         let is_stuck = self.space.full || self.apply.is_halted();
         let persists_max = if is_stuck { PERSISTS_FULL_MAX } else { PERSISTS_MAX };
-        !message.has_entries()
-            || (self.persists.outstanding() < persists_max
-                && self.persists.outstanding_bytes() < BACKLOG_BYTES_MAX
-                && self.apply.backlog().1 < BACKLOG_BYTES_MAX)
+        self.persists.outstanding() < persists_max && self.persists.outstanding_bytes() < BACKLOG_BYTES_MAX
     }
 
     /// Whether this leader may propose more, because its database keeps up. A leader that cannot apply anything still

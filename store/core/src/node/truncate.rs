@@ -8,9 +8,9 @@ use crate::log::Index;
 const SILENT_ELECTION_TIMEOUTS: u64 = 10;
 
 impl Node {
-    /// Requests a log truncation. Invariant: only applied entries are deleted, whatever the server reports as durable.
+    /// Requests a log truncation. Invariant: only applied and synced entries are deleted, whatever the server reports as durable.
     pub(super) fn cut_log(&mut self, applied: Index, keep_entries: u64, effects: &mut Vec<Effect>) {
-        let below = (applied.min(self.apply.applied()) + 1).saturating_sub(keep_entries);
+        let below = (applied.min(self.replica.applied_and_synced()) + 1).saturating_sub(keep_entries);
         if below > 1 {
             effects.push(Effect::CutLog { below, wanted_from: self.log_wanted_from() });
         }

@@ -10,6 +10,7 @@ mod database_repair;
 mod departure;
 mod failover;
 mod fetch;
+mod followers;
 mod log_recovery;
 mod log_transfer;
 mod loss;
@@ -19,6 +20,7 @@ mod start;
 mod store;
 #[cfg(test)]
 mod tests;
+mod unsynced;
 
 pub use crate::compat::in_replica::*;
 pub use crate::log::Progress;
@@ -36,7 +38,7 @@ use raft::StateRole;
 use raft::eraftpb::{EntryType, MessageType};
 
 use crate::log::{ConfState, Entry, EntryKind, HardState, Index, MemberId, SnapshotMeta, Term};
-use crate::membership::{Change, best_successor};
+use crate::membership::Change;
 use store::LogStore;
 
 type Raft = raft::Raft<LogStore>;
@@ -126,6 +128,7 @@ pub struct Replica {
     failover: Option<failover::Failover>,
     repair: database_repair::DatabaseRepair,
     log_recovery: log_recovery::LogRecovery,
+    cursors: unsynced::Cursors,
 }
 
 impl Replica {
@@ -173,6 +176,7 @@ impl Replica {
             failover: None,
             repair: database_repair::DatabaseRepair::default(),
             log_recovery: log_recovery::LogRecovery::default(),
+            cursors: unsynced::Cursors::new(applied),
         };
         replica.clock.draw_timeout(&mut replica.node.raft);
         // As in etcd, a starting member waits only for the random part of the timeout plus one tick before it
@@ -247,43 +251,20 @@ impl Replica {
         !self.node.raft.prs().conf().to_conf_state().voters_outgoing.is_empty()
     }
 
+    pub(crate) fn conf_state(&self) -> ConfState {
+        convert::conf_state(&self.node.raft.prs().conf().to_conf_state())
+    }
+
+    pub(crate) fn has_unapplied_change(&self) -> bool {
+        self.node.raft.raft_log.store.first_change_above(0).is_some()
+    }
+
     pub fn election_ticks(&self) -> usize {
         self.clock.ticks
     }
 
     pub fn transferring_to(&self) -> Option<MemberId> {
         self.node.raft.lead_transferee
-    }
-
-    /// The progress of every member, as this leader knows it. Empty if this member does not lead.
-    pub fn progress(&self) -> Vec<Progress> {
-        if self.role() != Role::Leader {
-            return Vec::new();
-        }
-        let of = |(id, progress): (&u64, &raft::Progress)| Progress {
-            id: *id,
-            match_index: progress.matched,
-            recently_active: (progress.recent_active && !self.needs_repair(*id)) || *id == self.id(),
-        };
-        self.node.raft.prs().iter().map(of).collect()
-    }
-
-    /// The first entry that any follower for which `responds` is true may still need from this leader; one above the
-    /// last entry if none needs any. A follower that is receiving a snapshot will need the entries after it.
-    pub fn log_wanted_from(&self, responds: impl Fn(MemberId) -> bool) -> Index {
-        let after = self.last_index() + 1;
-        if self.role() != Role::Leader {
-            return after;
-        }
-        let others = self.node.raft.prs().iter().filter(|(id, _)| **id != self.id() && responds(**id));
-        others.map(|(_, progress)| progress.matched.max(progress.pending_snapshot) + 1).min().unwrap_or(after)
-    }
-
-    /// The target for a leadership transfer: the recently active, remaining voter with the longest log. `tried` is the
-    /// target of an earlier failed transfer, and is chosen only if there is no other.
-    pub fn successor(&self, tried: Option<MemberId>) -> Option<MemberId> {
-        let voters = self.node.raft.prs().conf().to_conf_state().voters;
-        best_successor(&self.progress(), self.id(), |id| voters.contains(&id), |id| Some(id) == tried)
     }
 
     /// Advances raft's clock by one heartbeat interval.
@@ -495,12 +476,7 @@ impl Replica {
     pub fn persisted(&mut self, number: u64) {
         self.commits.advance(&mut self.node, |node| node.on_persist_ready(number));
         self.log_recovery.finish_if_durable(&self.node.raft);
-    }
-
-    /// Everything up to `index` is applied.
-    pub fn applied(&mut self, index: Index) {
-        self.node.advance_apply_to(index);
-        self.node.mut_store().release(index);
+        self.advance_raft_applied();
     }
 
     /// Applies a membership change to raft. Returns the new configuration.
@@ -548,6 +524,7 @@ impl Replica {
         let number = ready.number();
         if let Some(meta) = &snapshot {
             self.node.mut_store().install(meta.clone());
+            self.cursors.skip_to(meta.index);
         }
         self.node.mut_store().append(&entries);
         let change = |now: HardState| self.node.raft.raft_log.store.first_change_in(stored.commit, now.commit);
@@ -559,6 +536,8 @@ impl Replica {
         // A new commit index alone is not written, so the next group carries it. After a crash, it reveals a majority's loss (`loss.rs`).
         let hard_state = hard_state.or(must_sync.then_some(stored));
         self.node.advance_append_async(ready);
+        let committed = self.hand_out(committed);
+        self.advance_raft_applied();
         self.clock.overwrite_timeout(&mut self.node.raft);
         let persist = Persist {
             number,

@@ -3,6 +3,7 @@
 
 use std::cell::{Cell, RefCell};
 use std::collections::{BTreeSet, VecDeque};
+use std::ops::RangeInclusive;
 
 use raft::eraftpb;
 use raft::{GetEntriesContext, RaftState, Storage, StorageError};
@@ -219,6 +220,11 @@ impl LogStore {
         let recent = if bytes > AT_ONCE_BYTES_MAX { entries * AT_ONCE_BYTES_MAX / bytes } else { entries };
         let first = self.last_index + 1 - recent;
         first.min(self.applied + 1).max(self.memory_first())
+    }
+
+    /// The entries of this range, up to the first that is not in memory.
+    pub fn in_memory(&self, range: RangeInclusive<Index>) -> impl Iterator<Item = Entry> {
+        range.map_while(|index| self.memory_at(index).cloned().map(convert::entry))
     }
 
     fn memory_first(&self) -> Index {

@@ -5,6 +5,8 @@ use std::net::IpAddr;
 use std::path::PathBuf;
 use std::time::Duration;
 
+use quorate_core::health::Preference;
+
 use super::error::Error;
 use super::parse::Values;
 use super::table::{ALL_BETA, SET_MEMBER_LOCAL_ADDRESS};
@@ -87,6 +89,8 @@ impl Config {
                 .unwrap_or(u32::MAX),
             max_learners: values.uint32("max-learners"),
             pre_vote: values.bool("pre-vote"),
+            leader_preference: Preference::from_name(&values.text("leader-preference")).unwrap_or_default(),
+            transfer_from_slow_leader: values.bool("transfer-from-slow-leader"),
             strict_reconfig_check: values.bool("strict-reconfig-check"),
             wait_cluster_ready: Some(values.duration("wait-cluster-ready-timeout")).filter(|wait| !wait.is_zero()),
             keepalive: keepalive(&values),

@@ -10,6 +10,25 @@ pub const FULL_TTL: &str =
 pub const DEFRAGMENTED: &str = "defragmentation runs in the background while clients are served";
 pub const NO_BUFFER: &str = "a transaction reads the store directly and copies no buffer";
 
+/// Obsolete flags that both etcd and Quorate accept and ignore.
+pub const LEGACY: &[&str] = &[
+    "cluster-active-size",
+    "cluster-remove-delay",
+    "cluster-sync-interval",
+    "config",
+    "force",
+    "max-result-buffer",
+    "max-retry-attempts",
+    "peer-election-timeout",
+    "peer-heartbeat-interval",
+    "retry-interval",
+    "snapshot",
+    "test.coverprofile",
+    "test.outputdir",
+    "v",
+    "vv",
+];
+
 const MILLIS: Kind = Uint(u64::MAX);
 
 const fn renamed(name: &'static str, kind: Kind, successor: &'static str) -> Flag {

@@ -92,6 +92,8 @@ pub struct Config {
     pub max_concurrent_streams: u32,
     pub max_learners: u32,
     pub pre_vote: bool,
+    pub leader_preference: quorate_core::health::Preference,
+    pub transfer_from_slow_leader: bool,
     pub strict_reconfig_check: bool,
     /// How long a starting member waits for a quorum before it serves the requests that need none.
     pub wait_cluster_ready: Option<Duration>,

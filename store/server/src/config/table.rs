@@ -2,6 +2,10 @@
 //!
 //! It has every flag of etcd 3.4 to 3.7. Flags for components that Quorate lacks are accepted with a warning, so that existing manifests start.
 
+use quorate_core::health::Preference;
+
+pub use super::legacy::LEGACY;
+
 use super::flag::{Flag, Group, Support, etcd, inert, ours};
 use super::legacy::{self, COMPARED, DEFRAGMENTED, FULL_TTL, NO_BUFFER};
 use super::value::Kind::{Bool, Choice, Duration, Gates, Int, Level, List, Text, Uint, Urls};
@@ -47,25 +51,6 @@ pub const GATES: &[Gate] = &[
 const fn gate(name: &'static str, default: bool, reason: &'static str) -> Gate {
     Gate { name, default, effect: Effect::Nothing(reason) }
 }
-
-/// Obsolete flags that both etcd and Quorate accept and ignore.
-pub const LEGACY: &[&str] = &[
-    "cluster-active-size",
-    "cluster-remove-delay",
-    "cluster-sync-interval",
-    "config",
-    "force",
-    "max-result-buffer",
-    "max-retry-attempts",
-    "peer-election-timeout",
-    "peer-heartbeat-interval",
-    "retry-interval",
-    "snapshot",
-    "test.coverprofile",
-    "test.outputdir",
-    "v",
-    "vv",
-];
 
 pub const GROUPS: &[Group] = &[
     Group {
@@ -187,6 +172,18 @@ pub const GROUPS: &[Group] = &[
             ),
             etcd("strict-reconfig-check", Bool, "true", "Reject membership changes that would endanger the quorum."),
             etcd("pre-vote", Bool, "true", "Use Raft pre-vote, so that a rejoining member causes no election."),
+            ours(
+                "leader-preference",
+                Choice(&Preference::NAMES),
+                "normal",
+                "Whether this member should lead: preferred, or last-resort to lead only if no other healthy member can. Health outranks the preference.",
+            ),
+            ours(
+                "transfer-from-slow-leader",
+                Bool,
+                "true",
+                "As the leader, transfer leadership to a member that is clearly faster or much closer to a quorum.",
+            ),
             etcd("max-learners", Uint(u32::MAX as u64), "1", "Maximum number of learners in the cluster."),
             ours(
                 "wait-cluster-ready-timeout",

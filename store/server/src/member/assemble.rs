@@ -26,6 +26,7 @@ use crate::state::exports::Exports;
 use crate::state::lease::Lessor;
 use crate::state::repair::SelfRepair;
 use crate::state::retention::Retention;
+use crate::state::slowness::Slowness;
 use crate::state::standby::Standby;
 use crate::state::store::{Inner, Limits, NoSpaceAlarm, Status, Store};
 use crate::state::watch::{Settings as WatchSettings, WatchHub};
@@ -127,6 +128,8 @@ pub(super) fn build(
         moved: AtomicBool::new(false),
         damaged: AtomicBool::new(findings.corruption.is_some()),
         repair,
+        slowness: Slowness::new(config.leader_preference, !config.transfer_from_slow_leader),
+        stalled: AtomicBool::new(false),
         rebuilding: AtomicBool::new(false),
         open: AtomicBool::new(false),
         strict_reconfig: config.strict_reconfig_check,

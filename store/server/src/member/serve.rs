@@ -20,7 +20,9 @@ use super::{Error, Lifecycle, assemble, bootstrap, publish, ready, self_repair, 
 use crate::api::gateway::Gateway;
 use crate::api::grpc::{self, Router};
 use crate::api::http::{Facts, Pages, Probe, Surface};
-use crate::api::listen::{ClientThreads, HEADER_TIMEOUT, HTTP1_IDLE_TIMEOUT, Listener, Server, Service, Settings};
+use crate::api::listen::{
+    ClientThreads, Drain, HEADER_TIMEOUT, HTTP1_IDLE_TIMEOUT, Listener, Server, Service, Settings,
+};
 use crate::api::v2::V2;
 use crate::config::{Config, Url};
 use crate::maintenance::audit::Audit;
@@ -108,6 +110,14 @@ impl Probe for LifecycleProbe {
         if let Some(store) = self.0.store() {
             store.observe(metrics);
         }
+    }
+}
+
+/// Never returns.
+async fn drain_while_stalled(store: Store, drain: Arc<Drain>) {
+    for stalled in [true, false].into_iter().cycle() {
+        store.health().until(|state| state.stalled == stalled).await;
+        drain.set_stalled(stalled);
     }
 }
 
@@ -233,6 +243,8 @@ impl Serving {
         let stopping = CancellationToken::new();
         let server = Server::new(settings(config), metrics.clone()).drained_by(lifecycle.drain().clone()).on(threads);
         let server = Arc::new(server);
+        let drain = drain_while_stalled(store.clone(), lifecycle.drain().clone());
+        tokio::spawn(stopping.clone().run_until_cancelled_owned(drain));
         let awaits_users = lifecycle.awaits_users.subscribe();
         let serving =
             Serving { store: store.clone(), log, server, stopping, ended, driver, peers, awaits_users, audit };

@@ -11,8 +11,9 @@ use super::timeline::Report;
 /// The lowest peer protocol version that this binary supports.
 pub const PROTOCOL_MIN: u16 = 1;
 /// The highest version. 2 added the `Integrity` call, 3 the `Reachable` frame, 4 bidirectional connections, 5 the
-/// `DiskRoom` call, 6 the `Trace` frame, 7 self-repair, which `feature::SELF_REPAIR` implies, and 8 the calls for exports.
-pub const PROTOCOL_MAX: u16 = 8;
+/// `DiskRoom` call, 6 the `Trace` frame, 7 self-repair, which `feature::SELF_REPAIR` implies, 8 the calls for exports, and 9
+/// the `Health` frame.
+pub const PROTOCOL_MAX: u16 = 9;
 /// The first version in which a peer can be asked for its hashes.
 pub const PROTOCOL_INTEGRITY: u16 = 2;
 /// The first version in which a caller announces its peer URLs.
@@ -25,6 +26,8 @@ pub const PROTOCOL_DISK_ROOM: u16 = 5;
 pub(super) const PROTOCOL_TRACE: u16 = 6;
 /// The first version in which a peer lists and sends its exports.
 pub(super) const PROTOCOL_EXPORTS: u16 = 8;
+/// The first version with `Frame::Health`.
+pub(super) const PROTOCOL_HEALTH: u16 = 9;
 /// The highest version assumed for an acceptor that states none. Acceptors state theirs since version 3.
 const PROTOCOL_ASSUMED: u16 = 2;
 /// Highest feature level that this binary can apply.

@@ -15,7 +15,7 @@ use tokio::io::{AsyncWriteExt, WriteHalf};
 use tokio::sync::{Mutex, Notify, watch};
 use tokio::time::MissedTickBehavior;
 
-use super::handshake::{PROTOCOL_BOTH_WAYS, PROTOCOL_REACHABLE, PROTOCOL_TRACE};
+use super::handshake::{PROTOCOL_BOTH_WAYS, PROTOCOL_HEALTH, PROTOCOL_REACHABLE, PROTOCOL_TRACE};
 use super::queue::Queued;
 use super::route::Lane;
 use super::{Frame, Peers, Stream};
@@ -123,8 +123,10 @@ impl Line {
 
     /// Appends a frame, preceded by its client timeouts if the peer supports them.
     fn put(&self, buffer: &mut BytesMut, queued: &Queued) {
-        if matches!(queued.frame, Frame::Trace { .. }) && self.protocol < PROTOCOL_TRACE {
-            return;
+        match queued.frame {
+            Frame::Trace { .. } if self.protocol < PROTOCOL_TRACE => return,
+            Frame::Health(_) if self.protocol < PROTOCOL_HEALTH => return,
+            _ => {}
         }
         if let Some(for_ms) = queued.timeouts_ms().filter(|_| self.is_both_ways()) {
             put(buffer, &Frame::Patience { sent: self.now(), for_ms });

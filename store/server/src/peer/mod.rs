@@ -343,6 +343,15 @@ impl Peers {
         let _ = self.queue(to, Frame::Refused { proposals });
     }
 
+    /// Sends a report to a connected peer. One that waited for a connection would be outdated.
+    pub(crate) fn report_health(&self, to: MemberId, report: quorate_core::health::Report) {
+        let mut is_connected = false;
+        self.0.links.update_known(to, |link| is_connected = link.connected_since.is_some());
+        if is_connected {
+            self.queue(to, Frame::Health(report));
+        }
+    }
+
     /// Passes the traces that peers announce to `traces`. Only the first call has an effect.
     pub(crate) fn trace_into(&self, traces: Arc<WriteTraces>) {
         self.0.traces.get_or_init(|| traces);

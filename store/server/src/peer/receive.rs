@@ -80,6 +80,7 @@ pub(super) async fn frames(
                 return Err(handshake::Error::Malformed("it sent a raft message with another member's id"));
             }
             Frame::Raft(message) => Event::Message(message),
+            Frame::Health(report) => Event::Health { from: from.id, report },
             Frame::Patience { sent, for_ms } => {
                 timeouts = Some((transit.late(sent, line.now()), for_ms));
                 continue;

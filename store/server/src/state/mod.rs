@@ -14,6 +14,7 @@ pub mod reconfig;
 pub(crate) mod repair;
 pub(crate) mod retention;
 pub(crate) mod serving;
+pub(crate) mod slowness;
 pub(crate) mod standby;
 pub mod store;
 pub mod throttle;

@@ -13,6 +13,9 @@ pub const FENCED: &str =
 pub(crate) const JOINING: &str =
     "etcdserver: this member is catching up with its cluster; try again, or use another endpoint";
 
+pub(crate) const STALLED: &str =
+    "etcdserver: this member cannot keep up with its cluster: check its disk, CPU and network; use another endpoint";
+
 /// What decides whether a member serves. Client streams wait for changes of this value, so it holds nothing that a write changes.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub struct ServingState {
@@ -44,6 +47,8 @@ pub struct ServingState {
     pub others_have_space: bool,
     /// The member's disk is or was full, and it has stopped following the leader.
     pub left_behind: bool,
+    /// The member's disk hangs or it is far behind, while a majority of the others serves.
+    pub stalled: bool,
     /// `None` for a primary that no standby has fenced.
     pub standby: Option<Replication>,
 }
@@ -125,6 +130,7 @@ pub(crate) enum Rejection {
     Quarantined,
     Learner,
     LeftBehind,
+    Stalled,
     Rebuilding,
     /// Other members have space.
     DiskFull,
@@ -183,6 +189,7 @@ impl ServingState {
             lacks_space,
             others_have_space,
             left_behind,
+            stalled,
             standby,
         } = *self;
         let rule = |holds: bool, rejection: Rejection, prevented: &[Operation]| {
@@ -197,6 +204,8 @@ impl ServingState {
         // A read that was admitted just before the detection is retried at another member.
         rule(corruption_detected && has_other_voters, Rejection::Rebuilding, &[ReadRows])?;
         rule(quarantined, Rejection::Quarantined, &[AdmitData, Stream, ReadRows])?;
+        let needs_current = [AdmitData, AdmitCopy, Stream, AwaitApply, Write, ProbeRead, ProbeLag];
+        rule(stalled, Rejection::Stalled, &needs_current)?;
         rule(learner, Rejection::Learner, &[ServeAsVoter])?;
         rule(left_behind, Rejection::LeftBehind, &[FollowLeader, Write])?;
         rule(rebuilding, Rejection::Rebuilding, &[AwaitApply, Write])?;
@@ -245,7 +254,11 @@ impl From<Rejection> for Error {
             Rejection::Learner => return Error::NotSupportedForLearner,
             Rejection::NoSpace => return Error::NoSpace,
             // After this error, clients retry even a write at another endpoint.
-            Rejection::LeftBehind | Rejection::Rebuilding | Rejection::DiskFull | Rejection::Switching => {
+            Rejection::LeftBehind
+            | Rejection::Stalled
+            | Rejection::Rebuilding
+            | Rejection::DiskFull
+            | Rejection::Switching => {
                 return Error::NoConnection;
             }
             Rejection::Fenced => FENCED,

@@ -7,6 +7,11 @@ pub fn millis(duration: Duration) -> u64 {
     u64::try_from(duration.as_millis()).unwrap_or(u64::MAX)
 }
 
+/// Whole microseconds.
+pub(crate) fn micros(duration: Duration) -> u64 {
+    u64::try_from(duration.as_micros()).unwrap_or(u64::MAX)
+}
+
 /// Time since the Unix epoch, or zero if the clock is set before 1970. A data directory then looks old, and only its
 /// start count advances.
 pub fn since_1970() -> Duration {

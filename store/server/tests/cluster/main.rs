@@ -35,6 +35,7 @@ mod reload_tls;
 mod self_repair;
 mod settings;
 mod slow_disk;
+mod slow_member;
 mod space;
 mod standby;
 mod tools;

@@ -46,7 +46,7 @@ const VALUE_BYTES: usize = 64 << 10;
 const VALUES_EACH: usize = 9;
 
 /// Builds the library that makes syncs slow.
-fn slow_syncs(dir: &Path) -> PathBuf {
+pub(crate) fn slow_syncs(dir: &Path) -> PathBuf {
     let (source, library) = (dir.join("slow_syncs.c"), dir.join("slow_syncs.so"));
     std::fs::write(&source, SLOW_SYNCS).unwrap();
     let built = Command::new("cc").args(["-shared", "-fPIC", "-o"]).args([&library, &source]).arg("-ldl").status();

@@ -51,3 +51,8 @@ fn flushing_the_applied_index_before_its_rows_is_found() {
         &["column families have different applied indexes", "the history says"],
     );
 }
+
+#[test]
+fn flushing_entries_before_the_log_has_synced_them_is_found() {
+    found_only_with(Bug::FlushUnsynced, &short(), 200, &["before its log has synced it"]);
+}

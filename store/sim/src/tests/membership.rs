@@ -25,7 +25,7 @@ fn clusters_of_one_five_and_seven_lose_nothing_under_any_fault() {
 /// that needs its vote.
 #[test]
 fn a_member_that_forgets_its_visitors_is_found() {
-    found_as(Bug::ForgetVisitors, &STUCK);
+    found_as(Bug::ForgetVisitors, &[&STUCK[..], &["does not let it expire"]].concat());
 }
 
 #[test]

@@ -7,6 +7,7 @@ mod group;
 mod membership;
 mod planted;
 mod regressions;
+mod slow_members;
 mod standby;
 mod storage;
 

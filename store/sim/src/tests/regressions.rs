@@ -19,7 +19,7 @@ use crate::{Options, trace};
 const STEP_MICROS: u64 = 4_000_000;
 
 /// Members 1, 2 and 3 with registered disk ids, without faults, clients, an operator or flushes.
-fn three_voters() -> Cluster {
+pub(super) fn three_voters() -> Cluster {
     let default = Options::default();
     let flush = FlushPolicy { bytes_max: 1 << 30, age_ms_max: 3_600_000, ..default.flush };
     let options = Options { fault_micros: 600_000_000, flush, ..default };
@@ -40,7 +40,7 @@ fn step(cluster: &mut Cluster) {
     assert!(!cluster.env.world.is_over(), "{:?}\n{}", cluster.env.world.violation, trace::text());
 }
 
-fn process(cluster: &mut Cluster, id: MemberId) -> &mut Process {
+pub(super) fn process(cluster: &mut Cluster, id: MemberId) -> &mut Process {
     cluster.hosts.process_mut(id).unwrap()
 }
 

@@ -20,6 +20,7 @@ mod retention;
 mod snapshot;
 mod space;
 mod timers;
+mod unsynced;
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::{Arc, Mutex};
@@ -279,6 +280,7 @@ impl Cluster {
             Effect::Overloaded(id) => {
                 assert!(self.world.fences > 0, "seed {}: {id:?} refused, the queue is far from full", self.seed);
             }
+            Effect::ReportHealth { .. } | Effect::Transferring { .. } => {}
             Effect::OutcomeUnknown(id) => self.world.unknown.push(id.counter),
             Effect::ReadLog(range) => {
                 let read = Reader(host.disk.log.clone()).entries(range.low, range.high, range.bytes_max);
@@ -306,7 +308,9 @@ impl Cluster {
         let Some(node) = &host.node else { return };
         let applied = node.status().applied;
         // While a change is applied but not reported, the membership table is ahead of `applied`. This state is not flushed.
-        if host.membership.index() <= applied {
+        // Nor are entries that the log has not synced.
+        let is_synced = host.disk.log.lock().unwrap().last().is_some_and(|last| last.index >= applied);
+        if host.membership.index() <= applied && is_synced {
             host.disk.flushed = (applied, host.membership.clone());
         }
     }

@@ -12,7 +12,7 @@ use tonic::Status;
 use super::metadata::{MetadataKeys, requires_leader};
 use crate::methods::{Data, Method, ServedBy};
 use crate::state::repair::RepairStatus;
-use crate::state::serving::{Operation, Rejection, ServingState};
+use crate::state::serving::{Operation, Rejection, STALLED, ServingState};
 
 /// The error of a member that cannot learn the cluster's latest writes.
 pub(super) const BEHIND: &str =
@@ -82,6 +82,8 @@ fn status(data: Data, state: &ServingState, rejection: Rejection) -> Status {
         Rejection::Quarantined if state.corrupt && state.has_other_voters => fail_over(data, CORRUPT),
         // After Unavailable, `etcdctl snapshot save` would retry indefinitely.
         Rejection::Seeding if data == Data::Copies => Status::failed_precondition(error.message()),
+        Rejection::Stalled if data == Data::Copies => Status::failed_precondition(STALLED),
+        Rejection::Stalled => fail_over(data, STALLED),
         // Go clients retry a login, like a write, only after this error.
         Rejection::Repairing if data == Data::Unused => Error::NoConnection.into(),
         Rejection::Seeding | Rejection::Repairing => fail_over(data, error.message()),
@@ -181,6 +183,11 @@ mod tests {
             (ServingState { rebuilding: true, ..healthy() }, ".........", &[AwaitApply, Write]),
             (ServingState { lacks_space: true, ..healthy() }, ".........", &[Grow]),
             (ServingState { left_behind: true, ..healthy() }, "...R.....", &[Write]),
+            (
+                ServingState { stalled: true, ..healthy() },
+                "UIRUUP..U",
+                &[Stream, AwaitApply, Write, ProbeRead, ProbeLag],
+            ),
             (standby(following), ".........", &[]),
             (standby(Replication { phase: Phase::Checking, ..following }), ".........", &[]),
             (standby(Replication { phase: Phase::Seeding, ..following }), "UIRUUP..U", &later_steps[6..]),

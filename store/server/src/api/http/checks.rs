@@ -58,6 +58,9 @@ impl Check {
                 let disk = if pages.probe.facts().disk_full.is_some() { "is" } else { "was" };
                 Err(format!("its disk {disk} full, and the other members continue without it"))
             }
+            Check::Current if pages.probe.facts().stalled => {
+                Err("it cannot keep up with the other members, which continue without it".to_owned())
+            }
             Check::Current => match pages.probe.lag(LAG_TIMEOUT).await {
                 Ok(Some(lag)) if lag <= LAG_ENTRIES_MAX => Ok(()),
                 Ok(Some(lag)) => {

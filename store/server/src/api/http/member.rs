@@ -30,6 +30,7 @@ impl Probe for Store {
             cluster_version: Some(status.cluster_version().to_owned()),
             disk_full: status.disk_full.as_ref().map(|full| full.reason.clone()),
             left_behind: state.left_behind,
+            stalled: state.stalled,
             is_only_fenced: !self.standby().role().fences.is_empty()
                 && !state.corrupt
                 && alarms.iter().all(|alarm| alarm.alarm() != AlarmType::Corrupt || is_fence_id(alarm.member_id)),
@@ -96,6 +97,7 @@ impl Probe for Store {
         metrics.alarms.set(&alarms);
         metrics.disk.repairing.set(i64::from(self.health().repair_status().is_some()));
         metrics.disk.recent_repairs.set(to_i64(self.health().repair_history().recent as u64));
+        metrics.slowness.set(&self.slowness().assessment(), state.stalled);
         metrics.memory.set(self.budget());
         server.quota_bytes.set(self.limits().quota_bytes.map_or(-1.0, |bytes| bytes as f64));
         let mvcc = &metrics.mvcc;

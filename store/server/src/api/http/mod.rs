@@ -75,6 +75,7 @@ pub struct Facts {
     pub disk_full: Option<String>,
     /// Whether the member has stopped following the cluster because of a full disk, while the other members continue.
     pub left_behind: bool,
+    pub stalled: bool,
     /// Whether the cluster has CORRUPT alarms, but all are fences of standbys.
     pub is_only_fenced: bool,
 }

@@ -5,6 +5,7 @@
 use std::time::Duration;
 
 use quorate_api::admin;
+use quorate_core::health::Preference;
 use tonic::Status;
 
 use super::{AdminService, blocking, disk, lifecycle_status};
@@ -30,6 +31,17 @@ impl AdminService {
         if let Some(store) = self.lifecycle.store() {
             store.set_timers(Timers { heartbeat, election }).await?;
         }
+        Ok(())
+    }
+
+    /// It is not persisted, because the member may restart in another zone.
+    pub(super) fn push_leader_preference(&self, name: &str) -> Result<(), Status> {
+        let preference = Preference::from_name(name).ok_or_else(|| {
+            Status::invalid_argument(format!("the preference {name:?} is not one of {}", Preference::NAMES.join(", ")))
+        })?;
+        let store = self.lifecycle.store().ok_or_else(|| Status::failed_precondition("the member is not running"))?;
+        tracing::info!(preference = name, "the leader preference changed");
+        store.slowness().set_preference(preference);
         Ok(())
     }
 

@@ -386,8 +386,19 @@ impl Admin for AdminService {
 
     async fn drain(&self, request: Request<admin::DrainRequest>) -> Result<Response<admin::DrainResponse>, Status> {
         self.authorize(&request)?;
-        self.lifecycle.drain().set(request.into_inner().draining);
+        let draining = request.into_inner().draining;
+        self.lifecycle.drain().set(draining);
+        self.lifecycle.store().inspect(|store| store.slowness().set_draining(draining));
         Ok(Response::new(admin::DrainResponse {}))
+    }
+
+    async fn set_leader_preference(
+        &self,
+        request: Request<admin::SetLeaderPreferenceRequest>,
+    ) -> Result<Response<admin::SetLeaderPreferenceResponse>, Status> {
+        self.authorize(&request)?;
+        self.push_leader_preference(&request.get_ref().preference)?;
+        Ok(Response::new(admin::SetLeaderPreferenceResponse {}))
     }
 
     async fn defragment(

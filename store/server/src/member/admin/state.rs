@@ -54,6 +54,9 @@ pub(super) async fn running_state(store: &Store, state: &mut admin::MemberStateR
     state.disk_full = status.disk_full.as_ref().map_or_else(String::new, |full| full.reason.clone());
     state.log_disk_full = status.disk_full.as_ref().is_some_and(|full| full.is_log);
     state.left_behind = status.is_left_behind();
+    state.leader_preference = store.slowness().preference().name().to_owned();
+    state.slow = store.slowness().assessment().slow.map_or("", |cause| cause.name()).to_owned();
+    state.stalled = store.serving_state().stalled;
     state.standby = Some(store.standby().to_message(store.identity().cluster_id));
     state.cluster_fenced = !store.standby().role().fences.is_empty();
     state.standby_lag_seconds = store.metrics().standby.lag_seconds.get() as u64;

@@ -2,8 +2,10 @@
 //! kind and a payload. Integers are big-endian.
 
 use bytes::{Buf, BufMut, Bytes, BytesMut};
+use prost::Message as _;
 use quorate_api::Error as ApiError;
 use quorate_core::command::CommandId;
+use quorate_core::health;
 use quorate_core::integrity::{Point, Report, SnapshotSource};
 use quorate_core::log::Term;
 pub use quorate_core::membership::DiskSpaceReport;
@@ -117,6 +119,8 @@ pub enum Frame {
         id: CommandId,
         traceparent: String,
     },
+    /// Since protocol 9.
+    Health(health::Report),
 }
 
 impl Frame {
@@ -146,6 +150,7 @@ impl Frame {
             | Frame::Pong { .. }
             | Frame::FetchSnapshot
             | Frame::Trace { .. }
+            | Frame::Health(_)
             | Frame::Patience { .. } => 0,
         }
     }
@@ -177,6 +182,7 @@ const PONG: u8 = 8;
 const FETCH_SNAPSHOT: u8 = 9;
 const PATIENCE: u8 = 10;
 const TRACE: u8 = 11;
+const HEALTH: u8 = 12;
 
 const COMMAND: u8 = 1;
 const CHANGE: u8 = 2;
@@ -234,6 +240,10 @@ impl Frame {
                 put_id(out, id);
                 put_bytes(out, traceparent.as_bytes());
             }
+            Frame::Health(report) => {
+                out.put_u8(HEALTH);
+                put_bytes(out, &report.encode_to_vec());
+            }
         }
     }
 
@@ -259,6 +269,9 @@ impl Frame {
                 for_ms: (0..count(data)?).map(|_| Ok(take(data, 4)?.get_u32())).collect::<Result<_, DecodeError>>()?,
             },
             TRACE => Frame::Trace { id: take_id(data)?, traceparent: text(data)? },
+            HEALTH => Frame::Health(
+                health::Report::decode(bytes(data)?).map_err(|error| DecodeError::Malformed(error.to_string()))?,
+            ),
             kind => return Err(DecodeError::Kind(kind)),
         })
     }

@@ -114,6 +114,18 @@ fn the_trace_frame_of_protocol_6_has_these_bytes() {
 }
 
 #[test]
+fn the_health_frame_of_protocol_9_has_these_bytes() {
+    let bytes = "0c00000023080110021803200128013001380740084809500a580b60ffffffffffffffffff016801";
+    let frame = Frame::decode(hex::decode(bytes).unwrap().into()).unwrap();
+    let fields = "sent_us: 1, echo_us: Some(2), applied: 3, is_serving: true, can_lead: true, is_slow: true, peak_us: 7, penalty_us: 8, \
+        distance_us: 9, reached_min: 10, reached_max: 11, preference: LastResort, suspends_preference: true";
+    assert_eq!(format!("{frame:?}"), format!("Health(Report {{ {fields} }})"));
+    let mut data = BytesMut::new();
+    frame.encode(&mut data);
+    assert_eq!(hex::encode(&data), bytes);
+}
+
+#[test]
 fn the_frames_of_protocols_4_and_5_have_these_bytes() {
     let goes_on = DiskSpaceReport { goes_on: true, ..ROOM };
     for (frame, expected) in [

@@ -4,12 +4,13 @@ use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 use std::sync::mpsc::{Receiver, RecvTimeoutError, SyncSender, sync_channel};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::thread::JoinHandle;
-use std::time::Instant;
+use std::time::{Duration, Instant};
 
 use super::{Storage, Work};
 use crate::peer::inbox::{Inbox, Input};
 use crate::raft::fatal::Fatal;
 use crate::storage::rocksdb::WRITE_RETRY_INTERVAL;
+use crate::sys::clock::micros;
 
 /// Length of the queue. It is never full: the node hands over one batch at a time and few snapshots, and requests of clients may fill only
 /// half of it.
@@ -28,6 +29,8 @@ struct Shared {
     waiting: AtomicUsize,
     /// `Storage::snapshot_waits`. Invariant: until the snapshot is installed, the node hands over no entries to apply.
     snapshot_waits: Arc<AtomicBool>,
+    /// The number of batches since the driver last asked, and their total duration without backpressure.
+    applied: Mutex<(u32, Duration)>,
 }
 
 impl Shared {
@@ -47,6 +50,7 @@ impl StorageThread {
             snapshot_waits: storage.snapshot_waits.clone(),
             storage: Mutex::new(storage),
             waiting: AtomicUsize::new(0),
+            applied: Mutex::default(),
         });
         let (work, receiver) = sync_channel(WORK_MAX);
         let of_thread = shared.clone();
@@ -71,6 +75,12 @@ impl StorageThread {
         }
         // If the thread has exited, it has reported why, and the driver is about to read that.
         let _ = self.work.send(work);
+    }
+
+    /// The mean duration of the batches that the thread has applied since the last call.
+    pub(crate) fn take_mean_apply_us(&self) -> Option<u64> {
+        let (count, total) = std::mem::take(&mut *self.shared.applied.lock().unwrap_or_else(PoisonError::into_inner));
+        total.checked_div(count).map(micros)
     }
 
     /// The storage, if its thread is idle; for a caller that may wait for a disk.
@@ -122,10 +132,14 @@ fn run(shared: &Shared, work: &Receiver<Work>, inbox: &Inbox) -> Result<(), Fata
 /// arrives, the held entries are returned to the node: on a full or corrupt disk they could wait indefinitely and block
 /// the snapshot.
 fn perform(shared: &Shared, work: Work) -> Result<Option<Vec<Input>>, Fatal> {
-    let is_install = matches!(work, Work::Install(_));
+    let (is_install, is_batch) = (matches!(work, Work::Install(_)), matches!(work, Work::Apply(_)));
     let mut tried = Instant::now();
     let mut storage = shared.lock();
     storage.perform(work, true)?;
+    if is_batch {
+        let mut applied = shared.applied.lock().unwrap_or_else(PoisonError::into_inner);
+        *applied = (applied.0.saturating_add(1), applied.1 + tried.elapsed());
+    }
     if storage.is_broken_off {
         return Ok(None);
     }

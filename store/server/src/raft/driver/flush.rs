@@ -73,6 +73,12 @@ impl Flusher {
 }
 
 impl Loop {
+    /// Keeps the database on disk from getting ahead of the log, although entries are applied before they are synced. Call it before a
+    /// database gets any entries.
+    pub(super) fn delay_flushes(&self) {
+        self.store.backend().delay_flushes(self.driver.log.barrier());
+    }
+
     /// Handles a finished flush: the database is durable up to `applied`. The node responds with the part of the log
     /// that can be deleted.
     pub(super) fn flushed(&mut self, applied: Index) {

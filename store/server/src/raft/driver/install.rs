@@ -47,6 +47,7 @@ impl Loop {
 
     pub(super) fn installed(&mut self, number: u64, troubles: BackgroundErrors) {
         self.driver.troubles = troubles;
+        self.delay_flushes();
         self.store.metrics().server.snapshot_applying.set(0);
         self.events.push(Event::Installed { number });
         self.changes += 1;

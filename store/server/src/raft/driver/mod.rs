@@ -8,6 +8,7 @@
 mod downgrade;
 mod flush;
 mod full;
+mod health;
 mod install;
 mod live;
 mod log_reads;
@@ -46,7 +47,7 @@ use crate::state::store::{Inner, Store};
 use crate::state::waiters::Confirmed;
 use crate::storage::datadir::Directory;
 use crate::storage::rocksdb::BackgroundErrors;
-use crate::sys::clock::{millis, unix_millis};
+use crate::sys::clock::{micros, millis, unix_millis};
 
 /// How long a stopping leader waits for its leadership transfer.
 const TRANSFER_TIMEOUT: Duration = Duration::from_secs(2);
@@ -98,6 +99,7 @@ struct Loop {
     removed_at: Option<Instant>,
     stopping: Option<Instant>,
     began: Instant,
+    has_just_stalled: bool,
     full: full::Full,
     rebuild: rebuild::Rebuild,
     older: downgrade::Older,
@@ -134,6 +136,7 @@ impl Driver {
                 removed_at: None,
                 stopping: None,
                 began: Instant::now(),
+                has_just_stalled: false,
                 full,
                 rebuild: rebuild::Rebuild::default(),
                 older: downgrade::Older::default(),
@@ -190,6 +193,7 @@ impl Loop {
     }
 
     async fn run(&mut self) -> Result<Ended, Fatal> {
+        self.delay_flushes();
         self.update_fence();
         // Committed entries that are not applied are replayed before the first tick.
         self.turn()?;
@@ -229,7 +233,9 @@ impl Loop {
             }
             // A shorter heartbeat interval applies immediately.
             next_tick = next_tick.min(now + self.driver.heartbeat);
-            if now >= next_tick {
+            let is_tick = now >= next_tick;
+            if is_tick {
+                self.measure(now - next_tick);
                 self.note_late_heartbeat(now.saturating_duration_since(next_tick));
                 self.update_fence();
                 self.events.push(Event::Tick);
@@ -238,6 +244,9 @@ impl Loop {
                 self.every_tick()?;
             }
             self.turn()?;
+            if is_tick {
+                self.publish_health();
+            }
             if let Some(ended) = self.ended() {
                 return Ok(ended);
             }
@@ -334,6 +343,7 @@ impl Loop {
             let events = std::mem::take(&mut self.events);
             self.trace_events(&events);
             self.driver.node.set_clock(unix_millis(), self.store.status_ref().feature_level);
+            self.driver.node.set_monotonic_clock(micros(self.began.elapsed()));
             let mut effects: VecDeque<Effect> = self.driver.node.turn(events).into();
             self.publish_term();
             while let Some(effect) = effects.pop_front() {
@@ -357,6 +367,8 @@ impl Loop {
                 Some(_) => self.send_snapshot(message),
                 None => store.peers().send(message),
             },
+            Effect::ReportHealth { to, report } => store.peers().report_health(to, report),
+            Effect::Transferring { to, reason } => self.note_transfer(to, reason),
             Effect::Forward { to, sequence, term, mut proposals } => {
                 store.proposals().keep_wanted(store.identity().member_id, store.identity().boot, &mut proposals);
                 if !proposals.is_empty() {

@@ -30,6 +30,7 @@ const JOBS_MAX: usize = 1_024;
 const GROUP_BYTES_MAX: usize = 1 << 20;
 /// Time between two attempts to write to a full disk, and between two checks for free space.
 const FULL_RETRY: Duration = Duration::from_secs(1);
+const BARRIER_POLL: Duration = Duration::from_millis(1);
 
 enum Job {
     Persist(Persist),
@@ -56,8 +57,6 @@ pub struct LogThread {
     reader: WalReader,
     jobs: SyncSender<Job>,
     thread: JoinHandle<()>,
-    /// Number of the last persist handed to the thread.
-    handed: u64,
     /// The last commit index that was written as a hint.
     hinted: Index,
 }
@@ -67,6 +66,9 @@ struct Shared {
     wal: Mutex<Wal>,
     inbox: Arc<Inbox>,
     metrics: Arc<Metrics>,
+    /// Number of the last persist handed to the thread.
+    handed: AtomicU64,
+    has_exited: AtomicBool,
     /// Number of the last persist that the thread made durable.
     done: AtomicU64,
     /// The first index that may still be on disk.
@@ -139,6 +141,8 @@ impl LogThread {
             wal: Mutex::new(wal),
             inbox,
             metrics,
+            handed: AtomicU64::new(0),
+            has_exited: AtomicBool::new(false),
             done: AtomicU64::new(0),
             begins,
             reported: Mutex::default(),
@@ -151,9 +155,10 @@ impl LogThread {
             if let Err(error) = writer.run(&receiver) {
                 writer.shared.inbox.push(Input::Failed(error.to_string()));
             }
+            writer.shared.has_exited.store(true, Ordering::Release);
             writer.remover.close();
         })?;
-        Ok(LogThread { shared, reader, jobs, thread, handed: 0, hinted: 0 })
+        Ok(LogThread { shared, reader, jobs, thread, hinted: 0 })
     }
 
     /// Makes entries and hard state durable. If `inline` is set and the thread is idle, this call writes them itself and returns true.
@@ -187,7 +192,7 @@ impl LogThread {
                 Err(error) => return Err(error.into()),
             }
         }
-        self.handed = number;
+        self.shared.handed.store(number, Ordering::Release);
         self.hand_over(Job::Persist(persist))?;
         Ok(false)
     }
@@ -223,7 +228,7 @@ impl LogThread {
         persist: Persist,
         marker: Option<SnapshotMarker>,
     ) -> Result<Receiver<()>, Fatal> {
-        self.handed = persist.number;
+        self.shared.handed.store(persist.number, Ordering::Release);
         let (marked, receiver) = sync_channel(1);
         self.hand_over(Job::Mark { persist, marker, marked })?;
         Ok(receiver)
@@ -231,7 +236,21 @@ impl LogThread {
 
     /// Whether nothing waits for a sync.
     pub fn is_idle(&self) -> bool {
-        self.shared.done.load(Ordering::Acquire) >= self.handed
+        self.shared.done.load(Ordering::Acquire) >= self.shared.handed.load(Ordering::Acquire)
+    }
+
+    /// A function that blocks until the persists that precede its call are durable. It does not wait for a log that has failed, or that
+    /// needs a flush to get space. A crash may then leave the database ahead of the log, and the member recovers its log from the others.
+    pub(super) fn barrier(&self) -> impl Fn() + Send + Sync + use<> {
+        let shared = Arc::downgrade(&self.shared);
+        move || {
+            let Some(shared) = shared.upgrade() else { return };
+            let handed = shared.handed.load(Ordering::Acquire);
+            let may_sync = || !shared.is_held() && !shared.has_exited.load(Ordering::Acquire);
+            while shared.done.load(Ordering::Acquire) < handed && may_sync() {
+                std::thread::sleep(BARRIER_POLL);
+            }
+        }
     }
 
     /// Stops the thread after its last job. The inbox must be closed. Afterwards nothing accesses the WAL files.

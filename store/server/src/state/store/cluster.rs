@@ -270,7 +270,9 @@ impl Cluster<'_> {
     ) -> Option<MemberId> {
         let (this, connected) = (self.store.0.identity.member_id, self.store.peers().connected());
         let (membership, alarms) = (&self.store.membership(), &self.store.status().alarms);
-        choose(Succession { this, progress, membership, alarms, is_connected: &|id| connected.contains_key(&id) })
+        let (is_connected, preferred) =
+            (&|id| connected.contains_key(&id), &self.store.slowness().assessment().successors);
+        choose(Succession { this, progress, membership, alarms, is_connected, preferred })
     }
 
     /// Transfers leadership to `target`, and waits until it is the leader.

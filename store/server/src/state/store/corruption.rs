@@ -87,9 +87,7 @@ impl Health<'_> {
     pub fn set_rebuilding(self, rebuilding: bool) {
         let was_rebuilding = self.store.0.rebuilding.swap(rebuilding, Ordering::AcqRel);
         if rebuilding && !was_rebuilding {
-            self.store.0.read_waiters.give_up();
-            // These proposals may already have reached the leader.
-            self.store.0.proposals.give_up(&ApiError::TimeoutDueToConnectionLost);
+            self.fail_waiting_requests();
         }
         if rebuilding != was_rebuilding {
             self.store.publisher().notify_changes();

@@ -68,6 +68,27 @@ impl Health<'_> {
         self.store.publisher().notify_changes();
     }
 
+    /// Returns the previous value.
+    pub(crate) fn set_stalled(self, stalled: bool) -> bool {
+        let was_stalled = self.store.0.stalled.swap(stalled, Ordering::AcqRel);
+        match (was_stalled, stalled) {
+            (false, true) => tracing::warn!(
+                "this member cannot keep up with the others, and sends its clients to them: check its disk, CPU and network"
+            ),
+            (true, false) => tracing::info!("this member has caught up, and serves clients again"),
+            _ => return was_stalled,
+        }
+        self.store.publisher().notify_changes();
+        was_stalled
+    }
+
+    /// Fails the requests that wait for an entry, which this member will not apply soon.
+    pub(crate) fn fail_waiting_requests(self) {
+        self.store.0.read_waiters.give_up();
+        // These proposals may already have reached the leader.
+        self.store.0.proposals.give_up(&ApiError::TimeoutDueToConnectionLost);
+    }
+
     /// Fences this member off from raft, or lifts the fence. The change is in effect on return: a fenced member sends
     /// nothing from then on. The caller must persist the setting first. Returns whether the member had heard from no
     /// leader for an election timeout.
@@ -105,6 +126,7 @@ impl Inner {
             rebuilding: self.rebuilding.load(Ordering::Acquire),
             lacks_space: status.disk_full.as_ref().is_some_and(|full| full.refuses_growth),
             others_have_space: status.disk_full.as_ref().is_some_and(|full| full.sends_away),
+            stalled: self.stalled.load(Ordering::Acquire),
             left_behind: status.is_left_behind(),
             standby: self.standby.replication(),
         }

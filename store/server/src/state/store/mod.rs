@@ -29,6 +29,7 @@ use crate::state::exports::Exports;
 use crate::state::lease::Lessor;
 use crate::state::repair::SelfRepair;
 use crate::state::retention::Retention;
+use crate::state::slowness::Slowness;
 use crate::state::standby::Standby;
 use crate::state::waiters::{Proposals, ReadWaiters};
 use crate::state::watch::WatchHub;
@@ -111,6 +112,8 @@ pub struct Inner {
     /// (`member/ready`).
     pub open: AtomicBool,
     pub(crate) repair: SelfRepair,
+    pub(crate) slowness: Slowness,
+    pub(crate) stalled: AtomicBool,
     pub strict_reconfig: bool,
     pub learners_max: u32,
     pub watch_hub: WatchHub,
@@ -166,6 +169,10 @@ impl Store {
 
     pub(crate) fn cluster<'a>(&'a self, call: &'a Call) -> Cluster<'a> {
         Cluster { store: self, call }
+    }
+
+    pub(crate) fn slowness(&self) -> &Slowness {
+        &self.0.slowness
     }
 
     pub(crate) fn health(&self) -> Health<'_> {

@@ -8,6 +8,7 @@ mod batch;
 mod compaction;
 mod counts;
 mod cursor;
+mod flush_gate;
 mod key_cache;
 mod key_gaps;
 mod l0_trigger;
@@ -218,6 +219,11 @@ impl Backend {
         let backend = Backend { database: Arc::new(Database::open(directory, options, false)?) };
         backend.assert_one_point()?;
         Ok(backend)
+    }
+
+    /// Makes every later flush call `wait` before it writes anything. Only the first call has an effect.
+    pub(crate) fn delay_flushes(&self, wait: impl Fn() + Send + Sync + 'static) {
+        self.database.tuning.flush_gate.set(Box::new(wait));
     }
 
     /// Opens a database read-only: nothing in its directory changes.

@@ -7,6 +7,7 @@ use quorate_core::backend::Family;
 use rocksdb::{BlockBasedIndexType, BlockBasedOptions, Cache, DBCompressionType, Env, WriteBufferManager};
 
 use super::background_error::BackgroundErrors;
+use super::flush_gate::FlushGate;
 use super::l0_trigger;
 use crate::sys::sched::on_thread_with_lower_priority;
 use crate::sys::{fd_limit, memory};
@@ -95,6 +96,7 @@ pub(super) struct Tuning {
     memtables: WriteBufferManager,
     environment: Env,
     errors: BackgroundErrors,
+    pub flush_gate: FlushGate,
 }
 
 impl Tuning {
@@ -106,7 +108,14 @@ impl Tuning {
         let memtables =
             WriteBufferManager::new_write_buffer_manager_with_cache(options.memory_bytes / 2, false, cache.clone());
         let environment = Env::new().expect("the default environment is a static of RocksDB");
-        Tuning { options, cache, memtables, environment, errors: BackgroundErrors::default() }
+        Tuning {
+            options,
+            cache,
+            memtables,
+            environment,
+            errors: BackgroundErrors::default(),
+            flush_gate: FlushGate::default(),
+        }
     }
 
     /// Starts the flush and compaction threads. They are process-wide, so only the active database may call this.
@@ -147,6 +156,7 @@ impl Tuning {
         options.create_missing_column_families(true);
         options.set_env(&self.environment);
         options.set_atomic_flush(true);
+        self.flush_gate.attach(&mut options);
         options.set_write_buffer_manager(&self.memtables);
         options.set_max_background_jobs(c_int(self.options.compaction_threads + 1));
         options.set_max_subcompactions(1);

@@ -14,6 +14,7 @@ mod proxy;
 mod registry;
 mod requests;
 mod server;
+mod slowness;
 mod standby;
 mod stubs;
 mod v2;
@@ -52,6 +53,7 @@ pub struct Metrics {
     pub health: Health,
     pub scrapes: Scrapes,
     pub grpc: Grpc,
+    pub(crate) slowness: slowness::Slowness,
     pub(crate) standby: standby::Standby,
     pub(crate) v2: v2::V2,
     process: process::Process,
@@ -79,6 +81,7 @@ impl Metrics {
             health: Health::new(&registry),
             scrapes: Scrapes::new(&registry),
             grpc: Grpc::new(&registry, extensive),
+            slowness: slowness::Slowness::new(&registry),
             standby: standby::Standby::new(&registry),
             v2: v2::V2::new(&registry),
             process: process::Process::new(&registry),

@@ -1,0 +1,221 @@
+//! Finds slow members, and decides which member should lead. Design: `docs/design/slow-members.md`.
+//!
+//! Each member measures its own delays (`meter`), and sends a summary to the others (`peers`). From these, a leader chooses a better
+//! successor (`policy`), and a member decides whether to send its clients elsewhere (`lag`). Safety depends on none of this.
+
+mod lag;
+mod meter;
+mod peers;
+mod policy;
+#[cfg(test)]
+mod tests;
+
+pub use peers::Report;
+pub use policy::TransferReason;
+
+use crate::log::{Index, MemberId};
+
+const MILLISECOND_US: u64 = 1_000;
+const SECOND_US: u64 = 1_000_000;
+/// A member that has just started has cold caches, and may be about to crash again.
+const WARM_UP_US: u64 = 5 * SECOND_US;
+
+/// How much an administrator wants a member to lead.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, prost::Enumeration)]
+#[repr(i32)]
+pub enum Preference {
+    Normal = 0,
+    Preferred = 1,
+    LastResort = -1,
+}
+
+impl Preference {
+    pub const NAMES: [&str; 3] = ["normal", "preferred", "last-resort"];
+    const ALL: [Preference; 3] = [Preference::Normal, Preference::Preferred, Preference::LastResort];
+
+    pub fn name(self) -> &'static str {
+        Self::ALL.into_iter().zip(Self::NAMES).find(|(one, _)| *one == self).map_or("", |(_, name)| name)
+    }
+
+    pub fn from_name(name: &str) -> Option<Preference> {
+        Self::ALL.into_iter().find(|one| one.name() == name)
+    }
+}
+
+/// Why a member is slow.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Cause {
+    Disk,
+    Cpu,
+    Network,
+}
+
+impl Cause {
+    pub const ALL: [Cause; 3] = [Cause::Disk, Cause::Cpu, Cause::Network];
+
+    pub fn name(self) -> &'static str {
+        match self {
+            Cause::Disk => "disk",
+            Cause::Cpu => "cpu",
+            Cause::Network => "network",
+        }
+    }
+}
+
+/// What a member would add to the latency of a write if it led, in microseconds.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
+pub struct Delays {
+    pub sync_us: u64,
+    pub apply_us: u64,
+    pub scheduling_us: u64,
+    /// The round trip to a quorum, above the distance to it.
+    pub network_us: u64,
+}
+
+impl Delays {
+    fn total_us(self) -> u64 {
+        self.sync_us + self.apply_us + self.scheduling_us + self.network_us
+    }
+
+    fn cause(self) -> Cause {
+        // A member that waits for a CPU measures everything else as slow too.
+        if self.scheduling_us >= self.total_us() / 16 && self.scheduling_us >= 5 * MILLISECOND_US {
+            Cause::Cpu
+        } else if self.network_us > self.sync_us + self.apply_us {
+            Cause::Network
+        } else {
+            Cause::Disk
+        }
+    }
+}
+
+/// What only the server knows. It reports this before each tick.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
+pub struct Local {
+    /// The mean duration of the batches that were applied since the last tick.
+    pub apply_us: Option<u64>,
+    /// How late this tick is.
+    pub scheduling_us: u64,
+    pub preference: Preference,
+    /// The member is starting, corrupt or out of space. It is expected to lag, and other rules decide what it serves.
+    pub has_other_fault: bool,
+    /// The member is draining or stopping, or could not perform a leader's tasks.
+    pub declines_leadership: bool,
+    /// A transfer would abort some work, so only slowness justifies one.
+    pub is_busy: bool,
+    /// As a leader, it keeps leading although it is slow.
+    pub keeps_leadership: bool,
+}
+
+/// A member's view of its own health.
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
+pub struct Assessment {
+    /// The delays that have lasted for the last seconds.
+    pub delays: Delays,
+    /// Set while this member is clearly slower than another voter.
+    pub slow: Option<Cause>,
+    /// The best of the other voters to lead; empty if none is known to be healthy.
+    pub successors: Vec<MemberId>,
+}
+
+/// The node's state at a tick.
+#[derive(Debug, Clone)]
+pub(crate) struct Situation {
+    pub voters: Vec<MemberId>,
+    pub is_voter: bool,
+    /// The other members, including learners.
+    pub others: Vec<MemberId>,
+    pub applied: Index,
+    pub election_us: u64,
+    pub has_leader: bool,
+    pub has_usable_disk: bool,
+    pub is_log_stalled: bool,
+    /// Whether a stalled log stops this member from applying entries, or will soon.
+    pub needs_log: bool,
+}
+
+impl Situation {
+    fn quorum(&self) -> usize {
+        self.voters.len() / 2 + 1
+    }
+}
+
+#[derive(Debug, Default)]
+pub(crate) struct Monitor {
+    now_us: u64,
+    started_us: Option<u64>,
+    local: Local,
+    meter: meter::Meter,
+    peers: peers::Peers,
+    lag: lag::Lag,
+    policy: policy::Policy,
+    slow: Option<Cause>,
+}
+
+impl Monitor {
+    pub fn set_time(&mut self, now_us: u64) {
+        self.now_us = now_us;
+        self.started_us.get_or_insert(now_us);
+    }
+
+    pub fn observe(&mut self, local: Local) {
+        self.local = local;
+        self.meter.observe(&local);
+    }
+
+    /// Call it when the log starts a sync, and when it ends one. `is_pending` says whether it has more to sync.
+    pub fn note_log(&mut self, has_synced: bool, is_pending: bool) {
+        self.meter.note_log(self.now_us, has_synced, is_pending);
+    }
+
+    pub fn receive(&mut self, from: MemberId, report: Report) {
+        self.peers.receive(self.now_us, from, report);
+    }
+
+    /// Returns the reports to send.
+    pub fn tick(&mut self, situation: &Situation) -> Vec<(MemberId, Report)> {
+        let now_us = self.now_us;
+        self.peers.expire(now_us, situation);
+        let is_log_stalled = situation.is_log_stalled && self.meter.pending_sync_us(now_us) >= lag::STALL_US_MIN;
+        self.lag.update(now_us, situation, is_log_stalled, self.peers.applied_by_majority(situation));
+        if self.local.has_other_fault {
+            self.lag.excuse(now_us);
+        }
+        if !self.meter.sample(now_us, self.peers.links(situation)) {
+            return Vec::new();
+        }
+        let own = self.meter.summary();
+        self.slow = policy::slowness(&own, self.peers.voters(situation).map(|(_, peer)| &peer.report), self.slow);
+        self.peers.note_unsteady(now_us, own.reached_min);
+        // If all disks hang together, the others must have learned that before they would stall.
+        let is_syncing = self.meter.pending_sync_us(now_us) < lag::STALL_US_MIN / 2;
+        let is_serving = situation.has_leader && is_syncing && self.lag.is_current(now_us);
+        let is_warm = self.started_us.is_some_and(|started_us| now_us >= started_us + WARM_UP_US);
+        let is_willing = !self.local.declines_leadership && !self.local.has_other_fault;
+        let report = Report {
+            sent_us: now_us,
+            echo_us: None,
+            applied: situation.applied,
+            is_serving,
+            can_lead: is_serving && is_warm && situation.has_usable_disk && is_willing,
+            is_slow: self.slow.is_some(),
+            peak_us: own.peak_us,
+            penalty_us: self.policy.penalty_us(now_us),
+            distance_us: own.distance_us,
+            reached_min: own.reached_min,
+            reached_max: own.reached_max,
+            preference: self.local.preference.into(),
+            suspends_preference: self.policy.is_suspended(now_us),
+        };
+        situation.others.iter().map(|id| (*id, Report { echo_us: self.peers.echo_us(now_us, *id), ..report })).collect()
+    }
+
+    /// Whether this member cannot serve, while a majority of the others does.
+    pub fn is_stalled(&self) -> bool {
+        self.lag.is_stalled()
+    }
+
+    pub fn assessment(&self) -> Assessment {
+        Assessment { delays: self.meter.summary().delays, slow: self.slow, successors: self.successors() }
+    }
+}

@@ -1,0 +1,49 @@
+//! What a leader knows about its followers.
+
+use super::{Replica, Role};
+use crate::log::{Index, MemberId, Progress};
+use crate::membership::best_successor;
+
+impl Replica {
+    /// The progress of every member, as this leader knows it. Empty if this member does not lead.
+    pub fn progress(&self) -> Vec<Progress> {
+        if self.role() != Role::Leader {
+            return Vec::new();
+        }
+        let of = |(id, progress): (&u64, &raft::Progress)| Progress {
+            id: *id,
+            match_index: progress.matched,
+            recently_active: (progress.recent_active && !self.needs_repair(*id)) || *id == self.id(),
+        };
+        self.node.raft.prs().iter().map(of).collect()
+    }
+
+    /// The first entry that any follower for which `responds` is true may still need from this leader; one above the
+    /// last entry if none needs any. A follower that is receiving a snapshot will need the entries after it.
+    pub fn log_wanted_from(&self, responds: impl Fn(MemberId) -> bool) -> Index {
+        let after = self.last_index() + 1;
+        if self.role() != Role::Leader {
+            return after;
+        }
+        let others = self.node.raft.prs().iter().filter(|(id, _)| **id != self.id() && responds(**id));
+        others.map(|(_, progress)| progress.matched.max(progress.pending_snapshot) + 1).min().unwrap_or(after)
+    }
+
+    /// The target for a leadership transfer: the recently active, remaining voter with the longest log. `tried` is the
+    /// target of an earlier failed transfer, and is chosen only if there is no other.
+    pub fn successor(&self, tried: Option<MemberId>) -> Option<MemberId> {
+        self.successor_preferring(&[], tried)
+    }
+
+    pub(crate) fn successor_preferring(&self, preferred: &[MemberId], tried: Option<MemberId>) -> Option<MemberId> {
+        let voters = self.node.raft.prs().conf().to_conf_state().voters;
+        let rank = |id| (Some(id) != tried, preferred.contains(&id));
+        best_successor(&self.progress(), self.id(), |id| voters.contains(&id), rank)
+    }
+
+    /// Whether this leader streams entries to an intact follower, which therefore could soon take over.
+    pub(crate) fn is_replicating_to(&self, id: MemberId) -> bool {
+        let progress = self.node.raft.prs().get(id);
+        progress.is_some_and(|progress| progress.state == raft::ProgressState::Replicate) && !self.needs_repair(id)
+    }
+}

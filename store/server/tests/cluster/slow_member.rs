@@ -1,0 +1,139 @@
+//! Tests a cluster in which one member has a slow or hung disk, and the preferences for the leader.
+
+use std::path::{Path, PathBuf};
+
+use quorate_api::Error;
+use quorate_api::admin::SetLeaderPreferenceRequest;
+use quorate_api::etcdserverpb as pb;
+use quorate_testkit::{Member, TRANSFERS, authorized};
+use tonic::Code;
+
+use crate::leadership::lead;
+use crate::slow_disk::slow_syncs;
+
+/// Three members with the first as leader, and the file whose existence gives `faulty` the fault of `slow_syncs` with this variable.
+async fn cluster(dir: &Path, faulty: usize, variable: &str) -> (Vec<Member>, PathBuf) {
+    let (library, fault) = (slow_syncs(dir), dir.join("fault"));
+    let prepare = |(at, member): (usize, Member)| match at == faulty {
+        true => member
+            .with_environment("LD_PRELOAD", &library)
+            .with_environment(variable, &fault)
+            .with_environment(TRANSFERS, Path::new("true")),
+        false => member,
+    };
+    let mut members: Vec<Member> = Member::static_cluster(dir, 3).into_iter().enumerate().map(prepare).collect();
+    members.iter_mut().for_each(Member::start);
+    members[0].put("first", "v").await;
+    members[faulty].until(|state| state.feature_level == state.known_feature_level).await;
+    lead(&members, 0).await;
+    (members, fault)
+}
+
+fn put(key: &str) -> pb::PutRequest {
+    pb::PutRequest { key: key.to_owned().into(), value: "v".into(), ..Default::default() }
+}
+
+/// Writes through one member until another one is in this state.
+async fn write_until(writer: &Member, member: &Member, wanted: fn(&quorate_api::admin::MemberStateResponse) -> bool) {
+    let mut kv = writer.kv();
+    let write = async {
+        loop {
+            let _ = kv.put(put("load")).await;
+            tokio::time::sleep(std::time::Duration::from_millis(20)).await;
+        }
+    };
+    tokio::select! {
+        () = write => {}
+        _ = member.until(wanted) => {}
+    }
+}
+
+async fn get(member: &Member, key: &str) -> Result<usize, tonic::Status> {
+    let range = pb::RangeRequest { key: key.to_owned().into(), ..Default::default() };
+    Ok(member.kv().range(range).await?.into_inner().kvs.len())
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_follower_serves_while_its_disk_hangs_and_has_every_write_after_a_crash() {
+    let dir = tempfile::tempdir().unwrap();
+    let (mut members, stuck) = cluster(dir.path(), 1, "STUCK_DISK").await;
+    members[1].put("synced", "v").await;
+    // With one other member, this put needs the follower's sync.
+    members[2].kill();
+    members[1].put("synced", "v").await;
+    members[2].start();
+    members[2].put("synced", "v").await;
+
+    std::fs::write(&stuck, "").unwrap();
+    for key in ["a", "b", "c"] {
+        members[1].kv().put(put(key)).await.unwrap();
+        assert_eq!(get(&members[1], key).await.unwrap(), 1);
+    }
+    members[1].kill();
+    std::fs::remove_file(&stuck).unwrap();
+    members[1].start();
+    members[1].put("after", "v").await;
+    assert_eq!(get(&members[1], "c").await.unwrap(), 1);
+    assert_eq!(members[1].metric("quorate_self_repairs_recent"), 0.0);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_leader_with_a_slow_disk_transfers_leadership_and_names_the_cause() {
+    let dir = tempfile::tempdir().unwrap();
+    let (members, slow) = cluster(dir.path(), 0, "SLOW_DISK").await;
+    std::fs::write(&slow, "").unwrap();
+    write_until(&members[1], &members[0], |state| {
+        ![0, state.member_id].contains(&state.leader_id) && state.slow == "disk"
+    })
+    .await;
+    assert!(members[0].log().contains("transferring leadership to a better member"));
+    assert!(members[0].log().contains("slower than its peers"));
+
+    std::fs::remove_file(&slow).unwrap();
+    write_until(&members[1], &members[0], |state| state.slow.is_empty()).await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_leader_whose_disk_hangs_sends_its_clients_elsewhere_until_it_has_caught_up() {
+    let dir = tempfile::tempdir().unwrap();
+    let (members, stuck) = cluster(dir.path(), 0, "STUCK_DISK").await;
+    let create = pb::WatchCreateRequest { key: "watched".into(), ..Default::default() };
+    let create = pb::WatchRequest { request_union: Some(pb::watch_request::RequestUnion::CreateRequest(create)) };
+    let requests = futures::StreamExt::chain(futures::stream::iter([create]), futures::stream::pending());
+    let mut watch =
+        pb::watch_client::WatchClient::new(members[0].channel()).watch(requests).await.unwrap().into_inner();
+    assert!(watch.message().await.unwrap().unwrap().created);
+
+    std::fs::write(&stuck, "").unwrap();
+    write_until(&members[1], &members[0], |state| state.stalled).await;
+    assert_eq!(watch.message().await.unwrap_err().code(), Code::Unavailable);
+    assert_eq!(members[0].kv().put(put("rejected")).await.unwrap_err().message(), Error::NoConnection.message());
+    assert_eq!(get(&members[0], "first").await.unwrap_err().code(), Code::Unavailable);
+    let probes = ["/readyz", "/readyz?exclude=linearizable_read", "/livez"].map(|path| members[0].get(path).0);
+    assert_eq!(probes, [503, 503, 200]);
+
+    std::fs::remove_file(&stuck).unwrap();
+    members[0].until(|state| !state.stalled).await;
+    members[0].put("after", "v").await;
+    assert_eq!(get(&members[0], "rejected").await.unwrap(), 0);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn the_preferred_member_leads_and_then_another_one_than_the_last_resort() {
+    let dir = tempfile::tempdir().unwrap();
+    let flags = ["last-resort", "normal", "normal"].map(|name| format!("--leader-preference={name}"));
+    let members = Member::static_cluster(dir.path(), 3).into_iter().zip(&flags);
+    let mut members: Vec<Member> = members.map(|(member, flag)| member.with_flag(flag)).collect();
+    members.iter_mut().for_each(Member::start);
+    members[2].put("first", "v").await;
+    let prefer = |name: &str| authorized(SetLeaderPreferenceRequest { preference: name.to_owned() });
+    assert_eq!(
+        members[2].admin().set_leader_preference(prefer("best")).await.unwrap_err().code(),
+        Code::InvalidArgument
+    );
+    members[2].admin().set_leader_preference(prefer("preferred")).await.unwrap();
+    members[2].until(|state| state.leader_id == state.member_id).await;
+
+    members[2].kill();
+    members[1].until(|state| state.leader_id == state.member_id).await;
+}

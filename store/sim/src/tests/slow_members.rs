@@ -1,0 +1,31 @@
+//! Tests that leadership settles while disks stay slow, and that preferences are safe under faults.
+
+use quorate_core::command::Request;
+
+use super::passing;
+use super::regressions::{process, three_voters};
+use crate::Options;
+use crate::leases::propose;
+
+#[test]
+fn leadership_moves_once_to_a_fast_disk_and_never_among_slow_ones() {
+    for (fast, transfers) in [(0, 0), (1, 1), (2, 1)] {
+        let mut cluster = three_voters();
+        let (leader, term) = (cluster.hosts.leader().unwrap().id, cluster.hosts.leader_term());
+        let fast: Vec<_> = (1..=3).filter(|id| *id != leader).take(fast).collect();
+        cluster.hosts.values_mut().filter(|host| !fast.contains(&host.id)).for_each(|host| host.fsync_micros = 150_000);
+        for _ in 0..3_000 {
+            propose(process(&mut cluster, leader), Request::Put(Default::default()));
+            cluster.run_until(cluster.env.now + 100_000);
+        }
+        assert_eq!((cluster.env.world.violation.take(), cluster.hosts.leader_term()), (None, term + transfers));
+        assert_eq!(fast.contains(&cluster.hosts.leader().unwrap().id), transfers > 0);
+    }
+}
+
+#[test]
+fn nothing_acknowledged_is_lost_with_preferred_leaders() {
+    // These seeds have preferences.
+    let counts = passing(&Options::default(), 16..=31);
+    assert!(counts.get("transfers to preferred members") > 0, "{counts:?}");
+}
