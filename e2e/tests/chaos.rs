@@ -6,7 +6,7 @@
 use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
-use quorate_e2e::chaos::{Kind, Plan, catch_up, cut_off, hours, liveness, refused, rolling, run};
+use quorate_e2e::chaos::{Kind, Plan, catch_up, cut_off, hours, liveness, refused, rolling, run, slow_member};
 use quorate_harness::Interrupt;
 
 /// Two clusters with load at the same time would be too slow on two cores.
@@ -137,4 +137,13 @@ fn leadership_leaves_a_stalled_disk_and_five_members_serve_with_two_dead() {
     assert!(report.kills.iter().chain(&report.stalls).all(|stall| stall.moved.is_some()), "{report}");
     assert!(report.two_dead.count() > 0, "{report}");
     assert_eq!(report.two_dead.failed, 0, "{report}");
+}
+
+#[test]
+fn a_leader_that_reaches_only_one_follower_is_replaced() {
+    let _one = alone();
+    let (servers, rows) = (vec![quorate_testkit::quorate_path()], vec![slow_member::Row::LeaderLinkBroken]);
+    let scenario = slow_member::Scenario { servers, rows, rounds: 1, duration: Duration::from_secs(15) };
+    let measured = slow_member::run(&scenario, &Interrupt::never(), |round| println!("{round}")).unwrap();
+    assert!(measured[0].new_terms >= 1.0, "{}", measured[0]);
 }

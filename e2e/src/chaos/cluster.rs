@@ -1,7 +1,7 @@
 //! The members of a run with their network and disks, and functions that wait for a state of the cluster.
 
 use std::ops::Range;
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::{Duration, Instant, SystemTime};
 use std::{env, fmt, fs};
@@ -15,7 +15,7 @@ use quorate_api::etcdserverpb::{
 use super::Error;
 use super::endpoints::{CLIENT_PORT, Endpoints, client_url, peer_url};
 use super::longlived::{self, LongLived};
-use super::member::{Member, Settings, server_is_etcd};
+use super::member::{Member, Settings};
 use super::plan::Plan;
 use super::slow_disk::SlowDisk;
 use super::switch::{Link, Switch, address};
@@ -23,6 +23,7 @@ use super::tls::Tls;
 use crate::crash::command::run;
 use crate::crash::disk::Disk;
 use crate::crash::namespace::Namespace;
+use crate::crash::process::server_binary;
 use crate::crash::workspace::Workspace;
 use crate::history::Violation;
 
@@ -67,6 +68,17 @@ impl Cluster {
     /// Creates namespaces, network, disks and certificates, and starts every member, without waiting until they serve. The calling
     /// runtime's threads must be in the namespace `clients`. `more` holds further flags for every member.
     pub fn start(plan: &Plan, clients: Namespace, network: Network, more: &[String]) -> Result<Cluster, Error> {
+        Cluster::start_server(&server_binary()?, plan, clients, network, more)
+    }
+
+    /// Like `start`, with this binary of Quorate or etcd.
+    pub(super) fn start_server(
+        binary: &Path,
+        plan: &Plan,
+        clients: Namespace,
+        network: Network,
+        more: &[String],
+    ) -> Result<Cluster, Error> {
         let workspace = Workspace::create()?;
         let tls = if plan.tls { Some(Tls::make(workspace.path().join("pki"), plan.members)?) } else { None };
         let initial: Vec<String> =
@@ -97,7 +109,7 @@ impl Cluster {
             if network == Network::Switched {
                 // So low that a member which was stopped or cut off sometimes needs a snapshot.
                 flags.push("--snapshot-catchup-entries=50".to_owned());
-                if !server_is_etcd() {
+                if !binary.ends_with("etcd") {
                     flags.push("--wal-keep-bytes=1".to_owned());
                 }
             }
@@ -119,6 +131,7 @@ impl Cluster {
             }
         };
         for member in &mut members {
+            member.set_binary(binary);
             member.start()?;
         }
         let endpoints = Endpoints::new(plan.members, tls.as_ref().map(|tls| &tls.clients))?;

@@ -181,7 +181,7 @@ async fn leader_fails(cluster: &mut Cluster, scenario: &Scenario, fault: Fault) 
         Fault::Stall => cluster.members[leader].disk().stall()?,
         Fault::Slow => cluster.members[leader].slow_disk(SLOW_WRITES)?,
     }
-    // Leadership need not leave a disk that is only slow.
+    // etcd keeps a leader whose disk is only slow.
     let limit = match fault {
         Fault::Kill | Fault::Stall => STALL_MAX,
         Fault::Slow => STALL,

@@ -57,6 +57,7 @@ pub struct Member {
     joins: bool,
     /// The CPU that only this member uses, if it has one.
     processor: Option<usize>,
+    binary: Option<PathBuf>,
 }
 
 impl Member {
@@ -69,7 +70,7 @@ impl Member {
         group: Option<SlowDisk>,
     ) -> Member {
         let (clock_offset, joins, processor) = (0, false, None);
-        Member { settings, disk, namespace, log, process: None, group, clock_offset, joins, processor }
+        Member { settings, disk, namespace, log, process: None, group, clock_offset, joins, processor, binary: None }
     }
 
     pub fn name(&self) -> &str {
@@ -107,7 +108,7 @@ impl Member {
 
     pub fn start(&mut self) -> Result<(), Error> {
         assert!(self.process.is_none(), "member {} runs already", self.settings.name);
-        let binary = server_binary()?;
+        let binary = self.binary.clone().map_or_else(server_binary, Ok)?;
         let mut around: Vec<String> = Vec::new();
         if self.clock_offset != 0 {
             let offset = self.clock_offset.to_string();
@@ -175,6 +176,21 @@ impl Member {
                 std::io::ErrorKind::Unsupported.into(),
             )),
         }
+    }
+
+    pub(super) fn limit_cpu(&self, millicores: Option<u32>) -> Result<(), Error> {
+        match (&self.group, self.process_id()) {
+            (Some(group), Some(process)) => group.limit_cpu(process, millicores),
+            (Some(_), None) => Ok(()),
+            (None, _) => Err(Error::io("cpu-limit needs the io or blkio controller in", "/sys/fs/cgroup")(
+                std::io::ErrorKind::Unsupported.into(),
+            )),
+        }
+    }
+
+    /// Replaces the binary of `server_binary` from its next start on.
+    pub(super) fn set_binary(&mut self, binary: &Path) {
+        self.binary = Some(binary.to_owned());
     }
 
     /// From its next start on, its clocks are this many seconds ahead.

@@ -5,8 +5,8 @@
 //! Reading order: [`plan`] (the drawn faults), [`run`] (one run), [`clients`] (its thread), [`cluster`] and [`member`]
 //! (the servers), [`switch`] (the network), [`nemesis`] (applying faults), [`load`], [`keeper`], [`bulk`],
 //! [`watchers`], [`recorder`] (the clients), [`longlived`] (processes that use etcd's own client), [`report`].
-//! [`rolling`] only restarts members, with only these clients. [`catch_up`], [`cut_off`], [`refused`] and
-//! [`liveness`] measure and do not judge.
+//! [`rolling`] only restarts members, with only these clients. [`catch_up`], [`cut_off`], [`refused`],
+//! [`liveness`] and [`slow_member`] measure and do not judge.
 
 mod board;
 mod bulk;
@@ -34,6 +34,7 @@ mod reset;
 pub mod rolling;
 mod run;
 mod slow_disk;
+pub mod slow_member;
 mod stream;
 mod switch;
 mod tls;

@@ -36,6 +36,15 @@ impl Cluster {
             Fault::Delay(least, more) => {
                 self.change_links(false, |_, _, link| *link = Link { delay: *least, jitter: *more, ..*link });
             }
+            Fault::LossyMember(member, loss) => self.change_links(true, |from, to, link| {
+                link.loss = if [from, to].contains(member) { *loss } else { link.loss };
+            }),
+            Fault::BrokenLink(one, other) => {
+                self.change_links(true, |from, to, link| {
+                    link.cut |= [from, to].contains(one) && [from, to].contains(other)
+                });
+            }
+            Fault::CpuLimit(member, millicores) => self.members[*member].limit_cpu(Some(*millicores))?,
             Fault::Kill(members) => members.iter().for_each(|member| self.members[*member].kill()),
             Fault::Terminate(member) => return Ok(self.terminate(*member).await),
             Fault::Pause(members) => {
@@ -91,9 +100,13 @@ impl Cluster {
     /// Undoes a fault and starts the members that it stopped. It is a violation if a process ended without a fault that explains it.
     pub async fn heal(&mut self, fault: &Fault) -> Struck {
         match fault {
-            Fault::Partition(_) | Fault::Reset(_) | Fault::OneWay { .. } | Fault::Loss(_) | Fault::Delay(..) => {
-                self.mend_links()
-            }
+            Fault::Partition(_)
+            | Fault::Reset(_)
+            | Fault::OneWay { .. }
+            | Fault::Loss(_)
+            | Fault::Delay(..)
+            | Fault::LossyMember(..)
+            | Fault::BrokenLink(..) => self.mend_links(),
             Fault::Pause(members) => members.iter().for_each(|member| self.members[*member].resume()),
             Fault::PowerCut(members) => {
                 for member in members {
@@ -102,6 +115,7 @@ impl Cluster {
             }
             Fault::DiskStall(member) => self.members[*member].disk().resume(),
             Fault::SlowDisk(member, _) => self.members[*member].slow_disk(0)?,
+            Fault::CpuLimit(member, _) => self.members[*member].limit_cpu(None)?,
             Fault::DiskFull(member) => self.members[*member].empty_disk()?,
             Fault::Kill(_) | Fault::Terminate(_) | Fault::ClockOffset(..) => {}
             Fault::Replace(_) | Fault::RollingRestart => {}

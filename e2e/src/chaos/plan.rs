@@ -12,6 +12,9 @@ use super::slow_disk::SlowDisk;
 /// Shortest and longest duration of a fault in milliseconds. The range has values below and above the election timeout of one second.
 const HOLD_MS: std::ops::RangeInclusive<u64> = 200..=3_500;
 
+/// Added for a member that is slow but alive, because the others take that long to react.
+const GRAY_HOLD_MS: u64 = 2_000;
+
 /// One in this many steps has two faults concurrently.
 const TWO_AT_ONCE_ONE_IN: u32 = 3;
 
@@ -63,10 +66,16 @@ pub enum Kind {
     RollingRestart,
     /// A partition in which connections are reset and refused, so each group takes the other's processes for dead.
     Reset,
+    /// The process gets a small CPU quota.
+    CpuLimit,
+    /// Some of the packets between one member and its peers are lost.
+    LossyMember,
+    /// Two members cannot reach each other, but reach the others.
+    BrokenLink,
 }
 
 impl Kind {
-    pub const ALL: [Kind; 15] = [
+    pub const ALL: [Kind; 18] = [
         Kind::Partition,
         Kind::OneWay,
         Kind::Loss,
@@ -82,6 +91,9 @@ impl Kind {
         Kind::Replace,
         Kind::RollingRestart,
         Kind::Reset,
+        Kind::CpuLimit,
+        Kind::LossyMember,
+        Kind::BrokenLink,
     ];
 
     pub fn name(self) -> &'static str {
@@ -101,12 +113,29 @@ impl Kind {
             Kind::Replace => "replace",
             Kind::RollingRestart => "rolling-restart",
             Kind::Reset => "reset",
+            Kind::CpuLimit => "cpu-limit",
+            Kind::LossyMember => "lossy-member",
+            Kind::BrokenLink => "broken-link",
         }
     }
 
     /// Whether this is a fault of the network. Only such a fault can be combined with one of a process or disk.
     pub fn is_network(self) -> bool {
-        matches!(self, Kind::Partition | Kind::OneWay | Kind::Loss | Kind::Delay | Kind::Reset)
+        matches!(
+            self,
+            Kind::Partition
+                | Kind::OneWay
+                | Kind::Loss
+                | Kind::Delay
+                | Kind::Reset
+                | Kind::LossyMember
+                | Kind::BrokenLink
+        )
+    }
+
+    /// Whether it leaves a member slow but alive.
+    fn is_gray(self) -> bool {
+        matches!(self, Kind::DiskStall | Kind::SlowDisk | Kind::CpuLimit | Kind::LossyMember | Kind::BrokenLink)
     }
 
     /// Whether two faults can be applied concurrently: one must be of the network, the other of a process or disk.
@@ -114,14 +143,19 @@ impl Kind {
     /// during a partition. So these are not combined with partitions.
     fn goes_with(self, other: Kind) -> bool {
         let waits = |kind| matches!(kind, Kind::Replace | Kind::RollingRestart);
-        let parts = |kind| matches!(kind, Kind::Partition | Kind::OneWay | Kind::Reset);
+        let parts = |kind| matches!(kind, Kind::Partition | Kind::OneWay | Kind::Reset | Kind::BrokenLink);
         let apart = (waits(self) && parts(other)) || (parts(self) && waits(other));
         self.is_network() != other.is_network() && !apart
     }
 
     /// The kinds of faults that are drawn by default: all that this kernel supports.
     pub fn default_mix() -> Vec<Kind> {
-        Kind::ALL.into_iter().filter(|kind| *kind != Kind::SlowDisk || SlowDisk::supported()).collect()
+        let is_supported = |kind: &Kind| match kind {
+            Kind::SlowDisk => SlowDisk::supported(),
+            Kind::CpuLimit => SlowDisk::supports_cpu_limit(),
+            _ => true,
+        };
+        Kind::ALL.into_iter().filter(is_supported).collect()
     }
 }
 
@@ -169,6 +203,11 @@ pub enum Fault {
     RollingRestart,
     /// The group whose connections to all other members are rejected.
     Reset(Vec<usize>),
+    /// The member, and its millicores.
+    CpuLimit(usize, u32),
+    /// The member, and the percentage of lost packets.
+    LossyMember(usize, u32),
+    BrokenLink(usize, usize),
 }
 
 impl Fault {
@@ -189,6 +228,9 @@ impl Fault {
             Fault::Replace(_) => Kind::Replace,
             Fault::RollingRestart => Kind::RollingRestart,
             Fault::Reset(_) => Kind::Reset,
+            Fault::CpuLimit(..) => Kind::CpuLimit,
+            Fault::LossyMember(..) => Kind::LossyMember,
+            Fault::BrokenLink(..) => Kind::BrokenLink,
         }
     }
 }
@@ -231,10 +273,11 @@ impl Draws {
         }
         // The fault of the network is applied first, so that a restarted member meets it.
         kinds.sort_by_key(|kind| !kind.is_network());
+        let longer_ms = if kinds.iter().any(|kind| kind.is_gray()) { GRAY_HOLD_MS } else { 0 };
         let faults = kinds.into_iter().map(|kind| self.fault(kind)).collect();
         Step {
             faults,
-            hold: Duration::from_millis(self.rng.random_range(HOLD_MS)),
+            hold: Duration::from_millis(self.rng.random_range(HOLD_MS) + longer_ms),
             then_all_back: self.rng.random_ratio(1, 3),
             quiet: Duration::from_millis(self.rng.random_range(0..1_000)),
         }
@@ -271,6 +314,11 @@ impl Draws {
             Kind::Replace => Fault::Replace(member),
             Kind::RollingRestart => Fault::RollingRestart,
             Kind::Reset => Fault::Reset(self.some(self.members - 1)),
+            Kind::CpuLimit => Fault::CpuLimit(member, self.rng.random_range(20..=100)),
+            Kind::LossyMember => Fault::LossyMember(member, self.rng.random_range(10..=30)),
+            Kind::BrokenLink => {
+                Fault::BrokenLink(member, (member + self.rng.random_range(1..self.members)) % self.members)
+            }
         }
     }
 

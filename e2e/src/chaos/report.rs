@@ -150,6 +150,9 @@ impl fmt::Display for Fault {
                 write!(f, "{kind} of {}", names(members))
             }
             Fault::SlowDisk(member, writes) => write!(f, "{kind} of {}: {writes} writes/s", name(member)),
+            Fault::CpuLimit(member, millicores) => write!(f, "{kind} of {}: {millicores}m", name(member)),
+            Fault::LossyMember(member, percent) => write!(f, "{kind} {}: {percent} %", name(member)),
+            Fault::BrokenLink(one, other) => write!(f, "{kind} between {} and {}", name(one), name(other)),
             Fault::ClockOffset(member, seconds) => write!(f, "{kind} of {}: {seconds} s", name(member)),
             Fault::Terminate(member) | Fault::DiskStall(member) | Fault::DiskFull(member) | Fault::Replace(member) => {
                 write!(f, "{kind} of {}", name(member))

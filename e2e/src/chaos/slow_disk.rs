@@ -1,4 +1,5 @@
-//! Limits the writes of one process to one block device, with the io controller of cgroup v2 or the blkio controller of v1.
+//! Limits the writes of one process to one block device, with the io controller of cgroup v2 or the blkio controller of v1. Also limits
+//! its CPU time.
 
 use std::fs;
 use std::path::{Path, PathBuf};
@@ -9,11 +10,17 @@ use crate::kubernetes::Cgroup;
 
 const V1_ROOT: &str = "/sys/fs/cgroup/blkio";
 const V1_LIMIT: &str = "blkio.throttle.write_iops_device";
+const V1_CPU_ROOT: &str = "/sys/fs/cgroup/cpu";
+const V1_CPU_LIMIT: &str = "cpu.cfs_quota_us";
 const V2_ROOT: &str = "/sys/fs/cgroup";
 
 fn has_io_controller() -> bool {
+    has_controller("io")
+}
+
+fn has_controller(wanted: &str) -> bool {
     let controllers = fs::read_to_string(Path::new(V2_ROOT).join("cgroup.controllers")).unwrap_or_default();
-    controllers.split_whitespace().any(|name| name == "io")
+    controllers.split_whitespace().any(|name| name == wanted)
 }
 
 /// The cgroup of one member. It is removed when this value is dropped, after the process has exited.
@@ -27,10 +34,35 @@ impl SlowDisk {
         has_io_controller() || Path::new(V1_ROOT).join(V1_LIMIT).is_file()
     }
 
+    pub(super) fn supports_cpu_limit() -> bool {
+        let has_v1 = SlowDisk::supported() && Path::new(V1_CPU_ROOT).join(V1_CPU_LIMIT).is_file();
+        if has_io_controller() { has_controller("cpu") } else { has_v1 }
+    }
+
+    /// With v1, the CPU controller has a separate hierarchy.
+    fn v1_cpu_dir(&self) -> PathBuf {
+        Path::new(V1_CPU_ROOT).join(self.dir.file_name().unwrap_or_default())
+    }
+
+    /// Sets or removes the CPU quota of the group's process.
+    pub(super) fn limit_cpu(&self, process: u32, millicores: Option<u32>) -> Result<(), Error> {
+        let write = |path: PathBuf, text: String| fs::write(&path, text).map_err(Error::io("write", path));
+        // The period is 100 ms.
+        let quota_us =
+            |unlimited: &str| millicores.map_or(unlimited.to_owned(), |millicores| (millicores * 100).to_string());
+        if has_io_controller() {
+            return write(self.dir.join("cpu.max"), quota_us("max"));
+        }
+        let dir = self.v1_cpu_dir();
+        fs::create_dir_all(&dir).map_err(Error::io("create", &dir))?;
+        write(dir.join("cgroup.procs"), process.to_string())?;
+        write(dir.join(V1_CPU_LIMIT), quota_us("-1"))
+    }
+
     /// Creates the group of a member. Its name has the name of the run's workspace and that of the member.
     pub fn create(workspace: &str, name: &str) -> Result<SlowDisk, Error> {
         let root = Path::new(if has_io_controller() { V2_ROOT } else { V1_ROOT });
-        for group in abandoned(root) {
+        for group in abandoned(root).chain(abandoned(Path::new(V1_CPU_ROOT))) {
             // A group that still has a process cannot be removed. The next run tries again.
             let _ = fs::remove_dir(group);
         }
@@ -66,5 +98,6 @@ impl Drop for SlowDisk {
     fn drop(&mut self) {
         // The group stays while it has a process. A later run removes it.
         let _ = fs::remove_dir(&self.dir);
+        let _ = fs::remove_dir(self.v1_cpu_dir());
     }
 }

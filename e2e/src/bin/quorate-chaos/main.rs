@@ -1,11 +1,12 @@
 //! `quorate-chaos`: injects faults into clusters of real members and checks what their clients observed. See
 //! `quorate_e2e::chaos`.
 
+use std::path::PathBuf;
 use std::process::ExitCode;
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
-use clap::{Args, Parser, Subcommand};
-use quorate_e2e::chaos::{Error, Kind, Plan, catch_up, hours, liveness, rolling, run};
+use clap::{Args, Parser, Subcommand, ValueEnum};
+use quorate_e2e::chaos::{Error, Kind, Plan, catch_up, hours, liveness, rolling, run, slow_member};
 use quorate_e2e::crash;
 use quorate_harness::Interrupt;
 
@@ -71,6 +72,20 @@ enum Command {
         seconds: u64,
         #[arg(long, default_value_t = 1)]
         seed: u64,
+    },
+    /// Measure what clients notice while one of three members is slow but alive, and print the medians as a table
+    SlowMember {
+        /// Binaries of Quorate or etcd, which take turns
+        #[arg(required = true, value_name = "SERVER")]
+        servers: Vec<PathBuf>,
+        /// Only these faults (separated by commas)
+        #[arg(long, value_delimiter = ',')]
+        faults: Vec<slow_member::Row>,
+        #[arg(long, default_value_t = 5)]
+        rounds: usize,
+        /// How long each fault lasts
+        #[arg(long, default_value_t = 20)]
+        seconds: u64,
     },
     /// Print the totals of all runs on this machine
     Hours,
@@ -148,6 +163,14 @@ fn perform(command: Command) -> Result<bool, Error> {
         Command::Liveness { stalls, rate, seconds, seed } => {
             let phase = Duration::from_secs(seconds);
             show_liveness(liveness::Scenario { stalls, rate, phase, seed }, &interrupt)
+        }
+        Command::SlowMember { servers, faults, rounds, seconds } => {
+            let rows = if faults.is_empty() { slow_member::Row::value_variants().to_vec() } else { faults };
+            let scenario = slow_member::Scenario { servers, rows, rounds, duration: Duration::from_secs(seconds) };
+            let medians = slow_member::run(&scenario, &interrupt, |round| eprintln!("{round}"))?;
+            println!("{}", slow_member::Measurement::HEADING);
+            medians.iter().for_each(|row| println!("{row}"));
+            Ok(true)
         }
         Command::Hours => {
             println!("{}", hours::totals(&hours::log_path())?);
