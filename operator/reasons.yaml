@@ -98,6 +98,7 @@ sections:
     OrphanStatefulSet: Recreating the StatefulSet for new storage settings. Its pods keep running.
     RotateCa: Replacing a CA for a `QuorateOperation`.
     SetAuth: Applying `spec.auth.enabled`.
+    SetLeaderPreference: Applying the leader zones of `spec.raft` to a member.
     SetLogLevel: Applying `spec.logLevel` to a member.
     SetLimits: Applying `spec.limits` to a member.
     SetServing: Adding a pod to the client Service and the PodDisruptionBudget, or removing it from both.
@@ -450,6 +451,7 @@ sections:
     MemberPromoted: A learner was promoted to a voter.
     MemberRemoved: A member was removed from the cluster.
     MemberRepaired: A member found corrupt data on its volume, and replaced it from the other members. Check the disk.
+    MemberSlow: "`Warning`. A member is clearly slower than another one. The event names the cause and the remedy."
     NotReady: "`Warning`. On a `QuorateBackupSchedule` whose `Ready` condition reports a new problem."
     OperationEnded: The operation in `status.operation` finished or was canceled.
     OperationStarted: An operation on a member started. See `status.operation`.

@@ -268,6 +268,23 @@ groups:
       summary: A disk is full.
       description: 'Cluster {{ with $labels.namespace }}{{ . }}/{{ end }}{{ $labels.cluster }}: {{ $labels.instance }} has run out of disk space.'
       runbook_url: https://github.com/quorate/quorate/blob/main/docs/monitoring.md#quoratediskfull
+  - alert: QuorateMemberSlow
+    # A member that is slow only under load is not slow all the time.
+    expr: avg_over_time(quorate_server_slow{job="quorate"}[5m]) > 0.5 and quorate_server_slow{job="quorate"} >= 0
+    for: 5m
+    labels: {severity: warning}
+    annotations:
+      summary: A member is much slower than the others.
+      description: 'Cluster {{ with $labels.namespace }}{{ . }}/{{ end }}{{ $labels.cluster }}: {{ $labels.instance }} is slow because of its {{ $labels.cause }}. The cluster would be slow too if another member failed.'
+      runbook_url: https://github.com/quorate/quorate/blob/main/docs/monitoring.md#quoratememberslow
+  - alert: QuorateMemberStalled
+    expr: quorate_server_stalled{job="quorate"} == 1
+    for: 2m
+    labels: {severity: warning}
+    annotations:
+      summary: A member serves no clients, because it cannot keep up.
+      description: 'Cluster {{ with $labels.namespace }}{{ . }}/{{ end }}{{ $labels.cluster }}: {{ $labels.instance }} has a hung disk or is far behind, and sends its clients to the other members.'
+      runbook_url: https://github.com/quorate/quorate/blob/main/docs/monitoring.md#quoratememberstalled
   - alert: QuorateMemberLags
     # Excludes new members, which start as learners and need time to receive all data.
     expr: |-

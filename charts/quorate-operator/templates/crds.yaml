@@ -2442,10 +2442,30 @@ spec:
                     maximum: 5000.0
                     minimum: 10.0
                     type: integer
+                  lastResortLeaderZones:
+                    description: |-
+                      Zones whose members lead only if no other healthy member can, such as a small third site. A zone that is also in
+                      preferredLeaderZones is preferred.
+                    items:
+                      maxLength: 63
+                      minLength: 1
+                      type: string
+                    maxItems: 16
+                    type: array
                   preVote:
                     default: true
                     description: Enables Raft pre-vote, which keeps a rejoining member from disrupting the leader. Defaults to true.
                     type: boolean
+                  preferredLeaderZones:
+                    description: |-
+                      Zones (the node label topology.kubernetes.io/zone) whose members should lead, such as the one with the clients. Health outranks
+                      this preference. Applied without a restart.
+                    items:
+                      maxLength: 63
+                      minLength: 1
+                      type: string
+                    maxItems: 16
+                    type: array
                   profile:
                     default: Auto
                     description: |-
@@ -3198,6 +3218,9 @@ spec:
                       description: Time at which a member in this pod last repaired corrupt data.
                       format: date-time
                       type: string
+                    leaderPreference:
+                      description: preferred or last-resort, according to the member's zone and spec.raft. Absent if the member has no leader preference.
+                      type: string
                     memberID:
                       description: Member ID, as 16 hex digits. Absent until the member is added.
                       type: string
@@ -3226,6 +3249,9 @@ spec:
                       description: Round-trip time from the leader, rounded up to a power of two. Absent for the leader.
                       format: int64
                       type: integer
+                    slow:
+                      description: disk, cpu or network while the member is clearly slower than another voter.
+                      type: string
                     version:
                       description: Version of Quorate that the member runs.
                       type: string

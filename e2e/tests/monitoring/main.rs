@@ -32,8 +32,9 @@ const OPERATOR: u16 = 8080;
 const SECURE: [u16; 3] = [3379, 3381, 3380];
 
 /// Alerts that depend on this machine, which may be busy or have a full disk.
-const OF_THE_MACHINE: [&str; 6] = [
+const OF_THE_MACHINE: [&str; 7] = [
     "QuorateDiskFullSoon",
+    "QuorateMemberSlow",
     "etcdGRPCRequestsSlow",
     "etcdHighCommitDurations",
     "etcdHighFsyncDurations",

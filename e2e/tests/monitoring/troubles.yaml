@@ -101,6 +101,9 @@ tests:
   - {series: 'quorate_audit_log_failing{job="quorate", cluster="unaudited", instance="a"}', values: 1x360}
   - {series: 'quorate_disk_size_bytes{job="quorate", cluster="nearly-full", instance="a", disk="wal"}', values: 1000x360}
   - {series: 'quorate_disk_available_bytes{job="quorate", cluster="nearly-full", instance="a", disk="wal"}', values: 50x360}
+  - {series: 'quorate_server_slow{job="quorate", cluster="throttled", instance="a", cause="cpu"}', values: 1x360}
+  - {series: 'quorate_server_slow{job="quorate", cluster="spiking", instance="a", cause="disk"}', values: 0x358 1x1}
+  - {series: 'quorate_server_stalled{job="quorate", cluster="hung", instance="a"}', values: 1x360}
   - {series: 'quorate_disk_full{job="quorate", cluster="full", instance="a"}', values: 1x360}
   # The others have room again and have disarmed the alarm, which the full one cannot apply.
   - {series: 'quorate_disk_full{job="quorate", cluster="full", instance="b"}', values: 0x360}
@@ -174,6 +177,8 @@ tests:
     - {labels: '{alertname="QuorateCorrupt", cluster="corrupt"}', value: 1}
     - {labels: '{alertname="QuorateDiskFullSoon", cluster="nearly-full", job="quorate"}', value: 1}
     - {labels: '{alertname="QuorateDiskFull", cluster="full", job="quorate"}', value: 1}
+    - {labels: '{alertname="QuorateMemberSlow", cluster="throttled", job="quorate"}', value: 1}
+    - {labels: '{alertname="QuorateMemberStalled", cluster="hung", job="quorate"}', value: 1}
     - {labels: '{alertname="QuorateMemberLags", cluster="lagging", job="quorate"}', value: 1}
     - {labels: '{alertname="QuorateStandbyLags", cluster="cut-off"}', value: 1}
     - {labels: '{alertname="QuorateStandbyDiffers", cluster="diverged"}', value: 1}

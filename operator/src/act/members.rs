@@ -27,6 +27,7 @@ fn target(context: &Context<'_>, action: &Action) -> Option<u32> {
         | Action::Recover { ordinal, .. }
         | Action::SetTimers { ordinal, .. }
         | Action::SetLimits { ordinal, .. }
+        | Action::SetLeaderPreference { ordinal, .. }
         | Action::SetLogLevel { ordinal, .. }
         | Action::Defragment { ordinal } => Some(*ordinal),
         _ => leader(context),
@@ -86,6 +87,7 @@ async fn perform(context: &Context<'_>, member: &mut Member, action: &Action) ->
         }
         Action::SetTimers { generation, timers, .. } => member.set_timers(*generation, *timers).await,
         Action::SetLimits { generation, limits, .. } => member.set_limits(*generation, *limits).await,
+        Action::SetLeaderPreference { preference, .. } => member.set_leader_preference(preference).await,
         Action::SetLogLevel { generation, level, .. } => member.set_log_level(*generation, level).await,
         Action::SetAuth { enabled } => member.set_auth(*enabled).await,
         Action::Defragment { .. } => member.defragment().await,

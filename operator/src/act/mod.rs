@@ -197,6 +197,7 @@ pub async fn act(context: &Context<'_>, action: &Action) -> Result<(), Error> {
         | Action::Recover { .. }
         | Action::SetTimers { .. }
         | Action::SetLimits { .. }
+        | Action::SetLeaderPreference { .. }
         | Action::SetLogLevel { .. }
         | Action::SetAuth { .. }
         | Action::Defragment { .. }

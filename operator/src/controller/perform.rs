@@ -90,6 +90,7 @@ fn target(desired: &Desired, action: &Action) -> Option<String> {
         | Action::Recover { ordinal, .. }
         | Action::SetTimers { ordinal, .. }
         | Action::SetLimits { ordinal, .. }
+        | Action::SetLeaderPreference { ordinal, .. }
         | Action::SetLogLevel { ordinal, .. }
         | Action::Defragment { ordinal }
         | Action::DeletePod { ordinal, .. }

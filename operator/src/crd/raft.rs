@@ -29,6 +29,16 @@ pub struct RaftSpec {
     /// 100 to 1000000. Defaults to 10000.
     #[schemars(extend("x-kubernetes-validations" = rules(&[("self >= 100 && self <= 1000000", "raft.snapshotEntries must be from 100 to 1000000")])))]
     pub snapshot_entries: i64,
+    /// Zones (the node label topology.kubernetes.io/zone) whose members should lead, such as the one with the clients. Health outranks
+    /// this preference. Applied without a restart.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    #[schemars(length(max = 16), inner(length(min = 1, max = 63)))]
+    pub preferred_leader_zones: Vec<String>,
+    /// Zones whose members lead only if no other healthy member can, such as a small third site. A zone that is also in
+    /// preferredLeaderZones is preferred.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    #[schemars(length(max = 16), inner(length(min = 1, max = 63)))]
+    pub last_resort_leader_zones: Vec<String>,
 }
 
 impl Default for RaftSpec {
@@ -39,6 +49,8 @@ impl Default for RaftSpec {
             election_timeout_milliseconds: None,
             pre_vote: true,
             snapshot_entries: 10_000,
+            preferred_leader_zones: Vec::new(),
+            last_resort_leader_zones: Vec::new(),
         }
     }
 }

@@ -231,6 +231,12 @@ pub struct MemberStatus {
     /// Time at which a member in this pod last repaired corrupt data.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub last_repair_time: Option<Time>,
+    /// preferred or last-resort, according to the member's zone and spec.raft. Absent if the member has no leader preference.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub leader_preference: Option<String>,
+    /// disk, cpu or network while the member is clearly slower than another voter.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub slow: Option<String>,
     /// Reason why the member is unhealthy.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub message: Option<String>,

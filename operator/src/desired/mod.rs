@@ -14,6 +14,7 @@ mod times;
 mod traces;
 pub mod version;
 
+use std::collections::BTreeMap;
 use std::net::IpAddr;
 use std::ops::RangeInclusive;
 
@@ -98,6 +99,8 @@ pub struct Desired {
     pub network_policy: Option<NetworkPolicySpec>,
     /// Overrides the level of the members' flags.
     pub log_level: Option<LogLevel>,
+    /// The value of `--leader-preference` for the members in each zone that the spec names.
+    pub leader_preferences: BTreeMap<String, &'static str>,
     pub backup: Option<ClusterBackupSpec>,
     /// The initial data; `None` for an empty cluster.
     pub bootstrap: Option<BootstrapSpec>,
@@ -374,6 +377,7 @@ impl Desired {
             service: spec.service.clone().unwrap_or_default(),
             network_policy,
             log_level: spec.log_level,
+            leader_preferences: leader_preferences(&spec.raft),
             backup: spec.backup.clone(),
             bootstrap: spec.bootstrap.clone(),
             soak: SignedDuration::from_secs(soak_seconds),
@@ -475,6 +479,11 @@ fn timers(raft: &RaftSpec) -> Option<Timers> {
         (profile, (None, None)) => profile.timers(),
         _ => None,
     }
+}
+
+fn leader_preferences(raft: &RaftSpec) -> BTreeMap<String, &'static str> {
+    let last_resort = raft.last_resort_leader_zones.iter().map(|zone| (zone.clone(), "last-resort"));
+    last_resort.chain(raft.preferred_leader_zones.iter().map(|zone| (zone.clone(), "preferred"))).collect()
 }
 
 fn limits(object: &QuorateCluster) -> Result<Limits, Error> {

@@ -376,6 +376,9 @@ fn member_state(mut state: proto::MemberStateResponse) -> MemberState {
         disk_full: !state.disk_full.is_empty(),
         log_disk_full: state.log_disk_full,
         left_behind: state.left_behind,
+        stalled: state.stalled,
+        slow: Some(state.slow.clone()).filter(|cause| !cause.is_empty()),
+        leader_preference: Some(state.leader_preference.clone()).filter(|name| !name.is_empty()),
         refusal: state.refusal.clone(),
         progress: state
             .progress

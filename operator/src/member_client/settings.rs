@@ -41,6 +41,12 @@ impl Member {
         Ok(())
     }
 
+    pub(crate) async fn set_leader_preference(&mut self, preference: &str) -> Result<(), Error> {
+        let request = proto::SetLeaderPreferenceRequest { preference: preference.to_owned() };
+        self.client.set_leader_preference(timed(request, CALL_TIMEOUT)).await?;
+        Ok(())
+    }
+
     /// Enables or disables authentication.
     pub(crate) async fn set_auth(&mut self, enabled: bool) -> Result<(), Error> {
         self.client.set_auth(timed(proto::SetAuthRequest { enabled }, CHANGE_TIMEOUT)).await?;

@@ -130,6 +130,7 @@ pub async fn read(
     };
     let deleted_nodes = nodes::deleted(client, desired, &pods, &claims.items).await?;
     let cordoned_nodes = nodes::cordoned(client, desired, &record, &pods).await?;
+    let zones = nodes::zones(client, desired, &pods).await?;
     let bound_volumes = volumes::bound(client, desired, &record, &claims.items).await?;
     let ((requests, has_hidden_requests), (backups, unread_backups)) = (requests, backups);
     let (mut optional, problems) = children::certificates(client, desired, &secrets).await?;
@@ -157,6 +158,7 @@ pub async fn read(
         trust: ObservedTrust { problems, ..secrets.trust(jiff::Timestamp::now()) },
         deleted_nodes,
         cordoned_nodes,
+        zones,
         orders: requests,
         has_hidden_orders: has_hidden_requests,
         backups,

@@ -1,5 +1,5 @@
 //! Finds members whose volume is bound to a deleted node. Only unschedulable pods are checked, and only if the spec
-//! enables their replacement. Also finds cordoned nodes, before the pods on them are recreated.
+//! enables their replacement. Also finds cordoned nodes, before the pods on them are recreated, and the members' zones.
 
 use std::collections::BTreeMap;
 
@@ -12,6 +12,7 @@ use crate::observed::{ObservedPod, ObservedRecord};
 
 /// The label by which local volumes refer to their node.
 const HOSTNAME: &str = "kubernetes.io/hostname";
+const ZONE: &str = "topology.kubernetes.io/zone";
 
 /// The deleted node of each such member, by ordinal.
 pub async fn deleted(
@@ -56,6 +57,23 @@ pub async fn cordoned(
     let found: Vec<String> = found.iter().flat_map(|found| &found.items).map(ResourceExt::name_any).collect();
     nodes.retain(|_, node| found.contains(node));
     Ok(nodes)
+}
+
+/// The zone of each member's node, by ordinal, if the spec needs it.
+pub(super) async fn zones(
+    client: &Client,
+    desired: &Desired,
+    pods: &BTreeMap<u32, ObservedPod>,
+) -> Result<BTreeMap<u32, String>, kube::Error> {
+    let (nodes, mut zones) = (Api::<Node>::all(client.clone()), BTreeMap::new());
+    for (ordinal, pod) in pods.iter().filter(|_| !desired.leader_preferences.is_empty()) {
+        let Some(node) = &pod.node else { continue };
+        // The operator may list nodes, but not get them.
+        let by_name = ListParams::default().fields(&format!("metadata.name={node}")).match_any();
+        let found = allowed(nodes.list_metadata(&by_name).await)?;
+        zones.extend(found.iter().flatten().filter_map(|node| Some((*ordinal, node.labels().get(ZONE)?.clone()))));
+    }
+    Ok(zones)
 }
 
 /// The node that a volume is bound to, if no node with that label or that name exists. (A node that has only lost its label still has the

@@ -70,6 +70,8 @@ pub struct Observed {
     pub deleted_nodes: BTreeMap<u32, String>,
     /// Cordoned nodes, by the ordinals of the members whose pods are due to be recreated there.
     pub cordoned_nodes: BTreeMap<u32, String>,
+    /// The zone of each pod's node, if the spec has a leader preference.
+    pub zones: BTreeMap<u32, String>,
     /// The `QuorateOperation`s, oldest first.
     pub orders: Vec<OperationRequest>,
     /// Whether a `QuorateOperation` for a fence, a recovery or a restore may be missing from `orders`, because the operator cannot
@@ -414,6 +416,12 @@ pub struct MemberState {
     pub log_disk_full: bool,
     /// Whether the full disk keeps it from following the leader while the others continue.
     pub left_behind: bool,
+    /// Whether it sends its clients elsewhere, because it cannot keep up with the others.
+    pub stalled: bool,
+    /// Why it is clearly slower than another voter.
+    pub slow: Option<String>,
+    /// `None` in releases without a preference.
+    pub leader_preference: Option<String>,
     pub standby: Standby,
     /// Why the member rejects its data directory.
     pub refusal: String,

@@ -328,6 +328,11 @@ pub enum Action {
         generation: u64,
         level: &'static str,
     },
+    /// Overrides a member's `--leader-preference` until it restarts.
+    SetLeaderPreference {
+        ordinal: u32,
+        preference: &'static str,
+    },
     /// Replaces a CA at the observed version, and notes the request in it.
     RotateCa {
         plane: Plane,
@@ -434,6 +439,7 @@ impl Action {
             Self::AskBackup { .. } => ActionReason::AskBackup,
             Self::Restore | Self::RestoreInPlace { .. } => ActionReason::Restore,
             Self::SetAuth { .. } => ActionReason::SetAuth,
+            Self::SetLeaderPreference { .. } => ActionReason::SetLeaderPreference,
             Self::SetLogLevel { .. } => ActionReason::SetLogLevel,
             Self::RotateCa { .. } => ActionReason::RotateCa,
             Self::OrphanStatefulSet { .. } => ActionReason::OrphanStatefulSet,

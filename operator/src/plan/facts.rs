@@ -139,6 +139,7 @@ fn is_healthy(observed: &Observed, record: &Record, ordinal: u32, id: Id) -> boo
             && state.member_id == Some(id)
             && state.lag_entries <= LAG_ENTRIES_MAX
             && !state.left_behind
+            && !state.stalled
             && state.repair.is_none()
     })
 }

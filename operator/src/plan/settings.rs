@@ -1,4 +1,4 @@
-//! Applies `spec.auth.enabled` and `spec.logLevel` to running members.
+//! Applies `spec.auth.enabled`, `spec.logLevel` and the leader zones to running members.
 
 use crate::crd::server::LogLevel;
 
@@ -20,6 +20,17 @@ pub(super) fn log_level(context: Context<'_>) -> Option<Step> {
         let (generation, _) = state.log_level.as_ref().filter(|(_, pushed)| pushed != level)?;
         let action = Action::SetLogLevel { ordinal, generation: generation + 1, level };
         Some(Step::act(action, "the member's log level differs from spec.logLevel"))
+    })
+}
+
+pub(super) fn leader_preference(context: Context<'_>) -> Option<Step> {
+    running(context).find_map(|(ordinal, state)| {
+        let of_zone =
+            context.observed.zones.get(&ordinal).and_then(|zone| context.desired.leader_preferences.get(zone));
+        let preference = of_zone.copied().unwrap_or("normal");
+        state.leader_preference.as_ref().filter(|current| *current != preference)?;
+        let action = Action::SetLeaderPreference { ordinal, preference };
+        Some(Step::act(action, format!("spec.raft makes the member's leader preference {preference}")))
     })
 }
 
@@ -49,6 +60,22 @@ mod tests {
         assert_eq!(action(&desired, &observed), Some(Action::SetAuth { enabled: false }));
         fixture::state_of(&mut observed, 0).standby.phase = StandbyPhase::Following;
         assert_eq!(action(&desired, &observed), None);
+    }
+
+    #[test]
+    fn a_member_gets_the_leader_preference_of_its_zone_if_its_release_has_one() {
+        let desired = Desired { leader_preferences: [("a".to_owned(), "preferred")].into(), ..fixture::desired(1) };
+        for (zone, current, wanted) in [
+            ("a", Some("normal"), Some("preferred")),
+            ("a", Some("preferred"), None),
+            ("b", Some("preferred"), Some("normal")),
+            ("a", None, None),
+        ] {
+            let mut observed = Observed { zones: [(0, zone.to_owned())].into(), ..fixture::running(&desired, 1) };
+            fixture::state_of(&mut observed, 0).leader_preference = current.map(str::to_owned);
+            let expected = wanted.map(|preference| Action::SetLeaderPreference { ordinal: 0, preference });
+            assert_eq!(action(&desired, &observed), expected);
+        }
     }
 
     #[test]

@@ -41,6 +41,7 @@ reasons! {
         MemberPromoted,
         MemberRemoved,
         MemberRepaired,
+        MemberSlow,
         NotReady,
         OperationEnded,
         OperationStarted,

@@ -44,6 +44,7 @@ reasons! {
         RotateCa,
         SetAside,
         SetAuth,
+        SetLeaderPreference,
         SetLimits,
         SetLogLevel,
         SetServing,

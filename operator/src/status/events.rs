@@ -2,6 +2,7 @@
 
 // Public because earlier releases had this path.
 pub use crate::reason::NewEvent;
+use quorate_api::slow_member::advice;
 
 use crate::crd::operation::OperationPhase;
 use crate::crd::{MemberStatus, QuorateClusterStatus};
@@ -28,6 +29,7 @@ pub fn of_action(desired: &Desired, record: &ObservedRecord, action: &Action, wh
         | Action::MarkVolume { .. }
         | Action::Untrack(_)
         | Action::RetryPods { .. }
+        | Action::SetLeaderPreference { .. }
         | Action::SetLogLevel { .. }
         | Action::RotateCa { .. }
         | Action::OrphanStatefulSet { .. }
@@ -339,7 +341,19 @@ pub fn of_transitions(before: Option<&QuorateClusterStatus>, now: &QuorateCluste
             note,
         }))
         .chain(now.members.iter().filter_map(|member| of_repair(before?, member)))
+        .chain(now.members.iter().filter_map(|member| of_slowness(before?, member)))
         .collect()
+}
+
+fn of_slowness(before: &QuorateClusterStatus, member: &MemberStatus) -> Option<NewEvent> {
+    let (pod, cause) = (&member.name, member.slow.as_ref()?);
+    let (problem, remedy) = advice(cause);
+    (!before.members.iter().any(|one| one.name == *pod && one.slow == member.slow)).then(|| NewEvent {
+        warning: true,
+        reason: EventReason::MemberSlow.as_str(),
+        subject: format!("{pod}:{cause}"),
+        note: format!("{pod} is slower than the other members, with {problem}: {remedy}"),
+    })
 }
 
 /// A repair is often over before the operator sees it, so the event follows from its time.

@@ -59,6 +59,7 @@ pub(super) enum Concern {
     Requests,
     Limits,
     LogLevel,
+    LeaderPreference,
     Timers,
     Authentication,
     Claims,
@@ -89,7 +90,7 @@ pub(super) struct Row {
 }
 
 /// All concerns in order of priority. The first one that can act does so.
-pub(super) static TABLE: [Row; 40] = {
+pub(super) static TABLE: [Row; 41] = {
     use Concern as C;
     use Lane::{
         Authentication, Backups, Certificates, Children, Identity, Maintenance, Membership, Pending, Settings, Storage,
@@ -189,6 +190,12 @@ pub(super) static TABLE: [Row; 40] = {
         ),
         row((C::Limits, Settings), "applies limits to running members", tune::limits, &[C::Owner]),
         row((C::LogLevel, Settings), "applies the log level to running members", settings::log_level, &[C::Owner]),
+        row(
+            (C::LeaderPreference, Settings),
+            "applies the leader zones to running members",
+            settings::leader_preference,
+            &[C::Owner],
+        ),
         row((C::Timers, Settings), "applies Raft timers to running members", tune::timers, &[C::Owner, C::Members]),
         row(
             (C::Authentication, Authentication),

@@ -2,6 +2,7 @@
 
 use jiff::Timestamp;
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::Time;
+use quorate_api::slow_member::advice;
 use sha2::{Digest as _, Sha256};
 
 use crate::backup;
@@ -161,6 +162,13 @@ impl View<'_> {
             (Some(_), Some(ObservedMember::Answered(state))) => match state.phase {
                 MemberPhase::Running if state.left_behind => {
                     "its disk is full, and the other members continue without it".to_owned()
+                }
+                MemberPhase::Running if state.stalled => {
+                    let (problem, remedy) = match &state.slow {
+                        Some(cause) => advice(cause),
+                        None => ("a hung disk or a long lag", "check its disk, CPU and network"),
+                    };
+                    format!("it has {problem}, and sends its clients to the other members: {remedy}")
                 }
                 MemberPhase::Running => state.repair.clone().unwrap_or_else(|| state.behind()),
                 MemberPhase::Fenced if self.is_in_recovery(state) => {
@@ -354,6 +362,8 @@ fn members(view: &View<'_>) -> Vec<MemberStatus> {
             last_repair_time: state
                 .and_then(|state| state.last_repair.map(Time))
                 .or_else(|| shown?.last_repair_time.clone()),
+            leader_preference: state.and_then(|state| state.leader_preference.clone()).filter(|name| name != "normal"),
+            slow: state.and_then(|state| state.slow.clone()),
             message: (!is_healthy).then(|| view.problem(ordinal)),
         }
     };

@@ -3,6 +3,7 @@
 use std::collections::BTreeSet;
 
 use quorate_api::etcdserverpb::{Member, StatusResponse};
+use quorate_api::slow_member::advice;
 
 use super::metrics::{Metrics, label};
 use super::probe::{Probe, Responses, SELF_REPAIR, Silence, members};
@@ -36,6 +37,7 @@ pub(super) fn run(probes: &[Probe], now: f64, report: &mut Report) {
                 match &responses.metrics {
                     Ok(metrics) => {
                         resources(name, metrics, now, report);
+                        slowness(name, metrics, report);
                         activity(name, metrics, (members.len(), now), report);
                     }
                     Err(error) => {
@@ -157,6 +159,17 @@ fn resources(name: &str, metrics: &Metrics, now: f64, report: &mut Report) {
                 remedy,
             );
         }
+    }
+}
+
+fn slowness(name: &str, metrics: &Metrics, report: &mut Report) {
+    for (labels, _) in metrics.samples("quorate_server_slow").filter(|(_, value)| *value > 0.0) {
+        let (problem, remedy) = advice(label(labels, "cause").unwrap_or_default());
+        report.add(Warning, "slow", format!("{name} is slower than the other members, with {problem}"), remedy);
+    }
+    if metrics.sum("quorate_server_stalled") > 0.0 {
+        let message = format!("{name} cannot keep up with the other members, and sends its clients to them");
+        report.add(Error, "stalled", message, "check its disk, CPU and network; it resumes when it has caught up");
     }
 }
 
@@ -353,6 +366,8 @@ mod tests {
                 "2.5e+06",
                 "0",
             ),
+            ("slow", "quorate_server_slow{cause=\"cpu\"} VALUE", "0", "1"),
+            ("stalled", "quorate_server_stalled VALUE", "0", "1"),
             ("former-source", "quorate_standby_former_source_running VALUE", "0", "1"),
             ("elections", "process_start_time_seconds 1; etcd_server_leader_changes_seen_total VALUE", "3", "30"),
         ] {
