@@ -474,6 +474,7 @@ sections:
     StorageUnhealthy: "`Warning`. `StorageHealthy` became `False`."
     TimersChanged: A member's heartbeat interval or election timeout changed.
     UnknownVariable: "`Warning`. A variable in `spec.pods.env` names an unknown flag."
+    UnusedLeaderZone: "`Warning`. No member runs in a zone that `spec.raft` names, or the operator cannot list nodes."
     UpdateAsked: A new pod template revision was recorded for a rolling update.
     UpgradeFinalized: The features of the new version were enabled. Returning to the previous version now requires a downgrade.
     Verifying: On a `QuorateBackup` that is stored and entered verification.

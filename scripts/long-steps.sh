@@ -50,7 +50,7 @@ steps() {
   step access-chaos-1         images               scenarios access_chaos
   step access-chaos-2         images               scenarios access_chaos
   step operator-false-alerts  images               scenarios no_alert_fires
-  step operator-platform      images               scenarios admission_may_adjust,nine_members_run
+  step operator-platform      images               scenarios admission_may_adjust,nine_members_run,preferred_zone
   step operator-evictions     images               scenarios deleted_pvc,evictions_during,members_are_moved_apart
   step operator-lost-nodes    images               scenarios two_of_five_on,a_scale_in_finishes
   step operator-chaos-1       images               scenarios chaos_loses_no_write

@@ -2448,7 +2448,7 @@ spec:
                       preferredLeaderZones is preferred.
                     items:
                       maxLength: 63
-                      minLength: 1
+                      pattern: ^[A-Za-z0-9]([-A-Za-z0-9_.]*[A-Za-z0-9])?$
                       type: string
                     maxItems: 16
                     type: array
@@ -2462,7 +2462,7 @@ spec:
                       this preference. Applied without a restart.
                     items:
                       maxLength: 63
-                      minLength: 1
+                      pattern: ^[A-Za-z0-9]([-A-Za-z0-9_.]*[A-Za-z0-9])?$
                       type: string
                     maxItems: 16
                     type: array

@@ -156,6 +156,7 @@ async fn changes(runner: &mut Runner, world: &World) {
             .run("a_cluster_goes_on_after_a_majority_is_lost_for_ever", recovery::lost_majority(world).boxed_local())
             .await;
         runner.run("rebound_volumes_bring_back_a_majority", recovery::rebound_volumes(world).boxed_local()).await;
+        runner.run("the_leader_moves_to_the_preferred_zone", tuning::leader_zones(world).boxed_local()).await;
         runner.run("a_standby_is_promoted_under_load", standby::promoted(world).boxed_local()).await;
         runner.run("a_cluster_restored_from_copies_is_adopted", recovery::restored_copies(world).boxed_local()).await;
         runner

@@ -1,4 +1,4 @@
-//! Tests changes to running members: raft timers and limits without a restart, and larger volumes.
+//! Tests changes to running members: raft timers, leader zones and limits without a restart, and larger volumes.
 
 use std::pin::pin;
 use std::time::{Duration, Instant};
@@ -10,6 +10,7 @@ use quorate_e2e::scenario::Outcome;
 use quorate_fixtures::Error;
 use quorate_fixtures::load::{Change, Load};
 use quorate_fixtures::world::World;
+use quorate_operator::crd::MemberStatus;
 use serde_json::json;
 
 use crate::ELECTION;
@@ -138,4 +139,34 @@ async fn await_sizes(world: &World, size: &str) -> Outcome {
 async fn capacity(claims: &Api<PersistentVolumeClaim>, name: &str) -> Result<Option<String>, Error> {
     let capacity = claims.get(name).await?.status.and_then(|status| status.capacity?.remove("storage"));
     Ok(capacity.map(|size| size.0))
+}
+
+/// The leader moves to the preferred zone, and back there after its restart. A zone without a member is reported.
+pub async fn leader_zones(world: &World) -> Outcome {
+    const NAME: &str = "zoned";
+    for node in world.node_names().await? {
+        world.cluster.kubectl([
+            "label",
+            "node",
+            &node,
+            "--overwrite",
+            &format!("topology.kubernetes.io/zone=of-{node}"),
+        ])?;
+    }
+    world.create(NAME, 3, json!({})).await?;
+    world.await_ready(NAME, 3).await?;
+    let status = world.status(NAME).await?;
+    let is_alone_on_node =
+        |one: &&MemberStatus| status.members.iter().filter(|other| other.node == one.node).count() == 1;
+    let mut followers = status.members.iter().filter(|one| Some(&one.name) != status.leader.as_ref());
+    let member = followers.find(is_alone_on_node).ok_or("the members share nodes")?;
+    let zones = [format!("of-{}", member.node.as_deref().unwrap_or_default()), "misspelled".to_owned()];
+    world.patch(NAME, json!({"spec": {"raft": {"preferredLeaderZones": zones}}})).await?;
+    let leads = async || Ok(world.leader(NAME).await? == member.name);
+    world.await_until("the preferred member leading", leads).await?;
+    let events = || world.cluster.kubectl(["get", "events", "--field-selector=reason=UnusedLeaderZone"]);
+    world.await_until("the event", async || Ok(events()?.contains("zones misspelled:"))).await?;
+    world.renew_pod(NAME, &member.name, 3).await?;
+    world.await_until("the preferred member leading again", leads).await?;
+    world.delete(NAME).await
 }

@@ -157,9 +157,12 @@ async fn reconcile_once(
     if let Some(stall) = decision.stalled() {
         announce(shared, object, stall).await;
     }
+    let unused_zones = events::of_unused_zones(&desired, &observation.observed.zones, object.status.as_ref(), &status);
     // Losing members is expected during a deletion.
-    for event in
-        events::of_transitions(object.status.as_ref(), &status).into_iter().filter(|_| desired.deleted_at.is_none())
+    for event in events::of_transitions(object.status.as_ref(), &status)
+        .into_iter()
+        .chain(unused_zones)
+        .filter(|_| desired.deleted_at.is_none())
     {
         publish(shared, &object.object_ref(&()), &event, "Observe").await;
     }

@@ -32,12 +32,12 @@ pub struct RaftSpec {
     /// Zones (the node label topology.kubernetes.io/zone) whose members should lead, such as the one with the clients. Health outranks
     /// this preference. Applied without a restart.
     #[serde(skip_serializing_if = "Vec::is_empty")]
-    #[schemars(length(max = 16), inner(length(min = 1, max = 63)))]
+    #[schemars(length(max = 16), inner(length(max = 63), pattern(r"^[A-Za-z0-9]([-A-Za-z0-9_.]*[A-Za-z0-9])?$")))]
     pub preferred_leader_zones: Vec<String>,
     /// Zones whose members lead only if no other healthy member can, such as a small third site. A zone that is also in
     /// preferredLeaderZones is preferred.
     #[serde(skip_serializing_if = "Vec::is_empty")]
-    #[schemars(length(max = 16), inner(length(min = 1, max = 63)))]
+    #[schemars(length(max = 16), inner(length(max = 63), pattern(r"^[A-Za-z0-9]([-A-Za-z0-9_.]*[A-Za-z0-9])?$")))]
     pub last_resort_leader_zones: Vec<String>,
 }
 

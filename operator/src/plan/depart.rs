@@ -1,13 +1,14 @@
 //! Before a member stops serving, evictions are blocked, its clients move to the other members, and it transfers leadership.
 
 use jiff::SignedDuration;
+use quorate_api::slow_member::advice;
 
 use crate::crd::id::Id;
 use crate::observed::MemberPhase;
 use crate::reason::{StallReason, WaitReason};
 use crate::record::Operation;
 
-use super::facts::is_full;
+use super::facts::{is_full, state, successor_rank};
 use super::{Action, Context, Step, disruption};
 
 /// Bounds the drain. Clients that watch, or that know no other member, keep their connections until these are closed.
@@ -23,7 +24,7 @@ pub(super) fn next(context: Context<'_>, operation: &Operation, id: Id, why: &'s
 /// Drains the clients that can use another member, because requests in flight fail when the member stops.
 fn drain(context: Context<'_>, operation: &Operation, id: Id, why: &'static str) -> Option<Step> {
     let ordinal = operation.ordinal;
-    let state = super::facts::state(context.observed, ordinal)?;
+    let state = state(context.observed, ordinal)?;
     if state.phase != MemberPhase::Running || state.member_id != Some(id) {
         return None;
     }
@@ -45,7 +46,7 @@ fn drain(context: Context<'_>, operation: &Operation, id: Id, why: &'static str)
     })
 }
 
-/// Transfers leadership to a healthy voter, preferably one that is already updated. A voter with a full disk would
+/// Transfers leadership to the best healthy voter, and among equals to one that is already updated. A voter with a full disk would
 /// transfer it back.
 fn transfer_leadership(context: Context<'_>, ordinal: u32, id: Id) -> Option<Step> {
     let Context { desired, observed, facts, .. } = context;
@@ -56,8 +57,16 @@ fn transfer_leadership(context: Context<'_>, ordinal: u32, id: Id) -> Option<Ste
     let wanted = observed.record.record().and_then(|record| record.template_revision(&desired.template));
     let is_outdated = |other: u32| observed.pods.get(&other).map(|pod| pod.edition) != wanted;
     let keeps = |other: u32| !is_full(observed, other) || is_full(observed, ordinal);
+    let has_bad_network = |one: u32| state(observed, one).is_some_and(|state| state.slow.as_deref() == Some("network"));
     let successors = facts.healthy.iter().filter(|other| **other != ordinal && keeps(**other));
-    Some(match successors.min_by_key(|other| (is_full(observed, **other), is_outdated(**other))) {
+    Some(match successors.min_by_key(|other| (successor_rank(observed, **other), is_outdated(**other))) {
+        // The others may reach each other only through this leader.
+        Some(successor) if has_bad_network(*successor) && !has_bad_network(ordinal) => {
+            let (problem, remedy) = advice("network");
+            let message =
+                format!("cannot transfer leadership from {pod}: {} has {problem}; {remedy}", desired.pod(*successor));
+            Step::stall(StallReason::MembershipGuard, message)
+        }
         Some(successor) => Step::act(
             Action::HandOver { to: facts.voters[successor] },
             format!("{pod} is the leader and is about to stop"),
@@ -79,7 +88,7 @@ mod tests {
     use crate::record::Work;
 
     #[test]
-    fn leadership_is_transferred_to_a_member_with_free_space() {
+    fn leadership_is_transferred_to_a_member_with_free_space_that_is_fast_and_preferred() {
         let desired = fixture::desired(3);
         let mut observed = fixture::running(&desired, 3);
         let state = |ordinal, disk_full| {
@@ -108,5 +117,19 @@ mod tests {
         assert_eq!(successor([false, true, false]), Some(fixture::member(2)));
         assert_eq!(successor([false, true, true]), None, "a person makes room first");
         assert_eq!(successor([true; 3]), Some(fixture::member(1)), "nobody has any");
+
+        for (slow, preferences, expected) in [
+            (None, ["last-resort", "normal"], 2),
+            (None, ["normal", "preferred"], 2),
+            (Some("disk"), ["preferred", "last-resort"], 2),
+        ] {
+            for (ordinal, preference) in (1..).zip(preferences) {
+                fixture::state_of(&mut observed, ordinal).leader_preference = Some(preference.to_owned());
+            }
+            fixture::state_of(&mut observed, 1).slow = slow.map(str::to_owned);
+            assert_eq!(step(&observed), Some(fixture::member(expected)));
+        }
+        (1..3).for_each(|ordinal| fixture::state_of(&mut observed, ordinal).slow = Some("network".to_owned()));
+        assert_eq!(step(&observed), None);
     }
 }

@@ -94,6 +94,22 @@ pub(super) fn is_full(observed: &Observed, ordinal: u32) -> bool {
     state(observed, ordinal).is_some_and(|state| state.disk_full)
 }
 
+/// Whether a member is clearly slower than another one. It would pass leadership on, and its election may not even finish.
+pub(super) fn is_slow(observed: &Observed, ordinal: u32) -> bool {
+    state(observed, ordinal).is_some_and(|state| state.slow.is_some())
+}
+
+/// Orders the successors of a leader as the members do, best first: by health, and then by preference.
+pub(super) fn successor_rank(observed: &Observed, ordinal: u32) -> impl Ord + use<> {
+    let preference = state(observed, ordinal).and_then(|state| state.leader_preference.as_deref());
+    (
+        is_full(observed, ordinal),
+        is_slow(observed, ordinal),
+        preference == Some("last-resort"),
+        preference != Some("preferred"),
+    )
+}
+
 /// The voter that is being defragmented, regardless of who requested it.
 pub(super) fn defragmenting(observed: &Observed, facts: &Facts) -> Option<u32> {
     let is_at_it = |ordinal: &u32| state(observed, *ordinal).is_some_and(|state| state.defragmentation.running);

@@ -64,6 +64,7 @@ reasons! {
         StorageUnhealthy,
         TimersChanged,
         UnknownVariable,
+        UnusedLeaderZone,
         UpdateAsked,
         UpgradeFinalized,
         Verifying,

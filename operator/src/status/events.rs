@@ -1,8 +1,11 @@
 //! Builds the Kubernetes events that `kubectl describe qc` shows. Pure, like the rest of `status`.
 
+use std::collections::BTreeMap;
+
+use quorate_api::slow_member::advice;
+
 // Public because earlier releases had this path.
 pub use crate::reason::NewEvent;
-use quorate_api::slow_member::advice;
 
 use crate::crd::operation::OperationPhase;
 use crate::crd::{MemberStatus, QuorateClusterStatus};
@@ -343,6 +346,32 @@ pub fn of_transitions(before: Option<&QuorateClusterStatus>, now: &QuorateCluste
         .chain(now.members.iter().filter_map(|member| of_repair(before?, member)))
         .chain(now.members.iter().filter_map(|member| of_slowness(before?, member)))
         .collect()
+}
+
+/// The warning about leader zones without a member, each time that the cluster becomes ready or its spec changes.
+pub(crate) fn of_unused_zones(
+    desired: &Desired,
+    zones: &BTreeMap<u32, String>,
+    before: Option<&QuorateClusterStatus>,
+    now: &QuorateClusterStatus,
+) -> Option<NewEvent> {
+    let ready_at = |status: &QuorateClusterStatus| {
+        let is_ready = status.conditions.iter().any(|one| one.type_ == type_::READY && one.status == "True");
+        status.observed_generation.filter(|_| is_ready)
+    };
+    let generation = ready_at(now).filter(|generation| before.and_then(ready_at) != Some(*generation))?;
+    let unused = desired.leader_preferences.keys().filter(|named| zones.values().all(|zone| zone != *named));
+    let unused: Vec<&str> = unused.map(String::as_str).collect();
+    (!unused.is_empty()).then(|| NewEvent {
+        warning: true,
+        reason: EventReason::UnusedLeaderZone.as_str(),
+        subject: generation.to_string(),
+        note: format!(
+            "no member is known to run in the leader zones {}: check spec.raft, the nodes' label topology.kubernetes.io/zone, and that \
+             the operator may list nodes",
+            unused.join(", ")
+        ),
+    })
 }
 
 fn of_slowness(before: &QuorateClusterStatus, member: &MemberStatus) -> Option<NewEvent> {

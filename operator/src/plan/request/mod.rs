@@ -22,7 +22,7 @@ use crate::observed::{
 use crate::reason::{RequestReason, WaitReason};
 use crate::record::{Operation, Record, RemovalReason, Work};
 
-use super::facts::{defragmenting, is_full, state};
+use super::facts::{defragmenting, is_full, is_slow, state, successor_rank};
 use super::health::{is_ready, is_whole};
 use super::open_requests::disrupts;
 use super::tolerance::{AWAY_MAX, Needed, Obstacle, dispensable, may_go};
@@ -275,12 +275,20 @@ impl Request<'_> {
     fn move_leader(&self, to: Option<&str>) -> Result<Progress, Rejection> {
         let Context { desired, observed, facts, .. } = self.context;
         let Some(leader) = facts.leader else { return Ok(Progress::Waits("the cluster has no leader".to_owned())) };
-        let can_lead = |ordinal: u32| facts.healthy.contains(&ordinal) && !is_full(observed, ordinal);
+        let can_lead = |ordinal: u32| {
+            facts.healthy.contains(&ordinal) && !is_full(observed, ordinal) && !is_slow(observed, ordinal)
+        };
         let Some(to) = self.before().or(to) else {
             let others = facts.voters.iter().filter(|(_, id)| **id != leader);
-            let successor = others.map(|(ordinal, _)| *ordinal).find(|ordinal| can_lead(*ordinal));
+            let successor = others
+                .map(|(ordinal, _)| *ordinal)
+                .filter(|ordinal| can_lead(*ordinal))
+                .min_by_key(|ordinal| successor_rank(observed, *ordinal));
             let none = || {
-                Rejection(RequestReason::QuorumAtRisk, "no other member is healthy and has free disk space".to_owned())
+                Rejection(
+                    RequestReason::QuorumAtRisk,
+                    "no other member is healthy, fast and has free disk space".to_owned(),
+                )
             };
             return Ok(Progress::Begins(desired.pod(successor.ok_or_else(none)?)));
         };
@@ -289,7 +297,7 @@ impl Request<'_> {
             return Ok(Progress::Complete(format!("{to} is the leader")));
         }
         if !can_lead(ordinal) {
-            return self.wait_or_fail_for_quorum(format!("{to} is not healthy, or its disk is full"));
+            return self.wait_or_fail_for_quorum(format!("{to} is slow or not healthy, or its disk is full"));
         }
         match self.before() {
             None => Ok(Progress::Begins(to.to_owned())),

@@ -98,8 +98,11 @@ fn render(cluster: &Cluster, operations: &[Value], now: Timestamp) -> String {
 
     let members = cluster.members().iter().map(|member| {
         let is_silent = member["version"].is_null();
-        let lag =
-            if member["appliedLag"].is_null() && !is_silent { "ok".to_owned() } else { cell(&member["appliedLag"]) };
+        let lag = if member["appliedLag"].is_null() && !is_silent && member["message"].is_null() {
+            "ok".to_owned()
+        } else {
+            cell(&member["appliedLag"])
+        };
         let rtt = member["rttMilliseconds"].as_i64().map_or("-".to_owned(), |rtt| format!("{rtt}ms"));
         // The operator rounds sizes down to 16 MiB.
         let size = member["dbSizeBytes"]
@@ -107,6 +110,11 @@ fn render(cluster: &Cluster, operations: &[Value], now: Timestamp) -> String {
             .map_or(if is_silent { "-" } else { "<16Mi" }.to_owned(), |bytes| format!("{}Mi", bytes >> 20));
         let [name, id, role, ready, version, volume, node] =
             ["name", "memberID", "role", "ready", "version", "capacity", "node"].map(|key| cell(&member[key]));
+        let remarks = [
+            member["leaderPreference"].as_str().map(str::to_owned),
+            member["slow"].as_str().map(|cause| format!("slow:{cause}")),
+        ];
+        let role = remarks.into_iter().flatten().fold(role, |role, remark| format!("{role},{remark}"));
         vec![name, id, role, ready, lag, rtt, size, volume, version, node]
     });
     let certificates = items(&status["certificates"]).iter();
