@@ -8,7 +8,7 @@ use crate::log::Index;
 
 /// With a short election timeout, an ordinary slow sync must not count as a stall.
 pub(super) const STALL_US_MIN: u64 = 800 * MILLISECOND_US;
-/// A member stalls if it is this many election timeouts or seconds behind, which is about half of a request's timeout.
+/// A member stalls if it is this many election timeouts or seconds behind, or waits that long for a sync, which is about half of a request's timeout.
 const LAG_TIMEOUTS_MAX: u64 = 3;
 /// A member that is less far behind is current.
 const CURRENT_US: u64 = 500 * MILLISECOND_US;
@@ -26,17 +26,20 @@ pub(super) struct Lag {
 }
 
 impl Lag {
-    pub fn update(&mut self, now_us: u64, situation: &Situation, is_log_stalled: bool, majority: Option<Index>) {
+    pub fn update(&mut self, now_us: u64, situation: &Situation, pending_sync_us: u64, majority: Option<Index>) {
         if let Some(index) = majority.filter(|index| self.marks.back().is_none_or(|(_, last)| index > last)) {
             self.marks.push_back((now_us, index));
         }
         while self.marks.len() > MARKS_MAX || self.marks.front().is_some_and(|(_, index)| *index <= situation.applied) {
             self.marks.pop_front();
         }
+        let is_log_stalled = situation.is_log_stalled && pending_sync_us >= STALL_US_MIN;
+        let limit_us = LAG_TIMEOUTS_MAX * situation.election_us.max(SECOND_US);
         let has_reason = match (is_log_stalled, self.is_stalled()) {
-            (true, false) => situation.needs_log || self.lag_us(now_us) >= CURRENT_US,
+            // Even if it could still serve, it must not look ready, because the cluster cannot spare another member.
+            (true, false) => situation.needs_log || self.lag_us(now_us) >= CURRENT_US || pending_sync_us >= limit_us,
             (true, true) => true,
-            (false, false) => self.lag_us(now_us) >= LAG_TIMEOUTS_MAX * situation.election_us.max(SECOND_US),
+            (false, false) => self.lag_us(now_us) >= limit_us,
             (false, true) => self.lag_us(now_us) >= CURRENT_US,
         };
         if has_reason && majority.is_some() {

@@ -3,7 +3,7 @@
 use std::collections::VecDeque;
 
 use super::peers::Links;
-use super::{Delays, Local, MILLISECOND_US, SECOND_US};
+use super::{Cause, Delays, Local, MILLISECOND_US, SECOND_US};
 
 /// A sample is taken at the first tick after this time, which is every second tick with the default timers.
 const INTERVAL_US: u64 = 180 * MILLISECOND_US;
@@ -14,6 +14,7 @@ const EXCEPTIONS: usize = 2;
 const WEIGHT_MAX: u64 = 3;
 /// Without new work, the last durations stay valid for this long.
 const MEMORY_US: u64 = 10 * SECOND_US;
+const CPU_WAIT_PERCENT_MAX: u64 = 35;
 
 /// The durations of one kind of work, which an idle member does not do.
 #[derive(Debug, Default)]
@@ -55,6 +56,31 @@ pub(super) struct Summary {
     pub distance_us: u64,
     pub reached_min: u32,
     pub reached_max: u32,
+    /// The median share of the time in which the member waited for a CPU.
+    cpu_wait_percent: u64,
+}
+
+impl Summary {
+    pub fn cause(&self) -> Cause {
+        let Delays { sync_us, apply_us, scheduling_us, network_us } = self.delays;
+        // A member that waits for a CPU measures everything else as slow too.
+        if self.cpu_wait_percent >= CPU_WAIT_PERCENT_MAX
+            || scheduling_us >= (self.sustained_us / 8).max(5 * MILLISECOND_US)
+        {
+            Cause::Cpu
+        } else if network_us > sync_us + apply_us {
+            Cause::Network
+        } else {
+            Cause::Disk
+        }
+    }
+}
+
+#[derive(Debug, Clone, Copy)]
+struct Sample {
+    delays: Delays,
+    reached: u32,
+    cpu_wait_percent: u64,
 }
 
 #[derive(Debug, Default)]
@@ -62,15 +88,17 @@ pub(super) struct Meter {
     syncs: Durations,
     applies: Durations,
     scheduling: Durations,
+    cpu_wait_us: u64,
     syncing_since_us: Option<u64>,
     sampled_us: Option<u64>,
-    samples: VecDeque<(Delays, u32)>,
+    samples: VecDeque<Sample>,
     summary: Summary,
 }
 
 impl Meter {
     pub fn observe(&mut self, local: &Local) {
         self.scheduling.record(local.scheduling_us);
+        self.cpu_wait_us += local.cpu_wait_us;
         local.apply_us.into_iter().for_each(|apply_us| self.applies.record(apply_us));
     }
 
@@ -86,19 +114,21 @@ impl Meter {
     }
 
     /// Takes a sample, and returns true, if one is due.
-    pub fn sample(&mut self, now_us: u64, links: Links) -> bool {
-        let weight = ((now_us - *self.sampled_us.get_or_insert(now_us)) / INTERVAL_US).min(WEIGHT_MAX);
+    pub fn sample(&mut self, now_us: u64, stalled_apply_us: u64, links: Links) -> bool {
+        let elapsed_us = now_us - *self.sampled_us.get_or_insert(now_us);
+        let weight = (elapsed_us / INTERVAL_US).min(WEIGHT_MAX);
         if weight == 0 {
             return false;
         }
         self.sampled_us = Some(now_us);
         let delays = Delays {
             sync_us: self.syncs.take(now_us).max(self.pending_sync_us(now_us)),
-            apply_us: self.applies.take(now_us),
+            apply_us: self.applies.take(now_us).max(stalled_apply_us),
             scheduling_us: self.scheduling.take(now_us),
             network_us: links.delay_us,
         };
-        self.samples.extend((0..weight).map(|_| (delays, links.reached)));
+        let cpu_wait_percent = std::mem::take(&mut self.cpu_wait_us) * 100 / elapsed_us;
+        self.samples.extend((0..weight).map(|_| Sample { delays, reached: links.reached, cpu_wait_percent }));
         if let Some(surplus) = self.samples.len().checked_sub(SAMPLES) {
             self.samples.drain(..surplus);
             self.summary = self.summarize(links.distance_us);
@@ -111,24 +141,26 @@ impl Meter {
     }
 
     fn summarize(&self, distance_us: u64) -> Summary {
-        let sorted = |of: fn(Delays) -> u64| {
-            let mut values: Vec<u64> = self.samples.iter().map(|(delays, _)| of(*delays)).collect();
+        let sorted = |of: fn(&Sample) -> u64| {
+            let mut values: Vec<u64> = self.samples.iter().map(of).collect();
             values.sort_unstable();
             values
         };
-        let (totals, reached) = (sorted(Delays::total_us), || self.samples.iter().map(|(_, reached)| *reached));
+        let (totals, reached) =
+            (sorted(|sample| sample.delays.total_us()), || self.samples.iter().map(|sample| sample.reached));
         Summary {
             delays: Delays {
-                sync_us: sorted(|delays| delays.sync_us)[EXCEPTIONS],
-                apply_us: sorted(|delays| delays.apply_us)[EXCEPTIONS],
-                scheduling_us: sorted(|delays| delays.scheduling_us)[EXCEPTIONS],
-                network_us: sorted(|delays| delays.network_us)[EXCEPTIONS],
+                sync_us: sorted(|sample| sample.delays.sync_us)[EXCEPTIONS],
+                apply_us: sorted(|sample| sample.delays.apply_us)[EXCEPTIONS],
+                scheduling_us: sorted(|sample| sample.delays.scheduling_us)[EXCEPTIONS],
+                network_us: sorted(|sample| sample.delays.network_us)[EXCEPTIONS],
             },
             sustained_us: totals[EXCEPTIONS],
             peak_us: totals[SAMPLES - 2],
             distance_us,
             reached_min: reached().min().unwrap_or(0),
             reached_max: reached().max().unwrap_or(0),
+            cpu_wait_percent: sorted(|sample| sample.cpu_wait_percent)[SAMPLES / 2],
         }
     }
 }

@@ -19,6 +19,8 @@ const MILLISECOND_US: u64 = 1_000;
 const SECOND_US: u64 = 1_000_000;
 /// A member that has just started has cold caches, and may be about to crash again.
 const WARM_UP_US: u64 = 5 * SECOND_US;
+/// A member counts as slow for this long after it last was, because a slow disk or link also has good moments.
+const SLOW_US_MIN: u64 = 10 * SECOND_US;
 
 /// How much an administrator wants a member to lead.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, prost::Enumeration)]
@@ -76,17 +78,6 @@ impl Delays {
     fn total_us(self) -> u64 {
         self.sync_us + self.apply_us + self.scheduling_us + self.network_us
     }
-
-    fn cause(self) -> Cause {
-        // A member that waits for a CPU measures everything else as slow too.
-        if self.scheduling_us >= self.total_us() / 16 && self.scheduling_us >= 5 * MILLISECOND_US {
-            Cause::Cpu
-        } else if self.network_us > self.sync_us + self.apply_us {
-            Cause::Network
-        } else {
-            Cause::Disk
-        }
-    }
 }
 
 /// What only the server knows. It reports this before each tick.
@@ -96,6 +87,8 @@ pub struct Local {
     pub apply_us: Option<u64>,
     /// How late this tick is.
     pub scheduling_us: u64,
+    /// How long the thread has waited for a CPU since the last tick. A quota can delay everything but the ticks, whose period it shares.
+    pub cpu_wait_us: u64,
     pub preference: Preference,
     /// The member is starting, corrupt or out of space. It is expected to lag, and other rules decide what it serves.
     pub has_other_fault: bool,
@@ -112,7 +105,7 @@ pub struct Local {
 pub struct Assessment {
     /// The delays that have lasted for the last seconds.
     pub delays: Delays,
-    /// Set while this member is clearly slower than another voter.
+    /// Set while this member is clearly slower than another voter, and shortly after.
     pub slow: Option<Cause>,
     /// The best of the other voters to lead; empty if none is known to be healthy.
     pub successors: Vec<MemberId>,
@@ -127,9 +120,15 @@ pub(crate) struct Situation {
     pub others: Vec<MemberId>,
     pub applied: Index,
     pub election_us: u64,
+    pub this: MemberId,
+    /// 0 when unknown.
+    pub leader: MemberId,
+    /// Whether it has had one within an election timeout.
     pub has_leader: bool,
     pub has_usable_disk: bool,
     pub is_log_stalled: bool,
+    /// How long the database has accepted nothing, if that is more than an election timeout; otherwise 0.
+    pub stalled_apply_us: u64,
     /// Whether a stalled log stops this member from applying entries, or will soon.
     pub needs_log: bool,
 }
@@ -149,7 +148,8 @@ pub(crate) struct Monitor {
     peers: peers::Peers,
     lag: lag::Lag,
     policy: policy::Policy,
-    slow: Option<Cause>,
+    /// The cause, and until when it is reported.
+    slow: Option<(Cause, u64)>,
 }
 
 impl Monitor {
@@ -176,16 +176,22 @@ impl Monitor {
     pub fn tick(&mut self, situation: &Situation) -> Vec<(MemberId, Report)> {
         let now_us = self.now_us;
         self.peers.expire(now_us, situation);
-        let is_log_stalled = situation.is_log_stalled && self.meter.pending_sync_us(now_us) >= lag::STALL_US_MIN;
-        self.lag.update(now_us, situation, is_log_stalled, self.peers.applied_by_majority(situation));
+        self.lag.update(
+            now_us,
+            situation,
+            self.meter.pending_sync_us(now_us),
+            self.peers.applied_by_majority(situation),
+        );
         if self.local.has_other_fault {
             self.lag.excuse(now_us);
         }
-        if !self.meter.sample(now_us, self.peers.links(situation)) {
+        if !self.meter.sample(now_us, situation.stalled_apply_us, self.peers.links(situation)) {
             return Vec::new();
         }
         let own = self.meter.summary();
-        self.slow = policy::slowness(&own, self.peers.voters(situation).map(|(_, peer)| &peer.report), self.slow);
+        let slow = policy::slowness(&own, self.peers.voters(situation).map(|(_, peer)| &peer.report));
+        self.slow =
+            slow.map(|cause| (cause, now_us + SLOW_US_MIN)).or(self.slow.filter(|(_, until_us)| now_us < *until_us));
         self.peers.note_unsteady(now_us, own.reached_min);
         // If all disks hang together, the others must have learned that before they would stall.
         let is_syncing = self.meter.pending_sync_us(now_us) < lag::STALL_US_MIN / 2;
@@ -197,6 +203,8 @@ impl Monitor {
             echo_us: None,
             applied: situation.applied,
             is_serving,
+            is_log_stalled: !is_syncing,
+            leader: situation.leader,
             can_lead: is_serving && is_warm && situation.has_usable_disk && is_willing,
             is_slow: self.slow.is_some(),
             peak_us: own.peak_us,
@@ -215,7 +223,18 @@ impl Monitor {
         self.lag.is_stalled()
     }
 
+    /// False if the other voters cannot elect a leader, because too many of them report that they could not sync a vote.
+    pub fn others_can_elect(&self, voters: &[MemberId]) -> bool {
+        let is_stalled = |(id, peer): &(MemberId, &peers::Peer)| voters.contains(id) && peer.report.is_log_stalled;
+        let stalled = self.peers.all().filter(is_stalled).count();
+        stalled == 0 || voters.len().saturating_sub(stalled + 1) > voters.len() / 2
+    }
+
     pub fn assessment(&self) -> Assessment {
-        Assessment { delays: self.meter.summary().delays, slow: self.slow, successors: self.successors() }
+        Assessment {
+            delays: self.meter.summary().delays,
+            slow: self.slow.map(|(cause, _)| cause),
+            successors: self.successors(),
+        }
     }
 }

@@ -41,6 +41,10 @@ pub struct Report {
     /// It has recently transferred leadership on request.
     #[prost(bool, tag = "13")]
     pub(super) suspends_preference: bool,
+    #[prost(bool, tag = "14")]
+    pub(super) is_log_stalled: bool,
+    #[prost(uint64, tag = "15")]
+    pub(super) leader: MemberId,
 }
 
 impl Report {
@@ -142,8 +146,11 @@ impl Peers {
 
     /// The index that a majority has applied without this member, if that majority serves.
     pub fn applied_by_majority(&self, situation: &Situation) -> Option<Index> {
-        let serving = self.voters(situation).filter(|(_, peer)| peer.report.is_serving);
-        let mut applied: Vec<Index> = serving.map(|(_, peer)| peer.report.applied).collect();
+        let serving = || self.voters(situation).map(|(_, peer)| &peer.report).filter(|report| report.is_serving);
+        // A follower also speaks for a leader that this member does not hear.
+        let is_unheard = |id: MemberId| ![0, situation.this].contains(&id) && !self.0.contains_key(&id);
+        let for_leader = serving().find(|report| is_unheard(report.leader));
+        let mut applied: Vec<Index> = serving().chain(for_leader).map(|report| report.applied).collect();
         applied.sort_unstable();
         applied.into_iter().nth_back(situation.quorum() - 1)
     }

@@ -93,19 +93,11 @@ fn is_comparable(delay_us: u64, other_us: u64) -> bool {
 }
 
 /// Why this member is slower than one of the other voters, if it is.
-pub(super) fn slowness<'a>(
-    own: &Summary,
-    voters: impl Iterator<Item = &'a Report>,
-    before: Option<Cause>,
-) -> Option<Cause> {
-    let is_slower = |other_us: u64| match before {
-        Some(_) => !is_comparable(own.sustained_us, other_us),
-        None => is_clearly_slower(own.sustained_us, other_us),
-    };
+pub(super) fn slowness<'a>(own: &Summary, voters: impl Iterator<Item = &'a Report>) -> Option<Cause> {
     // A member without enough samples has reached none.
     let measured: Vec<&Report> = voters.filter(|other| other.reached_max > 0 && own.peak_us > 0).collect();
-    if measured.iter().any(|other| is_slower(other.peak_us)) {
-        return Some(own.delays.cause());
+    if measured.iter().any(|other| is_clearly_slower(own.sustained_us, other.peak_us)) {
+        return Some(own.cause());
     }
     measured.iter().any(|other| other.reached_min > own.reached_max).then_some(Cause::Network)
 }
@@ -130,10 +122,18 @@ impl Monitor {
             && !self.local.is_busy
             && !self.policy.is_suspended(now_us)
             && self.peers.all().all(|(_, peer)| !peer.report.suspends_preference);
-        let candidates = self.peers.all().filter(|(id, peer)| peer.report.can_lead && is_available(*id));
-        let (to, reason, _) = candidates
+        let candidates = || self.peers.all().filter(|(id, peer)| peer.report.can_lead && is_available(*id));
+        // Once a transfer is justified, a preferred successor need not be quite as fast.
+        let slow = candidates().find_map(|(_, peer)| self.slower_than(&own, &peer.report));
+        let is_acceptable = |other: &Report| {
+            !other.is_slow && other.expected_with_distance_us() < own.sustained_us / 2 + own.distance_us
+        };
+        let (to, reason, _) = candidates()
             .filter_map(|(id, peer)| {
-                let reason = self.slower_than(&own, &peer.report).map(TransferReason::Slow);
+                let reason = self
+                    .slower_than(&own, &peer.report)
+                    .or(slow.filter(|_| is_acceptable(&peer.report)))
+                    .map(TransferReason::Slow);
                 Some((id, reason.or_else(|| self.improvement(&own, peer).filter(|_| may_optimize))?, peer.report))
             })
             .max_by_key(|(.., report)| (report.preference, Reverse(report.expected_with_distance_us())))?;
@@ -151,10 +151,9 @@ impl Monitor {
         if self.local.keeps_leadership || other.reached_max < own.reached_min {
             None
         } else if is_faster {
-            Some(own.delays.cause())
+            Some(own.cause())
         } else {
-            let reaches_more = other.reached_min > own.reached_max;
-            (reaches_more && is_comparable(other.expected_us(), own.sustained_us)).then_some(Cause::Network)
+            (other.reached_min > own.reached_max && !other.is_slow).then_some(Cause::Network)
         }
     }
 

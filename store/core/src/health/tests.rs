@@ -19,6 +19,7 @@ struct Member {
     is_down: bool,
     is_hung: bool,
     is_behind: bool,
+    stalled_apply_us: u64,
     applied: Index,
 }
 
@@ -80,9 +81,12 @@ impl Cluster {
             others: (0..3).filter(|id| *id != at as u64).collect(),
             applied: member.applied,
             election_us: SECOND_US,
+            this: at as u64,
+            leader: self.leader as u64,
             has_leader: true,
             has_usable_disk: !is_log_stalled,
             is_log_stalled,
+            stalled_apply_us: member.stalled_apply_us,
             needs_log: leads,
         };
         let reports = member.monitor.tick(&situation);
@@ -115,7 +119,8 @@ impl Cluster {
 #[test]
 fn a_slow_leader_transfers_leadership_within_seconds_and_names_the_cause() {
     type Fault = fn(&mut Cluster);
-    let faults: [(Cause, u64, Fault); 4] = [
+    let faults: [(Cause, u64, Fault); 5] = [
+        (Cause::Disk, 2_500, |cluster| cluster.members[0].stalled_apply_us = SECOND_US),
         (Cause::Disk, 2_500, |cluster| cluster.members[0].sync_ms = 100),
         (Cause::Cpu, 2_500, |cluster| (cluster.members[0].throttled_ms, cluster.members[0].sync_ms) = (50, 100)),
         (Cause::Network, 3_000, |cluster| cluster.members[0].is_lossy = true),
@@ -194,6 +199,43 @@ fn health_outranks_the_preference_and_a_recovered_member_leads_again_later() {
 }
 
 #[test]
+fn a_slow_leader_chooses_a_somewhat_faster_member_rather_than_the_last_resort() {
+    let mut cluster = Cluster::warm();
+    cluster.members[1].local.preference = Preference::LastResort;
+    (cluster.members[0].sync_ms, cluster.members[2].sync_ms) = (60, 22);
+    cluster.pass_ms(3_000);
+    assert_eq!((cluster.leader, cluster.transfers.len()), (2, 1));
+}
+
+#[test]
+fn a_member_stays_slow_through_short_recoveries() {
+    let mut cluster = Cluster::warm();
+    for (sync_ms, for_ms, expected) in
+        [(100, 3_000, Some(Cause::Disk)), (2, 8_000, Some(Cause::Disk)), (2, 3_000, None)]
+    {
+        cluster.members[1].sync_ms = sync_ms;
+        cluster.pass_ms(for_ms);
+        assert_eq!(cluster.members[1].monitor.assessment().slow, expected);
+    }
+}
+
+#[test]
+fn a_cpu_quota_is_named_although_it_delays_no_tick() {
+    let mut cluster = Cluster::warm();
+    (cluster.members[0].sync_ms, cluster.members[0].local.cpu_wait_us) = (100, 80 * MILLISECOND_US);
+    cluster.pass_ms(3_000);
+    assert_eq!(cluster.reasons(), [TransferReason::Slow(Cause::Cpu)]);
+}
+
+#[test]
+fn a_member_that_hears_only_a_follower_stalls() {
+    let mut cluster = Cluster::new(|_, member| member.local.keeps_leadership = true);
+    (cluster.leader, cluster.cut, cluster.members[1].is_behind) = (2, Some([1, 2]), true);
+    cluster.pass_ms(4_000);
+    assert_eq!(cluster.stalled(), [1]);
+}
+
+#[test]
 fn a_requested_transfer_suspends_the_preference() {
     let mut cluster = Cluster::warm();
     cluster.members[1].local.preference = Preference::Preferred;
@@ -234,7 +276,7 @@ fn a_member_stalls_while_it_is_far_behind_a_majority_that_serves() {
 }
 
 #[test]
-fn a_hung_disk_stalls_a_member_that_needs_it_unless_the_others_fail_too() {
+fn a_hung_disk_stalls_a_leader_at_once_and_a_follower_later_unless_the_others_fail_too() {
     for (hung, down, expected) in
         [(&[0][..], None, &[0][..]), (&[1], None, &[]), (&[0, 1, 2], None, &[]), (&[0], Some(2), &[])]
     {
@@ -245,5 +287,9 @@ fn a_hung_disk_stalls_a_member_that_needs_it_unless_the_others_fail_too() {
         }
         cluster.pass_ms(if down.is_some() { 2_500 } else { 1_200 });
         assert_eq!(cluster.stalled(), expected, "{hung:?}");
+        let can_elect = cluster.members[0].monitor.others_can_elect(&[0, 1, 2]);
+        assert_eq!(can_elect, !hung.contains(&1));
+        cluster.pass_ms(2_000);
+        assert_eq!(cluster.stalled(), if hung.len() == 1 && down.is_none() { hung } else { &[] });
     }
 }

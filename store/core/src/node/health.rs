@@ -27,17 +27,22 @@ impl Node {
         others.sort_unstable();
         others.dedup();
         others.retain(|id| *id != this);
+        let (election_ticks, tick_us) = (self.replica.election_ticks() as u64, self.tick_ms * 1_000);
+        let apply_ticks = self.apply.waits_since().map_or(0, |since| self.ticks - since);
         let situation = Situation {
             voters: conf.voters,
             is_voter,
             others,
             applied: self.apply.applied(),
-            election_us: self.replica.election_ticks() as u64 * self.tick_ms * 1_000,
+            election_us: election_ticks * tick_us,
+            this,
+            leader: self.replica.leader(),
             has_leader: !self.is_leaderless(),
             has_usable_disk: is_voter
                 && self.has_usable_disk()
                 && !self.space.is_full()
                 && !self.replica.is_installing(),
+            stalled_apply_us: if apply_ticks > election_ticks { apply_ticks * tick_us } else { 0 },
             is_log_stalled: self.is_log_stalled(),
             // A leader is about to transfer leadership, and cannot sync the next term.
             needs_log: leads || !self.replica.may_apply_unsynced(),

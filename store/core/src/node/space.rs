@@ -73,6 +73,11 @@ impl Node {
         if self.has_usable_disk() || self.replica.role() != Role::Leader || self.replica.transferring_to().is_some() {
             return None;
         }
+        // An election that cannot finish would end reads and lease renewals too.
+        if self.is_log_stalled() && !self.space.full && !self.health.others_can_elect(&self.replica.conf_state().voters)
+        {
+            return None;
+        }
         let timeouts = if self.is_corrupt() { RETRY_HALTED_ELECTION_TIMEOUTS } else { RETRY_ELECTION_TIMEOUTS };
         let pause = timeouts * self.replica.election_ticks() as u64;
         if self.space.last_transfer.is_some_and(|(tick, _)| self.ticks < tick + pause) {

@@ -51,6 +51,7 @@ pub(super) fn run(probes: &[Probe], now: f64, report: &mut Report) {
                 report.add(Error, "leader", format!("{name} {error}"), QUORUM_REMEDY)
             }
             Err(error @ Silence::Repairing(_)) => report.add(Error, "repair", format!("{name} {error}"), REPAIR_REMEDY),
+            Err(Silence::Stalled(metrics)) => slowness(name, metrics, report),
             Err(error) => {
                 let remedy = "check that the member runs, read its log, and check the endpoint and the TLS flags";
                 report.add(Error, "unreachable", format!("{name} {error}"), remedy);
@@ -166,6 +167,12 @@ fn slowness(name: &str, metrics: &Metrics, report: &mut Report) {
     for (labels, _) in metrics.samples("quorate_server_slow").filter(|(_, value)| *value > 0.0) {
         let (problem, remedy) = advice(label(labels, "cause").unwrap_or_default());
         report.add(Warning, "slow", format!("{name} is slower than the other members, with {problem}"), remedy);
+    }
+    // If all disks hang, no member is slower than another.
+    let sync_seconds = metrics.with_labels("quorate_server_delay_seconds", r#"{step="sync"}"#).unwrap_or(0.0);
+    if sync_seconds >= 1.0 {
+        let message = format!("the WAL syncs of {name} hang, or take more than a second");
+        report.add(Error, "sync", message, "check its disk. Writes stop if that is true of a majority");
     }
     if metrics.sum("quorate_server_stalled") > 0.0 {
         let message = format!("{name} cannot keep up with the other members, and sends its clients to them");
@@ -350,6 +357,17 @@ mod tests {
     }
 
     #[test]
+    fn a_stalled_member_that_accepts_no_login_is_not_called_unreachable() {
+        let metrics = Metrics("quorate_server_stalled 1\nquorate_server_slow{cause=\"disk\"} 1".to_owned());
+        let mut report = Report::default();
+        run(&[Probe { endpoint: "a:1".to_owned(), responses: Err(Silence::Stalled(metrics)) }], 0.0, &mut report);
+        assert_eq!(
+            report.findings.iter().map(|finding| finding.check).collect::<BTreeSet<_>>(),
+            ["slow", "stalled"].into()
+        );
+    }
+
+    #[test]
     fn metrics_are_reported_only_beyond_their_limits() {
         let fsync = "etcd_disk_wal_fsync_duration_seconds";
         let fsyncs = format!("{fsync}_count 1000; {fsync}_bucket{{le=\"0.128\"}} VALUE");
@@ -367,6 +385,7 @@ mod tests {
                 "0",
             ),
             ("slow", "quorate_server_slow{cause=\"cpu\"} VALUE", "0", "1"),
+            ("sync", "quorate_server_delay_seconds{step=\"sync\"} VALUE", "0.2", "3"),
             ("stalled", "quorate_server_stalled VALUE", "0", "1"),
             ("former-source", "quorate_standby_former_source_running VALUE", "0", "1"),
             ("elections", "process_start_time_seconds 1; etcd_server_leader_changes_seen_total VALUE", "3", "30"),

@@ -29,6 +29,8 @@ pub(super) enum Silence {
     LoginWithoutLeader,
     #[error("serves no clients during its self-repair: {0}")]
     Repairing(String),
+    #[error("accepts no login, because it cannot keep up with the other members")]
+    Stalled(Metrics),
 }
 
 #[derive(Debug, Clone)]
@@ -105,13 +107,15 @@ pub(super) async fn run(options: &Options, endpoint: String, timeout: Duration) 
     Ok(Probe { endpoint, responses: Ok(responses) })
 }
 
-/// The probe of an endpoint that reported no status. Its metrics need no login, and show whether it is repairing itself or lacks a leader.
+/// The probe of an endpoint that reported no status. Its metrics need no login, and show whether it is repairing itself, is stalled or lacks a leader.
 async fn silent(options: &Options, endpoint: String, timeout: Duration, error: String) -> Probe {
     let page = async { tokio::time::timeout(timeout, http::get(options, "/metrics")).await.ok()?.ok().map(Metrics) };
     let metrics = if options.credentials.is_some() { page.await } else { None };
     let gauge = |name| metrics.as_ref().and_then(|metrics| metrics.samples(name).next()).map(|(_, value)| value > 0.0);
     let silence = if error.contains(SELF_REPAIR) || gauge("quorate_self_repair_active") == Some(true) {
         Silence::Repairing(error)
+    } else if gauge("quorate_server_stalled") == Some(true) {
+        Silence::Stalled(metrics.clone().unwrap_or_default())
     } else if gauge("etcd_server_has_leader") == Some(false) {
         Silence::LoginWithoutLeader
     } else {

@@ -204,7 +204,7 @@ impl ServingState {
         // A read that was admitted just before the detection is retried at another member.
         rule(corruption_detected && has_other_voters, Rejection::Rebuilding, &[ReadRows])?;
         rule(quarantined, Rejection::Quarantined, &[AdmitData, Stream, ReadRows])?;
-        let needs_current = [AdmitData, AdmitCopy, Stream, AwaitApply, Write, ProbeRead, ProbeLag];
+        let needs_current = [AdmitData, Stream, AwaitApply, Write, ProbeRead, ProbeLag];
         rule(stalled, Rejection::Stalled, &needs_current)?;
         rule(learner, Rejection::Learner, &[ServeAsVoter])?;
         rule(left_behind, Rejection::LeftBehind, &[FollowLeader, Write])?;

@@ -1,6 +1,7 @@
 //! The operating system's resources: memory, file descriptors, scheduling, clocks, free space and systemd.
 
 pub mod clock;
+pub(crate) mod cpu_wait;
 pub mod fd_limit;
 pub mod malloc;
 pub mod memory;

@@ -109,6 +109,17 @@ async fn a_leader_whose_disk_hangs_sends_its_clients_elsewhere_until_it_has_caug
     assert_eq!(watch.message().await.unwrap_err().code(), Code::Unavailable);
     assert_eq!(members[0].kv().put(put("rejected")).await.unwrap_err().message(), Error::NoConnection.message());
     assert_eq!(get(&members[0], "first").await.unwrap_err().code(), Code::Unavailable);
+    // `etcdctl snapshot save` would retry after Unavailable, but a backup continues on another member.
+    let snapshot = members[0].maintenance().snapshot(pb::SnapshotRequest {}).await;
+    assert_eq!(snapshot.unwrap_err().code(), Code::FailedPrecondition);
+    let endpoints: Vec<String> = members.iter().map(Member::client_url).collect();
+    let mut backup = std::process::Command::new(quorate_testkit::binary("quoratectl"));
+    backup
+        .args(["--endpoints", &endpoints.join(","), "backup", "create"])
+        .arg(format!("file://{}", dir.path().join("backups").display()));
+    std::fs::create_dir(dir.path().join("backups")).unwrap();
+    let output = backup.output().unwrap();
+    assert!(output.status.success(), "{output:?}");
     let probes = ["/readyz", "/readyz?exclude=linearizable_read", "/livez"].map(|path| members[0].get(path).0);
     assert_eq!(probes, [503, 503, 200]);
 

@@ -82,7 +82,6 @@ fn status(data: Data, state: &ServingState, rejection: Rejection) -> Status {
         Rejection::Quarantined if state.corrupt && state.has_other_voters => fail_over(data, CORRUPT),
         // After Unavailable, `etcdctl snapshot save` would retry indefinitely.
         Rejection::Seeding if data == Data::Copies => Status::failed_precondition(error.message()),
-        Rejection::Stalled if data == Data::Copies => Status::failed_precondition(STALLED),
         Rejection::Stalled => fail_over(data, STALLED),
         // Go clients retry a login, like a write, only after this error.
         Rejection::Repairing if data == Data::Unused => Error::NoConnection.into(),
@@ -185,7 +184,7 @@ mod tests {
             (ServingState { left_behind: true, ..healthy() }, "...R.....", &[Write]),
             (
                 ServingState { stalled: true, ..healthy() },
-                "UIRUUP..U",
+                "UIRUU...U",
                 &[Stream, AwaitApply, Write, ProbeRead, ProbeLag],
             ),
             (standby(following), ".........", &[]),

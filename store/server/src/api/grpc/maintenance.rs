@@ -138,7 +138,9 @@ impl maintenance_server::Maintenance for Maintenance {
         // A full disk may hold back entries before the member counts as left behind.
         let may_lag = state.others_have_space;
         if state.leader != 0
-            && (state.left_behind || (may_lag && self.store.reader(&call).linearizable().await.is_err()))
+            && (state.left_behind
+                || state.stalled
+                || (may_lag && self.store.reader(&call).linearizable().await.is_err()))
         {
             // After Unavailable, `etcdctl snapshot save` would retry indefinitely.
             return Err(Status::failed_precondition(super::admission::BEHIND));

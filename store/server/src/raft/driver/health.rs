@@ -25,6 +25,7 @@ impl Loop {
         self.events.push(Event::Measured(Local {
             apply_us: self.driver.storage.take_mean_apply_us(),
             scheduling_us: micros(late),
+            cpu_wait_us: micros(self.cpu_wait.take()),
             preference: slowness.preference(),
             has_other_fault,
             declines_leadership: self.stopping.is_some()
@@ -43,11 +44,14 @@ impl Loop {
         let (assessment, is_stalled) = (self.driver.node.assessment(), self.driver.node.is_stalled());
         let (slow, delays) = (assessment.slow, assessment.delays);
         match (self.store.slowness().publish(assessment).slow, slow) {
-            (None, Some(cause)) => {
+            (before, Some(cause)) if before != slow => {
                 let (problem, remedy) = advice(cause.name());
                 tracing::warn!(
                     cause = cause.name(),
-                    ?delays,
+                    sync_ms = delays.sync_us / 1_000,
+                    apply_ms = delays.apply_us / 1_000,
+                    scheduling_ms = delays.scheduling_us / 1_000,
+                    network_ms = delays.network_us / 1_000,
                     "this member is slower than its peers, with {problem}: {remedy}"
                 );
             }

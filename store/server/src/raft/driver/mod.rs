@@ -48,6 +48,7 @@ use crate::state::waiters::Confirmed;
 use crate::storage::datadir::Directory;
 use crate::storage::rocksdb::BackgroundErrors;
 use crate::sys::clock::{micros, millis, unix_millis};
+use crate::sys::cpu_wait::CpuWait;
 
 /// How long a stopping leader waits for its leadership transfer.
 const TRANSFER_TIMEOUT: Duration = Duration::from_secs(2);
@@ -100,6 +101,7 @@ struct Loop {
     stopping: Option<Instant>,
     began: Instant,
     has_just_stalled: bool,
+    cpu_wait: CpuWait,
     full: full::Full,
     rebuild: rebuild::Rebuild,
     older: downgrade::Older,
@@ -137,6 +139,7 @@ impl Driver {
                 stopping: None,
                 began: Instant::now(),
                 has_just_stalled: false,
+                cpu_wait: CpuWait::of_this_thread(),
                 full,
                 rebuild: rebuild::Rebuild::default(),
                 older: downgrade::Older::default(),

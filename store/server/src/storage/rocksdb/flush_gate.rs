@@ -73,10 +73,10 @@ mod tests {
     fn a_flush_that_rocksdb_starts_writes_no_file_until_the_gate_opens() {
         let dir = tempfile::tempdir().unwrap();
         let backend = Backend::open(&dir.path().join("db"), Options::INSPECTION).unwrap();
-        let ((arrive, arrived), (open, opened)) = (mpsc::channel(), mpsc::channel::<()>());
+        let ((arrive, arrived), (open, opened)) = (mpsc::sync_channel(1), mpsc::sync_channel::<()>(1));
         let opened = Mutex::new(opened);
         backend.delay_flushes(move || {
-            let _ = arrive.send(());
+            let _ = arrive.try_send(());
             let _ = opened.lock().unwrap().recv();
         });
         for key in 0..6u8 {
