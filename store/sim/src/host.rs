@@ -68,6 +68,7 @@ pub struct Host {
     /// The member's clock: microseconds between two ticks.
     pub tick_micros: u64,
     pub fsync_micros: u64,
+    pub preference: quorate_core::health::Preference,
     /// The power fails in the next sync of the log.
     pub cut_in_sync: bool,
     /// The next sync of the log fails.

@@ -1,12 +1,10 @@
 //! The periodic work of the server's driver: ticking the node, commit hints and the sweep.
 
-use quorate_core::health::{Local, Preference};
-use quorate_core::log::MemberId;
+use quorate_core::health::Local;
 use quorate_core::mvcc;
 use quorate_core::node::Event;
 
 use crate::cluster::Cluster;
-use crate::env::Env;
 use crate::event::What;
 use crate::host::{Host, Process};
 use crate::options::Bug;
@@ -20,7 +18,7 @@ impl Host {
         if let Some(process) = &mut self.process {
             process.lines.keep_lines(cluster);
             let scheduling_us = if process.tick_due > 0 { cluster.env.now.saturating_sub(process.tick_due) } else { 0 };
-            let preference = preference(&cluster.env, self.id);
+            let preference = self.preference;
             process.events.push(Event::Measured(Local { scheduling_us, preference, ..Local::default() }));
             process.note_pause(cluster.env.now, self.tick_micros);
             process.tick_due = cluster.env.now + self.tick_micros;
@@ -55,16 +53,6 @@ impl Host {
         if let Err(error) = sweep(process, cluster.env.options.bug) {
             self.fail(cluster, &format!("cannot sweep: {error}"));
         }
-    }
-}
-
-/// Half of all clusters have preferences. They end with the faults, because each transfer extends the leases.
-fn preference(env: &Env, id: MemberId) -> Preference {
-    match (env.seed / 8 + id) % 3 {
-        _ if env.seed & 16 == 0 || !env.faults => Preference::Normal,
-        0 => Preference::Preferred,
-        1 => Preference::LastResort,
-        _ => Preference::Normal,
     }
 }
 

@@ -126,7 +126,8 @@ impl Monitor {
         // Once a transfer is justified, a preferred successor need not be quite as fast.
         let slow = candidates().find_map(|(_, peer)| self.slower_than(&own, &peer.report));
         let is_acceptable = |other: &Report| {
-            !other.is_slow && other.expected_with_distance_us() < own.sustained_us / 2 + own.distance_us
+            !other.is_slow
+                && other.expected_with_distance_us() < own.sustained_us.min(own.peak_us / 2) + own.distance_us
         };
         let (to, reason, _) = candidates()
             .filter_map(|(id, peer)| {

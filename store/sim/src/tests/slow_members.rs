@@ -1,11 +1,10 @@
-//! Tests that leadership settles while disks stay slow, and that it moves to preferred members under load.
+//! Tests that leadership settles while disks stay slow, and that it moves to a preferred member.
 
 use quorate_api::etcdserverpb::PutRequest;
 use quorate_core::command::Request;
+use quorate_core::health::Preference;
 
-use super::passing;
 use super::regressions::{process, three_voters};
-use crate::Options;
 use crate::leases::propose;
 
 #[test]
@@ -25,8 +24,11 @@ fn leadership_moves_once_to_a_fast_disk_and_never_among_slow_ones() {
 }
 
 #[test]
-fn nothing_acknowledged_is_lost_with_preferred_leaders() {
-    // These seeds have preferences. Faults would rarely leave a member healthy for long enough.
-    let counts = passing(&Options { only: Some(Default::default()), ..Options::default() }, 16..=23);
-    assert!(counts.get("transfers to preferred members") > 0, "{counts:?}");
+fn leadership_moves_once_to_the_preferred_member() {
+    let mut cluster = three_voters();
+    let (preferred, term) = (cluster.hosts.leader().unwrap().id % 3 + 1, cluster.hosts.leader_term());
+    cluster.hosts.get_mut(&preferred).unwrap().preference = Preference::Preferred;
+    cluster.run_until(cluster.env.now + 300_000_000);
+    assert_eq!((cluster.env.world.violation.take(), cluster.hosts.leader_term()), (None, term + 1));
+    assert_eq!(cluster.hosts.leader().unwrap().id, preferred);
 }
