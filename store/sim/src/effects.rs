@@ -129,7 +129,7 @@ impl Host {
             Effect::Transferring { reason: TransferReason::Slow(_), .. } => {
                 cluster.env.count("transfers from slow leaders")
             }
-            Effect::Transferring { .. } => cluster.env.count("transfers to preferred members"),
+            Effect::Transferring { .. } => {}
             Effect::Refuse { to, proposals } => process.lines.post(cluster, to, Packet::Reject { proposals }),
             Effect::Persist { number, hard_state, entries, snapshot } => {
                 cluster.env.note(self.id, "persists {} with {} entries", [number, entries.len() as u64, 0]);
