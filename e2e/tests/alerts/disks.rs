@@ -45,6 +45,24 @@ async fn a_slow_disk_alerts_until_it_is_fast_again() {
     prometheus.end(&slow).await;
 }
 
+#[tokio::test]
+async fn one_hung_disk_among_three_alerts_until_it_works_again() {
+    let workspace = Workspace::create().unwrap();
+    let mut members = cluster(workspace.path(), 3, &[]);
+    // The first syncs let the member join.
+    members[0].start_with_failpoints("wal::before_sync=40*off->sleep(3600000)");
+    members[1..].iter_mut().for_each(Member::start);
+    put(&members[0], "first", Vec::new()).await;
+    let _writer = Writer::start(&members[1], 1, LOOK_EVERY);
+    let prometheus = watch(&workspace, &members).await;
+
+    let hung = ["QuorateMemberSlow", "QuorateMemberStalled"];
+    prometheus.begin(&hung).await;
+    members[0].kill();
+    members[0].start();
+    prometheus.end(&hung).await;
+}
+
 /// The member's disk is a file system of this thread's own, so everything has to run on this thread.
 #[tokio::test]
 async fn a_full_disk_alerts_before_and_while_its_member_falls_behind() {
