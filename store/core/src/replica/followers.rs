@@ -44,6 +44,10 @@ impl Replica {
     /// Whether this leader streams entries to an intact follower, which therefore could soon take over.
     pub(crate) fn is_replicating_to(&self, id: MemberId) -> bool {
         let progress = self.node.raft.prs().get(id);
-        progress.is_some_and(|progress| progress.state == raft::ProgressState::Replicate) && !self.needs_repair(id)
+        // Without new entries, a follower that has restarted with the whole log is never probed.
+        let follows = |progress: &raft::Progress| {
+            progress.state == raft::ProgressState::Replicate || progress.matched == self.last_index()
+        };
+        progress.is_some_and(follows) && !self.needs_repair(id)
     }
 }

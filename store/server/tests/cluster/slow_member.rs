@@ -130,7 +130,7 @@ async fn a_leader_whose_disk_hangs_sends_its_clients_elsewhere_until_it_has_caug
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn the_preferred_member_leads_and_then_another_one_than_the_last_resort() {
+async fn the_preferred_member_leads_again_after_a_restart_and_the_last_resort_never_stays() {
     let dir = tempfile::tempdir().unwrap();
     let flags = ["last-resort", "normal", "normal"].map(|name| format!("--leader-preference={name}"));
     let members = Member::static_cluster(dir.path(), 3).into_iter().zip(&flags);
@@ -145,6 +145,11 @@ async fn the_preferred_member_leads_and_then_another_one_than_the_last_resort() 
     members[2].admin().set_leader_preference(prefer("preferred")).await.unwrap();
     members[2].until(|state| state.leader_id == state.member_id).await;
 
-    members[2].kill();
+    // The cluster is idle from here on.
+    members[2].terminate();
     members[1].until(|state| state.leader_id == state.member_id).await;
+    members[2].start();
+    members[2].until_serving().await;
+    members[2].admin().set_leader_preference(prefer("preferred")).await.unwrap();
+    members[2].until(|state| state.leader_id == state.member_id).await;
 }
