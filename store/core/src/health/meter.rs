@@ -2,7 +2,8 @@
 
 use std::collections::VecDeque;
 
-use super::peers::Links;
+use super::loss::LATE_US;
+use super::peers::{Links, Report};
 use super::{Cause, Delays, Local, MILLISECOND_US, SECOND_US};
 
 /// A sample is taken at the first tick after this time, which is every second tick with the default timers.
@@ -15,6 +16,8 @@ const WEIGHT_MAX: u64 = 3;
 /// Without new work, the last durations stay valid for this long.
 const MEMORY_US: u64 = 10 * SECOND_US;
 const CPU_WAIT_PERCENT_MAX: u64 = 35;
+/// If the links of two members were late this often, the network as a whole loses packets.
+const COMMON_LOSSES_MIN: u32 = 3;
 
 /// The durations of one kind of work, which an idle member does not do.
 #[derive(Debug, Default)]
@@ -56,11 +59,29 @@ pub(super) struct Summary {
     pub distance_us: u64,
     pub reached_min: u32,
     pub reached_max: u32,
+    /// As in `Links`.
+    pub is_lossy: bool,
+    pub losses: u32,
     /// The median share of the time in which the member waited for a CPU.
     cpu_wait_percent: u64,
 }
 
 impl Summary {
+    /// What packet loss adds to the writes that it affects.
+    pub fn retransmission_us(&self) -> u64 {
+        if self.is_lossy { LATE_US } else { 0 }
+    }
+
+    /// The delay by which this member is compared with another one. Loss is random, so it counts only against a member that has
+    /// clearly less.
+    pub fn compared_with_us(&self, other: &Report) -> u64 {
+        match other.losses.min(self.losses) {
+            0 => self.sustained_us.max(self.retransmission_us()),
+            1..COMMON_LOSSES_MIN => self.sustained_us,
+            _ => self.sustained_us.min(self.delays.total_us() - self.delays.network_us),
+        }
+    }
+
     pub fn cause(&self) -> Cause {
         let Delays { sync_us, apply_us, scheduling_us, network_us } = self.delays;
         // A member that waits for a CPU measures everything else as slow too.
@@ -68,7 +89,7 @@ impl Summary {
             || scheduling_us >= (self.sustained_us / 8).max(5 * MILLISECOND_US)
         {
             Cause::Cpu
-        } else if network_us > sync_us + apply_us {
+        } else if network_us.max(self.retransmission_us()) > sync_us + apply_us {
             Cause::Network
         } else {
             Cause::Disk
@@ -131,7 +152,7 @@ impl Meter {
         self.samples.extend((0..weight).map(|_| Sample { delays, reached: links.reached, cpu_wait_percent }));
         if let Some(surplus) = self.samples.len().checked_sub(SAMPLES) {
             self.samples.drain(..surplus);
-            self.summary = self.summarize(links.distance_us);
+            self.summary = self.summarize(links);
         }
         true
     }
@@ -140,7 +161,7 @@ impl Meter {
         self.summary
     }
 
-    fn summarize(&self, distance_us: u64) -> Summary {
+    fn summarize(&self, Links { distance_us, is_lossy, losses, .. }: Links) -> Summary {
         let sorted = |of: fn(&Sample) -> u64| {
             let mut values: Vec<u64> = self.samples.iter().map(of).collect();
             values.sort_unstable();
@@ -158,6 +179,8 @@ impl Meter {
             sustained_us: totals[EXCEPTIONS],
             peak_us: totals[SAMPLES - 2],
             distance_us,
+            is_lossy,
+            losses,
             reached_min: reached().min().unwrap_or(0),
             reached_max: reached().max().unwrap_or(0),
             cpu_wait_percent: sorted(|sample| sample.cpu_wait_percent)[SAMPLES / 2],

@@ -4,6 +4,7 @@
 //! successor (`policy`), and a member decides whether to send its clients elsewhere (`lag`). Safety depends on none of this.
 
 mod lag;
+mod loss;
 mod meter;
 mod peers;
 mod policy;
@@ -109,6 +110,8 @@ pub struct Assessment {
     pub slow: Option<Cause>,
     /// The best of the other voters to lead; empty if none is known to be healthy.
     pub successors: Vec<MemberId>,
+    /// The other members, including learners, that report a hanging WAL write.
+    pub hanging: Vec<MemberId>,
 }
 
 /// The node's state at a tick.
@@ -212,6 +215,7 @@ impl Monitor {
             distance_us: own.distance_us,
             reached_min: own.reached_min,
             reached_max: own.reached_max,
+            losses: own.losses,
             preference: self.local.preference.into(),
             suspends_preference: self.policy.is_suspended(now_us),
         };
@@ -235,6 +239,7 @@ impl Monitor {
             delays: self.meter.summary().delays,
             slow: self.slow.map(|(cause, _)| cause),
             successors: self.successors(),
+            hanging: self.peers.all().filter(|(_, peer)| peer.report.is_log_stalled).map(|(id, _)| id).collect(),
         }
     }
 }

@@ -2,6 +2,7 @@
 
 use std::collections::BTreeMap;
 
+use super::loss::Losses;
 use super::{SECOND_US, Situation};
 use crate::log::{Index, MemberId};
 
@@ -45,6 +46,9 @@ pub struct Report {
     pub(super) is_log_stalled: bool,
     #[prost(uint64, tag = "15")]
     pub(super) leader: MemberId,
+    /// As in `Links`.
+    #[prost(uint32, tag = "16")]
+    pub(super) losses: u32,
 }
 
 impl Report {
@@ -77,11 +81,19 @@ pub(super) struct Links {
     pub reached: u32,
     pub distance_us: u64,
     pub delay_us: u64,
+    /// It reaches a quorum only with a lossy link.
+    pub is_lossy: bool,
+    /// How often the worst link of its best quorum has recently been late.
+    pub losses: u32,
 }
 
-/// The members that have reported recently.
 #[derive(Debug, Default)]
-pub(super) struct Peers(BTreeMap<MemberId, Peer>);
+pub(super) struct Peers {
+    /// The members that have reported recently.
+    recent: BTreeMap<MemberId, Peer>,
+    /// Kept while a member is silent, because repeated retransmissions cause that.
+    losses: BTreeMap<MemberId, Losses>,
+}
 
 fn lifetime_us(situation: &Situation) -> u64 {
     situation.election_us.max(SECOND_US)
@@ -91,23 +103,26 @@ impl Peers {
     pub fn receive(&mut self, now_us: u64, from: MemberId, report: Report) {
         let new =
             Peer { report, received_us: now_us, steady_since_us: now_us, round_trips_us: [0; 3], distance_us: None };
-        let peer = self.0.entry(from).or_insert(new);
+        let peer = self.recent.entry(from).or_insert(new);
         (peer.report, peer.received_us) = (report, now_us);
         // The echo of an earlier process lies in the future.
         if let Some(round_trip_us) = report.echo_us.and_then(|echo_us| now_us.checked_sub(echo_us)) {
             peer.round_trips_us = [peer.round_trips_us[1], peer.round_trips_us[2], round_trip_us];
             let raised_us = peer.distance_us.map_or(u64::MAX, |distance_us| distance_us + distance_us / 64 + 50);
-            peer.distance_us = Some(round_trip_us.min(raised_us));
+            let distance_us = *peer.distance_us.insert(round_trip_us.min(raised_us));
+            self.losses.entry(from).or_default().record(round_trip_us - distance_us);
         }
     }
 
     /// Forgets the members that are silent or were removed.
     pub fn expire(&mut self, now_us: u64, situation: &Situation) {
-        self.0.retain(|id, peer| situation.others.contains(id) && now_us <= peer.received_us + lifetime_us(situation));
+        self.recent
+            .retain(|id, peer| situation.others.contains(id) && now_us <= peer.received_us + lifetime_us(situation));
+        self.losses.retain(|id, _| situation.others.contains(id));
     }
 
     pub fn note_unsteady(&mut self, now_us: u64, own_reached: u32) {
-        for peer in self.0.values_mut() {
+        for peer in self.recent.values_mut() {
             if !peer.report.can_lead || peer.report.is_slow || peer.report.reached_max < own_reached {
                 peer.steady_since_us = now_us;
             }
@@ -115,7 +130,7 @@ impl Peers {
     }
 
     pub fn all(&self) -> impl Iterator<Item = (MemberId, &Peer)> {
-        self.0.iter().map(|(id, peer)| (*id, peer))
+        self.recent.iter().map(|(id, peer)| (*id, peer))
     }
 
     pub fn voters<'a>(&'a self, situation: &'a Situation) -> impl Iterator<Item = (MemberId, &'a Peer)> {
@@ -123,24 +138,33 @@ impl Peers {
     }
 
     pub fn echo_us(&self, now_us: u64, id: MemberId) -> Option<u64> {
-        self.0.get(&id).map(|peer| peer.report.sent_us.saturating_add(now_us - peer.received_us))
+        self.recent.get(&id).map(|peer| peer.report.sent_us.saturating_add(now_us - peer.received_us))
     }
 
     pub fn links(&self, situation: &Situation) -> Links {
-        let reached = self.voters(situation).filter(|(_, peer)| peer.report.echo_us.is_some());
-        let (mut distances_us, mut round_trips_us): (Vec<u64>, Vec<u64>) = reached
+        let linked = || self.voters(situation).filter(|(_, peer)| peer.report.echo_us.is_some());
+        let (mut distances_us, mut round_trips_us): (Vec<u64>, Vec<u64>) = linked()
             .map(|(_, peer)| (peer.distance_us.unwrap_or(0), peer.round_trips_us.into_iter().max().unwrap_or(0)))
             .unzip();
         distances_us.sort_unstable();
         round_trips_us.sort_unstable();
         let reached = u32::try_from(distances_us.len()).unwrap_or(u32::MAX);
         let needed = situation.quorum() - usize::from(situation.is_voter);
-        match needed.checked_sub(1).and_then(|last| distances_us.get(last).zip(round_trips_us.get(last))) {
-            Some((&distance_us, round_trip_us)) => {
-                Links { reached, distance_us, delay_us: round_trip_us.saturating_sub(distance_us) }
-            }
-            None if needed == 0 => Links { reached, distance_us: 0, delay_us: 0 },
-            None => Links { reached, distance_us: 0, delay_us: lifetime_us(situation) },
+        let slowest = needed.checked_sub(1).and_then(|last| distances_us.get(last).zip(round_trips_us.get(last)));
+        let (distance_us, delay_us) = match slowest {
+            Some((&distance_us, round_trip_us)) => (distance_us, round_trip_us.saturating_sub(distance_us)),
+            None if needed == 0 => (0, 0),
+            None => (0, lifetime_us(situation)),
+        };
+        let losses = || linked().map(|(id, _)| self.losses.get(&id).copied().unwrap_or_default());
+        let mut occasions: Vec<u32> = losses().map(Losses::occasions).collect();
+        occasions.sort_unstable();
+        Links {
+            reached,
+            distance_us,
+            delay_us,
+            is_lossy: slowest.is_some() && losses().filter(|link| !link.is_lossy()).count() < needed,
+            losses: occasions.into_iter().take(needed).max().unwrap_or(0),
         }
     }
 
@@ -148,7 +172,7 @@ impl Peers {
     pub fn applied_by_majority(&self, situation: &Situation) -> Option<Index> {
         let serving = || self.voters(situation).map(|(_, peer)| &peer.report).filter(|report| report.is_serving);
         // A follower also speaks for a leader that this member does not hear.
-        let is_unheard = |id: MemberId| ![0, situation.this].contains(&id) && !self.0.contains_key(&id);
+        let is_unheard = |id: MemberId| ![0, situation.this].contains(&id) && !self.recent.contains_key(&id);
         let for_leader = serving().find(|report| is_unheard(report.leader));
         let mut applied: Vec<Index> = serving().chain(for_leader).map(|report| report.applied).collect();
         applied.sort_unstable();

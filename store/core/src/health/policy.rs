@@ -96,7 +96,7 @@ fn is_comparable(delay_us: u64, other_us: u64) -> bool {
 pub(super) fn slowness<'a>(own: &Summary, voters: impl Iterator<Item = &'a Report>) -> Option<Cause> {
     // A member without enough samples has reached none.
     let measured: Vec<&Report> = voters.filter(|other| other.reached_max > 0 && own.peak_us > 0).collect();
-    if measured.iter().any(|other| is_clearly_slower(own.sustained_us, other.peak_us)) {
+    if measured.iter().any(|other| is_clearly_slower(own.compared_with_us(other), other.peak_us)) {
         return Some(own.cause());
     }
     measured.iter().any(|other| other.reached_min > own.reached_max).then_some(Cause::Network)
@@ -129,7 +129,7 @@ impl Monitor {
             !other.is_slow
                 && other.expected_with_distance_us() < own.sustained_us.min(own.peak_us / 2) + own.distance_us
         };
-        let (to, reason, _) = candidates()
+        let (to, reason, report) = candidates()
             .filter_map(|(id, peer)| {
                 let reason = self
                     .slower_than(&own, &peer.report)
@@ -139,7 +139,7 @@ impl Monitor {
             })
             .max_by_key(|(.., report)| (report.preference, Reverse(report.expected_with_distance_us())))?;
         if matches!(reason, TransferReason::Slow(_)) {
-            self.policy.penalty = (own.sustained_us, now_us + self.policy.backoff_us(PENALTY_US));
+            self.policy.penalty = (own.compared_with_us(&report), now_us + self.policy.backoff_us(PENALTY_US));
         }
         (self.policy.attempts, self.policy.attempted_us) = (self.policy.attempts + 1, now_us);
         Some((to, reason))
@@ -147,8 +147,9 @@ impl Monitor {
 
     fn slower_than(&self, own: &Summary, other: &Report) -> Option<Cause> {
         // A distant successor would be no improvement.
-        let is_faster = is_clearly_slower(own.sustained_us, other.expected_us())
-            && other.expected_with_distance_us() < own.sustained_us + own.distance_us;
+        let delay_us = own.compared_with_us(other);
+        let is_faster = is_clearly_slower(delay_us, other.expected_us())
+            && other.expected_with_distance_us() < delay_us + own.distance_us;
         if self.local.keeps_leadership || other.reached_max < own.reached_min {
             None
         } else if is_faster {
@@ -161,7 +162,8 @@ impl Monitor {
     /// Why another member should lead, although this one is not slower.
     fn improvement(&self, own: &Summary, Peer { report, steady_since_us, .. }: &Peer) -> Option<TransferReason> {
         let is_steady = self.now_us >= steady_since_us + self.policy.backoff_us(STEADY_US);
-        let is_closer = is_clearly_slower(own.sustained_us + own.distance_us, report.expected_with_distance_us());
+        let is_closer =
+            is_clearly_slower(own.compared_with_us(report) + own.distance_us, report.expected_with_distance_us());
         let preference = i32::from(self.local.preference);
         if !is_steady || !is_comparable(report.expected_us(), own.sustained_us) {
             None

@@ -1,5 +1,7 @@
 //! Monitors that exchange their reports over a simulated network, with the default timers.
 
+use std::hash::{BuildHasher, BuildHasherDefault, DefaultHasher};
+
 use super::*;
 
 const TICK_US: u64 = 100 * MILLISECOND_US;
@@ -16,6 +18,8 @@ struct Member {
     distance_ms: u64,
     /// Whether every second report from or to it is retransmitted.
     is_lossy: bool,
+    /// The share of the reports to it that are retransmitted, at random.
+    inbound_loss_percent: u64,
     is_down: bool,
     is_hung: bool,
     is_behind: bool,
@@ -99,6 +103,8 @@ impl Cluster {
         for (to, report) in reports {
             let ends = [&self.members[at], &self.members[to as usize]];
             let is_lost = ends.iter().any(|end| end.is_lossy) && self.sent.is_multiple_of(2);
+            let draw = BuildHasherDefault::<DefaultHasher>::default().hash_one((now_us, at, to)) % 100;
+            let is_lost = is_lost || draw < ends[1].inbound_loss_percent;
             let delay_us =
                 100 + ends.iter().map(|end| end.distance_ms * 500).sum::<u64>() + u64::from(is_lost) * 190_000;
             if self.cut.is_none_or(|cut| !(cut.contains(&at) && cut.contains(&(to as usize)))) {
@@ -119,11 +125,12 @@ impl Cluster {
 #[test]
 fn a_slow_leader_transfers_leadership_within_seconds_and_names_the_cause() {
     type Fault = fn(&mut Cluster);
-    let faults: [(Cause, u64, Fault); 5] = [
+    let faults: [(Cause, u64, Fault); 6] = [
         (Cause::Disk, 2_500, |cluster| cluster.members[0].stalled_apply_us = SECOND_US),
         (Cause::Disk, 2_500, |cluster| cluster.members[0].sync_ms = 100),
         (Cause::Cpu, 2_500, |cluster| (cluster.members[0].throttled_ms, cluster.members[0].sync_ms) = (50, 100)),
         (Cause::Network, 3_000, |cluster| cluster.members[0].is_lossy = true),
+        (Cause::Network, 12_000, |cluster| cluster.members[0].inbound_loss_percent = 20),
         (Cause::Network, 4_000, |cluster| cluster.cut = Some([0, 1])),
     ];
     for (cause, within_ms, fault) in faults {
@@ -159,6 +166,15 @@ fn nothing_moves_for_a_spike_a_small_difference_equal_slowness_or_a_slow_or_flap
         cluster.pass_ms(period_ms);
     }
     assert_eq!(cluster.transfers, []);
+}
+
+#[test]
+fn nothing_moves_in_hours_if_all_links_lose_equally_many_packets() {
+    for percent in [1, 2, 3, 5, 10, 20] {
+        let mut cluster = Cluster::new(|_, member| member.inbound_loss_percent = percent);
+        cluster.pass_ms(2 * 3_600_000);
+        assert_eq!(cluster.transfers, [], "{percent} %");
+    }
 }
 
 #[test]

@@ -8,6 +8,7 @@ use quorate_api::etcdserverpb as pb;
 use quorate_testkit::{Member, TRANSFERS, authorized};
 use tonic::Code;
 
+use crate::admission::{add_learner, bootstrap};
 use crate::leadership::lead;
 use crate::slow_disk::slow_syncs;
 
@@ -75,6 +76,30 @@ async fn a_follower_serves_while_its_disk_hangs_and_has_every_write_after_a_cras
     members[1].put("after", "v").await;
     assert_eq!(get(&members[1], "c").await.unwrap(), 1);
     assert_eq!(members[1].metric("quorate_self_repairs_recent"), 0.0);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_learner_is_not_promoted_while_its_disk_hangs() {
+    let dir = tempfile::tempdir().unwrap();
+    let (library, stuck) = (slow_syncs(dir.path()), dir.path().join("fault"));
+    let [mut leader, learner] = ["main-0", "main-1"].map(|name| Member::awaiting(dir.path(), name));
+    let mut learner = learner.with_environment("LD_PRELOAD", &library).with_environment("STUCK_DISK", &stuck);
+    leader.start();
+    learner.start();
+    bootstrap(&leader).await;
+    // The learner will have more than 90 % of the log.
+    for _ in 0..50 {
+        leader.put("before", "v").await;
+    }
+    let promote = pb::MemberPromoteRequest { id: add_learner(&leader, &learner).await };
+    std::fs::write(&stuck, "").unwrap();
+    leader.put("unsynced", "v").await;
+    learner.until(|state| state.stalled).await;
+    let rejected = leader.cluster().member_promote(promote).await.unwrap_err();
+    assert_eq!(rejected.message(), Error::LearnerNotReady.message());
+    std::fs::remove_file(&stuck).unwrap();
+    learner.until(|state| !state.stalled).await;
+    leader.cluster().member_promote(promote).await.unwrap();
 }
 
 #[tokio::test(flavor = "multi_thread")]

@@ -119,7 +119,7 @@ fn the_health_frame_of_protocol_9_has_these_bytes() {
     let frame = Frame::decode(hex::decode(bytes).unwrap().into()).unwrap();
     let fields = "sent_us: 1, echo_us: Some(2), applied: 3, is_serving: true, can_lead: true, is_slow: true, peak_us: 7, penalty_us: 8, \
         distance_us: 9, reached_min: 10, reached_max: 11, preference: LastResort, suspends_preference: true, \
-        is_log_stalled: true, leader: 15";
+        is_log_stalled: true, leader: 15, losses: 0";
     assert_eq!(format!("{frame:?}"), format!("Health(Report {{ {fields} }})"));
     let mut data = BytesMut::new();
     frame.encode(&mut data);

@@ -237,7 +237,7 @@ impl Cluster<'_> {
         if self.is_caught_up(id).await? { Ok(()) } else { Err(ApiError::LearnerNotReady) }
     }
 
-    /// Whether a member's log has reached 90 % of this leader's, and it needs no repair.
+    /// Whether a member's log has reached 90 % of this leader's, its disk does not hang, and it needs no repair.
     ///
     /// # Errors
     /// The server is stopping.
@@ -245,6 +245,7 @@ impl Cluster<'_> {
         let inspection = self.store.inspect().await?;
         let progress = inspection.progress.iter().find(|progress| progress.id == id);
         Ok(progress.is_some_and(|progress| progress.match_index * 10 >= inspection.last_index * 9)
+            && !self.store.slowness().assessment().hanging.contains(&id)
             && !self.store.health().needs_repair(id).await)
     }
 
