@@ -156,6 +156,11 @@ impl ServingState {
         self.leader != 0 && !self.left_behind
     }
 
+    /// Whether the cluster is known to continue without this member. Otherwise its data may be the best copy left.
+    pub(crate) fn is_outdated(&self) -> bool {
+        self.stalled || (self.left_behind && self.leader != 0)
+    }
+
     pub(crate) fn is_raft_fenced(&self) -> bool {
         self.fenced || self.moved
     }

@@ -118,6 +118,12 @@ mod tests {
         ServingState { leader: 1, has_other_voters: true, ..Default::default() }
     }
 
+    #[test]
+    fn a_stalled_member_is_outdated_even_without_a_leader() {
+        assert!(ServingState { leader: 0, stalled: true, ..healthy() }.is_outdated());
+        assert!(!ServingState { leader: 0, left_behind: true, ..healthy() }.is_outdated());
+    }
+
     fn admitted(method: &Method, state: &ServingState, headers: &HeaderMap) -> Result<(), Status> {
         admit(method, (state, || None), (headers, MetadataKeys::of(headers)), |_| {})
     }

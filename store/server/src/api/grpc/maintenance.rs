@@ -132,15 +132,12 @@ impl maintenance_server::Maintenance for Maintenance {
 
     async fn snapshot(&self, request: Request<pb::SnapshotRequest>) -> Result<Response<Self::SnapshotStream>, Status> {
         let (call, _) = accept(request);
-        // A member that is left behind must fail, or a nightly backup would silently stop changing. Without a leader,
-        // its data may be the best copy left.
+        // An outdated member must fail, or a nightly backup would silently stop changing.
         let state = self.store.serving_state();
         // A full disk may hold back entries before the member counts as left behind.
         let may_lag = state.others_have_space;
-        if state.leader != 0
-            && (state.left_behind
-                || state.stalled
-                || (may_lag && self.store.reader(&call).linearizable().await.is_err()))
+        if state.is_outdated()
+            || (may_lag && state.leader != 0 && self.store.reader(&call).linearizable().await.is_err())
         {
             // After Unavailable, `etcdctl snapshot save` would retry indefinitely.
             return Err(Status::failed_precondition(super::admission::BEHIND));
