@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 
 use quorate_core::feature;
+use quorate_core::health::Preference;
 use quorate_core::log::MemberId;
 use quorate_core::membership::Membership;
 use quorate_core::node::Event;
@@ -111,6 +112,7 @@ impl Cluster {
 
     /// Runs the fault, calm and idle phases. A violation, if any, is stored in the world.
     pub fn run(&mut self) {
+        self.draw_preferences();
         self.schedule_faults();
         self.schedule_clients();
         self.prepare_aftermath();
@@ -124,6 +126,16 @@ impl Cluster {
         }
         if self.env.world.violation.is_some() {
             self.hosts.show_members(&self.env);
+        }
+    }
+
+    /// Gives the initial members of some clusters a leader preference.
+    fn draw_preferences(&mut self) {
+        let mut chance = Chance::new(self.env.seed ^ 0x7072_6566);
+        if chance.percent(30) {
+            for host in self.hosts.values_mut() {
+                host.preference = if chance.percent(50) { Preference::Preferred } else { Preference::LastResort };
+            }
         }
     }
 

@@ -1,6 +1,6 @@
 //! The periodic work of the server's driver: ticking the node, commit hints and the sweep.
 
-use quorate_core::health::Local;
+use quorate_core::health::{Local, Preference};
 use quorate_core::mvcc;
 use quorate_core::node::Event;
 
@@ -18,7 +18,8 @@ impl Host {
         if let Some(process) = &mut self.process {
             process.lines.keep_lines(cluster);
             let scheduling_us = if process.tick_due > 0 { cluster.env.now.saturating_sub(process.tick_due) } else { 0 };
-            let preference = self.preference;
+            // Preferences wait for ten healthy seconds, which is longer than the cluster has to settle.
+            let preference = if cluster.env.faults { self.preference } else { Preference::Normal };
             process.events.push(Event::Measured(Local { scheduling_us, preference, ..Local::default() }));
             process.note_pause(cluster.env.now, self.tick_micros);
             process.tick_due = cluster.env.now + self.tick_micros;
