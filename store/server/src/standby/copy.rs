@@ -2,12 +2,13 @@
 
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use quorate_api::admin::DescribeRequest;
 use quorate_api::etcdserverpb as pb;
 use quorate_api::{Error as ApiError, MANAGED_USER_PREFIX};
 use quorate_core::auth::Auth;
+use quorate_core::changes::users_hash;
 use quorate_core::mvcc;
 use quorate_core::standby::{self, Phase, Step};
 
@@ -74,20 +75,29 @@ impl Leader<'_> {
         Ok(source.map(|source| source == (auth.is_enabled(), auth.revision())))
     }
 
-    /// Call it before received revisions are applied, so that a managed user sees none that follows its revocation.
-    pub(super) async fn await_current_users(&self) {
-        if !self.store.auth().users().any(|name| name.starts_with(MANAGED_USER_PREFIX)) {
-            return;
-        }
-        let copied = async {
-            while !standby::group(&self.role().state).denied
-                && self.source.has_users_of(&self.store.auth()).await == Ok(Some(false))
-            {
-                self.users_changed.notify_one();
-                tokio::time::sleep(USERS_POLL_INTERVAL).await;
+    /// Call it before revisions up to this one are applied, so that a managed user sees none that follows its revocation. If the users
+    /// have changed and cannot be copied, it closes the standby to its clients, and replication continues.
+    ///
+    /// # Errors
+    /// No member of the source that has this revision responds.
+    pub(super) async fn await_users_at(&self, revision: i64) -> Result<(), Error> {
+        let deadline = Instant::now() + USERS_TIMEOUT;
+        let has_managed_users = || self.store.auth().users().any(|name| name.starts_with(MANAGED_USER_PREFIX));
+        while has_managed_users() && !standby::group(&self.role().state).denied {
+            // Replication must not depend on the source's quorum, or a failover would lose more.
+            let request = DescribeRequest { serializable: true, ..Default::default() };
+            let Some(info) = self.source.describe(request).await? else { break };
+            let has_changed = info.users_hash != users_hash(&self.store.auth());
+            match (info.revision < revision, Instant::now() >= deadline) {
+                (false, _) if !has_changed => break,
+                (false, true) => return self.step(Step::Denied(true)).await,
+                (false, false) => self.users_changed.notify_one(),
+                (true, true) => return Err(SourceError::Lost("its member lags".to_owned()).into()),
+                (true, false) => {}
             }
-        };
-        let _ = tokio::time::timeout(USERS_TIMEOUT, copied).await;
+            tokio::time::sleep(USERS_POLL_INTERVAL).await;
+        }
+        Ok(())
     }
 
     /// Closes the standby to its clients while a change of the users cannot be copied, because it may have revoked access.

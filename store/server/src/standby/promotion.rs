@@ -51,8 +51,8 @@ impl promotion::Leader for Leader<'_> {
     }
 
     async fn step(&self, step: Step) -> Result<(), Error> {
-        if matches!(step, Step::Replay(_)) {
-            Box::pin(self.await_current_users()).await;
+        if let Step::Replay(chunk) = &step {
+            Box::pin(self.await_users_at(chunk.versions.last().map_or(chunk.after, |last| last.revision))).await?;
         }
         Leader::step(self, step).await
     }

@@ -42,10 +42,14 @@ async fn current_info(store: &Store, call: &Call) -> Result<ClusterInfo, Error> 
 }
 
 pub(crate) async fn describe(store: &Store, call: &Call, request: DescribeRequest) -> Result<ClusterInfo, Error> {
-    store.reader(call).linearizable().await?;
+    if !request.serializable {
+        store.reader(call).linearizable().await?;
+    }
     // Only the hashes need intact rows. A cluster with corrupt data must still be fenced.
     let reader = store.reader(Call::internal());
-    let view = if request == DescribeRequest::default() { reader.view()? } else { reader.served_view()? };
+    let needs_rows = request.revision != 0 || request.with_leases || request.with_users;
+    let view = if needs_rows { reader.served_view()? } else { reader.view()? };
+    // In this order, because the users are published before the revision.
     let (own, auth) = (own_info(store), store.auth());
     let read = tokio::task::spawn_blocking(move || {
         Ok::<_, mvcc::Error>(ClusterInfo {

@@ -122,6 +122,53 @@ async fn a_standby_deletes_a_revoked_user_while_its_source_has_no_quorum() {
     assert!(copy.admin().compare_users(declare(Vec::new())).await.unwrap().into_inner().changed.is_empty());
 }
 
+/// A standby of two members, which has received the write `later` when `stopped` of them stop. `is_revoked`: the user `app` was deleted
+/// before that write.
+async fn standby_with_a_received_write(dir: &Path, is_revoked: bool, stopped: usize) -> (Member, Vec<Member>) {
+    let source = quorate(dir, 2).await;
+    let declare = |users| authorized(SetUsersRequest { users, unlisted: Vec::new() });
+    source[0].until(|state| state.feature_level == state.known_feature_level).await;
+    source[0].admin().set_users(declare(vec![reader("app")])).await.unwrap();
+    let copy = standby(dir, 1, &source[..1], &[]).remove(0);
+    following(&copy).await;
+    copy.put("watched", "v").await;
+    copy.pause();
+    if is_revoked {
+        source[0].admin().set_users(declare(Vec::new())).await.unwrap();
+    }
+    // The second write lets the first one's event leave the member.
+    source[0].put("later", "v").await;
+    source[0].put("last", "v").await;
+    source.iter().rev().take(stopped).for_each(Member::pause);
+    copy.resume();
+    (copy, source)
+}
+
+#[tokio::test]
+async fn a_standby_with_managed_users_applies_what_a_source_without_a_quorum_has_sent() {
+    let dir = tempfile::tempdir().unwrap();
+    let (copy, _source) = standby_with_a_received_write(dir.path(), false, 1).await;
+    copy.until(|_| try_ctl(dir.path(), &copy, "get later --consistency=s").1.contains("later\nv")).await;
+}
+
+#[tokio::test]
+async fn a_standby_that_cannot_copy_a_revocation_closes_before_it_applies_a_later_write() {
+    let dir = tempfile::tempdir().unwrap();
+    let (copy, source) = standby_with_a_received_write(dir.path(), true, 1).await;
+    until(&copy, |state| state.group.as_ref().is_some_and(|group| group.denied)).await;
+    source[1].resume();
+    copy.until(|_| try_ctl(dir.path(), &copy, "get later --consistency=s").1.contains("later\nv")).await;
+    assert!(!ctl(dir.path(), &copy, "user list").contains("app"));
+}
+
+#[tokio::test]
+async fn a_standby_applies_no_write_for_which_it_cannot_check_the_users() {
+    let dir = tempfile::tempdir().unwrap();
+    let (copy, _source) = standby_with_a_received_write(dir.path(), true, 2).await;
+    until(&copy, |state| !state.problem.is_empty()).await;
+    assert_eq!(ctl(dir.path(), &copy, "get later --consistency=s"), "");
+}
+
 /// A user that may read the key `first`.
 fn reader(name: &str) -> ManagedUser {
     let permission = ManagedPermission { key: "first".into(), read: true, ..Default::default() };
