@@ -62,6 +62,9 @@ pub(super) fn build(
         boot: identity.boot,
         disk_id: member.disk_id.clone(),
         fork: member.identity.as_ref().and_then(|identity| identity.fork),
+        initial_members: (member.admission.iter().flat_map(|admission| &admission.members))
+            .filter_map(|seed| (!seed.name.is_empty()).then_some(seed.id))
+            .collect(),
         protocol_max: handshake::PROTOCOL_MAX,
         tls: lifecycle.planes().peer.clone(),
         address: config.peer_local_address,

@@ -30,6 +30,8 @@ pub struct Local {
     pub disk_id: String,
     /// Only for a member that was converted from etcd.
     pub(crate) fork: Option<Fork>,
+    /// The members that had started when this one entered the cluster, or was converted.
+    pub(crate) initial_members: Vec<MemberId>,
     /// The highest protocol version offered: `handshake::PROTOCOL_MAX`, except in tests that simulate an older member.
     pub protocol_max: u16,
     pub tls: Option<Plane>,

@@ -36,6 +36,10 @@ pub enum Mismatch {
          etcd. {REMEDY}"
     )]
     ConvertedTwice(MemberId),
+    #[error(
+        "an earlier release has converted member {0:x} before the majority left etcd, so it may have missed an undo. {REMEDY}"
+    )]
+    ConvertedEarlier(MemberId),
 }
 
 impl Report {
@@ -50,7 +54,15 @@ impl Report {
 /// # Errors
 /// The two are on different timelines.
 pub(super) fn check(local: &Local, peer: MemberId, report: Option<&Report>) -> Result<(), Mismatch> {
-    let (Some(own), Some(Report::Forked { fork, disk_ids })) = (local.fork, report) else { return Ok(()) };
+    let Some(own) = local.fork else { return Ok(()) };
+    let Some(Report::Forked { fork, disk_ids }) = report else {
+        // A member of this timeline that was downgraded reports nothing either, but it has registered its disk before.
+        let is_foreign = report.is_none()
+            && own.last_term.is_some()
+            && local.initial_members.contains(&peer)
+            && local.membership.load().disk_id(peer).is_empty();
+        return if is_foreign { Err(Mismatch::ConvertedEarlier(peer)) } else { Ok(()) };
+    };
     if own.lacks(fork.committed_term) {
         return Err(Mismatch::MissedUndo(local.member_id));
     }

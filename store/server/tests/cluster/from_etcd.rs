@@ -95,10 +95,10 @@ async fn stopped_etcd(dir: &Path) -> Vec<Member> {
 }
 
 /// The first member is down during a trial of Quorate, and the third misses the undo. The trial has the higher term.
-async fn partly_undone(dir: &Path) -> Vec<Member> {
+async fn partly_undone(dir: &Path, failpoints: &str) -> Vec<Member> {
     let mut cluster = stopped_etcd(dir).await;
     for _ in 0..3 {
-        cluster[1..].iter_mut().for_each(Member::start);
+        cluster[1..].iter_mut().for_each(|member| member.start_with_failpoints(failpoints));
         for member in &cluster[1..] {
             member.put("trial", "v").await;
         }
@@ -125,7 +125,7 @@ async fn a_member_without_a_majority_leaves_its_directory_to_etcd() {
 #[tokio::test]
 async fn a_member_that_missed_the_undo_does_not_discard_what_etcd_wrote_since() {
     let dir = tempfile::tempdir().unwrap();
-    let mut cluster = partly_undone(dir.path()).await;
+    let mut cluster = partly_undone(dir.path(), "").await;
     cluster[..2].iter_mut().for_each(|member| member.start_etcd(&[]));
     for key in ["a", "b"] {
         cluster[0].put(key, "v").await;
@@ -147,9 +147,27 @@ async fn a_member_that_missed_the_undo_does_not_discard_what_etcd_wrote_since() 
 }
 
 #[tokio::test]
+async fn a_member_that_missed_the_undo_is_rejected_even_if_an_earlier_release_converted_it() {
+    let dir = tempfile::tempdir().unwrap();
+    let mut cluster = partly_undone(dir.path(), "convert::as_earlier_release=return").await;
+    cluster[..2].iter_mut().for_each(|member| member.start_etcd(&[]));
+    cluster[0].put("a", "v").await;
+    cluster.iter_mut().for_each(Member::kill);
+
+    cluster[2].start();
+    cluster[2].until(|state| state.member_id != 0).await;
+    cluster[0].start();
+    cluster[0].until_logged("waiting for a majority").await;
+    cluster[1].start();
+    cluster[0].until_logged("an earlier release has converted member").await;
+    cluster[0].put("b", "v").await;
+    assert_eq!(cluster[0].count().await.0, 3);
+}
+
+#[tokio::test]
 async fn a_member_that_missed_the_undo_is_rejected_even_if_etcd_has_not_run_since() {
     let dir = tempfile::tempdir().unwrap();
-    let mut cluster = partly_undone(dir.path()).await;
+    let mut cluster = partly_undone(dir.path(), "").await;
     cluster[..2].iter_mut().for_each(Member::start);
     for member in &cluster[..2] {
         member.put("a", "v").await;

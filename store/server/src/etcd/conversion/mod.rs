@@ -157,7 +157,11 @@ fn build(staged: &Directory, state: &State, config: &Config, options: wal::Optio
     write_log(wal, state, &SnapshotMarker { meta, directory: name })?;
     let (cluster_id, member_id) = (state.ids.cluster_id, state.ids.member_id);
     let members = state.membership.members().map(|member| Seed::from(member.to_message())).collect();
-    let identity = Identity { cluster_id, member_id, name: config.name.clone(), fork: Some(fork) };
+    let stored_fork = || {
+        fail::fail_point!("convert::as_earlier_release", |_| None);
+        Some(fork)
+    };
+    let identity = Identity { cluster_id, member_id, name: config.name.clone(), fork: stored_fork() };
     staged.bind(&identity, Admission { origin: Origin::Admitted, members }, None)?;
     staged.note_log_begun()?;
     staged.end_restore()?;

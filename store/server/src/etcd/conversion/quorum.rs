@@ -43,7 +43,7 @@ impl Candidate {
         matches!(peer, Peer::Converted(Some(fork)) if fork.lacks(self.committed_term))
     }
 
-    /// `None` while the other members may still run etcd. A converted peer has already found a quorum.
+    /// `None` while the other members may still run etcd. A peer that reports its fork has already found a quorum.
     pub(crate) fn fork(&self, peers: &BTreeMap<MemberId, Peer>) -> Option<Fork> {
         let grants_vote = |id: &&MemberId| {
             **id == self.id || matches!(peers.get(id), Some(Peer::Waiting { last }) if *last <= self.last)
@@ -51,11 +51,18 @@ impl Candidate {
         if self.voters.iter().filter(grants_vote).count() > self.voters.len() / 2 {
             return Some(self.own_fork());
         }
-        let bounds = peers.values().filter(|peer| !self.is_ahead_of(peer)).filter_map(|peer| match peer {
-            Peer::Converted(fork) => Some(fork.and_then(|fork| fork.last_term)),
-            Peer::Etcd | Peer::Waiting { .. } => None,
-        });
-        Some(Fork { committed_term: self.committed_term, last_term: bounds.max()? })
+        let converted = || {
+            peers.iter().filter(|(_, peer)| !self.is_ahead_of(peer)).filter_map(|(id, peer)| match peer {
+                Peer::Converted(fork) => Some((id, fork.and_then(|fork| fork.last_term))),
+                Peer::Etcd | Peer::Waiting { .. } => None,
+            })
+        };
+        let last_term = converted().filter_map(|(_, bound)| bound).max();
+        // A peer without a bound may have missed an undo, unless so many are converted that the rest is no quorum for etcd. Voters that
+        // were replaced since the conversion never respond, so their successors count too, but not together with a voter.
+        let voters = converted().filter(|(id, _)| self.voters.contains(id)).count();
+        let has_left_etcd = voters.max(converted().count() - voters) >= self.voters.len().div_ceil(2);
+        (last_term.is_some() || has_left_etcd).then_some(Fork { committed_term: self.committed_term, last_term })
     }
 }
 
@@ -88,7 +95,15 @@ mod tests {
     fn a_converted_peer_is_enough_unless_it_has_missed_an_undo() {
         assert_eq!(bound(&[converted(4)]), Some(Some(4)));
         assert_eq!(bound(&[converted(3)]), None);
-        assert_eq!(bound(&[Some(Peer::Converted(None))]), Some(None));
         assert_eq!(bound(&[Some(Peer::Converted(None)), converted(7)]), Some(Some(7)));
+    }
+
+    #[test]
+    fn peers_that_report_no_fork_are_enough_only_if_etcd_has_no_quorum_without_them() {
+        let unknown = Some(Peer::Converted(None));
+        assert_eq!(bound(&[unknown]), None);
+        assert_eq!(bound(&[unknown, unknown]), Some(None));
+        assert_eq!(bound(&[unknown, None, unknown]), None);
+        assert_eq!(bound(&[None, None, unknown, unknown]), Some(None));
     }
 }
