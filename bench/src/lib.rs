@@ -46,6 +46,7 @@ pub mod run;
 pub mod scratch_dir;
 pub mod sections;
 pub mod server;
+pub mod slow_member;
 pub mod soak;
 pub mod statistics;
 pub mod suite;

@@ -5,7 +5,7 @@ use std::process::ExitCode;
 use clap::Parser;
 use quorate_bench::arguments::{Arguments, Command, write_page};
 use quorate_bench::report::Report;
-use quorate_bench::{Error, Result, burst, capacity, change, floor, kubernetes, page, run, soak};
+use quorate_bench::{Error, Result, burst, capacity, change, floor, kubernetes, page, run, slow_member, soak};
 use quorate_harness::Interrupt;
 
 #[global_allocator]
@@ -46,6 +46,7 @@ fn measure(command: Command) -> Result<()> {
             Command::Burst(arguments) => burst::run(arguments).await,
             Command::Kubernetes(arguments) => kubernetes::run(arguments).await,
             Command::Capacity(arguments) => capacity::run(arguments).await,
+            Command::SlowMember(arguments) => slow_member::run(arguments),
             Command::Floor(arguments) => floor::run(arguments).await,
         }
     };

@@ -16,6 +16,7 @@ use crate::error::{Error, Result};
 use crate::floor::{self, Floor};
 use crate::job::Job;
 use crate::sections::with_other_suites;
+use crate::slow_member::SlowMember;
 use crate::suite::{CHOSEN, Group, Suite, keys_of};
 use crate::workload::{LIST_KEYS, Workload};
 pub use scale::{Capacity, Kubernetes};
@@ -46,6 +47,8 @@ pub enum Command {
     Kubernetes(Kubernetes),
     /// Load, restart, list, compact, replace, back up and restore a very large database of Quorate, then of etcd
     Capacity(Capacity),
+    /// Give one of three members of etcd, then of Quorate, a slow disk, a CPU limit or a bad link, and show what clients notice (needs root)
+    SlowMember(SlowMember),
     /// Run one member of the baseline server, as `run --floor` does
     #[command(hide = true)]
     Floor(Floor),
