@@ -17,7 +17,7 @@ pub(crate) const FLAGS: [&str; 2] = ["ETCD_", "QUORATE_"];
 /// Prefixes of reserved flags. These could make a member bootstrap or join another cluster, or accept another operator.
 const RESERVED_GROUPS: [&str; 3] = ["ADMIN_", "DISCOVERY_", "OWNER_"];
 /// Other reserved flags: those that the operator sets, that have a spec field, or that change a member's identity.
-const RESERVED: [&str; 36] = [
+const RESERVED: [&str; 37] = [
     "ADVERTISE_CLIENT_URLS",
     "AUTO_TLS",
     "CERT_FILE",
@@ -32,6 +32,7 @@ const RESERVED: [&str; 36] = [
     "INITIAL_CLUSTER_STATE",
     "INITIAL_CLUSTER_TOKEN",
     "KEY_FILE",
+    "LEADER_PREFERENCE",
     "LISTEN_ADMIN_URLS",
     "LISTEN_CLIENT_HTTP_URLS",
     "LISTEN_CLIENT_URLS",

@@ -43,6 +43,11 @@ impl Desired {
         self.name == cluster || self.siblings().any(|name| name == cluster)
     }
 
+    /// Whether members whose data may be stale serve no clients until the operator has checked their users and their role in the group.
+    pub(crate) fn gates_clients(&self) -> bool {
+        self.auth.is_some() || self.group.is_some()
+    }
+
     /// The name of the Service that follows the group's primary.
     pub(crate) fn group_service(&self) -> Option<&str> {
         self.group.as_ref()?.service.as_deref()

@@ -45,6 +45,7 @@ fn rejects_what_an_older_schema_admitted() {
             json!({"env": [{"name": "QUORATE_FORCE_NEW_CLUSTER", "value": "true"}]}),
             "which the operator manages",
         ),
+        ("/spec/pods", json!({"env": [{"name": "QUORATE_LEADER_PREFERENCE"}]}), "which the operator manages"),
         ("/spec/tls", json!({"peer": {"mode": "Disabled"}}), "quorate.io/allow-plaintext-peers"),
         (
             "/spec/tls",

@@ -72,11 +72,11 @@ pub(super) async fn network_policy(client: &Client, desired: &Desired) -> Result
     Ok(optional(client, desired, &Child::NetworkPolicy).await?.unwrap_or_default())
 }
 
-/// Only the pods of a cluster with `spec.auth` refer to this ConfigMap.
+/// Only the pods of a cluster with `spec.auth` or a group refer to this ConfigMap.
 pub(super) async fn await_users(client: &Client, desired: &Desired) -> Result<Option<Value>, kube::Error> {
-    match desired.auth {
-        Some(_) => Ok(optional(client, desired, &Child::AwaitUsers).await?.unwrap_or_default()),
-        None => Ok(None),
+    match desired.gates_clients() {
+        true => Ok(optional(client, desired, &Child::AwaitUsers).await?.unwrap_or_default()),
+        false => Ok(None),
     }
 }
 

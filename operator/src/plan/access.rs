@@ -1,5 +1,6 @@
 //! Access control comes before service. The users in a backup, in the survivor of a quorum loss, or in a cluster that had no pods, may be
-//! stale or missing. Its members therefore serve no clients until `controller/users` has applied the current ones.
+//! stale or missing, and another cluster of its group may have replaced it. Its members therefore serve no clients until `controller/users`
+//! has checked both.
 
 use crate::desired::Desired;
 use crate::observed::{MemberPhase, Observed};
@@ -23,7 +24,7 @@ pub(crate) fn must_await_users(desired: &Desired, observed: &Observed) -> bool {
         let is_ready = observed.pods.get(&ordinal).is_some_and(|pod| pod.ready && !pod.deleting);
         is_ready && state.phase == MemberPhase::Running && !state.awaits_users
     });
-    desired.auth.is_some()
+    desired.gates_clients()
         && !is_removed(Guard::AwaitUsers)
         && (may_be_stale || (observed.has_await_users && !has_served))
 }
@@ -40,7 +41,14 @@ pub(crate) fn awaiting_users(observed: &Observed) -> Vec<u32> {
 pub(crate) fn outage_until_users_apply(desired: &Desired, observed: &Observed) -> Option<String> {
     let remedy = if desired.paused { ": remove the annotation quorate.io/paused" } else { "" };
     (!awaiting_users(observed).is_empty() && responding(observed).all(|(_, state)| state.awaits_users))
-        .then(|| format!("no client is served until spec.auth and the QuorateUsers apply{remedy}"))
+        .then(|| format!("no client is served until {}{remedy}", awaited(desired)))
+}
+
+fn awaited(desired: &Desired) -> &'static str {
+    match desired.auth {
+        Some(_) => "spec.auth and the QuorateUsers apply",
+        None => "the operator has found no newer primary in spec.replicationGroup",
+    }
 }
 
 /// Why clients cannot verify these members through the Service of the replication group.
@@ -57,13 +65,14 @@ pub(super) fn wait(context: Context<'_>) -> Option<Step> {
     }
     let pods: Vec<String> =
         awaiting_users(context.observed).into_iter().map(|ordinal| context.desired.pod(ordinal)).collect();
-    let message = format!("no client is served by {} until spec.auth and the QuorateUsers apply", pods.join(", "));
+    let message = format!("no client is served by {} until {}", pods.join(", "), awaited(context.desired));
     (!pods.is_empty()).then(|| Step::wait(WaitReason::AwaitUsers, message))
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::crd::standby::ReplicationGroupSpec;
     use crate::observed::ObservedRecord;
     use crate::plan::fixture;
 
@@ -75,6 +84,15 @@ mod tests {
         let disk = record.members[0].disk.clone();
         let work = Work::Recover { disk, incident: "request".to_owned(), cluster_id: record.cluster_id };
         record.operation = Some(fixture::operation(0, work));
+        assert!(must_await_users(&desired, &observed));
+    }
+
+    #[test]
+    fn a_cluster_of_a_group_waits_after_a_hibernation_even_without_authentication() {
+        let mut desired = Desired { hibernated: true, ..fixture::desired(1) };
+        let observed = fixture::running(&desired, 1);
+        assert!(!must_await_users(&desired, &observed));
+        desired.group = Some(ReplicationGroupSpec { clusters: vec![desired.name.clone()], service: None });
         assert!(must_await_users(&desired, &observed));
     }
 

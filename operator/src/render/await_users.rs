@@ -15,5 +15,5 @@ pub(super) fn config_map(desired: &Desired) -> Value {
 
 pub(super) fn variable(desired: &Desired) -> Option<Value> {
     let source = json!({"name": Child::AwaitUsers.name(desired), "key": VARIABLE, "optional": true});
-    desired.auth.as_ref().map(|_| json!({"name": VARIABLE, "valueFrom": {"configMapKeyRef": source}}))
+    desired.gates_clients().then(|| json!({"name": VARIABLE, "valueFrom": {"configMapKeyRef": source}}))
 }

@@ -154,11 +154,11 @@ async fn pass(shared: &Shared, namespaces: &[String], cluster: &str) -> Result<O
     let context = Context { client: &shared.client, desired, observation };
     let mut live = Live { shared, context, has_failed: false };
     let is_awaited = !awaiting_users(observed).is_empty();
-    if desired.auth.is_none() && desired.invalid.is_none() {
+    if !desired.gates_clients() && desired.invalid.is_none() {
         live.serve_clients().await;
     }
     let all = observe::users::of_group(&shared.client, namespaces, desired).await.map_err(Error::Observe)?;
-    if desired.auth.is_none() && desired.group.is_none() && all.is_empty() {
+    if !desired.gates_clients() && all.is_empty() {
         return Ok(is_awaited.then_some(RETRY));
     }
 
@@ -173,6 +173,11 @@ async fn pass(shared: &Shared, namespaces: &[String], cluster: &str) -> Result<O
     };
     // A primary that resumes after a failover would be a second writer until it meets its successor.
     let release = service.clone().and_then(|service| group::ensure_not_replaced(own, &sites, service.as_ref()));
+    let has_no_users_to_apply = desired.auth.is_none() && desired.group.is_some() && desired.invalid.is_none();
+    // Only the leader's state shows the cluster's epoch.
+    if has_no_users_to_apply && release.is_ok() && observed.leader().is_some() {
+        live.serve_clients().await;
+    }
     if let Some(name) = service_name.filter(|_| managed.contains(&desired.name)) {
         let applied = async { apply_service(&live, own, &sites, name, service?.as_ref()).await }.await;
         tls.has_group_service =
