@@ -2,7 +2,7 @@
 
 use std::collections::VecDeque;
 
-use super::loss::LATE_US;
+use super::loss::{self, RETRANSMISSION_US};
 use super::peers::{Links, Report};
 use super::{Cause, Delays, Local, MILLISECOND_US, SECOND_US};
 
@@ -16,8 +16,6 @@ const WEIGHT_MAX: u64 = 3;
 /// Without new work, the last durations stay valid for this long.
 const MEMORY_US: u64 = 10 * SECOND_US;
 const CPU_WAIT_PERCENT_MAX: u64 = 35;
-/// If the links of two members were late this often, the network as a whole loses packets.
-const COMMON_LOSSES_MIN: u32 = 3;
 
 /// The durations of one kind of work, which an idle member does not do.
 #[derive(Debug, Default)]
@@ -64,32 +62,33 @@ pub(super) struct Summary {
     pub losses: u32,
     /// The median share of the time in which the member waited for a CPU.
     cpu_wait_percent: u64,
+    /// Over all samples, because an irregular delay has a low sustained value.
+    is_mostly_network: bool,
 }
 
 impl Summary {
-    /// What packet loss adds to the writes that it affects.
-    pub fn retransmission_us(&self) -> u64 {
-        if self.is_lossy { LATE_US } else { 0 }
-    }
-
     /// The delay by which this member is compared with another one. Loss is random, so it counts only against a member that has
     /// clearly less.
     pub fn compared_with_us(&self, other: &Report) -> u64 {
-        match other.losses.min(self.losses) {
-            0 => self.sustained_us.max(self.retransmission_us()),
-            1..COMMON_LOSSES_MIN => self.sustained_us,
-            _ => self.sustained_us.min(self.delays.total_us() - self.delays.network_us),
+        if loss::are_comparable(self.losses, other.losses) {
+            self.sustained_us.min(self.delays.total_us() - self.delays.network_us)
+        } else {
+            self.sustained_us.max(self.retransmission_us())
         }
     }
 
+    fn retransmission_us(&self) -> u64 {
+        if self.is_lossy { RETRANSMISSION_US } else { 0 }
+    }
+
     pub fn cause(&self) -> Cause {
-        let Delays { sync_us, apply_us, scheduling_us, network_us } = self.delays;
+        let Delays { sync_us, apply_us, scheduling_us, .. } = self.delays;
         // A member that waits for a CPU measures everything else as slow too.
         if self.cpu_wait_percent >= CPU_WAIT_PERCENT_MAX
             || scheduling_us >= (self.sustained_us / 8).max(5 * MILLISECOND_US)
         {
             Cause::Cpu
-        } else if network_us.max(self.retransmission_us()) > sync_us + apply_us {
+        } else if self.is_mostly_network || self.retransmission_us() > sync_us + apply_us {
             Cause::Network
         } else {
             Cause::Disk
@@ -169,6 +168,7 @@ impl Meter {
         };
         let (totals, reached) =
             (sorted(|sample| sample.delays.total_us()), || self.samples.iter().map(|sample| sample.reached));
+        let sum = |of: fn(Delays) -> u64| self.samples.iter().map(|sample| of(sample.delays)).sum::<u64>();
         Summary {
             delays: Delays {
                 sync_us: sorted(|sample| sample.delays.sync_us)[EXCEPTIONS],
@@ -184,6 +184,7 @@ impl Meter {
             reached_min: reached().min().unwrap_or(0),
             reached_max: reached().max().unwrap_or(0),
             cpu_wait_percent: sorted(|sample| sample.cpu_wait_percent)[SAMPLES / 2],
+            is_mostly_network: sum(|delays| delays.network_us) > sum(|delays| delays.sync_us + delays.apply_us),
         }
     }
 }

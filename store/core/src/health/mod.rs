@@ -123,10 +123,7 @@ pub(crate) struct Situation {
     pub others: Vec<MemberId>,
     pub applied: Index,
     pub election_us: u64,
-    pub this: MemberId,
-    /// 0 when unknown.
-    pub leader: MemberId,
-    /// Whether it has had one within an election timeout.
+    /// Whether it has had a leader within an election timeout.
     pub has_leader: bool,
     pub has_usable_disk: bool,
     pub is_log_stalled: bool,
@@ -197,7 +194,7 @@ impl Monitor {
             slow.map(|cause| (cause, now_us + SLOW_US_MIN)).or(self.slow.filter(|(_, until_us)| now_us < *until_us));
         self.peers.note_unsteady(now_us, own.reached_min);
         // If all disks hang together, the others must have learned that before they would stall.
-        let is_syncing = self.meter.pending_sync_us(now_us) < lag::STALL_US_MIN / 2;
+        let is_syncing = self.is_syncing();
         let is_serving = situation.has_leader && is_syncing && self.lag.is_current(now_us);
         let is_warm = self.started_us.is_some_and(|started_us| now_us >= started_us + WARM_UP_US);
         let is_willing = !self.local.declines_leadership && !self.local.has_other_fault;
@@ -207,7 +204,7 @@ impl Monitor {
             applied: situation.applied,
             is_serving,
             is_log_stalled: !is_syncing,
-            leader: situation.leader,
+            has_serving_majority: false,
             can_lead: is_serving && is_warm && situation.has_usable_disk && is_willing,
             is_slow: self.slow.is_some(),
             peak_us: own.peak_us,
@@ -219,7 +216,12 @@ impl Monitor {
             preference: self.local.preference.into(),
             suspends_preference: self.policy.is_suspended(now_us),
         };
-        situation.others.iter().map(|id| (*id, Report { echo_us: self.peers.echo_us(now_us, *id), ..report })).collect()
+        let addressed = |to: MemberId| {
+            let others = self.peers.serving(situation).filter(|(id, _)| *id != to).count();
+            let has_serving_majority = is_serving && others + usize::from(situation.is_voter) >= situation.quorum();
+            (to, Report { echo_us: self.peers.echo_us(now_us, to), has_serving_majority, ..report })
+        };
+        situation.others.iter().copied().map(addressed).collect()
     }
 
     /// Whether this member cannot serve, while a majority of the others does.
@@ -232,6 +234,15 @@ impl Monitor {
         let is_stalled = |(id, peer): &(MemberId, &peers::Peer)| voters.contains(id) && peer.report.is_log_stalled;
         let stalled = self.peers.all().filter(is_stalled).count();
         stalled == 0 || voters.len().saturating_sub(stalled + 1) > voters.len() / 2
+    }
+
+    /// Whether a transfer could finish. If this member's disk hangs too, it would only end the linearizable reads.
+    pub fn can_elect(&self, voters: &[MemberId]) -> bool {
+        self.is_syncing() || self.others_can_elect(voters)
+    }
+
+    fn is_syncing(&self) -> bool {
+        self.meter.pending_sync_us(self.now_us) < lag::STALL_US_MIN / 2
     }
 
     pub fn assessment(&self) -> Assessment {

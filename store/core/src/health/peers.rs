@@ -44,11 +44,13 @@ pub struct Report {
     pub(super) suspends_preference: bool,
     #[prost(bool, tag = "14")]
     pub(super) is_log_stalled: bool,
-    #[prost(uint64, tag = "15")]
-    pub(super) leader: MemberId,
+    // Tag 15 was the sender's leader.
     /// As in `Links`.
     #[prost(uint32, tag = "16")]
     pub(super) losses: u32,
+    /// The sender hears that a majority serves without the receiver.
+    #[prost(bool, tag = "17")]
+    pub(super) has_serving_majority: bool,
 }
 
 impl Report {
@@ -157,25 +159,29 @@ impl Peers {
             None => (0, lifetime_us(situation)),
         };
         let losses = || linked().map(|(id, _)| self.losses.get(&id).copied().unwrap_or_default());
-        let mut occasions: Vec<u32> = losses().map(Losses::occasions).collect();
-        occasions.sort_unstable();
+        let mut counts: Vec<u32> = losses().map(Losses::count).collect();
+        counts.sort_unstable();
         Links {
             reached,
             distance_us,
             delay_us,
             is_lossy: slowest.is_some() && losses().filter(|link| !link.is_lossy()).count() < needed,
-            losses: occasions.into_iter().take(needed).max().unwrap_or(0),
+            losses: counts.into_iter().take(needed).max().unwrap_or(0),
         }
+    }
+
+    /// The voters that report that they serve.
+    pub fn serving<'a>(&'a self, situation: &'a Situation) -> impl Iterator<Item = (MemberId, &'a Report)> {
+        self.voters(situation).map(|(id, peer)| (id, &peer.report)).filter(|(_, report)| report.is_serving)
     }
 
     /// The index that a majority has applied without this member, if that majority serves.
     pub fn applied_by_majority(&self, situation: &Situation) -> Option<Index> {
-        let serving = || self.voters(situation).map(|(_, peer)| &peer.report).filter(|report| report.is_serving);
-        // A follower also speaks for a leader that this member does not hear.
-        let is_unheard = |id: MemberId| ![0, situation.this].contains(&id) && !self.recent.contains_key(&id);
-        let for_leader = serving().find(|report| is_unheard(report.leader));
-        let mut applied: Vec<Index> = serving().chain(for_leader).map(|report| report.applied).collect();
+        let serving = || self.serving(situation).map(|(_, report)| report);
+        let mut applied: Vec<Index> = serving().map(|report| report.applied).collect();
         applied.sort_unstable();
-        applied.into_iter().nth_back(situation.quorum() - 1)
+        // A member also speaks for those that this one does not hear.
+        let reported = serving().filter(|report| report.has_serving_majority).map(|report| report.applied).min();
+        applied.into_iter().nth_back(situation.quorum() - 1).or(reported)
     }
 }

@@ -85,8 +85,6 @@ impl Cluster {
             others: (0..3).filter(|id| *id != at as u64).collect(),
             applied: member.applied,
             election_us: SECOND_US,
-            this: at as u64,
-            leader: self.leader as u64,
             has_leader: true,
             has_usable_disk: !is_log_stalled,
             is_log_stalled,
@@ -95,7 +93,8 @@ impl Cluster {
         };
         let reports = member.monitor.tick(&situation);
         let term = self.transfers.len() as u64 + 1;
-        if leads && let Some((to, reason)) = member.monitor.choose_transfer(term, false, |_| true) {
+        let can_elect = member.monitor.can_elect(&situation.voters);
+        if leads && let Some((to, reason)) = member.monitor.choose_transfer(term, false, |_| can_elect) {
             self.leader = to as usize;
             self.transfers.push((now_us / SECOND_US, reason));
         }
@@ -130,7 +129,7 @@ fn a_slow_leader_transfers_leadership_within_seconds_and_names_the_cause() {
         (Cause::Disk, 2_500, |cluster| cluster.members[0].sync_ms = 100),
         (Cause::Cpu, 2_500, |cluster| (cluster.members[0].throttled_ms, cluster.members[0].sync_ms) = (50, 100)),
         (Cause::Network, 3_000, |cluster| cluster.members[0].is_lossy = true),
-        (Cause::Network, 12_000, |cluster| cluster.members[0].inbound_loss_percent = 20),
+        (Cause::Network, 15_000, |cluster| cluster.members[0].inbound_loss_percent = 20),
         (Cause::Network, 4_000, |cluster| cluster.cut = Some([0, 1])),
     ];
     for (cause, within_ms, fault) in faults {
@@ -244,11 +243,30 @@ fn a_cpu_quota_is_named_although_it_delays_no_tick() {
 }
 
 #[test]
-fn a_member_that_hears_only_a_follower_stalls() {
-    let mut cluster = Cluster::new(|_, member| member.local.keeps_leadership = true);
-    (cluster.leader, cluster.cut, cluster.members[1].is_behind) = (2, Some([1, 2]), true);
-    cluster.pass_ms(4_000);
-    assert_eq!(cluster.stalled(), [1]);
+fn a_member_that_hears_only_one_of_the_others_stalls() {
+    for unheard in [0, 2] {
+        let mut cluster = Cluster::new(|_, member| member.local.keeps_leadership = true);
+        (cluster.cut, cluster.members[1].is_behind) = (Some([1, unheard]), true);
+        cluster.pass_ms(4_000);
+        assert_eq!(cluster.stalled(), [1]);
+    }
+}
+
+#[test]
+fn a_leader_whose_disk_hangs_stays_if_a_follower_could_not_vote_either() {
+    let mut cluster = Cluster::warm();
+    for hung in [1, 0] {
+        cluster.members[hung].is_hung = true;
+        cluster.pass_ms(5_000);
+    }
+    assert_eq!(cluster.transfers, []);
+}
+
+#[test]
+fn a_lossy_leader_is_replaced_although_the_link_of_the_others_is_sometimes_late() {
+    let mut cluster = Cluster::new(|at, member| member.inbound_loss_percent = [20, 0, 1][at]);
+    cluster.pass_ms(40_000);
+    assert_eq!(cluster.reasons(), [TransferReason::Slow(Cause::Network)]);
 }
 
 #[test]

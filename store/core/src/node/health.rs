@@ -35,8 +35,6 @@ impl Node {
             others,
             applied: self.apply.applied(),
             election_us: election_ticks * tick_us,
-            this,
-            leader: self.replica.leader(),
             has_leader: !self.is_leaderless(),
             has_usable_disk: is_voter
                 && self.has_usable_disk()
@@ -55,9 +53,9 @@ impl Node {
     }
 
     fn transfer_to_better_member(&mut self, voters: &[MemberId], effects: &mut Vec<Effect>) {
-        let replica = &self.replica;
+        let (replica, can_elect) = (&self.replica, self.health.can_elect(voters));
         let is_available =
-            |id| voters.contains(&id) && replica.is_replicating_to(id) && !replica.has_unapplied_change();
+            |id| can_elect && voters.contains(&id) && replica.is_replicating_to(id) && !replica.has_unapplied_change();
         // The transfer would abort a snapshot.
         if let Some((to, reason)) = self.health.choose_transfer(replica.term(), replica.sends_snapshot(), is_available)
         {

@@ -115,15 +115,17 @@ fn the_trace_frame_of_protocol_6_has_these_bytes() {
 
 #[test]
 fn the_health_frame_of_protocol_9_has_these_bytes() {
-    let bytes = "0c00000027080110021803200128013001380740084809500a580b60ffffffffffffffffff0168017001780f";
+    let bytes = "0c0000002b080110021803200128013001380740084809500a580b60ffffffffffffffffff0168017001800110880101";
     let frame = Frame::decode(hex::decode(bytes).unwrap().into()).unwrap();
     let fields = "sent_us: 1, echo_us: Some(2), applied: 3, is_serving: true, can_lead: true, is_slow: true, peak_us: 7, penalty_us: 8, \
         distance_us: 9, reached_min: 10, reached_max: 11, preference: LastResort, suspends_preference: true, \
-        is_log_stalled: true, leader: 15, losses: 0";
+        is_log_stalled: true, losses: 16, has_serving_majority: true";
     assert_eq!(format!("{frame:?}"), format!("Health(Report {{ {fields} }})"));
     let mut data = BytesMut::new();
     frame.encode(&mut data);
     assert_eq!(hex::encode(&data), bytes);
+    let of_first_builds = "0c00000027080110021803200128013001380740084809500a580b60ffffffffffffffffff0168017001780f";
+    assert!(matches!(Frame::decode(hex::decode(of_first_builds).unwrap().into()), Ok(Frame::Health(_))));
 }
 
 #[test]
