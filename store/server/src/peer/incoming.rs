@@ -19,7 +19,7 @@ use super::handshake::{self, Acceptance, Channel, FEATURE_LEVEL, Hello};
 use super::line::Line;
 use super::receive::{self, Sender};
 use super::socket::Socket;
-use super::timeline::Report;
+use super::timeline::{self, Report};
 use super::{Hangup, IncomingSnapshot, Local, Peers, Stream, tcp_keepalive};
 use crate::net::socket;
 use crate::net::socket::SocketFile;
@@ -106,6 +106,10 @@ async fn connection(caller: Caller, tls: bool, peers: Peers) -> Result<(), hands
     let (stream, hello) = with_handshake_timeout(accept_handshake(stream, tls, local)).await?;
     if let Some(socket) = socket {
         tcp_keepalive::guard(&socket, hello.channel)?;
+    }
+    if hello.channel != Channel::Discover {
+        let verified = timeline::await_verified(local, hello.from).await;
+        verified.map_err(|mismatch| handshake::Error::Refused(mismatch.to_string()))?;
     }
     match hello.channel {
         Channel::Discover => send_configuration(stream, local.cluster_id, &local.membership.load_full()).await,

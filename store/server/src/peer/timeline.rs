@@ -2,16 +2,21 @@
 //! the undo use the same IDs, terms and indexes for different entries, so Raft cannot detect that they differ.
 
 use std::collections::BTreeMap;
+use std::time::Duration;
 
 use quorate_core::log::{Index, MemberId, Term};
 use quorate_core::membership::Membership;
 use serde::{Deserialize, Serialize};
 
 use super::Local;
+use super::handshake::Acceptance;
 use crate::storage::datadir::Fork;
 
 /// As many as fit into a handshake.
 const DISK_IDS_MAX: usize = 48;
+/// Several attempts to dial a peer.
+const VERIFY_TIMEOUT: Duration = Duration::from_secs(3);
+const VERIFY_POLL_INTERVAL: Duration = Duration::from_millis(10);
 const REMEDY: &str = "Remove that member from the cluster, and add it again with an empty data directory";
 
 /// What a member that comes from etcd reports when it accepts a connection.
@@ -40,6 +45,10 @@ pub enum Mismatch {
         "an earlier release has converted member {0:x} before the majority left etcd, so it may have missed an undo. {REMEDY}"
     )]
     ConvertedEarlier(MemberId),
+    #[error(
+        "member {0:x} must be reachable at its peer URL once, to check that it has not missed an undo of the conversion from etcd"
+    )]
+    Unverified(MemberId),
 }
 
 impl Report {
@@ -49,19 +58,37 @@ impl Report {
     }
 }
 
-/// Checks the peer that this member has dialed. Only the caller checks, for both sides.
+/// Whether a peer is one of etcd's members, and is not yet known to be on this member's timeline. A member of this timeline that was
+/// downgraded reports nothing, like one that an earlier release has converted, but it has registered its disk before.
+fn is_unverified(local: &Local, peer: MemberId) -> bool {
+    local.fork.is_some_and(|own| own.last_term.is_some())
+        && local.initial_members.contains(&peer)
+        && local.membership.load().disk_id(peer).is_empty()
+}
+
+/// Waits until a caller's connection may be used. A caller reports nothing, so this member may first have to dial it.
+///
+/// # Errors
+/// That has not succeeded in time.
+pub(super) async fn await_verified(local: &Local, caller: MemberId) -> Result<(), Mismatch> {
+    let verified = async {
+        while is_unverified(local, caller) {
+            tokio::time::sleep(VERIFY_POLL_INTERVAL).await;
+        }
+    };
+    tokio::time::timeout(VERIFY_TIMEOUT, verified).await.map_err(|_| Mismatch::Unverified(caller))
+}
+
+/// Checks the peer that this member has dialed, for both sides.
 ///
 /// # Errors
 /// The two are on different timelines.
-pub(super) fn check(local: &Local, peer: MemberId, report: Option<&Report>) -> Result<(), Mismatch> {
+pub(super) fn check(local: &Local, peer: MemberId, acceptance: &Acceptance) -> Result<(), Mismatch> {
     let Some(own) = local.fork else { return Ok(()) };
-    let Some(Report::Forked { fork, disk_ids }) = report else {
-        // A member of this timeline that was downgraded reports nothing either, but it has registered its disk before.
-        let is_foreign = report.is_none()
-            && own.last_term.is_some()
-            && local.initial_members.contains(&peer)
-            && local.membership.load().disk_id(peer).is_empty();
-        return if is_foreign { Err(Mismatch::ConvertedEarlier(peer)) } else { Ok(()) };
+    let (fork, disk_ids) = match &acceptance.report {
+        Some(Report::Forked { fork, disk_ids }) => (fork, disk_ids),
+        None if is_unverified(local, peer) => return Err(Mismatch::ConvertedEarlier(peer)),
+        _ => return Ok(()),
     };
     if own.lacks(fork.committed_term) {
         return Err(Mismatch::MissedUndo(local.member_id));
@@ -78,6 +105,7 @@ pub(super) fn check(local: &Local, peer: MemberId, report: Option<&Report>) -> R
     local.membership.rcu(|known| {
         let mut known = Membership::clone(known);
         disk_ids.iter().for_each(|(id, disk_id)| known.see_disk(*id, disk_id.clone()));
+        known.see_disk(peer, acceptance.disk_id.clone());
         known
     });
     Ok(())
