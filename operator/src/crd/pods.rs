@@ -74,7 +74,7 @@ fn env_rules() -> serde_json::Value {
         (own.as_str(), "pods.env must not contain POD_NAME or TMPDIR, which the operator sets"),
         (
             flags.as_str(),
-            "pods.env must not set flags that the operator manages: names, directories, URLs, certificates and bootstrap (such as ETCD_INITIAL_CLUSTER, ETCD_FORCE_NEW_CLUSTER and ETCD_CONFIG_FILE). Use spec.limits instead of ETCD_QUOTA_BACKEND_BYTES and the other limits, and spec.raft for timers",
+            "pods.env must not set flags that the operator manages: names, directories, URLs, certificates and bootstrap (such as ETCD_INITIAL_CLUSTER, ETCD_FORCE_NEW_CLUSTER and ETCD_CONFIG_FILE). Use spec.limits instead of ETCD_QUOTA_BACKEND_BYTES and the other limits, and spec.raft for timers and instead of QUORATE_LEADER_PREFERENCE",
         ),
     ])
 }

@@ -47,7 +47,7 @@ pub(crate) fn outage_until_users_apply(desired: &Desired, observed: &Observed) -
 fn awaited(desired: &Desired) -> &'static str {
     match desired.auth {
         Some(_) => "spec.auth and the QuorateUsers apply",
-        None => "the operator has found no newer primary in spec.replicationGroup",
+        None => "it is certain that no other cluster of spec.replicationGroup has replaced this one; see UsersReady",
     }
 }
 

@@ -1,7 +1,6 @@
 //! Before a member stops serving, evictions are blocked, its clients move to the other members, and it transfers leadership.
 
 use jiff::SignedDuration;
-use quorate_api::slow_member::advice;
 
 use crate::crd::id::Id;
 use crate::observed::MemberPhase;
@@ -9,6 +8,7 @@ use crate::reason::{StallReason, WaitReason};
 use crate::record::Operation;
 
 use super::facts::{is_full, state, successor_rank};
+use super::tolerance::only_link;
 use super::{Action, Context, Step, disruption};
 
 /// Bounds the drain. Clients that watch, or that know no other member, keep their connections until these are closed.
@@ -57,16 +57,11 @@ fn transfer_leadership(context: Context<'_>, ordinal: u32, id: Id) -> Option<Ste
     let wanted = observed.record.record().and_then(|record| record.template_revision(&desired.template));
     let is_outdated = |other: u32| observed.pods.get(&other).map(|pod| pod.edition) != wanted;
     let keeps = |other: u32| !is_full(observed, other) || is_full(observed, ordinal);
-    let has_bad_network = |one: u32| state(observed, one).is_some_and(|state| state.slow.as_deref() == Some("network"));
+    if let Some(message) = only_link(context, ordinal) {
+        return Some(Step::stall(StallReason::MembershipGuard, message));
+    }
     let successors = facts.healthy.iter().filter(|other| **other != ordinal && keeps(**other));
     Some(match successors.min_by_key(|other| (successor_rank(observed, **other), is_outdated(**other))) {
-        // The others may reach each other only through this leader.
-        Some(successor) if has_bad_network(*successor) && !has_bad_network(ordinal) => {
-            let (problem, remedy) = advice("network");
-            let message =
-                format!("cannot transfer leadership from {pod}: {} has {problem}; {remedy}", desired.pod(*successor));
-            Step::stall(StallReason::MembershipGuard, message)
-        }
         Some(successor) => Step::act(
             Action::HandOver { to: facts.voters[successor] },
             format!("{pod} is the leader and is about to stop"),

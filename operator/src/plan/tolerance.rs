@@ -1,11 +1,12 @@
 //! Fault tolerance: whether the cluster can do without a pod for a while, or without a voter permanently.
 
 use jiff::SignedDuration;
+use quorate_api::slow_member::advice;
 
 use crate::observed::{Observed, ObservedPod};
 use crate::reason::WaitReason;
 
-use super::facts::{is_full, staying};
+use super::facts::{is_full, state, staying};
 use super::guard::{self, Guard, Rejection, VOTERS_MIN, Votes, is_removed};
 use super::health::{self, await_member, is_ready, is_whole};
 use super::{Context, Facts, Step, resize, terminating};
@@ -37,7 +38,7 @@ pub(super) fn may_go(context: Context<'_>, ordinal: u32, pod: &ObservedPod) -> R
         let message = format!("{} is recreated once more of the other members respond", desired.pod(ordinal));
         return Err(Obstacle::Passing(Box::new(Step::wait(WaitReason::AwaitMember, message))));
     }
-    if let Some(why) = terminating::hindrance(context) {
+    if let Some(why) = terminating::hindrance(context).or_else(|| only_link(context, ordinal)) {
         return Err(Obstacle::Lasting(why));
     }
     if facts.voters.len() == 2 && facts.voters.contains_key(&ordinal) {
@@ -59,6 +60,19 @@ pub(super) fn may_go(context: Context<'_>, ordinal: u32, pod: &ObservedPod) -> R
         return Err(Obstacle::Lasting(format!("{} does not respond, or is lagging", desired.pod(*other))));
     }
     Err(Obstacle::Passing(Box::new(await_member(context, *other))))
+}
+
+/// Why this member must keep leading, if the other voters may reach each other only through it.
+pub(super) fn only_link(context: Context<'_>, ordinal: u32) -> Option<String> {
+    let Context { desired, observed, facts, .. } = context;
+    let cause = |one: u32| state(observed, one).and_then(|state| state.slow.as_deref());
+    let others = || facts.healthy.iter().copied().filter(|other| *other != ordinal);
+    let cut_off = others().find(|other| cause(*other) == Some("network"))?;
+    let is_needed =
+        facts.leads(ordinal) && cause(ordinal) != Some("network") && others().all(|one| cause(one).is_some());
+    let ((problem, remedy), leader) = (advice("network"), desired.pod(ordinal));
+    is_needed
+        .then(|| format!("cannot transfer leadership from {leader}: {} has {problem}; {remedy}", desired.pod(cut_off)))
 }
 
 /// Why the cluster cannot do without a voter.

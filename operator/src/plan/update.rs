@@ -231,7 +231,8 @@ mod tests {
         for _ in 0..100 {
             let action = match plan(desired, observed, Timestamp::UNIX_EPOCH, 7).step {
                 Step::Act { action, .. } => action,
-                Step::Steady | Step::Wait { reason: "Canary" | "UpdatePaused" | "AwaitPod" | "AwaitNode", .. } => {
+                Step::Steady
+                | Step::Wait { reason: "Canary" | "UpdatePaused" | "AwaitPod" | "AwaitNode" | "AwaitMember", .. } => {
                     return done;
                 }
                 other => panic!("{other:?} after {done:?}"),
@@ -321,6 +322,15 @@ mod tests {
         let record = record(&observed);
         let work = record.operation.as_ref().map(|operation| &operation.work);
         assert!(record.postponed.is_empty() && matches!(work, Some(Work::Join { .. })), "it continues: {work:?}");
+    }
+
+    #[test]
+    fn a_leader_through_which_the_others_are_connected_is_not_drained() {
+        let mut desired = fixture::desired(3);
+        let mut observed = fixture::running(&desired, 3);
+        desired.template.version = "0.2.0".to_owned();
+        (1..3).for_each(|ordinal| state_of(&mut observed, ordinal).slow = Some("network".to_owned()));
+        assert_eq!(run_to_idle(&desired, &mut observed), ["2 drains", "2 gets 0.2.0", "1 drains", "1 gets 0.2.0"]);
     }
 
     #[test]
