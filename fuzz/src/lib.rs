@@ -6,6 +6,7 @@
 mod backups;
 mod clients;
 mod commands;
+mod etcd_peers;
 mod log;
 mod objects;
 mod rows;
@@ -27,7 +28,7 @@ pub struct Target {
 }
 
 /// Every target, by name.
-pub const TARGETS: [Target; 19] = [
+pub const TARGETS: [Target; 20] = [
     Target { name: "apply", reads: "batches of commands, applied", run: commands::apply, seeds: commands::seeds },
     Target {
         name: "arguments",
@@ -45,6 +46,7 @@ pub const TARGETS: [Target; 19] = [
         run: fuzzing::connection,
         seeds: clients::connection_seeds,
     },
+    Target { name: "etcd-peers", reads: "the Raft streams of etcd", run: etcd_peers::run, seeds: etcd_peers::seeds },
     Target { name: "frame", reads: "peer frames, raft messages", run: wire::frame, seeds: wire::frame_seeds },
     Target { name: "hello", reads: "peer handshakes", run: wire::hello, seeds: wire::hello_seeds },
     Target { name: "json", reads: "gateway requests", run: fuzzing::json, seeds: clients::json_seeds },

@@ -6,9 +6,9 @@ use std::collections::BTreeMap;
 use prost::Message;
 use quorate_core::log::MemberId;
 use quorate_core::membership::{Member, Membership};
+use quorate_etcd::formats::{ConfChange, ConfState, Entry, MemberJson};
 
 use super::error::Error;
-use super::formats::{ConfChange, ConfState, Entry, MemberJson};
 
 /// The members after `entries`, which follow the snapshot with the configuration `base`. `listed` is the list that etcd uses after these
 /// entries, and `other` is its second list.

@@ -7,9 +7,9 @@ use prost::Message;
 use quorate_api::etcdserverpb as pb;
 use quorate_core::log::{Index, Term};
 use quorate_core::membership::{Member, Membership};
+use quorate_etcd::formats::{MemberJson, member_id};
 
 use super::error::Error;
-use super::formats::{MemberJson, member_id};
 use crate::etcd::snapshot::import::{self, Buckets, Source};
 use crate::etcd::snapshot::source;
 

@@ -10,9 +10,9 @@ use bytes::Bytes;
 use prost::Message;
 use quorate_core::log::{Index, Term};
 use quorate_core::wal_format::SegmentName;
+use quorate_etcd::formats::{Entry, HardState, Metadata, Position, Record};
 
 use super::error::Error;
-use super::formats::{Entry, HardState, Metadata, Position, Record};
 
 const READ_BYTES: usize = 1 << 20;
 /// The unit that a disk writes atomically. Segments are preallocated with zeros, so a torn write leaves such a unit of zeros.

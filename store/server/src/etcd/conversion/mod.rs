@@ -7,7 +7,6 @@
 mod configuration;
 mod database;
 mod error;
-mod formats;
 mod log;
 mod quorum;
 mod snapshots;

@@ -6,9 +6,9 @@ use std::path::Path;
 use bytes::Bytes;
 use prost::Message;
 use quorate_core::log::Index;
+use quorate_etcd::formats::{ConfState, Position, RaftSnapshot, SnapFile, V2Tree};
 
 use super::error::Error;
-use super::formats::{ConfState, Position, RaftSnapshot, SnapFile, V2Tree};
 use super::v2::V2Store;
 use crate::sys::pinned_dir::UserPath;
 
@@ -53,12 +53,15 @@ fn decode(bytes: Bytes) -> Option<(ConfState, Bytes)> {
 
 #[cfg(test)]
 mod tests {
-    use super::super::formats::SnapshotMetadata;
     use super::*;
+    use quorate_etcd::formats::SnapshotMetadata;
 
     #[test]
     fn an_empty_truncated_or_missing_file_falls_back_to_the_previous_one() {
-        let metadata = Some(SnapshotMetadata { conf_state: Some(ConfState { voters: vec![7], learners: vec![] }) });
+        let metadata = Some(SnapshotMetadata {
+            conf_state: Some(ConfState { voters: vec![7], learners: vec![] }),
+            ..Default::default()
+        });
         let data = RaftSnapshot { data: Bytes::new(), metadata }.encode_to_vec();
         let file = SnapFile { crc: crc32c::crc32c(&data), data: data.into() }.encode_to_vec();
         let dir = tempfile::tempdir().unwrap();

@@ -5,11 +5,11 @@ use std::path::Path;
 use quorate_core::apply::AppliedIndex;
 use quorate_core::log::{Entry, HardState, Index};
 use quorate_core::membership::{Member, Membership};
+use quorate_etcd::formats::{self, Metadata, Position};
 
 use super::configuration;
 use super::database::Database;
 use super::error::Error;
-use super::formats::{self, Metadata, Position};
 use super::log::Log;
 use super::quorum::Candidate;
 use super::snapshots::{self, Snapshot};

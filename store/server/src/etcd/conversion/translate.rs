@@ -11,9 +11,9 @@ use quorate_core::command::{BatchBuilder, Command, CommandId, Request};
 use quorate_core::log::{Entry, EntryKind, Index};
 use quorate_core::membership::{Change, Membership, Proposed};
 use quorate_core::{lease, replica};
+use quorate_etcd::formats::{self, ConfChange, Envelope, MemberJson};
 
 use super::error::Error;
-use super::formats::{self, ConfChange, Envelope, MemberJson};
 use super::v2;
 use crate::config::Config;
 

@@ -7,10 +7,10 @@ use bytes::Bytes;
 use prost::Message;
 use quorate_core::log::MemberId;
 use quorate_core::membership::{Member, Membership};
+use quorate_etcd::formats::{ConfChange, Entry, Envelope, MemberJson, V2Node, V2Request, V2Tree, member_id};
 use quorate_v2::{Method, Node, Path as NodePath, Tree, Write};
 
 use super::error::Error;
-use super::formats::{ConfChange, Entry, Envelope, MemberJson, V2Node, V2Request, V2Tree, member_id};
 
 const MEMBERS: &str = "/0/members/";
 const REMOVED: &str = "/0/removed_members/";

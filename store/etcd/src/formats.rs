@@ -1,4 +1,4 @@
-//! The messages in etcd's WAL and snapshot files that `quorate_api` lacks, with only the fields that a conversion reads.
+//! The messages in etcd's WAL and snapshot files that `quorate_api` lacks, with only the fields that Quorate uses.
 
 use std::collections::BTreeMap;
 
@@ -112,6 +112,10 @@ pub struct RaftSnapshot {
 pub struct SnapshotMetadata {
     #[prost(message, optional, tag = "1")]
     pub conf_state: Option<ConfState>,
+    #[prost(uint64, tag = "2")]
+    pub index: u64,
+    #[prost(uint64, tag = "3")]
+    pub term: u64,
 }
 
 /// `raftpb.ConfChange`.
