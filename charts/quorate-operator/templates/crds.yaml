@@ -2137,7 +2137,7 @@ spec:
                     x-kubernetes-validations:
                     - message: pods.env must not contain POD_NAME or TMPDIR, which the operator sets
                       rule: self.all(one, one.name != 'POD_NAME' && one.name != 'TMPDIR')
-                    - message: 'pods.env must not set flags that the operator manages: names, directories, URLs, certificates and bootstrap (such as ETCD_INITIAL_CLUSTER, ETCD_FORCE_NEW_CLUSTER and ETCD_CONFIG_FILE). Use spec.limits instead of ETCD_QUOTA_BACKEND_BYTES and the other limits, and spec.raft for timers'
+                    - message: 'pods.env must not set flags that the operator manages: names, directories, URLs, certificates and bootstrap (such as ETCD_INITIAL_CLUSTER, ETCD_FORCE_NEW_CLUSTER and ETCD_CONFIG_FILE). Use spec.limits instead of ETCD_QUOTA_BACKEND_BYTES and the other limits, and spec.raft for timers and instead of QUORATE_LEADER_PREFERENCE'
                       rule: self.all(one, !one.name.matches('^(ETCD_|QUORATE_)((ADMIN_|DISCOVERY_|OWNER_).*|ADVERTISE_CLIENT_URLS|AUTO_TLS|CERT_FILE|CLIENT_CERT_AUTH|CONFIG_FILE|DATA_DIR|ELECTION_TIMEOUT|FORCE_NEW_CLUSTER|HEARTBEAT_INTERVAL|INITIAL_ADVERTISE_PEER_URLS|INITIAL_CLUSTER|INITIAL_CLUSTER_STATE|INITIAL_CLUSTER_TOKEN|KEY_FILE|LEADER_PREFERENCE|LISTEN_ADMIN_URLS|LISTEN_CLIENT_HTTP_URLS|LISTEN_CLIENT_URLS|LISTEN_METRICS_URLS|LISTEN_PEER_URLS|LOG_FORMAT|MAX_REQUEST_BYTES|MAX_TXN_OPS|NAME|PEER_AUTO_TLS|PEER_CERT_FILE|PEER_CLIENT_CERT_AUTH|PEER_CLIENT_CERT_FILE|PEER_CLIENT_KEY_FILE|PEER_KEY_FILE|PEER_TRUSTED_CA_FILE|PRE_VOTE|QUOTA_BACKEND_BYTES|RAISE_FEATURE_LEVEL|SNAPSHOT_CATCHUP_ENTRIES|TRUSTED_CA_FILE|WAL_DIR)$'))
                   metadata:
                     default:

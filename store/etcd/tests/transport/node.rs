@@ -28,7 +28,7 @@ enum Input {
     Removed,
 }
 
-struct Inbox(mpsc::UnboundedSender<Input>);
+struct Inbox(mpsc::Sender<Input>);
 
 impl Host for Inbox {
     type Connection = TcpStream;
@@ -38,20 +38,20 @@ impl Host for Inbox {
     }
 
     fn receive(&self, message: eraftpb::Message) {
-        let _ = self.0.send(Input::Message(message));
+        let _ = self.0.try_send(Input::Message(message));
     }
 
     async fn receive_snapshot(&self, message: eraftpb::Message, database: Database) -> io::Result<()> {
         let chunks: Vec<Bytes> = database.try_collect().await?;
-        self.0.send(Input::Snapshot(message, chunks.concat().into())).map_err(|_| io::ErrorKind::BrokenPipe.into())
+        self.0.try_send(Input::Snapshot(message, chunks.concat().into())).map_err(|_| io::ErrorKind::BrokenPipe.into())
     }
 
     fn report_unreachable(&self, id: u64) {
-        let _ = self.0.send(Input::Unreachable(id));
+        let _ = self.0.try_send(Input::Unreachable(id));
     }
 
     fn report_removal(&self, _: u64) {
-        let _ = self.0.send(Input::Removed);
+        let _ = self.0.try_send(Input::Removed);
     }
 }
 
@@ -75,7 +75,7 @@ pub struct Node {
 
 impl Node {
     pub fn start(identity: Identity, listener: TcpListener, urls: BTreeMap<u64, Vec<String>>) -> Node {
-        let (id, (inbox, inputs), (turn, turns)) = (identity.member_id, mpsc::unbounded_channel(), watch::channel(()));
+        let (id, (inbox, inputs), (turn, turns)) = (identity.member_id, mpsc::channel(4_096), watch::channel(()));
         let config = raft::Config { id, election_tick: 500, heartbeat_tick: 5, pre_vote: true, ..Default::default() };
         let raft = RawNode::new(&config, MemStorage::new(), &slog::Logger::root(slog::Discard, slog::o!())).unwrap();
         let transport = Arc::new(Transport::new(identity, Inbox(inbox.clone())));
@@ -121,7 +121,7 @@ async fn listen(listener: TcpListener, transport: Arc<Transport<Inbox>>) {
 async fn drive(
     state: Arc<Mutex<State>>,
     transport: Arc<Transport<Inbox>>,
-    (inbox, mut inputs): (mpsc::UnboundedSender<Input>, mpsc::UnboundedReceiver<Input>),
+    (inbox, mut inputs): (mpsc::Sender<Input>, mpsc::Receiver<Input>),
     turn: watch::Sender<()>,
 ) {
     let (mut ticks, mut snapshots) = (tokio::time::interval(Duration::from_millis(20)), JoinSet::new());
@@ -142,8 +142,10 @@ async fn drive(
             message.set_snapshot(snapshot);
             snapshots.spawn(async move {
                 let sent = transport.send_snapshot(message, futures::stream::iter([Ok(file)]).boxed()).await;
-                let _ = inbox
-                    .send(Input::SnapshotSent(to, sent.map_or(SnapshotStatus::Failure, |()| SnapshotStatus::Finish)));
+                let _ = inbox.try_send(Input::SnapshotSent(
+                    to,
+                    sent.map_or(SnapshotStatus::Failure, |()| SnapshotStatus::Finish),
+                ));
             });
         }
         transport.set_members(&locked.urls, &locked.removed);
