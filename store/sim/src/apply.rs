@@ -183,6 +183,9 @@ impl Host {
         self.respond(cluster, applied);
         if let (Some(_), Ok(proposed)) = (&accepted, Proposed::decode(payload)) {
             check_known(&mut cluster.env, self, proposed.change.feature_level());
+            if let Some(process) = self.process.as_ref().filter(|_| entry.index > cluster.newest_configuration.0) {
+                cluster.newest_configuration = (entry.index, process.machine.conf_state());
+            }
             cluster.changed(self, entry.index, before, &proposed.change);
         }
         self.enqueue(Event::ChangeApplied { index: entry.index, accepted });

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use quorate_core::feature;
 use quorate_core::health::Preference;
-use quorate_core::log::MemberId;
+use quorate_core::log::{ConfState, MemberId};
 use quorate_core::membership::Membership;
 use quorate_core::node::Event;
 
@@ -59,6 +59,8 @@ pub struct Cluster {
     pub(crate) old_copies: BTreeMap<MemberId, Directory>,
     /// The member that was started with `--force-new-cluster`, and tells the others that they were removed.
     pub(crate) alone: Option<MemberId>,
+    /// The last configuration that any member has applied, with its index.
+    pub(crate) newest_configuration: (u64, ConfState),
 }
 
 impl Cluster {
@@ -85,6 +87,7 @@ impl Cluster {
             aftermath,
             old_copies: BTreeMap::new(),
             alone: None,
+            newest_configuration: Default::default(),
             env: Env::new(seed, options),
         };
         for id in &initial_members {

@@ -164,8 +164,10 @@ impl Cluster {
             self.hosts.present().filter_map(|host| host.process.as_ref()).filter(|process| !process.is_incomplete());
         let configurations: Vec<_> =
             known.map(|process| process.machine.conf_state()).filter(|one| !one.voters.is_empty()).collect();
-        let is_stuck = configurations.is_empty()
-            || configurations.iter().any(|one| lacks_majority(&one.voters) || lacks_majority(&one.outgoing));
+        // The only intact member may be one that has missed its removal.
+        let mut all = configurations.iter().chain([&self.newest_configuration.1]);
+        let is_stuck =
+            configurations.is_empty() || all.any(|one| lacks_majority(&one.voters) || lacks_majority(&one.outgoing));
         if is_stuck && self.hosts.present().any(Host::needs_repair) {
             self.env.count("self-repair: runs without an intact majority");
             self.env.world.give_up();

@@ -155,3 +155,21 @@ fn members_with_adjacent_ids_that_start_together_draw_different_election_timeout
     });
     assert_ne!(second, third);
 }
+
+/// Seed 709280648723 of commit 417b2a77. A sole voter has no peer to repair it from.
+#[test]
+fn a_member_that_missed_its_removal_does_not_count_for_an_intact_majority() {
+    let mut cluster = three_voters();
+    stop(&mut cluster, 1);
+    step(&mut cluster);
+    [1, 3].into_iter().for_each(|id| change(&mut cluster, Change::Remove(id)));
+    assert_eq!(cluster.newest_configuration.1.voters, [2]);
+    stop(&mut cluster, 2);
+    cluster.with(2, |_, host| host.dir.repair.quarantined = true);
+    cluster.with(1, |_, host| host.removed = false);
+    [1, 2].into_iter().for_each(|id| start(&mut cluster, id));
+    step(&mut cluster);
+    assert_eq!(process(&mut cluster, 1).machine.conf_state().voters, [1, 2, 3]);
+    cluster.give_up_without_intact_majority();
+    assert!(cluster.env.world.is_over());
+}
