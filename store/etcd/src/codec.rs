@@ -155,7 +155,11 @@ pub(crate) fn within(found: u64, limit: usize, unit: &'static str) -> Result<usi
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::message::tests::append;
+
+    fn append() -> Message {
+        let entries = vec![Entry { term: 7, index: 43, data: "data".into(), ..Default::default() }];
+        Message { kind: 3, to: 2, from: 1, term: 7, log_term: 6, index: 42, entries, commit: 40, ..Default::default() }
+    }
 
     /// Feeds the bytes one at a time.
     fn decode(stream: Stream, bytes: &[u8]) -> Result<Vec<Message>, Error> {

@@ -242,7 +242,7 @@ fn etcd_snapshot(mut snapshot: eraftpb::Snapshot) -> Result<RaftSnapshot, Error>
 }
 
 #[cfg(test)]
-pub(crate) mod tests {
+mod tests {
     use super::*;
 
     fn change(kind: i32) -> Bytes {
@@ -250,7 +250,7 @@ pub(crate) mod tests {
         [vec![8, 1], ConfChange { kind, member_id: 5, context: "{}".into() }.encode_to_vec()].concat().into()
     }
 
-    pub(crate) fn append() -> Message {
+    fn append() -> Message {
         let entry = |index, kind| Entry { kind, term: 7, index, data: change(ConfChange::ADD_LEARNER) };
         let entries = vec![entry(42, Entry::NORMAL), entry(43, Entry::CONF_CHANGE)];
         Message { kind: 3, to: 2, from: 1, term: 7, log_term: 6, index: 41, entries, commit: 40, ..Default::default() }

@@ -154,7 +154,7 @@ pub async fn connect(local: &Local, to: MemberId, url: &str, channel: Channel) -
         let disk_id = &connected.acceptance.disk_id;
         handshake::check_disk(&local.membership.load(), to, disk_id).map_err(Error::Disk)?;
     }
-    timeline::check(local, to, &connected.acceptance)?;
+    timeline::check(local, (to, &connected.acceptance.disk_id), connected.acceptance.report.as_ref())?;
     Ok(connected)
 }
 

@@ -9,7 +9,6 @@ use quorate_core::membership::Membership;
 use serde::{Deserialize, Serialize};
 
 use super::Local;
-use super::handshake::Acceptance;
 use crate::storage::datadir::Fork;
 
 /// As many as fit into a handshake.
@@ -46,7 +45,8 @@ pub enum Mismatch {
     )]
     ConvertedEarlier(MemberId),
     #[error(
-        "member {0:x} must be reachable at its peer URL once, to check that it has not missed an undo of the conversion from etcd"
+        "member {0:x} may have missed an undo of the conversion from etcd. It is not admitted until this member has connected to its peer \
+         URL: see the message \"cannot connect to peer\""
     )]
     Unverified(MemberId),
 }
@@ -83,9 +83,13 @@ pub(super) async fn await_verified(local: &Local, caller: MemberId) -> Result<()
 ///
 /// # Errors
 /// The two are on different timelines.
-pub(super) fn check(local: &Local, peer: MemberId, acceptance: &Acceptance) -> Result<(), Mismatch> {
+pub(super) fn check(
+    local: &Local,
+    (peer, peer_disk_id): (MemberId, &str),
+    report: Option<&Report>,
+) -> Result<(), Mismatch> {
     let Some(own) = local.fork else { return Ok(()) };
-    let (fork, disk_ids) = match &acceptance.report {
+    let (fork, disk_ids) = match report {
         Some(Report::Forked { fork, disk_ids }) => (fork, disk_ids),
         None if is_unverified(local, peer) => return Err(Mismatch::ConvertedEarlier(peer)),
         _ => return Ok(()),
@@ -105,7 +109,7 @@ pub(super) fn check(local: &Local, peer: MemberId, acceptance: &Acceptance) -> R
     local.membership.rcu(|known| {
         let mut known = Membership::clone(known);
         disk_ids.iter().for_each(|(id, disk_id)| known.see_disk(*id, disk_id.clone()));
-        known.see_disk(peer, acceptance.disk_id.clone());
+        known.see_disk(peer, peer_disk_id.to_owned());
         known
     });
     Ok(())
