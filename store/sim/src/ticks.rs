@@ -19,7 +19,8 @@ impl Host {
             process.lines.keep_lines(cluster);
             let scheduling_us = if process.tick_due > 0 { cluster.env.now.saturating_sub(process.tick_due) } else { 0 };
             // Preferences wait for ten healthy seconds, which is longer than the cluster has to settle.
-            let preference = if cluster.env.faults { self.preference } else { Preference::Normal };
+            let preference =
+                if cluster.env.now < cluster.env.options.fault_micros { self.preference } else { Preference::Normal };
             process.events.push(Event::Measured(Local { scheduling_us, preference, ..Local::default() }));
             process.note_pause(cluster.env.now, self.tick_micros);
             process.tick_due = cluster.env.now + self.tick_micros;
