@@ -227,14 +227,17 @@ mod tests {
 
     /// Applies the plan's actions until it is idle, and returns what happened to the members.
     fn run_to_idle(desired: &Desired, observed: &mut Observed) -> Vec<String> {
+        run_until(&["Canary", "UpdatePaused", "AwaitPod", "AwaitNode"], desired, observed)
+    }
+
+    /// Like `run_to_idle`, until the planner waits for one of these reasons.
+    fn run_until(waits: &[&str], desired: &Desired, observed: &mut Observed) -> Vec<String> {
         let mut done = Vec::new();
         for _ in 0..100 {
             let action = match plan(desired, observed, Timestamp::UNIX_EPOCH, 7).step {
                 Step::Act { action, .. } => action,
-                Step::Steady
-                | Step::Wait { reason: "Canary" | "UpdatePaused" | "AwaitPod" | "AwaitNode" | "AwaitMember", .. } => {
-                    return done;
-                }
+                Step::Steady => return done,
+                Step::Wait { reason, .. } if waits.contains(&reason) => return done,
                 other => panic!("{other:?} after {done:?}"),
             };
             match action {
@@ -330,7 +333,10 @@ mod tests {
         let mut observed = fixture::running(&desired, 3);
         desired.template.version = "0.2.0".to_owned();
         (1..3).for_each(|ordinal| state_of(&mut observed, ordinal).slow = Some("network".to_owned()));
-        assert_eq!(run_to_idle(&desired, &mut observed), ["2 drains", "2 gets 0.2.0", "1 drains", "1 gets 0.2.0"]);
+        assert_eq!(
+            run_until(&["AwaitMember"], &desired, &mut observed),
+            ["2 drains", "2 gets 0.2.0", "1 drains", "1 gets 0.2.0"]
+        );
     }
 
     #[test]
