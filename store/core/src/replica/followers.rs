@@ -41,6 +41,17 @@ impl Replica {
         best_successor(&self.progress(), self.id(), |id| voters.contains(&id), rank)
     }
 
+    /// Tells the target of a transfer again to campaign. Raft does so only once, and the target declines while it has not applied a
+    /// membership change, such as its own addition.
+    pub(super) fn repeat_transfer(&mut self) {
+        let raft = &mut self.node.raft;
+        let is_caught_up =
+            |id: &MemberId| raft.prs().get(*id).is_some_and(|one| one.matched == raft.raft_log.last_index());
+        if let Some(to) = raft.lead_transferee.filter(is_caught_up) {
+            raft.send_timeout_now(to);
+        }
+    }
+
     /// Whether this leader streams entries to an intact follower, which therefore could soon take over.
     pub(crate) fn is_replicating_to(&self, id: MemberId) -> bool {
         let progress = self.node.raft.prs().get(id);

@@ -273,6 +273,7 @@ impl Replica {
         self.tick_failover();
         self.tick_repair();
         self.tick_log_transfer();
+        self.repeat_transfer();
         if self.role() != Role::Leader {
             if !self.may_campaign() {
                 // This member must not campaign. Its promise to the lost leader still has to expire, because others may need its vote.

@@ -100,3 +100,14 @@ fn reads_on_all_members_resume_without_a_tick() {
         }
     }
 }
+
+#[test]
+fn a_transfer_succeeds_although_its_target_has_missed_the_first_request_to_campaign() {
+    let mut hand = led_by_first(3);
+    hand.cut.insert((1, 2));
+    hand.act(1, Some(Event::Transfer { to: 2 }));
+    hand.settle();
+    hand.cut.clear();
+    hand.pass(1);
+    assert_eq!(hand.cluster.leader(), Some(2));
+}
