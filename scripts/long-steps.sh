@@ -32,6 +32,10 @@ steps() {
   step chaos                  servers              long_test --test chaos -- members_restarted five_members_keep_every_promise
   step standby-chaos-1        servers              long_test --test cluster -- standby::chaos
   step standby-chaos-2        servers              long_test --test cluster -- standby::chaos
+  step mixed-3.6              servers,old_etcd     mixed QUORATE_TEST_ETCD=etcd-3.6 ""
+  step mixed-chaos-one-etcd   servers              mixed QUORATE_MIXED_ETCD=1 chaos
+  step mixed-chaos-two-etcd   servers              mixed QUORATE_MIXED_ETCD=2 chaos
+  step mixed-chaos-moving     servers              mixed QUORATE_TEST_ETCD=etcd chaos
   step alerts                 tools                long_test --test alerts
   step bench-workloads        servers              long_test --test soak -- a_run_shows_both_servers
   step bench-soak             servers              long_test --test soak -- --skip a_run_shows_both_servers
@@ -90,6 +94,7 @@ need_servers() {
 # Including the pinned Kubernetes, built from source.
 need_tools() { need_servers; scripts/tools.sh; }
 need_images() { need_tools; scripts/image.sh --profile dev --output "$QUORATE_CACHE/images-dev"; }
+need_old_etcd() { scripts/tools.sh etcd-3.6; }
 need_collector() { scripts/tools.sh otelcol; }
 need_kwok() { scripts/tools.sh kwok; }
 need_cert_manager() { scripts/tools.sh cert-manager; }
@@ -117,6 +122,7 @@ cargo_test() { # ARGUMENT ...
 }
 long_test() { QUORATE_TEST_LONG=1 cargo_test "$@"; }
 scenarios() { long_test --test operator_lifecycle -- "$1"; } # PARTS-OF-NAMES
+mixed() { export "${1?}" && long_test --test cluster -- "mixed::$2"; } # VARIABLE=VALUE MODULE
 cgroup_v2() { scripts/cgroup-v2.sh "$(profile_dir dev)" "$QUORATE_CACHE/images-dev" "$1"; }
 
 step() { # NAME NEEDS COMMAND ...
@@ -125,7 +131,7 @@ step() { # NAME NEEDS COMMAND ...
     "list ") echo "$1" ;;
     "setup $1")
       for need in ${2//,/ }; do "need_$need"; done
-      case $3 in cargo_test | long_test | scenarios) "${@:3}" ;; esac
+      case $3 in cargo_test | long_test | scenarios | mixed) "${@:3}" ;; esac
       exit
       ;;
     "run $1") "${@:3}"; exit ;;

@@ -22,7 +22,10 @@ const COMMANDS_MAX: usize = 64;
 /// A batch that decodes must round-trip.
 pub fn batch(data: &[u8]) {
     let Ok(commands) = command::decode(Bytes::copy_from_slice(data)) else { return };
-    assert_eq!(command::decode(encode(&commands)).as_ref(), Ok(&commands));
+    // etcd's entries may have longer names and deeper transactions than a batch.
+    if !command::etcd::is_entry(data) {
+        assert_eq!(command::decode(encode(&commands)).as_ref(), Ok(&commands));
+    }
 }
 
 fn encode(commands: &[Command]) -> Bytes {

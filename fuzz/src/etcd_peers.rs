@@ -10,10 +10,10 @@ pub fn run(data: &[u8]) {
     for stream in Stream::ALL {
         let (mut decoder, mut buffer) = (Decoder::new(stream, 1, 2), BytesMut::from(data));
         while let Ok(Some(message)) = decoder.decode(&mut buffer) {
-            let Ok(received) = message.into_raft() else { continue };
+            let Ok(received) = message.into_raft(1) else { continue };
             let frame = stream.encode(&Message::from_raft(received.clone()).expect("a valid message can be sent"));
             let reread = Decoder::new(stream, 1, 2).decode(&mut BytesMut::from(frame)).ok().flatten();
-            assert_eq!(reread.map(Message::into_raft), Some(Ok(received)));
+            assert_eq!(reread.map(|message| message.into_raft(1)), Some(Ok(received)));
         }
     }
 }

@@ -6,6 +6,7 @@ use std::process::Command;
 use std::time::{Duration, Instant};
 
 use nix::sys::signal::Signal;
+use nix::sys::wait::{Id, WaitPidFlag, waitid};
 use quorate_api::admin::admin_client::AdminClient;
 use quorate_api::admin::standby_client::StandbyClient;
 use quorate_api::admin::{self, Phase};
@@ -164,7 +165,10 @@ impl Member {
 
     /// The last lines of its log.
     pub fn log_tail(&self) -> String {
-        log_tail(&self.dir.join("log"))
+        let flags = WaitPidFlag::WEXITED | WaitPidFlag::WNOHANG | WaitPidFlag::WNOWAIT;
+        let pid = self.process.as_ref().and_then(|process| i32::try_from(process.id()).ok());
+        let state = pid.and_then(|pid| waitid(Id::Pid(nix::unistd::Pid::from_raw(pid)), flags).ok());
+        format!("{}\nThe process: {state:?}", log_tail(&self.dir.join("log")))
     }
 
     pub fn start(&mut self) {

@@ -13,6 +13,7 @@ pub mod error;
 pub mod go;
 pub mod history;
 mod managed;
+pub mod schema;
 pub mod slow_member;
 
 pub use error::{Code, Error};

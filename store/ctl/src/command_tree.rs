@@ -423,8 +423,8 @@ pub const ALL: &[Command] = &[
         details: migrate::DETAILS,
         ..leaf(
             "migrate",
-            "Examines a cluster before it is migrated to Quorate",
-            "check",
+            "Examines a migration from etcd to Quorate, or finalizes it",
+            "check|finalize",
             migrate::FLAGS,
             Action::Migrate,
         )

@@ -6,7 +6,7 @@ use bytes::Bytes;
 use prost::Message;
 use quorate_core::log::MemberId;
 use quorate_core::membership::Member;
-use serde::Deserialize;
+use serde::{Deserialize, Serialize};
 
 /// `walpb.Record`. Its checksum covers the data of all records so far.
 #[derive(Clone, PartialEq, Message)]
@@ -121,6 +121,9 @@ pub struct SnapshotMetadata {
 /// `raftpb.ConfChange`.
 #[derive(Clone, PartialEq, Message)]
 pub struct ConfChange {
+    /// The request ID of the client that waits for the change.
+    #[prost(uint64, tag = "1")]
+    pub id: u64,
     #[prost(int32, tag = "2")]
     pub kind: i32,
     #[prost(uint64, tag = "3")]
@@ -200,18 +203,29 @@ pub struct V2Node {
 }
 
 /// A member, or some of its attributes. Go writes an empty list as `null`.
-#[derive(Debug, Default, Deserialize)]
+#[derive(Debug, Default, Deserialize, Serialize)]
 #[serde(default, rename_all = "camelCase")]
 pub struct MemberJson {
     pub id: MemberId,
     #[serde(rename = "peerURLs")]
     pub peer_urls: Option<Vec<String>>,
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub is_learner: bool,
+    #[serde(skip_serializing_if = "String::is_empty")]
     pub name: String,
-    #[serde(rename = "clientURLs")]
+    #[serde(rename = "clientURLs", skip_serializing_if = "Option::is_none")]
     pub client_urls: Option<Vec<String>>,
     /// Only in a [`ConfChange`]: the change promotes a learner.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub is_promote: bool,
+}
+
+impl From<&Member> for MemberJson {
+    fn from(member: &Member) -> MemberJson {
+        let Member { id, name, peer_urls, client_urls, learner: is_learner, disk_id: _ } = member.clone();
+        let client_urls = Some(client_urls).filter(|urls| !urls.is_empty());
+        MemberJson { id, peer_urls: Some(peer_urls), is_learner, name, client_urls, is_promote: false }
+    }
 }
 
 impl From<MemberJson> for Member {
@@ -220,6 +234,14 @@ impl From<MemberJson> for Member {
         let (peer_urls, client_urls) = (peer_urls.unwrap_or_default(), client_urls.unwrap_or_default());
         Member { id, name, peer_urls, client_urls, learner, disk_id: String::new() }
     }
+}
+
+/// The row `downgrade` of the bucket `cluster`.
+#[derive(Debug, Default, Deserialize, Serialize)]
+#[serde(default, rename_all = "kebab-case")]
+pub struct DowngradeJson {
+    pub target_version: String,
+    pub enabled: bool,
 }
 
 /// Parses a member id in etcd's notation.

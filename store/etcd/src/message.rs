@@ -2,10 +2,13 @@
 //! field numbers different meanings. So each field is copied by name, and both directions are validated.
 
 use bytes::Bytes;
-use prost::Message as _;
-use raft::eraftpb::{self, ConfChangeType, EntryType, MessageType};
+use quorate_core::log::{self, EntryKind};
+use quorate_core::membership::Proposed;
+use quorate_core::replica;
+use raft::eraftpb::{self, MessageType};
 
-use crate::formats::{ConfChange, ConfState, Entry, RaftSnapshot, SnapshotMetadata};
+use crate::change;
+use crate::formats::{ConfState, Entry, RaftSnapshot, SnapshotMetadata};
 
 /// `raftpb.Message`, without the fields that only a member's own storage threads use.
 #[derive(Clone, PartialEq, prost::Message)]
@@ -86,7 +89,7 @@ impl Message {
     ///
     /// # Errors
     /// A correct etcd does not send this message.
-    pub fn into_raft(self) -> Result<eraftpb::Message, Error> {
+    pub fn into_raft(self, learners_max: u32) -> Result<replica::Message, Error> {
         let msg_type = self.validate()?;
         let Message {
             kind: _,
@@ -102,7 +105,8 @@ impl Message {
             reject_hint,
             context,
         } = self;
-        Ok(eraftpb::Message {
+        let raft_entry = |entry| log_entry(entry, learners_max).map(|entry| replica::raft_entry(&entry));
+        Ok(replica::Message::from_raft(eraftpb::Message {
             msg_type,
             to,
             from,
@@ -116,14 +120,15 @@ impl Message {
             reject_hint,
             context,
             ..Default::default()
-        })
+        }))
     }
 
     /// The message for etcd. It lacks the commit term and the priority, which are only hints.
     ///
     /// # Errors
     /// etcd would misread the message, or panic.
-    pub fn from_raft(message: eraftpb::Message) -> Result<Message, Error> {
+    pub fn from_raft(message: replica::Message) -> Result<Message, Error> {
+        let message = message.into_raft();
         if message.request_snapshot != 0 {
             return Err(Error::Unsupported("requests for a snapshot"));
         }
@@ -135,7 +140,7 @@ impl Message {
             term,
             log_term,
             index,
-            entries: message.entries.into_iter().map(etcd_entry).collect::<Result<_, _>>()?,
+            entries: message.entries.into_iter().map(replica::log_entry).map(etcd_entry).collect::<Result<_, _>>()?,
             commit,
             snapshot: message.snapshot.into_option().map(etcd_snapshot).transpose()?,
             reject,
@@ -178,49 +183,38 @@ impl Message {
     }
 }
 
-/// A raft-rs leader drops a proposed membership change with one of etcd's type numbers. So etcd's bytes become the context of an equivalent
-/// change of raft-rs, which has the same fields. A change of peer URLs names no member, and so has no effect on Raft.
+/// The entry as Quorate stores it. A membership change gets Quorate's encoding, and keeps etcd's bytes.
 ///
 /// # Errors
 /// etcd would panic on this entry.
-pub fn raft_entry(Entry { kind, term, index, data }: Entry) -> Result<eraftpb::Entry, Error> {
-    let (entry_type, data) = match kind {
-        Entry::NORMAL => (EntryType::EntryNormal, data),
-        Entry::CONF_CHANGE => (EntryType::EntryConfChange, wrap_change(data)?),
-        kind => return Err(Error::EntryKind(kind)),
-    };
-    Ok(eraftpb::Entry { entry_type, term, index, data, ..Default::default() })
-}
-
-/// The reverse of [`raft_entry`]. It restores etcd's bytes.
-///
-/// # Errors
-/// `raft_entry` did not make this entry, and etcd would misread it.
-pub fn etcd_entry(entry: eraftpb::Entry) -> Result<Entry, Error> {
-    let eraftpb::Entry { entry_type, term, index, data, context, .. } = entry;
-    match entry_type {
-        _ if !context.is_empty() => Err(Error::Unsupported("a context in an entry")),
-        EntryType::EntryNormal => Ok(Entry { kind: Entry::NORMAL, term, index, data }),
-        EntryType::EntryConfChange => {
-            let original = ConfChange::decode(data.clone()).map_err(|_| UNKNOWN_CHANGE)?.context;
-            let is_wrapped = wrap_change(original.clone())? == data;
-            is_wrapped.then_some(Entry { kind: Entry::CONF_CHANGE, term, index, data: original }).ok_or(UNKNOWN_CHANGE)
+pub fn log_entry(Entry { kind, term, index, data }: Entry, learners_max: u32) -> Result<log::Entry, Error> {
+    match kind {
+        Entry::NORMAL => Ok(log::Entry { index, term, kind: EntryKind::Normal, data }),
+        Entry::CONF_CHANGE => {
+            let proposed = change::decode(&data, learners_max).ok_or(UNKNOWN_CHANGE)?;
+            Ok(log::Entry {
+                index,
+                term,
+                kind: EntryKind::Membership,
+                data: replica::etcd_change_data(&proposed, data),
+            })
         }
-        EntryType::EntryConfChangeV2 => Err(Error::EntryKind(entry_type as i32)),
+        kind => Err(Error::EntryKind(kind)),
     }
 }
 
-fn wrap_change(original: Bytes) -> Result<Bytes, Error> {
-    let ConfChange { kind, member_id, .. } = ConfChange::decode(original.clone()).map_err(|_| UNKNOWN_CHANGE)?;
-    let (kind, member_id) = match kind {
-        _ if original.is_empty() => return Err(UNKNOWN_CHANGE),
-        ConfChange::ADD => (ConfChangeType::AddNode, member_id),
-        ConfChange::REMOVE => (ConfChangeType::RemoveNode, member_id),
-        ConfChange::UPDATE => (ConfChangeType::AddNode, 0),
-        ConfChange::ADD_LEARNER => (ConfChangeType::AddLearnerNode, member_id),
-        _ => return Err(UNKNOWN_CHANGE),
-    };
-    Ok(ConfChange { kind: kind as i32, member_id, context: original }.encode_to_vec().into())
+/// The reverse of [`log_entry`].
+///
+/// # Errors
+/// etcd lacks this membership change.
+pub fn etcd_entry(log::Entry { index, term, kind, data }: log::Entry) -> Result<Entry, Error> {
+    if kind == EntryKind::Normal {
+        return Ok(Entry { kind: Entry::NORMAL, term, index, data });
+    }
+    // A change that this member has appended itself.
+    let encode = || change::encode(&Proposed::decode(replica::change_payload(&data).ok()?).ok()?);
+    let data = replica::etcd_change(&data).or_else(encode).ok_or(UNKNOWN_CHANGE)?;
+    Ok(Entry { kind: Entry::CONF_CHANGE, term, index, data })
 }
 
 fn raft_snapshot(RaftSnapshot { data, metadata }: RaftSnapshot) -> eraftpb::Snapshot {
@@ -243,11 +237,13 @@ fn etcd_snapshot(mut snapshot: eraftpb::Snapshot) -> Result<RaftSnapshot, Error>
 
 #[cfg(test)]
 mod tests {
+    use prost::Message as _;
+
     use super::*;
+    use crate::formats::ConfChange;
 
     fn change(kind: i32) -> Bytes {
-        // Field 1 is the ID of the request.
-        [vec![8, 1], ConfChange { kind, member_id: 5, context: "{}".into() }.encode_to_vec()].concat().into()
+        ConfChange { id: 1, kind, member_id: 5, context: "{ }".into() }.encode_to_vec().into()
     }
 
     fn append() -> Message {
@@ -271,24 +267,14 @@ mod tests {
     fn a_message_is_unchanged_by_both_translations() {
         let rejection = Message { kind: 4, reject: true, reject_hint: 5, context: "c".into(), ..append() };
         for message in [append(), snapshot(), rejection] {
-            assert_eq!(Message::from_raft(message.clone().into_raft().unwrap()), Ok(message));
-        }
-    }
-
-    #[test]
-    fn a_membership_change_gets_the_type_numbers_of_raft_rs_and_keeps_its_bytes() {
-        for (kind, expected) in [(0, (0, 5)), (1, (1, 5)), (2, (0, 0)), (3, (2, 5))] {
-            let entry = Entry { kind: Entry::CONF_CHANGE, data: change(kind), ..Default::default() };
-            let translated = raft_entry(entry.clone()).unwrap();
-            let wrapper = ConfChange::decode(translated.data.clone()).unwrap();
-            assert_eq!(((wrapper.kind, wrapper.member_id), etcd_entry(translated)), (expected, Ok(entry)));
+            assert_eq!(Message::from_raft(message.clone().into_raft(1).unwrap()), Ok(message));
         }
     }
 
     #[test]
     fn the_vote_of_etcd_is_not_read_as_a_request_for_a_snapshot() {
         let with_vote = [append().encode_to_vec(), vec![13 << 3, 5]].concat();
-        assert_eq!(Message::decode(&with_vote[..]).unwrap().into_raft().unwrap().request_snapshot, 0);
+        assert_eq!(Message::decode(&with_vote[..]).unwrap().into_raft(1).unwrap().into_raft().request_snapshot, 0);
     }
 
     #[test]
@@ -307,7 +293,7 @@ mod tests {
             (request(2, 7), "a term"),
             (request(15, 0), "no single context"),
         ] {
-            let error = message.into_raft().unwrap_err().to_string();
+            let error = message.into_raft(1).unwrap_err().to_string();
             assert!(error.contains(reason), "{error}");
         }
     }
@@ -315,11 +301,9 @@ mod tests {
     #[test]
     fn what_only_raft_rs_has_is_not_sent() {
         type Change = fn(&mut eraftpb::Message);
-        let changes: [(Message, Change, &str); 5] = [
-            (append(), |message| message.entries[1].data = change(0), "this membership change"),
+        let changes: [(Message, Change, &str); 3] = [
+            (append(), |message| message.entries[1].data = Bytes::new(), "this membership change"),
             (append(), |message| message.request_snapshot = 1, "requests for a snapshot"),
-            (append(), |message| message.entries[0].context = "c".into(), "a context"),
-            (append(), |message| message.entries[0].entry_type = EntryType::EntryConfChangeV2, "of type 2"),
             (
                 snapshot(),
                 |message| message.mut_snapshot().mut_metadata().mut_conf_state().voters_outgoing.push(3),
@@ -327,9 +311,9 @@ mod tests {
             ),
         ];
         for (message, change, reason) in changes {
-            let mut message = message.into_raft().unwrap();
+            let mut message = message.into_raft(1).unwrap().into_raft();
             change(&mut message);
-            let error = Message::from_raft(message).unwrap_err().to_string();
+            let error = Message::from_raft(replica::Message::from_raft(message)).unwrap_err().to_string();
             assert!(error.contains(reason), "{error}");
         }
     }

@@ -70,7 +70,10 @@ fn main() -> ExitCode {
     if arguments.next_if(|first| first == "snapshot").is_some() {
         return snapshot::command(arguments);
     }
-    if arguments.peek().is_some_and(|first| tools::COMMANDS.contains(&first.as_str())) {
+    // Activates the failpoints named in the FAILPOINTS variable. Release builds never have failpoints.
+    #[cfg(all(feature = "failpoints", debug_assertions))]
+    let _points = fail::FailScenario::setup();
+    if arguments.peek().is_some_and(|first| tools::COMMANDS.contains(&first.as_str()) || first == tools::REVERT) {
         return tools::command(arguments);
     }
     // The kernel zeroes a huge page on first touch, which stalls the thread that serves all clients: 7 ms in a virtual
@@ -86,9 +89,6 @@ fn main() -> ExitCode {
     if arguments.peek().is_some_and(|first| proxy::COMMANDS.contains(&first.as_str())) {
         return proxy::command(arguments);
     }
-    // Activates the failpoints named in the FAILPOINTS variable. Release builds never have failpoints.
-    #[cfg(all(feature = "failpoints", debug_assertions))]
-    let _points = fail::FailScenario::setup();
     let config = match settings(arguments) {
         Ok(config) => config,
         Err(code) => return code,

@@ -213,6 +213,10 @@ pub(crate) static METHODS: &[Method] = methods! {
         Activity             Unary        Root        All    Unused  Normal         Local;
         Readable             Unary        ByHandler   Voters Reads   Normal         Local;
     }
+    "quorate.v1.Migration", metrics: false {
+        Status               Unary        Root        All    Unused  Normal         Local;
+        Finalize             Unary        CurrentRoot Voters Unused  Normal         Local;
+    }
     "quorate.v1.Recovery", metrics: false {
         Rebuild              Unary        Repairer    All    Unused  Normal         Local;
     }

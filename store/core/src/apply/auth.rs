@@ -126,7 +126,8 @@ impl Turn<'_> {
             None => return Err(ApiError::AuthFailed.into()),
         }
         let index = self.machine.applied.index;
-        let token = format!("{}.{index}", request.simple_token);
+        // etcd's members name the previous entry.
+        let token = format!("{}.{}", request.simple_token, index - u64::from(self.machine.etcd.is_some()));
         self.tokens.push(TokenChange::Assigned { user: request.name.clone(), token: token.clone(), index });
         Ok(Response::Authenticate(pb::AuthenticateResponse { header: self.header(), token }))
     }

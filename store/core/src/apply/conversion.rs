@@ -38,8 +38,11 @@ impl Machine {
 
     /// The part of a request whose permissions are checked. Older patch releases of etcd check neither nested transactions, nor the lease
     /// and `prev_kv` of a put in a transaction. The log does not show the release, and a write that etcd acknowledged must not be denied.
+    /// A mixed cluster has no such release.
     pub(super) fn checked<'r>(&self, request: &'r Request) -> Cow<'r, Request> {
-        let (Request::Txn(txn), true) = (request, self.is_converting()) else { return Cow::Borrowed(request) };
+        let (Request::Txn(txn), true) = (request, self.is_converting() && self.etcd.is_none()) else {
+            return Cow::Borrowed(request);
+        };
         let mut txn = txn.clone();
         for op in txn.success.iter_mut().chain(&mut txn.failure) {
             match &mut op.request {
@@ -75,8 +78,7 @@ impl Turn<'_> {
         assert!(applied.index > 0, "a member that joins later must get this state as a snapshot");
         self.machine.applied = applied;
         self.machine.core.feature_level = 0;
-        self.machine.integrity.suspend();
-        self.adopt_timeline(None);
+        self.start_conversion();
         membership.set_index(applied.index);
         self.members.extend(membership.members().map(|member| member.id).chain(membership.removed()));
         self.members_changed = true;
@@ -85,6 +87,11 @@ impl Turn<'_> {
             self.machine.alarms.raised.insert((alarm, member_id));
             self.rows.put(Family::Meta, alarms::row_key(alarm, member_id), vec![mvcc::rows::FORMAT].into());
         }
+    }
+
+    pub(super) fn start_conversion(&mut self) {
+        self.machine.integrity.suspend();
+        self.adopt_timeline(None);
     }
 
     pub(super) fn grant_permission_as_etcd(
@@ -103,6 +110,7 @@ impl Turn<'_> {
             machine.integrity.resume(machine.revision(), machine.digest());
             machine.membership.set_index(machine.applied.index);
             self.members_changed = true;
+            self.store_etcd(None);
         }
     }
 }

@@ -18,10 +18,12 @@ mod history;
 mod kv;
 mod lease;
 mod meta;
+mod mixed;
 mod overlay;
 mod parts;
 mod quota;
 mod recovery;
+mod results;
 mod standby;
 mod txn;
 mod writer;
@@ -34,8 +36,10 @@ pub use downgrade::{Downgrade, newer_in_use};
 pub use estimate::{admit_response, each_returned_key, reads_ranges, returned_bytes};
 pub use lease::{Lease, attached_keys, each_attached, each_lease};
 pub use meta::AppliedIndex;
+pub use mixed::EtcdState;
 pub use parts::{Parts, TurnMemoryLimits, Unfinished};
 pub use quota::{LEASE_COST_BYTES, NoSpace, put_cost, txn_cost};
+pub use results::{Applied, ChangeOutcome, Compaction, LeaseChange, Outcome, Response};
 pub use standby::load as standby_state;
 
 use std::collections::BTreeMap;
@@ -46,17 +50,17 @@ use quorate_api::Error as ApiError;
 use quorate_api::etcdserverpb as pb;
 
 use crate::auth::{Auth, Change};
-use crate::backend::{self, View, WriteBatch};
+use crate::backend::{self, View};
 use crate::changes::ChangeLog;
-use crate::command::{self, Command, CommandId, Request};
+use crate::command::{self, Command, Request};
 use crate::feature;
 use crate::history::HistoryState;
 use crate::integrity::{self, Chain};
 use crate::log::{ConfState, Index, MemberId, Term};
-use crate::membership::{Membership, Proposed, Refused, RowError};
+use crate::membership::{Membership, Proposed, RowError};
 use crate::mvcc::rows::Core;
 use crate::mvcc::size::Superseded;
-use crate::mvcc::{self, Event, LeftOut, State};
+use crate::mvcc::{self, State};
 use crate::standby::StandbyState;
 use changes::EntryChanges;
 use checks::Rejection;
@@ -118,6 +122,7 @@ pub struct Machine {
     change_log: ChangeLog,
     history: HistoryState,
     standby: Arc<StandbyState>,
+    etcd: Option<EtcdState>,
 }
 
 impl Machine {
@@ -153,6 +158,7 @@ impl Machine {
             change_log: ChangeLog::load(view)?,
             history: HistoryState::load(view)?,
             standby: Arc::new(standby::load(view)?),
+            etcd: EtcdState::load(view)?,
         })
     }
 
@@ -256,6 +262,7 @@ impl Machine {
             compactions: Vec::new(),
             entry: EntryChanges::default(),
             skips_history: false,
+            lease_ttl_min_s: 0,
         }
     }
 }
@@ -299,103 +306,7 @@ pub struct Turn<'a> {
     compactions: Vec<Compaction>,
     entry: EntryChanges,
     skips_history: bool,
-}
-
-/// The result of one command.
-#[derive(Debug, Clone, PartialEq)]
-pub struct Outcome {
-    pub id: CommandId,
-    /// etcd's name of the request; `None` for requests that etcd does not have.
-    pub kind: Option<&'static str>,
-    pub result: Result<Response, ApiError>,
-}
-
-/// The response to a command. Only the revision is set in the header.
-#[derive(Debug, Clone, PartialEq)]
-pub enum Response {
-    Put(pb::PutResponse),
-    DeleteRange(pb::DeleteRangeResponse),
-    Txn(pb::TxnResponse),
-    Compact(pb::CompactionResponse),
-    LeaseGrant(pb::LeaseGrantResponse),
-    LeaseRevoke(pb::LeaseRevokeResponse),
-    Alarm(pb::AlarmResponse),
-    /// The response to a change of users or roles, which has only a header.
-    Auth(Option<pb::ResponseHeader>),
-    Authenticate(pb::AuthenticateResponse),
-    /// The command was applied and has no response. Also used for a stale lease expiry, which has no effect.
-    Done,
-}
-
-/// The result of a membership change.
-#[derive(Debug, Clone, PartialEq)]
-pub struct ChangeOutcome {
-    pub id: CommandId,
-    /// The configuration that raft must use now, or why nothing changed.
-    pub result: Result<ConfState, Refused>,
-}
-
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum LeaseChange {
-    Granted {
-        id: i64,
-        ttl_seconds: i64,
-        /// Raft index of the grant. It distinguishes this lease from others with the same id.
-        grant_index: Index,
-    },
-    Revoked {
-        id: i64,
-    },
-}
-
-/// A compaction that was applied.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub struct Compaction {
-    /// The previous watermark; -1 = none.
-    pub previous: i64,
-    pub revision: i64,
-}
-
-/// The results of a turn.
-#[derive(Debug)]
-pub struct Applied {
-    /// The changes, which must be written atomically. They include the applied index and term.
-    pub batch: WriteBatch,
-    /// One outcome for each command, in order.
-    pub outcomes: Vec<Outcome>,
-    /// Ascending by revision.
-    pub events: Vec<Event>,
-    /// Revisions whose events exceed the turn's memory limit (`TurnMemoryLimits`), in order. They are omitted from `events`;
-    /// watchers read them from the log.
-    pub left_out: Vec<LeftOut>,
-    /// Total size of the keys and values that were put.
-    pub put_bytes: u64,
-    /// Changes of leases, in order. A lease may be granted and revoked in the same turn.
-    pub leases: Vec<LeaseChange>,
-    /// The outcome of a membership change, which is always applied in a separate turn.
-    pub change: Option<ChangeOutcome>,
-    /// The last entry.
-    pub at: AppliedIndex,
-    pub revision: i64,
-    pub compact_revision: i64,
-    pub alarms_changed: bool,
-    /// The new users and roles, if they changed. They must take effect before the batch is written: otherwise a client could use a
-    /// permission that was just revoked to read data written after that.
-    pub auth: Option<Arc<Auth>>,
-    /// In order.
-    pub tokens: Vec<TokenChange>,
-    /// Whether members, or the data that they publish, have changed.
-    pub members_changed: bool,
-    /// In order.
-    pub compactions: Vec<Compaction>,
-    /// The highest size in use during this turn. A compaction in the same turn may have lowered it afterwards.
-    pub size_peak_bytes: u64,
-    /// The net change in the number of live keys.
-    pub keys_change: i64,
-    /// A write exceeded the quota. The caller must propose a NOSPACE alarm for its member, unless it already has.
-    pub no_space: bool,
-    /// A standby was seeded or promoted by force, so `events` are not the consecutive changes that watchers expect.
-    pub skips_history: bool,
+    lease_ttl_min_s: i64,
 }
 
 impl<'a> Turn<'a> {
@@ -416,11 +327,14 @@ impl Turn<'_> {
     /// A store error, or an entry that this version cannot decode.
     pub fn entry(&mut self, index: Index, term: Term, data: Bytes) -> Result<(), Error> {
         self.advance(index, term);
+        self.note_format(&data);
         self.begin_changes(&data);
         for command in command::decode(data).map_err(|source| Error::Command { index, source })? {
             let (id, kind, is_stamp) = (command.id, command.request.etcds_name(), command.is_stamp());
             self.rows.responses.begin(self.limits.answers_to.is_none_or(|to| to == (id.member, id.boot)));
-            let result = match self.command(command) {
+            let applied =
+                if self.machine.etcd.is_some() { self.command_as_etcd(command) } else { self.command(command) };
+            let result = match applied {
                 Ok(_) if self.rows.responses.is_lost() => Err(self.response_too_large()),
                 Ok(response) => Ok(response),
                 Err(Rejection::Client(error)) => Err(error),
@@ -516,6 +430,7 @@ impl Turn<'_> {
             }
             Request::Downgrade { target } => self.downgrade(target),
             Request::Standby(step) => self.standby_step(*step).map(|()| Response::Done),
+            Request::Etcd(step) => self.etcd_step(*step).map(|()| Response::Done),
             Request::PurgeHistory { revision } => Ok(self.purge_history(revision)),
             Request::HistoryRetention(setting) => Ok(self.set_history_retention(setting)),
             Request::CommitTime { unix_ms } => {
@@ -559,6 +474,7 @@ impl Turn<'_> {
             replaced_bytes: _,
             compactions,
             entry: _,
+            lease_ttl_min_s: _,
             skips_history,
         } = self;
         let EventBuffer { events, put_bytes, left_out, .. } = event_buffer;

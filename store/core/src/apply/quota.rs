@@ -63,6 +63,7 @@ impl Turn<'_> {
             | Request::PurgeHistory { .. }
             | Request::HistoryRetention(_)
             | Request::Standby(_)
+            | Request::Etcd(_)
             | Request::Downgrade { .. } => (false, false),
         };
         if writes && alarms.is_raised(pb::AlarmType::Corrupt) {

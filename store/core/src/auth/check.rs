@@ -187,6 +187,7 @@ impl Auth {
             | Request::MemberDisk { .. }
             | Request::CommitTime { .. }
             | Request::Standby(_)
+            | Request::Etcd(_)
             | Request::FeatureLevel(_) => Ok(()),
         }
     }

@@ -9,6 +9,8 @@
 
 mod change;
 mod check;
+mod go_sort;
+mod inverted;
 mod managed;
 mod ranges;
 mod roles;
@@ -18,6 +20,7 @@ mod users;
 pub use change::Change;
 pub use check::Caller;
 pub use ranges::Ranges;
+pub(crate) use users::INVALID_HASH;
 
 pub(crate) use rows::Touched;
 

@@ -9,7 +9,7 @@ use quorate_api::authpb::Permission;
 pub struct Ranges(Vec<(Bytes, Option<Bytes>)>);
 
 /// The end of the range of a permission; `None` = no end.
-fn end(key: &Bytes, range_end: &Bytes) -> Option<Bytes> {
+pub(super) fn end(key: &Bytes, range_end: &Bytes) -> Option<Bytes> {
     match &range_end[..] {
         // The first key after it.
         [] => Some([&key[..], &[0]].concat().into()),

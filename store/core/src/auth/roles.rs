@@ -6,7 +6,7 @@ use quorate_api::authpb::{self, permission::Type};
 use quorate_api::etcdserverpb as pb;
 
 use super::users::check_length;
-use super::{Auth, ROOT, Ranges, Role, Touched, User};
+use super::{Auth, ROOT, Ranges, Role, Touched, User, go_sort};
 
 /// Whether a permission covers any key: a single key, a non-empty interval, or an open range.
 fn covers_any_key(permission: &authpb::Permission) -> bool {
@@ -100,7 +100,7 @@ impl Auth {
 
     /// Grants a permission. It replaces an earlier one for exactly the same keys.
     pub(super) fn grant_permission(&mut self, request: pb::AuthRoleGrantPermissionRequest) -> Result<Touched, Error> {
-        self.grant(request, usize::MAX)
+        self.grant(request, false)
     }
 
     /// Like `grant_permission`, but only the first permission with the same start key can be replaced. A role from etcd may therefore have
@@ -109,20 +109,24 @@ impl Auth {
         &mut self,
         request: pb::AuthRoleGrantPermissionRequest,
     ) -> Result<Touched, Error> {
-        self.grant(request, 1)
+        self.grant(request, true)
     }
 
-    /// `candidates` is how many of the permissions with the same start key may be replaced.
-    fn grant(&mut self, request: pb::AuthRoleGrantPermissionRequest, candidates: usize) -> Result<Touched, Error> {
+    fn grant(&mut self, request: pb::AuthRoleGrantPermissionRequest, is_etcds: bool) -> Result<Touched, Error> {
         let pb::AuthRoleGrantPermissionRequest { name, perm } = request;
         let permission = perm.ok_or(Error::PermissionNotGiven)?;
         if !covers_any_key(&permission) {
             return Err(Error::InvalidAuthMgmt);
         }
         let mut role = self.role(&name)?;
+        let candidates = if is_etcds { 1 } else { usize::MAX };
         let mut same_start = role.iter_mut().filter(|known| known.key == permission.key).take(candidates);
         match same_start.find(|known| names(known, &permission.key, &permission.range_end)) {
             Some(known) => *known = permission,
+            None if is_etcds => {
+                role.push(permission);
+                go_sort::sort(&mut role, |left, right| left.key < right.key);
+            }
             None => role.insert(role.partition_point(|known| known.key <= permission.key), permission),
         }
         Ok(self.changed_role(name, role))

@@ -75,7 +75,7 @@ impl Auth {
         }
         check_length(&name)?;
         let no_password = options.is_some_and(|options| options.no_password);
-        let password = if no_password { Bytes::new() } else { hashed_password.into() };
+        let password = stored_password(no_password, hashed_password)?;
         Ok(self.changed_user(name, User { password, no_password, ..User::default() }))
     }
 
@@ -92,7 +92,7 @@ impl Auth {
     fn change_password(&mut self, request: pb::AuthUserChangePasswordRequest) -> Result<Touched, Error> {
         let pb::AuthUserChangePasswordRequest { name, password: _, hashed_password } = request;
         let user = self.user(&name)?;
-        let password = if user.no_password { Bytes::new() } else { hashed_password.into() };
+        let password = stored_password(user.no_password, hashed_password)?;
         Ok(self.changed_user(name, User { password, ..user }))
     }
 
@@ -119,5 +119,16 @@ impl Auth {
             return Err(Error::RoleNotGranted);
         }
         Ok(self.changed_user(name, user))
+    }
+}
+
+/// Stands for a `hashedPassword` that is not base64. Whether that is an error depends on the user.
+pub(crate) const INVALID_HASH: &str = "\0";
+
+fn stored_password(no_password: bool, hash: String) -> Result<Bytes, Error> {
+    match &*hash {
+        _ if no_password => Ok(Bytes::new()),
+        INVALID_HASH => Err(Error::NoPasswordUser),
+        _ => Ok(hash.into()),
     }
 }

@@ -3,6 +3,8 @@
 //! Everything that depends on time or random numbers is decided before a command is created, so applying it produces
 //! the same bytes on every member.
 
+pub mod etcd;
+mod lenient;
 mod origin;
 
 use bytes::{Buf, BufMut, Bytes, BytesMut};
@@ -94,6 +96,8 @@ pub enum Request {
     },
     /// Records the retention of history that a member's flags ask for. Requires feature level 13.
     HistoryRetention(RetentionSetting),
+    /// Has no effect outside a mixed cluster.
+    Etcd(Box<etcd::Step>),
 }
 
 impl Request {
@@ -129,6 +133,7 @@ impl Request {
             | Request::CommitTime { .. }
             | Request::PurgeHistory { .. }
             | Request::HistoryRetention(_)
+            | Request::Etcd(_)
             | Request::Standby(_) => return None,
         })
     }
@@ -178,6 +183,8 @@ pub enum Error {
     Truncated { missing: usize },
     #[error("cannot decode command of kind {kind}: {reason}")]
     Payload { kind: u8, reason: String },
+    #[error("cannot decode etcd's request: {reason}")]
+    Etcd { reason: String },
 }
 
 const KIND_PUT: u8 = 1;
@@ -203,6 +210,8 @@ const KIND_STANDBY: u8 = 14;
 const KIND_PURGE_HISTORY: u8 = 15;
 /// Since feature level 13.
 const KIND_HISTORY_RETENTION: u8 = 16;
+/// In the log only if the cluster was finalized while the command was queued. The payload is etcd's entry.
+const KIND_ETCD: u8 = 17;
 /// A flag in the kind, since feature level 9: the payload starts with a length byte and an [`Origin`].
 const HAS_ORIGIN: u8 = 0x80;
 
@@ -327,7 +336,12 @@ fn kind_and_length(request: &Request) -> (u8, usize) {
         Request::Standby(step) => (KIND_STANDBY, step.encoded_len()),
         Request::PurgeHistory { .. } => (KIND_PURGE_HISTORY, 8),
         Request::HistoryRetention(_) => (KIND_HISTORY_RETENTION, RetentionSetting::BYTES),
+        Request::Etcd(_) => (KIND_ETCD, etcd_payload(request).len()),
     }
+}
+
+fn etcd_payload(request: &Request) -> Bytes {
+    etcd::encode(Command::anonymous(CommandId::default(), request.clone())).unwrap_or_default()
 }
 
 /// A member's published attributes are encoded as etcd's Member message.
@@ -365,16 +379,20 @@ fn encode_payload(request: &Request, data: &mut BytesMut) {
         Request::Standby(step) => step.encode(data).expect(GROWS),
         Request::PurgeHistory { revision } => data.put_i64(*revision),
         Request::HistoryRetention(setting) => setting.encode(data),
+        Request::Etcd(_) => data.put_slice(&etcd_payload(request)),
     }
 }
 
-/// Reads the data of a normal entry; an empty entry is an empty batch.
+/// Reads the data of a normal entry, which may be etcd's. An empty entry is an empty batch.
 ///
 /// # Errors
 /// Any data that this version cannot fully decode.
 pub fn decode(mut data: Bytes) -> Result<Vec<Command>, Error> {
     if data.is_empty() {
         return Ok(Vec::new());
+    }
+    if etcd::is_entry(&data) {
+        return Ok(Vec::from_iter(etcd::decode(&data)?));
     }
     let format = data.get_u8();
     if format != FORMAT {
@@ -389,7 +407,7 @@ pub fn decode(mut data: Bytes) -> Result<Vec<Command>, Error> {
 
 /// The IDs of the commands in a normal entry. Undecodable data is ignored here; applying the entry reports it.
 pub(crate) fn ids(data: &[u8]) -> impl Iterator<Item = CommandId> {
-    undecoded(data).map(|(head, _)| head.id)
+    undecoded(data).map(|(head, _)| head.id).chain(etcd::is_entry(data).then(|| etcd::command_id(data)))
 }
 
 /// The head and the payload of each command in a normal entry. It ends at undecodable data, which applying the entry reports.
@@ -462,7 +480,8 @@ impl Head {
     }
 }
 
-fn decode_command(data: &mut Bytes) -> Result<Command, Error> {
+/// The reverse of [`encode`].
+pub(crate) fn decode_command(data: &mut Bytes) -> Result<Command, Error> {
     let Head { id, auth_revision, kind, user_length, length } = Head::take(data)?;
     let user = take(data, user_length)?;
     let user = String::from_utf8(user.to_vec()).map_err(|error| Error::Payload { kind, reason: error.to_string() })?;
@@ -529,6 +548,9 @@ fn decode_payload(kind: u8, mut payload: Bytes) -> Result<Request, Error> {
             RetentionSetting::decode(&payload)
                 .ok_or_else(|| Error::Payload { kind, reason: format!("{} bytes, not 24", payload.len()) })?,
         ),
+        KIND_ETCD => {
+            etcd::decode(&payload)?.ok_or_else(|| Error::Payload { kind, reason: "no request".to_owned() })?.request
+        }
         kind => return Err(Error::Kind { kind }),
     })
 }

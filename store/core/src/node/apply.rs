@@ -184,6 +184,7 @@ impl Node {
     pub fn awaits_applied(&self) -> bool {
         self.replica.commit() > self.apply.handed
             || !self.proposals.is_empty()
+            || !self.forwarded.is_empty()
             || self.in_flight.awaits_applied()
             || self.replica.is_joint()
     }

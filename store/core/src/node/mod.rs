@@ -19,6 +19,7 @@ mod fence;
 mod flush;
 mod health;
 mod in_flight;
+mod mixed;
 mod persist;
 mod propose;
 mod read;
@@ -291,6 +292,7 @@ pub struct Node {
     /// The tick of the last message from each member. Only cluster members can send messages, so the map stays small.
     heard: BTreeMap<MemberId, u64>,
     proposals: propose::Queue,
+    forwarded: mixed::Forwarded,
     in_flight: in_flight::InFlight,
     reads: read::Rounds,
     persists: persist::Order,
@@ -319,6 +321,7 @@ impl Node {
             tick_ms: flush.tick_ms,
             heard: BTreeMap::new(),
             proposals: propose::Queue::default(),
+            forwarded: mixed::Forwarded::default(),
             in_flight: in_flight::InFlight::default(),
             reads: read::Rounds::new(replica.id(), boot),
             persists: persist::Order::default(),
@@ -344,7 +347,7 @@ impl Node {
     /// Sets the wall clock for the entries that the next turns append, with the feature level that this member has applied.
     pub fn set_clock(&mut self, unix_ms: i64, feature_level: u32) {
         self.commit_time_ms = (feature_level >= crate::feature::CHANGE_LOG).then_some(unix_ms);
-        self.in_flight.binds_terms = feature_level >= crate::feature::BOUND_PROPOSALS;
+        self.in_flight.binds_terms = feature_level >= crate::feature::BOUND_PROPOSALS && !self.replica.is_mixed();
         self.may_apply_unsynced = feature_level >= crate::feature::SELF_REPAIR;
     }
 
@@ -420,6 +423,7 @@ impl Node {
             Event::Tick => self.tick(effects),
             Event::Measured(local) => self.health.observe(local),
             Event::Health { from, report } => self.health.receive(from, report),
+            Event::Message(message) if message.is_proposal() => self.take_entries(message),
             Event::Message(message) => {
                 self.heard.insert(message.from(), self.ticks);
                 self.replica.set_dispatched(self.apply.dispatched());

@@ -20,10 +20,10 @@ use crate::membership::{Change, Proposed};
 use crate::replica::{Dropped, Role};
 
 /// Limits on queued proposals. Above either one, new proposals are rejected with etcd's "too many requests".
-const QUEUE_ITEMS_MAX: usize = 65_536;
-const QUEUE_BYTES_MAX: usize = 128 << 20;
+pub(super) const QUEUE_ITEMS_MAX: usize = 65_536;
+pub(super) const QUEUE_BYTES_MAX: usize = 128 << 20;
 /// Commands are packed into one entry up to this many bytes; a larger command gets a separate entry.
-const ENTRY_BYTES_MAX: usize = 1 << 20;
+pub(super) const ENTRY_BYTES_MAX: usize = 1 << 20;
 /// While this many persists are outstanding on the leader and not committed, new proposals accumulate for the next entry.
 const PERSISTS_OUTSTANDING_MAX: usize = 2;
 /// The default request timeout is this plus two election timeouts. It applies to proposals that carry no timeout.
@@ -74,7 +74,7 @@ pub(super) struct Queue {
     /// Queued proposals whose clients have stopped waiting. They are skipped when they reach the head.
     withdrawn: BTreeSet<CommandId>,
     /// The queue's clock: milliseconds of all ticks and pauses.
-    now_ms: u64,
+    pub now_ms: u64,
     /// Sequence of the last message in which this member forwarded proposals.
     forwarded: u64,
     /// The leader and the term of that message.
@@ -107,6 +107,12 @@ impl Queue {
         while self.waiting.front().is_some_and(|first| self.is_abandoned(first)) {
             self.pop();
         }
+    }
+
+    /// The first proposal whose client still waits.
+    pub fn first_wanted(&mut self) -> Option<&Proposal> {
+        self.drop_abandoned();
+        self.waiting.front().map(|first| &first.proposal)
     }
 
     /// Takes all proposals whose clients still wait.
@@ -176,13 +182,23 @@ impl Node {
         }
     }
 
-    /// Gives a proposal its deadline on the queue's clock. One tick is added so that it is never dropped early, because the
-    /// next tick may come immediately and still count in full.
     fn waiting(&self, proposal: Proposal) -> Waiting {
+        Waiting { until_ms: self.deadline_ms(proposal.patience_ms), is_repeated: false, proposal }
+    }
+
+    /// The deadline of a proposal on the queue's clock. One tick is added so that it is never dropped early, because the
+    /// next tick may come immediately and still count in full.
+    pub(super) fn deadline_ms(&self, timeout_ms: Option<u32>) -> u64 {
         let usual_ms = || REQUEST_TIMEOUT_MS_BASE + 2 * self.replica.election_ticks() as u64 * self.tick_ms;
-        let timeout_ms = proposal.patience_ms.map_or_else(usual_ms, u64::from);
-        let until_ms = self.proposals.now_ms.saturating_add(timeout_ms).saturating_add(self.tick_ms);
-        Waiting { until_ms, is_repeated: false, proposal }
+        let timeout_ms = timeout_ms.map_or_else(usual_ms, u64::from);
+        self.proposals.now_ms.saturating_add(timeout_ms).saturating_add(self.tick_ms)
+    }
+
+    /// Takes the first proposal whose client still waits, for sending it to the leader.
+    pub(super) fn take_tracked(&mut self) -> Option<Proposal> {
+        let waiting = self.proposals.pop_wanted()?;
+        self.track(&waiting);
+        Some(waiting.proposal)
     }
 
     /// Starts to track a proposal that has left the queue, if it is a command of this member.
@@ -283,7 +299,10 @@ impl Node {
     /// proposals wait.
     pub(super) fn propose_waiting(&mut self, effects: &mut Vec<Effect>) {
         self.return_forwarded(effects);
-        if self.proposals.waiting.is_empty() {
+        if self.replica.is_mixed() || !self.forwarded.is_empty() {
+            self.propose_entries(effects);
+        }
+        if self.replica.is_mixed() || self.proposals.waiting.is_empty() {
             return;
         }
         if self.replica.role() == Role::Leader {
@@ -298,11 +317,7 @@ impl Node {
         if self.proposals.rejected_by == Some((to, self.ticks)) {
             return;
         }
-        let mut proposals = Vec::with_capacity(self.proposals.waiting.len());
-        while let Some(waiting) = self.proposals.pop_wanted() {
-            self.track(&waiting);
-            proposals.push(waiting.proposal);
-        }
+        let proposals: Vec<Proposal> = std::iter::from_fn(|| self.take_tracked()).collect();
         if proposals.is_empty() {
             return;
         }
@@ -311,14 +326,18 @@ impl Node {
         effects.push(Effect::Forward { to: to.0, sequence: self.proposals.forwarded, term: to.1, proposals });
     }
 
+    /// Whether this leader's log and database keep up with its proposals.
+    pub(super) fn may_append(&self) -> bool {
+        self.persists.outstanding_above(self.replica.commit()) < PERSISTS_OUTSTANDING_MAX
+            && self.log_has_capacity()
+            && self.keeps_up()
+    }
+
     fn propose_as_leader(&mut self, effects: &mut Vec<Effect>) {
         if self.replica.transferring_to().is_some() {
             return;
         }
-        while self.persists.outstanding_above(self.replica.commit()) < PERSISTS_OUTSTANDING_MAX
-            && self.log_has_capacity()
-            && self.keeps_up()
-        {
+        while self.may_append() {
             self.proposals.drop_abandoned();
             let Some(first) = self.proposals.waiting.front() else { return };
             let proposed = match &first.proposal.payload {

@@ -7,7 +7,7 @@ use raft::eraftpb;
 
 use super::message::{DecodeError, Message};
 use crate::log::{ConfState, Entry, EntryKind, HardState, SnapshotMeta};
-use crate::membership::Change;
+use crate::membership::{Change, Proposed};
 
 /// ConfChangeSingle of raft's protocol: type 0 add voter, 1 remove, 2 add learner.
 #[derive(Clone, PartialEq, prost::Message)]
@@ -27,6 +27,9 @@ struct ChangeV2 {
     changes: Vec<Single>,
     #[prost(bytes = "bytes", tag = "3")]
     context: Bytes,
+    /// etcd's encoding of the change, if it has arrived in that. Raft ignores this field.
+    #[prost(bytes = "bytes", tag = "15")]
+    etcd: Bytes,
 }
 
 const ADD_VOTER: i32 = 0;
@@ -64,8 +67,25 @@ pub(super) fn encode_change(change: &Change, is_learner: impl Fn(u64) -> bool, p
         Change::Leave => (AUTO, Vec::new()),
         change => (AUTO, vec![single(change)]),
     };
-    let message = ChangeV2 { transition, changes, context: payload };
+    let message = ChangeV2 { transition, changes, context: payload, etcd: Bytes::new() };
     prost::Message::encode_to_vec(&message).into()
+}
+
+/// The data of a membership entry that keeps etcd's encoding of its change. The proposer's view of the members is unknown, so a change of
+/// URLs names member 0, which raft skips.
+pub fn etcd_change_data(proposed: &Proposed, etcd: Bytes) -> Bytes {
+    let change = match &proposed.change {
+        Change::UpdatePeerUrls { .. } => &Change::Promote(raft::INVALID_ID),
+        change => change,
+    };
+    let extra = prost::Message::encode_to_vec(&ChangeV2 { etcd, ..ChangeV2::default() });
+    [&encode_change(change, |_| false, proposed.encode())[..], &extra].concat().into()
+}
+
+/// The bytes that [`etcd_change_data`] has kept; `None` for another entry.
+pub fn etcd_change(data: &Bytes) -> Option<Bytes> {
+    let message: ChangeV2 = prost::Message::decode(data.clone()).ok()?;
+    Some(message.etcd).filter(|etcd| !etcd.is_empty())
 }
 
 pub(super) fn decode_change(data: &Bytes) -> Result<Decoded, DecodeError> {
@@ -97,7 +117,8 @@ pub(super) fn messages(messages: Vec<eraftpb::Message>) -> Vec<Message> {
     messages.into_iter().map(Message::from_raft).collect()
 }
 
-pub(super) fn entry(entry: eraftpb::Entry) -> Entry {
+/// The entry as Quorate stores it.
+pub fn log_entry(entry: eraftpb::Entry) -> Entry {
     let kind = match entry.get_entry_type() {
         eraftpb::EntryType::EntryNormal => EntryKind::Normal,
         eraftpb::EntryType::EntryConfChange | eraftpb::EntryType::EntryConfChangeV2 => EntryKind::Membership,
@@ -105,7 +126,8 @@ pub(super) fn entry(entry: eraftpb::Entry) -> Entry {
     Entry { index: entry.index, term: entry.term, kind, data: entry.data }
 }
 
-pub(super) fn raft_entry(entry: &Entry) -> eraftpb::Entry {
+/// The entry as the raft crate has it.
+pub fn raft_entry(entry: &Entry) -> eraftpb::Entry {
     let mut raft = eraftpb::Entry::default();
     raft.set_entry_type(match entry.kind {
         EntryKind::Normal => eraftpb::EntryType::EntryNormal,

@@ -28,9 +28,9 @@ pub struct Departure {
 
 impl Replica {
     /// The voters that a committed change removes, if it is the next to be applied. `None` if it removes none, or all
-    /// of them (which the state machine rejects).
+    /// of them (which the state machine rejects), and in a mixed cluster, because etcd does not report its commit index.
     pub fn departure(&self, entry: &Entry) -> Option<Departure> {
-        departure(&self.node.raft, entry)
+        departure(&self.node.raft, entry).filter(|_| !self.is_mixed)
     }
 
     /// Whether this leader knows that a majority of the remaining voters knows of the commit. Its own knowledge must be durable.

@@ -39,7 +39,7 @@ impl Replica {
     pub(super) fn tick_log_transfer(&mut self) {
         let (from, term, commit) = (self.id(), self.term(), self.commit());
         let is_synced = self.node.raft.raft_log.persisted >= self.last_index() && !self.is_installing();
-        if !self.is_leaderless_learner() || !self.is_intact() || !is_synced || term == 0 {
+        if !self.is_leaderless_learner() || !self.is_intact() || !is_synced || term == 0 || self.is_mixed {
             return;
         }
         let (msg_type, index, log_term) = (MessageType::MsgRequestPreVote, self.last_index(), self.last_term());

@@ -48,11 +48,12 @@ const KINDS: [(u8, MessageType); 13] = [
 ];
 
 impl Message {
-    pub(super) fn from_raft(message: eraftpb::Message) -> Message {
+    /// For a transport with another encoding, which must have validated the message.
+    pub fn from_raft(message: eraftpb::Message) -> Message {
         Message(message)
     }
 
-    pub(super) fn into_raft(self) -> eraftpb::Message {
+    pub fn into_raft(self) -> eraftpb::Message {
         self.0
     }
 
@@ -73,16 +74,26 @@ impl Message {
         self.0.get_msg_type() == MessageType::MsgAppend
     }
 
+    /// Whether it forwards entries to the leader. Only etcd's peer protocol has such messages.
+    pub fn is_proposal(&self) -> bool {
+        self.0.get_msg_type() == MessageType::MsgPropose
+    }
+
+    pub(crate) fn into_entries(self) -> impl Iterator<Item = Entry> {
+        self.0.entries.into_iter().map(convert::log_entry)
+    }
+
     /// Whether it carries log entries. A ReadIndex message uses the same field for its context.
     pub fn has_entries(&self) -> bool {
         !matches!(self.0.get_msg_type(), MessageType::MsgReadIndex | MessageType::MsgReadIndexResp)
             && !self.0.entries.is_empty()
     }
 
-    /// Whether this follower message makes no promise, so that it need not wait for the disk: a heartbeat response or a
-    /// ReadIndex request.
+    /// Whether this follower message makes no promise, so that it need not wait for the disk: a heartbeat response, a
+    /// ReadIndex request or a proposal.
     pub fn promises_nothing(&self) -> bool {
         matches!(self.0.get_msg_type(), MessageType::MsgHeartbeatResponse | MessageType::MsgReadIndex)
+            || self.is_proposal()
     }
 
     /// Whether this leader message is useful without the newest commit index: an append, a heartbeat, or a request to

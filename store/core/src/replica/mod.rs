@@ -15,6 +15,7 @@ mod log_recovery;
 mod log_transfer;
 mod loss;
 mod message;
+mod mixed;
 mod snapshot_request;
 mod start;
 mod store;
@@ -26,6 +27,7 @@ pub use crate::compat::in_replica::*;
 pub use crate::log::Progress;
 pub use bootstrap::{bootstrap_entry_data, change_entry_data, first_group};
 pub use clock::ELECTION_TICKS_MAX;
+pub use convert::{etcd_change, etcd_change_data, log_entry, raft_entry};
 pub use database_repair::DatabaseState;
 pub use departure::Departure;
 pub use fetch::{LOG_READS_MAX, LogRange};
@@ -129,6 +131,7 @@ pub struct Replica {
     repair: database_repair::DatabaseRepair,
     log_recovery: log_recovery::LogRecovery,
     cursors: unsynced::Cursors,
+    is_mixed: bool,
 }
 
 impl Replica {
@@ -177,6 +180,7 @@ impl Replica {
             repair: database_repair::DatabaseRepair::default(),
             log_recovery: log_recovery::LogRecovery::default(),
             cursors: unsynced::Cursors::new(applied),
+            is_mixed: false,
         };
         replica.clock.draw_timeout(&mut replica.node.raft);
         // As in etcd, a starting member waits only for the random part of the timeout plus one tick before it
@@ -500,8 +504,10 @@ impl Replica {
         self.commits.send(&mut self.node);
         let mut ready = self.node.ready();
         let (mut messages, mut messages_after) = (ready.take_messages(), ready.take_persisted_messages());
-        self.announcements.withhold(&self.node.raft, &mut messages);
-        self.announcements.withhold(&self.node.raft, &mut messages_after);
+        if !self.is_mixed {
+            self.announcements.withhold(&self.node.raft, &mut messages);
+            self.announcements.withhold(&self.node.raft, &mut messages_after);
+        }
         self.log_reports.report_ahead(&self.node.raft, &mut messages);
         messages.iter_mut().chain(&mut messages_after).for_each(|message| self.annotate(message));
         let is_own = |message: &raft::eraftpb::Message| message.from == self.id();
@@ -513,10 +519,10 @@ impl Replica {
         let hard_state = ready.hs().map(convert::hard_state);
         let stored = self.node.raft.raft_log.store.hard_state();
         let term_moved = hard_state.is_some_and(|now| now.term != stored.term || now.vote != stored.vote);
-        let entries: Vec<Entry> = ready.take_entries().into_iter().map(convert::entry).collect();
+        let entries: Vec<Entry> = ready.take_entries().into_iter().map(convert::log_entry).collect();
         let snapshot = (!ready.snapshot().is_empty()).then(|| convert::snapshot_meta(ready.snapshot()));
         let database = self.repair.accepted.take().filter(|_| snapshot.is_none());
-        let committed = ready.take_committed_entries().into_iter().map(convert::entry).collect();
+        let committed = ready.take_committed_entries().into_iter().map(convert::log_entry).collect();
         let reads = ready
             .take_read_states()
             .into_iter()

@@ -115,7 +115,7 @@ impl LogStore {
     /// The entry of a change that is not applied. `None` if the log cannot be read; raft will notice that itself.
     pub fn change_at(&self, index: Index) -> Option<Entry> {
         match self.memory_at(index) {
-            Some(entry) => Some(convert::entry(entry.clone())),
+            Some(entry) => Some(convert::log_entry(entry.clone())),
             None => self.reader.entries(index, index + 1, u64::MAX).ok()?.pop(),
         }
     }
@@ -224,7 +224,7 @@ impl LogStore {
 
     /// The entries of this range, up to the first that is not in memory.
     pub fn in_memory(&self, range: RangeInclusive<Index>) -> impl Iterator<Item = Entry> {
-        range.map_while(|index| self.memory_at(index).cloned().map(convert::entry))
+        range.map_while(|index| self.memory_at(index).cloned().map(convert::log_entry))
     }
 
     fn memory_first(&self) -> Index {

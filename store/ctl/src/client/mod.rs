@@ -32,6 +32,7 @@ use tonic::transport::Channel;
 use quorate_api::admin::admin_client::AdminClient;
 use quorate_api::admin::backup_client::BackupClient;
 use quorate_api::admin::history_client::HistoryClient;
+use quorate_api::admin::migration_client::MigrationClient;
 use quorate_api::admin::recovery_client::RecoveryClient;
 use quorate_api::admin::standby_client::StandbyClient;
 use quorate_api::admin::usage_client::UsageClient;
@@ -174,6 +175,7 @@ clients! {
     lock, LockClient;
     election, ElectionClient;
     health, HealthClient;
+    migration, MigrationClient;
     recovery, RecoveryClient;
     standby, StandbyClient;
     backup, BackupClient;

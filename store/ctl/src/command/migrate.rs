@@ -1,12 +1,13 @@
-//! `migrate check` examines a cluster before a migration to Quorate. Without `check`, `migrate` is etcdutl's command for a data directory
-//! of another version, which Quorate does not need.
+//! `migrate check` examines a cluster before or during a migration to Quorate, and `migrate finalize` ends a rolling one. Without either,
+//! `migrate` is etcdutl's command for a data directory of another version, which Quorate does not need.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use quorate_api::Error as ApiError;
-use quorate_api::admin::StandbyStatusRequest;
+use quorate_api::admin::migration_member::Hash;
 use quorate_api::admin::standby_state::Phase;
+use quorate_api::admin::{FinalizeRequest, MigrationStatus, MigrationStatusRequest, StandbyStatusRequest};
 use quorate_api::etcdserverpb as pb;
 use tokio::time::{Instant, timeout};
 
@@ -22,6 +23,8 @@ use crate::render::standby::{Examined, V2};
 pub const DETAILS: &str = "\
 check reads the version, size, authentication, alarms and v2 keys of the cluster at --endpoints, and estimates how long a migration takes.
 It makes the checks of a promotion on each endpoint, so list all members. It changes nothing.
+If an endpoint is a Quorate member of a mixed cluster, it shows instead what each member runs, whether the hashes agree, and what is left to do.
+finalize ends a rolling migration when all members run Quorate. It enables all features, and etcd can no longer be a member.
 The flags are those of etcdutl's migrate, which only prints an alternative.";
 
 pub const FLAGS: &[Flag] = &[
@@ -42,8 +45,54 @@ pub fn run(_: &Context) -> Result<(), Error> {
     Err(Error::NotOffline(UNSUPPORTED))
 }
 
-/// Fails after the report if the cluster cannot be a source.
+/// A client for one endpoint that does not retry.
+fn member_at(context: &Context, endpoint: &str) -> Failover {
+    let options = Options { endpoints: vec![endpoint.to_owned()], ..context.settings.client.clone() };
+    Failover::new(options, context.settings.command_timeout).retrying_for(Duration::ZERO)
+}
+
+/// The first endpoint that runs Quorate, preferably a voter, with its status. etcd lacks the service.
+async fn find_quorate(context: &Context) -> Option<(Failover, MigrationStatus)> {
+    let mut learner = None;
+    for endpoint in &context.settings.client.endpoints {
+        let member = member_at(context, endpoint);
+        let Ok(status) = migration_status(&member, false).await else { continue };
+        if member_status(&member).await.is_ok_and(|status| !status.is_learner) {
+            return Some((member, status));
+        }
+        learner = Some((member, status));
+    }
+    learner
+}
+
+async fn migration_status(member: &Failover, compare_hashes: bool) -> Result<MigrationStatus, Error> {
+    let request = MigrationStatusRequest { compare_hashes };
+    member.call(&request, |client, request| async move { client.migration().status(request).await }).await
+}
+
+pub(super) async fn finalize(context: &Context) -> Result<(), Error> {
+    // Without a Quorate member, the first endpoint gives the error.
+    let first = || member_at(context, context.settings.client.endpoints.first().map_or("", String::as_str));
+    let member = find_quorate(context).await.map_or_else(first, |(member, _)| member).waiting_longer(HASH_TIMEOUT);
+    let finalized = member
+        .call(&FinalizeRequest {}, |client, request| async move {
+            client.migration().finalize(request).await.map_err(|status| match status.code() {
+                tonic::Code::Unimplemented => {
+                    tonic::Status::failed_precondition("cannot finalize the cluster: no endpoint runs Quorate")
+                }
+                _ => status,
+            })
+        })
+        .await?;
+    context.print(&finalized)
+}
+
+/// Fails after the report if the cluster cannot be a source, or if the members of a mixed cluster differ.
 pub async fn check(context: &Context) -> Result<(), Error> {
+    let quorate = find_quorate(context).await;
+    if let Some((member, MigrationStatus { is_mixed: true, .. })) = quorate {
+        return check_mixed(context, member).await;
+    }
     let status =
         context.read(async |client| client.maintenance().status(pb::StatusRequest {}).await).await?.into_inner();
     let members =
@@ -61,6 +110,7 @@ pub async fn check(context: &Context) -> Result<(), Error> {
         _ => V2::NotServed,
     };
     let mut examined = Examined {
+        runs_quorate: quorate.is_some(),
         promotion_problems: Vec::new(),
         promotion_notes: Vec::new(),
         members: members.get_ref().members.len(),
@@ -73,6 +123,43 @@ pub async fn check(context: &Context) -> Result<(), Error> {
     check_promotion(context, &mut examined).await?;
     context.print(&examined)?;
     if examined.obstacles().is_empty() { Ok(()) } else { Err(Error::Reported) }
+}
+
+async fn check_mixed(context: &Context, member: Failover) -> Result<(), Error> {
+    let mut status = migration_status(&member.waiting_longer(HASH_TIMEOUT), true).await?;
+    let differences = differences(context).await;
+    let is_equal = differences.is_empty() && status.members.iter().all(|member| member.hash() != Hash::Different);
+    status.remaining.splice(0..0, differences);
+    context.print(&status)?;
+    if is_equal { Ok(()) } else { Err(Error::Reported) }
+}
+
+/// Finds what HashKV misses: a member that has skipped the newest write, or a change of the users. AuthStatus is linearizable, so each
+/// endpoint's counters must lie between those of the first endpoint before and after.
+async fn differences(context: &Context) -> Vec<String> {
+    let counters = async |endpoint: &str| {
+        let member = member_at(context, endpoint);
+        let call = member
+            .call(&pb::AuthStatusRequest {}, |client, request| async move { client.auth().auth_status(request).await });
+        let status = call.await.ok()?;
+        Some([status.header?.revision.unsigned_abs(), status.auth_revision])
+    };
+    let (mut found, mut first) = (Vec::new(), None);
+    for endpoint in &context.settings.client.endpoints {
+        let Some(own) = counters(endpoint).await else { continue };
+        let Some((other, before)) = first.replace((endpoint, own)) else { continue };
+        let Some(after) = counters(other).await else { continue };
+        first = Some((other, after));
+        for (at, name) in ["revision", "auth revision"].into_iter().enumerate() {
+            found.extend((!(before[at]..=after[at]).contains(&own[at])).then(|| {
+                format!(
+                    "{endpoint} has {name} {}, but {other} has {}: replace the members that differ from the majority",
+                    own[at], after[at]
+                )
+            }));
+        }
+    }
+    found
 }
 
 /// Makes the checks that a standby makes of its source before it fences it.
@@ -92,7 +179,7 @@ async fn check_promotion(context: &Context, examined: &mut Examined) -> Result<(
     let (mut members, mut hashes, mut first_list) = (BTreeSet::new(), BTreeMap::new(), None);
     for endpoint in &settings.client.endpoints {
         let options = Options { endpoints: vec![endpoint.clone()], ..settings.client.clone() };
-        let member = Failover::new(options.clone(), settings.command_timeout).retrying_for(Duration::ZERO);
+        let member = member_at(context, endpoint);
         let Ok(pb::StatusResponse { header: Some(header), is_learner: false, .. }) = member_status(&member).await
         else {
             notes.push(format!("{endpoint} was not checked, because it is down or is a learner"));

@@ -97,6 +97,7 @@ pub async fn run(action: Action, context: &Context) -> Result<(), Error> {
         Action::Doctor => doctor::run(context).await,
         Action::HashKv => hashkv::run(context),
         Action::Migrate if context.args() == ["check"] => migrate::check(context).await,
+        Action::Migrate if context.args() == ["finalize"] => migrate::finalize(context).await,
         Action::Migrate => migrate::run(context),
         Action::Promote => standby::promote(context).await,
         Action::StandbyStatus => standby::status(context).await,

@@ -9,6 +9,7 @@ use super::metrics::{Metrics, label};
 use super::probe::{Probe, Responses, SELF_REPAIR, Silence, members};
 use super::report::Report;
 use super::report::Severity::{Error, Note, Warning};
+use crate::render::migration;
 
 /// etcd rejects proposals when a member's applied index is this far behind its commit index.
 const LAG_ENTRIES_MAX: u64 = 5_000;
@@ -60,6 +61,15 @@ pub(super) fn run(probes: &[Probe], now: f64, report: &mut Report) {
     }
     agreement(&responding().map(|one| &one.status).collect::<Vec<_>>(), report);
     membership(members, probes, report);
+    if let Some(status) = responding().find_map(|one| one.migration.as_ref()) {
+        let runs = status.members.iter().map(|member| format!("{} runs {}", member.name, migration::server(member)));
+        let finding = format!(
+            "the cluster is mixed, so self-repair and other features are off: {}",
+            runs.collect::<Vec<_>>().join(", ")
+        );
+        let next = status.remaining.first().map_or(migration::FINALIZE, String::as_str);
+        report.add(Note, "migration", finding, format!("{next}. `quoratectl migrate check` compares the hashes"));
+    }
 }
 
 fn status(name: &str, Responses { status, read, .. }: &Responses, committed: u64, report: &mut Report) {
@@ -349,8 +359,13 @@ mod tests {
     /// The checks that report something about the only member of a cluster, other than its being alone.
     fn found(metrics: &str) -> Vec<&'static str> {
         let status = StatusResponse { header: Some(ResponseHeader::default()), leader: 1, ..StatusResponse::default() };
-        let responses =
-            Responses { status, members: Vec::new(), read: Ok(()), metrics: Ok(Metrics(metrics.replace("; ", "\n"))) };
+        let responses = Responses {
+            status,
+            migration: None,
+            members: Vec::new(),
+            read: Ok(()),
+            metrics: Ok(Metrics(metrics.replace("; ", "\n"))),
+        };
         let mut report = Report::default();
         run(&[Probe { endpoint: "a:1".to_owned(), responses: Ok(responses) }], 1000.0, &mut report);
         report.findings.iter().map(|finding| finding.check).collect()

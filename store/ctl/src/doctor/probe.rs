@@ -2,6 +2,7 @@
 
 use std::time::Duration;
 
+use quorate_api::admin::{MigrationStatus, MigrationStatusRequest};
 use quorate_api::etcdserverpb::{Member, MemberListRequest, RangeRequest, StatusRequest, StatusResponse};
 use tokio::time::{Instant, timeout_at};
 use tonic::Status;
@@ -40,6 +41,8 @@ pub(super) struct Responses {
     pub members: Vec<Member>,
     pub read: Result<(), String>,
     pub metrics: Result<Metrics, String>,
+    /// Only from a Quorate member of a mixed cluster.
+    pub migration: Option<MigrationStatus>,
 }
 
 impl Probe {
@@ -81,7 +84,9 @@ pub(super) async fn run(options: &Options, endpoint: String, timeout: Duration) 
         };
     let (mut maintenance, mut cluster, mut kv) = (client.maintenance(), client.cluster(), client.kv());
     let deadline = Instant::now() + timeout;
-    let (status, members, read, metrics) = tokio::join!(
+    let mut migration = client.migration();
+    let (migration, status, members, read, metrics) = tokio::join!(
+        call(deadline, migration.status(MigrationStatusRequest { compare_hashes: false })),
         call(deadline, maintenance.status(StatusRequest {})),
         call(deadline, cluster.member_list(MemberListRequest { linearizable: false })),
         call(deadline, kv.range(RangeRequest { key: "health".into(), count_only: true, ..RangeRequest::default() })),
@@ -98,6 +103,7 @@ pub(super) async fn run(options: &Options, endpoint: String, timeout: Duration) 
     };
     let responses = Responses {
         status,
+        migration: migration.ok().filter(|status| status.is_mixed),
         members: members.map(|list| list.members).unwrap_or_default(),
         read: read
             .map(drop)

@@ -8,6 +8,7 @@ pub mod endpoint;
 pub mod kv;
 pub mod lease;
 pub mod member;
+pub(crate) mod migration;
 pub mod snapshot;
 pub(crate) mod standby;
 pub mod table;

@@ -15,7 +15,7 @@ const SEED_BYTES_PER_SECOND: u64 = 45_000_000;
 const QUOTA_DEFAULT_BYTES: i64 = 2 << 30;
 
 /// Appends a line for each value that is not empty.
-fn lines<const N: usize>(out: &mut Vec<u8>, lines: [(&str, String); N]) {
+pub(super) fn lines<const N: usize>(out: &mut Vec<u8>, lines: [(&str, String); N]) {
     for (name, value) in lines.into_iter().filter(|(_, value)| !value.is_empty()) {
         out.extend_from_slice(format!("{name}: {value}\n").as_bytes());
     }
@@ -185,6 +185,7 @@ pub enum V2 {
 
 /// The result of `migrate check`.
 pub struct Examined {
+    pub runs_quorate: bool,
     pub status: pb::StatusResponse,
     pub members: usize,
     pub leases: usize,
@@ -247,6 +248,17 @@ impl Examined {
         }
     }
 
+    /// Mirrors the server's list of releases.
+    fn rolling_update(&self) -> &'static str {
+        match (self.minor(), self.status.version.split('.').nth(2).and_then(|patch| patch.parse::<u32>().ok())) {
+            _ if self.runs_quorate => "not needed: the cluster runs Quorate, and is not mixed",
+            (Some(6), Some(14..)) | (Some(7), Some(1..)) => {
+                "possible, without downtime, if all members run this release. If it has begun, add a Quorate member to --endpoints"
+            }
+            _ => "not possible: it needs etcd 3.6.14, 3.7.1 or a later patch release",
+        }
+    }
+
     /// The expected seconds for converting a data directory, and for seeding a standby.
     fn seconds(&self) -> (u64, u64) {
         let (file, in_use) = (self.status.db_size.unsigned_abs(), self.status.db_size_in_use.unsigned_abs());
@@ -272,6 +284,7 @@ impl Render for Examined {
                 ("Leases", self.leases.to_string()),
                 ("Authentication", if self.is_auth_enabled { "enabled" } else { "disabled" }.to_owned()),
                 ("v2 store", self.v2().to_owned()),
+                ("Rolling update", self.rolling_update().to_owned()),
                 ("Swapping the binary", format!("about {convert} s of downtime for the conversion, plus the restart")),
                 ("Seeding a standby", format!("about {seed} s, without downtime")),
             ],
@@ -292,6 +305,7 @@ impl Render for Examined {
             .always("leases", self.leases)
             .always("auth_enabled", self.is_auth_enabled)
             .text("v2_store", self.v2())
+            .text("rolling_update", self.rolling_update())
             .always("convert_seconds", convert)
             .always("seed_seconds", seed)
             .list("notes", strings(self.notes()))

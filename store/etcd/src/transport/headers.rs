@@ -22,11 +22,13 @@ pub struct Identity {
     pub version: Version,
     /// A peer that has missed this member's addition responds at these.
     pub peer_urls: Vec<String>,
+    /// `--max-learners`, which becomes part of each membership change that this member receives.
+    pub learners_max: u32,
 }
 
 impl Identity {
     /// The headers of every request and response.
-    pub(super) fn headers(&self) -> HeaderMap {
+    pub fn headers(&self) -> HeaderMap {
         let values = [
             (CLUSTER, format!("{:x}", self.cluster_id)),
             (SENDER, format!("{:x}", self.member_id)),
@@ -39,9 +41,24 @@ impl Identity {
         values.into_iter().map(header).collect()
     }
 
+    /// Whether a request names this member and its cluster, as every request of this transport does.
+    pub fn is_receiver(&self, headers: &HeaderMap) -> bool {
+        self.is_same_cluster(headers) && id(headers, RECEIVER) == Some(self.member_id)
+    }
+
+    /// Whether the headers name another cluster. etcd omits the header in some requests.
+    pub fn is_other_cluster(&self, headers: &HeaderMap) -> bool {
+        cluster_id(headers).is_some_and(|id| id != self.cluster_id)
+    }
+
     pub(super) fn is_same_cluster(&self, headers: &HeaderMap) -> bool {
         id(headers, CLUSTER) == Some(self.cluster_id)
     }
+}
+
+/// The cluster that a request or a response names.
+pub fn cluster_id(headers: &HeaderMap) -> Option<u64> {
+    id(headers, CLUSTER)
 }
 
 /// The hexadecimal ID in a header.

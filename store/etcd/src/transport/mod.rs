@@ -1,4 +1,4 @@
-//! etcd's Raft transport over HTTP/1.1, for a raft-rs node.
+//! etcd's Raft transport over HTTP/1.1.
 //!
 //! The receiver dials: a member requests two endless responses from each peer (`reader`), and writes its own messages to those that the
 //! peer has requested (`writer`). Without such a stream, it posts each message. A snapshot is one request, with the database after the
@@ -14,25 +14,35 @@ mod writer;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::io;
+use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use bytes::Bytes;
 use futures::stream::BoxStream;
+use http::{Request, Response};
 use http_body_util::combinators::UnsyncBoxBody;
 use quorate_core::log::MemberId;
-use raft::eraftpb::{self, MessageType};
+use quorate_core::replica;
+use raft::eraftpb::MessageType;
 use tokio::io::{AsyncRead, AsyncWrite};
+use tokio::sync::Semaphore;
 use tokio_util::task::AbortOnDropHandle;
 
 use crate::codec::{self, Stream};
 use crate::message::{self, Message};
-pub use headers::Identity;
+pub use client::{body, fetch};
+pub use headers::{Identity, cluster_id};
 use writer::Writer;
+
+/// Concurrent requests to one peer, each on a separate connection.
+const CALLS_MAX: usize = 32;
+/// The prefix that makes the context of a peer's ReadIndex request unique.
+const READ_NUMBER_BYTES: usize = 8;
 
 /// The body of a request or a response.
 pub type Body = UnsyncBoxBody<Bytes, io::Error>;
-/// The bytes of etcd's database file. It has no checksum, so an incomplete one must end with an error.
-pub type Database = BoxStream<'static, io::Result<Bytes>>;
+/// The bytes of a body. etcd's database file has no checksum, so an incomplete one must end with an error.
+pub type Chunks = BoxStream<'static, io::Result<Bytes>>;
 
 /// The member that uses the transport.
 pub trait Host: Send + Sync + 'static {
@@ -40,16 +50,18 @@ pub trait Host: Send + Sync + 'static {
 
     /// Connects to a peer URL, with TLS if its scheme needs that.
     fn connect(&self, url: &str) -> impl Future<Output = io::Result<Self::Connection>> + Send;
-    /// Must not block. It may drop the message.
-    fn receive(&self, message: eraftpb::Message);
+    /// Passes the message to Raft.
+    fn receive(&self, message: replica::Message) -> impl Future<Output = ()> + Send;
     /// Stores the database, and then passes the message to Raft.
     fn receive_snapshot(
         &self,
-        message: eraftpb::Message,
-        database: Database,
+        message: replica::Message,
+        database: Chunks,
     ) -> impl Future<Output = io::Result<()>> + Send;
     /// A message to this member may have been lost.
     fn report_unreachable(&self, id: MemberId);
+    /// Whether this member reads a peer's stream.
+    fn report_connection(&self, id: MemberId, is_connected: bool);
     /// A peer has applied the removal of this member.
     fn report_removal(&self, by: MemberId);
 }
@@ -88,6 +100,8 @@ pub struct Transport<H> {
 struct Local<H> {
     identity: Identity,
     host: H,
+    /// The number of ReadIndex requests that were received.
+    reads: AtomicU64,
 }
 
 #[derive(Default)]
@@ -101,7 +115,14 @@ struct Peer {
     urls: Vec<String>,
     appends: Writer,
     others: Writer,
+    calls: Arc<Calls>,
     _readers: Vec<AbortOnDropHandle<()>>,
+}
+
+/// The connections for a peer's other routes.
+struct Calls {
+    permits: Semaphore,
+    idle: Mutex<Vec<client::Session>>,
 }
 
 impl Peer {
@@ -112,6 +133,7 @@ impl Peer {
             urls: urls.to_vec(),
             appends: Writer::start(client(), Stream::Appends),
             others: Writer::start(client(), Stream::Others),
+            calls: Arc::new(Calls { permits: Semaphore::new(CALLS_MAX), idle: Mutex::default() }),
             _readers: Stream::ALL.into_iter().filter(|_| !urls.is_empty()).map(read).collect(),
         }
     }
@@ -123,7 +145,7 @@ impl Peer {
 
 impl<H: Host> Transport<H> {
     pub fn new(identity: Identity, host: H) -> Transport<H> {
-        Transport { local: Arc::new(Local { identity, host }), members: Mutex::default() }
+        Transport { local: Arc::new(Local { identity, host, reads: AtomicU64::new(0) }), members: Mutex::default() }
     }
 
     /// Connects to these members, by their peer URLs, and disconnects from the former ones. Call it within a Tokio runtime.
@@ -145,10 +167,14 @@ impl<H: Host> Transport<H> {
     ///
     /// # Errors
     /// etcd must not receive this message.
-    pub fn send(&self, message: eraftpb::Message) -> Result<(), Error> {
-        let message = Message::from_raft(message)?;
+    pub fn send(&self, message: replica::Message) -> Result<(), Error> {
+        let mut message = Message::from_raft(message)?;
         if message.is(MessageType::MsgSnapshot) {
             return Err(Error::Snapshot);
+        }
+        if message.is(MessageType::MsgReadIndexResp) {
+            let context = &mut message.entries[0].data;
+            *context = context.slice(READ_NUMBER_BYTES.min(context.len())..);
         }
         let (to, stream) =
             (message.to, if message.is(MessageType::MsgAppend) { Stream::Appends } else { Stream::Others });
@@ -163,13 +189,32 @@ impl<H: Host> Transport<H> {
     ///
     /// # Errors
     /// The message is not a valid snapshot, or was not delivered.
-    pub async fn send_snapshot(&self, message: eraftpb::Message, database: Database) -> Result<(), Error> {
-        let message = Message::from_raft(message)?;
-        if !message.is(MessageType::MsgSnapshot) {
-            return Err(Error::Snapshot);
-        }
+    pub async fn send_snapshot(
+        &self,
+        message: replica::Message,
+        v2_store: Bytes,
+        database: Chunks,
+    ) -> Result<(), Error> {
+        let mut message = Message::from_raft(message)?;
+        message.snapshot.as_mut().ok_or(Error::Snapshot)?.data = v2_store;
         let urls = self.members().peers.get(&message.to).map(|peer| peer.urls.clone()).unwrap_or_default();
         client::Client::new(self.local.clone(), message.to, urls).post_snapshot(&message, database).await
+    }
+
+    /// Makes a request to a route outside `/raft`, and returns the response with any status. The caller limits the time.
+    ///
+    /// # Errors
+    /// No response has arrived.
+    pub async fn call(&self, to: MemberId, request: Request<Bytes>) -> Result<Response<Bytes>, Error> {
+        let peer = self.members().peers.get(&to).map(|peer| (peer.urls.clone(), peer.calls.clone()));
+        let (urls, calls) = peer.ok_or(Error::NoUrl(to))?;
+        let _permit = calls.permits.acquire().await;
+        let idle = || calls.idle.lock().unwrap_or_else(PoisonError::into_inner);
+        let session = idle().pop().unwrap_or_else(|| client::Session::new(urls));
+        let mut client = client::Client { local: self.local.clone(), peer: to, session };
+        let response = client.call(request).await;
+        idle().push(client.session);
+        response
     }
 
     fn members(&self) -> MutexGuard<'_, Members> {
@@ -179,19 +224,27 @@ impl<H: Host> Transport<H> {
 
 impl<H: Host> Local<H> {
     /// Validates a message that `sender` has delivered.
-    fn accept(&self, sender: MemberId, message: Message) -> Result<eraftpb::Message, Error> {
+    fn accept(&self, sender: MemberId, mut message: Message) -> Result<replica::Message, Error> {
         let Message { from, to, .. } = message;
         if to != self.identity.member_id || (from != sender && !message.is_forwarded()) {
             return Err(Error::Misdirected { sender, from, to });
         }
-        Ok(message.into_raft()?)
+        // Raft identifies a pending read by its context alone. etcd repeats contexts, which could confirm a read by an earlier round.
+        if message.is(MessageType::MsgReadIndex)
+            && let [context] = &mut message.entries[..]
+        {
+            let number: [u8; READ_NUMBER_BYTES] = self.reads.fetch_add(1, Ordering::Relaxed).to_be_bytes();
+            context.data = [&number[..], &context.data].concat().into();
+        }
+        Ok(message.into_raft(self.identity.learners_max)?)
     }
 
     /// Passes a message that came without a database to the host.
-    fn deliver(&self, sender: MemberId, message: Message) -> Result<(), Error> {
+    async fn deliver(&self, sender: MemberId, message: Message) -> Result<(), Error> {
         if message.is(MessageType::MsgSnapshot) {
             return Err(Error::Snapshot);
         }
-        self.accept(sender, message).map(|message| self.host.receive(message))
+        self.host.receive(self.accept(sender, message)?).await;
+        Ok(())
     }
 }

@@ -16,19 +16,24 @@ const RETRY_INTERVAL: Duration = Duration::from_millis(100);
 /// Never returns.
 pub(super) async fn run<H: Host>(mut client: Client<H>, stream: Stream) {
     let mut logged = String::new();
+    let report = |client: &Client<H>, is_connected| {
+        if stream == Stream::Others {
+            client.local.host.report_connection(client.peer, is_connected);
+        }
+    };
     loop {
         let ended = async {
             let response = client.open(stream).await?;
             logged.clear();
-            read(&client, stream, response).await
+            report(&client, true);
+            let ended = read(&client, stream, response).await;
+            report(&client, false);
+            ended
         };
-        if let Some(error) = ended.await.err().map(|error| error.to_string()).filter(|error| *error != logged) {
-            tracing::warn!(
-                peer = format!("{:x}", client.peer),
-                stream = stream.name(),
-                error,
-                "cannot read a peer's stream"
-            );
+        // The other stream fails for the same reason.
+        let error = ended.await.err().filter(|_| stream == Stream::Others).map(|error| error.to_string());
+        if let Some(error) = error.filter(|error| *error != logged) {
+            tracing::warn!(peer = format!("{:x}", client.peer), error, "cannot read a peer's stream");
             logged = error;
         }
         tokio::time::sleep(RETRY_INTERVAL).await;
@@ -41,7 +46,7 @@ async fn read<H: Host>(client: &Client<H>, stream: Stream, mut response: Incomin
     while let Some(frame) = in_time(response.frame()).await? {
         buffer.extend_from_slice(&frame?.into_data().unwrap_or_default());
         while let Some(message) = decoder.decode(&mut buffer)? {
-            client.local.deliver(client.peer, message)?;
+            client.local.deliver(client.peer, message).await?;
         }
     }
     Ok(())

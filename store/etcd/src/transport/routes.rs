@@ -14,7 +14,7 @@ use raft::eraftpb::MessageType;
 
 use super::client::{body, in_time};
 use super::headers::{self, RECEIVER, SENDER};
-use super::{Body, Database, Error, Host, Peer, Transport};
+use super::{Body, Chunks, Error, Host, Peer, Transport};
 use crate::codec::{self, Decoder, FRAME_BYTES_MAX, Stream};
 use crate::message::Message;
 
@@ -95,16 +95,16 @@ impl<H: Host> Transport<H> {
         Ok(peers.entry(sender).or_insert_with(|| Peer::start(&self.local, sender, &[])).writer(stream).attach())
     }
 
-    async fn receive_message(&self, sender: MemberId, mut content: Database) -> Result<(), Error> {
+    async fn receive_message(&self, sender: MemberId, mut content: Chunks) -> Result<(), Error> {
         let mut buffer = BytesMut::new();
         while let Some(chunk) = content.next().await {
             buffer.extend_from_slice(&chunk?);
             codec::within(buffer.len() as u64, FRAME_BYTES_MAX, "bytes")?;
         }
-        self.local.deliver(sender, Message::decode(buffer.freeze()).map_err(codec::Error::from)?)
+        self.local.deliver(sender, Message::decode(buffer.freeze()).map_err(codec::Error::from)?).await
     }
 
-    async fn receive_snapshot(&self, sender: MemberId, mut content: Database) -> Result<(), Error> {
+    async fn receive_snapshot(&self, sender: MemberId, mut content: Chunks) -> Result<(), Error> {
         let (mut decoder, mut buffer) =
             (Decoder::new(Stream::Others, sender, self.local.identity.member_id), BytesMut::new());
         let message = loop {
@@ -122,7 +122,7 @@ impl<H: Host> Transport<H> {
 }
 
 /// The chunks of a body. It fails if the caller stalls.
-fn chunks(content: Body) -> Database {
+fn chunks(content: Body) -> Chunks {
     let next = async |mut content: Body| match in_time(content.frame()).await {
         Ok(Some(frame)) => Ok(Some((frame?.into_data().unwrap_or_default(), content))),
         Ok(None) => Ok(None),

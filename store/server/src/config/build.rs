@@ -118,6 +118,7 @@ impl Config {
             catch_up_adapts: !values.is_set("catch-up-bytes-per-second"),
             scrub_interval: Some(values.duration("scrub-interval")).filter(|interval| !interval.is_zero()),
             self_repair: values.bool("self-repair"),
+            mixed_cluster: values.bool("mixed-cluster"),
             history_retention: super::history::retention(&values),
             has_history_retention_flag: values.is_set("history-retention"),
             audit_log: super::history::audit_log(&values),

@@ -24,6 +24,9 @@ Usage:
   quorate dump-db COMMAND DATA-DIR [flags]
     Print the WAL or the database of a stopped member.
 
+  quorate revert-to-etcd --data-dir=DATA-DIR [--wal-dir=WAL-DIR]
+    Give the data directory of a stopped member of a mixed cluster back to etcd.
+
   quorate --version
     Show the version.
 

@@ -137,6 +137,8 @@ pub struct Config {
     /// Pause between two scrub passes; `None` disables the scrub.
     pub scrub_interval: Option<Duration>,
     pub self_repair: bool,
+    /// Whether the member may enter a cluster in which etcd runs.
+    pub(crate) mixed_cluster: bool,
     /// `None`: compacted history is swept immediately.
     pub history_retention: Option<HistoryRetention>,
     /// Distinguishes an age of 0 from a missing flag, which leaves the replicated retention unchanged.

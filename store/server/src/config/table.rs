@@ -515,6 +515,12 @@ pub const GROUPS: &[Group] = &[
                 "Replace a corrupt database or WAL from the other members. If false, a corrupt member raises the CORRUPT alarm, which stops all writes, or fails to start.",
             ),
             ours(
+                "mixed-cluster",
+                Bool,
+                "true",
+                "Continue in one cluster with members that run etcd. If false, a member that finds a running etcd exits without changing its data directory.",
+            ),
+            ours(
                 "replace-lost-member",
                 Text,
                 "",

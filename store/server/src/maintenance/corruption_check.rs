@@ -27,6 +27,7 @@ const CALL_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// Compares the hashes while this member is leader. Runs until the server stops.
 pub async fn watch(store: Store) {
+    store.peers().until_phase(peer::Phase::Finalized).await;
     let (mut comparison, mut disputes) = (Comparison::default(), store.health().disputes());
     let mut interval = tokio::time::interval(COMPARE_INTERVAL);
     interval.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);
@@ -45,6 +46,8 @@ pub async fn watch(store: Store) {
 /// Raises this member's own CORRUPT alarm after it found corruption that it does not repair, retrying until the alarm is
 /// applied. Runs until the server stops.
 pub async fn report_own_corruption(store: Store) {
+    // A member of a mixed cluster exits instead.
+    store.peers().until_phase(peer::Phase::Finalized).await;
     let (began, mut confession, mut changes) = (Instant::now(), CorruptionReport::default(), store.changes());
     while !store.is_stopping() {
         let now_ms = millis(began.elapsed());

@@ -83,6 +83,9 @@ pub(super) fn build(
     if let Some(traces) = &traces {
         peers.trace_into(traces.clone());
     }
+    if let Some(mixed) = &member.mixed {
+        peers.start_mixed(mixed.has_promised);
+    }
     peers.update(&membership);
     metrics.server.identify(identity.member_id, identity.cluster_id);
     let limits = match &member.limits {
@@ -197,6 +200,7 @@ impl Status {
             compact_revision: machine.compact_revision(),
             feature_level: machine.feature_level(),
             downgrade: machine.downgrade().cloned(),
+            etcd: machine.etcd().cloned(),
             is_downgradable: false,
             alarms: machine.alarms().clone(),
             db_size_in_use: machine.size_in_use_bytes(),

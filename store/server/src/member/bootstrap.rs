@@ -9,7 +9,7 @@ use quorate_api::admin;
 use quorate_core::log::MemberId;
 use quorate_core::membership::{self, Membership};
 
-use super::{Error, discovery, lifecycle, query_peers};
+use super::{Error, discovery, join, lifecycle, query_peers};
 use crate::config::{BootstrapMode, Config, InitialMember, Url, url::Scheme};
 use crate::net::tls::Plane;
 use crate::storage::datadir::Directory;
@@ -87,7 +87,15 @@ pub async fn found(
     let own = ids.by_name(&config.name).expect("validation ensures that this member is in the list");
     let (began, mut warnings) = (Instant::now(), RateLimit::default());
     loop {
-        let known = configurations_of_peers(config, members, tls, directory, own.id).await?;
+        let responses = configurations_of_peers(config, members, tls, directory, own.id).await?;
+        let known = &responses.configurations;
+        // etcd has bootstrapped the cluster with this member, which therefore gets the first entries from the leader.
+        if let Some(newest) =
+            known.first().filter(|newest| newest.cluster_id == ids.cluster_id && !responses.of_etcd.is_empty())
+            && let Some(listed) = newest.members.iter().find(|member| member.id == own.id)
+        {
+            return join::bind(config, &responses, newest, listed, directory);
+        }
         // This member was removed, so the directory would store an ID that the cluster never accepts again.
         let lacks_member = |newest: &admin::Configuration| {
             newest.cluster_id == ids.cluster_id
@@ -97,7 +105,7 @@ pub async fn found(
         if known.first().is_some_and(lacks_member) {
             return Err(Error::NotAdded { urls: own.peer_urls.join(","), cluster: ids.cluster_id });
         }
-        let Some(cluster) = expecting(&known, (ids.cluster_id, own.id), &own.peer_urls) else { break };
+        let Some(cluster) = expecting(known, (ids.cluster_id, own.id), &own.peer_urls) else { break };
         let error = Error::Expected { cluster, urls: own.peer_urls.join(",") };
         // A cluster may be replaced in place by one with another token, one member at a time.
         let has_run = |member: &admin::Member| {
@@ -126,14 +134,14 @@ async fn configurations_of_peers(
     tls: Option<&Plane>,
     directory: &Directory,
     own: MemberId,
-) -> Result<Vec<admin::Configuration>, Error> {
+) -> Result<query_peers::Replies, Error> {
     // After a power failure, a member with data starts listening later than members that lost their data.
     let deadline = Instant::now() + QUERY_TIMEOUT;
     loop {
         let responses = query_peers::ask(config, members, tls, QUERY_TIMEOUT).await;
         query_peers::ensure_first_start(config, directory, &responses, own)?;
         if responses.failures.is_empty() || Instant::now() >= deadline {
-            return Ok(responses.configurations);
+            return Ok(responses);
         }
         tokio::time::sleep(QUERY_TIMEOUT / 10).await;
     }

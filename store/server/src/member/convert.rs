@@ -1,4 +1,4 @@
-//! Converts etcd's data directory before the member opens it, once the cluster has left etcd (`etcd::conversion`).
+//! Converts etcd's data directory before the member opens it, for a mixed cluster or once the cluster has left etcd (`etcd::conversion`).
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -13,15 +13,18 @@ use tokio::task::JoinSet;
 
 use super::{Error, serve, wait};
 use crate::config::Config;
-use crate::etcd::conversion::{self, Conversion, Peer};
+use crate::etcd::conversion::{self, Conversion, Peer, Target};
+use crate::etcd::mixed::{self, Obstacle};
 use crate::net::tls::{self, Plane};
 use crate::peer::{self, Converting, Report};
-use crate::storage::datadir::{self, Directory, EtcdDirectory, Fork};
+use crate::storage::datadir::{self, Directory, EtcdDirectory, Mixed};
 use crate::sys::pinned_dir::UserPath;
 use crate::sys::rate_limit::RateLimit;
 
 /// How long the other members may take to stop. etcd first transfers leadership, for up to 7 s.
 const STOP_TIMEOUT: Duration = Duration::from_secs(10);
+/// How long a swap waits for the members that do not respond. They may be starting as members of a mixed cluster.
+const START_TIMEOUT: Duration = Duration::from_secs(5);
 /// Interval between checks of the other members.
 const POLL_INTERVAL: Duration = Duration::from_millis(250);
 
@@ -36,6 +39,7 @@ pub async fn if_etcd(config: &Config) -> Result<(), Error> {
     let prepare = async || {
         let config = config.clone();
         wait::on_thread(move || -> Result<Option<Conversion>, Error> {
+            datadir::finish_reversal(&config.data_dir, config.wal_dir.as_deref())?;
             let found = EtcdDirectory::find(&config.data_dir, config.wal_dir.as_deref())?;
             Ok(found.map(|directory| Conversion::prepare(directory, &config)).transpose()?)
         })
@@ -47,23 +51,35 @@ pub async fn if_etcd(config: &Config) -> Result<(), Error> {
     let own = Arc::new(conversion.as_peer(load_tls(config.peer_tls.as_ref())?));
     let listeners = serve::listen_for_peers(config).await?.into_iter();
     let mut listeners: JoinSet<()> = listeners.map(|(listener, is_tls)| own.clone().serve(listener, is_tls)).collect();
-    let fork = match config.force_new_cluster {
-        true => conversion.candidate().own_fork(),
-        false => await_quorum(config, &own, &conversion).await?,
+    let target = match config.force_new_cluster {
+        true => Target::Swap(conversion.candidate().own_fork()),
+        false => await_peers(config, &own, &conversion).await?,
     };
-    own.fork.get_or_init(|| fork);
+    match target {
+        Target::Swap(fork) => _ = own.fork.get_or_init(|| fork),
+        // No peer may count this member for a swap.
+        Target::Mixed(_) => listeners.shutdown().await,
+    }
     let config = config.clone();
-    wait::on_thread(move || conversion.run(&config, fork)).await?;
+    wait::on_thread(move || conversion.run(&config, &target)).await?;
     // The member binds the same addresses.
     listeners.shutdown().await;
     Ok(())
 }
 
-/// Reminds the administrator of etcd's files, which use disk space and contain old data.
-pub fn log_kept_files(directory: &Directory) {
+/// Reminds the administrator of etcd's files, which use disk space and contain old data. In a mixed cluster it removes them.
+///
+/// # Errors
+/// They cannot be removed.
+pub fn handle_kept_files(directory: &Directory) -> Result<(), datadir::Error> {
+    if directory.member().mixed.is_some() {
+        directory.discard_reversal()?;
+        return directory.remove_kept_files();
+    }
     for path in datadir::kept_files(directory) {
         tracing::info!(path = %path.user_path(), "etcd's files are kept only to undo the conversion; remove them when you no longer need that");
     }
+    Ok(())
 }
 
 fn load_tls(files: Option<&crate::config::tls::Files>) -> Result<Option<Plane>, Error> {
@@ -72,9 +88,10 @@ fn load_tls(files: Option<&crate::config::tls::Files>) -> Result<Option<Plane>, 
     Ok(Some(Plane::load(files, &[])?))
 }
 
-/// Waits until no peer runs etcd, and a quorum runs Quorate. Until then, etcd can be started on the directory again.
-async fn await_quorum(config: &Config, own: &Converting, conversion: &Conversion) -> Result<Fork, conversion::Error> {
-    let (mut etcd_since, mut limit) = (None, RateLimit::default());
+/// Waits until a peer runs an etcd that this member can join, or until none runs etcd and a quorum runs Quorate. Until then, etcd can be
+/// started on the directory again.
+async fn await_peers(config: &Config, own: &Converting, conversion: &Conversion) -> Result<Target, conversion::Error> {
+    let (started, mut etcd_since, mut limit) = (Instant::now(), None, RateLimit::default());
     loop {
         // A converted peer may have a URL that etcd has never known. What a peer reports at its URL takes precedence.
         let mut peers: BTreeMap<MemberId, Peer> =
@@ -88,16 +105,27 @@ async fn await_quorum(config: &Config, own: &Converting, conversion: &Conversion
                 .collect::<Vec<_>>()
                 .join(", ")
         };
-        let (now, members) = (Instant::now(), names(&|peer| peer == Some(&Peer::Etcd)));
-        if !members.is_empty() {
+        let (now, members) = (Instant::now(), names(&|peer| matches!(peer, Some(Peer::Etcd(_)))));
+        if !members.is_empty() && !conversion.candidate().follows_swap(&peers) {
+            let obstacle = match admit(config, conversion, &peers) {
+                Ok(mixed) => return Ok(Target::Mixed(mixed)),
+                Err(obstacle) => obstacle,
+            };
             if now >= *etcd_since.get_or_insert(now) + STOP_TIMEOUT {
-                return Err(conversion::Error::PeersRunEtcd { members });
+                return Err(conversion::Error::PeersRunEtcd { members, reason: obstacle.to_string() });
             }
             if limit.allows(&members, now) {
-                tracing::warn!(members, "waiting for etcd to stop on the other members");
+                tracing::warn!(members, reason = %obstacle, "waiting for etcd to stop on the other members");
             }
         } else if let Some(fork) = conversion.candidate().fork(&peers) {
-            return Ok(fork);
+            let has_begun = peers.values().any(|peer| matches!(peer, Peer::Converted(_)));
+            if has_begun
+                || !config.mixed_cluster
+                || names(&|peer| peer.is_none()).is_empty()
+                || now >= started + START_TIMEOUT
+            {
+                return Ok(Target::Swap(fork));
+            }
         } else {
             etcd_since = None;
             let unreachable = names(&|peer| peer.is_none());
@@ -113,6 +141,22 @@ async fn await_quorum(config: &Config, own: &Converting, conversion: &Conversion
         }
         tokio::time::sleep(POLL_INTERVAL).await;
     }
+}
+
+/// Decides whether this member may continue next to the peers that run etcd.
+fn admit(config: &Config, conversion: &Conversion, peers: &BTreeMap<MemberId, Peer>) -> Result<Mixed, Obstacle> {
+    let mut running = Vec::new();
+    for member in conversion.peers() {
+        match peers.get(&member.id) {
+            Some(Peer::Etcd(versions)) => running.push((member.name.clone(), versions.clone())),
+            // etcd can be stopped to complete the swap. The members of a mixed cluster cannot take part in it.
+            Some(Peer::Converted(_)) if peers.values().any(Peer::is_etcd_itself) => {
+                return Err(Obstacle::Swapped(member.name.clone()));
+            }
+            Some(Peer::Converted(_) | Peer::Waiting { .. }) | None => {}
+        }
+    }
+    mixed::admit(config, &running)
 }
 
 /// What runs at a member's URLs; `None` if neither etcd nor a member of this cluster responds.
@@ -131,7 +175,7 @@ async fn probe(config: &Config, own: &Converting, member: &Member) -> Option<Pee
     let probes = FuturesUnordered::new();
     for url in &member.peer_urls {
         probes.push(quorate(url).left_future());
-        probes.push(peer::runs_etcd(tls, from, url).map(|runs| runs.then_some(Peer::Etcd)).right_future());
+        probes.push(peer::etcd_versions(tls, from, url).map(|versions| versions.map(Peer::Etcd)).right_future());
     }
     probes.filter_map(std::future::ready).next().await
 }

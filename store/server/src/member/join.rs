@@ -9,6 +9,7 @@ use quorate_api::admin;
 
 use super::{Error, comma_separated, query_peers};
 use crate::config::{Config, InitialMember, Url, url::Scheme};
+use crate::etcd::mixed;
 use crate::net::tls::Plane;
 use crate::storage::datadir::{Admission, Directory, Identity, Origin, Seed};
 
@@ -43,19 +44,21 @@ pub async fn join(
     let own = own.ok_or_else(|| Error::NotAdded { urls: comma_separated(urls), cluster: newest.cluster_id })?;
     query_peers::ensure_first_start(config, directory, &responses, own.id)?;
     check_list(members, newest).await?;
-    bind(config, newest, own, directory)
+    bind(config, &responses, newest, own, directory)
 }
 
 /// Binds the directory to a member of this configuration that has never run.
 pub(super) fn bind(
     config: &Config,
+    responses: &query_peers::Replies,
     newest: &admin::Configuration,
     own: &admin::Member,
     directory: &Directory,
 ) -> Result<(), Error> {
-    let identity = Identity::new(newest.cluster_id, own.id, &config.name);
+    let mixed = (!responses.of_etcd.is_empty()).then(|| mixed::admit(config, &responses.of_etcd)).transpose()?;
+    let identity = Identity { fork: responses.fork, ..Identity::new(newest.cluster_id, own.id, &config.name) };
     let seeds = newest.members.iter().cloned().map(Seed::from).collect();
-    directory.bind(&identity, Admission { origin: Origin::Admitted, members: seeds }, None)?;
+    directory.bind_as(&identity, Admission { origin: Origin::Admitted, members: seeds }, None, mixed)?;
     Ok(())
 }
 

@@ -87,10 +87,11 @@ pub enum Error {
     Discovery(#[from] discovery::Error),
     #[error(
         "cannot get the cluster configuration from the members of --initial-cluster: {failures}; start this \
-         member while they are running. It can only join Quorate members; see docs/migration.md to migrate from \
-         etcd"
+         member while they are running"
     )]
     NoPeer { failures: String },
+    #[error("cannot join a cluster of etcd: {0}")]
+    JoinEtcd(#[from] crate::etcd::mixed::Obstacle),
     #[error(
         "cluster {cluster:x} has no member with the peer URLs {urls}: add it first (`quoratectl member add`), or correct them in \
          --initial-cluster"
@@ -240,7 +241,7 @@ pub async fn run(mut config: Config, log: logging::Handle) -> Result<(), Error> 
         Ok(directory) => directory,
         Err(error) => return rejection::report(error, &config, log, stop).await,
     };
-    convert::log_kept_files(&directory);
+    convert::handle_kept_files(&directory)?;
     if let Some(tombstone) = directory.member().tombstone
         && !config.is_for_operator()
     {

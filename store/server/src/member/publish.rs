@@ -13,6 +13,7 @@ use quorate_core::standby::Step;
 use quorate_core::startup::{Attributes, Publication};
 
 use super::level;
+use crate::peer::Phase;
 use crate::standby::propose_step;
 use crate::state::call::Call;
 use crate::state::store::Store;
@@ -65,7 +66,7 @@ pub async fn publish(store: &Store, client_urls: &[String]) {
 /// Whether the cluster is new. One that was restored with users starts at the lowest level that protects them (`core/apply/adopt.rs`).
 fn lacks_initial_level(store: &Store) -> bool {
     match store.status().feature_level {
-        0 => true,
+        0 => !store.peers().is_mixed(),
         feature::USERS => {
             store.membership().members().all(|member| member.client_urls.is_empty() && member.disk_id.is_empty())
                 && level::of_new_cluster(store) > feature::USERS
@@ -106,6 +107,7 @@ pub struct Levels {
 /// Runs once the member has published its attributes and is serving. Starts the feature level tasks, and registers the
 /// disk id as soon as all members support that command.
 pub async fn follow_up(store: &Store, client_urls: &[String], levels: Levels) {
+    store.peers().until_phase(Phase::Finalized).await;
     if levels.raises {
         tokio::spawn(level::follow_versions(store.clone()));
     }

@@ -5,19 +5,22 @@
 use std::net::IpAddr;
 use std::time::Duration;
 
-use futures::StreamExt;
 use futures::stream::FuturesUnordered;
+use futures::{StreamExt, TryFutureExt};
 use quorate_api::admin;
 use quorate_core::startup;
+use quorate_etcd::release::Versions;
 
 use super::Error;
 use crate::config::{Config, InitialMember};
 use crate::net::tls::Plane;
-use crate::peer;
-use crate::storage::datadir::Directory;
+use crate::peer::{self, Report};
+use crate::storage::datadir::{Directory, Fork};
 
 /// How long to wait for a newer configuration after the first response.
 const GRACE_PERIOD: Duration = Duration::from_secs(1);
+/// How long a member has to respond to Quorate's protocol before etcd's is tried too.
+const ETCD_DELAY: Duration = Duration::from_millis(200);
 
 /// The responses of the other members.
 #[derive(Debug, Default)]
@@ -26,6 +29,15 @@ pub struct Replies {
     pub configurations: Vec<admin::Configuration>,
     /// The errors for the members that did not respond.
     pub failures: Vec<String>,
+    /// Set if the members were swapped from etcd. A new member belongs to the same timeline.
+    pub(crate) fork: Option<Fork>,
+    /// The members that have responded with etcd's protocol, by name. Empty if any has responded with Quorate's.
+    pub(crate) of_etcd: Vec<(String, Versions)>,
+}
+
+enum Reply {
+    Quorate(admin::Configuration, Option<Report>),
+    Etcd(admin::Configuration, (String, Versions)),
 }
 
 /// Queries all other members concurrently, and waits at most `timeout`.
@@ -34,16 +46,30 @@ pub async fn ask(config: &Config, members: &[InitialMember], tls: Option<&Plane>
     let mut asked: FuturesUnordered<_> = others.map(|member| ask_one(member, tls, config.peer_local_address)).collect();
     let mut responses = Replies::default();
     let mut end = tokio::time::Instant::now() + timeout;
+    let mut of_etcd = Vec::new();
     while let Ok(Some(response)) = tokio::time::timeout_at(end, asked.next()).await {
+        if response.is_ok() {
+            end = end.min(tokio::time::Instant::now() + GRACE_PERIOD);
+        }
         match response {
-            Ok(configuration) => {
-                if responses.configurations.is_empty() {
-                    end = end.min(tokio::time::Instant::now() + GRACE_PERIOD);
-                }
+            Ok(Reply::Quorate(configuration, report)) => {
                 responses.configurations.push(configuration);
+                if let Some(Report::Forked { fork, .. }) = report {
+                    responses.fork = Some(responses.fork.map_or(fork, |known| known.merge(fork)));
+                }
             }
+            Ok(Reply::Etcd(configuration, versions)) => of_etcd.push((configuration, versions)),
             Err(failure) => responses.failures.push(failure),
         }
+    }
+    if responses.configurations.is_empty() {
+        // etcd's lists have no index. One that lacks this member is the most likely to be outdated.
+        let lists_own = |known: &admin::Configuration| {
+            let urls = members.iter().filter(|member| member.name == config.name).flat_map(|own| &own.peer_urls);
+            urls.map(ToString::to_string).any(|url| known.members.iter().any(|member| member.peer_urls.contains(&url)))
+        };
+        of_etcd.sort_by_key(|(known, _)| !lists_own(known));
+        (responses.configurations, responses.of_etcd) = of_etcd.into_iter().unzip();
     }
     if !asked.is_empty() {
         responses.failures.push(format!("{} of them did not respond in time", asked.len()));
@@ -53,15 +79,28 @@ pub async fn ask(config: &Config, members: &[InitialMember], tls: Option<&Plane>
 }
 
 /// Queries one member, trying its URLs in order.
-async fn ask_one(
-    member: &InitialMember,
-    tls: Option<&Plane>,
-    from: Option<IpAddr>,
-) -> Result<admin::Configuration, String> {
+async fn ask_one(member: &InitialMember, tls: Option<&Plane>, from: Option<IpAddr>) -> Result<Reply, String> {
     let mut failures = Vec::new();
     for url in &member.peer_urls {
-        match peer::discover(tls, from, &url.to_string()).await {
-            Ok(configuration) => return Ok(configuration),
+        let url = url.to_string();
+        let quorate =
+            peer::describe(tls, from, &url).map_ok(|(configuration, report)| Reply::Quorate(configuration, report));
+        let etcd = async {
+            let configuration = peer::etcd_configuration(tls, from, &url).await?;
+            Some(Reply::Etcd(configuration, (member.name.clone(), peer::etcd_versions(tls, from, &url).await?)))
+        };
+        tokio::pin!(quorate);
+        // etcd leaves Quorate's handshake waiting. A Quorate member logs a request in etcd's protocol, so that one starts later.
+        let reply = match tokio::time::timeout(ETCD_DELAY, &mut quorate).await {
+            Ok(Err(error)) => etcd.await.ok_or(error),
+            Ok(reply) => reply,
+            Err(_) => tokio::select! {
+                Some(reply) = etcd => Ok(reply),
+                reply = quorate => reply,
+            },
+        };
+        match reply {
+            Ok(reply) => return Ok(reply),
             Err(error) => failures.push(format!("{url}: {error}")),
         }
     }

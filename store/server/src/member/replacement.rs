@@ -41,7 +41,7 @@ pub(super) async fn after(
         let change = match join::find(&newest.members, urls).await {
             None => vec!["add".to_owned(), config.name.clone(), format!("--peer-urls={}", comma_separated(urls))],
             Some(own) if query_peers::ensure_first_start(config, directory, &responses, own.id).is_ok() => {
-                return join::bind(config, newest, own, directory);
+                return join::bind(config, &responses, newest, own, directory);
             }
             Some(former) => vec!["remove".to_owned(), format!("{:x}", former.id)],
         };

@@ -207,7 +207,9 @@ impl Serving {
             .map(|settings| Audit::open(&store, settings))
             .transpose()
             .map_err(Error::AuditLog)?;
-        let peers = serve_peers(peer_listeners, &store, &driver.snapshots, requests);
+        let mixed = crate::etcd::mixed::start(config, &store, &directory, &driver.snapshots);
+        let mut peers = serve_peers(peer_listeners, &store, &driver.snapshots, requests);
+        peers.extend(mixed);
         let (ended_sender, ended) = watch::channel(false);
         let thread = driver.spawn_in(runtime).map_err(Error::Thread)?;
         let driver = tokio::task::spawn_blocking(move || {

@@ -69,7 +69,7 @@ pub(super) async fn check(directory: &Directory, lifecycle: &Arc<Lifecycle>) -> 
             {
                 tracing::debug!(%error, "cannot store the repair policy; will retry");
             }
-            directory.set_links(store.status().feature_level < feature::KNOWN);
+            directory.set_links(store.status().feature_level < feature::KNOWN && !store.peers().is_mixed());
         }
         Ok(())
     })

@@ -6,11 +6,17 @@ use std::time::Duration;
 
 use futures::StreamExt;
 use futures::stream::FuturesUnordered;
+use http::HeaderMap;
 use prost::Message;
 use quorate_api::admin;
 use quorate_core::log::MemberId;
+use quorate_core::membership::Member;
+use quorate_etcd::formats::MemberJson;
+use quorate_etcd::release::Versions;
+use quorate_etcd::transport;
 use rustls_pki_types::ServerName;
-use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt};
+use serde::de::DeserializeOwned;
+use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite};
 use tokio::net::{TcpSocket, TcpStream, UnixStream};
 use tokio_rustls::TlsConnector;
 
@@ -34,8 +40,6 @@ const ADDRESSES_MAX: usize = 8;
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(5);
 /// A configuration of a few members is a kilobyte.
 const CONFIGURATION_BYTES_MAX: u32 = 1 << 20;
-/// etcd's version takes 200 bytes with its headers.
-const VERSION_BYTES_MAX: u64 = 4096;
 
 /// Either a plain or a TLS stream.
 pub trait Duplex: AsyncRead + AsyncWrite + Unpin + Send {}
@@ -198,18 +202,37 @@ pub(crate) async fn describe(
     .await
 }
 
-/// Whether etcd listens at this peer URL. etcd serves its version there over HTTP, even without a quorum, and Quorate does not.
-pub(crate) async fn runs_etcd(tls: Option<&Plane>, from: Option<IpAddr>, url: &str) -> bool {
-    let mut response = Vec::new();
-    // A response counts even if the connection fails after it.
-    let _ = with_timeout(async {
-        let mut stream = open_stream(tls, from, url, Channel::Discover).await?;
-        stream.write_all(b"GET /version HTTP/1.1\r\nHost: localhost\r\nConnection: close\r\n\r\n").await?;
-        stream.flush().await?;
-        Ok(stream.take(VERSION_BYTES_MAX).read_to_end(&mut response).await?)
-    })
-    .await;
-    String::from_utf8_lossy(&response).contains("\"etcdserver\"")
+/// Opens a connection for etcd's peer protocol, which has its own timeouts.
+pub(crate) async fn open_http(tls: Option<&Plane>, from: Option<IpAddr>, url: &str) -> Result<Stream, Error> {
+    with_timeout(open_stream(tls, from, url, Channel::Snapshot)).await
+}
+
+/// `None` unless a member serves this JSON document over etcd's peer protocol, which it does even without a quorum.
+async fn fetch<T: DeserializeOwned>(
+    tls: Option<&Plane>,
+    from: Option<IpAddr>,
+    url: &str,
+    path: &str,
+) -> Option<(T, HeaderMap)> {
+    let fetched = async { transport::fetch(open_http(tls, from, url).await.ok()?, path).await.ok() };
+    let (head, content) = tokio::time::timeout(CONNECT_TIMEOUT, fetched).await.ok()??.into_parts();
+    Some((serde_json::from_slice(&content).ok()?, head.headers))
+}
+
+/// The versions of the member at a peer URL; `None` unless it runs etcd, or belongs to a mixed cluster.
+pub(crate) async fn etcd_versions(tls: Option<&Plane>, from: Option<IpAddr>, url: &str) -> Option<Versions> {
+    Some(fetch(tls, from, url, "/version").await?.0)
+}
+
+/// Like [`discover`], for such a member. etcd's configuration has no index.
+pub(crate) async fn etcd_configuration(
+    tls: Option<&Plane>,
+    from: Option<IpAddr>,
+    url: &str,
+) -> Option<admin::Configuration> {
+    let (members, headers): (Vec<MemberJson>, _) = fetch(tls, from, url, "/members").await?;
+    let members = members.into_iter().map(|member| Member::from(member).to_message()).collect();
+    Some(admin::Configuration { cluster_id: transport::cluster_id(&headers)?, members, ..Default::default() })
 }
 
 async fn with_timeout<T>(work: impl Future<Output = Result<T, Error>>) -> Result<T, Error> {

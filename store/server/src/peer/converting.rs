@@ -42,7 +42,8 @@ impl Converting {
     async fn respond(self: Arc<Self>, caller: Caller, is_tls: bool) -> Result<(), handshake::Error> {
         incoming::with_handshake_timeout(async {
             let tls = self.tls.as_ref().filter(|_| is_tls);
-            let (mut stream, hello) = incoming::receive_hello(caller.into_stream()?.0, tls, self.member_id).await?;
+            let mut stream = incoming::accept_tls(caller.into_stream()?.0, tls, self.member_id).await?;
+            let hello = handshake::receive(&mut stream).await?;
             if hello.channel == Channel::Discover {
                 handshake::answer(&mut stream, hello.protocol_max, Ok(&self.acceptance())).await?;
                 return incoming::send_configuration(stream, self.cluster_id, &self.membership).await;

@@ -33,7 +33,7 @@ const PROTOCOL_ASSUMED: u16 = 2;
 /// Highest feature level that this binary can apply.
 pub const FEATURE_LEVEL: u32 = quorate_core::feature::KNOWN;
 
-const MAGIC: u32 = 0x5152_5450;
+pub(super) const MAGIC: u32 = 0x5152_5450;
 const HELLO_BYTES_MAX: u32 = 4096;
 
 /// What the connection is for.
@@ -99,6 +99,11 @@ pub enum Refusal {
     Disk { member: u64, expected: String, theirs: String },
     #[error("this member has not finished converting etcd's data directory")]
     Converting,
+    #[error(
+        "this member belongs to a mixed cluster that is not finalized. If the majority has left etcd by a swap in the meantime, remove this \
+         member, and add it again with an empty data directory"
+    )]
+    Mixed,
 }
 
 const ACCEPTED: u8 = 0;

@@ -11,16 +11,16 @@ use prost::Message;
 use quorate_api::admin;
 use quorate_core::log::MemberId;
 use quorate_core::membership::{Member, Membership, Path};
-use tokio::io::AsyncWriteExt;
+use tokio::io::{AsyncBufReadExt, AsyncWriteExt, BufReader};
 use tokio::net::{TcpListener, TcpStream, UnixStream};
 use tokio_rustls::TlsAcceptor;
 
-use super::handshake::{self, Acceptance, Channel, FEATURE_LEVEL, Hello};
+use super::handshake::{self, Acceptance, Channel, FEATURE_LEVEL, Hello, Refusal};
 use super::line::Line;
 use super::receive::{self, Sender};
 use super::socket::Socket;
 use super::timeline::{self, Report};
-use super::{Hangup, IncomingSnapshot, Local, Peers, Stream, tcp_keepalive};
+use super::{Hangup, IncomingSnapshot, Peers, Phase, Stream, tcp_keepalive};
 use crate::net::socket;
 use crate::net::socket::SocketFile;
 use crate::net::tls::Plane;
@@ -103,7 +103,27 @@ where
 
 async fn connection(caller: Caller, tls: bool, peers: Peers) -> Result<(), handshake::Error> {
     let ((stream, socket), local) = (caller.into_stream()?, peers.local());
-    let (stream, hello) = with_handshake_timeout(accept_handshake(stream, tls, local)).await?;
+    let accepted = with_handshake_timeout(async {
+        let mut stream = accept_tls(stream, local.tls.as_ref().filter(|_| tls), local.member_id).await?;
+        if peers.etcd_transport().is_some() {
+            let mut buffered = BufReader::new(stream);
+            // No HTTP method starts like the handshake.
+            let is_http = buffered.fill_buf().await?.first() != handshake::MAGIC.to_be_bytes().first();
+            stream = Box::new(buffered);
+            if is_http {
+                return Ok((stream, None));
+            }
+        }
+        let hello = accept_handshake(&mut stream, &peers).await?;
+        Ok((stream, Some(hello)))
+    });
+    let (stream, hello) = accepted.await?;
+    let Some(hello) = hello else {
+        if let Some(transport) = peers.etcd_transport() {
+            transport.serve(stream).await;
+        }
+        return Ok(());
+    };
     if let Some(socket) = socket {
         tcp_keepalive::guard(&socket, hello.channel)?;
     }
@@ -112,6 +132,7 @@ async fn connection(caller: Caller, tls: bool, peers: Peers) -> Result<(), hands
         verified.map_err(|mismatch| handshake::Error::Refused(mismatch.to_string()))?;
     }
     match hello.channel {
+        Channel::Discover if peers.is_mixed() => Ok(()),
         Channel::Discover => send_configuration(stream, local.cluster_id, &local.membership.load_full()).await,
         Channel::Frames => {
             let from = hello.from;
@@ -198,24 +219,29 @@ pub(super) async fn with_handshake_timeout<T>(
     tokio::time::timeout(HANDSHAKE_TIMEOUT, work).await.map_err(|_| io::Error::from(io::ErrorKind::TimedOut))?
 }
 
-/// Accepts TLS if `tls` is set, and reads the hello that is sent to the member `this`.
-pub(super) async fn receive_hello(
-    mut stream: Stream,
+/// Accepts TLS for the member `this`, if `tls` is set.
+pub(super) async fn accept_tls(
+    stream: Stream,
     tls: Option<&Plane>,
     this: MemberId,
-) -> Result<(Stream, Hello), handshake::Error> {
-    if let Some(plane) = tls {
-        let accepted = TlsAcceptor::from(plane.server.clone()).accept(stream).await;
-        stream = Box::new(accepted.map_err(|error| handshake::Error::of_tls(error, this))?);
-    }
-    let hello = handshake::receive(&mut stream).await?;
-    Ok((stream, hello))
+) -> Result<Stream, handshake::Error> {
+    let Some(plane) = tls else { return Ok(stream) };
+    let accepted = TlsAcceptor::from(plane.server.clone()).accept(stream).await;
+    Ok(Box::new(accepted.map_err(|error| handshake::Error::of_tls(error, this))?))
 }
 
-async fn accept_handshake(stream: Stream, tls: bool, local: &Arc<Local>) -> Result<(Stream, Hello), handshake::Error> {
-    let (mut stream, hello) = receive_hello(stream, local.tls.as_ref().filter(|_| tls), local.member_id).await?;
+async fn accept_handshake(stream: &mut Stream, peers: &Peers) -> Result<Hello, handshake::Error> {
+    let (hello, local) = (handshake::receive(stream).await?, peers.local());
     let level = u32::try_from(local.feature_level.load(Ordering::Relaxed)).unwrap_or(u32::MAX);
-    let decision = hello.check(local.cluster_id, local.member_id, level, &local.membership.load());
+    let mut decision = hello.check(local.cluster_id, local.member_id, level, &local.membership.load());
+    if decision.is_ok() && peers.is_mixed() {
+        if peers.phase() < Phase::Promised || hello.channel == Channel::Discover {
+            decision = Err(Refusal::Mixed);
+        } else {
+            peers.advance(Phase::Dialed);
+            peers.until_phase(Phase::Finalized).await;
+        }
+    }
     if decision.is_ok()
         && hello.channel != handshake::Channel::Discover
         && local.membership.load().get(hello.from).is_none()
@@ -229,9 +255,11 @@ async fn accept_handshake(stream: Stream, tls: bool, local: &Arc<Local>) -> Resu
         disk_id: local.disk_id.clone(),
         report: local.fork.map(|fork| Report::forked(fork, &local.membership.load())),
     };
-    handshake::answer(&mut stream, hello.protocol_max, decision.as_ref().map(|()| &acceptance)).await?;
+    handshake::answer(stream, hello.protocol_max, decision.as_ref().map(|()| &acceptance)).await?;
     match decision {
-        Ok(()) => Ok((stream, hello)),
+        Ok(()) => Ok(hello),
+        // A starting member asks with both protocols, so this is not logged.
+        Err(Refusal::Mixed) if hello.channel == Channel::Discover => Ok(hello),
         Err(rejection) => Err(handshake::Error::Refused(rejection.to_string())),
     }
 }

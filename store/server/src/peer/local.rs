@@ -28,7 +28,7 @@ pub struct Local {
     pub boot: u64,
     /// The data directory's disk id.
     pub disk_id: String,
-    /// Only for a member that was converted from etcd.
+    /// Only in a cluster whose members were swapped from etcd.
     pub(crate) fork: Option<Fork>,
     /// The members that had started when this one entered the cluster, or was converted.
     pub(crate) initial_members: Vec<MemberId>,
@@ -65,7 +65,7 @@ pub struct Answered {
 
 impl Local {
     /// Records whether a peer reports that this member was removed.
-    pub(super) fn note_removal(&self, by: MemberId, is_removed: bool) {
+    pub(crate) fn note_removal(&self, by: MemberId, is_removed: bool) {
         let mut reports = self.removers.lock().unwrap_or_else(PoisonError::into_inner);
         let report = reports.entry(by).or_default();
         report.removed = is_removed.then(Instant::now);

@@ -17,6 +17,7 @@ pub mod inbox;
 mod incoming;
 mod line;
 mod local;
+mod mixed;
 mod outgoing;
 mod queue;
 mod receive;
@@ -34,11 +35,13 @@ mod transit;
 pub use crate::compat::in_peer::*;
 pub use crate::telemetry::link::Link;
 pub use connection::{Error as ConnectError, Stream, connect, discover};
-pub(crate) use connection::{describe, runs_etcd};
+pub(crate) use connection::{describe, etcd_configuration, etcd_versions, open_http};
 pub(crate) use converting::Converting;
 pub use frame::{Call, DecodeError, DiskSpaceReport, Frame, Reply};
 pub use incoming::{PeerListener, serve};
 pub use local::{Answered, Local};
+pub(crate) use mixed::{EtcdTransport, Phase};
+pub(crate) use receive::deliver;
 pub use schedule::{Schedule, due};
 pub use snapshots::Snapshots;
 pub use stall::{Stall, StallDetector};
@@ -146,6 +149,7 @@ struct Shared {
     changed: watch::Sender<()>,
     /// Receives the traces that peers announce. Unset while tracing is off.
     traces: OnceLock<Arc<WriteTraces>>,
+    mode: mixed::Mode,
 }
 
 /// The space that a snapshot needs, and the smaller amount that is free.
@@ -164,6 +168,10 @@ pub(crate) struct Links(Mutex<BTreeMap<MemberId, Link>>);
 impl Links {
     pub(crate) fn update(&self, id: MemberId, change: impl FnOnce(&mut Link)) {
         change(self.0.lock().unwrap_or_else(PoisonError::into_inner).entry(id).or_default());
+    }
+
+    fn clear(&self) {
+        self.0.lock().unwrap_or_else(PoisonError::into_inner).clear();
     }
 
     /// Like `update`, but does nothing if the peer has left the configuration.
@@ -201,6 +209,7 @@ impl Peers {
             is_dialed: watch::Sender::new(false),
             changed: watch::Sender::new(()),
             traces: OnceLock::new(),
+            mode: mixed::Mode::default(),
         }));
         (peers, Requests { calls, snapshots })
     }
@@ -235,7 +244,7 @@ impl Peers {
 
     /// Disconnects from all peers after the driver has stopped, because the process may keep running.
     pub fn leave_all(&self) {
-        self.sync_peers();
+        self.set_etcd_transport(None);
     }
 
     /// Records a caller's URLs until the returned guard is dropped. Returns `None` if there are too many callers.
@@ -255,8 +264,13 @@ impl Peers {
         let (this, membership, reach) = (self.0.local.member_id, self.0.local.membership.load(), self.reach());
         let has_stopped = self.0.local.inbox.is_closed();
         let reached = if has_stopped { BTreeSet::new() } else { reach.ids(this, &membership) };
+        let is_mixed = self.is_mixed();
+        if let Some(transport) = self.etcd_transport().filter(|_| is_mixed) {
+            transport.set_members(&membership);
+            reached.iter().for_each(|id| self.0.links.update(*id, |_| {}));
+        }
         peers.retain(|id, _| reached.contains(id));
-        for id in reached {
+        for &id in reached.iter().filter(|_| !is_mixed) {
             let urls = reach.urls(this, &membership, id);
             let peer = peers.entry(id).or_insert_with(|| self.start(id, urls.to_vec()));
             peer.urls.send_if_modified(|known| {
@@ -268,7 +282,7 @@ impl Peers {
             });
         }
         let mut links = self.0.links.0.lock().unwrap_or_else(PoisonError::into_inner);
-        links.retain(|id, _| peers.contains_key(id));
+        links.retain(|id, _| reached.contains(id));
         self.0.changed.send_replace(());
     }
 
@@ -322,6 +336,12 @@ impl Peers {
 
     /// Sends a raft message, or reports its recipient to raft as unreachable.
     pub fn send(&self, message: Message) {
+        if self.is_mixed() || message.is_proposal() {
+            if let Some(transport) = self.etcd_transport() {
+                transport.send(message);
+            }
+            return;
+        }
         let (to, is_append) = (message.to(), message.is_append());
         if !self.queue(to, Frame::Raft(message)) {
             self.0.links.update_known(to, |link| link.dropped_appends += u64::from(is_append));
@@ -347,7 +367,7 @@ impl Peers {
     pub(crate) fn report_health(&self, to: MemberId, report: quorate_core::health::Report) {
         let mut is_connected = false;
         self.0.links.update_known(to, |link| is_connected = link.connected_since.is_some());
-        if is_connected {
+        if is_connected && !self.is_mixed() {
             self.queue(to, Frame::Health(report));
         }
     }
@@ -375,6 +395,9 @@ impl Peers {
     /// # Errors
     /// The member is not connected or has disconnected, too many calls are pending, or the call timed out.
     pub async fn call(&self, to: MemberId, call: Call, timeout: Duration) -> Result<Reply, ApiError> {
+        if self.is_mixed() {
+            return Box::pin(self.call_as_etcd(to, call, timeout)).await;
+        }
         let number = self.0.next_call.fetch_add(1, Ordering::Relaxed);
         let (sender, receiver) = oneshot::channel();
         {

@@ -184,7 +184,7 @@ pub(super) async fn times(
 }
 
 /// Waits until the inbox accepts the event. Returns false if the driver has stopped.
-async fn deliver(inbox: &Inbox, mut event: Event, bytes: usize) -> bool {
+pub(crate) async fn deliver(inbox: &Inbox, mut event: Event, bytes: usize) -> bool {
     loop {
         match inbox.offer(Source::Peers, event, bytes) {
             Offered::Taken => return true,

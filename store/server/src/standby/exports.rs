@@ -32,9 +32,9 @@ pub(super) fn save(store: &Store, view: &ReadView) -> Result<String, Error> {
     let name = format!("revision-{}-{hash:08x}.db", view.state.revision);
     let version = store.status().cluster_version().to_owned();
     let written = store.exports().write(&name, |out| {
-        let layout = buckets::plan(&**view, &version, || true);
+        let layout = buckets::plan(&**view, version.as_str().into(), || true);
         layout
-            .and_then(|layout| buckets::write(&**view, &version, layout, out))
+            .and_then(|layout| buckets::write(&**view, version.as_str().into(), layout, out))
             .map(|()| None)
             .map_err(io::Error::other)
     });

@@ -16,7 +16,10 @@ use crate::state::store::Store;
 
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum Error {
-    #[error("this needs feature level {}: upgrade all members first, and cancel any downgrade", feature::EPOCHS)]
+    #[error(
+        "this needs feature level {}: upgrade all members first, cancel any downgrade, and finalize a mixed cluster",
+        feature::EPOCHS
+    )]
     Level,
     #[error("this cluster is being seeded or promoted; see `quoratectl standby status`")]
     Busy,

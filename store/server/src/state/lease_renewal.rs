@@ -5,8 +5,10 @@ use std::future::Future;
 use std::pin::pin;
 use std::time::Duration;
 
-use quorate_api::Error;
+use quorate_api::{Error, etcdserverpb as pb};
 use quorate_core::apply::attached_keys;
+use quorate_core::command::Request;
+use quorate_core::command::etcd::Step;
 use quorate_core::lease::{APPLIED_WITHIN, Found, OtherTerm, Remaining};
 use quorate_core::log::Term;
 use tokio::sync::oneshot;
@@ -110,9 +112,25 @@ impl Lessor {
         // The member that received the keep-alive may not have applied a standby's fence yet.
         store.serving_state().check(Operation::Renew)?;
         if renewed.is_some() {
+            if store.status_ref().etcd.as_ref().is_some_and(|etcd| etcd.has_checkpoints) {
+                Box::pin(self.clear_checkpoint(store, id)).await?;
+            }
             store.metrics().lease.renewed.inc();
         }
         Ok(renewed.unwrap_or(0))
+    }
+
+    /// etcd's next leader would continue with the remaining TTL that an earlier one has stored, and expire a renewed lease early.
+    async fn clear_checkpoint(&self, store: &Store, id: i64) -> Result<(), Error> {
+        if self.lock().cleared.contains(&id) {
+            return Ok(());
+        }
+        let (step, term) = (Step::Checkpoints(vec![pb::LeaseCheckpoint { id, remaining_ttl: 0 }]), store.status().term);
+        store.writer(Call::internal()).propose_own(Request::Etcd(Box::new(step))).await?;
+        if store.status().term == term {
+            self.lock().cleared.insert(id);
+        }
+        Ok(())
     }
 
     /// Renews a lease without waiting for all committed entries to be applied. Returns `None` if the result depends on

@@ -1,9 +1,10 @@
-//! Commands that `quoratectl` delegates to this binary, because they need its storage engine. Those that read the data directory of a
-//! stopped member take no lock and change nothing.
+//! Commands that need this binary's storage engine. `quoratectl` delegates most of them here. Those that only read the data directory of a
+//! stopped member take no lock.
 
 mod benchmark_mvcc;
 mod dump_db;
 mod dump_logs;
+mod revert;
 
 use std::io::{self, BufWriter, Write};
 use std::path::PathBuf;
@@ -17,6 +18,8 @@ use crate::storage::rocksdb;
 
 /// The first arguments that select a tool.
 pub const COMMANDS: [&str; 4] = ["dump-logs", "dump-db", "export-v2", "benchmark-mvcc"];
+/// One more such argument. The length of `COMMANDS` is part of its released type.
+pub const REVERT: &str = "revert-to-etcd";
 
 /// The exit code if the output is incomplete, because some data is corrupt.
 const CORRUPT: u8 = 65;
@@ -35,6 +38,8 @@ enum Command {
         #[arg(long)]
         wal_dir: Option<PathBuf>,
     },
+    /// Turns the data directory of a stopped member of a mixed cluster back into etcd's.
+    RevertToEtcd(revert::Arguments),
     /// Measures puts in a scratch database.
     #[command(hide = true)]
     BenchmarkMvcc(benchmark_mvcc::Arguments),
@@ -52,6 +57,8 @@ enum Error {
     Rows(#[from] quorate_core::mvcc::Error),
     #[error(transparent)]
     Etcd(#[from] conversion::Error),
+    #[error(transparent)]
+    Revert(#[from] revert::Error),
     #[error("cannot create a scratch database in the working directory: {0}")]
     Scratch(io::Error),
     #[error(transparent)]
@@ -118,6 +125,7 @@ pub fn command(arguments: impl Iterator<Item = String>) -> ExitCode {
         Command::DumpLogs(arguments) => dump_logs::run(&arguments, &mut output),
         Command::DumpDb(arguments) => dump_db::run(&arguments, &mut output),
         Command::BenchmarkMvcc(arguments) => benchmark_mvcc::run(&arguments, &mut output),
+        Command::RevertToEtcd(arguments) => revert::run(&arguments, &mut output.out).map_err(Error::from),
         Command::ExportV2 { data_dir, wal_dir } => export_v2(&data_dir, wal_dir.as_deref(), &mut output),
     };
     match ended.and(output.out.flush().map_err(Error::Write)) {

@@ -15,6 +15,8 @@ use crate::users::{add_users, auth, log_in, with};
 
 /// etcd then keeps writes in its WAL only.
 const NO_COMMITS: [&str; 2] = ["--backend-batch-interval=1h", "--backend-batch-limit=1000000"];
+/// A member that meets a running etcd then exits.
+const NO_MIXING: &str = "--mixed-cluster=false";
 const DROP_V2: &str = "--v2-deprecation=write-only-drop-data";
 
 /// The names and checksums of all files.
@@ -46,7 +48,10 @@ async fn a_killed_cluster_whose_members_are_at_different_indexes_keeps_every_wri
     cluster[1].start_etcd(&NO_COMMITS);
     cluster[2].start_etcd(&[]);
     cluster[2].put("first", "v").await;
-    assert_rejected_while_peers_run(&mut cluster[2]).await;
+    cluster[2].kill();
+    let mut last = cluster.remove(2).with_flag(NO_MIXING);
+    assert_rejected(&mut last, "these members still run etcd: m").await;
+    cluster.push(last);
     cluster[0].put("second", "v").await;
     let lease = cluster[0].lease().lease_grant(pb::LeaseGrantRequest { ttl: 20, id: 0 }).await.unwrap().into_inner().id;
     let leased = pb::PutRequest { key: "leased".into(), lease, ..Default::default() };
@@ -78,11 +83,6 @@ async fn a_killed_cluster_whose_members_are_at_different_indexes_keeps_every_wri
     }
 }
 
-async fn assert_rejected_while_peers_run(member: &mut Member) {
-    member.kill();
-    assert_rejected(member, "these members still run etcd: m").await;
-}
-
 /// Three killed members of etcd that have the key `first`.
 async fn stopped_etcd(dir: &Path) -> Vec<Member> {
     let mut cluster = Member::static_cluster(dir, 3);
@@ -104,22 +104,49 @@ async fn partly_undone(dir: &Path, failpoints: &str) -> Vec<Member> {
         }
         cluster.iter_mut().for_each(Member::kill);
     }
-    let (member, trial) = (cluster[1].member_dir(), cluster[1].data_dir().join("trial"));
-    std::fs::rename(&member, &trial).unwrap();
-    std::fs::rename(trial.join("etcd"), &member).unwrap();
+    undo(&cluster[1]);
     cluster
+}
+
+fn undo(member: &Member) {
+    let trial = member.data_dir().join("trial");
+    std::fs::rename(member.member_dir(), &trial).unwrap();
+    std::fs::rename(trial.join("etcd"), member.member_dir()).unwrap();
 }
 
 #[tokio::test]
 async fn a_member_without_a_majority_leaves_its_directory_to_etcd() {
     let dir = tempfile::tempdir().unwrap();
     let mut cluster = stopped_etcd(dir.path()).await;
-    let before = fingerprint(&cluster[2].data_dir());
-    cluster[2].start();
-    cluster[2].until_logged("waiting for a majority").await;
-    cluster[..2].iter_mut().for_each(|member| member.start_etcd(&[]));
-    assert_eq!(cluster[2].until_exit().await, Some(1));
-    assert_eq!(fingerprint(&cluster[2].data_dir()), before);
+    let mut last = cluster.remove(2).with_flag(NO_MIXING);
+    let before = fingerprint(&last.data_dir());
+    last.start();
+    last.until_logged("waiting for a majority").await;
+    cluster.iter_mut().for_each(|member| member.start_etcd(&[]));
+    assert_eq!(last.until_exit().await, Some(1));
+    assert_eq!(fingerprint(&last.data_dir()), before);
+}
+
+#[tokio::test]
+async fn members_that_were_added_after_the_swap_and_missed_the_undo_are_recognized_too() {
+    let dir = tempfile::tempdir().unwrap();
+    let cluster = stopped_etcd(dir.path()).await.into_iter();
+    let mut cluster: Vec<Member> = cluster.map(|member| member.with_flag("--strict-reconfig-check=false")).collect();
+    cluster[1..].iter_mut().for_each(Member::start);
+    cluster[1].put("trial", "v").await;
+    let mut added = Member::existing(dir.path(), "added", &cluster.iter().collect::<Vec<_>>());
+    let request = pb::MemberAddRequest { peer_ur_ls: vec![added.peer_url()], is_learner: true };
+    cluster[1].cluster().member_add(request).await.unwrap();
+    let revision = cluster[2].put("trial", "v").await.header.unwrap().revision;
+    added.start();
+    added.until(|state| state.revision == revision).await;
+    cluster.iter_mut().for_each(Member::kill);
+    cluster[1..].iter().for_each(undo);
+    cluster.iter_mut().for_each(|member| member.start_etcd(&[]));
+    cluster[0].put("a", "v").await;
+    cluster.iter_mut().for_each(Member::kill);
+    cluster[..2].iter_mut().for_each(Member::start);
+    added.until_logged("lacks what etcd has written since").await;
 }
 
 #[tokio::test]

@@ -26,6 +26,7 @@ mod leadership;
 mod live_settings;
 mod managed_datadir;
 mod member_dir;
+mod mixed;
 mod peer_metrics;
 mod peer_planes;
 mod proxies;

@@ -245,6 +245,7 @@ impl Model {
             | Request::CommitTime { .. }
             | Request::PurgeHistory { .. }
             | Request::HistoryRetention(_)
+            | Request::Etcd(_)
             | Request::Standby(_)
             | Request::Downgrade { .. } => return Ok(None),
         }))
@@ -335,6 +336,7 @@ pub fn writes(request: &Request) -> bool {
             | Request::CommitTime { .. }
             | Request::PurgeHistory { .. }
             | Request::HistoryRetention(_)
+            | Request::Etcd(_)
             | Request::Standby(_)
             | Request::Downgrade { .. }
     )

@@ -101,6 +101,7 @@ impl Turn<'_> {
             | Request::CommitTime { .. }
             | Request::PurgeHistory { .. }
             | Request::HistoryRetention(_)
+            | Request::Etcd(_)
             | Request::Standby(_) => Ok(()),
             Request::Put(_)
             | Request::DeleteRange(_)

@@ -6,9 +6,10 @@ use quorate_api::etcdserverpb::{self as pb, request_op::Request as Op};
 use quorate_api::{authpb, leasepb};
 
 use super::fixture::*;
-use crate::apply::{AppliedIndex, Limits};
+use crate::apply::{AppliedIndex, EtcdState, Limits};
 use crate::auth::{Caller, Change, Proof};
 use crate::command::Request;
+use crate::command::etcd::{self, Finalize};
 use crate::feature;
 use crate::integrity::{self, Verdict};
 use crate::membership::{Member, Membership};
@@ -117,4 +118,27 @@ fn writes_that_etcd_permits_are_not_denied_in_its_log() {
     let revoke = pb::AuthRoleRevokePermissionRequest { role, key: bytes("k"), range_end: bytes("kz") };
     store.apply_for(&Caller::MEMBER, Request::Auth(Change::AuthRoleRevokePermission(revoke))).unwrap();
     assert_eq!(store.machine.auth().permissions_of("r").unwrap().len(), 1, "both permissions are revoked");
+}
+
+#[test]
+fn a_mixed_cluster_is_finalized_only_if_every_member_has_promised_and_the_users_are_unchanged() {
+    let mut store = Store::new();
+    let before = store.rows.clone();
+    let mut turn = store.machine.turn(&before, Limits::default());
+    let members = Membership::imported([1, 2].map(|id| Member { id, ..Default::default() }), [].into());
+    turn.take_over(AppliedIndex { index: 9, term: 1 }, members, &[]);
+    turn.adopt_etcd(EtcdState { cluster_version: "3.7.0".to_owned(), ..EtcdState::default() });
+    store.rows.write(&turn.finish().batch);
+    let finalize = |promised: &[u64], store: &Store| {
+        let users = Some(store.machine.auth().to_message());
+        let finalize = Finalize { feature_level: feature::KNOWN, promised: promised.to_vec(), users };
+        Request::Etcd(Box::new(etcd::Step::Finalize(finalize)))
+    };
+    let outdated = finalize(&[1, 2], &store);
+    store.apply(Request::Auth(Change::AuthRoleAdd(pb::AuthRoleAddRequest { name: "r".to_owned() }))).unwrap();
+    for rejected in [outdated, finalize(&[1], &store)] {
+        assert!(store.apply(rejected).is_err() && store.machine.etcd().is_some());
+    }
+    store.apply(finalize(&[1, 2], &store)).unwrap();
+    assert_eq!((store.machine.feature_level(), store.machine.etcd()), (feature::KNOWN, None));
 }

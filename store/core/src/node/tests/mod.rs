@@ -14,6 +14,7 @@ mod leader_change;
 mod liveness;
 mod log_recovery;
 mod log_transfer;
+mod mixed;
 mod proposal_timeout;
 mod reads;
 mod retention;
@@ -96,6 +97,7 @@ impl LogReader for Reader {
 }
 
 struct Host {
+    is_mixed: bool,
     disk: Disk,
     flush: FlushPolicy,
     /// `None` while down.
@@ -208,6 +210,7 @@ impl Cluster {
         for id in 1..=last {
             let disk = if founders.contains(&id) { Disk::bootstrapped(founders) } else { Disk::default() };
             let mut host = Host {
+                is_mixed: false,
                 disk,
                 flush,
                 node: None,
@@ -229,6 +232,7 @@ impl Cluster {
         let host = self.hosts.get_mut(&id).unwrap();
         let Some(node) = &mut host.node else { return };
         let events = host.events.drain(..).chain(more);
+        node.set_mixed(host.is_mixed);
         node.set_clock(0, self.level);
         host.effects.extend(node.turn(events));
     }

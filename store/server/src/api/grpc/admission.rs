@@ -154,8 +154,8 @@ mod tests {
             "Watch",
             "Lease Election History Usage",
             "Maintenance/Snapshot Backup",
-            "Maintenance/Status Recovery Usage/Activity Standby/NewestEpoch History/PurgeStatus",
-            "Maintenance Cluster Auth Health Standby",
+            "Maintenance/Status Recovery Usage/Activity Standby/NewestEpoch History/PurgeStatus Migration/Status",
+            "Maintenance Cluster Auth Health Standby Migration",
             "Lease/LeaseKeepAlive Lock Election/Campaign Election/Proclaim Election/Resign History/Purge",
         ];
         let corrupt = ServingState { corrupt: true, quarantined: true, ..healthy() };

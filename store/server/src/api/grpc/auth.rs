@@ -186,8 +186,11 @@ macro_rules! auth_service {
             ) -> Result<Response<pb::AuthUserChangePasswordResponse>, Status> {
                 let (call, mut request) = accept(request);
                 let password = std::mem::take(&mut request.password);
-                // As in etcd, an empty password means no password, and no password login succeeds.
-                request.hashed_password = if password.is_empty() { String::new() } else { self.hash(&call, password).await? };
+                // As in etcd, without a password the client's hash counts. If that is empty too, no password login succeeds.
+                request.hashed_password = match password.is_empty() {
+                    true => quorate_core::command::etcd::decode_hash(&request.hashed_password),
+                    false => self.hash(&call, password).await?,
+                };
                 let header = self.change(&call, Change::AuthUserChangePassword(request)).await?;
                 Ok(Response::new(pb::AuthUserChangePasswordResponse { header }))
             }

@@ -17,7 +17,6 @@ use crate::etcd::snapshot::Snapshots;
 use crate::state::serving::ServingState;
 use crate::state::store::{ReadView, Store};
 use crate::telemetry::metrics::Metrics;
-use crate::version;
 
 pub struct Maintenance {
     store: Store,
@@ -83,7 +82,7 @@ impl maintenance_server::Maintenance for Maintenance {
         let (status, state) = (self.store.status(), self.store.serving_state());
         Ok(Response::new(pb::StatusResponse {
             header: Some(self.store.header(0)),
-            version: version::ETCD.to_owned(),
+            version: status.etcd_version(),
             db_size: to_i64(status.db_size),
             leader: state.leader,
             raft_index: status.committed,

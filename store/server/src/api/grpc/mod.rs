@@ -27,6 +27,7 @@ mod maintenance;
 mod memory;
 mod metadata;
 mod meter;
+mod migration;
 mod observe;
 mod queues;
 mod range_stream;
@@ -45,6 +46,7 @@ use std::sync::Arc;
 
 use quorate_api::admin::backup_server::BackupServer;
 use quorate_api::admin::history_server::HistoryServer;
+use quorate_api::admin::migration_server::MigrationServer;
 use quorate_api::admin::recovery_server::RecoveryServer;
 use quorate_api::admin::standby_server::StandbyServer;
 use quorate_api::admin::usage_server::UsageServer;
@@ -109,6 +111,7 @@ pub(crate) fn client_services(primary: &Primary, metrics: &Arc<Metrics>, health:
         .with_generated(BackupServer::new(backup::Backup::new(store.clone())))
         .with_generated(HistoryServer::new(history::History::new(store.clone())))
         .with_generated(UsageServer::new(usage::Usage::new(store.clone())))
+        .with_generated(MigrationServer::new(migration::Migration(store.clone())))
         .with_generated(RecoveryServer::new(repair::Repair::new(store.clone())))
         .with_generated(StandbyServer::new(standby::Standby::new(primary.clone())))
         .with_generated(HealthServer::new(health))

@@ -20,6 +20,10 @@ fn to_i64(value: u64) -> i64 {
 }
 
 impl Probe for Store {
+    fn etcd_version(&self) -> String {
+        self.status().etcd_version()
+    }
+
     fn facts(&self) -> Facts {
         let (status, state) = (self.status(), self.serving_state());
         let alarms = self.health().alarms_with_own(state.corrupt);

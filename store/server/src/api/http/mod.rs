@@ -36,6 +36,11 @@ pub use unread::discard;
 pub trait Probe: Send + Sync + 'static {
     fn facts(&self) -> Facts;
 
+    /// The release of etcd that the member reports.
+    fn etcd_version(&self) -> String {
+        version::ETCD.to_owned()
+    }
+
     /// Reads the local store without contacting other members.
     ///
     /// # Errors
@@ -135,7 +140,10 @@ impl Pages {
     fn version_page(&self) -> Page {
         let known = self.probe.facts().cluster_version;
         let (cluster, storage) = known.as_deref().map_or(("not_decided", "unknown"), |version| (version, version));
-        let text = format!(r#"{{"etcdserver":"{}","etcdcluster":"{cluster}","storage":"{storage}"}}"#, version::ETCD);
+        let text = format!(
+            r#"{{"etcdserver":"{}","etcdcluster":"{cluster}","storage":"{storage}"}}"#,
+            self.probe.etcd_version()
+        );
         let mut page = page(StatusCode::OK, text);
         page.headers_mut().insert(CONTENT_TYPE, HeaderValue::from_static("application/json"));
         page

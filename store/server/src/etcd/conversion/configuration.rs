@@ -25,7 +25,7 @@ pub(super) fn after(
     let voters = base.voters.iter().map(|id| (*id, false));
     let mut is_learner: BTreeMap<MemberId, bool> = voters.chain(base.learners.iter().map(|id| (*id, true))).collect();
     for entry in entries.iter().filter(|entry| entry.kind == Entry::CONF_CHANGE) {
-        let ConfChange { kind, member_id: id, context } =
+        let ConfChange { id: _, kind, member_id: id, context } =
             ConfChange::decode(entry.data.clone()).map_err(|error| Error::entry(entry.index, error))?;
         let is_promotion = serde_json::from_slice::<MemberJson>(&context).is_ok_and(|json| json.is_promote);
         // etcd also commits the changes that it then rejects. Only the list shows which it has accepted.
@@ -59,7 +59,7 @@ mod tests {
     }
 
     fn change(kind: i32, member_id: MemberId, context: &'static str) -> Entry {
-        let data = ConfChange { kind, member_id, context: context.into() }.encode_to_vec().into();
+        let data = ConfChange { id: 0, kind, member_id, context: context.into() }.encode_to_vec().into();
         Entry { kind: Entry::CONF_CHANGE, data, ..Default::default() }
     }
 

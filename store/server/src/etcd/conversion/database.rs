@@ -4,10 +4,11 @@ use std::fs::File;
 use std::path::{Path, PathBuf};
 
 use prost::Message;
-use quorate_api::etcdserverpb as pb;
-use quorate_core::log::{Index, Term};
+use quorate_api::{etcdserverpb as pb, leasepb};
+use quorate_core::apply::EtcdState;
+use quorate_core::log::{ConfState, Index, Term};
 use quorate_core::membership::{Member, Membership};
-use quorate_etcd::formats::{MemberJson, member_id};
+use quorate_etcd::formats::{DowngradeJson, MemberJson, member_id};
 
 use super::error::Error;
 use crate::etcd::snapshot::import::{self, Buckets, Source};
@@ -76,6 +77,42 @@ impl Database {
     /// The file is corrupt.
     pub fn alarms(&self) -> Result<Vec<pb::AlarmMember>, Error> {
         self.each("alarm", |key, _| pb::AlarmMember::decode(key).ok())
+    }
+
+    /// The state that only a mixed cluster keeps. This reads the whole file.
+    ///
+    /// # Errors
+    /// The file is corrupt, or its hashes would differ from Quorate's.
+    pub fn etcd_state(&self) -> Result<EtcdState, Error> {
+        let mut has_empty_row = false;
+        self.each("key", |_, value| {
+            has_empty_row |= value.is_empty();
+            Some(())
+        })?;
+        if has_empty_row {
+            return Err(Error::NotMixable(
+                "etcd was restored with --bump-revision, and hashes a row that Quorate does not keep",
+            ));
+        }
+        let buckets = self.buckets()?;
+        let version = buckets.value("cluster", "clusterVersion")?.unwrap_or_default();
+        let downgrade =
+            buckets.value("cluster", "downgrade")?.and_then(|json| serde_json::from_slice::<DowngradeJson>(&json).ok());
+        let checkpoints = self.each("lease", |_, value| Some(leasepb::Lease::decode(value).ok()?.remaining_ttl))?;
+        Ok(EtcdState {
+            cluster_version: String::from_utf8_lossy(&version).into_owned(),
+            downgrade_target: downgrade.filter(|info| info.enabled).map(|info| info.target_version).unwrap_or_default(),
+            has_checkpoints: checkpoints.iter().any(|seconds| *seconds > 0),
+        })
+    }
+
+    /// The members, if etcd's list agrees with Raft's configuration. etcd validates each change against that list.
+    ///
+    /// # Errors
+    /// They differ.
+    pub fn membership_matching(&self, conf_state: &ConfState) -> Result<Membership, Error> {
+        let differs = Error::NotMixable("etcd's member list differs from its Raft configuration");
+        Some(self.membership()?).filter(|listed| listed.conf_state() == *conf_state).ok_or(differs)
     }
 
     /// Decodes each row of a bucket. `decode` returns `None` for a malformed row.

@@ -17,10 +17,14 @@ pub enum Error {
     #[error("etcd is running on {}", .path.user_path())]
     Running { path: PathBuf },
     #[error(
-        "these members still run etcd: {members}. etcd and Quorate cannot form one cluster: stop etcd on all members, and then start \
-         Quorate on all of them. The directory is unchanged, so etcd can also be started on it again"
+        "these members still run etcd: {members}. This member cannot continue next to them: {reason}. To migrate anyway, stop etcd on \
+         all members, and then start Quorate on all of them. The directory is unchanged, so etcd can also be started on it again"
     )]
-    PeersRunEtcd { members: String },
+    PeersRunEtcd { members: String, reason: String },
+    #[error(
+        "{0}, so Quorate cannot be in one cluster with this etcd. Stop etcd on all members and swap the binary, or use a standby"
+    )]
+    NotMixable(&'static str),
     #[error(
         "its v2 store has keys ({count}, such as {example:?}), which are not converted. Set \
          --v2-deprecation=write-only-drop-data to continue without them, and then run `quoratectl import-v2 --from-data-dir`"

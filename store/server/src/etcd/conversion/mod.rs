@@ -14,22 +14,25 @@ mod state;
 mod translate;
 mod v2;
 
+pub(crate) use database::Database;
 pub use error::Error;
 pub(crate) use quorum::{Candidate, Peer};
 pub(crate) use state::v2_store;
 
 use std::time::{Duration, Instant};
 
+use quorate_core::apply::{AppliedIndex, EtcdState, Machine};
 use quorate_core::command;
-use quorate_core::log::{EntryKind, HardState, SnapshotMeta};
-use quorate_core::membership::Member;
+use quorate_core::log::{ConfState, Entry, EntryKind, HardState, SnapshotMeta};
+use quorate_core::membership::{Member, Membership};
 use quorate_core::wal_format::{Group, SnapshotMarker};
+use quorate_etcd::{formats, message};
 
 use crate::config::Config;
 use crate::etcd::snapshot::import;
 use crate::net::tls::Plane;
 use crate::peer::Converting;
-use crate::storage::datadir::{self, Admission, Directory, EtcdDirectory, Fork, Identity, Origin, Seed};
+use crate::storage::datadir::{self, Admission, Directory, EtcdDirectory, Fork, Identity, Mixed, Origin, Seed};
 use crate::storage::rocksdb::{self, Backend};
 use crate::storage::wal::{self, Wal};
 use crate::sys::volume::Volume;
@@ -43,6 +46,13 @@ const GROUP_BYTES: usize = 4 << 20;
 const SEGMENTS: u64 = 3;
 /// The space for an empty database, with its manifest and log.
 const DATABASE_BYTES_MIN: u64 = 8 << 20;
+
+/// The cluster in which a converted member continues.
+pub(crate) enum Target {
+    /// All members have left etcd.
+    Swap(Fork),
+    Mixed(Mixed),
+}
 
 /// A conversion that has passed its checks, and has not changed anything yet.
 pub(crate) struct Conversion {
@@ -91,7 +101,7 @@ impl Conversion {
     ///
     /// # Errors
     /// The disk fails, or the database is corrupt.
-    pub(crate) fn run(self, config: &Config, fork: Fork) -> Result<(), Error> {
+    pub(crate) fn run(self, config: &Config, target: &Target) -> Result<(), Error> {
         let Conversion { directory, state, options } = self;
         let began = Instant::now();
         tracing::info!(
@@ -102,11 +112,12 @@ impl Conversion {
             commit_index = state.hard_state.commit,
             unapplied_entries = state.tail.len(),
             database_bytes = state.database.bytes(),
+            mixed_cluster = matches!(target, Target::Mixed(_)),
             "converting etcd's data directory"
         );
         directory.check_in_place()?;
         let built =
-            directory.stage().map_err(Error::from).and_then(|staged| build(&staged, &state, config, options, fork));
+            directory.stage().map_err(Error::from).and_then(|staged| build(&staged, &state, config, options, target));
         let built = directory.check_in_place().map_err(Error::from).and(built);
         if built.is_err() {
             // If this fails, the next start removes the files.
@@ -140,47 +151,53 @@ fn check_space(directory: &EtcdDirectory, state: &State, options: wal::Options) 
 }
 
 /// Writes the member into the staged directory, durably. Returns its revision.
-fn build(staged: &Directory, state: &State, config: &Config, options: wal::Options, fork: Fork) -> Result<i64, Error> {
+fn build(
+    staged: &Directory,
+    state: &State,
+    config: &Config,
+    options: wal::Options,
+    target: &Target,
+) -> Result<i64, Error> {
     let name = staged.database()?;
     let database =
         Backend::open(&staged.databases().join(&name), rocksdb::Options::for_budget(config.memory_budget_bytes))?;
     datadir::sync_directory(&staged.databases())?;
     datadir::labels::set_owner(database.path(), &staged.member().disk_id);
-    let revision = fill(&database, state).inspect_err(|_| database.abandon())?;
+    let (fork, mixed) = match target {
+        Target::Swap(fork) => (Some(*fork), None),
+        Target::Mixed(mixed) => (None, Some(mixed.clone())),
+    };
+    let (revision, tail) = fill(&database, state, config, mixed.is_some()).inspect_err(|_| database.abandon())?;
     let meta = SnapshotMeta {
         index: state.applied.index,
         term: state.applied.term,
         conf_state: state.membership.conf_state(),
     };
     let (wal, _) = Wal::open(staged.log(), wal::Options { identity: staged.disk_id()?, ..options }, 0)?;
-    write_log(wal, state, &SnapshotMarker { meta, directory: name })?;
+    write_log(wal, state, &tail, &SnapshotMarker { meta, directory: name })?;
     let (cluster_id, member_id) = (state.ids.cluster_id, state.ids.member_id);
     let members = state.membership.members().map(|member| Seed::from(member.to_message())).collect();
     let stored_fork = || {
         fail::fail_point!("convert::as_earlier_release", |_| None);
-        Some(fork)
+        fork
     };
     let identity = Identity { cluster_id, member_id, name: config.name.clone(), fork: stored_fork() };
-    staged.bind(&identity, Admission { origin: Origin::Admitted, members }, None)?;
+    staged.bind_as(&identity, Admission { origin: Origin::Admitted, members }, None, mixed)?;
     staged.note_log_begun()?;
     staged.end_restore()?;
     Ok(revision)
 }
 
-fn fill(database: &Backend, state: &State) -> Result<i64, Error> {
-    let mut logged = Instant::now();
-    let progress = |read_bytes: u64| {
-        if logged.elapsed() >= PROGRESS_INTERVAL {
-            logged = Instant::now();
-            tracing::info!(read_bytes, database_bytes = state.database.bytes(), "converting etcd's database");
-        }
-    };
-    let mut machine = import::load(&mut state.database.buckets()?, database, 0, false, progress)?;
-    let alarms = state.database.alarms()?;
-    import::turn(database, &mut machine, |turn| {
-        turn.take_over(state.applied, state.membership.clone(), &alarms);
-        Ok(())
-    })?;
+/// Imports the database. Returns its revision, and the entries after it.
+fn fill(database: &Backend, state: &State, config: &Config, is_mixed: bool) -> Result<(i64, Vec<Entry>), Error> {
+    if is_mixed {
+        let machine = import_mixed(&state.database, database, state.applied, &state.membership.conf_state())?;
+        let log_entry = |entry: &formats::Entry| {
+            message::log_entry(entry.clone(), config.max_learners).map_err(|error| Error::entry(entry.index, error))
+        };
+        return Ok((machine.revision(), state.etcd_tail.iter().map(log_entry).collect::<Result<_, _>>()?));
+    }
+    let machine = import(&state.database, database, state.applied, state.membership.clone(), None)?;
     for entry in state.tail.iter().filter(|entry| entry.kind == EntryKind::Normal) {
         for command in command::decode(entry.data.clone()).map_err(|error| Error::entry(entry.index, error))? {
             if machine.is_ambiguous(&database.live(), &command).map_err(import::Error::from)? {
@@ -188,13 +205,50 @@ fn fill(database: &Backend, state: &State) -> Result<i64, Error> {
             }
         }
     }
+    Ok((machine.revision(), state.tail.clone()))
+}
+
+/// Fills an empty database with the state of a member of a mixed cluster, durably.
+///
+/// # Errors
+/// The source is corrupt or unfit for a mixed cluster, or the disk fails.
+pub(crate) fn import_mixed(
+    source: &Database,
+    database: &Backend,
+    applied: AppliedIndex,
+    conf_state: &ConfState,
+) -> Result<Machine, Error> {
+    import(source, database, applied, source.membership_matching(conf_state)?, Some(source.etcd_state()?))
+}
+
+fn import(
+    source: &Database,
+    database: &Backend,
+    applied: AppliedIndex,
+    membership: Membership,
+    etcd: Option<EtcdState>,
+) -> Result<Machine, Error> {
+    let mut logged = Instant::now();
+    let progress = |read_bytes: u64| {
+        if logged.elapsed() >= PROGRESS_INTERVAL {
+            logged = Instant::now();
+            tracing::info!(read_bytes, database_bytes = source.bytes(), "converting etcd's database");
+        }
+    };
+    let mut machine = import::load(&mut source.buckets()?, database, 0, false, progress)?;
+    let alarms = source.alarms()?;
+    import::turn(database, &mut machine, |turn| {
+        turn.take_over(applied, membership, &alarms);
+        etcd.into_iter().for_each(|state| turn.adopt_etcd(state));
+        Ok(())
+    })?;
     database.flush_or_fail().map_err(import::Error::from)?;
-    Ok(machine.revision())
+    Ok(machine)
 }
 
 /// Writes the marker of the database's position, and then the entries after it.
-fn write_log(mut wal: Wal, state: &State, marker: &SnapshotMarker) -> Result<(), Error> {
-    let (mut marker, mut rest) = (Some(marker), &state.tail[..]);
+fn write_log(mut wal: Wal, state: &State, tail: &[Entry], marker: &SnapshotMarker) -> Result<(), Error> {
+    let (mut marker, mut rest) = (Some(marker), tail);
     let mut last = state.applied.index;
     while marker.is_some() || !rest.is_empty() {
         let (mut count, mut bytes) = (0, 0);

@@ -6,19 +6,25 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use quorate_core::log::{Index, MemberId, Term};
+use quorate_etcd::release::Versions;
 
 use crate::storage::datadir::Fork;
 
 /// What runs at another member's URL.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+#[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) enum Peer {
-    Etcd,
+    /// etcd, or a member of a mixed cluster.
+    Etcd(Versions),
     /// It has not converted its directory, whose last entry has this term and index.
-    Waiting {
-        last: (Term, Index),
-    },
-    /// `None` if it has joined after the conversion, runs an earlier version, or cannot be dialed.
+    Waiting { last: (Term, Index) },
+    /// `None` if it runs an earlier version, or cannot be dialed.
     Converted(Option<Fork>),
+}
+
+impl Peer {
+    pub(crate) fn is_etcd_itself(&self) -> bool {
+        matches!(self, Peer::Etcd(versions) if versions.quorate.is_none())
+    }
 }
 
 /// This member's position in etcd's log.
@@ -43,6 +49,14 @@ impl Candidate {
         matches!(peer, Peer::Converted(Some(fork)) if fork.lacks(self.committed_term))
     }
 
+    /// Whether this member should ignore the members of a mixed cluster, because a swap has begun and they would have no quorum with it.
+    pub(crate) fn follows_swap(&self, peers: &BTreeMap<MemberId, Peer>) -> bool {
+        let is_mixed = |id: &&MemberId| **id == self.id || matches!(peers.get(id), Some(Peer::Etcd(_)));
+        peers.values().any(|peer| matches!(peer, Peer::Converted(_)))
+            && !peers.values().any(Peer::is_etcd_itself)
+            && self.voters.iter().filter(is_mixed).count() <= self.voters.len() / 2
+    }
+
     /// `None` while the other members may still run etcd. A peer that reports its fork has already found a quorum.
     pub(crate) fn fork(&self, peers: &BTreeMap<MemberId, Peer>) -> Option<Fork> {
         let grants_vote = |id: &&MemberId| {
@@ -54,7 +68,7 @@ impl Candidate {
         let converted = || {
             peers.iter().filter(|(_, peer)| !self.is_ahead_of(peer)).filter_map(|(id, peer)| match peer {
                 Peer::Converted(fork) => Some((id, fork.and_then(|fork| fork.last_term))),
-                Peer::Etcd | Peer::Waiting { .. } => None,
+                Peer::Etcd(_) | Peer::Waiting { .. } => None,
             })
         };
         let last_term = converted().filter_map(|(_, bound)| bound).max();
@@ -73,7 +87,7 @@ mod tests {
     /// The bound that member 1 of three voters takes, given the members from 2 on.
     fn bound(peers: &[Option<Peer>]) -> Option<Option<Term>> {
         let own = Candidate { id: 1, voters: [1, 2, 3].into(), committed_term: 4, last: (5, 20) };
-        let peers = (2..).zip(peers).filter_map(|(id, peer)| Some((id, (*peer)?))).collect();
+        let peers = (2..).zip(peers).filter_map(|(id, peer)| Some((id, peer.clone()?))).collect();
         own.fork(&peers).map(|fork| fork.last_term)
     }
 
@@ -100,10 +114,21 @@ mod tests {
 
     #[test]
     fn peers_that_report_no_fork_are_enough_only_if_etcd_has_no_quorum_without_them() {
-        let unknown = Some(Peer::Converted(None));
-        assert_eq!(bound(&[unknown]), None);
-        assert_eq!(bound(&[unknown, unknown]), Some(None));
-        assert_eq!(bound(&[unknown, None, unknown]), None);
-        assert_eq!(bound(&[None, None, unknown, unknown]), Some(None));
+        const UNKNOWN: Option<Peer> = Some(Peer::Converted(None));
+        assert_eq!(bound(&[UNKNOWN]), None);
+        assert_eq!(bound(&[UNKNOWN, UNKNOWN]), Some(None));
+        assert_eq!(bound(&[UNKNOWN, None, UNKNOWN]), None);
+        assert_eq!(bound(&[None, None, UNKNOWN, UNKNOWN]), Some(None));
+    }
+
+    #[test]
+    fn a_swap_is_followed_only_if_the_mixed_members_would_have_no_quorum() {
+        let own = Candidate { id: 1, voters: (1..=5).collect(), committed_term: 4, last: (5, 20) };
+        let mixed = || Peer::Etcd(Versions { quorate: Some(Default::default()), ..Default::default() });
+        let follows = |peers: &[Peer]| own.follows_swap(&(2..).zip(peers.iter().cloned()).collect());
+        assert!(follows(&[Peer::Converted(None), mixed()]));
+        assert!(!follows(&[Peer::Converted(None), mixed(), mixed()]));
+        assert!(!follows(&[Peer::Converted(None), Peer::Etcd(Versions::default())]));
+        assert!(!follows(&[mixed()]));
     }
 }

@@ -28,6 +28,8 @@ pub struct State {
     pub hard_state: HardState,
     /// The translated entries after `applied`, committed or not.
     pub tail: Vec<Entry>,
+    /// The same entries as etcd has written them.
+    pub etcd_tail: Vec<formats::Entry>,
     /// The other members in any configuration from `applied` to the end of the log.
     pub peers: Vec<Member>,
     pub candidate: Candidate,
@@ -83,7 +85,8 @@ impl State {
         peers.extend(membership.members().filter(|member| translator.membership.get(member.id).is_none()).cloned());
         peers.retain(|member| member.id != ids.member_id);
         let hard_state = hard_state(log.hard_state, last_term, commit);
-        Ok(State { ids, database, applied, membership, hard_state, tail, peers, candidate })
+        let etcd_tail = log.between(index, last)?.to_vec();
+        Ok(State { ids, database, applied, membership, hard_state, tail, etcd_tail, peers, candidate })
     }
 }
 

@@ -6,12 +6,13 @@ use base64::Engine;
 use bytes::Bytes;
 use prost::Message;
 use quorate_api::etcdserverpb as pb;
-use quorate_core::auth::{Caller, Change as AuthChange};
-use quorate_core::command::{BatchBuilder, Command, CommandId, Request};
+use quorate_core::auth::Change as AuthChange;
+use quorate_core::command::{self, BatchBuilder, Command, CommandId, Request};
 use quorate_core::log::{Entry, EntryKind, Index};
-use quorate_core::membership::{Change, Membership, Proposed};
+use quorate_core::membership::Membership;
 use quorate_core::{lease, replica};
-use quorate_etcd::formats::{self, ConfChange, Envelope, MemberJson};
+use quorate_etcd::change;
+use quorate_etcd::formats::{self, Envelope, MemberJson};
 
 use super::error::Error;
 use super::v2;
@@ -55,19 +56,7 @@ impl Translator<'_> {
     }
 
     fn change(&mut self, index: Index, data: &Bytes) -> Result<Bytes, String> {
-        let ConfChange { kind, member_id: id, context } = ConfChange::decode(data.clone()).map_err(text)?;
-        let member =
-            || serde_json::from_slice::<MemberJson>(&context).map(|json| MemberJson { id, ..json }).map_err(text);
-        let change = match kind {
-            ConfChange::ADD if member()?.is_promote => Change::Promote(id),
-            ConfChange::ADD => Change::AddVoter(member()?.into()),
-            ConfChange::ADD_LEARNER => Change::AddLearner(member()?.into()),
-            ConfChange::REMOVE => Change::Remove(id),
-            ConfChange::UPDATE => Change::UpdatePeerUrls { id, peer_urls: member()?.peer_urls.unwrap_or_default() },
-            kind => return Err(format!("its membership change has the unknown type {kind}")),
-        };
-        let learners_max = self.config.max_learners;
-        let proposed = Proposed { id: CommandId::default(), change, expected_index: None, learners_max };
+        let proposed = change::decode(data, self.config.max_learners).ok_or("its membership change is malformed")?;
         let data = replica::change_entry_data(&proposed, &self.membership);
         // etcd, too, commits a change before it validates it.
         if self.membership.check(&proposed, 0).is_ok() {
@@ -77,97 +66,43 @@ impl Translator<'_> {
     }
 
     fn normal(&mut self, data: &Bytes) -> Result<Bytes, String> {
-        let (caller, request) = match v2::request(data) {
-            Some(request) => (Caller::MEMBER, v2_attributes(&request)?),
-            None => {
-                let mut internal = pb::InternalRaftRequest::decode(data.clone()).map_err(text)?;
-                let pb::RequestHeader { username, auth_revision, .. } = internal.header.take().unwrap_or_default();
-                let request = self.request(internal)?;
-                (caller(username, auth_revision, request.as_ref()), request)
-            }
+        let command = match v2::request(data) {
+            Some(request) => v2_attributes(&request)?.map(|request| Command::anonymous(CommandId::default(), request)),
+            None => self.command(pb::InternalRaftRequest::decode(data.clone()).map_err(text)?)?,
         };
-        let Some(request) = request else { return Ok(Bytes::new()) };
-        if let Request::MemberAttributes { member, name, client_urls } = &request {
+        let Some(command) = command else { return Ok(Bytes::new()) };
+        if let Request::MemberAttributes { member, name, client_urls } = &command.request {
             self.membership.set_attributes(*member, name.clone(), client_urls.clone());
         }
         let mut batch = BatchBuilder::default();
-        batch.push(&Command {
-            id: CommandId::default(),
-            user: caller.user,
-            auth_revision: caller.auth_revision,
-            origin: Default::default(),
-            request,
-        });
+        batch.push(&command);
         Ok(batch.finish())
     }
 
     /// `None` for reads, logins, lease checkpoints and etcd's versions.
-    fn request(&self, mut internal: pb::InternalRaftRequest) -> Result<Option<Request>, String> {
+    fn command(&self, mut internal: pb::InternalRaftRequest) -> Result<Option<Command>, String> {
         if let Some(add) = &mut internal.auth_user_add {
-            add.hashed_password = self.hash(std::mem::take(&mut add.password), &add.hashed_password)?;
+            self.hash(std::mem::take(&mut add.password), &mut add.hashed_password)?;
         }
         if let Some(change) = &mut internal.auth_user_change_password {
-            change.hashed_password = self.hash(std::mem::take(&mut change.password), &change.hashed_password)?;
+            self.hash(std::mem::take(&mut change.password), &mut change.hashed_password)?;
         }
         if let Some(grant) = &mut internal.lease_grant {
             let election_ms = u64::try_from(self.config.election.as_millis()).unwrap_or(u64::MAX);
             grant.ttl = grant.ttl.max(lease::minimum_ttl_s(election_ms));
         }
-        let attributes = internal.cluster_member_attr_set.map(|set| {
-            let attributes = set.member_attributes.unwrap_or_default();
-            Request::MemberAttributes {
-                member: set.member_id,
-                name: attributes.name,
-                client_urls: attributes.client_urls,
-            }
-        });
-        let auth = [
-            internal.auth_enable.map(AuthChange::AuthEnable),
-            internal.auth_disable.map(AuthChange::AuthDisable),
-            internal.auth_user_add.map(AuthChange::AuthUserAdd),
-            internal.auth_user_delete.map(AuthChange::AuthUserDelete),
-            internal.auth_user_change_password.map(AuthChange::AuthUserChangePassword),
-            internal.auth_user_grant_role.map(AuthChange::AuthUserGrantRole),
-            internal.auth_user_revoke_role.map(AuthChange::AuthUserRevokeRole),
-            internal.auth_role_add.map(AuthChange::AuthRoleAdd),
-            internal.auth_role_delete.map(AuthChange::AuthRoleDelete),
-            internal.auth_role_grant_permission.map(AuthChange::AuthRoleGrantPermission),
-            internal.auth_role_revoke_permission.map(AuthChange::AuthRoleRevokePermission),
-        ];
-        let requests = [
-            internal.put.map(Request::Put),
-            internal.delete_range.map(Request::DeleteRange),
-            internal.txn.map(Request::Txn),
-            internal.compaction.map(Request::Compact),
-            internal.lease_grant.map(Request::LeaseGrant),
-            internal.lease_revoke.map(|revoke| Request::LeaseRevoke { id: revoke.id, expiry: None }),
-            internal.alarm.map(Request::Alarm),
-            attributes,
-            auth.into_iter().flatten().next().map(Request::Auth),
-        ];
-        Ok(requests.into_iter().flatten().next())
+        let command = command::etcd::command_of(internal).map_err(text)?;
+        Ok(command.filter(|one| !matches!(one.request, Request::Etcd(_) | Request::Auth(AuthChange::Authenticate(_)))))
     }
 
-    /// The bcrypt hash of a password. etcd 3.4 replicates the password itself, and later versions its hash in base64.
-    fn hash(&self, password: String, hashed: &str) -> Result<String, String> {
-        if password.is_empty() || !hashed.is_empty() {
-            return String::from_utf8(base64::engine::general_purpose::STANDARD.decode(hashed).map_err(text)?)
-                .map_err(text);
+    /// Sets the bcrypt hash of a password in base64, as later versions replicate it. etcd 3.4 replicates the password itself.
+    fn hash(&self, password: String, hashed: &mut String) -> Result<(), String> {
+        if !password.is_empty() && hashed.is_empty() {
+            // The salt differs between members, as it did in etcd. The first leader replicates its own users.
+            let parts = bcrypt::hash_with_result(password, self.config.access.bcrypt_cost).map_err(text)?;
+            *hashed = base64::engine::general_purpose::STANDARD.encode(parts.format_for_version(bcrypt::Version::TwoA));
         }
-        // The salt differs between members, as it did in etcd. The first leader replicates its own users.
-        let parts = bcrypt::hash_with_result(password, self.config.access.bcrypt_cost).map_err(text)?;
-        Ok(parts.format_for_version(bcrypt::Version::TwoA))
-    }
-}
-
-/// The caller with which the request passes the permission checks that it passed in etcd.
-fn caller(user: String, auth_revision: u64, request: Option<&Request>) -> Caller {
-    match request {
-        // etcd checks these before it proposes them, if at all.
-        Some(Request::Compact(_) | Request::LeaseGrant(_) | Request::Alarm(_)) => Caller::MEMBER,
-        // etcd checks only the keys of the lease. An outdated revision gives no access to keys, but is not anonymous.
-        Some(Request::LeaseRevoke { .. }) => Caller { user, auth_revision: auth_revision.max(1) },
-        _ => Caller { user, auth_revision },
+        Ok(())
     }
 }
 
@@ -185,8 +120,9 @@ fn text(error: impl ToString) -> String {
 
 #[cfg(test)]
 mod tests {
-    use quorate_core::command;
+    use quorate_core::auth::Caller;
     use quorate_core::membership::Member;
+    use quorate_etcd::formats::ConfChange;
 
     use super::*;
     use crate::config;
@@ -242,7 +178,7 @@ mod tests {
             (ConfChange::REMOVE, 1, ""),
         ];
         for (index, (kind, member_id, context)) in (5..).zip(changes) {
-            let data = ConfChange { kind, member_id, context: context.into() }.encode_to_vec().into();
+            let data = ConfChange { id: 0, kind, member_id, context: context.into() }.encode_to_vec().into();
             translator.entry(&formats::Entry { kind: formats::Entry::CONF_CHANGE, term: 1, index, data }).unwrap();
         }
         let expected = Member { id: 2, peer_urls: vec!["http://b:2".to_owned()], ..Default::default() };

@@ -6,13 +6,14 @@ use std::io::{self, Write};
 
 use prost::Message;
 use quorate_bolt::{Layout, Plan, Writer};
-use quorate_core::apply::{self, Alarms, AppliedIndex, each_lease};
+use quorate_core::apply::{self, Alarms, AppliedIndex, EtcdState, each_lease};
 use quorate_core::auth::Auth;
 use quorate_core::backend::View;
 use quorate_core::changes::{auth_rows, lease_row};
 use quorate_core::log::ConfState;
 use quorate_core::membership::{self, Membership};
-use quorate_core::mvcc::{self, State, Wanted, versions};
+use quorate_core::mvcc::{self, State, Wanted};
+use quorate_etcd::formats::{DowngradeJson, MemberJson};
 use serde::Serialize;
 
 /// Why a state cannot be written as a file.
@@ -33,6 +34,22 @@ impl From<mvcc::Error> for Error {
 impl From<membership::RowError> for Error {
     fn from(error: membership::RowError) -> Error {
         Error::State(error.into())
+    }
+}
+
+/// The versions in a file.
+#[derive(Clone, Copy)]
+pub struct Versions<'a> {
+    /// The file is for an etcd with this storage version or a newer one.
+    pub storage: &'a str,
+    /// `None` in a backup. The cluster version derives from the members, which are not restored, and an older etcd would not start if it
+    /// were set.
+    pub cluster: Option<&'a EtcdState>,
+}
+
+impl<'a> From<&'a str> for Versions<'a> {
+    fn from(storage: &'a str) -> Versions<'a> {
+        Versions { storage, cluster: None }
     }
 }
 
@@ -80,13 +97,13 @@ impl<W: Write> Target for Writer<W> {
     }
 }
 
-/// Computes the file layout for the view. The file is for an etcd with this storage version or a newer one.
+/// Computes the file layout for the view.
 ///
 /// # Errors
 /// A corrupt row, a database error, or a broken pipe if `is_wanted` returns false.
-pub fn plan(view: &dyn View, version: &str, is_wanted: impl Fn() -> bool) -> Result<Layout, Error> {
+pub fn plan(view: &dyn View, versions: Versions<'_>, is_wanted: impl Fn() -> bool) -> Result<Layout, Error> {
     let mut planned = Planned { plan: Plan::default(), is_wanted };
-    fill(view, version, &mut planned)?;
+    fill(view, versions, &mut planned)?;
     Ok(planned.plan.finish()?)
 }
 
@@ -94,25 +111,11 @@ pub fn plan(view: &dyn View, version: &str, is_wanted: impl Fn() -> bool) -> Res
 ///
 /// # Errors
 /// As `plan`, or a write to `out` fails.
-pub fn write(view: &dyn View, version: &str, layout: Layout, out: impl Write) -> Result<(), Error> {
+pub fn write(view: &dyn View, versions: Versions<'_>, layout: Layout, out: impl Write) -> Result<(), Error> {
     let mut writer = Writer::new(out, layout)?;
-    fill(view, version, &mut writer)?;
+    fill(view, versions, &mut writer)?;
     writer.finish()?.flush().map_err(quorate_bolt::Error::Io)?;
     Ok(())
-}
-
-/// A member in etcd's database format.
-#[derive(Serialize)]
-struct Member<'a> {
-    id: u64,
-    #[serde(rename = "peerURLs")]
-    peer_urls: &'a [String],
-    #[serde(rename = "isLearner", skip_serializing_if = "std::ops::Not::not")]
-    is_learner: bool,
-    #[serde(skip_serializing_if = "str::is_empty")]
-    name: &'a str,
-    #[serde(rename = "clientURLs", skip_serializing_if = "<[String]>::is_empty")]
-    client_urls: &'a [String],
 }
 
 /// A Raft configuration in etcd's database format.
@@ -133,16 +136,14 @@ fn json(value: &impl Serialize) -> Vec<u8> {
     serde_json::to_vec(value).expect("a struct of numbers and strings serialises")
 }
 
-pub(super) fn fill<T: Target>(view: &dyn View, version: &str, target: &mut T) -> Result<(), Error> {
+pub(super) fn fill<T: Target>(view: &dyn View, versions: Versions<'_>, target: &mut T) -> Result<(), Error> {
     let membership = Membership::load(view)?;
     rows(target, "alarm", &alarms(view)?)?;
     auth(target, &Auth::load(view)?)?;
-    // Left empty: the cluster version derives from the members, which are not restored, and an older etcd would not
-    // start if it were set.
-    target.bucket("cluster")?;
+    rows(target, "cluster", &versions.cluster.map(cluster).unwrap_or_default())?;
     target.bucket("key")?;
     if target.wants_keys() {
-        versions(view, T::WANTED, |row| Ok::<(), Error>(target.row(row.key, row.value_bytes, row.value)?))?;
+        mvcc::versions(view, T::WANTED, |row| Ok::<(), Error>(target.row(row.key, row.value_bytes, row.value)?))?;
     }
     target.bucket("lease")?;
     each_lease(view, |id, lease| {
@@ -152,7 +153,7 @@ pub(super) fn fill<T: Target>(view: &dyn View, version: &str, target: &mut T) ->
     rows(target, "members", &members(&membership))?;
     let removed = membership.removed().map(|id| (format!("{id:x}"), "removed"));
     rows(target, "members_removed", &removed.collect::<BTreeMap<_, _>>())?;
-    rows(target, "meta", &meta(view, &membership, version)?)
+    rows(target, "meta", &meta(view, &membership, versions.storage)?)
 }
 
 /// Writes a small bucket.
@@ -185,11 +186,16 @@ fn auth(target: &mut impl Target, auth: &Auth) -> Result<(), Error> {
     })
 }
 
+fn cluster(state: &EtcdState) -> BTreeMap<&'static str, Vec<u8>> {
+    let (version, target_version) = (&state.cluster_version, state.downgrade_target.clone());
+    let version = (!version.is_empty()).then(|| ("clusterVersion", version.clone().into_bytes()));
+    let downgrade =
+        (!target_version.is_empty()).then(|| ("downgrade", json(&DowngradeJson { target_version, enabled: true })));
+    version.into_iter().chain(downgrade).collect()
+}
+
 fn members(membership: &Membership) -> BTreeMap<String, Vec<u8>> {
-    let row = |member: &membership::Member| {
-        let membership::Member { id, name, peer_urls, client_urls, learner, disk_id: _ } = member;
-        (format!("{id:x}"), json(&Member { id: *id, peer_urls, is_learner: *learner, name, client_urls }))
-    };
+    let row = |member: &membership::Member| (format!("{:x}", member.id), json(&MemberJson::from(member)));
     membership.members().map(row).collect()
 }
 

@@ -122,7 +122,7 @@ fn write(
     blocks.send(Content::Begin(begin))?;
     let client = blocks.client;
     let rows = ThrottledView::new(view, store, timeout, || client.is_there());
-    fill(&rows, version::ETCD_CLUSTER, blocks)?;
+    fill(&rows, version::ETCD_CLUSTER.into(), blocks)?;
     if blocks.request.with_changes {
         blocks.bucket(quorate_api::changes::BUCKET)?;
         uncompacted_records(&rows, |sequence, record| {

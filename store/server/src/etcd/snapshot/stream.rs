@@ -103,11 +103,11 @@ fn write(
     let rows = ThrottledView::new(view, store, timeout, is_there);
     // While a downgrade is enabled, the previous etcd version accepts the file too.
     let version = store.status().cluster_version().to_owned();
-    let layout = buckets::plan(&rows, &version, is_there)?;
+    let layout = buckets::plan(&rows, version.as_str().into(), is_there)?;
     let bytes = layout.bytes();
     tracing::info!(bytes, revision = view.state.revision, "sending database snapshot to client");
     let mut out = Pieces::new(client, &version, bytes);
-    buckets::write(&rows, &version, layout, &mut out)?;
+    buckets::write(&rows, version.as_str().into(), layout, &mut out)?;
     // A file without its checksum is invalid. So data that was found to be corrupt during the scan never becomes a
     // backup.
     if let Some(error) = invalidity(store, view) {

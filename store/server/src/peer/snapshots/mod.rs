@@ -254,6 +254,9 @@ impl Snapshots {
         if message.snapshot().map(|meta| meta.index) != Some(built.manifest().meta.index) {
             return Err(Error::NotBuilt);
         }
+        if let Some(transport) = self.0.peers.etcd_transport().filter(|_| self.0.peers.is_mixed()) {
+            return Ok(transport.send_snapshot(message.clone(), built).await?);
+        }
         let mut stream = self.connect(to).await?;
         let mut encoded = BytesMut::new();
         message.encode(&mut encoded);
@@ -395,16 +398,22 @@ impl Snapshots {
         saving.observe_duration();
         self.0.peers.local().metrics.transfers.sync.observe(incoming.synced().as_secs_f64());
         *partial = None;
-        if let Err(error) = received.set_sender(message.from()) {
-            received.discard();
-            return Err(error.into());
-        }
         let meta = received.meta().clone();
-        self.keep(received);
-        self.0.inbox.push(Input::Event(Event::Message(message)));
+        self.offer(received, message)?;
         stream.write_u8(VERIFIED).await?;
         stream.flush().await?;
         Ok(meta)
+    }
+
+    /// Passes a snapshot to Raft, with the message that it belongs to.
+    pub(crate) fn offer(&self, received: Received, message: Message) -> Result<(), snapshot::Error> {
+        if let Err(error) = received.set_sender(message.from()) {
+            received.discard();
+            return Err(error);
+        }
+        self.keep(received);
+        self.0.inbox.push(Input::Event(Event::Message(message)));
+        Ok(())
     }
 
     /// Reads the next part from the leader of `term`, until it is silent for too long or that term is over.

@@ -58,7 +58,8 @@ impl Storage {
             answers_to: Some((identity.member_id, identity.boot)),
         };
         let view = self.backend.live();
-        let mut turn = self.machine.turn(&view, limits).in_parts(holds(budget.bytes_max()), parts);
+        let turn = self.machine.turn(&view, limits).with_lease_ttl_min(self.store.lessor().minimum_ttl_s());
+        let mut turn = turn.in_parts(holds(budget.bytes_max()), parts);
         for entry in entries {
             turn.entry(entry.index, entry.term, entry.data.clone())?;
         }

@@ -200,6 +200,7 @@ impl Storage {
             status.compact_revision = machine.compact_revision();
             status.feature_level = machine.feature_level();
             status.downgrade = machine.downgrade().cloned();
+            status.etcd = machine.etcd().cloned();
             status.alarms.clone_from(machine.alarms());
             status.db_size_in_use = machine.size_in_use_bytes();
             status.db_size = self.peak.bytes();

@@ -345,6 +345,7 @@ impl Loop {
         loop {
             let events = std::mem::take(&mut self.events);
             self.trace_events(&events);
+            self.driver.node.set_mixed(self.store.peers().is_mixed());
             self.driver.node.set_clock(unix_millis(), self.store.status_ref().feature_level);
             self.driver.node.set_monotonic_clock(micros(self.began.elapsed()));
             let mut effects: VecDeque<Effect> = self.driver.node.turn(events).into();

@@ -11,7 +11,7 @@ pub struct CommonName(pub Arc<str>);
 /// The token and the certificate common name that came with a request.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Credentials {
-    pub(super) token: Option<Arc<str>>,
+    pub(crate) token: Option<Arc<str>>,
     pub(crate) common_name: Option<Arc<str>>,
     /// Whether this process makes the call, for a request that it has already authorized.
     pub(crate) is_member: bool,

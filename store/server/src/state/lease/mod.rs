@@ -7,7 +7,7 @@
 
 mod clock;
 
-use std::collections::HashMap;
+use std::collections::{HashMap, HashSet};
 use std::sync::atomic::{AtomicI64, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
@@ -57,6 +57,8 @@ pub(crate) struct State {
     pub leases: Leases,
     /// Waiters for the outcome of a proposed expiry, by lease. Dropping a sender wakes its waiter.
     pub waiting: HashMap<i64, Vec<oneshot::Sender<()>>>,
+    /// The leases whose checkpoints this leader of a mixed cluster has cleared on etcd's members.
+    pub cleared: HashSet<i64>,
 }
 
 impl Lessor {
@@ -107,6 +109,7 @@ impl Lessor {
                 LeaseChange::Revoked { id } => {
                     state.leases.revoke(id);
                     state.waiting.remove(&id);
+                    state.cleared.remove(&id);
                 }
             }
         }
@@ -118,6 +121,7 @@ impl Lessor {
         let mut state = self.lock();
         state.leases.promote(now_ms(), term, millis(election_timeout));
         state.waiting.clear();
+        state.cleared.clear();
         drop(state);
         self.0.promoted.notify_one();
     }

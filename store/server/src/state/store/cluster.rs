@@ -37,6 +37,11 @@ impl Cluster<'_> {
     /// An error of etcd's Cluster service, or the guard failed.
     pub async fn change(self, change: Change, expected_index: Option<Index>) -> Result<(), Refused> {
         self.store.serving_state().check(Operation::AwaitApply).map_err(ApiError::from)?;
+        if self.store.peers().is_mixed()
+            && (expected_index.is_some() || matches!(change, Change::Joint(_) | Change::Leave))
+        {
+            return Err(quorate_core::command::etcd::not_finalized().into());
+        }
         let id = self.store.writer(self.call).next_id();
         // A joint change promotes two learners, so that the number of voters stays odd.
         let learners_max = match &change {
@@ -167,6 +172,9 @@ impl Cluster<'_> {
             self.check_strictly(&change).await?;
         }
         match change {
+            Change::Promote(id) if self.store.peers().is_mixed() && !self.store.is_leader() => {
+                return self.promote_at_leader(id).await;
+            }
             Change::Promote(id) => self.check_caught_up(id).await?,
             // A leader that has applied its own removal can no longer tell the others that it is committed. With two
             // voters, the remaining one could then wait indefinitely for the removed one's vote.
@@ -177,6 +185,18 @@ impl Cluster<'_> {
             Refused::Api(error) => error,
             other => ApiError::Unmapped(other.to_string()),
         })?;
+        Ok(self.store.members())
+    }
+
+    async fn promote_at_leader(self, id: MemberId) -> Result<Vec<pb::Member>, ApiError> {
+        let (reader, token) = (self.store.reader(self.call), self.call.credentials.token.as_deref());
+        // This waits for a leader.
+        reader.linearizable().await?;
+        self.store
+            .peers()
+            .forward_promotion((self.store.status().leader, id), token, self.store.request_timeout())
+            .await?;
+        reader.linearizable().await?;
         Ok(self.store.members())
     }
 

@@ -46,6 +46,10 @@ impl Health<'_> {
     /// # Errors
     /// The server is stopping, another rebuild superseded this one, or the new data is corrupt too.
     pub async fn rebuild(self) -> Result<Rebuilt, ApiError> {
+        // An etcd leader cannot be asked for a snapshot.
+        if self.store.peers().is_mixed() {
+            return Err(quorate_core::command::etcd::not_finalized());
+        }
         let (sender, done) = oneshot::channel();
         if !self.store.0.inbox.push(Input::Rebuild(sender)) {
             return Err(ApiError::Stopped);
@@ -104,6 +108,8 @@ impl Health<'_> {
             self.store.0.repair.progress().began = Instant::now();
             self.store.0.repair.store(Change::Quarantined { database, reason: what.to_string() });
             "it will be replaced from another member"
+        } else if self.store.peers().is_mixed() {
+            "the member exits, and must be replaced"
         } else if self.store.serving_state().has_other_voters {
             "rebuild it from the others: quoratectl member rebuild"
         } else {

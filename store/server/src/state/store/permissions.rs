@@ -74,7 +74,8 @@ impl Permissions<'_> {
     /// Returns the caller if it may make this request. Permissions are checked again at apply time; this check keeps
     /// commands that would be denied out of the log.
     pub async fn authorize(self, request: &Request) -> Result<Caller, ApiError> {
-        if matches!(request, Request::Auth(_)) && self.store.status().feature_level < feature::USERS {
+        let lacks_users = || self.store.status().feature_level < feature::USERS && !self.store.peers().is_mixed();
+        if matches!(request, Request::Auth(_)) && lacks_users() {
             return Err(ApiError::NotCapable);
         }
         if !self.store.access().has_users() {
@@ -110,7 +111,9 @@ impl Permissions<'_> {
     /// If the token was assigned at an index that this member has not applied yet, waits for it.
     async fn resolve_credentials(self) -> Result<Caller, ApiError> {
         // Read this first: a token is registered before its index counts as applied.
-        let applied = self.store.status().applied;
+        let status = self.store.status();
+        // etcd's tokens name the entry before their own.
+        let applied = status.applied.saturating_sub(u64::from(status.etcd.is_some()));
         match self.store.0.access.identify(&self.call.credentials)? {
             Identified::Caller(caller) => return Ok(caller),
             Identified::Unknown { assigned_at } if assigned_at.is_some_and(|index| index > applied) => {}

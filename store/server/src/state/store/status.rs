@@ -68,6 +68,8 @@ pub struct Status {
     pub feature_level: u32,
     /// The downgrade, while it is enabled, or canceled but the level has not risen yet.
     pub downgrade: Option<Downgrade>,
+    /// Set until a mixed cluster is finalized.
+    pub etcd: Option<quorate_core::apply::EtcdState>,
     /// Whether the previous version can read this member's data directory.
     pub is_downgradable: bool,
     pub alarms: Alarms,
@@ -99,10 +101,17 @@ impl Status {
         self.downgrade.as_ref().filter(|_| self.feature_level == feature::BASE_LEVEL)
     }
 
+    /// The release of etcd that this member reports to clients.
+    pub(crate) fn etcd_version(&self) -> String {
+        let mixed = self.etcd.as_ref().and_then(|etcd| quorate_etcd::release::reported(&etcd.cluster_version));
+        mixed.map_or_else(|| version::ETCD.to_owned(), |release| release.to_string())
+    }
+
     /// etcd's cluster and storage version: that of the oldest version that can replace this member's binary.
     pub fn cluster_version(&self) -> &str {
         let downgrade = self.downgrade.as_ref().filter(|_| self.is_downgradable);
-        downgrade.map_or(version::ETCD_CLUSTER, |downgrade| &downgrade.target)
+        let of_etcd = self.etcd.as_ref().map(|etcd| &etcd.cluster_version).filter(|version| !version.is_empty());
+        of_etcd.or(downgrade.map(|downgrade| &downgrade.target)).map_or(version::ETCD_CLUSTER, String::as_str)
     }
 
     /// The highest feature level that this member can use, or the current level while a downgrade is enabled.

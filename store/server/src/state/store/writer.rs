@@ -5,11 +5,12 @@ use std::sync::atomic::Ordering;
 use std::task::Poll;
 
 use quorate_api::Error as ApiError;
-use quorate_core::apply::Response;
+use quorate_api::etcdserverpb::{self as pb, request_op::Request as Op};
+use quorate_core::apply::{EtcdState, Response};
 use quorate_core::auth::Caller;
 use quorate_core::command::{self, Command, CommandId, Origin, Request};
-use quorate_core::feature;
 use quorate_core::node::{Payload, Proposal};
+use quorate_core::{feature, mvcc};
 
 use super::{Begun, Identity, Status, Store};
 use crate::peer::inbox::Offered;
@@ -41,7 +42,35 @@ impl Writer<'_> {
     pub async fn propose(self, request: Request) -> Result<Response, ApiError> {
         let caller = self.admit(&request).await?;
         self.ensure_quota(&request).await?;
+        if let Request::Txn(txn) = &request
+            && self.store.status_ref().etcd.as_ref().is_some_and(EtcdState::skips_ranges)
+        {
+            Box::pin(self.ensure_revisions_exist(txn)).await?;
+        }
         self.propose_for(caller, request).await
+    }
+
+    /// Rejects a transaction whose current branch reads a compacted or future revision, because etcd 3.6 would apply its writes anyway.
+    async fn ensure_revisions_exist(self, txn: &pb::TxnRequest) -> Result<(), ApiError> {
+        let probe = |op: &pb::RequestOp| match &op.request {
+            Some(Op::RequestRange(range)) if range.revision != 0 => {
+                let (key, revision) = (range.key.clone(), range.revision);
+                let range = pb::RangeRequest { key, revision, count_only: true, ..Default::default() };
+                Some(pb::RequestOp { request: Some(Op::RequestRange(range)) })
+            }
+            _ => None,
+        };
+        let [success, failure] =
+            [&txn.success, &txn.failure].map(|ops| ops.iter().filter_map(probe).collect::<Vec<_>>());
+        if success.is_empty() && failure.is_empty() {
+            return Ok(());
+        }
+        let (reader, probes) =
+            (self.store.reader(self.call), pb::TxnRequest { compare: txn.compare.clone(), success, failure });
+        reader.linearizable().await?;
+        let view = reader.served_view()?;
+        let read = tokio::task::spawn_blocking(move || mvcc::txn_read(&*view, &view.state, &probes)).await;
+        read.map_err(|_| ApiError::Stopped)?.map(drop).map_err(|error| self.store.health().client_error(error))
     }
 
     /// Returns the caller, if it may make this write and this member would learn the result.
@@ -114,10 +143,13 @@ impl Writer<'_> {
 
     fn encode(self, caller: Caller, request: Request) -> Result<(CommandId, bytes::Bytes), ApiError> {
         self.store.serving_state().check(Operation::UseRaft)?;
+        if self.store.peers().is_mixed() {
+            command::etcd::ensure_supported(&request)?;
+        }
         let id = self.next_id();
         let Caller { user, auth_revision } = caller;
-        // The source of a standby may allow larger requests than this cluster.
-        let is_limited = !matches!(request, Request::Standby(_));
+        // The source of a standby may allow larger requests than this cluster, and finalizing replicates all users.
+        let is_limited = !matches!(request, Request::Standby(_) | Request::Etcd(_));
         // The request is dropped here and not kept while its client waits, because its keys and values share memory with everything else
         // that the connection has read.
         let data = command::encode(&Command { id, user, auth_revision, origin: self.origin_of(&request), request });

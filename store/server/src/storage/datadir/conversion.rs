@@ -24,6 +24,7 @@ use super::{
 
 const STAGING: &str = "converting";
 const STAGED_LOG: &str = "converted";
+const STALE: &str = "stale";
 pub(super) const KEPT: &str = "etcd";
 
 /// A locked data directory that holds etcd's files.
@@ -47,15 +48,8 @@ impl EtcdDirectory {
     /// The directory is locked, or etcd's files cannot be converted in place.
     pub(crate) fn find(data: &Path, log: Option<&Path>) -> Result<Option<EtcdDirectory>, Error> {
         let member_dir = data.join(MEMBER_DIR);
-        let has_database = || member_dir.join(etcd::SNAP).join(etcd::DATABASE).is_file();
-        let is_etcd = || {
-            has_database()
-                && !etcd::is_guarded(&member_dir)
-                && !member_dir.join(FORMAT_FILE).exists()
-                && !flat::is_flat(data)
-        };
         let is_committed = || member_dir.join(STAGING).exists() && member_dir.join(KEPT).join(etcd::SNAP).exists();
-        if !is_etcd() && !is_committed() {
+        if !is_etcds(data) && !is_committed() {
             return Ok(None);
         }
         let log = log.map_or_else(|| member_dir.join(LOG), Path::to_owned);
@@ -69,7 +63,7 @@ impl EtcdDirectory {
             _lock: lock,
         };
         // Another process may have converted the directory before it released the lock.
-        if !is_etcd() {
+        if !is_etcds(data) {
             if is_committed() {
                 found.finish()?;
             }
@@ -173,6 +167,15 @@ impl EtcdDirectory {
     }
 }
 
+/// Whether the member in a data directory is etcd's.
+pub(crate) fn is_etcds(data: &Path) -> bool {
+    let member_dir = data.join(MEMBER_DIR);
+    member_dir.join(etcd::SNAP).join(etcd::DATABASE).is_file()
+        && !etcd::is_guarded(&member_dir)
+        && !member_dir.join(FORMAT_FILE).exists()
+        && !flat::is_flat(data)
+}
+
 /// Whether files cannot be renamed from this directory to its parent. A bind mount has the device of its parent, so this tries it.
 fn is_mount_point(dir: &Path) -> bool {
     let Some(parent) = dir.parent() else { return true };
@@ -185,6 +188,22 @@ fn is_mount_point(dir: &Path) -> bool {
 /// The directories that still hold the files of the etcd that this member was converted from.
 pub(crate) fn kept_files(directory: &Directory) -> Vec<PathBuf> {
     [directory.member_dir(), directory.log()].iter().map(|dir| dir.join(KEPT)).filter(|kept| kept.is_dir()).collect()
+}
+
+impl Directory {
+    /// Removes etcd's files. A member of a mixed cluster votes and acknowledges entries, which an etcd on them would have forgotten.
+    pub(crate) fn remove_kept_files(&self) -> Result<(), Error> {
+        for kept in kept_files(self) {
+            // The rename hides a partially removed directory.
+            let doomed = kept.with_file_name(STALE);
+            remove(&doomed)?;
+            std::fs::rename(&kept, &doomed).map_err(Error::writing("renaming", &kept))?;
+        }
+        [self.member_dir(), self.log()].into_iter().try_for_each(|dir| {
+            remove(&dir.join(STALE))?;
+            sync_directory(dir)
+        })
+    }
 }
 
 #[cfg(test)]

@@ -68,6 +68,10 @@ pub(super) fn remove_former_guard(member_dir: &Path) -> Result<(), Error> {
     if guard.is_dir() && names(&guard)?.iter().all(|name| name == NOTE) { remove(&guard) } else { Ok(()) }
 }
 
+pub(super) fn remove_guard(member_dir: &Path) -> Result<(), Error> {
+    remove(&member_dir.join(SNAP).join(GUARD))
+}
+
 fn create_guard(member_dir: &Path, name: &str) -> Result<(), Error> {
     let guard = member_dir.join(SNAP).join(name);
     if member_dir.join(SNAP).is_file() || guard.join(NOTE).exists() {

@@ -8,7 +8,8 @@ use super::Error;
 
 /// The newest file format. Each format is written only if the file has a field that the previous one lacks, so that an earlier
 /// version rejects only files that it cannot preserve.
-pub(super) const FORMAT: u32 = 3;
+pub(super) const FORMAT: u32 = 4;
+const FORMAT_WITH_LOG_RECOVERY: u32 = 3;
 const FORMAT_WITH_RECOVERY: u32 = 2;
 const FORMAT_WITHOUT_RECOVERY: u32 = 1;
 
@@ -47,6 +48,25 @@ pub struct Member {
     /// The WAL may lack what the member has acknowledged, so it must not vote. Since format 3; absent when false.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub recovering_log: bool,
+    /// Set from the time that the member has met a running etcd until its cluster is finalized. Since format 4.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(crate) mixed: Option<Mixed>,
+}
+
+/// A member that speaks etcd's peer protocol.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(deny_unknown_fields)]
+pub(crate) struct Mixed {
+    /// The release of etcd that it reports to its peers.
+    pub release: semver::Version,
+    /// It may no longer be reverted to etcd, because the cluster may be finalized.
+    pub has_promised: bool,
+}
+
+impl Mixed {
+    pub(crate) fn new(release: semver::Version) -> Mixed {
+        Mixed { release, has_promised: false }
+    }
 }
 
 /// A recovery (`member/recovery/mod.rs`). It is persisted so that a crash does not change its outcome and a repeated
@@ -73,7 +93,7 @@ pub struct Identity {
     #[serde(with = "hex_id")]
     pub member_id: u64,
     pub name: String,
-    /// Only for a member that was converted from etcd. It is here because earlier versions accept no other unknown field.
+    /// Only in a cluster whose members were swapped from etcd. It is here because earlier versions accept no other unknown field.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(crate) fork: Option<Fork>,
 }
@@ -94,6 +114,14 @@ pub(crate) struct Fork {
 }
 
 impl Fork {
+    /// What two members of one timeline know together.
+    pub(crate) fn merge(self, other: Fork) -> Fork {
+        Fork {
+            committed_term: self.committed_term.max(other.committed_term),
+            last_term: self.last_term.max(other.last_term),
+        }
+    }
+
     /// Whether this timeline lacks the entries that etcd has committed in `term`.
     pub(crate) fn lacks(self, term: u64) -> bool {
         self.last_term.is_some_and(|last| last < term)
@@ -210,13 +238,15 @@ impl Member {
             fenced_leaderless: false,
             recovery: None,
             recovering_log: false,
+            mixed: None,
         }
     }
 
     /// The oldest format that can represent this content.
     pub(super) fn needed_format(&self) -> u32 {
         match self.fenced_leaderless || self.recovery.is_some() {
-            _ if self.recovering_log => FORMAT,
+            _ if self.mixed.is_some() => FORMAT,
+            _ if self.recovering_log => FORMAT_WITH_LOG_RECOVERY,
             true => FORMAT_WITH_RECOVERY,
             false => FORMAT_WITHOUT_RECOVERY,
         }

@@ -37,16 +37,18 @@ mod links;
 mod locate;
 mod lock;
 mod log;
+mod markers;
 mod member;
 mod metadata;
 mod purge;
 mod restore;
+mod revert;
 #[cfg(test)]
 mod tests;
 
-use std::fs::{DirBuilder, OpenOptions};
+use std::fs::DirBuilder;
 use std::io;
-use std::os::unix::fs::{DirBuilderExt, MetadataExt, OpenOptionsExt, PermissionsExt};
+use std::os::unix::fs::{DirBuilderExt, MetadataExt, PermissionsExt};
 use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
@@ -58,12 +60,13 @@ use crate::sys::clock::{since_1970, unix_seconds};
 use crate::sys::pinned_dir::{self, UserPath};
 
 pub use atomic::{replace, sync_directory};
-pub(crate) use conversion::{EtcdDirectory, kept_files};
+pub(crate) use conversion::{EtcdDirectory, is_etcds, kept_files};
 pub use error::Error;
 pub(crate) use incidents::{REPAIRS_MAX, RepairHistory};
 pub(crate) use locate::{database_of, default_log_of, etcd_files_of, has_member};
-pub(crate) use member::Fork;
 pub use member::{Admission, Identity, Limits, Member, Origin, Owner, Recovery, Seed, Setting, Timers, Tombstone};
+pub(crate) use member::{Fork, Mixed};
+pub(crate) use revert::{Reversal, finish_reversal};
 
 use lock::{Lock, LockedDir};
 use metadata::{read_format, read_member, read_pointer, write_member, write_pointer};
@@ -326,13 +329,24 @@ impl Directory {
     /// # Errors
     /// `OtherCluster` or `OtherMember` if it is bound to another identity; `Removed` if it has a tombstone.
     pub fn bind(&self, identity: &Identity, admission: Admission, owner: Option<Owner>) -> Result<(), Error> {
+        self.bind_as(identity, admission, owner, None)
+    }
+
+    /// Like `bind`, also for a member of a mixed cluster.
+    pub(crate) fn bind_as(
+        &self,
+        identity: &Identity,
+        admission: Admission,
+        owner: Option<Owner>,
+        mixed: Option<Mixed>,
+    ) -> Result<(), Error> {
         let path = self.shared.path.clone();
         self.update(|member| {
             member.reject_other(&path, identity.cluster_id, Some(identity.member_id))?;
             if member.identity.is_none() {
                 member.identity = Some(identity.clone());
                 member.admission = Some(admission);
-                member.owner = owner;
+                (member.owner, member.mixed) = (owner, mixed);
             }
             Ok(())
         })
@@ -378,46 +392,6 @@ impl Directory {
             return Err(Error::LogLost { path: self.shared.log.clone() });
         }
         Ok(())
-    }
-
-    /// Whether this member raised its NOSPACE alarm for a full disk and has not disarmed it.
-    pub fn is_marked_full(&self) -> bool {
-        self.member_dir().join(FULL_FILE).exists()
-    }
-
-    /// Durably creates or removes the marker for `is_marked_full`. It is an empty file, because a full disk has no
-    /// space for more.
-    ///
-    /// # Errors
-    /// The marker cannot be created or removed.
-    pub fn mark_full(&self, full: bool) -> Result<(), Error> {
-        self.mark(FULL_FILE, full)
-    }
-
-    /// Whether the last start had `--force-new-cluster`.
-    pub fn is_marked_forced(&self) -> bool {
-        self.member_dir().join(FORCED_FILE).exists()
-    }
-
-    /// Durably records whether this start has `--force-new-cluster`.
-    ///
-    /// # Errors
-    /// The marker cannot be created or removed.
-    pub fn mark_forced(&self, forced: bool) -> Result<(), Error> {
-        if self.is_marked_forced() == forced { Ok(()) } else { self.mark(FORCED_FILE, forced) }
-    }
-
-    fn mark(&self, name: &str, exists: bool) -> Result<(), Error> {
-        let path = self.member_dir().join(name);
-        let done = match exists {
-            true => OpenOptions::new().write(true).create(true).truncate(true).mode(0o600).open(&path).map(drop),
-            false => std::fs::remove_file(&path).or_else(|error| match error.kind() {
-                io::ErrorKind::NotFound => Ok(()),
-                _ => Err(error),
-            }),
-        };
-        done.map_err(Error::writing(if exists { "creation" } else { "removal" }, &path))?;
-        sync_directory(self.member_dir())
     }
 
     /// Writes the tombstone of a member that was removed: raft never runs on this directory again.

@@ -477,10 +477,21 @@ fn format_2_of_the_member_file_is_read_and_written_as_it_was_released_and_only_w
     assert_eq!(format(), 2);
     drop(directory);
     let later = std::fs::read_to_string(path.join(MEMBER_DIR).join(MEMBER_FILE)).unwrap();
-    let later = later.replace("\"format\": 2", "\"format\": 4").replace("\"incident\"", "\"reason\"");
+    let later = later.replace("\"format\": 2", "\"format\": 5").replace("\"incident\"", "\"reason\"");
     std::fs::write(path.join(MEMBER_DIR).join(MEMBER_FILE), later).unwrap();
     let error = Directory::open(&path, None).unwrap_err().to_string();
-    assert!(error.contains("by a later version (format 4, this one reads up to 3)"), "{error}");
+    assert!(error.contains("by a later version (format 5, this one reads up to 4)"), "{error}");
+}
+
+#[test]
+fn format_4_of_the_member_file_is_read_and_written_as_it_was_released() {
+    let mut released: serde_json::Value =
+        serde_json::from_str(include_str!("../../../tests/fixtures/v1/member.json")).unwrap();
+    released["format"] = 4.into();
+    released["mixed"] = serde_json::json!({"release": "3.6.14", "has_promised": true});
+    let member: Member = serde_json::from_value(released.clone()).unwrap();
+    assert_eq!(member.mixed, Some(Mixed { release: semver::Version::new(3, 6, 14), has_promised: true }));
+    assert_eq!(serde_json::to_value(&member).unwrap(), released);
 }
 
 /// A member file of format 1 with every field set. A change of its shape needs a new format version.

@@ -56,6 +56,11 @@ impl Outgoing {
         &self.manifest
     }
 
+    /// The checkpoint's directory.
+    pub(crate) fn path(&self) -> &Path {
+        &self.path
+    }
+
     /// The files from `progress` on, in chunks of at most `SENT_BYTES_MAX`. The caller throttles.
     pub fn chunks(&self, progress: Progress) -> Chunks<'_> {
         Chunks { outgoing: self, next: self.manifest.settle(progress), open: None }

@@ -30,6 +30,11 @@ impl OwnCopy {
         Ok(OwnCopy { directory: directory.clone(), path })
     }
 
+    /// The place for a database that is built from other data.
+    pub(crate) fn empty(directory: &Directory) -> OwnCopy {
+        OwnCopy { directory: directory.clone(), path: directory.snapshots().join(OWN) }
+    }
+
     /// The directory in which the copy can be opened and modified.
     pub fn path(&self) -> &Path {
         &self.path

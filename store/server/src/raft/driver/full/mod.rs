@@ -213,7 +213,13 @@ impl Loop {
     /// Whether a majority can store writes without this member. `None` until the other voters have responded.
     fn others_continue(&self) -> Option<bool> {
         let store = &self.store;
-        self.full.others.go_on(&store.membership(), store.identity().member_id)
+        let (membership, this) = (store.membership(), store.identity().member_id);
+        // etcd cannot be asked, but it exits on a full disk.
+        if store.peers().is_mixed() {
+            let others = membership.voter_ids().filter(|id| *id != this).count();
+            return Some(others == membership.voters() || others > membership.voters() / 2);
+        }
+        self.full.others.go_on(&membership, this)
     }
 
     fn own_alarm(&self) -> OwnAlarm {

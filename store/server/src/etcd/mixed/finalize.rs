@@ -1,0 +1,167 @@
+//! Reports the state of a migration, and ends it. Every member first promises durably not to go back to etcd. One entry then sets the
+//! feature level, and each member that learns of it switches to Quorate's peer protocol.
+
+use std::time::Duration;
+
+use bytes::Bytes;
+use futures::future::join_all;
+use http::{Request, StatusCode};
+use quorate_api::Error as ApiError;
+use quorate_api::admin::migration_member::Hash;
+use quorate_api::admin::{MigrationMember, MigrationStatus};
+use quorate_core::command::Request as Command;
+use quorate_core::command::etcd::{Finalize, Step};
+use quorate_core::feature;
+use quorate_core::log::MemberId;
+use quorate_core::membership::Member;
+use quorate_etcd::release::{Quorate, Versions};
+
+use super::hashes;
+use crate::peer::Phase;
+use crate::state::call::Call;
+use crate::state::store::Store;
+use crate::version;
+
+/// How long a member may take to report its versions, or to sync its promise.
+const PEER_TIMEOUT: Duration = Duration::from_secs(3);
+
+/// Why the cluster was not finalized.
+#[derive(Debug, thiserror::Error)]
+pub(crate) enum Error {
+    #[error("cannot finalize the cluster: {0}")]
+    NotReady(String),
+    #[error(
+        "cannot finalize the cluster: member {member:x} has not stored its promise ({reason}); try again. The other members may already \
+         reject revert-to-etcd"
+    )]
+    Promise { member: MemberId, reason: String },
+    #[error(transparent)]
+    Api(#[from] ApiError),
+}
+
+pub(super) fn describe_self(store: &Store) -> Quorate {
+    Quorate {
+        version: version::QUORATE.to_owned(),
+        member_id: store.identity().member_id,
+        feature_level: feature::KNOWN,
+        has_promised: store.peers().phase() >= Phase::Promised,
+        is_disk_full: store.status().disk_full.is_some(),
+    }
+}
+
+/// What each member runs, and what is left to do. Comparing hashes reads the whole database of each.
+pub(crate) async fn status(store: &Store, compares_hashes: bool) -> MigrationStatus {
+    if !store.peers().is_mixed() {
+        return MigrationStatus::default();
+    }
+    let compared = if compares_hashes { hashes::compare(store).await.ok() } else { None };
+    let (revision, hashes) = compared.unwrap_or_default();
+    let membership = store.membership();
+    let mut members = join_all(membership.members().map(|member| describe(store, member))).await;
+    let own = hashes.get(&store.identity().member_id);
+    for member in &mut members {
+        member.set_hash(
+            hashes
+                .get(&member.id)
+                .map_or(Hash::Unknown, |hash| if Some(hash) == own { Hash::Equal } else { Hash::Different }),
+        );
+    }
+    let this = members.iter().find(|member| member.id == store.identity().member_id).map_or("", |member| &member.name);
+    let remaining = members.iter().filter_map(|member| remaining_step(member, this, compares_hashes)).collect();
+    MigrationStatus {
+        is_mixed: true,
+        cluster_version: store.status().cluster_version().to_owned(),
+        members,
+        revision,
+        remaining,
+    }
+}
+
+async fn describe(store: &Store, member: &Member) -> MigrationMember {
+    let name = if member.name.is_empty() { format!("{:x}", member.id) } else { member.name.clone() };
+    let described = MigrationMember { id: member.id, name, is_learner: member.learner, ..Default::default() };
+    let versions = match member.id == store.identity().member_id {
+        true => Ok(Versions { quorate: Some(describe_self(store)), ..Default::default() }),
+        false => versions_of(store, member.id).await,
+    };
+    match versions {
+        Ok(Versions { quorate: Some(Quorate { version, feature_level, has_promised, is_disk_full, .. }), .. }) => {
+            MigrationMember { quorate_version: version, feature_level, has_promised, is_disk_full, ..described }
+        }
+        Ok(Versions { server, .. }) => MigrationMember { etcd_version: server, ..described },
+        Err(error) => MigrationMember { error, ..described },
+    }
+}
+
+async fn versions_of(store: &Store, id: MemberId) -> Result<Versions, String> {
+    let response = store.peers().request(id, Request::get("/version").body(Bytes::new()), PEER_TIMEOUT).await;
+    let content = response.map_err(|error| error.to_string())?.into_body();
+    let versions: Versions =
+        serde_json::from_slice(&content).map_err(|_| String::from_utf8_lossy(&content).trim().to_owned())?;
+    match &versions.quorate {
+        Some(other) if other.member_id != id => Err(format!("member {:x} runs at its URL", other.member_id)),
+        _ => Ok(versions),
+    }
+}
+
+fn remaining_step(member: &MigrationMember, this: &str, compares_hashes: bool) -> Option<String> {
+    let MigrationMember { name, etcd_version, error, .. } = member;
+    Some(match member.hash() {
+        Hash::Different => {
+            format!("the hash of {name} differs from that of {this}: replace the members that differ from the majority")
+        }
+        _ if !error.is_empty() => format!("{name} does not respond ({error}): start it, or remove it from the cluster"),
+        _ if !etcd_version.is_empty() => format!("{name} still runs etcd {etcd_version}: start Quorate in its place"),
+        _ if member.is_disk_full => format!("the disk of {name} is full: free space on it"),
+        Hash::Unknown if compares_hashes => {
+            format!(
+                "the hash of {name} could not be compared: wait until it has caught up, or else run the check through it"
+            )
+        }
+        Hash::Unknown | Hash::Equal => return None,
+    })
+}
+
+/// Returns the feature level. It does nothing in a cluster that is not mixed.
+///
+/// # Errors
+/// A member runs etcd, does not respond or differs, or the proposal fails. The members that have promised can no longer be reverted.
+pub(crate) async fn finalize(store: &Store, call: &Call) -> Result<u32, Error> {
+    store.reader(call).linearizable().await?;
+    if store.status().feature_level == 0 {
+        let MigrationStatus { members, remaining, .. } = status(store, true).await;
+        if !remaining.is_empty() {
+            return Err(Error::NotReady(remaining.join("; ")));
+        }
+        join_all(members.iter().map(|member| promise(store, member.id)))
+            .await
+            .into_iter()
+            .collect::<Result<(), _>>()?;
+        let step = Step::Finalize(Finalize {
+            feature_level: members.iter().map(|member| member.feature_level).fold(feature::KNOWN, u32::min),
+            promised: members.iter().map(|member| member.id).collect(),
+            users: Some(store.auth().to_message()),
+        });
+        store.writer(call).propose_own(Command::Etcd(Box::new(step))).await?;
+    }
+    // The cluster is finalized even if this member cannot switch yet.
+    let _ = tokio::time::timeout(PEER_TIMEOUT, store.peers().until_phase(Phase::Finalized)).await;
+    Ok(store.status().feature_level)
+}
+
+async fn promise(store: &Store, member: MemberId) -> Result<(), Error> {
+    let failed = |reason: String| Error::Promise { member, reason };
+    if member == store.identity().member_id {
+        return promise_here(store).await.map_err(|error| failed(error.to_string()));
+    }
+    match store.peers().request(member, Request::post("/quorate/promise").body(Bytes::new()), PEER_TIMEOUT).await {
+        Ok(response) if response.status() == StatusCode::OK => Ok(()),
+        Ok(response) => Err(failed(String::from_utf8_lossy(response.body()).trim().to_owned())),
+        Err(error) => Err(failed(error.to_string())),
+    }
+}
+
+pub(super) async fn promise_here(store: &Store) -> Result<(), ApiError> {
+    store.peers().advance(Phase::Promising);
+    tokio::time::timeout(PEER_TIMEOUT, store.peers().until_phase(Phase::Promised)).await.map_err(|_| ApiError::Timeout)
+}

@@ -1,0 +1,180 @@
+//! Compares this member's HashKV with those of the others: after its start, after each compaction, and otherwise hourly.
+//!
+//! Every member hashes a compaction anyway, so that comparison costs nothing. A difference there is confirmed on the current data. If a
+//! majority of the voters then agrees against this member, it stops. It never raises an alarm, which would stop the writes of all.
+
+use std::collections::BTreeMap;
+use std::time::{Duration, Instant};
+
+use futures::future::join_all;
+use http::{Request, StatusCode};
+use quorate_api::Error as ApiError;
+use quorate_core::log::MemberId;
+use quorate_core::mvcc;
+use serde::{Deserialize, Serialize};
+use tokio::sync::Semaphore;
+
+use crate::state::call::Call;
+use crate::state::store::Store;
+
+/// Interval between looks for a new compaction, and between attempts without a quorum.
+const POLL_INTERVAL: Duration = Duration::from_secs(5);
+const COMPARISON_INTERVAL_MAX: Duration = Duration::from_hours(1);
+/// Delay before a difference is examined again, if a voter has not responded.
+const UNDECIDED_INTERVAL: Duration = Duration::from_secs(30);
+/// HashKV reads the whole database.
+const HASH_TIMEOUT: Duration = Duration::from_secs(300);
+/// A peer that has not applied the revision yet is asked again this often, with this delay.
+const LAG_RETRIES: (u32, Duration) = (20, Duration::from_millis(100));
+
+/// Limits the scans that peers can cause.
+static SCANS: Semaphore = Semaphore::const_new(1);
+
+/// etcd's `HashKVRequest` in JSON.
+#[derive(Default, Serialize, Deserialize)]
+#[serde(default)]
+pub(super) struct Query {
+    pub revision: i64,
+}
+
+/// etcd's `HashKVResponse` in JSON.
+#[derive(Debug, Clone, Copy, Default, Serialize, Deserialize)]
+#[serde(default)]
+pub(super) struct Hashed {
+    header: Header,
+    hash: u32,
+    compact_revision: i64,
+    hash_revision: i64,
+}
+
+#[derive(Debug, Clone, Copy, Default, Serialize, Deserialize)]
+#[serde(default)]
+struct Header {
+    revision: i64,
+}
+
+/// What is compared.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub(super) enum Content {
+    Hash(u32),
+    /// The member has a revision that this one lacks after a later linearizable read, so they have applied a write differently.
+    Ahead,
+}
+
+/// The members that are ahead or whose hashes cover the same revisions as this member's, which is among them.
+pub(super) type Comparison = BTreeMap<MemberId, Content>;
+
+/// This member's hash at a revision; 0 means the current one.
+pub(super) async fn own(store: &Store, revision: i64) -> Result<Hashed, ApiError> {
+    let kept = if revision > 0 { store.compaction_hashes().at(revision).await } else { None };
+    let mvcc::HashKv { hash, compact_revision, hash_revision } = match kept {
+        Some(hashed) => hashed,
+        None => {
+            let turn = SCANS.acquire().await;
+            let view = store.reader(Call::internal()).served_view()?.past_the_cache();
+            let hashed = tokio::task::spawn_blocking(move || {
+                let _turn = turn;
+                mvcc::hash_kv(&*view, &view.state, revision)
+            });
+            hashed.await.map_err(|_| ApiError::Stopped)?.map_err(|error| store.health().client_error(error))?
+        }
+    };
+    let current = if revision > 0 { store.status().revision } else { hash_revision };
+    Ok(Hashed { header: Header { revision: current }, hash, compact_revision, hash_revision })
+}
+
+async fn of_peer(store: &Store, id: MemberId, revision: i64) -> Option<Hashed> {
+    let query = serde_json::to_vec(&Query { revision }).ok()?;
+    for _ in 0..LAG_RETRIES.0 {
+        let request = Request::get("/members/hashkv").body(query.clone().into());
+        let response = store.peers().request(id, request, HASH_TIMEOUT).await.ok()?;
+        if response.status() == StatusCode::OK {
+            return serde_json::from_slice(response.body()).ok();
+        }
+        String::from_utf8_lossy(response.body()).contains("future revision").then_some(())?;
+        tokio::time::sleep(LAG_RETRIES.1).await;
+    }
+    None
+}
+
+async fn compare_at(store: &Store, revision: i64) -> Result<Comparison, ApiError> {
+    let (this, membership) = (store.identity().member_id, store.membership());
+    let others = membership.members().map(|member| member.id).filter(|id| *id != this);
+    let others = join_all(others.map(async |id| Some((id, of_peer(store, id, revision).await?))));
+    let (own, others) = tokio::join!(own(store, revision), others);
+    let (own, span) = (own?, |hashed: &Hashed| (hashed.compact_revision, hashed.hash_revision));
+    store.reader(Call::internal()).linearizable().await?;
+    let newest = store.status().revision;
+    let content = |(id, other): (MemberId, Hashed)| match other.header.revision > newest {
+        true => Some((id, Content::Ahead)),
+        // After a compaction at revision 0, etcd may hash nothing.
+        false => (span(&other) == span(&own) && own.compact_revision != 0).then_some((id, Content::Hash(other.hash))),
+    };
+    Ok(others.into_iter().flatten().filter_map(content).chain([(this, Content::Hash(own.hash))]).collect())
+}
+
+/// Compares the current data. Returns the revision too.
+///
+/// # Errors
+/// There is no quorum, or this member cannot hash its data.
+pub(super) async fn compare(store: &Store) -> Result<(i64, Comparison), ApiError> {
+    store.reader(Call::internal()).linearizable().await?;
+    let revision = store.status().revision;
+    Ok((revision, compare_at(store, revision).await?))
+}
+
+/// Never returns.
+pub(super) async fn watch(store: &Store) {
+    store.health().until(|state| !state.joining).await;
+    // When the next comparison is due, and the compact revision at the last one.
+    let (mut due, mut last_compacted) = (Instant::now(), store.status().compact_revision);
+    loop {
+        let compacted = store.status().compact_revision;
+        if compacted > std::mem::replace(&mut last_compacted, compacted) && due > Instant::now() {
+            // The peers hash a compaction while they perform it.
+            tokio::time::sleep(POLL_INTERVAL).await;
+            match compare_at(store, compacted).await.unwrap_or_default() {
+                comparison if differs(&comparison) => due = Instant::now(),
+                comparison if comparison.len() > 1 => due = Instant::now() + COMPARISON_INTERVAL_MAX,
+                _ => {}
+            }
+        }
+        if due <= Instant::now()
+            && let Ok((revision, comparison)) = compare(store).await
+        {
+            let is_undecided =
+                differs(&comparison) && store.membership().voter_ids().any(|id| !comparison.contains_key(&id));
+            due = Instant::now() + if is_undecided { UNDECIDED_INTERVAL } else { COMPARISON_INTERVAL_MAX };
+            judge(store, revision, &comparison);
+        }
+        tokio::time::sleep(POLL_INTERVAL).await;
+    }
+}
+
+fn differs(comparison: &Comparison) -> bool {
+    comparison.values().min() != comparison.values().max()
+}
+
+fn judge(store: &Store, revision: i64, comparison: &Comparison) {
+    let own = comparison.get(&store.identity().member_id);
+    let differing: Vec<_> = comparison.iter().filter(|(_, hash)| Some(*hash) != own).collect();
+    let voters: Vec<MemberId> = store.membership().voter_ids().collect();
+    let has_majority =
+        |hash: &Content| voters.iter().filter(|id| comparison.get(id) == Some(hash)).count() > voters.len() / 2;
+    if differing.iter().any(|(_, hash)| has_majority(hash)) {
+        store.health().report_corruption(&format_args!("its hash at revision {revision} differs from the majority's"));
+    } else if differing.is_empty() {
+        tracing::info!(
+            revision,
+            peers = comparison.len() - 1,
+            "the hashes of the peers that have responded equal this member's"
+        );
+    } else {
+        let members = differing.iter().map(|(id, _)| format!("{id:x}")).collect::<Vec<_>>().join(", ");
+        tracing::error!(
+            revision,
+            members,
+            "the data of these members differs from this member's: see `quoratectl migrate check`"
+        );
+    }
+}

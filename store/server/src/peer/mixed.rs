@@ -1,0 +1,175 @@
+//! The mode of the peer layer. A member of a mixed cluster speaks only etcd's peer protocol, with every member, until the cluster is
+//! finalized. Everything that needs Quorate's protocol is then off, because no peer supports it (`docs/design/mixed-clusters.md`).
+
+use std::io;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::time::Duration;
+
+use arc_swap::ArcSwapOption;
+use bytes::Bytes;
+use futures::future::BoxFuture;
+use http::{Request, Response, StatusCode, header};
+use prost::Message as _;
+use quorate_api::{Error as ApiError, etcdserverpb as pb, leasepb};
+use quorate_core::log::MemberId;
+use quorate_core::membership::Membership;
+use quorate_core::replica::Message;
+use tokio::sync::watch;
+
+use super::{Call, Peers, Reply, Stream};
+use crate::storage::snapshot::Outgoing;
+
+/// etcd's peer protocol. It needs the store and the formats of snapshots, so a higher layer implements it.
+pub(crate) trait EtcdTransport: Send + Sync {
+    fn set_members(&self, membership: &Membership);
+    fn send(&self, message: Message);
+    /// Returns the size of the database that was sent.
+    fn send_snapshot(&self, message: Message, built: Arc<Outgoing>) -> BoxFuture<'_, io::Result<u64>>;
+    fn request(&self, to: MemberId, request: Request<Bytes>) -> BoxFuture<'_, io::Result<Response<Bytes>>>;
+    /// Serves the HTTP requests on a connection until it closes.
+    fn serve(&self, stream: Stream) -> BoxFuture<'_, ()>;
+    /// Closes all connections.
+    fn close(&self);
+}
+
+/// A member only moves forward through these.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord)]
+pub(crate) enum Phase {
+    Mixed,
+    /// It was asked never to go back to etcd.
+    Promising,
+    /// That promise is durable.
+    Promised,
+    /// A peer has dialed it with Quorate's protocol, and so has learned that the cluster is finalized.
+    Dialed,
+    /// It speaks Quorate's protocol.
+    #[default]
+    Finalized,
+}
+
+#[derive(Default)]
+pub(super) struct Mode {
+    phase: watch::Sender<Phase>,
+    /// Whether `phase` is before `Finalized`. It is read for every message.
+    is_mixed: AtomicBool,
+    /// It outlasts the mixed phases briefly, for the messages that are still on their way.
+    transport: ArcSwapOption<Box<dyn EtcdTransport>>,
+}
+
+impl Peers {
+    /// Whether this member speaks etcd's peer protocol.
+    pub(crate) fn is_mixed(&self) -> bool {
+        self.0.mode.is_mixed.load(Ordering::Acquire)
+    }
+
+    /// Call it before the first `update`.
+    pub(crate) fn start_mixed(&self, has_promised: bool) {
+        self.0.mode.phase.send_replace(if has_promised { Phase::Promised } else { Phase::Mixed });
+        self.0.mode.is_mixed.store(true, Ordering::Release);
+    }
+
+    pub(crate) fn phase(&self) -> Phase {
+        *self.0.mode.phase.borrow()
+    }
+
+    /// Does nothing if the member is already further.
+    pub(crate) fn advance(&self, to: Phase) {
+        if to == Phase::Finalized && self.0.mode.is_mixed.swap(false, Ordering::AcqRel) {
+            self.links().clear();
+            self.sync_peers();
+        }
+        self.0.mode.phase.send_modify(|phase| *phase = to.max(*phase));
+    }
+
+    pub(crate) async fn until_phase(&self, wanted: Phase) {
+        // The sender lives as long as `self`.
+        let _ = self.0.mode.phase.subscribe().wait_for(|phase| *phase >= wanted).await;
+    }
+
+    /// Starts or ends the use of etcd's protocol.
+    pub(crate) fn set_etcd_transport(&self, transport: Option<Box<dyn EtcdTransport>>) {
+        if let Some(former) = self.0.mode.transport.swap(transport.map(Arc::new)) {
+            former.close();
+        }
+        self.sync_peers();
+    }
+
+    pub(super) fn etcd_transport(&self) -> Option<Arc<Box<dyn EtcdTransport>>> {
+        self.0.mode.transport.load_full()
+    }
+
+    /// Makes an HTTP request to a member of a mixed cluster.
+    ///
+    /// # Errors
+    /// No response has arrived in time.
+    pub(crate) async fn request(
+        &self,
+        to: MemberId,
+        request: http::Result<Request<Bytes>>,
+        timeout: Duration,
+    ) -> io::Result<Response<Bytes>> {
+        let transport = self.etcd_transport().ok_or(io::ErrorKind::NotConnected)?;
+        tokio::time::timeout(timeout, transport.request(to, request.map_err(io::Error::other)?)).await?
+    }
+
+    /// The calls that etcd's protocol has too.
+    pub(super) async fn call_as_etcd(&self, to: MemberId, call: Call, timeout: Duration) -> Result<Reply, ApiError> {
+        // `None` if the lease does not exist.
+        let post = async |path: &str, content: Vec<u8>| match self
+            .request(to, Request::post(path).body(content.into()), timeout)
+            .await
+        {
+            Ok(response) if response.status() == StatusCode::OK => Ok(Some(response.into_body())),
+            Ok(response) if response.status() == StatusCode::NOT_FOUND => Ok(None),
+            Ok(_) => Err(ApiError::NotLeader),
+            Err(_) => Err(ApiError::TimeoutDueToConnectionLost),
+        };
+        let malformed = |error: prost::DecodeError| ApiError::Unmapped(error.to_string());
+        match call {
+            Call::KeepAlive { id } => {
+                let found = post("/leases", pb::LeaseKeepAliveRequest { id }.encode_to_vec()).await?;
+                let response = found.map(pb::LeaseKeepAliveResponse::decode).transpose().map_err(malformed)?;
+                Ok(Reply::KeepAlive { ttl_seconds: response.map_or(0, |response| response.ttl) })
+            }
+            Call::TimeToLive { id, keys } => {
+                let request = leasepb::LeaseInternalRequest {
+                    lease_time_to_live_request: Some(pb::LeaseTimeToLiveRequest { id, keys }),
+                };
+                let found = post("/leases/internal", request.encode_to_vec()).await?;
+                let response = found.map(leasepb::LeaseInternalResponse::decode).transpose().map_err(malformed)?;
+                let missing = || pb::LeaseTimeToLiveResponse { ttl: -1, ..Default::default() };
+                let lease = response.and_then(|response| response.lease_time_to_live_response).unwrap_or_else(missing);
+                Ok(Reply::TimeToLive { ttl_seconds: lease.ttl, granted_seconds: lease.granted_ttl, keys: lease.keys })
+            }
+            _ => Err(ApiError::NotCapable),
+        }
+    }
+
+    /// Asks the leader of a mixed cluster to promote a learner, with the client's token. Only the leader knows whether it has caught up.
+    ///
+    /// # Errors
+    /// Those of MemberPromote.
+    pub(crate) async fn forward_promotion(
+        &self,
+        (leader, learner): (MemberId, MemberId),
+        token: Option<&str>,
+        timeout: Duration,
+    ) -> Result<(), ApiError> {
+        let request = Request::post(format!("/members/promote/{learner}"));
+        let request = token.into_iter().fold(request, |request, token| request.header(header::AUTHORIZATION, token));
+        let response =
+            self.request(leader, request.body(Bytes::new()), timeout).await.map_err(|_| ApiError::Timeout)?;
+        let text = String::from_utf8_lossy(response.body());
+        match response.status() {
+            StatusCode::OK => Ok(()),
+            StatusCode::NOT_FOUND => Err(ApiError::MemberNotFound),
+            StatusCode::PRECONDITION_FAILED if text.contains("in sync with leader") => Err(ApiError::LearnerNotReady),
+            StatusCode::PRECONDITION_FAILED => Err(ApiError::MemberNotLearner),
+            _ => Err(ApiError::Unmapped(format!(
+                "etcdserver: the leader has not promoted the member ({}); send the request to the leader itself",
+                text.trim()
+            ))),
+        }
+    }
+}

@@ -1,0 +1,172 @@
+//! Replaces etcd's members one at a time, goes back, and finalizes.
+
+use quorate_core::feature;
+
+use super::ledger::Ledger;
+use super::*;
+use crate::users::add_users;
+
+#[tokio::test]
+async fn a_cluster_moves_to_quorate_and_back_and_is_finalized_while_clients_write() {
+    let dir = tempfile::tempdir().unwrap();
+    let mut cluster = bootstrap(Member::static_cluster_with_peer_auto_tls(dir.path(), 3), &[]).await;
+    let lease =
+        cluster[0].lease().lease_grant(pb::LeaseGrantRequest { ttl: 900, id: 0 }).await.unwrap().into_inner().id;
+    cluster[0].kv().put(pb::PutRequest { key: "leased".into(), lease, ..Default::default() }).await.unwrap();
+    add_users(&cluster[0]).await;
+    let (ledger, version) = (Ledger::start(&cluster), status(&cluster[0]).await.unwrap().storage_version);
+    for at in 0..3 {
+        convert(&mut cluster[at]).await;
+        assert!(!cluster[at].member_dir().join("etcd").exists(), "etcd would start with a stale vote");
+        lead(&cluster, at).await;
+        ledger.until_written(30).await;
+        if at == 0 {
+            let rejected = finalize(&cluster[0]).await.unwrap_err();
+            assert!(rejected.message().contains("m2 still runs etcd"), "{rejected}");
+        }
+    }
+    // The leader goes last, so that the other two follow it as etcd.
+    for member in &mut cluster {
+        go_back(member).await;
+        ledger.until_written(30).await;
+    }
+    for member in &mut cluster {
+        convert(member).await;
+    }
+    assert_eq!(status(&cluster[0]).await.unwrap().storage_version, version);
+    lead(&cluster, 0).await;
+    ledger.until_written(30).await;
+    assert_eq!(migration(&cluster[1]).await.remaining, Vec::<String>::new());
+    assert_eq!(finalize(&cluster[1]).await.unwrap(), feature::KNOWN);
+    for member in &cluster {
+        member.until(|state| state.feature_level == feature::KNOWN).await;
+        member.until_logged("now speaks Quorate's peer protocol").await;
+    }
+    ledger.until_written(30).await;
+    ledger.verify(&cluster).await;
+    assert_equal(&cluster).await;
+
+    cluster.iter_mut().for_each(Member::kill);
+    assert!(String::from_utf8_lossy(&revert(&cluster[0], "").stderr).contains("is finalized"));
+    cluster.iter_mut().for_each(Member::start);
+    assert_equal(&cluster).await;
+    assert!(!migration(&cluster[2]).await.is_mixed);
+}
+
+#[tokio::test]
+async fn finalizing_fails_no_request_and_causes_no_election() {
+    let dir = tempfile::tempdir().unwrap();
+    let mut cluster = etcd_cluster(dir.path(), 3, &[]).await;
+    for member in &mut cluster {
+        convert(member).await;
+    }
+    lead(&cluster, 0).await;
+    let (ledger, term) = (Ledger::start(&cluster), status(&cluster[0]).await.unwrap().raft_term);
+    ledger.until_written(30).await;
+    finalize(&cluster[2]).await.unwrap();
+    ledger.until_written(100).await;
+    assert_eq!((ledger.take_errors(), status(&cluster[0]).await.unwrap().raft_term), (Vec::new(), term));
+    ledger.verify(&cluster).await;
+}
+
+#[tokio::test]
+async fn a_power_cut_finalizes_nothing_and_the_last_member_still_joins_the_mixed_cluster() {
+    let dir = tempfile::tempdir().unwrap();
+    let mut cluster = etcd_cluster(dir.path(), 3, &[]).await;
+    for member in &mut cluster[..2] {
+        convert(member).await;
+    }
+    cluster.iter_mut().for_each(Member::kill);
+    cluster[2].start();
+    cluster[2].until_logged("waiting for a majority").await;
+    cluster[..2].iter_mut().for_each(Member::start);
+    assert_equal(&cluster).await;
+    for member in &cluster {
+        assert!(migration(member).await.is_mixed);
+    }
+    go_back(&mut cluster[0]).await;
+    assert_equal(&cluster).await;
+}
+
+#[tokio::test]
+async fn a_member_that_crashes_before_it_switches_protocol_follows_its_peers() {
+    let dir = tempfile::tempdir().unwrap();
+    let mut cluster = etcd_cluster(dir.path(), 3, &[]).await;
+    for member in &mut cluster[..2] {
+        convert(member).await;
+    }
+    cluster[2].kill();
+    cluster[2].start_with_failpoints("mixed::before_switch=pause");
+    lead(&cluster, 0).await;
+    finalize(&cluster[0]).await.unwrap();
+    cluster[0].put("after", "v").await;
+    cluster[2].kill();
+    assert!(String::from_utf8_lossy(&revert(&cluster[2], "").stderr).contains("has promised"));
+    cluster[2].start();
+    cluster[2].until(|state| state.feature_level == feature::KNOWN).await;
+    assert_equal(&cluster).await;
+}
+
+#[tokio::test]
+async fn a_reversal_that_is_interrupted_at_any_step_is_completed_and_keeps_the_unapplied_entries() {
+    let dir = tempfile::tempdir().unwrap();
+    let mut cluster = etcd_cluster(dir.path(), 2, &[]).await;
+    for step in ["before_commit", "after_commit", "before_new_log", "before_database", "before_guard"] {
+        convert(&mut cluster[1]).await;
+        let revision = cluster[1].put(step, "v").await.header.unwrap().revision;
+        cluster[1].kill();
+        assert!(!revert(&cluster[1], &format!("revert::{step}=panic")).status.success());
+        start_etcd(&mut cluster[1], &[]);
+        assert_ne!(cluster[1].until_exit().await, Some(0), "etcd must not start at {step}");
+        go_back(&mut cluster[1]).await;
+        assert_eq!(cluster[1].hash_kv(revision).await.hash, cluster[0].hash_kv(revision).await.hash);
+    }
+    assert!(revert(&cluster[1], "").status.success(), "a repeated command changes nothing");
+    assert_equal(&cluster).await;
+}
+
+#[tokio::test]
+async fn a_swap_that_begins_while_the_mixed_member_is_down_leaves_a_quorum() {
+    let dir = tempfile::tempdir().unwrap();
+    let mut cluster = etcd_cluster(dir.path(), 3, &[]).await;
+    convert(&mut cluster[0]).await;
+    cluster[0].put("acknowledged", "v").await;
+    until_current(&cluster[1]).await;
+    cluster.iter_mut().for_each(Member::kill);
+    cluster[1].start_with_failpoints("convert::before_commit=pause");
+    cluster[2].start();
+    cluster[2].until(|_| true).await;
+    cluster[1].kill();
+    cluster[0].start();
+    cluster[0].until_logged("there is no quorum").await;
+    cluster[1].start();
+    assert_equal(&cluster[..2]).await;
+    assert!(migration(&cluster[1]).await.is_mixed);
+    assert_eq!(cluster[1].count().await.0, 2);
+}
+
+#[tokio::test]
+async fn quoratectl_reports_each_stage_and_finalizes() {
+    let dir = tempfile::tempdir().unwrap();
+    let mut cluster = etcd_cluster(dir.path(), 2, &[]).await;
+    let expect = |members: &[Member], arguments: &str, succeeds: bool, text: &str| {
+        let (succeeded, output) = ctl(members, arguments);
+        assert!(succeeded == succeeds && output.contains(text), "{arguments}: {output}");
+    };
+    expect(&cluster, "migrate finalize", false, "no endpoint runs Quorate");
+    convert(&mut cluster[1]).await;
+    assert_eq!(status(&cluster[1]).await.unwrap().version, status(&cluster[0]).await.unwrap().version);
+    assert_eq!(cluster[1].get("/version"), cluster[0].get("/version"));
+    expect(&cluster, "migrate check", true, "still runs etcd");
+    expect(&cluster, "migrate finalize", false, "still runs etcd");
+    convert(&mut cluster[0]).await;
+    expect(&cluster, "migrate check -w json", true, r#""hash":"equal""#);
+    assert!(ctl(&cluster, "doctor").1.contains("migrate finalize"));
+
+    let other = etcd_cluster(&dir.path().join("other"), 1, &[]).await;
+    auth(&other[0]).role_add(pb::AuthRoleAddRequest { name: "r".into() }).await.unwrap();
+    expect(&cluster, &format!("migrate check --endpoints={}", other[0].client_url()), false, "has auth revision 2");
+
+    expect(&cluster, "migrate finalize", true, "is finalized");
+    expect(&cluster, "migrate check", true, "runs Quorate, and is not mixed");
+}
