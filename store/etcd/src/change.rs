@@ -41,6 +41,34 @@ pub fn encode(proposed: &Proposed) -> Option<Bytes> {
     Some([change.encode_to_vec(), encode_id(proposed.id)].concat().into())
 }
 
+/// Whether etcd is certain to parse the peer URLs of a change. Every etcd member panics on one that it cannot parse.
+pub fn has_safe_urls(change: &Change) -> bool {
+    match change {
+        Change::AddVoter(member) | Change::AddLearner(member) => member.peer_urls.iter().all(|url| is_safe_url(url)),
+        Change::UpdatePeerUrls { peer_urls, .. } => peer_urls.iter().all(|url| is_safe_url(url)),
+        _ => true,
+    }
+}
+
+fn is_safe_url(url: &str) -> bool {
+    let is_name = |text: &str| text.bytes().all(|byte| byte.is_ascii_alphanumeric() || b"._-".contains(&byte));
+    let is_ipv6 = |host: &str| {
+        let address =
+            host.strip_prefix('[').and_then(|host| host.strip_suffix(']')?.parse::<std::net::Ipv6Addr>().ok());
+        address.is_some_and(|address| address.to_ipv4_mapped().is_none())
+    };
+    let is_host_port = |address: &str| {
+        address.rsplit_once(':').is_some_and(|(host, port)| {
+            (is_name(host) || is_ipv6(host)) && !port.is_empty() && port.bytes().all(|byte| byte.is_ascii_digit())
+        })
+    };
+    match url.split_once("://") {
+        Some(("http" | "https", address)) => is_host_port(address),
+        Some(("unix" | "unixs", path)) => is_host_port(path) || path.split('/').all(is_name),
+        _ => false,
+    }
+}
+
 #[cfg(test)]
 mod tests {
     use quorate_core::command::CommandId;
@@ -64,5 +92,19 @@ mod tests {
         }
         assert_eq!(encode(&proposed(Change::Leave)), None);
         assert_eq!(encode(&Proposed { expected_index: Some(1), ..proposed(Change::Remove(5)) }), None);
+    }
+
+    #[test]
+    fn only_plain_urls_are_safe() {
+        for url in ["http://a-0.b_c.svc:2380", "https://[fd00::1]:1", "unix://localhost:1", "unixs:///run/etcd.sock"] {
+            assert!(is_safe_url(url), "{url}");
+        }
+        for address in ["[::1%lo]:1", "[127.0.0.1]:1", "[::ffff:1.2.3.4]:1", "a:+1", "a b:1", "a%zz:1", "/s%zz", "a:b"]
+        {
+            assert!(
+                !is_safe_url(&format!("http://{address}")) && !is_safe_url(&format!("unix://{address}")),
+                "{address}"
+            );
+        }
     }
 }

@@ -43,7 +43,9 @@ pub enum Unsupported {
         "{member} runs etcd {version}, but one cluster with Quorate needs 3.6.14, 3.7.1 or a later patch release: upgrade etcd first"
     )]
     Release { member: String, version: String },
-    #[error("{member} runs etcd {version} in a cluster of version {cluster}: finish etcd's upgrade or downgrade first")]
+    #[error(
+        "{member} runs etcd {version} in a cluster of version {cluster}: finish etcd's upgrade or downgrade first, and for that revert the members that already run Quorate"
+    )]
     MixedMinors { member: String, version: String, cluster: String },
     #[error("no member reports a cluster version: etcd decides it once all members have run etcd at the same time")]
     Undecided,

@@ -43,8 +43,8 @@ impl EtcdState {
         view.get(Family::Meta, KEY)?.map(|value| decode(&value).ok_or_else(malformed)).transpose()
     }
 
-    /// Whether only the proposer checks the top-level ranges of a transaction, as before etcd 3.7.
-    pub fn skips_ranges(&self) -> bool {
+    /// Before 3.7, only the proposer checks the top-level ranges of a transaction.
+    pub fn is_before_3_7(&self) -> bool {
         let minor =
             self.cluster_version.strip_prefix("3.").and_then(|rest| rest.split('.').next()?.parse::<u32>().ok());
         minor.is_some_and(|minor| (1..7).contains(&minor))
@@ -93,11 +93,12 @@ impl Turn<'_> {
     /// Applies a command with the deviations of etcd.
     pub(super) fn command_as_etcd(&mut self, mut command: Command) -> Result<Response, Rejection> {
         let errors = self.remove_failing_ranges(&mut command);
+        let orders_ends = !self.machine.etcd.as_ref().is_some_and(EtcdState::is_before_3_7);
         match &mut command.request {
             Request::LeaseGrant(grant) => grant.ttl = grant.ttl.max(self.lease_ttl_min_s),
             Request::Txn(txn)
                 if self.machine.auth.is_enabled()
-                    && self.machine.auth.etcd_denies_inverted_range(&command.user, txn) =>
+                    && self.machine.auth.etcd_denies_inverted_range(&command.user, txn, orders_ends) =>
             {
                 return Err(ApiError::PermissionDenied.into());
             }
@@ -116,7 +117,7 @@ impl Turn<'_> {
 
     /// Removes the ranges that would fail a transaction which etcd's other members apply. Returns an error of each branch.
     fn remove_failing_ranges(&self, command: &mut Command) -> [Option<ApiError>; 2] {
-        if !self.machine.etcd.as_ref().is_some_and(EtcdState::skips_ranges) {
+        if !self.machine.etcd.as_ref().is_some_and(EtcdState::is_before_3_7) {
             return [None, None];
         }
         let (auth, caller) = (&self.machine.auth, command.caller());
@@ -124,7 +125,7 @@ impl Turn<'_> {
         let error_of = |op: &pb::RequestOp| {
             let Some(Op::RequestRange(range)) = &op.request else { return None };
             let alone = || pb::TxnRequest { success: vec![op.clone()], ..Default::default() };
-            let is_denied = auth.is_enabled() && auth.etcd_denies_inverted_range(&caller.user, &alone());
+            let is_denied = auth.is_enabled() && auth.etcd_denies_inverted_range(&caller.user, &alone(), false);
             (auth.permit_read(&caller, &range.key, &range.range_end).err())
                 .or(is_denied.then_some(ApiError::PermissionDenied))
                 .or_else(|| check_range(&self.machine.state(), range).err()?.for_client())

@@ -53,9 +53,14 @@ fn member_at(context: &Context, endpoint: &str) -> Failover {
 
 /// The first endpoint that runs Quorate, preferably a voter, with its status. etcd lacks the service.
 async fn find_quorate(context: &Context) -> Option<(Failover, MigrationStatus)> {
-    let mut learner = None;
+    let (mut learner, cluster) =
+        (None, Failover::new(context.settings.client.clone(), context.settings.command_timeout));
+    if context.settings.client.credentials.is_some() {
+        // Logs in at any voter, because a learner accepts only tokens. The calls below report a failure.
+        let _ = member_status(&cluster).await;
+    }
     for endpoint in &context.settings.client.endpoints {
-        let member = member_at(context, endpoint);
+        let member = cluster.to(vec![endpoint.clone()]).retrying_for(Duration::ZERO);
         let Ok(status) = migration_status(&member, false).await else { continue };
         if member_status(&member).await.is_ok_and(|status| !status.is_learner) {
             return Some((member, status));

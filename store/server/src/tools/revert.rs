@@ -63,6 +63,8 @@ pub(super) enum Error {
 pub(super) fn run(Arguments { data_dir, wal_dir }: &Arguments, out: &mut impl Write) -> Result<(), Error> {
     datadir::finish_reversal(data_dir, wal_dir.as_deref())?;
     if !datadir::is_etcds(data_dir) {
+        // This completes a conversion that was interrupted after its commit point.
+        datadir::EtcdDirectory::find(data_dir, wal_dir.as_deref())?;
         revert(data_dir, wal_dir.as_deref())?;
     }
     Ok(writeln!(out, "{} is etcd's data directory: start etcd on it with the member's flags", data_dir.display())?)
@@ -114,7 +116,12 @@ fn write(opened: &Opened, staged: &Reversal, release: &semver::Version) -> Resul
             }
         }
         let state = wal.hard_state();
-        Ok(out.finish(HardState { term: state.term, vote: state.vote, commit: wal.commit().max(applied.index) })?)
+        // With the commit hint, because `etcd --force-new-cluster` drops the entries after the commit index.
+        Ok(out.finish(HardState {
+            term: state.term,
+            vote: state.vote,
+            commit: opened.serve_from.max(applied.index),
+        })?)
     })
 }
 

@@ -19,7 +19,7 @@ use quorate_etcd::release::{Quorate, Versions};
 use super::hashes;
 use crate::peer::Phase;
 use crate::state::call::Call;
-use crate::state::store::Store;
+use crate::state::store::{Status, Store};
 use crate::version;
 
 /// How long a member may take to report its versions, or to sync its promise.
@@ -67,10 +67,12 @@ pub(crate) async fn status(store: &Store, compares_hashes: bool) -> MigrationSta
         );
     }
     let this = members.iter().find(|member| member.id == store.identity().member_id).map_or("", |member| &member.name);
-    let remaining = members.iter().filter_map(|member| remaining_step(member, this, compares_hashes)).collect();
+    let local = store.status();
+    let steps = members.iter().filter_map(|member| remaining_step(member, this, compares_hashes));
+    let remaining = version_change(&members, &local).into_iter().chain(steps).collect();
     MigrationStatus {
         is_mixed: true,
-        cluster_version: store.status().cluster_version().to_owned(),
+        cluster_version: local.cluster_version().to_owned(),
         members,
         revision,
         remaining,
@@ -102,6 +104,15 @@ async fn versions_of(store: &Store, id: MemberId) -> Result<Versions, String> {
         Some(other) if other.member_id != id => Err(format!("member {:x} runs at its URL", other.member_id)),
         _ => Ok(versions),
     }
+}
+
+/// Reports an upgrade or downgrade of etcd, which cannot end while a member runs Quorate.
+fn version_change(members: &[MigrationMember], status: &Status) -> Option<String> {
+    let cluster = version::minor(status.cluster_version());
+    let differs = |member: &MigrationMember| !["", cluster].contains(&version::minor(&member.etcd_version));
+    (members.iter().any(differs) || status.etcd.as_ref().is_some_and(|etcd| !etcd.downgrade_target.is_empty())).then(|| {
+        format!("etcd is being upgraded or downgraded from {cluster}: undo that, or revert the Quorate members to etcd until it has ended")
+    })
 }
 
 fn remaining_step(member: &MigrationMember, this: &str, compares_hashes: bool) -> Option<String> {

@@ -42,6 +42,9 @@ impl Cluster<'_> {
         {
             return Err(quorate_core::command::etcd::not_finalized().into());
         }
+        if self.store.peers().is_mixed() && !quorate_etcd::change::has_safe_urls(&change) {
+            return Err(ApiError::MemberBadURLs.into());
+        }
         let id = self.store.writer(self.call).next_id();
         // A joint change promotes two learners, so that the number of voters stays odd.
         let learners_max = match &change {

@@ -43,7 +43,7 @@ impl Writer<'_> {
         let caller = self.admit(&request).await?;
         self.ensure_quota(&request).await?;
         if let Request::Txn(txn) = &request
-            && self.store.status_ref().etcd.as_ref().is_some_and(EtcdState::skips_ranges)
+            && self.store.status_ref().etcd.as_ref().is_some_and(EtcdState::is_before_3_7)
         {
             Box::pin(self.ensure_revisions_exist(txn)).await?;
         }

@@ -165,3 +165,13 @@ async fn a_member_that_lacks_only_the_newest_write_does_not_report_equal_hashes(
     until_current(&cluster[0]).await;
     assert!(migration(&cluster[2]).await.remaining[0].contains("differs from that of m3"));
 }
+
+#[tokio::test]
+async fn a_peer_url_on_which_etcd_would_panic_is_rejected() {
+    let dir = tempfile::tempdir().unwrap();
+    let mut cluster = etcd_cluster(dir.path(), 2, &[]).await;
+    convert(&mut cluster[1]).await;
+    let request = pb::MemberAddRequest { peer_ur_ls: vec!["http://127.0.0.1:+1".into()], is_learner: true };
+    assert!(cluster[1].cluster().member_add(request).await.unwrap_err().message().contains("URLs are invalid"));
+    assert_equal(&cluster).await;
+}

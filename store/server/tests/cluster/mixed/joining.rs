@@ -140,3 +140,16 @@ async fn an_empty_member_with_bootstrap_flags_does_not_start_a_second_cluster_ne
         }
     }
 }
+
+#[tokio::test]
+async fn a_learner_is_checked_with_the_login_of_a_voter() {
+    let dir = tempfile::tempdir().unwrap();
+    let mut cluster = etcd_cluster(dir.path(), 1, &[]).await;
+    add_users(&cluster[0]).await;
+    let (mut learner, _) = add(dir.path(), "learner", &[&cluster[0]], true).await;
+    learner.start();
+    learner.until_logged("equal this member's").await;
+    cluster.insert(0, learner);
+    let (succeeded, output) = ctl(&cluster, "--user=root:root migrate check");
+    assert!(succeeded && output.contains("hash equal, learner"), "{output}");
+}

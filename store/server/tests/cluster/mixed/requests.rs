@@ -140,7 +140,7 @@ async fn a_range_that_ends_before_its_start_is_permitted_exactly_as_by_etcd() {
     let (root, mut results) = (token(&cluster[1], "root").await, Vec::new());
     let key = |byte: u8| bytes::Bytes::from(vec![b'c', byte]);
     for _ in 0..25 {
-        let start = random.random_range(10..100);
+        let start = random.random_range(2..20) * 5;
         let range_end =
             if random.random_bool(0.2) { Default::default() } else { key(start + random.random_range(1..20)) };
         let perm = Some(Permission { perm_type: random.random_range(1..3), key: key(start), range_end });

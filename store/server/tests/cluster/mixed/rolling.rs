@@ -170,3 +170,34 @@ async fn quoratectl_reports_each_stage_and_finalizes() {
     expect(&cluster, "migrate finalize", true, "is finalized");
     expect(&cluster, "migrate check", true, "runs Quorate, and is not mixed");
 }
+
+#[tokio::test]
+async fn a_killed_and_reverted_member_keeps_its_acknowledged_writes_in_a_forced_new_cluster() {
+    let dir = tempfile::tempdir().unwrap();
+    let mut cluster = etcd_cluster(dir.path(), 2, &[]).await;
+    convert(&mut cluster[1]).await;
+    lead(&cluster, 0).await;
+    cluster[1].put("last", "v").await;
+    cluster[0].kill();
+    // Many ticks pass until then, and each writes the commit index.
+    let is_leaderless = async || {
+        let leader = cluster[1].maintenance().status(pb::StatusRequest {}).await?.into_inner().leader;
+        (leader == 0).then_some(()).ok_or(Status::aborted("it has a leader"))
+    };
+    retry(&cluster[1], is_leaderless).await;
+    cluster[1].kill();
+    assert!(revert(&cluster[1], "").status.success());
+    start_etcd(&mut cluster[1], &["--force-new-cluster"]);
+    assert_eq!(until_current(&cluster[1]).await, 4);
+}
+
+#[tokio::test]
+async fn a_conversion_that_was_interrupted_after_its_commit_point_is_reverted() {
+    let dir = tempfile::tempdir().unwrap();
+    let mut cluster = etcd_cluster(dir.path(), 2, &[]).await;
+    cluster[1].terminate();
+    cluster[1].start_with_failpoints("convert::after_commit=panic");
+    cluster[1].until_exit().await;
+    go_back(&mut cluster[1]).await;
+    assert_eq!(state_of(&cluster[1]).await.unwrap(), state_of(&cluster[0]).await.unwrap());
+}
