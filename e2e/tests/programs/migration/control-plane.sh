@@ -41,13 +41,18 @@ write() {
   done
 }
 
-# Stops the writer, and checks that the store has every acknowledged ConfigMap, and that the watch reported each once.
-check_ledger() { # PORT
+# Stops the writer, and checks that the store has every acknowledged ConfigMap.
+check_writes() { # PORT
   touch done
   wait "${pids[writer]}"
-  await grep -qx "$(tail -1 ledger | cut -d' ' -f1)" watch.log
   kube "$1" get configmaps --output=name | grep '/c[0-9]' | sort >stored
   [ -z "$(cut -d' ' -f1 ledger | sort | comm -23 - stored)" ] || fail "acknowledged ConfigMaps are lost"
+}
+
+# Also checks that the watch reported each once.
+check_ledger() { # PORT
+  check_writes "$1"
+  await grep -qx "$(tail -1 ledger | cut -d' ' -f1)" watch.log
   grep '^configmap/c[0-9]' watch.log | sort | diff - stored >&2 || fail "the watch has skipped or repeated events"
   longest_pause ledger
 }

@@ -32,6 +32,11 @@ fn the_members_of_kubeadm_are_swapped_and_go_back_to_etcd_without_a_lost_write()
 }
 
 #[test]
+fn the_members_of_kubeadm_are_replaced_one_at_a_time_in_both_directions_without_a_lost_write() {
+    run("kubeadm-rolling.sh", Some(cached("clients/kubeadm")));
+}
+
+#[test]
 fn kubernetes_runs_through_the_grpc_proxy_while_members_are_killed() {
     run("grpc-proxy.sh", None);
 }
