@@ -20,7 +20,7 @@ mod users;
 pub use change::Change;
 pub use check::Caller;
 pub use ranges::Ranges;
-pub(crate) use users::INVALID_HASH;
+pub use users::INVALID_HASH;
 
 pub(crate) use rows::Touched;
 

@@ -123,7 +123,7 @@ impl Auth {
 }
 
 /// Stands for a `hashedPassword` that is not base64. Whether that is an error depends on the user.
-pub(crate) const INVALID_HASH: &str = "\0";
+pub const INVALID_HASH: &str = "\0";
 
 fn stored_password(no_password: bool, hash: String) -> Result<Bytes, Error> {
     match &*hash {

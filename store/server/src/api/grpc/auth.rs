@@ -5,7 +5,7 @@ use quorate_api::Error;
 use quorate_api::authpb as pb_auth;
 use quorate_api::etcdserverpb::{self as pb, auth_server};
 use quorate_core::apply;
-use quorate_core::auth::{Auth as State, Caller, Change, Proof};
+use quorate_core::auth::{Auth as State, Caller, Change, INVALID_HASH, Proof};
 use quorate_core::command::Request as Command;
 use tonic::{Request, Response, Status};
 
@@ -191,6 +191,10 @@ macro_rules! auth_service {
                     true => quorate_core::command::etcd::decode_hash(&request.hashed_password),
                     false => self.hash(&call, password).await?,
                 };
+                // An earlier version would store the marker instead of rejecting it. None is a member of a mixed cluster.
+                if request.hashed_password == INVALID_HASH && !self.store.peers().is_mixed() {
+                    return Err(Error::NoPasswordUser.into());
+                }
                 let header = self.change(&call, Change::AuthUserChangePassword(request)).await?;
                 Ok(Response::new(pb::AuthUserChangePasswordResponse { header }))
             }

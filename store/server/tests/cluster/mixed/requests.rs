@@ -236,3 +236,16 @@ async fn many_permissions_with_equal_start_keys_are_ordered_and_replaced_as_by_e
     }
     assert_equal(&cluster).await;
 }
+
+#[tokio::test]
+async fn an_invalid_hash_is_not_proposed_where_earlier_versions_may_be_members() {
+    let dir = tempfile::tempdir().unwrap();
+    let mut member = Member::static_cluster(dir.path(), 1).remove(0);
+    member.start();
+    member.put("first", "v").await;
+    let (name, hashed_password) = ("missing".to_owned(), "!".to_owned());
+    let request = pb::AuthUserChangePasswordRequest { name, hashed_password, ..Default::default() };
+    // Applying it would report the missing user.
+    let rejected = auth(&member).user_change_password(request).await.unwrap_err();
+    assert!(rejected.message().contains("no password user"), "{rejected}");
+}
