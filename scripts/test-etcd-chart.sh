@@ -49,7 +49,8 @@ has $'kind: '{Service,Secret,StatefulSet}$'\nmetadata:\n  name: "shop-etcd"\n' '
   'etcd-root-password: ' '"jwt-token.pem":' '{name: data, mountPath: /bitnami/etcd}' '"runAsUser":1001' '"fsGroup":1001' 'image: "quorate:' \
   'shop-etcd-1=http://shop-etcd-1.shop-etcd-headless.prod.svc.cluster.local:2380"' 'initial-cluster-state: "new"' '"user","add","root"' '"auth","enable"'
 variable ETCD_DATA_DIR /bitnami/etcd/data
-lacks helm.sh/hook NetworkPolicy
+lacks helm.sh/hook NetworkPolicy kubectl
+has '"quorate.io/chart":"etcd-compatible"' 'mixed-cluster: "true"' 'name: QUORATE_MIXED_CLUSTER, valueFrom'
 release=my-etcd render
 has 'name: "my-etcd-headless"'
 render --set etcd.fullnameOverride=store
@@ -61,6 +62,7 @@ has 'name: "shop-etcd-headless"'
 render --values=e2e/bitnami/values/milvus.yaml
 has 'replicas: 3' 'storage: "10Gi"' '{"name":"ETCD_QUOTA_BACKEND_BYTES","value":"4294967296"}'
 variable ETCD_AUTO_COMPACTION_RETENTION 1000
+has '"path":"/readyz/linearizable_read"'
 lacks milvusdb 'kind: '{Secret,Job,PodDisruptionBudget} storageClassName
 render --values=e2e/bitnami/values/apisix.yaml
 has 'securityContext: {"fsGroup":1001,"runAsUser":1001}'
@@ -123,6 +125,7 @@ for value in {disasterRecovery,startFromSnapshot,defrag,diagnosticMode}.enabled 
 done
 rejects "replicaCount must be a number" replicaCount=0
 rejects "replicaCount must be a number" replicaCount=three
+rejects "quorate.takeover must be auto, rolling or swap" quorate.takeover=true
 rejects "autoCompactionMode must be" autoCompactionMode=daily
 rejects "autoCompactionRetention must be" autoCompactionRetention=1d
 rejects "auth.rbac.create must be true or false" auth.rbac.create=no
@@ -144,6 +147,39 @@ rejects "Set volumePermissions.image.tag" volumePermissions.enabled=true volumeP
 render --set etcd.networkPolicy.allowExternalEgress=false
 has 'name: "shop-etcd-jobs"' '"app.kubernetes.io/name":"etcd-job"'
 variable QUORATE_REPLACE_LOST_MEMBER "/usr/bin/quoratectl --user=root"
+
+# The choice of the takeover, with a stand-in for what Helm would find in the cluster. A parent's definition replaces the subchart's.
+finds() { # FIELDS
+  printf '{{ define "etcd-compatible.live" }}{"exists": true, "isForeign": true, "hasVolumes": true, "ready": 3, "volumes": 0, "uid": "1",
+    "etcdImage": "bitnami/etcd:3", "etcdNode": "n1", %s}{{ end }}' "$1" >"$work/shop/templates/_live.tpl"
+}
+takeover() { render --is-upgrade --set=etcd.replicaCount=3 "${@/#/--set=etcd.}"; } # VALUE ...
+rolls() { takeover "$@" && has 'kind: Role' --cascade=orphan 'quorate.io/placeholder' 'mixed-cluster: "true"'; }
+swaps() { # REASON VALUE ...
+  takeover "${@:2}"
+  has 'quorate.io/placeholder' 'mixed-cluster: "false"'
+  lacks 'kind: Role' kubectl
+  rejects "$1" replicaCount=3 "${@:2}" quorate.takeover=rolling
+}
+finds '"members": 3, "rbac": true, "hasRoot": true'
+rolls
+has 'image: registry.k8s.io/kubectl:v' 'image: bitnami/etcd:3' 'resourceNames: ["shop-etcd-0","shop-etcd-1","shop-etcd-2"]' '"quorate.io/chart=etcd-compatible"]'
+rolls quorate.takeover=rolling updateStrategy.rollingUpdate.partition=2
+swaps "maxUnavailable is not 1" updateStrategy.rollingUpdate.maxUnavailable=2
+swaps "auth.client.secureTransport differs" auth.client.{secureTransport,useAutoTLS}=true
+swaps "auth.token.type differs" auth.token.{type=jwt,privateKey.existingSecret=key}
+takeover quorate.takeover=swap
+has 'mixed-cluster: "false"'
+lacks 'kind: Role'
+finds '"members": 3'
+swaps "not configured for authentication"
+finds '"members": 2'
+swaps "fewer than three members" replicaCount=2 auth.rbac.create=false
+# Members that already run Quorate would reject a swap.
+finds '"members": 3, "hasQuorate": true'
+takeover quorate.takeover=swap auth.rbac.create=false
+has 'mixed-cluster: "true"'
+rm "$work/shop/templates/_live.tpl"
 
 # A real Bitnami chart in the same release keeps its own helpers.
 mkdir -p "$work"/shop/charts/kafka/charts/common/templates

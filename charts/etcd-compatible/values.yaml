@@ -2,6 +2,14 @@
 quorate:
   # A pod with an empty volume removes its former member from the running cluster, and joins as a new one.
   replaceLostMembers: true
+  # How an upgrade replaces the pods of Bitnami's chart: one at a time (rolling), all together with a short downtime (swap), or rolling where possible (auto).
+  takeover: auto
+  # Used only by a hook of the takeover, unless that is a swap. Any image with kubectl in its PATH.
+  kubectlImage:
+    registry: registry.k8s.io
+    repository: kubectl
+    tag: v1.34.3
+    digest: ""
   image:
     # Repository of Quorate's image. global.imageRegistry, if set, is put in front of it.
     repository: quorate

@@ -48,6 +48,7 @@ volumePermissions.image.repository is {{ $chown.repository }}, but the default t
     "fullnameOverride" $label
     "clusterDomain" (list "[a-zA-Z0-9][-.a-zA-Z0-9]*" "a DNS name")
     "initialClusterState" (list "(|new|existing)" "empty, new or existing")
+    "quorate.takeover" (list "(auto|rolling|swap)" "auto, rolling or swap")
     "logLevel" (list "(debug|info|warn|error|dpanic|panic|fatal)" "debug, info, warn, error, panic or fatal")
     "autoCompactionMode" (list "(|periodic|revision)" "empty, periodic or revision")
     "autoCompactionRetention" (list "([0-9]*|([0-9.]+(ns|us|ms|s|m|h))+)" "a number, or a duration such as 30m")
@@ -170,10 +171,17 @@ The running etcd stores its data in {{ toJson $live.dataDir }}, and only /bitnam
 The takeover replaces the StatefulSet, which would delete its PVCs. First set persistentVolumeClaimRetentionPolicy.whenDeleted=Retain with Bitnami's chart.
     {{- end -}}
     {{- if $live.removesMembers }}
-etcd's pods have a preStop hook that removes their member from the cluster, so they cannot be stopped together. Remove the hook first: {{ $kubectl }} patch statefulset {{ $name }} --type=json --patch='[{"op":"remove","path":"/spec/template/spec/containers/0/lifecycle"}]' && {{ $kubectl }} rollout status statefulset {{ $name }}
+etcd's pods have a preStop hook that removes their member from the cluster, so Quorate could not continue as that member. Remove the hook first: {{ $kubectl }} patch statefulset {{ $name }} --type=json --patch='[{"op":"remove","path":"/spec/template/spec/containers/0/lifecycle"}]' && {{ $kubectl }} rollout status statefulset {{ $name }}
     {{- end -}}
-    {{- if lt (int $live.ready) (int $live.members) }}
+    {{- $reason := include "etcd-compatible.swapReason" (list . $live) -}}
+    {{- if and $reason (eq .Values.quorate.takeover "rolling") }}
+A rolling takeover is not possible, because {{ $reason }}. Change that, or accept a short downtime with quorate.takeover=swap.
+    {{- end -}}
+    {{- if lt (int $live.ready) (min $live.members .Values.replicaCount) }}
 Only {{ $live.ready }} of etcd's {{ $live.members }} pods are ready. Repair the cluster before the takeover, or stop it yourself: see "Argo CD and helm template".
     {{- end -}}
+  {{- end -}}
+  {{- with $live.unlabeled }}
+etcd's pods have no StatefulSet, and lack the labels by which the chart's would adopt them. For a rolling takeover, run: {{ $kubectl }} label pods {{ join " " . }} {{ include "etcd-compatible.adoptionLabels" $ }}
   {{- end -}}
 {{- end -}}

@@ -147,7 +147,8 @@ there, because it need not name the loopback address, nor without a CA.
   {{- $ctl := without (include "etcd-compatible.quoratectl" (list $root "others") | fromJsonArray) "--endpoints=others" -}}
   {{- if $values.quorate.replaceLostMembers }}{{ $_ := set $env "QUORATE_REPLACE_LOST_MEMBER" (join " " $ctl) }}{{ end -}}
   {{- $extra := (include "etcd-compatible.extraEnv" $root | fromJson).items -}}
-  {{- range $extra }}{{ $_ := unset $env .name }}{{ end -}}
+  {{- $keys := dict "ETCD_INITIAL_CLUSTER" "initial-cluster" "ETCD_INITIAL_CLUSTER_STATE" "initial-cluster-state" "QUORATE_MIXED_CLUSTER" "mixed-cluster" -}}
+  {{- range $extra }}{{ $_ := unset $env .name }}{{ $_ := unset $keys .name }}{{ end -}}
 - {name: MY_POD_NAME, valueFrom: {fieldRef: {fieldPath: metadata.name}}}
 - {name: MY_POD_IP, valueFrom: {fieldRef: {fieldPath: status.podIP}}}
 - {name: MY_STS_NAME, value: {{ toJson $name }}}
@@ -156,7 +157,7 @@ there, because it need not name the loopback address, nor without a CA.
 - {name: {{ $variable }}, value: {{ toJson $value }}}
     {{- end }}
   {{- end }}
-  {{- range $variable, $key := dict "ETCD_INITIAL_CLUSTER" "initial-cluster" "ETCD_INITIAL_CLUSTER_STATE" "initial-cluster-state" }}
+  {{- range $variable, $key := $keys }}
 - {name: {{ $variable }}, valueFrom: {configMapKeyRef: {name: {{ include "etcd-compatible.suffixed" (list $root "members") | toJson }}, key: {{ $key }}}}}
   {{- end }}
   {{- if include "etcd-compatible.rbac" $root }}
@@ -168,8 +169,9 @@ there, because it need not name the loopback address, nor without a CA.
 {{- end -}}
 
 {{- /*
-With authentication, the startup probe enables it, which is idempotent and fails until the user root exists. A member is therefore never ready without
-authentication. The kubelet has no client certificate, so with mTLS and no metrics listener only the startup probe shows that the member has caught up.
+The startup probe is a linearizable read or a write, so a rolling update continues only after the member has caught up, whatever the readiness probe is.
+With authentication it enables that, which is idempotent and fails until the user root exists. A member is therefore never ready without authentication.
+The kubelet has no client certificate, so with mTLS and no metrics listener the other probes check only the port.
 No later probe logs in, so that changing the password cannot make all members unready.
 */ -}}
 {{- define "etcd-compatible.probes" -}}
@@ -177,7 +179,7 @@ No later probe logs in, so that changing the password cannot make all members un
   {{- if .Values.metrics.useSeparateEndpoint }}{{ $http = dict "port" "metrics" "scheme" "HTTP" }}{{ end -}}
   {{- $live := dict "httpGet" (merge (dict "path" "/livez") $http) -}}
   {{- $ready := dict "httpGet" (merge (dict "path" "/readyz?exclude=linearizable_read") $http) -}}
-  {{- $started := $live -}}
+  {{- $started := dict "httpGet" (merge (dict "path" "/readyz/linearizable_read") $http) -}}
   {{- if and (include "etcd-compatible.tlsFile" (list . "client" "ca")) (not .Values.metrics.useSeparateEndpoint) -}}
     {{- $live = dict "tcpSocket" (dict "port" "client") -}}
     {{- $ready = $live -}}
@@ -212,6 +214,11 @@ startupProbe: {{ merge (dict) $started (omit .Values.startupProbe "enabled") | t
   {{- $presets = dict "hard" (dict $required (dict "nodeSelectorTerms" (list $term))) "soft" (dict $preferred (list (dict "weight" 1 "preference" $term))) -}}
   {{- with $node.type }}{{ $_ := set $affinity "nodeAffinity" (get $presets .) }}{{ end -}}
   {{- include "etcd-compatible.structure" (list . (.Values.affinity | default $affinity)) -}}
+{{- end -}}
+
+{{- /* The affinity of a pod that must run on the node with this name. */ -}}
+{{- define "etcd-compatible.onNode" -}}
+{nodeAffinity: {requiredDuringSchedulingIgnoredDuringExecution: {nodeSelectorTerms: [{matchFields: [{key: metadata.name, operator: In, values: [{{ toJson . }}]}]}]}}}
 {{- end -}}
 
 {{- /* The volumes and mounts of Secrets, from (list ROOT volume|mount (dict DIRECTORY SECRET)). */ -}}
@@ -249,10 +256,7 @@ spec:
   automountServiceAccountToken: false
   restartPolicy: {{ .restartPolicy }}
   {{- with .node }}
-  affinity:
-    nodeAffinity:
-      requiredDuringSchedulingIgnoredDuringExecution:
-        nodeSelectorTerms: [{matchFields: [{key: metadata.name, operator: In, values: [{{ toJson . }}]}]}]
+  affinity: {{ include "etcd-compatible.onNode" . }}
   {{- end }}
   {{- if .images }}
   initContainers:
@@ -297,7 +301,7 @@ spec:
   {{- end }}
 {{- end -}}
 
-{{- /* Lets the Jobs reach the members where egress is denied by default, from a dict with root, name and optionally annotations. */ -}}
+{{- /* Lets the Jobs reach the members where egress is denied by default, from a dict with root, name and optionally annotations and needsApiServer. */ -}}
 {{- define "etcd-compatible.jobPolicy" -}}
 apiVersion: networking.k8s.io/v1
 kind: NetworkPolicy
@@ -313,6 +317,9 @@ spec:
     - ports: [{port: 53, protocol: UDP}, {port: 53, protocol: TCP}]
     - ports: [{port: {{ int .root.Values.containerPorts.client }}}]
       to: [{podSelector: {matchLabels: {{ omit (include "etcd-compatible.selector" .root | fromJson) "app.kubernetes.io/component" | toJson }}}}]
+    {{- if .needsApiServer }}
+    - ports: [{port: 443}, {port: 6443}]
+    {{- end }}
     {{- include "etcd-compatible.items" (list .root .root.Values.networkPolicy.extraEgress) | nindent 4 }}
   {{- end }}
 {{- end -}}

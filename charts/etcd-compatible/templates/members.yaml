@@ -1,6 +1,6 @@
 {{- /*
-The flags that only a member with an empty volume reads. They are in a ConfigMap so that changing them restarts no pod. With the state `new`, a majority of
-empty members could bootstrap a second cluster, so the state is `existing` whenever the cluster is known to have run.
+The flags that a member reads only if its volume is empty or still etcd's. They are in a ConfigMap so that changing them restarts no pod. With the state
+`new`, a majority of empty members could bootstrap a second cluster, so the state is `existing` whenever the cluster is known to have run.
 */}}
 {{- $name := include "etcd-compatible.suffixed" (list . "members") }}
 {{- $replicas := min .Values.replicaCount 99 | int }}
@@ -23,3 +23,6 @@ metadata:
 data:
   initial-cluster: {{ join "," $members | toJson }}
   initial-cluster-state: {{ toJson $state }}
+  {{- /* In a swap, a new pod may start while another still runs etcd, and must not form a mixed cluster with it. */}}
+  {{- $isSwap := and $live.exists $live.isForeign (not $live.hasQuorate) (include "etcd-compatible.swapReason" (list . $live)) }}
+  mixed-cluster: {{ empty $isSwap | toString | toJson }}

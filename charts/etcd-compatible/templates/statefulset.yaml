@@ -30,10 +30,10 @@ data: {{ dict $token.privateKey.filename $key | toJson }}
 {{- end }}
 
 {{- /*
-Invariant: the selector differs from that of Bitnami's chart. Kubernetes therefore rejects a rolling update from etcd to Quorate, and a rollback that would
-run Bitnami's scripts, which delete data directories, on converted volumes. takeover.yaml replaces the StatefulSet instead.
+Invariant: the selector differs from that of Bitnami's chart. Kubernetes therefore rejects a rollback that would run Bitnami's scripts, which
+delete data directories, on converted volumes. The selector is immutable, so takeover.yaml replaces the StatefulSet.
 */}}
-{{- $selector := include "etcd-compatible.selector" . | fromJson | merge (dict "quorate.io/chart" "etcd-compatible") }}
+{{- $selector := include "etcd-compatible.ownSelector" . | fromJson }}
 apiVersion: apps/v1
 kind: StatefulSet
 metadata:

@@ -1,7 +1,10 @@
 {{- /*
-Hooks for the upgrade from Bitnami's chart. All of etcd must stop before Quorate starts, which a rolling update never achieves. Helm deletes an existing object
-before it creates a hook of the same name, so the placeholder below removes etcd's StatefulSet and pods, and leaves the PVCs. The weights are high so that a
-parent chart's hooks still find etcd running.
+Hooks for the upgrade from Bitnami's chart. The weights are high so that a parent chart's hooks still find etcd running.
+
+1. Jobs check the images and root's password.
+2. If a rolling takeover is possible, a Job deletes etcd's StatefulSet without its pods. The chart's StatefulSet adopts them, and replaces them one at a time.
+3. Otherwise the members are swapped together. Helm deletes an existing object before it creates a hook of the same name, so the placeholder below removes
+   etcd's StatefulSet with its pods, and leaves the PVCs.
 */}}
 {{- $live := include "etcd-compatible.live" . | fromJson }}
 {{- if and .Release.IsUpgrade $live.isForeign }}
@@ -25,9 +28,10 @@ parent chart's hooks still find etcd running.
     {{- $images = append $images (dict "image" (include "etcd-compatible.image" (list . $image) | trimAll "\"") "imagePullPolicy" $image.pullPolicy) }}
   {{- end }}
   {{- $_ := set $pod "images" (uniq $images) }}
-  {{- $name := printf "%s-takeover-check" (include "etcd-compatible.fullname" . | trunc 45 | trimSuffix "-") }}
-  {{- if and $pod.arguments (lookup "networking.k8s.io/v1" "NetworkPolicy" .Release.Namespace (include "etcd-compatible.fullname" .)) }}
-{{ include "etcd-compatible.jobPolicy" (dict "root" . "name" $name "annotations" (merge (dict "helm.sh/hook-weight" "999") $hook)) }}
+  {{- $name := printf "%s-check" (include "etcd-compatible.takeoverName" .) }}
+  {{- $mayRoll := and $live.exists (not (include "etcd-compatible.swapReason" (list . $live))) }}
+  {{- if and (or $pod.arguments $mayRoll) (lookup "networking.k8s.io/v1" "NetworkPolicy" .Release.Namespace (include "etcd-compatible.fullname" .)) }}
+{{ include "etcd-compatible.jobPolicy" (dict "root" . "name" $name "needsApiServer" $mayRoll "annotations" (merge (dict "helm.sh/hook-weight" "999") $hook)) }}
 ---
   {{- end }}
   {{- range $index, $node := $live.nodes | default (list "") }}
@@ -45,10 +49,14 @@ spec:
     {{- include "etcd-compatible.jobPod" (set $pod "node" $node) | nindent 4 }}
 ---
   {{- end }}
+  {{- if $mayRoll }}
+{{ include "etcd-compatible.rollingTakeover" (dict "root" . "live" $live "hook" $hook) }}
+---
+  {{- end }}
 apiVersion: apps/v1
 kind: StatefulSet
 metadata:
-  {{- include "etcd-compatible.metadata" (dict "root" . "annotations" (merge (dict "helm.sh/hook-weight" "1001") $hook)) | nindent 2 }}
+  {{- include "etcd-compatible.metadata" (dict "root" . "annotations" (merge (dict "helm.sh/hook-weight" "1002") $hook)) | nindent 2 }}
 spec:
   replicas: 0
   serviceName: {{ include "etcd-compatible.suffixed" (list . "headless") | toJson }}
