@@ -1,4 +1,4 @@
-# The images of Quorate: `docker build --target quorate .` and `docker build --target quorate-operator .`
+# The images of Quorate: `docker build --target NAME .`, where NAME is quorate, quorate-kubeadm or quorate-operator.
 #
 # Every step is a script of scripts/, and scripts/image.sh runs the same scripts on a machine without docker, reading user,
 # working directory and entry point of an image from here.
@@ -22,6 +22,12 @@ FROM scratch AS quorate
 COPY --from=quorate-root /image/ /
 USER 65532:65532
 WORKDIR /var/lib/quorate
+ENTRYPOINT ["/usr/bin/quorate"]
+
+# The same files, run as root, who alone can read kubeadm's keys. docs/kubeadm.md explains its name and tag.
+FROM scratch AS quorate-kubeadm
+COPY --from=quorate-root /image/ /
+USER 0:0
 ENTRYPOINT ["/usr/bin/quorate"]
 
 FROM scratch AS quorate-operator

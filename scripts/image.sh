@@ -5,9 +5,9 @@
 #
 #   scripts/image.sh [--profile dev|quick|release] [--tag TAG] [--output DIR] [--with PROGRAM] [NAME...]
 #
-# NAMEs are quorate and quorate-operator, both by default; the profile is release, the tags are the workspace's version and dev, and DIR is
-# $QUORATE_CACHE/images. PROGRAM is built together with the images' binaries (scripts/image/build.sh). Prints the archives' paths. Except with the
-# profile release, an archive is kept if none of its inputs has changed.
+# NAMEs are quorate, quorate-operator and quorate-kubeadm, by default the first two; the profile is release, the tags are the workspace's version and
+# dev, and DIR is $QUORATE_CACHE/images. PROGRAM is built together with the images' binaries (scripts/image/build.sh). Prints the archives' paths.
+# Except with the profile release, an archive is kept if none of its inputs has changed.
 set -euo pipefail
 here=$(cd "$(dirname "$0")" && pwd)
 root=$(dirname "$here")
@@ -33,6 +33,14 @@ done
 # The value of a line of the Dockerfile's stage NAME, such as USER.
 stage_line() { # NAME KEYWORD
   awk -v name="$1" -v word="$2" '$1 == "FROM" {inside = ($4 == name)} inside && $1 == word {sub(/^[A-Z]+ /, ""); print}' "$root/Dockerfile"
+}
+
+# An image's name up to its TAG. kubeadm requires the name etcd, and parses the tag as etcd's semantic version, so Quorate's is the prerelease part.
+reference_prefix() { # NAME
+  case $1 in
+    quorate-kubeadm) echo "etcd:$(sed -n 's/^pub const ETCD: &str = "\(.*\)";$/\1/p' "$root/store/server/src/version.rs")-quorate." ;;
+    *) echo "$1:" ;;
+  esac
 }
 
 # The tags, and every file that an image is made of with its size and time.
@@ -71,10 +79,11 @@ for name in "${names[@]}"; do
     fi
   fi
   rm -f "$noted"
-  "$here/image/assemble.sh" "$name" "$profile" "$work/$name"
+  "$here/image/assemble.sh" "${name%-kubeadm}" "$profile" "$work/$name"
   mapfile -t entrypoint < <(stage_line "$name" ENTRYPOINT | grep -o '"[^"]*"' | tr -d '"')
   [ ${#entrypoint[@]} -gt 0 ] || { echo "image: the Dockerfile has no stage '$name' with an ENTRYPOINT" >&2; exit 1; }
-  "$packer" --root "$work/$name" "${tags[@]/#/--reference=docker.io/library/$name:}" ${QUORATE_ARCH:+"--architecture=$QUORATE_ARCH"} \
+  prefix=docker.io/library/$(reference_prefix "$name")
+  "$packer" --root "$work/$name" "${tags[@]/#/--reference=$prefix}" ${QUORATE_ARCH:+"--architecture=$QUORATE_ARCH"} \
     --user "$(stage_line "$name" USER)" --working-folder "$(stage_line "$name" WORKDIR)" --output "$output/$name.tar" --entrypoint "${entrypoint[@]}"
   [ "$profile" = release ] || printf '%s\n' "$made_of" >"$noted"
 done

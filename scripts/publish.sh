@@ -26,12 +26,14 @@ if [ -n "${REGISTRY_PASSWORD:-}" ]; then
   crane auth login "${registry%%/*}" --username "${REGISTRY_USER:?set it together with REGISTRY_PASSWORD}" --password-stdin <<<"$REGISTRY_PASSWORD"
 fi
 
-for name in quorate quorate-operator; do
-  manifests=()
+for name in quorate quorate-kubeadm quorate-operator; do
+  reference=$name:$version manifests=()
+  # Its name and tag are etcd's, as scripts/image.sh wrote them.
+  [ $name != quorate-kubeadm ] || reference=$(tar -xOf "$name-$version-linux-amd64.oci.tar" manifest.json | grep -o 'etcd:[^"]*')
   for arch in amd64 arm64; do
-    manifests+=(--manifest "$(crane push "$name-$version-linux-$arch.oci.tar" "$registry/$name:$version-$arch")")
+    manifests+=(--manifest "$(crane push "$name-$version-linux-$arch.oci.tar" "$registry/$reference-$arch")")
   done
-  crane index append --docker-empty-base "${manifests[@]}" --tag "$registry/$name:$version"
+  crane index append --docker-empty-base "${manifests[@]}" --tag "$registry/$reference"
 done
 # crane and containerd assume the same of a registry on loopback.
 plain=false

@@ -30,8 +30,10 @@ compression=()
 [ "$profile" = release ] || compression=(--quick)
 for arch in amd64 arm64; do
   QUORATE_ARCH=$arch scripts/packages.sh --profile "$profile" "${compression[@]}" --output "$output"
-  QUORATE_ARCH=$arch scripts/image.sh --profile "$profile" --tag "$version" --output "$work" quorate-operator
-  mv "$work/quorate-operator.tar" "$output/quorate-operator-$version-linux-$arch.oci.tar"
+  for name in quorate-kubeadm quorate-operator; do
+    QUORATE_ARCH=$arch scripts/image.sh --profile "$profile" --tag "$version" --output "$work" $name
+    mv "$work/$name.tar" "$output/$name-$version-linux-$arch.oci.tar"
+  done
   for binary in quorate quoratectl quorate-operator; do
     QUORATE_ARCH=$arch scripts/sbom.sh $binary >"$output/$binary-$version-linux-$arch.cdx.json"
   done

@@ -1,10 +1,10 @@
 #!/usr/bin/env bash
-# Builds both images from the Dockerfile with buildah, and runs them. Needs root, and compiles everything from scratch.
+# Builds the images from the Dockerfile with buildah, and runs them. Needs root, and compiles everything from scratch.
 #
 #   scripts/test-dockerfile.sh [BASE-IMAGE]
 #
 # So that it needs no image registry, the default base is made here: Debian 12 with this machine's Rust toolchain and CA certificates.
-# $QUORATE_DOCKERFILE_TARGETS selects one of the images quorate and quorate-operator.
+# $QUORATE_DOCKERFILE_TARGETS selects one of the images quorate, which includes quorate-kubeadm, and quorate-operator.
 set -euo pipefail
 here=$(cd "$(dirname "$0")" && pwd)
 . "$here/env.sh"
@@ -40,6 +40,12 @@ for name in $targets; do
     [ "$(stat -c %u "$tree/var/lib/quorate")" = 65532 ] || { echo "test-dockerfile: the image's user does not own /var/lib/quorate" >&2; exit 1; }
     buildah run "$container" -- etcdctl version
     scripts/try-programs.sh "$tree/usr/bin"
+    # These files replace the stage that would compile them again.
+    mkdir "$work/built" && cp -a "$tree" "$work/built/image"
+    buildah build --build-context "quorate-root=$work/built" --target quorate-kubeadm --tag localhost/etcd .
+    container=$(buildah from --pull-never localhost/etcd)
+    [ "$(buildah inspect --format '{{.OCIv1.Config.User}}' "$container")" = 0:0 ] || { echo "test-dockerfile: quorate-kubeadm does not run as root" >&2; exit 1; }
+    buildah run "$container" -- etcd --version
   fi
 done
 echo "test-dockerfile: built and ran $targets ($SECONDS s)"

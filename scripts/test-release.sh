@@ -48,6 +48,10 @@ for name in quorate quorate-operator; do
   done
   ln -s "$work/release/$name-$version-linux-$(dpkg --print-architecture).oci.tar" "$work/$name.tar"
 done
+kubeadm_image=$host/released/etcd:$(quorate --version | sed -n 's/^etcd Version: //p')-quorate.$version
+for arch in amd64 arm64; do
+  [[ $(scripts/tool crane config --platform linux/$arch "$kubeadm_image") == *'"User":"0:0"'* ]] || fail "$kubeadm_image does not run as root on $arch"
+done
 
 quorate-local up --nodes 1
 # The node has a separate network, so relay the registry to its loopback. The cgroup (e2e/src/kubernetes/layout.rs) identifies our kubelet.

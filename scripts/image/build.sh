@@ -3,8 +3,8 @@
 #
 #   scripts/image/build.sh dev|quick|release [--with PROGRAM]... [NAME...]
 #
-# NAMEs are images, all by default. A PROGRAM of the workspace is built at the same time: cargo enables different features for a different selection
-# of packages, so a separate build would recompile most shared dependencies.
+# NAMEs are images, by default quorate and quorate-operator. A PROGRAM of the workspace is built at the same time: cargo enables different features for
+# a different selection of packages, so a separate build would recompile most shared dependencies.
 set -euo pipefail
 here=$(cd "$(dirname "$0")" && pwd)
 . "$here/programs.sh"
