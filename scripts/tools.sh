@@ -16,7 +16,7 @@ sources=$here/../e2e/tools
 tools=$QUORATE_CACHE/tools
 # In the order in which the stages of `make test` need them.
 modules="pause etcd etcdctl versitygw fake-gcs-server coredns helm prometheus kubernetes"
-long="etcd-3.6 source-controller kustomize-controller otelcol cert-manager kwok"
+long="etcd-3.5 etcd-3.6 source-controller kustomize-controller otelcol cert-manager kwok"
 
 tune_go
 
@@ -36,6 +36,7 @@ build_unoptimised() { go build -gcflags="all=-dwarf=false -N -l" -ldflags "-s -w
 
 build_pause() { go build -ldflags "-s -w" -o "$1/" . ; }
 build_etcd() { go build -ldflags "-s -w" -o "$1/" . ; }
+build_etcd-3.5() { go build -ldflags "-s -w" -o "$1/etcd-3.5" . ; }
 build_etcd-3.6() { go build -ldflags "-s -w" -o "$1/etcd-3.6" . ; }
 build_coredns() { build_unoptimised -o "$1/" . ; }
 build_otelcol() { build_unoptimised -o "$1/" . ; }

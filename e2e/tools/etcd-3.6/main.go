@@ -1,4 +1,4 @@
-// Command etcd-3.6 is the oldest etcd with which Quorate forms a mixed cluster.
+// Command etcd-3.6 is the oldest etcd 3.6 with which Quorate forms a mixed cluster.
 package main
 
 import (

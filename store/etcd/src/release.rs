@@ -5,9 +5,12 @@ use semver::Version;
 use serde::{Deserialize, Serialize};
 
 /// For each minor version, the oldest release that applies entries as Quorate does, and the release that a Quorate member reports. Earlier
-/// patches differ in the permission checks of transactions, or count no nested puts under NOSPACE.
-const SUPPORTED: [(Version, Version); 2] =
-    [(Version::new(3, 6, 14), Version::new(3, 6, 14)), (Version::new(3, 7, 1), Version::new(3, 7, 4))];
+/// patches differ in the permission checks of transactions, count no nested puts under NOSPACE, or check no permissions during an alarm.
+const SUPPORTED: [(Version, Version); 3] = [
+    (Version::new(3, 5, 36), Version::new(3, 5, 36)),
+    (Version::new(3, 6, 14), Version::new(3, 6, 14)),
+    (Version::new(3, 7, 1), Version::new(3, 7, 4)),
+];
 
 /// The cluster version until the leader has reached every member.
 const PROVISIONAL: Version = Version::new(3, 0, 0);
@@ -40,7 +43,7 @@ pub struct Quorate {
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum Unsupported {
     #[error(
-        "{member} runs etcd {version}, but one cluster with Quorate needs 3.6.14, 3.7.1 or a later patch release: upgrade etcd first"
+        "{member} runs etcd {version}, but one cluster with Quorate needs 3.5.36, 3.6.14, 3.7.1 or a later patch release: upgrade etcd first"
     )]
     Release { member: String, version: String },
     #[error(
@@ -83,6 +86,11 @@ pub fn reported(cluster: &str) -> Option<Version> {
     SUPPORTED.into_iter().map(|(_, own)| own).find(|own| (own.major, own.minor) == (cluster.major, cluster.minor))
 }
 
+/// etcd 3.5 has a v2 store and no storage version, and allows one learner.
+pub fn is_3_5(release: &Version) -> bool {
+    (release.major, release.minor) == (3, 5)
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -94,7 +102,9 @@ mod tests {
             (["3.6.14", "3.6.20"], "3.6.0", "3.6.14"),
             (["3.7.4", "3.7.0"], "3.7.0", "runs etcd 3.7.0, but"),
             (["3.6.13", "3.6.14"], "3.6.0", "runs etcd 3.6.13, but"),
-            (["3.5.33", "3.5.33"], "3.5.0", "upgrade etcd first"),
+            (["3.5.36", "3.5.37"], "3.5.0", "3.5.36"),
+            (["3.5.35", "3.5.36"], "3.5.0", "upgrade etcd first"),
+            (["3.4.45", "3.4.45"], "3.4.0", "upgrade etcd first"),
             (["3.8.0", "junk"], "3.8.0", "runs etcd 3.8.0, but"),
             (["3.6.14", "3.7.4"], "3.6.0", "runs etcd 3.7.4 in a cluster of version 3.6.0"),
             (["3.7.4", "3.7.4"], "not_decided", "no member reports"),

@@ -13,15 +13,16 @@
 use std::borrow::Cow;
 use std::sync::Arc;
 
+use bytes::Bytes;
 use quorate_api::changes::row_hash;
-use quorate_api::etcdserverpb::{self as pb, request_op::Request as Op};
+use quorate_api::etcdserverpb::{self as pb, alarm_request::AlarmAction, request_op::Request as Op};
 
 use super::auth::permit;
 use super::checks::Rejection;
-use super::{AppliedIndex, Machine, Response, Turn};
+use super::{AppliedIndex, Error, Machine, Response, Turn};
 use crate::backend::{Family, View};
-use crate::command::{Command, Request};
-use crate::log::Index;
+use crate::command::{self, Command, Request};
+use crate::log::{Entry, EntryKind, Index};
 use crate::membership::Membership;
 use crate::{alarms, mvcc};
 
@@ -54,14 +55,26 @@ impl Machine {
         Cow::Owned(Request::Txn(txn))
     }
 
-    /// Whether etcd's patch releases disagree on the permission for this command, given the current users and leases.
+    /// Whether etcd's releases disagree on the effect of this command, given the current users, leases and alarms.
     ///
     /// # Errors
     /// The rows are unreadable.
     pub fn is_ambiguous(&self, view: &dyn View, command: &Command) -> Result<bool, mvcc::Error> {
         let is_permitted =
             |request: &Request| permit(&self.auth, view, &command.caller(), request).map(|permitted| permitted.is_ok());
-        Ok(self.auth.is_enabled() && is_permitted(&self.checked(&command.request))? != is_permitted(&command.request)?)
+        Ok(match &command.request {
+            Request::Txn(txn) if self.auth.is_enabled() && is_permitted(&self.checked(&command.request))? => {
+                let denies_range =
+                    |orders_ends: bool| self.auth.etcd_denies_inverted_range(&command.user, txn, orders_ends);
+                !is_permitted(&command.request)? || denies_range(false) || denies_range(true)
+            }
+            // Before 3.6, raising or disarming one type lifts the other.
+            Request::Alarm(request) if request.action() != AlarmAction::Get => {
+                let has_other = |raised: pb::AlarmMember| raised.alarm != request.alarm;
+                self.alarms.iter().any(has_other)
+            }
+            _ => false,
+        })
     }
 
     /// Hashes the revisions and the ids of the leases. Hashing the keys would block apply for too long.
@@ -87,6 +100,24 @@ impl Turn<'_> {
             self.machine.alarms.raised.insert((alarm, member_id));
             self.rows.put(Family::Meta, alarms::row_key(alarm, member_id), vec![mvcc::rows::FORMAT].into());
         }
+    }
+
+    /// Applies entries of etcd's log up to the first that [is ambiguous](Machine::is_ambiguous), and returns its index. The turn must be
+    /// discarded, because they may be uncommitted.
+    ///
+    /// # Errors
+    /// As [`Turn::entry`].
+    pub fn find_ambiguous(mut self, entries: &[Entry]) -> Result<Option<Index>, Error> {
+        for Entry { index, term, kind, data } in entries.iter().cloned() {
+            let data = if kind == EntryKind::Normal { data } else { Bytes::new() };
+            for command in command::decode(data.clone()).map_err(|source| Error::Command { index, source })? {
+                if self.machine.is_ambiguous(&self.rows, &command)? {
+                    return Ok(Some(index));
+                }
+            }
+            self.entry(index, term, data)?;
+        }
+        Ok(None)
     }
 
     pub(super) fn start_conversion(&mut self) {

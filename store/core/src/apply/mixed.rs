@@ -32,6 +32,13 @@ pub struct EtcdState {
     /// Whether etcd has stored the remaining TTL of any lease, with which its next leader would continue.
     #[prost(bool, tag = "3")]
     pub has_checkpoints: bool,
+    /// The types of the raised alarms that etcd 3.5 does not enforce. It enforces only the type that was raised last, and none once a type
+    /// is disarmed.
+    #[prost(int32, repeated, tag = "4")]
+    pub lifted_alarms: Vec<i32>,
+    /// Whether this member has applied a write to the v2 store of etcd 3.5, whose keys it does not keep.
+    #[prost(bool, tag = "5")]
+    pub has_v2_data: bool,
 }
 
 impl EtcdState {
@@ -45,9 +52,17 @@ impl EtcdState {
 
     /// Before 3.7, only the proposer checks the top-level ranges of a transaction.
     pub fn is_before_3_7(&self) -> bool {
-        let minor =
-            self.cluster_version.strip_prefix("3.").and_then(|rest| rest.split('.').next()?.parse::<u32>().ok());
-        minor.is_some_and(|minor| (1..7).contains(&minor))
+        self.is_before(7)
+    }
+
+    /// Before 3.6, etcd has a v2 store, which is also the authority on the members.
+    pub fn is_before_3_6(&self) -> bool {
+        self.is_before(6)
+    }
+
+    fn is_before(&self, minor: u32) -> bool {
+        let own = self.cluster_version.strip_prefix("3.").and_then(|rest| rest.split('.').next()?.parse::<u32>().ok());
+        own.is_some_and(|own| (1..minor).contains(&own))
     }
 }
 
@@ -55,6 +70,12 @@ impl Machine {
     /// `None` unless the cluster is mixed.
     pub fn etcd(&self) -> Option<&EtcdState> {
         self.etcd.as_ref()
+    }
+
+    /// Whether an alarm of this type rejects writes.
+    pub(super) fn enforces(&self, alarm: pb::AlarmType) -> bool {
+        self.alarms.is_raised(alarm)
+            && self.etcd.as_ref().is_none_or(|etcd| !etcd.lifted_alarms.contains(&alarm.into()))
     }
 }
 
@@ -96,6 +117,9 @@ impl Turn<'_> {
         let orders_ends = !self.machine.etcd.as_ref().is_some_and(EtcdState::is_before_3_7);
         match &mut command.request {
             Request::LeaseGrant(grant) => grant.ttl = grant.ttl.max(self.lease_ttl_min_s),
+            Request::Alarm(request) if self.machine.etcd.as_ref().is_some_and(EtcdState::is_before_3_6) => {
+                return Ok(self.alarm_as_etcd_3_5(request));
+            }
             Request::Txn(txn)
                 if self.machine.auth.is_enabled()
                     && self.machine.auth.etcd_denies_inverted_range(&command.user, txn, orders_ends) =>
@@ -113,6 +137,19 @@ impl Turn<'_> {
             ))
             .into()),
         }
+    }
+
+    fn alarm_as_etcd_3_5(&mut self, request: &pb::AlarmRequest) -> Response {
+        let was_raised = self.machine.alarms.is_raised(request.alarm());
+        let response = self.alarm(request);
+        let alarms = &self.machine.alarms;
+        if alarms.is_raised(request.alarm()) != was_raised {
+            let mut lifted_alarms: Vec<i32> = alarms.iter().map(|raised| raised.alarm).collect();
+            lifted_alarms.retain(|alarm| *alarm != request.alarm);
+            lifted_alarms.dedup();
+            self.store_etcd(self.machine.etcd.clone().map(|state| EtcdState { lifted_alarms, ..state }));
+        }
+        response
     }
 
     /// Removes the ranges that would fail a transaction which etcd's other members apply. Returns an error of each branch.
@@ -140,7 +177,14 @@ impl Turn<'_> {
     pub(super) fn etcd_step(&mut self, step: Step) -> Result<(), Rejection> {
         let Some(mut state) = self.machine.etcd.clone() else { return Ok(()) };
         match step {
-            Step::ClusterVersion(version) => state.cluster_version = version,
+            Step::ClusterVersion(version) => {
+                state.cluster_version = version;
+                if !state.is_before_3_6() {
+                    // Every etcd member has restarted, which requires an empty v2 store.
+                    (state.lifted_alarms, state.has_v2_data) = Default::default();
+                }
+            }
+            Step::V2Write => state.has_v2_data = true,
             Step::Downgrade(target) => state.downgrade_target = target,
             Step::Checkpoints(checkpoints) => {
                 state.has_checkpoints |= checkpoints.iter().any(|checkpoint| checkpoint.remaining_ttl > 0);

@@ -43,8 +43,7 @@ pub fn txn_cost(request: &pb::TxnRequest) -> u64 {
 impl Turn<'_> {
     /// Rejects a write if an alarm forbids it. CORRUPT takes precedence over NOSPACE.
     pub(super) fn ensure_no_alarm(&self, request: &Request) -> Result<(), ApiError> {
-        let alarms = &self.machine.alarms;
-        if alarms.is_empty() {
+        if self.machine.alarms.is_empty() {
             return Ok(());
         }
         let (writes, grows) = match request {
@@ -66,10 +65,10 @@ impl Turn<'_> {
             | Request::Etcd(_)
             | Request::Downgrade { .. } => (false, false),
         };
-        if writes && alarms.is_raised(pb::AlarmType::Corrupt) {
+        if writes && self.machine.enforces(pb::AlarmType::Corrupt) {
             return Err(ApiError::Corrupt);
         }
-        if grows && alarms.is_raised(pb::AlarmType::Nospace) {
+        if grows && self.machine.enforces(pb::AlarmType::Nospace) {
             return Err(ApiError::NoSpace);
         }
         Ok(())

@@ -12,7 +12,7 @@ use quorate_api::etcdserverpb::{self as pb, request_op::Request as Op};
 use quorate_api::membershippb;
 
 pub use super::lenient::is_substitute;
-use super::{Command, CommandId, Error, Origin, Request, lenient};
+use super::{Command, CommandId, Error, Origin, Request, etcd_v2, lenient};
 use crate::auth::{Caller, Change, INVALID_HASH, NAME_BYTES_MAX, ROOT};
 use crate::log::MemberId;
 use crate::mvcc::Interval;
@@ -30,6 +30,8 @@ pub enum Step {
     /// The target of a downgrade; empty to cancel it.
     Downgrade(String),
     Checkpoints(Vec<pb::LeaseCheckpoint>),
+    /// A client of etcd 3.5 has written to its v2 store. Quorate never proposes it.
+    V2Write,
     Finalize(Finalize),
 }
 
@@ -62,9 +64,8 @@ struct Extension {
 /// The parts of a request that are read before the rest.
 #[derive(Clone, PartialEq, Message)]
 struct Outline {
-    /// Set in a v2 request, with which etcd 3.5 publishes attributes and versions. Later releases repeat them, so they are skipped.
     #[prost(bytes = "bytes", tag = "2")]
-    v2_method: Bytes,
+    v2: Bytes,
     #[prost(bytes = "bytes", optional, tag = "6")]
     txn: Option<Bytes>,
     #[prost(message, optional, tag = "100")]
@@ -119,9 +120,9 @@ pub(super) fn decode(data: &Bytes) -> Result<Option<Command>, Error> {
 }
 
 fn decode_strictly(data: &Bytes) -> Result<Option<Command>, Error> {
-    let Outline { v2_method, txn, header } = Outline::decode(data.clone()).map_err(malformed)?;
-    if !v2_method.is_empty() {
-        return Ok(None);
+    let Outline { v2, txn, header } = Outline::decode(data.clone()).map_err(malformed)?;
+    if !v2.is_empty() {
+        return Ok(etcd_v2::decode(data, &v2).map(|request| Command::anonymous(CommandId::default(), request)));
     }
     let Extension { member, boot, counter, finalize } = Extension::decode(data.clone()).map_err(malformed)?;
     let id = CommandId { member, boot, counter };
@@ -284,6 +285,7 @@ pub(crate) fn encode(command: Command) -> Option<Bytes> {
             Step::Checkpoints(checkpoints) => {
                 internal.lease_checkpoint = Some(pb::LeaseCheckpointRequest { checkpoints });
             }
+            Step::V2Write => return None,
             Step::Finalize(finalize) => {
                 // An etcd that has joined in the meantime sees a read, and the step fails on the other members.
                 internal.auth_status = Some(pb::AuthStatusRequest {});
@@ -417,9 +419,7 @@ mod tests {
     }
 
     #[test]
-    fn a_v2_request_is_skipped_and_a_plain_password_is_an_error() {
-        let v2 = Outline { v2_method: "PUT".into(), txn: Some(Bytes::new()), header: None }.encode_to_vec();
-        assert_eq!(command::decode(v2.into()).unwrap(), []);
+    fn a_plain_password_is_an_error() {
         let auth_user_add = Some(pb::AuthUserAddRequest { password: "secret".into(), ..Default::default() });
         assert!(command_of(pb::InternalRaftRequest { auth_user_add, ..Default::default() }).is_err());
     }

@@ -4,6 +4,7 @@
 //! the same bytes on every member.
 
 pub mod etcd;
+mod etcd_v2;
 mod lenient;
 mod origin;
 

@@ -145,6 +145,11 @@ impl Message {
         (self.0.get_msg_type() == MessageType::MsgSnapshot).then(|| convert::snapshot_meta(self.0.get_snapshot()))
     }
 
+    /// The data of a snapshot. Only etcd's have any: its v2 store.
+    pub fn snapshot_data(&self) -> &[u8] {
+        &self.0.get_snapshot().data
+    }
+
     pub fn encode(&self, out: &mut BytesMut) {
         let message = &self.0;
         let kind = KINDS

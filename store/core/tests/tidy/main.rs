@@ -289,8 +289,8 @@ fn anchor(heading: &str) -> String {
 
 /// What core may depend on: none of these does I/O, tells the time, draws or waits by itself. (raft draws; core/replica
 /// overwrites what it drew.)
-const CORE_DEPENDENCIES: [&str; 9] =
-    ["base64", "bytes", "crc32c", "prost", "quorate-api", "raft", "sha1", "slog", "thiserror"];
+const CORE_DEPENDENCIES: [&str; 10] =
+    ["base64", "bytes", "crc32c", "prost", "quorate-api", "raft", "serde_json", "sha1", "slog", "thiserror"];
 
 /// What core may use of the standard library. Files, sockets, threads, processes, the environment, clocks and maps in hash
 /// order are left out; who adds a line says with it that what it names gives the same values on every member.

@@ -252,10 +252,10 @@ impl Examined {
     fn rolling_update(&self) -> &'static str {
         match (self.minor(), self.status.version.split('.').nth(2).and_then(|patch| patch.parse::<u32>().ok())) {
             _ if self.runs_quorate => "not needed: the cluster runs Quorate, and is not mixed",
-            (Some(6), Some(14..)) | (Some(7), Some(1..)) => {
+            (Some(5), Some(36..)) | (Some(6), Some(14..)) | (Some(7), Some(1..)) => {
                 "possible, without downtime, if all members run this release. If it has begun, add a Quorate member to --endpoints"
             }
-            _ => "not possible: it needs etcd 3.6.14, 3.7.1 or a later patch release",
+            _ => "not possible: it needs etcd 3.5.36, 3.6.14, 3.7.1 or a later patch release",
         }
     }
 

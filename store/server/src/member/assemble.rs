@@ -140,6 +140,7 @@ pub(super) fn build(
         open: AtomicBool::new(false),
         strict_reconfig: config.strict_reconfig_check,
         learners_max: config.max_learners,
+        drops_v2_data: config.drop_v2_data,
         watch_hub: WatchHub::start(
             machine.revision(),
             machine.compact_revision(),

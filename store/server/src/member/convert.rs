@@ -11,7 +11,7 @@ use quorate_core::log::MemberId;
 use quorate_core::membership::Member;
 use tokio::task::JoinSet;
 
-use super::{Error, serve, wait};
+use super::{Error, Lifecycle, serve, wait};
 use crate::config::Config;
 use crate::etcd::conversion::{self, Conversion, Peer, Target};
 use crate::etcd::mixed::{self, Obstacle};
@@ -20,6 +20,7 @@ use crate::peer::{self, Converting, Report};
 use crate::storage::datadir::{self, Directory, EtcdDirectory, Mixed};
 use crate::sys::pinned_dir::UserPath;
 use crate::sys::rate_limit::RateLimit;
+use crate::telemetry::logging;
 
 /// How long the other members may take to stop. etcd first transfers leadership, for up to 7 s.
 const STOP_TIMEOUT: Duration = Duration::from_secs(10);
@@ -32,7 +33,7 @@ const POLL_INTERVAL: Duration = Duration::from_millis(250);
 ///
 /// # Errors
 /// The directory cannot be converted. etcd can still start on it, unless the error is from a rename.
-pub async fn if_etcd(config: &Config) -> Result<(), Error> {
+pub async fn if_etcd(config: &Config, log: logging::Handle) -> Result<(), Error> {
     if config.is_for_operator() {
         return Ok(());
     }
@@ -49,6 +50,9 @@ pub async fn if_etcd(config: &Config) -> Result<(), Error> {
     // TLS settings that this server rejects must be found while etcd can still be started again.
     load_tls(config.client_tls.as_ref())?;
     let own = Arc::new(conversion.as_peer(load_tls(config.peer_tls.as_ref())?));
+    // A liveness probe must not interrupt a long conversion. The admin API has no member to act on yet.
+    let pages = Config { admin: None, ..config.clone() };
+    let early = serve::Early::start(&pages, &Arc::new(Lifecycle::new(None, &pages, log)?)).await?;
     let listeners = serve::listen_for_peers(config).await?.into_iter();
     let mut listeners: JoinSet<()> = listeners.map(|(listener, is_tls)| own.clone().serve(listener, is_tls)).collect();
     let target = match config.force_new_cluster {
@@ -63,7 +67,7 @@ pub async fn if_etcd(config: &Config) -> Result<(), Error> {
     let config = config.clone();
     wait::on_thread(move || conversion.run(&config, &target)).await?;
     // The member binds the same addresses.
-    listeners.shutdown().await;
+    tokio::join!(listeners.shutdown(), early.stop());
     Ok(())
 }
 

@@ -230,7 +230,7 @@ pub async fn run(mut config: Config, log: logging::Handle) -> Result<(), Error> 
     };
     let open_unlocked = async || wait::for_lock(&open_directory).await;
     let convert_and_open = async {
-        convert::if_etcd(&config).await?;
+        convert::if_etcd(&config, log.clone()).await?;
         wait::for_space(open_unlocked, |_| {}).await
     };
     let opened = tokio::select! {
@@ -242,6 +242,9 @@ pub async fn run(mut config: Config, log: logging::Handle) -> Result<(), Error> 
         Err(error) => return rejection::report(error, &config, log, stop).await,
     };
     convert::handle_kept_files(&directory)?;
+    if let Some(mixed) = &directory.member().mixed {
+        crate::etcd::mixed::ensure_flags(&config, mixed)?;
+    }
     if let Some(tombstone) = directory.member().tombstone
         && !config.is_for_operator()
     {

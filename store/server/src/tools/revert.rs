@@ -44,6 +44,8 @@ pub(super) enum Error {
     Promised,
     #[error("this member was removed, has no data yet, or is quarantined: {REPLACE}")]
     Unusable,
+    #[error("etcd's v2 store has been written, and this member lacks its keys: {REPLACE}")]
+    V2Data,
     #[error("{0}. The member is unchanged")]
     Write(#[from] io::Error),
     #[error("{0}. The member is unchanged")]
@@ -83,6 +85,9 @@ fn revert(data_dir: &Path, wal_dir: Option<&Path>) -> Result<(), Error> {
     let Ok(config::Request::Serve(config)) = config::read([], []) else { unreachable!("the default flags are valid") };
     let opened = member::open(&config, &directory).map_err(Box::new)?;
     let is_removed = directory.member().tombstone.is_some() || opened.membership.is_removed(opened.identity.member_id);
+    if opened.machine.etcd().is_some_and(|etcd| etcd.has_v2_data) {
+        return Err(Error::V2Data);
+    }
     if is_removed || opened.machine.etcd().is_none() || opened.findings.corruption.is_some() {
         return Err(Error::Unusable);
     }
@@ -98,7 +103,7 @@ fn write(opened: &Opened, staged: &Reversal, release: &semver::Version) -> Resul
     let Opened { identity, backend, wal, machine, .. } = opened;
     let applied = machine.applied();
     let position = Position { index: applied.index, term: applied.term, conf_state: Some(machine.membership().into()) };
-    let export = Export::plan(backend.live(), release)?;
+    let export = Export::plan(backend.live(), release, false)?;
     let (name, content) = files::snapshot_file(position.clone(), export.v2_store.clone());
     write_file(&staged.snap.join(name), |mut file| Ok(file.write_all(&content)?))?;
     let bytes = export.bytes();

@@ -287,16 +287,46 @@ async fn a_restored_directory_with_a_separate_wal_is_converted_once_there_is_spa
 
 #[tokio::test]
 async fn a_transaction_that_etcd_may_have_denied_is_not_replayed() {
-    let dir = tempfile::tempdir().unwrap();
-    let mut member = Member::static_cluster(dir.path(), 1).remove(0);
-    member.start_etcd(&NO_COMMITS);
-    member.put("first", "v").await;
-    add_users(&member).await;
+    use pb::request_op::Request as Op;
     let op = |request| pb::RequestOp { request: Some(request) };
-    let put = op(pb::request_op::Request::RequestPut(pb::PutRequest { key: "b1".into(), ..Default::default() }));
-    let nested = op(pb::request_op::Request::RequestTxn(pb::TxnRequest { success: vec![put], ..Default::default() }));
-    let txn = pb::TxnRequest { success: vec![nested], ..Default::default() };
-    member.kv().txn(with(&log_in(&member, "u").await, txn)).await.unwrap_err();
-    member.kill();
-    assert_rejected(&mut member, "only some releases of etcd deny").await;
+    let put = |key: &'static str, lease| pb::PutRequest { key: key.into(), lease, ..Default::default() };
+    let nested = pb::TxnRequest { success: vec![op(Op::RequestPut(put("b1", 0)))], ..Default::default() };
+    let inverted = pb::DeleteRangeRequest { key: "c5".into(), range_end: "0".into(), prev_kv: false };
+    // The lease has its key only in the WAL.
+    for denied in [Op::RequestTxn(nested), Op::RequestDeleteRange(inverted), Op::RequestPut(put("a1", 7))] {
+        let dir = tempfile::tempdir().unwrap();
+        let mut member = Member::static_cluster(dir.path(), 1).remove(0);
+        member.start_etcd(&NO_COMMITS);
+        member.put("first", "v").await;
+        add_users(&member).await;
+        let root = log_in(&member, "root").await;
+        let perm = Some(quorate_api::authpb::Permission { perm_type: 2, key: "c".into(), range_end: "d".into() });
+        let grant = pb::AuthRoleGrantPermissionRequest { name: "some".into(), perm };
+        crate::users::auth(&member).role_grant_permission(with(&root, grant)).await.unwrap();
+        member.lease().lease_grant(with(&root, pb::LeaseGrantRequest { id: 7, ttl: 900 })).await.unwrap();
+        member.kv().put(with(&root, put("b2", 7))).await.unwrap();
+        let txn = pb::TxnRequest { success: vec![op(denied), op(Op::RequestPut(put("a2", 0)))], ..Default::default() };
+        let error = member.kv().txn(with(&log_in(&member, "u").await, txn)).await.unwrap_err();
+        assert_eq!(error.message(), crate::users::DENIED);
+        member.kill();
+        assert_rejected(&mut member, "only some releases of etcd deny").await;
+    }
+}
+
+#[tokio::test]
+async fn a_member_that_is_not_converted_yet_is_live_but_not_ready() {
+    let dir = tempfile::tempdir().unwrap();
+    let mut cluster = Member::static_cluster(dir.path(), 2);
+    cluster.iter_mut().for_each(|member| member.start_etcd(&[]));
+    cluster[0].put("first", "v").await;
+    cluster.iter_mut().for_each(Member::kill);
+    let metrics = quorate_testkit::free_port();
+    let flag = format!("--listen-metrics-urls=http://127.0.0.1:{metrics}");
+    cluster[0].start_binary(&quorate_testkit::quorate_path(), &[&flag]);
+    cluster[0].until_logged("waiting for a majority").await;
+    let status = |path: &str| Member::page(metrics, path).0;
+    assert_eq!(["/livez", "/health?serializable=true", "/readyz", "/health"].map(status), [200, 200, 503, 503]);
+    cluster[1].start();
+    cluster[0].put("after", "v").await;
+    assert_eq!(status("/livez"), 200);
 }

@@ -6,7 +6,7 @@ use std::path::{Path, PathBuf};
 use prost::Message;
 use quorate_api::{etcdserverpb as pb, leasepb};
 use quorate_core::apply::EtcdState;
-use quorate_core::log::{ConfState, Index, Term};
+use quorate_core::log::{Index, Term};
 use quorate_core::membership::{Member, Membership};
 use quorate_etcd::formats::{DowngradeJson, MemberJson, member_id};
 
@@ -102,17 +102,10 @@ impl Database {
         Ok(EtcdState {
             cluster_version: String::from_utf8_lossy(&version).into_owned(),
             downgrade_target: downgrade.filter(|info| info.enabled).map(|info| info.target_version).unwrap_or_default(),
-            has_checkpoints: checkpoints.iter().any(|seconds| *seconds > 0),
+            // etcd 3.5 may have them only in memory.
+            has_checkpoints: !self.owns_members || checkpoints.iter().any(|seconds| *seconds > 0),
+            ..EtcdState::default()
         })
-    }
-
-    /// The members, if etcd's list agrees with Raft's configuration. etcd validates each change against that list.
-    ///
-    /// # Errors
-    /// They differ.
-    pub fn membership_matching(&self, conf_state: &ConfState) -> Result<Membership, Error> {
-        let differs = Error::NotMixable("etcd's member list differs from its Raft configuration");
-        Some(self.membership()?).filter(|listed| listed.conf_state() == *conf_state).ok_or(differs)
     }
 
     /// Decodes each row of a bucket. `decode` returns `None` for a malformed row.

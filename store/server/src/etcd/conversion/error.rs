@@ -53,11 +53,11 @@ pub enum Error {
     )]
     DatabaseAhead { applied: Index },
     #[error(
-        "entry {index} of the WAL is a transaction of user {user:?} that only some releases of etcd deny, and the database does not have \
-         its result yet. Start etcd again on all members, and stop it with SIGTERM. If the other members are already converted, remove this \
+        "entry {index} of the WAL changes an alarm while another is raised, or is a transaction that only some releases of etcd deny, \
+         and the database does not have its result yet. Start etcd again on all members, and stop it with SIGTERM. If the other members are already converted, remove this \
          member and add it again"
     )]
-    Ambiguous { index: Index, user: String },
+    Ambiguous { index: Index },
     #[error(
         "Raft's configuration is unusable: {0}. If the other members can be converted, remove this member and add it again. Otherwise \
          restore a snapshot of etcd"

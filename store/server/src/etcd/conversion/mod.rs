@@ -18,12 +18,12 @@ pub(crate) use database::Database;
 pub use error::Error;
 pub(crate) use quorum::{Candidate, Peer};
 pub(crate) use state::v2_store;
+pub(crate) use v2::V2Store;
 
 use std::time::{Duration, Instant};
 
-use quorate_core::apply::{AppliedIndex, EtcdState, Machine};
-use quorate_core::command;
-use quorate_core::log::{ConfState, Entry, EntryKind, HardState, SnapshotMeta};
+use quorate_core::apply::{AppliedIndex, EtcdState, Limits, Machine};
+use quorate_core::log::{ConfState, Entry, HardState, SnapshotMeta};
 use quorate_core::membership::{Member, Membership};
 use quorate_core::wal_format::{Group, SnapshotMarker};
 use quorate_etcd::{formats, message};
@@ -191,24 +191,28 @@ fn build(
 /// Imports the database. Returns its revision, and the entries after it.
 fn fill(database: &Backend, state: &State, config: &Config, is_mixed: bool) -> Result<(i64, Vec<Entry>), Error> {
     if is_mixed {
-        let machine = import_mixed(&state.database, database, state.applied, &state.membership.conf_state())?;
+        let machine = import_mixed(
+            &state.database,
+            database,
+            state.applied,
+            state.listed.clone(),
+            &state.membership.conf_state(),
+        )?;
         let log_entry = |entry: &formats::Entry| {
             message::log_entry(entry.clone(), config.max_learners).map_err(|error| Error::entry(entry.index, error))
         };
         return Ok((machine.revision(), state.etcd_tail.iter().map(log_entry).collect::<Result<_, _>>()?));
     }
-    let machine = import(&state.database, database, state.applied, state.membership.clone(), None)?;
-    for entry in state.tail.iter().filter(|entry| entry.kind == EntryKind::Normal) {
-        for command in command::decode(entry.data.clone()).map_err(|error| Error::entry(entry.index, error))? {
-            if machine.is_ambiguous(&database.live(), &command).map_err(import::Error::from)? {
-                return Err(Error::Ambiguous { index: entry.index, user: command.user });
-            }
-        }
+    let mut machine = import(&state.database, database, state.applied, state.membership.clone(), None)?;
+    let revision = machine.revision();
+    match machine.turn(&database.live(), Limits::default()).find_ambiguous(&state.tail).map_err(import::Error::from)? {
+        Some(index) => Err(Error::Ambiguous { index }),
+        None => Ok((revision, state.tail.clone())),
     }
-    Ok((machine.revision(), state.tail.clone()))
 }
 
-/// Fills an empty database with the state of a member of a mixed cluster, durably.
+/// Fills an empty database with the state of a member of a mixed cluster, durably. `listed` is etcd's member list, against which it
+/// validates each change.
 ///
 /// # Errors
 /// The source is corrupt or unfit for a mixed cluster, or the disk fails.
@@ -216,9 +220,13 @@ pub(crate) fn import_mixed(
     source: &Database,
     database: &Backend,
     applied: AppliedIndex,
+    listed: Membership,
     conf_state: &ConfState,
 ) -> Result<Machine, Error> {
-    import(source, database, applied, source.membership_matching(conf_state)?, Some(source.etcd_state()?))
+    if listed.conf_state() != *conf_state {
+        return Err(Error::NotMixable("etcd's member list differs from its Raft configuration"));
+    }
+    import(source, database, applied, listed, Some(source.etcd_state()?))
 }
 
 fn import(

@@ -25,6 +25,8 @@ pub struct State {
     pub applied: AppliedIndex,
     /// The configuration at that position.
     pub membership: Membership,
+    /// etcd's member list at that position, which may differ.
+    pub listed: Membership,
     pub hard_state: HardState,
     /// The translated entries after `applied`, committed or not.
     pub tail: Vec<Entry>,
@@ -60,7 +62,7 @@ impl State {
         let applied = AppliedIndex { index, term: term.ok_or(Error::DatabaseAhead { applied: index })? };
         let snapshot = snapshots::newest(snap, &snapshots)?;
         let last = log.last_index().max(index);
-        let membership = members(config, &database, &log, (&snapshots, &snapshot), index)?;
+        let (membership, listed) = members(config, &database, &log, (&snapshots, &snapshot), index)?;
         if !config.drop_v2_data {
             // Later versions of etcd have no v2 keys, and need no `.snap` file.
             let entries =
@@ -86,18 +88,18 @@ impl State {
         peers.retain(|member| member.id != ids.member_id);
         let hard_state = hard_state(log.hard_state, last_term, commit);
         let etcd_tail = log.between(index, last)?.to_vec();
-        Ok(State { ids, database, applied, membership, hard_state, tail, etcd_tail, peers, candidate })
+        Ok(State { ids, database, applied, membership, listed, hard_state, tail, etcd_tail, peers, candidate })
     }
 }
 
-/// The configuration at `index`, given the snapshots that the WAL records, and the newest one that has a file.
+/// The configuration and etcd's member list at `index`, given the snapshots that the WAL records, and the newest one that has a file.
 fn members(
     config: &Config,
     database: &Database,
     log: &Log,
     (recorded, snapshot): (&[Position], &Snapshot),
     index: Index,
-) -> Result<Membership, Error> {
+) -> Result<(Membership, Membership), Error> {
     let initial = snapshot.store.membership().or_else(|| (snapshot.index == 0).then(Membership::default));
     let stored = database.membership()?;
     let (listed, other) = match initial.map(|initial| replay(config, initial, log, snapshot.index, index)) {
@@ -114,7 +116,7 @@ fn members(
         Some(change) if listed.conf_state() != membership.conf_state() => {
             Err(Error::AmbiguousMembers { index: change.index })
         }
-        _ => Ok(membership),
+        _ => Ok((membership, listed)),
     }
 }
 

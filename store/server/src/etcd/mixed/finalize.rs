@@ -17,6 +17,7 @@ use quorate_core::membership::Member;
 use quorate_etcd::release::{Quorate, Versions};
 
 use super::hashes;
+use super::snapshots::V2_DATA;
 use crate::peer::Phase;
 use crate::state::call::Call;
 use crate::state::store::{Status, Store};
@@ -69,7 +70,9 @@ pub(crate) async fn status(store: &Store, compares_hashes: bool) -> MigrationSta
     let this = members.iter().find(|member| member.id == store.identity().member_id).map_or("", |member| &member.name);
     let local = store.status();
     let steps = members.iter().filter_map(|member| remaining_step(member, this, compares_hashes));
-    let remaining = version_change(&members, &local).into_iter().chain(steps).collect();
+    let has_v2_data = local.etcd.as_ref().is_some_and(|etcd| etcd.has_v2_data) && !store.drops_v2_data();
+    let obstacles = [version_change(&members, &local), has_v2_data.then(|| V2_DATA.to_owned())];
+    let remaining = obstacles.into_iter().flatten().chain(steps).collect();
     MigrationStatus {
         is_mixed: true,
         cluster_version: local.cluster_version().to_owned(),

@@ -44,6 +44,7 @@ pub(super) struct Hashed {
     header: Header,
     hash: u32,
     compact_revision: i64,
+    /// etcd 3.5 does not send it.
     hash_revision: i64,
 }
 
@@ -102,13 +103,14 @@ async fn compare_at(store: &Store, revision: i64) -> Result<Comparison, ApiError
     let others = membership.members().map(|member| member.id).filter(|id| *id != this);
     let others = join_all(others.map(async |id| Some((id, of_peer(store, id, revision).await?))));
     let (own, others) = tokio::join!(own(store, revision), others);
-    let (own, span) = (own?, |hashed: &Hashed| (hashed.compact_revision, hashed.hash_revision));
+    let own = own?;
     store.reader(Call::internal()).linearizable().await?;
     let newest = store.status().revision;
     let content = |(id, other): (MemberId, Hashed)| match other.header.revision > newest {
         true => Some((id, Content::Ahead)),
         // After a compaction at revision 0, etcd may hash nothing.
-        false => (span(&other) == span(&own) && own.compact_revision != 0).then_some((id, Content::Hash(other.hash))),
+        false => (other.compact_revision == own.compact_revision && own.compact_revision != 0)
+            .then_some((id, Content::Hash(other.hash))),
     };
     Ok(others.into_iter().flatten().filter_map(content).chain([(this, Content::Hash(own.hash))]).collect())
 }

@@ -37,6 +37,8 @@ pub enum Obstacle {
     Managed,
     #[error("{0} has already left etcd's cluster by a swap")]
     Swapped(String),
+    #[error("remove {0}, with which Quorate would differ from the members that run etcd 3.5")]
+    Flag(&'static str),
     #[error(transparent)]
     Release(#[from] Unsupported),
 }
@@ -46,7 +48,19 @@ pub(crate) fn admit(config: &Config, running: &[(String, Versions)]) -> Result<M
     match config.mixed_cluster {
         false => Err(Obstacle::Disabled),
         true if config.is_for_operator() => Err(Obstacle::Managed),
-        true => Ok(Mixed::new(release::choose(running)?)),
+        true => {
+            let mixed = Mixed::new(release::choose(running)?);
+            ensure_flags(config, &mixed).map(|()| mixed)
+        }
+    }
+}
+
+/// Rejects the flags with which this member would have another v2 store or other learners than etcd's members.
+pub(crate) fn ensure_flags(config: &Config, mixed: &Mixed) -> Result<(), Obstacle> {
+    match release::is_3_5(&mixed.release) {
+        true if config.enable_v2 => Err(Obstacle::Flag("--enable-v2")),
+        true if config.max_learners != 1 => Err(Obstacle::Flag("--max-learners")),
+        _ => Ok(()),
     }
 }
 

@@ -71,9 +71,7 @@ impl Routes {
                 Err(unavailable("the cluster is finalized"))
             }
             (&Method::GET, ["version"]) => {
-                let decided =
-                    status.etcd.as_ref().map(|etcd| etcd.cluster_version.clone()).filter(|text| !text.is_empty());
-                let cluster = decided.unwrap_or_else(|| "not_decided".to_owned());
+                let cluster = status.mixed_cluster_version().unwrap_or("not_decided").to_owned();
                 let quorate = Some(finalize::describe_self(&self.store));
                 json(&Versions { server: self.identity.version.to_string(), cluster, quorate })
             }

@@ -9,13 +9,15 @@ use futures::StreamExt as _;
 use quorate_bolt::Layout;
 use quorate_core::apply::{AppliedIndex, EtcdState, Machine};
 use quorate_core::backend::View;
+use quorate_core::membership::Membership;
 use quorate_core::replica::Message;
-use quorate_etcd::files;
+use quorate_etcd::formats::V2Tree;
 use quorate_etcd::transport::Chunks;
+use quorate_etcd::{files, release};
 use tokio::sync::{Semaphore, mpsc};
 use tokio_stream::wrappers::ReceiverStream;
 
-use crate::etcd::conversion::{self, Database};
+use crate::etcd::conversion::{self, Database, V2Store};
 use crate::etcd::snapshot::buckets::{self, Versions};
 use crate::peer::Snapshots;
 use crate::peer::inbox::Input;
@@ -32,6 +34,9 @@ const CHUNKS_MAX: usize = 4;
 const SYNC_BYTES: u64 = 4 << 20;
 /// The oldest version that a file may state as its storage version.
 const STORAGE_VERSION_MIN: &str = "3.6.0";
+/// The problem and the remedy once a client has used the v2 API of an etcd member.
+pub(super) const V2_DATA: &str = "etcd's v2 store has been written, and Quorate does not keep its keys. Remove --enable-v2 from etcd, save \
+    the keys that you need, and restart the Quorate members with --v2-deprecation=write-only-drop-data";
 
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum Error {
@@ -39,6 +44,10 @@ pub(crate) enum Error {
     Finalized,
     #[error("the name of the user or role {0:?} is not UTF-8: delete it through a member that runs etcd")]
     Name(String),
+    #[error("{V2_DATA}")]
+    V2Data,
+    #[error("its v2 store is unreadable: {0}")]
+    V2Store(#[from] serde_json::Error),
     #[error("the database is at index {found}, but its message names {expected}")]
     Index { found: u64, expected: u64 },
     #[error(transparent)]
@@ -66,8 +75,8 @@ impl<V: View> Export<V> {
     /// Reads the whole state once. `release` is the one that this member reports.
     ///
     /// # Errors
-    /// The state is finalized or unreadable.
-    pub fn plan(view: V, release: &semver::Version) -> Result<Export<V>, Error> {
+    /// The state is finalized or unreadable, or lacks some of etcd's.
+    pub fn plan(view: V, release: &semver::Version, drops_v2_data: bool) -> Result<Export<V>, Error> {
         let machine = Machine::open(&view).map_err(buckets::Error::from)?;
         if machine.feature_level() > 0 {
             return Err(Error::Finalized);
@@ -79,7 +88,11 @@ impl<V: View> Export<V> {
             return Err(Error::Name(name.to_owned()));
         }
         let state = machine.etcd().cloned().unwrap_or_default();
+        if state.has_v2_data && !drops_v2_data {
+            return Err(Error::V2Data);
+        }
         let storage_version = match &*state.cluster_version {
+            _ if release::is_3_5(release) => String::new(),
             STORAGE_VERSION_MIN => STORAGE_VERSION_MIN.to_owned(),
             _ => format!("{}.{}.0", release.major, release.minor),
         };
@@ -160,7 +173,7 @@ impl Receiver {
         };
         tracing::warn!(from = format!("{from:x}"), %error, "an incoming snapshot transfer failed");
         // The leader would send its whole database again and again.
-        if matches!(error, Error::Import(conversion::Error::NotMixable(_))) {
+        if matches!(error, Error::Import(conversion::Error::NotMixable(_) | conversion::Error::V2Data { .. })) {
             self.store.inbox().push(Input::Failed(format!("{error}. Remove this member from the cluster first")));
         }
         Err(io::Error::other(error))
@@ -173,13 +186,27 @@ impl Receiver {
         if source.applied != meta.index {
             return Err(Error::Index { found: source.applied, expected: meta.index });
         }
+        let listed = self.members(&source, &message)?;
         let copy = OwnCopy::empty(&self.directory);
         let database = Backend::open(copy.path(), rocksdb::Options::for_budget(self.store.budget().bytes_max()))?;
         let applied = AppliedIndex { index: meta.index, term: meta.term };
-        conversion::import_mixed(&source, &database, applied, &meta.conf_state).inspect_err(|_| database.abandon())?;
+        conversion::import_mixed(&source, &database, applied, listed, &meta.conf_state)
+            .inspect_err(|_| database.abandon())?;
         let received = copy.finish(&database)?;
         tracing::info!(from = format!("{:x}", message.from()), index = meta.index, "received a snapshot");
         Ok(self.snapshots.offer(received, message)?)
+    }
+
+    /// etcd's member list. That in the database of etcd 3.5 may be stale.
+    fn members(&self, source: &Database, message: &Message) -> Result<Membership, Error> {
+        if source.owns_members {
+            return Ok(source.membership()?);
+        }
+        let v2_store = V2Store::from(serde_json::from_slice::<V2Tree>(message.snapshot_data())?);
+        if !self.store.drops_v2_data() {
+            v2_store.reject_user_data()?;
+        }
+        Ok(v2_store.membership().unwrap_or_default())
     }
 
     /// The size is not announced, so the space for the import is checked as the file grows.

@@ -76,7 +76,8 @@ impl EtcdTransport for Peers {
         async move {
             // The caller runs on a blocking thread.
             let view = Backend::inspect(built.path(), rocksdb::Options::INSPECTION).map_err(io::Error::other)?;
-            let export = Export::plan(view, &self.routes.identity.version).map_err(io::Error::other)?;
+            let export = Export::plan(view, &self.routes.identity.version, self.store.drops_v2_data())
+                .map_err(io::Error::other)?;
             let (bytes, v2_store) = (export.bytes(), export.v2_store.clone());
             self.transport.send_snapshot(message, v2_store, export.into_chunks()).await.map_err(io::Error::other)?;
             Ok(bytes)

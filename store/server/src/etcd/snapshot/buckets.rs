@@ -40,7 +40,7 @@ impl From<membership::RowError> for Error {
 /// The versions in a file.
 #[derive(Clone, Copy)]
 pub struct Versions<'a> {
-    /// The file is for an etcd with this storage version or a newer one.
+    /// The file is for an etcd with this storage version or a newer one. It is empty for etcd 3.5, which has none.
     pub storage: &'a str,
     /// `None` in a backup. The cluster version derives from the members, which are not restored, and an older etcd would not start if it
     /// were set.
@@ -207,9 +207,11 @@ fn meta(view: &dyn View, membership: &Membership, version: &str) -> Result<BTree
     let mut rows = BTreeMap::from([
         ("confState", json(&voters)),
         ("consistent_index", index.to_be_bytes().to_vec()),
-        ("storageVersion", version.into()),
         ("term", term.to_be_bytes().to_vec()),
     ]);
+    if !version.is_empty() {
+        rows.insert("storageVersion", version.into());
+    }
     if let Some(group) = apply::standby_state(view)?.group.filter(|group| group.rejoining || group.fork_revision > 0) {
         rows.insert(quorate_api::FORK_REVISION_KEY, group.fork_revision.to_be_bytes().to_vec());
     }

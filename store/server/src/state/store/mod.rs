@@ -116,6 +116,7 @@ pub struct Inner {
     pub(crate) stalled: AtomicBool,
     pub strict_reconfig: bool,
     pub learners_max: u32,
+    pub(crate) drops_v2_data: bool,
     pub watch_hub: WatchHub,
     pub witness: CompactionHashes,
     /// A view from just after each compaction, before its sweep. A change log stream that lags slightly continues from
@@ -187,6 +188,11 @@ impl Store {
     #[inline]
     pub fn serving_state(&self) -> ServingState {
         self.0.serving_state()
+    }
+
+    /// Whether the administrator has given up the keys in etcd's v2 store.
+    pub(crate) fn drops_v2_data(&self) -> bool {
+        self.0.drops_v2_data
     }
 
     pub fn identity(&self) -> &Identity {

@@ -103,15 +103,19 @@ impl Status {
 
     /// The release of etcd that this member reports to clients.
     pub(crate) fn etcd_version(&self) -> String {
-        let mixed = self.etcd.as_ref().and_then(|etcd| quorate_etcd::release::reported(&etcd.cluster_version));
+        let mixed = self.mixed_cluster_version().and_then(quorate_etcd::release::reported);
         mixed.map_or_else(|| version::ETCD.to_owned(), |release| release.to_string())
     }
 
     /// etcd's cluster and storage version: that of the oldest version that can replace this member's binary.
     pub fn cluster_version(&self) -> &str {
         let downgrade = self.downgrade.as_ref().filter(|_| self.is_downgradable);
-        let of_etcd = self.etcd.as_ref().map(|etcd| &etcd.cluster_version).filter(|version| !version.is_empty());
-        of_etcd.or(downgrade.map(|downgrade| &downgrade.target)).map_or(version::ETCD_CLUSTER, String::as_str)
+        self.mixed_cluster_version().or(downgrade.map(|downgrade| &*downgrade.target)).unwrap_or(version::ETCD_CLUSTER)
+    }
+
+    /// The version that etcd has decided for a mixed cluster.
+    pub(crate) fn mixed_cluster_version(&self) -> Option<&str> {
+        self.etcd.as_ref().map(|etcd| &*etcd.cluster_version).filter(|version| !version.is_empty())
     }
 
     /// The highest feature level that this member can use, or the current level while a downgrade is enabled.

@@ -1,6 +1,7 @@
 //! Tests clusters of real etcd and Quorate. `$QUORATE_TEST_ETCD` names another tool than `etcd`, such as `etcd-3.6`.
 
 mod chaos;
+mod etcd_3_5;
 mod guards;
 mod joining;
 mod ledger;
@@ -27,8 +28,18 @@ const FLAGS: [&str; 3] = [ELECTION, "--bcrypt-cost=4", "--strict-reconfig-check=
 /// etcd then keeps only its last entries, so a member that lags gets a snapshot.
 const SHORT_LOG: [&str; 2] = ["--snapshot-count=10", "--snapshot-catchup-entries=5"];
 
+fn etcd_tool() -> String {
+    std::env::var("QUORATE_TEST_ETCD").unwrap_or("etcd".to_owned())
+}
+
+fn is_3_5() -> bool {
+    etcd_tool() == "etcd-3.5"
+}
+
 fn start_etcd(member: &mut Member, flags: &[&str]) {
-    member.start_binary(&tool_path(&std::env::var("QUORATE_TEST_ETCD").unwrap_or("etcd".to_owned())), flags);
+    let prefix = if is_3_5() { "--experimental-snapshot-catchup" } else { "--snapshot-catchup" };
+    let flags: Vec<String> = flags.iter().map(|flag| flag.replace("--snapshot-catchup", prefix)).collect();
+    member.start_binary(&tool_path(&etcd_tool()), &flags.iter().map(String::as_str).collect::<Vec<_>>());
 }
 
 fn with_flags(member: Member) -> Member {
@@ -181,7 +192,8 @@ async fn state_of(member: &Member) -> Result<String, Status> {
     let hashed = member.maintenance().hash_kv(with(&root, pb::HashKvRequest::default())).await?.into_inner();
     let members = member.cluster().member_list(with(&root, pb::MemberListRequest { linearizable: true })).await?;
     let alarms = member.maintenance().alarm(with(&root, pb::AlarmRequest::default())).await?.into_inner().alarms;
-    let mut state = format!("{} {} {:?} {alarms:?}", hashed.hash, hashed.hash_revision, members.into_inner().members);
+    let mut state =
+        format!("{} {} {:?} {alarms:?}", hashed.hash, hashed.header.unwrap().revision, members.into_inner().members);
     let enabled = auth(member).auth_status(with(&root, pb::AuthStatusRequest {})).await?.into_inner();
     state += &format!("\n{} {}", enabled.enabled, enabled.auth_revision);
     for name in auth(member).user_list(with(&root, pb::AuthUserListRequest {})).await?.into_inner().users {
@@ -190,7 +202,8 @@ async fn state_of(member: &Member) -> Result<String, Status> {
     }
     for role in auth(member).role_list(with(&root, pb::AuthRoleListRequest {})).await?.into_inner().roles {
         let found = auth(member).role_get(with(&root, pb::AuthRoleGetRequest { role: role.clone() })).await?;
-        let permissions = found.into_inner().perm;
+        // etcd 3.5 does not list root's implicit permission.
+        let permissions = Some(found.into_inner().perm).filter(|_| role != "root");
         state += &format!("\n{role} {permissions:?}");
     }
     let mut leases = member.lease().lease_leases(with(&root, pb::LeaseLeasesRequest {})).await?.into_inner().leases;

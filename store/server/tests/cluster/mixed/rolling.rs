@@ -6,6 +6,10 @@ use super::ledger::Ledger;
 use super::*;
 use crate::users::add_users;
 
+fn cluster_version(member: &Member) -> serde_json::Value {
+    serde_json::from_str::<serde_json::Value>(&member.get("/version").1).unwrap()["etcdcluster"].take()
+}
+
 #[tokio::test]
 async fn a_cluster_moves_to_quorate_and_back_and_is_finalized_while_clients_write() {
     let dir = tempfile::tempdir().unwrap();
@@ -14,7 +18,7 @@ async fn a_cluster_moves_to_quorate_and_back_and_is_finalized_while_clients_writ
         cluster[0].lease().lease_grant(pb::LeaseGrantRequest { ttl: 900, id: 0 }).await.unwrap().into_inner().id;
     cluster[0].kv().put(pb::PutRequest { key: "leased".into(), lease, ..Default::default() }).await.unwrap();
     add_users(&cluster[0]).await;
-    let (ledger, version) = (Ledger::start(&cluster), status(&cluster[0]).await.unwrap().storage_version);
+    let (ledger, version) = (Ledger::start(&cluster), cluster_version(&cluster[0]));
     for at in 0..3 {
         convert(&mut cluster[at]).await;
         assert!(!cluster[at].member_dir().join("etcd").exists(), "etcd would start with a stale vote");
@@ -33,7 +37,7 @@ async fn a_cluster_moves_to_quorate_and_back_and_is_finalized_while_clients_writ
     for member in &mut cluster {
         convert(member).await;
     }
-    assert_eq!(status(&cluster[0]).await.unwrap().storage_version, version);
+    assert_eq!(cluster_version(&cluster[0]), version);
     lead(&cluster, 0).await;
     ledger.until_written(30).await;
     assert_eq!(migration(&cluster[1]).await.remaining, Vec::<String>::new());
@@ -156,7 +160,7 @@ async fn quoratectl_reports_each_stage_and_finalizes() {
     expect(&cluster, "migrate finalize", false, "no endpoint runs Quorate");
     convert(&mut cluster[1]).await;
     assert_eq!(status(&cluster[1]).await.unwrap().version, status(&cluster[0]).await.unwrap().version);
-    assert_eq!(cluster[1].get("/version"), cluster[0].get("/version"));
+    assert_eq!(cluster_version(&cluster[1]), cluster_version(&cluster[0]));
     expect(&cluster, "migrate check", true, "still runs etcd");
     expect(&cluster, "migrate finalize", false, "still runs etcd");
     convert(&mut cluster[0]).await;
