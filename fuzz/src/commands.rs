@@ -17,7 +17,7 @@ use quorate_core::validate;
 /// Operations in one transaction, as the server's default.
 const TXN_OPS_MAX: usize = 128;
 /// An accepted input larger than this is not applied: the fuzzer would only find that work takes time.
-const COMMANDS_MAX: usize = 64;
+pub(crate) const COMMANDS_MAX: usize = 64;
 
 /// A batch that decodes must round-trip.
 pub fn batch(data: &[u8]) {
@@ -49,7 +49,7 @@ pub fn apply(data: &[u8]) {
     }
 }
 
-fn is_valid(request: &Request) -> bool {
+pub(crate) fn is_valid(request: &Request) -> bool {
     match request {
         Request::Put(request) => validate::put(request).is_ok(),
         Request::DeleteRange(request) => validate::delete_range(request).is_ok(),

@@ -6,6 +6,7 @@
 mod backups;
 mod clients;
 mod commands;
+mod etcd_entries;
 mod etcd_peers;
 mod log;
 mod objects;
@@ -28,7 +29,7 @@ pub struct Target {
 }
 
 /// Every target, by name.
-pub const TARGETS: [Target; 20] = [
+pub const TARGETS: [Target; 21] = [
     Target { name: "apply", reads: "batches of commands, applied", run: commands::apply, seeds: commands::seeds },
     Target {
         name: "arguments",
@@ -45,6 +46,12 @@ pub const TARGETS: [Target; 20] = [
         reads: "TLS server names, HTTP/2 authorities",
         run: fuzzing::connection,
         seeds: clients::connection_seeds,
+    },
+    Target {
+        name: "etcd-entries",
+        reads: "the entries of etcd, applied",
+        run: etcd_entries::run,
+        seeds: etcd_entries::seeds,
     },
     Target { name: "etcd-peers", reads: "the Raft streams of etcd", run: etcd_peers::run, seeds: etcd_peers::seeds },
     Target { name: "frame", reads: "peer frames, raft messages", run: wire::frame, seeds: wire::frame_seeds },

@@ -12,6 +12,7 @@ use crate::compare::Used;
 use crate::coverage::Coverage;
 use crate::exceptions::Rule;
 use crate::facts::Facts;
+use crate::mixed::{self, Mix};
 use crate::names::Word;
 use crate::outcome::{Difference, Outcome, shortened};
 use crate::requests::{Ops, STABLE_KEYS_MAX, add_sorted, is_chosen, sorted_in};
@@ -58,13 +59,17 @@ pub struct Played {
 /// # Errors Failures of the harness itself; a server that exits counts as a difference.
 pub async fn play(programs: &Programs, setting: &Setting, steps: &[Step]) -> Result<Played, Error> {
     let ours_flags = [&setting.flags[..], &setting.quorate_flags[..]].concat();
-    let (ours, theirs) = tokio::join!(
-        Session::start(&programs.quorate, setting.members, &ours_flags),
-        Session::start(&programs.etcd, 1, &setting.flags)
-    );
+    let ours = async {
+        match &programs.mix {
+            Some(mix) => mix.start(programs, &ours_flags).await,
+            None => Session::start(&programs.quorate, setting.members, &ours_flags).await,
+        }
+    };
+    let (ours, theirs) = tokio::join!(ours, Session::start(&programs.etcd, 1, &setting.flags));
     let mut pair = Pair {
         ours: ours?,
         theirs: theirs?,
+        mix: programs.mix.clone(),
         facts: Facts::new(setting.members > 1),
         watching: Watching::default(),
         coverage: Coverage::default(),
@@ -95,6 +100,7 @@ fn with_end(text: String, session: &mut Session) -> String {
 struct Pair {
     ours: Session,
     theirs: Session,
+    mix: Option<Mix>,
     facts: Facts,
     watching: Watching,
     coverage: Coverage,
@@ -112,6 +118,9 @@ impl Pair {
             && let Some(difference) = self.settle().await?
         {
             return Ok(Some(difference));
+        }
+        if self.mix.as_ref().is_some_and(|mix| mix.omits(step)) {
+            return Ok(None);
         }
         let kept_back = match self.kept_back(step) {
             None if self.sorts_many(step).await => Some(Rule::UnstableSort),
@@ -134,7 +143,7 @@ impl Pair {
             }
             Act::Gone { request } => self.gone(request).await?,
             Act::Restart => {
-                self.theirs.compacted(self.facts.compactions_begun).await?;
+                self.await_compactions().await?;
                 self.watching = Watching::default();
                 self.facts.compactions_begun = 0;
                 self.facts.compacted_before_restart = self.facts.compacted;
@@ -161,6 +170,14 @@ impl Pair {
         Ok(difference)
     }
 
+    /// Waits for each etcd that the clients call.
+    async fn await_compactions(&self) -> Result<(), Error> {
+        if self.mix.as_ref().is_some_and(|mix| mix.calls_etcd) {
+            self.ours.compacted(self.facts.compactions_begun).await?;
+        }
+        self.theirs.compacted(self.facts.compactions_begun).await
+    }
+
     async fn drain(&mut self) -> Result<Option<Difference>, Error> {
         Ok(self.watching.drain(&mut self.ours, &mut self.theirs, &self.facts, &mut self.coverage).await)
     }
@@ -178,6 +195,12 @@ impl Pair {
             {
                 return Ok(Some(difference));
             }
+        }
+        if self.mix.is_some()
+            && !self.facts.only_compacted_at_zero()
+            && let Some(difference) = mixed::compare_members(&self.ours).await
+        {
+            return Ok(Some(difference));
         }
         // Wait for any surplus messages.
         tokio::time::sleep(QUIET).await;
@@ -285,17 +308,22 @@ impl Pair {
         metadata: Option<Metadata>,
     ) -> Result<Option<Difference>, Error> {
         if method.name == "Maintenance.HashKV" {
-            self.theirs.compacted(self.facts.compactions_begun).await?;
+            self.await_compactions().await?;
         }
         let resolved = |side: &Session| side.resolve(request, self.facts.now, self.facts.compacted);
         let (to_ours, to_theirs) = (resolved(&self.ours), resolved(&self.theirs));
         if self.facts.cluster {
             self.catch_up(client).await;
         }
-        let (mut ours, mut theirs) = tokio::join!(
-            self.ours.call(client, method, &to_ours, metadata),
-            self.theirs.call(client, method, &to_theirs, metadata)
-        );
+        let ours = self.ours.call(client, method, &to_ours, metadata);
+        let theirs = self.theirs.call(client, method, &to_theirs, metadata);
+        let (mut ours, mut theirs) = match &self.mix {
+            None => tokio::join!(ours, theirs),
+            Some(mix) => match theirs.await {
+                theirs if mix.omits_after(&method.name, &theirs) => return Ok(None),
+                theirs => (ours.await, theirs),
+            },
+        };
         self.learn(method, request, &to_theirs, &ours, &theirs);
         let mut used = Used::new();
         self.facts.view(&self.theirs).outcome(&mut theirs, &mut used);

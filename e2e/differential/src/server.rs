@@ -11,6 +11,7 @@ use rand::RngExt;
 use tempfile::TempDir;
 
 use crate::Error;
+use crate::mixed::Mix;
 
 /// A start takes well under a second; a machine that is busy with other tests may need longer.
 const READY_TIMEOUT: Duration = Duration::from_secs(60);
@@ -20,6 +21,8 @@ const READY_TIMEOUT: Duration = Duration::from_secs(60);
 pub struct Programs {
     pub quorate: PathBuf,
     pub etcd: PathBuf,
+    /// The cluster that replaces Quorate's.
+    pub(crate) mix: Option<Mix>,
 }
 
 impl Programs {
@@ -36,7 +39,7 @@ impl Programs {
                 return Err(Error::NoProgram(path.clone(), remedy));
             }
         }
-        Ok(Programs { quorate, etcd })
+        Ok(Programs { quorate, etcd, mix: None })
     }
 }
 
@@ -69,9 +72,17 @@ fn peer_urls(members: usize) -> Result<Vec<(String, String)>, Error> {
     Ok(addresses.iter().map(|address| (format!("http://{address}"), format!("http://{address}"))).collect())
 }
 
+fn spawn(program: &Path, flags: &[String], log: &Path) -> Result<Process, Error> {
+    let mut command = Command::new(program);
+    tie(&mut command).env_clear().args(flags);
+    Ok(Process::start(command, log)?)
+}
+
 /// One process.
 pub struct Server {
     program: PathBuf,
+    flags: Vec<String>,
+    log: PathBuf,
     process: Process,
     port: ReservedPort,
 }
@@ -92,15 +103,13 @@ impl Server {
         for (n, (listen_peer, peer)) in peers.iter().enumerate() {
             let port = ReservedPort::new().map_err(Error::io("reserve a port of", "127.0.0.1"))?;
             let (name, data_dir) = (format!("m{n}"), dir.path().join(format!("m{n}")));
-            let mut command = Command::new(program);
-            tie(&mut command)
-                .env_clear()
-                .args(member_flags(&name, &data_dir, &format!("http://{}", port.address), listen_peer, peer))
-                .arg(format!("--initial-cluster={}", all.join(",")))
-                .args(["--socket-reuse-port=true", "--unsafe-no-fsync=true"])
-                .args(flags);
-            let process = Process::start(command, &data_dir.with_extension("log"))?;
-            servers.push(Server { program: program.to_owned(), process, port });
+            let own = member_flags(&name, &data_dir, &format!("http://{}", port.address), listen_peer, peer);
+            let common =
+                [&format!("--initial-cluster={}", all.join(",")), "--socket-reuse-port=true", "--unsafe-no-fsync=true"];
+            let flags: Vec<String> = own.into_iter().chain(common.map(str::to_owned)).chain(flags.to_vec()).collect();
+            let log = data_dir.with_extension("log");
+            let process = spawn(program, &flags, &log)?;
+            servers.push(Server { program: program.to_owned(), flags, log, process, port });
         }
         for server in &mut servers {
             server.await_ready().await?;
@@ -117,6 +126,28 @@ impl Server {
             Some(true) => Ok(()),
             _ => Err(Error::NotReady { program: self.program.clone(), waited: READY_TIMEOUT, log: self.log_tail() }),
         }
+    }
+
+    pub(crate) async fn await_cluster_version(&self) -> Result<(), Error> {
+        let started = Instant::now();
+        while !quorate_harness::has_cluster_version(&self.process.output()) {
+            if started.elapsed() > READY_TIMEOUT {
+                return Err(Error::NotReady {
+                    program: self.program.clone(),
+                    waited: READY_TIMEOUT,
+                    log: self.log_tail(),
+                });
+            }
+            tokio::time::sleep(Process::POLL_INTERVAL).await;
+        }
+        Ok(())
+    }
+
+    /// Kills the process, and starts another binary with its flags.
+    pub(crate) async fn restart_with(&mut self, program: &Path) -> Result<(), Error> {
+        self.process.kill();
+        (self.process, self.program) = (spawn(program, &self.flags, &self.log)?, program.to_owned());
+        self.await_ready().await
     }
 
     pub fn url(&self) -> String {

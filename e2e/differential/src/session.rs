@@ -40,6 +40,8 @@ const UNKNOWN: i64 = 998;
 
 pub struct Session {
     servers: Vec<Server>,
+    called: usize,
+    /// One for each client, and then one for each server.
     channels: Vec<Channel>,
     pub streams: BTreeMap<usize, WatchStream>,
     pub names: Names,
@@ -52,16 +54,25 @@ impl Session {
     /// # Errors
     /// They do not come up.
     pub async fn start(program: &std::path::Path, members: usize, flags: &[String]) -> Result<Session, Error> {
-        // Uses memory if available: neither server syncs, and disk behaviour is not being compared.
+        let dir = Session::directory()?;
+        Session::of(Server::start_all(program, members, flags, &dir).await?, members, dir).await
+    }
+
+    /// Uses memory if available: neither server syncs, and disk behaviour is not being compared.
+    pub(crate) fn directory() -> Result<TempDir, Error> {
         let memory = std::path::Path::new("/dev/shm");
         let dir = if memory.is_dir() { tempfile::tempdir_in(memory) } else { tempfile::tempdir() };
-        let dir = dir.map_err(Error::io("create a directory in", memory))?;
-        let servers = Server::start_all(program, members, flags, &dir).await?;
+        dir.map_err(Error::io("create a directory in", memory))
+    }
+
+    /// The clients of a sequence use the first `called` servers.
+    pub(crate) async fn of(servers: Vec<Server>, called: usize, dir: TempDir) -> Result<Session, Error> {
         let mut session = Session {
             channels: Vec::new(),
             streams: BTreeMap::new(),
             names: Names { client_urls: servers.iter().map(Server::url).collect(), ..Names::default() },
             servers,
+            called,
             _dir: dir,
         };
         session.connect().await?;
@@ -71,8 +82,8 @@ impl Session {
 
     async fn connect(&mut self) -> Result<(), Error> {
         self.channels.clear();
-        for client in 0..CLIENTS {
-            let url = self.servers[client % self.servers.len()].url();
+        for server in (0..CLIENTS).map(|client| client % self.called).chain(0..self.servers.len()) {
+            let url = self.servers[server].url();
             let endpoint = Endpoint::from_shared(url.clone()).expect("the URL was made of a port");
             let endpoint = endpoint.initial_stream_window_size(4 << 20).initial_connection_window_size(8 << 20);
             self.channels.push(endpoint.connect().await.map_err(|source| Error::Connect { url, source })?);
@@ -86,7 +97,7 @@ impl Session {
             let method = wire::method("KV.Range").expect("every etcd has it");
             let request = DynamicMessage::parse_text_format(method.request.clone(), "key: \"a\"")
                 .expect("a range of one key is well formed");
-            let outcome = self.call(client, method, &request, None).await;
+            let outcome = self.call(CLIENTS + client, method, &request, None).await;
             let Some(response) = outcome.messages.first().filter(|_| outcome.error.is_none()) else {
                 let url = self.servers[client].url();
                 return Err(Error::Introduce { url, reason: format!("{:?}", outcome.error) });
@@ -217,7 +228,7 @@ impl Session {
     /// Polls a metric of every server until it has the expected value, for at most the response timeout.
     async fn wait_while(&self, name: &str, is_unsettled: impl Fn(u64) -> bool) -> Result<(), Error> {
         let started = std::time::Instant::now();
-        for server in &self.servers {
+        for server in &self.servers[..self.called] {
             while started.elapsed() < RESPONSE_TIMEOUT && is_unsettled(metric(server, name).await?) {
                 tokio::time::sleep(LOOK_EVERY).await;
             }

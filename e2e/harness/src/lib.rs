@@ -25,7 +25,7 @@ pub use identity::Identity;
 pub use interrupt::{Interrupt, Interrupted};
 pub use metrics::{fetch_metrics, metric};
 pub use ports::{ReservedPort, free_addresses};
-pub use process::{Process, StartError, log_tail};
+pub use process::{Process, StartError, has_cluster_version, log_tail};
 pub use processors::Processors;
 pub use signal::{signal, stands_still};
 pub use status::Status;

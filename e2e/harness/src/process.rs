@@ -25,6 +25,11 @@ pub struct StartError {
     pub source: io::Error,
 }
 
+/// Whether etcd's log shows that its cluster has a version, which Quorate needs to join it. It is 3.0 until the leader has reached every member.
+pub fn has_cluster_version(log: &str) -> bool {
+    log.lines().any(|line| line.contains("enabled capabilities for version") && !line.contains("\"3.0\""))
+}
+
 /// A child process that is killed when this value is dropped. In a struct, declare it before the directory that it writes to.
 #[derive(Debug)]
 pub struct Process {

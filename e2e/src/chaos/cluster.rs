@@ -106,13 +106,6 @@ impl Cluster {
                 format!("--listen-peer-urls={}", peer_url(index, plan.tls)),
                 format!("--initial-advertise-peer-urls={}", peer_url(index, plan.tls)),
             ];
-            if network == Network::Switched {
-                // So low that a member which was stopped or cut off sometimes needs a snapshot.
-                flags.push("--snapshot-catchup-entries=50".to_owned());
-                if !binary.ends_with("etcd") {
-                    flags.push("--wal-keep-bytes=1".to_owned());
-                }
-            }
             flags.extend_from_slice(more);
             flags.extend(tls.iter().flat_map(|tls| tls.flags(&name)));
             let log = workspace.path().join(format!("{name}.log"));
@@ -132,6 +125,7 @@ impl Cluster {
         };
         for member in &mut members {
             member.set_binary(binary);
+            member.has_short_log = network == Network::Switched;
             member.start()?;
         }
         let endpoints = Endpoints::new(plan.members, tls.as_ref().map(|tls| &tls.clients))?;
@@ -308,6 +302,16 @@ impl Cluster {
             }
         });
         let (id, began) = (added.await?, SystemTime::now());
+        if self.members[index].is_etcd() {
+            // A joining etcd exits unless the member that it asks lists it.
+            for other in (0..self.members.len()).filter(|other| *other != index) {
+                self.retry("a read", |cluster| {
+                    let endpoints = cluster.endpoints.clone();
+                    async move { read(&endpoints, other, false).await }
+                })
+                .await?;
+            }
+        }
         self.members[index].start()?;
         self.retry_for(limit, "the promotion of a learner", |cluster| {
             let mut client = cluster.endpoints.cluster(helper);

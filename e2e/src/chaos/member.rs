@@ -10,6 +10,7 @@ use std::time::Duration;
 use nix::fcntl::{FallocateFlags, fallocate};
 use nix::sys::signal::Signal;
 
+use super::mixed;
 use super::slow_disk::SlowDisk;
 use crate::crash::Error;
 use crate::crash::command::run;
@@ -32,7 +33,7 @@ const FILLER_PIECES: [i64; 4] = [256 << 20, 4 << 20, 64 << 10, 4 << 10];
 /// Whether `$QUORATE_BIN` is a real etcd, judged by its file name. The run then shows how etcd behaves under the same faults. etcd does not
 /// get the flags that only Quorate has.
 pub fn server_is_etcd() -> bool {
-    server_binary().is_ok_and(|binary| binary.ends_with("etcd"))
+    server_binary().is_ok_and(|binary| mixed::is_etcd(&binary))
 }
 
 /// The settings of a member, except its directory.
@@ -58,6 +59,7 @@ pub struct Member {
     /// The CPU that only this member uses, if it has one.
     processor: Option<usize>,
     binary: Option<PathBuf>,
+    pub(super) has_short_log: bool,
 }
 
 impl Member {
@@ -70,7 +72,19 @@ impl Member {
         group: Option<SlowDisk>,
     ) -> Member {
         let (clock_offset, joins, processor) = (0, false, None);
-        Member { settings, disk, namespace, log, process: None, group, clock_offset, joins, processor, binary: None }
+        Member {
+            settings,
+            disk,
+            namespace,
+            log,
+            process: None,
+            group,
+            clock_offset,
+            joins,
+            processor,
+            binary: None,
+            has_short_log: false,
+        }
     }
 
     pub fn name(&self) -> &str {
@@ -93,6 +107,10 @@ impl Member {
 
     pub fn disk(&self) -> &Disk {
         &self.disk
+    }
+
+    pub(super) fn is_etcd(&self) -> bool {
+        self.binary.as_deref().map_or_else(server_is_etcd, mixed::is_etcd)
     }
 
     pub fn runs(&self) -> bool {
@@ -126,6 +144,7 @@ impl Member {
             .arg(format!("--name={}", self.settings.name))
             .arg(format!("--data-dir={}", self.disk.path().join(DATA).display()))
             .arg(format!("--initial-cluster-state={state}"))
+            .args(self.has_short_log.then(|| mixed::short_log_flags(&binary)).into_iter().flatten())
             .args(&self.settings.flags);
         let process = Process::start(&self.settings.name, command, &self.log)?;
         if let Some(group) = &self.group {
@@ -149,7 +168,7 @@ impl Member {
         let mut process = self.process.take()?;
         let status = process.terminate(TERMINATE_WITHIN).await?;
         // etcd closes everything and then lets the signal end the process.
-        let as_etcd = server_is_etcd() && status.signal() == Some(Signal::SIGTERM as i32);
+        let as_etcd = self.is_etcd() && status.signal() == Some(Signal::SIGTERM as i32);
         Some(if as_etcd { ExitStatus::default() } else { status })
     }
 

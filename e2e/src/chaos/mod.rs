@@ -24,6 +24,7 @@ pub mod longlived;
 pub mod member;
 mod memory;
 mod meter;
+mod mixed;
 mod nemesis;
 pub mod plan;
 mod processors;
@@ -42,7 +43,8 @@ mod watchers;
 mod wire;
 
 pub use error::Error;
+pub use mixed::Mix;
 pub use nemesis::Tally;
 pub use plan::{Kind, Plan};
 pub use report::Report;
-pub use run::run;
+pub use run::{run, run_mixed};

@@ -55,6 +55,8 @@ impl Cluster {
             Fault::PowerCut(members) => self.cut_power(members).await?,
             Fault::DiskStall(member) => self.members[*member].disk().stall()?,
             Fault::SlowDisk(member, writes) => self.members[*member].slow_disk(*writes)?,
+            // etcd would exit.
+            Fault::DiskFull(member) if self.members[*member].is_etcd() => {}
             Fault::DiskFull(member) => {
                 self.members[*member].fill_disk()?;
                 self.flush_into_full_disk(*member);

@@ -19,11 +19,13 @@ use super::endpoints::{Endpoints, REQUEST_TIMEOUT};
 use super::keeper::{Keepers, Kept};
 use super::load::Load;
 use super::longlived::{self, Treatment};
+use super::mixed::Mix;
 use super::nemesis::Tally;
 use super::plan::{Draws, Plan, Step};
 use super::recorder::Recorder;
 use super::report::Report;
 use super::watchers::Watchers;
+use crate::crash::process::server_binary;
 use crate::history::{Observed, Truth, Violation, check, leases};
 
 /// A lease without renewals must be gone so long after its TTL, counted from when all members serve. A change of leader gives each lease
@@ -68,6 +70,16 @@ pub fn run(
     interrupt: &Interrupt,
     progress: impl Fn(String) + Send + Sync + 'static,
 ) -> Result<Report, Error> {
+    run_mixed(plan, None, interrupt, progress)
+}
+
+/// Like [`run`], but some members run etcd if there is a `mix`.
+pub fn run_mixed(
+    plan: Plan,
+    mix: Option<Mix>,
+    interrupt: &Interrupt,
+    progress: impl Fn(String) + Send + Sync + 'static,
+) -> Result<Report, Error> {
     if ![3, 5].contains(&plan.members) {
         return Err(Error::Members(plan.members));
     }
@@ -76,9 +88,10 @@ pub fn run(
     }
     let interrupt = interrupt.clone();
     in_clients_network(move |clients| async move {
-        let mut cluster = Cluster::start(&plan, clients, Network::Switched, &[])?;
+        let binary = mix.as_ref().map_or_else(server_binary, |mix| Ok(mix.etcd.clone()))?;
+        let mut cluster = Cluster::start_server(&binary, &plan, clients, Network::Switched, &[])?;
         let mut report = Report::new(plan);
-        match run_inside(&mut cluster, &mut report, &interrupt, &progress).await {
+        match run_inside(&mut cluster, mix, &mut report, &interrupt, &progress).await {
             Err(Error::Interrupted(interrupted)) => report.interrupted = Some(interrupted),
             done => done?,
         }
@@ -91,11 +104,16 @@ pub fn run(
 
 async fn run_inside(
     cluster: &mut Cluster,
+    mix: Option<Mix>,
     report: &mut Report,
     interrupt: &Interrupt,
     progress: &(impl Fn(String) + Send + Sync),
 ) -> Result<(), Error> {
-    if let Err(violation) = interrupt.or(cluster.all_back()).await? {
+    let started = match (interrupt.or(cluster.all_back()).await?, mix) {
+        (Ok(_), Some(mix)) => interrupt.or(cluster.convert(&mix)).await??,
+        (started, _) => started.map(drop),
+    };
+    if let Err(violation) = started {
         report.violations.push(violation);
         return Ok(());
     }
@@ -104,7 +122,7 @@ async fn run_inside(
         member.disk().settle()?;
     }
     let go_clients = if report.plan.go_clients { Some(cluster.long_lived()?) } else { None };
-    let activity = Activity::start(&cluster.endpoints, report.plan.seed);
+    let activity = Activity::start(cluster, report.plan.seed);
     let under_load = interrupt.or(strike_and_come_back(cluster, &activity.board, report, progress)).await;
     activity.board.stop();
     let back = match under_load {
@@ -202,13 +220,13 @@ async fn perform(cluster: &mut Cluster, step: &Step, tally: &mut Tally) -> Resul
 }
 
 impl Activity {
-    fn start(endpoints: &Endpoints, seed: u64) -> Activity {
-        let board = Board::new();
+    fn start(cluster: &Cluster, seed: u64) -> Activity {
+        let (endpoints, board) = (&cluster.endpoints, Board::new());
         Activity {
             load: Load::start(endpoints, &board, seed),
             keepers: Keepers::start(endpoints, &board, seed),
             bulk: Bulk::start(endpoints, &board),
-            watchers: Watchers::start(endpoints, &board, seed),
+            watchers: Watchers::start(cluster, &board, seed),
             recorder: Recorder::start(endpoints, &board, seed),
             upkeep: tokio::spawn(upkeep(endpoints.clone(), board.clone(), seed)),
             board,

@@ -10,8 +10,8 @@ use rand_chacha::ChaCha8Rng;
 use tokio::task::JoinHandle;
 
 use super::board::Board;
+use super::cluster::Cluster;
 use super::endpoints::Endpoints;
-use super::member::server_is_etcd;
 use super::stream::{Stream, everything};
 use super::wire;
 use crate::history::{Session, digest};
@@ -37,13 +37,15 @@ pub struct Watchers {
 }
 
 impl Watchers {
-    pub fn start(endpoints: &Endpoints, board: &Board, seed: u64) -> Watchers {
-        let mut tasks = Vec::new();
+    pub fn start(cluster: &Cluster, board: &Board, seed: u64) -> Watchers {
+        let (endpoints, mut tasks) = (&cluster.endpoints, Vec::new());
         for member in 0..endpoints.len() {
             for short in [false, true] {
                 let seed = seed ^ (member as u64 * 2 + u64::from(short) + 1) << 40;
                 let rng = ChaCha8Rng::seed_from_u64(seed);
-                let watcher = Watcher { member, short, endpoints: endpoints.clone(), board: board.clone(), rng };
+                let is_etcd = cluster.members[member].is_etcd();
+                let watcher =
+                    Watcher { member, is_etcd, short, endpoints: endpoints.clone(), board: board.clone(), rng };
                 tasks.push(tokio::spawn(watcher.run()));
             }
         }
@@ -62,6 +64,7 @@ impl Watchers {
 
 struct Watcher {
     member: usize,
+    is_etcd: bool,
     short: bool,
     endpoints: Endpoints,
     board: Board,
@@ -116,7 +119,7 @@ impl Watcher {
         let short = Duration::from_millis(self.rng.random_range(100..SHORT_MS_MAX));
         let end = if self.short { self.board.now() + short } else { Duration::MAX };
         // In etcd, the header of an event message may be ahead of events that are still to come.
-        let events_show_progress = !server_is_etcd();
+        let events_show_progress = !self.is_etcd;
         while self.board.now() < end {
             let response = tokio::select! {
                 () = self.board.stopped() => return 0,

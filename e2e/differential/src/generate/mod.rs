@@ -51,6 +51,15 @@ pub fn sequence(seed: u64, steps: usize) -> Sequence {
         3 => Kind::Three,
         _ => Kind::Mixed,
     };
+    sequence_of(kind, rng, steps)
+}
+
+/// Like [`sequence`], but always for a cluster of three members.
+pub fn cluster_sequence(seed: u64, steps: usize) -> Sequence {
+    sequence_of(Kind::Three, ChaCha8Rng::seed_from_u64(seed), steps)
+}
+
+fn sequence_of(kind: Kind, rng: ChaCha8Rng, steps: usize) -> Sequence {
     let flags = match kind {
         Kind::Limits => vec!["--max-request-bytes=10000".to_owned(), "--max-txn-ops=4".to_owned()],
         _ => Vec::new(),

@@ -6,7 +6,7 @@ use std::process::ExitCode;
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 use clap::{Args, Parser, Subcommand, ValueEnum};
-use quorate_e2e::chaos::{Error, Kind, Plan, catch_up, hours, liveness, rolling, run, slow_member};
+use quorate_e2e::chaos::{Error, Kind, Mix, Plan, catch_up, hours, liveness, rolling, run_mixed, slow_member};
 use quorate_e2e::crash;
 use quorate_harness::Interrupt;
 
@@ -111,6 +111,12 @@ struct Run {
     /// Draw only these kinds of faults (separated by commas)
     #[arg(long, value_delimiter = ',', value_name = "KINDS")]
     faults: Vec<Kind>,
+    /// Run a mixed cluster with this binary of etcd, whose file name must start with "etcd"
+    #[arg(long, value_name = "BINARY")]
+    etcd: Option<PathBuf>,
+    /// How many members keep running etcd
+    #[arg(long, default_value_t = 1, requires = "etcd")]
+    etcd_members: usize,
     /// Do not print the individual steps
     #[arg(long, short)]
     quiet: bool,
@@ -196,7 +202,8 @@ fn strike(arguments: Run, interrupt: &Interrupt) -> Result<bool, Error> {
     };
     println!("seed {seed}: {} members for {} s", plan.members, arguments.seconds);
     let quiet = arguments.quiet;
-    let report = run(plan, interrupt, move |line| {
+    let mix = arguments.etcd.map(|etcd| Mix { etcd, etcd_members: arguments.etcd_members });
+    let report = run_mixed(plan, mix, interrupt, move |line| {
         if !quiet {
             println!("{line}");
         }

@@ -1,0 +1,135 @@
+//! Compares a mixed cluster of etcd and Quorate with a single etcd.
+//!
+//! The clients call only one kind of member, because older releases of etcd respond differently in places. The other kind applies the
+//! same log, so all members must have one hash at the end.
+
+use std::path::PathBuf;
+use std::time::{Duration, Instant};
+
+use prost_reflect::DynamicMessage;
+use quorate_api::Error as Known;
+
+use crate::Error;
+use crate::outcome::{Difference, Outcome};
+use crate::requests::Ops;
+use crate::server::{Programs, Server};
+use crate::session::{RESPONSE_TIMEOUT, Session};
+use crate::step::{Act, CLIENTS, Step};
+use crate::wire;
+
+const MEMBERS: usize = 3;
+const POLL_INTERVAL: Duration = Duration::from_millis(50);
+
+/// A cluster of three members, and how it is used.
+#[derive(Debug, Clone)]
+pub struct Mix {
+    /// The binary of the members that run etcd.
+    pub etcd: PathBuf,
+    /// 1 or 2.
+    pub etcd_members: usize,
+    /// Whether etcd leads until the first restart.
+    pub is_etcd_leader: bool,
+    /// Whether the clients call the etcd members, and not the Quorate members.
+    pub calls_etcd: bool,
+}
+
+impl Programs {
+    /// Compares this cluster with the release of etcd as which its called members respond.
+    #[must_use]
+    pub fn with_mix(self, mix: Mix) -> Programs {
+        Programs { etcd: if mix.calls_etcd { mix.etcd.clone() } else { self.etcd }, mix: Some(mix), ..self }
+    }
+}
+
+impl Mix {
+    /// The called members come first.
+    fn runs_etcd(&self, member: usize) -> bool {
+        (member < self.called()) == self.calls_etcd
+    }
+
+    fn called(&self) -> usize {
+        if self.calls_etcd { self.etcd_members } else { MEMBERS - self.etcd_members }
+    }
+
+    pub(crate) async fn start(&self, programs: &Programs, flags: &[String]) -> Result<Session, Error> {
+        let dir = Session::directory()?;
+        let mut servers = Server::start_all(&self.etcd, MEMBERS, flags, &dir).await?;
+        for server in &servers {
+            server.await_cluster_version().await?;
+        }
+        for (_, server) in servers.iter_mut().enumerate().filter(|(member, _)| !self.runs_etcd(*member)) {
+            server.restart_with(&programs.quorate).await?;
+        }
+        let session = Session::of(servers, self.called(), dir).await?;
+        let leader = if self.is_etcd_leader == self.calls_etcd { 0 } else { MEMBERS - 1 };
+        let (id, deadline) = (session.names.founders[leader], Instant::now() + RESPONSE_TIMEOUT);
+        while number(&call(&session, leader, "Maintenance.Status").await, &["leader"]) != Some(id.cast_signed()) {
+            if Instant::now() > deadline {
+                return Err(Error::Introduce { url: format!("member {id:x}"), reason: "it does not lead".to_owned() });
+            }
+            for member in 0..MEMBERS {
+                call(&session, member, &format!("Maintenance.MoveLeader targetID: {id}")).await;
+            }
+        }
+        Ok(session)
+    }
+
+    /// Whether the step is left out, because a mixed cluster differs on purpose (`docs/design/mixed-clusters.md`).
+    pub(crate) fn omits(&self, step: &Step) -> bool {
+        // Only an unknown value is written as a number.
+        let is_unknown = |rest: &str| !rest.starts_with(|first: char| first.is_ascii_uppercase());
+        match (step.name(), step.request()) {
+            // etcd 3.5 panics.
+            _ if self.calls_etcd && step.to_string().split("sort_target:").skip(1).any(is_unknown) => true,
+            ("Maintenance.Downgrade", _) => true,
+            // A follower of etcd lists them in hash map order.
+            ("Lease.LeaseLeases", _) => self.calls_etcd,
+            ("KV.Txn", Some(request)) => request.transcode_to().is_ok_and(|txn| {
+                let ops = Ops::of(&txn);
+                ops.put && ops.delete_from_key
+            }),
+            _ => false,
+        }
+    }
+
+    /// Whether a request is left out, given the response of the single etcd. Before 3.7, etcd's other members would apply a transaction
+    /// whose range fails on its proposer.
+    pub(crate) fn omits_after(&self, method: &str, outcome: &Outcome) -> bool {
+        let error = outcome.error.as_ref().map(|error| Known::from_message(&error.text));
+        self.calls_etcd && method == "KV.Txn" && matches!(error, Some(Known::Compacted | Known::FutureRev))
+    }
+}
+
+/// Waits until all members have one hash, because leases may expire and compactions may still run.
+pub(crate) async fn compare_members(session: &Session) -> Option<Difference> {
+    let deadline = Instant::now() + RESPONSE_TIMEOUT;
+    loop {
+        let mut states = Vec::new();
+        for member in 0..MEMBERS {
+            let hashed = call(session, member, "Maintenance.HashKV").await;
+            let leases = call(session, member, "Lease.LeaseLeases").await;
+            let leases = leases.messages.first().and_then(|listed| listed.transcode_to().ok());
+            let count = leases.map(|listed: quorate_api::etcdserverpb::LeaseLeasesResponse| listed.leases.len());
+            states.push((number(&hashed, &["header", "revision"]), number(&hashed, &["hash"]), count));
+        }
+        if states.iter().all(|state| *state == states[0] && state.1.is_some()) {
+            return None;
+        }
+        if Instant::now() > deadline {
+            let what = "the members differ in their revision, hash or number of leases".to_owned();
+            return Some(Difference { what, quorate: format!("{states:?}"), etcd: String::new() });
+        }
+        tokio::time::sleep(POLL_INTERVAL).await;
+    }
+}
+
+async fn call(session: &Session, member: usize, line: &str) -> Outcome {
+    let Ok(Step { act: Act::Call { method, request }, .. }) = Step::parse(line) else {
+        unreachable!("{line} is a call")
+    };
+    session.call(CLIENTS + member, method, &request, None).await
+}
+
+fn number(outcome: &Outcome, path: &[&str]) -> Option<i64> {
+    outcome.messages.first().map(|response: &DynamicMessage| wire::number(response, path))
+}
