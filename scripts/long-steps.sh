@@ -65,6 +65,7 @@ steps() {
   step etcd-chart-procedures  extras,tools         scripts/test-etcd-chart-live.sh install takeover tls
   step etcd-chart-parents     extras,tools         scripts/test-etcd-chart-live.sh milvus apisix mayastor
   step migration              extras,tools         long_test --test programs -- migration::
+  step kubeadm                kubeadm              scripts/test-kubeadm.sh
   step clients                extras,tools         long_test --test programs -- --skip migration::
   step client-matrix          extras,servers       scripts/client-matrix.sh
   step etcd-tests-common      extras,servers       env QUORATE_ETCD_SUITES=common scripts/etcd-tests.sh
@@ -95,6 +96,7 @@ need_servers() {
 need_tools() { need_servers; scripts/tools.sh; }
 need_images() { need_tools; scripts/image.sh --profile dev --output "$QUORATE_CACHE/images-dev"; }
 need_old_etcd() { scripts/tools.sh etcd-3.6; }
+need_kubeadm() { need_extras; need_tools; need_old_etcd; }
 need_collector() { scripts/tools.sh otelcol; }
 need_kwok() { scripts/tools.sh kwok; }
 need_cert_manager() { scripts/tools.sh cert-manager; }

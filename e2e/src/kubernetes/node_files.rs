@@ -57,7 +57,8 @@ pub fn volumes(layout: &Layout, node: u32) -> PathBuf {
 /// Writes a node's settings onto its disk.
 pub fn write(layout: &Layout, tools: &Tools, cgroup: &Cgroup, node: u32) -> Result<()> {
     let disk = layout.node_disk(node);
-    for dir in [on_disk(&disk, SETTINGS).join("cni"), on_disk(&disk, VOLUMES), disk.join("log"), disk.join("cni")] {
+    let [cni_settings, static_pods] = ["cni", "manifests"].map(|dir| on_disk(&disk, &in_node(dir)));
+    for dir in [cni_settings, static_pods, on_disk(&disk, VOLUMES), disk.join("log"), disk.join("cni")] {
         fs::create_dir_all(&dir).map_err(io("create the directory", dir))?;
     }
     let name = node_name(node);
@@ -206,6 +207,7 @@ clusterDNS: ["{DNS_ADDRESS}"]
 clusterDomain: {CLUSTER_DOMAIN}
 resolvConf: {SETTINGS}/resolv.conf
 volumePluginDir: {SETTINGS}/plugins
+staticPodPath: {SETTINGS}/manifests
 localStorageCapacityIsolation: true
 imageGCHighThresholdPercent: 100
 evictionHard: {{memory.available: "100Mi", nodefs.available: "1%", nodefs.inodesFree: "1%", imagefs.available: "1%"}}
