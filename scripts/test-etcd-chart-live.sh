@@ -399,6 +399,7 @@ scenario_mayastor() {
   finalize
 }
 
+# A rolling takeover and an installation, with mTLS and with automatic TLS. Then a swap that the values request.
 scenario_tls() {
   local names="DNS:*.shop-etcd-headless.$namespace.svc.cluster.local,DNS:shop-etcd"
   (
@@ -441,6 +442,14 @@ scenario_tls() {
   kubectl delete secret/certificates >/dev/null
   values=(--set=etcd.{replicaCount=3,auth.rbac.create=false,auth.peer.{secureTransport,useAutoTLS}=true})
   ctl_flags=()
+  deploy before --wait
+  start_client
+  start_measuring
+  deploy after --wait
+  check_rolling "takeover with automatic peer TLS"
+  await has_members 0 3
+
+  remove_release
   deploy before --wait
   start_client
   start_measuring
