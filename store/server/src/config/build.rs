@@ -125,6 +125,9 @@ impl Config {
             raise_feature_level: values.bool("raise-feature-level"),
             await_users: values.bool("await-users"),
             replace_lost_member: values.text("replace-lost-member").split_whitespace().map(str::to_owned).collect(),
+            corrupt_check: Some(values.duration("corrupt-check-time")).filter(|interval| !interval.is_zero()),
+            compact_hash_check: values.bool("experimental-compact-hash-check-enabled")
+                || values.gates().any(|(gate, is_on)| gate.name == super::table::COMPACT_HASH_CHECK && is_on),
             downgrade_check: Some(values.duration("downgrade-check-time")).filter(|interval| !interval.is_zero()),
             unsafe_no_fsync,
             skip_recovery_verification: values.bool("unsafe-skip-recovery-verification"),

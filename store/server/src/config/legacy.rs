@@ -5,6 +5,8 @@ use super::value::Kind::{self, Bool, Choice, Duration, Int, List, Text, Uint};
 
 // Why a flag and the feature gate that succeeded it have no effect.
 pub const COMPARED: &str = "the members compare a hash of their changes every five seconds, and --scrub-interval sets how often each checks its disk";
+pub(crate) const CORRUPT_CHECK: &str = "In a mixed cluster, the interval at which a Quorate leader compares hashes, and raises the CORRUPT alarm \
+    of an etcd member that differs. Finalized clusters always compare them.";
 pub const FULL_TTL: &str =
     "only the leader knows a lease's remaining TTL, and a new leader resets every lease to its full TTL";
 pub const DEFRAGMENTED: &str = "defragmentation runs in the background while clients are served";
@@ -69,7 +71,7 @@ pub const FLAGS: &[Flag] = &[
     renamed("log-output", List, "log-outputs"),
     etcd("debug", Bool, "false", "Same as --log-level=debug, which it overrides."),
     inert("log-package-levels", Text, "", "--log-level applies to all components"),
-    inert("experimental-compact-hash-check-enabled", Bool, "false", COMPARED),
+    etcd("experimental-compact-hash-check-enabled", Bool, "false", "Same as --feature-gates=CompactHashCheck=true."),
     inert("experimental-initial-corrupt-check", Bool, "false", COMPARED),
     inert("experimental-enable-lease-checkpoint", Bool, "false", FULL_TTL),
     inert("experimental-enable-lease-checkpoint-persist", Bool, "false", FULL_TTL),

@@ -7,7 +7,7 @@ use quorate_core::health::Preference;
 pub use super::legacy::LEGACY;
 
 use super::flag::{Flag, Group, Support, etcd, inert, ours};
-use super::legacy::{self, COMPARED, DEFRAGMENTED, FULL_TTL, NO_BUFFER};
+use super::legacy::{self, COMPARED, CORRUPT_CHECK, DEFRAGMENTED, FULL_TTL, NO_BUFFER};
 use super::value::Kind::{Bool, Choice, Duration, Gates, Int, Level, List, Text, Uint, Urls};
 use super::value::{Effect, Gate};
 
@@ -19,6 +19,8 @@ const GROUP_COMMIT: &str =
 
 /// Peers are dialled from the address that this member advertises.
 pub const SET_MEMBER_LOCAL_ADDRESS: &str = "SetMemberLocalAddr";
+/// Like `--corrupt-check-time`, for the comparisons after compactions.
+pub(crate) const COMPACT_HASH_CHECK: &str = "CompactHashCheck";
 
 /// Sets every gate that is off by default and is not listed explicitly.
 pub const ALL_ALPHA: &str = "AllAlpha";
@@ -29,7 +31,7 @@ pub const ALL_BETA: &str = "AllBeta";
 pub const GATES: &[Gate] = &[
     gate(ALL_ALPHA, false, "it stands for the gates that are off by default"),
     gate(ALL_BETA, false, "it stands for the gates that are on by default"),
-    gate("CompactHashCheck", false, COMPARED),
+    Gate { name: COMPACT_HASH_CHECK, default: false, effect: Effect::Works },
     gate(
         "FastLeaseKeepAlive",
         true,
@@ -551,7 +553,7 @@ pub const GROUPS: &[Group] = &[
                 "Number of rotated audit log files to keep, of 100 MiB each; 0 keeps all.",
             ),
             etcd("enable-grpc-gateway", Bool, "true", "Serve the gRPC API as JSON under /v3/."),
-            inert("corrupt-check-time", Duration, "0s", COMPARED),
+            etcd("corrupt-check-time", Duration, "0s", CORRUPT_CHECK),
             inert("compact-hash-check-time", Duration, "1m", COMPARED),
             inert("compaction-batch-limit", Int, "0", "compaction is throttled automatically"),
             inert("compaction-sleep-interval", Duration, "0", "compaction is throttled automatically"),

@@ -16,14 +16,14 @@ use quorate_core::log::MemberId;
 use quorate_core::membership::Member;
 use quorate_etcd::release::{Quorate, Versions};
 
-use super::hashes;
 use super::snapshots::V2_DATA;
+use super::{hashes, versions};
 use crate::peer::Phase;
 use crate::state::call::Call;
 use crate::state::store::{Status, Store};
 use crate::version;
 
-/// How long a member may take to report its versions, or to sync its promise.
+/// How long a member may take to sync its promise.
 const PEER_TIMEOUT: Duration = Duration::from_secs(3);
 
 /// Why the cluster was not finalized.
@@ -38,16 +38,6 @@ pub(crate) enum Error {
     Promise { member: MemberId, reason: String },
     #[error(transparent)]
     Api(#[from] ApiError),
-}
-
-pub(super) fn describe_self(store: &Store) -> Quorate {
-    Quorate {
-        version: version::QUORATE.to_owned(),
-        member_id: store.identity().member_id,
-        feature_level: feature::KNOWN,
-        has_promised: store.peers().phase() >= Phase::Promised,
-        is_disk_full: store.status().disk_full.is_some(),
-    }
 }
 
 /// What each member runs, and what is left to do. Comparing hashes reads the whole database of each.
@@ -86,8 +76,8 @@ async fn describe(store: &Store, member: &Member) -> MigrationMember {
     let name = if member.name.is_empty() { format!("{:x}", member.id) } else { member.name.clone() };
     let described = MigrationMember { id: member.id, name, is_learner: member.learner, ..Default::default() };
     let versions = match member.id == store.identity().member_id {
-        true => Ok(Versions { quorate: Some(describe_self(store)), ..Default::default() }),
-        false => versions_of(store, member.id).await,
+        true => Ok(Versions { quorate: Some(versions::own(store)), ..Default::default() }),
+        false => versions::of_member(store, member.id).await,
     };
     match versions {
         Ok(Versions { quorate: Some(Quorate { version, feature_level, has_promised, is_disk_full, .. }), .. }) => {
@@ -95,17 +85,6 @@ async fn describe(store: &Store, member: &Member) -> MigrationMember {
         }
         Ok(Versions { server, .. }) => MigrationMember { etcd_version: server, ..described },
         Err(error) => MigrationMember { error, ..described },
-    }
-}
-
-async fn versions_of(store: &Store, id: MemberId) -> Result<Versions, String> {
-    let response = store.peers().request(id, Request::get("/version").body(Bytes::new()), PEER_TIMEOUT).await;
-    let content = response.map_err(|error| error.to_string())?.into_body();
-    let versions: Versions =
-        serde_json::from_slice(&content).map_err(|_| String::from_utf8_lossy(&content).trim().to_owned())?;
-    match &versions.quorate {
-        Some(other) if other.member_id != id => Err(format!("member {:x} runs at its URL", other.member_id)),
-        _ => Ok(versions),
     }
 }
 

@@ -1,7 +1,8 @@
 //! Compares this member's HashKV with those of the others: after its start, after each compaction, and otherwise hourly.
 //!
 //! Every member hashes a compaction anyway, so that comparison costs nothing. A difference there is confirmed on the current data. If a
-//! majority of the voters then agrees against this member, it stops. It never raises an alarm, which would stop the writes of all.
+//! majority of the voters then agrees against this member, it stops. An alarm would stop the writes of all, so it raises one only where
+//! etcd's leader would: for an etcd member, if the administrator has enabled etcd's checks.
 
 use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
@@ -9,11 +10,14 @@ use std::time::{Duration, Instant};
 use futures::future::join_all;
 use http::{Request, StatusCode};
 use quorate_api::Error as ApiError;
+use quorate_core::command::Request as Command;
 use quorate_core::log::MemberId;
-use quorate_core::mvcc;
+use quorate_core::{integrity, mvcc};
 use serde::{Deserialize, Serialize};
 use tokio::sync::Semaphore;
 
+use super::versions;
+use crate::config::Config;
 use crate::state::call::Call;
 use crate::state::store::Store;
 
@@ -125,11 +129,28 @@ pub(super) async fn compare(store: &Store) -> Result<(i64, Comparison), ApiError
     Ok((revision, compare_at(store, revision).await?))
 }
 
+/// The settings of etcd's own checks.
+#[derive(Debug, Clone, Copy)]
+pub(super) struct Checks {
+    leaders_interval: Duration,
+    raises_alarm: bool,
+}
+
+impl Checks {
+    pub fn of(config: &Config) -> Checks {
+        Checks {
+            leaders_interval: config.corrupt_check.unwrap_or(COMPARISON_INTERVAL_MAX),
+            raises_alarm: config.corrupt_check.is_some() || config.compact_hash_check,
+        }
+    }
+}
+
 /// Never returns.
-pub(super) async fn watch(store: &Store) {
+pub(super) async fn watch(store: &Store, checks: Checks) {
     store.health().until(|state| !state.joining).await;
     // When the next comparison is due, and the compact revision at the last one.
     let (mut due, mut last_compacted) = (Instant::now(), store.status().compact_revision);
+    let mut compared = Instant::now();
     loop {
         let compacted = store.status().compact_revision;
         if compacted > std::mem::replace(&mut last_compacted, compacted) && due > Instant::now() {
@@ -141,13 +162,17 @@ pub(super) async fn watch(store: &Store) {
                 _ => {}
             }
         }
-        if due <= Instant::now()
+        if (due <= Instant::now() || (store.is_leader() && compared.elapsed() >= checks.leaders_interval))
             && let Ok((revision, comparison)) = compare(store).await
         {
+            compared = Instant::now();
             let is_undecided =
                 differs(&comparison) && store.membership().voter_ids().any(|id| !comparison.contains_key(&id));
             due = Instant::now() + if is_undecided { UNDECIDED_INTERVAL } else { COMPARISON_INTERVAL_MAX };
-            judge(store, revision, &comparison);
+            let outvoted = judge(store, revision, &comparison);
+            if checks.raises_alarm && store.is_leader() {
+                join_all(outvoted.into_iter().map(|id| raise_alarm(store, id))).await;
+            }
         }
         tokio::time::sleep(POLL_INTERVAL).await;
     }
@@ -157,7 +182,19 @@ fn differs(comparison: &Comparison) -> bool {
     comparison.values().min() != comparison.values().max()
 }
 
-fn judge(store: &Store, revision: i64, comparison: &Comparison) {
+/// A member that runs Quorate stops itself instead.
+async fn raise_alarm(store: &Store, id: MemberId) {
+    if !store.status().alarms.is_corrupt(id)
+        && versions::of_member(store, id).await.is_ok_and(|versions| versions.quorate.is_none())
+        && let Err(error) =
+            store.writer(Call::internal()).propose_own(Command::Alarm(integrity::corrupt(id, true))).await
+    {
+        tracing::warn!(member = format!("{id:x}"), %error, "cannot raise the CORRUPT alarm");
+    }
+}
+
+/// Returns the other members that differ from a majority of the voters.
+fn judge(store: &Store, revision: i64, comparison: &Comparison) -> Vec<MemberId> {
     let own = comparison.get(&store.identity().member_id);
     let differing: Vec<_> = comparison.iter().filter(|(_, hash)| Some(*hash) != own).collect();
     let voters: Vec<MemberId> = store.membership().voter_ids().collect();
@@ -179,4 +216,5 @@ fn judge(store: &Store, revision: i64, comparison: &Comparison) {
             "the data of these members differs from this member's: see `quoratectl migrate check`"
         );
     }
+    differing.iter().map(|(id, _)| **id).filter(|_| own.is_some_and(has_majority)).collect()
 }

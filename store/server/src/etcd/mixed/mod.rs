@@ -8,6 +8,7 @@ mod hashes;
 mod routes;
 mod snapshots;
 mod transport;
+mod versions;
 
 pub(crate) use finalize::{Error as FinalizeError, finalize, status};
 pub(crate) use snapshots::{Error as SnapshotError, Export};
@@ -78,10 +79,10 @@ pub(crate) fn start(
     );
     let receiver = snapshots::Receiver::new(directory.clone(), snapshots.clone(), store.clone());
     store.peers().set_etcd_transport(Some(Box::new(transport::Peers::new(config, store.clone(), release, receiver))));
-    Some(tokio::spawn(run(store.clone(), directory.clone())))
+    Some(tokio::spawn(run(store.clone(), directory.clone(), hashes::Checks::of(config))))
 }
 
-async fn run(store: Store, directory: Directory) {
+async fn run(store: Store, directory: Directory, checks: hashes::Checks) {
     let peers = store.peers();
     let promise = async {
         peers.until_phase(Phase::Promising).await;
@@ -92,7 +93,7 @@ async fn run(store: Store, directory: Directory) {
     tokio::select! {
         () = promise => {}
         () = store.wait_status(|status| status.feature_level > 0) => {}
-        () = hashes::watch(&store) => {}
+        () = hashes::watch(&store, checks) => {}
         () = exit_if_corrupt(&store) => {}
     }
     fail::fail_point!("mixed::before_switch");

@@ -14,7 +14,7 @@ use quorate_etcd::formats::MemberJson;
 use quorate_etcd::release::Versions;
 use quorate_etcd::transport::{Body, Identity, body};
 
-use super::{finalize, hashes};
+use super::{finalize, hashes, versions};
 use crate::state::auth::Credentials;
 use crate::state::call::Call;
 use crate::state::store::Store;
@@ -72,7 +72,7 @@ impl Routes {
             }
             (&Method::GET, ["version"]) => {
                 let cluster = status.mixed_cluster_version().unwrap_or("not_decided").to_owned();
-                let quorate = Some(finalize::describe_self(&self.store));
+                let quorate = Some(versions::own(&self.store));
                 json(&Versions { server: self.identity.version.to_string(), cluster, quorate })
             }
             (&Method::GET, ["members"]) => self.members(),

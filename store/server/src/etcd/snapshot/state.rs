@@ -149,12 +149,14 @@ fn write(
     Ok(error)
 }
 
-/// The disk ids of this member, and of the others that have registered theirs.
+/// The disk ids of this member, and of the others that have registered theirs. The members of a mixed cluster register none, so
+/// they share an ID that stands for their cluster.
 fn disks(store: &Store) -> Vec<String> {
     let own = store.peers().local().disk_id.clone();
     let membership = store.membership();
     let known = membership.members().map(|member| member.disk_id.clone());
-    let disks: BTreeSet<String> = known.chain([own]).filter(|disk| !disk.is_empty()).collect();
+    let shared = store.peers().is_mixed().then(|| format!("mixed-{:x}", store.identity().cluster_id));
+    let disks: BTreeSet<String> = known.chain([own]).chain(shared).filter(|disk| !disk.is_empty()).collect();
     disks.into_iter().collect()
 }
 

@@ -97,6 +97,29 @@ async fn a_member_whose_data_differs_exits_and_raises_no_alarm() {
 }
 
 #[tokio::test]
+async fn a_quorate_leader_raises_the_alarm_of_an_etcd_that_differs_only_if_etcds_check_is_enabled() {
+    let dir = tempfile::tempdir().unwrap();
+    let mut cluster = etcd_cluster(dir.path(), 3, &["--backend-batch-limit=1"]).await;
+    cluster[2].put("key", "original value").await;
+    cluster[2].terminate();
+    corrupt(&cluster[2], b"original value", b"Original value");
+    start_etcd(&mut cluster[2], &[]);
+    let member_id = id_of(&cluster[2]).await;
+    convert(&mut cluster[0]).await;
+    lead(&cluster, 0).await;
+    cluster[0].until_logged("differs from this member's").await;
+    cluster[0].put("accepted", "v").await;
+    cluster[0].kill();
+    cluster[0].start_binary(&quorate_path(), &["--corrupt-check-time=1s"]);
+    lead(&cluster[..2], 0).await;
+    let alarms = retry(&cluster[0], async || {
+        let alarms = cluster[1].maintenance().alarm(pb::AlarmRequest::default()).await?.into_inner().alarms;
+        Some(alarms).filter(|alarms| !alarms.is_empty()).ok_or(Status::unavailable("no alarm"))
+    });
+    assert_eq!(alarms.await, [pb::AlarmMember { member_id, alarm: pb::AlarmType::Corrupt.into() }]);
+}
+
+#[tokio::test]
 async fn a_member_with_a_full_disk_raises_no_alarm_and_catches_up_later() {
     let dir = tempfile::tempdir().unwrap();
     let cluster = etcd_cluster(dir.path(), 1, &[]).await;

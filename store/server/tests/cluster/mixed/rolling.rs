@@ -176,6 +176,26 @@ async fn quoratectl_reports_each_stage_and_finalizes() {
 }
 
 #[tokio::test]
+async fn one_destination_takes_backups_through_each_member_before_and_after_finalizing() {
+    let dir = tempfile::tempdir().unwrap();
+    let mut cluster = etcd_cluster(dir.path(), 2, &[]).await;
+    std::fs::create_dir(dir.path().join("backups")).unwrap();
+    let back_up = |member: &[Member]| {
+        let (succeeded, output) = ctl(member, &format!("backup create file://{}/backups", dir.path().display()));
+        assert!(succeeded, "{output}");
+    };
+    for at in 0..2 {
+        convert(&mut cluster[at]).await;
+        back_up(&cluster[at..=at]);
+    }
+    go_back(&mut cluster[0]).await;
+    convert(&mut cluster[0]).await;
+    back_up(&cluster[..1]);
+    finalize(&cluster[0]).await.unwrap();
+    cluster.chunks(1).for_each(back_up);
+}
+
+#[tokio::test]
 async fn a_killed_and_reverted_member_keeps_its_acknowledged_writes_in_a_forced_new_cluster() {
     let dir = tempfile::tempdir().unwrap();
     let mut cluster = etcd_cluster(dir.path(), 2, &[]).await;
