@@ -32,7 +32,14 @@ steps() {
   step chaos                  servers              long_test --test chaos -- members_restarted five_members_keep_every_promise
   step standby-chaos-1        servers              long_test --test cluster -- standby::chaos
   step standby-chaos-2        servers              long_test --test cluster -- standby::chaos
+  step mixed-3.5              servers,old_etcd     mixed QUORATE_TEST_ETCD=etcd-3.5 ""
   step mixed-3.6              servers,old_etcd     mixed QUORATE_TEST_ETCD=etcd-3.6 ""
+  step mixed-responses-3.5    servers,old_etcd     mixed_responses etcd-3.5
+  step mixed-responses-3.6    servers,old_etcd     mixed_responses etcd-3.6
+  step mixed-responses-3.7    servers              mixed_responses etcd
+  step mixed-faults-3.5       servers,old_etcd     mixed_faults etcd-3.5
+  step mixed-faults-3.6       servers,old_etcd     mixed_faults etcd-3.6
+  step mixed-faults-3.7       servers              mixed_faults etcd
   step mixed-chaos-one-etcd   servers              mixed QUORATE_MIXED_ETCD=1 chaos
   step mixed-chaos-two-etcd   servers              mixed QUORATE_MIXED_ETCD=2 chaos
   step mixed-chaos-moving     servers              mixed QUORATE_TEST_ETCD=etcd chaos
@@ -95,7 +102,7 @@ need_servers() {
 # Including the pinned Kubernetes, built from source.
 need_tools() { need_servers; scripts/tools.sh; }
 need_images() { need_tools; scripts/image.sh --profile dev --output "$QUORATE_CACHE/images-dev"; }
-need_old_etcd() { scripts/tools.sh etcd-3.6; }
+need_old_etcd() { scripts/tools.sh etcd-3.5 etcd-3.6; }
 need_kubeadm() { need_extras; need_tools; need_old_etcd; }
 need_collector() { scripts/tools.sh otelcol; }
 need_kwok() { scripts/tools.sh kwok; }
@@ -125,6 +132,13 @@ cargo_test() { # ARGUMENT ...
 long_test() { QUORATE_TEST_LONG=1 cargo_test "$@"; }
 scenarios() { long_test --test operator_lifecycle -- "$1"; } # PARTS-OF-NAMES
 mixed() { export "${1?}" && long_test --test cluster -- "mixed::$2"; } # VARIABLE=VALUE MODULE
+mixed_responses() { QUORATE_TEST_ETCD=$1 long_test --test differential_mixed; } # ETCD
+mixed_faults() { # ETCD
+  local count
+  for count in 1 2; do
+    "$(profile_dir dev)/quorate-chaos" run --quiet --seconds=600 --etcd="$QUORATE_CACHE/tools/bin/$1" --etcd-members=$count
+  done
+}
 cgroup_v2() { scripts/cgroup-v2.sh "$(profile_dir dev)" "$QUORATE_CACHE/images-dev" "$1"; }
 
 step() { # NAME NEEDS COMMAND ...
@@ -133,7 +147,7 @@ step() { # NAME NEEDS COMMAND ...
     "list ") echo "$1" ;;
     "setup $1")
       for need in ${2//,/ }; do "need_$need"; done
-      case $3 in cargo_test | long_test | scenarios | mixed) "${@:3}" ;; esac
+      case $3 in cargo_test | long_test | scenarios | mixed | mixed_responses) "${@:3}" ;; esac
       exit
       ;;
     "run $1") "${@:3}"; exit ;;
