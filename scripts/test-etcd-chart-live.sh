@@ -329,6 +329,7 @@ scenario_milvus() {
   is_not_mixed >/dev/null
   kubectl logs job/shop-etcd-takeover --container=orphan | grep -F "swapped together" >/dev/null || fail "the Job's log does not explain the swap"
   rejected "Forbidden: updates to statefulset spec" helm rollback shop 1
+  deploy after
   deploy after --set etcd.auth.rbac.create=true
   rolled_out
   needs_login

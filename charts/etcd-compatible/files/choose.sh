@@ -15,8 +15,8 @@ for endpoint in ${ENDPOINTS//,/ }; do
   case $report in
     # A return to etcd is unfinished, and the members that run Quorate cannot take part in a swap.
     *'"is_mixed":true'*) choose rolling ;;
-    *'"rolling_update":"possible'*) ;;
-    *'"rolling_update":"not possible'*) method=swap && echo "$endpoint runs a release of etcd that cannot form a mixed cluster." ;;
+    *'"rolling_update":"possible, without downtime'*) ;;
+    *'"rolling_update":"not possible'* | *'"rolling_update":"possible only'*) method=swap && echo "etcd at $endpoint cannot form a mixed cluster." ;;
     *) echo "Unexpected report of $endpoint: $report" && choose failed ;;
   esac
 done

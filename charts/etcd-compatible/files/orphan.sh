@@ -17,7 +17,7 @@ echo "$(</takeover/report)"
 case $(</takeover/method),$TAKEOVER in
   rolling,*) ;;
   swap,auto) echo "All members are stopped and swapped together, with a short downtime." && exit 0 ;;
-  swap,*) fail "A rolling takeover is not possible, and nothing was changed. Upgrade etcd first, or accept a short downtime with quorate.takeover=swap." ;;
+  swap,*) fail "A rolling takeover is not possible, and nothing was changed. See \"Rolling update\" above, or accept a short downtime with quorate.takeover=swap." ;;
   *) fail "The check of etcd failed, and nothing was changed. Resolve the error above. quorate.takeover=swap skips this check, and has a short downtime." ;;
 esac
 
