@@ -8,6 +8,7 @@ use tokio::time::timeout;
 use super::Error;
 use super::cluster::{BACK_WITHIN, Cluster};
 use super::endpoints::REQUEST_TIMEOUT;
+use super::member::Member;
 use super::plan::{Fault, Kind};
 use super::switch::Link;
 use crate::history::Violation;
@@ -21,6 +22,10 @@ pub type Struck = Result<Result<(), Violation>, Error>;
 impl Cluster {
     /// Applies a fault. Faults that replace or restart members are over when this returns.
     pub async fn strike(&mut self, fault: &Fault) -> Struck {
+        if matches!(fault, Fault::Replace(_) | Fault::RollingRestart) && self.members.iter().any(Member::is_etcd) {
+            // These wait for every member, and etcd does not catch up under load over a lossy link.
+            self.mend_links();
+        }
         match fault {
             Fault::Partition(side) => {
                 let apart = |from: usize, to: usize| side.contains(&from) != side.contains(&to);
@@ -166,6 +171,6 @@ impl Cluster {
     }
 }
 
-fn not_back(member: &super::member::Member, reason: String) -> Violation {
+fn not_back(member: &Member, reason: String) -> Violation {
     Violation::NotBack { member: member.name().to_owned(), reason }
 }

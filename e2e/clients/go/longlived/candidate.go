@@ -40,7 +40,7 @@ func (w *world) stand(running context.Context, number int) {
 			}
 			officeHolder.leave(session)
 			if err := election.Resign(ctx); err != nil {
-				w.report.failed(err)
+				session.releaseFailed(err)
 			}
 			cancel()
 		}

@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"strconv"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
@@ -27,6 +28,11 @@ func (h *held) take(by *session) {
 	h.by = by
 	h.mutex.Unlock()
 	if before == nil {
+		return
+	}
+	// A session always uses the same key, so a release that timed out may be applied late and delete it, as in etcd.
+	if before.unansweredReleases.Load() > 0 {
+		by.report.count("late releases")
 		return
 	}
 	ctx, cancel := context.WithTimeout(context.Background(), requestTimeout)
@@ -51,6 +57,17 @@ type session struct {
 	name   string
 	client *clientv3.Client
 	report *report
+	// unansweredReleases counts the recent requests to delete the session's key whose outcome is unknown.
+	unansweredReleases atomic.Int64
+}
+
+// lateReleaseMax bounds how long a request stays in the network or in a member's queues.
+const lateReleaseMax = 15 * time.Second
+
+func (s *session) releaseFailed(err error) {
+	s.report.failed(err)
+	s.unansweredReleases.Add(1)
+	time.AfterFunc(lateReleaseMax, func() { s.unansweredReleases.Add(-1) })
 }
 
 // open makes a session, however long it takes; nil when the run is over.
@@ -110,7 +127,9 @@ func (s *session) failed(running context.Context, doing string, err error) {
 			// The lease is gone, and yet renewed.
 		}
 	}
-	if running.Err() == nil {
+	if errors.Is(err, concurrency.ErrElectionNotLeader) && s.unansweredReleases.Load() > 0 {
+		s.report.count("late releases")
+	} else if running.Err() == nil {
 		s.report.saw(s.name, "end", doing+": "+err.Error())
 	}
 	time.Sleep(pauseBetween)
@@ -150,7 +169,7 @@ func (w *world) lock(running context.Context, number int) {
 			lockHolder.leave(session)
 			ctx, cancel := context.WithTimeout(context.Background(), requestTimeout)
 			if err := mutex.Unlock(ctx); err != nil {
-				w.report.failed(err)
+				session.releaseFailed(err)
 			}
 			cancel()
 		}

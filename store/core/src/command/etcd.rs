@@ -19,6 +19,8 @@ use crate::mvcc::Interval;
 
 /// etcd accepts as many levels of transactions as `--max-txn-ops`, which is 128 by default.
 const TXN_DEPTH_MAX: usize = 512;
+/// etcd's default.
+const BCRYPT_COST: u32 = 10;
 /// Go's `base64.StdEncoding`, except that it also skips line breaks.
 const BASE64: GeneralPurpose =
     GeneralPurpose::new(&base64::alphabet::STANDARD, GeneralPurposeConfig::new().with_decode_allow_trailing_bits(true));
@@ -133,7 +135,7 @@ fn decode_strictly(data: &Bytes) -> Result<Option<Command>, Error> {
         Some(txn) => pb::InternalRaftRequest { header, txn: Some(decode_txn(txn, 1)?), ..Default::default() },
         None => pb::InternalRaftRequest::decode(data.clone()).map_err(malformed)?,
     };
-    Ok(command_of(internal)?.map(|command| Command { id, ..command }))
+    Ok(command_of(internal).map(|command| Command { id, ..command }))
 }
 
 fn decode_txn(data: Bytes, depth: usize) -> Result<pb::TxnRequest, Error> {
@@ -154,25 +156,20 @@ fn malformed(reason: impl ToString) -> Error {
 }
 
 /// The command that has the effect of etcd's request, without an ID; `None` for a read.
-///
-/// # Errors
-/// The request has a password instead of its hash.
-pub fn command_of(mut internal: pb::InternalRaftRequest) -> Result<Option<Command>, Error> {
-    let pb::RequestHeader { username: user, auth_revision, .. } = internal.header.take().unwrap_or_default();
+fn command_of(mut internal: pb::InternalRaftRequest) -> Option<Command> {
+    let pb::RequestHeader { username: user, auth_revision, id } = internal.header.take().unwrap_or_default();
     if let Some(add) = &mut internal.auth_user_add
         && add.options.is_some_and(|options| options.no_password)
     {
         (add.password, add.hashed_password) = Default::default();
     }
-    let added = internal.auth_user_add.as_mut().map(|add| (&add.password, &mut add.hashed_password));
-    let changed = internal.auth_user_change_password.as_mut().map(|new| (&new.password, &mut new.hashed_password));
+    let added = internal.auth_user_add.as_mut().map(|add| (&mut add.password, &mut add.hashed_password));
+    let changed = internal.auth_user_change_password.as_mut().map(|new| (&mut new.password, &mut new.hashed_password));
     if let Some((password, hash)) = added.or(changed) {
-        if hash.is_empty() && !password.is_empty() {
-            return Err(malformed("etcd 3.4 wrote it, and it has a password instead of a hash"));
-        }
-        *hash = decode_hash(hash);
+        let password = std::mem::take(password);
+        *hash = if hash.is_empty() && !password.is_empty() { hash_password(&password, id) } else { decode_hash(hash) };
     }
-    let Some(request) = request_of(internal) else { return Ok(None) };
+    let request = request_of(internal)?;
     let Caller { user, auth_revision } = match request {
         // etcd checks these before it proposes them, if at all.
         Request::Compact(_) | Request::LeaseGrant(_) | Request::Alarm(_) | Request::Auth(Change::Authenticate(_)) => {
@@ -182,7 +179,13 @@ pub fn command_of(mut internal: pb::InternalRaftRequest) -> Result<Option<Comman
         Request::LeaseRevoke { .. } => Caller { user, auth_revision: auth_revision.max(1) },
         _ => Caller { user, auth_revision },
     };
-    Ok(Some(Command { id: CommandId::default(), user, auth_revision, origin: Origin::default(), request }))
+    Some(Command { id: CommandId::default(), user, auth_revision, origin: Origin::default(), request })
+}
+
+/// etcd 3.4 replicates the password itself, and each member chooses a salt. The ID of the request is unique, so it serves as one.
+fn hash_password(password: &str, request_id: u64) -> String {
+    let hashed = bcrypt::hash_with_salt(password, BCRYPT_COST, u128::from(request_id).to_be_bytes());
+    hashed.map_or_else(|_| INVALID_HASH.to_owned(), |parts| parts.format_for_version(bcrypt::Version::TwoA))
 }
 
 /// The bcrypt hash in a request's `hashedPassword`. If that is not base64, applying the request fails as in etcd.
@@ -322,7 +325,8 @@ pub fn ensure_supported(request: &Request) -> Result<(), ApiError> {
     }
 }
 
-fn names_substitute(change: &Change) -> bool {
+/// Whether a name in the change was not UTF-8 in etcd's request.
+pub fn names_substitute(change: &Change) -> bool {
     let role = match change {
         Change::AuthUserGrantRole(request) => &request.role,
         Change::AuthUserRevokeRole(request) => &request.role,
@@ -419,9 +423,13 @@ mod tests {
     }
 
     #[test]
-    fn a_plain_password_is_an_error() {
+    fn a_password_in_an_entry_of_etcd_3_4_gets_the_same_hash_on_all_members() {
         let auth_user_add = Some(pb::AuthUserAddRequest { password: "secret".into(), ..Default::default() });
-        assert!(command_of(pb::InternalRaftRequest { auth_user_add, ..Default::default() }).is_err());
+        let entry = Bytes::from(pb::InternalRaftRequest { auth_user_add, ..Default::default() }.encode_to_vec());
+        let commands = command::decode(entry.clone()).unwrap();
+        let Request::Auth(Change::AuthUserAdd(add)) = &commands[0].request else { panic!("{commands:?}") };
+        assert!(add.password.is_empty() && bcrypt::verify("secret", &add.hashed_password).unwrap());
+        assert_eq!(command::decode(entry).unwrap(), commands);
     }
 
     #[test]

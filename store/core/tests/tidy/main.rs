@@ -288,9 +288,9 @@ fn anchor(heading: &str) -> String {
 }
 
 /// What core may depend on: none of these does I/O, tells the time, draws or waits by itself. (raft draws; core/replica
-/// overwrites what it drew.)
-const CORE_DEPENDENCIES: [&str; 10] =
-    ["base64", "bytes", "crc32c", "prost", "quorate-api", "raft", "serde_json", "sha1", "slog", "thiserror"];
+/// overwrites what it drew. bcrypt is given its salt.)
+const CORE_DEPENDENCIES: [&str; 11] =
+    ["base64", "bcrypt", "bytes", "crc32c", "prost", "quorate-api", "raft", "serde_json", "sha1", "slog", "thiserror"];
 
 /// What core may use of the standard library. Files, sockets, threads, processes, the environment, clocks and maps in hash
 /// order are left out; who adds a line says with it that what it names gives the same values on every member.

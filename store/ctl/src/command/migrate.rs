@@ -107,13 +107,9 @@ pub async fn check(context: &Context) -> Result<(), Error> {
     let login =
         context.call(async |client| Ok(client.auth().authenticate(pb::AuthenticateRequest::default()).await)).await?;
     let is_auth_enabled = !login.is_err_and(|status| status.message() == ApiError::AuthNotEnabled.message());
-    let v2 = match timeout(context.settings.command_timeout, http::get(&context.settings.client, "/v2/keys/")).await {
-        Ok(Ok(root)) if root.contains("\"nodes\"") => V2::Keys,
-        Ok(Ok(_)) => V2::Empty,
-        // With v2 authentication, the store at least has users. A listing may also fail for its size.
-        Ok(Err(error)) if ["401", "500"].iter().any(|status| error.to_string().starts_with(status)) => V2::Keys,
-        _ => V2::NotServed,
-    };
+    let stores = v2_stores(context).await;
+    let is_shown = |v2: &V2| stores.iter().any(|(_, shown)| shown == v2);
+    let v2 = [V2::Keys, V2::Empty].into_iter().find(is_shown).unwrap_or(V2::NotServed);
     let mut examined = Examined {
         runs_quorate: quorate.is_some(),
         promotion_problems: Vec::new(),
@@ -130,11 +126,33 @@ pub async fn check(context: &Context) -> Result<(), Error> {
     if examined.obstacles().is_empty() { Ok(()) } else { Err(Error::Reported) }
 }
 
+/// What each endpoint shows through the v2 API.
+async fn v2_stores(context: &Context) -> Vec<(&String, V2)> {
+    let store_of = async |endpoint| {
+        let options = Options { endpoints: vec![String::clone(endpoint)], ..context.settings.client.clone() };
+        let store = match timeout(context.settings.command_timeout, http::get(&options, "/v2/keys/")).await {
+            Ok(Ok(root)) if root.contains("\"nodes\"") => V2::Keys,
+            Ok(Ok(_)) => V2::Empty,
+            // With v2 authentication, the store at least has users. A listing may also fail for its size.
+            Ok(Err(error)) if ["401", "500"].iter().any(|status| error.to_string().starts_with(status)) => V2::Keys,
+            _ => V2::NotServed,
+        };
+        (endpoint, store)
+    };
+    futures::future::join_all(context.settings.client.endpoints.iter().map(store_of)).await
+}
+
 async fn check_mixed(context: &Context, member: Failover) -> Result<(), Error> {
     let mut status = migration_status(&member.waiting_longer(HASH_TIMEOUT), true).await?;
     let differences = differences(context).await;
     let is_equal = differences.is_empty() && status.members.iter().all(|member| member.hash() != Hash::Different);
     status.remaining.splice(0..0, differences);
+    if status.cluster_version.starts_with("3.5.") {
+        let served = v2_stores(context).await.into_iter().filter(|(_, v2)| *v2 != V2::NotServed);
+        status.remaining.extend(served.map(|(endpoint, _)| {
+            format!("{endpoint} serves the v2 API, whose keys Quorate would lack: remove --enable-v2")
+        }));
+    }
     context.print(&status)?;
     if is_equal { Ok(()) } else { Err(Error::Reported) }
 }

@@ -248,10 +248,13 @@ impl Examined {
         }
     }
 
-    /// Mirrors the server's list of releases.
+    /// Mirrors the server's list of releases. The chart `etcd-compatible` matches the start of these texts.
     fn rolling_update(&self) -> &'static str {
         match (self.minor(), self.status.version.split('.').nth(2).and_then(|patch| patch.parse::<u32>().ok())) {
             _ if self.runs_quorate => "not needed: the cluster runs Quorate, and is not mixed",
+            (Some(5), Some(36..)) if self.v2 != V2::NotServed => {
+                "possible only after removing --enable-v2 from all members"
+            }
             (Some(5), Some(36..)) | (Some(6), Some(14..)) | (Some(7), Some(1..)) => {
                 "possible, without downtime, if all members run this release. If it has begun, add a Quorate member to --endpoints"
             }

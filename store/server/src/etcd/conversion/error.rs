@@ -26,8 +26,8 @@ pub enum Error {
     )]
     NotMixable(&'static str),
     #[error(
-        "its v2 store has keys ({count}, such as {example:?}), which are not converted. Set \
-         --v2-deprecation=write-only-drop-data to continue without them, and then run `quoratectl import-v2 --from-data-dir`"
+        "its v2 store has keys ({count}, such as {example:?}), which are not converted. Copy an etcd member's data directory, \
+         from which `quoratectl import-v2 --from-data-dir` can import them later, and set --v2-deprecation=write-only-drop-data"
     )]
     V2Data { count: usize, example: String },
     #[error(

@@ -2,20 +2,17 @@
 //!
 //! Invariant: applying a translated entry has the effect that the original had in etcd, because other members may have applied that one.
 
-use base64::Engine;
 use bytes::Bytes;
 use prost::Message;
-use quorate_api::etcdserverpb as pb;
 use quorate_core::auth::Change as AuthChange;
 use quorate_core::command::{self, BatchBuilder, Command, CommandId, Request};
 use quorate_core::log::{Entry, EntryKind, Index};
 use quorate_core::membership::Membership;
 use quorate_core::{lease, replica};
 use quorate_etcd::change;
-use quorate_etcd::formats::{self, Envelope, MemberJson};
+use quorate_etcd::formats::{self, Envelope};
 
 use super::error::Error;
-use super::v2;
 use crate::config::Config;
 
 /// Whether the entry may change the members or the v2 store. etcd's database does not reliably reflect such entries.
@@ -66,11 +63,11 @@ impl Translator<'_> {
     }
 
     fn normal(&mut self, data: &Bytes) -> Result<Bytes, String> {
-        let command = match v2::request(data) {
-            Some(request) => v2_attributes(&request)?.map(|request| Command::anonymous(CommandId::default(), request)),
-            None => self.command(pb::InternalRaftRequest::decode(data.clone()).map_err(text)?)?,
-        };
+        let command = command::decode(data.clone()).map_err(text)?.pop().and_then(|command| self.adapt(command));
         let Some(command) = command else { return Ok(Bytes::new()) };
+        if matches!(&command.request, Request::Auth(change) if command::etcd::names_substitute(change)) {
+            return Err("it names a user or role that is not UTF-8".to_owned());
+        }
         if let Request::MemberAttributes { member, name, client_urls } = &command.request {
             self.membership.set_attributes(*member, name.clone(), client_urls.clone());
         }
@@ -79,39 +76,18 @@ impl Translator<'_> {
         Ok(batch.finish())
     }
 
-    /// `None` for reads, logins, lease checkpoints and etcd's versions.
-    fn command(&self, mut internal: pb::InternalRaftRequest) -> Result<Option<Command>, String> {
-        if let Some(add) = &mut internal.auth_user_add {
-            self.hash(std::mem::take(&mut add.password), &mut add.hashed_password)?;
+    /// `None` for logins, lease checkpoints, v2 keys and etcd's versions.
+    fn adapt(&self, mut command: Command) -> Option<Command> {
+        match &mut command.request {
+            Request::Etcd(_) | Request::Auth(AuthChange::Authenticate(_)) => return None,
+            Request::LeaseGrant(grant) => {
+                let election_ms = u64::try_from(self.config.election.as_millis()).unwrap_or(u64::MAX);
+                grant.ttl = grant.ttl.max(lease::minimum_ttl_s(election_ms));
+            }
+            _ => {}
         }
-        if let Some(change) = &mut internal.auth_user_change_password {
-            self.hash(std::mem::take(&mut change.password), &mut change.hashed_password)?;
-        }
-        if let Some(grant) = &mut internal.lease_grant {
-            let election_ms = u64::try_from(self.config.election.as_millis()).unwrap_or(u64::MAX);
-            grant.ttl = grant.ttl.max(lease::minimum_ttl_s(election_ms));
-        }
-        let command = command::etcd::command_of(internal).map_err(text)?;
-        Ok(command.filter(|one| !matches!(one.request, Request::Etcd(_) | Request::Auth(AuthChange::Authenticate(_)))))
+        Some(Command { id: CommandId::default(), ..command })
     }
-
-    /// Sets the bcrypt hash of a password in base64, as later versions replicate it. etcd 3.4 replicates the password itself.
-    fn hash(&self, password: String, hashed: &mut String) -> Result<(), String> {
-        if !password.is_empty() && hashed.is_empty() {
-            // The salt differs between members, as it did in etcd. The first leader replicates its own users.
-            let parts = bcrypt::hash_with_result(password, self.config.access.bcrypt_cost).map_err(text)?;
-            *hashed = base64::engine::general_purpose::STANDARD.encode(parts.format_for_version(bcrypt::Version::TwoA));
-        }
-        Ok(())
-    }
-}
-
-/// Up to etcd 3.5, a member publishes its name and client URLs through the v2 store.
-fn v2_attributes(request: &formats::V2Request) -> Result<Option<Request>, String> {
-    let member = v2::member_of(&String::from_utf8_lossy(&request.path), "attributes");
-    let Some(member) = member.filter(|_| request.method == "PUT") else { return Ok(None) };
-    let MemberJson { name, client_urls, .. } = serde_json::from_slice(&request.value).map_err(text)?;
-    Ok(Some(Request::MemberAttributes { member, name, client_urls: client_urls.unwrap_or_default() }))
 }
 
 fn text(error: impl ToString) -> String {
@@ -120,6 +96,7 @@ fn text(error: impl ToString) -> String {
 
 #[cfg(test)]
 mod tests {
+    use quorate_api::etcdserverpb as pb;
     use quorate_core::auth::Caller;
     use quorate_core::membership::Member;
     use quorate_etcd::formats::ConfChange;

@@ -179,12 +179,12 @@ impl V2Store {
 }
 
 /// The member whose `file` has this path.
-pub fn member_of(path: &str, file: &str) -> Option<MemberId> {
+fn member_of(path: &str, file: &str) -> Option<MemberId> {
     member_id(path.strip_prefix(MEMBERS)?.strip_suffix(file)?.strip_suffix('/')?)
 }
 
 /// The v2 request in the data of a normal entry, if it holds one.
-pub fn request(data: &Bytes) -> Option<V2Request> {
+fn request(data: &Bytes) -> Option<V2Request> {
     let inner = Envelope::decode(data.clone()).ok()?.v2;
     if inner.is_empty() {
         return None;

@@ -88,7 +88,20 @@ pub(super) async fn own(store: &Store, revision: i64) -> Result<Hashed, ApiError
     Ok(Hashed { header: Header { revision: current }, hash, compact_revision, hash_revision })
 }
 
+/// A hash may take minutes, so the wait ends early if the peer stops responding to other requests.
 async fn of_peer(store: &Store, id: MemberId, revision: i64) -> Option<Hashed> {
+    let until_unresponsive = async {
+        while versions::of_member(store, id).await.is_ok() {
+            tokio::time::sleep(POLL_INTERVAL).await;
+        }
+    };
+    tokio::select! {
+        hashed = request_hash(store, id, revision) => hashed,
+        () = until_unresponsive => None,
+    }
+}
+
+async fn request_hash(store: &Store, id: MemberId, revision: i64) -> Option<Hashed> {
     let query = serde_json::to_vec(&Query { revision }).ok()?;
     for _ in 0..LAG_RETRIES.0 {
         let request = Request::get("/members/hashkv").body(query.clone().into());

@@ -44,7 +44,9 @@ async fn keys_of_the_v2_api_are_never_dropped_without_the_flag() {
     }
     let dir = tempfile::tempdir().unwrap();
     let mut cluster = etcd_cluster(dir.path(), 2, &[&SHORT_LOG[..], &["--enable-v2"]].concat()).await;
+    assert!(ctl(&cluster, "migrate check").1.contains("removing --enable-v2"));
     convert(&mut cluster[1]).await;
+    assert!(ctl(&cluster, "migrate check").1.contains("remove --enable-v2"));
     let url = cluster[0].client_url() + "/v2/keys/old?value=v";
     assert!(Command::new("curl").args(["--noproxy", "*", "-fsS", "-XPUT", &url]).output().unwrap().status.success());
     for _ in 0..30 {

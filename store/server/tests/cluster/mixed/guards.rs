@@ -120,6 +120,18 @@ async fn a_quorate_leader_raises_the_alarm_of_an_etcd_that_differs_only_if_etcds
 }
 
 #[tokio::test]
+async fn a_frozen_member_is_reported_without_waiting_for_its_hash() {
+    let dir = tempfile::tempdir().unwrap();
+    let mut cluster = etcd_cluster(dir.path(), 3, &[]).await;
+    convert(&mut cluster[0]).await;
+    lead(&cluster, 0).await;
+    cluster[2].pause();
+    let status = tokio::time::timeout(TIMEOUT, migration(&cluster[0])).await.unwrap();
+    assert!(status.remaining.iter().any(|step| step.contains("m3 does not respond")), "{status:?}");
+    cluster[2].resume();
+}
+
+#[tokio::test]
 async fn a_member_with_a_full_disk_raises_no_alarm_and_catches_up_later() {
     let dir = tempfile::tempdir().unwrap();
     let cluster = etcd_cluster(dir.path(), 1, &[]).await;
