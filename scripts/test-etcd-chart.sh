@@ -164,7 +164,9 @@ swaps() { # REASON VALUE ...
 finds '"members": 3, "rbac": true, "hasRoot": true'
 rolls
 has 'image: registry.k8s.io/kubectl:v' 'image: bitnami/etcd:3' 'resourceNames: ["shop-etcd-0","shop-etcd-1","shop-etcd-2"]' '"quorate.io/chart=etcd-compatible"]'
+has 'swap-wait: 5s' 'name: QUORATE_SWAP_WAIT, valueFrom'
 rolls quorate.takeover=rolling updateStrategy.rollingUpdate.partition=2
+has 'swap-wait: 8760h'
 swaps "maxUnavailable is not 1" updateStrategy.rollingUpdate.maxUnavailable=2
 swaps "auth.client.secureTransport differs" auth.client.{secureTransport,useAutoTLS}=true
 swaps "auth.token.type differs" auth.token.{type=jwt,privateKey.existingSecret=key}

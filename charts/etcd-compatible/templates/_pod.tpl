@@ -147,7 +147,7 @@ there, because it need not name the loopback address, nor without a CA.
   {{- $ctl := without (include "etcd-compatible.quoratectl" (list $root "others") | fromJsonArray) "--endpoints=others" -}}
   {{- if $values.quorate.replaceLostMembers }}{{ $_ := set $env "QUORATE_REPLACE_LOST_MEMBER" (join " " $ctl) }}{{ end -}}
   {{- $extra := (include "etcd-compatible.extraEnv" $root | fromJson).items -}}
-  {{- $keys := dict "ETCD_INITIAL_CLUSTER" "initial-cluster" "ETCD_INITIAL_CLUSTER_STATE" "initial-cluster-state" "QUORATE_MIXED_CLUSTER" "mixed-cluster" -}}
+  {{- $keys := dict "ETCD_INITIAL_CLUSTER" "initial-cluster" "ETCD_INITIAL_CLUSTER_STATE" "initial-cluster-state" "QUORATE_MIXED_CLUSTER" "mixed-cluster" "QUORATE_SWAP_WAIT" "swap-wait" -}}
   {{- range $extra }}{{ $_ := unset $env .name }}{{ $_ := unset $keys .name }}{{ end -}}
 - {name: MY_POD_NAME, valueFrom: {fieldRef: {fieldPath: metadata.name}}}
 - {name: MY_POD_IP, valueFrom: {fieldRef: {fieldPath: status.podIP}}}

@@ -26,3 +26,6 @@ data:
   {{- /* In a swap, a new pod may start while another still runs etcd, and must not form a mixed cluster with it. */}}
   {{- $isSwap := and $live.exists $live.isForeign (not $live.hasQuorate) (include "etcd-compatible.swapReason" (list . $live)) }}
   mixed-cluster: {{ empty $isSwap | toString | toJson }}
+  {{- /* A deleted pod returns as Quorate regardless of the partition. During a trial, such pods must not leave etcd while the converted one is down. */}}
+  {{- $strategy := include "etcd-compatible.structure" (list . .Values.updateStrategy) | fromJson }}
+  swap-wait: {{ if gt (int (default dict $strategy.rollingUpdate).partition) 0 }}8760h{{ else }}5s{{ end }}

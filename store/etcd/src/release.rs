@@ -32,6 +32,8 @@ pub struct Versions {
 pub struct Quorate {
     pub version: String,
     pub member_id: MemberId,
+    #[serde(default)]
+    pub disk_id: String,
     /// The highest that it supports.
     pub feature_level: u32,
     pub has_promised: bool,

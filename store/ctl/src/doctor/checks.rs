@@ -2,6 +2,7 @@
 
 use std::collections::BTreeSet;
 
+use quorate_api::admin::migration_member::Hash;
 use quorate_api::etcdserverpb::{Member, StatusResponse};
 use quorate_api::slow_member::advice;
 
@@ -53,6 +54,9 @@ pub(super) fn run(probes: &[Probe], now: f64, report: &mut Report) {
             }
             Err(error @ Silence::Repairing(_)) => report.add(Error, "repair", format!("{name} {error}"), REPAIR_REMEDY),
             Err(Silence::Stalled(metrics)) => slowness(name, metrics, report),
+            Err(error @ Silence::Learner) => {
+                report.add(Note, "learner", format!("{name} {error}"), "use a client certificate to check it");
+            }
             Err(error) => {
                 let remedy = "check that the member runs, read its log, and check the endpoint and the TLS flags";
                 report.add(Error, "unreachable", format!("{name} {error}"), remedy);
@@ -62,13 +66,17 @@ pub(super) fn run(probes: &[Probe], now: f64, report: &mut Report) {
     agreement(&responding().map(|one| &one.status).collect::<Vec<_>>(), report);
     membership(members, probes, report);
     if let Some(status) = responding().find_map(|one| one.migration.as_ref()) {
-        let runs = status.members.iter().map(|member| format!("{} runs {}", member.name, migration::server(member)));
+        let runs = status.members.iter().map(|member| {
+            format!("{} runs {} (hash {})", member.name, migration::server(member), migration::hash(member))
+        });
         let finding = format!(
             "the cluster is mixed, so self-repair and other features are off: {}",
             runs.collect::<Vec<_>>().join(", ")
         );
         let next = status.remaining.first().map_or(migration::FINALIZE, String::as_str);
-        report.add(Note, "migration", finding, format!("{next}. `quoratectl migrate check` compares the hashes"));
+        let differs = status.members.iter().any(|member| member.hash() == Hash::Different);
+        let remedy = format!("{next}. `quoratectl migrate check` compares the hashes again");
+        report.add(if differs { Error } else { Note }, "migration", finding, remedy);
     }
 }
 

@@ -28,6 +28,8 @@ pub(super) enum Silence {
     Unreachable(String),
     #[error("has no leader, which a password login needs")]
     LoginWithoutLeader,
+    #[error("was not checked, because a learner accepts no login")]
+    Learner,
     #[error("serves no clients during its self-repair: {0}")]
     Repairing(String),
     #[error("accepts no login, because it cannot keep up with the other members")]
@@ -74,6 +76,11 @@ pub(super) async fn run(options: &Options, endpoint: String, timeout: Duration) 
     let client =
         match timeout_at(deadline, Client::connect(&options)).await.unwrap_or(Err(client::Error::DeadlineExceeded)) {
             Ok(client) => client,
+            Err(client::Error::Authenticate(status))
+                if status.message() == quorate_api::Error::NotSupportedForLearner.message() =>
+            {
+                return Ok(Probe { endpoint, responses: Err(Silence::Learner) });
+            }
             Err(client::Error::Authenticate(status)) if client::is_transient(&status) => {
                 return Ok(silent(&options, endpoint, timeout, format!("the login failed: {}", status.message())).await);
             }

@@ -19,7 +19,7 @@ pub(crate) fn server(member: &MigrationMember) -> String {
     }
 }
 
-fn hash(member: &MigrationMember) -> &'static str {
+pub(crate) fn hash(member: &MigrationMember) -> &'static str {
     match member.hash() {
         Hash::Unknown => "not compared",
         Hash::Equal => "equal",

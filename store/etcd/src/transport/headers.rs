@@ -46,6 +46,11 @@ impl Identity {
         self.is_same_cluster(headers) && id(headers, RECEIVER) == Some(self.member_id)
     }
 
+    /// The caller of a request that names this member and its cluster.
+    pub fn caller(&self, headers: &HeaderMap) -> Option<MemberId> {
+        id(headers, SENDER).filter(|_| self.is_receiver(headers))
+    }
+
     /// Whether the headers name another cluster. etcd omits the header in some requests.
     pub fn is_other_cluster(&self, headers: &HeaderMap) -> bool {
         cluster_id(headers).is_some_and(|id| id != self.cluster_id)

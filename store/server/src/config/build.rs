@@ -8,8 +8,8 @@ use std::time::Duration;
 use quorate_core::health::Preference;
 
 use super::error::Error;
+use super::gates::{ALL_BETA, COMPACT_HASH_CHECK, SET_MEMBER_LOCAL_ADDRESS};
 use super::parse::Values;
-use super::table::{ALL_BETA, SET_MEMBER_LOCAL_ADDRESS};
 use super::url::{self, Url};
 use super::{
     Access, BootstrapMode, Config, Gate, InitialMember, Keepalive, Log, LogFormat, LogOutput, Rotation, Traces,
@@ -119,6 +119,7 @@ impl Config {
             scrub_interval: Some(values.duration("scrub-interval")).filter(|interval| !interval.is_zero()),
             self_repair: values.bool("self-repair"),
             mixed_cluster: values.bool("mixed-cluster"),
+            swap_wait: values.duration("swap-wait"),
             history_retention: super::history::retention(&values),
             has_history_retention_flag: values.is_set("history-retention"),
             audit_log: super::history::audit_log(&values),
@@ -127,7 +128,7 @@ impl Config {
             replace_lost_member: values.text("replace-lost-member").split_whitespace().map(str::to_owned).collect(),
             corrupt_check: Some(values.duration("corrupt-check-time")).filter(|interval| !interval.is_zero()),
             compact_hash_check: values.bool("experimental-compact-hash-check-enabled")
-                || values.gates().any(|(gate, is_on)| gate.name == super::table::COMPACT_HASH_CHECK && is_on),
+                || values.gates().any(|(gate, is_on)| gate.name == COMPACT_HASH_CHECK && is_on),
             downgrade_check: Some(values.duration("downgrade-check-time")).filter(|interval| !interval.is_zero()),
             unsafe_no_fsync,
             skip_recovery_verification: values.bool("unsafe-skip-recovery-verification"),

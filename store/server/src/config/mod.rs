@@ -10,6 +10,7 @@ mod discovery;
 mod error;
 pub(crate) mod file;
 mod flag;
+mod gates;
 mod help;
 mod history;
 mod hosts;
@@ -139,6 +140,8 @@ pub struct Config {
     pub self_repair: bool,
     /// Whether the member may enter a cluster in which etcd runs.
     pub(crate) mixed_cluster: bool,
+    /// How long a swap waits for the members that do not respond.
+    pub(crate) swap_wait: Duration,
     /// `None`: compacted history is swept immediately.
     pub history_retention: Option<HistoryRetention>,
     /// Distinguishes an age of 0 from a missing flag, which leaves the replicated retention unchanged.

@@ -7,7 +7,8 @@ use std::time::Duration;
 
 use super::error::Error;
 use super::flag::{Flag, Support};
-use super::table::{self, ALL_ALPHA, ALL_BETA, GATES, LEGACY};
+use super::gates::{ALL_ALPHA, ALL_BETA, GATES};
+use super::table::{self, LEGACY};
 use super::url::Url;
 use super::value::{Effect, Gate, Kind, Value};
 use super::{Warning, file};

@@ -7,52 +7,15 @@ use quorate_core::health::Preference;
 pub use super::legacy::LEGACY;
 
 use super::flag::{Flag, Group, Support, etcd, inert, ours};
-use super::legacy::{self, COMPARED, CORRUPT_CHECK, DEFRAGMENTED, FULL_TTL, NO_BUFFER};
+use super::gates::GATES;
+use super::legacy::{self, COMPARED, CORRUPT_CHECK};
 use super::value::Kind::{Bool, Choice, Duration, Gates, Int, Level, List, Text, Uint, Urls};
-use super::value::{Effect, Gate};
 
 const TLS_VERSIONS: &[&str] = &["", "TLS1.2", "TLS1.3"];
 const NO_BBOLT: &str = "the storage engine is RocksDB, so there is no bbolt file to tune";
 const OWN_CLIENT: &str = "the JSON gateway calls the server in process, without a connection";
 const GROUP_COMMIT: &str =
     "pending writes are committed together as soon as the disk is free, without a timer or a limit";
-
-/// Peers are dialled from the address that this member advertises.
-pub const SET_MEMBER_LOCAL_ADDRESS: &str = "SetMemberLocalAddr";
-/// Like `--corrupt-check-time`, for the comparisons after compactions.
-pub(crate) const COMPACT_HASH_CHECK: &str = "CompactHashCheck";
-
-/// Sets every gate that is off by default and is not listed explicitly.
-pub const ALL_ALPHA: &str = "AllAlpha";
-/// Sets every gate that is on by default and is not listed explicitly.
-pub const ALL_BETA: &str = "AllBeta";
-
-/// etcd's feature gates.
-pub const GATES: &[Gate] = &[
-    gate(ALL_ALPHA, false, "it stands for the gates that are off by default"),
-    gate(ALL_BETA, false, "it stands for the gates that are on by default"),
-    Gate { name: COMPACT_HASH_CHECK, default: false, effect: Effect::Works },
-    gate(
-        "FastLeaseKeepAlive",
-        true,
-        "once the leader has confirmed its leadership, it renews a lease without waiting for apply",
-    ),
-    gate("InitialCorruptCheck", false, COMPARED),
-    gate("LeaseCheckpoint", false, FULL_TTL),
-    gate("LeaseCheckpointPersist", false, FULL_TTL),
-    gate(
-        "PriorityRequest",
-        false,
-        "a lease's expiry is proposed until it is applied, however many writes are queued before it",
-    ),
-    Gate { name: SET_MEMBER_LOCAL_ADDRESS, default: false, effect: Effect::Works },
-    gate("StopGRPCServiceOnDefrag", false, DEFRAGMENTED),
-    gate("TxnModeWriteWithSharedBuffer", true, NO_BUFFER),
-];
-
-const fn gate(name: &'static str, default: bool, reason: &'static str) -> Gate {
-    Gate { name, default, effect: Effect::Nothing(reason) }
-}
 
 pub const GROUPS: &[Group] = &[
     Group {
@@ -521,6 +484,12 @@ pub const GROUPS: &[Group] = &[
                 Bool,
                 "true",
                 "Continue in one cluster with members that run etcd. If false, a member that finds a running etcd exits without changing its data directory.",
+            ),
+            ours(
+                "swap-wait",
+                Duration,
+                "5s",
+                "How long a majority with etcd's data directories waits for the members that do not respond, in case they belong to a mixed cluster. After that it leaves etcd without them.",
             ),
             ours(
                 "replace-lost-member",

@@ -84,7 +84,7 @@ pub(super) fn build(
         peers.trace_into(traces.clone());
     }
     if let Some(mixed) = &member.mixed {
-        peers.start_mixed(mixed.has_promised);
+        peers.start_mixed(mixed);
     }
     peers.update(&membership);
     metrics.server.identify(identity.member_id, identity.cluster_id);

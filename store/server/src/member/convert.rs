@@ -24,8 +24,6 @@ use crate::telemetry::logging;
 
 /// How long the other members may take to stop. etcd first transfers leadership, for up to 7 s.
 const STOP_TIMEOUT: Duration = Duration::from_secs(10);
-/// How long a swap waits for the members that do not respond. They may be starting as members of a mixed cluster.
-const START_TIMEOUT: Duration = Duration::from_secs(5);
 /// Interval between checks of the other members.
 const POLL_INTERVAL: Duration = Duration::from_millis(250);
 
@@ -123,12 +121,17 @@ async fn await_peers(config: &Config, own: &Converting, conversion: &Conversion)
             }
         } else if let Some(fork) = conversion.candidate().fork(&peers) {
             let has_begun = peers.values().any(|peer| matches!(peer, Peer::Converted(_)));
-            if has_begun
-                || !config.mixed_cluster
-                || names(&|peer| peer.is_none()).is_empty()
-                || now >= started + START_TIMEOUT
-            {
+            let unreachable = names(&|peer| peer.is_none());
+            if has_begun || !config.mixed_cluster || unreachable.is_empty() || now - started >= config.swap_wait {
                 return Ok(Target::Swap(fork));
+            }
+            if limit.allows(&unreachable, now) {
+                tracing::warn!(
+                    unreachable,
+                    wait = ?config.swap_wait,
+                    help = "start them. To leave etcd without them sooner, lower --swap-wait",
+                    "waiting for members that may belong to a mixed cluster"
+                );
             }
         } else {
             etcd_since = None;

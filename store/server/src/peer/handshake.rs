@@ -33,7 +33,9 @@ const PROTOCOL_ASSUMED: u16 = 2;
 /// Highest feature level that this binary can apply.
 pub const FEATURE_LEVEL: u32 = quorate_core::feature::KNOWN;
 
-pub(super) const MAGIC: u32 = 0x5152_5450;
+const MAGIC: u32 = 0x5152_5450;
+pub(super) const OTHER_PROTOCOL: Error =
+    Error::Malformed("it connected with another protocol; it may be etcd, use TLS, or be a different kind of client");
 const HELLO_BYTES_MAX: u32 = 4096;
 
 /// What the connection is for.
@@ -296,9 +298,7 @@ pub async fn call(stream: &mut (impl AsyncRead + AsyncWrite + Unpin), hello: &He
 /// The connection failed, or the caller is not a peer.
 pub async fn receive(stream: &mut (impl AsyncRead + AsyncWrite + Unpin)) -> Result<Hello, Error> {
     if stream.read_u32().await? != MAGIC {
-        return Err(Error::Malformed(
-            "it connected with another protocol; it may be etcd, use TLS, or be a different kind of client",
-        ));
+        return Err(OTHER_PROTOCOL);
     }
     Hello::decode(read_short(stream).await?.into())
 }

@@ -20,7 +20,7 @@ use super::line::Line;
 use super::receive::{self, Sender};
 use super::socket::Socket;
 use super::timeline::{self, Report};
-use super::{Hangup, IncomingSnapshot, Peers, Phase, Stream, tcp_keepalive};
+use super::{Hangup, IncomingSnapshot, Peers, Phase, Stream, removed_etcd, tcp_keepalive};
 use crate::net::socket;
 use crate::net::socket::SocketFile;
 use crate::net::tls::Plane;
@@ -104,15 +104,18 @@ where
 async fn connection(caller: Caller, tls: bool, peers: Peers) -> Result<(), handshake::Error> {
     let ((stream, socket), local) = (caller.into_stream()?, peers.local());
     let accepted = with_handshake_timeout(async {
-        let mut stream = accept_tls(stream, local.tls.as_ref().filter(|_| tls), local.member_id).await?;
-        if peers.etcd_transport().is_some() {
-            let mut buffered = BufReader::new(stream);
-            // No HTTP method starts like the handshake.
-            let is_http = buffered.fill_buf().await?.first() != handshake::MAGIC.to_be_bytes().first();
-            stream = Box::new(buffered);
-            if is_http {
+        let stream = accept_tls(stream, local.tls.as_ref().filter(|_| tls), local.member_id).await?;
+        // All later reads bypass a buffer of one byte.
+        let mut buffered = BufReader::with_capacity(1, stream);
+        // GET, POST or PUT. The handshake starts with another letter.
+        let is_http = matches!(buffered.fill_buf().await?, b"G" | b"P");
+        let mut stream: Stream = Box::new(buffered);
+        if is_http {
+            if peers.etcd_transport().is_some() {
                 return Ok((stream, None));
             }
+            removed_etcd::reject(stream, local).await;
+            return Err(handshake::OTHER_PROTOCOL);
         }
         let hello = accept_handshake(&mut stream, &peers).await?;
         Ok((stream, Some(hello)))
@@ -235,7 +238,7 @@ async fn accept_handshake(stream: &mut Stream, peers: &Peers) -> Result<Hello, h
     let level = u32::try_from(local.feature_level.load(Ordering::Relaxed)).unwrap_or(u32::MAX);
     let mut decision = hello.check(local.cluster_id, local.member_id, level, &local.membership.load());
     if decision.is_ok() && peers.is_mixed() {
-        if peers.phase() < Phase::Promised || hello.channel == Channel::Discover {
+        if !peers.proves_finalized(&hello.disk_id) || hello.channel == Channel::Discover {
             decision = Err(Refusal::Mixed);
         } else {
             peers.advance(Phase::Dialed);

@@ -1,23 +1,25 @@
 //! The mode of the peer layer. A member of a mixed cluster speaks only etcd's peer protocol, with every member, until the cluster is
 //! finalized. Everything that needs Quorate's protocol is then off, because no peer supports it (`docs/design/mixed-clusters.md`).
 
+use std::collections::BTreeMap;
 use std::io;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
-use arc_swap::ArcSwapOption;
+use arc_swap::{ArcSwap, ArcSwapOption};
 use bytes::Bytes;
 use futures::future::BoxFuture;
 use http::{Request, Response, StatusCode, header};
 use prost::Message as _;
 use quorate_api::{Error as ApiError, etcdserverpb as pb, leasepb};
 use quorate_core::log::MemberId;
-use quorate_core::membership::Membership;
+use quorate_core::membership::{Member, Membership};
 use quorate_core::replica::Message;
 use tokio::sync::watch;
 
-use super::{Call, Peers, Reply, Stream};
+use super::{Call, ConnectError, Peers, Reply, Stream, describe, handshake};
+use crate::storage::datadir::Mixed;
 use crate::storage::snapshot::Outgoing;
 
 /// etcd's peer protocol. It needs the store and the formats of snapshots, so a higher layer implements it.
@@ -29,6 +31,8 @@ pub(crate) trait EtcdTransport: Send + Sync {
     fn request(&self, to: MemberId, request: Request<Bytes>) -> BoxFuture<'_, io::Result<Response<Bytes>>>;
     /// Serves the HTTP requests on a connection until it closes.
     fn serve(&self, stream: Stream) -> BoxFuture<'_, ()>;
+    /// Promises never to go back to etcd. The error is for an administrator.
+    fn promise(&self) -> BoxFuture<'_, Result<(), String>>;
     /// Closes all connections.
     fn close(&self);
 }
@@ -37,11 +41,9 @@ pub(crate) trait EtcdTransport: Send + Sync {
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) enum Phase {
     Mixed,
-    /// It was asked never to go back to etcd.
-    Promising,
-    /// That promise is durable.
+    /// It has durably promised never to go back to etcd.
     Promised,
-    /// A peer has dialed it with Quorate's protocol, and so has learned that the cluster is finalized.
+    /// A peer of the mixed cluster has dialed it with Quorate's protocol, and so has learned that the cluster is finalized.
     Dialed,
     /// It speaks Quorate's protocol.
     #[default]
@@ -53,6 +55,10 @@ pub(super) struct Mode {
     phase: watch::Sender<Phase>,
     /// Whether `phase` is before `Finalized`. It is read for every message.
     is_mixed: AtomicBool,
+    /// See `Mixed::peer_disks`.
+    peer_disks: ArcSwap<Vec<String>>,
+    /// The revision of the last comparison, and whether each compared member had this member's hash.
+    hashes: ArcSwap<(i64, BTreeMap<MemberId, bool>)>,
     /// It outlasts the mixed phases briefly, for the messages that are still on their way.
     transport: ArcSwapOption<Box<dyn EtcdTransport>>,
 }
@@ -64,9 +70,53 @@ impl Peers {
     }
 
     /// Call it before the first `update`.
-    pub(crate) fn start_mixed(&self, has_promised: bool) {
-        self.0.mode.phase.send_replace(if has_promised { Phase::Promised } else { Phase::Mixed });
+    pub(crate) fn start_mixed(&self, mixed: &Mixed) {
+        self.0.mode.phase.send_replace(Phase::Mixed);
         self.0.mode.is_mixed.store(true, Ordering::Release);
+        self.note_promise(mixed);
+    }
+
+    /// Call it when `mixed` is durable.
+    pub(crate) fn note_promise(&self, mixed: &Mixed) {
+        if mixed.has_promised {
+            self.0.mode.peer_disks.store(Arc::new(mixed.peer_disks.clone()));
+            self.advance(Phase::Promised);
+        }
+    }
+
+    /// Whether a caller with this disk ID can speak Quorate's protocol only because the cluster is finalized. A wiped or swapped member
+    /// speaks it anyway.
+    pub(super) fn proves_finalized(&self, disk_id: &str) -> bool {
+        self.0.mode.peer_disks.load().iter().any(|known| known == disk_id)
+    }
+
+    /// # Errors
+    /// The reason why this member has not promised.
+    pub(crate) async fn promise(&self) -> Result<(), String> {
+        self.etcd_transport().ok_or("the cluster is finalized")?.promise().await
+    }
+
+    /// Checks that Quorate's protocol reaches a member of the mixed cluster, which rejects it.
+    ///
+    /// # Errors
+    /// The reason why it does not, for an administrator.
+    pub(crate) async fn ensure_reachable(&self, member: &Member) -> Result<(), String> {
+        let (local, mut reason) = (self.local(), String::new());
+        for url in &member.peer_urls {
+            match describe(local.tls.as_ref(), local.address, url).await {
+                Ok(_) | Err(ConnectError::Handshake(handshake::Error::Refused(_))) => return Ok(()),
+                Err(error) => reason = format!("{url}: {error}"),
+            }
+        }
+        Err(format!(
+            "Quorate's peer protocol, which is not HTTP, does not reach {} ({reason}): remove any HTTP proxy from its peer URLs, or make it \
+             forward TCP",
+            member.name
+        ))
+    }
+
+    pub(crate) fn compared_hashes(&self) -> &ArcSwap<(i64, BTreeMap<MemberId, bool>)> {
+        &self.0.mode.hashes
     }
 
     pub(crate) fn phase(&self) -> Phase {

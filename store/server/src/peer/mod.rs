@@ -21,6 +21,7 @@ mod mixed;
 mod outgoing;
 mod queue;
 mod receive;
+mod removed_etcd;
 mod route;
 mod schedule;
 mod snapshots;

@@ -56,7 +56,11 @@ fn downgrade_info(status: &crate::state::store::Status) -> pb::DowngradeInfo {
         Some(downgrade) if status.is_downgrading() => {
             pb::DowngradeInfo { enabled: true, target_version: downgrade.target.clone() }
         }
-        _ => pb::DowngradeInfo::default(),
+        // In a mixed cluster, an etcd member may have enabled it.
+        _ => {
+            let target_version = status.etcd.as_ref().map(|etcd| etcd.downgrade_target.clone()).unwrap_or_default();
+            pb::DowngradeInfo { enabled: !target_version.is_empty(), target_version }
+        }
     }
 }
 

@@ -21,10 +21,13 @@ use super::{hashes, versions};
 use crate::peer::Phase;
 use crate::state::call::Call;
 use crate::state::store::{Status, Store};
+use crate::storage::datadir::{self, Directory, Mixed};
 use crate::version;
 
-/// How long a member may take to sync its promise.
-const PEER_TIMEOUT: Duration = Duration::from_secs(3);
+/// How long a member may take to reach the others and to sync its promise.
+const PROMISE_TIMEOUT: Duration = Duration::from_secs(15);
+/// How long a response waits until this member speaks Quorate's protocol.
+const SWITCH_TIMEOUT: Duration = Duration::from_secs(3);
 
 /// Why the cluster was not finalized.
 #[derive(Debug, thiserror::Error)]
@@ -40,29 +43,37 @@ pub(crate) enum Error {
     Api(#[from] ApiError),
 }
 
-/// What each member runs, and what is left to do. Comparing hashes reads the whole database of each.
+/// What each member runs, and what is left to do. Comparing hashes reads the whole database of each. Otherwise the result of the last
+/// comparison is reported.
 pub(crate) async fn status(store: &Store, compares_hashes: bool) -> MigrationStatus {
     if !store.peers().is_mixed() {
         return MigrationStatus::default();
     }
-    let compared = if compares_hashes { hashes::compare(store).await.ok() } else { None };
-    let (revision, hashes) = compared.unwrap_or_default();
+    let is_outdated = compares_hashes && hashes::compare(store).await.is_err();
+    let (revision, are_equal) =
+        if is_outdated { Default::default() } else { (**store.peers().compared_hashes().load()).clone() };
     let membership = store.membership();
     let mut members = join_all(membership.members().map(|member| describe(store, member))).await;
-    let own = hashes.get(&store.identity().member_id);
     for member in &mut members {
         member.set_hash(
-            hashes
+            are_equal
                 .get(&member.id)
-                .map_or(Hash::Unknown, |hash| if Some(hash) == own { Hash::Equal } else { Hash::Different }),
+                .map_or(Hash::Unknown, |is_equal| if *is_equal { Hash::Equal } else { Hash::Different }),
         );
     }
+    let runs_quorate =
+        |id: MemberId| members.iter().any(|member| member.id == id && !member.quorate_version.is_empty());
+    // Like the hashes, this may take seconds.
+    let is_checked = |id: MemberId| compares_hashes && id != store.identity().member_id && runs_quorate(id);
+    let others = membership.members().filter(|member| is_checked(member.id));
+    let unreachable = join_all(others.map(|member| store.peers().ensure_reachable(member))).await;
     let this = members.iter().find(|member| member.id == store.identity().member_id).map_or("", |member| &member.name);
     let local = store.status();
     let steps = members.iter().filter_map(|member| remaining_step(member, this, compares_hashes));
     let has_v2_data = local.etcd.as_ref().is_some_and(|etcd| etcd.has_v2_data) && !store.drops_v2_data();
     let obstacles = [version_change(&members, &local), has_v2_data.then(|| V2_DATA.to_owned())];
-    let remaining = obstacles.into_iter().flatten().chain(steps).collect();
+    let remaining =
+        obstacles.into_iter().flatten().chain(steps).chain(unreachable.into_iter().filter_map(Result::err)).collect();
     MigrationStatus {
         is_mixed: true,
         cluster_version: local.cluster_version().to_owned(),
@@ -121,40 +132,64 @@ fn remaining_step(member: &MigrationMember, this: &str, compares_hashes: bool) -
 /// A member runs etcd, does not respond or differs, or the proposal fails. The members that have promised can no longer be reverted.
 pub(crate) async fn finalize(store: &Store, call: &Call) -> Result<u32, Error> {
     store.reader(call).linearizable().await?;
-    if store.status().feature_level == 0 {
-        let MigrationStatus { members, remaining, .. } = status(store, true).await;
-        if !remaining.is_empty() {
-            return Err(Error::NotReady(remaining.join("; ")));
-        }
-        join_all(members.iter().map(|member| promise(store, member.id)))
-            .await
-            .into_iter()
-            .collect::<Result<(), _>>()?;
-        let step = Step::Finalize(Finalize {
-            feature_level: members.iter().map(|member| member.feature_level).fold(feature::KNOWN, u32::min),
-            promised: members.iter().map(|member| member.id).collect(),
-            users: Some(store.auth().to_message()),
-        });
-        store.writer(call).propose_own(Command::Etcd(Box::new(step))).await?;
+    if store.status().feature_level == 0
+        && let Err(error) = propose(store, call).await
+    {
+        // A concurrent request may have finalized it.
+        store.reader(call).linearizable().await.ok().filter(|_| store.status().feature_level > 0).ok_or(error)?;
     }
     // The cluster is finalized even if this member cannot switch yet.
-    let _ = tokio::time::timeout(PEER_TIMEOUT, store.peers().until_phase(Phase::Finalized)).await;
+    let _ = tokio::time::timeout(SWITCH_TIMEOUT, store.peers().until_phase(Phase::Finalized)).await;
     Ok(store.status().feature_level)
+}
+
+async fn propose(store: &Store, call: &Call) -> Result<(), Error> {
+    let MigrationStatus { members, remaining, .. } = status(store, true).await;
+    if !remaining.is_empty() {
+        return Err(Error::NotReady(remaining.join("; ")));
+    }
+    join_all(members.iter().map(|member| promise(store, member.id))).await.into_iter().collect::<Result<(), _>>()?;
+    let step = Step::Finalize(Finalize {
+        feature_level: members.iter().map(|member| member.feature_level).fold(feature::KNOWN, u32::min),
+        promised: members.iter().map(|member| member.id).collect(),
+        users: Some(store.auth().to_message()),
+    });
+    store.writer(call).propose_own(Command::Etcd(Box::new(step))).await?;
+    Ok(())
 }
 
 async fn promise(store: &Store, member: MemberId) -> Result<(), Error> {
     let failed = |reason: String| Error::Promise { member, reason };
     if member == store.identity().member_id {
-        return promise_here(store).await.map_err(|error| failed(error.to_string()));
+        return store.peers().promise().await.map_err(failed);
     }
-    match store.peers().request(member, Request::post("/quorate/promise").body(Bytes::new()), PEER_TIMEOUT).await {
+    match store.peers().request(member, Request::post("/quorate/promise").body(Bytes::new()), PROMISE_TIMEOUT).await {
         Ok(response) if response.status() == StatusCode::OK => Ok(()),
         Ok(response) => Err(failed(String::from_utf8_lossy(response.body()).trim().to_owned())),
         Err(error) => Err(failed(error.to_string())),
     }
 }
 
-pub(super) async fn promise_here(store: &Store) -> Result<(), ApiError> {
-    store.peers().advance(Phase::Promising);
-    tokio::time::timeout(PEER_TIMEOUT, store.peers().until_phase(Phase::Promised)).await.map_err(|_| ApiError::Timeout)
+/// Stores this member's promise, with the disk IDs of the others, if it could continue with all of them.
+pub(super) async fn promise_here(store: &Store, directory: &Directory) -> Result<(), String> {
+    let disk_of = async |member: &Member| -> Result<String, String> {
+        let reported =
+            versions::of_member(store, member.id).await.map_err(|error| format!("{}: {error}", member.name))?;
+        let quorate = reported.quorate.ok_or_else(|| format!("{} runs etcd", member.name))?;
+        store.peers().ensure_reachable(member).await.map(|()| quorate.disk_id)
+    };
+    let membership = store.membership();
+    let others = membership.members().filter(|member| member.id != store.identity().member_id);
+    let peer_disks: Vec<String> = join_all(others.map(disk_of)).await.into_iter().collect::<Result<_, _>>()?;
+    let (directory, peers) = (directory.clone(), store.peers().clone());
+    // On one thread, so that a stored promise takes effect even if the caller has stopped waiting.
+    let stored = tokio::task::spawn_blocking(move || {
+        directory.update(|member| {
+            member.mixed = member.mixed.take().map(|mixed| Mixed { has_promised: true, peer_disks, ..mixed });
+            Ok(())
+        })?;
+        directory.member().mixed.iter().for_each(|mixed| peers.note_promise(mixed));
+        Ok::<(), datadir::Error>(())
+    });
+    stored.await.map_err(|error| error.to_string())?.map_err(|error| error.to_string())
 }

@@ -5,6 +5,7 @@
 //! etcd's leader would: for an etcd member, if the administrator has enabled etcd's checks.
 
 use std::collections::BTreeMap;
+use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use futures::future::join_all;
@@ -132,14 +133,18 @@ async fn compare_at(store: &Store, revision: i64) -> Result<Comparison, ApiError
     Ok(others.into_iter().flatten().filter_map(content).chain([(this, Content::Hash(own.hash))]).collect())
 }
 
-/// Compares the current data. Returns the revision too.
+/// Compares the current data, and records the result for `Migration.Status`. Returns the revision too.
 ///
 /// # Errors
 /// There is no quorum, or this member cannot hash its data.
 pub(super) async fn compare(store: &Store) -> Result<(i64, Comparison), ApiError> {
     store.reader(Call::internal()).linearizable().await?;
     let revision = store.status().revision;
-    Ok((revision, compare_at(store, revision).await?))
+    let comparison = compare_at(store, revision).await?;
+    let own = comparison.get(&store.identity().member_id);
+    let are_equal = comparison.iter().map(|(id, content)| (*id, Some(content) == own)).collect();
+    store.peers().compared_hashes().store(Arc::new((revision, are_equal)));
+    Ok((revision, comparison))
 }
 
 /// The settings of etcd's own checks.

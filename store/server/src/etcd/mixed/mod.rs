@@ -15,6 +15,7 @@ pub(crate) use snapshots::{Error as SnapshotError, Export};
 
 use std::time::Duration;
 
+use quorate_core::health::Preference;
 use quorate_etcd::release::{self, Unsupported, Versions};
 use tokio::task::JoinHandle;
 
@@ -77,28 +78,36 @@ pub(crate) fn start(
         etcd_release = %release,
         "this member belongs to a mixed cluster, so the features that need Quorate on all members are off until it is finalized"
     );
+    let deferred = [
+        ("--leader-preference", config.leader_preference != Preference::Normal),
+        ("--history-retention", config.history_retention.is_some()),
+        ("--standby-source", config.standby.is_some()),
+    ];
+    for (flag, _) in deferred.into_iter().filter(|(_, is_set)| *is_set) {
+        tracing::warn!(flag, "this flag has no effect until the mixed cluster is finalized");
+    }
     let receiver = snapshots::Receiver::new(directory.clone(), snapshots.clone(), store.clone());
-    store.peers().set_etcd_transport(Some(Box::new(transport::Peers::new(config, store.clone(), release, receiver))));
+    store.peers().set_etcd_transport(Some(Box::new(transport::Peers::new(
+        config,
+        store.clone(),
+        directory.clone(),
+        release,
+        receiver,
+    ))));
     Some(tokio::spawn(run(store.clone(), directory.clone(), hashes::Checks::of(config))))
 }
 
 async fn run(store: Store, directory: Directory, checks: hashes::Checks) {
     let peers = store.peers();
-    let promise = async {
-        peers.until_phase(Phase::Promising).await;
-        store_mode(&directory, |mixed| mixed.iter_mut().for_each(|mixed| mixed.has_promised = true)).await;
-        peers.advance(Phase::Promised);
-        peers.until_phase(Phase::Dialed).await;
-    };
     tokio::select! {
-        () = promise => {}
+        () = peers.until_phase(Phase::Dialed) => {}
         () = store.wait_status(|status| status.feature_level > 0) => {}
         () = hashes::watch(&store, checks) => {}
         () = exit_if_corrupt(&store) => {}
     }
     fail::fail_point!("mixed::before_switch");
     // Durable first: etcd's protocol could not replicate all that the log may hold from now on.
-    store_mode(&directory, |mixed| *mixed = None).await;
+    end_mode(&directory).await;
     peers.advance(Phase::Finalized);
     store.publisher().notify_changes();
     tracing::info!("the cluster is finalized, and this member now speaks Quorate's peer protocol");
@@ -106,13 +115,13 @@ async fn run(store: Store, directory: Directory, checks: hashes::Checks) {
     peers.set_etcd_transport(None);
 }
 
-/// Changes the mode in `member.json`. It retries until the member stops, because the disk may be full.
-async fn store_mode(directory: &Directory, change: fn(&mut Option<Mixed>)) {
+/// Removes the mode from `member.json`. It retries until the member stops, because the disk may be full.
+async fn end_mode(directory: &Directory) {
     loop {
         let directory = directory.clone();
         let store = move || {
             directory.update(|member| {
-                change(&mut member.mixed);
+                member.mixed = None;
                 Ok(())
             })
         };

@@ -14,7 +14,7 @@ use quorate_etcd::formats::MemberJson;
 use quorate_etcd::release::Versions;
 use quorate_etcd::transport::{Body, Identity, body};
 
-use super::{finalize, hashes, versions};
+use super::{hashes, versions};
 use crate::state::auth::Credentials;
 use crate::state::call::Call;
 use crate::state::store::Store;
@@ -84,7 +84,7 @@ impl Routes {
                 json(&status.etcd.as_ref().is_some_and(|etcd| !etcd.downgrade_target.is_empty()))
             }
             (&Method::POST, ["quorate", "promise"]) if self.identity.is_receiver(&request.headers) => {
-                finalize::promise_here(&self.store).await.map(|()| Vec::new()).map_err(unavailable)
+                self.store.peers().promise().await.map(|()| Vec::new()).map_err(unavailable)
             }
             _ => Err(bad_request("unknown route")),
         }

@@ -35,8 +35,8 @@ const SYNC_BYTES: u64 = 4 << 20;
 /// The oldest version that a file may state as its storage version.
 const STORAGE_VERSION_MIN: &str = "3.6.0";
 /// The problem and the remedy once a client has used the v2 API of an etcd member.
-pub(super) const V2_DATA: &str = "etcd's v2 store has been written, and Quorate does not keep its keys. Remove --enable-v2 from etcd, save \
-    the keys that you need, and restart the Quorate members with --v2-deprecation=write-only-drop-data";
+pub(super) const V2_DATA: &str = "etcd's v2 store has been written, maybe long ago, and Quorate does not keep its keys. Remove any --enable-v2 \
+    from etcd, save the keys that you need, and restart the Quorate members with --v2-deprecation=write-only-drop-data";
 
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum Error {

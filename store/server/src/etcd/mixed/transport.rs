@@ -19,12 +19,14 @@ use quorate_core::replica::Message;
 use quorate_etcd::transport::{self, Chunks, Identity, Transport};
 use tokio_util::sync::CancellationToken;
 
+use super::finalize;
 use super::routes::Routes;
 use super::snapshots::{Export, Receiver};
 use crate::config::Config;
 use crate::peer::inbox::Input;
 use crate::peer::{self, EtcdTransport, Link, Stream};
 use crate::state::store::Store;
+use crate::storage::datadir::Directory;
 use crate::storage::rocksdb::{self, Backend};
 use crate::storage::snapshot::Outgoing;
 
@@ -34,6 +36,7 @@ const MESSAGE_BYTES: usize = 64;
 /// The other members, over etcd's protocol.
 pub(super) struct Peers {
     store: Store,
+    directory: Directory,
     transport: Transport<Host>,
     routes: Routes,
     closed: CancellationToken,
@@ -45,7 +48,13 @@ struct Host {
 }
 
 impl Peers {
-    pub fn new(config: &Config, store: Store, version: semver::Version, snapshots: Receiver) -> Peers {
+    pub fn new(
+        config: &Config,
+        store: Store,
+        directory: Directory,
+        version: semver::Version,
+        snapshots: Receiver,
+    ) -> Peers {
         let identity = Identity {
             cluster_id: store.identity().cluster_id,
             member_id: store.identity().member_id,
@@ -54,7 +63,13 @@ impl Peers {
             learners_max: config.max_learners,
         };
         let transport = Transport::new(identity.clone(), Host { store: store.clone(), snapshots });
-        Peers { routes: Routes { store: store.clone(), identity }, store, transport, closed: CancellationToken::new() }
+        Peers {
+            routes: Routes { store: store.clone(), identity },
+            store,
+            directory,
+            transport,
+            closed: CancellationToken::new(),
+        }
     }
 }
 
@@ -103,6 +118,10 @@ impl EtcdTransport for Peers {
             .timer(TokioTimer::new())
             .serve_connection(TokioIo::new(stream), hyper::service::service_fn(respond));
         self.closed.run_until_cancelled(connection).map(drop).boxed()
+    }
+
+    fn promise(&self) -> BoxFuture<'_, Result<(), String>> {
+        finalize::promise_here(&self.store, &self.directory).boxed()
     }
 
     fn close(&self) {

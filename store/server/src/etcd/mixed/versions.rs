@@ -19,6 +19,7 @@ pub(super) fn own(store: &Store) -> Quorate {
     Quorate {
         version: version::QUORATE.to_owned(),
         member_id: store.identity().member_id,
+        disk_id: store.peers().local().disk_id.clone(),
         feature_level: feature::KNOWN,
         has_promised: store.peers().phase() >= Phase::Promised,
         is_disk_full: store.status().disk_full.is_some(),

@@ -61,11 +61,14 @@ pub(crate) struct Mixed {
     pub release: semver::Version,
     /// It may no longer be reverted to etcd, because the cluster may be finalized.
     pub has_promised: bool,
+    /// The disk IDs of the other members when it promised. These leave the mixed cluster only if it is finalized.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub peer_disks: Vec<String>,
 }
 
 impl Mixed {
     pub(crate) fn new(release: semver::Version) -> Mixed {
-        Mixed { release, has_promised: false }
+        Mixed { release, has_promised: false, peer_disks: Vec::new() }
     }
 }
 

@@ -490,7 +490,7 @@ fn format_4_of_the_member_file_is_read_and_written_as_it_was_released() {
     released["format"] = 4.into();
     released["mixed"] = serde_json::json!({"release": "3.6.14", "has_promised": true});
     let member: Member = serde_json::from_value(released.clone()).unwrap();
-    assert_eq!(member.mixed, Some(Mixed { release: semver::Version::new(3, 6, 14), has_promised: true }));
+    assert_eq!(member.mixed, Some(Mixed { has_promised: true, ..Mixed::new(semver::Version::new(3, 6, 14)) }));
     assert_eq!(serde_json::to_value(&member).unwrap(), released);
 }
 

@@ -10,7 +10,7 @@ use quorate_testkit::SmallDisk;
 use super::*;
 use crate::from_etcd::fingerprint;
 
-async fn peer_request(to: &Member, request: http::request::Builder, content: Vec<u8>) -> u16 {
+pub async fn peer_request(to: &Member, request: http::request::Builder, content: Vec<u8>) -> u16 {
     let stream = tokio::net::TcpStream::connect(("127.0.0.1", to.peer)).await.unwrap();
     let (mut requests, connection) =
         hyper::client::conn::http1::handshake(hyper_util::rt::TokioIo::new(stream)).await.unwrap();
@@ -32,7 +32,7 @@ fn corrupt(member: &Member, old: &[u8], new: &[u8]) {
     std::fs::write(&path, file).unwrap();
 }
 
-fn from_member(request: http::request::Builder, cluster: u64, sender: u64) -> http::request::Builder {
+pub fn from_member(request: http::request::Builder, cluster: u64, sender: u64) -> http::request::Builder {
     let request = request.header("X-Server-Version", "3.7.4").header("X-Min-Cluster-Version", "3.0.0");
     request.header("X-Etcd-Cluster-ID", format!("{cluster:x}")).header("X-Server-From", format!("{sender:x}"))
 }
@@ -109,6 +109,10 @@ async fn a_quorate_leader_raises_the_alarm_of_an_etcd_that_differs_only_if_etcds
     lead(&cluster, 0).await;
     cluster[0].until_logged("differs from this member's").await;
     cluster[0].put("accepted", "v").await;
+    let (succeeded, output) = ctl(&cluster[..1], "doctor");
+    assert!(!succeeded && output.contains("(hash different)"), "{output}");
+    // The member that differs must not win an election, because it is not called again.
+    lead(&cluster, 1).await;
     cluster[0].kill();
     cluster[0].start_binary(&quorate_path(), &["--corrupt-check-time=1s"]);
     lead(&cluster[..2], 0).await;

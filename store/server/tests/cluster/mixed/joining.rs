@@ -153,3 +153,18 @@ async fn a_learner_is_checked_with_the_login_of_a_voter() {
     let (succeeded, output) = ctl(&cluster, "--user=root:root migrate check");
     assert!(succeeded && output.contains("hash equal, learner"), "{output}");
 }
+
+#[tokio::test]
+async fn doctor_skips_a_learner_that_accepts_no_login() {
+    let dir = tempfile::tempdir().unwrap();
+    let mut cluster = etcd_cluster(dir.path(), 1, &[]).await;
+    let (mut learner, _) = add(dir.path(), "learner", &[&cluster[0]], true).await;
+    learner.start_binary(&quorate_path(), &["--leader-preference=preferred"]);
+    learner.until_logged("no effect until the mixed cluster is finalized").await;
+    for arguments in ["user add root:root", "role add root", "user grant-role root root", "auth enable"] {
+        assert!(ctl(&cluster, arguments).0, "{arguments}");
+    }
+    cluster.push(learner);
+    let (_, output) = ctl(&cluster, "--user=root:root doctor");
+    assert!(output.contains("was not checked, because a learner accepts no login"), "{output}");
+}

@@ -2,6 +2,7 @@
 
 mod chaos;
 mod etcd_3_5;
+mod finalizing;
 mod guards;
 mod joining;
 mod ledger;

@@ -150,6 +150,38 @@ async fn a_swap_that_begins_while_the_mixed_member_is_down_leaves_a_quorum() {
 }
 
 #[tokio::test]
+async fn an_unconverted_majority_waits_for_a_late_member_of_the_mixed_cluster() {
+    let dir = tempfile::tempdir().unwrap();
+    let mut cluster = etcd_cluster(dir.path(), 3, &[]).await;
+    convert(&mut cluster[2]).await;
+    cluster.iter_mut().for_each(Member::kill);
+    cluster[..2].iter_mut().for_each(|member| member.start_binary(&quorate_path(), &["--swap-wait=1h"]));
+    cluster[0].until_logged("may belong to a mixed cluster").await;
+    assert!(cluster[0].log().contains("3600s"));
+    cluster[2].start();
+    assert_equal(&cluster).await;
+    assert!(migration(&cluster[0]).await.is_mixed);
+}
+
+#[tokio::test]
+async fn members_that_a_forced_new_cluster_has_dropped_exit_when_they_return() {
+    let dir = tempfile::tempdir().unwrap();
+    let mut cluster = etcd_cluster(dir.path(), 4, &[]).await;
+    convert(&mut cluster[2]).await;
+    cluster.iter_mut().for_each(Member::kill);
+    cluster[0].start_binary(&quorate_path(), &["--force-new-cluster"]);
+    until_current(&cluster[0]).await;
+    // As etcd, as a member of the mixed cluster, and with an unconverted directory.
+    start_etcd(&mut cluster[1], &[]);
+    cluster[2..].iter_mut().for_each(Member::start);
+    for member in &mut cluster[1..] {
+        member.until_exit().await;
+        assert!(member.log().contains("removed from"), "{}", member.log_tail());
+    }
+    cluster[0].put("after", "v").await;
+}
+
+#[tokio::test]
 async fn quoratectl_reports_each_stage_and_finalizes() {
     let dir = tempfile::tempdir().unwrap();
     let mut cluster = etcd_cluster(dir.path(), 2, &[]).await;

@@ -1,0 +1,91 @@
+//! Finalizing happens only if the cluster survives it, and only by its entry.
+
+use quorate_core::feature;
+use tokio::net::{TcpListener, TcpStream};
+
+use super::*;
+
+async fn converted(dir: &Path, count: usize) -> Vec<Member> {
+    let mut cluster = etcd_cluster(dir, count, &[]).await;
+    for member in &mut cluster {
+        convert(member).await;
+    }
+    cluster
+}
+
+/// Forwards only the connections that start with an HTTP request.
+async fn proxy(listener: TcpListener, port: u16) {
+    while let Ok((mut client, _)) = listener.accept().await {
+        tokio::spawn(async move {
+            let mut start = [0];
+            if client.peek(&mut start).await.is_ok() && b"GP".contains(&start[0]) {
+                let mut server = TcpStream::connect(("127.0.0.1", port)).await.unwrap();
+                let _ = tokio::io::copy_bidirectional(&mut client, &mut server).await;
+            }
+        });
+    }
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 1)]
+async fn a_cluster_with_an_http_proxy_between_its_members_is_not_finalized() {
+    let dir = tempfile::tempdir().unwrap();
+    let cluster = converted(dir.path(), 2).await;
+    let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
+    let peer_ur_ls = vec![format!("http://{}", listener.local_addr().unwrap())];
+    tokio::spawn(proxy(listener, cluster[1].peer));
+    let update = pb::MemberUpdateRequest { id: id_of(&cluster[1]).await, peer_ur_ls };
+    cluster[0].cluster().member_update(update).await.unwrap();
+    for member in &cluster {
+        retry(member, async || match finalize(member).await.unwrap_err() {
+            status if status.message().contains("remove any HTTP proxy") => Ok(()),
+            status => Err(status),
+        })
+        .await;
+    }
+    cluster[0].put("after", "v").await;
+    assert!(migration(&cluster[0]).await.is_mixed);
+}
+
+#[tokio::test]
+async fn a_member_that_has_promised_does_not_take_a_wiped_one_as_proof_of_finalizing() {
+    let dir = tempfile::tempdir().unwrap();
+    let mut cluster = converted(dir.path(), 3).await;
+    let header = status(&cluster[0]).await.unwrap().header.unwrap();
+    let promise = http::Request::post("/quorate/promise").header("X-Raft-To", format!("{:x}", header.member_id));
+    let promise = guards::from_member(promise, header.cluster_id, id_of(&cluster[1]).await);
+    assert_eq!(guards::peer_request(&cluster[0], promise, Vec::new()).await, 200);
+    cluster.iter_mut().for_each(Member::kill);
+    std::fs::remove_dir_all(cluster[2].data_dir()).unwrap();
+    cluster[2].start();
+    cluster[2].until(|state| state.member_id != 0).await;
+    cluster[0].start();
+    cluster[0].until_logged("mixed cluster that is not finalized").await;
+    cluster[1].start();
+    cluster[0].put("after", "v").await;
+    assert!(migration(&cluster[0]).await.is_mixed);
+}
+
+#[tokio::test]
+async fn concurrent_requests_to_finalize_all_succeed() {
+    let dir = tempfile::tempdir().unwrap();
+    let cluster = converted(dir.path(), 3).await;
+    for level in futures::future::join_all(cluster.iter().map(finalize)).await {
+        assert_eq!(level.unwrap(), feature::KNOWN);
+    }
+    assert_equal(&cluster).await;
+}
+
+#[tokio::test]
+async fn a_downgrade_that_etcd_has_enabled_is_reported_and_prevents_finalizing() {
+    let dir = tempfile::tempdir().unwrap();
+    let mut cluster = etcd_cluster(dir.path(), 2, &[]).await;
+    convert(&mut cluster[1]).await;
+    let current = semver::Version::parse(&migration(&cluster[1]).await.cluster_version).unwrap();
+    let version = format!("3.{}.0", current.minor - 1);
+    let request = pb::DowngradeRequest { action: pb::downgrade_request::DowngradeAction::Enable.into(), version };
+    retry(&cluster[0], async || cluster[0].maintenance().downgrade(request.clone()).await).await;
+    until_current(&cluster[1]).await;
+    let reported = status(&cluster[1]).await.unwrap().downgrade_info;
+    assert_eq!(reported, Some(pb::DowngradeInfo { enabled: true, target_version: request.version }));
+    assert!(finalize(&cluster[1]).await.unwrap_err().message().contains("downgrade"));
+}
