@@ -29,6 +29,7 @@ func (w *world) stand(running context.Context, number int) {
 			election := concurrency.NewElection(session.Session, prefix+"office")
 			if err := election.Campaign(running, fmt.Sprintf("%s, term %d", name, term)); err != nil {
 				session.failed(running, "campaigning", err)
+				session.release(running, prefix+"office")
 				continue
 			}
 			officeHolder.take(session)
@@ -40,7 +41,8 @@ func (w *world) stand(running context.Context, number int) {
 			}
 			officeHolder.leave(session)
 			if err := election.Resign(ctx); err != nil {
-				session.releaseFailed(err)
+				w.report.failed(err)
+				session.release(running, prefix+"office")
 			}
 			cancel()
 		}

@@ -6,7 +6,6 @@ import (
 	"fmt"
 	"strconv"
 	"sync"
-	"sync/atomic"
 	"time"
 
 	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
@@ -28,11 +27,6 @@ func (h *held) take(by *session) {
 	h.by = by
 	h.mutex.Unlock()
 	if before == nil {
-		return
-	}
-	// A session always uses the same key, so a release that timed out may be applied late and delete it, as in etcd.
-	if before.unansweredReleases.Load() > 0 {
-		by.report.count("late releases")
 		return
 	}
 	ctx, cancel := context.WithTimeout(context.Background(), requestTimeout)
@@ -57,17 +51,6 @@ type session struct {
 	name   string
 	client *clientv3.Client
 	report *report
-	// unansweredReleases counts the recent requests to delete the session's key whose outcome is unknown.
-	unansweredReleases atomic.Int64
-}
-
-// lateReleaseMax bounds how long a request stays in the network or in a member's queues.
-const lateReleaseMax = 15 * time.Second
-
-func (s *session) releaseFailed(err error) {
-	s.report.failed(err)
-	s.unansweredReleases.Add(1)
-	time.AfterFunc(lateReleaseMax, func() { s.unansweredReleases.Add(-1) })
 }
 
 // open makes a session, however long it takes; nil when the run is over.
@@ -127,12 +110,30 @@ func (s *session) failed(running context.Context, doing string, err error) {
 			// The lease is gone, and yet renewed.
 		}
 	}
-	if errors.Is(err, concurrency.ErrElectionNotLeader) && s.unansweredReleases.Load() > 0 {
-		s.report.count("late releases")
-	} else if running.Err() == nil {
+	if running.Err() == nil {
 		s.report.saw(s.name, "end", doing+": "+err.Error())
 	}
 	time.Sleep(pauseBetween)
+}
+
+// release deletes the session's key of a lock or election, and retries until that is acknowledged. A session always uses the same key, and a
+// request that timed out may be applied much later, as in etcd. So each request names the revision of the key, which Mutex.Unlock does not.
+func (s *session) release(running context.Context, name string) {
+	key := fmt.Sprintf("%s/%x", name, s.Lease())
+	for running.Err() == nil {
+		ctx, cancel := context.WithTimeout(context.Background(), requestTimeout)
+		found, err := s.client.Get(ctx, key)
+		if err == nil && len(found.Kvs) > 0 {
+			isSame := clientv3.Compare(clientv3.CreateRevision(key), "=", found.Kvs[0].CreateRevision)
+			_, err = s.client.Txn(ctx).If(isSame).Then(clientv3.OpDelete(key)).Commit()
+		}
+		cancel()
+		if err == nil {
+			return
+		}
+		s.report.failed(err)
+		time.Sleep(pauseBetween)
+	}
 }
 
 // close gives the lease back, if it can.
@@ -167,11 +168,7 @@ func (w *world) lock(running context.Context, number int) {
 				time.Sleep(pauseBetween)
 			}
 			lockHolder.leave(session)
-			ctx, cancel := context.WithTimeout(context.Background(), requestTimeout)
-			if err := mutex.Unlock(ctx); err != nil {
-				session.releaseFailed(err)
-			}
-			cancel()
+			session.release(running, prefix+"lock")
 		}
 		session.close()
 	}
