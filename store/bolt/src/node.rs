@@ -3,6 +3,9 @@
 use crate::PAGE_BYTES;
 use crate::page::{BRANCH, ELEMENT_BYTES, HEADER_BYTES, Header, IS_BUCKET, LEAF};
 
+/// At most one in this many bytes of a complete leaf is unused. Any leaf of as many pages meets that.
+const UNUSED_SHARE: usize = 32;
+
 /// The content of a row, other than its key.
 #[derive(Debug, Clone, Copy)]
 pub(crate) enum Content<'a> {
@@ -57,6 +60,14 @@ impl Node {
     /// Whether one more row would make it longer than a page.
     pub fn is_full_for(&self, key: &[u8], value_bytes: usize) -> bool {
         self.bytes() + row_bytes(key, value_bytes) > PAGE_BYTES
+    }
+
+    /// Whether a leaf ends before this row. One that would leave much of its last page unused takes more pages instead, or the file could
+    /// be larger than etcd's own, and exceed its quota.
+    pub fn ends_before(&self, key: &[u8], value_bytes: usize) -> bool {
+        let allocated = self.pages() * PAGE_BYTES;
+        let unused = allocated - self.bytes();
+        row_bytes(key, value_bytes) > unused && unused * UNUSED_SHARE <= allocated
     }
 
     pub fn first_key(&self) -> &[u8] {

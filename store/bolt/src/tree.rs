@@ -1,5 +1,5 @@
-//! Builds B+ trees from sorted rows, bottom-up, in one pass. A page is complete when the next row does not fit, and is
-//! then appended to the file. A branch follows its last child. So only one page for each level is held in memory.
+//! Builds B+ trees from sorted rows, bottom-up, in one pass. A node is complete when it is nearly full and the next row does not fit. It is
+//! then appended to the file. A branch follows its last child. So only one node for each level is held in memory.
 
 use crate::error::shown;
 use crate::node::{Content, Node};
@@ -45,7 +45,7 @@ impl<O: Output> Trees<O> {
         if key <= &self.last_key[..] {
             return Err(Error::Order { before: shown(&self.last_key), key: shown(key) });
         }
-        if !self.leaf.is_empty() && self.leaf.is_full_for(key, value_bytes) {
+        if self.leaf.ends_before(key, value_bytes) {
             self.end_leaf()?;
         }
         self.leaf.push(key, content);

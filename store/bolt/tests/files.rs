@@ -52,6 +52,14 @@ fn check(buckets: &Buckets) {
 }
 
 #[test]
+fn a_file_is_hardly_larger_than_its_rows_for_any_size_of_values() {
+    for value_bytes in [300, 1_400, 2_100, 3_000, 4_200, 6_000, 8_500, 13_000] {
+        let file_bytes = plan(&vec![("key", numbered(2_000, value_bytes))]).bytes();
+        assert!(file_bytes < 2_000 * (value_bytes as u64 + 20) * 108 / 100, "{value_bytes}: {file_bytes}");
+    }
+}
+
+#[test]
 fn empty_small_large_and_deep_buckets_read_back() {
     check(&vec![]);
     check(&vec![("alarm", vec![])]);
