@@ -78,6 +78,11 @@ impl Turn<'_> {
         }
     }
 
+    /// Records that a state from etcd, which has no timeline yet, was recovered. It then takes over no backup destination automatically.
+    pub(super) fn note_recovery(&mut self) {
+        self.store_timeline(Timeline { cause: Cause::Recovery.into(), start: None, fork: None });
+    }
+
     /// Records that this state was restored, from this position if it is known.
     ///
     /// Invariant: the fork is part of no hash, because each member is restored separately.

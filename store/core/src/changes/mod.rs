@@ -51,9 +51,11 @@ impl ChangeLog {
         Ok(ChangeLog { timeline, head: last.position.unwrap_or_default(), oldest: last.oldest })
     }
 
-    /// The current timeline or, after a downgrade, one without a start whose fork is the end of the last.
+    /// The current timeline or, after a downgrade, one without a start whose fork is the end of the last. A recovered mixed
+    /// cluster has one with only its cause.
     pub fn timeline(&self) -> Option<Timeline> {
-        Some(self.timeline).filter(|timeline| timeline.start.or(timeline.fork).is_some())
+        let is_recovered = self.timeline.cause() == quorate_api::admin::timeline::Cause::Recovery;
+        Some(self.timeline).filter(|timeline| is_recovered || timeline.start.or(timeline.fork).is_some())
     }
 
     /// The current timeline and its last position; `None` while changes are not recorded.

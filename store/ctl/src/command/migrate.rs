@@ -149,9 +149,9 @@ async fn check_mixed(context: &Context, member: Failover) -> Result<(), Error> {
     status.remaining.splice(0..0, differences);
     if status.cluster_version.starts_with("3.5.") {
         let served = v2_stores(context).await.into_iter().filter(|(_, v2)| *v2 != V2::NotServed);
-        status.remaining.extend(served.map(|(endpoint, _)| {
-            format!("{endpoint} serves the v2 API, whose keys Quorate would lack: remove --enable-v2")
-        }));
+        let step =
+            |(endpoint, _)| format!("{endpoint} serves the v2 API, whose keys Quorate would lack: remove --enable-v2");
+        status.remaining.splice(0..0, served.map(step));
     }
     context.print(&status)?;
     if is_equal { Ok(()) } else { Err(Error::Reported) }

@@ -2,6 +2,7 @@
 
 use std::collections::BTreeSet;
 
+use quorate_api::admin::MigrationStatus;
 use quorate_api::admin::migration_member::Hash;
 use quorate_api::etcdserverpb::{Member, StatusResponse};
 use quorate_api::slow_member::advice;
@@ -65,18 +66,30 @@ pub(super) fn run(probes: &[Probe], now: f64, report: &mut Report) {
     }
     agreement(&responding().map(|one| &one.status).collect::<Vec<_>>(), report);
     membership(members, probes, report);
-    if let Some(status) = responding().find_map(|one| one.migration.as_ref()) {
-        let runs = status.members.iter().map(|member| {
-            format!("{} runs {} (hash {})", member.name, migration::server(member), migration::hash(member))
-        });
-        let finding = format!(
-            "the cluster is mixed, so self-repair and other features are off: {}",
-            runs.collect::<Vec<_>>().join(", ")
-        );
-        let next = status.remaining.first().map_or(migration::FINALIZE, String::as_str);
-        let differs = status.members.iter().any(|member| member.hash() == Hash::Different);
-        let remedy = format!("{next}. `quoratectl migrate check` compares the hashes again");
-        report.add(if differs { Error } else { Note }, "migration", finding, remedy);
+    // Each Quorate member has its own last comparison.
+    if let Some(status) = responding().filter_map(|one| one.migration.as_ref()).max_by_key(|status| status.revision) {
+        mixed(status, report);
+    }
+}
+
+fn mixed(status: &MigrationStatus, report: &mut Report) {
+    let runs: Vec<String> =
+        status.members.iter().map(|member| format!("{} runs {}", member.name, migration::server(member))).collect();
+    let finding = format!("the cluster is mixed, so self-repair and other features are off: {}", runs.join(", "));
+    report.add(Note, "migration", finding, status.remaining.first().map_or(migration::FINALIZE, String::as_str));
+    let names = |hash: Hash| {
+        let members = status.members.iter().filter(|member| member.hash() == hash);
+        members.map(|member| &*member.name).collect::<Vec<_>>().join(", ")
+    };
+    let (equal, different) = (names(Hash::Equal), names(Hash::Different));
+    let last = format!("in the last comparison, at revision {}", status.revision);
+    if !different.is_empty() {
+        let remedy =
+            "run `quoratectl migrate check` while all members run, and replace those that differ from the majority";
+        report.add(Error, "hashes", format!("the hashes of {different} differed from those of {equal} {last}"), remedy);
+    } else if !equal.is_empty() {
+        let remedy = "it may be an hour old: `quoratectl migrate check` compares the current data";
+        report.add(Note, "hashes", format!("the hashes of {equal} were equal {last}"), remedy);
     }
 }
 

@@ -19,7 +19,7 @@ pub(crate) fn server(member: &MigrationMember) -> String {
     }
 }
 
-pub(crate) fn hash(member: &MigrationMember) -> &'static str {
+fn hash(member: &MigrationMember) -> &'static str {
     match member.hash() {
         Hash::Unknown => "not compared",
         Hash::Equal => "equal",

@@ -32,9 +32,16 @@ pub(crate) trait EtcdTransport: Send + Sync {
     /// Serves the HTTP requests on a connection until it closes.
     fn serve(&self, stream: Stream) -> BoxFuture<'_, ()>;
     /// Promises never to go back to etcd. The error is for an administrator.
-    fn promise(&self) -> BoxFuture<'_, Result<(), String>>;
+    fn promise(&self, mode: Promise) -> BoxFuture<'_, Result<(), String>>;
     /// Closes all connections.
     fn close(&self);
+}
+
+/// Whether a member stores its promise, or only checks that it could.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Promise {
+    Check,
+    Store,
 }
 
 /// A member only moves forward through these.
@@ -92,8 +99,8 @@ impl Peers {
 
     /// # Errors
     /// The reason why this member has not promised.
-    pub(crate) async fn promise(&self) -> Result<(), String> {
-        self.etcd_transport().ok_or("the cluster is finalized")?.promise().await
+    pub(crate) async fn promise(&self, mode: Promise) -> Result<(), String> {
+        self.etcd_transport().ok_or("the cluster is finalized")?.promise(mode).await
     }
 
     /// Checks that Quorate's protocol reaches a member of the mixed cluster, which rejects it.

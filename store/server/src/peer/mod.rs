@@ -41,7 +41,7 @@ pub(crate) use converting::Converting;
 pub use frame::{Call, DecodeError, DiskSpaceReport, Frame, Reply};
 pub use incoming::{PeerListener, serve};
 pub use local::{Answered, Local};
-pub(crate) use mixed::{EtcdTransport, Phase};
+pub(crate) use mixed::{EtcdTransport, Phase, Promise};
 pub(crate) use receive::deliver;
 pub use schedule::{Schedule, due};
 pub use snapshots::Snapshots;

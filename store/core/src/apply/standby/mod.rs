@@ -150,17 +150,30 @@ impl Turn<'_> {
     /// Call it before a recovery that keeps the cluster id. That names the group of a first primary, which does not know whether it has
     /// standbys.
     pub fn mark_unattached(&mut self) {
-        if self.machine.feature_level() >= feature::EPOCHS && !self.machine.is_pristine() {
-            let mut state = StandbyState::clone(&self.machine.standby);
-            state.group.get_or_insert_default().unattached = true;
-            self.store_standby(state);
+        if self.keeps_group() && !self.machine.is_pristine() {
+            self.adopt_unattached();
         }
+    }
+
+    /// Restores the effect of [`Turn::mark_unattached`] in a state that was imported from etcd's database file.
+    pub fn adopt_unattached(&mut self) {
+        let mut state = StandbyState::clone(&self.machine.standby);
+        state.group.get_or_insert_default().unattached = true;
+        self.store_standby(state);
+        if self.machine.is_converting() {
+            self.note_recovery();
+        }
+    }
+
+    /// A state from etcd has no feature level yet, and keeps the group for the level that it will get.
+    fn keeps_group(&self) -> bool {
+        self.machine.feature_level() >= feature::EPOCHS || self.machine.is_converting()
     }
 
     fn store_standby(&mut self, mut state: StandbyState) {
         state.group.take_if(|group| *group == GroupState::default());
         if state != *self.machine.standby {
-            if self.machine.feature_level() < feature::EPOCHS {
+            if !self.keeps_group() {
                 // After a downgrade, members of an earlier version drop the field when they write the row.
                 state.group = None;
             }

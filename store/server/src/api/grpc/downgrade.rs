@@ -11,6 +11,8 @@ use crate::state::store::Store;
 use crate::version;
 
 const UNKNOWN_ACTION: &str = "etcdserver: unknown method";
+const ETCDS_DOWNGRADE: &str =
+    "etcdserver: cancel the downgrade of a mixed cluster through a member that runs etcd, while such a member leads";
 
 /// Returns the cluster version at the time of the request, without its patch, as etcd does.
 ///
@@ -33,7 +35,9 @@ async fn execute(store: &Store, call: &Call, request: pb::DowngradeRequest) -> R
         Ok(DowngradeAction::Cancel) => {
             store.reader(call).linearizable().await?;
             let status = store.status();
-            if status.is_downgrading() {
+            if status.etcd.as_ref().is_some_and(|etcd| !etcd.downgrade_target.is_empty()) {
+                return Err(Error::Unmapped(ETCDS_DOWNGRADE.to_owned()));
+            } else if status.is_downgrading() {
                 downgrade::cancel(store, call).await?;
             } else {
                 tracing::warn!(error = %Error::NoInflightDowngrade, "failed to cancel downgrade");

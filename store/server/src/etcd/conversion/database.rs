@@ -11,6 +11,7 @@ use quorate_core::membership::{Member, Membership};
 use quorate_etcd::formats::{DowngradeJson, MemberJson, member_id};
 
 use super::error::Error;
+use crate::etcd::snapshot::buckets::UNATTACHED_KEY;
 use crate::etcd::snapshot::import::{self, Buckets, Source};
 use crate::etcd::snapshot::source;
 
@@ -24,6 +25,8 @@ pub struct Database {
     pub term: Term,
     /// Whether the file is from etcd 3.6 or later, where it is the authority on the members.
     pub owns_members: bool,
+    /// Whether it comes from a Quorate member that was started with `--force-new-cluster`.
+    pub is_unattached: bool,
 }
 
 impl Database {
@@ -38,7 +41,8 @@ impl Database {
         };
         let (applied, term) = (number("consistent_index")?, number("term")?);
         let owns_members = buckets.value("meta", "storageVersion")?.is_some();
-        Ok(Database { path: path.to_owned(), file, applied, term, owns_members })
+        let is_unattached = buckets.value("meta", UNATTACHED_KEY)?.is_some();
+        Ok(Database { path: path.to_owned(), file, applied, term, owns_members, is_unattached })
     }
 
     /// # Errors

@@ -248,6 +248,9 @@ fn import(
     import::turn(database, &mut machine, |turn| {
         turn.take_over(applied, membership, &alarms);
         etcd.into_iter().for_each(|state| turn.adopt_etcd(state));
+        if source.is_unattached {
+            turn.adopt_unattached();
+        }
         Ok(())
     })?;
     database.flush_or_fail().map_err(import::Error::from)?;

@@ -9,6 +9,7 @@ use http::{Request, StatusCode};
 use quorate_api::Error as ApiError;
 use quorate_api::admin::migration_member::Hash;
 use quorate_api::admin::{MigrationMember, MigrationStatus};
+use quorate_api::etcdserverpb::AlarmType;
 use quorate_core::command::Request as Command;
 use quorate_core::command::etcd::{Finalize, Step};
 use quorate_core::feature;
@@ -18,7 +19,7 @@ use quorate_etcd::release::{Quorate, Versions};
 
 use super::snapshots::V2_DATA;
 use super::{hashes, versions};
-use crate::peer::Phase;
+use crate::peer::{Phase, Promise};
 use crate::state::call::Call;
 use crate::state::store::{Status, Store};
 use crate::storage::datadir::{self, Directory, Mixed};
@@ -28,6 +29,8 @@ use crate::version;
 const PROMISE_TIMEOUT: Duration = Duration::from_secs(15);
 /// How long a response waits until this member speaks Quorate's protocol.
 const SWITCH_TIMEOUT: Duration = Duration::from_secs(3);
+
+const CORRUPT: &str = "a CORRUPT alarm is raised: replace the member that `alarm list` names, and disarm it";
 
 /// Why the cluster was not finalized.
 #[derive(Debug, thiserror::Error)]
@@ -71,7 +74,8 @@ pub(crate) async fn status(store: &Store, compares_hashes: bool) -> MigrationSta
     let local = store.status();
     let steps = members.iter().filter_map(|member| remaining_step(member, this, compares_hashes));
     let has_v2_data = local.etcd.as_ref().is_some_and(|etcd| etcd.has_v2_data) && !store.drops_v2_data();
-    let obstacles = [version_change(&members, &local), has_v2_data.then(|| V2_DATA.to_owned())];
+    let alarm = local.alarms.is_raised(AlarmType::Corrupt).then(|| CORRUPT.to_owned());
+    let obstacles = [alarm, version_change(&members, &local), has_v2_data.then(|| V2_DATA.to_owned())];
     let remaining =
         obstacles.into_iter().flatten().chain(steps).chain(unreachable.into_iter().filter_map(Result::err)).collect();
     MigrationStatus {
@@ -148,7 +152,11 @@ async fn propose(store: &Store, call: &Call) -> Result<(), Error> {
     if !remaining.is_empty() {
         return Err(Error::NotReady(remaining.join("; ")));
     }
-    join_all(members.iter().map(|member| promise(store, member.id))).await.into_iter().collect::<Result<(), _>>()?;
+    // No member gives up the way back unless all of them could promise.
+    for mode in [Promise::Check, Promise::Store] {
+        let promised = join_all(members.iter().map(|member| promise(store, member.id, mode))).await;
+        promised.into_iter().collect::<Result<(), _>>()?;
+    }
     let step = Step::Finalize(Finalize {
         feature_level: members.iter().map(|member| member.feature_level).fold(feature::KNOWN, u32::min),
         promised: members.iter().map(|member| member.id).collect(),
@@ -158,12 +166,13 @@ async fn propose(store: &Store, call: &Call) -> Result<(), Error> {
     Ok(())
 }
 
-async fn promise(store: &Store, member: MemberId) -> Result<(), Error> {
+async fn promise(store: &Store, member: MemberId, mode: Promise) -> Result<(), Error> {
     let failed = |reason: String| Error::Promise { member, reason };
     if member == store.identity().member_id {
-        return store.peers().promise().await.map_err(failed);
+        return store.peers().promise(mode).await.map_err(failed);
     }
-    match store.peers().request(member, Request::post("/quorate/promise").body(Bytes::new()), PROMISE_TIMEOUT).await {
+    let path = if mode == Promise::Check { "/quorate/promise/check" } else { "/quorate/promise" };
+    match store.peers().request(member, Request::post(path).body(Bytes::new()), PROMISE_TIMEOUT).await {
         Ok(response) if response.status() == StatusCode::OK => Ok(()),
         Ok(response) => Err(failed(String::from_utf8_lossy(response.body()).trim().to_owned())),
         Err(error) => Err(failed(error.to_string())),
@@ -171,7 +180,7 @@ async fn promise(store: &Store, member: MemberId) -> Result<(), Error> {
 }
 
 /// Stores this member's promise, with the disk IDs of the others, if it could continue with all of them.
-pub(super) async fn promise_here(store: &Store, directory: &Directory) -> Result<(), String> {
+pub(super) async fn promise_here(store: &Store, directory: &Directory, mode: Promise) -> Result<(), String> {
     let disk_of = async |member: &Member| -> Result<String, String> {
         let reported =
             versions::of_member(store, member.id).await.map_err(|error| format!("{}: {error}", member.name))?;
@@ -181,6 +190,9 @@ pub(super) async fn promise_here(store: &Store, directory: &Directory) -> Result
     let membership = store.membership();
     let others = membership.members().filter(|member| member.id != store.identity().member_id);
     let peer_disks: Vec<String> = join_all(others.map(disk_of)).await.into_iter().collect::<Result<_, _>>()?;
+    if mode == Promise::Check {
+        return Ok(());
+    }
     let (directory, peers) = (directory.clone(), store.peers().clone());
     // On one thread, so that a stored promise takes effect even if the caller has stopped waiting.
     let stored = tokio::task::spawn_blocking(move || {

@@ -15,6 +15,7 @@ use quorate_etcd::release::Versions;
 use quorate_etcd::transport::{Body, Identity, body};
 
 use super::{hashes, versions};
+use crate::peer::Promise;
 use crate::state::auth::Credentials;
 use crate::state::call::Call;
 use crate::state::store::Store;
@@ -83,8 +84,9 @@ impl Routes {
             (&Method::GET, ["downgrade", "enabled"]) => {
                 json(&status.etcd.as_ref().is_some_and(|etcd| !etcd.downgrade_target.is_empty()))
             }
-            (&Method::POST, ["quorate", "promise"]) if self.identity.is_receiver(&request.headers) => {
-                self.store.peers().promise().await.map(|()| Vec::new()).map_err(unavailable)
+            (&Method::POST, ["quorate", "promise", rest @ ..]) if self.identity.is_receiver(&request.headers) => {
+                let mode = if rest.is_empty() { Promise::Store } else { Promise::Check };
+                self.store.peers().promise(mode).await.map(|()| Vec::new()).map_err(unavailable)
             }
             _ => Err(bad_request("unknown route")),
         }

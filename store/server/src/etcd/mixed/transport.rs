@@ -24,7 +24,7 @@ use super::routes::Routes;
 use super::snapshots::{Export, Receiver};
 use crate::config::Config;
 use crate::peer::inbox::Input;
-use crate::peer::{self, EtcdTransport, Link, Stream};
+use crate::peer::{self, EtcdTransport, Link, Promise, Stream};
 use crate::state::store::Store;
 use crate::storage::datadir::Directory;
 use crate::storage::rocksdb::{self, Backend};
@@ -120,8 +120,8 @@ impl EtcdTransport for Peers {
         self.closed.run_until_cancelled(connection).map(drop).boxed()
     }
 
-    fn promise(&self) -> BoxFuture<'_, Result<(), String>> {
-        finalize::promise_here(&self.store, &self.directory).boxed()
+    fn promise(&self, mode: Promise) -> BoxFuture<'_, Result<(), String>> {
+        finalize::promise_here(&self.store, &self.directory, mode).boxed()
     }
 
     fn close(&self) {

@@ -37,6 +37,9 @@ impl From<membership::RowError> for Error {
     }
 }
 
+/// The row of `meta` that marks a mixed cluster as unattached. etcd ignores it, and keeps it in its snapshots.
+pub(crate) const UNATTACHED_KEY: &str = "quorateUnattached";
+
 /// The versions in a file.
 #[derive(Clone, Copy)]
 pub struct Versions<'a> {
@@ -153,7 +156,7 @@ pub(super) fn fill<T: Target>(view: &dyn View, versions: Versions<'_>, target: &
     rows(target, "members", &members(&membership))?;
     let removed = membership.removed().map(|id| (format!("{id:x}"), "removed"));
     rows(target, "members_removed", &removed.collect::<BTreeMap<_, _>>())?;
-    rows(target, "meta", &meta(view, &membership, versions.storage)?)
+    rows(target, "meta", &meta(view, &membership, versions)?)
 }
 
 /// Writes a small bucket.
@@ -200,7 +203,11 @@ fn members(membership: &Membership) -> BTreeMap<String, Vec<u8>> {
 }
 
 /// The rows of `meta`: the log position, the Raft configuration and the compacted revision.
-fn meta(view: &dyn View, membership: &Membership, version: &str) -> Result<BTreeMap<&'static str, Vec<u8>>, Error> {
+fn meta(
+    view: &dyn View,
+    membership: &Membership,
+    versions: Versions,
+) -> Result<BTreeMap<&'static str, Vec<u8>>, Error> {
     let AppliedIndex { index, term } = AppliedIndex::load(view)?;
     let ConfState { voters, learners, outgoing, learners_next, auto_leave } = &membership.conf_state();
     let voters = Voters { voters, learners, voters_outgoing: outgoing, learners_next, auto_leave: *auto_leave };
@@ -209,10 +216,14 @@ fn meta(view: &dyn View, membership: &Membership, version: &str) -> Result<BTree
         ("consistent_index", index.to_be_bytes().to_vec()),
         ("term", term.to_be_bytes().to_vec()),
     ]);
-    if !version.is_empty() {
-        rows.insert("storageVersion", version.into());
+    if !versions.storage.is_empty() {
+        rows.insert("storageVersion", versions.storage.into());
     }
-    if let Some(group) = apply::standby_state(view)?.group.filter(|group| group.rejoining || group.fork_revision > 0) {
+    let group = apply::standby_state(view)?.group.unwrap_or_default();
+    if group.unattached && versions.cluster.is_some() {
+        rows.insert(UNATTACHED_KEY, vec![1]);
+    }
+    if group.rejoining || group.fork_revision > 0 {
         rows.insert(quorate_api::FORK_REVISION_KEY, group.fork_revision.to_be_bytes().to_vec());
     }
     let State { compact_revision, .. } = State::load(view)?;

@@ -1,5 +1,6 @@
 //! Finalizing happens only if the cluster survives it, and only by its entry.
 
+use quorate_api::etcdserverpb::downgrade_request::DowngradeAction;
 use quorate_core::feature;
 use tokio::net::{TcpListener, TcpStream};
 
@@ -43,7 +44,8 @@ async fn a_cluster_with_an_http_proxy_between_its_members_is_not_finalized() {
         .await;
     }
     cluster[0].put("after", "v").await;
-    assert!(migration(&cluster[0]).await.is_mixed);
+    let status = migration(&cluster[0]).await;
+    assert!(status.is_mixed && status.members.iter().all(|member| !member.has_promised), "{status:?}");
 }
 
 #[tokio::test]
@@ -82,10 +84,57 @@ async fn a_downgrade_that_etcd_has_enabled_is_reported_and_prevents_finalizing()
     convert(&mut cluster[1]).await;
     let current = semver::Version::parse(&migration(&cluster[1]).await.cluster_version).unwrap();
     let version = format!("3.{}.0", current.minor - 1);
-    let request = pb::DowngradeRequest { action: pb::downgrade_request::DowngradeAction::Enable.into(), version };
-    retry(&cluster[0], async || cluster[0].maintenance().downgrade(request.clone()).await).await;
-    until_current(&cluster[1]).await;
-    let reported = status(&cluster[1]).await.unwrap().downgrade_info;
-    assert_eq!(reported, Some(pb::DowngradeInfo { enabled: true, target_version: request.version }));
+    let request = pb::DowngradeRequest { action: DowngradeAction::Enable.into(), version };
+    let reported = retry(&cluster[1], async || {
+        // etcd 3.5 may enable it and fail anyway.
+        let _ = cluster[0].maintenance().downgrade(request.clone()).await;
+        status(&cluster[1]).await?.downgrade_info.filter(|info| info.enabled).ok_or(Status::unavailable("not enabled"))
+    });
+    assert_eq!(reported.await.target_version, request.version);
+    let cancel = pb::DowngradeRequest { action: DowngradeAction::Cancel.into(), ..Default::default() };
+    assert!(cluster[1].maintenance().downgrade(cancel).await.unwrap_err().message().contains("that runs etcd"));
     assert!(finalize(&cluster[1]).await.unwrap_err().message().contains("downgrade"));
+}
+
+fn assert_unattached(member: &Member) {
+    let (_, output) = ctl(std::slice::from_ref(member), "standby status -w json");
+    assert!(output.contains(r#""unattached":true"#), "{output}");
+}
+
+#[tokio::test]
+async fn a_forced_copy_of_etcds_directory_is_unattached() {
+    let dir = tempfile::tempdir().unwrap();
+    let mut cluster = etcd_cluster(dir.path(), 1, &[]).await;
+    cluster[0].kill();
+    cluster[0].start_binary(&quorate_path(), &["--force-new-cluster"]);
+    until_current(&cluster[0]).await;
+    assert_unattached(&cluster[0]);
+}
+
+#[tokio::test]
+async fn a_forced_copy_of_a_mixed_cluster_is_unattached_and_takes_over_no_backups_even_after_finalizing() {
+    let dir = tempfile::tempdir().unwrap();
+    let mut cluster = etcd_cluster(dir.path(), 2, &[]).await;
+    convert(&mut cluster[0]).await;
+    let backups = tempfile::tempdir().unwrap();
+    let create = format!("backup create file://{}", backups.path().display());
+    let assert_rejected = |members: &[Member]| {
+        let (succeeded, output) = ctl(members, &create);
+        assert!(!succeeded && output.contains("--take-over="), "{output}");
+    };
+    assert!(ctl(&cluster[..1], &create).0);
+    cluster.iter_mut().for_each(Member::kill);
+    cluster.truncate(1);
+    cluster[0].start_binary(&quorate_path(), &["--force-new-cluster"]);
+    until_current(&cluster[0]).await;
+    let (mut joined, id) = add(dir.path(), "joined", &[&cluster[0]], true).await;
+    start_etcd(&mut joined, &[]);
+    promote(&cluster[0], id).await;
+    convert(&mut joined).await;
+    cluster.push(joined);
+    cluster.chunks(1).for_each(assert_rejected);
+    finalize(&cluster[0]).await.unwrap();
+    assert_equal(&cluster).await;
+    cluster.iter().for_each(assert_unattached);
+    cluster.chunks(1).for_each(assert_rejected);
 }

@@ -110,7 +110,7 @@ async fn a_quorate_leader_raises_the_alarm_of_an_etcd_that_differs_only_if_etcds
     cluster[0].until_logged("differs from this member's").await;
     cluster[0].put("accepted", "v").await;
     let (succeeded, output) = ctl(&cluster[..1], "doctor");
-    assert!(!succeeded && output.contains("(hash different)"), "{output}");
+    assert!(!succeeded && output.contains("the hashes of m3 differed from those of"), "{output}");
     // The member that differs must not win an election, because it is not called again.
     lead(&cluster, 1).await;
     cluster[0].kill();
@@ -121,6 +121,8 @@ async fn a_quorate_leader_raises_the_alarm_of_an_etcd_that_differs_only_if_etcds
         Some(alarms).filter(|alarms| !alarms.is_empty()).ok_or(Status::unavailable("no alarm"))
     });
     assert_eq!(alarms.await, [pb::AlarmMember { member_id, alarm: pb::AlarmType::Corrupt.into() }]);
+    let status = MigrationClient::new(cluster[0].channel()).status(MigrationStatusRequest::default()).await.unwrap();
+    assert!(status.get_ref().remaining[0].contains("CORRUPT alarm"), "{status:?}");
 }
 
 #[tokio::test]
