@@ -4,17 +4,17 @@ use super::legacy::{COMPARED, DEFRAGMENTED, FULL_TTL, NO_BUFFER};
 use super::value::{Effect, Gate};
 
 /// Peers are dialled from the address that this member advertises.
-pub const SET_MEMBER_LOCAL_ADDRESS: &str = "SetMemberLocalAddr";
+pub(crate) const SET_MEMBER_LOCAL_ADDRESS: &str = "SetMemberLocalAddr";
 /// Like `--corrupt-check-time`, for the comparisons after compactions.
 pub(crate) const COMPACT_HASH_CHECK: &str = "CompactHashCheck";
 
 /// Sets every gate that is off by default and is not listed explicitly.
-pub const ALL_ALPHA: &str = "AllAlpha";
+pub(crate) const ALL_ALPHA: &str = "AllAlpha";
 /// Sets every gate that is on by default and is not listed explicitly.
-pub const ALL_BETA: &str = "AllBeta";
+pub(crate) const ALL_BETA: &str = "AllBeta";
 
 /// etcd's feature gates.
-pub const GATES: &[Gate] = &[
+pub(crate) const GATES: &[Gate] = &[
     gate(ALL_ALPHA, false, "it stands for the gates that are off by default"),
     gate(ALL_BETA, false, "it stands for the gates that are on by default"),
     Gate { name: COMPACT_HASH_CHECK, default: false, effect: Effect::Works },

@@ -157,8 +157,8 @@ pub struct Config {
     /// How often the leader checks whether a downgrade has finished; `None`: never.
     pub downgrade_check: Option<Duration>,
     /// etcd's two recurring hash checks. With either, the leader of a mixed cluster raises the alarm of an etcd member that differs.
-    pub corrupt_check: Option<Duration>,
-    pub compact_hash_check: bool,
+    pub(crate) corrupt_check: Option<Duration>,
+    pub(crate) compact_hash_check: bool,
     /// Skips log syncs, so a power failure loses data.
     pub unsafe_no_fsync: bool,
     /// Starts as the only member of the cluster, removing all others.
