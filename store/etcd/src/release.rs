@@ -49,7 +49,7 @@ pub enum Unsupported {
     )]
     Release { member: String, version: String },
     #[error(
-        "{member} runs etcd {version} in a cluster of version {cluster}: finish etcd's upgrade or downgrade first, and for that revert the members that already run Quorate"
+        "{member} runs etcd {version} in a cluster of version {cluster}: finish etcd's upgrade or downgrade first, and for that revert the members that already run Quorate. After a canceled downgrade, only transfer leadership to an etcd member"
     )]
     MixedMinors { member: String, version: String, cluster: String },
     #[error("no member reports a cluster version: etcd decides it once all members have run etcd at the same time")]

@@ -16,13 +16,15 @@ const RENEWAL_SECONDS: f64 = 1.0;
 
 /// Errors that a single request may return while members stop and start. Waiting for a lock and campaigning start with
 /// such a request, and the client must not retry it automatically.
-const REQUEST_FAILED: [&str; 11] = [
+const REQUEST_FAILED: [&str; 12] = [
     // A write while there is no leader.
     "code = DeadlineExceeded desc = context deadline exceeded",
     "etcdserver: request timed out",
     "etcdserver: leader changed",
     "etcdserver: no leader",
     "etcdserver: server stopped",
+    // Only an etcd member sends it, while it stops.
+    "raft: stopped",
     "etcdserver: too many requests",
     "code = Unavailable desc = error reading from server",
     "code = Unavailable desc = connection error",

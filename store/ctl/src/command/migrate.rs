@@ -154,7 +154,12 @@ async fn check_mixed(context: &Context, member: Failover) -> Result<(), Error> {
         status.remaining.splice(0..0, served.map(step));
     }
     context.print(&status)?;
-    if is_equal { Ok(()) } else { Err(Error::Reported) }
+    if is_equal && !has_corrupt_alarm(context).await { Ok(()) } else { Err(Error::Reported) }
+}
+
+async fn has_corrupt_alarm(context: &Context) -> bool {
+    let listed = context.call(async |client| client.maintenance().alarm(pb::AlarmRequest::default()).await).await;
+    listed.is_ok_and(|listed| listed.get_ref().alarms.iter().any(|raised| raised.alarm() == pb::AlarmType::Corrupt))
 }
 
 /// Finds what HashKV misses: a member that has skipped the newest write, or a change of the users. AuthStatus is linearizable, so each

@@ -72,10 +72,11 @@ pub(crate) async fn status(store: &Store, compares_hashes: bool) -> MigrationSta
     let unreachable = join_all(others.map(|member| store.peers().ensure_reachable(member))).await;
     let this = members.iter().find(|member| member.id == store.identity().member_id).map_or("", |member| &member.name);
     let local = store.status();
-    let steps = members.iter().filter_map(|member| remaining_step(member, this, compares_hashes));
-    let has_v2_data = local.etcd.as_ref().is_some_and(|etcd| etcd.has_v2_data) && !store.drops_v2_data();
+    // A member with the alarm serves no hash.
+    let expects_hash = |member: &MigrationMember| compares_hashes && !local.alarms.is_corrupt(member.id);
+    let steps = members.iter().filter_map(|member| remaining_step(member, this, expects_hash(member)));
     let alarm = local.alarms.is_raised(AlarmType::Corrupt).then(|| CORRUPT.to_owned());
-    let obstacles = [alarm, version_change(&members, &local), has_v2_data.then(|| V2_DATA.to_owned())];
+    let obstacles = [alarm, version_change(&members, &local), ensure_no_v2_data(store).err()];
     let remaining =
         obstacles.into_iter().flatten().chain(steps).chain(unreachable.into_iter().filter_map(Result::err)).collect();
     MigrationStatus {
@@ -106,13 +107,26 @@ async fn describe(store: &Store, member: &Member) -> MigrationMember {
 /// Reports an upgrade or downgrade of etcd, which cannot end while a member runs Quorate.
 fn version_change(members: &[MigrationMember], status: &Status) -> Option<String> {
     let cluster = version::minor(status.cluster_version());
-    let differs = |member: &MigrationMember| !["", cluster].contains(&version::minor(&member.etcd_version));
-    (members.iter().any(differs) || status.etcd.as_ref().is_some_and(|etcd| !etcd.downgrade_target.is_empty())).then(|| {
-        format!("etcd is being upgraded or downgraded from {cluster}: undo that, or revert the Quorate members to etcd until it has ended")
-    })
+    let differs = |member: &&MigrationMember| !["", cluster].contains(&version::minor(&member.etcd_version));
+    let change = match status.etcd.as_ref().map_or("", |etcd| &etcd.downgrade_target) {
+        "" => {
+            let MigrationMember { name, etcd_version, .. } = members.iter().find(differs)?;
+            format!(
+                "{name} runs etcd {etcd_version} in a cluster of version {cluster}. After a canceled downgrade, transfer leadership to an etcd \
+                 member. Otherwise undo the upgrade"
+            )
+        }
+        target => format!("etcd is being downgraded to {target}: cancel that through an etcd leader"),
+    };
+    Some(format!("{change}, or revert the Quorate members to etcd until it has ended"))
 }
 
-fn remaining_step(member: &MigrationMember, this: &str, compares_hashes: bool) -> Option<String> {
+fn ensure_no_v2_data(store: &Store) -> Result<(), String> {
+    let has_v2_data = store.status().etcd.as_ref().is_some_and(|etcd| etcd.has_v2_data);
+    if has_v2_data && !store.drops_v2_data() { Err(V2_DATA.to_owned()) } else { Ok(()) }
+}
+
+fn remaining_step(member: &MigrationMember, this: &str, expects_hash: bool) -> Option<String> {
     let MigrationMember { name, etcd_version, error, .. } = member;
     Some(match member.hash() {
         Hash::Different => {
@@ -121,7 +135,7 @@ fn remaining_step(member: &MigrationMember, this: &str, compares_hashes: bool) -
         _ if !error.is_empty() => format!("{name} does not respond ({error}): start it, or remove it from the cluster"),
         _ if !etcd_version.is_empty() => format!("{name} still runs etcd {etcd_version}: start Quorate in its place"),
         _ if member.is_disk_full => format!("the disk of {name} is full: free space on it"),
-        Hash::Unknown if compares_hashes => {
+        Hash::Unknown if expects_hash => {
             format!(
                 "the hash of {name} could not be compared: wait until it has caught up, or else run the check through it"
             )
@@ -154,7 +168,7 @@ async fn propose(store: &Store, call: &Call) -> Result<(), Error> {
     }
     // No member gives up the way back unless all of them could promise.
     for mode in [Promise::Check, Promise::Store] {
-        let promised = join_all(members.iter().map(|member| promise(store, member.id, mode))).await;
+        let promised = join_all(members.iter().map(|member| promise(store, member, mode))).await;
         promised.into_iter().collect::<Result<(), _>>()?;
     }
     let step = Step::Finalize(Finalize {
@@ -166,8 +180,12 @@ async fn propose(store: &Store, call: &Call) -> Result<(), Error> {
     Ok(())
 }
 
-async fn promise(store: &Store, member: MemberId, mode: Promise) -> Result<(), Error> {
-    let failed = |reason: String| Error::Promise { member, reason };
+async fn promise(store: &Store, described: &MigrationMember, mode: Promise) -> Result<(), Error> {
+    let member = described.id;
+    let failed = |reason: String| match mode {
+        Promise::Check => Error::NotReady(format!("{} reports: {reason}", described.name)),
+        Promise::Store => Error::Promise { member, reason },
+    };
     if member == store.identity().member_id {
         return store.peers().promise(mode).await.map_err(failed);
     }
@@ -181,6 +199,7 @@ async fn promise(store: &Store, member: MemberId, mode: Promise) -> Result<(), E
 
 /// Stores this member's promise, with the disk IDs of the others, if it could continue with all of them.
 pub(super) async fn promise_here(store: &Store, directory: &Directory, mode: Promise) -> Result<(), String> {
+    ensure_no_v2_data(store)?;
     let disk_of = async |member: &Member| -> Result<String, String> {
         let reported =
             versions::of_member(store, member.id).await.map_err(|error| format!("{}: {error}", member.name))?;

@@ -68,3 +68,23 @@ async fn keys_of_the_v2_api_are_never_dropped_without_the_flag() {
     until_current(&cluster[1]).await;
     assert!(!migration(&cluster[1]).await.remaining.concat().contains(DROP_V2));
 }
+
+#[tokio::test]
+async fn finalizing_drops_v2_keys_only_if_every_member_has_the_flag() {
+    if !is_3_5() {
+        return;
+    }
+    let dir = tempfile::tempdir().unwrap();
+    let mut cluster = etcd_cluster(dir.path(), 2, &["--enable-v2"]).await;
+    convert(&mut cluster[1]).await;
+    let url = cluster[0].client_url() + "/v2/keys/old?value=v";
+    assert!(Command::new("curl").args(["--noproxy", "*", "-fsS", "-XPUT", &url]).output().unwrap().status.success());
+    cluster[1].put("k", "v").await;
+    cluster[0].terminate();
+    cluster[0].start_binary(&quorate_path(), &[DROP_V2]);
+    retry(&cluster[0], async || match finalize(&cluster[0]).await.unwrap_err() {
+        status if status.message().contains("m2 reports: etcd's v2 store has been written") => Ok(()),
+        status => Err(status),
+    })
+    .await;
+}

@@ -38,7 +38,10 @@ async fn a_cluster_with_an_http_proxy_between_its_members_is_not_finalized() {
     cluster[0].cluster().member_update(update).await.unwrap();
     for member in &cluster {
         retry(member, async || match finalize(member).await.unwrap_err() {
-            status if status.message().contains("remove any HTTP proxy") => Ok(()),
+            // The message must not warn of promises, because there are none.
+            status if status.message().contains("remove any HTTP proxy") && !status.message().contains("revert") => {
+                Ok(())
+            }
             status => Err(status),
         })
         .await;
@@ -94,6 +97,16 @@ async fn a_downgrade_that_etcd_has_enabled_is_reported_and_prevents_finalizing()
     let cancel = pb::DowngradeRequest { action: DowngradeAction::Cancel.into(), ..Default::default() };
     assert!(cluster[1].maintenance().downgrade(cancel).await.unwrap_err().message().contains("that runs etcd"));
     assert!(finalize(&cluster[1]).await.unwrap_err().message().contains("downgrade"));
+}
+
+#[tokio::test]
+async fn a_corrupt_alarm_fails_the_check_with_one_remedy() {
+    let dir = tempfile::tempdir().unwrap();
+    let cluster = converted(dir.path(), 3).await;
+    let raise = quorate_core::alarms::request(pb::AlarmType::Corrupt, id_of(&cluster[2]).await, true);
+    cluster[0].maintenance().alarm(raise).await.unwrap();
+    let (succeeded, output) = ctl(&cluster[..1], "migrate check");
+    assert!(!succeeded && output.contains("CORRUPT alarm") && !output.contains("could not be compared"), "{output}");
 }
 
 fn assert_unattached(member: &Member) {
