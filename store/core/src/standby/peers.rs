@@ -386,11 +386,23 @@ pub fn reset(own: &ClusterInfo, target: &ClusterInfo, revision: i64) -> Step {
 
 /// The step that deletes the keys of an interrupted first seeding, because the next snapshot may belong to another history.
 pub fn restart_seeding(own: &ClusterInfo) -> Option<Step> {
+    reset_first_seeding(own).filter(|_| own.revision > 1)
+}
+
+/// The step that makes a standby unattached in its first seeding. Only the snapshot shows that a source which runs etcd is a forced copy.
+pub fn seed_unattached(own: &ClusterInfo) -> Option<Step> {
+    match reset_first_seeding(own)? {
+        Step::Reset(change) if !change.unattached => Some(Step::Reset(SourceChange { unattached: true, ..change })),
+        _ => None,
+    }
+}
+
+fn reset_first_seeding(own: &ClusterInfo) -> Option<Step> {
     let ours = state(own);
     // An earlier version seeds again in place, so that data may be the only copy of some keys.
     let is_first = ours.phase() == Phase::Seeding && ours.verified_revision == 0;
     let source = ClusterInfo { cluster_id: ours.source_cluster_id, ..own.clone() };
-    (own.has_epochs && is_first && own.revision > 1).then(|| reset(own, &source, 0))
+    (own.has_epochs && is_first).then(|| reset(own, &source, 0))
 }
 
 #[cfg(test)]

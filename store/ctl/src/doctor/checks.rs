@@ -87,7 +87,7 @@ fn mixed(status: &MigrationStatus, report: &mut Report) {
         let remedy =
             "run `quoratectl migrate check` while all members run, and replace those that differ from the majority";
         report.add(Error, "hashes", format!("the hashes of {different} differed from those of {equal} {last}"), remedy);
-    } else if !equal.is_empty() {
+    } else if status.members.iter().filter(|member| member.hash() == Hash::Equal).count() > 1 {
         let remedy = "it may be an hour old: `quoratectl migrate check` compares the current data";
         report.add(Note, "hashes", format!("the hashes of {equal} were equal {last}"), remedy);
     }

@@ -56,6 +56,11 @@ impl Leader<'_> {
         }
         tracing::info!(source_cluster_id = format!("{:x}", session.cluster_id), "downloading a snapshot of the source");
         let snapshot = Arc::new(Snapshot::download(self, session).await?);
+        if snapshot.is_unattached()?
+            && let Some(step) = standby::peers::seed_unattached(&super::own_info(self.store))
+        {
+            self.step(step).await?;
+        }
         let _users = self.copying_users.lock().await;
         let compacted =
             snapshot.number("meta", "scheduledCompactRev")?.max(snapshot.number("meta", "finishedCompactRev")?);

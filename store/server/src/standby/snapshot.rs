@@ -13,6 +13,7 @@ use super::SourceError;
 use super::error::Error;
 use super::leader::{Leader, blocking};
 use super::session::Session;
+use crate::etcd::snapshot::buckets::UNATTACHED_KEY;
 use crate::etcd::snapshot::import::{self, Buckets, Source as _};
 use crate::etcd::snapshot::source;
 
@@ -69,6 +70,10 @@ impl Snapshot {
 
     pub fn buckets(&self) -> Result<Buckets<'_>, Error> {
         Ok(Buckets::of(&self.0)?)
+    }
+
+    pub fn is_unattached(&self) -> Result<bool, Error> {
+        Ok(self.buckets()?.value("meta", UNATTACHED_KEY)?.is_some())
     }
 
     fn values(&self, bucket: &'static str) -> Result<Vec<Bytes>, Error> {

@@ -12,9 +12,9 @@ use quorate_api::admin::{MigrationMember, MigrationStatus};
 use quorate_api::etcdserverpb::AlarmType;
 use quorate_core::command::Request as Command;
 use quorate_core::command::etcd::{Finalize, Step};
-use quorate_core::feature;
 use quorate_core::log::MemberId;
 use quorate_core::membership::Member;
+use quorate_core::{feature, standby};
 use quorate_etcd::release::{Quorate, Versions};
 
 use super::snapshots::V2_DATA;
@@ -31,6 +31,7 @@ const PROMISE_TIMEOUT: Duration = Duration::from_secs(15);
 const SWITCH_TIMEOUT: Duration = Duration::from_secs(3);
 
 const CORRUPT: &str = "a CORRUPT alarm is raised: replace the member that `alarm list` names, and disarm it";
+const FENCED: &str = "the promotion of a standby has fenced this cluster: do not disarm its CORRUPT alarm, or both clusters would accept writes";
 
 /// Why the cluster was not finalized.
 #[derive(Debug, thiserror::Error)]
@@ -72,10 +73,16 @@ pub(crate) async fn status(store: &Store, compares_hashes: bool) -> MigrationSta
     let unreachable = join_all(others.map(|member| store.peers().ensure_reachable(member))).await;
     let this = members.iter().find(|member| member.id == store.identity().member_id).map_or("", |member| &member.name);
     let local = store.status();
-    // A member with the alarm serves no hash.
-    let expects_hash = |member: &MigrationMember| compares_hashes && !local.alarms.is_corrupt(member.id);
-    let steps = members.iter().filter_map(|member| remaining_step(member, this, expects_hash(member)));
-    let alarm = local.alarms.is_raised(AlarmType::Corrupt).then(|| CORRUPT.to_owned());
+    let missing_hash = match local.revision == local.compact_revision {
+        // A member with the alarm serves no hash.
+        _ if !compares_hashes || local.alarms.is_raised(AlarmType::Corrupt) => None,
+        // As in etcd, a member reports the hash of the compaction for that revision until it restarts.
+        true => Some("the current revision is compacted, so write any key"),
+        false => Some("wait until it has caught up, or else run the check through it"),
+    };
+    let steps = members.iter().filter_map(|member| remaining_step(member, this, missing_hash));
+    let remedy = if standby::fence(&local.alarms, &membership).is_some() { FENCED } else { CORRUPT };
+    let alarm = local.alarms.is_raised(AlarmType::Corrupt).then(|| remedy.to_owned());
     let obstacles = [alarm, version_change(&members, &local), ensure_no_v2_data(store).err()];
     let remaining =
         obstacles.into_iter().flatten().chain(steps).chain(unreachable.into_iter().filter_map(Result::err)).collect();
@@ -126,7 +133,8 @@ fn ensure_no_v2_data(store: &Store) -> Result<(), String> {
     if has_v2_data && !store.drops_v2_data() { Err(V2_DATA.to_owned()) } else { Ok(()) }
 }
 
-fn remaining_step(member: &MigrationMember, this: &str, expects_hash: bool) -> Option<String> {
+/// `missing_hash` is the remedy for a member whose hash was not compared, if that needs one.
+fn remaining_step(member: &MigrationMember, this: &str, missing_hash: Option<&str>) -> Option<String> {
     let MigrationMember { name, etcd_version, error, .. } = member;
     Some(match member.hash() {
         Hash::Different => {
@@ -135,12 +143,8 @@ fn remaining_step(member: &MigrationMember, this: &str, expects_hash: bool) -> O
         _ if !error.is_empty() => format!("{name} does not respond ({error}): start it, or remove it from the cluster"),
         _ if !etcd_version.is_empty() => format!("{name} still runs etcd {etcd_version}: start Quorate in its place"),
         _ if member.is_disk_full => format!("the disk of {name} is full: free space on it"),
-        Hash::Unknown if expects_hash => {
-            format!(
-                "the hash of {name} could not be compared: wait until it has caught up, or else run the check through it"
-            )
-        }
-        Hash::Unknown | Hash::Equal => return None,
+        Hash::Unknown => format!("the hash of {name} could not be compared: {}", missing_hash?),
+        Hash::Equal => return None,
     })
 }
 
@@ -209,12 +213,12 @@ pub(super) async fn promise_here(store: &Store, directory: &Directory, mode: Pro
     let membership = store.membership();
     let others = membership.members().filter(|member| member.id != store.identity().member_id);
     let peer_disks: Vec<String> = join_all(others.map(disk_of)).await.into_iter().collect::<Result<_, _>>()?;
-    if mode == Promise::Check {
-        return Ok(());
-    }
     let (directory, peers) = (directory.clone(), store.peers().clone());
     // On one thread, so that a stored promise takes effect even if the caller has stopped waiting.
     let stored = tokio::task::spawn_blocking(move || {
+        if mode == Promise::Check {
+            return directory.ensure_writable();
+        }
         directory.update(|member| {
             member.mixed = member.mixed.take().map(|mixed| Mixed { has_promised: true, peer_disks, ..mixed });
             Ok(())

@@ -324,6 +324,11 @@ impl Directory {
         Ok(())
     }
 
+    /// Writes `member.json` unchanged, to find out whether an update would succeed.
+    pub(crate) fn ensure_writable(&self) -> Result<(), Error> {
+        write_member(&self.shared.pinned.member_dir, &self.lock_member())
+    }
+
     /// Binds the directory to a cluster, once: later calls with the same identity change nothing.
     ///
     /// # Errors

@@ -2,6 +2,7 @@
 
 use quorate_api::etcdserverpb::downgrade_request::DowngradeAction;
 use quorate_core::feature;
+use quorate_testkit::SmallDisk;
 use tokio::net::{TcpListener, TcpStream};
 
 use super::*;
@@ -109,6 +110,52 @@ async fn a_corrupt_alarm_fails_the_check_with_one_remedy() {
     assert!(!succeeded && output.contains("CORRUPT alarm") && !output.contains("could not be compared"), "{output}");
 }
 
+#[tokio::test]
+async fn the_check_does_not_advise_disarming_the_fence_of_a_standby() {
+    let dir = tempfile::tempdir().unwrap();
+    let cluster = converted(dir.path(), 2).await;
+    let raise = quorate_core::alarms::request(pb::AlarmType::Corrupt, quorate_core::standby::fence_id(1, 1), true);
+    cluster[0].maintenance().alarm(raise).await.unwrap();
+    let (_, output) = ctl(&cluster[..1], "migrate check");
+    assert!(output.contains("do not disarm") && !output.contains("and disarm it"), "{output}");
+}
+
+#[tokio::test]
+async fn no_member_promises_if_the_disk_of_an_idle_one_has_filled() {
+    let dir = tempfile::tempdir().unwrap();
+    let mut cluster = converted(dir.path(), 2).await;
+    let (mut learner, _) = add(dir.path(), "learner", &[&cluster[0], &cluster[1]], true).await;
+    let disk = SmallDisk::mount(&learner.data_dir(), 200);
+    learner.start();
+    cluster.push(learner);
+    retry(&cluster[0], async || match migration(&cluster[0]).await.remaining.first() {
+        Some(step) => Err(Status::unavailable(step)),
+        None => Ok(()),
+    })
+    .await;
+    disk.fill(0);
+    finalize(&cluster[0]).await.unwrap_err();
+    let status = migration(&cluster[0]).await;
+    assert!(status.members.iter().all(|member| !member.has_promised), "{status:?}");
+    cluster[2].kill();
+}
+
+#[tokio::test]
+async fn a_cluster_that_is_compacted_at_its_current_revision_is_finalized_after_the_advised_write() {
+    let dir = tempfile::tempdir().unwrap();
+    let mut cluster = converted(dir.path(), 3).await;
+    let revision = cluster[0].put("k", "v").await.header.unwrap().revision;
+    cluster[0].kv().compact(pb::CompactionRequest { revision, physical: true }).await.unwrap();
+    until_current(&cluster[1]).await;
+    cluster[1].terminate();
+    cluster[1].start();
+    until_current(&cluster[1]).await;
+    let remaining = migration(&cluster[0]).await.remaining;
+    assert!(remaining.iter().all(|step| !step.contains("caught up")), "{remaining:?}");
+    cluster[0].put("k", "v").await;
+    retry(&cluster[0], async || finalize(&cluster[0]).await).await;
+}
+
 fn assert_unattached(member: &Member) {
     let (_, output) = ctl(std::slice::from_ref(member), "standby status -w json");
     assert!(output.contains(r#""unattached":true"#), "{output}");
@@ -122,6 +169,21 @@ async fn a_forced_copy_of_etcds_directory_is_unattached() {
     cluster[0].start_binary(&quorate_path(), &["--force-new-cluster"]);
     until_current(&cluster[0]).await;
     assert_unattached(&cluster[0]);
+}
+
+#[tokio::test]
+async fn a_standby_that_is_seeded_from_an_etcd_member_of_a_forced_copy_is_unattached() {
+    let dir = tempfile::tempdir().unwrap();
+    let mut cluster = converted(dir.path(), 2).await;
+    cluster.iter_mut().for_each(Member::kill);
+    cluster[0].start_binary(&quorate_path(), &["--force-new-cluster"]);
+    let revision = cluster[0].put("k", "v").await.header.unwrap().revision;
+    go_back(&mut cluster[0]).await;
+    let source = format!("--standby-source={}", cluster[0].client_url());
+    let mut standby = Member::static_cluster(&dir.path().join("standby"), 1).remove(0).with_flag(&source);
+    standby.start();
+    standby.until(|state| state.revision == revision).await;
+    assert_unattached(&standby);
 }
 
 #[tokio::test]
