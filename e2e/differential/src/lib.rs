@@ -14,7 +14,7 @@ mod error;
 pub mod exceptions;
 pub mod facts;
 pub mod generate;
-pub mod mixed;
+mod mixed;
 pub mod names;
 pub mod outcome;
 pub mod requests;

@@ -3,7 +3,6 @@
 //! The clients call only one kind of member, because older releases of etcd respond differently in places. The other kind applies the
 //! same log, so all members must have one hash at the end.
 
-use std::path::PathBuf;
 use std::time::{Duration, Instant};
 
 use prost_reflect::DynamicMessage;
@@ -12,34 +11,13 @@ use quorate_api::Error as Known;
 use crate::Error;
 use crate::outcome::{Difference, Outcome};
 use crate::requests::Ops;
-use crate::server::{Programs, Server};
+use crate::server::{Mix, Programs, Server};
 use crate::session::{RESPONSE_TIMEOUT, Session};
 use crate::step::{Act, CLIENTS, Step};
 use crate::wire;
 
 const MEMBERS: usize = 3;
 const POLL_INTERVAL: Duration = Duration::from_millis(50);
-
-/// A cluster of three members, and how it is used.
-#[derive(Debug, Clone)]
-pub struct Mix {
-    /// The binary of the members that run etcd.
-    pub etcd: PathBuf,
-    /// 1 or 2.
-    pub etcd_members: usize,
-    /// Whether etcd leads until the first restart.
-    pub is_etcd_leader: bool,
-    /// Whether the clients call the etcd members, and not the Quorate members.
-    pub calls_etcd: bool,
-}
-
-impl Programs {
-    /// Compares this cluster with the release of etcd as which its called members respond.
-    #[must_use]
-    pub fn with_mix(self, mix: Mix) -> Programs {
-        Programs { etcd: if mix.calls_etcd { mix.etcd.clone() } else { self.etcd }, mix: Some(mix), ..self }
-    }
-}
 
 impl Mix {
     /// The called members come first.

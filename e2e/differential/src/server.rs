@@ -11,7 +11,6 @@ use rand::RngExt;
 use tempfile::TempDir;
 
 use crate::Error;
-use crate::mixed::Mix;
 
 /// A start takes well under a second; a machine that is busy with other tests may need longer.
 const READY_TIMEOUT: Duration = Duration::from_secs(60);
@@ -25,7 +24,26 @@ pub struct Programs {
     pub(crate) mix: Option<Mix>,
 }
 
+/// A cluster of three members, and how it is used.
+#[derive(Debug, Clone)]
+pub struct Mix {
+    /// The binary of the members that run etcd.
+    pub etcd: PathBuf,
+    /// 1 or 2.
+    pub etcd_members: usize,
+    /// Whether etcd leads until the first restart.
+    pub is_etcd_leader: bool,
+    /// Whether the clients call the etcd members, and not the Quorate members.
+    pub calls_etcd: bool,
+}
+
 impl Programs {
+    /// Compares this cluster with the release of etcd as which its called members respond.
+    #[must_use]
+    pub fn with_mix(self, mix: Mix) -> Programs {
+        Programs { etcd: if mix.calls_etcd { mix.etcd.clone() } else { self.etcd }, mix: Some(mix), ..self }
+    }
+
     /// `quorate` next to the running binary (or `$QUORATE_BIN`), etcd from the cache of `make setup`.
     ///
     /// # Errors Either is missing.

@@ -5,9 +5,8 @@
 use std::time::Duration;
 
 use futures::StreamExt as _;
-use quorate_differential::mixed::Mix;
 use quorate_differential::run::play;
-use quorate_differential::server::Programs;
+use quorate_differential::server::{Mix, Programs};
 use quorate_differential::{corpus, generate, shrink};
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]

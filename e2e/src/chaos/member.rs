@@ -3,14 +3,13 @@
 use std::fs::{self, File};
 use std::os::unix::process::ExitStatusExt;
 use std::path::{Path, PathBuf};
-use std::process::ExitStatus;
+use std::process::{Command, ExitStatus};
 use std::sync::Arc;
 use std::time::Duration;
 
 use nix::fcntl::{FallocateFlags, fallocate};
 use nix::sys::signal::Signal;
 
-use super::mixed;
 use super::slow_disk::SlowDisk;
 use crate::crash::Error;
 use crate::crash::command::run;
@@ -33,7 +32,23 @@ const FILLER_PIECES: [i64; 4] = [256 << 20, 4 << 20, 64 << 10, 4 << 10];
 /// Whether `$QUORATE_BIN` is a real etcd, judged by its file name. The run then shows how etcd behaves under the same faults. etcd does not
 /// get the flags that only Quorate has.
 pub fn server_is_etcd() -> bool {
-    server_binary().is_ok_and(|binary| mixed::is_etcd(&binary))
+    server_binary().is_ok_and(|binary| is_etcd(&binary))
+}
+
+/// The flags with which this binary keeps so little of its log that a member which was stopped or cut off sometimes needs a snapshot.
+fn short_log_flags(binary: &Path) -> [&'static str; 2] {
+    let is_3_5 = || {
+        Command::new(binary).arg("--version").output().is_ok_and(|run| run.stdout.starts_with(b"etcd Version: 3.5."))
+    };
+    match is_etcd(binary) {
+        false => ["--snapshot-catchup-entries=50", "--wal-keep-bytes=1"],
+        true if is_3_5() => ["--experimental-snapshot-catchup-entries=50", "--snapshot-count=500"],
+        true => ["--snapshot-catchup-entries=50", "--snapshot-count=500"],
+    }
+}
+
+fn is_etcd(binary: &Path) -> bool {
+    binary.file_name().is_some_and(|name| name.as_encoded_bytes().starts_with(b"etcd"))
 }
 
 /// The settings of a member, except its directory.
@@ -110,7 +125,7 @@ impl Member {
     }
 
     pub(super) fn is_etcd(&self) -> bool {
-        self.binary.as_deref().map_or_else(server_is_etcd, mixed::is_etcd)
+        self.binary.as_deref().map_or_else(server_is_etcd, is_etcd)
     }
 
     pub fn runs(&self) -> bool {
@@ -144,7 +159,7 @@ impl Member {
             .arg(format!("--name={}", self.settings.name))
             .arg(format!("--data-dir={}", self.disk.path().join(DATA).display()))
             .arg(format!("--initial-cluster-state={state}"))
-            .args(self.has_short_log.then(|| mixed::short_log_flags(&binary)).into_iter().flatten())
+            .args(self.has_short_log.then(|| short_log_flags(&binary)).into_iter().flatten())
             .args(&self.settings.flags);
         let process = Process::start(&self.settings.name, command, &self.log)?;
         if let Some(group) = &self.group {

@@ -1,7 +1,6 @@
 //! Runs of a mixed cluster, which starts as an etcd cluster and in which some members then run Quorate.
 
-use std::path::{Path, PathBuf};
-use std::process::Command;
+use std::path::PathBuf;
 use std::time::Instant;
 
 use quorate_harness::{Process, has_cluster_version};
@@ -17,22 +16,6 @@ pub struct Mix {
     pub etcd: PathBuf,
     /// The first so many members run it.
     pub etcd_members: usize,
-}
-
-/// The flags with which this binary keeps so little of its log that a member which was stopped or cut off sometimes needs a snapshot.
-pub(super) fn short_log_flags(binary: &Path) -> [&'static str; 2] {
-    let is_3_5 = || {
-        Command::new(binary).arg("--version").output().is_ok_and(|run| run.stdout.starts_with(b"etcd Version: 3.5."))
-    };
-    match is_etcd(binary) {
-        false => ["--snapshot-catchup-entries=50", "--wal-keep-bytes=1"],
-        true if is_3_5() => ["--experimental-snapshot-catchup-entries=50", "--snapshot-count=500"],
-        true => ["--snapshot-catchup-entries=50", "--snapshot-count=500"],
-    }
-}
-
-pub(super) fn is_etcd(binary: &Path) -> bool {
-    binary.file_name().is_some_and(|name| name.as_encoded_bytes().starts_with(b"etcd"))
 }
 
 impl Cluster {
