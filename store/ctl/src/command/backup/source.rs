@@ -44,7 +44,8 @@ fn is_cut_off(error: &Error) -> bool {
 
 /// Whether another member may succeed where this one failed.
 fn may_succeed_elsewhere(error: &Error) -> bool {
-    let Error::Rpc(status) = error else { return matches!(error, Error::TimelineEnded) };
+    // In a mixed cluster, some endpoints run etcd.
+    let Error::Rpc(status) = error else { return matches!(error, Error::TimelineEnded | Error::NoBackups) };
     // The member may be busy sending its state to other clients, or its data may be corrupt.
     is_transient(status) || matches!(status.code(), Code::ResourceExhausted | Code::DataLoss)
 }
@@ -104,7 +105,7 @@ mod tests {
             (Status::data_loss("corrupt cluster").into(), (false, true)),
             (Status::resource_exhausted("too many requests").into(), (false, true)),
             (Status::permission_denied("permission denied").into(), (false, false)),
-            (Error::NoBackups, (false, false)),
+            (Error::NoBackups, (false, true)),
         ] {
             assert_eq!((is_cut_off(&error), may_succeed_elsewhere(&error)), expected, "{error}");
         }

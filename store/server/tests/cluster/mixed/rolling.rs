@@ -228,6 +228,34 @@ async fn one_destination_takes_backups_through_each_member_before_and_after_fina
 }
 
 #[tokio::test]
+async fn backups_skip_the_endpoints_that_run_etcd_until_all_do() {
+    let (dir, backups) = (tempfile::tempdir().unwrap(), tempfile::tempdir().unwrap());
+    let mut cluster = etcd_cluster(dir.path(), 3, &[]).await;
+    convert(&mut cluster[2]).await;
+    let destination = format!("file://{}", backups.path().display());
+    let endpoints = cluster.iter().map(Member::client_url).collect::<Vec<_>>().join(",");
+    let mut follow = tokio::process::Command::new(quorate_testkit::binary("quoratectl"));
+    follow.args(["--endpoints", &endpoints, "backup", "follow", &destination]).kill_on_drop(true);
+    let mut follow = follow.stderr(std::process::Stdio::null()).spawn().unwrap();
+    let is_stored = async |member: &Member| {
+        let revision = member.put("k", "v").await.header.unwrap().revision;
+        retry(member, async || match ctl(std::slice::from_ref(member), &format!("backup verify {destination}")) {
+            (true, output) if output.contains(&format!("revision {revision}")) => Ok(()),
+            (_, output) => Err(Status::unavailable(output)),
+        })
+        .await;
+    };
+    is_stored(&cluster[0]).await;
+    cluster[2].kill();
+    cluster[2].start();
+    is_stored(&cluster[0]).await;
+    let (succeeded, output) = ctl(&cluster, &format!("backup create {destination}"));
+    assert!(succeeded, "{output}");
+    go_back(&mut cluster[2]).await;
+    assert_eq!(tokio::time::timeout(quorate_testkit::TIMEOUT, follow.wait()).await.unwrap().unwrap().code(), Some(1));
+}
+
+#[tokio::test]
 async fn a_killed_and_reverted_member_keeps_its_acknowledged_writes_in_a_forced_new_cluster() {
     let dir = tempfile::tempdir().unwrap();
     let mut cluster = etcd_cluster(dir.path(), 2, &[]).await;

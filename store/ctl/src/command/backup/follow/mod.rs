@@ -10,6 +10,7 @@ mod legacy;
 mod status;
 mod timeline;
 
+use std::collections::BTreeSet;
 use std::pin::pin;
 use std::sync::Arc;
 use std::time::Duration;
@@ -158,6 +159,8 @@ fn is_retryable(error: &Error, has_user: bool) -> bool {
         // Authentication was disabled when the process started.
         Error::Rpc(status) if status.message() == Api::UserEmpty.message() => has_user,
         Error::Rpc(status) if status.message() == quorate_api::SEEDING => true,
+        // The connection has failed over to an etcd member of a mixed cluster.
+        Error::Rpc(status) if status.code() == Code::Unimplemented => true,
         // A restarted member no longer knows our token, and cancels the watch. If one member's data is corrupt, another
         // member may work.
         Error::Rpc(status) => {
@@ -227,9 +230,9 @@ impl Follower {
         }
     }
 
-    /// Reads the state without the keys, retrying indefinitely.
+    /// Reads the state without the keys, retrying indefinitely unless all endpoints run etcd.
     async fn state(&mut self) -> Result<State, Error> {
-        let mut has_logged_in = false;
+        let (mut has_logged_in, mut etcd_endpoints) = (false, BTreeSet::new());
         loop {
             match state_of(&self.client).await {
                 // An expired token must not interrupt a running backup.
@@ -240,6 +243,15 @@ impl Follower {
                 // The member may be busy sending its state to others.
                 Err(Error::Rpc(status)) if is_transient(&status) || status.code() == Code::ResourceExhausted => {
                     self.shared.lag().failed(FailureReason::NoAnswer, status.message());
+                    sleep(PAUSE).await;
+                    reconnect(&mut self.client, &mut self.options).await;
+                }
+                Err(error @ Error::NoBackups) => {
+                    etcd_endpoints.insert(self.client.endpoint().1.to_owned());
+                    if etcd_endpoints.len() >= self.options.endpoints.iter().collect::<BTreeSet<_>>().len() {
+                        return Err(error);
+                    }
+                    self.shared.lag().failed(report::reason(&error), &error.to_string());
                     sleep(PAUSE).await;
                     reconnect(&mut self.client, &mut self.options).await;
                 }
