@@ -56,9 +56,10 @@ impl Mix {
     pub(crate) fn omits(&self, step: &Step) -> bool {
         // Only an unknown value is written as a number.
         let is_unknown = |rest: &str| !rest.starts_with(|first: char| first.is_ascii_uppercase());
+        let line = step.to_string();
+        let panics_3_5 = line.contains("%badversion") || line.split("sort_target:").skip(1).any(is_unknown);
         match (step.name(), step.request()) {
-            // etcd 3.5 panics.
-            _ if self.calls_etcd && step.to_string().split("sort_target:").skip(1).any(is_unknown) => true,
+            _ if self.calls_etcd && panics_3_5 => true,
             ("Maintenance.Downgrade", _) => true,
             // A follower of etcd lists them in hash map order.
             ("Lease.LeaseLeases", _) => self.calls_etcd,
@@ -80,11 +81,11 @@ impl Mix {
 
 /// Waits until all members have one hash, because leases may expire and compactions may still run.
 pub(crate) async fn compare_members(session: &Session) -> Option<Difference> {
-    let deadline = Instant::now() + RESPONSE_TIMEOUT;
+    let (deadline, mut revision) = (Instant::now() + RESPONSE_TIMEOUT, 0);
     loop {
         let mut states = Vec::new();
         for member in 0..MEMBERS {
-            let hashed = call(session, member, "Maintenance.HashKV").await;
+            let hashed = call(session, member, &format!("Maintenance.HashKV revision: {revision}")).await;
             let leases = call(session, member, "Lease.LeaseLeases").await;
             let leases = leases.messages.first().and_then(|listed| listed.transcode_to().ok());
             let count = leases.map(|listed: quorate_api::etcdserverpb::LeaseLeasesResponse| listed.leases.len());
@@ -97,6 +98,8 @@ pub(crate) async fn compare_members(session: &Session) -> Option<Difference> {
             let what = "the members differ in their revision, hash or number of leases".to_owned();
             return Some(Difference { what, quorate: format!("{states:?}"), etcd: String::new() });
         }
+        // For a revision that it has compacted, etcd returns the hash of that compaction. That may be 0 or the current one, so both are tried.
+        revision = if revision == 0 { states[0].0.unwrap_or(0) } else { 0 };
         tokio::time::sleep(POLL_INTERVAL).await;
     }
 }

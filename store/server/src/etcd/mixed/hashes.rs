@@ -70,10 +70,9 @@ pub(super) enum Content {
 /// The members that are ahead or whose hashes cover the same revisions as this member's, which is among them.
 pub(super) type Comparison = BTreeMap<MemberId, Content>;
 
-/// This member's hash at a revision; 0 means the current one.
+/// This member's hash at a revision.
 pub(super) async fn own(store: &Store, revision: i64) -> Result<Hashed, ApiError> {
-    let kept = if revision > 0 { store.compaction_hashes().at(revision).await } else { None };
-    let mvcc::HashKv { hash, compact_revision, hash_revision } = match kept {
+    let mvcc::HashKv { hash, compact_revision, hash_revision } = match store.compaction_hashes().at(revision).await {
         Some(hashed) => hashed,
         None => {
             let turn = SCANS.acquire().await;
@@ -85,8 +84,7 @@ pub(super) async fn own(store: &Store, revision: i64) -> Result<Hashed, ApiError
             hashed.await.map_err(|_| ApiError::Stopped)?.map_err(|error| store.health().client_error(error))?
         }
     };
-    let current = if revision > 0 { store.status().revision } else { hash_revision };
-    Ok(Hashed { header: Header { revision: current }, hash, compact_revision, hash_revision })
+    Ok(Hashed { header: Header { revision: store.status().revision }, hash, compact_revision, hash_revision })
 }
 
 /// A hash may take minutes, so the wait ends early if the peer stops responding to other requests.
@@ -171,7 +169,7 @@ pub(super) async fn watch(store: &Store, checks: Checks) {
     let mut compared = Instant::now();
     loop {
         let compacted = store.status().compact_revision;
-        if compacted > std::mem::replace(&mut last_compacted, compacted) && due > Instant::now() {
+        if compacted > std::mem::replace(&mut last_compacted, compacted).max(0) && due > Instant::now() {
             // The peers hash a compaction while they perform it.
             tokio::time::sleep(POLL_INTERVAL).await;
             match compare_at(store, compacted).await.unwrap_or_default() {

@@ -79,6 +79,10 @@ impl Routes {
             (&Method::GET, ["members"]) => self.members(),
             (&Method::GET, ["members", "hashkv"]) => {
                 let hashes::Query { revision } = serde_json::from_slice(&content).map_err(bad_request)?;
+                if revision == 0 {
+                    // etcd's leader asks for it only after a compaction at revision 0, and would raise an alarm for the current hash.
+                    return Err(bad_request(quorate_api::Error::Compacted));
+                }
                 json(&hashes::own(&self.store, revision).await.map_err(bad_request)?)
             }
             (&Method::GET, ["downgrade", "enabled"]) => {

@@ -126,6 +126,23 @@ async fn a_quorate_leader_raises_the_alarm_of_an_etcd_that_differs_only_if_etcds
 }
 
 #[tokio::test]
+async fn etcds_periodic_check_raises_no_alarm_after_a_compaction_at_revision_0() {
+    // etcd 3.5 asks for the current revision, and so raises the alarm for its own followers too.
+    if is_3_5() {
+        return;
+    }
+    let dir = tempfile::tempdir().unwrap();
+    let mut cluster = etcd_cluster(dir.path(), 2, &["--corrupt-check-time=1s"]).await;
+    convert(&mut cluster[1]).await;
+    lead(&cluster, 0).await;
+    cluster[0].kv().compact(pb::CompactionRequest { revision: 0, physical: true }).await.unwrap();
+    let checks = || cluster[0].log().matches("finished peer corruption check").count();
+    let before = checks();
+    retry(&cluster[0], async || (checks() > before + 2).then_some(()).ok_or(Status::unavailable("no check"))).await;
+    cluster[0].put("accepted", "v").await;
+}
+
+#[tokio::test]
 async fn a_frozen_member_is_reported_without_waiting_for_its_hash() {
     let dir = tempfile::tempdir().unwrap();
     let mut cluster = etcd_cluster(dir.path(), 3, &[]).await;
