@@ -74,9 +74,18 @@ impl Mix {
     /// Whether a request is left out, given the response of the single etcd. Before 3.7, etcd's other members would apply a transaction
     /// whose range fails on its proposer.
     pub(crate) fn omits_after(&self, method: &str, outcome: &Outcome) -> bool {
-        let error = outcome.error.as_ref().map(|error| Known::from_message(&error.text));
-        self.calls_etcd && method == "KV.Txn" && matches!(error, Some(Known::Compacted | Known::FutureRev))
+        self.calls_etcd && has_failing_range(method, outcome)
     }
+}
+
+/// Whether both reject a transaction that has two errors. Before 3.7, Quorate checks its ranges before it proposes it, and so before its puts.
+pub(crate) fn is_other_error(method: &str, ours: &Outcome, theirs: &Outcome) -> bool {
+    has_failing_range(method, ours) && theirs.error.is_some() && !has_failing_range(method, theirs)
+}
+
+fn has_failing_range(method: &str, outcome: &Outcome) -> bool {
+    let error = outcome.error.as_ref().map(|error| Known::from_message(&error.text));
+    method == "KV.Txn" && matches!(error, Some(Known::Compacted | Known::FutureRev))
 }
 
 /// Waits until all members have one hash, because leases may expire and compactions may still run.

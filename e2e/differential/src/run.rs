@@ -324,6 +324,9 @@ impl Pair {
                 theirs => (ours.await, theirs),
             },
         };
+        if self.mix.is_some() && mixed::is_other_error(&method.name, &ours, &theirs) {
+            return Ok(None);
+        }
         self.learn(method, request, &to_theirs, &ours, &theirs);
         let mut used = Used::new();
         self.facts.view(&self.theirs).outcome(&mut theirs, &mut used);
