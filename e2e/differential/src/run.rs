@@ -70,6 +70,7 @@ pub async fn play(programs: &Programs, setting: &Setting, steps: &[Step]) -> Res
         ours: ours?,
         theirs: theirs?,
         mix: programs.mix.clone(),
+        has_omitted_txn: false,
         facts: Facts::new(setting.members > 1),
         watching: Watching::default(),
         coverage: Coverage::default(),
@@ -101,6 +102,8 @@ struct Pair {
     ours: Session,
     theirs: Session,
     mix: Option<Mix>,
+    /// Only the single etcd has a failed transaction in its log. Before 3.7, it may apply that after a restart.
+    has_omitted_txn: bool,
     facts: Facts,
     watching: Watching,
     coverage: Coverage,
@@ -119,7 +122,7 @@ impl Pair {
         {
             return Ok(Some(difference));
         }
-        if self.mix.as_ref().is_some_and(|mix| mix.omits(step)) {
+        if self.mix.as_ref().is_some_and(|mix| mix.omits(step)) || (self.has_omitted_txn && step.act == Act::Restart) {
             return Ok(None);
         }
         let kept_back = match self.kept_back(step) {
@@ -320,7 +323,10 @@ impl Pair {
         let (mut ours, mut theirs) = match &self.mix {
             None => tokio::join!(ours, theirs),
             Some(mix) => match theirs.await {
-                theirs if mix.omits_after(&method.name, &theirs) => return Ok(None),
+                theirs if mix.omits_after(&method.name, &theirs) => {
+                    self.has_omitted_txn = true;
+                    return Ok(None);
+                }
                 theirs => (ours.await, theirs),
             },
         };
