@@ -61,6 +61,8 @@ impl Mix {
         match (step.name(), step.request()) {
             _ if self.calls_etcd && panics_3_5 => true,
             ("Maintenance.Downgrade", _) => true,
+            // With two types of alarms, etcd 3.5 enforces only the last, until it restarts.
+            ("Maintenance.Alarm", _) => self.etcd.ends_with("etcd-3.5") && line.contains("CORRUPT"),
             // A follower of etcd lists them in hash map order.
             ("Lease.LeaseLeases", _) => self.calls_etcd,
             ("KV.Txn", Some(request)) => request.transcode_to().is_ok_and(|txn| {
