@@ -80,9 +80,9 @@ impl Mix {
     }
 }
 
-/// Whether both reject a transaction that has two errors. Before 3.7, Quorate checks its ranges before it proposes it, and so before its puts.
+/// Whether both reject a transaction that has two errors. Before 3.7, Quorate checks its top-level ranges first, before it proposes it.
 pub(crate) fn is_other_error(method: &str, ours: &Outcome, theirs: &Outcome) -> bool {
-    has_failing_range(method, ours) && theirs.error.is_some() && !has_failing_range(method, theirs)
+    has_failing_range(method, ours) && theirs.error.is_some() && ours != theirs
 }
 
 fn has_failing_range(method: &str, outcome: &Outcome) -> bool {
