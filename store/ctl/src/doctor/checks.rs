@@ -2,16 +2,14 @@
 
 use std::collections::BTreeSet;
 
-use quorate_api::admin::MigrationStatus;
-use quorate_api::admin::migration_member::Hash;
 use quorate_api::etcdserverpb::{Member, StatusResponse};
 use quorate_api::slow_member::advice;
 
 use super::metrics::{Metrics, label};
+use super::mixed;
 use super::probe::{Probe, Responses, SELF_REPAIR, Silence, members};
 use super::report::Report;
 use super::report::Severity::{Error, Note, Warning};
-use crate::render::migration;
 
 /// etcd rejects proposals when a member's applied index is this far behind its commit index.
 const LAG_ENTRIES_MAX: u64 = 5_000;
@@ -66,31 +64,7 @@ pub(super) fn run(probes: &[Probe], now: f64, report: &mut Report) {
     }
     agreement(&responding().map(|one| &one.status).collect::<Vec<_>>(), report);
     membership(members, probes, report);
-    // Each Quorate member has its own last comparison.
-    if let Some(status) = responding().filter_map(|one| one.migration.as_ref()).max_by_key(|status| status.revision) {
-        mixed(status, report);
-    }
-}
-
-fn mixed(status: &MigrationStatus, report: &mut Report) {
-    let runs: Vec<String> =
-        status.members.iter().map(|member| format!("{} runs {}", member.name, migration::server(member))).collect();
-    let finding = format!("the cluster is mixed, so self-repair and other features are off: {}", runs.join(", "));
-    report.add(Note, "migration", finding, status.remaining.first().map_or(migration::FINALIZE, String::as_str));
-    let names = |hash: Hash| {
-        let members = status.members.iter().filter(|member| member.hash() == hash);
-        members.map(|member| &*member.name).collect::<Vec<_>>().join(", ")
-    };
-    let (equal, different) = (names(Hash::Equal), names(Hash::Different));
-    let last = format!("in the last comparison, at revision {}", status.revision);
-    if !different.is_empty() {
-        let remedy =
-            "run `quoratectl migrate check` while all members run, and replace those that differ from the majority";
-        report.add(Error, "hashes", format!("the hashes of {different} differed from those of {equal} {last}"), remedy);
-    } else if status.members.iter().filter(|member| member.hash() == Hash::Equal).count() > 1 {
-        let remedy = "it may be an hour old: `quoratectl migrate check` compares the current data";
-        report.add(Note, "hashes", format!("the hashes of {equal} were equal {last}"), remedy);
-    }
+    mixed::check(&responding().filter_map(|one| one.migration.as_ref()).collect::<Vec<_>>(), report);
 }
 
 fn status(name: &str, Responses { status, read, .. }: &Responses, committed: u64, report: &mut Report) {

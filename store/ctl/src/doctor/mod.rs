@@ -3,6 +3,7 @@
 
 mod checks;
 pub(crate) mod metrics;
+mod mixed;
 mod probe;
 mod report;
 
