@@ -3,10 +3,13 @@
 //! The clients call only one kind of member, because older releases of etcd respond differently in places. The other kind applies the
 //! same log, so all members must have one hash at the end.
 
+use std::ops::RangeInclusive;
 use std::time::{Duration, Instant};
 
 use prost_reflect::DynamicMessage;
 use quorate_api::Error as Known;
+use quorate_api::etcdserverpb::request_op::Request as Op;
+use quorate_api::etcdserverpb::{RequestOp, TxnRequest};
 
 use crate::Error;
 use crate::outcome::{Difference, Outcome};
@@ -76,18 +79,33 @@ impl Mix {
     /// Whether a request is left out, given the response of the single etcd. Before 3.7, etcd's other members would apply a transaction
     /// whose range fails on its proposer.
     pub(crate) fn omits_after(&self, method: &str, outcome: &Outcome) -> bool {
-        self.calls_etcd && has_failing_range(method, outcome)
+        self.calls_etcd && self.range_error(method, outcome).is_some()
     }
-}
 
-/// Whether both reject a transaction that has two errors. Before 3.7, Quorate checks its top-level ranges first, before it proposes it.
-pub(crate) fn is_other_error(method: &str, ours: &Outcome, theirs: &Outcome) -> bool {
-    has_failing_range(method, ours) && theirs.error.is_some() && ours != theirs
-}
+    /// Whether Quorate reports the other error of a transaction that has two. Before 3.7, it checks the top-level ranges first, before it
+    /// proposes the transaction. `readable` is the revisions that a range can read.
+    pub(crate) fn is_other_error(
+        &self,
+        (method, request): (&str, &DynamicMessage),
+        readable: &RangeInclusive<i64>,
+        (ours, theirs): (&Outcome, &Outcome),
+    ) -> bool {
+        let Some(error) = self.range_error(method, ours) else { return false };
+        let Ok(txn) = request.transcode_to::<TxnRequest>() else { return false };
+        let fails_with_it = |op: &RequestOp| match &op.request {
+            Some(Op::RequestRange(range)) if error == Known::FutureRev => range.revision > *readable.end(),
+            Some(Op::RequestRange(range)) => (1..*readable.start()).contains(&range.revision),
+            _ => false,
+        };
+        theirs.error.is_some() && ours != theirs && txn.success.iter().chain(&txn.failure).any(fails_with_it)
+    }
 
-fn has_failing_range(method: &str, outcome: &Outcome) -> bool {
-    let error = outcome.error.as_ref().map(|error| Known::from_message(&error.text));
-    method == "KV.Txn" && matches!(error, Some(Known::Compacted | Known::FutureRev))
+    /// The error of a range in a transaction, in the releases in which only the proposer checks it.
+    fn range_error(&self, method: &str, outcome: &Outcome) -> Option<Known> {
+        let is_before_3_7 = ["etcd-3.5", "etcd-3.6"].iter().any(|name| self.etcd.ends_with(name));
+        let error = Known::from_message(&outcome.error.as_ref()?.text);
+        (is_before_3_7 && method == "KV.Txn" && matches!(error, Known::Compacted | Known::FutureRev)).then_some(error)
+    }
 }
 
 /// Waits until all members have one hash, because leases may expire and compactions may still run.

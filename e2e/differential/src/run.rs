@@ -330,7 +330,12 @@ impl Pair {
                 theirs => (ours.await, theirs),
             },
         };
-        if self.mix.is_some() && mixed::is_other_error(&method.name, &ours, &theirs) {
+        let readable = self.facts.compacted..=self.facts.now;
+        if self
+            .mix
+            .as_ref()
+            .is_some_and(|mix| mix.is_other_error((&method.name, &to_ours), &readable, (&ours, &theirs)))
+        {
             return Ok(None);
         }
         self.learn(method, request, &to_theirs, &ours, &theirs);
