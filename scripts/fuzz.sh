@@ -9,7 +9,7 @@ here=$(cd "$(dirname "$0")" && pwd)
 "$here/cargo" build --workspace --bin quorate-fuzz
 # The wrapper gives workspace crates the counters that libFuzzer steers by; crates from the registry are those of the tests. All
 # assertions and overflow checks stay in, and the optimizer makes up for them.
-RUSTC_WORKSPACE_WRAPPER="$here/fuzz-rustc" CARGO_PROFILE_DEV_OPT_LEVEL=2 \
+RUSTC_WORKSPACE_WRAPPER="$here/fuzz-rustc" \
   "$here/cargo" build --workspace --features quorate-fuzz/libfuzzer --bin quorate-fuzz-target
 built="$CARGO_TARGET_DIR/debug"
 arguments=(--fuzzer "$built/quorate-fuzz-target" --work "$QUORATE_CACHE/fuzz" --seconds "${DURATION:-60}")
