@@ -62,6 +62,10 @@ impl CurrentEndpoint {
         let last = self.last.load(Ordering::Relaxed);
         (last, self.targets[last].name())
     }
+
+    pub(crate) fn names(&self) -> impl Iterator<Item = &str> {
+        self.targets.iter().map(Target::name)
+    }
 }
 
 impl Connector {

@@ -233,6 +233,11 @@ impl Client {
         self.current_endpoint.endpoint()
     }
 
+    /// The names of all endpoints, as [`Client::endpoint`] reports them.
+    pub(crate) fn endpoint_names(&self) -> impl Iterator<Item = &str> {
+        self.current_endpoint.names()
+    }
+
     /// Connects, retrying all endpoints until `deadline`. `failed` is called after each unsuccessful pass.
     pub async fn connect_until(
         options: &Options,

@@ -233,7 +233,9 @@ async fn backups_skip_the_endpoints_that_run_etcd_until_all_do() {
     let mut cluster = etcd_cluster(dir.path(), 3, &[]).await;
     convert(&mut cluster[2]).await;
     let destination = format!("file://{}", backups.path().display());
-    let endpoints = cluster.iter().map(Member::client_url).collect::<Vec<_>>().join(",");
+    let urls = cluster.iter().map(Member::client_url).collect::<Vec<_>>().join(",");
+    // Each endpoint is listed in two spellings.
+    let endpoints = format!("{urls},{}", urls.replace("http://", ""));
     let mut follow = tokio::process::Command::new(quorate_testkit::binary("quoratectl"));
     follow.args(["--endpoints", &endpoints, "backup", "follow", &destination]).kill_on_drop(true);
     let mut follow = follow.stderr(std::process::Stdio::null()).spawn().unwrap();

@@ -234,29 +234,29 @@ impl Follower {
     async fn state(&mut self) -> Result<State, Error> {
         let (mut has_logged_in, mut etcd_endpoints) = (false, BTreeSet::new());
         loop {
-            match state_of(&self.client).await {
+            let (reason, message) = match state_of(&self.client).await {
                 // An expired token must not interrupt a running backup.
                 Err(Error::Rpc(status)) if status.code() == Code::Unauthenticated && !has_logged_in => {
                     has_logged_in = true;
                     self.log_in().await?;
+                    continue;
                 }
                 // The member may be busy sending its state to others.
                 Err(Error::Rpc(status)) if is_transient(&status) || status.code() == Code::ResourceExhausted => {
-                    self.shared.lag().failed(FailureReason::NoAnswer, status.message());
-                    sleep(PAUSE).await;
-                    reconnect(&mut self.client, &mut self.options).await;
+                    (FailureReason::NoAnswer, status.message().to_owned())
                 }
                 Err(error @ Error::NoBackups) => {
                     etcd_endpoints.insert(self.client.endpoint().1.to_owned());
-                    if etcd_endpoints.len() >= self.options.endpoints.iter().collect::<BTreeSet<_>>().len() {
+                    if self.client.endpoint_names().all(|name| etcd_endpoints.contains(name)) {
                         return Err(error);
                     }
-                    self.shared.lag().failed(report::reason(&error), &error.to_string());
-                    sleep(PAUSE).await;
-                    reconnect(&mut self.client, &mut self.options).await;
+                    (report::reason(&error), error.to_string())
                 }
                 done => return done,
-            }
+            };
+            self.shared.lag().failed(reason, &message);
+            sleep(PAUSE).await;
+            reconnect(&mut self.client, &mut self.options).await;
         }
     }
 
