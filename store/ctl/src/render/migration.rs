@@ -64,6 +64,7 @@ impl Render for MigrationStatus {
             .always("is_mixed", self.is_mixed)
             .text("cluster_version", &self.cluster_version)
             .always("revision", self.revision)
+            .always("has_corrupt_alarm", self.has_corrupt_alarm)
             .list("members", self.members.iter().map(member))
             .list("remaining", self.remaining.iter().map(|step| json::string(step)))
             .finish()

@@ -13,7 +13,6 @@ use super::SourceError;
 use super::error::Error;
 use super::leader::{Leader, blocking};
 use super::session::Session;
-use crate::etcd::snapshot::buckets::UNATTACHED_KEY;
 use crate::etcd::snapshot::import::{self, Buckets, Source as _};
 use crate::etcd::snapshot::source;
 
@@ -73,7 +72,7 @@ impl Snapshot {
     }
 
     pub fn is_unattached(&self) -> Result<bool, Error> {
-        Ok(self.buckets()?.value("meta", UNATTACHED_KEY)?.is_some())
+        Ok(self.buckets()?.is_unattached()?)
     }
 
     fn values(&self, bucket: &'static str) -> Result<Vec<Bytes>, Error> {

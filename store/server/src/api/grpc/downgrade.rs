@@ -35,7 +35,7 @@ async fn execute(store: &Store, call: &Call, request: pb::DowngradeRequest) -> R
         Ok(DowngradeAction::Cancel) => {
             store.reader(call).linearizable().await?;
             let status = store.status();
-            if status.etcd.as_ref().is_some_and(|etcd| !etcd.downgrade_target.is_empty()) {
+            if status.mixed_downgrade_target().is_some() {
                 return Err(Error::Unmapped(ETCDS_DOWNGRADE.to_owned()));
             } else if status.is_downgrading() {
                 downgrade::cancel(store, call).await?;

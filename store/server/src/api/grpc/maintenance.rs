@@ -58,7 +58,7 @@ fn downgrade_info(status: &crate::state::store::Status) -> pb::DowngradeInfo {
         }
         // In a mixed cluster, an etcd member may have enabled it.
         _ => {
-            let target_version = status.etcd.as_ref().map(|etcd| etcd.downgrade_target.clone()).unwrap_or_default();
+            let target_version = status.mixed_downgrade_target().unwrap_or_default().to_owned();
             pb::DowngradeInfo { enabled: !target_version.is_empty(), target_version }
         }
     }

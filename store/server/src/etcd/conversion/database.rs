@@ -11,7 +11,6 @@ use quorate_core::membership::{Member, Membership};
 use quorate_etcd::formats::{DowngradeJson, MemberJson, member_id};
 
 use super::error::Error;
-use crate::etcd::snapshot::buckets::UNATTACHED_KEY;
 use crate::etcd::snapshot::import::{self, Buckets, Source};
 use crate::etcd::snapshot::source;
 
@@ -41,7 +40,7 @@ impl Database {
         };
         let (applied, term) = (number("consistent_index")?, number("term")?);
         let owns_members = buckets.value("meta", "storageVersion")?.is_some();
-        let is_unattached = buckets.value("meta", UNATTACHED_KEY)?.is_some();
+        let is_unattached = buckets.is_unattached()?;
         Ok(Database { path: path.to_owned(), file, applied, term, owns_members, is_unattached })
     }
 

@@ -73,16 +73,12 @@ pub(crate) async fn status(store: &Store, compares_hashes: bool) -> MigrationSta
     let unreachable = join_all(others.map(|member| store.peers().ensure_reachable(member))).await;
     let this = members.iter().find(|member| member.id == store.identity().member_id).map_or("", |member| &member.name);
     let local = store.status();
-    let missing_hash = match local.revision == local.compact_revision {
-        // A member with the alarm serves no hash.
-        _ if !compares_hashes || local.alarms.is_raised(AlarmType::Corrupt) => None,
-        // As in etcd, a member reports the hash of the compaction for that revision until it restarts.
-        true => Some("the current revision is compacted, so write any key"),
-        false => Some("wait until it has caught up, or else run the check through it"),
-    };
+    let has_corrupt_alarm = local.alarms.is_raised(AlarmType::Corrupt);
+    // A member with the alarm serves no hash.
+    let missing_hash = (compares_hashes && !has_corrupt_alarm).then(|| missing_hash_remedy(&local));
     let steps = members.iter().filter_map(|member| remaining_step(member, this, missing_hash));
     let remedy = if standby::fence(&local.alarms, &membership).is_some() { FENCED } else { CORRUPT };
-    let alarm = local.alarms.is_raised(AlarmType::Corrupt).then(|| remedy.to_owned());
+    let alarm = has_corrupt_alarm.then(|| remedy.to_owned());
     let obstacles = [alarm, version_change(&members, &local), ensure_no_v2_data(store).err()];
     let remaining =
         obstacles.into_iter().flatten().chain(steps).chain(unreachable.into_iter().filter_map(Result::err)).collect();
@@ -92,6 +88,16 @@ pub(crate) async fn status(store: &Store, compares_hashes: bool) -> MigrationSta
         members,
         revision,
         remaining,
+        has_corrupt_alarm,
+    }
+}
+
+fn missing_hash_remedy(status: &Status) -> &'static str {
+    if status.revision == status.compact_revision {
+        // As in etcd, a member reports the hash of the compaction for that revision until it restarts.
+        "the current revision is compacted, so write any key"
+    } else {
+        "wait until it has caught up, or else run the check through it"
     }
 }
 
@@ -115,15 +121,15 @@ async fn describe(store: &Store, member: &Member) -> MigrationMember {
 fn version_change(members: &[MigrationMember], status: &Status) -> Option<String> {
     let cluster = version::minor(status.cluster_version());
     let differs = |member: &&MigrationMember| !["", cluster].contains(&version::minor(&member.etcd_version));
-    let change = match status.etcd.as_ref().map_or("", |etcd| &etcd.downgrade_target) {
-        "" => {
+    let change = match status.mixed_downgrade_target() {
+        None => {
             let MigrationMember { name, etcd_version, .. } = members.iter().find(differs)?;
             format!(
                 "{name} runs etcd {etcd_version} in a cluster of version {cluster}. After a canceled downgrade, transfer leadership to an etcd \
                  member. Otherwise undo the upgrade"
             )
         }
-        target => format!("etcd is being downgraded to {target}: cancel that through an etcd leader"),
+        Some(target) => format!("etcd is being downgraded to {target}: cancel that through an etcd leader"),
     };
     Some(format!("{change}, or revert the Quorate members to etcd until it has ended"))
 }

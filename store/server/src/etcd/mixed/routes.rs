@@ -85,9 +85,7 @@ impl Routes {
                 }
                 json(&hashes::own(&self.store, revision).await.map_err(bad_request)?)
             }
-            (&Method::GET, ["downgrade", "enabled"]) => {
-                json(&status.etcd.as_ref().is_some_and(|etcd| !etcd.downgrade_target.is_empty()))
-            }
+            (&Method::GET, ["downgrade", "enabled"]) => json(&status.mixed_downgrade_target().is_some()),
             (&Method::POST, ["quorate", "promise", rest @ ..]) if self.identity.is_receiver(&request.headers) => {
                 let mode = if rest.is_empty() { Promise::Store } else { Promise::Check };
                 self.store.peers().promise(mode).await.map(|()| Vec::new()).map_err(unavailable)

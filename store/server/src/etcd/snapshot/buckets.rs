@@ -38,7 +38,7 @@ impl From<membership::RowError> for Error {
 }
 
 /// The row of `meta` that marks a mixed cluster as unattached. etcd ignores it, and keeps it in its snapshots.
-pub(crate) const UNATTACHED_KEY: &str = "quorateUnattached";
+pub(super) const UNATTACHED_KEY: &str = "quorateUnattached";
 
 /// The versions in a file.
 #[derive(Clone, Copy)]

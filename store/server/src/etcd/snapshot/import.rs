@@ -132,6 +132,11 @@ impl<'s> Buckets<'s> {
         let bucket = self.buckets.get(name.as_bytes()).ok_or(Error::BucketMissing(name))?;
         Ok(self.source.rows(bucket)?)
     }
+
+    /// Whether the file comes from a copy of a mixed cluster, which must fence no other cluster.
+    pub(crate) fn is_unattached(&self) -> Result<bool, Error> {
+        Ok(self.value("meta", super::buckets::UNATTACHED_KEY)?.is_some())
+    }
 }
 
 impl Source for Buckets<'_> {

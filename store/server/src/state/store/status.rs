@@ -118,6 +118,11 @@ impl Status {
         self.etcd.as_ref().map(|etcd| &*etcd.cluster_version).filter(|version| !version.is_empty())
     }
 
+    /// The target of a downgrade that an etcd member of a mixed cluster has enabled.
+    pub(crate) fn mixed_downgrade_target(&self) -> Option<&str> {
+        self.etcd.as_ref().map(|etcd| &*etcd.downgrade_target).filter(|target| !target.is_empty())
+    }
+
     /// The highest feature level that this member can use, or the current level while a downgrade is enabled.
     pub fn known_feature_level(&self) -> u32 {
         if self.is_downgrading() { self.feature_level } else { feature::KNOWN }

@@ -122,7 +122,9 @@ async fn a_quorate_leader_raises_the_alarm_of_an_etcd_that_differs_only_if_etcds
     });
     assert_eq!(alarms.await, [pb::AlarmMember { member_id, alarm: pb::AlarmType::Corrupt.into() }]);
     let status = MigrationClient::new(cluster[0].channel()).status(MigrationStatusRequest::default()).await.unwrap();
-    assert!(status.get_ref().remaining[0].contains("CORRUPT alarm"), "{status:?}");
+    assert!(status.get_ref().has_corrupt_alarm, "{status:?}");
+    let (succeeded, output) = ctl(&cluster[..1], "migrate check");
+    assert!(!succeeded && output.contains("a CORRUPT alarm is raised"), "{output}");
 }
 
 #[tokio::test]
