@@ -92,7 +92,7 @@ pub(super) async fn finalize(context: &Context) -> Result<(), Error> {
     context.print(&finalized)
 }
 
-/// Fails after the report if the cluster cannot be a source, or if a mixed cluster has members that differ or a CORRUPT alarm.
+/// Fails after the report if the cluster cannot be a source, or if a mixed cluster has no quorum, members that differ, or a CORRUPT alarm.
 pub async fn check(context: &Context) -> Result<(), Error> {
     let quorate = find_quorate(context).await;
     if let Some((member, MigrationStatus { is_mixed: true, .. })) = quorate {
@@ -154,7 +154,7 @@ async fn check_mixed(context: &Context, member: Failover) -> Result<(), Error> {
         status.remaining.splice(0..0, served.map(step));
     }
     context.print(&status)?;
-    if is_equal && !status.has_corrupt_alarm { Ok(()) } else { Err(Error::Reported) }
+    if is_equal && status.revision > 0 && !status.has_corrupt_alarm { Ok(()) } else { Err(Error::Reported) }
 }
 
 /// Finds what HashKV misses: a member that has skipped the newest write, or a change of the users. AuthStatus is linearizable, so each

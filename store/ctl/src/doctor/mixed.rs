@@ -35,6 +35,8 @@ pub(super) fn check(statuses: &[&MigrationStatus], report: &mut Report) {
         report.add(Error, "hashes", finding, remedy);
     } else if equal.len() > 1 {
         let remedy = "it may be an hour old: `quoratectl migrate check` compares the current data";
+        let missing = names(status, Hash::Unknown);
+        let last = if missing.is_empty() { last } else { format!("{last}, which lacked {}", missing.join(", ")) };
         report.add(Note, "hashes", format!("the hashes of {} were equal {last}", equal.join(", ")), remedy);
     }
 }
@@ -83,5 +85,10 @@ mod tests {
             finding([found, (9, [Equal; 3])]),
             "the hashes of m1, m2, m3 were equal in the last comparison, at revision 9"
         );
+    }
+
+    #[test]
+    fn equal_hashes_are_reported_with_the_members_that_were_not_compared() {
+        assert!(finding([(5, [Unknown, Equal, Equal]); 2]).ends_with("at revision 5, which lacked m1"));
     }
 }

@@ -53,9 +53,9 @@ pub(crate) async fn status(store: &Store, compares_hashes: bool) -> MigrationSta
     if !store.peers().is_mixed() {
         return MigrationStatus::default();
     }
-    let is_outdated = compares_hashes && hashes::compare(store).await.is_err();
+    let failure = if compares_hashes { hashes::compare(store).await.err() } else { None };
     let (revision, are_equal) =
-        if is_outdated { Default::default() } else { (**store.peers().compared_hashes().load()).clone() };
+        if failure.is_some() { Default::default() } else { (**store.peers().compared_hashes().load()).clone() };
     let membership = store.membership();
     let mut members = join_all(membership.members().map(|member| describe(store, member))).await;
     for member in &mut members {
@@ -75,11 +75,13 @@ pub(crate) async fn status(store: &Store, compares_hashes: bool) -> MigrationSta
     let local = store.status();
     let has_corrupt_alarm = local.alarms.is_raised(AlarmType::Corrupt);
     // A member with the alarm serves no hash.
-    let missing_hash = (compares_hashes && !has_corrupt_alarm).then(|| missing_hash_remedy(&local));
+    let missing_hash =
+        (compares_hashes && failure.is_none() && !has_corrupt_alarm).then(|| missing_hash_remedy(&local));
     let steps = members.iter().filter_map(|member| remaining_step(member, this, missing_hash));
     let remedy = if standby::fence(&local.alarms, &membership).is_some() { FENCED } else { CORRUPT };
     let alarm = has_corrupt_alarm.then(|| remedy.to_owned());
-    let obstacles = [alarm, version_change(&members, &local), ensure_no_v2_data(store).err()];
+    let failure = failure.map(|error| format!("no hashes were compared ({error}): start a majority of the members"));
+    let obstacles = [alarm.or(failure), version_change(&members, &local), ensure_no_v2_data(store).err()];
     let remaining =
         obstacles.into_iter().flatten().chain(steps).chain(unreachable.into_iter().filter_map(Result::err)).collect();
     MigrationStatus {

@@ -1,4 +1,5 @@
-//! Compares this member's HashKV with those of the others: after its start, after each compaction, and otherwise hourly.
+//! Compares this member's HashKV with those of the others: after its start, after each compaction, when a member returns that missed
+//! the last comparison, and otherwise hourly.
 //!
 //! Every member hashes a compaction anyway, so that comparison costs nothing. A difference there is confirmed on the current data. If a
 //! majority of the voters then agrees against this member, it stops. An alarm would stop the writes of all, so it raises one only where
@@ -124,9 +125,10 @@ async fn compare_at(store: &Store, revision: i64) -> Result<Comparison, ApiError
     let newest = store.status().revision;
     let content = |(id, other): (MemberId, Hashed)| match other.header.revision > newest {
         true => Some((id, Content::Ahead)),
-        // After a compaction at revision 0, etcd may hash nothing.
-        false => (other.compact_revision == own.compact_revision && own.compact_revision != 0)
-            .then_some((id, Content::Hash(other.hash))),
+        // A compaction at revision 0 changes no hash, and a restarted etcd forgets it.
+        false => {
+            (other.compact_revision.max(0) == own.compact_revision.max(0)).then_some((id, Content::Hash(other.hash)))
+        }
     };
     Ok(others.into_iter().flatten().filter_map(content).chain([(this, Content::Hash(own.hash))]).collect())
 }
@@ -166,8 +168,13 @@ pub(super) async fn watch(store: &Store, checks: Checks) {
     store.health().until(|state| !state.joining).await;
     // When the next comparison is due, and the compact revision at the last one.
     let (mut due, mut last_compacted) = (Instant::now(), store.status().compact_revision);
-    let mut compared = Instant::now();
+    let (mut compared, mut missed) = (Instant::now(), Vec::new());
     loop {
+        // A member first needs time to catch up.
+        let has_returned = |(id, uptime): (MemberId, Duration)| missed.contains(&id) && uptime >= POLL_INTERVAL;
+        if store.peers().connected().into_iter().any(has_returned) {
+            due = Instant::now();
+        }
         let compacted = store.status().compact_revision;
         if compacted > std::mem::replace(&mut last_compacted, compacted).max(0) && due > Instant::now() {
             // The peers hash a compaction while they perform it.
@@ -178,10 +185,12 @@ pub(super) async fn watch(store: &Store, checks: Checks) {
                 _ => {}
             }
         }
-        if (due <= Instant::now() || (store.is_leader() && compared.elapsed() >= checks.leaders_interval))
+        let began = Instant::now();
+        if (due <= began || (store.is_leader() && compared.elapsed() >= checks.leaders_interval))
             && let Ok((revision, comparison)) = compare(store).await
         {
             compared = Instant::now();
+            missed = absent_members(store, &comparison, began.elapsed());
             let is_undecided =
                 differs(&comparison) && store.membership().voter_ids().any(|id| !comparison.contains_key(&id));
             due = Instant::now() + if is_undecided { UNDECIDED_INTERVAL } else { COMPARISON_INTERVAL_MAX };
@@ -192,6 +201,18 @@ pub(super) async fn watch(store: &Store, checks: Checks) {
         }
         tokio::time::sleep(POLL_INTERVAL).await;
     }
+}
+
+/// The members that a comparison of this duration lacks because they were down, or had just connected.
+fn absent_members(store: &Store, comparison: &Comparison, duration: Duration) -> Vec<MemberId> {
+    let connected = store.peers().connected();
+    let was_absent = |id: &MemberId| connected.get(id).is_none_or(|uptime| *uptime < duration + POLL_INTERVAL);
+    store
+        .membership()
+        .members()
+        .map(|member| member.id)
+        .filter(|id| !comparison.contains_key(id) && was_absent(id))
+        .collect()
 }
 
 fn differs(comparison: &Comparison) -> bool {

@@ -145,6 +145,31 @@ async fn etcds_periodic_check_raises_no_alarm_after_a_compaction_at_revision_0()
 }
 
 #[tokio::test]
+async fn a_member_that_missed_a_comparison_is_compared_when_it_returns_even_after_a_compaction_at_revision_0() {
+    let dir = tempfile::tempdir().unwrap();
+    let mut cluster = etcd_cluster(dir.path(), 3, &["--backend-batch-limit=1"]).await;
+    cluster[2].kv().compact(pb::CompactionRequest { revision: 0, physical: true }).await.unwrap();
+    cluster[2].put("key", "original value").await;
+    convert(&mut cluster[0]).await;
+    cluster[2].terminate();
+    corrupt(&cluster[2], b"original value", b"Original value");
+    let compared = |member: &Member| member.log().matches("equal this member's").count();
+    cluster[0].kill();
+    let before = compared(&cluster[0]);
+    cluster[0].start();
+    retry(&cluster[0], async || {
+        (compared(&cluster[0]) > before).then_some(()).ok_or(Status::unavailable("no comparison"))
+    })
+    .await;
+    start_etcd(&mut cluster[2], &[]);
+    cluster[0].until_logged("differs from this member's").await;
+
+    cluster[1..].iter_mut().for_each(Member::kill);
+    let (succeeded, output) = ctl(&cluster[..1], "migrate check");
+    assert!(!succeeded && output.contains("start a majority of the members"), "{output}");
+}
+
+#[tokio::test]
 async fn a_frozen_member_is_reported_without_waiting_for_its_hash() {
     let dir = tempfile::tempdir().unwrap();
     let mut cluster = etcd_cluster(dir.path(), 3, &[]).await;
