@@ -230,3 +230,45 @@ impl Peers {
         }
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::peer::inbox::Inbox;
+
+    /// Connects as soon as it learns of member 2.
+    struct Immediate(Peers);
+
+    impl EtcdTransport for Immediate {
+        fn set_members(&self, _: &Membership) {
+            self.0.links().update_known(2, |link| link.connected_since = Some(std::time::Instant::now()));
+        }
+        fn send(&self, _: Message) {}
+        fn send_snapshot(&self, _: Message, _: Arc<Outgoing>) -> BoxFuture<'_, io::Result<u64>> {
+            unreachable!()
+        }
+        fn request(&self, _: MemberId, _: Request<Bytes>) -> BoxFuture<'_, io::Result<Response<Bytes>>> {
+            unreachable!()
+        }
+        fn serve(&self, _: Stream) -> BoxFuture<'_, ()> {
+            unreachable!()
+        }
+        fn promise(&self, _: Promise) -> BoxFuture<'_, Result<(), String>> {
+            unreachable!()
+        }
+        fn close(&self) {}
+    }
+
+    #[tokio::test]
+    async fn a_connection_that_is_made_immediately_is_reported() {
+        let membership = Membership::seeded([1, 2].map(|id| Member {
+            id,
+            peer_urls: vec![format!("http://m{id}")],
+            ..Default::default()
+        }));
+        let peers = crate::peer::tests::peers(1, &membership, Inbox::default());
+        peers.0.mode.is_mixed.store(true, Ordering::Release);
+        peers.set_etcd_transport(Some(Box::new(Immediate(peers.clone()))));
+        assert!(peers.connected().contains_key(&2));
+    }
+}

@@ -267,8 +267,9 @@ impl Peers {
         let reached = if has_stopped { BTreeSet::new() } else { reach.ids(this, &membership) };
         let is_mixed = self.is_mixed();
         if let Some(transport) = self.etcd_transport().filter(|_| is_mixed) {
-            transport.set_members(&membership);
+            // The transport reports a connection only once, and may do so immediately.
             reached.iter().for_each(|id| self.0.links.update(*id, |_| {}));
+            transport.set_members(&membership);
         }
         peers.retain(|id, _| reached.contains(id));
         for &id in reached.iter().filter(|_| !is_mixed) {
