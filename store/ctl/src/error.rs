@@ -194,7 +194,9 @@ pub enum Error {
     CorruptSnapshot(String),
     #[error("the snapshot {0} in etcd's format was stored, but is missing: run `backup create --etcd-snapshot`")]
     MissingSnapshot(String),
-    #[error("this server does not support `backup`: use `quoratectl snapshot save`, which works with any etcd")]
+    #[error(
+        "the endpoints that respond do not support `backup`: start or list a member that runs Quorate, or use `quoratectl snapshot save`, which works with any etcd"
+    )]
     NoBackups,
     /// The cluster's response to a user without the root role, or to an unauthenticated client.
     #[error(

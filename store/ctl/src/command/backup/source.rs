@@ -73,9 +73,12 @@ impl Source {
         if self.attempts >= self.attempts_max {
             return Err(self.final_error(error));
         }
-        eprintln!("Retrying with the next endpoint: {error}");
+        let (failed, name) = self.client.endpoint();
+        match error {
+            Error::NoBackups => eprintln!("Skipping {name}, which does not support `backup`"),
+            _ => eprintln!("Retrying with the next endpoint: {error}"),
+        }
         sleep(PAUSE).await;
-        let (failed, _) = self.client.endpoint();
         self.options.endpoints.rotate_left(failed + 1);
         match connect(&self.options, Instant::now() + self.timeout).await {
             Ok(client) => self.client = client,
