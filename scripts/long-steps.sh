@@ -15,6 +15,7 @@ MAIN=one_member_is_founded,one_member_grows_to_three
 steps() {
   step sim-three              simulator            scripts/sim.sh --seeds 3000
   step sim-five               simulator            scripts/sim.sh --seeds 500 --members 5
+  step sim-distant            simulator            scripts/sim.sh --seeds 2000 --distance-ms 30
   step sim-standby            simulator            scripts/sim.sh --seeds 1000 --standby
   step sim-group              simulator            scripts/sim.sh --seeds 20000 --group
   step backup-model-1         ""                   long_test --test model
@@ -30,6 +31,7 @@ steps() {
   step storage-faults-3       servers              long_test --test cluster -- self_repair::matrix
   step storage-faults-4       servers              long_test --test cluster -- self_repair::matrix
   step chaos                  servers              long_test --test chaos -- members_restarted five_members_keep_every_promise
+  step chaos-distant          servers              chaos_run --seconds=900 --distance-ms=100
   step standby-chaos-1        servers              long_test --test cluster -- standby::chaos
   step standby-chaos-2        servers              long_test --test cluster -- standby::chaos
   step mixed-3.5              servers,old_etcd     mixed QUORATE_TEST_ETCD=etcd-3.5 ""
@@ -133,10 +135,11 @@ long_test() { QUORATE_TEST_LONG=1 cargo_test "$@"; }
 scenarios() { long_test --test operator_lifecycle -- "$1"; } # PARTS-OF-NAMES
 mixed() { export "${1?}" && long_test --test cluster -- "mixed::$2"; } # VARIABLE=VALUE MODULE
 mixed_responses() { QUORATE_TEST_ETCD=$1 long_test --test differential_mixed; } # ETCD
+chaos_run() { "$(profile_dir dev)/quorate-chaos" run --quiet "$@"; }
 mixed_faults() { # ETCD
   local count
   for count in 1 2; do
-    "$(profile_dir dev)/quorate-chaos" run --quiet --seconds=600 --etcd="$QUORATE_CACHE/tools/bin/$1" --etcd-members=$count
+    chaos_run --seconds=600 --etcd="$QUORATE_CACHE/tools/bin/$1" --etcd-members=$count
   done
 }
 cgroup_v2() { scripts/cgroup-v2.sh "$(profile_dir dev)" "$QUORATE_CACHE/images-dev" "$1"; }

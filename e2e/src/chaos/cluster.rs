@@ -57,6 +57,8 @@ pub struct Cluster {
     pub endpoints: Endpoints,
     /// From the start of each replaced member until its promotion.
     pub learning: Vec<Range<SystemTime>>,
+    /// Added to each round trip between members.
+    distance: Duration,
     _clients: Namespace,
     tls: bool,
     /// The certificate of clients that run as separate processes.
@@ -135,6 +137,7 @@ impl Cluster {
             switch,
             endpoints,
             learning: Vec::new(),
+            distance: Duration::ZERO,
             _clients: clients,
             tls: plan.tls,
             certificate,
@@ -164,6 +167,12 @@ impl Cluster {
 
     pub fn mend_links(&self) {
         self.change_links(false, |_, _, link| *link = Link::default());
+        self.change_links(true, |_, _, link| link.delay = self.distance / 2);
+    }
+
+    pub(super) fn set_distance(&mut self, distance: Duration) {
+        self.distance = distance;
+        self.mend_links();
     }
 
     /// Whether this kernel can limit the speed of a disk.

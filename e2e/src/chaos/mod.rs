@@ -47,4 +47,4 @@ pub use mixed::Mix;
 pub use nemesis::Tally;
 pub use plan::{Kind, Plan};
 pub use report::Report;
-pub use run::{run, run_mixed};
+pub use run::{Topology, run, run_with};

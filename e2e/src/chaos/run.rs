@@ -70,13 +70,22 @@ pub fn run(
     interrupt: &Interrupt,
     progress: impl Fn(String) + Send + Sync + 'static,
 ) -> Result<Report, Error> {
-    run_mixed(plan, None, interrupt, progress)
+    run_with(plan, Topology::default(), interrupt, progress)
 }
 
-/// Like [`run`], but some members run etcd if there is a `mix`.
-pub fn run_mixed(
+/// What the members run, and how far apart they are.
+#[derive(Default)]
+pub struct Topology {
+    /// Some members run etcd.
+    pub mix: Option<Mix>,
+    /// Added to each round trip between members.
+    pub distance: Duration,
+}
+
+/// Like [`run`], in another topology.
+pub fn run_with(
     plan: Plan,
-    mix: Option<Mix>,
+    Topology { mix, distance }: Topology,
     interrupt: &Interrupt,
     progress: impl Fn(String) + Send + Sync + 'static,
 ) -> Result<Report, Error> {
@@ -90,6 +99,7 @@ pub fn run_mixed(
     in_clients_network(move |clients| async move {
         let binary = mix.as_ref().map_or_else(server_binary, |mix| Ok(mix.etcd.clone()))?;
         let mut cluster = Cluster::start_server(&binary, &plan, clients, Network::Switched, &[])?;
+        cluster.set_distance(distance);
         let mut report = Report::new(plan);
         match run_inside(&mut cluster, mix, &mut report, &interrupt, &progress).await {
             Err(Error::Interrupted(interrupted)) => report.interrupted = Some(interrupted),

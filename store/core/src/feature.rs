@@ -34,8 +34,10 @@ pub const EPOCHS: u32 = 12;
 pub const REPLICATED_RETENTION: u32 = 13;
 /// A forwarded command is appended only in the term that it was sent to, so a lost one is proposed again.
 pub(crate) const BOUND_PROPOSALS: u32 = 14;
+/// A follower reads, and a distant one writes, in one round trip.
+pub(crate) const ONE_ROUND_TRIP: u32 = 15;
 /// The last of the levels above.
-const NEWEST: u32 = BOUND_PROPOSALS;
+const NEWEST: u32 = ONE_ROUND_TRIP;
 /// The highest level that this version supports. The test build that simulates the next minor version supports one
 /// more.
 pub const KNOWN: u32 = if cfg!(feature = "next-minor") { NEWEST + 1 } else { NEWEST };

@@ -153,7 +153,11 @@ pub const CHECKS: [&str; 62] = [
 ];
 
 /// Events that are counted, but need not occur in every suite.
-pub const RARE: [&str; 23] = [
+pub const RARE: [&str; 27] = [
+    "responses to direct reads",
+    "syncs announced",
+    "reads that wait for an announced entry",
+    "announcements withdrawn",
     "writes failed after a leader change",
     "starts without corrupt old segments",
     "snapshots that went back",

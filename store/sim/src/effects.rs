@@ -15,6 +15,7 @@ use crate::guard;
 use crate::host::{Host, Process};
 use crate::network::Packet;
 use crate::options::Bug;
+use crate::shortcuts;
 use crate::storage::Work;
 
 /// Enough for most messages, so that their buffer never grows.
@@ -39,6 +40,11 @@ impl Host {
         loop {
             let Some(process) = &mut self.process else { return };
             let events = std::mem::take(&mut process.events);
+            for event in &events {
+                if let Event::Read { token } = event {
+                    process.reads.requested(*token, cluster.env.world.last());
+                }
+            }
             let node = &mut process.node;
             node.set_clock(cluster.env.now.cast_signed(), process.machine.feature_level());
             node.set_monotonic_clock(cluster.env.now);
@@ -108,6 +114,7 @@ impl Host {
                     if message.has_entries() && !message.goes_without_commit() {
                         cluster.env.count("self-repair: entries sent to a candidate");
                     }
+                    let message = shortcuts::outgoing(&mut cluster.env, message, process.node.last_index());
                     let mut bytes = encode(&message);
                     if cluster.env.has(Bug::ReuseContext) {
                         bytes = process.contexts.outgoing(bytes);
@@ -146,6 +153,12 @@ impl Host {
                 self.install(cluster, Persist { number, hard_state, entries }, snapshot, false);
             }
             Effect::Apply(entries) => {
+                let (world, last) = (&mut cluster.env.world, entries.last().map_or(0, |last| last.index));
+                if last > world.last()
+                    && let Err(why) = world.syncs.ensure_durable(self.id, last, process.machine.membership())
+                {
+                    return cluster.env.violate(why);
+                }
                 let first_unsynced = process.jobs.iter().find_map(|job| job.entries.first());
                 if first_unsynced.zip(entries.last()).is_some_and(|(unsynced, last)| unsynced.index <= last.index) {
                     cluster.env.count("batches applied before their sync");
@@ -156,6 +169,9 @@ impl Host {
                 self.hand_to_storage(cluster, Work::ApplyChange { entry, payload });
             }
             Effect::ReadReady { token, index, term, leads } => {
+                if let Err(why) = process.reads.confirmed(self.id, token, index) {
+                    cluster.env.violate(why);
+                }
                 self.confirm_reads(cluster, token, index, leads.then_some(term));
             }
             Effect::Overloaded(id) => cluster.env.violate(format!("{id:?} refused, the queue is far from full")),

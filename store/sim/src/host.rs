@@ -15,6 +15,7 @@ use quorate_core::startup;
 use quorate_core::wal_format::Persist;
 
 use crate::chance::Chance;
+use crate::checkers::quorums::ReadJudge;
 use crate::connections::Lines;
 use crate::contexts::Contexts;
 use crate::counting::Counting;
@@ -127,6 +128,7 @@ pub struct Process {
     /// Command counter → operation.
     pub waiting: BTreeMap<u64, u64>,
     pub next_token: u64,
+    pub reads: ReadJudge,
     /// (token, operation), ascending.
     pub unconfirmed: VecDeque<(u64, u64)>,
     /// (index, operation) that wait for apply.
@@ -318,6 +320,7 @@ impl Host {
             next_counter: 0,
             waiting: BTreeMap::new(),
             next_token: 0,
+            reads: ReadJudge::default(),
             unconfirmed: VecDeque::new(),
             unapplied: Vec::new(),
             readiness: Readiness::new(self, serve_from, env),

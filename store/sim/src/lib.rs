@@ -57,6 +57,7 @@ mod plan;
 mod readiness;
 mod requests;
 mod self_repair;
+mod shortcuts;
 mod shrink;
 mod standby;
 mod storage;

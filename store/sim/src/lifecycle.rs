@@ -38,6 +38,7 @@ impl Host {
         match self.open(&cluster.env) {
             Ok(found) => {
                 self.dir.started_on(&mut cluster.env, corruption);
+                self.note_synced(cluster);
                 self.dir.has_free_space_since = cluster.env.now;
                 if found.taken_back {
                     cluster.env.count("unfinished requests taken back");

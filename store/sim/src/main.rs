@@ -41,6 +41,9 @@ struct Arguments {
     /// Number of clients, each with one operation in flight
     #[arg(long, default_value_t = 4, value_parser = clap::value_parser!(u64).range(1..=64))]
     clients: u64,
+    /// Milliseconds added to each round trip between members, so that followers commit early
+    #[arg(long, default_value_t = 0, value_parser = clap::value_parser!(u64).range(..=100))]
+    distance_ms: u64,
     /// Only these faults of the seed's plan, by number; empty for none (default: all)
     #[arg(long, value_delimiter = ',', num_args = 0..)]
     faults: Option<Vec<u32>>,
@@ -114,6 +117,7 @@ fn options(arguments: &Arguments) -> Options {
         fault_micros: arguments.seconds * 1_000_000,
         clients: arguments.clients,
         only: arguments.faults.clone().map(|faults| faults.into_iter().collect()),
+        distance_micros: arguments.distance_ms * 1_000,
         salt: arguments.salt,
         standby: arguments.standby,
         group: arguments.group,

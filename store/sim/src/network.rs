@@ -139,7 +139,7 @@ impl Network {
     }
 
     fn dispatch(&mut self, env: &mut Env, (from, to): (MemberId, MemberId), boot: u64, packet: Packet) {
-        let mut delay = self.chance.between(200, 2_000);
+        let mut delay = self.chance.between(200, 2_000) + env.options.distance_micros / 2;
         if self.faults.delay_micros > 0 {
             env.count("messages delayed");
             delay += self.chance.between(0, self.faults.delay_micros);

@@ -29,6 +29,10 @@ pub enum Bug {
     LocalRead,
     /// Uses the same context for every ReadIndex round.
     ReuseContext,
+    /// Lets a follower's read ignore the entries that another follower may have committed early.
+    IgnoreAnnounced,
+    /// Announces a leader's whole log as synced.
+    AnnounceUnsynced,
     /// Starts a member on an old copy of its disk.
     StaleDisk,
     /// Assumes after a restart that the unsynced writes of a killed process are durable.
@@ -167,6 +171,8 @@ pub struct Options {
     pub behind: bool,
     /// Members find the address of a killed peer refusing connections, which they do not behind a proxy.
     pub fast_failover: bool,
+    /// Added to each round trip between members.
+    pub distance_micros: u64,
     /// Share of such databases' turns that may be written in parts.
     pub parts_percent: u64,
     /// A second cluster follows the first as a standby, and is promoted.
@@ -190,6 +196,7 @@ impl Default for Options {
             keep: Keep::Some,
             behind: false,
             fast_failover: false,
+            distance_micros: 0,
             parts_percent: 6,
             standby: false,
             group: false,
@@ -206,6 +213,9 @@ impl Options {
         let default = Options::default();
         if self.clients != default.clients {
             command += &format!(" --clients {}", self.clients);
+        }
+        if self.distance_micros > 0 {
+            command += &format!(" --distance-ms {}", self.distance_micros / 1_000);
         }
         if self.standby {
             command += " --standby";

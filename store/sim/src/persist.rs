@@ -123,7 +123,12 @@ impl Host {
             return false;
         }
         self.dir.log.lock().adopt(!cluster.env.has(Bug::SkipSync));
+        self.note_synced(cluster);
         true
+    }
+
+    pub(crate) fn note_synced(&self, cluster: &mut Cluster) {
+        cluster.env.world.syncs.synced(self.id, self.dir.log.lock().index().last());
     }
 
     /// Makes all pending jobs durable. Returns false if the process crashed. On a full disk the member would block here

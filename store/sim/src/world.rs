@@ -17,6 +17,7 @@ use quorate_core::mvcc::{self, HashKv, State};
 
 use crate::checkers::alarms::{AlarmJudge, Size};
 use crate::checkers::leases::LeaseJudge;
+use crate::checkers::quorums::SyncJudge;
 use crate::checkers::timeouts::TimeoutJudge;
 use crate::counts::Counts;
 use crate::model::{Model, Response, cost_bytes};
@@ -66,6 +67,7 @@ pub struct World {
     pub leases: LeaseJudge,
     pub timeouts: TimeoutJudge,
     pub alarms: AlarmJudge,
+    pub syncs: SyncJudge,
     /// The size at which writes start to fail with NoSpace.
     pub quota_bytes: Option<u64>,
     /// Term and data of every committed entry.

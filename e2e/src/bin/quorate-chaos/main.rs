@@ -6,7 +6,7 @@ use std::process::ExitCode;
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 use clap::{Args, Parser, Subcommand, ValueEnum};
-use quorate_e2e::chaos::{Error, Kind, Mix, Plan, catch_up, hours, liveness, rolling, run_mixed, slow_member};
+use quorate_e2e::chaos::{Error, Kind, Mix, Plan, Topology, catch_up, hours, liveness, rolling, run_with, slow_member};
 use quorate_e2e::crash;
 use quorate_harness::Interrupt;
 
@@ -117,6 +117,9 @@ struct Run {
     /// How many members keep running etcd
     #[arg(long, default_value_t = 1, requires = "etcd")]
     etcd_members: usize,
+    /// Milliseconds added to each round trip between members, so that followers commit early
+    #[arg(long, default_value_t = 0)]
+    distance_ms: u64,
     /// Do not print the individual steps
     #[arg(long, short)]
     quiet: bool,
@@ -203,7 +206,8 @@ fn strike(arguments: Run, interrupt: &Interrupt) -> Result<bool, Error> {
     println!("seed {seed}: {} members for {} s", plan.members, arguments.seconds);
     let quiet = arguments.quiet;
     let mix = arguments.etcd.map(|etcd| Mix { etcd, etcd_members: arguments.etcd_members });
-    let report = run_mixed(plan, mix, interrupt, move |line| {
+    let topology = Topology { mix, distance: Duration::from_millis(arguments.distance_ms) };
+    let report = run_with(plan, topology, interrupt, move |line| {
         if !quiet {
             println!("{line}");
         }

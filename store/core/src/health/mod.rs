@@ -22,6 +22,8 @@ const SECOND_US: u64 = 1_000_000;
 const WARM_UP_US: u64 = 5 * SECOND_US;
 /// A member counts as slow for this long after it last was, because a slow disk or link also has good moments.
 const SLOW_US_MIN: u64 = 10 * SECOND_US;
+/// With a shorter round trip to a quorum, announcing syncs would cost more than it saves.
+const DISTANT_US_MIN: u64 = 2 * MILLISECOND_US;
 
 /// How much an administrator wants a member to lead.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, prost::Enumeration)]
@@ -112,6 +114,8 @@ pub struct Assessment {
     pub successors: Vec<MemberId>,
     /// The other members, including learners, that report a hanging WAL write.
     pub hanging: Vec<MemberId>,
+    /// The voters to which this member announces its syncs while it leads (`replica/early_commit.rs`).
+    pub distant: Vec<MemberId>,
 }
 
 /// The node's state at a tick.
@@ -150,6 +154,7 @@ pub(crate) struct Monitor {
     policy: policy::Policy,
     /// The cause, and until when it is reported.
     slow: Option<(Cause, u64)>,
+    distant: Vec<MemberId>,
 }
 
 impl Monitor {
@@ -192,6 +197,9 @@ impl Monitor {
         let slow = policy::slowness(&own, self.peers.voters(situation).map(|(_, peer)| &peer.report));
         self.slow =
             slow.map(|cause| (cause, now_us + SLOW_US_MIN)).or(self.slow.filter(|(_, until_us)| now_us < *until_us));
+        let is_distant = |report: &Report| own.distance_us >= report.peak_us.saturating_mul(2).max(DISTANT_US_MIN);
+        self.distant =
+            self.peers.serving(situation).filter(|(_, report)| is_distant(report)).map(|(id, _)| id).collect();
         self.peers.note_unsteady(now_us, own.reached_min);
         // If all disks hang together, the others must have learned that before they would stall.
         let is_syncing = self.is_syncing();
@@ -224,6 +232,16 @@ impl Monitor {
         situation.others.iter().copied().map(addressed).collect()
     }
 
+    /// Whether another member hears this one, and keeps up with its leader.
+    pub fn is_serving(&self, id: MemberId) -> bool {
+        self.peers.all().any(|(other, peer)| other == id && peer.report.is_serving && peer.report.echo_us.is_some())
+    }
+
+    /// The serving voters whose own delays are at most half of this member's round trip to a quorum, if that is long.
+    pub fn distant_voters(&self) -> &[MemberId] {
+        &self.distant
+    }
+
     /// Whether this member cannot serve, while a majority of the others does.
     pub fn is_stalled(&self) -> bool {
         self.lag.is_stalled()
@@ -250,6 +268,7 @@ impl Monitor {
             delays: self.meter.summary().delays,
             slow: self.slow.map(|(cause, _)| cause),
             successors: self.successors(),
+            distant: self.distant.clone(),
             hanging: self.peers.all().filter(|(_, peer)| peer.report.is_log_stalled).map(|(id, _)| id).collect(),
         }
     }

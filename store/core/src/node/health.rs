@@ -47,6 +47,7 @@ impl Node {
         };
         effects
             .extend(self.health.tick(&situation).into_iter().map(|(to, report)| Effect::ReportHealth { to, report }));
+        self.replica.set_distant_followers(self.health.distant_voters().to_vec());
         if self.replica.leads_with_commit() && self.replica.transferring_to().is_none() && !self.replica.is_joint() {
             self.transfer_to_better_member(&situation.voters, effects);
         }

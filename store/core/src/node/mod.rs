@@ -349,6 +349,7 @@ impl Node {
         self.commit_time_ms = (feature_level >= crate::feature::CHANGE_LOG).then_some(unix_ms);
         self.in_flight.binds_terms = feature_level >= crate::feature::BOUND_PROPOSALS && !self.replica.is_mixed();
         self.may_apply_unsynced = feature_level >= crate::feature::SELF_REPAIR;
+        self.replica.allow_shortcuts(feature_level >= crate::feature::ONE_ROUND_TRIP && !self.replica.is_mixed());
     }
 
     /// Processes events in order and returns the effects. The first turn, without events, dispatches the committed
@@ -496,6 +497,7 @@ impl Node {
     /// Turns everything that raft has ready into effects.
     fn pump(&mut self, effects: &mut Vec<Effect>) {
         self.replica.allow_unsynced(self.may_apply_unsynced && !self.space.is_full());
+        self.take_reads(Vec::new(), effects);
         loop {
             while self.replica.has_output() {
                 let output = self.replica.output();

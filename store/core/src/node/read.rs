@@ -1,4 +1,5 @@
 //! Linearizable reads. One ReadIndex round confirms all reads that had arrived when it started (Raft thesis 6.4).
+//! A follower confirms the term itself if it can (`replica/direct_read.rs`).
 //!
 //! A round's context consists of member, boot and a counter, and is never reused, because reuse could cause a stale
 //! read. When the term, the leader or this member's role changes, pending rounds are abandoned, and a new round with a
@@ -10,11 +11,11 @@
 //! A new leader drops requests until the first entry of its term is committed. A follower therefore repeats its round as
 //! soon as it learns of that commit. It does not wait for the commit, because a lagging follower may not learn of it for long.
 
-use std::collections::VecDeque;
+use std::collections::{BTreeSet, VecDeque};
 
 use super::{Effect, Node};
-use crate::log::{MemberId, Term};
-use crate::replica::{ReadReady, Role};
+use crate::log::{Index, MemberId, Term};
+use crate::replica::{ReadReady, ReadResponse, Role};
 
 /// A new round starts if the last one has no response after this many ticks. A request to a leader that has just failed
 /// is lost silently.
@@ -32,6 +33,21 @@ struct Round {
     is_after_commit: bool,
     term: Term,
     leader: MemberId,
+    /// The leader's commit index, once it has responded.
+    index: Option<Index>,
+    /// A follower may have committed the entries up to this one, and acknowledged them (`replica/early_commit.rs`).
+    announced: Index,
+    /// How many other voters must confirm the term, and those that have.
+    needed: usize,
+    confirmed_by: BTreeSet<MemberId>,
+}
+
+impl Round {
+    /// The index at which its reads can be served. It is never an uncommitted one, which the next leader's log might not reach.
+    fn result(&self, commit: Index) -> Option<Index> {
+        let index = self.index.filter(|_| self.confirmed_by.len() >= self.needed)?;
+        (self.announced <= index.max(commit)).then_some(index.max(self.announced))
+    }
 }
 
 #[derive(Debug)]
@@ -57,6 +73,10 @@ impl Rounds {
     /// Abandons the pending rounds. A new round will serve their reads.
     pub fn abandon(&mut self) {
         self.pending.clear();
+    }
+
+    fn find(&mut self, context: &[u8]) -> Option<&mut Round> {
+        self.pending.iter_mut().find(|round| round.context == context)
     }
 
     pub(super) fn next_context(&mut self) -> Vec<u8> {
@@ -87,32 +107,53 @@ impl Node {
         if self.reads.pending.len() == ROUNDS_MAX {
             self.reads.pending.pop_front();
         }
+        // After a late round, the leader may reach voters that this member does not.
+        let is_first = self.reads.pending.is_empty();
+        let needed = self.replica.start_read(context.clone(), |id| is_first && self.health.is_serving(id));
         self.reads.pending.push_back(Round {
-            context: context.clone(),
+            context,
             token: self.reads.requested,
             began_at_tick: self.ticks,
             is_after_commit: self.replica.has_commit_in_term(),
             term,
             leader,
+            index: None,
+            announced: self.replica.announced(term),
+            needed,
+            confirmed_by: BTreeSet::new(),
         });
-        self.replica.read_index(context);
     }
 
+    /// Records raft's results and the other responses, and ends the newest round that is complete.
     pub(super) fn take_reads(&mut self, reads: Vec<ReadReady>, effects: &mut Vec<Effect>) {
-        let (term, leader) = (self.replica.term(), self.replica.leader());
+        let (term, leader, commit) = (self.replica.term(), self.replica.leader(), self.replica.commit());
+        self.reads.pending.retain(|round| round.term == term && round.leader == leader);
         for ReadReady { context, index } in reads {
-            let Some(at) = self.reads.pending.iter().position(|round| round.context == context) else { continue };
-            // Earlier rounds confirm nothing more than this one.
-            let Some(round) = self.reads.pending.drain(..=at).next_back() else { continue };
-            if round.term != term || round.leader != leader {
-                // This round was abandoned. The next turn starts a new one.
-                continue;
+            if let Some(round) = self.reads.find(&context) {
+                (round.index, round.needed) = (Some(index), 0);
             }
-            self.reads.confirmed = round.token;
-            let leads = self.replica.role() == Role::Leader;
-            effects.push(Effect::ReadReady { token: round.token, index, term, leads });
-            // Reads that arrived during the round need a new round.
-            self.start_read_round();
         }
+        for ReadResponse { context, from, index, announced, has_quorum } in self.replica.take_read_responses() {
+            let Some(round) = self.reads.find(&context) else { continue };
+            if index.is_some() {
+                (round.index, round.announced) = (index, announced);
+            } else if from != leader {
+                round.confirmed_by.insert(from);
+            }
+            if has_quorum {
+                round.needed = 0;
+            }
+        }
+        let mut results = self.reads.pending.iter().enumerate().rev();
+        let Some((at, token, index)) = results.find_map(|(at, round)| Some((at, round.token, round.result(commit)?)))
+        else {
+            return;
+        };
+        // Earlier rounds confirm nothing more than this one.
+        self.reads.pending.drain(..=at);
+        self.reads.confirmed = token;
+        effects.push(Effect::ReadReady { token, index, term, leads: self.replica.role() == Role::Leader });
+        // Reads that arrived during the round need a new round.
+        self.start_read_round();
     }
 }

@@ -88,6 +88,7 @@ impl Replica {
     /// Adds the state of this member's repairs to an outgoing message.
     pub(super) fn annotate(&self, message: &mut Message) {
         self.log_recovery.annotate(&self.node.raft, message);
+        self.annotate_for_early_commit(message);
         if message.get_msg_type() == MessageType::MsgHeartbeatResponse {
             message.reject = !self.is_intact();
             if self.awaits_database() && !self.is_installing() && !self.is_recovering_log() {

@@ -90,9 +90,10 @@ impl Message {
     }
 
     /// Whether this follower message makes no promise, so that it need not wait for the disk: a heartbeat response, a
-    /// ReadIndex request or a proposal.
+    /// ReadIndex request, the confirmation of a term, or a proposal.
     pub fn promises_nothing(&self) -> bool {
         matches!(self.0.get_msg_type(), MessageType::MsgHeartbeatResponse | MessageType::MsgReadIndex)
+            || (self.0.get_msg_type() == MessageType::MsgReadIndexResp && self.0.index == 0)
             || self.is_proposal()
     }
 

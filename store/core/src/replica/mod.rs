@@ -8,6 +8,8 @@ mod commits;
 mod convert;
 mod database_repair;
 mod departure;
+mod direct_read;
+mod early_commit;
 mod failover;
 mod fetch;
 mod followers;
@@ -30,6 +32,7 @@ pub use clock::ELECTION_TICKS_MAX;
 pub use convert::{etcd_change, etcd_change_data, log_entry, raft_entry};
 pub use database_repair::DatabaseState;
 pub use departure::Departure;
+pub(crate) use direct_read::ReadResponse;
 pub use fetch::{LOG_READS_MAX, LogRange};
 pub use loss::Loss;
 pub use message::{DecodeError, Message};
@@ -132,6 +135,10 @@ pub struct Replica {
     log_recovery: log_recovery::LogRecovery,
     cursors: unsynced::Cursors,
     is_mixed: bool,
+    /// See `allow_shortcuts`.
+    has_shortcuts: bool,
+    early_commit: early_commit::EarlyCommit,
+    read_responses: Vec<ReadResponse>,
 }
 
 impl Replica {
@@ -181,6 +188,9 @@ impl Replica {
             log_recovery: log_recovery::LogRecovery::default(),
             cursors: unsynced::Cursors::new(applied),
             is_mixed: false,
+            has_shortcuts: false,
+            early_commit: early_commit::EarlyCommit::default(),
+            read_responses: Vec::new(),
         };
         replica.clock.draw_timeout(&mut replica.node.raft);
         // As in etcd, a starting member waits only for the random part of the timeout plus one tick before it
@@ -277,6 +287,7 @@ impl Replica {
         self.tick_failover();
         self.tick_repair();
         self.tick_log_transfer();
+        self.tick_early_commit();
         self.repeat_transfer();
         if self.role() != Role::Leader {
             if !self.may_campaign() {
@@ -348,6 +359,9 @@ impl Replica {
         let gap = self.commit() - self.node.raft.raft_log.applied;
         let cannot_lead = gap > CAMPAIGN_GAP_ENTRIES_MAX || self.is_installing() || !self.is_intact();
         if message.get_msg_type() == MessageType::MsgTimeoutNow && cannot_lead {
+            return Ok(());
+        }
+        if !self.filter_for_early_commit(&message) || !self.filter_for_direct_read(&mut message) {
             return Ok(());
         }
         if self.role() != Role::Leader && is_for_leader(message.get_msg_type()) {
@@ -481,6 +495,7 @@ impl Replica {
     pub fn persisted(&mut self, number: u64) {
         self.commits.advance(&mut self.node, |node| node.on_persist_ready(number));
         self.log_recovery.finish_if_durable(&self.node.raft);
+        self.use_synced_entries();
         self.advance_raft_applied();
     }
 

@@ -4,5 +4,6 @@
 pub mod alarms;
 pub mod history;
 pub mod leases;
+pub mod quorums;
 pub mod timeouts;
 pub mod watches;

@@ -7,6 +7,7 @@ mod group;
 mod membership;
 mod planted;
 mod regressions;
+mod shortcuts;
 mod slow_members;
 mod standby;
 mod storage;
@@ -117,7 +118,7 @@ fn reporting_entries_durable_before_the_sync_is_found() {
 fn forgetting_a_term_or_a_vote_is_found() {
     found_as(
         Bug::LoseTerm,
-        &["both lead term", "applies an entry of term", "term", "a linearizable read sees revision"],
+        &["both lead term", "applies an entry of term", "term", "a linearizable read", "members have synced"],
     );
 }
 
@@ -138,7 +139,7 @@ fn proposing_a_command_twice_is_found() {
 
 #[test]
 fn a_linearizable_read_from_local_state_is_found() {
-    found_as(Bug::LocalRead, &["a linearizable read sees revision"]);
+    found_as(Bug::LocalRead, &["a linearizable read"]);
 }
 
 #[test]
@@ -153,6 +154,7 @@ fn a_member_started_on_a_stale_disk_is_found() {
             "has this member's acknowledgement",
             "beyond",
             "out of range",
+            "a linearizable read",
         ],
     );
 }

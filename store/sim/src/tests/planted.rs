@@ -105,7 +105,10 @@ fn an_expiry_that_ends_another_grant_is_found() {
 
 #[test]
 fn a_lease_granted_under_an_id_that_is_taken_is_found() {
-    found_by(Bug::ReuseLease, &["has leases", "answers CommandId", "which is not in the history"]);
+    found_by(
+        Bug::ReuseLease,
+        &["has leases", "answers CommandId", "which is not in the history", "stands at revision"],
+    );
 }
 
 #[test]
@@ -120,7 +123,7 @@ const LATE: [Kind; 2] = [Kind::Storm, Kind::SlowDisk];
 fn a_reused_read_index_context_is_found() {
     let options = Options { fault_micros: 24_000_000, clients: 24, ..planted(&LATE, Bug::ReuseContext) };
     // With this many writers, a member that was added late may still be catching up at the end.
-    first_found(&options, 1..=SEEDS_MAX, &["at the end, not at"], &["a linearizable read sees revision"]);
+    first_found(&options, 1..=SEEDS_MAX, &["at the end, not at"], &["a linearizable read"]);
 }
 
 /// Faults that cut a sole voter's power while its term is being synced. Often a learner is waiting to replace it.
@@ -132,7 +135,8 @@ fn appends_of_a_sole_voter_before_its_term_is_synced_are_found() {
     let options = Options { members: 1, clients: 24, fault_micros: 24_000_000, ..planted(&CUT_SHORT, Bug::EarlyTerm) };
     // The term's first entry is reported as durable too, so Raft may fail to find it, or only the database may have it.
     // Or the member leads the same term again after its restart, with an entry that differs from the learner's.
-    let signs = ["not in the log", "does not start", "applies an entry of term", "was answered before"];
+    let signs =
+        ["not in the log", "does not start", "applies an entry of term", "was answered before", "members have synced"];
     found_only_with(Bug::EarlyTerm, &Options { bug: None, ..options }, SEEDS_MAX, &signs);
 }
 

@@ -32,7 +32,7 @@ fn batches_are_applied_late_and_clients_see_nothing_of_it() {
 
 #[test]
 fn a_read_that_is_served_before_what_was_committed_is_applied_is_found() {
-    found_as(Bug::ReadBeforeApply, &["a linearizable read sees revision"]);
+    found_as(Bug::ReadBeforeApply, &["a linearizable read"]);
 }
 
 /// Members receive a snapshot while they apply, because their data is corrupt.

@@ -18,6 +18,7 @@ mod mixed;
 mod proposal_timeout;
 mod reads;
 mod retention;
+mod shortcuts;
 mod snapshot;
 mod space;
 mod timers;
@@ -139,6 +140,8 @@ struct Cluster {
     seed: u64,
     /// The feature level. At 0, a proposal is only its counter instead of a command.
     level: u32,
+    /// The monotonic clock. Without it, members send no health reports.
+    now_us: Option<u64>,
 }
 
 fn member(id: MemberId) -> Member {
@@ -225,7 +228,7 @@ impl Cluster {
             hosts.insert(id, host);
         }
         let chance = Chance(seed.wrapping_mul(0x9e37_79b9_7f4a_7c15) | 1);
-        Cluster { hosts, network: Vec::new(), world: World::default(), chance, seed, level: 0 }
+        Cluster { hosts, network: Vec::new(), world: World::default(), chance, seed, level: 0, now_us: None }
     }
 
     fn turn(&mut self, id: MemberId, more: Option<Event>) {
@@ -234,6 +237,7 @@ impl Cluster {
         let events = host.events.drain(..).chain(more);
         node.set_mixed(host.is_mixed);
         node.set_clock(0, self.level);
+        self.now_us.into_iter().for_each(|now_us| node.set_monotonic_clock(now_us));
         host.effects.extend(node.turn(events));
     }
 
@@ -284,7 +288,8 @@ impl Cluster {
             Effect::Overloaded(id) => {
                 assert!(self.world.fences > 0, "seed {}: {id:?} refused, the queue is far from full", self.seed);
             }
-            Effect::ReportHealth { .. } | Effect::Transferring { .. } => {}
+            Effect::ReportHealth { to, report } => self.network.push((id, to, Event::Health { from: id, report })),
+            Effect::Transferring { .. } => {}
             Effect::OutcomeUnknown(id) => self.world.unknown.push(id.counter),
             Effect::ReadLog(range) => {
                 let read = Reader(host.disk.log.clone()).entries(range.low, range.high, range.bytes_max);

@@ -1,0 +1,154 @@
+//! Lets a distant follower commit without waiting for its leader. Design: `docs/design/round-trips.md`.
+//!
+//! If two voters are a quorum, the leader *announces* how far it has synced its log. A follower that has synced the same entry of the
+//! current term knows that it is committed. The leader learns that half a round trip later, so linearizable reads wait for every
+//! announced entry. If the followers cannot sync, the leader *withdraws* its announcements, and reads continue.
+//!
+//! | Message | Fields, which raft does not use in it |
+//! |---|---|
+//! | Announcement | A `MsgReadIndexResp` without a context, which earlier versions ignore. `reject_hint` is the index |
+//! | Withdrawal | `log_term` of a heartbeat is the last announced index |
+//! | Its response | `log_term` of a heartbeat response repeats that. `reject_hint` is the last entry that the follower may have committed |
+
+use std::collections::BTreeMap;
+
+use raft::eraftpb::{Message, MessageType};
+
+use super::{Replica, Role};
+use crate::log::{Index, MemberId, Term};
+
+/// What this member has announced as the leader of `term`. It is kept when the member steps down, because responses to reads may still
+/// be waiting in raft.
+#[derive(Debug, Default)]
+struct Sent {
+    term: Term,
+    last: Index,
+    /// The last entry that each follower may commit without this leader.
+    bounds: BTreeMap<MemberId, Index>,
+    /// The commit index at the last tick, and for how many ticks it has stayed there, below `last`.
+    stall: (Index, usize),
+    is_withdrawn: bool,
+}
+
+/// The last announcement or withdrawal of the leader of `term`.
+#[derive(Debug, Default)]
+struct Received {
+    term: Term,
+    index: Index,
+    is_withdrawn: bool,
+}
+
+#[derive(Debug, Default)]
+pub(super) struct EarlyCommit {
+    /// The followers that would gain from announcements. Safety does not depend on them.
+    distant: Vec<MemberId>,
+    sent: Sent,
+    received: Received,
+}
+
+impl Replica {
+    pub(crate) fn set_distant_followers(&mut self, ids: Vec<MemberId>) {
+        self.early_commit.distant = ids;
+    }
+
+    /// The last entry that a follower may have committed because of this member's announcements in `term`; 0 if there are none.
+    pub(crate) fn announced(&self, term: Term) -> Index {
+        let sent = &self.early_commit.sent;
+        sent.bounds.values().max().copied().filter(|_| sent.term == term).unwrap_or(0)
+    }
+
+    /// Call it when more of the log is durable.
+    pub(super) fn use_synced_entries(&mut self) {
+        match self.role() {
+            Role::Leader if self.has_shortcuts && !self.early_commit.distant.is_empty() => self.announce_synced(),
+            Role::Follower => self.commit_announced(),
+            _ => {}
+        }
+    }
+
+    fn announce_synced(&mut self) {
+        let (term, commit, index) = (self.term(), self.commit(), self.node.raft.raft_log.persisted);
+        let Some(voters) = self.settled_voters().filter(|voters| raft::majority(voters.len()) == 2) else { return };
+        let is_recipient = |id: &MemberId| voters.contains(id) && self.is_replicating_to(*id);
+        let recipients: Vec<MemberId> = self.early_commit.distant.iter().copied().filter(is_recipient).collect();
+        let (raft, sent) = (&mut self.node.raft, &mut self.early_commit.sent);
+        if sent.term != term {
+            *sent = Sent { term, ..Sent::default() };
+        }
+        sent.is_withdrawn &= commit < sent.last;
+        if sent.is_withdrawn || index <= commit.max(sent.last) {
+            return;
+        }
+        for to in recipients {
+            sent.last = index;
+            sent.bounds.insert(to, index);
+            let (msg_type, from) = (MessageType::MsgReadIndexResp, raft.id);
+            raft.msgs.push(Message { msg_type, from, to, term, reject_hint: index, ..Message::default() });
+        }
+    }
+
+    fn commit_announced(&mut self) {
+        let (raft, received) = (&mut self.node.raft, &self.early_commit.received);
+        if received.term == raft.term && !received.is_withdrawn {
+            let synced_by_both = received.index.min(raft.raft_log.persisted);
+            // This checks the term of the entry, which proves that the leader has the same one.
+            raft.raft_log.maybe_commit(synced_by_both, received.term);
+        }
+    }
+
+    /// Withdraws the announcements if nothing was committed for an election timeout.
+    pub(super) fn tick_early_commit(&mut self) {
+        let (commit, sent) = (self.commit(), &mut self.early_commit.sent);
+        let is_stalled = commit < sent.last && commit == sent.stall.0;
+        sent.stall = (commit, if is_stalled { sent.stall.1.saturating_add(1) } else { 0 });
+        sent.is_withdrawn |= sent.stall.1 >= self.clock.ticks;
+    }
+
+    /// Returns whether raft may see a message.
+    pub(super) fn filter_for_early_commit(&mut self, message: &Message) -> bool {
+        let (term, EarlyCommit { sent, received, .. }) = (self.node.raft.term, &mut self.early_commit);
+        match message.get_msg_type() {
+            MessageType::MsgReadIndexResp if message.entries.is_empty() => {
+                if message.term == term && (term, message.reject_hint) > (received.term, received.index) {
+                    *received = Received { term, index: message.reject_hint, is_withdrawn: false };
+                    self.commit_announced();
+                }
+                return false;
+            }
+            MessageType::MsgHeartbeat
+                if message.log_term > 0 && (message.term, message.log_term) >= (received.term, received.index) =>
+            {
+                *received = Received { term: message.term, index: message.log_term, is_withdrawn: true };
+            }
+            MessageType::MsgHeartbeatResponse if message.term == sent.term => {
+                if let Some(bound) = sent.bounds.get_mut(&message.from).filter(|bound| message.log_term >= **bound) {
+                    *bound = message.reject_hint.min(*bound);
+                }
+            }
+            _ => {}
+        }
+        true
+    }
+
+    /// Adds a withdrawal, its response, or the announced index that a read must wait for, to an outgoing message.
+    pub(super) fn annotate_for_early_commit(&self, message: &mut Message) {
+        let (log, EarlyCommit { sent, received, .. }) = (&self.node.raft.raft_log, &self.early_commit);
+        match message.get_msg_type() {
+            MessageType::MsgHeartbeat
+                if message.term == sent.term && sent.is_withdrawn && log.committed < sent.last =>
+            {
+                message.log_term = sent.last;
+            }
+            // The commit index would not do, because a restart can lower it. A recovering member does not know what it had synced.
+            MessageType::MsgHeartbeatResponse
+                if message.term == received.term && received.is_withdrawn && !self.is_recovering_log() =>
+            {
+                (message.log_term, message.reject_hint) = (received.index, log.persisted.max(log.committed));
+            }
+            MessageType::MsgReadIndexResp if (1..self.announced(message.term)).contains(&message.index) => {
+                message.reject_hint = self.announced(message.term);
+            }
+            _ => {}
+        }
+    }
+}
