@@ -76,6 +76,7 @@ fish                            fish
 java                            default-jdk-headless
 mvn                             maven
 openssl                         openssl
+perf                            linux-perf
 chromium                        chromium
 buildah                         buildah
 podman                          podman

@@ -43,6 +43,9 @@ pub enum Error {
         /// Its output.
         said: String,
     },
+    /// `perf stat` has failed, with this output.
+    #[error("--counts needs root, and perf from the Debian package linux-perf:\n{0}")]
+    Perf(String),
     /// A request to the API server failed.
     #[error("Kubernetes request {request} failed: {reason}")]
     Kubernetes {

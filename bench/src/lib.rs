@@ -25,6 +25,7 @@ pub mod change;
 pub mod chart;
 pub mod comparison;
 mod compat;
+mod counts;
 pub mod error;
 pub mod expiry;
 pub mod fan_out;

@@ -4,6 +4,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::cell::Cell;
 use crate::server::Kind;
+use crate::statistics::float;
 
 /// One server in one cell in one round.
 #[derive(Debug, Clone, Serialize, Deserialize)]
@@ -51,6 +52,9 @@ pub struct Measurement {
     /// Duration of the background job.
     #[serde(default)]
     pub job_seconds: Option<f64>,
+    /// Per operation, if they were requested.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub counts: Option<Counts>,
     /// CPU cores used by the load generator.
     pub loader_cores: f64,
     /// CPU cores used by all other processes, which disturb the measurement.
@@ -63,5 +67,33 @@ impl Measurement {
     /// In user mode and in the kernel.
     pub fn cpu_us_per_operation(&self) -> f64 {
         self.user_us_per_operation + self.system_us_per_operation
+    }
+}
+
+/// Events, summed over all members (`counts.rs`).
+#[derive(Debug, Clone, Copy, PartialEq, Serialize, Deserialize)]
+pub struct Counts {
+    pub(crate) context_switches: f64,
+    pub(crate) system_calls: f64,
+    pub(crate) syncs: f64,
+    /// `None` for a server without the metric, and with TLS.
+    pub(crate) peer_messages: Option<f64>,
+    pub(crate) rocksdb_rows: Option<f64>,
+}
+
+impl Counts {
+    pub(crate) fn per(self, operations: u64) -> Counts {
+        let each = |total: f64| total / float(operations);
+        Counts {
+            context_switches: each(self.context_switches),
+            system_calls: each(self.system_calls),
+            syncs: each(self.syncs),
+            peer_messages: self.peer_messages.map(each),
+            rocksdb_rows: self.rocksdb_rows.map(each),
+        }
+    }
+
+    pub(crate) fn columns(self) -> [Option<f64>; 5] {
+        [Some(self.context_switches), Some(self.system_calls), Some(self.syncs), self.peer_messages, self.rocksdb_rows]
     }
 }

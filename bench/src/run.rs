@@ -12,6 +12,7 @@ use crate::arguments::{Plan, Run};
 use crate::backup::Backup;
 use crate::cell::{Cell, Load};
 use crate::comparison::Comparison;
+use crate::counts::{self, Counter};
 use crate::error::{Error, Result};
 use crate::grpc::Channel;
 use crate::job::{Job, Work, newest_revision};
@@ -59,7 +60,7 @@ pub async fn run(arguments: &Run) -> Result<()> {
     let ([other, quorate], kinds) = (programs, [kinds[0], kinds[1], Kind::Floor]);
     let programs = [other, quorate, data.hold(Kind::Floor.name(), &Kind::Floor.program(None)?)?];
     let (kept, starting, most) = Default::default();
-    let mut bench = Bench { kinds, programs, client, dirs, length, kept, starting, most };
+    let mut bench = Bench { kinds, programs, client, dirs, length, counts: arguments.counts, kept, starting, most };
 
     let (summary, measurements, failures) = (Vec::new(), Vec::new(), Vec::new());
     let mut report = Report { title: plan.title, machine, versions, command, summary, measurements, failures };
@@ -95,6 +96,9 @@ pub async fn run(arguments: &Run) -> Result<()> {
     println!("{}", table::aligned(&page::results(&report.summary)));
     if let Some(floor) = page::floor(&report.summary) {
         println!("\n{}\n", table::aligned(&floor));
+    }
+    if let Some(counts) = counts::table(&report.measurements) {
+        println!("\n{}\n", table::aligned(&counts));
     }
     if kinds[0] == Kind::Baseline {
         println!("\n{}\n", table::aligned(&change::within(&report.measurements)));
@@ -149,6 +153,8 @@ struct Bench {
     dirs: [Option<PathBuf>; 2],
     /// The shortest window.
     length: Duration,
+    /// Whether the servers' events are counted.
+    counts: bool,
     /// A cluster of each server with its data, which is idle while the other is measured.
     kept: [Slot<Option<(Cell, Cluster)>>; 3],
     /// Held while a cluster starts. Two clusters that start concurrently could choose the same free port.
@@ -247,6 +253,7 @@ impl Bench {
 
         // Neither the preparation nor what the other server left to the kernel is measured.
         write_back(self.dir(cell))?;
+        let counter = if self.counts { Some(Counter::attach(&members).await?) } else { None };
         ready.wait().await;
         let length = self.length;
         let end = async {
@@ -261,6 +268,13 @@ impl Bench {
             tokio::time::sleep(length.saturating_sub(began.elapsed())).await;
             Ok::<_, Error>(ended)
         };
+        let mut totals = None;
+        let end = async {
+            let Some(counter) = counter else { return end.await };
+            let (ended, counts) = counter.count(end).await?;
+            totals = Some(counts);
+            Ok(ended)
+        };
         let window = load_generator::drive(&members, (&cell, rate), &source, end).await?;
         cluster.members.extend(absent);
 
@@ -273,7 +287,8 @@ impl Bench {
         if cell.kept().is_some() && !cell.spends_data() {
             self.kept[side].set(Some((cell, cluster)));
         }
-        Ok(Measurement { start_seconds: start.as_ref().map(Duration::as_secs_f64), disk_bytes, ..done })
+        let counts = totals.map(|totals| totals.per(done.operations));
+        Ok(Measurement { start_seconds: start.as_ref().map(Duration::as_secs_f64), disk_bytes, counts, ..done })
     }
 
     /// A cluster with the data of a cell that serves, and how long it took to start, unless it was running.
@@ -333,6 +348,7 @@ fn reckon(server: Kind, Step { round, cell, .. }: Step, window: &Window) -> Resu
         disk_bytes: 0,
         refused: window.refused,
         job_seconds: window.job_seconds,
+        counts: None,
         loader_cores: cores(window.loader_cpu_us),
         // The clocks tick apart, so that on a quiet machine the rest may come out below nothing.
         other_cores: cores(window.machine_cpu_us.saturating_sub(ours)),

@@ -189,6 +189,7 @@ pub(crate) mod tests {
             disk_bytes: 1 << 20,
             refused: 0,
             job_seconds: None,
+            counts: None,
             loader_cores: 0.5,
             other_cores: f64::from(round),
             load_average: 3.0,

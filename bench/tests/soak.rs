@@ -144,6 +144,25 @@ fn a_run_shows_both_servers_and_its_file_can_be_compared_and_made_a_page() {
     }
 }
 
+#[test]
+fn a_run_counts_the_syncs_messages_and_rows_of_a_put() {
+    let _one = ONE_AT_A_TIME.lock().unwrap_or_else(PoisonError::into_inner);
+    let dir = tempfile::tempdir().unwrap();
+    let (mut command, json) = (load("run", dir.path(), "4"), dir.path().join("run.json"));
+    command
+        .args("--workload put --members 3 --clients 1 --keys 10000 --rounds 1 --counts --output".split(' '))
+        .arg(&json);
+    assert!(command.status().unwrap().success());
+    let report: Value = serde_json::from_str(&fs::read_to_string(&json).unwrap()).unwrap();
+    for done in report["measurements"].as_array().unwrap() {
+        let count = |name: &str| done["counts"][name].as_f64();
+        assert!(count("syncs") > Some(1.9), "a majority syncs each put: {done}");
+        assert!(count("system_calls") > count("syncs") && count("context_switches") > Some(1.0), "{done}");
+        let is_counted = count("peer_messages") > Some(3.0) && count("rocksdb_rows") > Some(3.0);
+        assert_eq!(is_counted, done["server"] == "quorate", "{done}");
+    }
+}
+
 /// The load generator checks every response, and waits for every event.
 #[test]
 fn the_baseline_server_serves_its_workloads_alone_and_at_each_of_five_members() {

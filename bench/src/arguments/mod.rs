@@ -212,6 +212,10 @@ pub struct Run {
     /// resolves smaller changes of CPU per operation, but the builds compete for the cores
     #[arg(long, requires = "against", conflicts_with = "floor")]
     pub concurrently: bool,
+    /// Also count context switches, system calls, syncs, peer messages and RocksDB rows per operation. This needs root and perf, and
+    /// adds to the servers' CPU time
+    #[arg(long)]
+    pub counts: bool,
     /// In-memory directory for `--in-memory`, created and removed by the run [default: /dev/shm/quorate-bench]
     #[arg(long, value_name = "FOLDER")]
     pub memory_data: Option<PathBuf>,
@@ -347,6 +351,7 @@ impl Run {
                 ("in-memory", self.in_memory),
                 ("floor", self.floor),
                 ("concurrently", self.concurrently),
+                ("counts", self.counts),
             ]
             .iter()
             .filter(|(_, is_given)| *is_given)

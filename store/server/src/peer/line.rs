@@ -152,7 +152,7 @@ impl Line {
             let turn_ends = lane.turn_ends();
             tokio::pin!(turn_ends);
             loop {
-                let mut appends = Appends::default();
+                let (mut messages, mut appends) = (1, Appends::default());
                 tokio::select! {
                     () = &mut turn_ends => break,
                     frame = frames.recv() => {
@@ -162,6 +162,7 @@ impl Line {
                         while buffer.len() < WRITE_BYTES_MAX {
                             let Ok(queued) = frames.try_recv() else { break };
                             self.put(&mut buffer, &queued);
+                            messages += 1;
                             appends += queued.frame.appends();
                         }
                     }
@@ -176,6 +177,7 @@ impl Line {
                 self.write(&mut buffer).await?;
                 links.update_known(id, |link| {
                     link.sent_bytes += bytes as u64;
+                    link.sent_messages += messages;
                     link.sent_appends += appends;
                 });
                 slice.spend(bytes).await;

@@ -15,6 +15,7 @@ pub struct Link {
     pub feature_level: u32,
     /// The highest protocol version that the peer supported at its last handshake; 0 before the first.
     pub protocol: u16,
+    pub(crate) sent_messages: u64,
     pub(crate) sent_appends: Appends,
     pub(crate) received_appends: Appends,
     /// Appends that did not fit into the peer's queue.

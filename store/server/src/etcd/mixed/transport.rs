@@ -81,7 +81,10 @@ impl EtcdTransport for Peers {
 
     fn send(&self, message: Message) {
         let (to, bytes) = (message.to(), MESSAGE_BYTES + message.entry_bytes());
-        update_link(&self.store, to, |link| link.sent_bytes += bytes as u64);
+        update_link(&self.store, to, |link| {
+            link.sent_bytes += bytes as u64;
+            link.sent_messages += 1;
+        });
         if let Err(error) = self.transport.send(message) {
             tracing::warn!(to = format!("{to:x}"), %error, "dropped a Raft message that etcd must not receive");
         }

@@ -34,6 +34,7 @@ pub struct Metrics {
     pub background_errors: u64,
     pub snapshots: u64,
     pub estimated_keys: u64,
+    pub sequence_number: u64,
 }
 
 impl Metrics {
@@ -62,6 +63,7 @@ impl Metrics {
             background_errors: whole(properties::BACKGROUND_ERRORS),
             snapshots: whole(properties::NUM_SNAPSHOTS),
             estimated_keys: sum(properties::ESTIMATE_NUM_KEYS),
+            sequence_number: database.rocks.latest_sequence_number(),
         }
     }
 }

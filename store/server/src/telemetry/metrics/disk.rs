@@ -156,7 +156,7 @@ impl Collector for Disks {
 
 type Read = fn(&Metrics) -> u64;
 
-const GAUGES: [(&str, &str, Read); 17] = [
+const GAUGES: [(&str, &str, Read); 18] = [
     ("live_file_bytes", "Size of the live RocksDB data files.", |m| m.live_file_bytes),
     ("total_file_bytes", "Size of all RocksDB data files, including obsolete files in use.", |m| m.total_file_bytes),
     ("memtable_bytes", "Memory used by RocksDB memtables.", |m| m.memtable_bytes),
@@ -176,6 +176,11 @@ const GAUGES: [(&str, &str, Read); 17] = [
     ("background_errors", "Failed RocksDB flushes and compactions.", |m| m.background_errors),
     ("snapshots", "RocksDB snapshots held by reads.", |m| m.snapshots),
     ("estimated_rows", "Estimated number of RocksDB keys in all column families.", |m| m.estimated_keys),
+    (
+        "sequence_number",
+        "RocksDB's sequence number, which rises by one for each row that is written or deleted.",
+        |m| m.sequence_number,
+    ),
 ];
 
 pub struct Rocksdb(Vec<(IntGauge, Read)>);

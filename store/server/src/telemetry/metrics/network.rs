@@ -35,6 +35,7 @@ impl Network {
 
 pub struct Peers {
     sent_bytes: IntCounterVec,
+    sent_messages: IntCounterVec,
     received_bytes: IntCounterVec,
     active: IntGaugeVec,
     /// The members whose connections are exported.
@@ -55,6 +56,12 @@ impl Peers {
         let between = ["Local", "Remote"];
         Peers {
             sent_bytes: counters(r, "etcd_network_peer_sent_bytes_total", "Bytes sent to a peer.", &["To"]),
+            sent_messages: counters(
+                r,
+                "quorate_network_peer_sent_messages_total",
+                "Messages sent to a peer: those of Raft, forwarded requests, health reports and pings.",
+                &["To"],
+            ),
             received_bytes: counters(
                 r,
                 "etcd_network_peer_received_bytes_total",
@@ -121,6 +128,8 @@ impl Peers {
             let remote = format!("{remote:x}");
             let sent = self.sent_bytes.with_label_values(&[&remote]);
             sent.inc_by(link.sent_bytes.saturating_sub(sent.get()));
+            let messages = self.sent_messages.with_label_values(&[&remote]);
+            messages.inc_by(link.sent_messages.saturating_sub(messages.get()));
             let received = self.received_bytes.with_label_values(&[&remote]);
             received.inc_by(link.received_bytes.saturating_sub(received.get()));
             let between = [local.as_str(), remote.as_str()];
