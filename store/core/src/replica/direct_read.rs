@@ -28,7 +28,7 @@ pub(crate) struct ReadResponse {
 }
 
 impl Replica {
-    /// Enables direct reads and early commits, which all members must support.
+    /// Enables direct reads, early commits and unacknowledged commit indexes, which all members must support.
     pub(crate) fn allow_shortcuts(&mut self, is_allowed: bool) {
         self.has_shortcuts = is_allowed;
     }

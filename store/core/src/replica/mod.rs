@@ -380,7 +380,7 @@ impl Replica {
         self.accept_database(&message);
         snapshot_request::respond_to_heartbeat(&mut self.node, &message);
         let transfer = self.is_for_log_transfer(&message).then(|| message.clone());
-        self.commits.advance(&mut self.node, |node| snapshot_request::step_asked(node, message));
+        self.commits.advance(&mut self.node, |node| commits::step_quietly(node, message, snapshot_request::step_asked));
         if let Some(message) = transfer {
             self.transfer_log(&message);
         }
@@ -442,7 +442,7 @@ impl Replica {
         if (self.role() != Role::Leader && to != self.id()) || self.needs_repair(to) {
             return;
         }
-        self.commits.send(&mut self.node);
+        self.send_deferred_commit();
         self.node.transfer_leader(to);
     }
 
@@ -516,7 +516,7 @@ impl Replica {
 
     /// Returns the work that raft requests. Raft can read the entries from now on, but they are durable only after `persisted`.
     pub fn output(&mut self) -> Output {
-        self.commits.send(&mut self.node);
+        self.send_deferred_commit();
         let mut ready = self.node.ready();
         let (mut messages, mut messages_after) = (ready.take_messages(), ready.take_persisted_messages());
         if !self.is_mixed {

@@ -9,7 +9,8 @@ fn distant() -> Options {
 
 #[test]
 fn nothing_is_lost_or_stale_among_distant_members() {
-    let counts = passing(&distant(), 1..=30);
+    let mut counts = passing(&distant(), 1..=20);
+    counts.merge(&passing(&Options { kinds: &[Kind::Partition, Kind::OneWay, Kind::FullDisk], ..distant() }, 1..=15));
     for name in [
         "responses to direct reads",
         "syncs announced",

@@ -221,6 +221,29 @@ fn a_follower_commits_nothing_by_a_withdrawn_announcement() {
 }
 
 #[test]
+fn followers_do_not_acknowledge_a_commit_index_but_still_recover_from_a_lost_message() {
+    let mut hand = measured(&[1, 2, 3], 3, 0);
+    hand.propose(1);
+    let mut messages = 0;
+    while !hand.cluster.network.is_empty() {
+        messages += hand.cluster.network.len();
+        hand.deliver();
+    }
+    assert_eq!(messages, 2 * 3, "the entry, its acknowledgement, and the commit index");
+    for lost in [(1, 3), (3, 1)] {
+        hand.cut.insert(lost);
+        hand.propose(1);
+        hand.deliver();
+        hand.deliver();
+        hand.cut.clear();
+        hand.pass(1);
+        let last = hand.node(1).last_index();
+        assert!(hand.node(1).progress().iter().all(|peer| peer.match_index == last), "{lost:?}");
+        assert_eq!(hand.status(3).applied, last, "{lost:?}");
+    }
+}
+
+#[test]
 fn members_agree_and_no_read_is_stale_with_direct_reads() {
     for seed in 1..=10 {
         assert!(run_at(ONE_ROUND_TRIP, seed, |_| {}).0.confirmed_reads > 0);
