@@ -30,7 +30,7 @@ const PROMISE_TIMEOUT: Duration = Duration::from_secs(15);
 /// How long a response waits until this member speaks Quorate's protocol.
 const SWITCH_TIMEOUT: Duration = Duration::from_secs(3);
 
-const CORRUPT: &str = "a CORRUPT alarm is raised: replace the member that `alarm list` names, and disarm it";
+const CORRUPT: &str = "a CORRUPT alarm is raised: replace the member that `alarm list` names, if any, and disarm it";
 const FENCED: &str = "the promotion of a standby has fenced this cluster: do not disarm its CORRUPT alarm, or both clusters would accept writes";
 
 /// Why the cluster was not finalized.
@@ -149,10 +149,12 @@ fn remaining_step(member: &MigrationMember, this: &str, missing_hash: Option<&st
             format!("the hash of {name} differs from that of {this}: replace the members that differ from the majority")
         }
         _ if !error.is_empty() => format!("{name} does not respond ({error}): start it, or remove it from the cluster"),
-        _ if !etcd_version.is_empty() => format!("{name} still runs etcd {etcd_version}: start Quorate in its place"),
         _ if member.is_disk_full => format!("the disk of {name} is full: free space on it"),
-        Hash::Unknown => format!("the hash of {name} could not be compared: {}", missing_hash?),
-        Hash::Equal => return None,
+        Hash::Unknown if missing_hash.is_some() => {
+            format!("the hash of {name} could not be compared: {}", missing_hash?)
+        }
+        _ if !etcd_version.is_empty() => format!("{name} still runs etcd {etcd_version}: start Quorate in its place"),
+        Hash::Unknown | Hash::Equal => return None,
     })
 }
 

@@ -1,5 +1,5 @@
-//! Compares this member's HashKV with those of the others: after its start, after each compaction, when a member returns that missed
-//! the last comparison, and otherwise hourly.
+//! Compares this member's HashKV with those of the others: after its start, after each compaction, when the last comparison lacks a member
+//! that may be comparable now, and otherwise hourly.
 //!
 //! Every member hashes a compaction anyway, so that comparison costs nothing. A difference there is confirmed on the current data. If a
 //! majority of the voters then agrees against this member, it stops. An alarm would stop the writes of all, so it raises one only where
@@ -142,7 +142,10 @@ pub(super) async fn compare(store: &Store) -> Result<(i64, Comparison), ApiError
     let revision = store.status().revision;
     let comparison = compare_at(store, revision).await?;
     let own = comparison.get(&store.identity().member_id);
-    let are_equal = comparison.iter().map(|(id, content)| (*id, Some(content) == own)).collect();
+    // A difference is reported until that member has been compared again.
+    let mut are_equal = store.peers().compared_hashes().load().1.clone();
+    are_equal.retain(|id, is_equal| !*is_equal && store.membership().get(*id).is_some());
+    are_equal.extend(comparison.iter().map(|(id, content)| (*id, Some(content) == own)));
     store.peers().compared_hashes().store(Arc::new((revision, are_equal)));
     Ok((revision, comparison))
 }
@@ -168,13 +171,8 @@ pub(super) async fn watch(store: &Store, checks: Checks) {
     store.health().until(|state| !state.joining).await;
     // When the next comparison is due, and the compact revision at the last one.
     let (mut due, mut last_compacted) = (Instant::now(), store.status().compact_revision);
-    let (mut compared, mut missed) = (Instant::now(), Vec::new());
+    let mut last = Last { began: due, ended: due, revision: 0, comparison: Comparison::new(), backoff: POLL_INTERVAL };
     loop {
-        // A member first needs time to catch up.
-        let has_returned = |(id, uptime): (MemberId, Duration)| missed.contains(&id) && uptime >= POLL_INTERVAL;
-        if store.peers().connected().into_iter().any(has_returned) {
-            due = Instant::now();
-        }
         let compacted = store.status().compact_revision;
         if compacted > std::mem::replace(&mut last_compacted, compacted).max(0) && due > Instant::now() {
             // The peers hash a compaction while they perform it.
@@ -186,11 +184,10 @@ pub(super) async fn watch(store: &Store, checks: Checks) {
             }
         }
         let began = Instant::now();
-        if (due <= began || (store.is_leader() && compared.elapsed() >= checks.leaders_interval))
+        let is_leaders_turn = store.is_leader() && last.ended.elapsed() >= checks.leaders_interval;
+        if (due <= began || is_leaders_turn || last.is_worth_repeating(store))
             && let Ok((revision, comparison)) = compare(store).await
         {
-            compared = Instant::now();
-            missed = absent_members(store, &comparison, began.elapsed());
             let is_undecided =
                 differs(&comparison) && store.membership().voter_ids().any(|id| !comparison.contains_key(&id));
             due = Instant::now() + if is_undecided { UNDECIDED_INTERVAL } else { COMPARISON_INTERVAL_MAX };
@@ -198,21 +195,33 @@ pub(super) async fn watch(store: &Store, checks: Checks) {
             if checks.raises_alarm && store.is_leader() {
                 join_all(outvoted.into_iter().map(|id| raise_alarm(store, id))).await;
             }
+            let is_complete = store.peers().connected().keys().all(|id| comparison.contains_key(id));
+            let backoff = if is_complete { POLL_INTERVAL } else { COMPARISON_INTERVAL_MAX.min(2 * last.backoff) };
+            last = Last { began, ended: Instant::now(), revision, comparison, backoff };
         }
         tokio::time::sleep(POLL_INTERVAL).await;
     }
 }
 
-/// The members that a comparison of this duration lacks because they were down, or had just connected.
-fn absent_members(store: &Store, comparison: &Comparison, duration: Duration) -> Vec<MemberId> {
-    let connected = store.peers().connected();
-    let was_absent = |id: &MemberId| connected.get(id).is_none_or(|uptime| *uptime < duration + POLL_INTERVAL);
-    store
-        .membership()
-        .members()
-        .map(|member| member.id)
-        .filter(|id| !comparison.contains_key(id) && was_absent(id))
-        .collect()
+/// The last comparison of the current data.
+struct Last {
+    began: Instant,
+    ended: Instant,
+    revision: i64,
+    comparison: Comparison,
+    /// The delay before it is repeated for a member that it lacks. It doubles while a connected member cannot be compared.
+    backoff: Duration,
+}
+
+impl Last {
+    /// Whether it lacks a connected member that may be comparable now: that was down or catching up, or the revision was compacted.
+    fn is_worth_repeating(&self, store: &Store) -> bool {
+        let may_succeed = |(id, uptime): (MemberId, Duration)| {
+            let has_changed = uptime < self.began.elapsed() + POLL_INTERVAL || store.status().revision != self.revision;
+            !self.comparison.contains_key(&id) && uptime >= POLL_INTERVAL && has_changed
+        };
+        self.ended.elapsed() >= self.backoff && store.peers().connected().into_iter().any(may_succeed)
+    }
 }
 
 fn differs(comparison: &Comparison) -> bool {

@@ -164,9 +164,30 @@ async fn a_member_that_missed_a_comparison_is_compared_when_it_returns_even_afte
     start_etcd(&mut cluster[2], &[]);
     cluster[0].until_logged("differs from this member's").await;
 
-    cluster[1..].iter_mut().for_each(Member::kill);
+    cluster[2].kill();
+    let (succeeded, output) = ctl(&cluster[..1], "migrate check");
+    assert!(!succeeded && output.contains("the hash of m3 differs"), "the difference is kept: {output}");
+
+    cluster[1].kill();
     let (succeeded, output) = ctl(&cluster[..1], "migrate check");
     assert!(!succeeded && output.contains("start a majority of the members"), "{output}");
+}
+
+#[tokio::test]
+async fn a_member_that_cannot_be_compared_at_a_compacted_revision_is_compared_after_the_next_write() {
+    let dir = tempfile::tempdir().unwrap();
+    let mut cluster = etcd_cluster(dir.path(), 3, &["--backend-batch-limit=1"]).await;
+    let revision = cluster[2].put("key", "original value").await.header.unwrap().revision;
+    cluster[2].kv().compact(pb::CompactionRequest { revision, physical: true }).await.unwrap();
+    cluster[2].terminate();
+    corrupt(&cluster[2], b"original value", b"Original value");
+    cluster[2].start();
+    cluster[2].until_logged("equal this member's").await;
+    let (_, output) = ctl(&cluster[2..], "migrate check");
+    assert!(output.contains("the hash of m1 could not be compared: the current revision is compacted"), "{output}");
+    cluster[0].put("next", "v").await;
+    assert_eq!(cluster[2].until_exit().await, Some(1));
+    assert!(cluster[2].log().contains("differs from the majority's"), "{}", cluster[2].log());
 }
 
 #[tokio::test]
