@@ -6,8 +6,8 @@
 //!
 //! | Message | Fields, which raft does not use in it |
 //! |---|---|
-//! | Announcement | A `MsgReadIndexResp` without a context, which earlier versions ignore. `reject_hint` is the index |
-//! | Withdrawal | `log_term` of a heartbeat is the last announced index |
+//! | Announcement | A `MsgReadIndexResp` without a context, which earlier versions ignore. `reject_hint` is the index, and `log_term` the previous one |
+//! | Withdrawal | `log_term` of a heartbeat is the last index that was announced to its receiver |
 //! | Its response | `log_term` of a heartbeat response repeats that. `reject_hint` is the last entry that the follower may have committed |
 
 use std::collections::BTreeMap;
@@ -36,6 +36,23 @@ struct Received {
     term: Term,
     index: Index,
     is_withdrawn: bool,
+    /// The last announced index that this process has missed. An earlier process may have committed it, and the log cannot refute that,
+    /// because a corrupt last group looks like a torn one.
+    missed: Index,
+}
+
+impl Received {
+    /// Ignores a message that a later one has overtaken. `previous` was announced before it.
+    fn update(&mut self, term: Term, (previous, index): (Index, Index), is_withdrawn: bool) {
+        if (term, index, is_withdrawn) <= (self.term, self.index, self.is_withdrawn) {
+            return;
+        }
+        if term > self.term {
+            *self = Received::default();
+        }
+        let missed = if previous > self.index { previous } else { self.missed };
+        *self = Received { term, index, is_withdrawn, missed };
+    }
 }
 
 #[derive(Debug, Default)]
@@ -81,9 +98,9 @@ impl Replica {
         }
         for to in recipients {
             sent.last = index;
-            sent.bounds.insert(to, index);
+            let log_term = sent.bounds.insert(to, index).unwrap_or(0);
             let (msg_type, from) = (MessageType::MsgReadIndexResp, raft.id);
-            raft.msgs.push(Message { msg_type, from, to, term, reject_hint: index, ..Message::default() });
+            raft.msgs.push(Message { msg_type, from, to, term, log_term, reject_hint: index, ..Message::default() });
         }
     }
 
@@ -106,19 +123,15 @@ impl Replica {
 
     /// Returns whether raft may see a message.
     pub(super) fn filter_for_early_commit(&mut self, message: &Message) -> bool {
-        let (term, EarlyCommit { sent, received, .. }) = (self.node.raft.term, &mut self.early_commit);
+        let EarlyCommit { sent, received, .. } = &mut self.early_commit;
         match message.get_msg_type() {
             MessageType::MsgReadIndexResp if message.entries.is_empty() => {
-                if message.term == term && (term, message.reject_hint) > (received.term, received.index) {
-                    *received = Received { term, index: message.reject_hint, is_withdrawn: false };
-                    self.commit_announced();
-                }
+                received.update(message.term, (message.log_term, message.reject_hint), false);
+                self.commit_announced();
                 return false;
             }
-            MessageType::MsgHeartbeat
-                if message.log_term > 0 && (message.term, message.log_term) >= (received.term, received.index) =>
-            {
-                *received = Received { term: message.term, index: message.log_term, is_withdrawn: true };
+            MessageType::MsgHeartbeat if message.log_term > 0 => {
+                received.update(message.term, (message.log_term, message.log_term), true);
             }
             MessageType::MsgHeartbeatResponse if message.term == sent.term => {
                 if let Some(bound) = sent.bounds.get_mut(&message.from).filter(|bound| message.log_term >= **bound) {
@@ -132,18 +145,13 @@ impl Replica {
 
     /// Adds a withdrawal, its response, or the announced index that a read must wait for, to an outgoing message.
     pub(super) fn annotate_for_early_commit(&self, message: &mut Message) {
-        let (log, EarlyCommit { sent, received, .. }) = (&self.node.raft.raft_log, &self.early_commit);
+        let (commit, EarlyCommit { sent, received, .. }) = (self.commit(), &self.early_commit);
         match message.get_msg_type() {
-            MessageType::MsgHeartbeat
-                if message.term == sent.term && sent.is_withdrawn && log.committed < sent.last =>
-            {
-                message.log_term = sent.last;
+            MessageType::MsgHeartbeat if message.term == sent.term && sent.is_withdrawn => {
+                message.log_term = sent.bounds.get(&message.to).copied().filter(|bound| *bound > commit).unwrap_or(0);
             }
-            // The commit index would not do, because a restart can lower it. A recovering member does not know what it had synced.
-            MessageType::MsgHeartbeatResponse
-                if message.term == received.term && received.is_withdrawn && !self.is_recovering_log() =>
-            {
-                (message.log_term, message.reject_hint) = (received.index, log.persisted.max(log.committed));
+            MessageType::MsgHeartbeatResponse if message.term == received.term && received.is_withdrawn => {
+                (message.log_term, message.reject_hint) = (received.index, received.missed.max(commit));
             }
             MessageType::MsgReadIndexResp if (1..self.announced(message.term)).contains(&message.index) => {
                 message.reject_hint = self.announced(message.term);

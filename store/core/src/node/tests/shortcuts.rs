@@ -185,21 +185,33 @@ fn reads_resume_if_no_follower_can_sync_an_announced_entry() {
 }
 
 #[test]
-fn a_withdrawal_does_not_hide_a_write_that_a_restarted_follower_has_acknowledged() {
-    let mut hand = distant();
-    commit_unnoticed(&mut hand);
-    hand.restart(2);
-    hand.stalled.insert(3);
-    let commit = hand.status(1).commit;
-    // Only heartbeats and their responses arrive.
-    for _ in 0..2 * ELECTION_TICKS {
-        hand.read(1);
-        hand.tick(1);
-        hand.deliver();
-        hand.deliver();
-        hand.cluster.network.clear();
+fn a_withdrawal_does_not_hide_an_acknowledged_write_even_if_its_follower_has_lost_it() {
+    // With a later write, the restarted follower first gets an announcement, and otherwise the withdrawal.
+    for (has_lost_it, has_later_write) in [(false, false), (true, false), (true, true)] {
+        let mut hand = distant();
+        commit_unnoticed(&mut hand);
+        if has_lost_it {
+            hand.host(2).disk.log.lock().unwrap().pop();
+            hand.restart(2);
+        }
+        hand.stalled.insert(3);
+        let commit = hand.status(1).commit;
+        if has_later_write {
+            hand.propose(1);
+            hand.cluster
+                .network
+                .retain(|(_, _, event)| !matches!(event, Event::Message(message) if message.is_append()));
+        }
+        // Only heartbeats and their responses arrive.
+        for _ in 0..2 * ELECTION_TICKS {
+            hand.read(1);
+            hand.tick(1);
+            hand.deliver();
+            hand.deliver();
+            hand.cluster.network.clear();
+        }
+        assert_eq!((hand.status(1).commit, hand.host(1).reads.len()), (commit, 2 * ELECTION_TICKS));
     }
-    assert_eq!((hand.status(1).commit, hand.host(1).reads.len()), (commit, 2 * ELECTION_TICKS));
 }
 
 #[test]

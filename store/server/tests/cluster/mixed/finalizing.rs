@@ -128,11 +128,16 @@ async fn no_member_promises_if_the_disk_of_an_idle_one_has_filled() {
     let disk = SmallDisk::mount(&learner.data_dir(), 200);
     learner.start();
     cluster.push(learner);
-    retry(&cluster[0], async || match migration(&cluster[0]).await.remaining.first() {
-        Some(step) => Err(Status::unavailable(step)),
-        None => Ok(()),
-    })
-    .await;
+    let until_ready = async |member: &Member| {
+        let check =
+            async || migration(member).await.remaining.first().map_or(Ok(()), |step| Err(Status::unavailable(step)));
+        retry(member, check).await;
+    };
+    until_ready(&cluster[0]).await;
+    // The first process may still delete the files of its snapshot, which would free space again.
+    cluster[2].terminate();
+    cluster[2].start();
+    until_ready(&cluster[0]).await;
     disk.fill(0);
     finalize(&cluster[0]).await.unwrap_err();
     let status = migration(&cluster[0]).await;
