@@ -114,8 +114,8 @@ pub struct Assessment {
     pub successors: Vec<MemberId>,
     /// The other members, including learners, that report a hanging WAL write.
     pub hanging: Vec<MemberId>,
-    /// The voters to which this member announces its syncs while it leads (`replica/early_commit.rs`).
-    pub distant: Vec<MemberId>,
+    /// The followers to which this leader announces its syncs (`replica/early_commit.rs`). Only the node knows them.
+    pub early_committers: Vec<MemberId>,
 }
 
 /// The node's state at a tick.
@@ -232,9 +232,11 @@ impl Monitor {
         situation.others.iter().copied().map(addressed).collect()
     }
 
-    /// Whether another member hears this one, and keeps up with its leader.
-    pub fn is_serving(&self, id: MemberId) -> bool {
-        self.peers.all().any(|(other, peer)| other == id && peer.report.is_serving && peer.report.echo_us.is_some())
+    /// Whether another member serves, and would respond no later than the leader after a heartbeat round.
+    pub fn is_worth_asking(&self, id: MemberId, leader: MemberId) -> bool {
+        let (Some(peer), Some(leader)) = (self.peers.get(id), self.peers.get(leader)) else { return false };
+        let is_linked = peer.report.is_serving && peer.report.echo_us.is_some();
+        is_linked && peer.round_trip_us() <= leader.round_trip_us().saturating_add(leader.report.distance_us)
     }
 
     /// The serving voters whose own delays are at most half of this member's round trip to a quorum, if that is long.
@@ -268,7 +270,7 @@ impl Monitor {
             delays: self.meter.summary().delays,
             slow: self.slow.map(|(cause, _)| cause),
             successors: self.successors(),
-            distant: self.distant.clone(),
+            early_committers: Vec::new(),
             hanging: self.peers.all().filter(|(_, peer)| peer.report.is_log_stalled).map(|(id, _)| id).collect(),
         }
     }

@@ -76,6 +76,13 @@ pub(super) struct Peer {
     distance_us: Option<u64>,
 }
 
+impl Peer {
+    /// The shortest of the last round trips. Unlike the distance, it follows a change within a second.
+    pub fn round_trip_us(&self) -> u64 {
+        self.round_trips_us.into_iter().min().unwrap_or(0)
+    }
+}
+
 /// This member's connection to the other voters.
 #[derive(Debug, Clone, Copy)]
 pub(super) struct Links {
@@ -129,6 +136,10 @@ impl Peers {
                 peer.steady_since_us = now_us;
             }
         }
+    }
+
+    pub fn get(&self, id: MemberId) -> Option<&Peer> {
+        self.recent.get(&id)
     }
 
     pub fn all(&self) -> impl Iterator<Item = (MemberId, &Peer)> {

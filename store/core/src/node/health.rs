@@ -12,7 +12,7 @@ impl Node {
     }
 
     pub fn assessment(&self) -> Assessment {
-        self.health.assessment()
+        Assessment { early_committers: self.replica.early_committers(), ..self.health.assessment() }
     }
 
     /// Whether this member should send its clients elsewhere, because it cannot keep up with a majority that serves.

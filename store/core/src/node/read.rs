@@ -109,7 +109,7 @@ impl Node {
         }
         // After a late round, the leader may reach voters that this member does not.
         let is_first = self.reads.pending.is_empty();
-        let needed = self.replica.start_read(context.clone(), |id| is_first && self.health.is_serving(id));
+        let needed = self.replica.start_read(context.clone(), |id| is_first && self.health.is_worth_asking(id, leader));
         self.reads.pending.push_back(Round {
             context,
             token: self.reads.requested,

@@ -10,7 +10,7 @@
 //! | Withdrawal | `log_term` of a heartbeat is the last index that was announced to its receiver |
 //! | Its response | `log_term` of a heartbeat response repeats that. `reject_hint` is the last entry that the follower may have committed |
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use raft::eraftpb::{Message, MessageType};
 
@@ -74,20 +74,33 @@ impl Replica {
         sent.bounds.values().max().copied().filter(|_| sent.term == term).unwrap_or(0)
     }
 
+    /// The followers that may be ahead of this leader, now or after its next sync.
+    pub(crate) fn early_committers(&self) -> Vec<MemberId> {
+        let sent = &self.early_commit.sent;
+        let pending = sent.bounds.iter().filter(|(_, bound)| sent.term == self.term() && **bound > self.commit());
+        let ids: BTreeSet<MemberId> = pending.map(|(id, _)| *id).chain(self.recipients()).collect();
+        ids.into_iter().collect()
+    }
+
+    /// The followers to which this member announces its syncs.
+    fn recipients(&self) -> Vec<MemberId> {
+        let distant = &self.early_commit.distant;
+        let voters = if self.has_shortcuts && !distant.is_empty() { self.settled_voters() } else { None };
+        let voters = voters.filter(|voters| raft::majority(voters.len()) == 2).unwrap_or_default();
+        voters.into_iter().filter(|id| distant.contains(id) && self.is_replicating_to(*id)).collect()
+    }
+
     /// Call it when more of the log is durable.
     pub(super) fn use_synced_entries(&mut self) {
-        match self.role() {
-            Role::Leader if self.has_shortcuts && !self.early_commit.distant.is_empty() => self.announce_synced(),
-            Role::Follower => self.commit_announced(),
-            _ => {}
-        }
+        if self.role() == Role::Leader { self.announce_synced() } else { self.commit_announced() }
     }
 
     fn announce_synced(&mut self) {
         let (term, commit, index) = (self.term(), self.commit(), self.node.raft.raft_log.persisted);
-        let Some(voters) = self.settled_voters().filter(|voters| raft::majority(voters.len()) == 2) else { return };
-        let is_recipient = |id: &MemberId| voters.contains(id) && self.is_replicating_to(*id);
-        let recipients: Vec<MemberId> = self.early_commit.distant.iter().copied().filter(is_recipient).collect();
+        let recipients = self.recipients();
+        if recipients.is_empty() {
+            return;
+        }
         let (raft, sent) = (&mut self.node.raft, &mut self.early_commit.sent);
         if sent.term != term {
             *sent = Sent { term, ..Sent::default() };

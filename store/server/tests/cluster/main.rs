@@ -11,6 +11,7 @@ mod corruption;
 mod discovery;
 mod disk_full;
 mod disks;
+mod distant;
 mod downgrade;
 mod failover;
 mod faults;

@@ -92,6 +92,24 @@ fn a_follower_of_five_that_reaches_only_the_leader_reads_through_it() {
 }
 
 #[test]
+fn a_follower_of_five_reads_through_the_leader_if_the_other_voters_are_farther_away() {
+    let mut hand = measured(&[1, 2, 3, 4, 5], 5, 10);
+    for _ in 0..2 * ELECTION_TICKS {
+        let start_us = hand.cluster.now_us.unwrap().next_multiple_of(TICK_MS * 1_000);
+        hand.cluster.now_us = Some(start_us);
+        (1..=5).for_each(|id| hand.tick(id));
+        let is_slow =
+            |(from, to, _): &mut (MemberId, MemberId, Event)| [*from, *to].contains(&2) && *from != 1 && *to != 1;
+        let slow = hand.cluster.network.extract_if(.., is_slow).collect();
+        hand.cluster.now_us = Some(start_us + 5_000);
+        hand.settle();
+        (hand.cluster.now_us, hand.cluster.network) = (Some(start_us + 40_000), slow);
+        hand.settle();
+    }
+    assert_eq!([2, 3].map(|id| read_trips(&mut hand, id)), [Some(4), Some(2)]);
+}
+
+#[test]
 fn a_learner_does_not_count_itself() {
     let mut hand = measured(&[1, 2, 3], 4, 0);
     hand.change(1, Change::AddLearner(Member { learner: true, ..member(4) }));

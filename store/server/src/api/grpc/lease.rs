@@ -165,6 +165,7 @@ impl pb::lease_server::Lease for Lease {
         request: Request<pb::LeaseLeasesRequest>,
     ) -> Result<Response<pb::LeaseLeasesResponse>, Status> {
         let (call, _) = accept(request);
+        self.store.reader(&call).catch_up_with_followers().await;
         let leases = self.permitted(&call, self.primary.leases(&call).await?).await?;
         let leases = leases.into_iter().map(|id| pb::LeaseStatus { id }).collect();
         Ok(Response::new(pb::LeaseLeasesResponse { header: Some(self.store.header(0)), leases }))

@@ -42,6 +42,14 @@ impl Reader<'_> {
         }
     }
 
+    /// For requests that read local state, and that scripts send to the leader because it is normally the most current member. A
+    /// follower that commits early can be ahead of it. These requests need no quorum, so this waits for an election timeout at most.
+    pub(crate) async fn catch_up_with_followers(self) {
+        if !self.store.slowness().assessment().early_committers.is_empty() {
+            let _ = tokio::time::timeout(self.store.election_timeout(), Box::pin(self.linearizable())).await;
+        }
+    }
+
     /// Like `linearizable`, but always goes through the driver's thread. For health checks.
     ///
     /// # Errors

@@ -9,7 +9,7 @@ use super::{counters, gauge, gauges, register};
 pub(crate) struct Slowness {
     slow: IntGaugeVec,
     stalled: IntGauge,
-    distant: IntGauge,
+    early_committers: IntGauge,
     delays: GaugeVec,
     transfers: IntCounterVec,
 }
@@ -32,10 +32,10 @@ impl Slowness {
                 "quorate_server_stalled",
                 "1 while this member sends its clients elsewhere, because it cannot keep up with a majority that serves.",
             ),
-            distant: gauge(
+            early_committers: gauge(
                 r,
-                "quorate_server_distant_voters",
-                "Voters that are so distant that they commit writes early while this member leads two or three voters.",
+                "quorate_server_early_commit_followers",
+                "Distant followers that this leader lets commit writes in one round trip.",
             ),
             delays,
             transfers: counters(
@@ -59,7 +59,7 @@ impl Slowness {
 
     pub fn set(&self, assessment: &Assessment, is_stalled: bool) {
         self.stalled.set(is_stalled.into());
-        self.distant.set(assessment.distant.len().try_into().unwrap_or(i64::MAX));
+        self.early_committers.set(assessment.early_committers.len().try_into().unwrap_or(i64::MAX));
         for cause in Cause::ALL {
             self.slow.with_label_values(&[cause.name()]).set((assessment.slow == Some(cause)).into());
         }
