@@ -179,7 +179,9 @@ pub(super) async fn watch(store: &Store, checks: Checks) {
             tokio::time::sleep(POLL_INTERVAL).await;
             match compare_at(store, compacted).await.unwrap_or_default() {
                 comparison if differs(&comparison) => due = Instant::now(),
-                comparison if comparison.len() > 1 => due = Instant::now() + COMPARISON_INTERVAL_MAX,
+                comparison if comparison.len() > 1 && is_complete(store, &comparison) => {
+                    due = Instant::now() + COMPARISON_INTERVAL_MAX
+                }
                 _ => {}
             }
         }
@@ -195,8 +197,11 @@ pub(super) async fn watch(store: &Store, checks: Checks) {
             if checks.raises_alarm && store.is_leader() {
                 join_all(outvoted.into_iter().map(|id| raise_alarm(store, id))).await;
             }
-            let is_complete = store.peers().connected().keys().all(|id| comparison.contains_key(id));
-            let backoff = if is_complete { POLL_INTERVAL } else { COMPARISON_INTERVAL_MAX.min(2 * last.backoff) };
+            let backoff = if is_complete(store, &comparison) {
+                POLL_INTERVAL
+            } else {
+                COMPARISON_INTERVAL_MAX.min(2 * last.backoff)
+            };
             last = Last { began, ended: Instant::now(), revision, comparison, backoff };
         }
         tokio::time::sleep(POLL_INTERVAL).await;
@@ -222,6 +227,11 @@ impl Last {
         };
         self.ended.elapsed() >= self.backoff && store.peers().connected().into_iter().any(may_succeed)
     }
+}
+
+/// Whether it includes every connected member.
+fn is_complete(store: &Store, comparison: &Comparison) -> bool {
+    store.peers().connected().keys().all(|id| comparison.contains_key(id))
 }
 
 fn differs(comparison: &Comparison) -> bool {
