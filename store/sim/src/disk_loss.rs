@@ -60,8 +60,9 @@ impl DataDir {
 
 impl Host {
     /// Whether it knows another member's disk id, and would still know it after a restart.
-    fn has_heard_of_disk(&self, id: MemberId) -> bool {
-        self.has_applied(|known| known.get(id).is_some_and(|known| !known.disk_id.is_empty()))
+    pub(crate) fn has_heard_of_disk(&self, id: MemberId) -> bool {
+        self.process.as_ref().is_none_or(|process| process.has_synced_applied(&self.dir))
+            && self.has_applied(|known| known.get(id).is_some_and(|known| !known.disk_id.is_empty()))
     }
 
     /// Whether the membership that it has applied meets a condition.

@@ -122,10 +122,15 @@ impl Host {
 }
 
 impl Process {
-    /// After a crash in the middle of a request, makes a random prefix of its parts durable.
+    /// Whether the log has synced every applied entry.
+    pub(crate) fn has_synced_applied(&self, dir: &DataDir) -> bool {
+        self.machine.applied().index <= dir.log.lock().index().last()
+    }
+
+    /// After a crash in the middle of a request, makes a random prefix of its parts durable. Like any flush, that waits for the log.
     pub(crate) fn flush_some(&self, env: &mut Env, dir: &mut DataDir, chance: &mut Chance) {
         let parts = self.held.as_ref().map_or(0, |held| held.parts.len());
-        if parts == 0 || !chance.percent(FLUSHED_PERCENT) {
+        if parts == 0 || !chance.percent(FLUSHED_PERCENT) || !self.has_synced_applied(dir) {
             return;
         }
         let lost = chance.between(0, parts as u64) as usize;

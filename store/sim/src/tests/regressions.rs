@@ -156,6 +156,23 @@ fn members_with_adjacent_ids_that_start_together_draw_different_election_timeout
     assert_ne!(second, third);
 }
 
+/// Seed 939469195392 with a distance of 30 ms, and seed 936745750741, of commit 5c68d1f0.
+#[test]
+fn an_entry_that_is_applied_but_not_synced_does_not_count_as_durable() {
+    let mut cluster = three_voters();
+    let leader = cluster.hosts.leader().unwrap().id;
+    let slow = leader % 3 + 1;
+    let has_synced = |cluster: &mut Cluster| {
+        let host = &cluster.hosts[&slow];
+        (host.process.as_ref().unwrap().has_synced_applied(&host.dir), host.has_heard_of_disk(leader))
+    };
+    assert_eq!(has_synced(&mut cluster), (true, true));
+    cluster.with(slow, |_, host| host.fsync_micros = 4 * STEP_MICROS);
+    propose(process(&mut cluster, leader), Request::FeatureLevel(feature::KNOWN));
+    cluster.run_until(cluster.env.now + 400_000);
+    assert_eq!(has_synced(&mut cluster), (false, false));
+}
+
 /// Seed 709280648723 of commit 417b2a77. A sole voter has no peer to repair it from.
 #[test]
 fn a_member_that_missed_its_removal_does_not_count_for_an_intact_majority() {
