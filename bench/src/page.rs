@@ -257,6 +257,10 @@ load generator and other processes, so CPU per operation says more than throughp
   change, its 95 % confidence interval, and whether the new build is better, worse or not clearly different. More `--rounds` narrow the interval.
 - `taskset -c 0 quorate-bench run … --against OLD --concurrently` loads both builds at the same time on one core. Other load on the machine or its host then
   affects both equally, so 16 rounds of 3 s resolve about 2 % of one member's CPU per operation. Its latencies and throughput say nothing about a build that runs alone.
+- `sudo quorate-bench run … --counts` also prints context switches, system calls, syncs, peer messages and RocksDB rows per operation. They show a change that is
+  too small to time. It needs `perf`, whose tracepoints add CPU time. The last two come from Quorate's metrics, which it does not read with `--tls`.
+- `quorate-bench kubernetes --replay 10 --recording FILE --against OLD` replays Kubernetes traffic on both builds at the same time. Only the first run
+  records it.
 - Build both with `QUORATE_PGO=off make build`. Otherwise a changed function loses its [profile](design/costs.md#profile-guided-optimization), and seems slower.
 - `quorate-bench compare BEFORE.json AFTER.json` compares two saved runs by their ratios to etcd.
 

@@ -5,6 +5,7 @@ use serde::Serialize;
 use crate::arguments::Output;
 use crate::error::Result;
 use crate::machine::Machine;
+use crate::statistics::Spread;
 use crate::table::{Table, aligned, markdown, ratio_text};
 
 /// The metrics of one run.
@@ -13,11 +14,21 @@ pub(crate) struct Column {
     title: String,
     /// Name, unit and value, in the order in which they were measured.
     metrics: Vec<(&'static str, &'static str, f64)>,
+    /// The number of runs whose medians these are.
+    runs: usize,
 }
 
 impl Column {
     pub fn new(title: impl Into<String>) -> Self {
-        Self { title: title.into(), metrics: Vec::new() }
+        Self { title: title.into(), metrics: Vec::new(), runs: 1 }
+    }
+
+    /// The median of each metric of the first run. `None` without runs.
+    pub fn median(runs: Vec<Column>) -> Option<Self> {
+        let first = runs.first()?;
+        let median = |name: &str| Some(Spread::of(runs.iter().filter_map(|run| run.get(name)))?.median);
+        let metrics = first.metrics.iter().filter_map(|(name, unit, _)| Some((*name, *unit, median(name)?))).collect();
+        Some(Self { title: first.title.clone(), metrics, runs: runs.len() })
     }
 
     /// Adds a metric, and prints it, because a run takes long.
@@ -70,10 +81,14 @@ impl Results {
     pub fn publish(&self, output: &Output, title: &str, method: &str) -> Result<()> {
         println!("{}", aligned(&self.table()));
         let Machine { date, processor, cores, file_system, .. } = &self.machine;
+        let runs = match self.columns.first().map(|column| column.runs) {
+            Some(runs @ 2..) => format!("the median of {runs} runs"),
+            _ => "one run".to_owned(),
+        };
         output.write(self, || {
             format!(
                 "# {title}\n\n`{command}` generates this page.\n\n{table}\n\n{versions}, {date}, on {processor} with {cores} cores, {file_system}. \
-                 Each column is one run. All processes share the cores.\n\n## Method\n\n{method}",
+                 Each column is {runs}. All processes share the cores.\n\n## Method\n\n{method}",
                 command = self.command,
                 table = markdown(&self.table()),
                 versions = self.versions.join(" and "),
@@ -102,6 +117,13 @@ mod tests {
     fn two_runs_are_compared_wherever_both_have_the_metric() {
         let rows = rows(&[&[("load", 1.2345), ("errors", 0.0), ("only", 123.4)], &[("errors", 0.0), ("load", 12.345)]]);
         assert_eq!(rows, ["load s 1.23 12.3 0.10×", "errors s 0 0 -", "only s 123 - -"]);
+    }
+
+    #[test]
+    fn several_runs_are_reduced_to_their_median() {
+        let run = |value| Column { metrics: vec![("load", "s", value)], ..Column::new("server") };
+        let median = Column::median([9.0, 1.0, 2.0].map(run).into()).unwrap();
+        assert_eq!((median.get("load"), median.runs), (Some(2.0), 3));
     }
 
     #[test]

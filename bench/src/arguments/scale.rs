@@ -1,5 +1,7 @@
 //! The arguments of the scale benchmarks, `kubernetes` and `capacity`.
 
+use std::path::PathBuf;
+
 use clap::value_parser;
 
 use super::{Output, Servers};
@@ -22,6 +24,15 @@ pub struct Kubernetes {
     /// Only record the API server's writes, and measure a replay of this many copies of them
     #[arg(long, value_name = "COPIES", value_parser = value_parser!(u32).range(1..=1_000))]
     pub replay: Option<u32>,
+    /// With --replay: replay the recording in this file, which must have been made with the same options. A missing file is created
+    #[arg(long, value_name = "FILE", requires = "replay")]
+    pub(crate) recording: Option<PathBuf>,
+    /// With --replay: how often each store replays the recording. The results are medians
+    #[arg(long, default_value_t = 1, requires = "replay", value_parser = value_parser!(u16).range(1..=100))]
+    pub(crate) rounds: u16,
+    /// With --replay: another build of Quorate to compare with, instead of etcd. Both builds replay at the same time
+    #[arg(long, value_name = "PATH", requires = "replay", conflicts_with = "etcd")]
+    pub(crate) against: Option<PathBuf>,
     /// The servers.
     #[command(flatten)]
     pub servers: Servers,
@@ -35,7 +46,10 @@ impl Kubernetes {
     pub fn command(&self) -> String {
         let Self { nodes, pods, churn, seconds, .. } = self;
         let replay = self.replay.map(|copies| format!(" --replay {copies}")).unwrap_or_default();
-        format!("quorate-bench kubernetes --nodes {nodes} --pods {pods} --churn {churn} --seconds {seconds}{replay}")
+        let rounds = if self.rounds > 1 { format!(" --rounds {}", self.rounds) } else { String::new() };
+        format!(
+            "quorate-bench kubernetes --nodes {nodes} --pods {pods} --churn {churn} --seconds {seconds}{replay}{rounds}"
+        )
     }
 }
 

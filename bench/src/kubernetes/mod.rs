@@ -19,13 +19,14 @@ use crate::machine::write_back;
 use crate::process::Usage;
 use crate::results::{Column, Results};
 use crate::server::Kind;
-use crate::soak::cluster::{Cluster, Shape};
+use crate::soak::cluster::Cluster;
 use crate::soak::reading::Disk;
 use crate::soak::row::milliseconds;
 use crate::statistics::{float, mebibytes};
 use control_plane::{ControlPlane, LEASE_SECONDS, Programs};
 use load::{NODES, PODS};
 use recording::Recording;
+use replay::Replay;
 
 /// How long kwok may take to start all pods.
 const RUNNING_LIMIT: Duration = Duration::from_secs(1_800);
@@ -39,25 +40,40 @@ const RENEWAL: Duration = Duration::from_secs(LEASE_SECONDS / 4);
 /// A program is missing or has exited, or the cluster cannot be populated.
 pub async fn run(arguments: &Kubernetes) -> Result<()> {
     arguments.output.check()?;
-    let (programs, kinds, command) = (Programs::find()?, [Kind::Quorate, Kind::Etcd], arguments.command());
-    let Comparison { programs: stores, data, machine, mut versions } =
-        Comparison::prepare(&arguments.servers, kinds, &command)?;
+    let (programs, command) = (Programs::find()?, arguments.command());
+    let kinds = [Kind::Quorate, if arguments.against.is_some() { Kind::Baseline } else { Kind::Etcd }];
+    let Comparison { programs: stores, data, machine, mut versions } = match &arguments.against {
+        Some(against) => {
+            let stores =
+                [Kind::Quorate.program(arguments.servers.quorate.as_ref())?, Kind::Baseline.program(Some(against))?];
+            Comparison::of(kinds, stores, arguments.servers.data.clone(), &command)?
+        }
+        None => Comparison::prepare(&arguments.servers, kinds, &command)?,
+    };
     versions.push(programs.version()?);
     let mut results = Results { machine, versions, command, columns: Vec::new() };
     if let Some(copies) = arguments.replay {
-        let recording = record(&programs, &stores[0], &data.0.join("recording"), arguments).await?;
-        for (kind, store) in kinds.into_iter().zip(&stores) {
-            let shape = Shape { is_secure: true, ..Shape::default() };
-            let store = Cluster::of(shape, kind, store, &data.0.join(kind.name())).await?;
-            let mut column = Column::new(kind.name());
-            replay::run(&store, &recording, (copies, Duration::from_secs(arguments.seconds)), &mut column).await?;
-            results.columns.push(column);
+        let recording = match arguments.recording.as_deref().filter(|path| path.exists()) {
+            Some(path) => Recording::load(path)?,
+            None => record(&programs, &stores[0], &data.0.join("recording"), arguments).await?,
+        };
+        let replay = Replay { recording: &recording, copies, length: Duration::from_secs(arguments.seconds) };
+        let (mut ours, mut theirs) = (Vec::new(), Vec::new());
+        for _ in 0..arguments.rounds {
+            let [first, second] = [0, 1].map(|at| replay.load(kinds[at], &stores[at], &data.0));
+            let (first, second) = match arguments.against {
+                Some(_) => {
+                    let (first, second) = (first.await?, second.await?);
+                    tokio::try_join!(replay.measure(first), replay.measure(second))?
+                }
+                None => (replay.measure(first.await?).await?, replay.measure(second.await?).await?),
+            };
+            ours.push(first);
+            theirs.push(second);
         }
-        return results.publish(
-            &arguments.output,
-            "Replayed Kubernetes traffic",
-            &replay_method(arguments, copies.into()),
-        );
+        results.columns.extend([ours, theirs].into_iter().filter_map(Column::median));
+        let method = replay_method(arguments, copies.into());
+        return results.publish(&arguments.output, "Replayed Kubernetes traffic", &method);
     }
     for (kind, store) in kinds.into_iter().zip(&stores) {
         let dir = data.0.join(kind.name());
@@ -77,7 +93,9 @@ async fn record(programs: &Programs, quorate: &Path, dir: &Path, arguments: &Kub
     populate(&mut plane, arguments, &mut Column::new("recording")).await?;
     tokio::time::sleep(RENEWAL).await;
     let recording = Recording::of(plane.store.members[0].endpoint(), load::churn(&plane.api, arguments)).await?;
-    plane.check().map(|()| recording)
+    plane.check()?;
+    arguments.recording.iter().try_for_each(|path| recording.save(path))?;
+    Ok(recording)
 }
 
 /// The resources that all members of the store have used.

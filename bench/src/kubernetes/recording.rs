@@ -1,15 +1,18 @@
 //! A recording of the objects that an API server has stored, and of its writes during one window.
 
 use std::collections::BTreeMap;
+use std::path::Path;
 use std::time::{Duration, Instant};
 
 use bytes::Bytes;
+use prost::Message;
 use quorate_api::etcdserverpb as pb;
 use quorate_api::mvccpb::KeyValue;
 
-use crate::error::Result;
+use crate::error::{Error, Result};
 use crate::grpc::{Channel, Endpoint, Stream, frame};
 use crate::soak::connection::{read, wrong};
+use crate::window::nanoseconds;
 use crate::workload::{WATCH, Workload};
 
 const REGISTRY: &str = "/registry/";
@@ -19,6 +22,7 @@ const PAGE_KEYS: i64 = 10_000;
 /// One write of a key: its time since the start, and the new value or `None` for a delete.
 pub(super) type Write = (Duration, Option<Bytes>);
 
+#[derive(Debug, PartialEq)]
 pub(super) struct Recording {
     /// The objects at the start, in key order.
     pub objects: Vec<KeyValue>,
@@ -26,7 +30,49 @@ pub(super) struct Recording {
     pub writes: BTreeMap<Bytes, Vec<Write>>,
 }
 
+/// A recording in a file.
+#[derive(Message)]
+struct Stored {
+    #[prost(message, repeated, tag = "1")]
+    objects: Vec<KeyValue>,
+    #[prost(message, repeated, tag = "2")]
+    writes: Vec<StoredWrite>,
+}
+
+#[derive(Message)]
+struct StoredWrite {
+    #[prost(bytes = "bytes", tag = "1")]
+    key: Bytes,
+    #[prost(uint64, tag = "2")]
+    after_ns: u64,
+    #[prost(bytes = "bytes", optional, tag = "3")]
+    value: Option<Bytes>,
+}
+
 impl Recording {
+    pub fn save(&self, path: &Path) -> Result<()> {
+        let mut stored = Stored { objects: self.objects.clone(), writes: Vec::new() };
+        for (key, writes) in &self.writes {
+            let write = |(after, value): &Write| StoredWrite {
+                key: key.clone(),
+                after_ns: nanoseconds(*after),
+                value: value.clone(),
+            };
+            stored.writes.extend(writes.iter().map(write));
+        }
+        std::fs::write(path, stored.encode_to_vec()).map_err(Error::file(path))
+    }
+
+    pub fn load(path: &Path) -> Result<Self> {
+        let bytes = Bytes::from(std::fs::read(path).map_err(Error::file(path))?);
+        let stored = Stored::decode(bytes).map_err(|error| Error::file(path)(error.into()))?;
+        let mut writes = BTreeMap::<Bytes, Vec<Write>>::new();
+        for StoredWrite { key, after_ns, value } in stored.writes {
+            writes.entry(key).or_default().push((Duration::from_nanos(after_ns), value));
+        }
+        Ok(Self { objects: stored.objects, writes })
+    }
+
     /// Records until `load` has finished.
     pub async fn of<T>(endpoint: Endpoint, load: impl Future<Output = Result<T>>) -> Result<Self> {
         let (mut channel, mut objects) = (Channel::open(endpoint).await?, Vec::new());
@@ -84,4 +130,19 @@ pub(super) async fn events(stream: &mut Stream) -> Result<Vec<KeyValue>> {
         return Err(wrong("a watch", format!("it was canceled: {}", response.cancel_reason)));
     }
     Ok(response.events.into_iter().filter_map(|event| event.kv).collect())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_saved_recording_distinguishes_an_empty_value_from_a_delete() {
+        let writes = vec![(Duration::from_millis(1), Some(Bytes::new())), (Duration::from_secs(2), None)];
+        let objects = vec![KeyValue { key: "a".into(), value: "1".into(), ..Default::default() }];
+        let recording = Recording { objects, writes: BTreeMap::from([("b".into(), writes)]) };
+        let file = tempfile::NamedTempFile::new().unwrap();
+        recording.save(file.path()).unwrap();
+        assert_eq!(Recording::load(file.path()).unwrap(), recording);
+    }
 }

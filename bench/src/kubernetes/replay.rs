@@ -2,6 +2,7 @@
 
 use std::cell::RefCell;
 use std::collections::BTreeMap;
+use std::path::Path;
 use std::rc::Rc;
 use std::time::{Duration, Instant};
 
@@ -20,7 +21,8 @@ use crate::job::newest_revision;
 use crate::machine::write_back;
 use crate::process::until_quiet;
 use crate::results::Column;
-use crate::soak::cluster::Cluster;
+use crate::server::Kind;
+use crate::soak::cluster::{Cluster, Shape};
 use crate::soak::connection::{read, wrong};
 use crate::soak::row::milliseconds;
 use crate::statistics::{float, mebibytes};
@@ -149,49 +151,72 @@ async fn compact_after(mut channel: Channel, delay: Duration) -> Result<()> {
     channel.call(&method, frame(&pb::CompactionRequest { revision, physical: false })).await.map(drop)
 }
 
-/// Replays a recording of this length on an empty store.
-pub(super) async fn run(
-    store: &Cluster,
-    recording: &Recording,
-    (copies, length): (u32, Duration),
-    column: &mut Column,
-) -> Result<()> {
-    let mut channels = Vec::new();
-    for member in &store.members {
-        channels.push(Channel::open(member.endpoint()).await?);
-    }
-    let revisions = load(&mut channels[0], recording, copies).await?;
-    let bytes: usize = recording.objects.iter().map(|kv| kv.value.len()).sum();
-    column.add("size of all objects", "MiB", mebibytes(bytes as u64 * u64::from(copies)));
-    until_quiet(&store.pids(), SETTLE_LIMIT).await?;
-    write_back(&store.members[0].data())?;
+/// Several copies of a recording of this length.
+#[derive(Clone, Copy)]
+pub(super) struct Replay<'a> {
+    pub recording: &'a Recording,
+    pub copies: u32,
+    pub length: Duration,
+}
 
-    let (mut tasks, latencies) = (JoinSet::new(), Rc::new(RefCell::new(histogram())));
-    watch_all(&mut channels, recording, copies, &mut tasks).await?;
-    let (before, began) = (store_usage(store)?, Instant::now());
-    tasks.spawn_local(compact_after(channels[0].clone(), length / 2));
-    let keys = (0..copies).flat_map(|copy| recording.writes.iter().map(move |writes| (copy, writes)));
-    for ((copy, (key, writes)), channel) in keys.zip(channels.iter().cycle()) {
-        let (key, began) = (copied(key, copy), began + RENEWAL * copy / copies);
-        let revision = revisions.get(&key).copied().unwrap_or(0);
-        let writer = Writer { channel: channel.clone(), key, revision, began, latencies: latencies.clone() };
-        tasks.spawn_local(writer.run(writes.clone()));
-    }
-    let limit = length + RENEWAL + DRAIN_LIMIT;
-    tokio::time::timeout(limit, all_well(tasks)).await.map_err(|_| Error::NoAnswer { seconds: limit.as_secs() })??;
-    let latencies = latencies.replace(histogram());
-    store_costs(store, (before, began), latencies.len(), column)?;
-    for (name, quantile) in [("write p50", 0.5), ("write p99", 0.99), ("slowest write", 1.0)] {
-        column.add(name, "ms", milliseconds(latencies.value_at_quantile(quantile)));
+/// An idle store that holds the objects of all copies.
+pub(super) struct Loaded {
+    store: Cluster,
+    channels: Vec<Channel>,
+    revisions: BTreeMap<Bytes, i64>,
+    column: Column,
+}
+
+impl Replay<'_> {
+    /// Starts a store in a subdirectory of `data`, and loads it.
+    pub async fn load(self, kind: Kind, program: &Path, data: &Path) -> Result<Loaded> {
+        let shape = Shape { is_secure: true, ..Shape::default() };
+        let store = Cluster::of(shape, kind, program, &data.join(kind.name())).await?;
+        let (mut channels, mut column) = (Vec::new(), Column::new(kind.name()));
+        for member in &store.members {
+            channels.push(Channel::open(member.endpoint()).await?);
+        }
+        let revisions = load(&mut channels[0], self.recording, self.copies).await?;
+        let bytes: usize = self.recording.objects.iter().map(|kv| kv.value.len()).sum();
+        column.add("size of all objects", "MiB", mebibytes(bytes as u64 * u64::from(self.copies)));
+        until_quiet(&store.pids(), SETTLE_LIMIT).await?;
+        write_back(&store.members[0].data())?;
+        Ok(Loaded { store, channels, revisions, column })
     }
 
-    let (before, began) = (store_usage(store)?, Instant::now());
-    recording::list(&mut channels[0], drop).await?;
-    let after = store_usage(store)?;
-    column.add("list of all objects", "s", began.elapsed().as_secs_f64());
-    column.add("store CPU during the list", "s", float(after.cpu_us() - before.cpu_us()) / 1e6);
-    column.add("store peak RSS after the list", "MiB", mebibytes(after.peak_rss_bytes));
-    Ok(())
+    /// Replays the writes, lists all objects, and stops the store.
+    pub async fn measure(self, loaded: Loaded) -> Result<Column> {
+        let (Replay { recording, copies, length }, Loaded { store, mut channels, revisions, mut column }) =
+            (self, loaded);
+        let (mut tasks, latencies) = (JoinSet::new(), Rc::new(RefCell::new(histogram())));
+        watch_all(&mut channels, recording, copies, &mut tasks).await?;
+        let (before, began) = (store_usage(&store)?, Instant::now());
+        tasks.spawn_local(compact_after(channels[0].clone(), length / 2));
+        let keys = (0..copies).flat_map(|copy| recording.writes.iter().map(move |writes| (copy, writes)));
+        for ((copy, (key, writes)), channel) in keys.zip(channels.iter().cycle()) {
+            let (key, began) = (copied(key, copy), began + RENEWAL * copy / copies);
+            let revision = revisions.get(&key).copied().unwrap_or(0);
+            let writer = Writer { channel: channel.clone(), key, revision, began, latencies: latencies.clone() };
+            tasks.spawn_local(writer.run(writes.clone()));
+        }
+        let limit = length + RENEWAL + DRAIN_LIMIT;
+        tokio::time::timeout(limit, all_well(tasks))
+            .await
+            .map_err(|_| Error::NoAnswer { seconds: limit.as_secs() })??;
+        let latencies = latencies.replace(histogram());
+        store_costs(&store, (before, began), latencies.len(), &mut column)?;
+        for (name, quantile) in [("write p50", 0.5), ("write p99", 0.99), ("slowest write", 1.0)] {
+            column.add(name, "ms", milliseconds(latencies.value_at_quantile(quantile)));
+        }
+
+        let (before, began) = (store_usage(&store)?, Instant::now());
+        recording::list(&mut channels[0], drop).await?;
+        let after = store_usage(&store)?;
+        column.add("list of all objects", "s", began.elapsed().as_secs_f64());
+        column.add("store CPU during the list", "s", float(after.cpu_us() - before.cpu_us()) / 1e6);
+        column.add("store peak RSS after the list", "MiB", mebibytes(after.peak_rss_bytes));
+        Ok(column)
+    }
 }
 
 #[cfg(test)]
