@@ -184,7 +184,9 @@ fn check_version(view: &dyn View, values: &mut ValueCursor<'_>, at: Revision, lo
 /// The value of a row of `values`, if it is the first of its key's rows.
 fn value_if_newest(values: &mut ValueCursor<'_>, row_key: &[u8]) -> Result<Option<Bytes>, Error> {
     let (prefix, _) = keys::split_values_key(row_key)?;
-    values.read(prefix, |first| Ok(first.filter(|row| row.key == row_key).map(|row| Bytes::copy_from_slice(row.value))))
+    values.read(prefix, false, |first| {
+        Ok(first.filter(|row| row.key == row_key).map(|row| Bytes::copy_from_slice(row.value)))
+    })
 }
 
 fn check_value(at: Revision, log: &LogRow<'_>, value: &Bytes) -> Result<(), Error> {

@@ -18,8 +18,8 @@ use crate::backend::{Family, Row, View};
 const BATCH_BYTES_MIN: usize = 256 << 10;
 /// The size of the largest batch, which each concurrent snapshot or backup may hold.
 const BATCH_BYTES_MAX: usize = 8 << 20;
-/// A batch counts as scattered if it has fewer lookups per seek.
-const LOOKUPS_PER_SEEK_MIN: usize = 4;
+/// A batch counts as scattered if it has fewer lookups for each one that skips rows.
+const LOOKUPS_PER_JUMP_MIN: usize = 4;
 
 /// Which parts of the rows are needed.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -145,13 +145,15 @@ impl Batch {
     fn look_up(&mut self, values: &mut ValueCursor<'_>) -> Result<(), Error> {
         let mut sorted: Vec<&mut Entry> = self.entries.iter_mut().filter(|entry| !entry.target.is_empty()).collect();
         sorted.sort_unstable_by_key(|entry| &self.targets[entry.target.clone()]);
-        let seeks_max = values.seeks() + sorted.len().div_ceil(LOOKUPS_PER_SEEK_MIN);
+        let jumps_max = values.jumps() + sorted.len().div_ceil(LOOKUPS_PER_JUMP_MIN);
         for entry in sorted {
             let target = &self.targets[entry.target.clone()];
             let out = (self.wanted == Wanted::Values).then_some(&mut self.values);
-            values.read(target, |row| entry.resolve(target, row, out))?;
+            values.read(target, self.unswept.is_none_or(|watermark| entry.at.main > watermark), |row| {
+                entry.resolve(target, row, out)
+            })?;
         }
-        if values.seeks() > seeks_max {
+        if values.jumps() > jumps_max {
             self.bytes_max = BATCH_BYTES_MAX.min(2 * self.bytes_max);
         }
         Ok(())

@@ -91,8 +91,14 @@ fn the_scrub_seeks_only_for_the_newest_version_of_a_key() {
 #[test]
 fn scattered_keys_are_read_in_a_few_ascending_passes() {
     let targets = seeks(&written((0..KEYS).map(scattered)), |view| assert_eq!(rows(view).len(), KEYS));
-    let passes = targets.chunk_by(|before, after| before < after).count();
-    assert_eq!(passes, 4, "batches of 256 KiB, 512 KiB and 1 MiB, and the rest");
+    assert_eq!(targets.len(), 4, "batches of 256 KiB, 512 KiB and 1 MiB, and the rest");
+}
+
+#[test]
+fn versions_that_are_far_apart_are_read_without_seeks() {
+    let store = written((0..KEYS).chain((0..KEYS).step_by(20)).chain(KEYS..KEYS + 200));
+    let targets = seeks(&store, |view| assert_eq!(rows(view).len(), KEYS + 300));
+    assert!(targets.len() < 20, "{} seeks for 100 distant versions", targets.len());
 }
 
 #[test]

@@ -122,7 +122,9 @@ impl<'a> ThrottledView<'a> {
 
 impl View for ThrottledView<'_> {
     fn get(&self, family: Family, key: &[u8]) -> Result<Option<Bytes>, Error> {
-        self.view.get(family, key)
+        let value = self.view.get(family, key)?;
+        self.count_row(value.as_deref().map(|value| Row { key, value }))?;
+        Ok(value)
     }
 
     fn cursor(&self, family: Family, lower: &[u8], upper: Option<&[u8]>) -> Result<Box<dyn Cursor + '_>, Error> {
