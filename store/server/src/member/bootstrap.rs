@@ -8,16 +8,19 @@ use std::time::{Duration, Instant};
 use quorate_api::admin;
 use quorate_core::log::MemberId;
 use quorate_core::membership::{self, Membership};
+use tokio::task::JoinSet;
 
-use super::{Error, discovery, join, lifecycle, query_peers};
+use super::{Error, discovery, join, lifecycle, query_peers, serve};
 use crate::config::{BootstrapMode, Config, InitialMember, Url, url::Scheme};
 use crate::net::tls::Plane;
+use crate::peer::bootstrapping;
 use crate::storage::datadir::Directory;
 use crate::sys::rate_limit::RateLimit;
 
 /// How long to wait for other members to report that they already know this member, as in etcd. A member that is not
 /// running yet refuses the connection immediately.
 const QUERY_TIMEOUT: Duration = Duration::from_secs(1);
+const QUERY_INTERVAL: Duration = Duration::from_millis(50);
 /// How long a member of a new cluster waits for the cluster that still runs at the same URLs to stop.
 const REPLACEMENT_TIMEOUT: Duration = Duration::from_mins(5);
 /// How long to wait for a host name to resolve, as in etcd. Kubernetes publishes a pod's address some time after the
@@ -135,16 +138,23 @@ async fn configurations_of_peers(
     directory: &Directory,
     own: MemberId,
 ) -> Result<query_peers::Replies, Error> {
+    // An error occurs again when the member binds the same addresses, and is reported then.
+    let listeners =
+        if members.len() > 1 { serve::bind_peer_urls(config).await.unwrap_or_default() } else { Vec::new() };
+    let serve = |(listener, is_tls): (_, bool)| bootstrapping::serve(listener, tls.filter(|_| is_tls).cloned());
+    let mut listeners: JoinSet<()> = listeners.into_iter().map(serve).collect();
     // After a power failure, a member with data starts listening later than members that lost their data.
     let deadline = Instant::now() + QUERY_TIMEOUT;
-    loop {
+    let responses = loop {
         let responses = query_peers::ask(config, members, tls, QUERY_TIMEOUT).await;
-        query_peers::ensure_first_start(config, directory, &responses, own)?;
-        if responses.failures.is_empty() || Instant::now() >= deadline {
-            return Ok(responses);
+        let checked = query_peers::ensure_first_start(config, directory, &responses, own);
+        if checked.is_err() || responses.failures.len() == responses.bootstrapping || Instant::now() >= deadline {
+            break checked.map(|()| responses);
         }
-        tokio::time::sleep(QUERY_TIMEOUT / 10).await;
-    }
+        tokio::time::sleep(QUERY_INTERVAL).await;
+    };
+    listeners.shutdown().await;
+    responses
 }
 
 /// Warns if the member forms a single-member cluster although its flags list others. As in etcd, these flags are

@@ -14,7 +14,7 @@ use quorate_etcd::release::Versions;
 use super::Error;
 use crate::config::{Config, InitialMember};
 use crate::net::tls::Plane;
-use crate::peer::{self, Report};
+use crate::peer::{self, Report, bootstrapping};
 use crate::storage::datadir::{Directory, Fork};
 
 /// How long to wait for a newer configuration after the first response.
@@ -29,6 +29,8 @@ pub struct Replies {
     pub configurations: Vec<admin::Configuration>,
     /// The errors for the members that did not respond.
     pub failures: Vec<String>,
+    /// How many of those have an empty data directory themselves.
+    pub(crate) bootstrapping: usize,
     /// Set if the members were swapped from etcd. A new member belongs to the same timeline.
     pub(crate) fork: Option<Fork>,
     /// The members that have responded with etcd's protocol, by name. Empty if any has responded with Quorate's.
@@ -38,6 +40,7 @@ pub struct Replies {
 enum Reply {
     Quorate(admin::Configuration, Option<Report>),
     Etcd(admin::Configuration, (String, Versions)),
+    Bootstrapping(String),
 }
 
 /// Queries all other members concurrently, and waits at most `timeout`.
@@ -48,7 +51,7 @@ pub async fn ask(config: &Config, members: &[InitialMember], tls: Option<&Plane>
     let mut end = tokio::time::Instant::now() + timeout;
     let mut of_etcd = Vec::new();
     while let Ok(Some(response)) = tokio::time::timeout_at(end, asked.next()).await {
-        if response.is_ok() {
+        if matches!(response, Ok(Reply::Quorate(..) | Reply::Etcd(..))) {
             end = end.min(tokio::time::Instant::now() + GRACE_PERIOD);
         }
         match response {
@@ -59,6 +62,10 @@ pub async fn ask(config: &Config, members: &[InitialMember], tls: Option<&Plane>
                 }
             }
             Ok(Reply::Etcd(configuration, versions)) => of_etcd.push((configuration, versions)),
+            Ok(Reply::Bootstrapping(failure)) => {
+                responses.bootstrapping += 1;
+                responses.failures.push(failure);
+            }
             Err(failure) => responses.failures.push(failure),
         }
     }
@@ -92,7 +99,7 @@ async fn ask_one(member: &InitialMember, tls: Option<&Plane>, from: Option<IpAdd
         tokio::pin!(quorate);
         // etcd leaves Quorate's handshake waiting. A Quorate member logs a request in etcd's protocol, so that one starts later.
         let reply = match tokio::time::timeout(ETCD_DELAY, &mut quorate).await {
-            Ok(Err(error)) => etcd.await.ok_or(error),
+            Ok(Err(error)) if !bootstrapping::is_cause_of(&error) => etcd.await.ok_or(error),
             Ok(reply) => reply,
             Err(_) => tokio::select! {
                 Some(reply) = etcd => Ok(reply),
@@ -101,6 +108,9 @@ async fn ask_one(member: &InitialMember, tls: Option<&Plane>, from: Option<IpAdd
         };
         match reply {
             Ok(reply) => return Ok(reply),
+            Err(error) if bootstrapping::is_cause_of(&error) => {
+                return Ok(Reply::Bootstrapping(format!("{url}: {error}")));
+            }
             Err(error) => failures.push(format!("{url}: {error}")),
         }
     }

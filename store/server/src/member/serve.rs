@@ -435,6 +435,14 @@ impl Serving {
 
 /// Binds the peer listeners. Each is returned with whether it uses TLS.
 pub(super) async fn listen_for_peers(config: &Config) -> Result<Vec<(PeerListener, bool)>, Error> {
+    let listeners = bind_peer_urls(config).await?;
+    for url in socket::in_order(&config.listen_peer_urls) {
+        tracing::info!(%url, "listening for peers");
+    }
+    Ok(listeners)
+}
+
+pub(super) async fn bind_peer_urls(config: &Config) -> Result<Vec<(PeerListener, bool)>, Error> {
     let mut listeners = Vec::new();
     for url in socket::in_order(&config.listen_peer_urls) {
         let failed = |source| Error::PeerListen { url: url.to_string(), source };
@@ -442,7 +450,6 @@ pub(super) async fn listen_for_peers(config: &Config) -> Result<Vec<(PeerListene
             Some(path) => PeerListener::File(SocketFile::bind(path).map_err(failed)?),
             None => PeerListener::Port(socket::bind_port(url, false).await.map_err(failed)?),
         };
-        tracing::info!(%url, "listening for peers");
         listeners.push((listener, url.is_tls()));
     }
     Ok(listeners)

@@ -319,6 +319,15 @@ pub async fn answer(
         Err(cluster @ Refusal::Cluster { .. }) => (REFUSED_CLUSTER, cluster.to_string()),
         Err(other) => (REFUSED, other.to_string()),
     };
+    write_response(stream, status, &text).await
+}
+
+/// Like `answer`, for a rejection by a process that is not a member yet.
+pub(super) async fn reject(stream: &mut (impl AsyncWrite + Unpin), reason: &str) -> Result<(), std::io::Error> {
+    write_response(stream, REFUSED, reason).await
+}
+
+async fn write_response(stream: &mut (impl AsyncWrite + Unpin), status: u8, text: &str) -> Result<(), std::io::Error> {
     stream.write_u32(MAGIC).await?;
     stream.write_u8(status).await?;
     stream.write_u32(u32::try_from(text.len()).unwrap_or(0)).await?;

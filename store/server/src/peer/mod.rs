@@ -9,6 +9,7 @@
 //! Every queue is bounded. A message that does not fit is dropped and the peer is reported to raft as unreachable,
 //! which raft expects of a network.
 
+pub(crate) mod bootstrapping;
 mod connection;
 mod converting;
 mod frame;
