@@ -72,6 +72,26 @@ async fn a_burst_of_large_puts_is_served_in_bounded_memory() {
 }
 
 #[tokio::test]
+async fn a_burst_beyond_the_budget_waits_in_a_client_that_retries_like_etcds() {
+    const PUTS: usize = 1_500;
+    let (server, mut client) = start().await;
+    let request = pb::PutRequest { key: "k".into(), value: vec![b'v'; 70_000].into(), ..Default::default() };
+    let put = async |mut client: Client| {
+        for retries in 0..100 {
+            let mut request = tonic::Request::new(request.clone());
+            request.metadata_mut().insert("client-api-version", "3.7".parse().unwrap());
+            let Err(error) = client.kv.put(request).await else { return retries };
+            assert_eq!(error.message(), quorate_api::Error::NoConnection.message());
+        }
+        panic!("the client has used all its attempts");
+    };
+    let retries: usize = join_all(vec![client.clone(); PUTS].into_iter().map(put)).await.into_iter().sum();
+    assert!(retries > 0, "the burst exceeds the budget");
+    assert_eq!(client.get("k").await.kvs[0].version, i64::try_from(PUTS).unwrap(), "each put has taken effect once");
+    assert_bounded(&server);
+}
+
+#[tokio::test]
 async fn transactions_that_copy_large_values_are_applied_in_bounded_memory() {
     let (server, mut client) = start().await;
     let mut success = Vec::new();

@@ -2,6 +2,7 @@
 
 use std::pin::Pin;
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 use std::task::{Context, Poll, ready};
 
 use bytes::Bytes;
@@ -88,8 +89,11 @@ impl Inbound {
 
     /// The next frame as the client has sent it.
     fn poll_received(&mut self, cx: &mut Context<'_>) -> Poll<Option<Result<Frame<Bytes>, Status>>> {
-        if self.messages.rest > 0 {
-            ready!(self.upload.poll_ready(cx, self.messages.length, self.messages.length))?;
+        if self.messages.rest > 0
+            && let Err(error) = ready!(self.upload.poll_rest(cx, self.messages.length, self.messages.rest))
+        {
+            self.received.as_ref().inspect(|received| received.is_rejected.store(true, Ordering::Relaxed));
+            return Poll::Ready(Some(Err(error.into())));
         }
         let frame = match &mut self.body {
             Requests::Connection(body) => {

@@ -1,6 +1,7 @@
 //! Charges a call's memory to the budget: the request until the call ends, and the response while it is built, encoded
 //! and sent.
 
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex, OnceLock, PoisonError};
 
 use bytes::{Buf, Bytes};
@@ -9,10 +10,8 @@ use tonic::Response;
 
 use super::slow_log::RequestHead;
 use crate::methods::{Kind, Memory, Method};
-use crate::sys::memory::{Account, Budget, Charge, HELD_TIMES, Part, Reservation, Share, Tally};
+use crate::sys::memory::{Account, Budget, CALL_BYTES, Charge, HELD_TIMES, Part, Reservation, Share, Tally};
 
-/// The memory of a call apart from its messages: its task, its HTTP/2 stream and its headers.
-const CALL_BYTES: usize = 4 << 10;
 /// Smaller responses are charged only once they are encoded, which happens right after they are built.
 const BUILT_BYTES_MIN: usize = 64 << 10;
 /// Longer responses are never compressed. That would take 10 ms or more, during which the connection's thread could
@@ -43,6 +42,8 @@ pub struct Received {
     charge: Charge,
     begin: OnceLock<RequestHead>,
     reservation: Mutex<Option<Reservation>>,
+    /// The budget has rejected the request before it was complete.
+    pub(super) is_rejected: AtomicBool,
 }
 
 impl Received {
@@ -108,7 +109,12 @@ impl Held {
     ) -> Held {
         let received = (method.kind != Kind::BidiStream).then(|| {
             let charge = budget.charge_for(share, Part::Requests, CALL_BYTES);
-            Arc::new(Received { charge, begin: OnceLock::new(), reservation: Mutex::default() })
+            Arc::new(Received {
+                charge,
+                begin: OnceLock::new(),
+                reservation: Mutex::default(),
+                is_rejected: AtomicBool::new(false),
+            })
         });
         Held { account: Arc::clone(budget.account()), share: share.cloned(), method, received, _tally: tally }
     }
@@ -116,6 +122,11 @@ impl Held {
     /// Releases the request's reservation, because the request has been processed.
     pub(super) fn responds(&self) {
         self.received.as_ref().inspect(|received| received.set_reservation(None));
+    }
+
+    /// Whether the budget has rejected the request before it was complete.
+    pub(super) fn is_rejected(&self) -> bool {
+        self.received.as_ref().is_some_and(|received| received.is_rejected.load(Ordering::Relaxed))
     }
 
     /// The handle that charges the request's bytes as they arrive.

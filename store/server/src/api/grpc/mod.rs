@@ -29,6 +29,7 @@ mod metadata;
 mod meter;
 mod migration;
 mod observe;
+mod postpone;
 mod queues;
 mod range_stream;
 mod read_pool;

@@ -17,6 +17,7 @@ use tonic::{Code, Status};
 
 use super::memory::{Built, Held, Received, Sent};
 use super::meter::Meter;
+use super::postpone;
 use super::slow_log::RequestHead;
 use crate::telemetry::metrics::{Kind, Method};
 use crate::telemetry::traces::Span;
@@ -108,6 +109,7 @@ pub struct PendingResponse {
     span: Option<Span>,
     held: Option<Held>,
     deadline: Option<Deadline>,
+    may_postpone: bool,
 }
 
 /// The deadline of a stream. Unary calls have theirs enforced in `router`.
@@ -129,7 +131,14 @@ impl PendingResponse {
         observation: Option<Observation>,
         held: Option<Held>,
     ) -> PendingResponse {
-        PendingResponse { state: State::Accepted(future), observation, span: None, held, deadline: None }
+        PendingResponse {
+            state: State::Accepted(future),
+            observation,
+            span: None,
+            held,
+            deadline: None,
+            may_postpone: false,
+        }
     }
 
     /// Ends a stream when its client's timeout has passed.
@@ -144,10 +153,15 @@ impl PendingResponse {
         PendingResponse { span, ..self }
     }
 
+    /// Sets whether the call is postponed if the budget rejects its request.
+    pub(super) fn postponable(self, may_postpone: bool) -> PendingResponse {
+        PendingResponse { may_postpone, ..self }
+    }
+
     /// A call that fails without reaching its service.
     pub fn rejected(observation: Option<Observation>, status: &Status) -> PendingResponse {
         let state = State::Rejected { response: Some(status.clone().into_http()), unread: None };
-        PendingResponse { state, observation, span: None, held: None, deadline: None }
+        PendingResponse { state, observation, span: None, held: None, deadline: None, may_postpone: false }
     }
 
     /// Delays the response to a rejected call until its request has ended, as for any other call. Otherwise the stream
@@ -177,6 +191,12 @@ impl Future for PendingResponse {
                 response.take().expect("a future is not polled after completion")
             }
         };
+        let rejected = this.held.as_ref().filter(|held| this.may_postpone && held.is_rejected());
+        if let Some(later) = rejected.and_then(|held| postpone::response(held.share.as_ref())) {
+            (this.state, this.held) = (State::Accepted(later), None);
+            this.observation.iter_mut().for_each(|observation| observation.received = None);
+            return Pin::new(this).poll(cx);
+        }
         let mut observation = this.observation.take();
         if let Some(code) = code(response.headers()) {
             let code = rewrite_size_error(code, response.headers_mut());

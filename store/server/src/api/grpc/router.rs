@@ -21,6 +21,7 @@ use super::memory::Held;
 use super::metadata::MetadataKeys;
 use super::meter::Meter;
 use super::observe::{Observation, PendingResponse, Requests};
+use super::postpone;
 use super::wire::{RpcFuture, late};
 use super::{admission, guard};
 use crate::methods::{Kind, METHODS, Method, Permission};
@@ -156,9 +157,15 @@ impl Router {
         let tracer = self.tracer.as_ref().filter(|_| call.is_traceable);
         let span = tracer.and_then(|tracer| tracer.span(method.path, &parts.headers));
         let observation = route.counters.clone().map(|counters| Observation::start(counters, self.warning_unary));
-        let tally = match self.admit(method, &parts, keys).and_then(|()| self.admit_memory(method, &call, &body)) {
+        let admitted = self.admit(method, &parts, keys);
+        let may_postpone =
+            admitted.is_ok() && postpone::is_allowed(method, keys) && matches!(body, Requests::Connection(_));
+        let tally = match admitted.and_then(|()| self.admit_memory(method, &call, &body)) {
             Ok(tally) => tally,
             Err(status) => {
+                if let Some(later) = postpone::response(call.share().filter(|_| may_postpone)) {
+                    return PendingResponse::accepted(later, observation, None).traced(span);
+                }
                 let rejected = PendingResponse::rejected(observation, &status).traced(span);
                 return if method.kind == Kind::BidiStream { rejected } else { rejected.after(body) };
             }
@@ -188,7 +195,7 @@ impl Router {
         }
         let inbound = self.decode(Inbound::new(body, observation.as_ref(), held.as_ref()), &mut parts.headers, keys);
         let future = self.serve(route, call, Request::from_parts(parts, inbound));
-        PendingResponse::accepted(future, observation, held).traced(span).within(timeout)
+        PendingResponse::accepted(future, observation, held).traced(span).within(timeout).postponable(may_postpone)
     }
 
     /// The error has grpc-go's text.

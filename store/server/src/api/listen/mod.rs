@@ -183,10 +183,7 @@ fn builder(settings: &Settings, budget: Option<&Arc<Budget>>) -> Builder<TokioEx
         // gRPC does not use the date header, which would be added to every response.
         .auto_date_header(false);
     if let Some(budget) = budget {
-        builder
-            .http2()
-            .initial_stream_window_size(u32::try_from(budget.stream_window_bytes()).ok())
-            .initial_connection_window_size(u32::try_from(budget.connection_window_bytes()).ok());
+        builder.http2().initial_connection_window_size(u32::try_from(budget.connection_window_bytes()).ok());
     }
     builder
 }
@@ -254,12 +251,14 @@ impl Acceptor {
 
     /// This future exists for each idle connection. Its large parts are boxed, because each enclosing future would keep a copy.
     async fn connection(&self, stream: Stream, plain: bool, tls: Option<TlsAcceptor>) {
+        let round_trip = stream.round_trip();
         let Some(transport) = Box::pin(self.transport(stream, plain, tls)).await else { return };
         let _counted = self.drain.connected();
         let connected = &self.metrics.network.client_connections;
         connected.inc();
         let registration = self.service.budget().map(|budget| budget.connect(transport.remote().into()));
         let share = registration.as_ref().map(|registration| &registration.share);
+        share.zip(round_trip).inspect(|(share, round_trip)| share.set_round_trip(*round_trip));
         tokio::select! {
             biased;
             () = Box::pin(self.http(transport, share)) => {}
@@ -316,7 +315,11 @@ impl Acceptor {
         let io =
             Rewritten::optional(Rewritten::new(io, AnyAuthority::new(has_v2)), has_v2.then(EscapedTarget::default));
         let after_upgrade = service.after_upgrade();
-        let connection = self.builder.serve_connection_with_upgrades(TokioIo::new(io), service);
+        let mut builder = self.builder.clone();
+        builder
+            .http2()
+            .initial_stream_window_size(share.and_then(|share| u32::try_from(share.stream_window_bytes()).ok()));
+        let connection = builder.serve_connection_with_upgrades(TokioIo::new(io), service);
         tokio::pin!(connection);
         let should_close = async {
             tokio::select! {

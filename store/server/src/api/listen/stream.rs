@@ -7,7 +7,9 @@ use std::pin::Pin;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::task::{Context, Poll, ready};
+use std::time::Duration;
 
+use nix::libc;
 use nix::sys::socket::{MsgFlags, recv};
 use tokio::io::{AsyncRead, AsyncWrite, Interest, ReadBuf};
 use tokio::net::{TcpStream, UnixStream};
@@ -130,6 +132,18 @@ impl Stream {
             }
             Stream::Unix(_) => "unix".to_owned(),
         }
+    }
+
+    /// The round trip that the kernel has measured. Behind a proxy, it is that to the proxy.
+    pub(super) fn round_trip(&self) -> Option<Duration> {
+        let Stream::Tcp(stream) = self else { return None };
+        // SAFETY: all of its fields are integers.
+        let mut info: libc::tcp_info = unsafe { std::mem::zeroed() };
+        let mut size = libc::socklen_t::try_from(size_of::<libc::tcp_info>()).ok()?;
+        let (socket, to) = (stream.as_raw_fd(), (&raw mut info).cast());
+        // SAFETY: the kernel writes at most `size` bytes, which is the value's size.
+        let result = unsafe { libc::getsockopt(socket, libc::IPPROTO_TCP, libc::TCP_INFO, to, &raw mut size) };
+        (result == 0).then(|| Duration::from_micros(info.tcpi_rtt.into()))
     }
 
     /// The first byte from the client, without consuming it; `None` if the client sends nothing.
@@ -291,6 +305,13 @@ mod tests {
     use tokio::io::AsyncWriteExt;
 
     use super::*;
+
+    #[tokio::test]
+    async fn the_round_trip_is_known_from_the_tcp_handshake() {
+        let listener = tokio::net::TcpListener::bind("127.0.0.1:0").await.unwrap();
+        let _client = TcpStream::connect(listener.local_addr().unwrap()).await.unwrap();
+        assert!(Stream::Tcp(listener.accept().await.unwrap().0).round_trip().unwrap() > Duration::ZERO);
+    }
 
     #[tokio::test]
     async fn vectored_writes_are_reported_only_after_the_first_write() {

@@ -29,6 +29,9 @@ pub(crate) use share::{Counter, Share, Tally, Watchers};
 use uploads::Pools;
 pub(crate) use uploads::{Reservation, Upload};
 
+/// The memory of a call apart from its messages: its task, its HTTP/2 stream and its headers.
+pub(crate) const CALL_BYTES: usize = 4 << 10;
+
 /// The reads for the responses of one apply turn may use this fraction even when the budget is full, because their
 /// calls were already admitted.
 const RESPONSES_PART: usize = 4;

@@ -3,6 +3,7 @@
 use std::net::SocketAddr;
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 use std::sync::{Arc, OnceLock};
+use std::time::Duration;
 
 use quorate_core::command::Origin;
 use tokio::sync::{Mutex, Semaphore};
@@ -71,6 +72,8 @@ pub(crate) struct LimitReached {
 pub(crate) struct Share {
     pub(super) budget: Arc<Budget>,
     pub remote: Arc<str>,
+    /// The round trip to the client, when it connected.
+    round_trip: OnceLock<Duration>,
     /// The origin of the connection's writes.
     origin: OnceLock<Origin>,
     counters: [AtomicUsize; Counter::Watchers as usize + 1],
@@ -98,6 +101,7 @@ impl Share {
             uploads: budget.uploads.for_connection(),
             budget,
             remote,
+            round_trip: OnceLock::new(),
             origin: OnceLock::new(),
             counters: Default::default(),
             has_user: AtomicBool::new(false),
@@ -107,6 +111,16 @@ impl Share {
             proposals: Mutex::default(),
             evicted: CancellationToken::new(),
         }
+    }
+
+    /// Call it before the first request.
+    pub fn set_round_trip(&self, round_trip: Duration) {
+        self.round_trip.get_or_init(|| round_trip);
+    }
+
+    /// What the client may send on a stream before it is read.
+    pub fn stream_window_bytes(&self) -> usize {
+        self.budget.stream_window_bytes(self.round_trip.get().copied().unwrap_or_default())
     }
 
     /// Records the common name in the client's certificate, or an empty one.

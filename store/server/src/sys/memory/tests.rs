@@ -121,6 +121,38 @@ async fn anonymous_uploads_wait_in_a_pool_that_users_do_not_need() {
     uploads[1].ready(2 << 20, 2 << 20).await.unwrap();
 }
 
+/// The default budget of a host with 1 GiB.
+#[tokio::test]
+async fn a_burst_of_2_500_requests_of_100_kb_waits_within_256_mib() {
+    let budget = Budget::new(256 << 20);
+    let connection = budget.connect("client".into());
+    let mut context = std::task::Context::from_waker(std::task::Waker::noop());
+    let burst = (0..2_500).map(|_| {
+        budget.admit(Some(&connection.share)).unwrap();
+        let call_and_first_frame = budget.charge_for(Some(&connection.share), Part::Requests, 20 << 10);
+        let mut upload = Upload::new(Some(&connection.share));
+        let polled = upload.poll_rest(&mut context, 100_000, 100_000 - (16 << 10));
+        assert!(!matches!(polled, std::task::Poll::Ready(Err(_))));
+        (call_and_first_frame, upload)
+    });
+    let _burst: Vec<_> = burst.collect();
+    assert_eq!(budget.charged(Part::Requests), 2_500 * (68 << 10));
+    assert!(2_500 * connection.share.stream_window_bytes() < budget.connection_window_bytes());
+}
+
+#[test]
+fn a_distant_client_gets_a_larger_stream_window_from_a_small_budget() {
+    let window_kib = |budget_mib: usize, round_trip_ms| {
+        let connection = Budget::new(budget_mib << 20).connect("client".into());
+        connection.share.set_round_trip(std::time::Duration::from_millis(round_trip_ms));
+        connection.share.stream_window_bytes() >> 10
+    };
+    assert_eq!(
+        [window_kib(256, 1), window_kib(256, 100), window_kib(8_192, 1), window_kib(8_192, 100)],
+        [64, 256, 1_024, 1_024]
+    );
+}
+
 #[test]
 fn a_connection_has_limits_on_streams_and_watchers() {
     let budget = Budget::new(64 << 20);

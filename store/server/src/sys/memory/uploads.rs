@@ -12,7 +12,7 @@ use tokio::sync::{OwnedSemaphorePermit, Semaphore, SemaphorePermit};
 
 use super::connections::{SCAN_INTERVAL, STALL_TIMEOUT};
 use super::share::{Counter, Share, Tally};
-use super::{Budget, Charge, Part};
+use super::{Budget, CALL_BYTES, Charge, Part};
 
 /// Shorter requests are not tracked while they arrive.
 const TRACKED_BYTES_MIN: usize = 4 << 10;
@@ -24,11 +24,22 @@ const POOL_BYTES: (usize, usize) = (8 << 20, 64 << 20);
 const BORROW_DELAY: Duration = Duration::from_millis(50);
 /// Shorter proposals reach the queue's limit on their number before they matter in bytes.
 const PROPOSAL_BYTES_MIN: usize = 4 << 10;
+/// Postponed calls may take this fraction of the budget.
+const POSTPONED_PART: usize = 4;
+/// A postponed call then competes with new ones again. etcd's Go client makes 100 attempts.
+const POSTPONED_MAX: Duration = Duration::from_secs(1);
 /// From HTTP/2's default to most of the largest request.
 const STREAM_WINDOW_BYTES: (usize, usize) = (64 << 10, 1 << 20);
-/// The connection window has this many stream windows, so that blocked streams do not block their connection. The lower end is for the
-/// smallest budget, and the upper one keeps the window within HTTP/2's maximum.
-const STREAM_WINDOWS: (usize, usize) = (1_024, 2_047);
+/// Each window of a request takes a round trip, so a client at least this far away gets a larger one.
+const DISTANT_ROUND_TRIP: Duration = Duration::from_millis(10);
+const DISTANT_WINDOW_BYTES: usize = 256 << 10;
+/// The stream window grows with the budget once a burst of this many requests takes half of the budget.
+const BURST_REQUESTS: usize = 2_048;
+/// The connection window has space for many stream windows, so that blocked streams do not block their connection. The upper end is
+/// HTTP/2's maximum.
+const CONNECTION_WINDOW_BYTES: (usize, usize) = (64 << 20, (1 << 31) - 1);
+/// Reading one frame does not yet reopen a stream's window.
+const FRAME_BYTES: usize = 16 << 10;
 /// Invariant: waiting requests leave this many stream windows to those that are being read.
 const FREE_WINDOWS: usize = 24;
 
@@ -42,6 +53,8 @@ pub(super) struct Pools {
     spare: Arc<Semaphore>,
     /// For complete requests, from their proposal until they are applied.
     proposals: Semaphore,
+    /// One permit for each postponed call.
+    postponed: Arc<Semaphore>,
 }
 
 impl Pools {
@@ -53,6 +66,7 @@ impl Pools {
             anonymous: Arc::new(Semaphore::new(bytes / 4)),
             spare: Arc::new(Semaphore::new(bytes / 2)),
             proposals: Semaphore::new(bytes),
+            postponed: Arc::new(Semaphore::new(budget_bytes / POSTPONED_PART / CALL_BYTES)),
         }
     }
 
@@ -62,17 +76,15 @@ impl Pools {
 }
 
 impl Budget {
-    /// What a client may send on a stream before it is read. A full connection window takes about half of the budget at most.
-    pub(crate) fn stream_window_bytes(&self) -> usize {
-        (self.bytes_max / 2 / STREAM_WINDOWS.1).clamp(STREAM_WINDOW_BYTES.0, STREAM_WINDOW_BYTES.1)
+    /// What a client at this distance may send on a stream before it is read.
+    pub(super) fn stream_window_bytes(&self, round_trip: Duration) -> usize {
+        let least = if round_trip >= DISTANT_ROUND_TRIP { DISTANT_WINDOW_BYTES } else { STREAM_WINDOW_BYTES.0 };
+        (self.bytes_max / 2 / BURST_REQUESTS).clamp(least, STREAM_WINDOW_BYTES.1)
     }
 
+    /// As much as the requests of one connection may hold (`Share::admits`).
     pub(crate) fn connection_window_bytes(&self) -> usize {
-        self.stream_window_bytes() * self.stream_windows()
-    }
-
-    fn stream_windows(&self) -> usize {
-        (self.bytes_max / 2 / self.stream_window_bytes()).clamp(STREAM_WINDOWS.0, STREAM_WINDOWS.1)
+        (self.bytes_max - self.bytes_max / 4).clamp(CONNECTION_WINDOW_BYTES.0, CONNECTION_WINDOW_BYTES.1)
     }
 
     /// Waits until a client's command of this length may be proposed. Connections take turns.
@@ -89,6 +101,25 @@ impl Budget {
             pool.acquire_many(count).await.ok()
         })
         .await
+    }
+}
+
+impl Share {
+    /// For a request that the budget has rejected, and that its client can send again: a future that completes when that is worthwhile.
+    /// The request's bytes stay in the client until then. `None` if it must fail instead.
+    pub fn postpone(self: Arc<Self>) -> Option<impl Future<Output = ()> + Send> {
+        let permit = self.budget.uploads.postponed.clone().try_acquire_owned().ok();
+        let permit = permit.filter(|_| !self.is_anonymous.load(Ordering::Relaxed))?;
+        let charge = self.budget.charge_for(Some(&self), Part::Requests, CALL_BYTES);
+        Some(async move {
+            let drained = async {
+                while self.get(Counter::WaitingUploads) > 0 || !self.admits() {
+                    tokio::time::sleep(SCAN_INTERVAL).await;
+                }
+            };
+            let _ = tokio::time::timeout(POSTPONED_MAX, drained).await;
+            drop((permit, charge));
+        })
     }
 }
 
@@ -157,7 +188,7 @@ pub(crate) struct Upload {
 
 struct Current {
     /// Charge for the bytes of the request that the connection may have buffered.
-    _window: Charge,
+    window: Charge,
     unreceived: Tally,
     waiting: Option<BoxFuture<'static, Reservation>>,
     reservation: Option<Reservation>,
@@ -177,13 +208,13 @@ impl Upload {
         let Some(share) = self.share.as_ref().filter(|_| at_least >= TRACKED_BYTES_MIN) else {
             return Poll::Ready(Ok(()));
         };
-        let window = share.budget.stream_window_bytes();
+        let window = share.stream_window_bytes();
         if self.current.is_none() && !share.admits() {
             return Poll::Ready(Err(share.budget.reject(Some(share))));
         }
         let current = self.current.get_or_insert_with(|| {
             Box::new(Current {
-                _window: share.budget.charge_for(Some(share), Part::Requests, at_most.min(window)),
+                window: share.budget.charge_for(Some(share), Part::Requests, at_most.min(window)),
                 unreceived: share.clone().tally(Counter::UnreceivedBytes, at_most.min(window)),
                 waiting: None,
                 reservation: None,
@@ -191,7 +222,7 @@ impl Upload {
         });
         if at_least > window && current.reservation.is_none() {
             if current.waiting.is_none()
-                && share.get(Counter::WaitingUploads) >= share.budget.stream_windows() - FREE_WINDOWS
+                && share.get(Counter::WaitingUploads) >= share.budget.connection_window_bytes() / window - FREE_WINDOWS
             {
                 return Poll::Ready(Err(share.budget.reject(Some(share))));
             }
@@ -202,6 +233,16 @@ impl Upload {
             current.unreceived.set(at_most);
         }
         Poll::Ready(Ok(()))
+    }
+
+    /// Like [`Upload::poll_ready`], for a request of which the caller has read and charged all but `rest`.
+    pub fn poll_rest(&mut self, cx: &mut Context<'_>, length: usize, rest: usize) -> Poll<Result<(), Error>> {
+        let is_new = self.current.is_none();
+        let ready = self.poll_ready(cx, length, length);
+        if let Some(Current { window, .. }) = self.current.as_deref().filter(|_| is_new) {
+            window.take((length - rest).min(FRAME_BYTES).min(window.bytes()));
+        }
+        ready
     }
 
     /// Like [`Upload::poll_ready`].
