@@ -30,6 +30,7 @@ pub mod lease;
 pub mod log;
 pub mod membership;
 pub mod memory;
+pub mod merge;
 pub mod mvcc;
 #[cfg(feature = "next-minor")]
 pub mod next_minor;

@@ -8,6 +8,7 @@
 mod adopt;
 mod alarm;
 mod auth;
+mod cached;
 mod changes;
 mod checks;
 mod compact;

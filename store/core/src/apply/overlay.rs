@@ -2,22 +2,17 @@
 //! they become one batch that contains each row once.
 
 use std::cell::RefCell;
-use std::cmp::Ordering;
-use std::collections::BTreeMap;
-use std::ops::Bound;
 
 use bytes::{Bytes, BytesMut};
 
 use super::parts::{Parts, Responses, row_bytes};
-use crate::backend::{Cursor, Error, Family, Row, RowRange, View, WriteBatch};
+use crate::backend::{Cursor, Error, Family, RowRange, View, WriteBatch};
 use crate::membership::IN_PARTS;
+use crate::merge::{Rows, merge};
 use crate::mvcc::rows::FORMAT;
 
 /// Row keys and values are allocated from blocks of this size, so dozens of rows share one allocation.
 const BLOCK_BYTES: usize = 16 * 1024;
-
-/// `None` = deleted.
-type Rows = BTreeMap<Bytes, Option<Bytes>>;
 
 pub(super) struct Overlay<'v> {
     base: &'v dyn View,
@@ -161,206 +156,13 @@ impl View for Overlay<'_> {
 
     fn cursor(&self, family: Family, lower: &[u8], upper: Option<&[u8]>) -> Result<Box<dyn Cursor + '_>, Error> {
         let base = self.base.cursor(family, lower, if self.is_cleared(family, lower) { Some(lower) } else { upper })?;
-        let rows = &self.families[family as usize];
-        let (lower, upper) = (Bound::Included(lower), upper.map_or(Bound::Unbounded, Bound::Excluded));
-        if is_backwards(lower, upper) || rows.range::<[u8], _>((lower, upper)).next().is_none() {
-            return Ok(base);
-        }
-        let (lower, upper) = (lower.map(<[u8]>::to_vec), upper.map(<[u8]>::to_vec));
-        Ok(Box::new(Merged {
-            base,
-            rows,
-            lower,
-            upper,
-            at: At::Before,
-            key: Vec::new(),
-            value: Vec::new(),
-            head: Head::Unknown,
-        }))
+        Ok(merge(base, &self.families[family as usize], lower, upper))
     }
 
     /// Invariant: only reads for a response call this (`Writer::read`). The result differs between members, so it must
     /// not affect the state.
     fn admits(&self, bytes: usize) -> bool {
         self.responses.admits(bytes)
-    }
-}
-
-/// Whether the bounds are in the wrong order. Such a range has no rows, but the map would panic.
-fn is_backwards(lower: Bound<&[u8]>, upper: Bound<&[u8]>) -> bool {
-    match (lower, upper) {
-        (Bound::Included(lower), Bound::Excluded(upper)) => lower >= upper,
-        (Bound::Excluded(lower), Bound::Excluded(upper)) => lower >= upper,
-        (Bound::Excluded(lower), Bound::Included(upper)) => lower >= upper,
-        (Bound::Included(lower), Bound::Included(upper)) => lower > upper,
-        (Bound::Unbounded, _) | (_, Bound::Unbounded) => false,
-    }
-}
-
-/// A cursor that merges the buffered rows with those of the view. It copies the view's rows, so it is used only when a
-/// turn reads a range that it has written to.
-struct Merged<'a> {
-    base: Box<dyn Cursor + 'a>,
-    rows: &'a Rows,
-    lower: Bound<Vec<u8>>,
-    upper: Bound<Vec<u8>>,
-    at: At,
-    /// The key of the current row, or the target of the last seek.
-    key: Vec<u8>,
-    value: Vec<u8>,
-    head: Head,
-}
-
-#[derive(Clone, Copy, PartialEq, Eq)]
-enum At {
-    Before,
-    Row,
-    Out,
-}
-
-/// The position of the cursor in the view.
-enum Head {
-    Unknown,
-    /// The cursor is on this row, or after the last one, and was moved in this direction.
-    At {
-        forward: bool,
-        row: Option<(Vec<u8>, Vec<u8>)>,
-    },
-}
-
-impl Merged<'_> {
-    /// Moves the view's cursor in the given direction to the first row at or beyond `self.key`. With `past`, skips that
-    /// key itself.
-    fn move_base(&mut self, forward: bool, past: bool) -> Result<(), Error> {
-        let order = match &self.head {
-            Head::At { forward: moved, row } if *moved == forward => match row {
-                Some((key, _)) if forward => key.cmp(&self.key),
-                Some((key, _)) => self.key.cmp(key),
-                None => Ordering::Greater,
-            },
-            _ => Ordering::Less,
-        };
-        let row = match order {
-            Ordering::Greater => return Ok(()),
-            Ordering::Equal if !past => return Ok(()),
-            Ordering::Equal if forward => self.base.next()?,
-            Ordering::Equal => self.base.back()?,
-            Ordering::Less => {
-                let found = if forward { self.base.seek(&self.key)? } else { self.base.seek_back(&self.key)? };
-                let is_here = past && found.is_some_and(|row| row.key == self.key);
-                match (is_here, forward) {
-                    (false, _) => found,
-                    (true, true) => self.base.next()?,
-                    (true, false) => self.base.back()?,
-                }
-            }
-        };
-        let row = row.map(|row| (row.key.to_vec(), row.value.to_vec()));
-        self.head = Head::At { forward, row };
-        Ok(())
-    }
-
-    /// Finds the first visible row at or beyond `self.key` in the given direction. With `past`, skips that key itself.
-    fn find(&mut self, forward: bool, mut past: bool) -> Result<Option<Row<'_>>, Error> {
-        loop {
-            self.move_base(forward, past)?;
-            let below = match &self.head {
-                Head::At { row: Some((key, value)), .. } => Some((key, value)),
-                _ => None,
-            };
-            let written = self.written(forward, past);
-            let from_base = match (&below, &written) {
-                (None, None) => {
-                    self.at = At::Out;
-                    return Ok(None);
-                }
-                (Some((below, _)), Some((written, _))) if forward => below[..] < written[..],
-                (Some((below, _)), Some((written, _))) => below[..] > written[..],
-                (below, _) => below.is_some(),
-            };
-            self.at = At::Row;
-            match (below, written) {
-                (Some((key, value)), _) if from_base => {
-                    self.key.clone_from(key);
-                    self.value.clone_from(value);
-                    return Ok(Some(Row { key: &self.key, value: &self.value }));
-                }
-                (_, Some((key, Some(value)))) => {
-                    self.key = key.to_vec();
-                    self.value = value.to_vec();
-                    return Ok(Some(Row { key: &self.key, value: &self.value }));
-                }
-                (_, Some((key, None))) => self.key = key.to_vec(),
-                (_, None) => unreachable!("without a buffered row, the row comes from the base view"),
-            }
-            past = true;
-        }
-    }
-
-    /// The next row in the given direction that this turn has written or deleted.
-    fn written(&self, forward: bool, past: bool) -> Option<(Bytes, Option<Bytes>)> {
-        let key = &self.key[..];
-        let from = if past { Bound::Excluded(key) } else { Bound::Included(key) };
-        let lower = self.lower.as_ref().map(|bound| &bound[..]);
-        let upper = self.upper.as_ref().map(|bound| &bound[..]);
-        let (lower, upper) = match forward {
-            true if matches!(lower, Bound::Included(lower) if key < lower) => (lower, upper),
-            true => (from, upper),
-            false if matches!(upper, Bound::Excluded(upper) if key >= upper) => (lower, upper),
-            false => (lower, from),
-        };
-        if is_backwards(lower, upper) {
-            return None;
-        }
-        let mut range = self.rows.range::<[u8], _>((lower, upper));
-        let found = if forward { range.next() } else { range.next_back() };
-        found.map(|(key, value)| (key.clone(), value.clone()))
-    }
-
-    /// Finds the last visible row.
-    fn last(&mut self) -> Result<Option<Row<'_>>, Error> {
-        self.key = match &self.upper {
-            Bound::Excluded(upper) | Bound::Included(upper) => upper.clone(),
-            Bound::Unbounded => {
-                let below = self.base.back()?.map_or(Vec::new(), |row| row.key.to_vec());
-                let written = self.rows.last_key_value().map_or(Vec::new(), |(key, _)| key.to_vec());
-                below.max(written)
-            }
-        };
-        self.find(false, false)
-    }
-}
-
-impl Cursor for Merged<'_> {
-    fn seek(&mut self, key: &[u8]) -> Result<Option<Row<'_>>, Error> {
-        self.key = key.to_vec();
-        self.head = Head::Unknown;
-        self.find(true, false)
-    }
-
-    fn seek_back(&mut self, key: &[u8]) -> Result<Option<Row<'_>>, Error> {
-        self.key = key.to_vec();
-        self.head = Head::Unknown;
-        self.find(false, false)
-    }
-
-    fn next(&mut self) -> Result<Option<Row<'_>>, Error> {
-        match self.at {
-            At::Before => {
-                self.key = Vec::new();
-                self.find(true, false)
-            }
-            At::Row => self.find(true, true),
-            At::Out => Ok(None),
-        }
-    }
-
-    fn back(&mut self) -> Result<Option<Row<'_>>, Error> {
-        match self.at {
-            At::Before => self.last(),
-            At::Row => self.find(false, true),
-            At::Out => Ok(None),
-        }
     }
 }
 

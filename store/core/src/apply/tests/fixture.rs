@@ -7,7 +7,9 @@ use quorate_api::mvccpb::KeyValue;
 
 use crate::apply::{Applied, Limits, Machine, Response};
 use crate::auth::Caller;
+use crate::backend::{self, Cursor, Family, View};
 use crate::command::{BatchBuilder, Command, CommandId, Expiry, Request};
+use crate::log::{Entry, EntryKind};
 use crate::memory::Memory;
 use crate::mvcc::{self, Position, State};
 
@@ -16,14 +18,30 @@ pub(crate) struct Store {
     pub machine: Machine,
     pub limits: Limits,
     pub term: u64,
+    /// The result of `Machine::reads_only_cached` for the last turn, with all existing keys cached.
+    pub has_read_only_cached: bool,
     counter: u64,
+}
+
+/// Panics at any read but that of an existing key's row.
+struct OnlyKeys<'a>(&'a Memory);
+
+impl View for OnlyKeys<'_> {
+    fn get(&self, family: Family, key: &[u8]) -> Result<Option<Bytes>, backend::Error> {
+        assert_eq!(family, Family::Keys);
+        Ok(Some(self.0.get(family, key)?.expect("the row is cached")))
+    }
+
+    fn cursor(&self, family: Family, _: &[u8], _: Option<&[u8]>) -> Result<Box<dyn Cursor + '_>, backend::Error> {
+        panic!("a scan of {family:?}")
+    }
 }
 
 impl Store {
     pub fn new() -> Store {
         let rows = Memory::default();
         let machine = Machine::open(&rows).unwrap();
-        Store { rows, machine, limits: Limits::default(), term: 1, counter: 0 }
+        Store { rows, machine, limits: Limits::default(), term: 1, has_read_only_cached: false, counter: 0 }
     }
 
     /// Applies entries of commands in one turn.
@@ -33,11 +51,8 @@ impl Store {
 
     /// Like `turn`, for this caller.
     pub fn turn_for(&mut self, caller: &Caller, entries: Vec<Vec<Request>>) -> Applied {
-        let before = self.rows.clone();
-        let mut index = self.machine.applied().index;
-        let mut turn = self.machine.turn(&before, self.limits);
-        for requests in entries {
-            index += 1;
+        let mut encoded = Vec::new();
+        for (index, requests) in (self.machine.applied().index + 1..).zip(entries) {
             let mut batch = BatchBuilder::default();
             for request in requests {
                 self.counter += 1;
@@ -45,7 +60,15 @@ impl Store {
                 let Caller { user, auth_revision } = caller.clone();
                 batch.push(&Command { id, user, auth_revision, origin: Default::default(), request });
             }
-            turn.entry(index, self.term, batch.finish()).unwrap();
+            encoded.push(Entry { index, term: self.term, kind: EntryKind::Normal, data: batch.finish() });
+        }
+        let before = self.rows.clone();
+        let only_keys = OnlyKeys(&before);
+        self.has_read_only_cached =
+            self.machine.reads_only_cached(&encoded, &|key| before.get(Family::Keys, key).unwrap());
+        let mut turn = self.machine.turn(if self.has_read_only_cached { &only_keys } else { &before }, self.limits);
+        for entry in encoded {
+            turn.entry(entry.index, entry.term, entry.data).unwrap();
         }
         let applied = turn.finish();
         self.rows.write(&applied.batch);

@@ -1,6 +1,7 @@
 //! Tests commands against an in-memory store: each rule that etcd's clients observe, and random histories against a
 //! naive model.
 
+mod cached;
 mod changes;
 mod conversion;
 mod count_index;

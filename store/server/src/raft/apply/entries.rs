@@ -12,7 +12,7 @@ use quorate_core::node::Event;
 use quorate_core::standby::group;
 
 use super::parts::{GivenUp, Writer, holds};
-use super::{Storage, Work, describe};
+use super::{Blocking, Storage, Work, describe};
 use crate::peer::inbox::Input;
 use crate::raft::fatal::Fatal;
 use crate::state::count_index;
@@ -148,7 +148,10 @@ impl Storage {
         }
         fail::fail_point!("apply::before_write");
         let began = Instant::now();
-        if !self.backend.try_write(&held.applied.batch)? {
+        let (bytes, is_reset) = (held.applied.batch.bytes(), !held.applied.batch.cleared().is_empty());
+        let is_written = self.backend.try_defer(&mut held.applied.batch)
+            || self.blocking != Blocking::Never && self.backend.try_write(&held.applied.batch)?;
+        if !is_written {
             self.held = Some(held);
             return Ok(());
         }
@@ -156,13 +159,13 @@ impl Storage {
         fail::fail_point!("apply::after_write");
         let now = Instant::now();
         self.store.metrics().disk.committed(now - began);
-        self.pace.wrote(held.applied.batch.bytes(), &self.backend, now);
+        self.pace.wrote(bytes, &self.backend, now);
         self.sweeper.note_work();
         let Held { mut applied, change, began, entries } = held;
         let index = applied.at.index;
         self.store.write_pressure().applied(index, now);
         self.store.metrics().server.applied(&applied.outcomes, began.elapsed());
-        let deleted_keys = if applied.batch.cleared().is_empty() { -applied.keys_change } else { i64::MAX };
+        let deleted_keys = if is_reset { i64::MAX } else { -applied.keys_change };
         match change {
             None => {
                 self.finish(applied, began.elapsed());

@@ -2,8 +2,8 @@
 //! snapshots, in the order in which the driver submits the work.
 //!
 //! It runs on a dedicated thread (`thread`), so that the driver never blocks on a disk or on RocksDB while other
-//! members expect its heartbeats. A sole voter needs no heartbeats, so its driver applies entries inline while the
-//! storage thread is idle.
+//! members expect its heartbeats. While the storage thread is idle, the driver applies entries itself if they need only
+//! memory. The driver of a sole voter needs no heartbeats, and applies any.
 //!
 //! Invariant: a client gets its response only after the batch is in the database and the log entry is durable on a
 //! majority.
@@ -57,6 +57,16 @@ pub enum Work {
     GoOn,
 }
 
+/// What a thread that performs work may block on.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Blocking {
+    Never,
+    /// Reads and writes of the database.
+    OnDisk,
+    /// Also flushes and compactions, in the middle of a turn.
+    OnAnything,
+}
+
 /// Everything that the thread owns.
 pub struct Storage {
     store: Store,
@@ -77,8 +87,8 @@ pub struct Storage {
     /// A snapshot is waiting to replace the database. Set when the driver submits it, so that work in progress can be
     /// aborted.
     snapshot_waits: Arc<AtomicBool>,
-    /// Whether the current thread may block on the database in the middle of a turn.
-    may_wait: bool,
+    /// What the current thread may block on.
+    blocking: Blocking,
     /// Work that needs a thread that may block.
     left: Option<Work>,
     /// The member stopped in the middle of a turn, whose changes are incomplete.
@@ -110,7 +120,7 @@ impl Storage {
             held: None,
             pace: backpressure::Pace::default(),
             snapshot_waits: Arc::default(),
-            may_wait: false,
+            blocking: Blocking::Never,
             left: None,
             is_broken_off: false,
             reports: Vec::new(),
@@ -127,7 +137,17 @@ impl Storage {
     /// # Errors
     /// The member cannot continue.
     pub fn perform(&mut self, work: Work, may_wait: bool) -> Result<(), Fatal> {
-        self.may_wait = may_wait;
+        self.perform_blocking(work, if may_wait { Blocking::OnAnything } else { Blocking::OnDisk })
+    }
+
+    /// Whether `perform_blocking` can do this work with `Blocking::Never`.
+    pub(crate) fn needs_only_memory(&self, work: &Work) -> bool {
+        let Work::Apply(entries) = work else { return false };
+        self.machine.reads_only_cached(entries, &|key| self.backend.cached_key(key))
+    }
+
+    pub(crate) fn perform_blocking(&mut self, work: Work, blocking: Blocking) -> Result<(), Fatal> {
+        self.blocking = blocking;
         match work {
             Work::Apply(entries) => self.apply(entries),
             Work::ApplyChange { entry, payload } => self.apply_change(entry, payload),
@@ -154,6 +174,11 @@ impl Storage {
     /// Whether a batch is waiting because the database has not accepted it yet.
     pub fn is_held(&self) -> bool {
         self.held.is_some()
+    }
+
+    /// Whether the storage thread must be woken after the driver has performed work.
+    pub(crate) fn needs_thread(&mut self) -> bool {
+        self.is_held() || self.begins_to_sweep() || self.backend.has_due_batches()
     }
 
     /// Whether the database accepts no writes until a flush succeeds, because its disk is full and its memory is used up. Before that,

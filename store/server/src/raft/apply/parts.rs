@@ -9,8 +9,8 @@ use quorate_core::apply::{Parts, TurnMemoryLimits};
 use quorate_core::backend::{Error, WriteBatch};
 use quorate_core::node::Event;
 
-use super::Storage;
 use super::backpressure::Pace;
+use super::{Blocking, Storage};
 use crate::peer::inbox::Input;
 use crate::state::store::Store;
 use crate::storage::rocksdb::{Backend, WRITE_RETRY_INTERVAL};
@@ -49,7 +49,7 @@ impl Writer {
             store: storage.store.clone(),
             backend: storage.backend.clone(),
             snapshot_waits: storage.snapshot_waits.clone(),
-            may_wait: storage.may_wait,
+            may_wait: storage.blocking == Blocking::OnAnything,
             began: false,
             pace: Pace::default(),
             given_up: None,

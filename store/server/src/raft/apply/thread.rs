@@ -6,7 +6,7 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::thread::JoinHandle;
 use std::time::{Duration, Instant};
 
-use super::{Storage, Work};
+use super::{Blocking, Storage, Work};
 use crate::peer::inbox::{Inbox, Input};
 use crate::raft::fatal::Fatal;
 use crate::storage::rocksdb::WRITE_RETRY_INTERVAL;
@@ -37,6 +37,11 @@ impl Shared {
     fn lock(&self) -> MutexGuard<'_, Storage> {
         // A panic terminates the process, so this lock is never found poisoned.
         self.storage.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    fn note_applied(&self, took: Duration) {
+        let mut applied = self.applied.lock().unwrap_or_else(PoisonError::into_inner);
+        *applied = (applied.0.saturating_add(1), applied.1 + took);
     }
 }
 
@@ -77,7 +82,29 @@ impl StorageThread {
         let _ = self.work.send(work);
     }
 
-    /// The mean duration of the batches that the thread has applied since the last call.
+    /// Does the work on the calling thread if the storage is idle, and returns the results. Otherwise, or if that would block on more
+    /// than the caller may, hands it over.
+    ///
+    /// # Errors
+    /// The member cannot continue.
+    pub(crate) fn try_inline(&self, work: Work, blocking: Blocking) -> Result<Vec<Input>, Fatal> {
+        let may_perform =
+            |storage: &MutexGuard<'_, Storage>| blocking != Blocking::Never || storage.needs_only_memory(&work);
+        let Some(mut storage) = self.idle().filter(may_perform) else {
+            self.hand_over(work);
+            return Ok(Vec::new());
+        };
+        let began = Instant::now();
+        storage.perform_blocking(work, blocking)?;
+        self.shared.note_applied(began.elapsed());
+        let left = storage.take_left().or_else(|| storage.needs_thread().then_some(Work::GoOn));
+        let reports = storage.take_reports();
+        drop(storage);
+        left.into_iter().for_each(|work| self.hand_over(work));
+        Ok(reports)
+    }
+
+    /// The mean duration of the batches that were applied since the last call.
     pub(crate) fn take_mean_apply_us(&self) -> Option<u64> {
         let (count, total) = std::mem::take(&mut *self.shared.applied.lock().unwrap_or_else(PoisonError::into_inner));
         total.checked_div(count).map(micros)
@@ -125,6 +152,11 @@ fn run(shared: &Shared, work: &Receiver<Work>, inbox: &Inbox) -> Result<(), Fata
         for report in reports {
             inbox.push(report);
         }
+        // After the responses, so that it overlaps with the next request's round trip. If it stalls, the next batch retries it.
+        let backend = Arc::clone(&shared.lock().backend);
+        if backend.has_due_batches() {
+            backend.try_write_deferred()?;
+        }
     }
 }
 
@@ -137,8 +169,7 @@ fn perform(shared: &Shared, work: Work) -> Result<Option<Vec<Input>>, Fatal> {
     let mut storage = shared.lock();
     storage.perform(work, true)?;
     if is_batch {
-        let mut applied = shared.applied.lock().unwrap_or_else(PoisonError::into_inner);
-        *applied = (applied.0.saturating_add(1), applied.1 + tried.elapsed());
+        shared.note_applied(tried.elapsed());
     }
     if storage.is_broken_off {
         return Ok(None);

@@ -1,7 +1,7 @@
 //! The driver thread: it takes events from the inbox, passes them to `core/node`, and performs the resulting effects.
 //!
 //! In a multi-member cluster the driver never blocks on a disk, so heartbeats are never late: the WAL (`log_thread`)
-//! and the database (`storage`) have dedicated threads. A sole voter sends no heartbeats, so it does their work inline
+//! and the database (`storage`) have dedicated threads. It applies small batches itself if they need only memory. A sole voter sends no heartbeats, so it does their work inline
 //! while they are idle, which saves four thread handoffs per put. While the driver waits, its thread serves the peer
 //! connections (`runtime`).
 
@@ -40,7 +40,7 @@ use quorate_core::wal_format::Persist;
 
 use crate::peer::inbox::{Awaited, Input, Inspection};
 use crate::peer::{Snapshots, StallDetector};
-use crate::raft::apply::{StorageThread, Work};
+use crate::raft::apply::{Blocking, StorageThread, Work};
 use crate::raft::fatal::Fatal;
 use crate::state::call::Call;
 use crate::state::store::{Inner, Store};
@@ -319,8 +319,8 @@ impl Loop {
                 let _ = reply.send(inspection);
             }
             Input::Rebuild(done) => self.begin_rebuild(done),
-            Input::SweepTo { revision, done } => self.hand_to_storage(Work::SweepTo { revision, done }, false)?,
-            Input::Defragmented(done) => self.hand_to_storage(Work::Defragmented(done), false)?,
+            Input::SweepTo { revision, done } => self.driver.storage.hand_over(Work::SweepTo { revision, done }),
+            Input::Defragmented(done) => self.driver.storage.hand_over(Work::Defragmented(done)),
             Input::PurgeLog(done) => self.driver.log.purge(done)?,
             Input::SetTimers { timers, done } => self.set_timers(timers, done),
             Input::Fence { fenced, done } => self.fence(fenced, done)?,
@@ -395,10 +395,8 @@ impl Loop {
             Effect::ReplaceDatabase { number, hard_state, entries, snapshot } => {
                 self.install(Persist { number, hard_state, entries }, snapshot, false)?;
             }
-            Effect::Apply(entries) => self.hand_to_storage(Work::Apply(entries), true)?,
-            Effect::ApplyChange { entry, payload } => {
-                self.hand_to_storage(Work::ApplyChange { entry, payload }, true)?
-            }
+            Effect::Apply(entries) => self.apply(Work::Apply(entries))?,
+            Effect::ApplyChange { entry, payload } => self.apply(Work::ApplyChange { entry, payload })?,
             Effect::ReadReady { token, index, term, leads } => {
                 store.read_waiters().confirm(token, index, Confirmed { term, leads });
             }
@@ -416,24 +414,10 @@ impl Loop {
         Ok(())
     }
 
-    /// Passes work to the storage thread. If `inline` is set, this member is the sole voter and the storage thread is
-    /// idle, the driver does the work itself.
-    fn hand_to_storage(&mut self, work: Work, inline: bool) -> Result<(), Fatal> {
-        let may_wait = inline && self.driver.node.status().may_write_inline();
-        let Some(mut storage) = may_wait.then(|| self.driver.storage.idle()).flatten() else {
-            self.driver.storage.hand_over(work);
-            return Ok(());
-        };
-        storage.perform(work, false)?;
-        let left = storage.take_left();
-        // Wake the thread if it has something left to do.
-        let has_more_work = storage.is_held() || storage.begins_to_sweep();
-        let reports = storage.take_reports();
-        drop(storage);
-        if let Some(work) = left.or_else(|| has_more_work.then_some(Work::GoOn)) {
-            self.driver.storage.hand_over(work);
-        }
-        reports.into_iter().try_for_each(|report| self.take(report))
+    /// Applies entries here if that cannot delay a heartbeat, and otherwise on the storage thread.
+    fn apply(&mut self, work: Work) -> Result<(), Fatal> {
+        let blocking = if self.driver.node.status().may_write_inline() { Blocking::OnDisk } else { Blocking::Never };
+        self.driver.storage.try_inline(work, blocking)?.into_iter().try_for_each(|report| self.take(report))
     }
 
     /// Starts the shutdown. A leader first transfers leadership to another voter, if there is one.

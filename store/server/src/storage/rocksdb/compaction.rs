@@ -20,6 +20,8 @@ impl Backend {
     }
 
     fn compact_with(&self, family: Family, last_level: BottommostLevelCompaction) -> Result<(), Error> {
+        // RocksDB flushes first. If writes are stalled, this compaction is what ends the stall.
+        self.try_write_deferred()?;
         let mut options = CompactOptions::default();
         options.set_exclusive_manual_compaction(false);
         options.set_bottommost_level_compaction(last_level);

@@ -2,7 +2,7 @@
 //! its key, and most written keys are soon written again. The cache saves the search in memtables and SST files.
 //!
 //! Invariant: a cached row always equals the row in the database. So each database has its own cache, which only
-//! `Backend::try_write` changes, under a lock that it holds while it writes. Snapshots never use the cache.
+//! `Backend::try_write` and `try_defer` change, under a lock that they hold while they write. Snapshots never use the cache.
 
 use std::sync::{Mutex, MutexGuard, PoisonError};
 

@@ -8,6 +8,9 @@ mod batch;
 mod compaction;
 mod counts;
 mod cursor;
+mod deferred;
+#[cfg(test)]
+mod deferred_tests;
 mod flush_gate;
 mod key_cache;
 mod key_gaps;
@@ -37,6 +40,7 @@ use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, OnceLock};
 use std::time::{Duration, Instant};
 
+use bytes::Bytes;
 use quorate_core::apply::AppliedIndex;
 use quorate_core::backend::{Error, Family, WriteBatch};
 use quorate_core::integrity::SnapshotSource;
@@ -87,6 +91,7 @@ pub(crate) struct Database {
     parts: parts::Parts,
     /// The snapshot that reads share.
     shared: shared::Shared,
+    deferred: deferred::Deferred,
     /// The count index.
     counts: Counts,
     /// Cache of recently written key rows, used by `Live`.
@@ -179,6 +184,7 @@ impl Database {
         Ok(Database {
             parts: parts::Parts::default(),
             shared: shared::Shared::default(),
+            deferred: deferred::Deferred::default(),
             counts: Counts::default(),
             written: key_cache::Written::new(options.memory_bytes),
             gaps: key_gaps::KeyGaps::default(),
@@ -199,6 +205,24 @@ impl Database {
             unflushed: AtomicU64::new(0),
             unseen: AtomicU64::new(0),
         })
+    }
+
+    /// Writes `rocks`, the converted `batch`. Returns false if writes are stalled. The caller holds the lock of `deferred`.
+    fn write_rocks(&self, batch: &WriteBatch, rocks: rocksdb::WriteBatch) -> Result<bool, Error> {
+        self.gaps.will_write(batch, self.rocks.latest_sequence_number());
+        match self.rocks.write_opt(rocks, &self.write_options) {
+            Ok(()) => Ok(true),
+            Err(error) if error.kind() == ErrorKind::Incomplete => Ok(false),
+            Err(error) => Err(Error { operation: "write", family: "all", reason: with_user_paths(error) }),
+        }
+    }
+
+    /// Makes a written or deferred batch visible to readers, and counts it.
+    fn accepted(&self, batch: &WriteBatch) {
+        self.values.wrote(batch);
+        self.shared.changed();
+        self.unflushed.fetch_add(batch.bytes() as u64, Ordering::Relaxed);
+        self.unseen.fetch_add(batch.bytes() as u64, Ordering::Relaxed);
     }
 
     fn is_replaced(&self) -> bool {
@@ -355,26 +379,21 @@ impl Backend {
 
     /// Like `write`, but never blocks: returns false if writes are stalled until a flush or compaction finishes.
     pub fn try_write(&self, batch: &WriteBatch) -> Result<bool, Error> {
-        if !self.has_memory_left() {
+        if !self.has_memory_left() || !self.try_write_deferred()? {
             return Ok(false);
         }
         let rocks = self.prepare(batch)?;
+        let no_writes = self.database.deferred.lock();
         // Held until both the cache and the database have the batch, so that the cache never returns a row that is not in the database.
         let mut written = self.database.written.lock();
-        self.database.gaps.will_write(batch, self.database.rocks.latest_sequence_number());
-        if let Err(error) = self.database.rocks.write_opt(rocks, &self.database.write_options) {
+        let result = self.database.write_rocks(batch, rocks);
+        if !matches!(result, Ok(true)) {
             written.forget();
-            if error.kind() == ErrorKind::Incomplete {
-                return Ok(false);
-            }
-            return Err(Error { operation: "write", family: "all", reason: with_user_paths(error) });
+            return result;
         }
         written.wrote(batch);
-        drop(written);
-        self.database.values.wrote(batch);
-        self.database.shared.changed();
-        self.database.unflushed.fetch_add(batch.bytes() as u64, Ordering::Relaxed);
-        self.database.unseen.fetch_add(batch.bytes() as u64, Ordering::Relaxed);
+        drop((written, no_writes));
+        self.database.accepted(batch);
         Ok(true)
     }
 
@@ -387,6 +406,11 @@ impl Backend {
             self.database.unseen.store(0, Ordering::Relaxed);
         }
         has_left
+    }
+
+    /// The row of `keys` that `Live` returns without reading RocksDB, if there is one.
+    pub(crate) fn cached_key(&self, key: &[u8]) -> Option<Bytes> {
+        self.database.written.get(key)
     }
 
     /// A view that sees each write as soon as it returns. For the writer thread.
@@ -448,9 +472,6 @@ impl Backend {
 
     fn flush_unless(&self, gives_up: impl Fn() -> Result<bool, Error>) -> Result<(), Error> {
         let before = self.database.unflushed.load(Ordering::Relaxed);
-        let written = self.read_applied(Family::Meta, ReadTier::All)?.unwrap_or((0, 0));
-        fail::fail_point!("backend::before_flush");
-        let mut space = self.free_bytes();
         let stops = || -> Result<bool, Error> {
             if gives_up()? {
                 return Ok(true);
@@ -458,6 +479,17 @@ impl Backend {
             self.fail_if_abandoned("flush")?;
             Ok(false)
         };
+        let mut tried = Instant::now();
+        while !self.try_write_deferred()? {
+            if stops()? {
+                return Ok(());
+            }
+            self.flush_again(&mut tried)?;
+            std::thread::sleep(WRITE_RETRY_INTERVAL);
+        }
+        let written = self.read_applied(Family::Meta, ReadTier::All)?.unwrap_or((0, 0));
+        fail::fail_point!("backend::before_flush");
+        let mut space = self.free_bytes();
         // Only the tuning of compactions needs the list, so a flush does not fail without it.
         let files = self.database.rocks.live_files().ok();
         if let Some(files) = &files {

@@ -23,7 +23,7 @@ impl Backend {
         for family in Family::ALL.into_iter().filter(|family| small_files(files, *family) >= SMALL_FILES_MAX) {
             // Invariant: no batch is written between the check and the delete, so an applied row is never deleted. Where
             // that row exists, all files overlap anyway.
-            let _no_batches = database.written.lock();
+            let _no_batches = database.deferred.lock();
             if matches!(self.read_applied(family, ReadTier::All), Ok(None))
                 && let Err(error) =
                     database.rocks.delete_cf_opt(database.family(family), APPLIED_KEY, &database.write_options)

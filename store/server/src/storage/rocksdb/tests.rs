@@ -33,7 +33,7 @@ pub(super) fn batch(index: Index, rows: &[(Family, &str, &str)]) -> WriteBatch {
 
 /// The state that a crash would leave now: a copy of the files, without the memtables. There must be no concurrent
 /// writes.
-fn crash_image(backend: &Backend) -> TempDir {
+pub(super) fn crash_image(backend: &Backend) -> TempDir {
     backend.database.rocks.wait_for_compact(&rocksdb::WaitForCompactOptions::default()).unwrap();
     let image = TempDir::new().unwrap();
     let target = image.path().join("db");

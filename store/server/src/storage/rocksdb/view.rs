@@ -11,6 +11,7 @@ use rocksdb::{DB, ReadOptions};
 
 use super::Database;
 use super::cursor::{cursor, failed};
+use super::deferred::merged;
 use super::pinned::Pinned;
 use super::renewing::{self, Renewing};
 use super::shared::Observed;
@@ -35,17 +36,21 @@ impl View for Live {
         {
             return Ok(Some(row));
         }
+        if let Some(row) = self.database.deferred.with(|| ()).0.and_then(|batches| batches.get(family, key)) {
+            return Ok(row);
+        }
         let row = self.database.rocks.get_pinned_cf_opt(self.database.family(family), key, &self.options);
         Ok(row.map_err(failed("get", family))?.map(|row| Bytes::copy_from_slice(&row)))
     }
 
     fn cursor(&self, family: Family, lower: &[u8], upper: Option<&[u8]>) -> Result<Box<dyn Cursor + '_>, Error> {
-        let Database { rocks, written, gaps, .. } = &*self.database;
-        // The iterator must see the state that has this sequence number.
-        let _no_batches = (family == Family::Keys).then(|| written.lock());
-        Ok(cursor((gaps, rocks.latest_sequence_number()), family, lower, upper, |options| {
+        let Database { rocks, deferred, gaps, .. } = &*self.database;
+        // The iterator must see the state that has this sequence number, and that the deferred batches follow.
+        let batches = deferred.lock();
+        let base = cursor((gaps, rocks.latest_sequence_number()), family, lower, upper, |options| {
             rocks.raw_iterator_cf_opt(self.database.family(family), options)
-        }))
+        });
+        Ok(merged(batches.as_deref(), base, family, (lower, upper)))
     }
 }
 
@@ -76,6 +81,9 @@ impl Newest<'_> {
 
 impl View for Newest<'_> {
     fn get(&self, family: Family, key: &[u8]) -> Result<Option<Bytes>, Error> {
+        if let Some(row) = self.seen.rocks.get_deferred(family, key) {
+            return Ok(row);
+        }
         let handle = self.database.family(family);
         let row = self.database.rocks.get_pinned_cf_opt(handle, key, &self.seen.rocks.options);
         let Some(row) = row.map_err(failed("get", family))? else { return Ok(None) };
@@ -86,10 +94,7 @@ impl View for Newest<'_> {
     }
 
     fn cursor(&self, family: Family, lower: &[u8], upper: Option<&[u8]>) -> Result<Box<dyn Cursor + '_>, Error> {
-        let snapshot = &self.seen.rocks.snapshot;
-        Ok(cursor((&self.database.gaps, snapshot.sequence_number()), family, lower, upper, |options| {
-            snapshot.raw_iterator_cf_opt(self.database.family(family), options)
-        }))
+        Ok(self.seen.rocks.cursor(self.database, family, (lower, upper), true))
     }
 
     fn recent_value(&self, row_key: &[u8]) -> Option<Bytes> {
@@ -147,11 +152,7 @@ impl Snapshot {
     }
 
     fn iterator(&self, family: Family, lower: &[u8], upper: Option<&[u8]>) -> Box<dyn Cursor + '_> {
-        let snapshot = &self.seen.rocks.snapshot;
-        cursor((&self.database.gaps, snapshot.sequence_number()), family, lower, upper, |mut options| {
-            options.fill_cache(self.fills_cache);
-            snapshot.raw_iterator_cf_opt(self.database.family(family), options)
-        })
+        self.seen.rocks.cursor(&self.database, family, (lower, upper), self.fills_cache)
     }
 
     /// A cursor whose iterator is reopened at this age.
@@ -170,6 +171,9 @@ impl Snapshot {
 impl View for Snapshot {
     fn get(&self, family: Family, key: &[u8]) -> Result<Option<Bytes>, Error> {
         let (pinned, rocks, handle) = (&self.seen.rocks, &self.database.rocks, self.database.family(family));
+        if let Some(row) = pinned.get_deferred(family, key) {
+            return Ok(row);
+        }
         let row = if self.fills_cache {
             rocks.get_pinned_cf_opt(handle, key, &pinned.options)
         } else {
