@@ -86,6 +86,8 @@ pub(crate) struct Share {
     pub(super) small_reads: Mutex<()>,
     /// The queue of its large proposals.
     pub(super) proposals: Mutex<()>,
+    /// The queue of its postponed calls, and how many more may be released without a pause.
+    pub(super) postponed: Mutex<usize>,
     pub(super) evicted: CancellationToken,
 }
 
@@ -109,6 +111,7 @@ impl Share {
             large_reads: Arc::default(),
             small_reads: Mutex::default(),
             proposals: Mutex::default(),
+            postponed: Mutex::default(),
             evicted: CancellationToken::new(),
         }
     }

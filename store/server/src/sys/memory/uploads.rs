@@ -27,7 +27,9 @@ const PROPOSAL_BYTES_MIN: usize = 4 << 10;
 /// Postponed calls may take this fraction of the budget.
 const POSTPONED_PART: usize = 4;
 /// A postponed call then competes with new ones again. etcd's Go client makes 100 attempts.
-const POSTPONED_MAX: Duration = Duration::from_secs(1);
+const POSTPONED_MAX: Duration = Duration::from_secs(10);
+/// A connection's postponed calls are released in groups, because their requests arrive only later.
+const RELEASES_MAX: usize = 256;
 /// From HTTP/2's default to most of the largest request.
 const STREAM_WINDOW_BYTES: (usize, usize) = (64 << 10, 1 << 20);
 /// Each window of a request takes a round trip, so a client at least this far away gets a larger one.
@@ -113,9 +115,12 @@ impl Share {
         let charge = self.budget.charge_for(Some(&self), Part::Requests, CALL_BYTES);
         Some(async move {
             let drained = async {
-                while self.get(Counter::WaitingUploads) > 0 || !self.admits() {
+                let mut releases = self.postponed.lock().await;
+                while *releases == 0 || self.get(Counter::WaitingUploads) >= RELEASES_MAX || !self.admits() {
                     tokio::time::sleep(SCAN_INTERVAL).await;
+                    *releases = RELEASES_MAX;
                 }
+                *releases -= 1;
             };
             let _ = tokio::time::timeout(POSTPONED_MAX, drained).await;
             drop((permit, charge));
