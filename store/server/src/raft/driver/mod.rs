@@ -1,9 +1,9 @@
 //! The driver thread: it takes events from the inbox, passes them to `core/node`, and performs the resulting effects.
 //!
 //! In a multi-member cluster the driver never blocks on a disk, so heartbeats are never late: the WAL (`log_thread`)
-//! and the database (`storage`) have dedicated threads. It applies small batches itself if they need only memory. A sole voter sends no heartbeats, so it does their work inline
-//! while they are idle, which saves four thread handoffs per put. While the driver waits, its thread serves the peer
-//! connections (`runtime`).
+//! and the database (`storage`) have dedicated threads. It applies small batches itself if they need only memory.
+//! A sole voter sends no heartbeats, so it does the work of both threads while they are idle, which saves four
+//! thread handoffs per put. While the driver waits, its thread serves the peer connections (`runtime`).
 
 mod downgrade;
 mod flush;

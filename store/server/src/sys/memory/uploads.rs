@@ -38,8 +38,8 @@ const DISTANT_WINDOW_BYTES: usize = 256 << 10;
 /// The stream window grows with the budget once a burst of this many requests takes half of the budget.
 const BURST_REQUESTS: usize = 2_048;
 /// The connection window has space for many stream windows, so that blocked streams do not block their connection. The upper end is
-/// HTTP/2's maximum.
-const CONNECTION_WINDOW_BYTES: (usize, usize) = (64 << 20, (1 << 31) - 1);
+/// just below HTTP/2's maximum.
+const CONNECTION_WINDOW_BYTES: (usize, usize) = (64 << 20, 2_047 << 20);
 /// Reading one frame does not yet reopen a stream's window.
 const FRAME_BYTES: usize = 16 << 10;
 /// Invariant: waiting requests leave this many stream windows to those that are being read.
