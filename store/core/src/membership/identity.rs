@@ -46,8 +46,12 @@ pub fn bootstrap_ids(members: &[(String, Vec<String>, String)], token: &str) -> 
         })
         .collect();
     made.sort_by_key(|member| member.id);
-    let ids: Vec<[u8; 8]> = made.iter().map(|member| member.id.to_be_bytes()).collect();
-    BootstrapIds { cluster_id: first_8_bytes(&[ids.concat().as_slice()]), members: made }
+    BootstrapIds { cluster_id: bootstrap_cluster_id(made.iter().map(|member| member.id)), members: made }
+}
+
+/// The id of an empty cluster that is bootstrapped with these members, in ascending order.
+pub fn bootstrap_cluster_id(members: impl Iterator<Item = MemberId>) -> u64 {
+    first_8_bytes(&[&members.flat_map(MemberId::to_be_bytes).collect::<Vec<u8>>()])
 }
 
 /// The id of a member that joins later: sha1(sorted peer URLs joined ∥ unix seconds in decimal).

@@ -18,7 +18,7 @@ pub use crate::compat::in_membership::*;
 pub use change::{Change, Proposed, Refused};
 pub use free_space::{DiskSpaceReport, PeerSpacePoll, ResponderState, SpaceResponder};
 pub use handshake::{PeerIdentity, PeerRejection};
-pub use identity::{BootstrapIds, added_member_id, bootstrap_ids, recovered_cluster_id};
+pub use identity::{BootstrapIds, added_member_id, bootstrap_cluster_id, bootstrap_ids, recovered_cluster_id};
 pub use reach::{Path, PeerAnnouncement, PeerConnections, Reach};
 pub use removal::Removal;
 pub use rows::RowError;

@@ -3,23 +3,28 @@
 
 use std::collections::BTreeSet;
 use std::net::SocketAddr;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, Instant};
 
 use quorate_api::admin;
 use quorate_core::log::MemberId;
-use quorate_core::membership::{self, Membership};
+use quorate_core::membership::{self, BootstrapIds, Member, Membership};
 use tokio::task::JoinSet;
 
 use super::{Error, discovery, join, lifecycle, query_peers, serve};
 use crate::config::{BootstrapMode, Config, InitialMember, Url, url::Scheme};
 use crate::net::tls::Plane;
 use crate::peer::bootstrapping;
+use crate::peer::handshake::Hello;
 use crate::storage::datadir::Directory;
 use crate::sys::rate_limit::RateLimit;
 
 /// How long to wait for other members to report that they already know this member, as in etcd. A member that is not
 /// running yet refuses the connection immediately.
 const QUERY_TIMEOUT: Duration = Duration::from_secs(1);
+/// A running member dials a peer that is down more often than this.
+const DIALED_WITHIN: Duration = Duration::from_millis(150);
 const QUERY_INTERVAL: Duration = Duration::from_millis(50);
 /// How long a member of a new cluster waits for the cluster that still runs at the same URLs to stop.
 const REPLACEMENT_TIMEOUT: Duration = Duration::from_mins(5);
@@ -90,7 +95,7 @@ pub async fn found(
     let own = ids.by_name(&config.name).expect("validation ensures that this member is in the list");
     let (began, mut warnings) = (Instant::now(), RateLimit::default());
     loop {
-        let responses = configurations_of_peers(config, members, tls, directory, own.id).await?;
+        let responses = configurations_of_peers(config, members, tls, directory, (&ids, own)).await?;
         let known = &responses.configurations;
         // etcd has bootstrapped the cluster with this member, which therefore gets the first entries from the leader.
         if let Some(newest) =
@@ -102,13 +107,13 @@ pub async fn found(
         // This member was removed, so the directory would store an ID that the cluster never accepts again.
         let lacks_member = |newest: &admin::Configuration| {
             newest.cluster_id == ids.cluster_id
-                && newest.members.iter().any(|member| !member.client_urls.is_empty())
+                && has_had_quorum(newest)
                 && newest.members.iter().all(|member| member.id != own.id && member.peer_urls != own.peer_urls)
         };
         if known.first().is_some_and(lacks_member) {
             return Err(Error::NotAdded { urls: own.peer_urls.join(","), cluster: ids.cluster_id });
         }
-        let Some(cluster) = expecting(known, (ids.cluster_id, own.id), &own.peer_urls) else { break };
+        let Some(cluster) = expecting(known, (ids.cluster_id, own.id), (&own.peer_urls, members.len())) else { break };
         let error = Error::Expected { cluster, urls: own.peer_urls.join(",") };
         // A cluster may be replaced in place by one with another token, one member at a time.
         let has_run = |member: &admin::Member| {
@@ -130,31 +135,50 @@ pub async fn found(
 /// The configurations that the other members report.
 ///
 /// # Errors
-/// This member has already run with another data directory.
+/// This member has already run with another data directory, or only a member that its flags do not list could tell.
 async fn configurations_of_peers(
     config: &Config,
     members: &[InitialMember],
     tls: Option<&Plane>,
     directory: &Directory,
-    own: MemberId,
+    (ids, own): (&BootstrapIds, &Member),
 ) -> Result<query_peers::Replies, Error> {
     // An error occurs again when the member binds the same addresses, and is reported then.
     let listeners =
         if members.len() > 1 { serve::bind_peer_urls(config).await.unwrap_or_default() } else { Vec::new() };
-    let serve = |(listener, is_tls): (_, bool)| bootstrapping::serve(listener, tls.filter(|_| is_tls).cloned());
+    // A member that was added later shows that the cluster has run.
+    let has_grown = Arc::new(AtomicBool::new(false));
+    let (listed, seen) = (ids.clone(), has_grown.clone());
+    let observe = move |caller: &Hello| {
+        let is_added = caller.cluster_id == listed.cluster_id && listed.members.iter().all(|one| one.id != caller.from);
+        seen.fetch_or(is_added, Ordering::Relaxed);
+    };
+    let serve = |(listener, is_tls): (_, bool)| {
+        bootstrapping::serve(listener, tls.filter(|_| is_tls).cloned(), observe.clone())
+    };
     let mut listeners: JoinSet<()> = listeners.into_iter().map(serve).collect();
     // After a power failure, a member with data starts listening later than members that lost their data.
-    let deadline = Instant::now() + QUERY_TIMEOUT;
+    let began = Instant::now();
     let responses = loop {
         let responses = query_peers::ask(config, members, tls, QUERY_TIMEOUT).await;
-        let checked = query_peers::ensure_first_start(config, directory, &responses, own);
-        if checked.is_err() || responses.failures.len() == responses.bootstrapping || Instant::now() >= deadline {
+        let checked = query_peers::ensure_first_start(config, directory, &responses, own.id);
+        let is_complete = responses.failures.is_empty()
+            || responses.failures.len() == responses.bootstrapping && began.elapsed() >= DIALED_WITHIN;
+        if checked.is_err() || is_complete || began.elapsed() >= QUERY_TIMEOUT {
             break checked.map(|()| responses);
         }
         tokio::time::sleep(QUERY_INTERVAL).await;
     };
     listeners.shutdown().await;
-    responses
+    let responses = responses?;
+    if has_grown.load(Ordering::Relaxed) && !responses.configurations.iter().any(has_had_quorum) {
+        return Err(Error::Expected { cluster: ids.cluster_id, urls: own.peer_urls.join(",") });
+    }
+    Ok(responses)
+}
+
+fn has_had_quorum(configuration: &admin::Configuration) -> bool {
+    configuration.members.iter().any(|member| !member.client_urls.is_empty())
 }
 
 /// Warns if the member forms a single-member cluster although its flags list others. As in etcd, these flags are
@@ -175,17 +199,20 @@ pub fn warn_if_alone(mode: &BootstrapMode, membership: &Membership) {
 /// Finds a running cluster that has a member with these URLs other than the member being bootstrapped: either it is a
 /// different cluster, or it has re-added the member. A data directory keeps its cluster and member ids, so a wrong flag
 /// must be detected before bootstrap. A cluster that has never had a quorum is ignored, because its own flags may be
-/// the wrong ones.
+/// the wrong ones, unless it was restored from a snapshot.
 fn expecting(
     configurations: &[admin::Configuration],
     bootstrapped: (u64, MemberId),
-    peer_urls: &[String],
+    (peer_urls, listed): (&[String], usize),
 ) -> Option<u64> {
     let urls = |urls: &[String]| urls.iter().cloned().collect::<BTreeSet<String>>();
     let expects = |configuration: &&admin::Configuration| {
         let members = &configuration.members;
         let is_another = |member: &admin::Member| (configuration.cluster_id, member.id) != bootstrapped;
-        members.iter().any(|member| !member.client_urls.is_empty())
+        // The id of an empty cluster follows from its members alone. A member that is just starting may list only some.
+        let is_restored = members.len() == listed
+            && configuration.cluster_id != membership::bootstrap_cluster_id(members.iter().map(|member| member.id));
+        (has_had_quorum(configuration) || is_restored)
             && members.iter().any(|member| urls(&member.peer_urls) == urls(peer_urls) && is_another(member))
     };
     configurations.iter().find(expects).map(|configuration| configuration.cluster_id)
@@ -225,7 +252,7 @@ mod tests {
     }
 
     #[test]
-    fn only_a_cluster_that_has_had_a_quorum_shows_that_the_flags_of_a_member_are_wrong() {
+    fn only_a_cluster_with_data_shows_that_the_flags_of_a_member_are_wrong() {
         let member = |peer: &str, client: &[&str]| admin::Member {
             id: 3,
             peer_urls: vec![peer.to_owned()],
@@ -238,9 +265,13 @@ mod tests {
         let runs = cluster(vec![member("http://a:1", &[]), member("http://b:1", &["http://b:2"])]);
         let alone = cluster(vec![member("http://a:1", &[]), member("http://b:1", &[])]);
         let others = cluster(vec![member("http://b:1", &["http://b:2"])]);
-        assert_eq!(expecting(&[alone.clone(), others, runs.clone()], (8, 3), &own), Some(7));
-        assert_eq!(expecting(&[alone], (8, 3), &own), None);
-        assert_eq!(expecting(std::slice::from_ref(&runs), (7, 3), &own), None, "it is the same cluster");
-        assert_eq!(expecting(&[runs], (7, 2), &own), Some(7), "the member was removed, and added again");
+        assert_eq!(expecting(&[alone.clone(), others, runs.clone()], (8, 3), (&own, 3)), Some(7));
+        let empty =
+            admin::Configuration { cluster_id: membership::bootstrap_cluster_id([3, 3].into_iter()), ..alone.clone() };
+        assert_eq!(expecting(&[empty], (8, 3), (&own, 2)), None);
+        assert_eq!(expecting(std::slice::from_ref(&alone), (8, 3), (&own, 2)), Some(7), "it was restored");
+        assert_eq!(expecting(&[alone], (8, 3), (&own, 3)), None);
+        assert_eq!(expecting(std::slice::from_ref(&runs), (7, 3), (&own, 3)), None, "it is the same cluster");
+        assert_eq!(expecting(&[runs], (7, 2), (&own, 3)), Some(7), "the member was removed, and added again");
     }
 }

@@ -148,6 +148,24 @@ async fn a_wiped_first_member_exits_instead_of_serving_an_empty_cluster_with_the
 }
 
 #[tokio::test]
+async fn a_wiped_member_does_not_bootstrap_while_a_member_that_its_flags_lack_is_running() {
+    let dir = tempfile::tempdir().unwrap();
+    let unchecked = |member: Member| member.with_flag("--strict-reconfig-check=false");
+    let mut members: Vec<Member> = Member::static_cluster(dir.path(), 2).into_iter().map(unchecked).collect();
+    members.iter_mut().for_each(Member::start);
+    members[1].put("k", "v").await;
+    let mut added = Member::existing(dir.path(), "added", &[&members[0], &members[1]]);
+    let add = pb::MemberAddRequest { peer_ur_ls: vec![added.peer_url()], is_learner: true };
+    members[0].cluster().member_add(add).await.unwrap();
+    added.start();
+    until_disks_are_known(&added, 3).await;
+    members.iter_mut().for_each(lose_disk);
+    members[0].start();
+    assert_eq!(members[0].until_exit().await, Some(1), "{}", members[0].log());
+    assert!(members[0].log().contains("bootstrap a new cluster instead of joining it"), "{}", members[0].log());
+}
+
+#[tokio::test]
 async fn a_lost_member_is_replaced_as_the_error_advises() {
     let dir = tempfile::tempdir().unwrap();
     let mut members = three(dir.path(), STEADY).await;
