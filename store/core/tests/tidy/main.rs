@@ -294,7 +294,8 @@ const CORE_DEPENDENCIES: [&str; 11] =
 
 /// What core may use of the standard library. Files, sockets, threads, processes, the environment, clocks and maps in hash
 /// order are left out; who adds a line says with it that what it names gives the same values on every member.
-const CORE_STD: [&str; 22] = [
+const CORE_STD: [&str; 23] = [
+    "borrow::Borrow",
     "borrow::Cow",
     "cell",
     "cmp",

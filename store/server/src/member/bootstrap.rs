@@ -12,7 +12,7 @@ use quorate_core::log::MemberId;
 use quorate_core::membership::{self, BootstrapIds, Member, Membership};
 use tokio::task::JoinSet;
 
-use super::{Error, discovery, join, lifecycle, query_peers, serve};
+use super::{Error, discovery, join, lifecycle, peer_listeners, query_peers};
 use crate::config::{BootstrapMode, Config, InitialMember, Url, url::Scheme};
 use crate::net::tls::Plane;
 use crate::peer::bootstrapping;
@@ -144,8 +144,7 @@ async fn configurations_of_peers(
     (ids, own): (&BootstrapIds, &Member),
 ) -> Result<query_peers::Replies, Error> {
     // An error occurs again when the member binds the same addresses, and is reported then.
-    let listeners =
-        if members.len() > 1 { serve::bind_peer_urls(config).await.unwrap_or_default() } else { Vec::new() };
+    let listeners = if members.len() > 1 { peer_listeners::bind(config).await.unwrap_or_default() } else { Vec::new() };
     // A member that was added later shows that the cluster has run.
     let has_grown = Arc::new(AtomicBool::new(false));
     let (listed, seen) = (ids.clone(), has_grown.clone());

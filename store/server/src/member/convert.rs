@@ -11,7 +11,7 @@ use quorate_core::log::MemberId;
 use quorate_core::membership::Member;
 use tokio::task::JoinSet;
 
-use super::{Error, Lifecycle, serve, wait};
+use super::{Error, Lifecycle, peer_listeners, serve, wait};
 use crate::config::Config;
 use crate::etcd::conversion::{self, Conversion, Peer, Target};
 use crate::etcd::mixed::{self, Obstacle};
@@ -51,7 +51,7 @@ pub async fn if_etcd(config: &Config, log: logging::Handle) -> Result<(), Error>
     // A liveness probe must not interrupt a long conversion. The admin API has no member to act on yet.
     let pages = Config { admin: None, ..config.clone() };
     let early = serve::Early::start(&pages, &Arc::new(Lifecycle::new(None, &pages, log)?)).await?;
-    let listeners = serve::listen_for_peers(config).await?.into_iter();
+    let listeners = peer_listeners::listen(config).await?.into_iter();
     let mut listeners: JoinSet<()> = listeners.map(|(listener, is_tls)| own.clone().serve(listener, is_tls)).collect();
     let target = match config.force_new_cluster {
         true => Target::Swap(conversion.candidate().own_fork()),

@@ -13,6 +13,7 @@ mod level;
 mod lifecycle;
 mod open;
 mod own_database;
+mod peer_listeners;
 mod publish;
 mod query_peers;
 mod ready;
@@ -106,8 +107,10 @@ pub enum Error {
         "cluster {cluster:x} is running and has a member with the peer URLs {urls}, but this member's flags \
          bootstrap a new cluster instead of joining it: if the member was added with `quoratectl member add`, set \
          --initial-cluster-state=existing; otherwise use the --initial-cluster and --initial-cluster-token of \
-         the other members. If that cluster was restored from a snapshot, restore this member from the same \
-         snapshot"
+         the other members. If that cluster was restored from a snapshot, remove this data directory and restore \
+         this member from the same snapshot. If the flags are right, start this member again once another member of \
+         --initial-cluster is running; if those have lost their data, start a member that has it with \
+         --force-new-cluster"
     )]
     Expected { cluster: u64, urls: String },
     #[error(

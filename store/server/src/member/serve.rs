@@ -15,6 +15,7 @@ use tokio_util::sync::CancellationToken;
 
 use super::forced_exit::ForcedExit;
 use super::open::Opened;
+use super::peer_listeners;
 use super::upkeep::Location;
 use super::{Error, Lifecycle, assemble, bootstrap, publish, ready, self_repair, shutdown_repair, upkeep};
 use crate::api::gateway::Gateway;
@@ -29,7 +30,6 @@ use crate::maintenance::audit::Audit;
 use crate::maintenance::retention;
 use crate::member::admin::AdminService;
 use crate::net::socket;
-use crate::net::socket::SocketFile;
 use crate::net::tls::CertificateExpiry;
 use crate::peer::inbox::Input;
 use crate::peer::{self, PeerListener, Requests, Snapshots};
@@ -199,7 +199,7 @@ impl Serving {
         let (directory, log) = (opened.directory.clone(), opened.wal.reader());
         // Listen before dialing. A peer that is dialed but cannot dial back retries only after a second, and it needs
         // that connection for a fast failover.
-        let peer_listeners = listen_for_peers(config).await?;
+        let peer_listeners = peer_listeners::listen(config).await?;
         let (store, driver, runtime, requests) = assemble::build(config, opened, lifecycle, metrics.clone())?;
         let audit = config
             .audit_log
@@ -431,28 +431,6 @@ impl Serving {
         }
         Ok(ended)
     }
-}
-
-/// Binds the peer listeners. Each is returned with whether it uses TLS.
-pub(super) async fn listen_for_peers(config: &Config) -> Result<Vec<(PeerListener, bool)>, Error> {
-    let listeners = bind_peer_urls(config).await?;
-    for url in socket::in_order(&config.listen_peer_urls) {
-        tracing::info!(%url, "listening for peers");
-    }
-    Ok(listeners)
-}
-
-pub(super) async fn bind_peer_urls(config: &Config) -> Result<Vec<(PeerListener, bool)>, Error> {
-    let mut listeners = Vec::new();
-    for url in socket::in_order(&config.listen_peer_urls) {
-        let failed = |source| Error::PeerListen { url: url.to_string(), source };
-        let listener = match url.socket_file() {
-            Some(path) => PeerListener::File(SocketFile::bind(path).map_err(failed)?),
-            None => PeerListener::Port(socket::bind_port(url, false).await.map_err(failed)?),
-        };
-        listeners.push((listener, url.is_tls()));
-    }
-    Ok(listeners)
 }
 
 fn serve_peers(

@@ -207,24 +207,6 @@ impl Database {
         })
     }
 
-    /// Writes `rocks`, the converted `batch`. Returns false if writes are stalled. The caller holds the lock of `deferred`.
-    fn write_rocks(&self, batch: &WriteBatch, rocks: rocksdb::WriteBatch) -> Result<bool, Error> {
-        self.gaps.will_write(batch, self.rocks.latest_sequence_number());
-        match self.rocks.write_opt(rocks, &self.write_options) {
-            Ok(()) => Ok(true),
-            Err(error) if error.kind() == ErrorKind::Incomplete => Ok(false),
-            Err(error) => Err(Error { operation: "write", family: "all", reason: with_user_paths(error) }),
-        }
-    }
-
-    /// Makes a written or deferred batch visible to readers, and counts it.
-    fn accepted(&self, batch: &WriteBatch) {
-        self.values.wrote(batch);
-        self.shared.changed();
-        self.unflushed.fetch_add(batch.bytes() as u64, Ordering::Relaxed);
-        self.unseen.fetch_add(batch.bytes() as u64, Ordering::Relaxed);
-    }
-
     fn is_replaced(&self) -> bool {
         self.removal.wanted.load(Ordering::Relaxed)
     }
