@@ -5,8 +5,8 @@ NODES ?= 3
 PROFILE ?= quick
 # The date of packaged files. In a container, the clone may belong to another user; a source archive has no history.
 COMMIT_TIME = $$(git -c safe.directory="$(CURDIR)" log -1 --format=%ct 2>/dev/null || stat -c %Y Cargo.toml)
-# The commit that a run's results name, with "+" after changes. Runs write their results into the manual, so that does not count.
-COMMIT = $$(git rev-parse --short=8 HEAD 2>/dev/null || echo unknown)$$(git diff --quiet HEAD -- . ':!docs' ':!README.md' 2>/dev/null || echo +)
+# Runs write their results into the manual, so changes there do not count.
+COMMIT = $$(. scripts/env.sh && sources_id . . ':!docs' ':!README.md')
 BENCH = . scripts/env.sh && QUORATE_COMMIT=$(COMMIT) "$$CARGO_TARGET_DIR/release/quorate-bench"
 
 .PHONY: help setup build fmt lint deny advisories generate check-generated test test-unit test-integration test-e2e test-long test-long-results record-test-long sim differential chaos sim-hours fuzz run up down deploy bench bench-kubernetes bench-capacity soak pgo site pictures image packages release publish clean
@@ -77,12 +77,12 @@ differential: ## Compare Quorate with etcd for DURATION seconds (default 1200; S
 	@scripts/in-copy scripts/cargo build --release -p quorate -p quorate-differential --bins
 	@. scripts/env.sh && "$$CARGO_TARGET_DIR/release/quorate-differential" --duration $(or $(DURATION),1200) $(if $(SEED),--first-seed $(SEED)) --table
 
-run: export QUORATE_ROCKSDB ?= prebuilt
+run: export QUORATE_DEMO_PROFILE = quick
 run: ## Start one member on 127.0.0.1:2379, with its data directory in the cache (ARGS="--name=… --data-dir=…" adds flags)
 	@scripts/setup.sh --for run && scripts/in-copy scripts/run.sh --build && echo "run: built after $$SECONDS s"
 	@scripts/run.sh $(ARGS)
 
-up: export QUORATE_ROCKSDB ?= $(if $(filter quick,$(PROFILE)),prebuilt,source)
+up: export QUORATE_DEMO_PROFILE = $(PROFILE)
 up: ## Start a local Kubernetes with the operator and a three-member cluster (NODES=1 or 3, PROFILE=quick or release; needs root)
 	@scripts/setup.sh --for up && scripts/in-copy scripts/up.sh --nodes $(NODES) --profile $(PROFILE) $(if $(IMAGES),--images "$(IMAGES)") && echo "up: all this took $$SECONDS s" >&2
 

@@ -47,14 +47,19 @@ if [ "$machine" != "$(uname -m)" ]; then
 fi
 unset machine
 
-# With QUORATE_ROCKSDB=prebuilt, as in `make up` and `make run`, scripts/rocksdb.sh installs conda-forge's build here instead of compiling RocksDB.
-# Tests and releases never use it.
+# `make up` and `make run` export their cargo profile. Only the profile `quick` may use conda-forge's RocksDB, which scripts/rocksdb.sh installs here,
+# so tests and releases never do. QUORATE_ROCKSDB=source turns it off.
 QUORATE_ROCKSDB_PREBUILT_DIR="$ROCKSDB_LIB_DIR-prebuilt"
-case "${QUORATE_ROCKSDB:-source}" in
-  source) ;;
-  prebuilt) [ ! -d "$QUORATE_ROCKSDB_PREBUILT_DIR" ] || ROCKSDB_LIB_DIR=$QUORATE_ROCKSDB_PREBUILT_DIR ;;
-  *) echo "env: QUORATE_ROCKSDB=$QUORATE_ROCKSDB is unknown: choose source or prebuilt" >&2; exit 2 ;;
-esac
+[ "${QUORATE_ROCKSDB:-source}" = source ] || { echo "env: QUORATE_ROCKSDB=$QUORATE_ROCKSDB is unknown: set it to source, or unset it" >&2; exit 2; }
+may_use_prebuilt_rocksdb() { [ "${QUORATE_DEMO_PROFILE:-}" = quick ] && [ -z "${QUORATE_ROCKSDB:-}" ]; }
+if may_use_prebuilt_rocksdb && [ -d "$QUORATE_ROCKSDB_PREBUILT_DIR" ]; then ROCKSDB_LIB_DIR=$QUORATE_ROCKSDB_PREBUILT_DIR; fi
+
+# The commit that a run's results name. Uncommitted changes add "+" and their hash, so that a result never counts for other sources.
+sources_id() ( # CLONE [PATHSPEC ...]
+  cd "$1" && shift && commit=$(git rev-parse --verify --short=8 HEAD 2>/dev/null) || { echo unknown; exit; }
+  changes=$(git diff-index --binary HEAD -- "$@" | base64 && git ls-files -z --others --exclude-standard -- "$@" | xargs -0 -r sha256sum -- 2>&1) || true
+  echo "$commit${changes:++$(sha256sum <<<"$changes" | cut -c1-6)}"
+)
 
 # The directory for a profile's binaries. Cargo names that of the dev profile debug.
 profile_dir() { printf '%s/%s' "$CARGO_TARGET_DIR${CARGO_BUILD_TARGET:+/$CARGO_BUILD_TARGET}" "${1/#dev/debug}"; }

@@ -7,7 +7,7 @@
 # What matters to a build afterwards is in scripts/env.sh: ROCKSDB_LIB_DIR (absolute) and ROCKSDB_STATIC=1; the bindings
 # are generated at build time and need libclang.
 #
-# With QUORATE_ROCKSDB=prebuilt, it first tries conda-forge's build of the same version.
+# For `make up` and `make run`, it first tries conda-forge's build of the same version.
 set -euo pipefail
 export LC_ALL=C # the compiler's words are read below
 here=$(cd "$(dirname "$0")" && pwd)
@@ -194,7 +194,7 @@ theirs="$QUORATE_CALLER_HOME/.cache/quorate/${ROCKSDB_LIB_DIR##*/}"
 if [ -n "$QUORATE_CALLER_HOME" ] && ready "$theirs"; then
   echo "rocksdb: taking $QUORATE_ROCKSDB_VERSION from $theirs"
   cp "$theirs/librocksdb.a" "$work/"
-elif [ "${QUORATE_ROCKSDB:-}" = prebuilt ] && take_prebuilt 9>&-; then
+elif may_use_prebuilt_rocksdb && take_prebuilt 9>&-; then
   echo "rocksdb: taking $QUORATE_ROCKSDB_VERSION from conda-forge"
   ROCKSDB_LIB_DIR=$QUORATE_ROCKSDB_PREBUILT_DIR
 else

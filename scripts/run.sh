@@ -29,7 +29,7 @@ etcd's own etcdctl takes the same commands, and finds the member there without a
 TEXT
 cd "$QUORATE_CACHE/run"
 # The member takes such variables for settings, and would warn of those of these scripts.
-unset QUORATE_{CACHE,SRC,TOOLS,ARCH,ROCKSDB,ROCKSDB_VERSION}
+unset QUORATE_{CACHE,SRC,TOOLS,ARCH,DEMO_PROFILE,ROCKSDB,ROCKSDB_VERSION}
 # With the name that it would have anyway, so that it does not warn of having none.
 [ -n "${ETCD_NAME:-}${QUORATE_NAME:-}" ] || set -- --name=default "$@"
 [ -n "${ETCD_LOG_LEVEL:-}${QUORATE_LOG_LEVEL:-}" ] || set -- --log-level=warn "$@"

@@ -1,5 +1,5 @@
 #!/usr/bin/env bash
-# Tests scripts/test-long.sh with stand-in steps, and that the real steps select what `make test` leaves to them. Part of `make test`.
+# Tests scripts/test-long.sh and env.sh with stand-in steps, and that the real steps select what `make test` leaves to them. Part of `make test`.
 set -euo pipefail
 here=$(cd "$(dirname "$0")" && pwd)
 root=$(dirname "$here")
@@ -146,6 +146,18 @@ case_every_long_scenario_of_the_operator_has_a_step() {
   names=$(find "$dir" -name '*.rs' -exec sed -n '/^    if .*QUORATE_TEST_LONG/,/^    }/p; /^pub fn scenarios/,/^}/p' {} + | grep -oE '"[a-z]+(_[a-z0-9]+){3,}"')
   if grep -vF "$filters" <<<"$names"; then fail "add these scenarios to a step in scripts/long-steps.sh"; fi
   for filter in $filters; do grep -rqE "\"\w*$filter\w*\"," "$dir" || fail "no scenario matches $filter"; done
+}
+
+case_only_the_quick_demo_links_the_prebuilt_rocksdb() {
+  library() { env -u QUORATE_DEMO_PROFILE -u QUORATE_ROCKSDB "$@" bash -c '. scripts/env.sh && echo "$ROCKSDB_LIB_DIR"'; } # VARIABLE=VALUE ...
+  local compiled
+  compiled=$(library)
+  mkdir -p "$compiled-prebuilt"
+  [ "$(library QUORATE_DEMO_PROFILE=quick)" = "$compiled-prebuilt" ]
+  [ "$(library)" = "$compiled" ]
+  [ "$(library QUORATE_DEMO_PROFILE=release)" = "$compiled" ]
+  [ "$(library QUORATE_DEMO_PROFILE=quick QUORATE_ROCKSDB=source)" = "$compiled" ]
+  if library QUORATE_ROCKSDB=prebuilt; then fail "QUORATE_ROCKSDB=prebuilt was accepted"; fi
 }
 
 # In the format that scripts/stages.sh counts.

@@ -24,14 +24,6 @@ logs=$QUORATE_CACHE/logs/long
 results=$logs/results.tsv
 recorded=$here/../docs/results/test-long.tsv
 
-# The commit. Uncommitted changes add "+" and their hash, so that a result never counts for other sources.
-sources_id() (
-  cd "${QUORATE_CLONE:-$here/..}"
-  commit=$(git rev-parse --verify --short=8 HEAD 2>/dev/null) || { echo unknown; exit; }
-  changes=$(git diff-index --binary HEAD | base64 && git ls-files -z --others --exclude-standard | xargs -0 -r sha256sum -- 2>&1) || true
-  echo "$commit${changes:++$(sha256sum <<<"$changes" | cut -c1-6)}"
-)
-
 latest_result() { [ ! -e "$results" ] || awk -v step="$1" '$1 == step {line = $0} END {print line}' "$results"; } # STEP
 
 has_passed() { [[ $(latest_result "$1") == "$1"$'\t'"$QUORATE_COMMIT"$'\tpassed\t'* ]]; } # STEP
@@ -125,7 +117,7 @@ done
 
 mkdir -p "$logs"
 # The simulator and the chaos runs also write it to their logs of hours.
-QUORATE_COMMIT=$(sources_id)
+QUORATE_COMMIT=$(sources_id "${QUORATE_CLONE:-$here/..}")
 export QUORATE_COMMIT
 passed=0 failed=0
 for step in "${steps[@]}"; do

@@ -36,7 +36,7 @@ if [ "$status" != 0 ]; then
 fi
 printf '== setup ok: %d s (budget %d s)\n' "$took" "$budget"
 # The copy has no history; the simulator's log of hours names the commit.
-export QUORATE_COMMIT=${QUORATE_COMMIT:-$(git -C "$here" describe --always --dirty=+ 2>/dev/null || echo unknown)}
+export QUORATE_COMMIT=${QUORATE_COMMIT:-$(sources_id "$here/..")}
 if [ $# = 0 ] && can_build_beside; then
   # Compilers and tests leave the CPUs idle for minutes in total, and these builds use only that time. They have a separate process group (-m), so
   # that they are stopped with this script.

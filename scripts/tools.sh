@@ -82,15 +82,18 @@ build_kubernetes() {
 
 # The newest Kubernetes that conda-forge has. It is somewhat older than ours, which `make test-long` runs on.
 READY_KUBERNETES=1.34.3
-take_kubernetes() { # DIRECTORY
-  built kubernetes "$1" || take_ready "$1" kubernetes-{server,node,client}="$READY_KUBERNETES"
-}
 READY_COREDNS=1.8.4
-take_coredns() { # DIRECTORY
-  built coredns "$1" || take_ready "$1" coredns="$READY_COREDNS"
-}
-take_helm() { # DIRECTORY
-  take_ready "$1" "kubernetes-helm=$(cd "$sources/helm" && version helm.sh/helm/v4 | tr -d v)"
+
+# Installs conda-forge's build of a module, if this run accepts one, and sets `target` to its directory.
+take_prebuilt() { # NAME
+  local directory packages
+  case $1,$ready in
+    kubernetes,?*) directory=$tools/$1-$READY_KUBERNETES packages=(kubernetes-{server,node,client}="$READY_KUBERNETES") ;;
+    coredns,--demo) directory=$tools/$1-$READY_COREDNS packages=(coredns="$READY_COREDNS") ;;
+    helm,*) directory=$target packages=("kubernetes-helm=$(cd "$sources/helm" && version helm.sh/helm/v4 | tr -d v)") ;;
+    *) return 1 ;;
+  esac
+  { built "$1" "$directory" || take_ready "$directory" "${packages[@]}"; } && target=$directory
 }
 
 programs() { # NAME: what a module's directory must hold
@@ -146,14 +149,8 @@ for name in $modules; do
   target=$(module_dir "$name")
   if built "$name" "$target"; then
     echo "tools: $name is built ($target)"
-  elif [ "$name" = kubernetes ] && [ -n "$ready" ] && take_kubernetes "$tools/kubernetes-$READY_KUBERNETES"; then
-    target=$tools/kubernetes-$READY_KUBERNETES
-    echo "tools: Kubernetes $READY_KUBERNETES of conda-forge is in $target"
-  elif [ "$name" = coredns ] && [ "$ready" = --demo ] && take_coredns "$tools/coredns-$READY_COREDNS"; then
-    target=$tools/coredns-$READY_COREDNS
-    echo "tools: CoreDNS $READY_COREDNS of conda-forge is in $target"
-  elif [ "$name" = helm ] && take_helm "$target"; then
-    echo "tools: helm of conda-forge is in $target"
+  elif take_prebuilt "$name"; then
+    echo "tools: $name of conda-forge is in $target"
   else
     command -v go >/dev/null || { echo "tools: $name needs Go 1.27 or newer: install it (https://go.dev/dl) and run this again" >&2; exit 1; }
     echo "tools: building $name into $target ($(duration "$name"))"

@@ -32,7 +32,7 @@ pub enum Suite {
     Contention,
     /// Databases of 2, 10 and 30 GB, five rounds of 10 s: an hour, and 56 GB of free space
     Large,
-    /// The rows that the README and the summary cite, mostly on three members, five rounds of 10 s: half an hour
+    /// The main rows of the README and the summary, mostly on three members, five rounds of 10 s: half an hour
     Headline,
 }
 

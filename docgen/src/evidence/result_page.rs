@@ -57,7 +57,7 @@ fn build(text: &str) -> Result<String, Problem> {
     let mut builds: Vec<String> = text.lines().filter(|line| line.contains(" UTC")).filter_map(of_run).collect();
     builds.dedup();
     match <[String; 1]>::try_from(builds) {
-        Ok([build]) if build.ends_with('+') => Err(Problem::Uncommitted(build)),
+        Ok([build]) if build.contains('+') => Err(Problem::Uncommitted(build)),
         Ok([build]) => Ok(build),
         Err(builds) => Err(Problem::Builds(builds)),
     }
@@ -121,7 +121,7 @@ quorate 0.1.0 and etcd 3.7.4, 2027-01-02 03:04 UTC
 
     #[test]
     fn a_result_that_no_single_commit_accounts_for_is_rejected() {
-        assert_eq!(put(&PAGE.replace("abcd", "abcd+"), "op/s"), Err(Problem::Uncommitted("0123abcd+".into())));
+        assert_eq!(put(&PAGE.replace("abcd", "abcd+ef"), "op/s"), Err(Problem::Uncommitted("0123abcd+ef".into())));
         assert_eq!(workload(PAGE, "put", "op/s"), Err(Problem::Builds(vec!["0123abcd".into(), "0.1.0".into()])));
     }
 }

@@ -3,7 +3,6 @@
 use std::fs;
 use std::io::Write as _;
 use std::path::{Path, PathBuf};
-use std::process::Command;
 use std::time::SystemTime;
 
 use jiff::Timestamp;
@@ -11,6 +10,8 @@ use jiff::Timestamp;
 use super::{Error, Report};
 
 const HEADING: &str = "date\tcommit\tmembers\tseconds\toperations\tfaults\tviolations\n";
+/// The commit under test, which the make targets set.
+const COMMIT_VARIABLE: &str = "QUORATE_COMMIT";
 
 /// The path of the log.
 pub fn log_path() -> PathBuf {
@@ -27,7 +28,7 @@ pub fn append(log: &Path, report: &Report) -> Result<(), Error> {
     let line = format!(
         "{}\t{}\t{}\t{}\t{}\t{}\t{}\n",
         date(SystemTime::now()),
-        commit(),
+        std::env::var(COMMIT_VARIABLE).as_deref().unwrap_or("unknown"),
         report.plan.members,
         report.struck_for.as_secs(),
         report.operations(),
@@ -58,21 +59,6 @@ pub fn totals(log: &Path) -> Result<String, Error> {
     let [seconds, operations, faults, violations] = sums;
     let hours = seconds as f64 / 3_600.0;
     Ok(format!("{runs} runs, {hours:.1} hours, {operations} operations, {faults} faults, {violations} violations"))
-}
-
-/// The checked-out commit, with a "+" if the clone has changes, or "unknown" outside of a clone. `make test` works on a fixed copy and
-/// passes the commit in the environment.
-fn commit() -> String {
-    if let Ok(commit) = std::env::var("QUORATE_COMMIT") {
-        return commit;
-    }
-    let git = |arguments: &[&str]| {
-        let output = Command::new("git").args(arguments).output().ok().filter(|output| output.status.success())?;
-        String::from_utf8(output.stdout).ok().map(|text| text.trim().to_owned())
-    };
-    let Some(commit) = git(&["rev-parse", "--short=9", "HEAD"]) else { return "unknown".to_owned() };
-    let changed = git(&["status", "--porcelain", "--untracked-files=no"]).is_some_and(|changes| !changes.is_empty());
-    if changed { format!("{commit}+") } else { commit }
 }
 
 /// Year, month and day in UTC, as 2026-01-31.
