@@ -314,6 +314,12 @@ mod tests {
         assert!(!without.to_text().contains("walPvcUid") && text.contains("\"walPvcUid\": \"wal-0\""));
     }
 
+    #[test]
+    fn a_record_of_commit_de479461_is_written_back_unchanged() {
+        let text = include_str!("de479461.json");
+        assert_eq!(Record::parse(text).unwrap().to_text().trim_end(), text.trim_end());
+    }
+
     /// Written by an operator version whose operations had neither ids nor deadlines.
     const WITHOUT_ID: &str = include_str!("without_operation_id.json");
 

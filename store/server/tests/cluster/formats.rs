@@ -10,10 +10,11 @@ use std::process::Command;
 use quorate_api::admin;
 use quorate_api::etcdserverpb as pb;
 use quorate_api::etcdserverpb::lease_client::LeaseClient;
-use quorate_testkit::{Member, authorized};
+use quorate_testkit::{Member, authorized, http};
 
 use quorate_core::feature;
 
+use crate::standby::ctl;
 use crate::users::{DENIED, log_in, with};
 
 /// The values that the member reported before it was killed. Its rows, and therefore their hash, match etcd's.
@@ -104,4 +105,52 @@ async fn a_directory_of_commit_3559fd1b_opens_with_its_keys_lease_and_users() {
         member.kill();
         assert!(member.member_dir().join("db").is_dir());
     }
+}
+
+/// Checks what the primary of `de479461/data.tar.gz` had when it was killed.
+async fn assert_state_of_de479461(dir: &Path, member: &Member) {
+    member.until(|state| state.revision >= 6 && state.leader_id != 0).await;
+    let root = log_in(member, "root").await;
+    let keys = ctl(dir, member, "--user=root:root get a z");
+    assert_eq!(keys, "a\nthird\nleased\nx\n");
+    let lease = pb::LeaseTimeToLiveRequest { id: 0x2940_320a_360a_c086, keys: true };
+    assert_eq!(member.lease().lease_time_to_live(with(&root, lease)).await.unwrap().into_inner().keys, ["leased"]);
+    let denied = pb::RangeRequest { key: "leased".into(), ..Default::default() };
+    assert_eq!(member.kv().range(with(&log_in(member, "u").await, denied)).await.unwrap_err().message(), DENIED);
+    let v2 = http(member.client, "GET /v2/keys/dir/key", &["Authorization: Basic cm9vdDpyb290"], "").text();
+    assert!(v2.contains(r#""value":"v2","modifiedIndex":5"#), "{v2}");
+}
+
+/// The fixture has a primary, its standby and its continuous backup. The primary has users, a lease, v2 data and retained history. It
+/// compacted at revision 4, was restarted, and was killed after one more put, together with the standby.
+#[tokio::test]
+async fn a_primary_its_standby_and_its_backups_of_commit_de479461_open_with_the_same_state() {
+    let dir = tempfile::tempdir().unwrap();
+    let dir = dir.path();
+    unpack("de479461/data.tar.gz", dir);
+    let start = |name: &str, flags: &[&str]| {
+        let member = Member::static_cluster(&dir.join(format!("member-{name}")), 1).remove(0).with_flag("--enable-v2");
+        let mut member = flags.iter().fold(member, |member, flag| member.with_flag(flag));
+        std::fs::rename(dir.join(name), member.data_dir()).unwrap();
+        member.start();
+        member
+    };
+
+    let primary = start("primary", &["--history-retention=876000h"]);
+    assert_state_of_de479461(dir, &primary).await;
+    let history = ctl(dir, &primary, "--user=root:root log a --patch");
+    assert!(history.starts_with("2027-01-08T15:45:41.344Z") && history.contains("- first"), "{history}");
+    let standby =
+        start("standby", &[&format!("--standby-source={}", primary.client_url()), "--standby-user=root:root"]);
+    assert_state_of_de479461(dir, &standby).await;
+    for member in [&primary, &standby] {
+        let request = with(&log_in(member, "root").await, pb::HashKvRequest { revision: 6 });
+        assert_eq!(member.maintenance().hash_kv(request).await.unwrap().into_inner().hash, 4_210_299_361);
+    }
+    ctl(dir, &primary, "--user=root:root put next v");
+    standby.until(|state| state.revision == 7).await;
+
+    let backups = dir.join("backups");
+    ctl(dir, &primary, &format!("backup restore file://{} --data-dir=restored", backups.display()));
+    assert_state_of_de479461(dir, &start("restored", &[])).await;
 }
