@@ -32,6 +32,7 @@ steps() {
   step storage-faults-4       servers              long_test --test cluster -- self_repair::matrix
   step released               servers,released     long_test --test cluster -- released::
   step chaos                  servers              long_test --test chaos -- members_restarted five_members_keep_every_promise
+  step chaos-five             servers              chaos_run --seconds=900 --members=5
   step chaos-distant          servers              chaos_run --seconds=900 --distance-ms=100
   step standby-chaos-1        servers              long_test --test cluster -- standby::chaos
   step standby-chaos-2        servers              long_test --test cluster -- standby::chaos
@@ -55,6 +56,7 @@ steps() {
   step undo                   images               long_test --test undo
   step operator-lifecycle     images               cargo_test --test operator_lifecycle
   step operator-upgrade       images               scenarios members_go_to_the_next_version,a_standby_is_promoted
+  step operator-released      released_images      scenarios a_released_cluster
   step operator-outages       images               scenarios $MAIN,after_its_node_was_deleted,a_hibernated_cluster,each_alert_of_the_operator
   step operator-recovery      images               scenarios a_majority_is_lost,rebound_volumes,restored_from_copies
   step operator-corruption    images               scenarios $MAIN,on_its_pvc
@@ -107,6 +109,7 @@ need_tools() { need_servers; scripts/tools.sh; }
 need_images() { need_tools; scripts/image.sh --profile dev --output "$QUORATE_CACHE/images-dev"; }
 need_old_etcd() { scripts/tools.sh etcd-3.5 etcd-3.6; }
 need_released() { scripts/released.sh 3559fd1b de479461; }
+need_released_images() { need_servers; scripts/tools.sh --ready; scripts/released.sh --images de479461; }
 need_kubeadm() { need_extras; need_tools; need_old_etcd; }
 need_collector() { scripts/tools.sh otelcol; }
 need_kwok() { scripts/tools.sh kwok; }

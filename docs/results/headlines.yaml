@@ -4,7 +4,9 @@
    page: performance-kubernetes.md, row: store CPU}
 - {name: Peak RSS under that API server, unit: MiB, readme: true,
    page: performance-kubernetes.md, row: store peak RSS}
-- {name: "p99 of API writes with 5,000 nodes, on a saturated machine", unit: ms, readme: true,
+- {name: "p50 of API writes with 5,000 nodes", unit: ms,
+   page: performance-kubernetes.md, row: API write p50}
+- {name: "p99 of API writes with 5,000 nodes", unit: ms, readme: true,
    page: performance-kubernetes.md, row: API write p99}
 - {name: "CPU under the replayed traffic of 5,000 nodes and 100,000 pods", unit: cores, readme: true,
    page: performance-replay.md, row: store CPU}

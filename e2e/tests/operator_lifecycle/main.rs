@@ -27,6 +27,7 @@ mod operator_crashes;
 mod platform;
 mod pods;
 mod recovery;
+mod released;
 mod requests;
 mod schema;
 mod self_repair;
@@ -185,6 +186,9 @@ async fn changes(runner: &mut Runner, world: &World) {
     runner.run("the_only_member_is_not_replaced_when_that_is_asked_for", requests::rejected(world).boxed_local()).await;
     runner.run("deletion_leaves_nothing_when_that_is_asked_for", deletion(world).boxed_local()).await;
     if std::env::var_os("QUORATE_TEST_LONG").is_some() {
+        runner
+            .run("a_released_cluster_is_upgraded_and_rolled_back", released::there_and_back(world).boxed_local())
+            .await;
         runner.side_by_side(vec![disruptions::scenarios(world)]).await;
         runner.run("no_alert_fires_for_updates_or_an_idle_cluster", false_alerts::none(world).boxed_local()).await;
         runner.run("chaos_loses_no_write_and_no_quorum", chaos::run(world).boxed_local()).await;

@@ -1,7 +1,7 @@
 //! Tests that an application keeps its access through every operation, and that a revoked user never gets it back.
 
-mod application;
-mod pair;
+pub mod application;
+pub mod pair;
 
 use std::time::Instant;
 
@@ -35,7 +35,7 @@ pub fn scenarios(world: &World) -> Lane<'_> {
     ]
 }
 
-async fn described(shop: &World, outcome: Outcome) -> Outcome {
+pub async fn described(shop: &World, outcome: Outcome) -> Outcome {
     if outcome.is_err() {
         println!("{}", shop.describe().await?);
     }

@@ -37,7 +37,7 @@ pub fn permissions() -> Value {
     json!({"permissions": [{"prefix": PREFIX}]})
 }
 
-fn source(name: &str) -> Value {
+pub fn source(name: &str) -> Value {
     let secret = format!("{name}-client-tls");
     json!({"endpoints": [format!("https://{name}.shop.svc:2379")], "caSecret": secret, "certificateSecret": secret})
 }
