@@ -32,6 +32,11 @@ pub fn serve_from(hinted_commit: Index, commit: Index, last_index: Index) -> Ind
     hinted_commit.max(commit).min(last_index)
 }
 
+/// The index to apply before clients are served without a quorum. Only a leader can commit the entries between `commit` and a hint.
+pub fn serve_alone_from(serve_from: Index, commit: Index, leader: MemberId) -> Index {
+    if leader == 0 { serve_from.min(commit) } else { serve_from }
+}
+
 /// Whether every entry that the member may have acknowledged to clients is applied. A sole voter must also lead, because
 /// only then does it know that the end of its log is committed.
 pub fn is_caught_up(applied: Index, serve_from: Index, leads: bool, membership: &Membership, id: MemberId) -> bool {
@@ -44,7 +49,7 @@ pub fn is_caught_up(applied: Index, serve_from: Index, leads: bool, membership: 
 pub struct ReadyTimeout(pub Option<Duration>);
 
 impl ReadyTimeout {
-    /// The minimum time that the member tries to join. It must also have caught up, unless its disk prevents that.
+    /// The minimum time that the member tries to join. It must also have caught up to `serve_alone_from`, unless its disk prevents that.
     pub fn duration(self) -> Duration {
         self.0.unwrap_or(FULL_DISK_TIMEOUT)
     }

@@ -98,8 +98,11 @@ impl Process {
         let (status, applied, now) = (self.node.status(), self.machine.applied().index, env.now);
         let (membership, level) = (self.machine.membership(), self.machine.feature_level());
         let readiness = &mut self.readiness;
-        let caught_up =
-            startup::is_caught_up(applied, readiness.serve_from, status.role == Role::Leader, membership, self.id);
+        let has_reached =
+            |index| startup::is_caught_up(applied, index, status.role == Role::Leader, membership, self.id);
+        let caught_up = has_reached(readiness.serve_from);
+        let caught_up_alone =
+            has_reached(startup::serve_alone_from(readiness.serve_from, status.commit, status.leader));
         let next = match readiness.attributes.next(status.leader, (level > 0).then_some(level), membership) {
             Publication::InitialLevel => Publication::Propose(Request::FeatureLevel(feature::BASE_LEVEL)),
             next => next,
@@ -132,7 +135,7 @@ impl Process {
         let timeout = ReadyTimeout((env.seed & 8 == 0).then_some(READY_TIMEOUT));
         let has_read_index = !matches!(readiness.stage, Stage::CatchingUp | Stage::Confirming(_));
         if !readiness.is_open
-            && (caught_up || self.disk.is_stuck)
+            && (caught_up_alone || self.disk.is_stuck)
             && now >= readiness.began + timeout.duration().as_micros() as u64
             && timeout.serves_alone(self.disk.rejects_growth, status.leader, has_read_index)
         {

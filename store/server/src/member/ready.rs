@@ -68,17 +68,14 @@ pub async fn joined(store: &Store, serve_from: Index, client_urls: &[String]) {
 pub async fn left_alone(store: &Store, serve_from: Index, timeout: Option<Duration>) {
     // A fenced member receives nothing from the others, so the silence means nothing.
     store.health().until(|state| !state.fenced).await;
-    let caught_up_or_stuck = async {
-        tokio::select! {
-            () = caught_up(store, serve_from) => {}
-            () = store.wait_status(|status| status.disk_full.as_ref().is_some_and(|full| full.is_stuck)) => {}
-        }
-    };
-    let timeout = ReadyTimeout(timeout);
-    tokio::join!(caught_up_or_stuck, tokio::time::sleep(timeout.duration()));
+    let (timeout, id) = (ReadyTimeout(timeout), store.identity().member_id);
+    tokio::time::sleep(timeout.duration()).await;
     let serves_alone = store.wait_status(|status| {
+        let index = startup::serve_alone_from(serve_from, status.committed, status.leader);
+        let is_caught_up = startup::is_caught_up(status.applied, index, status.is_leader(), &store.membership(), id);
+        let is_stuck = status.disk_full.as_ref().is_some_and(|full| full.is_stuck);
         let lacks_space = status.disk_full.as_ref().is_some_and(|full| full.refuses_growth);
-        timeout.serves_alone(lacks_space, status.leader, store.health().has_read_index())
+        (is_caught_up || is_stuck) && timeout.serves_alone(lacks_space, status.leader, store.health().has_read_index())
     });
     serves_alone.await;
 }

@@ -186,6 +186,28 @@ async fn without_a_quorum_local_requests_are_served_after_the_timeout() {
 }
 
 #[tokio::test]
+async fn a_member_that_was_killed_while_idle_serves_alone_after_the_timeout() {
+    let dir = tempfile::tempdir().unwrap();
+    let configured = |member: Member| member.with_flag("--wait-cluster-ready-timeout=1s");
+    let mut members: Vec<Member> = Member::static_cluster(dir.path(), 3).into_iter().map(configured).collect();
+    members.iter_mut().for_each(Member::start);
+    for key in ["k", "last"] {
+        members[0].put(key, "v").await;
+    }
+    // After some ticks, only a hint in the WAL shows that the last write is committed.
+    members[1].until(|state| state.revision >= 3).await;
+    members[0].kill();
+    members[2].kill();
+    members[1].until(|state| state.leader_id == 0).await;
+    members[1].kill();
+    members[1].start();
+    members[1].listens().await;
+    members[1].until(|_| members[1].log().contains("serving only requests that do not need one")).await;
+    let status = members[1].maintenance().status(pb::StatusRequest {}).await.unwrap().into_inner();
+    assert!(status.leader == 0 && status.raft_index > 0, "{status:?}");
+}
+
+#[tokio::test]
 async fn a_put_that_timed_out_without_a_leader_is_never_applied() {
     let dir = tempfile::tempdir().unwrap();
     let members = three(dir.path(), QUICK).await;
