@@ -9,12 +9,16 @@ use std::time::{Duration, Instant};
 
 use slab::Slab;
 
-use super::share::{Counter, Share};
+use super::share::{Counter, GUARANTEED_BYTES, Share};
 use super::{Budget, Part};
 
 /// A connection is stalled if it has transferred less than `PROGRESS_BYTES` in this time. Clients usually wait 5 s for a response.
 pub(super) const STALL_TIMEOUT: Duration = Duration::from_secs(2);
 const PROGRESS_BYTES: usize = 32 << 10;
+/// The timeout for requests while other connections upload `BUSY_BYTES` in each `STALL_TIMEOUT`. On a congested link, TCP backs off for
+/// many seconds, and a client cannot retry a write whose connection was closed.
+pub(super) const BUSY_STALL_TIMEOUT: Duration = Duration::from_secs(30);
+const BUSY_BYTES: usize = 1 << 20;
 /// The shortest time between two searches for stalled connections.
 pub(super) const SCAN_INTERVAL: Duration = Duration::from_millis(100);
 /// Stalled connections may keep this fraction of a pool, so that a paused snapshot download survives the load of other clients.
@@ -37,6 +41,22 @@ struct State {
     open: Slab<Connection>,
     /// The time of the last scan, by part.
     scanned: [Option<Instant>; Part::ALL.len()],
+    /// When uploads last added up to `BUSY_BYTES`, and their bytes since then.
+    busy_at: Option<Instant>,
+    uploaded_bytes: usize,
+}
+
+impl State {
+    fn stall_timeout(&mut self, part: Part, now: Instant) -> Duration {
+        if part != Part::Requests {
+            return STALL_TIMEOUT;
+        }
+        self.uploaded_bytes += self.open.iter_mut().map(|(_, open)| open.take_uploaded_bytes()).sum::<usize>();
+        if self.uploaded_bytes >= BUSY_BYTES {
+            (self.busy_at, self.uploaded_bytes) = (Some(now), 0);
+        }
+        if self.busy_at.is_some_and(|at| now - at < STALL_TIMEOUT) { BUSY_STALL_TIMEOUT } else { STALL_TIMEOUT }
+    }
 }
 
 #[derive(Debug)]
@@ -44,18 +64,28 @@ struct Connection {
     share: Arc<Share>,
     /// While the member waits for the client: the transferred bytes at its last progress, and the time of that.
     progress: Option<(usize, Instant)>,
+    /// The transferred bytes at the last scan of requests.
+    scanned_bytes: usize,
 }
 
 impl Connection {
-    /// The bytes of this part that the connection has blocked for `STALL_TIMEOUT`.
-    fn stalled_bytes(&mut self, part: Part, now: Instant) -> usize {
+    /// The bytes transferred since the last call, if its requests hold shared memory. Other connections make progress even while stalled ones
+    /// hold the whole budget.
+    fn take_uploaded_bytes(&mut self) -> usize {
+        let transferred = self.share.get(Counter::TransferredBytes);
+        let before = std::mem::replace(&mut self.scanned_bytes, transferred);
+        if self.share.get(Counter::RequestBytes) > GUARANTEED_BYTES { transferred.wrapping_sub(before) } else { 0 }
+    }
+
+    /// The bytes of this part that the connection has blocked for `timeout`.
+    fn stalled_bytes(&mut self, part: Part, timeout: Duration, now: Instant) -> usize {
         let [unsent, unreceived, transferred] =
             [Counter::UnsentBytes, Counter::UnreceivedBytes, Counter::TransferredBytes]
                 .map(|counter| self.share.get(counter));
         let unsent = unsent + self.share.get(Counter::UnsentLargeBytes);
         let unchanged = self.progress.filter(|(before, _)| transferred.wrapping_sub(*before) < PROGRESS_BYTES);
         self.progress = (unsent + unreceived > 0).then(|| unchanged.unwrap_or((transferred, now)));
-        let is_stalled = self.progress.is_some_and(|(_, since)| now - since >= STALL_TIMEOUT);
+        let is_stalled = self.progress.is_some_and(|(_, since)| now - since >= timeout);
         match part {
             _ if !is_stalled || self.share.evicted.is_cancelled() => 0,
             Part::Requests => unreceived,
@@ -81,7 +111,8 @@ impl Budget {
     /// Registers a new connection and creates its share.
     pub(crate) fn connect(self: &Arc<Self>, remote: Arc<str>) -> Registration {
         let share = Arc::new(Share::new(self.clone(), remote));
-        let key = self.connections.state().open.insert(Connection { share: share.clone(), progress: None });
+        let key =
+            self.connections.state().open.insert(Connection { share: share.clone(), progress: None, scanned_bytes: 0 });
         Registration { share, key }
     }
 
@@ -144,7 +175,8 @@ impl Connections {
             return;
         }
         *scanned = Some(now);
-        let stalled = state.open.iter_mut().map(|(_, open)| (open.stalled_bytes(part, now), &open.share));
+        let timeout = state.stall_timeout(part, now);
+        let stalled = state.open.iter_mut().map(|(_, open)| (open.stalled_bytes(part, timeout, now), &open.share));
         let mut stalled: Vec<_> =
             stalled.filter(|(bytes, _)| *bytes > 0).map(|(bytes, share)| (bytes, share.clone())).collect();
         drop(state);

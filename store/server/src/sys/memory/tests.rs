@@ -106,6 +106,24 @@ fn only_a_connection_that_waits_for_its_client_without_progress_is_closed() {
     assert_eq!(closed(start + connections::STALL_TIMEOUT), [true, false, false, false]);
 }
 
+#[test]
+fn an_upload_may_pause_longer_while_other_uploads_keep_the_network_busy() {
+    let closed_after_seconds = |other_holds: usize, bytes_per_second: usize| {
+        let (budget, start) = (Budget::new(64 << 20), std::time::Instant::now());
+        let [paused, other] = ["paused", "other"].map(|name| budget.connect(name.into()));
+        let _unreceived = paused.share.clone().tally(Counter::UnreceivedBytes, 8 << 20);
+        let _held = budget.charge_for(Some(&other.share), Part::Requests, other_holds);
+        (0..60).find(|seconds| {
+            other.share.change(Counter::TransferredBytes, 0, bytes_per_second);
+            budget.connections.relieve_at(Part::Requests, 64 << 20, start + std::time::Duration::from_secs(*seconds));
+            paused.share.evicted.is_cancelled()
+        })
+    };
+    assert_eq!(closed_after_seconds(1 << 20, 1 << 20), Some(connections::BUSY_STALL_TIMEOUT.as_secs()));
+    assert_eq!(closed_after_seconds(1 << 20, 100 << 10), Some(2), "the other upload is slow");
+    assert_eq!(closed_after_seconds(32 << 10, 1 << 20), Some(2), "small requests need no shared memory");
+}
+
 #[tokio::test]
 async fn anonymous_uploads_wait_in_a_pool_that_users_do_not_need() {
     let budget = Budget::new(64 << 20);
@@ -147,10 +165,8 @@ fn a_distant_client_gets_a_larger_stream_window_from_a_small_budget() {
         connection.share.set_round_trip(std::time::Duration::from_millis(round_trip_ms));
         connection.share.stream_window_bytes() >> 10
     };
-    assert_eq!(
-        [window_kib(256, 1), window_kib(256, 100), window_kib(8_192, 1), window_kib(8_192, 100)],
-        [64, 256, 1_024, 1_024]
-    );
+    assert_eq!([1, 10, 25, 100].map(|round_trip_ms| window_kib(256, round_trip_ms)), [64, 256, 512, 1_024]);
+    assert_eq!([window_kib(64, 100), window_kib(8_192, 1), window_kib(8_192, 100)], [256, 1_024, 1_024]);
 }
 
 #[test]
