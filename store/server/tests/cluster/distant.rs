@@ -11,6 +11,7 @@ use tokio::sync::mpsc;
 use tokio::time::{Instant, sleep_until};
 
 use crate::leadership::lead;
+use crate::users::{NOBODY, add_users};
 
 /// In each direction. It is long, so that it exceeds the members' own delays on a busy machine too.
 const DELAY: Duration = Duration::from_millis(250);
@@ -54,6 +55,7 @@ async fn a_leader_shows_a_write_that_a_distant_follower_has_just_acknowledged() 
         member
             .with_flag(&format!("--initial-cluster=m1={},m2={}", urls[0], urls[1]))
             .with_flag("--election-timeout=3000")
+            .with_flag("--bcrypt-cost=4")
     };
     let mut members: Vec<Member> = members.into_iter().zip(&urls).map(behind_relay).collect();
     members.iter_mut().for_each(Member::start);
@@ -96,4 +98,8 @@ async fn a_leader_shows_a_write_that_a_distant_follower_has_just_acknowledged() 
     snapshot.message().await.unwrap();
     let range = pb::RangeRequest { key: "key".into(), serializable: true, ..Default::default() };
     assert_eq!(leader.kv().range(range).await.unwrap().get_ref().kvs[0].mod_revision, revision);
+
+    add_users(follower).await;
+    let denied = leader.cluster().member_update(pb::MemberUpdateRequest { id: 1, peer_ur_ls: urls }).await.unwrap_err();
+    assert_eq!(denied.message(), NOBODY, "the follower has acknowledged that authentication is enabled");
 }

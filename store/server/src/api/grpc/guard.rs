@@ -7,6 +7,9 @@ use crate::state::call::Call;
 use crate::state::store::Store;
 
 pub(super) async fn authorize(store: &Store, call: &Call, permission: Permission) -> Result<(), Error> {
+    if matches!(permission, Permission::Root | Permission::Repairer | Permission::CurrentRoot) {
+        store.reader(call).catch_up_with_followers().await;
+    }
     let permissions = store.permissions(call);
     match permission {
         Permission::ByHandler => Ok(()),

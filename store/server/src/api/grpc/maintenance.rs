@@ -117,7 +117,6 @@ impl maintenance_server::Maintenance for Maintenance {
 
     async fn hash_kv(&self, request: Request<pb::HashKvRequest>) -> Result<Response<pb::HashKvResponse>, Status> {
         let (call, request) = accept(request);
-        self.store.reader(&call).catch_up_with_followers().await;
         let revision = request.revision;
         let started = std::time::Instant::now();
         let kept = if revision > 0 { self.store.compaction_hashes().at(revision).await } else { None };
@@ -136,7 +135,6 @@ impl maintenance_server::Maintenance for Maintenance {
 
     async fn snapshot(&self, request: Request<pb::SnapshotRequest>) -> Result<Response<Self::SnapshotStream>, Status> {
         let (call, _) = accept(request);
-        self.store.reader(&call).catch_up_with_followers().await;
         // An outdated member must fail, or a nightly backup would silently stop changing.
         let state = self.store.serving_state();
         // A full disk may hold back entries before the member counts as left behind.

@@ -42,7 +42,7 @@ impl Reader<'_> {
         }
     }
 
-    /// For requests that read local state, and that scripts send to the leader because it is normally the most current member. A
+    /// For requests that read local state or permissions, and that scripts send to the leader because it is normally the most current member. A
     /// follower that commits early can be ahead of it. These requests need no quorum, so this waits for an election timeout at most.
     pub(crate) async fn catch_up_with_followers(self) {
         if !self.store.slowness().assessment().early_committers.is_empty() {
