@@ -59,7 +59,10 @@ async fn run(config: &Config, configuration: &Configuration, change: &[String]) 
     let others = configuration.members.iter().filter(|member| member.name != config.name && !member.learner);
     let endpoints: Vec<&str> = others.flat_map(|member| &member.client_urls).map(String::as_str).collect();
     let mut command = tokio::process::Command::new(&config.replace_lost_member[0]);
+    // `quoratectl` rejects a flag whose variable is set too.
     command
+        .env_remove("ETCDCTL_ENDPOINTS")
+        .env_remove("QUORATECTL_ENDPOINTS")
         .args(&config.replace_lost_member[1..])
         .arg(format!("--endpoints={}", endpoints.join(",")))
         .arg("member")

@@ -118,6 +118,9 @@ pub(crate) async fn propose_step(store: &Store, call: &Call, term: Term, step: S
 async fn lead_without_source(store: &Store) {
     const PROBLEM: &str = "the standby's leader has no --standby-source; set the flag on every member";
     store.standby().until(|role| role.is_standby()).await;
+    // A starting member may replay entries from before a promotion.
+    store.reader(Call::internal()).until_current().await;
+    store.standby().until(|role| role.is_standby()).await;
     tracing::error!("this cluster is a standby, but this member has no --standby-source; set the flag on every member");
     loop {
         let (state, status) = (store.standby().until(|role| role.is_standby()).await.state, store.status());

@@ -346,7 +346,8 @@ async fn a_member_without_data_replaces_itself_from_any_step_of_the_replacement(
     lead(&members, 0).await;
     members[0].put("k", "v").await;
     let flag = format!("--replace-lost-member={}", quorate_testkit::binary("quoratectl").display());
-    let mut lost = members.remove(2);
+    let endpoints = members[0].client_url();
+    let mut lost = members.remove(2).with_environment("ETCDCTL_ENDPOINTS", endpoints.as_ref());
     for done in [1, 0, 2] {
         let id = lost.until(|_| true).await.member_id;
         lose_disk(&mut lost);

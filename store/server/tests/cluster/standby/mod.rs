@@ -453,3 +453,17 @@ async fn writes_are_acknowledged_only_once_replicated_and_a_member_that_reaches_
     promote(&members[1], PromoteRequest { force: true, ..Default::default() }).await.unwrap();
     assert_eq!(members[1].count().await.0, 2);
 }
+
+#[tokio::test]
+async fn a_promoted_member_that_replays_its_log_without_a_source_logs_no_error() {
+    let dir = tempfile::tempdir().unwrap();
+    let source = quorate(dir.path(), 1).await;
+    let mut member = standby(dir.path(), 1, &source, &[]).remove(0);
+    following(&member).await;
+    promote(&member, PromoteRequest { allow_clients: true, ..Default::default() }).await.unwrap();
+    member.kill();
+    member = member.without_flag(&source_flag(&source));
+    member.start();
+    member.put("after", "v").await;
+    assert!(!member.log().contains("has no --standby-source"), "{}", member.log());
+}
