@@ -3,6 +3,7 @@
 use std::collections::{BTreeMap, HashMap, VecDeque};
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Mutex, MutexGuard, PoisonError};
+use std::time::Duration;
 
 use quorate_api::Error as ApiError;
 use quorate_core::apply::{Outcome, Response};
@@ -226,6 +227,8 @@ struct ReadState {
     next_token: u64,
     /// Ascending by token.
     unconfirmed: VecDeque<Reader>,
+    /// Since when callers have waited without any confirmation, including callers that have left.
+    blocked_since: Option<Instant>,
     /// Keyed by the index that must be applied.
     unapplied: BTreeMap<u64, Vec<(Reader, Confirmed)>>,
     /// The highest commit index that a quorum has confirmed; 0 if there is none.
@@ -277,9 +280,15 @@ impl ReadWaiters {
         state.next_token += 1;
         let token = state.next_token;
         if !state.closed {
+            state.blocked_since.get_or_insert_with(Instant::now);
             state.unconfirmed.push_back(Reader { token, until_applied, sender: response, runtime });
         }
         (token, receiver)
+    }
+
+    /// How long callers have waited without any confirmation.
+    pub(crate) fn blocked_for(&self) -> Duration {
+        lock(&self.state).blocked_since.map_or(Duration::ZERO, |since| since.elapsed())
     }
 
     /// A round confirmed all tokens up to `token` at `index`.
@@ -295,6 +304,7 @@ impl ReadWaiters {
                 responses.add(reader.runtime, (reader.sender, confirmed));
             }
         }
+        state.blocked_since = (token < state.next_token).then(Instant::now);
         drop(state);
         responses.run();
     }

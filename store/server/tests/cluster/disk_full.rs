@@ -406,6 +406,39 @@ async fn the_others_continue_without_a_member(leads: bool) {
 }
 
 #[tokio::test]
+async fn a_lease_survives_while_one_follower_is_full_and_the_other_is_down() {
+    const TTL: Duration = Duration::from_secs(12);
+    let dir = tempfile::tempdir().unwrap();
+    let mut members = Member::static_cluster(dir.path(), 3);
+    let disk = SmallDisk::mount(&members[0].data_dir(), DISK_MEBIBYTES);
+    members.iter_mut().for_each(Member::start);
+    members[0].put("first", "v").await;
+    lead(&members, 1).await;
+    let [full, leader, other] = &members[..] else { unreachable!() };
+    until_spares(full).await;
+    disk.fill(1 << 20);
+    put_until(leader, full, 0, || full.get("/readyz/current").1.contains("the other members continue without it"))
+        .await;
+    leader.lease().lease_grant(pb::LeaseGrantRequest { id: 7, ttl: TTL.as_secs().cast_signed() }).await.unwrap();
+    let renew = async || {
+        let requests = tokio_stream::once(pb::LeaseKeepAliveRequest { id: 7 });
+        let response = async { leader.lease().lease_keep_alive(requests).await.ok()?.get_mut().message().await.ok()? };
+        tokio::time::timeout(Duration::from_secs(1), response).await.ok().flatten().map(|response| response.ttl)
+    };
+
+    other.pause();
+    let (paused, mut polls) = (Instant::now(), tokio::time::interval(LOOK_AGAIN));
+    while paused.elapsed() < TTL + Duration::from_secs(2) {
+        polls.tick().await;
+        assert_ne!(renew().await, Some(0));
+    }
+    other.resume();
+    while renew().await.inspect(|ttl| assert_ne!(*ttl, 0, "the lease has expired")).is_none() {
+        assert!(polls.tick().await.into_std() < paused + TIMEOUT, "{}", leader.log_tail());
+    }
+}
+
+#[tokio::test]
 async fn two_of_three_members_continue_without_a_follower_whose_disk_is_full() {
     the_others_continue_without_a_member(false).await;
 }

@@ -59,6 +59,8 @@ pub(crate) struct State {
     pub waiting: HashMap<i64, Vec<oneshot::Sender<()>>>,
     /// The leases whose checkpoints this leader of a mixed cluster has cleared on etcd's members.
     pub cleared: HashSet<i64>,
+    /// When this member last became the leader.
+    promoted_ms: u64,
 }
 
 impl Lessor {
@@ -119,11 +121,20 @@ impl Lessor {
     /// revocations are already tracked, and later ones are tracked as they are applied.
     pub fn promote(&self, term: Term, election_timeout: Duration) {
         let mut state = self.lock();
+        state.promoted_ms = now_ms();
         state.leases.promote(now_ms(), term, millis(election_timeout));
         state.waiting.clear();
         state.cleared.clear();
         drop(state);
         self.0.promoted.notify_one();
+    }
+
+    /// Called by the driver when this leader confirms reads again after `outage`. No client could renew in that time, so it does not
+    /// count against leases. The part before the promotion has never counted.
+    pub(crate) fn exclude_outage(&self, outage: Duration) {
+        let mut state = self.lock();
+        let leading_ms = now_ms().saturating_sub(state.promoted_ms);
+        state.leases.stand_still(millis(outage).min(leading_ms));
     }
 
     /// Called by the driver when this member loses leadership.
@@ -197,6 +208,14 @@ mod tests {
         let mut listed = lessor.list();
         listed.sort_unstable();
         assert!(listed.into_iter().eq(-9..count - 9));
+    }
+
+    #[test]
+    fn an_outage_before_the_promotion_prolongs_no_lease() {
+        let lessor = Lessor::new([(7, 60, 5)], Duration::ZERO);
+        lessor.promote(3, Duration::ZERO);
+        lessor.exclude_outage(Duration::from_secs(3_600));
+        assert!(lessor.lock().leases.remaining(now_ms(), 7).unwrap().remaining_ms <= 60_000);
     }
 
     #[test]
