@@ -196,10 +196,10 @@ async fn a_member_that_was_killed_while_idle_serves_alone_after_the_timeout() {
     }
     // After some ticks, only a hint in the WAL shows that the last write is committed.
     members[1].until(|state| state.revision >= 3).await;
-    members[0].kill();
-    members[2].kill();
+    members[0].pause();
+    members[2].pause();
     members[1].until(|state| state.leader_id == 0).await;
-    members[1].kill();
+    members.iter_mut().for_each(Member::kill);
     members[1].start();
     members[1].listens().await;
     members[1].until(|_| members[1].log().contains("serving only requests that do not need one")).await;
