@@ -15,6 +15,8 @@ use crate::storage::datadir::Directory;
 /// A cluster rejects membership changes for some seconds after one of its members has connected.
 const TIMEOUT: Duration = Duration::from_secs(60);
 const RETRY_INTERVAL: Duration = Duration::from_secs(1);
+/// Settings of `quoratectl` that conflict with the endpoints or the subcommands used here. It inherits the others, such as credentials.
+const IGNORED_VARIABLES: [&str; 3] = ["ENDPOINTS", "DISCOVERY_SRV", "WRITE_OUT"];
 
 /// Replaces the member if that is enabled, and if it could not be bound because of its place in a running cluster.
 pub(super) async fn after(
@@ -59,10 +61,10 @@ async fn run(config: &Config, configuration: &Configuration, change: &[String]) 
     let others = configuration.members.iter().filter(|member| member.name != config.name && !member.learner);
     let endpoints: Vec<&str> = others.flat_map(|member| &member.client_urls).map(String::as_str).collect();
     let mut command = tokio::process::Command::new(&config.replace_lost_member[0]);
-    // `quoratectl` rejects a flag whose variable is set too.
+    for variable in IGNORED_VARIABLES {
+        command.env_remove(format!("ETCDCTL_{variable}")).env_remove(format!("QUORATECTL_{variable}"));
+    }
     command
-        .env_remove("ETCDCTL_ENDPOINTS")
-        .env_remove("QUORATECTL_ENDPOINTS")
         .args(&config.replace_lost_member[1..])
         .arg(format!("--endpoints={}", endpoints.join(",")))
         .arg("member")

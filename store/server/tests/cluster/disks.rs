@@ -348,6 +348,7 @@ async fn a_member_without_data_replaces_itself_from_any_step_of_the_replacement(
     let flag = format!("--replace-lost-member={}", quorate_testkit::binary("quoratectl").display());
     let endpoints = members[0].client_url();
     let mut lost = members.remove(2).with_environment("ETCDCTL_ENDPOINTS", endpoints.as_ref());
+    lost = lost.with_environment("ETCDCTL_WRITE_OUT", "table".as_ref());
     for done in [1, 0, 2] {
         let id = lost.until(|_| true).await.member_id;
         lose_disk(&mut lost);
