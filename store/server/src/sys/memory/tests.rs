@@ -165,8 +165,10 @@ fn a_distant_client_gets_a_larger_stream_window_from_a_small_budget() {
         connection.share.set_round_trip(std::time::Duration::from_millis(round_trip_ms));
         connection.share.stream_window_bytes() >> 10
     };
-    assert_eq!([1, 10, 25, 100].map(|round_trip_ms| window_kib(256, round_trip_ms)), [64, 256, 512, 1_024]);
-    assert_eq!([window_kib(64, 100), window_kib(8_192, 1), window_kib(8_192, 100)], [256, 1_024, 1_024]);
+    assert_eq!(
+        [window_kib(256, 1), window_kib(256, 100), window_kib(8_192, 1), window_kib(8_192, 100)],
+        [64, 256, 1_024, 1_024]
+    );
 }
 
 #[test]

@@ -32,11 +32,10 @@ const POSTPONED_MAX: Duration = Duration::from_secs(10);
 const RELEASES_MAX: usize = 256;
 /// From HTTP/2's default to most of the largest request.
 const STREAM_WINDOW_BYTES: (usize, usize) = (64 << 10, 1 << 20);
-/// Each window of a request takes a round trip, so a client gets this many bytes for each multiple of this distance.
+/// Each window of a request takes a round trip, so a client at least this far away gets a larger one. With 1 MiB, a burst of
+/// 500 of the largest requests exceeds a budget of 256 MiB, and their retries fill the link.
 const DISTANT_ROUND_TRIP: Duration = Duration::from_millis(10);
 const DISTANT_WINDOW_BYTES: usize = 256 << 10;
-/// The budget holds at least this many windows of a distant client.
-const DISTANT_REQUESTS: usize = 256;
 /// The stream window grows with the budget once a burst of this many requests takes half of the budget.
 const BURST_REQUESTS: usize = 2_048;
 /// The connection window has space for many stream windows, so that blocked streams do not block their connection. The upper end is
@@ -82,9 +81,8 @@ impl Pools {
 impl Budget {
     /// What a client at this distance may send on a stream before it is read.
     pub(super) fn stream_window_bytes(&self, round_trip: Duration) -> usize {
-        let multiples = (round_trip.as_millis() / DISTANT_ROUND_TRIP.as_millis()) as usize;
-        let distant = multiples.saturating_mul(DISTANT_WINDOW_BYTES).min(self.bytes_max / DISTANT_REQUESTS);
-        distant.max(self.bytes_max / 2 / BURST_REQUESTS).clamp(STREAM_WINDOW_BYTES.0, STREAM_WINDOW_BYTES.1)
+        let least = if round_trip >= DISTANT_ROUND_TRIP { DISTANT_WINDOW_BYTES } else { STREAM_WINDOW_BYTES.0 };
+        (self.bytes_max / 2 / BURST_REQUESTS).clamp(least, STREAM_WINDOW_BYTES.1)
     }
 
     /// As much as the requests of one connection may hold (`Share::admits`).
