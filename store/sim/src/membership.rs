@@ -30,7 +30,7 @@ pub(crate) struct Operator {
     /// Log index of the entry that adds the last initial member.
     bootstrapped: u64,
     /// Log indexes of the membership changes that were applied.
-    changes: BTreeSet<u64>,
+    pub changes: BTreeSet<u64>,
     pub displaced: Option<Displaced>,
     /// Number of address changes so far.
     pub moves: u64,

@@ -107,6 +107,11 @@ impl Cluster {
             return self.env.after(LOOK_MICROS, What::LookForMoved);
         }
         if known.is_some_and(|known| known.peer_urls.contains(&host.url)) {
+            // A new leader may not have applied an update yet that its predecessor has.
+            let applied = self.hosts.leading().map(|process| process.machine.applied().index);
+            if applied < self.operator.changes.last().copied() {
+                return self.env.after(LOOK_MICROS, What::LookForMoved);
+            }
             self.operator.displaced = None;
             return;
         }
