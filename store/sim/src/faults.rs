@@ -88,6 +88,7 @@ impl Cluster {
                 let micros = chance.between(100_000, longest);
                 // Events are deferred to this time, so a pause that was cut short would leave a running process without ticks.
                 host.paused_until = (now + micros).min(self.env.options.fault_micros).max(host.paused_until);
+                self.env.world.timeouts.paused(host.id, host.paused_until);
                 self.env.count("pauses");
                 if micros > LONG_PAUSE_MICROS {
                     self.env.count("pauses longer than an election");

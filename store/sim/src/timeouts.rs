@@ -84,7 +84,7 @@ impl Process {
             // A decoding error is reported when the entry is applied.
             let commands = command::decode(entry.data.clone()).unwrap_or_default();
             for command in commands.iter().filter(|command| !command.is_stamp()) {
-                env.world.timeouts.proposed(env.now, command.id);
+                env.world.timeouts.proposed(env.now, self.id, command.id);
             }
         }
     }
