@@ -211,8 +211,8 @@ async fn a_member_that_was_killed_while_idle_serves_alone_after_the_timeout() {
 async fn a_put_that_timed_out_without_a_leader_is_never_applied() {
     let dir = tempfile::tempdir().unwrap();
     let members = three(dir.path(), QUICK).await;
-    members[0].put("other", "v").await;
-    members[2].until(|state| state.leader_id != 0).await;
+    // A member that has not served yet does not start to serve without a quorum.
+    members[2].put("other", "v").await;
     // Only the third member and its client keep running.
     members[..2].iter().for_each(Member::pause);
     members[2].until(|state| state.leader_id == 0).await;
