@@ -399,8 +399,10 @@ impl Loop {
             Effect::ApplyChange { entry, payload } => self.apply(Work::ApplyChange { entry, payload })?,
             Effect::ReadReady { token, index, term, leads } => {
                 // A leader that confirms no reads for this long would have been replaced in etcd.
-                let blocked = store.read_waiters().blocked_for();
-                if leads && blocked > store.election_timeout() {
+                if leads
+                    && let blocked = store.read_waiters().blocked_for()
+                    && blocked > store.election_timeout()
+                {
                     store.lessor().exclude_outage(blocked);
                 }
                 store.read_waiters().confirm(token, index, Confirmed { term, leads });
