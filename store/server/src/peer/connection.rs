@@ -103,10 +103,11 @@ impl Error {
                 update("https")
             )),
             Error::Disk(_) => Some(format!(
-                "one of the two members runs on a data directory that does not belong to the cluster: one that \
-                 was replaced, or one from before the cluster was bootstrapped again. It is the member that most \
-                 others reject. If that is {to:x}, stop it, run `quoratectl member remove {to:x}` and `quoratectl \
-                 member add`, and start it with an empty --data-dir and --initial-cluster-state=existing"
+                "{to:x} runs on another data directory than before. If it is the only one, stop it, run `quoratectl \
+                 member remove {to:x}` and `quoratectl member add`, and start it with an empty --data-dir and \
+                 --initial-cluster-state=existing. If most members do, this member's data directory is from before the \
+                 cluster was bootstrapped again, and may be the only copy of that data: do not wipe it unless that was \
+                 intended. To return to that data, stop all members, and start this one with --force-new-cluster"
             )),
             // In this case and the next, the peer is usually healthy. If it is not, its own log says what to do.
             Error::Handshake(handshake::Error::Disk(_)) => Some(format!(

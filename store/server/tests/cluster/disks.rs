@@ -318,9 +318,10 @@ async fn disks_outlive_a_recovery_and_restarts() {
 }
 
 #[tokio::test]
-async fn a_directory_from_before_a_new_bootstrap_stops_none_of_the_new_members() {
+async fn a_directory_from_before_a_new_bootstrap_keeps_its_data_and_stops_none_of_the_new_members() {
     let dir = tempfile::tempdir().unwrap();
     let mut members = three(dir.path(), QUICK).await;
+    members[2].put("k", "old").await;
     members.iter_mut().for_each(Member::kill);
     let (fresh, old) = members.split_at_mut(2);
     for member in &mut *fresh {
@@ -336,7 +337,14 @@ async fn a_directory_from_before_a_new_bootstrap_stops_none_of_the_new_members()
         assert_eq!(value(member, "k").await.as_deref(), Some("new"));
         assert!(member.is_running());
     }
-    old[0].until(|_| old[0].log().contains("from before the cluster was bootstrapped again")).await;
+    old[0].until_logged("from before the cluster was bootstrapped again, and may be the only copy").await;
+
+    // The advice in that message restores the earlier data.
+    members.iter_mut().for_each(Member::kill);
+    let mut survivor = members.remove(2).with_flag("--force-new-cluster");
+    survivor.start();
+    survivor.until_serving().await;
+    assert_eq!(value(&survivor, "k").await.as_deref(), Some("old"));
 }
 
 #[tokio::test]
