@@ -10,6 +10,7 @@ use quorate_core::wal_format;
 
 use crate::chance::Chance;
 use crate::cluster::Cluster;
+use crate::event::What;
 use crate::host::{Process, member, peer_url};
 use crate::leases::propose;
 use crate::log::Log;
@@ -138,6 +139,30 @@ fn assert_returns_at_wrong_url(voters: &[MemberId], lose_second: fn(&mut Cluster
     cluster.look_for_moved();
     step(&mut cluster);
     assert!(cluster.hosts.leader().is_some());
+}
+
+/// Seed 753602533489 of commit 14d01fc6.
+#[test]
+fn a_mistyped_url_is_corrected_although_the_leader_has_not_applied_it_at_the_first_check() {
+    let mut cluster = three_voters();
+    let leader = cluster.hosts.leader().unwrap().id;
+    let follower = leader % 3 + 1;
+    let url_at =
+        |cluster: &mut Cluster, id| process(cluster, id).machine.membership().get(follower).unwrap().peer_urls.clone();
+    let (actual, mistyped) = ([peer_url(follower, 0)], [peer_url(follower, 1)]);
+    cluster.mistype_url(follower, mistyped[0].clone());
+    let (end, mut delayed) = (cluster.env.now + STEP_MICROS, Vec::new());
+    while url_at(&mut cluster, follower) != mistyped {
+        match cluster.env.next_before(end).unwrap() {
+            event @ What::Worked { id, .. } if id == leader => delayed.push(event),
+            event => cluster.happen(event),
+        }
+    }
+    assert_eq!(url_at(&mut cluster, leader), actual, "the leader has not applied the update");
+    cluster.look_for_moved();
+    delayed.into_iter().for_each(|event| cluster.happen(event));
+    step(&mut cluster);
+    assert_eq!(url_at(&mut cluster, leader), actual);
 }
 
 #[test]
