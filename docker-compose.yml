@@ -29,6 +29,7 @@ services:
       - --listen-peer-urls=http://0.0.0.0:2380
       - --initial-advertise-peer-urls=http://etcd1:2380
       - --initial-cluster=etcd1=http://etcd1:2380,etcd2=http://etcd2:2380,etcd3=http://etcd3:2380
+      - --initial-cluster-wait-for-all
     ports: ["127.0.0.1:2379:2379"]
     volumes: ["etcd1:/var/lib/quorate"]
   etcd2:
@@ -41,6 +42,7 @@ services:
       - --listen-peer-urls=http://0.0.0.0:2380
       - --initial-advertise-peer-urls=http://etcd2:2380
       - --initial-cluster=etcd1=http://etcd1:2380,etcd2=http://etcd2:2380,etcd3=http://etcd3:2380
+      - --initial-cluster-wait-for-all
     ports: ["127.0.0.1:22379:2379"]
     volumes: ["etcd2:/var/lib/quorate"]
   etcd3:
@@ -53,6 +55,7 @@ services:
       - --listen-peer-urls=http://0.0.0.0:2380
       - --initial-advertise-peer-urls=http://etcd3:2380
       - --initial-cluster=etcd1=http://etcd1:2380,etcd2=http://etcd2:2380,etcd3=http://etcd3:2380
+      - --initial-cluster-wait-for-all
     ports: ["127.0.0.1:32379:2379"]
     volumes: ["etcd3:/var/lib/quorate"]
 

@@ -15,6 +15,8 @@ initial-advertise-peer-urls: http://localhost:2380
 # member and delete its data directory first.
 # initial-cluster: a=http://10.0.0.1:2380,b=http://10.0.0.2:2380,c=http://10.0.0.3:2380
 # initial-cluster-token: my-cluster
+# Without this, a majority that has lost its data bootstraps an empty cluster, as in etcd.
+# initial-cluster-wait-for-all: true
 
 # TLS, for clients and between members. The user quorate must be able to read the files.
 # client-transport-security:
