@@ -42,8 +42,15 @@ pack_images() { # COMMIT
   mv "$staged" "$released/$1"
 }
 
+is_complete() { # COMMIT
+  local program
+  for program in "${programs[@]}"; do [ -x "$released/$program-$1" ] || return 1; done
+  [ ${#images[@]} = 0 ] || [ -d "$released/$1" ]
+}
+
 mkdir -p "$released"
 for commit; do
+  ! is_complete "$commit" || continue
   "$here/released-sources.sh" "$commit" "$sources"
   build_missing_programs "$commit"
   # Restores this version's binaries.

@@ -8,9 +8,6 @@ use crate::machine::Machine;
 use crate::scratch_dir::ScratchDir;
 use crate::server::{Kind, cache_dir, version};
 
-/// The commit of the release build in the cache. A binary does not know it, so the make targets that build one set this.
-const COMMIT_VARIABLE: &str = "QUORATE_COMMIT";
-
 /// Two servers that are about to be compared.
 pub struct Comparison {
     /// In the order in which they run.
@@ -40,7 +37,7 @@ impl Comparison {
     pub fn of(kinds: [Kind; 2], programs: [PathBuf; 2], data: Option<PathBuf>, command: &str) -> Result<Self> {
         let data = ScratchDir::new(data.unwrap_or_else(|| cache_dir().join("bench-data")))?;
         let is_release_build = Kind::Quorate.program(None).is_ok_and(|built| programs.contains(&built));
-        let commit = std::env::var(COMMIT_VARIABLE).ok().filter(|_| is_release_build);
+        let commit = quorate_harness::built_commit().filter(|_| is_release_build);
         let programs = [data.hold(kinds[0].name(), &programs[0])?, data.hold(kinds[1].name(), &programs[1])?];
         let machine = Machine::observe(&data.0)?;
         let label = |at: usize| {

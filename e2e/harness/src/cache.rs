@@ -1,4 +1,4 @@
-//! The locations of build output and of the tools from `make setup`.
+//! The locations of build output and of the tools from `make setup`, and the commit that was built.
 
 use std::path::PathBuf;
 
@@ -21,4 +21,9 @@ pub fn build_dir() -> PathBuf {
 /// The server under test: `$QUORATE_BIN`, or `quorate` in [`build_dir`]. It may not exist.
 pub fn server_path() -> PathBuf {
     std::env::var_os("QUORATE_BIN").map_or_else(|| build_dir().join("quorate"), PathBuf::from)
+}
+
+/// The commit of the build in the cache. A binary does not know it, so the make targets that build one set `$QUORATE_COMMIT`.
+pub fn built_commit() -> Option<String> {
+    std::env::var("QUORATE_COMMIT").ok()
 }

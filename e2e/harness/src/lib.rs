@@ -18,7 +18,7 @@ mod signal;
 pub mod status;
 mod tie;
 
-pub use cache::{build_dir, cache_dir, server_path};
+pub use cache::{build_dir, built_commit, cache_dir, server_path};
 pub use compat::*;
 pub use flags::member_flags;
 pub use identity::Identity;

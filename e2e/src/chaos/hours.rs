@@ -10,8 +10,6 @@ use jiff::Timestamp;
 use super::{Error, Report};
 
 const HEADING: &str = "date\tcommit\tmembers\tseconds\toperations\tfaults\tviolations\n";
-/// The commit under test, which the make targets set.
-const COMMIT_VARIABLE: &str = "QUORATE_COMMIT";
 
 /// The path of the log.
 pub fn log_path() -> PathBuf {
@@ -28,7 +26,7 @@ pub fn append(log: &Path, report: &Report) -> Result<(), Error> {
     let line = format!(
         "{}\t{}\t{}\t{}\t{}\t{}\t{}\n",
         date(SystemTime::now()),
-        std::env::var(COMMIT_VARIABLE).as_deref().unwrap_or("unknown"),
+        quorate_harness::built_commit().as_deref().unwrap_or("unknown"),
         report.plan.members,
         report.struck_for.as_secs(),
         report.operations(),
