@@ -15,8 +15,9 @@ use crate::storage::datadir::Directory;
 /// A cluster rejects membership changes for some seconds after one of its members has connected.
 const TIMEOUT: Duration = Duration::from_secs(60);
 const RETRY_INTERVAL: Duration = Duration::from_secs(1);
-/// Settings of `quoratectl` that conflict with the endpoints or the subcommands used here. It inherits the others, such as credentials.
-const IGNORED_VARIABLES: [&str; 3] = ["ENDPOINTS", "DISCOVERY_SRV", "WRITE_OUT"];
+/// Settings of `quoratectl` that conflict with the endpoints or the subcommands used here, or hide their errors. It inherits the others, such as
+/// credentials.
+const IGNORED_VARIABLES: [&str; 4] = ["ENDPOINTS", "DISCOVERY_SRV", "WRITE_OUT", "DEBUG"];
 
 /// Replaces the member if that is enabled, and if it could not be bound because of its place in a running cluster.
 pub(super) async fn after(
