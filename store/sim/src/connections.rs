@@ -235,11 +235,14 @@ impl Lines {
         let checks_disks = !cluster.env.has(Bug::AcceptOtherDisk);
         let caller =
             PeerIdentity { id: self.id, feature_level: self.knows, disk_id: checks_disks.then_some(&self.disk_id) };
+        let is_known_disk = !checks_disks || self.known.accepts_disk(to, &acceptor.lines.disk_id);
         let report = match acceptor.lines.known.check_peer(to, acceptor.machine.feature_level(), caller) {
-            Ok(()) => return !checks_disks || self.known.accepts_disk(to, &acceptor.lines.disk_id),
+            Ok(()) => return is_known_disk,
             Err(PeerRejection::Disk) => What::OtherDisk { id: self.id, boot: self.boot, by: to },
-            Err(PeerRejection::Removed) => What::Gone { id: self.id },
-            Err(PeerRejection::FeatureLevel | PeerRejection::RemovedAccordingToLearner) => return false,
+            Err(PeerRejection::Removed) if is_known_disk => What::Gone { id: self.id },
+            Err(PeerRejection::FeatureLevel | PeerRejection::Removed | PeerRejection::RemovedAccordingToLearner) => {
+                return false;
+            }
         };
         cluster.env.after(1_000, report);
         false

@@ -107,7 +107,8 @@ impl Error {
                  member remove {to:x}` and `quoratectl member add`, and start it with an empty --data-dir and \
                  --initial-cluster-state=existing. If most members do, this member's data directory is from before the \
                  cluster was bootstrapped again, and may be the only copy of that data: do not wipe it unless that was \
-                 intended. To return to that data, stop all members, and start this one with --force-new-cluster"
+                 intended. To return to that data, save a snapshot of the others, whose writes are discarded, stop all \
+                 members, and start this one with --force-new-cluster"
             )),
             // In this case and the next, the peer is usually healthy. If it is not, its own log says what to do.
             Error::Handshake(handshake::Error::Disk(_)) => Some(format!(
@@ -154,11 +155,19 @@ pub async fn connect(local: &Local, to: MemberId, url: &str, channel: Channel) -
         boot: local.boot,
         disk_id: local.disk_id.clone(),
     };
-    let connected = with_timeout(open(local.tls.as_ref(), local.address, url, &hello)).await?;
-    if connected.acceptance.protocol >= PROTOCOL_BOTH_WAYS {
-        let disk_id = &connected.acceptance.disk_id;
+    let opened = with_timeout(open(local.tls.as_ref(), local.address, url, &hello)).await;
+    let disk_id = match &opened {
+        Ok(Connected { acceptance, .. }) if acceptance.protocol >= PROTOCOL_BOTH_WAYS => {
+            Some(acceptance.disk_id.as_str())
+        }
+        // A cluster that was bootstrapped again must not make the last data directory of the earlier one unusable.
+        Err(Error::Handshake(rejection)) => rejection.reporting_disk(),
+        _ => None,
+    };
+    if let Some(disk_id) = disk_id {
         handshake::check_disk(&local.membership.load(), to, disk_id).map_err(Error::Disk)?;
     }
+    let connected = opened?;
     timeline::check(local, (to, &connected.acceptance.disk_id), connected.acceptance.report.as_ref())?;
     Ok(connected)
 }

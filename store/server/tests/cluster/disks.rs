@@ -319,9 +319,18 @@ async fn disks_outlive_a_recovery_and_restarts() {
 
 #[tokio::test]
 async fn a_directory_from_before_a_new_bootstrap_keeps_its_data_and_stops_none_of_the_new_members() {
+    the_earlier_data_survives_a_new_bootstrap(false).await;
+}
+
+#[tokio::test]
+async fn a_directory_from_before_a_new_bootstrap_stays_usable_when_the_new_members_remove_its_member() {
+    the_earlier_data_survives_a_new_bootstrap(true).await;
+}
+
+async fn the_earlier_data_survives_a_new_bootstrap(is_removed: bool) {
     let dir = tempfile::tempdir().unwrap();
     let mut members = three(dir.path(), QUICK).await;
-    members[2].put("k", "old").await;
+    let id = members[2].put("k", "old").await.header.unwrap().member_id;
     members.iter_mut().for_each(Member::kill);
     let (fresh, old) = members.split_at_mut(2);
     for member in &mut *fresh {
@@ -329,6 +338,10 @@ async fn a_directory_from_before_a_new_bootstrap_keeps_its_data_and_stops_none_o
         member.start();
     }
     fresh[0].put("k", "new").await;
+    if is_removed {
+        fresh[0].cluster().member_remove(pb::MemberRemoveRequest { id }).await.unwrap();
+        fresh[1].put("removed", "v").await;
+    }
     old[0].start();
     // The old member rejects the disk ids of the others, and tells them so.
     old[0].until(|state| state.leaderless).await;
@@ -356,7 +369,8 @@ async fn a_member_without_data_replaces_itself_from_any_step_of_the_replacement(
     let flag = format!("--replace-lost-member={}", quorate_testkit::binary("quoratectl").display());
     let endpoints = members[0].client_url();
     let mut lost = members.remove(2).with_environment("ETCDCTL_ENDPOINTS", endpoints.as_ref());
-    lost = lost.with_environment("ETCDCTL_WRITE_OUT", "table".as_ref());
+    lost =
+        lost.with_environment("ETCDCTL_WRITE_OUT", "table".as_ref()).with_environment("ETCDCTL_DEBUG", "true".as_ref());
     for done in [1, 0, 2] {
         let id = lost.until(|_| true).await.member_id;
         lose_disk(&mut lost);
@@ -381,4 +395,5 @@ async fn a_member_without_data_replaces_itself_from_any_step_of_the_replacement(
         assert_eq!(value(&lost, "k").await.as_deref(), Some("v"));
         assert!(until_disks_are_known(&members[0], 3).await.iter().all(|(known, _)| *known != id));
     }
+    assert!(!lost.log().contains(r#""output":"QUORATECTL_"#), "settings hide the result:\n{}", lost.log());
 }
