@@ -156,20 +156,26 @@ pub async fn connect(local: &Local, to: MemberId, url: &str, channel: Channel) -
         disk_id: local.disk_id.clone(),
     };
     let opened = with_timeout(open(local.tls.as_ref(), local.address, url, &hello)).await;
-    let disk_id = match &opened {
-        Ok(Connected { acceptance, .. }) if acceptance.protocol >= PROTOCOL_BOTH_WAYS => {
-            Some(acceptance.disk_id.as_str())
+    if let Err(Error::Handshake(handshake::Error::Removed(_))) = opened {
+        // A cluster that was bootstrapped again must not make the last data directory of the earlier one unusable. A rejection
+        // has no disk id, so it takes a second connection, which a member of a mixed cluster rejects.
+        match query(local.tls.as_ref(), local.address, url).await {
+            Ok((_, acceptance)) => check_disk(local, to, &acceptance)?,
+            Err(Error::Handshake(handshake::Error::Refused(_))) => {}
+            Err(error) => return Err(error),
         }
-        // A cluster that was bootstrapped again must not make the last data directory of the earlier one unusable.
-        Err(Error::Handshake(rejection)) => rejection.reporting_disk(),
-        _ => None,
-    };
-    if let Some(disk_id) = disk_id {
-        handshake::check_disk(&local.membership.load(), to, disk_id).map_err(Error::Disk)?;
     }
     let connected = opened?;
+    check_disk(local, to, &connected.acceptance)?;
     timeline::check(local, (to, &connected.acceptance.disk_id), connected.acceptance.report.as_ref())?;
     Ok(connected)
+}
+
+fn check_disk(local: &Local, peer: MemberId, acceptance: &Acceptance) -> Result<(), Error> {
+    if acceptance.protocol < PROTOCOL_BOTH_WAYS {
+        return Ok(());
+    }
+    handshake::check_disk(&local.membership.load(), peer, &acceptance.disk_id).map_err(Error::Disk)
 }
 
 /// Fetches the configuration from the member at `url`. Used by a member that so far knows only addresses.
@@ -186,6 +192,15 @@ pub(crate) async fn describe(
     from: Option<IpAddr>,
     url: &str,
 ) -> Result<(admin::Configuration, Option<Report>), Error> {
+    let (configuration, acceptance) = query(tls, from, url).await?;
+    Ok((configuration, acceptance.report))
+}
+
+async fn query(
+    tls: Option<&Plane>,
+    from: Option<IpAddr>,
+    url: &str,
+) -> Result<(admin::Configuration, Acceptance), Error> {
     let hello = Hello {
         channel: Channel::Discover,
         protocol_min: PROTOCOL_MIN,
@@ -207,7 +222,7 @@ pub(crate) async fn describe(
         stream.read_exact(&mut data).await?;
         let configuration = admin::Configuration::decode(data.as_slice())
             .map_err(|_| handshake::Error::Malformed("its configuration cannot be decoded"))?;
-        Ok((configuration, acceptance.report))
+        Ok((configuration, acceptance))
     })
     .await
 }

@@ -115,8 +115,6 @@ const REFUSED_REMOVED: u8 = 2;
 const REFUSED_DISK: u8 = 3;
 /// Callers that do not know this status treat it as a generic rejection.
 const REFUSED_CLUSTER: u8 = 4;
-/// Precedes the acceptor's disk id in the text of `REFUSED_REMOVED`. Earlier versions do not send it, and only log it.
-const REPORTING_DISK: &str = ", according to disk ";
 
 #[derive(Debug, thiserror::Error)]
 pub enum Error {
@@ -149,12 +147,6 @@ impl Error {
             Some(rustls::Error::InvalidMessage(rustls::InvalidMessage::InvalidContentType)) => Error::Plain(this),
             _ => Error::Io(std::io::Error::new(error.kind(), quorate_tls::reason(&error))),
         }
-    }
-
-    /// The disk id of a peer that reports this member's removal, if it has sent one.
-    pub(super) fn reporting_disk(&self) -> Option<&str> {
-        let Error::Removed(text) = self else { return None };
-        Some(text.split_once(REPORTING_DISK)?.1)
     }
 }
 
@@ -328,15 +320,6 @@ pub async fn answer(
         Err(other) => (REFUSED, other.to_string()),
     };
     write_response(stream, status, &text).await
-}
-
-/// Like `answer`, for a caller that was removed. `disk_id` is the acceptor's.
-pub(super) async fn report_removal(
-    stream: &mut (impl AsyncWrite + Unpin),
-    caller: MemberId,
-    disk_id: &str,
-) -> Result<(), std::io::Error> {
-    write_response(stream, REFUSED_REMOVED, &format!("{}{REPORTING_DISK}{disk_id}", Refusal::Removed(caller))).await
 }
 
 /// Like `answer`, for a rejection by a process that is not a member yet.

@@ -258,10 +258,7 @@ async fn accept_handshake(stream: &mut Stream, peers: &Peers) -> Result<Hello, h
         disk_id: local.disk_id.clone(),
         report: Report::of(local),
     };
-    match &decision {
-        Err(Refusal::Removed(caller)) => handshake::report_removal(stream, *caller, &local.disk_id).await?,
-        decision => handshake::answer(stream, hello.protocol_max, decision.as_ref().map(|()| &acceptance)).await?,
-    }
+    handshake::answer(stream, hello.protocol_max, decision.as_ref().map(|()| &acceptance)).await?;
     match decision {
         Ok(()) => Ok(hello),
         // A starting member asks with both protocols, so this is not logged.

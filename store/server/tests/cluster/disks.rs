@@ -369,8 +369,7 @@ async fn a_member_without_data_replaces_itself_from_any_step_of_the_replacement(
     let flag = format!("--replace-lost-member={}", quorate_testkit::binary("quoratectl").display());
     let endpoints = members[0].client_url();
     let mut lost = members.remove(2).with_environment("ETCDCTL_ENDPOINTS", endpoints.as_ref());
-    lost =
-        lost.with_environment("ETCDCTL_WRITE_OUT", "table".as_ref()).with_environment("ETCDCTL_DEBUG", "true".as_ref());
+    lost = lost.with_environment("ETCDCTL_WRITE_OUT", "table".as_ref());
     for done in [1, 0, 2] {
         let id = lost.until(|_| true).await.member_id;
         lose_disk(&mut lost);
@@ -395,5 +394,16 @@ async fn a_member_without_data_replaces_itself_from_any_step_of_the_replacement(
         assert_eq!(value(&lost, "k").await.as_deref(), Some("v"));
         assert!(until_disks_are_known(&members[0], 3).await.iter().all(|(known, _)| *known != id));
     }
-    assert!(!lost.log().contains(r#""output":"QUORATECTL_"#), "settings hide the result:\n{}", lost.log());
+}
+
+#[tokio::test]
+async fn a_replacement_that_fails_logs_the_error_instead_of_the_settings() {
+    let dir = tempfile::tempdir().unwrap();
+    let mut members = three(dir.path(), STEADY).await;
+    let flag = format!("--replace-lost-member={}", quorate_testkit::binary("quoratectl").display());
+    let lost = members.remove(2).with_flag(&flag).with_environment("ETCDCTL_DEBUG", "true".as_ref());
+    let mut lost = lost.with_environment("ETCDCTL_CACERT", dir.path().join("missing.crt").as_ref());
+    lose_disk(&mut lost);
+    lost.start();
+    lost.until_logged(r#""output":"Error: "#).await;
 }
