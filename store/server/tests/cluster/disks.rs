@@ -331,6 +331,8 @@ async fn the_earlier_data_survives_a_new_bootstrap(is_removed: bool) {
     let dir = tempfile::tempdir().unwrap();
     let mut members = three(dir.path(), QUICK).await;
     let id = members[2].put("k", "old").await.header.unwrap().member_id;
+    // A member may apply an entry before its WAL has it.
+    members[2].terminate();
     members.iter_mut().for_each(Member::kill);
     let (fresh, old) = members.split_at_mut(2);
     for member in &mut *fresh {
