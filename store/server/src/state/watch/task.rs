@@ -424,7 +424,7 @@ impl<S: Source> Task<S> {
             is_permitted
         });
         rejected.iter().for_each(|watch_id| take_back_parts(&mut messages, *watch_id));
-        self.outbox.push(messages);
+        self.push(messages);
         let reason = || guard::reason(&Error::PermissionDenied);
         for watch_id in gone {
             let handled = self.session.end(&self.member, watch_id, reason());
@@ -499,6 +499,15 @@ impl<S: Source> Task<S> {
         if let Some(watch_id) = handled.purge {
             self.outbox.purge(watch_id);
         }
-        self.outbox.push(handled.messages);
+        self.push(handled.messages);
+    }
+
+    /// A stream is told to end before its data is replaced, and may notice that only after it has read the new data. Its
+    /// events and progress would then belong to another history, or follow a gap.
+    fn push(&self, mut messages: Vec<Message>) {
+        if !messages.is_empty() && self.member.ends.is_cancelled() {
+            messages.retain(|message| message.head.created || message.head.canceled);
+        }
+        self.outbox.push(messages);
     }
 }

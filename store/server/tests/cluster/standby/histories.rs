@@ -306,7 +306,9 @@ async fn a_member_that_learns_of_a_rejoin_from_a_raft_snapshot_cancels_its_watch
     members[..2].iter_mut().for_each(Member::start);
     members[0].put("last", "v").await;
     members[2].resume();
-    assert!(events.message().await.unwrap().unwrap().compact_revision > 0);
+    let response = events.message().await.unwrap().unwrap();
+    let revisions: Vec<i64> = response.events.iter().map(|event| event.kv.as_ref().unwrap().mod_revision).collect();
+    assert!(response.compact_revision > 0, "{:?} {revisions:?}\n{}", response.cancel_reason, members[2].log());
     members[2].until(|_| members[2].log().contains("applied snapshot")).await;
 }
 

@@ -1,10 +1,13 @@
 //! Tests of watch streams while a snapshot replaces the store.
 
+use std::sync::Arc;
+
 use quorate_api::etcdserverpb as pb;
 use tonic::Code;
 
 use super::fixture::{Client, Store, from_key, key, put};
-use super::{revision, settings};
+use super::{await_debounce, revision, settings};
+use crate::state::watch::CATCH_UPS_MAX;
 
 #[tokio::test]
 async fn after_a_snapshot_was_installed_nothing_is_skipped_or_repeated() {
@@ -71,4 +74,26 @@ async fn after_a_rollback_compactions_of_the_corrupt_data_do_not_apply() {
         revisions.extend(caught_up.events.iter().filter_map(|event| Some(event.kv.as_ref()?.mod_revision)));
     }
     assert_eq!(revisions, [2, 3]);
+}
+
+#[tokio::test]
+async fn a_stream_whose_history_was_discarded_gets_no_event_of_the_next_one() {
+    // The stream finds its end and its permit to read the log ready together, and chooses one at random.
+    for _ in 0..32 {
+        let (store, next) = (Store::new(settings()), Store::new(settings()));
+        store.apply(&[put("a", "discarded")]);
+        (0..3).for_each(|_| next.apply_unpublished(&[put("a", "next")]));
+        let permits = Arc::clone(&store.hub.0.catch_ups).acquire_many_owned(u32::try_from(CATCH_UPS_MAX).unwrap());
+        let permits = permits.await.unwrap();
+        let mut client = Client::open(&store);
+        client.create(pb::WatchCreateRequest { start_revision: 2, ..key("a") });
+        assert!(client.next().await.created);
+        await_debounce().await;
+        store.hub.discard();
+        store.replace(&next);
+        store.hub.reopen();
+        drop(permits);
+        let response = client.next().await;
+        assert!(response.events.is_empty() && response.compact_revision > 0, "{response:?}");
+    }
 }
