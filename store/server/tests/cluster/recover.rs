@@ -388,6 +388,46 @@ async fn force_new_cluster_that_was_left_in_place_drops_no_member_that_has_joine
 }
 
 #[tokio::test]
+async fn force_new_cluster_recovers_a_removed_member_unless_the_flag_was_left_in_place() {
+    const FLAG: &str = "--force-new-cluster";
+    for (is_reported, is_left_in_place) in [(false, false), (true, false), (true, true)] {
+        let dir = tempfile::tempdir().unwrap();
+        let unchecked = |member: Member| member.with_flag("--strict-reconfig-check=false");
+        let mut members: Vec<Member> = Member::static_cluster(dir.path(), 3).into_iter().map(unchecked).collect();
+        // The flag has no effect on a bootstrap.
+        let mut removed = members.remove(2);
+        if is_left_in_place {
+            removed = removed.with_flag(FLAG);
+        }
+        members.iter_mut().for_each(Member::start);
+        removed.start();
+        let id = removed.put("k", "v").await.header.unwrap().member_id;
+        lead(&members, 0).await;
+        if is_reported {
+            removed.terminate();
+        }
+        members[0].cluster().member_remove(pb::MemberRemoveRequest { id }).await.unwrap();
+        members[1].put("later", "v").await;
+        if is_reported {
+            removed.start();
+        }
+        assert_eq!(removed.until_exit().await, Some(0), "{}", removed.log());
+        members.iter_mut().for_each(Member::kill);
+
+        removed.start();
+        assert_eq!(removed.until_exit().await, Some(1), "{}", removed.log());
+        assert!(removed.log().contains("start this one with --force-new-cluster"), "{}", removed.log());
+        if !is_left_in_place {
+            let mut survivor = removed.with_flag(FLAG);
+            survivor.start();
+            survivor.put("alone", "v").await;
+            assert_eq!(survivor.count().await.0, 2, "the keys `k` and `alone`");
+            assert_eq!(configuration(&survivor).await.members.len(), 1);
+        }
+    }
+}
+
+#[tokio::test]
 async fn a_mistaken_force_new_cluster_breaks_no_quorum_and_invalidates_no_data_directory() {
     let dir = tempfile::tempdir().unwrap();
     let mut members = Member::static_cluster(dir.path(), 3);

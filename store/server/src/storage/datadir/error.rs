@@ -115,8 +115,9 @@ pub enum Error {
     OtherMember { path: PathBuf, expected: u64, found: u64 },
     #[error(
         "the member has been permanently removed from the cluster: member {member_id:x} was removed from cluster \
-         {cluster_id:x}; its directory {} cannot be used in any cluster again: move it away, add the member again (`quoratectl member add`), and start it with \
-         --initial-cluster-state=existing",
+         {cluster_id:x}; its directory {} cannot join a cluster again: move it away, add the member again (`quoratectl member add`), and start it with \
+         --initial-cluster-state=existing. If all other copies of its data are lost, stop the other members and start this one with \
+         --force-new-cluster instead",
         .path.user_path()
     )]
     Removed { path: PathBuf, cluster_id: u64, member_id: u64 },

@@ -399,13 +399,21 @@ impl Directory {
         Ok(())
     }
 
-    /// Writes the tombstone of a member that was removed: raft never runs on this directory again.
+    /// Writes the tombstone of a member that was removed: raft does not run on a directory that has one.
     ///
     /// # Errors
     /// The file cannot be written.
     pub fn bury(&self, tombstone: Tombstone) -> Result<(), Error> {
         self.update(|member| {
             member.tombstone.get_or_insert(tombstone);
+            Ok(())
+        })
+    }
+
+    /// Deletes the tombstone, for a recovery that makes this member the only one.
+    pub(crate) fn clear_tombstone(&self) -> Result<(), Error> {
+        self.update(|member| {
+            member.tombstone = None;
             Ok(())
         })
     }
