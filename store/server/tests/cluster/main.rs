@@ -24,6 +24,7 @@ mod invalid_datadir;
 mod joint;
 mod large;
 mod leadership;
+mod ledger;
 mod live_settings;
 mod managed_datadir;
 mod member_dir;

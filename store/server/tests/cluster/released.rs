@@ -1,60 +1,19 @@
 //! Upgrades from the real earlier releases, downgrades to them and upgrades again, under a ledger of acknowledged writes.
 //! `scripts/released.sh` builds those releases for `make test-long`.
 
-use std::collections::BTreeMap;
 use std::path::Path;
 use std::process::Command;
-use std::sync::{Arc, Mutex};
 use std::time::{Duration, Instant};
 
 use quorate_api::etcdserverpb as pb;
-use quorate_api::etcdserverpb::auth_client::AuthClient;
-use quorate_api::etcdserverpb::kv_client::KvClient;
 use quorate_core::feature;
 use quorate_testkit::{Member, Process, TIMEOUT, binary, cached, http};
-use tonic::transport::Channel;
 
+use crate::ledger::{Ledger, Writes, first_missing};
 use crate::standby::{ctl, try_ctl};
 use crate::users::{DENIED, NOBODY, add_users, denials, log_in, with};
 
 const ROOT: &str = "--user=root:root";
-
-/// The revision of each acknowledged put, by its key.
-#[derive(Clone, Default)]
-struct Ledger(Arc<Mutex<BTreeMap<String, i64>>>);
-
-impl Ledger {
-    /// Puts new keys through one member, until the task is aborted.
-    async fn write(self, name: String, channel: Channel) {
-        let (mut token, mut ticks) = (String::new(), tokio::time::interval(Duration::from_millis(20)));
-        ticks.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);
-        for number in 0..u64::MAX {
-            ticks.tick().await;
-            let key = format!("ledger/{name}/{number}");
-            let put = pb::PutRequest { key: key.clone().into(), value: "v".into(), ..Default::default() };
-            match KvClient::new(channel.clone()).put(with(&token, put)).await {
-                Ok(response) => _ = self.0.lock().unwrap().insert(key, response.into_inner().header.unwrap().revision),
-                Err(_) => {
-                    let login = pb::AuthenticateRequest { name: "root".to_owned(), password: "root".to_owned() };
-                    let response = AuthClient::new(channel.clone()).authenticate(login).await;
-                    token = response.map_or(token, |response| response.into_inner().token);
-                }
-            }
-        }
-    }
-
-    fn writes(&self) -> BTreeMap<String, i64> {
-        self.0.lock().unwrap().clone()
-    }
-
-    /// Waits for further writes through this member.
-    async fn advance(&self, member: &Member) {
-        let prefix = format!("ledger/{}/", member.name);
-        let count = || self.writes().keys().filter(|key| key.starts_with(&prefix)).count();
-        let wanted = count() + 20;
-        until(member, async || count() >= wanted).await;
-    }
-}
 
 async fn until(member: &Member, mut holds: impl AsyncFnMut() -> bool) {
     let (deadline, mut polls) = (Instant::now() + TIMEOUT, tokio::time::interval(Duration::from_millis(100)));
@@ -64,11 +23,8 @@ async fn until(member: &Member, mut holds: impl AsyncFnMut() -> bool) {
 }
 
 /// Whether a member has all these writes, each at its revision.
-async fn has(member: &Member, writes: &BTreeMap<String, i64>) -> bool {
-    let request = pb::RangeRequest { key: "ledger/".into(), range_end: "ledger0".into(), ..Default::default() };
-    let kvs = member.kv().range(with(&log_in(member, "root").await, request)).await.unwrap().into_inner().kvs;
-    let found: BTreeMap<&[u8], i64> = kvs.iter().map(|kv| (&kv.key[..], kv.mod_revision)).collect();
-    writes.iter().all(|(key, revision)| found.get(key.as_bytes()) == Some(revision))
+async fn has(member: &Member, writes: &Writes) -> bool {
+    first_missing(member, &log_in(member, "root").await, writes).await.is_none()
 }
 
 /// Three members with users, which start as a released commit.
@@ -83,15 +39,13 @@ impl<'a> Cluster<'a> {
     async fn start(dir: &'a Path, commit: &'a str, flags: &[&str]) -> Cluster<'a> {
         let configured =
             |member: Member| flags.iter().fold(member.with_flag("--bcrypt-cost=4"), |one, flag| one.with_flag(flag));
-        let members = Member::static_cluster(&dir.join("primary"), 3).into_iter().map(configured).collect();
-        let mut cluster = Cluster { dir, commit, members, ledger: Ledger::default() };
-        cluster.members.iter_mut().for_each(|member| start(member, Some(commit)));
-        cluster.members[0].put("first", "v").await;
-        cluster.members[0].until(|state| state.feature_level >= feature::USERS).await;
-        add_users(&cluster.members[0]).await;
-        for member in &cluster.members {
-            tokio::spawn(cluster.ledger.clone().write(member.name.clone(), member.channel()));
-        }
+        let mut members: Vec<Member> =
+            Member::static_cluster(&dir.join("primary"), 3).into_iter().map(configured).collect();
+        members.iter_mut().for_each(|member| start(member, Some(commit)));
+        members[0].put("first", "v").await;
+        members[0].until(|state| state.feature_level >= feature::USERS).await;
+        add_users(&members[0]).await;
+        let cluster = Cluster { dir, commit, ledger: Ledger::start(&members), members };
         cluster.check().await;
         cluster
     }
@@ -103,13 +57,13 @@ impl<'a> Cluster<'a> {
     /// Every member serves, has every acknowledged write and the same hash, and checks permissions.
     async fn check(&self) {
         for member in &self.members {
-            self.ledger.advance(member).await;
+            self.ledger.until_written(20, Some(member)).await;
         }
         let (writes, mut hashes) = (self.ledger.writes(), Vec::new());
         for member in &self.members {
             assert!(has(member, &writes).await, "{} has lost a write", member.name);
             let (root, request) =
-                (log_in(member, "root").await, pb::HashKvRequest { revision: *writes.values().max().unwrap() });
+                (log_in(member, "root").await, pb::HashKvRequest { revision: *writes.keys().max().unwrap() });
             hashes.push(member.maintenance().hash_kv(with(&root, request)).await.unwrap().into_inner().hash);
             assert_eq!(denials(member, &log_in(member, "u").await, "z").await, [DENIED; 2]);
             assert_eq!(denials(member, "", "a").await, [NOBODY; 2]);
@@ -202,7 +156,7 @@ async fn a_cluster_returns_to_0_1_0_with_its_users_history_v2_data_backups_and_s
         cluster.check().await;
         let writes = cluster.ledger.writes();
         until(standby, async || has(standby, &writes).await).await;
-        let revision = writes.values().max().unwrap();
+        let revision = writes.keys().max().unwrap();
         let restore = format!("backup restore {backups} --to-revision={revision} --data-dir={stage}");
         until(standby, async || try_ctl(cluster.dir, standby, &restore).0).await;
         cluster.ctl(&format!("compaction --physical {revision}"));

@@ -4,7 +4,6 @@
 use rand::{RngExt, SeedableRng};
 use rand_chacha::ChaCha8Rng;
 
-use super::ledger::Ledger;
 use super::*;
 use crate::users::add_users;
 
@@ -95,7 +94,7 @@ async fn random_faults_and_migrations_lose_no_write() {
             0 => lead(&cluster, at).await,
             1 => {
                 cluster[at].pause();
-                ledger.until_written(40).await;
+                ledger.until_written(40, None).await;
                 cluster[at].resume();
             }
             2 => {
@@ -109,7 +108,7 @@ async fn random_faults_and_migrations_lose_no_write() {
             }
             _ => {
                 cluster[at].kill();
-                ledger.until_written(40).await;
+                ledger.until_written(40, None).await;
                 runs_etcd[at] ^= fixed.is_none() && fault > 4;
                 assert!(!runs_etcd[at] || revert(&cluster[at], "").status.success());
                 start(&mut cluster[at], runs_etcd[at]);
@@ -121,6 +120,6 @@ async fn random_faults_and_migrations_lose_no_write() {
         }
         faults += 1;
     }
-    println!("{faults} faults, {} acknowledged writes", ledger.verify(&cluster).await);
+    println!("{faults} faults, {} acknowledged writes", verify(ledger, &cluster).await);
     assert_equal(&cluster).await;
 }

@@ -5,7 +5,6 @@ mod etcd_3_5;
 mod finalizing;
 mod guards;
 mod joining;
-mod ledger;
 mod requests;
 mod rolling;
 
@@ -19,6 +18,7 @@ use quorate_api::etcdserverpb as pb;
 use quorate_testkit::{Member, quorate_path, tool_path};
 use tonic::Status;
 
+use crate::ledger::{Ledger, first_missing};
 use crate::users::{auth, with};
 
 const TIMEOUT: Duration = Duration::from_secs(90);
@@ -98,6 +98,16 @@ async fn until_current(member: &Member) -> i64 {
     let range = pb::RangeRequest { key: "first".into(), ..Default::default() };
     let read = async || member.kv().range(with(&token(member, "root").await, range.clone())).await;
     retry(member, read).await.into_inner().header.unwrap().revision
+}
+
+/// Stops the clients, and checks that each member has every acknowledged write. Returns their number.
+async fn verify(ledger: Ledger, cluster: &[Member]) -> usize {
+    let writes = ledger.stop().await;
+    for member in cluster {
+        until_current(member).await;
+        assert_eq!(first_missing(member, &token(member, "root").await, &writes).await, None, "{}", member.name);
+    }
+    writes.len()
 }
 
 /// Makes a member the leader of these running voters.

@@ -2,7 +2,6 @@
 
 use quorate_core::feature;
 
-use super::ledger::Ledger;
 use super::*;
 use crate::users::add_users;
 
@@ -23,7 +22,7 @@ async fn a_cluster_moves_to_quorate_and_back_and_is_finalized_while_clients_writ
         convert(&mut cluster[at]).await;
         assert!(!cluster[at].member_dir().join("etcd").exists(), "etcd would start with a stale vote");
         lead(&cluster, at).await;
-        ledger.until_written(30).await;
+        ledger.until_written(30, None).await;
         if at == 0 {
             let rejected = finalize(&cluster[0]).await.unwrap_err();
             assert!(rejected.message().contains("m2 still runs etcd"), "{rejected}");
@@ -32,22 +31,22 @@ async fn a_cluster_moves_to_quorate_and_back_and_is_finalized_while_clients_writ
     // The leader goes last, so that the other two follow it as etcd.
     for member in &mut cluster {
         go_back(member).await;
-        ledger.until_written(30).await;
+        ledger.until_written(30, None).await;
     }
     for member in &mut cluster {
         convert(member).await;
     }
     assert_eq!(cluster_version(&cluster[0]), version);
     lead(&cluster, 0).await;
-    ledger.until_written(30).await;
+    ledger.until_written(30, None).await;
     assert_eq!(migration(&cluster[1]).await.remaining, Vec::<String>::new());
     assert_eq!(finalize(&cluster[1]).await.unwrap(), feature::KNOWN);
     for member in &cluster {
         member.until(|state| state.feature_level == feature::KNOWN).await;
         member.until_logged("now speaks Quorate's peer protocol").await;
     }
-    ledger.until_written(30).await;
-    ledger.verify(&cluster).await;
+    ledger.until_written(30, None).await;
+    verify(ledger, &cluster).await;
     assert_equal(&cluster).await;
 
     cluster.iter_mut().for_each(Member::kill);
@@ -66,11 +65,11 @@ async fn finalizing_fails_no_request_and_causes_no_election() {
     }
     lead(&cluster, 0).await;
     let (ledger, term) = (Ledger::start(&cluster), status(&cluster[0]).await.unwrap().raft_term);
-    ledger.until_written(30).await;
+    ledger.until_written(30, None).await;
     finalize(&cluster[2]).await.unwrap();
-    ledger.until_written(100).await;
+    ledger.until_written(100, None).await;
     assert_eq!((ledger.take_errors(), status(&cluster[0]).await.unwrap().raft_term), (Vec::new(), term));
-    ledger.verify(&cluster).await;
+    verify(ledger, &cluster).await;
 }
 
 #[tokio::test]

@@ -1,4 +1,4 @@
-//! Clients that keep writing through every member, and the check that nothing they were told is wrong or lost.
+//! Clients that keep writing through every member, as the user `u` if authentication is enabled, and a ledger of their acknowledged writes.
 
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex};
@@ -11,16 +11,18 @@ use quorate_testkit::Member;
 use tokio::runtime::Runtime;
 use tonic::transport::Endpoint;
 
-use super::{token, until_current};
 use crate::users::with;
 
 const PAUSE: Duration = Duration::from_millis(10);
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(10);
+const PROGRESS_TIMEOUT: Duration = Duration::from_secs(90);
+
+/// The key of each acknowledged put, by revision. Each key is put once.
+pub type Writes = BTreeMap<i64, String>;
 
 #[derive(Default)]
 struct Records {
-    /// Each key is put once.
-    acknowledged: BTreeMap<i64, String>,
+    acknowledged: Writes,
     errors: Vec<String>,
     violations: Vec<String>,
 }
@@ -40,7 +42,7 @@ impl Ledger {
     }
 
     pub fn add(&self, member: &Member) {
-        let prefix = format!("a/{:x}", rand::random::<u64>());
+        let prefix = format!("a/{}/{:x}", member.name, rand::random::<u64>());
         self.runtime.as_ref().unwrap().spawn(write(member.client_url(), prefix, self.records.clone()));
     }
 
@@ -49,43 +51,46 @@ impl Ledger {
         std::mem::take(&mut self.records.lock().unwrap().errors)
     }
 
-    /// Waits for this many more acknowledged writes.
-    pub async fn until_written(&self, count: usize) {
-        let written = || self.records.lock().unwrap().acknowledged.len();
+    /// Waits for this many more acknowledged writes, through one member or through any.
+    pub async fn until_written(&self, count: usize, through: Option<&Member>) {
+        let prefix = through.map_or_else(String::new, |member| format!("a/{}/", member.name));
+        let written =
+            || self.records.lock().unwrap().acknowledged.values().filter(|key| key.starts_with(&prefix)).count();
         let wanted = written() + count;
         let progress = async {
             while written() < wanted {
-                tokio::time::sleep(PAUSE).await;
+                tokio::time::sleep(5 * PAUSE).await;
             }
         };
-        assert!(tokio::time::timeout(super::TIMEOUT, progress).await.is_ok(), "{:?}", self.take_errors().last());
+        let is_written = tokio::time::timeout(PROGRESS_TIMEOUT, progress).await.is_ok();
+        assert!(is_written, "{:?}\n{}", self.take_errors().last(), through.map(Member::log_tail).unwrap_or_default());
     }
 
-    /// Stops the clients, and checks that each acknowledged write was applied once. Returns their number.
-    pub async fn verify(mut self, cluster: &[Member]) -> usize {
+    /// The writes so far. Fails if a client has seen a stale read, or two writes with one revision.
+    pub fn writes(&self) -> Writes {
+        let records = self.records.lock().unwrap();
+        assert_eq!(records.violations, Vec::<String>::new());
+        records.acknowledged.clone()
+    }
+
+    /// Stops the clients, and returns all their writes.
+    pub async fn stop(mut self) -> Writes {
         let runtime = self.runtime.take().unwrap();
         tokio::task::spawn_blocking(|| drop(runtime)).await.unwrap();
-        let Records { acknowledged, violations, .. } = std::mem::take(&mut *self.records.lock().unwrap());
-        assert_eq!(violations, Vec::<String>::new());
-        for member in cluster {
-            until_current(member).await;
-            let range =
-                pb::RangeRequest { key: "a/".into(), range_end: "a0".into(), keys_only: true, ..Default::default() };
-            let mut kv = member.kv().max_decoding_message_size(usize::MAX);
-            let stored = kv.range(with(&token(member, "root").await, range)).await.unwrap().into_inner().kvs;
-            assert!(stored.iter().all(|kv| kv.version == 1), "{} has applied a write twice", member.name);
-            let stored: BTreeMap<_, _> = stored.into_iter().map(|kv| (kv.mod_revision, kv.key)).collect();
-            for (revision, key) in &acknowledged {
-                assert_eq!(
-                    stored.get(revision).map(|key| &key[..]),
-                    Some(key.as_bytes()),
-                    "{} at {revision}",
-                    member.name
-                );
-            }
-        }
-        acknowledged.len()
+        self.writes()
     }
+}
+
+/// The first of these writes that a member lacks at its revision. Fails if the member has applied a write twice.
+pub async fn first_missing(member: &Member, token: &str, writes: &Writes) -> Option<(i64, String)> {
+    let range = pb::RangeRequest { key: "a/".into(), range_end: "a0".into(), keys_only: true, ..Default::default() };
+    let mut kv = member.kv().max_decoding_message_size(usize::MAX);
+    let stored = kv.range(with(token, range)).await.unwrap().into_inner().kvs;
+    assert!(stored.iter().all(|kv| kv.version == 1), "{} has applied a write twice", member.name);
+    let stored: BTreeMap<_, _> = stored.into_iter().map(|kv| (kv.mod_revision, kv.key)).collect();
+    let is_missing =
+        |(revision, key): &(&i64, &String)| stored.get(revision).is_none_or(|found| found != key.as_bytes());
+    writes.iter().find(is_missing).map(|(revision, key)| (*revision, key.clone()))
 }
 
 impl Drop for Ledger {
