@@ -271,10 +271,7 @@ pub async fn run(mut config: Config, log: logging::Handle) -> Result<(), Error> 
     if let Some(tombstone) = directory.member().tombstone
         && !config.is_for_operator()
     {
-        if config.force_new_cluster && !directory.is_marked_forced() {
-            // The directory may be the last copy: a cluster that was bootstrapped again can report the removal too.
-            directory.clear_tombstone()?;
-        }
+        recovery::alone::clear_tombstone_if_forced(&config, &directory)?;
         // Exit rather than wait, because there is no operator to act on a waiting member.
         directory.check_cluster(tombstone.cluster_id)?;
     }

@@ -388,7 +388,7 @@ async fn force_new_cluster_that_was_left_in_place_drops_no_member_that_has_joine
 }
 
 #[tokio::test]
-async fn force_new_cluster_recovers_a_removed_member_unless_the_flag_was_left_in_place() {
+async fn force_new_cluster_recovers_a_removed_member_after_a_start_without_the_flag() {
     const FLAG: &str = "--force-new-cluster";
     for (is_reported, is_left_in_place) in [(false, false), (true, false), (true, true)] {
         let dir = tempfile::tempdir().unwrap();
@@ -417,13 +417,17 @@ async fn force_new_cluster_recovers_a_removed_member_unless_the_flag_was_left_in
         removed.start();
         assert_eq!(removed.until_exit().await, Some(1), "{}", removed.log());
         assert!(removed.log().contains("start this one with --force-new-cluster"), "{}", removed.log());
-        if !is_left_in_place {
-            let mut survivor = removed.with_flag(FLAG);
-            survivor.start();
-            survivor.put("alone", "v").await;
-            assert_eq!(survivor.count().await.0, 2, "the keys `k` and `alone`");
-            assert_eq!(configuration(&survivor).await.members.len(), 1);
+        if is_left_in_place {
+            assert!(removed.log().contains("start it once without the flag"), "{}", removed.log());
+            removed = removed.without_flag(FLAG);
+            removed.start();
+            assert_eq!(removed.until_exit().await, Some(1), "{}", removed.log());
         }
+        let mut survivor = removed.with_flag(FLAG);
+        survivor.start();
+        survivor.put("alone", "v").await;
+        assert_eq!(survivor.count().await.0, 2, "the keys `k` and `alone`");
+        assert_eq!(configuration(&survivor).await.members.len(), 1);
     }
 }
 

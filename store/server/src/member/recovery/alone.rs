@@ -98,6 +98,27 @@ impl Error {
     }
 }
 
+/// Lets `--force-new-cluster` recover a removed member, whose data directory may be the last copy. As in [`carry_out`], the
+/// flag is ignored if the previous start had it too.
+pub(in crate::member) fn clear_tombstone_if_forced(
+    config: &Config,
+    directory: &Directory,
+) -> Result<(), datadir::Error> {
+    if !config.force_new_cluster {
+        // This start is rejected, but it counts as one without the flag.
+        return directory.mark_forced(false);
+    }
+    if directory.is_marked_forced() {
+        tracing::warn!(
+            "--force-new-cluster is ignored, because the previous start also had it. To recover this removed member, start \
+             it once without the flag, which fails, and then with it"
+        );
+        return Ok(());
+    }
+    tracing::warn!("recovering a member that was removed from its cluster; it lacks all writes since its removal");
+    directory.clear_tombstone()
+}
+
 /// Performs a recovery if the member-local file holds a pending one or `--force-new-cluster` is set, and returns the
 /// database to use. As in etcd, the flag keeps the cluster id. On a single-member cluster it only starts a new
 /// timeline, which a rolled-back data directory needs for its backups. The flag is ignored if this start creates the
