@@ -182,6 +182,7 @@ async fn a_cluster_returns_to_0_1_0_with_its_users_history_v2_data_backups_and_s
     check(&cluster, &standby, "downgraded").await;
     cluster.upgrade_again().await;
     check(&cluster, &standby, "again").await;
-    ctl(cluster.dir, &standby, &format!("{ROOT} promote"));
+    // The ledger's clients keep writing and reading during the promotion.
+    ctl(cluster.dir, &standby, &format!("{ROOT} promote --allow-clients"));
     assert!(has(&standby, &cluster.ledger.writes()).await, "the promoted standby lacks a write");
 }
