@@ -132,6 +132,7 @@ impl Config {
                 || values.gates().any(|(gate, is_on)| gate.name == COMPACT_HASH_CHECK && is_on),
             downgrade_check: Some(values.duration("downgrade-check-time")).filter(|interval| !interval.is_zero()),
             unsafe_no_fsync,
+            allow_split_brain: values.bool("unsafe-allow-split-brain"),
             skip_recovery_verification: values.bool("unsafe-skip-recovery-verification"),
             force_new_cluster: values.bool("force-new-cluster"),
             drop_v2_data: V2_DROPPED.contains(&values.text("v2-deprecation").as_str()),

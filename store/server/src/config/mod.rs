@@ -165,6 +165,7 @@ pub struct Config {
     pub unsafe_no_fsync: bool,
     /// Starts as the only member of the cluster, removing all others.
     pub force_new_cluster: bool,
+    pub(crate) allow_split_brain: bool,
     pub skip_recovery_verification: bool,
     /// Whether etcd's data directory is converted even if its v2 store has keys.
     pub drop_v2_data: bool,

@@ -545,6 +545,12 @@ pub const GROUPS: &[Group] = &[
                 "Force a single-member cluster from the local data after permanent quorum loss. Remove the flag for the next start.",
             ),
             ours(
+                "unsafe-allow-split-brain",
+                Bool,
+                "false",
+                "Accept --force-new-cluster although a quorum of the other members is running. Both clusters then accept writes.",
+            ).since("0.2.0"),
+            ours(
                 "unsafe-skip-recovery-verification",
                 Bool,
                 "false",

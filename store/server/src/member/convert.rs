@@ -11,11 +11,10 @@ use quorate_core::log::MemberId;
 use quorate_core::membership::Member;
 use tokio::task::JoinSet;
 
-use super::{Error, Lifecycle, peer_listeners, serve, wait};
+use super::{Error, Lifecycle, load_tls, peer_listeners, recovery, serve, wait};
 use crate::config::Config;
 use crate::etcd::conversion::{self, Conversion, Peer, Target};
 use crate::etcd::mixed::{self, Obstacle};
-use crate::net::tls::{self, Plane};
 use crate::peer::{self, Converting, Report};
 use crate::storage::datadir::{self, Directory, EtcdDirectory, Mixed};
 use crate::sys::pinned_dir::UserPath;
@@ -48,6 +47,10 @@ pub async fn if_etcd(config: &Config, log: logging::Handle) -> Result<(), Error>
     // TLS settings that this server rejects must be found while etcd can still be started again.
     load_tls(config.client_tls.as_ref())?;
     let own = Arc::new(conversion.as_peer(load_tls(config.peer_tls.as_ref())?));
+    if config.force_new_cluster {
+        let urls = own.membership.peer_urls().into_values().flatten();
+        recovery::forced::ensure_no_quorum(config, own.cluster_id, own.member_id, urls).await?;
+    }
     // A liveness probe must not interrupt a long conversion. The admin API has no member to act on yet.
     let pages = Config { admin: None, ..config.clone() };
     let early = serve::Early::start(&pages, &Arc::new(Lifecycle::new(None, &pages, log)?)).await?;
@@ -82,12 +85,6 @@ pub fn handle_kept_files(directory: &Directory) -> Result<(), datadir::Error> {
         tracing::info!(path = %path.user_path(), "etcd's files are kept only to undo the conversion; remove them when you no longer need that");
     }
     Ok(())
-}
-
-fn load_tls(files: Option<&crate::config::tls::Files>) -> Result<Option<Plane>, Error> {
-    let Some(files) = files else { return Ok(None) };
-    tls::ensure_self_signed(files)?;
-    Ok(Some(Plane::load(files, &[])?))
 }
 
 /// Waits until a peer runs an etcd that this member can join, or until none runs etcd and a quorum runs Quorate. Until then, etcd can be

@@ -146,6 +146,12 @@ pub enum Error {
     Token { path: PathBuf, source: std::io::Error },
     #[error("cannot recover this member as a single-member cluster: {0}")]
     Recover(#[from] recovery::alone::Error),
+    #[error(
+        "--force-new-cluster is rejected, because a quorum of cluster {cluster:x} is running: {members}. Clients would write to two \
+         clusters. To keep the running cluster, remove the flag. To replace it with this member's data, stop those members first. To \
+         split this member off on purpose, set --unsafe-allow-split-brain"
+    )]
+    QuorumRunning { cluster: u64, members: String },
     #[error("this member stopped: {0}")]
     Fatal(#[from] Fatal),
     #[error("{0}")]
@@ -268,10 +274,13 @@ pub async fn run(mut config: Config, log: logging::Handle) -> Result<(), Error> 
     if let Some(mixed) = &directory.member().mixed {
         crate::etcd::mixed::ensure_flags(&config, mixed)?;
     }
+    tokio::select! {
+        prepared = recovery::forced::prepare(&config, &directory) => prepared?,
+        () = &mut stop => return Ok(()),
+    }
     if let Some(tombstone) = directory.member().tombstone
         && !config.is_for_operator()
     {
-        recovery::alone::clear_tombstone_if_forced(&config, &directory)?;
         // Exit rather than wait, because there is no operator to act on a waiting member.
         directory.check_cluster(tombstone.cluster_id)?;
     }
@@ -356,6 +365,13 @@ pub async fn run(mut config: Config, log: logging::Handle) -> Result<(), Error> 
     }
     early.stop().await;
     Err(error)
+}
+
+/// Loads TLS files before the member's `Lifecycle` exists.
+fn load_tls(files: Option<&config::tls::Files>) -> Result<Option<tls::Plane>, Error> {
+    let Some(files) = files else { return Ok(None) };
+    tls::ensure_self_signed(files)?;
+    Ok(Some(tls::Plane::load(files, &[])?))
 }
 
 /// Opens the data once the disk has enough free space, and starts raft.

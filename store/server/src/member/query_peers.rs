@@ -45,7 +45,7 @@ pub struct Replies {
 
 enum Reply {
     Quorate(admin::Configuration, Option<Report>),
-    Etcd(admin::Configuration, (String, Versions)),
+    Etcd(admin::Configuration, Versions),
     Bootstrapping(String),
 }
 
@@ -75,7 +75,7 @@ pub async fn ask(config: &Config, members: &[InitialMember], tls: Option<&Plane>
                 }
                 responses.configurations.push(configuration);
             }
-            Ok(Reply::Etcd(configuration, versions)) => of_etcd.push((configuration, versions)),
+            Ok(Reply::Etcd(configuration, versions)) => of_etcd.push((configuration, (name.clone(), versions))),
             Ok(Reply::Bootstrapping(failure)) => responses.failures.push(failure),
             Err(failure) => responses.missing.push(failure),
         }
@@ -136,24 +136,7 @@ impl WaitForAll {
 async fn ask_one(member: &InitialMember, tls: Option<&Plane>, from: Option<IpAddr>) -> Result<Reply, String> {
     let mut failures = Vec::new();
     for url in &member.peer_urls {
-        let url = url.to_string();
-        let quorate =
-            peer::describe(tls, from, &url).map_ok(|(configuration, report)| Reply::Quorate(configuration, report));
-        let etcd = async {
-            let configuration = peer::etcd_configuration(tls, from, &url).await?;
-            Some(Reply::Etcd(configuration, (member.name.clone(), peer::etcd_versions(tls, from, &url).await?)))
-        };
-        tokio::pin!(quorate);
-        // etcd leaves Quorate's handshake waiting. A Quorate member logs a request in etcd's protocol, so that one starts later.
-        let reply = match tokio::time::timeout(ETCD_DELAY, &mut quorate).await {
-            Ok(Err(error)) if !bootstrapping::is_cause_of(&error) => etcd.await.ok_or(error),
-            Ok(reply) => reply,
-            Err(_) => tokio::select! {
-                Some(reply) = etcd => Ok(reply),
-                reply = quorate => reply,
-            },
-        };
-        match reply {
+        match query_url(&url.to_string(), tls, from).await {
             Ok(reply) => return Ok(reply),
             Err(error) if bootstrapping::is_cause_of(&error) => {
                 return Ok(Reply::Bootstrapping(format!("{url}: {error}")));
@@ -162,6 +145,37 @@ async fn ask_one(member: &InitialMember, tls: Option<&Plane>, from: Option<IpAdd
         }
     }
     Err(failures.join("; "))
+}
+
+/// The configuration of the member at `url`, whether it runs Quorate or etcd.
+pub(super) async fn configuration_at(
+    url: &str,
+    tls: Option<&Plane>,
+    from: Option<IpAddr>,
+) -> Option<admin::Configuration> {
+    match query_url(url, tls, from).await.ok()? {
+        Reply::Quorate(configuration, _) | Reply::Etcd(configuration, _) => Some(configuration),
+        Reply::Bootstrapping(_) => None,
+    }
+}
+
+async fn query_url(url: &str, tls: Option<&Plane>, from: Option<IpAddr>) -> Result<Reply, peer::ConnectError> {
+    let quorate =
+        peer::describe(tls, from, url).map_ok(|(configuration, report)| Reply::Quorate(configuration, report));
+    let etcd = async {
+        let configuration = peer::etcd_configuration(tls, from, url).await?;
+        Some(Reply::Etcd(configuration, peer::etcd_versions(tls, from, url).await?))
+    };
+    tokio::pin!(quorate);
+    // etcd leaves Quorate's handshake waiting. A Quorate member logs a request in etcd's protocol, so that one starts later.
+    match tokio::time::timeout(ETCD_DELAY, &mut quorate).await {
+        Ok(Err(error)) if !bootstrapping::is_cause_of(&error) => etcd.await.ok_or(error),
+        Ok(reply) => reply,
+        Err(_) => tokio::select! {
+            Some(reply) = etcd => Ok(reply),
+            reply = quorate => reply,
+        },
+    }
 }
 
 /// Prevents a member that has already run with another data directory from starting with an empty one.

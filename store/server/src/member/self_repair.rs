@@ -73,7 +73,7 @@ pub(super) fn open(
 ) -> Result<(OnDisk, Machine, Findings), Error> {
     // A member that is about to continue alone has no other copy.
     let is_forced =
-        (config.force_new_cluster && !directory.is_marked_forced()) || directory.member().pending_recovery().is_some();
+        super::recovery::forced::is_requested(config, directory) || directory.member().pending_recovery().is_some();
     let mut policy = if config.self_repair && !is_forced { directory.repair_policy() } else { RepairPolicy::default() };
     let (database, options) =
         (directory.databases().join(directory.database()?), rocksdb::Options::for_budget(config.memory_budget_bytes));

@@ -394,15 +394,15 @@ async fn force_new_cluster_recovers_a_removed_member_after_a_start_without_the_f
         let dir = tempfile::tempdir().unwrap();
         let unchecked = |member: Member| member.with_flag("--strict-reconfig-check=false");
         let mut members: Vec<Member> = Member::static_cluster(dir.path(), 3).into_iter().map(unchecked).collect();
-        // The flag has no effect on a bootstrap.
-        let mut removed = members.remove(2);
         if is_left_in_place {
-            removed = removed.with_flag(FLAG);
+            // The flag has no effect on a bootstrap.
+            let last = members.remove(2).with_flag(FLAG);
+            members.push(last);
         }
         members.iter_mut().for_each(Member::start);
-        removed.start();
-        let id = removed.put("k", "v").await.header.unwrap().member_id;
-        lead(&members, 0).await;
+        let id = lead(&members, 0).await[2];
+        let mut removed = members.remove(2);
+        removed.put("k", "v").await;
         if is_reported {
             removed.terminate();
         }
@@ -412,7 +412,6 @@ async fn force_new_cluster_recovers_a_removed_member_after_a_start_without_the_f
             removed.start();
         }
         assert_eq!(removed.until_exit().await, Some(0), "{}", removed.log());
-        members.iter_mut().for_each(Member::kill);
 
         removed.start();
         assert_eq!(removed.until_exit().await, Some(1), "{}", removed.log());
@@ -424,11 +423,71 @@ async fn force_new_cluster_recovers_a_removed_member_after_a_start_without_the_f
             assert_eq!(removed.until_exit().await, Some(1), "{}", removed.log());
         }
         let mut survivor = removed.with_flag(FLAG);
+        assert_rejected_next_to_a_quorum(&mut survivor).await;
+        members.iter_mut().for_each(Member::kill);
         survivor.start();
         survivor.put("alone", "v").await;
         assert_eq!(survivor.count().await.0, 2, "the keys `k` and `alone`");
         assert_eq!(configuration(&survivor).await.members.len(), 1);
     }
+}
+
+pub async fn assert_rejected_next_to_a_quorum(member: &mut Member) {
+    let rejections = |member: &Member| member.log().matches("--force-new-cluster is rejected").count();
+    let before = rejections(member);
+    member.start();
+    assert_eq!(member.until_exit().await, Some(1), "{}", member.log());
+    assert!(rejections(member) > before, "{}", member.log());
+}
+
+#[tokio::test]
+async fn force_new_cluster_is_rejected_next_to_a_quorum_or_to_another_forced_member() {
+    const FLAG: &str = "--force-new-cluster";
+    let dir = tempfile::tempdir().unwrap();
+    let mut members = Member::static_cluster(dir.path(), 3);
+    members.iter_mut().for_each(Member::start);
+    for member in &members {
+        member.put("first", "v").await;
+    }
+    members[2].kill();
+    let mut stray = members.remove(2).with_flag(FLAG);
+    assert_rejected_next_to_a_quorum(&mut stray).await;
+    assert!(members.iter().all(|member| stray.log().contains(&format!("{} ({})", member.name, member.peer_url()))));
+
+    let mut rejoined = stray.without_flag(FLAG);
+    rejoined.start();
+    rejoined.put("rejoined", "v").await;
+    assert_eq!(configuration(&rejoined).await.members.len(), 3);
+
+    // One running member of three is no quorum.
+    rejoined.kill();
+    members[0].kill();
+    let mut survivor = members.remove(0).with_flag(FLAG);
+    survivor.start();
+    survivor.put("alone", "v").await;
+    assert_rejected_next_to_a_quorum(&mut rejoined.with_flag(FLAG)).await;
+}
+
+#[tokio::test]
+async fn force_new_cluster_finds_a_quorum_of_members_that_have_joined_later() {
+    let dir = tempfile::tempdir().unwrap();
+    let first = Member::static_cluster(dir.path(), 1).remove(0);
+    let mut members = vec![first.with_flag("--self-repair=false").with_flag("--strict-reconfig-check=false")];
+    members[0].start();
+    members[0].put("k", "v").await;
+    for name in ["second", "third"] {
+        let mut added = Member::existing(dir.path(), name, &members.iter().collect::<Vec<_>>());
+        let add = pb::MemberAddRequest { peer_ur_ls: vec![added.peer_url()], is_learner: false };
+        members[0].cluster().member_add(add).await.unwrap();
+        added.start();
+        added.put("k", name).await;
+        members.push(added);
+    }
+    let policy = members[0].member_dir().join("repair.json");
+    let is_stored = || std::fs::read_to_string(&policy).is_ok_and(|text| text.contains(&members[1].peer_url()));
+    members[0].until(|_| is_stored()).await;
+    members[0].kill();
+    assert_rejected_next_to_a_quorum(&mut members.remove(0).with_flag("--force-new-cluster")).await;
 }
 
 #[tokio::test]
@@ -446,7 +505,8 @@ async fn a_mistaken_force_new_cluster_breaks_no_quorum_and_invalidates_no_data_d
         member.until(|_| member.log().lines().any(has_reached_it)).await;
     }
     stray.kill();
-    let mut stray = stray.with_flag("--force-new-cluster");
+    // The same happens if a partition hides the quorum from its query.
+    let mut stray = stray.with_flag("--force-new-cluster").with_flag("--unsafe-allow-split-brain");
     stray.start();
     stray.put("stray", "v").await;
     for member in &members {

@@ -98,32 +98,10 @@ impl Error {
     }
 }
 
-/// Lets `--force-new-cluster` recover a removed member, whose data directory may be the last copy. As in [`carry_out`], the
-/// flag is ignored if the previous start had it too.
-pub(in crate::member) fn clear_tombstone_if_forced(
-    config: &Config,
-    directory: &Directory,
-) -> Result<(), datadir::Error> {
-    if !config.force_new_cluster {
-        // This start is rejected, but it counts as one without the flag.
-        return directory.mark_forced(false);
-    }
-    if directory.is_marked_forced() {
-        tracing::warn!(
-            "--force-new-cluster is ignored, because the previous start also had it. To recover this removed member, start \
-             it once without the flag, which fails, and then with it"
-        );
-        return Ok(());
-    }
-    tracing::warn!("recovering a member that was removed from its cluster; it lacks all writes since its removal");
-    directory.clear_tombstone()
-}
-
 /// Performs a recovery if the member-local file holds a pending one or `--force-new-cluster` is set, and returns the
 /// database to use. As in etcd, the flag keeps the cluster id. On a single-member cluster it only starts a new
 /// timeline, which a rolled-back data directory needs for its backups. The flag is ignored if this start creates the
-/// log (`had_log` is false), or if the previous start had the flag too: left in a unit file, it would drop all members
-/// that have joined since, along with the writes that they acknowledged.
+/// log (`had_log` is false), or if the previous start had the flag too.
 ///
 /// # Errors
 /// The recovery failed. The next start retries it.
@@ -136,7 +114,6 @@ pub fn carry_out(
 ) -> Result<Backend, Error> {
     let member = directory.member();
     let bound = member.identity.as_ref().expect("a member is opened only after bootstrap or admission");
-    let forced = config.force_new_cluster && had_log;
     if let Some(recovery) = member.pending_recovery() {
         let (from, into) = (recovery.from_cluster_id, recovery.cluster_id);
         tracing::warn!(
@@ -145,10 +122,10 @@ pub fn carry_out(
             into = format!("{into:x}"),
             "recovering this member as the only member of a new cluster"
         );
-    } else if forced && !directory.is_marked_forced() {
+    } else if had_log && super::forced::is_requested(config, directory) {
         tracing::warn!("--force-new-cluster is set: this member continues as the only member of its cluster");
     } else {
-        if forced {
+        if had_log && config.force_new_cluster {
             tracing::warn!(
                 "--force-new-cluster is ignored, because the previous start also had it: this member stays in \
                  its cluster. Remove the flag. If quorum is lost again, or backups need a new timeline, start \

@@ -9,6 +9,7 @@
 //! because the original's cluster may still be running.
 
 pub(super) mod alone;
+pub(super) mod forced;
 
 use quorate_api::admin::RecoverRequest;
 use quorate_core::log::MemberId;

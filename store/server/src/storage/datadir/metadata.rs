@@ -19,7 +19,7 @@ use super::{
 use crate::sys::pinned_dir::UserPath;
 
 const MEMBER_COPY_FILE: &str = "member.json.copy";
-/// The last known `RepairPolicy`, peer URLs and disk IDs, for a start without the database.
+/// The last known `RepairPolicy`, peer URLs and disk IDs, for a start without the database or with `--force-new-cluster`.
 const POLICY_FILE: &str = "repair.json";
 const IDENTITY_LINE: &str = "\n  \"identity\": {\n";
 const CHECKSUM_KEY: &str = "    \"checksum\": ";
@@ -180,15 +180,19 @@ impl Directory {
         seeded.recall(&stored.peer_urls, &stored.disk_ids);
     }
 
+    /// The peer URLs of the configuration that this member had last applied while it ran.
+    pub(crate) fn stored_peer_urls(&self) -> Vec<String> {
+        lock_ignoring_poison(&self.shared.policy).peer_urls.values().flatten().cloned().collect()
+    }
+
     /// Does no I/O if the policy is unchanged.
     pub(crate) fn set_repair_policy(
         &self,
         RepairPolicy { metadata, database, log }: RepairPolicy,
         membership: &Membership,
     ) -> Result<(), Error> {
-        let (peer_urls, disk_ids) =
-            if database { (membership.peer_urls(), membership.disk_ids()) } else { Default::default() };
-        let policy = StoredPolicy { metadata, database, log, peer_urls, disk_ids };
+        let disk_ids = if database { membership.disk_ids() } else { BTreeMap::new() };
+        let policy = StoredPolicy { metadata, database, log, peer_urls: membership.peer_urls(), disk_ids };
         let mut current = lock_ignoring_poison(&self.shared.policy);
         if *current != policy {
             if !current.metadata {

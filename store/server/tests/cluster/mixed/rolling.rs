@@ -163,6 +163,27 @@ async fn an_unconverted_majority_waits_for_a_late_member_of_the_mixed_cluster() 
 }
 
 #[tokio::test]
+async fn force_new_cluster_is_rejected_next_to_a_quorum_of_etcd_or_of_a_mixed_cluster() {
+    let dir = tempfile::tempdir().unwrap();
+    let mut cluster = etcd_cluster(dir.path(), 3, &[]).await;
+    convert(&mut cluster[2]).await;
+    // An unconverted directory, which etcd can still open afterwards, and a converted one.
+    for at in [0, 2] {
+        cluster[at].terminate();
+        cluster[at].start_binary(&quorate_path(), &["--force-new-cluster"]);
+        assert_eq!(cluster[at].until_exit().await, Some(1), "{}", cluster[at].log());
+        assert!(cluster[at].log().contains("--force-new-cluster is rejected"), "{}", cluster[at].log());
+        if at == 0 {
+            start_etcd(&mut cluster[at], &[])
+        } else {
+            cluster[at].start()
+        }
+        until_current(&cluster[at]).await;
+    }
+    assert_equal(&cluster).await;
+}
+
+#[tokio::test]
 async fn members_that_a_forced_new_cluster_has_dropped_exit_when_they_return() {
     let dir = tempfile::tempdir().unwrap();
     let mut cluster = etcd_cluster(dir.path(), 4, &[]).await;
