@@ -49,7 +49,8 @@ pub async fn if_etcd(config: &Config, log: logging::Handle) -> Result<(), Error>
     let own = Arc::new(conversion.as_peer(load_tls(config.peer_tls.as_ref())?));
     if config.force_new_cluster {
         let urls = own.membership.peer_urls().into_values().flatten();
-        recovery::forced::ensure_no_quorum(config, own.cluster_id, own.member_id, urls).await?;
+        // The converted member repeats this check, so the listeners are not needed until then.
+        recovery::forced::ensure_no_conflict(config, own.cluster_id, own.member_id, urls).await?.shutdown().await;
     }
     // A liveness probe must not interrupt a long conversion. The admin API has no member to act on yet.
     let pages = Config { admin: None, ..config.clone() };

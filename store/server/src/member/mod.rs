@@ -39,6 +39,7 @@ use std::sync::Arc;
 use futures::FutureExt;
 use quorate_dns::Resolver;
 use tokio::signal::unix::{SignalKind, signal};
+use tokio::task::JoinSet;
 
 use crate::api::listen;
 use crate::config::{self, BootstrapMode, Config, Url};
@@ -147,11 +148,12 @@ pub enum Error {
     #[error("cannot recover this member as a single-member cluster: {0}")]
     Recover(#[from] recovery::alone::Error),
     #[error(
-        "--force-new-cluster is rejected, because a quorum of cluster {cluster:x} is running: {members}. Clients would write to two \
-         clusters. To keep the running cluster, remove the flag. To replace it with this member's data, stop those members first. To \
-         split this member off on purpose, set --unsafe-allow-split-brain"
+        "--force-new-cluster is rejected, because {conflict}. Clients would write to two clusters. To keep the other cluster, remove the \
+         flag; a member that was removed from it must be added again. Otherwise stop the other members, or give a test copy its own URLs, \
+         and delete {}. --unsafe-allow-split-brain skips this check",
+        .marker.user_path()
     )]
-    QuorumRunning { cluster: u64, members: String },
+    ForceRejected { conflict: recovery::forced::Conflict, marker: PathBuf },
     #[error("this member stopped: {0}")]
     Fatal(#[from] Fatal),
     #[error("{0}")]
@@ -274,10 +276,10 @@ pub async fn run(mut config: Config, log: logging::Handle) -> Result<(), Error> 
     if let Some(mixed) = &directory.member().mixed {
         crate::etcd::mixed::ensure_flags(&config, mixed)?;
     }
-    tokio::select! {
+    let forced_listeners = tokio::select! {
         prepared = recovery::forced::prepare(&config, &directory) => prepared?,
         () = &mut stop => return Ok(()),
-    }
+    };
     if let Some(tombstone) = directory.member().tombstone
         && !config.is_for_operator()
     {
@@ -289,7 +291,7 @@ pub async fn run(mut config: Config, log: logging::Handle) -> Result<(), Error> 
     let bound_and_started = async {
         bind_by_flags(&config, &lifecycle, &directory).await?;
         lifecycle.bound().await;
-        Ok::<_, Error>(start(&config, &directory, &lifecycle, &early).await)
+        Ok::<_, Error>(start(&config, &directory, &lifecycle, &early, forced_listeners).await)
     };
     let started = tokio::select! {
         started = bound_and_started => match started {
@@ -380,6 +382,7 @@ async fn start(
     directory: &Directory,
     lifecycle: &Arc<Lifecycle>,
     early: &serve::Early,
+    forced_listeners: JoinSet<()>,
 ) -> Result<serve::Serving, Error> {
     let full = &early.metrics().disk.full;
     // This may take long: it may undo a large request, or apply the whole log.
@@ -394,7 +397,7 @@ async fn start(
     // A process of an older version releases the directory lock before it has closed the database.
     let open_unlocked = async || wait::for_lock(&open_blocking).await;
     let opened = wait::for_space(open_unlocked, note).await?;
-    serve::Serving::start(config, opened, lifecycle, early.metrics().clone()).await
+    serve::Serving::start(config, opened, lifecycle, early.metrics().clone(), forced_listeners).await
 }
 
 /// Binds an empty data directory to the new or existing cluster that the flags describe. The flags are ignored if the

@@ -24,8 +24,18 @@ pub(super) async fn report_empty(
     tls: Option<&Plane>,
     observe: impl Fn(&Hello) + Clone + Send + Sync + 'static,
 ) -> JoinSet<()> {
+    reject_all(config, tls, bootstrapping::REASON, observe).await
+}
+
+/// Rejects all callers with `reason`, until the tasks are shut down.
+pub(super) async fn reject_all(
+    config: &Config,
+    tls: Option<&Plane>,
+    reason: &str,
+    observe: impl Fn(&Hello) + Clone + Send + Sync + 'static,
+) -> JoinSet<()> {
     let serve = |(listener, is_tls): (PeerListener, bool)| {
-        bootstrapping::serve(listener, tls.filter(|_| is_tls).cloned(), observe.clone())
+        bootstrapping::serve(listener, tls.filter(|_| is_tls).cloned(), reason.to_owned(), observe.clone())
     };
     // An error occurs again when the member binds the same addresses, and is reported then.
     bind(config).await.unwrap_or_default().into_iter().map(serve).collect()

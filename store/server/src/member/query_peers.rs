@@ -46,7 +46,12 @@ pub struct Replies {
 enum Reply {
     Quorate(admin::Configuration, Option<Report>),
     Etcd(admin::Configuration, Versions),
+}
+
+/// Why a member has reported no configuration.
+enum Failure {
     Bootstrapping(String),
+    Missing(String),
 }
 
 /// Queries all other members concurrently, and waits at most `timeout`.
@@ -61,7 +66,7 @@ pub async fn ask(config: &Config, members: &[InitialMember], tls: Option<&Plane>
     let mut of_etcd = Vec::new();
     while let Ok(Some((name, response))) = tokio::time::timeout_at(end, asked.next()).await {
         silent.retain(|other| other != name);
-        if matches!(response, Ok(Reply::Quorate(..) | Reply::Etcd(..))) {
+        if response.is_ok() {
             end = end.min(tokio::time::Instant::now() + GRACE_PERIOD);
         }
         match response {
@@ -76,8 +81,8 @@ pub async fn ask(config: &Config, members: &[InitialMember], tls: Option<&Plane>
                 responses.configurations.push(configuration);
             }
             Ok(Reply::Etcd(configuration, versions)) => of_etcd.push((configuration, (name.clone(), versions))),
-            Ok(Reply::Bootstrapping(failure)) => responses.failures.push(failure),
-            Err(failure) => responses.missing.push(failure),
+            Err(Failure::Bootstrapping(failure)) => responses.failures.push(failure),
+            Err(Failure::Missing(failure)) => responses.missing.push(failure),
         }
     }
     if responses.configurations.is_empty() {
@@ -133,18 +138,18 @@ impl WaitForAll {
 }
 
 /// Queries one member, trying its URLs in order.
-async fn ask_one(member: &InitialMember, tls: Option<&Plane>, from: Option<IpAddr>) -> Result<Reply, String> {
+async fn ask_one(member: &InitialMember, tls: Option<&Plane>, from: Option<IpAddr>) -> Result<Reply, Failure> {
     let mut failures = Vec::new();
     for url in &member.peer_urls {
         match query_url(&url.to_string(), tls, from).await {
             Ok(reply) => return Ok(reply),
             Err(error) if bootstrapping::is_cause_of(&error) => {
-                return Ok(Reply::Bootstrapping(format!("{url}: {error}")));
+                return Err(Failure::Bootstrapping(format!("{url}: {error}")));
             }
             Err(error) => failures.push(format!("{url}: {error}")),
         }
     }
-    Err(failures.join("; "))
+    Err(Failure::Missing(failures.join("; ")))
 }
 
 /// The configuration of the member at `url`, whether it runs Quorate or etcd.
@@ -152,11 +157,9 @@ pub(super) async fn configuration_at(
     url: &str,
     tls: Option<&Plane>,
     from: Option<IpAddr>,
-) -> Option<admin::Configuration> {
-    match query_url(url, tls, from).await.ok()? {
-        Reply::Quorate(configuration, _) | Reply::Etcd(configuration, _) => Some(configuration),
-        Reply::Bootstrapping(_) => None,
-    }
+) -> Result<admin::Configuration, peer::ConnectError> {
+    let (Reply::Quorate(configuration, _) | Reply::Etcd(configuration, _)) = query_url(url, tls, from).await?;
+    Ok(configuration)
 }
 
 async fn query_url(url: &str, tls: Option<&Plane>, from: Option<IpAddr>) -> Result<Reply, peer::ConnectError> {

@@ -191,12 +191,15 @@ impl Serving {
         opened: Opened,
         lifecycle: &Arc<Lifecycle>,
         metrics: Arc<Metrics>,
+        mut forced_listeners: tokio::task::JoinSet<()>,
     ) -> Result<Serving, Error> {
         let client = lifecycle.planes().client.as_ref();
         let bind = |urls| Listener::bind_all(urls, client, config.socket_reuse_port);
         let (listeners, http) = (bind(&config.listen_client_urls).await?, bind(&config.listen_client_http_urls).await?);
         let (serve_from, threads) = (opened.serve_from, ClientThreads::start().map_err(Error::Thread)?);
         let (directory, log) = (opened.directory.clone(), opened.wal.reader());
+        // They are bound to the same addresses.
+        forced_listeners.shutdown().await;
         // Listen before dialing. A peer that is dialed but cannot dial back retries only after a second, and it needs
         // that connection for a fast failover.
         let peer_listeners = peer_listeners::listen(config).await?;

@@ -15,6 +15,7 @@ mod distant;
 mod downgrade;
 mod failover;
 mod faults;
+mod forced_start;
 mod formats;
 mod from_etcd;
 mod full_maintenance;

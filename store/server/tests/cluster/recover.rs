@@ -15,6 +15,7 @@ use tonic::transport::Channel;
 use tonic::{Code, Status};
 
 use crate::admission::{add_learner, bootstrap, change, configuration, join};
+use crate::forced_start::{assert_start_rejected, delete_rejection};
 use crate::leadership::lead;
 use crate::live_settings::set_timers;
 
@@ -423,71 +424,14 @@ async fn force_new_cluster_recovers_a_removed_member_after_a_start_without_the_f
             assert_eq!(removed.until_exit().await, Some(1), "{}", removed.log());
         }
         let mut survivor = removed.with_flag(FLAG);
-        assert_rejected_next_to_a_quorum(&mut survivor).await;
+        assert_start_rejected(&mut survivor, "a quorum of the cluster is running").await;
         members.iter_mut().for_each(Member::kill);
+        delete_rejection(&survivor);
         survivor.start();
         survivor.put("alone", "v").await;
         assert_eq!(survivor.count().await.0, 2, "the keys `k` and `alone`");
         assert_eq!(configuration(&survivor).await.members.len(), 1);
     }
-}
-
-pub async fn assert_rejected_next_to_a_quorum(member: &mut Member) {
-    let rejections = |member: &Member| member.log().matches("--force-new-cluster is rejected").count();
-    let before = rejections(member);
-    member.start();
-    assert_eq!(member.until_exit().await, Some(1), "{}", member.log());
-    assert!(rejections(member) > before, "{}", member.log());
-}
-
-#[tokio::test]
-async fn force_new_cluster_is_rejected_next_to_a_quorum_or_to_another_forced_member() {
-    const FLAG: &str = "--force-new-cluster";
-    let dir = tempfile::tempdir().unwrap();
-    let mut members = Member::static_cluster(dir.path(), 3);
-    members.iter_mut().for_each(Member::start);
-    for member in &members {
-        member.put("first", "v").await;
-    }
-    members[2].kill();
-    let mut stray = members.remove(2).with_flag(FLAG);
-    assert_rejected_next_to_a_quorum(&mut stray).await;
-    assert!(members.iter().all(|member| stray.log().contains(&format!("{} ({})", member.name, member.peer_url()))));
-
-    let mut rejoined = stray.without_flag(FLAG);
-    rejoined.start();
-    rejoined.put("rejoined", "v").await;
-    assert_eq!(configuration(&rejoined).await.members.len(), 3);
-
-    // One running member of three is no quorum.
-    rejoined.kill();
-    members[0].kill();
-    let mut survivor = members.remove(0).with_flag(FLAG);
-    survivor.start();
-    survivor.put("alone", "v").await;
-    assert_rejected_next_to_a_quorum(&mut rejoined.with_flag(FLAG)).await;
-}
-
-#[tokio::test]
-async fn force_new_cluster_finds_a_quorum_of_members_that_have_joined_later() {
-    let dir = tempfile::tempdir().unwrap();
-    let first = Member::static_cluster(dir.path(), 1).remove(0);
-    let mut members = vec![first.with_flag("--self-repair=false").with_flag("--strict-reconfig-check=false")];
-    members[0].start();
-    members[0].put("k", "v").await;
-    for name in ["second", "third"] {
-        let mut added = Member::existing(dir.path(), name, &members.iter().collect::<Vec<_>>());
-        let add = pb::MemberAddRequest { peer_ur_ls: vec![added.peer_url()], is_learner: false };
-        members[0].cluster().member_add(add).await.unwrap();
-        added.start();
-        added.put("k", name).await;
-        members.push(added);
-    }
-    let policy = members[0].member_dir().join("repair.json");
-    let is_stored = || std::fs::read_to_string(&policy).is_ok_and(|text| text.contains(&members[1].peer_url()));
-    members[0].until(|_| is_stored()).await;
-    members[0].kill();
-    assert_rejected_next_to_a_quorum(&mut members.remove(0).with_flag("--force-new-cluster")).await;
 }
 
 #[tokio::test]

@@ -1,27 +1,61 @@
 //! Decides whether a start with `--force-new-cluster` recovers this member. The new cluster keeps the cluster ID and this member's URLs, so
 //! next to a running quorum, clients would write to two clusters. The other members are therefore queried before anything changes. The query
 //! cannot detect a quorum behind a partition, or one that starts later; `core::membership::removal` handles those.
+//!
+//! A forced member announces itself on its peer listeners from before its query until it runs Raft. Of two that start concurrently, at
+//! least one therefore finds the other.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::fs::File;
+use std::io;
+use std::path::Path;
 use std::time::Duration;
 
 use futures::StreamExt as _;
 use futures::stream::FuturesUnordered;
 use quorate_api::admin;
 use quorate_core::log::MemberId;
+use tokio::task::JoinSet;
 
 use crate::config::{BootstrapMode, Config};
-use crate::member::{Error, load_tls, query_peers};
+use crate::member::{Error, load_tls, peer_listeners, query_peers};
 use crate::net::tls::Plane;
+use crate::peer::bootstrapping;
 use crate::storage::datadir::Directory;
 
 /// How long an unreachable member delays the recovery.
 const QUERY_TIMEOUT: Duration = Duration::from_secs(3);
+/// A failed query is repeated once, because a forced member rebinds its listeners when it starts Raft.
+const RETRY_DELAY: Duration = Duration::from_millis(100);
 /// Bounds the URLs that responses can add to the query.
 const URLS_MAX: usize = 256;
+/// Makes a rejection permanent. Otherwise a supervisor would repeat the start until it meets a restart of another member, and the new
+/// cluster would lack all writes since the first attempt. The file is outside `member`, which may still be etcd's.
+const REJECTED_FILE: &str = "force_new_cluster_rejected";
 
-/// The configuration that each running member of the cluster reports, by the peer URL that was queried.
-type Running = BTreeMap<String, admin::Configuration>;
+/// Why `--force-new-cluster` is rejected.
+#[derive(Debug, PartialEq, Eq, thiserror::Error)]
+pub enum Conflict {
+    #[error("a quorum of the cluster is running: {0}")]
+    Quorum(String),
+    #[error("the member at {0} is also starting with it")]
+    AlsoForced(String),
+    #[error("an earlier start with it has found a running cluster, which may have accepted writes since")]
+    RejectedBefore,
+}
+
+/// What runs at a peer URL.
+#[derive(Debug)]
+enum Peer {
+    Member(admin::Configuration),
+    /// Another process that is starting with the flag.
+    Forced,
+    ThisProcess,
+    Unknown(String),
+}
+
+/// By the URL that was queried.
+type Peers = BTreeMap<String, Peer>;
 
 /// Whether this start has the flag, and the previous one did not. A flag that was left in a unit file would drop all members that have joined
 /// since, along with the writes that they acknowledged.
@@ -29,23 +63,28 @@ pub(in crate::member) fn is_requested(config: &Config, directory: &Directory) ->
     config.force_new_cluster && !directory.is_marked_forced()
 }
 
-/// Runs before the data is opened. It also clears the tombstone of a removed member, whose data directory may be the last copy.
+/// Runs before the data is opened, and returns the listeners that announce a forced start. It also clears the tombstone of a removed
+/// member, whose data directory may be the last copy.
 ///
 /// # Errors
-/// `QuorumRunning`, or the data directory cannot be written.
-pub(in crate::member) async fn prepare(config: &Config, directory: &Directory) -> Result<(), Error> {
+/// `ForceRejected`, or the data directory cannot be written.
+pub(in crate::member) async fn prepare(config: &Config, directory: &Directory) -> Result<JoinSet<()>, Error> {
     let member = directory.member();
     let is_requested = is_requested(config, directory);
-    if is_requested
+    let mut listeners = JoinSet::new();
+    if !config.force_new_cluster {
+        // If the file stays, the next rejection names it.
+        let _ = std::fs::remove_file(config.data_dir.join(REJECTED_FILE));
+    } else if is_requested
         && member.log_begun
         && let Some(identity) = &member.identity
     {
         let admitted = member.admission.iter().flat_map(|admission| &admission.members);
         let urls = admitted.flat_map(|seed| seed.peer_urls.clone()).chain(directory.stored_peer_urls());
-        ensure_no_quorum(config, identity.cluster_id, identity.member_id, urls).await?;
+        listeners = ensure_no_conflict(config, identity.cluster_id, identity.member_id, urls).await?;
     }
     if member.tombstone.is_none() || config.is_for_operator() {
-        return Ok(());
+        return Ok(listeners);
     }
     if is_requested {
         tracing::warn!("recovering a member that was removed from its cluster; it lacks all writes since its removal");
@@ -59,78 +98,133 @@ pub(in crate::member) async fn prepare(config: &Config, directory: &Directory) -
         // This start is rejected, but it counts as one without the flag.
         directory.mark_forced(false)?;
     }
-    Ok(())
+    Ok(listeners)
 }
 
-/// Queries `peer_urls`, the members of `--initial-cluster`, and the members that those report. This process must not listen for peers yet.
+/// Queries `peer_urls`, the members of `--initial-cluster`, and the members that those report. Returns the listeners that announce this start.
 ///
 /// # Errors
-/// `QuorumRunning`, or the peer TLS files are invalid.
-pub(in crate::member) async fn ensure_no_quorum(
+/// `ForceRejected`, or the peer TLS files are invalid.
+pub(in crate::member) async fn ensure_no_conflict(
     config: &Config,
-    cluster: u64,
+    cluster_id: u64,
     own_id: MemberId,
     peer_urls: impl Iterator<Item = String>,
-) -> Result<(), Error> {
+) -> Result<JoinSet<()>, Error> {
+    let marker = config.data_dir.join(REJECTED_FILE);
     if config.allow_split_brain {
-        return Ok(());
+        tracing::warn!("--unsafe-allow-split-brain is set, so the other members are not checked for a running quorum");
+        return Ok(JoinSet::new());
+    }
+    if marker.exists() {
+        return Err(Error::ForceRejected { conflict: Conflict::RejectedBefore, marker });
     }
     let mut urls: Vec<String> = peer_urls.collect();
     if let BootstrapMode::New { members, .. } | BootstrapMode::Existing { members, .. } = &config.founding {
         urls.extend(members.iter().flat_map(|member| &member.peer_urls).map(ToString::to_string));
     }
-    let running = query(config, load_tls(config.peer_tls.as_ref())?.as_ref(), cluster, urls).await;
+    let tls = load_tls(config.peer_tls.as_ref())?;
+    let announcement = format!("{}{:x}", announcement_prefix(cluster_id), rand::random::<u64>());
+    let listeners = peer_listeners::reject_all(config, tls.as_ref(), &announcement, |_| ()).await;
+    let peers = query(config, tls.as_ref(), cluster_id, &announcement, urls).await;
     let advertised: Vec<String> =
         config.advertise_peer_urls.iter().chain(&config.advertise_client_urls).map(ToString::to_string).collect();
-    let Some(voters) = running.values().find_map(|known| conflicting_quorum(known, &running, own_id, &advertised))
-    else {
-        return Ok(());
-    };
-    let members: Vec<String> =
-        voters.iter().map(|voter| format!("{} ({})", voter.name, voter.peer_urls.join(","))).collect();
-    Err(Error::QuorumRunning { cluster, members: members.join(", ") })
+    if let Some(conflict) = find_conflict(&peers, own_id, &advertised) {
+        if let Err(error) = create_durably(&marker, &config.data_dir) {
+            tracing::error!(%error, "cannot store the rejection; remove --force-new-cluster now, or a later start may accept it");
+        }
+        return Err(Error::ForceRejected { conflict, marker });
+    }
+    for (url, peer) in &peers {
+        match peer {
+            Peer::Member(_) | Peer::Forced => {
+                tracing::warn!(
+                    url,
+                    "this peer is running, but has no quorum, or this data directory is a copy at other URLs"
+                );
+            }
+            Peer::Unknown(error) => {
+                tracing::warn!(url, error, "this peer cannot be queried; make sure that it is not running")
+            }
+            Peer::ThisProcess => {}
+        }
+    }
+    Ok(listeners)
 }
 
-async fn query(config: &Config, tls: Option<&Plane>, cluster_id: u64, mut urls: Vec<String>) -> Running {
-    let (mut running, mut queried, mut pending) = (Running::new(), BTreeSet::new(), FuturesUnordered::new());
+/// Other members match this text, so it never changes. A random ID follows it, by which a process recognizes its own listeners.
+fn announcement_prefix(cluster_id: u64) -> String {
+    format!("this member of cluster {cluster_id:x} is starting with --force-new-cluster; start ID ")
+}
+
+fn create_durably(file: &Path, parent: &Path) -> io::Result<()> {
+    File::create(file)?;
+    File::open(parent)?.sync_all()
+}
+
+async fn query(
+    config: &Config,
+    tls: Option<&Plane>,
+    cluster_id: u64,
+    announcement: &str,
+    mut urls: Vec<String>,
+) -> Peers {
+    let identify = async |url: &str| match query_peers::configuration_at(url, tls, config.peer_local_address).await {
+        Ok(configuration) if configuration.cluster_id == cluster_id => Peer::Member(configuration),
+        Ok(other) => Peer::Unknown(format!("it belongs to cluster {:x}", other.cluster_id)),
+        Err(error) => match bootstrapping::reason_of(&error) {
+            Some(reason) if reason == announcement => Peer::ThisProcess,
+            Some(reason) if reason.starts_with(&announcement_prefix(cluster_id)) => Peer::Forced,
+            _ => Peer::Unknown(error.to_string()),
+        },
+    };
+    let query_one = async |url: String| {
+        let attempts = async {
+            match identify(&url).await {
+                Peer::Unknown(_) => tokio::time::sleep(RETRY_DELAY).await,
+                peer => return peer,
+            }
+            identify(&url).await
+        };
+        let peer = tokio::time::timeout(QUERY_TIMEOUT, attempts).await;
+        (url, peer.unwrap_or_else(|_| Peer::Unknown(format!("no response within {QUERY_TIMEOUT:?}"))))
+    };
+    let (mut peers, mut queried, mut pending) = (Peers::new(), BTreeSet::new(), FuturesUnordered::new());
     loop {
         for url in urls.drain(..) {
             if queried.len() < URLS_MAX && queried.insert(url.clone()) {
-                pending.push(tokio::time::timeout(QUERY_TIMEOUT, async move {
-                    Some((query_peers::configuration_at(&url, tls, config.peer_local_address).await?, url))
-                }));
+                pending.push(query_one(url));
             }
         }
-        let Some(response) = pending.next().await else { return running };
-        if let Ok(Some((configuration, url))) = response
-            && configuration.cluster_id == cluster_id
-        {
+        let Some((url, peer)) = pending.next().await else { return peers };
+        if let Peer::Member(configuration) = &peer {
             urls.extend(configuration.members.iter().flat_map(|member| member.peer_urls.clone()));
-            running.insert(url, configuration);
         }
+        peers.insert(url, peer);
     }
 }
 
-/// The running voters of `known`, if they can commit writes. `None` also if this data directory is a copy that does not replace its
-/// original: the original is running, or has none of the `advertised` URLs.
-fn conflicting_quorum<'a>(
-    known: &'a admin::Configuration,
-    running: &Running,
-    own_id: MemberId,
-    advertised: &[String],
-) -> Option<Vec<&'a admin::Member>> {
-    let is_running = |member: &&admin::Member| member.peer_urls.iter().any(|url| running.contains_key(url));
-    if let Some(original) = known.members.iter().find(|member| member.id == own_id) {
-        let shares_url = original.peer_urls.iter().chain(&original.client_urls).any(|url| advertised.contains(url));
-        if is_running(&original) || !shares_url {
-            return None;
+/// A copy of a data directory conflicts with nothing, unless it takes the address of a member.
+fn find_conflict(peers: &Peers, own_id: MemberId, advertised: &[String]) -> Option<Conflict> {
+    let is_own = |url: &String| advertised.contains(url) || matches!(peers.get(url), Some(Peer::ThisProcess));
+    let is_running =
+        |member: &&admin::Member| member.peer_urls.iter().any(|url| matches!(peers.get(url), Some(Peer::Member(_))));
+    let is_replaced =
+        |member: &admin::Member| !is_running(&member) && member.peer_urls.iter().chain(&member.client_urls).any(is_own);
+    peers.iter().find_map(|(url, peer)| match peer {
+        Peer::Member(known) => {
+            let is_listed = known.members.iter().any(|member| member.id == own_id);
+            let is_copy = is_listed && !known.members.iter().any(is_replaced);
+            let voters = known.members.iter().filter(|member| !member.learner);
+            // A joint configuration does not say which voters form its two majorities.
+            let quorum = if known.joint { 1 } else { voters.clone().count() / 2 + 1 };
+            let describe = |voter: &admin::Member| format!("{} ({})", voter.name, voter.peer_urls.join(","));
+            let running: Vec<String> = voters.filter(is_running).map(describe).collect();
+            (!is_copy && running.len() >= quorum).then(|| Conflict::Quorum(running.join(", ")))
         }
-    }
-    let voters = known.members.iter().filter(|member| !member.learner);
-    let found: Vec<&admin::Member> = voters.clone().filter(is_running).collect();
-    // A joint configuration does not say which voters form its two majorities.
-    let quorum = if known.joint { 1 } else { voters.count() / 2 + 1 };
-    (found.len() >= quorum).then_some(found)
+        Peer::Forced => peers.keys().any(is_own).then(|| Conflict::AlsoForced(url.clone())),
+        Peer::ThisProcess | Peer::Unknown(_) => None,
+    })
 }
 
 #[cfg(test)]
@@ -152,8 +246,8 @@ mod tests {
 
     /// Whether member 1 is rejected.
     fn is_rejected(known: &admin::Configuration, running: &[u64], advertised: &str) -> bool {
-        let running = running.iter().map(|id| (format!("http://peer-{id}"), known.clone())).collect();
-        conflicting_quorum(known, &running, 1, &[advertised.to_owned()]).is_some()
+        let peers = running.iter().map(|id| (format!("http://peer-{id}"), Peer::Member(known.clone()))).collect();
+        find_conflict(&peers, 1, &[advertised.to_owned()]).is_some()
     }
 
     #[test]
@@ -167,11 +261,25 @@ mod tests {
     }
 
     #[test]
-    fn a_copy_may_start_unless_it_takes_a_url_of_its_stopped_original() {
+    fn a_copy_may_start_unless_it_takes_a_url_of_a_stopped_member() {
         let known = configuration(&[1, 2, 3], &[]);
         assert!(!is_rejected(&known, &[2, 3], "http://elsewhere"));
         assert!(!is_rejected(&known, &[1, 2, 3], IN_PLACE));
         assert!(is_rejected(&known, &[2, 3], "http://client-1"));
+        assert!(is_rejected(&known, &[1, 2], "http://peer-3"));
+    }
+
+    #[test]
+    fn a_member_that_listens_at_its_old_address_is_no_copy_whatever_it_advertises() {
+        let running = || Peer::Member(configuration(&[1, 2, 3], &[]));
+        let conflict = |peers: [Peer; 3]| {
+            let peers = (1..).map(|id| format!("http://peer-{id}")).zip(peers).collect();
+            find_conflict(&peers, 1, &["http://alias".to_owned()])
+        };
+        let stopped = || Peer::Unknown("refused".to_owned());
+        assert!(matches!(conflict([Peer::ThisProcess, running(), running()]), Some(Conflict::Quorum(_))));
+        assert!(matches!(conflict([Peer::ThisProcess, Peer::Forced, stopped()]), Some(Conflict::AlsoForced(_))));
+        assert_eq!(conflict([stopped(), Peer::Forced, stopped()]), None);
     }
 
     #[test]

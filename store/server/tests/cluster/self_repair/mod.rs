@@ -24,7 +24,7 @@ const NO_SCRUB: &str = "--scrub-interval=0";
 const UNCHECKED: &str = "--strict-reconfig-check=false";
 const POLL_INTERVAL: Duration = Duration::from_millis(50);
 
-async fn eventually(member: &Member, holds: impl Fn() -> bool) {
+pub async fn eventually(member: &Member, holds: impl Fn() -> bool) {
     let deadline = Instant::now() + TIMEOUT;
     while !holds() {
         assert!(Instant::now() < deadline, "{}", member.log_tail());
