@@ -27,12 +27,13 @@ const STOP_TIMEOUT: Duration = Duration::from_secs(10);
 const POLL_INTERVAL: Duration = Duration::from_millis(250);
 
 /// Converts the data directory if it is etcd's. The operator's members never do, because the operator would not know their cluster.
+/// After a forced conversion, it returns the listeners that announce the forced start.
 ///
 /// # Errors
 /// The directory cannot be converted. etcd can still start on it, unless the error is from a rename.
-pub async fn if_etcd(config: &Config, log: logging::Handle) -> Result<(), Error> {
+pub async fn if_etcd(config: &Config, log: logging::Handle) -> Result<Option<JoinSet<()>>, Error> {
     if config.is_for_operator() {
-        return Ok(());
+        return Ok(None);
     }
     let prepare = async || {
         let config = config.clone();
@@ -43,23 +44,26 @@ pub async fn if_etcd(config: &Config, log: logging::Handle) -> Result<(), Error>
         })
         .await
     };
-    let Some(conversion) = wait::for_lock(prepare).await? else { return Ok(()) };
+    let Some(conversion) = wait::for_lock(prepare).await? else { return Ok(None) };
     // TLS settings that this server rejects must be found while etcd can still be started again.
     load_tls(config.client_tls.as_ref())?;
     let own = Arc::new(conversion.as_peer(load_tls(config.peer_tls.as_ref())?));
+    let mut forced_listeners = None;
     if config.force_new_cluster {
-        let urls = own.membership.peer_urls().into_values().flatten();
-        // The converted member repeats this check, so the listeners are not needed until then.
-        recovery::forced::ensure_no_conflict(config, own.cluster_id, own.member_id, urls).await?.shutdown().await;
+        let urls = own.membership.peer_urls().into_values().flatten().collect();
+        forced_listeners =
+            Some(recovery::forced::ensure_no_conflict(config, own.cluster_id, own.member_id, urls).await?);
     }
     // A liveness probe must not interrupt a long conversion. The admin API has no member to act on yet.
     let pages = Config { admin: None, ..config.clone() };
     let early = serve::Early::start(&pages, &Arc::new(Lifecycle::new(None, &pages, log)?)).await?;
-    let listeners = peer_listeners::listen(config).await?.into_iter();
-    let mut listeners: JoinSet<()> = listeners.map(|(listener, is_tls)| own.clone().serve(listener, is_tls)).collect();
-    let target = match config.force_new_cluster {
-        true => Target::Swap(conversion.candidate().own_fork()),
-        false => await_peers(config, &own, &conversion).await?,
+    let mut listeners: JoinSet<()> = JoinSet::new();
+    let target = if config.force_new_cluster {
+        Target::Swap(conversion.candidate().own_fork())
+    } else {
+        let bound = peer_listeners::listen(config).await?.into_iter();
+        listeners = bound.map(|(listener, is_tls)| own.clone().serve(listener, is_tls)).collect();
+        await_peers(config, &own, &conversion).await?
     };
     match target {
         Target::Swap(fork) => _ = own.fork.get_or_init(|| fork),
@@ -70,7 +74,7 @@ pub async fn if_etcd(config: &Config, log: logging::Handle) -> Result<(), Error>
     wait::on_thread(move || conversion.run(&config, &target)).await?;
     // The member binds the same addresses.
     tokio::join!(listeners.shutdown(), early.stop());
-    Ok(())
+    Ok(forced_listeners)
 }
 
 /// Reminds the administrator of etcd's files, which use disk space and contain old data. In a mixed cluster it removes them.

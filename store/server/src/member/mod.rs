@@ -260,8 +260,9 @@ pub async fn run(mut config: Config, log: logging::Handle) -> Result<(), Error> 
         Ok(wait::on_thread(move || Directory::open_pinned(&path, log.as_deref())).await?)
     };
     let open_unlocked = async || wait::for_lock(&open_directory).await;
+    let mut checked = None;
     let convert_and_open = async {
-        convert::if_etcd(&config, log.clone()).await?;
+        checked = convert::if_etcd(&config, log.clone()).await?;
         wait::for_space(open_unlocked, |_| {}).await
     };
     let opened = tokio::select! {
@@ -277,7 +278,7 @@ pub async fn run(mut config: Config, log: logging::Handle) -> Result<(), Error> 
         crate::etcd::mixed::ensure_flags(&config, mixed)?;
     }
     let forced_listeners = tokio::select! {
-        prepared = recovery::forced::prepare(&config, &directory) => prepared?,
+        prepared = recovery::forced::prepare(&config, &directory, checked) => prepared?,
         () = &mut stop => return Ok(()),
     };
     if let Some(tombstone) = directory.member().tombstone

@@ -20,7 +20,7 @@ pub async fn assert_start_rejected(member: &mut Member, reason: &str) {
 }
 
 pub fn delete_rejection(member: &Member) {
-    let marker = member.data_dir().join("force_new_cluster_rejected");
+    let marker = member.member_dir().join("force_new_cluster_rejected");
     assert!(member.log().contains(&format!("delete {}", marker.display())), "{}", member.log());
     std::fs::remove_file(marker).unwrap();
 }

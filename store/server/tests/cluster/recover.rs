@@ -426,6 +426,12 @@ async fn force_new_cluster_recovers_a_removed_member_after_a_start_without_the_f
         let mut survivor = removed.with_flag(FLAG);
         assert_start_rejected(&mut survivor, "a quorum of the cluster is running").await;
         members.iter_mut().for_each(Member::kill);
+        // A removed member cannot rejoin, so a start without the flag does not end the rejection.
+        survivor = survivor.without_flag(FLAG);
+        survivor.start();
+        assert_eq!(survivor.until_exit().await, Some(1), "{}", survivor.log());
+        survivor = survivor.with_flag(FLAG);
+        assert_start_rejected(&mut survivor, "an earlier start").await;
         delete_rejection(&survivor);
         survivor.start();
         survivor.put("alone", "v").await;

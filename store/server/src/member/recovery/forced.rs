@@ -30,8 +30,8 @@ const RETRY_DELAY: Duration = Duration::from_millis(100);
 /// Bounds the URLs that responses can add to the query.
 const URLS_MAX: usize = 256;
 /// Makes a rejection permanent. Otherwise a supervisor would repeat the start until it meets a restart of another member, and the new
-/// cluster would lack all writes since the first attempt. The file is outside `member`, which may still be etcd's.
-const REJECTED_FILE: &str = "force_new_cluster_rejected";
+/// cluster would lack all writes since the first attempt. The path is relative to the data directory, which may still be etcd's.
+const REJECTED_FILE: &str = "member/force_new_cluster_rejected";
 
 /// Why `--force-new-cluster` is rejected.
 #[derive(Debug, PartialEq, Eq, thiserror::Error)]
@@ -40,7 +40,7 @@ pub enum Conflict {
     Quorum(String),
     #[error("the member at {0} is also starting with it")]
     AlsoForced(String),
-    #[error("an earlier start with it has found a running cluster, which may have accepted writes since")]
+    #[error("an earlier start with it was rejected, and the other members may have accepted writes since")]
     RejectedBefore,
 }
 
@@ -64,24 +64,30 @@ pub(in crate::member) fn is_requested(config: &Config, directory: &Directory) ->
 }
 
 /// Runs before the data is opened, and returns the listeners that announce a forced start. It also clears the tombstone of a removed
-/// member, whose data directory may be the last copy.
+/// member, whose data directory may be the last copy. `checked` holds the listeners of a check before the conversion from etcd. That check
+/// is not repeated, because a converted member could not rejoin etcd after a rejection.
 ///
 /// # Errors
 /// `ForceRejected`, or the data directory cannot be written.
-pub(in crate::member) async fn prepare(config: &Config, directory: &Directory) -> Result<JoinSet<()>, Error> {
+pub(in crate::member) async fn prepare(
+    config: &Config,
+    directory: &Directory,
+    checked: Option<JoinSet<()>>,
+) -> Result<JoinSet<()>, Error> {
     let member = directory.member();
     let is_requested = is_requested(config, directory);
-    let mut listeners = JoinSet::new();
-    if !config.force_new_cluster {
-        // If the file stays, the next rejection names it.
+    let listeners = match (checked, &member.identity) {
+        (Some(listeners), _) => listeners,
+        (None, Some(identity)) if is_requested && member.log_begun => {
+            let admitted = member.admission.iter().flat_map(|admission| &admission.members);
+            let urls = admitted.flat_map(|seed| seed.peer_urls.clone()).chain(directory.stored_peer_urls());
+            ensure_no_conflict(config, identity.cluster_id, identity.member_id, urls.collect()).await?
+        }
+        (None, _) => JoinSet::new(),
+    };
+    if !config.force_new_cluster && member.tombstone.is_none() {
+        // This start rejoins the cluster. If the file stays, the next rejection names it.
         let _ = std::fs::remove_file(config.data_dir.join(REJECTED_FILE));
-    } else if is_requested
-        && member.log_begun
-        && let Some(identity) = &member.identity
-    {
-        let admitted = member.admission.iter().flat_map(|admission| &admission.members);
-        let urls = admitted.flat_map(|seed| seed.peer_urls.clone()).chain(directory.stored_peer_urls());
-        listeners = ensure_no_conflict(config, identity.cluster_id, identity.member_id, urls).await?;
     }
     if member.tombstone.is_none() || config.is_for_operator() {
         return Ok(listeners);
@@ -101,7 +107,8 @@ pub(in crate::member) async fn prepare(config: &Config, directory: &Directory) -
     Ok(listeners)
 }
 
-/// Queries `peer_urls`, the members of `--initial-cluster`, and the members that those report. Returns the listeners that announce this start.
+/// Queries the `stored_urls` of the data directory, the members of `--initial-cluster`, and the members that those report. Returns the
+/// listeners that announce this start.
 ///
 /// # Errors
 /// `ForceRejected`, or the peer TLS files are invalid.
@@ -109,7 +116,7 @@ pub(in crate::member) async fn ensure_no_conflict(
     config: &Config,
     cluster_id: u64,
     own_id: MemberId,
-    peer_urls: impl Iterator<Item = String>,
+    stored_urls: Vec<String>,
 ) -> Result<JoinSet<()>, Error> {
     let marker = config.data_dir.join(REJECTED_FILE);
     if config.allow_split_brain {
@@ -119,7 +126,7 @@ pub(in crate::member) async fn ensure_no_conflict(
     if marker.exists() {
         return Err(Error::ForceRejected { conflict: Conflict::RejectedBefore, marker });
     }
-    let mut urls: Vec<String> = peer_urls.collect();
+    let mut urls = stored_urls.clone();
     if let BootstrapMode::New { members, .. } | BootstrapMode::Existing { members, .. } = &config.founding {
         urls.extend(members.iter().flat_map(|member| &member.peer_urls).map(ToString::to_string));
     }
@@ -129,8 +136,8 @@ pub(in crate::member) async fn ensure_no_conflict(
     let peers = query(config, tls.as_ref(), cluster_id, &announcement, urls).await;
     let advertised: Vec<String> =
         config.advertise_peer_urls.iter().chain(&config.advertise_client_urls).map(ToString::to_string).collect();
-    if let Some(conflict) = find_conflict(&peers, own_id, &advertised) {
-        if let Err(error) = create_durably(&marker, &config.data_dir) {
+    if let Some(conflict) = find_conflict(&peers, own_id, &stored_urls, &advertised) {
+        if let Err(error) = create_durably(&marker) {
             tracing::error!(%error, "cannot store the rejection; remove --force-new-cluster now, or a later start may accept it");
         }
         return Err(Error::ForceRejected { conflict, marker });
@@ -157,9 +164,9 @@ fn announcement_prefix(cluster_id: u64) -> String {
     format!("this member of cluster {cluster_id:x} is starting with --force-new-cluster; start ID ")
 }
 
-fn create_durably(file: &Path, parent: &Path) -> io::Result<()> {
+fn create_durably(file: &Path) -> io::Result<()> {
     File::create(file)?;
-    File::open(parent)?.sync_all()
+    file.parent().map_or(Ok(()), |parent| File::open(parent)?.sync_all())
 }
 
 async fn query(
@@ -205,7 +212,7 @@ async fn query(
 }
 
 /// A copy of a data directory conflicts with nothing, unless it takes the address of a member.
-fn find_conflict(peers: &Peers, own_id: MemberId, advertised: &[String]) -> Option<Conflict> {
+fn find_conflict(peers: &Peers, own_id: MemberId, stored_urls: &[String], advertised: &[String]) -> Option<Conflict> {
     let is_own = |url: &String| advertised.contains(url) || matches!(peers.get(url), Some(Peer::ThisProcess));
     let is_running =
         |member: &&admin::Member| member.peer_urls.iter().any(|url| matches!(peers.get(url), Some(Peer::Member(_))));
@@ -222,7 +229,7 @@ fn find_conflict(peers: &Peers, own_id: MemberId, advertised: &[String]) -> Opti
             let running: Vec<String> = voters.filter(is_running).map(describe).collect();
             (!is_copy && running.len() >= quorum).then(|| Conflict::Quorum(running.join(", ")))
         }
-        Peer::Forced => peers.keys().any(is_own).then(|| Conflict::AlsoForced(url.clone())),
+        Peer::Forced => stored_urls.iter().any(is_own).then(|| Conflict::AlsoForced(url.clone())),
         Peer::ThisProcess | Peer::Unknown(_) => None,
     })
 }
@@ -247,7 +254,7 @@ mod tests {
     /// Whether member 1 is rejected.
     fn is_rejected(known: &admin::Configuration, running: &[u64], advertised: &str) -> bool {
         let peers = running.iter().map(|id| (format!("http://peer-{id}"), Peer::Member(known.clone()))).collect();
-        find_conflict(&peers, 1, &[advertised.to_owned()]).is_some()
+        find_conflict(&peers, 1, &[], &[advertised.to_owned()]).is_some()
     }
 
     #[test]
@@ -273,8 +280,11 @@ mod tests {
     fn a_member_that_listens_at_its_old_address_is_no_copy_whatever_it_advertises() {
         let running = || Peer::Member(configuration(&[1, 2, 3], &[]));
         let conflict = |peers: [Peer; 3]| {
-            let peers = (1..).map(|id| format!("http://peer-{id}")).zip(peers).collect();
-            find_conflict(&peers, 1, &["http://alias".to_owned()])
+            let stored = [1, 2, 3].map(|id| format!("http://peer-{id}"));
+            let mut peers: Peers = stored.iter().cloned().zip(peers).collect();
+            // `--initial-cluster` lists this URL.
+            peers.insert("http://alias".to_owned(), Peer::ThisProcess);
+            find_conflict(&peers, 1, &stored, &["http://alias".to_owned()])
         };
         let stopped = || Peer::Unknown("refused".to_owned());
         assert!(matches!(conflict([Peer::ThisProcess, running(), running()]), Some(Conflict::Quorum(_))));

@@ -16,6 +16,7 @@
 //! etcd/           the files of an etcd that this member was converted from (see `conversion`)
 //! restore_unfinished   exists while a backup is being restored (see `restore`)
 //! forced_new_cluster   the last start had --force-new-cluster
+//! force_new_cluster_rejected   that flag was rejected, and the member has not rejoined since (see `member::recovery::forced`)
 //! ```
 //!
 //! Earlier versions store these files in the data directory itself. `flat` converts that layout, and `links` lets them run on this one.

@@ -180,7 +180,20 @@ async fn force_new_cluster_is_rejected_next_to_a_quorum_of_etcd_or_of_a_mixed_cl
         }
         until_current(&cluster[at]).await;
     }
+    convert(&mut cluster[0]).await;
     assert_equal(&cluster).await;
+}
+
+#[tokio::test]
+async fn a_forced_conversion_queries_the_other_members_only_while_etcd_can_still_open_the_directory() {
+    let dir = tempfile::tempdir().unwrap();
+    let mut cluster = etcd_cluster(dir.path(), 2, &[]).await;
+    cluster.iter_mut().for_each(Member::kill);
+    cluster[0].start_binary(&quorate_path(), &["--force-new-cluster"]);
+    until_current(&cluster[0]).await;
+    let log = cluster[0].log();
+    let (before, after) = log.split_once("converting etcd's data directory").unwrap();
+    assert!(before.contains("this peer cannot be queried") && !after.contains("this peer cannot be queried"), "{log}");
 }
 
 #[tokio::test]
