@@ -94,7 +94,8 @@ impl Mix {
         let Ok(txn) = request.transcode_to::<TxnRequest>() else { return false };
         let fails_with_it = |op: &RequestOp| match &op.request {
             Some(Op::RequestRange(range)) if error == Known::FutureRev => range.revision > *readable.end(),
-            Some(Op::RequestRange(range)) => (1..*readable.start()).contains(&range.revision),
+            // In a transaction, etcd also reports a negative revision as compacted.
+            Some(Op::RequestRange(range)) => range.revision != 0 && range.revision < *readable.start(),
             _ => false,
         };
         theirs.error.is_some() && ours != theirs && txn.success.iter().chain(&txn.failure).any(fails_with_it)
