@@ -264,6 +264,7 @@ async fn migrate_check_finds_members_with_different_keys() {
     let dir = tempfile::tempdir().unwrap();
     let mut members = quorate(dir.path(), 2).await;
     members.iter_mut().for_each(Member::kill);
+    let members = members.into_iter().map(|member| member.with_flag("--unsafe-allow-split-brain")).collect();
     let members = restart_with(members, "--force-new-cluster");
     for member in &members {
         member.put("owner", &member.name).await;
