@@ -172,7 +172,7 @@ async fn query_url(url: &str, tls: Option<&Plane>, from: Option<IpAddr>) -> Resu
     tokio::pin!(quorate);
     // etcd leaves Quorate's handshake waiting. A Quorate member logs a request in etcd's protocol, so that one starts later.
     match tokio::time::timeout(ETCD_DELAY, &mut quorate).await {
-        Ok(Err(error)) if !bootstrapping::is_cause_of(&error) => etcd.await.ok_or(error),
+        Ok(Err(error)) if !bootstrapping::is_announcement(&error) => etcd.await.ok_or(error),
         Ok(reply) => reply,
         Err(_) => tokio::select! {
             Some(reply) = etcd => Ok(reply),

@@ -54,7 +54,7 @@ pub(super) async fn is_repaired_by_restart(directory: &Directory) -> bool {
     directory.repair_policy().database && directory.lacks_databases()
 }
 
-/// Checks `member`, and updates the repair policy and the links.
+/// Checks `member`, and updates the repair policy, the rejection of `--force-new-cluster` and the links.
 ///
 /// # Errors
 /// `Replaced`.
@@ -68,6 +68,11 @@ pub(super) async fn check(directory: &Directory, lifecycle: &Arc<Lifecycle>) -> 
                 && let Err(error) = directory.set_repair_policy(store.health().repair_policy(), &store.membership())
             {
                 tracing::debug!(%error, "cannot store the repair policy; will retry");
+            }
+            if store.serving_state().leader != 0
+                && let Err(error) = directory.force_rejection().store(false)
+            {
+                tracing::debug!(%error, "cannot clear the rejection of --force-new-cluster; will retry");
             }
             directory.set_links(store.status().feature_level < feature::KNOWN && !store.peers().is_mixed());
         }

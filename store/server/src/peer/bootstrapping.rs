@@ -7,6 +7,13 @@ use crate::net::tls::Plane;
 
 /// The reason with which a member with an empty data directory rejects callers. They match it, so it never changes.
 pub(crate) const REASON: &str = "this member has an empty data directory, and has not bootstrapped a cluster yet";
+/// Identifies the reason of a member that is starting with `--force-new-cluster`. Callers match it too.
+const FORCED: &str = "is starting with --force-new-cluster; start ID";
+
+/// How the reason of such a member begins. A random ID follows it, by which a process recognizes its own listeners.
+pub(crate) fn forced_prefix(cluster_id: u64) -> String {
+    format!("this member of cluster {cluster_id:x} {FORCED} ")
+}
 
 /// Rejects peers on one listener until it is dropped. `tls` is set if the listener's URL needs it. `observe` sees each caller.
 pub(crate) async fn serve(
@@ -40,6 +47,11 @@ async fn respond(
 /// Whether a connection has failed because the peer has an empty data directory.
 pub(crate) fn is_cause_of(error: &super::connection::Error) -> bool {
     reason_of(error) == Some(REASON)
+}
+
+/// Whether the listeners of this module have rejected a connection, for either reason.
+pub(crate) fn is_announcement(error: &super::connection::Error) -> bool {
+    reason_of(error).is_some_and(|reason| reason == REASON || reason.contains(FORCED))
 }
 
 /// The reason that a peer has given for a rejection without a specific status.

@@ -73,6 +73,11 @@ pub enum Error {
 }
 
 impl Error {
+    /// Whether no process has accepted the connection.
+    pub(crate) fn is_unreachable(&self) -> bool {
+        matches!(self, Error::Url(_) | Error::Unanswered | Error::Io(_))
+    }
+
     /// Advice for an administrator when member `to` cannot be dialled, unless the error message already includes it.
     pub fn remedy(&self, to: MemberId) -> Option<String> {
         let update = |scheme: &str| format!("quoratectl member update {to:x} --peer-urls={scheme}://HOST:PORT");
@@ -214,12 +219,12 @@ async fn query(
     };
     with_timeout(async {
         let Connected { mut stream, acceptance } = open(tls, from, url, &hello).await?;
-        let length = stream.read_u32().await?;
+        let length = stream.read_u32().await.map_err(handshake::Error::Io)?;
         if length > CONFIGURATION_BYTES_MAX {
             return Err(handshake::Error::Malformed("its configuration is too long").into());
         }
         let mut data = vec![0; length as usize];
-        stream.read_exact(&mut data).await?;
+        stream.read_exact(&mut data).await.map_err(handshake::Error::Io)?;
         let configuration = admin::Configuration::decode(data.as_slice())
             .map_err(|_| handshake::Error::Malformed("its configuration cannot be decoded"))?;
         Ok((configuration, acceptance))

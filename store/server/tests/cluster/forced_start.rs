@@ -1,6 +1,6 @@
 //! Tests that a start with `--force-new-cluster` does not create a second writer next to members that it can reach.
 
-use std::path::Path;
+use std::path::{Path, PathBuf};
 
 use quorate_api::etcdserverpb as pb;
 use quorate_testkit::Member;
@@ -19,14 +19,21 @@ pub async fn assert_start_rejected(member: &mut Member, reason: &str) {
     assert!(member.log().matches(&message).count() > before, "{}", member.log());
 }
 
+fn marker(member: &Member) -> PathBuf {
+    member.member_dir().join("force_new_cluster_rejected")
+}
+
 pub fn delete_rejection(member: &Member) {
-    let marker = member.member_dir().join("force_new_cluster_rejected");
+    let marker = marker(member);
     assert!(member.log().contains(&format!("delete {}", marker.display())), "{}", member.log());
     std::fs::remove_file(marker).unwrap();
 }
 
 async fn three(dir: &Path) -> Vec<Member> {
-    let mut members = Member::static_cluster(dir, 3);
+    started(Member::static_cluster(dir, 3)).await
+}
+
+async fn started(mut members: Vec<Member>) -> Vec<Member> {
     members.iter_mut().for_each(Member::start);
     for member in &members {
         member.put("first", "v").await;
@@ -52,6 +59,7 @@ async fn it_is_rejected_next_to_a_quorum_until_a_start_without_the_flag() {
     rejoined.start();
     rejoined.put("rejoined", "v").await;
     assert_eq!(configuration(&rejoined).await.members.len(), 3);
+    eventually(&rejoined, || !marker(&rejoined).exists()).await;
 
     // One running member of three is no quorum, but the new cluster is one.
     rejoined.kill();
@@ -70,8 +78,48 @@ async fn a_second_member_is_rejected_while_the_first_still_waits_for_a_frozen_on
     members[2].pause();
     let mut forced: Vec<Member> = members.drain(..2).map(|member| member.with_flag(FLAG)).collect();
     forced.iter_mut().for_each(Member::start);
-    let is_rejected = |member: &Member| member.log().contains("--force-new-cluster is rejected");
+    let is_rejected = |member: &Member| member.log().contains("is also starting with it");
     eventually(&forced[1], || forced.iter().any(is_rejected)).await;
+}
+
+#[tokio::test]
+async fn it_is_rejected_next_to_frozen_members_and_to_members_that_reject_its_tls_settings() {
+    for is_frozen in [true, false] {
+        let dir = tempfile::tempdir().unwrap();
+        let mut members = started(Member::static_cluster_with_peer_auto_tls(dir.path(), 3)).await;
+        members[2].kill();
+        let mut stray = members.remove(2).with_flag(FLAG);
+        if is_frozen {
+            members.iter().for_each(Member::pause);
+        } else {
+            let plain = format!("--listen-peer-urls={}", stray.peer_url().replace("https", "http"));
+            stray = stray.without_flag("--peer-auto-tls").with_flag(&plain);
+        }
+        assert_start_rejected(&mut stray, "the process at https://").await;
+        members.iter_mut().for_each(Member::kill);
+        delete_rejection(&stray);
+        stray.start();
+        stray.put("alone", "v").await;
+    }
+}
+
+#[tokio::test]
+async fn the_rejection_outlasts_a_kill_during_the_check_and_a_start_that_finds_no_leader() {
+    let dir = tempfile::tempdir().unwrap();
+    let mut members = three(dir.path()).await;
+    members[2].kill();
+    let mut stray = members.remove(2).with_flag(FLAG);
+    members.iter().for_each(Member::pause);
+    stray.start();
+    eventually(&stray, || marker(&stray).exists()).await;
+    stray.kill();
+    members.iter_mut().for_each(Member::kill);
+
+    stray = stray.without_flag(FLAG).with_flag("--wait-cluster-ready-timeout=1ms");
+    stray.start();
+    stray.listens().await;
+    assert_eq!(stray.terminate(), Some(0), "{}", stray.log());
+    assert_start_rejected(&mut stray.with_flag(FLAG), "an earlier start").await;
 }
 
 #[tokio::test]

@@ -6,9 +6,6 @@
 //! least one therefore finds the other.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::fs::File;
-use std::io;
-use std::path::Path;
 use std::time::Duration;
 
 use futures::StreamExt as _;
@@ -18,20 +15,15 @@ use quorate_core::log::MemberId;
 use tokio::task::JoinSet;
 
 use crate::config::{BootstrapMode, Config};
-use crate::member::{Error, load_tls, peer_listeners, query_peers};
+use crate::member::{Error, load_tls, peer_listeners, query_peers, wait};
 use crate::net::tls::Plane;
-use crate::peer::bootstrapping;
-use crate::storage::datadir::Directory;
+use crate::peer::{ConnectError, bootstrapping};
+use crate::storage::datadir::{Directory, ForceRejection};
 
-/// How long an unreachable member delays the recovery.
-const QUERY_TIMEOUT: Duration = Duration::from_secs(3);
-/// A failed query is repeated once, because a forced member rebinds its listeners when it starts Raft.
+/// A query that fails before its timeout is repeated once, because a forced member rebinds its listeners when it starts Raft.
 const RETRY_DELAY: Duration = Duration::from_millis(100);
 /// Bounds the URLs that responses can add to the query.
 const URLS_MAX: usize = 256;
-/// Makes a rejection permanent. Otherwise a supervisor would repeat the start until it meets a restart of another member, and the new
-/// cluster would lack all writes since the first attempt. The path is relative to the data directory, which may still be etcd's.
-const REJECTED_FILE: &str = "member/force_new_cluster_rejected";
 
 /// Why `--force-new-cluster` is rejected.
 #[derive(Debug, PartialEq, Eq, thiserror::Error)]
@@ -40,7 +32,11 @@ pub enum Conflict {
     Quorum(String),
     #[error("the member at {0} is also starting with it")]
     AlsoForced(String),
-    #[error("an earlier start with it was rejected, and the other members may have accepted writes since")]
+    #[error("the process at {url} may be a running member, but cannot be queried ({error})")]
+    Unidentified { url: String, error: String },
+    #[error(
+        "an earlier start with it was rejected or interrupted, and the other members may have accepted writes since"
+    )]
     RejectedBefore,
 }
 
@@ -51,7 +47,10 @@ enum Peer {
     /// Another process that is starting with the flag.
     Forced,
     ThisProcess,
-    Unknown(String),
+    /// A process that accepts connections, but does not say what it is. It may be paused, or reject this member's certificate.
+    Unidentified(String),
+    /// No member of this cluster is reachable there.
+    Absent(String),
 }
 
 /// By the URL that was queried.
@@ -85,10 +84,6 @@ pub(in crate::member) async fn prepare(
         }
         (None, _) => JoinSet::new(),
     };
-    if !config.force_new_cluster && member.tombstone.is_none() {
-        // This start rejoins the cluster. If the file stays, the next rejection names it.
-        let _ = std::fs::remove_file(config.data_dir.join(REJECTED_FILE));
-    }
     if member.tombstone.is_none() || config.is_for_operator() {
         return Ok(listeners);
     }
@@ -111,37 +106,37 @@ pub(in crate::member) async fn prepare(
 /// listeners that announce this start.
 ///
 /// # Errors
-/// `ForceRejected`, or the peer TLS files are invalid.
+/// `ForceRejected`, the peer TLS files are invalid, or the data directory cannot be written.
 pub(in crate::member) async fn ensure_no_conflict(
     config: &Config,
     cluster_id: u64,
     own_id: MemberId,
     stored_urls: Vec<String>,
 ) -> Result<JoinSet<()>, Error> {
-    let marker = config.data_dir.join(REJECTED_FILE);
+    let rejection = ForceRejection::of(&config.data_dir);
     if config.allow_split_brain {
         tracing::warn!("--unsafe-allow-split-brain is set, so the other members are not checked for a running quorum");
         return Ok(JoinSet::new());
     }
-    if marker.exists() {
-        return Err(Error::ForceRejected { conflict: Conflict::RejectedBefore, marker });
+    if rejection.is_stored() {
+        return Err(Error::ForceRejected { conflict: Conflict::RejectedBefore, marker: rejection.path() });
     }
     let mut urls = stored_urls.clone();
     if let BootstrapMode::New { members, .. } | BootstrapMode::Existing { members, .. } = &config.founding {
         urls.extend(members.iter().flat_map(|member| &member.peer_urls).map(ToString::to_string));
     }
     let tls = load_tls(config.peer_tls.as_ref())?;
-    let announcement = format!("{}{:x}", announcement_prefix(cluster_id), rand::random::<u64>());
+    // Stored before the query, so that neither a crash nor a full disk can lose a rejection.
+    wait::for_space(async || Ok(rejection.store(true)?), |_| ()).await?;
+    let announcement = format!("{}{:x}", bootstrapping::forced_prefix(cluster_id), rand::random::<u64>());
     let listeners = peer_listeners::reject_all(config, tls.as_ref(), &announcement, |_| ()).await;
     let peers = query(config, tls.as_ref(), cluster_id, &announcement, urls).await;
     let advertised: Vec<String> =
         config.advertise_peer_urls.iter().chain(&config.advertise_client_urls).map(ToString::to_string).collect();
     if let Some(conflict) = find_conflict(&peers, own_id, &stored_urls, &advertised) {
-        if let Err(error) = create_durably(&marker) {
-            tracing::error!(%error, "cannot store the rejection; remove --force-new-cluster now, or a later start may accept it");
-        }
-        return Err(Error::ForceRejected { conflict, marker });
+        return Err(Error::ForceRejected { conflict, marker: rejection.path() });
     }
+    rejection.store(false)?;
     for (url, peer) in &peers {
         match peer {
             Peer::Member(_) | Peer::Forced => {
@@ -150,23 +145,13 @@ pub(in crate::member) async fn ensure_no_conflict(
                     "this peer is running, but has no quorum, or this data directory is a copy at other URLs"
                 );
             }
-            Peer::Unknown(error) => {
+            Peer::Unidentified(error) | Peer::Absent(error) => {
                 tracing::warn!(url, error, "this peer cannot be queried; make sure that it is not running")
             }
             Peer::ThisProcess => {}
         }
     }
     Ok(listeners)
-}
-
-/// Other members match this text, so it never changes. A random ID follows it, by which a process recognizes its own listeners.
-fn announcement_prefix(cluster_id: u64) -> String {
-    format!("this member of cluster {cluster_id:x} is starting with --force-new-cluster; start ID ")
-}
-
-fn create_durably(file: &Path) -> io::Result<()> {
-    File::create(file)?;
-    file.parent().map_or(Ok(()), |parent| File::open(parent)?.sync_all())
 }
 
 async fn query(
@@ -176,25 +161,17 @@ async fn query(
     announcement: &str,
     mut urls: Vec<String>,
 ) -> Peers {
-    let identify = async |url: &str| match query_peers::configuration_at(url, tls, config.peer_local_address).await {
-        Ok(configuration) if configuration.cluster_id == cluster_id => Peer::Member(configuration),
-        Ok(other) => Peer::Unknown(format!("it belongs to cluster {:x}", other.cluster_id)),
-        Err(error) => match bootstrapping::reason_of(&error) {
-            Some(reason) if reason == announcement => Peer::ThisProcess,
-            Some(reason) if reason.starts_with(&announcement_prefix(cluster_id)) => Peer::Forced,
-            _ => Peer::Unknown(error.to_string()),
-        },
-    };
     let query_one = async |url: String| {
-        let attempts = async {
-            match identify(&url).await {
-                Peer::Unknown(_) => tokio::time::sleep(RETRY_DELAY).await,
-                peer => return peer,
-            }
-            identify(&url).await
-        };
-        let peer = tokio::time::timeout(QUERY_TIMEOUT, attempts).await;
-        (url, peer.unwrap_or_else(|_| Peer::Unknown(format!("no response within {QUERY_TIMEOUT:?}"))))
+        let attempt = async || query_peers::configuration_at(&url, tls, config.peer_local_address).await;
+        let mut reply = attempt().await;
+        if let Err(error) = &reply
+            && !matches!(error, ConnectError::Unanswered | ConnectError::Timeout)
+            && !bootstrapping::is_announcement(error)
+        {
+            tokio::time::sleep(RETRY_DELAY).await;
+            reply = attempt().await;
+        }
+        (url, identify(reply, cluster_id, announcement))
     };
     let (mut peers, mut queried, mut pending) = (Peers::new(), BTreeSet::new(), FuturesUnordered::new());
     loop {
@@ -211,6 +188,19 @@ async fn query(
     }
 }
 
+fn identify(reply: Result<admin::Configuration, ConnectError>, cluster_id: u64, announcement: &str) -> Peer {
+    match reply {
+        Ok(configuration) if configuration.cluster_id == cluster_id => Peer::Member(configuration),
+        Ok(other) => Peer::Absent(format!("it belongs to cluster {:x}", other.cluster_id)),
+        Err(error) => match bootstrapping::reason_of(&error) {
+            Some(reason) if reason == announcement => Peer::ThisProcess,
+            Some(reason) if reason.starts_with(&bootstrapping::forced_prefix(cluster_id)) => Peer::Forced,
+            _ if error.is_unreachable() || bootstrapping::is_announcement(&error) => Peer::Absent(error.to_string()),
+            _ => Peer::Unidentified(error.to_string()),
+        },
+    }
+}
+
 /// A copy of a data directory conflicts with nothing, unless it takes the address of a member.
 fn find_conflict(peers: &Peers, own_id: MemberId, stored_urls: &[String], advertised: &[String]) -> Option<Conflict> {
     let is_own = |url: &String| advertised.contains(url) || matches!(peers.get(url), Some(Peer::ThisProcess));
@@ -218,7 +208,8 @@ fn find_conflict(peers: &Peers, own_id: MemberId, stored_urls: &[String], advert
         |member: &&admin::Member| member.peer_urls.iter().any(|url| matches!(peers.get(url), Some(Peer::Member(_))));
     let is_replaced =
         |member: &admin::Member| !is_running(&member) && member.peer_urls.iter().chain(&member.client_urls).any(is_own);
-    peers.iter().find_map(|(url, peer)| match peer {
+    let is_in_place = stored_urls.iter().any(is_own);
+    let certain = peers.iter().find_map(|(url, peer)| match peer {
         Peer::Member(known) => {
             let is_listed = known.members.iter().any(|member| member.id == own_id);
             let is_copy = is_listed && !known.members.iter().any(is_replaced);
@@ -229,9 +220,17 @@ fn find_conflict(peers: &Peers, own_id: MemberId, stored_urls: &[String], advert
             let running: Vec<String> = voters.filter(is_running).map(describe).collect();
             (!is_copy && running.len() >= quorum).then(|| Conflict::Quorum(running.join(", ")))
         }
-        Peer::Forced => stored_urls.iter().any(is_own).then(|| Conflict::AlsoForced(url.clone())),
-        Peer::ThisProcess | Peer::Unknown(_) => None,
-    })
+        Peer::Forced => is_in_place.then(|| Conflict::AlsoForced(url.clone())),
+        Peer::ThisProcess | Peer::Unidentified(_) | Peer::Absent(_) => None,
+    });
+    // One such process is enough, because it may be the only member of a cluster that was forced before.
+    let possible = peers.iter().find_map(|(url, peer)| match peer {
+        Peer::Unidentified(error) if is_in_place && !is_own(url) => {
+            Some(Conflict::Unidentified { url: url.clone(), error: error.clone() })
+        }
+        _ => None,
+    });
+    certain.or(possible)
 }
 
 #[cfg(test)]
@@ -286,10 +285,22 @@ mod tests {
             peers.insert("http://alias".to_owned(), Peer::ThisProcess);
             find_conflict(&peers, 1, &stored, &["http://alias".to_owned()])
         };
-        let stopped = || Peer::Unknown("refused".to_owned());
+        let stopped = || Peer::Absent("refused".to_owned());
         assert!(matches!(conflict([Peer::ThisProcess, running(), running()]), Some(Conflict::Quorum(_))));
         assert!(matches!(conflict([Peer::ThisProcess, Peer::Forced, stopped()]), Some(Conflict::AlsoForced(_))));
         assert_eq!(conflict([stopped(), Peer::Forced, stopped()]), None);
+    }
+
+    #[test]
+    fn a_process_that_cannot_be_identified_conflicts_unless_it_is_this_one_or_this_is_a_copy() {
+        let stored = [IN_PLACE, "http://peer-2"].map(str::to_owned);
+        let conflict = |url: &str, advertised: &str| {
+            let peers = Peers::from([(url.to_owned(), Peer::Unidentified("TLS".to_owned()))]);
+            find_conflict(&peers, 1, &stored, &[advertised.to_owned()])
+        };
+        assert!(matches!(conflict("http://peer-2", IN_PLACE), Some(Conflict::Unidentified { .. })));
+        assert_eq!(conflict(IN_PLACE, IN_PLACE), None);
+        assert_eq!(conflict("http://peer-2", "http://elsewhere"), None);
     }
 
     #[test]

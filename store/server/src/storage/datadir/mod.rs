@@ -16,7 +16,7 @@
 //! etcd/           the files of an etcd that this member was converted from (see `conversion`)
 //! restore_unfinished   exists while a backup is being restored (see `restore`)
 //! forced_new_cluster   the last start had --force-new-cluster
-//! force_new_cluster_rejected   that flag was rejected, and the member has not rejoined since (see `member::recovery::forced`)
+//! force_new_cluster_rejected   that flag was rejected, and the member has had no leader since (see `markers`)
 //! ```
 //!
 //! Earlier versions store these files in the data directory itself. `flat` converts that layout, and `links` lets them run on this one.
@@ -65,6 +65,7 @@ pub(crate) use conversion::{EtcdDirectory, is_etcds, kept_files};
 pub use error::Error;
 pub(crate) use incidents::{REPAIRS_MAX, RepairHistory};
 pub(crate) use locate::{database_of, default_log_of, etcd_files_of, has_member};
+pub(crate) use markers::ForceRejection;
 pub use member::{Admission, Identity, Limits, Member, Origin, Owner, Recovery, Seed, Setting, Timers, Tombstone};
 pub(crate) use member::{Fork, Mixed};
 pub(crate) use revert::{Reversal, finish_reversal};

@@ -321,6 +321,7 @@ async fn an_attached_copy_of_a_promoted_primary_fences_the_original() {
     promote(&members[0], PLANNED).await.unwrap();
     members[0].kill();
     let copy = members.remove(0).with_flag("--force-new-cluster").with_flag(&source_flag(&members));
+    let copy = copy.with_flag("--unsafe-allow-split-brain");
     members[0].put("original", "v").await;
     members.iter().for_each(Member::pause);
     let copy =
