@@ -18,7 +18,8 @@ start writer write
 
 # The API servers are replaced one at a time.
 start_standby
-start_api_server 6444 --etcd-servers="$STANDBY"
+# After five minutes, the cache consistency check would list revisions that this test's frequent compactions have removed, and count as errors.
+start_api_server 6444 --etcd-servers="$STANDBY" --feature-gates=DetectCacheInconsistency=false
 start watch kube 6444 get configmaps --watch --output=name
 echo 6444 >port.new && mv port.new port
 stop controllers
