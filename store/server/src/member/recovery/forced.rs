@@ -32,7 +32,9 @@ pub enum Conflict {
     Quorum(String),
     #[error("the member at {0} is also starting with it")]
     AlsoForced(String),
-    #[error("the process at {url} may be a running member, but cannot be queried ({error})")]
+    #[error(
+        "the process at {url} cannot be queried ({error}). It may be a running member, or a proxy that you must stop too"
+    )]
     Unidentified { url: String, error: String },
     #[error(
         "an earlier start with it was rejected or interrupted, and the other members may have accepted writes since"
