@@ -62,14 +62,15 @@ pub(super) async fn check(directory: &Directory, lifecycle: &Arc<Lifecycle>) -> 
     let lifecycle = lifecycle.clone();
     unless_removed(directory, move |directory| {
         directory.check_in_place()?;
-        if let Some(store) = lifecycle.store().filter(|store| !store.serving_state().incomplete) {
+        let running = lifecycle.store().map(|store| (store.serving_state(), store));
+        if let Some((state, store)) = running.filter(|(state, _)| !state.incomplete) {
             // A joining member may still be replaying old configurations.
-            if !store.serving_state().joining
+            if !state.joining
                 && let Err(error) = directory.set_repair_policy(store.health().repair_policy(), &store.membership())
             {
                 tracing::debug!(%error, "cannot store the repair policy; will retry");
             }
-            if store.serving_state().leader != 0
+            if state.leader != 0
                 && let Err(error) = directory.force_rejection().store(false)
             {
                 tracing::debug!(%error, "cannot clear the rejection of --force-new-cluster; will retry");

@@ -3,13 +3,14 @@
 use std::path::{Path, PathBuf};
 
 use quorate_api::Error;
-use quorate_api::admin::SetLeaderPreferenceRequest;
+use quorate_api::admin::{SetLeaderPreferenceRequest, SetLogLevelRequest};
 use quorate_api::etcdserverpb as pb;
 use quorate_testkit::{Member, TRANSFERS, authorized};
 use tonic::Code;
 
 use crate::admission::{add_learner, bootstrap};
 use crate::leadership::lead;
+use crate::self_repair::eventually;
 use crate::slow_disk::slow_syncs;
 
 /// Three members with the first as leader, and the file whose existence gives `faulty` the fault of `slow_syncs` with this variable.
@@ -76,6 +77,29 @@ async fn a_follower_serves_while_its_disk_hangs_and_has_every_write_after_a_cras
     members[1].put("after", "v").await;
     assert_eq!(get(&members[1], "c").await.unwrap(), 1);
     assert_eq!(members[1].metric("quorate_self_repairs_recent"), 0.0);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_member_reports_its_state_while_a_write_of_its_metadata_hangs() {
+    let dir = tempfile::tempdir().unwrap();
+    let (members, stuck) = cluster(dir.path(), 1, "STUCK_DISK").await;
+    let member = &members[1];
+    // This is the last write of `member.json` after a start.
+    let policy = member.member_dir().join("repair.json");
+    eventually(member, || std::fs::read_to_string(&policy).is_ok_and(|text| text.contains(r#""metadata": true"#)))
+        .await;
+    std::fs::write(&stuck, "").unwrap();
+    let request = SetLogLevelRequest { generation: 1, level: "debug".to_owned() };
+    let (mut admin, sent) = (member.admin(), authorized(request.clone()));
+    let update = tokio::spawn(async move { admin.set_log_level(sent).await });
+    let temporary = ["member.json.tmp", "member.json.copy.tmp"].map(|name| member.member_dir().join(name));
+    eventually(member, || temporary.iter().any(|file| file.exists())).await;
+
+    assert_ne!(member.until(|_| true).await.log_level.as_ref(), Some(&request), "it is not durable yet");
+    assert_eq!(member.get("/livez").0, 200);
+    std::fs::remove_file(&stuck).unwrap();
+    update.await.unwrap().unwrap();
+    assert_eq!(member.until(|_| true).await.log_level, Some(request));
 }
 
 #[tokio::test(flavor = "multi_thread")]

@@ -170,19 +170,19 @@ pub(super) fn restore(path: &Path) -> Result<(), Error> {
 
 impl Directory {
     pub(crate) fn repair_policy(&self) -> RepairPolicy {
-        let StoredPolicy { metadata, database, log, .. } = *lock_ignoring_poison(&self.shared.policy);
+        let StoredPolicy { metadata, database, log, .. } = *self.shared.policy.get();
         RepairPolicy { metadata, database, log }
     }
 
     /// Adds what this member knew about its peers before it lost its database.
     pub(crate) fn recall_peers(&self, seeded: &mut Membership) {
-        let stored = lock_ignoring_poison(&self.shared.policy);
+        let stored = self.shared.policy.get();
         seeded.recall(&stored.peer_urls, &stored.disk_ids);
     }
 
     /// The peer URLs of the configuration that this member had last applied while it ran.
     pub(crate) fn stored_peer_urls(&self) -> Vec<String> {
-        lock_ignoring_poison(&self.shared.policy).peer_urls.values().flatten().cloned().collect()
+        self.shared.policy.get().peer_urls.values().flatten().cloned().collect()
     }
 
     /// Does no I/O if the policy is unchanged.
@@ -193,22 +193,22 @@ impl Directory {
     ) -> Result<(), Error> {
         let disk_ids = if database { membership.disk_ids() } else { BTreeMap::new() };
         let policy = StoredPolicy { metadata, database, log, peer_urls: membership.peer_urls(), disk_ids };
-        let mut current = lock_ignoring_poison(&self.shared.policy);
+        let current = self.shared.policy.lock();
         if *current != policy {
             if !current.metadata {
                 // The copy must be current before it may be used.
                 write_policy(&self.shared.pinned.member_dir, &current)?;
-                write_member(&self.shared.pinned.member_dir, &self.lock_member())?;
+                write_member(&self.shared.pinned.member_dir, &self.shared.member.lock())?;
             }
             write_policy(&self.shared.pinned.member_dir, &policy)?;
-            *current = policy;
+            current.publish(policy);
         }
         Ok(())
     }
 
     /// Rewrites the files that differ from what this process knows, and returns their number.
     pub(crate) fn scrub_metadata(&self) -> Result<u64, Error> {
-        let (path, policy) = (self.member_dir(), lock_ignoring_poison(&self.shared.policy));
+        let (path, policy) = (self.member_dir(), self.shared.policy.lock());
         let (dir, mut restored) = (&self.shared.pinned.member_dir, 0);
         let mut ensure = |name: &str, is_intact: bool, write: &dyn Fn() -> Result<(), Error>| {
             if policy.metadata && !is_intact {
@@ -223,7 +223,7 @@ impl Directory {
         if let Some(name) = &*lock_ignoring_poison(&self.shared.database) {
             ensure(POINTER_FILE, read_pointer(path).is_ok_and(|found| found == *name), &|| write_pointer(dir, name))?;
         }
-        let member = self.lock_member();
+        let member = self.shared.member.lock();
         for name in [MEMBER_FILE, MEMBER_COPY_FILE] {
             let is_intact = read_member_file(&path.join(name)).is_ok_and(|found| found.as_ref() == Some(&*member));
             ensure(name, is_intact, &|| write_member(dir, &member))?;

@@ -25,6 +25,7 @@
 
 mod aside;
 mod atomic;
+mod cached;
 mod conversion;
 mod error;
 mod etcd;
@@ -70,6 +71,7 @@ pub use member::{Admission, Identity, Limits, Member, Origin, Owner, Recovery, S
 pub(crate) use member::{Fork, Mixed};
 pub(crate) use revert::{Reversal, finish_reversal};
 
+use cached::Cached;
 use lock::{Lock, LockedDir};
 use metadata::{read_format, read_member, read_pointer, write_member, write_pointer};
 
@@ -112,10 +114,10 @@ struct Shared {
     member_dir: PathBuf,
     log: PathBuf,
     pinned: Pinned,
-    member: Mutex<Member>,
+    member: Cached<Member>,
     /// The pointer, once it was read.
     database: Mutex<Option<String>>,
-    policy: Mutex<metadata::StoredPolicy>,
+    policy: Cached<metadata::StoredPolicy>,
     /// Held while the links change. True if the last change failed, so that a lasting failure is logged once.
     links_failed: Mutex<bool>,
     has_links: AtomicBool,
@@ -237,11 +239,11 @@ impl Directory {
         let shared = Shared {
             path: path.to_owned(),
             database: Mutex::default(),
-            policy: Mutex::new(metadata::read_policy(&files)),
+            policy: Cached::new(metadata::read_policy(&files)),
             pinned: Pinned { databases: pin(&files.join(DATABASES))?, log: pin(&wal_dir)?, member_dir: locked },
             member_dir,
             log,
-            member: Mutex::new(member),
+            member: Cached::new(member),
             links_failed: Mutex::new(false),
             has_links: AtomicBool::new(false),
             _locks: locks,
@@ -301,13 +303,9 @@ impl Directory {
         !self.member_dir().join(DATABASES).exists() && self.check_in_place().is_ok()
     }
 
-    /// The member-local state, as it is on disk.
+    /// The member-local state, as it is on disk. Does not wait for an update in progress.
     pub fn member(&self) -> Member {
-        self.lock_member().clone()
-    }
-
-    fn lock_member(&self) -> MutexGuard<'_, Member> {
-        lock_ignoring_poison(&self.shared.member)
+        Member::clone(&self.shared.member.get())
     }
 
     /// Changes the member-local file; durable on return. An error of `change` leaves it as it was.
@@ -315,20 +313,20 @@ impl Directory {
     /// # Errors
     /// `change` fails, or the file cannot be written.
     pub fn update(&self, change: impl FnOnce(&mut Member) -> Result<(), Error>) -> Result<(), Error> {
-        let mut current = self.lock_member();
+        let current = self.shared.member.lock();
         let mut next = current.clone();
         change(&mut next)?;
         if next != *current {
             next.format = next.needed_format();
             write_member(&self.shared.pinned.member_dir, &next)?;
-            *current = next;
+            current.publish(next);
         }
         Ok(())
     }
 
     /// Writes `member.json` unchanged, to find out whether an update would succeed.
     pub(crate) fn ensure_writable(&self) -> Result<(), Error> {
-        write_member(&self.shared.pinned.member_dir, &self.lock_member())
+        write_member(&self.shared.pinned.member_dir, &self.shared.member.lock())
     }
 
     /// Binds the directory to a cluster, once: later calls with the same identity change nothing.
@@ -364,7 +362,7 @@ impl Directory {
     /// # Errors
     /// `OtherCluster`, naming both.
     pub fn check_cluster(&self, cluster_id: u64) -> Result<(), Error> {
-        self.lock_member().reject_other(&self.shared.path, cluster_id, None)
+        self.shared.member.get().reject_other(&self.shared.path, cluster_id, None)
     }
 
     /// Records that the first group of the log is durable. From then on, an empty log means that the log was lost.
@@ -395,7 +393,7 @@ impl Directory {
     /// # Errors
     /// `LogLost`.
     pub fn check_log(&self, last_group: u64) -> Result<(), Error> {
-        if last_group == 0 && self.lock_member().log_begun {
+        if last_group == 0 && self.shared.member.get().log_begun {
             return Err(Error::LogLost { path: self.shared.log.clone() });
         }
         Ok(())
@@ -426,7 +424,7 @@ impl Directory {
     /// # Errors
     /// `NotRemoved` without a tombstone, `OtherOwner` if the owner differs, or a directory cannot be renamed.
     pub fn set_aside(&self, owner_uid: &str) -> Result<PathBuf, Error> {
-        let member = self.lock_member();
+        let member = self.shared.member.lock();
         let path = &self.shared.path;
         if member.tombstone.is_none() {
             return Err(Error::NotRemoved { path: path.clone() });
@@ -468,7 +466,7 @@ impl Directory {
     /// # Errors
     /// A member file whose disk id is malformed.
     pub fn disk_id(&self) -> Result<[u8; 16], Error> {
-        let member = self.lock_member();
+        let member = self.shared.member.get();
         let mut id = [0; 16];
         hex::decode_to_slice(&member.disk_id, &mut id).map_err(|error| Error::Malformed {
             path: self.shared.member_dir.join(MEMBER_FILE),
