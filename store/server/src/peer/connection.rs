@@ -1,11 +1,9 @@
 //! Connects to a peer URL: over TCP or a Unix socket, with TLS for https and unixs, followed by the handshake.
 
 use std::io;
-use std::net::{IpAddr, SocketAddr};
+use std::net::IpAddr;
 use std::time::Duration;
 
-use futures::StreamExt;
-use futures::stream::FuturesUnordered;
 use http::HeaderMap;
 use prost::Message;
 use quorate_api::admin;
@@ -17,7 +15,7 @@ use quorate_etcd::transport;
 use rustls_pki_types::ServerName;
 use serde::de::DeserializeOwned;
 use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite};
-use tokio::net::{TcpSocket, TcpStream, UnixStream};
+use tokio::net::UnixStream;
 use tokio_rustls::TlsConnector;
 
 use super::handshake::{
@@ -25,17 +23,12 @@ use super::handshake::{
 };
 use super::socket::Socket;
 use super::timeline::{self, Mismatch, Report};
-use super::{Local, tcp_keepalive};
+use super::{Local, tcp_connect, tcp_keepalive};
 use crate::config;
 use crate::net::tls::Plane;
 
 /// TCP connect timeout. A lost SYN is retransmitted after 1 s, and again 2 s later.
 const TCP_TIMEOUT: Duration = Duration::from_secs(2);
-/// How long one address of a host has to respond before the next is tried concurrently, as RFC 8305 recommends. An
-/// address may be unreachable, for example where a firewall drops IPv6.
-const HEAD_START: Duration = Duration::from_millis(250);
-/// Maximum number of addresses tried per host: as many as start within `TCP_TIMEOUT`.
-const ADDRESSES_MAX: usize = 8;
 /// How long connecting, TLS and the handshake may take together.
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(5);
 /// A configuration of a few members is a kilobyte.
@@ -73,9 +66,12 @@ pub enum Error {
 }
 
 impl Error {
-    /// Whether no process has accepted the connection.
-    pub(crate) fn is_unreachable(&self) -> bool {
-        matches!(self, Error::Url(_) | Error::Unanswered | Error::Io(_))
+    /// Whether a stopped or lost peer causes this error. A local error, or a failure of the name server, says nothing about the peer.
+    pub(crate) fn is_peer_down(&self) -> bool {
+        match self {
+            Error::Io(error) => tcp_connect::is_peer_down(error),
+            _ => matches!(self, Error::Url(_) | Error::Unanswered),
+        }
     }
 
     /// Advice for an administrator when member `to` cannot be dialled, unless the error message already includes it.
@@ -277,8 +273,7 @@ async fn open(tls: Option<&Plane>, from: Option<IpAddr>, url: &str, hello: &Hell
 
 /// Connects to a peer URL, with TLS if its scheme requires it.
 async fn open_stream(tls: Option<&Plane>, from: Option<IpAddr>, url: &str, channel: Channel) -> Result<Stream, Error> {
-    let dialled = tokio::time::timeout(TCP_TIMEOUT, dial(url, from, channel)).await;
-    let Dialled { stream, name, is_secure } = dialled.map_err(|_| Error::Unanswered)??;
+    let Dialled { stream, name, is_secure } = dial(url, from, channel).await?;
     Ok(match (is_secure, tls) {
         (false, _) => stream,
         (true, Some(plane)) => {
@@ -310,50 +305,12 @@ async fn dial(url: &str, from: Option<IpAddr>, channel: Channel) -> Result<Diall
     let parsed = parsed.ok_or_else(|| Error::Url(url.to_owned()))?;
     let host = parsed.host_str().ok_or_else(|| Error::Url(url.to_owned()))?.trim_matches(['[', ']']);
     let port = parsed.port_or_known_default().ok_or_else(|| Error::Url(url.to_owned()))?;
-    let tcp = connect_to(host, port, from).await?;
+    let connecting = tcp_connect::connect(tcp_connect::resolve(host, port).await?, from);
+    let tcp = tokio::time::timeout(TCP_TIMEOUT, connecting).await.map_err(|_| Error::Unanswered)??;
     tcp.set_nodelay(true)?;
     tcp_keepalive::guard(&tcp, channel)?;
     let stream: Stream = Box::new(Socket::new(tcp));
     Ok(Dialled { stream, name: host.to_owned(), is_secure: parsed.scheme() == "https" })
-}
-
-/// Connects to whichever address of the host responds first. If `from` is set, only addresses of the same IP family are
-/// tried.
-async fn connect_to(host: &str, port: u16, from: Option<IpAddr>) -> io::Result<TcpStream> {
-    let found = tokio::net::lookup_host((host, port)).await?;
-    let fitting = found.filter(|address| from.is_none_or(|from| from.is_ipv4() == address.is_ipv4()));
-    let addresses: Vec<SocketAddr> = fitting.take(ADDRESSES_MAX).collect();
-    first_of(addresses, HEAD_START, |address| async move {
-        let socket = if address.is_ipv4() { TcpSocket::new_v4()? } else { TcpSocket::new_v6()? };
-        if let Some(from) = from {
-            socket.bind((from, 0).into())?;
-        }
-        socket.connect(address).await
-    })
-    .await
-}
-
-/// Returns the first successful connection. The next address is tried when the previous attempts have failed, or have
-/// not responded within `head_start`.
-async fn first_of<T, F: Future<Output = io::Result<T>>>(
-    addresses: Vec<SocketAddr>,
-    head_start: Duration,
-    connect: impl Fn(SocketAddr) -> F,
-) -> io::Result<T> {
-    let mut left = addresses.into_iter();
-    let mut tried = FuturesUnordered::new();
-    let mut last = io::Error::from(io::ErrorKind::AddrNotAvailable);
-    loop {
-        tried.extend(left.next().map(&connect));
-        let wait = if left.as_slice().is_empty() { Duration::MAX } else { head_start };
-        match tokio::time::timeout(wait, tried.next()).await {
-            Ok(Some(Ok(connected))) => return Ok(connected),
-            Ok(Some(Err(error))) => last = error,
-            Ok(None) => return Err(last),
-            // The earlier attempt keeps running and may still succeed.
-            Err(_) => {}
-        }
-    }
 }
 
 #[cfg(test)]
@@ -390,23 +347,6 @@ mod tests {
         let dialled = dial(&url, Some(from), Channel::Frames).await.unwrap();
         assert_eq!(listener.accept().await.unwrap().1.ip(), from);
         assert_eq!((dialled.name.as_str(), dialled.is_secure), ("127.0.0.1", false));
-    }
-
-    #[tokio::test]
-    async fn an_unresponsive_address_does_not_block_the_others() {
-        let [silent, refusing, responding] = [1, 2, 3].map(|last| SocketAddr::from(([127, 0, 0, last], 1)));
-        let connect = |address: SocketAddr| async move {
-            if address == silent {
-                std::future::pending::<()>().await;
-            }
-            if address == refusing { Err(io::Error::from(io::ErrorKind::ConnectionRefused)) } else { Ok(address) }
-        };
-        let response = async |addresses: &[SocketAddr]| {
-            first_of(addresses.to_vec(), Duration::ZERO, connect).await.map_err(|error| error.kind())
-        };
-        assert_eq!(response(&[silent, refusing, responding]).await, Ok(responding));
-        assert_eq!(response(&[refusing, refusing]).await, Err(io::ErrorKind::ConnectionRefused));
-        assert_eq!(response(&[]).await, Err(io::ErrorKind::AddrNotAvailable));
     }
 
     #[tokio::test]

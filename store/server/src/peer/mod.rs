@@ -28,6 +28,7 @@ mod schedule;
 mod snapshots;
 mod socket;
 mod stall;
+mod tcp_connect;
 mod tcp_keepalive;
 #[cfg(test)]
 mod tests;

@@ -95,12 +95,28 @@ async fn it_is_rejected_next_to_frozen_members_and_to_members_that_reject_its_tl
             let plain = format!("--listen-peer-urls={}", stray.peer_url().replace("https", "http"));
             stray = stray.without_flag("--peer-auto-tls").with_flag(&plain);
         }
-        assert_start_rejected(&mut stray, "the process at https://").await;
+        assert_start_rejected(&mut stray, "a member may be running at https://").await;
         members.iter_mut().for_each(Member::kill);
         delete_rejection(&stray);
         stray.start();
         stray.put("alone", "v").await;
     }
+}
+
+#[tokio::test]
+async fn it_is_rejected_if_a_local_error_prevents_the_query() {
+    let dir = tempfile::tempdir().unwrap();
+    let mut members = three(dir.path()).await;
+    members[2].kill();
+    // No interface has this source address, so every dial fails in `bind`.
+    let urls = format!("{},http://192.0.2.1:2380", members[2].peer_url());
+    let mut stray = members
+        .remove(2)
+        .with_flag(FLAG)
+        .with_flag("--feature-gates=SetMemberLocalAddr=true")
+        .with_flag(&format!("--initial-advertise-peer-urls={urls}"))
+        .with_flag("--initial-cluster-state=existing");
+    assert_start_rejected(&mut stray, "a member may be running at http://").await;
 }
 
 #[tokio::test]

@@ -33,7 +33,7 @@ pub enum Conflict {
     #[error("the member at {0} is also starting with it")]
     AlsoForced(String),
     #[error(
-        "the process at {url} cannot be queried ({error}). It may be a running member, or a proxy that you must stop too"
+        "a member may be running at {url}, which cannot be queried ({error}). If a proxy listens there, stop it too"
     )]
     Unidentified { url: String, error: String },
     #[error(
@@ -49,7 +49,7 @@ enum Peer {
     /// Another process that is starting with the flag.
     Forced,
     ThisProcess,
-    /// A process that accepts connections, but does not say what it is. It may be paused, or reject this member's certificate.
+    /// Possibly a member: the process there is paused or rejects this member's certificate, or a local error has prevented the query.
     Unidentified(String),
     /// No member of this cluster is reachable there.
     Absent(String),
@@ -147,10 +147,10 @@ pub(in crate::member) async fn ensure_no_conflict(
                     "this peer is running, but has no quorum, or this data directory is a copy at other URLs"
                 );
             }
-            Peer::Unidentified(error) | Peer::Absent(error) => {
+            Peer::Unidentified(error) | Peer::Absent(error) if !advertised.contains(url) => {
                 tracing::warn!(url, error, "this peer cannot be queried; make sure that it is not running")
             }
-            Peer::ThisProcess => {}
+            Peer::ThisProcess | Peer::Unidentified(_) | Peer::Absent(_) => {}
         }
     }
     Ok(listeners)
@@ -197,7 +197,7 @@ fn identify(reply: Result<admin::Configuration, ConnectError>, cluster_id: u64, 
         Err(error) => match bootstrapping::reason_of(&error) {
             Some(reason) if reason == announcement => Peer::ThisProcess,
             Some(reason) if reason.starts_with(&bootstrapping::forced_prefix(cluster_id)) => Peer::Forced,
-            _ if error.is_unreachable() || bootstrapping::is_announcement(&error) => Peer::Absent(error.to_string()),
+            _ if error.is_peer_down() || bootstrapping::is_announcement(&error) => Peer::Absent(error.to_string()),
             _ => Peer::Unidentified(error.to_string()),
         },
     }

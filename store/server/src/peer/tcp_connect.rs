@@ -1,0 +1,129 @@
+//! Resolves the host name of a peer, and connects to one of its addresses.
+
+use std::io;
+use std::net::{IpAddr, SocketAddr};
+use std::time::Duration;
+
+use dns_lookup::{AddrInfoHints, LookupError, LookupErrorKind, SockType};
+use futures::StreamExt;
+use futures::stream::FuturesUnordered;
+use tokio::net::{TcpSocket, TcpStream};
+
+const LOOKUP_TIMEOUT: Duration = Duration::from_secs(2);
+/// How long one address of a host has to respond before the next is tried concurrently, as RFC 8305 recommends. An
+/// address may be unreachable, for example where a firewall drops IPv6.
+const HEAD_START: Duration = Duration::from_millis(250);
+/// Maximum number of addresses tried per host: as many as start within the connect timeout.
+const ADDRESSES_MAX: usize = 8;
+
+/// Whether a stopped or lost peer causes this error. `NotFound` is an unknown host name, or a missing Unix socket.
+pub(super) fn is_peer_down(error: &io::Error) -> bool {
+    matches!(error.kind(), io::ErrorKind::ConnectionRefused | io::ErrorKind::HostUnreachable | io::ErrorKind::NotFound)
+}
+
+/// Unlike Tokio's lookup, this one distinguishes an unknown name from a failure of the name server.
+pub(super) async fn resolve(host: &str, port: u16) -> io::Result<Vec<SocketAddr>> {
+    if let Ok(address) = host.parse::<IpAddr>() {
+        return Ok(vec![SocketAddr::new(address, port)]);
+    }
+    let host = host.to_owned();
+    let lookup = tokio::task::spawn_blocking(move || {
+        let hints = AddrInfoHints { socktype: SockType::Stream.into(), ..Default::default() };
+        let found = dns_lookup::getaddrinfo(Some(&host), Some(&port.to_string()), Some(hints)).map_err(lookup_error)?;
+        found.map(|entry| Ok(entry?.sockaddr)).collect()
+    });
+    let timed_out = |_| io::Error::new(io::ErrorKind::TimedOut, "the name server does not respond");
+    tokio::time::timeout(LOOKUP_TIMEOUT, lookup).await.map_err(timed_out)??
+}
+
+fn lookup_error(error: LookupError) -> io::Error {
+    match error.kind() {
+        LookupErrorKind::NoName | LookupErrorKind::NoData => io::Error::new(io::ErrorKind::NotFound, error),
+        _ => io::Error::other(error),
+    }
+}
+
+/// Connects to whichever address responds first. If `from` is set, only addresses of the same IP family are tried.
+pub(super) async fn connect(found: Vec<SocketAddr>, from: Option<IpAddr>) -> io::Result<TcpStream> {
+    let fitting = found.into_iter().filter(|address| from.is_none_or(|from| from.is_ipv4() == address.is_ipv4()));
+    let addresses: Vec<SocketAddr> = fitting.take(ADDRESSES_MAX).collect();
+    first_of(addresses, HEAD_START, |address| async move {
+        let socket = if address.is_ipv4() { TcpSocket::new_v4()? } else { TcpSocket::new_v6()? };
+        if let Some(from) = from {
+            socket.bind((from, 0).into())?;
+        }
+        socket.connect(address).await
+    })
+    .await
+}
+
+/// Returns the first successful connection. The next address is tried when the previous attempts have failed, or have
+/// not responded within `head_start`.
+async fn first_of<T, F: Future<Output = io::Result<T>>>(
+    addresses: Vec<SocketAddr>,
+    head_start: Duration,
+    connect: impl Fn(SocketAddr) -> F,
+) -> io::Result<T> {
+    let mut left = addresses.into_iter();
+    let mut tried = FuturesUnordered::new();
+    let mut last = io::Error::from(io::ErrorKind::AddrNotAvailable);
+    loop {
+        tried.extend(left.next().map(&connect));
+        let wait = if left.as_slice().is_empty() { Duration::MAX } else { head_start };
+        match tokio::time::timeout(wait, tried.next()).await {
+            Ok(Some(Ok(connected))) => return Ok(connected),
+            // The peer's response is more informative than the lack of a route for another IP family.
+            Ok(Some(Err(error))) if is_peer_down(&last) && !is_peer_down(&error) => {}
+            Ok(Some(Err(error))) => last = error,
+            Ok(None) => return Err(last),
+            // The earlier attempt keeps running and may still succeed.
+            Err(_) => {}
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[tokio::test]
+    async fn an_unresponsive_address_does_not_block_the_others() {
+        let [silent, refusing, responding] = [1, 2, 3].map(|last| SocketAddr::from(([127, 0, 0, last], 1)));
+        let connect = |address: SocketAddr| async move {
+            if address == silent {
+                std::future::pending::<()>().await;
+            }
+            if address == refusing { Err(io::Error::from(io::ErrorKind::ConnectionRefused)) } else { Ok(address) }
+        };
+        let response = async |addresses: &[SocketAddr]| {
+            first_of(addresses.to_vec(), Duration::ZERO, connect).await.map_err(|error| error.kind())
+        };
+        assert_eq!(response(&[silent, refusing, responding]).await, Ok(responding));
+        assert_eq!(response(&[refusing, refusing]).await, Err(io::ErrorKind::ConnectionRefused));
+        assert_eq!(response(&[]).await, Err(io::ErrorKind::AddrNotAvailable));
+    }
+
+    #[test]
+    fn an_unknown_name_means_that_the_peer_is_down_but_a_failed_lookup_does_not() {
+        let is_down = |code| is_peer_down(&lookup_error(LookupError::new(code)));
+        assert!(is_down(nix::libc::EAI_NONAME));
+        assert!(!is_down(nix::libc::EAI_AGAIN) && !is_down(nix::libc::EAI_FAIL));
+    }
+
+    #[tokio::test]
+    async fn a_refused_connection_is_reported_although_another_address_has_no_route() {
+        let addresses = [1, 2].map(|last| SocketAddr::from(([127, 0, 0, last], 1)));
+        for refusing in addresses {
+            let connect = |address: SocketAddr| async move {
+                let kind = if address == refusing {
+                    io::ErrorKind::ConnectionRefused
+                } else {
+                    io::ErrorKind::NetworkUnreachable
+                };
+                Err::<(), _>(io::Error::from(kind))
+            };
+            let error = first_of(addresses.to_vec(), Duration::ZERO, connect).await.unwrap_err();
+            assert_eq!(error.kind(), io::ErrorKind::ConnectionRefused);
+        }
+    }
+}
