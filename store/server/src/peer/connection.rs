@@ -305,7 +305,9 @@ async fn dial(url: &str, from: Option<IpAddr>, channel: Channel) -> Result<Diall
     let parsed = parsed.ok_or_else(|| Error::Url(url.to_owned()))?;
     let host = parsed.host_str().ok_or_else(|| Error::Url(url.to_owned()))?.trim_matches(['[', ']']);
     let port = parsed.port_or_known_default().ok_or_else(|| Error::Url(url.to_owned()))?;
-    let connecting = tcp_connect::connect(tcp_connect::resolve(host, port).await?, from);
+    // Only a forced start draws a conclusion from an unknown name, and other channels are redialled too often for further lookups.
+    let addresses = tcp_connect::resolve(host, port, channel == Channel::Discover).await?;
+    let connecting = tcp_connect::connect(addresses, from);
     let tcp = tokio::time::timeout(TCP_TIMEOUT, connecting).await.map_err(|_| Error::Unanswered)??;
     tcp.set_nodelay(true)?;
     tcp_keepalive::guard(&tcp, channel)?;

@@ -4,7 +4,7 @@ use std::io;
 use std::net::{IpAddr, SocketAddr};
 use std::time::Duration;
 
-use dns_lookup::{AddrInfoHints, LookupError, LookupErrorKind, SockType};
+use dns_lookup::{AddrFamily, AddrInfoHints, LookupError, LookupErrorKind, SockType};
 use futures::StreamExt;
 use futures::stream::FuturesUnordered;
 use tokio::net::{TcpSocket, TcpStream};
@@ -16,24 +16,40 @@ const HEAD_START: Duration = Duration::from_millis(250);
 /// Maximum number of addresses tried per host: as many as start within the connect timeout.
 const ADDRESSES_MAX: usize = 8;
 
-/// Whether a stopped or lost peer causes this error. `NotFound` is an unknown host name, or a missing Unix socket.
+/// Whether a stopped or lost peer causes this error. `NotFound` is an unknown host name, or a missing Unix socket. `HostUnreachable` does not
+/// count: a lost machine causes it only after the connect timeout, so it comes from a route or a firewall.
 pub(super) fn is_peer_down(error: &io::Error) -> bool {
-    matches!(error.kind(), io::ErrorKind::ConnectionRefused | io::ErrorKind::HostUnreachable | io::ErrorKind::NotFound)
+    matches!(error.kind(), io::ErrorKind::ConnectionRefused | io::ErrorKind::NotFound)
 }
 
-/// Unlike Tokio's lookup, this one distinguishes an unknown name from a failure of the name server.
-pub(super) async fn resolve(host: &str, port: u16) -> io::Result<Vec<SocketAddr>> {
+/// Unlike Tokio's lookup, this one distinguishes an unknown name from a failure of the name server. With `confirm_unknown`, it also does so
+/// if the query for one IP family fails and the other has no records, which glibc reports as a name without addresses.
+pub(super) async fn resolve(host: &str, port: u16, confirm_unknown: bool) -> io::Result<Vec<SocketAddr>> {
     if let Ok(address) = host.parse::<IpAddr>() {
         return Ok(vec![SocketAddr::new(address, port)]);
     }
     let host = host.to_owned();
     let lookup = tokio::task::spawn_blocking(move || {
-        let hints = AddrInfoHints { socktype: SockType::Stream.into(), ..Default::default() };
-        let found = dns_lookup::getaddrinfo(Some(&host), Some(&port.to_string()), Some(hints)).map_err(lookup_error)?;
-        found.map(|entry| Ok(entry?.sockaddr)).collect()
+        let mut found = lookup(&host, port, None);
+        for family in [AddrFamily::Inet, AddrFamily::Inet6] {
+            if confirm_unknown && found.as_ref().is_err_and(is_peer_down) {
+                found = lookup(&host, port, Some(family));
+            }
+        }
+        found
     });
     let timed_out = |_| io::Error::new(io::ErrorKind::TimedOut, "the name server does not respond");
     tokio::time::timeout(LOOKUP_TIMEOUT, lookup).await.map_err(timed_out)??
+}
+
+fn lookup(host: &str, port: u16, family: Option<AddrFamily>) -> io::Result<Vec<SocketAddr>> {
+    let hints = AddrInfoHints {
+        socktype: SockType::Stream.into(),
+        address: family.map_or(0, Into::into),
+        ..Default::default()
+    };
+    let found = dns_lookup::getaddrinfo(Some(host), Some(&port.to_string()), Some(hints)).map_err(lookup_error)?;
+    found.map(|entry| Ok(entry?.sockaddr)).collect()
 }
 
 fn lookup_error(error: LookupError) -> io::Error {
@@ -101,13 +117,6 @@ mod tests {
         assert_eq!(response(&[silent, refusing, responding]).await, Ok(responding));
         assert_eq!(response(&[refusing, refusing]).await, Err(io::ErrorKind::ConnectionRefused));
         assert_eq!(response(&[]).await, Err(io::ErrorKind::AddrNotAvailable));
-    }
-
-    #[test]
-    fn an_unknown_name_means_that_the_peer_is_down_but_a_failed_lookup_does_not() {
-        let is_down = |code| is_peer_down(&lookup_error(LookupError::new(code)));
-        assert!(is_down(nix::libc::EAI_NONAME));
-        assert!(!is_down(nix::libc::EAI_AGAIN) && !is_down(nix::libc::EAI_FAIL));
     }
 
     #[tokio::test]

@@ -16,6 +16,7 @@ mod downgrade;
 mod failover;
 mod faults;
 mod forced_start;
+mod forced_start_network;
 mod formats;
 mod from_etcd;
 mod full_maintenance;

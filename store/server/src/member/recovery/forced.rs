@@ -33,7 +33,8 @@ pub enum Conflict {
     #[error("the member at {0} is also starting with it")]
     AlsoForced(String),
     #[error(
-        "a member may be running at {url}, which cannot be queried ({error}). If a proxy listens there, stop it too"
+        "a member may be running at {url}, which cannot be queried ({error}). Check this machine's routes and name server, and \
+         stop any proxy that listens there"
     )]
     Unidentified { url: String, error: String },
     #[error(

@@ -1,0 +1,85 @@
+//! Tests which failures of name servers and routes `--force-new-cluster` accepts as a sign of a lost peer. Each test has a network namespace
+//! with only a loopback interface.
+
+use std::net::UdpSocket;
+use std::path::Path;
+use std::process::Command;
+
+use nix::sched::{CloneFlags, unshare};
+use quorate_testkit::Member;
+use simple_dns::{Packet, QTYPE, RCODE, TYPE};
+
+use crate::forced_start::{assert_start_rejected, delete_rejection};
+
+const REJECTED: &str = "a member may be running at http://";
+
+fn run(program: &str, arguments: &[&str]) {
+    let output = Command::new(program).args(arguments).output().unwrap();
+    assert!(output.status.success(), "{output:?}");
+}
+
+/// Isolates this thread and what it starts, and returns a stopped member that has the flag and a peer at `host`.
+async fn survivor(dir: &Path, host: &str) -> Member {
+    unshare(CloneFlags::CLONE_NEWNS | CloneFlags::CLONE_NEWNET).unwrap();
+    run("mount", &["--make-rprivate", "/"]);
+    run("ip", &["link", "set", "lo", "up"]);
+    for (name, content) in [("resolv.conf", "nameserver 127.0.0.1\n"), ("nsswitch.conf", "hosts: files dns\n")] {
+        std::fs::write(dir.join(name), content).unwrap();
+        run("mount", &["--bind", dir.join(name).to_str().unwrap(), &format!("/etc/{name}")]);
+    }
+    let mut member = Member::static_cluster(dir, 1).remove(0);
+    member.start();
+    member.put("k", "v").await;
+    member.kill();
+    let members = format!("--initial-cluster={}={},peer=http://{host}:2380", member.name, member.peer_url());
+    member.with_flag(&members).with_flag("--force-new-cluster")
+}
+
+/// Responds without records, and with these codes to queries for A and for AAAA.
+fn serve_names(socket: &UdpSocket, [a, aaaa]: [RCODE; 2]) {
+    let mut buffer = [0; 512];
+    // An empty datagram stops the server.
+    while let Ok((length @ 1.., client)) = socket.recv_from(&mut buffer) {
+        let mut reply = Packet::parse(&buffer[..length]).unwrap().into_reply();
+        reply.set_flags(simple_dns::PacketFlag::RECURSION_AVAILABLE);
+        *reply.rcode_mut() = if reply.questions[0].qtype == QTYPE::TYPE(TYPE::A) { a } else { aaaa };
+        socket.send_to(&reply.build_bytes_vec().unwrap(), client).unwrap();
+    }
+}
+
+#[tokio::test]
+async fn an_unknown_name_counts_as_a_lost_peer_but_a_failure_of_the_name_server_does_not() {
+    let dir = tempfile::tempdir().unwrap();
+    let mut member = survivor(dir.path(), "peer.test.").await;
+    let socket = UdpSocket::bind("127.0.0.1:53").unwrap();
+    let name_server = |codes| {
+        let socket = socket.try_clone().unwrap();
+        std::thread::spawn(move || serve_names(&socket, codes))
+    };
+    // No server reads the socket yet.
+    assert_start_rejected(&mut member, REJECTED).await;
+    delete_rejection(&member);
+    let (failure, empty) = (RCODE::ServerFailure, RCODE::NoError);
+    for codes in [[failure, failure], [failure, empty], [empty, failure]] {
+        let server = name_server(codes);
+        assert_start_rejected(&mut member, REJECTED).await;
+        delete_rejection(&member);
+        socket.send_to(&[], "127.0.0.1:53").unwrap();
+        server.join().unwrap();
+    }
+    name_server([RCODE::NameError; 2]);
+    member.start();
+    member.put("alone", "v").await;
+}
+
+#[tokio::test]
+async fn a_missing_or_rejecting_route_does_not_count_as_a_lost_peer() {
+    let dir = tempfile::tempdir().unwrap();
+    let mut member = survivor(dir.path(), "192.0.2.1").await;
+    assert_start_rejected(&mut member, REJECTED).await;
+    for kind in ["unreachable", "prohibit", "blackhole"] {
+        delete_rejection(&member);
+        run("ip", &["route", "replace", kind, "192.0.2.0/24"]);
+        assert_start_rejected(&mut member, REJECTED).await;
+    }
+}
