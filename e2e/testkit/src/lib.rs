@@ -26,4 +26,4 @@ pub use ports::{Port, free_address, free_port};
 pub use process::{Process, TIMEOUT};
 pub use quorate_harness::member_flags;
 pub use server::Server;
-pub use small_disk::SmallDisk;
+pub use small_disk::{SmallDisk, isolate_mounts};

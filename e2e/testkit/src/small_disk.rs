@@ -12,6 +12,13 @@ use nix::sys::statvfs::statvfs;
 
 const TRIES_MAX: usize = 100;
 
+/// Moves this thread, and the threads and processes that it starts from now on, to a private mount namespace.
+pub fn isolate_mounts() {
+    unshare(CloneFlags::CLONE_NEWNS).expect("a mount namespace needs root");
+    let nothing = None::<&str>;
+    mount(nothing, "/", nothing, MsFlags::MS_REC | MsFlags::MS_PRIVATE, nothing).expect("root can make mounts private");
+}
+
 pub struct SmallDisk {
     path: PathBuf,
 }
@@ -19,10 +26,7 @@ pub struct SmallDisk {
 impl SmallDisk {
     /// Mounts the disk. It is visible only to this thread, and to the threads and processes that it starts from now on.
     pub fn mount(path: &Path, mebibytes: u64) -> SmallDisk {
-        unshare(CloneFlags::CLONE_NEWNS).expect("a file system of its own needs root");
-        let nothing = None::<&str>;
-        mount(nothing, "/", nothing, MsFlags::MS_REC | MsFlags::MS_PRIVATE, nothing)
-            .expect("root can make mounts private");
+        isolate_mounts();
         std::fs::create_dir_all(path).expect("the mount point can be created");
         let size = format!("size={mebibytes}m");
         mount(Some("quorate-test"), path, Some("tmpfs"), MsFlags::empty(), Some(size.as_str()))

@@ -22,6 +22,7 @@ use super::handshake::{
     self, Acceptance, Channel, FEATURE_LEVEL, Hello, PROTOCOL_BOTH_WAYS, PROTOCOL_MAX, PROTOCOL_MIN, Refusal,
 };
 use super::socket::Socket;
+use super::tcp_connect::Evidence;
 use super::timeline::{self, Mismatch, Report};
 use super::{Local, tcp_connect, tcp_keepalive};
 use crate::config;
@@ -305,9 +306,10 @@ async fn dial(url: &str, from: Option<IpAddr>, channel: Channel) -> Result<Diall
     let parsed = parsed.ok_or_else(|| Error::Url(url.to_owned()))?;
     let host = parsed.host_str().ok_or_else(|| Error::Url(url.to_owned()))?.trim_matches(['[', ']']);
     let port = parsed.port_or_known_default().ok_or_else(|| Error::Url(url.to_owned()))?;
-    // Only a forced start draws a conclusion from an unknown name, and other channels are redialled too often for further lookups.
-    let addresses = tcp_connect::resolve(host, port, channel == Channel::Discover).await?;
-    let connecting = tcp_connect::connect(addresses, from);
+    // A forced start queries its peers on this channel.
+    let evidence = if channel == Channel::Discover { Evidence::Conclusive } else { Evidence::Any };
+    let addresses = tcp_connect::resolve(host, port, evidence).await?;
+    let connecting = tcp_connect::connect(addresses, from, evidence);
     let tcp = tokio::time::timeout(TCP_TIMEOUT, connecting).await.map_err(|_| Error::Unanswered)??;
     tcp.set_nodelay(true)?;
     tcp_keepalive::guard(&tcp, channel)?;

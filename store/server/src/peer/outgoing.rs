@@ -1,7 +1,6 @@
 //! Keeps an outgoing connection to a peer for as long as `Reach` lists it, even while the peer's incoming connection is
 //! in use.
 
-use std::io::ErrorKind;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
@@ -17,7 +16,7 @@ use super::inbox::Input;
 use super::line::Line;
 use super::receive::{self, Sender};
 use super::route::Route;
-use super::{Hangup, Peers};
+use super::{Hangup, Peers, tcp_connect};
 use crate::sys::rate_limit::RateLimit;
 
 /// Delay between connection attempts.
@@ -126,7 +125,7 @@ async fn keep_connected(peers: &Peers, id: MemberId, urls: &watch::Receiver<Vec<
 
 /// Whether the peer's host reports that nothing listens at its address. A timeout says nothing about the process.
 fn is_refused(error: &connection::Error) -> bool {
-    matches!(error, connection::Error::Io(error) if matches!(error.kind(), ErrorKind::ConnectionRefused | ErrorKind::NotFound))
+    matches!(error, connection::Error::Io(error) if tcp_connect::is_peer_down(error))
 }
 
 /// Picks the URLs round-robin.

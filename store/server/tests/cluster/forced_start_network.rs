@@ -1,5 +1,5 @@
-//! Tests which failures of name servers and routes `--force-new-cluster` accepts as a sign of a lost peer. Each test has a network namespace
-//! with only a loopback interface.
+//! Tests which failures of name servers and routes `--force-new-cluster` accepts as a sign of a lost peer. Each test has its own network
+//! namespace.
 
 use std::net::UdpSocket;
 use std::path::Path;
@@ -18,14 +18,18 @@ fn run(program: &str, arguments: &[&str]) {
     assert!(output.status.success(), "{output:?}");
 }
 
+fn replace_in_etc(dir: &Path, name: &str, content: &str) {
+    std::fs::write(dir.join(name), content).unwrap();
+    run("mount", &["--bind", dir.join(name).to_str().unwrap(), &format!("/etc/{name}")]);
+}
+
 /// Isolates this thread and what it starts, and returns a stopped member that has the flag and a peer at `host`.
 async fn survivor(dir: &Path, host: &str) -> Member {
-    unshare(CloneFlags::CLONE_NEWNS | CloneFlags::CLONE_NEWNET).unwrap();
-    run("mount", &["--make-rprivate", "/"]);
+    quorate_testkit::isolate_mounts();
+    unshare(CloneFlags::CLONE_NEWNET).unwrap();
     run("ip", &["link", "set", "lo", "up"]);
     for (name, content) in [("resolv.conf", "nameserver 127.0.0.1\n"), ("nsswitch.conf", "hosts: files dns\n")] {
-        std::fs::write(dir.join(name), content).unwrap();
-        run("mount", &["--bind", dir.join(name).to_str().unwrap(), &format!("/etc/{name}")]);
+        replace_in_etc(dir, name, content);
     }
     let mut member = Member::static_cluster(dir, 1).remove(0);
     member.start();
@@ -82,4 +86,30 @@ async fn a_missing_or_rejecting_route_does_not_count_as_a_lost_peer() {
         run("ip", &["route", "replace", kind, "192.0.2.0/24"]);
         assert_start_rejected(&mut member, REJECTED).await;
     }
+}
+
+#[tokio::test]
+async fn a_refused_connection_does_not_count_while_another_address_of_the_peer_has_no_route() {
+    let dir = tempfile::tempdir().unwrap();
+    let mut member = survivor(dir.path(), "peer.test").await;
+    replace_in_etc(dir.path(), "hosts", "127.0.0.9 peer.test\n2001:db8::1 peer.test\n");
+    replace_in_etc(dir.path(), "host.conf", "multi on\n");
+    assert_start_rejected(&mut member, REJECTED).await;
+    delete_rejection(&member);
+    std::fs::write(dir.path().join("hosts"), "127.0.0.9 peer.test\n").unwrap();
+    member.start();
+    member.put("alone", "v").await;
+}
+
+#[tokio::test]
+async fn a_powered_off_machine_on_the_same_link_counts_as_a_lost_peer() {
+    let dir = tempfile::tempdir().unwrap();
+    let mut member = survivor(dir.path(), "192.0.2.1").await;
+    run("ip", &["link", "add", "near", "up", "type", "veth", "peer", "name", "far"]);
+    run("ip", &["link", "set", "far", "up"]);
+    run("ip", &["address", "add", "192.0.2.2/24", "dev", "near"]);
+    // ARP then fails after 1.5 s, before the connect timeout, as it does if another process has started the resolution.
+    run("ip", &["ntable", "change", "name", "arp_cache", "dev", "near", "retrans", "500"]);
+    member.start();
+    member.put("alone", "v").await;
 }
