@@ -30,6 +30,7 @@ steps() {
   step storage-faults-2       servers              long_test --test cluster -- self_repair::matrix
   step storage-faults-3       servers              long_test --test cluster -- self_repair::matrix
   step storage-faults-4       servers              long_test --test cluster -- self_repair::matrix
+  step bit-flips              servers              long_test --test cluster -- self_repair::bit_flips
   step released               servers,released     long_test --test cluster -- released::
   step chaos                  servers              long_test --test chaos -- members_restarted five_members_keep_every_promise
   step chaos-five             servers              chaos_run --seconds=900 --members=5

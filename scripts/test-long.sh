@@ -50,9 +50,10 @@ record_results() {
     {print ($1 in line) ? line[$1] : $1}' <(echo "$merged") <(echo "$all") >"$recorded"
 }
 
-# How much the simulator and the chaos runs of a log have covered, from their summaries.
+# What the simulator, the chaos runs and the bit flips of a log have covered, from their summaries.
 scope() { # LOG
   sed -nE 's/^([0-9]+ seeds from [0-9]+, [0-9.]+ simulated hours) in .*/\1/p
+    s/^bit flips: //p
     s/.*chaos: ([0-9]+ members), .*(seed [0-9]+, [0-9]+ s): ([0-9]+ operations) .*; ([0-9]+ faults) .*/\1, \2: \3, \4/p' "$1" | paste -sd';' | sed 's/;/; /g'
 }
 

@@ -5,7 +5,7 @@ use std::path::{Path, PathBuf};
 
 use quorate_testkit::Member;
 
-const BLOCK_BYTES: usize = 4096;
+pub const BLOCK_BYTES: usize = 4096;
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Kind {

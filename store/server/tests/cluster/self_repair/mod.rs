@@ -1,5 +1,6 @@
 //! Tests of members that repair their corrupt files, and of those that must not.
 
+mod bit_flips;
 mod divergence;
 pub mod files;
 mod full_disk;
