@@ -6,7 +6,7 @@ cd /opt
 
 demo() {
   ip link set lo up
-  quorate-local demo --nodes 1 --images images --sources . || { tail -n 15 local/logs/*; exit 1; }
+  quorate-local demo --nodes 1 --images images --sources . || { tail -n 15 local/log/*; exit 1; }
   quorate-local down
   if compgen -G '/sys/fs/cgroup/quorate*'; then exit 1; fi
 }

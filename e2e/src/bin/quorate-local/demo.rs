@@ -23,7 +23,7 @@ use super::arguments::{Demo, default_dir};
 use super::commands::{self, service_address};
 use super::error::Fallible;
 
-/// The operator starts in seconds, and bootstrapping three members takes a few more. Concurrent builds slow both down.
+/// The operator and each member start in seconds, but take minutes next to a build or on an emulated machine.
 const WAIT_LIMIT: Duration = Duration::from_secs(600);
 const CLIENT_PORT: u16 = 2379;
 
@@ -102,7 +102,9 @@ async fn await_ready(client: &Client, cluster: &DynamicObject) -> Fallible<()> {
         }
         condition(status, "Ready").is_some_and(|ready| ready["status"] == "True")
     });
-    limited("a ready QuorateCluster", ready).await??;
+    // The members start one at a time.
+    let members = cluster.data["spec"]["replicas"].as_u64().and_then(|count| u32::try_from(count).ok()).unwrap_or(1);
+    within(WAIT_LIMIT * members, "a ready QuorateCluster", ready).await??;
     Ok(())
 }
 
@@ -233,11 +235,11 @@ async fn print_until(lines: &mut Lines<BufReader<ChildStdout>>, value: &str) -> 
 }
 
 async fn limited<T>(what: &str, future: impl Future<Output = T>) -> Fallible<T> {
-    let late = |_| {
-        format!(
-            "timed out waiting for {what} after {} s: see `quorate-local kubectl get events -A`",
-            WAIT_LIMIT.as_secs()
-        )
-    };
-    Ok(tokio::time::timeout(WAIT_LIMIT, future).await.map_err(late)?)
+    within(WAIT_LIMIT, what, future).await
+}
+
+async fn within<T>(timeout: Duration, what: &str, future: impl Future<Output = T>) -> Fallible<T> {
+    let seconds = timeout.as_secs();
+    let late = |_| format!("timed out waiting for {what} after {seconds} s: see `quorate-local kubectl get events -A`");
+    Ok(tokio::time::timeout(timeout, future).await.map_err(late)?)
 }
