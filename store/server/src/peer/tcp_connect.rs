@@ -23,7 +23,7 @@ type Failure = (SocketAddr, io::Error);
 pub(super) enum Evidence {
     /// One such error. This suffices for a fast failover, where a mistake costs at most an election.
     Any,
-    /// No lookup or address may have failed in another way, because a mistake lets a forced start create a second cluster.
+    /// One for each address, or an unknown name for each IP family. A mistake lets a forced start create a second cluster.
     Conclusive,
 }
 
